@@ -493,11 +493,12 @@ fn content_line(message: &MessageRow) -> ContentLine {
 
 fn delivery(line: DeliveryLine) -> Result<(DeliveryRow, Option<MessageRow>), &'static str> {
     let sequence = Sequence(line.sequence);
+    let state = state_of(line.state).ok_or("state")?;
     let dead_letter = match line.dead_letter {
         None => None,
         Some(dead) => Some(Box::new(DeadLetter {
             at: Timestamp::from_millis(dead.at_ms),
-            reason: dead_reason_of(dead.reason).ok_or("reason")?,
+            reason: dead_reason_of(dead.reason, state).ok_or("reason")?,
             queue: dead.queue,
         })),
     };
@@ -516,7 +517,7 @@ fn delivery(line: DeliveryLine) -> Result<(DeliveryRow, Option<MessageRow>), &'s
         sent_at: Timestamp::from_millis(line.sent_at_ms),
         size_bytes: line.size_bytes,
         entered: Sequence(line.entered),
-        state: state_of(line.state).ok_or("state")?,
+        state,
         priority: line.priority,
         retried: line.retried,
         order_at: Timestamp::from_millis(line.order_at_ms),

@@ -9,7 +9,7 @@ use hyper::header::{CONTENT_TYPE, HeaderMap, HeaderValue};
 use millpond_api::time;
 use millpond_rules::alert::{ATTEMPT_LEASE, AlertCommand, AlertDispatch, AlertRow, Recipient};
 use millpond_rules::command::SetSecret;
-use millpond_rules::{Command, JobCommand, Outcome};
+use millpond_rules::{Command, Outcome};
 use millpond_runtime::Engine;
 use serde_json::json;
 use tokio::sync::oneshot;
@@ -86,7 +86,7 @@ impl Channels {
                 AlertCommand::Abandon(dispatch, error.into())
             }
         };
-        if let Err(error) = self.engine.submit_job(environment, JobCommand::Alert(report)).await {
+        if let Err(error) = self.engine.submit(environment, Command::Alert(report)).await {
             tracing::debug!(%error, "cannot record an alert's delivery");
         }
     }

@@ -87,10 +87,11 @@ impl Delivery {
 
     async fn settle(&self, action: SettleAction, error: Option<String>) -> Option<Outcome> {
         let lease = self.grant.lease();
-        let settlement = Settlement { queue: self.group(), lease, action, holder: Holder::default() };
+        let holder = Holder { error: error.map(Into::into), ..Holder::default() };
+        let settlement = Settlement { queue: self.group(), lease, action, holder };
         let settle = Settle { settlements: vec![settlement], sends: Vec::new(), require: Require::Fresh };
-        let errors = error.map(|error| (lease.delivery, error.into())).into_iter().collect();
-        self.shared.submit_reporting_with_retry(self.environment(), Command::Settle(settle), errors).await
+
+        self.shared.submit_with_retry(self.environment(), Command::Settle(settle)).await
     }
 
     /// Reserves the lease so that the message can only be fetched by ID. Returns whether that succeeded.

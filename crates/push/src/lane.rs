@@ -6,7 +6,8 @@ use std::time::Duration;
 
 use millpond_rules::command::{CreateQueue, Lease, Start, WaiterId};
 use millpond_rules::limits::WAIT_MAX;
-use millpond_rules::outcome::Rejection;
+use millpond_rules::outcome::{Grant, Rejection};
+use millpond_rules::requests::{self, Request};
 use millpond_rules::spec::QueueSpec;
 use millpond_rules::time::Timestamp;
 use millpond_rules::{Command, Outcome};
@@ -36,25 +37,28 @@ pub(crate) async fn run(shared: Arc<Shared>, feed: Arc<Feed>, topic: Box<str>) {
     let mut backoff = Backoff::default();
     loop {
         let most = wait_for_turn(&shared, &feed).await;
-        let answer = shared.engine.submit(feed.environment.name(), lease(&feed, &group, most)).await;
-        match answer {
-            Ok(answer) => match &answer.outcome {
-                Outcome::Rejected(Rejection::QueueNotFound { name }) if *name == group => {
-                    if !create_group(&shared, &feed, &group).await {
-                        return;
-                    }
+        let Request { command, reader } = lease(&feed, &group, most);
+        match shared
+            .engine
+            .submit(feed.environment.name(), command)
+            .await
+            .and_then(|answer| answer.read(reader))
+        {
+            Ok(Ok(answer)) => {
+                backoff = Backoff::default();
+                start_pushes(&shared, &feed, &topic, answer);
+            }
+            Ok(Err(Rejection::QueueNotFound { name })) if name == group => {
+                if !create_group(&shared, &feed, &group).await {
+                    return;
                 }
-                // The topic was deleted. If it is recreated, a new loop starts.
-                Outcome::Rejected(Rejection::QueueNotFound { .. }) => return,
-                Outcome::Rejected(rejection) => {
-                    tracing::warn!(%group, ?rejection, "cannot lease messages for a trigger");
-                    backoff.wait().await;
-                }
-                _ => {
-                    backoff = Backoff::default();
-                    start_pushes(&shared, &feed, &topic, answer);
-                }
-            },
+            }
+            // The topic was deleted. If it is recreated, a new loop starts.
+            Ok(Err(Rejection::QueueNotFound { .. })) => return,
+            Ok(Err(rejection)) => {
+                tracing::warn!(%group, ?rejection, "cannot lease messages for a trigger");
+                backoff.wait().await;
+            }
             Err(EngineError::ShuttingDown | EngineError::EnvironmentNotFound(_)) => return,
             Err(error) => {
                 tracing::debug!(%group, %error, "leasing for a trigger failed; retrying");
@@ -64,8 +68,8 @@ pub(crate) async fn run(shared: Arc<Shared>, feed: Arc<Feed>, topic: Box<str>) {
     }
 }
 
-fn lease(feed: &Feed, group: &str, most: usize) -> Command {
-    Command::Lease(Lease {
+fn lease(feed: &Feed, group: &str, most: usize) -> Request<Vec<Grant>> {
+    requests::lease(Lease {
         queue: group.into(),
         max_messages: u32::try_from(most).unwrap_or(1),
         min_messages: 1,
@@ -124,21 +128,20 @@ async fn wait_for_turn(shared: &Shared, feed: &Feed) -> usize {
 }
 
 /// Starts a push for each message that gets a slot, and revokes the leases of the rest.
-fn start_pushes(shared: &Arc<Shared>, feed: &Arc<Feed>, topic: &str, mut answer: Answer) {
-    let Outcome::Leased(grants) = &answer.outcome else { return };
-    if grants.is_empty() {
+fn start_pushes(shared: &Arc<Shared>, feed: &Arc<Feed>, topic: &str, mut answer: Answer<Vec<Grant>>) {
+    if answer.outcome.is_empty() {
         return;
     }
     let now = shared.engine.now();
     let admission = feed.runtime.circuit().admit(now);
     let most = match admission {
-        Admission::Allow => grants.len(),
+        Admission::Allow => answer.outcome.len(),
         Admission::Probe => usize::from(feed.runtime.circuit().begin_probe(now)),
         Admission::Wait(_) => 0,
     };
     let rooms: Vec<PushPermit> = (0..most).map_while(|_| take_permit(shared, feed)).collect();
     answer.keep(rooms.len());
-    let Answer { outcome: Outcome::Leased(grants), contents, receipt: Some(mut receipt), .. } = answer else {
+    let Answer { outcome: grants, contents, receipt: Some(mut receipt), .. } = answer else {
         return;
     };
     for ((grant, content), room) in grants.into_iter().zip(contents).zip(rooms) {

@@ -12,7 +12,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use millpond_rules::command::{LeaseRef, Listed, SetSecret};
-use millpond_rules::evidence::NackErrors;
+
 use millpond_rules::id::Uid;
 use millpond_rules::row::TriggerRow;
 use millpond_rules::{Command, Outcome};
@@ -245,20 +245,10 @@ impl Shared {
     /// Submits a command, retrying until it is applied. Returns `None` if the server is stopping, or the
     /// environment was deleted or moved to another server.
     pub(crate) async fn submit_with_retry(&self, environment: &str, command: Command) -> Option<Outcome> {
-        self.submit_reporting_with_retry(environment, command, Vec::new()).await
-    }
-
-    /// Submits a command with the same retries, attaching error messages to its nacks.
-    pub(crate) async fn submit_reporting_with_retry(
-        &self,
-        environment: &str,
-        command: Command,
-        errors: NackErrors,
-    ) -> Option<Outcome> {
         let mut backoff = Backoff::default();
         let mut stopped = self.stopped.subscribe();
         loop {
-            match self.engine.submit_reporting(environment, command.clone(), errors.clone()).await {
+            match self.engine.submit(environment, command.clone()).await {
                 Ok(answer) => return Some(answer.outcome),
                 Err(EngineError::ShuttingDown | EngineError::EnvironmentNotFound(_)) => return None,
                 Err(_) if !self.engine.owns(environment) => return None,

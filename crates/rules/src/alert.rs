@@ -150,7 +150,7 @@ pub struct AlertChange {
     pub rules: Option<Vec<AlertRule>>,
 }
 
-/// A request about alerts, submitted as [`crate::JobCommand::Alert`].
+/// A request about alerts, submitted as [`crate::Command::Alert`].
 #[derive(Clone, PartialEq, Eq, Debug)]
 #[non_exhaustive]
 pub enum AlertCommand {

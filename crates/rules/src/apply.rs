@@ -14,7 +14,6 @@ mod claim;
 mod create_queue;
 mod delete_message;
 mod delete_queue;
-mod event;
 mod finish_upload;
 mod get_message;
 mod idempotency;
@@ -38,6 +37,7 @@ mod settle;
 mod space;
 mod subscriptions;
 mod take_external;
+mod tasks;
 mod tick;
 mod triggers;
 mod undo;
@@ -47,23 +47,29 @@ mod view;
 use crate::apply::idempotency::call_key;
 pub(crate) use crate::apply::retire::Retirement;
 use crate::change::RowKey;
-use crate::command::{Command, Send};
-use crate::evidence::NackErrors;
+use crate::command::{Command, Send, WaiterId};
+use crate::event::EventCommand;
 use crate::outcome::{Outcome, Rejection};
 use crate::stamp::Stamp;
 use crate::state::Core;
 
-/// The uncached rows that a command needs. Nothing was changed. The engine reads them, passes them to
-/// [`Core::absorb_rows`] and applies the command again.
+/// The uncached rows that a command needs. Nothing was changed. It can be applied again after [`Core::absorb_rows`].
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Needs(pub Vec<RowKey>);
 
-/// The reason a command stopped before changing anything.
+/// The reason a command or task has not finished.
 #[derive(Debug)]
 pub(crate) enum Stop {
+    /// It needs these rows.
     Needs(Vec<RowKey>),
     Rejected(Rejection),
+    /// It waits for other work.
+    Watch,
+    /// It has reached its work limit for this batch.
+    Yield,
 }
+
+pub(crate) type Step<T> = Result<T, Stop>;
 
 impl From<Rejection> for Stop {
     fn from(rejection: Rejection) -> Self {
@@ -72,45 +78,49 @@ impl From<Rejection> for Stop {
 }
 
 impl Core {
-    /// Applies one command at the time of `stamp`.
+    /// Applies one command at the time of `stamp`, if its rows are cached. [`Core::submit`] also waits for them, and is
+    /// the only way to run a command that [is a task](Command::is_task).
     ///
     /// # Errors
     /// [`Needs`], with nothing changed, if required rows are not cached.
     pub fn apply(&mut self, command: &Command, stamp: &Stamp) -> Result<Outcome, Needs> {
         self.set_stamp(stamp);
-        let done = self.dispatch(command, stamp);
+        let done = self.run_command(WaiterId(0), command, stamp);
         // Even a rejected command may have processed due work.
         self.serve_changed_queues(stamp);
         match done {
             Ok(outcome) => Ok(outcome),
             Err(Stop::Rejected(rejection)) => Ok(Outcome::Rejected(rejection)),
             Err(Stop::Needs(keys)) => Err(Needs(keys)),
+            Err(Stop::Watch | Stop::Yield) => Ok(Outcome::Waiting),
         }
     }
 
-    /// As [`Core::apply`], and records `errors` with the attempts that the command's nacks end.
-    ///
-    /// # Errors
-    /// As [`Core::apply`].
-    pub fn apply_reporting(
-        &mut self,
-        command: &Command,
-        errors: NackErrors,
-        stamp: &Stamp,
-    ) -> Result<Outcome, Needs> {
-        self.reporting(errors, |core| core.apply(command, stamp))
+    fn run_command(&mut self, id: WaiterId, command: &Command, stamp: &Stamp) -> Step<Outcome> {
+        let key = if let Command::Event(event) = command { event.idempotency() } else { None };
+        match key {
+            Some(key) => self.once(key, command, stamp),
+            None => self.dispatch(id, command, stamp),
+        }
     }
 
-    /// Runs `work`, whose nacks have these errors.
-    fn reporting<T>(&mut self, errors: NackErrors, work: impl FnOnce(&mut Self) -> T) -> T {
-        self.histories.reported = errors;
-        let result = work(self);
-        self.histories.reported.clear();
-        result
-    }
-
-    fn dispatch(&mut self, command: &Command, stamp: &Stamp) -> Result<Outcome, Stop> {
+    fn dispatch(&mut self, id: WaiterId, command: &Command, stamp: &Stamp) -> Step<Outcome> {
+        if command.is_task() && !self.keeps_records {
+            return Err(Rejection::Unsupported.into());
+        }
         match command {
+            Command::Alert(command) => self.dispatch_alert(command, stamp).map(Outcome::Alert),
+            Command::App(command) => {
+                Ok(self.dispatch_app(id, command, stamp)?.map_or(Outcome::Waiting, Outcome::App))
+            }
+            Command::Event(command) => self.dispatch_event(command, stamp),
+            Command::Evidence(command) => self.dispatch_evidence(command, stamp).map(Outcome::Evidence),
+            Command::Job(command) => {
+                Ok(self.dispatch_job(id, command, stamp)?.map_or(Outcome::Waiting, Outcome::Job))
+            }
+            Command::Worker(command) => {
+                Ok(self.dispatch_worker(id, command, stamp)?.map_or(Outcome::Waiting, Outcome::Worker))
+            }
             Command::AppendUpload(append) => self.append_upload(append, stamp),
             Command::BeginUpload(begin) => self.begin_upload(begin, stamp),
             Command::Browse(browse) => self.browse(browse, stamp),
@@ -132,7 +142,7 @@ impl Core {
                 self.list_queues(listed, after.as_deref(), *descending, *limit, stamp)
             }
             Command::MoveMessages(moves) => self.move_messages(moves, stamp),
-            Command::Once(once) => self.once(once, stamp),
+            Command::Once(once) => self.once(&once.idempotency, &once.command, stamp),
             Command::OpenData(open) => self.open_data(open, stamp),
             Command::PauseQueue { queue } => self.pause_queue(queue, stamp),
             Command::PurgeQueue { queue, target } => self.purge_queue(queue, *target, stamp),
@@ -156,10 +166,19 @@ impl Core {
         }
     }
 
-    /// Returns the rows that the command is known to need, cached or not. After a repeated miss the engine
-    /// reads all of them, because some can be evicted while it waits for others.
-    #[must_use]
-    pub fn needed(&self, command: &Command) -> Vec<RowKey> {
+    fn dispatch_event(&mut self, command: &EventCommand, stamp: &Stamp) -> Step<Outcome> {
+        Ok(Outcome::Event(match command {
+            EventCommand::DeleteSubscription(delete) => return self.delete_subscription(delete),
+            EventCommand::GetSubscription(id) => self.get_subscription(id)?,
+            EventCommand::ListSubscriptions => self.list_subscriptions(),
+            EventCommand::Locate(message) => self.locate(*message, stamp)?,
+            EventCommand::Publish(publish) => self.publish(publish, stamp)?,
+            EventCommand::PutSubscription(put) => self.put_subscription(put, stamp)?,
+        }))
+    }
+
+    /// Returns the rows that the command is known to need, cached or not.
+    fn needed(&self, command: &Command) -> Vec<RowKey> {
         let key_of = |send: &Send| self.dedup_key(send).map(RowKey::Dedup);
         match command {
             Command::BeginUpload(begin) => {
@@ -168,6 +187,11 @@ impl Core {
             }
             Command::DeleteMessage(wanted) | Command::GetMessage(wanted) => {
                 self.rows_of(std::iter::once(&wanted.message)).collect()
+            }
+            Command::Event(EventCommand::Locate(message)) => self.rows_of(std::iter::once(message)).collect(),
+            Command::Event(EventCommand::Publish(publish)) => self.rows_of_publish(publish),
+            Command::Event(event) => {
+                event.idempotency().map(call_key).map(RowKey::Dedup).into_iter().collect()
             }
             Command::LeaseMessage(lease) => self.rows_of(std::iter::once(&lease.message)).collect(),
             Command::LeaseState { lease, .. } => self.rows_of_leases(std::iter::once(lease)).collect(),
@@ -189,11 +213,5 @@ impl Core {
             Command::Undo(leases) => self.rows_of_leases(leases.iter()).collect(),
             _ => Vec::new(),
         }
-    }
-
-    /// Returns the uncached rows that the command is known to need. The engine prefetches them for a whole batch.
-    #[must_use]
-    pub fn missing(&self, command: &Command) -> Vec<RowKey> {
-        self.needed(command).into_iter().filter(|key| self.lacks(key)).collect()
     }
 }

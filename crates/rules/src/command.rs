@@ -3,16 +3,34 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use crate::alert::AlertCommand;
+use crate::app::{AppCommand, AppOutcome, LeaseBatch};
+use crate::event::EventCommand;
+use crate::evidence::EvidenceCommand;
 use crate::external::External;
 use crate::id::{Incarnation, LeaseGeneration, MessageId, Sequence, Uid, UploadId};
-use crate::outcome::Tally;
+use crate::job::{JobCommand, JobOutcome};
+use crate::outcome::{Outcome, Tally};
 use crate::row::{DeliveryState, DueKey, MessageContent, ReadyKey};
 use crate::spec::{QueueSpec, TriggerSpec};
 use crate::time::Timestamp;
+use crate::worker::{Watch, WorkerCommand, WorkerOutcome};
 
-/// A request to the core. The implementations are in `apply/`.
+/// A request to the core. Those about queues, topics and triggers are listed here, and the other subjects have their own.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Command {
+    /// A command about alerts.
+    Alert(AlertCommand),
+    /// A command about the app.
+    App(AppCommand),
+    /// A command about events or subscriptions.
+    Event(EventCommand),
+    /// A command about the evidence of any queue or group.
+    Evidence(EvidenceCommand),
+    /// A command about jobs.
+    Job(JobCommand),
+    /// A command about workers.
+    Worker(WorkerCommand),
     /// Stores the next chunk of an upload.
     AppendUpload(AppendUpload),
     /// Starts a chunked upload of a large message.
@@ -122,6 +140,53 @@ pub enum Command {
     Undo(Vec<LeaseRef>),
     /// Replaces a queue's policies and annotations.
     UpdateQueue(UpdateQueue),
+}
+
+impl Command {
+    /// Returns whether it concerns jobs, workers, the app, alerts or evidence. Such a command runs as a task, after the
+    /// work that earlier commands started.
+    #[must_use]
+    pub fn is_task(&self) -> bool {
+        matches!(self, Self::Alert(_) | Self::App(_) | Self::Evidence(_) | Self::Job(_) | Self::Worker(_))
+    }
+
+    /// Returns whether it can wait for other clients or for a page, and is cancelled when its caller leaves.
+    #[must_use]
+    pub fn waits(&self) -> bool {
+        matches!(self, Self::BeginUpload(_) | Self::Browse(_) | Self::Lease(_))
+            || self.fetches_from().is_some()
+            || self.watch().is_some()
+    }
+
+    /// Returns the outcome of a long poll that finds nothing, or `None` for another command.
+    #[must_use]
+    pub fn empty_outcome(&self) -> Option<Outcome> {
+        match self {
+            Self::App(AppCommand::Lease(lease)) => {
+                Some(Outcome::App(AppOutcome::Leased(lease.version, None)))
+            }
+            Self::Job(JobCommand::Fetch(..)) => Some(Outcome::Job(JobOutcome::Fetched(Vec::new()))),
+            Self::Lease(_) => Some(Outcome::Leased(Vec::new())),
+            Self::Worker(WorkerCommand::Watch(_)) => Some(Outcome::Worker(WorkerOutcome::Ready(Vec::new()))),
+            _ => None,
+        }
+    }
+
+    /// Returns the queue from which it leases jobs or a batch.
+    pub(crate) fn fetches_from(&self) -> Option<&str> {
+        match self {
+            Self::Job(JobCommand::Fetch(queue, _)) => Some(queue),
+            _ => self.batch_lease().map(|lease| &*lease.queue),
+        }
+    }
+
+    pub(crate) fn watch(&self) -> Option<&Watch> {
+        if let Self::Worker(WorkerCommand::Watch(watch)) = self { Some(watch) } else { None }
+    }
+
+    pub(crate) fn batch_lease(&self) -> Option<&LeaseBatch> {
+        if let Self::App(AppCommand::Lease(lease)) = self { Some(lease) } else { None }
+    }
 }
 
 /// Arguments of [`Command::PutTriggers`]. The triggers are created atomically. Triggers of the same group and
@@ -533,7 +598,7 @@ pub struct Settlement {
     pub holder: Holder,
 }
 
-/// Optional context for settling a topic message.
+/// Optional context for a settlement.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Holder {
     /// When the client issued the request, by its own clock. A request that arrives after a newer one for the
@@ -541,6 +606,8 @@ pub struct Holder {
     pub asked_at: Option<Timestamp>,
     /// The partition that the message must belong to. `None` skips the check.
     pub partition: Option<Box<str>>,
+    /// The error of a nack, for the message's history.
+    pub error: Option<Arc<str>>,
 }
 
 /// An action on a lease.

@@ -1,14 +1,13 @@
 //! Commands that publish events and manage subscriptions, with their outcomes.
 //!
 //! An event is a message in a topic that is deduplicated by its producer's identity. A subscription copies a
-//! topic's matching messages into a queue. These types are separate from [`crate::Command`], whose variants are
-//! fixed, and they are non-exhaustive: use the constructors, then set the public fields.
+//! topic's matching messages into a queue. The arguments are non-exhaustive: use the constructors, then set the
+//! public fields.
 
 use std::sync::Arc;
 
 use crate::command::Idempotency;
 use crate::id::MessageId;
-use crate::outcome::Rejection;
 use crate::record::SubscriptionRow;
 use crate::row::MessageContent;
 
@@ -28,6 +27,17 @@ pub enum EventCommand {
     Publish(Publish),
     /// Creates or replaces a subscription.
     PutSubscription(PutSubscription),
+}
+
+impl EventCommand {
+    /// Returns its idempotency key. A validate-only command neither uses up its key nor replays an earlier outcome.
+    pub(crate) fn idempotency(&self) -> Option<&Idempotency> {
+        match self {
+            Self::DeleteSubscription(delete) if !delete.validate_only => delete.idempotency.as_ref(),
+            Self::PutSubscription(put) if !put.validate_only => put.idempotency.as_ref(),
+            _ => None,
+        }
+    }
 }
 
 /// Arguments of [`EventCommand::Publish`].
@@ -151,18 +161,11 @@ impl DeleteSubscription {
 
 /// The result of an [`EventCommand`].
 #[derive(Clone, PartialEq, Eq, Debug)]
-#[non_exhaustive]
 pub enum EventOutcome {
-    /// The subscription no longer exists.
-    Deleted,
     /// The ID of the topic that holds the message.
     Located(Box<str>),
     /// The stored events, in request order.
     Published(Vec<Published>),
-    /// The command was rejected and changed nothing.
-    Rejected(EventRejection),
-    /// The original outcome for a repeated idempotency key.
-    Repeated(Box<EventOutcome>),
     /// A subscription's current state or, with `validate_only`, the state it would have.
     Subscription(SubscriptionView),
     /// All subscriptions.
@@ -196,29 +199,5 @@ impl SubscriptionView {
     #[must_use]
     pub fn new(row: Arc<SubscriptionRow>) -> Self {
         Self { row, queue_missing: false, pending: 0 }
-    }
-}
-
-/// The reason an [`EventCommand`] was rejected.
-#[derive(Clone, PartialEq, Eq, Debug)]
-#[non_exhaustive]
-pub enum EventRejection {
-    /// A reason that queue commands share.
-    Common(Rejection),
-    /// The event at this index has the identity of an earlier event but a different digest.
-    EventConflict(usize),
-    /// A subscription with this ID already exists.
-    SubscriptionAlreadyExists(Box<str>),
-    /// The environment already has this many subscriptions, which is the limit.
-    SubscriptionLimit(usize),
-    /// No subscription has this ID.
-    SubscriptionNotFound(Box<str>),
-    /// The store cannot keep subscriptions.
-    Unsupported,
-}
-
-impl From<EventRejection> for EventOutcome {
-    fn from(rejection: EventRejection) -> Self {
-        Self::Rejected(rejection)
     }
 }

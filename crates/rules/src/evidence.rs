@@ -4,7 +4,6 @@
 
 mod command;
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
@@ -35,9 +34,6 @@ pub const LOST_MESSAGES_KEPT: usize = 10;
 const LOSSES_KEPT: usize = 8;
 
 const _: () = assert!(ERROR_BYTES_MAX + ATTEMPTS_KEPT * SUMMARY_BYTES_MAX <= HISTORY_ERROR_BYTES_MAX);
-
-/// The errors that accompany a command's nacks, by the sequence of each delivery.
-pub type NackErrors = Vec<(Sequence, Arc<str>)>;
 
 /// How an attempt ended.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]

@@ -4,8 +4,7 @@
 //! retention work as they do for plain messages. Jobs live in job queues, whose [`Policy`] restricts the jobs that
 //! share a singleton key. Plain queues have none of these rows.
 //!
-//! These types are separate from [`crate::Command`], whose variants are fixed, and they are non-exhaustive: start
-//! from `default()`, then set the public fields.
+//! The structs are non-exhaustive: start from `default()`, then set the public fields.
 
 mod command;
 mod edit;
@@ -27,8 +26,7 @@ pub use entry::{JobEntry, JobKey, JobRange, JobRef, JobValue};
 pub use id::JobId;
 pub use millpond_recurrence::Kind as ScheduleKind;
 pub use outcome::{
-    JobCounts, JobOutcome, JobQueueView, JobRejection, JobView, JobWhy, Redriven, Refusal, RefusalReason,
-    SentJob,
+    JobCounts, JobOutcome, JobQueueView, JobView, JobWhy, Redriven, Refusal, RefusalReason, SentJob,
 };
 pub use row::{
     EventTimes, JobQueueRow, JobRow, JobState, ScheduleRow, SkipReason, Skipped, Source, Successor,

@@ -1,9 +1,9 @@
 //! Millpond's queue rules as a deterministic state machine, with no I/O, clock, randomness or `async`.
 //!
-//! [`Core::apply`] takes a [`Command`] and a [`Stamp`] and returns an [`Outcome`]. Changes accumulate until
+//! [`Core::submit`] takes a [`Command`] and a [`Stamp`] and returns an [`Outcome`]. Changes accumulate until
 //! [`Core::seal`] returns them as one [`ChangeSet`]. Memory holds a window at the head of each stored index
-//! (`state/window.rs`), never a whole backlog. If a command needs rows that are not cached, `apply` returns
-//! their keys ([`Needs`]) without applying it.
+//! (`state/window.rs`), never a whole backlog. If a command needs rows that are not cached, it waits for
+//! them without changing anything (`apply/tasks.rs`).
 //!
 //! Invariants, which the simulator verifies with [`Core::check`]:
 //! - a delivery is in exactly the index for its state, and a window holds every key up to its edge;
@@ -32,6 +32,7 @@ pub mod planted;
 pub mod record;
 mod recount;
 pub mod remembered;
+pub mod requests;
 pub mod row;
 pub mod spec;
 mod stamp;
@@ -46,9 +47,9 @@ pub use change::{
     Rows, Scan, StoredOrder,
 };
 pub use command::Command;
-pub use event::{EventCommand, EventOutcome, EventRejection};
+pub use event::{EventCommand, EventOutcome};
 pub use external::{External, ExternalCommand, ExternalId};
-pub use job::{JobCommand, JobOutcome, JobRejection};
+pub use job::{JobCommand, JobOutcome};
 pub use jump::ClockJump;
 pub use limits::CoreSettings;
 pub use outcome::{Effect, Outcome, Rejection};

@@ -2,14 +2,32 @@
 
 use std::time::Duration;
 
+use crate::alert::AlertOutcome;
+use crate::app::{AppOutcome, BatchMessage};
 use crate::command::{Cursor, LeaseRef, PinId, Trouble, WaiterId};
+use crate::event::EventOutcome;
+use crate::evidence::EvidenceOutcome;
 use crate::id::{LeaseGeneration, MessageId, QueueNumber, Sequence, UploadId};
+use crate::job::{JobId, JobOutcome, JobView, Refusal};
 use crate::row::{CountersRow, DeadLetter, DeliveryRow, QueueRow, SecretRow, TriggerRow};
 use crate::time::Timestamp;
+use crate::worker::WorkerOutcome;
 
 /// The result of a command.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Outcome {
+    /// The result of an alert command.
+    Alert(AlertOutcome),
+    /// The result of an app command.
+    App(AppOutcome),
+    /// The result of an event command.
+    Event(EventOutcome),
+    /// The result of an evidence command.
+    Evidence(EvidenceOutcome),
+    /// The result of a job command.
+    Job(JobOutcome),
+    /// The result of a worker command.
+    Worker(WorkerOutcome),
     /// A message's payload is open for reading.
     Data(DataView),
     /// A page of messages.
@@ -75,8 +93,32 @@ pub enum Outcome {
     /// The upload can start. `None` means that its idempotency key is already recorded: no chunks are stored,
     /// and finishing the upload checks whether it matches the original send.
     UploadBegun(Option<UploadId>),
-    /// The request is waiting. Its result arrives in [`crate::Effect::Answered`].
+    /// The request is waiting. Its result arrives later.
     Waiting,
+}
+
+impl Outcome {
+    /// Returns the jobs that it holds.
+    #[must_use]
+    pub fn jobs(&self) -> &[JobView] {
+        if let Self::Job(JobOutcome::Fetched(jobs) | JobOutcome::Found(jobs, _)) = self { jobs } else { &[] }
+    }
+
+    /// Returns the messages of the batch that it grants.
+    #[must_use]
+    pub fn batch_messages(&self) -> &[BatchMessage] {
+        if let Self::App(AppOutcome::Leased(_, Some(batch))) = self { &batch.messages } else { &[] }
+    }
+
+    /// Returns the leases that it grants.
+    #[must_use]
+    pub fn leases(&self) -> Vec<LeaseRef> {
+        match self {
+            Self::Job(JobOutcome::Fetched(jobs)) => jobs.iter().map(JobView::lease).collect(),
+            Self::Leased(grants) => grants.iter().map(Grant::lease).collect(),
+            _ => self.batch_messages().iter().map(BatchMessage::lease).collect(),
+        }
+    }
 }
 
 /// A lease that is not held.
@@ -477,6 +519,30 @@ pub enum Rejection {
         /// The limit.
         limit: usize,
     },
+    /// The batch with this number does not exist or has ended otherwise.
+    BatchStale(u64),
+    /// The event at this index has the identity of an earlier event but a different digest.
+    EventConflict(usize),
+    /// The worker has abandoned the fetch with this number, or has sent it before.
+    FetchRepeated(u64),
+    /// This job conflicts with another.
+    JobConflict(JobId, Refusal),
+    /// This job is no longer in the attempt that a step names.
+    JobStale(JobId),
+    /// No alert can be raised: none has a recipient, or the day's limit is reached.
+    NoAlert,
+    /// The environment's app has this other name.
+    OtherApp(Box<str>),
+    /// A subscription with this ID already exists.
+    SubscriptionAlreadyExists(Box<str>),
+    /// The environment already has this many subscriptions, which is the limit.
+    SubscriptionLimit(usize),
+    /// No subscription has this ID.
+    SubscriptionNotFound(Box<str>),
+    /// The store cannot keep records, which jobs, apps, alerts and subscriptions need.
+    Unsupported,
+    /// No stored version has this number.
+    VersionNotFound(u64),
 }
 
 /// The reason a dead-letter queue is invalid.

@@ -3,7 +3,7 @@
 //! The expiry sweep decodes each record in full, so an undecodable record stops its environment.
 
 use crate::command::{Command, LeaseRef};
-use crate::event::SubscriptionView;
+use crate::event::{EventOutcome, SubscriptionView};
 use crate::id::{MessageId, Sequence};
 use crate::outcome::{Outcome, QueueView, Sent, Stale, Tally, WhyStale};
 use crate::stamp::nonce;
@@ -111,6 +111,7 @@ impl Remembered {
         };
         match outcome {
             Outcome::Done => Some(Self::Done),
+            Outcome::Event(EventOutcome::Subscription(view)) => Some(Self::Subscription(view.clone())),
             Outcome::MessageDeleted => Some(Self::MessageDeleted),
             Outcome::Moved { moved, skipped } => Some(Self::Tallied(before.and(moved.len(), skipped.len()))),
             Outcome::Revived { revived, skipped } => {
@@ -124,8 +125,13 @@ impl Remembered {
                 let stale = stale.iter().map(|stale| stale.lease).collect();
                 Some(Self::Settled { stale, sent: sent.clone() })
             }
-            Outcome::Browsed(_)
+            Outcome::Alert(_)
+            | Outcome::App(_)
+            | Outcome::Browsed(_)
             | Outcome::Data(_)
+            | Outcome::Event(_)
+            | Outcome::Evidence(_)
+            | Outcome::Job(_)
             | Outcome::LeaseHeld(_)
             | Outcome::Leased(_)
             | Outcome::Message(_)
@@ -137,7 +143,8 @@ impl Remembered {
             | Outcome::Triggers(_)
             | Outcome::Undone(_)
             | Outcome::UploadBegun(_)
-            | Outcome::Waiting => None,
+            | Outcome::Waiting
+            | Outcome::Worker(_) => None,
         }
     }
 
@@ -145,7 +152,8 @@ impl Remembered {
     #[must_use]
     pub fn outcome(&self) -> Outcome {
         match self {
-            Self::Done | Self::Subscription(_) => Outcome::Done,
+            Self::Done => Outcome::Done,
+            Self::Subscription(view) => Outcome::Event(EventOutcome::Subscription(view.clone())),
             Self::MessageDeleted => Outcome::MessageDeleted,
             Self::Purged(count) => Outcome::Purged(*count),
             Self::Queue(view) => Outcome::Queue(view.clone()),

@@ -335,8 +335,10 @@ pub enum DeadReason {
     Deduplicated,
     /// It was sent from SQL, and its queue did not exist at intake.
     QueueDeleted,
-    /// The server refused it: it broke its queue's limits at intake or, for a dead letter, its stored content is damaged.
+    /// It was sent from SQL, and broke its queue's limits or policy at intake.
     Refused,
+    /// Its stored content is damaged.
+    Damaged,
 }
 
 /// Whether a lease has been extended or is reserved.

@@ -15,7 +15,6 @@ mod hash;
 mod histories;
 mod holders;
 mod job_entries;
-mod job_tasks;
 mod jobs;
 mod lanes;
 mod log;
@@ -29,6 +28,7 @@ mod seal;
 mod statistics;
 mod subscriptions;
 mod survey;
+mod tasks;
 mod timed;
 mod totals;
 mod triggers;
@@ -72,7 +72,6 @@ use fan_outs::FanOuts;
 pub(crate) use group::Named;
 use hash::NumberMap;
 use histories::Histories;
-pub(crate) use job_tasks::{Task, Tasks};
 use jobs::Jobs;
 pub(crate) use lanes::{Lane, Pick, Picked};
 pub(crate) use queue::{Part, QueueState};
@@ -83,6 +82,7 @@ pub(crate) use rows::Resident;
 use rows::Rows;
 use subscriptions::Subscriptions;
 pub use survey::{Details, JobQueueReading, QueueReading, ScheduleReading};
+pub(crate) use tasks::{Task, Tasks};
 pub(crate) use totals::Totals;
 pub(crate) use triggers::Triggers;
 use uploads::Uploads;
@@ -131,6 +131,7 @@ pub struct Core {
     pub(crate) secret: SecretRow,
     pub(crate) subscriptions: Subscriptions,
     pub(crate) fan_outs: FanOuts,
+    pub(crate) tasks: Tasks,
     pub(crate) jobs: Jobs,
     pub(crate) app: App,
     pub(crate) alerts: Alerts,
@@ -255,6 +256,7 @@ impl Core {
             secret: open.secret,
             subscriptions: Subscriptions::default(),
             fan_outs: FanOuts::default(),
+            tasks: Tasks::default(),
             jobs: Jobs::default(),
             app: App::default(),
             alerts: Alerts::default(),
@@ -401,7 +403,7 @@ impl Core {
         let numbers: Vec<_> = self.queues.keys().copied().collect();
         for number in numbers {
             self.refresh_wake(number);
-            self.jobs.recheck_waiters(number);
+            self.recheck_fetches(number);
         }
     }
 
@@ -428,8 +430,7 @@ impl Core {
             return;
         }
         // A job queue's task sets the time again when it finishes.
-        if let Some(due) =
-            queue.first_due(!self.defer_leases).filter(|_| !self.jobs.tasks.has(Task::Due(number)))
+        if let Some(due) = queue.first_due(!self.defer_leases).filter(|_| !self.tasks.has(Task::Due(number)))
         {
             queue.next_wake = Some(due);
             self.wakes.insert((due, number));
@@ -453,7 +454,7 @@ impl Core {
             left,
             retirement,
             self.uploads.next_due(),
-            self.jobs.next_due(),
+            self.jobs.next_due(&self.tasks),
             self.alerts.next_due(),
         ]
         .into_iter()
@@ -474,7 +475,7 @@ impl Core {
             at_once,
             sweep,
             self.uploads.next_due(),
-            self.jobs.next_due_when_closed(),
+            self.jobs.next_due_when_closed(&self.tasks),
             self.alerts.next_due(),
         ]
         .into_iter()

@@ -69,7 +69,6 @@ impl Worker {
 
 /// A request about workers.
 #[derive(Clone, PartialEq, Eq, Debug)]
-#[non_exhaustive]
 pub enum WorkerCommand {
     /// Releases the jobs of a worker's fetches with these numbers, and refuses those fetches if they arrive later.
     Abandon(WorkerId, Vec<u64>),
@@ -109,7 +108,6 @@ pub struct WatchedQueue {
 
 /// The result of a [`WorkerCommand`].
 #[derive(Clone, PartialEq, Eq, Debug)]
-#[non_exhaustive]
 pub enum WorkerOutcome {
     /// The number of jobs that were released.
     Abandoned(u64),

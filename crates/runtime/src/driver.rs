@@ -20,14 +20,15 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 
 use crossbeam_channel::Sender;
+use millpond_rules::Command;
 use millpond_rules::alert::AlertDispatch;
 use millpond_store::{StoreError, StoreErrorKind, StoreFactory};
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 use tokio::sync::oneshot;
 
 use crate::clock::{Clock, TrustedClock};
-use crate::environment::{PushNotice, Request};
-use crate::{EngineError, EngineSettings};
+use crate::environment::{PushNotice, command_bytes};
+use crate::{Answer, EngineError, EngineSettings};
 pub use backup::BackupProgress;
 use catalogue::Catalogue;
 use counters::Counters;
@@ -36,7 +37,7 @@ pub(crate) use open::finished;
 use pools::{Pools, WriteJob};
 pub(crate) use pools::{ReadJob, ReadWork};
 use slot::Mail;
-pub(crate) use slot::{Response, Slot};
+pub(crate) use slot::Slot;
 use survey::ClosedSurveys;
 pub use survey::{Conditions, Survey, SurveyPage};
 use timer::Timer;
@@ -110,10 +111,10 @@ impl Shared {
     pub(crate) async fn submit(
         self: &Arc<Self>,
         environment: &str,
-        request: Request,
-    ) -> Result<Response, EngineError> {
+        command: Arc<Command>,
+    ) -> Result<Answer, EngineError> {
         let slot = self.serving_slot(environment).await?;
-        let (pending, waiting) = self.enqueue(&slot, request)?;
+        let (pending, waiting) = self.enqueue(&slot, command)?;
         slot.poke(waiting);
         pending.response().await
     }
@@ -122,9 +123,9 @@ impl Shared {
     pub(crate) async fn submit_both(
         self: &Arc<Self>,
         environment: &str,
-        first: Request,
-        second: Request,
-    ) -> Result<(Response, Result<Response, EngineError>), EngineError> {
+        first: Arc<Command>,
+        second: Arc<Command>,
+    ) -> Result<(Answer, Result<Answer, EngineError>), EngineError> {
         let slot = self.serving_slot(environment).await?;
         let (first, waiting) = self.enqueue(&slot, first)?;
         let second = self.enqueue(&slot, second);
@@ -150,11 +151,11 @@ impl Shared {
     fn enqueue<'a>(
         &self,
         slot: &'a Arc<Slot>,
-        request: Request,
+        command: Arc<Command>,
     ) -> Result<(Pending<'a>, usize), EngineError> {
         let (sender, receiver) = oneshot::channel();
-        let bytes = request.bytes();
-        let taken = slot.push(Mail { request, sender, bytes }, &self.settings);
+        let bytes = command_bytes(&command);
+        let taken = slot.push(Mail { command, sender, bytes }, &self.settings);
         let (ticket, waiting) = taken.inspect_err(|error| self.counters.refused(error))?;
         Ok((Pending { slot, ticket: Some(ticket), receiver }, waiting))
     }
@@ -279,11 +280,11 @@ fn not_owned() -> EngineError {
 struct Pending<'a> {
     slot: &'a Arc<Slot>,
     ticket: Option<u64>,
-    receiver: oneshot::Receiver<Result<Response, EngineError>>,
+    receiver: oneshot::Receiver<Result<Answer, EngineError>>,
 }
 
 impl Pending<'_> {
-    async fn response(mut self) -> Result<Response, EngineError> {
+    async fn response(mut self) -> Result<Answer, EngineError> {
         let response = (&mut self.receiver).await;
         self.ticket = None;
         response.unwrap_or(Err(EngineError::ShuttingDown))

@@ -12,9 +12,9 @@ mod failure;
 mod intake;
 mod jobs;
 mod reads;
-mod request;
 mod responses;
 mod rounds;
+mod size;
 mod stalls;
 
 use std::collections::{BTreeMap, VecDeque};
@@ -28,8 +28,8 @@ use millpond_rules::record::Record;
 use millpond_rules::row::MessageContent;
 use millpond_rules::time::Timestamp;
 use millpond_rules::{
-    ChangeSet, ClockJump, Command, Core, CoreSettings, EventCommand, EventOutcome, JobOutcome, OpenState,
-    Page, QueueReading, RowKey, Scan, ScanTicket, planted,
+    ChangeSet, ClockJump, Command, Core, CoreSettings, OpenState, Page, QueueReading, RowKey, Scan,
+    ScanTicket, planted,
 };
 use millpond_store::{Lineage, Opened};
 
@@ -37,9 +37,9 @@ use crate::contents::Contents;
 pub use failure::{Doubt, Leftovers};
 use intake::Intake;
 use reads::{ContentRead, OpenRead};
-pub(crate) use request::Request;
 pub use responses::EnvironmentAnswer;
 use responses::Held;
+pub(crate) use size::command_bytes;
 
 /// Batching and memory limits for each environment.
 #[derive(Clone, Copy, Debug)]
@@ -77,8 +77,6 @@ impl Default for EnvironmentSettings {
 const BUSY_AFTER_MAIL: Duration = Duration::from_millis(50);
 /// While busy, only every Nth round applies a page of a sweep.
 const SWEEP_EVERY_ROUNDS: u64 = 4;
-/// A command that still needs rows after this many reads goes first in the next round.
-const READ_ROUNDS_MAX: u8 = 3;
 
 /// A durable change that affects push delivery.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -110,25 +108,18 @@ pub enum Action {
     External(ReadId, usize),
     /// Return a durable response to the caller.
     Answer(Ticket, EnvironmentAnswer),
-    /// Return the durable outcome of an event command to the caller.
-    EventAnswer(Ticket, EventOutcome),
-    /// Return the durable outcome of a job command to the caller. A job that was deleted or replaced before its
-    /// message could be read has no content.
-    JobAnswer(Ticket, JobOutcome),
     /// Notify push delivery of a change.
     Push(PushNotice),
     /// Try to deliver an alert. Result: [`millpond_rules::alert::AlertCommand::Report`].
     Alert(AlertDispatch),
 }
 
-/// A command that waits to be applied.
+/// A command that has not finished.
 #[derive(Debug)]
 pub(crate) struct Mail {
     /// `None` if it needs no response.
     pub(crate) ticket: Option<Ticket>,
-    pub(crate) request: Request,
-    /// How many times it has been deferred to read rows.
-    pub(crate) rounds: u8,
+    pub(crate) command: Arc<Command>,
     /// When it was first deferred for an intake read.
     deferred_since: Option<Timestamp>,
     /// The part of a long poll's wait that was spent before that, and is not repeated.
@@ -136,27 +127,24 @@ pub(crate) struct Mail {
 }
 
 impl Mail {
-    pub(crate) fn new(ticket: Option<Ticket>, request: impl Into<Request>) -> Self {
-        Self { ticket, request: request.into(), rounds: 0, deferred_since: None, waited: Duration::ZERO }
+    pub(crate) fn new(ticket: Option<Ticket>, command: impl Into<Arc<Command>>) -> Self {
+        Self { ticket, command: command.into(), deferred_since: None, waited: Duration::ZERO }
     }
 
     /// Returns whether this is a waiting request of the departed caller `by`, and so can be dropped. Other
     /// commands run to completion, because their bytes count against the mailbox until then.
     pub(crate) fn is_abandoned(&self, by: Ticket) -> bool {
-        let waits = matches!(
-            self.request.command(),
-            Some(Command::BeginUpload(_) | Command::Browse(_) | Command::Lease(_))
-        );
-        let fetches = matches!(&self.request, Request::Job(command) if command.waits());
-        (waits || fetches) && self.ticket == Some(by)
+        self.command.waits() && self.ticket == Some(by)
     }
 
     /// Restores the command as it was submitted, for a reopened environment that does not know how long it waited.
     fn as_submitted(mut self) -> Self {
-        if let Request::Queue(Command::Lease(lease)) = &mut self.request {
+        if !self.waited.is_zero()
+            && let Command::Lease(lease) = Arc::make_mut(&mut self.command)
+        {
             lease.wait += self.waited;
         }
-        Self::new(self.ticket, self.request)
+        Self::new(self.ticket, self.command)
     }
 }
 
@@ -167,7 +155,6 @@ struct InFlight {
     /// The number of commands in its round.
     commands: usize,
     responses: Vec<Held>,
-    event_answers: Vec<(Ticket, EventOutcome)>,
     /// The pushes and alerts that wait for this commit.
     notices: Vec<Action>,
 }
@@ -180,12 +167,10 @@ pub struct Environment {
     mailbox: VecDeque<Mail>,
     /// Upload chunks. They are queued separately so that they do not delay other commands.
     chunks: VecDeque<Mail>,
-    /// Commands that wait for rows, by read.
-    parked: BTreeMap<ReadId, Vec<Mail>>,
-    /// Requests that wait in the core for messages, browse pages or an upload slot.
-    waiters: BTreeMap<WaiterId, Mail>,
-    /// Job commands that the core has not finished.
-    job_calls: BTreeMap<Ticket, Mail>,
+    /// Commands that the core has not finished: they wait for rows, messages, browse pages or an upload slot.
+    calls: BTreeMap<WaiterId, Mail>,
+    /// The ID of the last command that needs no response. These count down, away from tickets.
+    last_notice: u64,
     commits: VecDeque<InFlight>,
     durable: CommitSequence,
     reads: BTreeMap<ReadId, OpenRead>,
@@ -193,8 +178,6 @@ pub struct Environment {
     content_reads: BTreeMap<ReadId, ContentRead>,
     /// The round's push notices and alerts.
     notices: Vec<Action>,
-    /// The outcomes of the round's event commands.
-    event_answers: Vec<(Ticket, EventOutcome)>,
     pages: VecDeque<(ReadId, ScanTicket, Page)>,
     sweep_pages: VecDeque<(ReadId, ScanTicket, Page)>,
     intake: Intake,
@@ -241,16 +224,14 @@ impl Environment {
             core,
             mailbox: VecDeque::new(),
             chunks: VecDeque::new(),
-            parked: BTreeMap::new(),
-            waiters: BTreeMap::new(),
-            job_calls: BTreeMap::new(),
+            calls: BTreeMap::new(),
+            last_notice: u64::MAX,
             commits: VecDeque::new(),
             durable: opened.commit,
             reads: BTreeMap::new(),
             next_read: 0,
             content_reads: BTreeMap::new(),
             notices: Vec::new(),
-            event_answers: Vec::new(),
             pages: VecDeque::new(),
             sweep_pages: VecDeque::new(),
             intake: Intake::unread(now),
@@ -272,19 +253,14 @@ impl Environment {
     }
 
     /// Queues a command. Its response is emitted as an [`Action::Answer`] with the same ticket.
-    pub fn submit(&mut self, ticket: Ticket, command: Command) {
-        self.submit_request(ticket, command.into());
-    }
-
-    /// Queues an event command. Its outcome is emitted as an [`Action::EventAnswer`] with the same ticket.
-    pub fn submit_event(&mut self, ticket: Ticket, command: EventCommand) {
-        self.submit_request(ticket, command.into());
-    }
-
-    pub(crate) fn submit_request(&mut self, ticket: Ticket, request: Request) {
-        let is_chunk = matches!(request.command(), Some(Command::AppendUpload(_)));
-        let line = if is_chunk { &mut self.chunks } else { &mut self.mailbox };
-        line.push_back(Mail::new(Some(ticket), request));
+    pub fn submit(&mut self, ticket: Ticket, command: impl Into<Arc<Command>>) {
+        let mail = Mail::new(Some(ticket), command);
+        let line = if matches!(*mail.command, Command::AppendUpload(_)) {
+            &mut self.chunks
+        } else {
+            &mut self.mailbox
+        };
+        line.push_back(mail);
     }
 
     /// Queues a command that needs no response.
@@ -358,7 +334,7 @@ impl Environment {
             return usize::MAX;
         }
         let worth = self.commits.back().map_or(1, |last| last.commands.max(1));
-        worth.saturating_sub(self.mailbox.len() + self.chunks.len())
+        worth.saturating_sub(self.mailbox.len() + self.chunks.len() + self.core.resumed_commands())
     }
 
     /// Returns whether all accepted commands are applied and durable.
@@ -369,8 +345,7 @@ impl Environment {
 
     pub(crate) fn has_applied_all(&self) -> bool {
         let mail = !self.mailbox.is_empty() || !self.chunks.is_empty() || !self.held_back.is_empty();
-        let applied = !mail && self.parked.is_empty() && !self.core.has_job_requests();
-        applied && self.intake.nobody_waits()
+        !mail && !self.core.has_unfinished_commands() && self.intake.nobody_waits()
     }
 
     /// Returns whether the environment is quiet and has no uploads, chunked downloads or jobs in progress. Opening it
@@ -384,11 +359,7 @@ impl Environment {
     #[must_use]
     pub fn is_quiet(&self) -> bool {
         let reads = !self.reads.is_empty() || !self.content_reads.is_empty();
-        self.is_settled()
-            && self.waiters.is_empty()
-            && self.job_calls.is_empty()
-            && !reads
-            && self.intake.is_quiet()
+        self.is_settled() && self.calls.is_empty() && !reads && self.intake.is_quiet()
     }
 
     /// Returns the core for inspection.
@@ -399,8 +370,8 @@ impl Environment {
 
     /// Iterates over requests that are waiting on other clients, such as long polls. Browses are excluded.
     pub fn waiting(&self) -> impl Iterator<Item = (Ticket, &Command)> + '_ {
-        let waiting = self.waiters.values().filter_map(|mail| mail.ticket.zip(mail.request.command()));
-        waiting.filter(|(_, command)| !matches!(command, Command::Browse(_)))
+        let waiting = self.calls.values().filter_map(|mail| Some((mail.ticket?, &*mail.command)));
+        waiting.filter(|(_, command)| command.waits() && !matches!(command, Command::Browse(_)))
     }
 
     /// Returns the last durable commit.
@@ -445,7 +416,6 @@ impl Environment {
         self.settle();
         self.begin_claim_reads(actions);
         self.release(done.responses, actions);
-        actions.extend(done.event_answers.into_iter().map(event_answer));
         actions.extend(done.notices);
     }
 
@@ -459,29 +429,5 @@ impl Environment {
 
     pub(crate) fn content_of(&self, sequence: Sequence) -> Option<&Arc<MessageContent>> {
         self.contents.get(sequence)
-    }
-}
-
-fn event_answer((ticket, outcome): (Ticket, EventOutcome)) -> Action {
-    Action::EventAnswer(ticket, outcome)
-}
-
-/// The nominal size of a moved or replayed message, which limits a round to a few pages of them.
-const MOVED_BYTES: usize = 1_024;
-
-/// Returns a command's size as counted against `mailbox_bytes` and `batch_bytes`.
-#[must_use]
-pub fn command_bytes(command: &Command) -> usize {
-    let sent = |send: &millpond_rules::command::Send| {
-        send.messages.iter().map(|message| message.content.held_bytes()).sum::<usize>()
-    };
-    match command {
-        Command::AppendUpload(append) => append.data.len(),
-        Command::MoveMessages(moves) => moves.messages.len() * MOVED_BYTES,
-        Command::Revive(revive) => revive.messages.len() * MOVED_BYTES,
-        Command::Once(once) => command_bytes(&once.command),
-        Command::Send(send) => sent(send),
-        Command::Settle(settle) => settle.sends.iter().map(sent).sum(),
-        _ => 0,
     }
 }

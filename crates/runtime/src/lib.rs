@@ -1,7 +1,7 @@
-//! Millpond's embeddable engine. It opens environments, applies commands in batches (group commit) and
+//! The runtime opens environments, applies commands in batches (group commit) and
 //! returns each outcome once it is durable.
 //!
-//! Start with [`Engine`]; `examples/embed.rs` is a complete program. Internally, [`environment::Environment`]
+//! Start with [`Engine`]. Internally, [`environment::Environment`]
 //! is a state machine without threads or clocks, and `driver.rs` runs it on thread pools.
 //!
 //! Invariant: a response is released only after every earlier change in its environment is durable.
@@ -9,6 +9,7 @@
 #![warn(missing_docs)]
 #![cfg_attr(not(test), warn(clippy::unwrap_used, clippy::panic, clippy::indexing_slicing))]
 
+mod answer;
 mod bulk;
 pub mod clock;
 mod commit;
@@ -17,7 +18,6 @@ mod driver;
 pub mod environment;
 mod error;
 pub mod histogram;
-mod jobs;
 mod receipt;
 mod reset_clock;
 mod settings;
@@ -27,82 +27,34 @@ use std::sync::Arc;
 
 use millpond_rules::alert::AlertDispatch;
 use millpond_rules::command::Idempotency;
-use millpond_rules::evidence::NackErrors;
-use millpond_rules::row::MessageContent;
 use millpond_rules::time::Timestamp;
-use millpond_rules::{Command, EventCommand, EventOutcome, Outcome, QueueReading, Rejection};
+use millpond_rules::{Command, QueueReading, Rejection};
 use millpond_store::{AccessKey, BackedUp, StoreFactory};
 use tokio::sync::mpsc::UnboundedReceiver;
 
+pub use answer::Answer;
 pub use bulk::{BulkDone, BulkStep, BulkWalk, Which};
 use clock::{Clock, SystemClock};
 pub use commit::{CommitFailure, commit};
+use driver::Shared;
 pub use driver::{
     BackupProgress, Conditions, EngineMetrics, EngineStats, ExternalRefused, Failures, Survey, SurveyPage,
 };
-use driver::{Response, Shared};
 pub use environment::PushNotice;
-use environment::Request;
 pub use error::EngineError;
-pub use jobs::JobAnswer;
 pub use receipt::{Pin, Receipt};
 pub use reset_clock::reset_clock;
 pub use settings::EngineSettings;
+
+/// The target of this crate's log lines, which users name in filters.
+const LOG_TARGET: &str = "millpond_engine";
+/// The maximum number of reads of a page of jobs while updates keep replacing their messages.
+const READS_MAX: usize = 8;
 
 /// A handle to a running engine. Clones are cheap and share the same engine.
 #[derive(Clone)]
 pub struct Engine {
     shared: Arc<Shared>,
-}
-
-/// The durable response to a command.
-#[derive(Debug)]
-pub struct Answer {
-    /// The command's outcome.
-    pub outcome: Outcome,
-    /// The contents of the messages in `outcome`, in the same order. For a single-message read, empty if the
-    /// message has just been deleted.
-    pub contents: Vec<Arc<MessageContent>>,
-    /// A guard for new leases or a new upload. Dropping it without calling [`Receipt::delivered`] revokes the
-    /// leases or cancels the upload.
-    pub receipt: Option<Receipt>,
-    /// A reader for a chunked payload.
-    pub pin: Option<Pin>,
-}
-
-impl Answer {
-    /// Returns an empty lease response.
-    pub(crate) fn nothing() -> Self {
-        Self { outcome: Outcome::Leased(Vec::new()), contents: Vec::new(), receipt: None, pin: None }
-    }
-
-    /// Keeps the leading leased messages that fit in `most` bytes, and at least one. Chunked payloads do not
-    /// count. The rest return to the queue without counting as a delivery.
-    ///
-    /// All contents have already been loaded, so this does not bound peak memory: 100 messages of 256 KiB
-    /// briefly take 25 MiB.
-    pub fn keep_bytes(&mut self, most: usize) {
-        let mut bytes = 0usize;
-        let fits = self.contents.iter().take_while(|content| {
-            bytes = bytes.saturating_add(content.held_bytes());
-            bytes <= most
-        });
-        let keep = fits.count().max(1);
-        self.keep(keep);
-    }
-
-    /// Keeps the first `count` leased messages. The rest return to the queue without counting as a delivery.
-    pub fn keep(&mut self, count: usize) {
-        let Outcome::Leased(grants) = &mut self.outcome else { return };
-        if count >= grants.len() {
-            return;
-        }
-        let rest = grants.split_off(count);
-        self.contents.truncate(count);
-        if let Some(receipt) = &mut self.receipt {
-            receipt.give_back(rest.iter().map(millpond_rules::outcome::Grant::lease).collect());
-        }
-    }
 }
 
 impl Engine {
@@ -132,35 +84,18 @@ impl Engine {
     /// # Errors
     /// See [`EngineError`]. A command that breaks a queue rule returns `Ok` with [`Outcome::Rejected`].
     pub async fn submit(&self, environment: &str, command: Command) -> Result<Answer, EngineError> {
-        self.submit_reporting(environment, command, Vec::new()).await
-    }
-
-    /// As [`Engine::submit`], and records `errors` in the histories of the messages that the command nacks.
-    ///
-    /// # Errors
-    /// As [`Engine::submit`].
-    pub async fn submit_reporting(
-        &self,
-        environment: &str,
-        command: Command,
-        errors: NackErrors,
-    ) -> Result<Answer, EngineError> {
-        let settles = match &command {
-            Command::Once(once) => matches!(*once.command, Command::Settle(_)),
-            command => matches!(command, Command::Settle(_)),
-        };
-        let request = if settles && !errors.is_empty() {
-            Request::Reporting(Box::new(command), errors)
-        } else {
-            command.into()
-        };
-        match self.shared.submit(environment, request).await? {
-            Response::Queue(answer) => Ok(answer),
-            _ => unreachable!("a response has the family of its request"),
+        let command = Arc::new(command);
+        for _ in 0..READS_MAX {
+            let answer = self.shared.submit(environment, Arc::clone(&command)).await?;
+            if answer.outcome.jobs().iter().all(|job| job.content.is_some()) {
+                return Ok(answer);
+            }
         }
+        Err(EngineError::Unavailable("the jobs kept changing while they were read".to_owned()))
     }
 
-    /// Applies two commands in order, normally in one commit. They are not atomic: each has its own outcome.
+    /// Applies two commands in order, normally in one commit. They are not atomic: each has its own outcome, and a
+    /// fetch can be served first.
     ///
     /// # Errors
     /// As [`Engine::submit`]. The outer error is that of the first command.
@@ -170,27 +105,7 @@ impl Engine {
         first: Command,
         second: Command,
     ) -> Result<(Answer, Result<Answer, EngineError>), EngineError> {
-        let answer = |response| match response {
-            Response::Queue(answer) => answer,
-            _ => unreachable!("a response has the family of its request"),
-        };
-        let (first, second) = self.shared.submit_both(environment, first.into(), second.into()).await?;
-        Ok((answer(first), second.map(answer)))
-    }
-
-    /// Applies a command about events or subscriptions, and waits until the outcome is durable.
-    ///
-    /// # Errors
-    /// As [`Engine::submit`]. A command that breaks a rule returns `Ok` with [`EventOutcome::Rejected`].
-    pub async fn submit_event(
-        &self,
-        environment: &str,
-        command: EventCommand,
-    ) -> Result<EventOutcome, EngineError> {
-        match self.shared.submit(environment, command.into()).await? {
-            Response::Event(outcome) => Ok(outcome),
-            _ => unreachable!("a response has the family of its request"),
-        }
+        self.shared.submit_both(environment, first.into(), second.into()).await
     }
 
     /// Makes the selected messages in a queue's dead-letter set ready again. Messages dead-lettered after the

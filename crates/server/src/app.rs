@@ -7,14 +7,10 @@ use axum::Router;
 use millpond_api::ErrorCode;
 use millpond_api::limits::BINARY_BODY_BYTES_MAX;
 use millpond_api::name::EnvironmentName;
-use millpond_rules::command::Idempotency;
-use millpond_rules::evidence::{EvidenceCommand, EvidenceOutcome};
-use millpond_rules::{Command, EventCommand, EventOutcome, Outcome};
-use millpond_runtime::{Answer, Engine};
+use millpond_runtime::Engine;
 use millpond_store::Servers;
 
 use crate::access::AccessControl;
-use crate::auto_create::CommandWithErrors;
 use crate::backups::{BackupRetention, Backups};
 use crate::bodies::Bodies;
 use crate::connections::Connections;
@@ -28,7 +24,7 @@ use crate::metrics::Metrics;
 use crate::peers::Peers;
 use crate::pushes::Pushes;
 use crate::reads::Reads;
-use crate::request::{Observer, Phases};
+use crate::request::Observer;
 use crate::responses::ResponseBudget;
 use crate::runtime_cache::RuntimeCache;
 use crate::shutdown::ShutdownWatch;
@@ -198,73 +194,6 @@ impl App {
     /// Returns the default environment and those of Vercel regions.
     pub(crate) fn configured_environments(&self) -> impl Iterator<Item = &Arc<Environment>> {
         std::iter::once(&self.default_environment).chain(self.vercel_regions.values())
-    }
-
-    /// Submits an event command. Returns its outcome and whether that was replayed for an idempotency key.
-    pub(crate) async fn submit_event(
-        &self,
-        environment: &Environment,
-        command: EventCommand,
-    ) -> Result<(EventOutcome, bool), ApiError> {
-        match Phases::engine(self.engine.submit_event(&environment.text, command)).await? {
-            EventOutcome::Rejected(rejection) => Err(rejection.into()),
-            EventOutcome::Repeated(first) => Ok((*first, true)),
-            outcome => Ok((outcome, false)),
-        }
-    }
-
-    /// Applies a job command. A rejection is an error here.
-    pub(crate) async fn submit_job(
-        &self,
-        environment: &Environment,
-        command: millpond_rules::JobCommand,
-    ) -> Result<millpond_runtime::JobAnswer, ApiError> {
-        let answer = Phases::engine(self.engine.submit_job(&environment.text, command)).await?;
-        if let millpond_rules::JobOutcome::Rejected(rejection) = answer.outcome {
-            return Err(rejection.into());
-        }
-        Ok(answer)
-    }
-
-    /// Applies an evidence command. A rejection is an error here.
-    pub(crate) async fn submit_evidence(
-        &self,
-        environment: &Environment,
-        command: EvidenceCommand,
-    ) -> Result<EvidenceOutcome, ApiError> {
-        match self.submit_job(environment, millpond_rules::JobCommand::Evidence(command)).await?.outcome {
-            millpond_rules::JobOutcome::Evidence(outcome) => Ok(outcome),
-            other => Err(crate::handlers::unexpected(&other)),
-        }
-    }
-
-    /// Applies a command. A rejection is an error here.
-    pub(crate) async fn submit(
-        &self,
-        environment: &Environment,
-        command: Command,
-    ) -> Result<Answer, ApiError> {
-        self.submit_creating(environment, &[], command).await
-    }
-
-    /// Applies a command, and returns a rejection as an ordinary outcome.
-    pub(crate) async fn ask(
-        &self,
-        environment: &Environment,
-        command: impl Into<CommandWithErrors>,
-    ) -> Result<Answer, ApiError> {
-        let CommandWithErrors(command, errors) = command.into();
-        Ok(Phases::engine(self.engine.submit_reporting(&environment.text, command, errors)).await?)
-    }
-
-    /// Applies a command, at most once per idempotency key. Returns its outcome and whether that was replayed.
-    pub(crate) async fn submit_once(
-        &self,
-        environment: &Environment,
-        key: Option<Idempotency>,
-        command: Command,
-    ) -> Result<(Outcome, bool), ApiError> {
-        self.submit_once_creating(environment, &[], key, command).await
     }
 }
 

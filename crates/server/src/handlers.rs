@@ -71,11 +71,6 @@ async fn read_unkeyed(app: &App, parts: &Parts, body: Body) -> Result<Bytes, Api
     extract::json_body(app, &parts.headers, body, BODY_BYTES_MAX).await
 }
 
-/// Returns the internal error for an outcome that the command should never produce.
-pub(crate) fn unexpected(outcome: &impl std::fmt::Debug) -> ApiError {
-    ApiError::internal(format!("unexpected outcome {outcome:?}"))
-}
-
 /// Cuts a sorted list to the page that the request asks for, and returns the token of the next page.
 fn paginate<T>(uri: &axum::http::Uri, items: &mut Vec<T>, id: fn(&T) -> &str) -> Result<String, ApiError> {
     let query = Query::of(uri, &["page_size", "page_token"])?;

@@ -13,8 +13,8 @@ use millpond_rules::command::{AppendUpload, BeginUpload, CreateQueue, FinishUplo
 use millpond_rules::id::UploadId;
 use millpond_rules::limits::{CHUNK_BYTES, WAIT_MAX};
 use millpond_rules::outcome::Sent;
+use millpond_rules::requests::{self, Request};
 use millpond_rules::row::{Data, DataKind, MessageContent};
-use millpond_rules::{Command, Outcome};
 use millpond_runtime::Answer;
 
 use crate::app::App;
@@ -22,7 +22,6 @@ use crate::bodies::Share;
 use crate::convert::message::{content_of, new_message};
 use crate::error::ApiError;
 use crate::extract::{self, Environment};
-use crate::handlers::unexpected;
 use crate::idempotency::{CallDigest, Key};
 use crate::pieces::Pieces;
 use crate::request::Phases;
@@ -43,15 +42,8 @@ pub(crate) struct Draft<'a> {
 }
 
 impl Draft<'_> {
-    async fn submit(&self, app: &App, command: Command) -> Result<Answer, ApiError> {
-        app.submit_creating(self.environment, &self.create_if_missing, command).await
-    }
-
-    async fn sent(&self, app: &App, command: Command) -> Result<Sent, ApiError> {
-        match self.submit(app, command).await?.outcome {
-            Outcome::Sent(sent) => Ok(sent),
-            other => Err(unexpected(&other)),
-        }
+    async fn submit<T>(&self, app: &App, request: Request<T>) -> Result<Answer<T>, ApiError> {
+        app.submit_creating(self.environment, &self.create_if_missing, request).await
     }
 
     async fn send_whole(mut self, app: &App, data: Vec<u8>) -> Result<Sent, ApiError> {
@@ -59,7 +51,10 @@ impl Draft<'_> {
         let event = std::mem::replace(&mut self.event, Event { attributes: Vec::new(), data: None });
         let messages = vec![new_message(content_of(event), self.options)];
         let idempotency = self.take_key();
-        self.sent(app, Command::Send(Send { queue: self.queue.clone(), messages, idempotency })).await
+        Ok(self
+            .submit(app, requests::send(Send { queue: self.queue.clone(), messages, idempotency }))
+            .await?
+            .outcome)
     }
 
     fn take_key(&mut self) -> Option<millpond_rules::command::Idempotency> {
@@ -132,7 +127,7 @@ impl Upload<'_> {
 
     /// Stores the chunks in `read` and the rest of the body, then creates the message.
     async fn run(mut self, read: Vec<Arc<[u8]>>) -> Result<Sent, ApiError> {
-        let begin = Command::BeginUpload(BeginUpload {
+        let begin = requests::begin_upload(BeginUpload {
             queue: self.draft.queue.clone(),
             message: self.message.clone(),
             key: self.draft.key.text().map(Into::into),
@@ -142,8 +137,8 @@ impl Upload<'_> {
         });
         Phases::may_wait(WAIT_MAX);
         // If the upload is abandoned, dropping the receipt makes the engine remove its chunks.
-        let Answer { outcome, receipt, .. } = self.draft.submit(self.app, begin).await?;
-        let Outcome::UploadBegun(upload) = outcome else { return Err(unexpected(&outcome)) };
+        let Answer { outcome: upload, receipt, .. } = self.draft.submit(self.app, begin).await?;
+
         match upload {
             Some(upload) => self.store(upload, read).await?,
             None => while next(self.app, &mut self.pieces, None).await?.is_some() {},
@@ -156,7 +151,7 @@ impl Upload<'_> {
         draft.digest = pieces.digest;
         let idempotency = draft.take_key();
         let send = Send { queue: draft.queue.clone(), messages: vec![message], idempotency };
-        let sent = draft.sent(app, Command::FinishUpload(FinishUpload { upload, send })).await?;
+        let sent = draft.submit(app, requests::finish_upload(FinishUpload { upload, send })).await?.outcome;
         if let Some(receipt) = receipt {
             receipt.delivered();
         }
@@ -170,12 +165,7 @@ impl Upload<'_> {
         let mut append = |data: Arc<[u8]>| {
             let append = AppendUpload { upload, number, data };
             number += 1;
-            async move {
-                match app.submit(environment, Command::AppendUpload(append)).await?.outcome {
-                    Outcome::Done => Ok(()),
-                    other => Err(unexpected(&other)),
-                }
-            }
+            async move { app.submit(environment, requests::append_upload(append)).await.map(drop) }
         };
         for data in read {
             append(data).await?;

@@ -23,7 +23,6 @@
 
 mod access;
 mod app;
-mod auto_create;
 mod backups;
 mod bodies;
 mod client;
@@ -58,6 +57,7 @@ mod runtime_cache;
 mod serve;
 mod shutdown;
 mod stream;
+mod submit;
 mod sylphx;
 pub mod text;
 mod tls;

@@ -29,10 +29,10 @@ use millpond_api::vercel::path::Names;
 use millpond_rules::command::{CreateQueue, Start};
 
 use crate::app::App;
-use crate::auto_create::create_command;
 use crate::delivery::Deliveries;
 use crate::extract::{Environment, Target};
 use crate::router::Parameters;
+use crate::submit::create_command;
 
 pub(crate) use credential::PushToken;
 pub(crate) use refusal::{Refusal, Refused};

@@ -180,11 +180,12 @@ fn sixteen_bytes(row: &Row, column: usize) -> Read<u128> {
 /// Decodes a delivery from [`delivery_columns`].
 pub(crate) fn delivery(row: &Row) -> Read<DeliveryRow> {
     let priority: i64 = get(row, 3)?;
+    let state = known(2, state_of(get::<i16>(row, 2)?.into()))?;
     let dead_letter = match get::<Option<i64>>(row, 16)? {
         None => None,
         Some(at) => Some(Box::new(DeadLetter {
             at: Timestamp::from_millis(at),
-            reason: known(17, dead_reason_of(get::<i16>(row, 17)?.into()))?,
+            reason: known(17, dead_reason_of(get::<i16>(row, 17)?.into(), state))?,
             queue: text(row, 18)?,
         })),
     };
@@ -199,7 +200,7 @@ pub(crate) fn delivery(row: &Row) -> Read<DeliveryRow> {
         sent_at: time(row, 14)?,
         size_bytes: unsigned(row, 19)?,
         entered: sequence(row, 15)?,
-        state: known(2, state_of(get::<i16>(row, 2)?.into()))?,
+        state,
         priority: known(3, priority.checked_neg().and_then(|priority| i32::try_from(priority).ok()))?,
         retried: get(row, 4)?,
         order_at: time(row, 5)?,

@@ -44,11 +44,12 @@ pub(crate) const QUEUE_COLUMN_COUNT: usize = 37;
 /// Decodes a delivery from [`DELIVERY_COLUMNS`].
 pub(crate) fn delivery(row: &Row<'_>) -> Result<DeliveryRow, Error> {
     let priority: i64 = row.get(3)?;
+    let state = known(2, state_of(row.get(2)?))?;
     let dead_letter = match row.get(16)? {
         None => None,
         Some(at) => Some(Box::new(DeadLetter {
             at: Timestamp::from_millis(at),
-            reason: known(17, dead_reason_of(row.get(17)?))?,
+            reason: known(17, dead_reason_of(row.get(17)?, state))?,
             queue: row.get(18)?,
         })),
     };
@@ -63,7 +64,7 @@ pub(crate) fn delivery(row: &Row<'_>) -> Result<DeliveryRow, Error> {
         sent_at: time(row, 14)?,
         size_bytes: unsigned(row, 19)?,
         entered: sequence(row, 15)?,
-        state: known(2, state_of(row.get(2)?))?,
+        state,
         priority: known(3, priority.checked_neg().and_then(|priority| i32::try_from(priority).ok()))?,
         retried: row.get(4)?,
         order_at: time(row, 5)?,

@@ -20,11 +20,11 @@ mod workload;
 use std::collections::BTreeMap;
 
 use millpond_rules::app::{AppCommand, AppOutcome};
-use millpond_rules::{Command, JobOutcome};
+use millpond_rules::{Command, Outcome};
 use millpond_runtime::environment::{Action, Ticket};
 
 use crate::auditor::{Breach, Verdict};
-use crate::driver::{Backup, Driver, Request, Simulation};
+use crate::driver::{Backup, Driver, Simulation};
 use crate::invariants;
 use crate::random::Random;
 use alerts::Receiver;
@@ -105,12 +105,11 @@ impl Simulation for World {
             Action::Alert(dispatch) => self.receiver.dispatched(dispatch, &self.stored),
             Action::Answer(ticket, answer) => {
                 let call = self.driver.end_call(&mut self.calls, ticket, &answer.outcome)?;
-                self.check_queue_response(&call, &answer.outcome)
-            }
-            Action::JobAnswer(ticket, outcome) => {
-                let call = self.driver.end_call(&mut self.calls, ticket, &outcome)?;
-                self.check_app_response(&call, &outcome)?;
-                self.pass_to_host(&call, &outcome);
+                if !call.request.is_task() {
+                    return self.check_queue_response(&call, &answer.outcome);
+                }
+                self.check_app_response(&call, &answer.outcome)?;
+                self.pass_to_host(&call, &answer.outcome);
                 Ok(())
             }
             _ => Err(Breach(format!("unexpected {action:?}"))),
@@ -185,14 +184,14 @@ impl World {
         self.submit(request, None);
     }
 
-    fn submit(&mut self, request: Request, host: Option<usize>) {
+    fn submit(&mut self, request: Command, host: Option<usize>) {
         let ticket = self.driver.submit(request.clone());
         self.calls.insert(ticket, Call::new(request, host, &self.stored, self.driver.now()));
     }
 
     /// Gives a lease's response to its host, or loses it on the way.
-    fn pass_to_host(&mut self, call: &Call, outcome: &JobOutcome) {
-        let JobOutcome::App(AppOutcome::Leased(current, batch)) = outcome else { return };
+    fn pass_to_host(&mut self, call: &Call, outcome: &Outcome) {
+        let Outcome::App(AppOutcome::Leased(current, batch)) = outcome else { return };
         if let Some(host) = call.host {
             self.hosts.versions[host] = *current;
         }

@@ -166,6 +166,12 @@ fn name_of(outcome: &Outcome) -> &'static str {
         Outcome::UploadBegun(None) => "UploadBegun remembered",
         Outcome::UploadBegun(Some(_)) => "UploadBegun",
         Outcome::Waiting => "Waiting",
+        Outcome::Alert(_)
+        | Outcome::App(_)
+        | Outcome::Event(_)
+        | Outcome::Evidence(_)
+        | Outcome::Job(_)
+        | Outcome::Worker(_) => "of another simulation",
     }
 }
 /// A survey that needed a read.

@@ -16,7 +16,7 @@ use millpond_runtime::environment::{Action, Ticket};
 use millpond_store::checksum::{damaged_content, is_damaged};
 
 use crate::auditor::{Token, Verdict, demand, token_of};
-use crate::driver::{Driver, Request, Simulation};
+use crate::driver::{Driver, Simulation};
 use crate::invariants;
 use crate::redrive::{content_of, lease};
 
@@ -88,7 +88,7 @@ impl Simulation for World {
 impl World {
     /// Submits a command, and runs the server with the clock stopped until it is idle.
     fn call(&mut self, command: Command) -> Verdict {
-        self.calls.insert(self.driver.submit(Request::Queue(command.clone())), command);
+        self.calls.insert(self.driver.submit(command.clone()), command);
         self.run_until_idle()?;
         invariants::check(&self.driver.open.environment, &self.driver.dump()?, &self.driver.settings)
     }
@@ -124,7 +124,7 @@ impl World {
                 Command::Revive(Revive { queue: QUEUE.into(), messages, before: Tally::default() })
             }
         };
-        self.calls.insert(self.driver.submit(Request::Queue(command.clone())), command);
+        self.calls.insert(self.driver.submit(command.clone()), command);
         Ok(())
     }
 

@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use millpond_rules::id::CommitSequence;
 use millpond_rules::time::Timestamp;
-use millpond_rules::{Command, JobCommand, Stamp};
+use millpond_rules::{Command, Stamp};
 use millpond_runtime::CommitFailure;
 use millpond_runtime::environment::{Action, Doubt, EnvironmentSettings, Leftovers, Ticket};
 use millpond_store::{Lineage, MemoryDump, StoreErrorKind};
@@ -32,12 +32,6 @@ const STEPS_MAX: u64 = 20_000;
 
 /// How often each event of interest happened in a run.
 pub type EventCounts = BTreeMap<&'static str, u64>;
-
-#[derive(Clone, Debug)]
-pub(crate) enum Request {
-    Queue(Command),
-    Job(JobCommand),
-}
 
 /// The index of a backup on the driver's disk.
 pub(crate) struct Backup(usize);
@@ -130,14 +124,11 @@ impl Driver {
         *self.coverage.entry(event).or_default() += 1;
     }
 
-    pub(crate) fn submit(&mut self, request: Request) -> Ticket {
+    pub(crate) fn submit(&mut self, request: Command) -> Ticket {
         let ticket = self.next_ticket;
         self.next_ticket += 1;
         self.trace.note(|| format!("#{ticket} {request:?}"));
-        match request {
-            Request::Queue(command) => self.open.environment.submit(ticket, command),
-            Request::Job(command) => self.open.environment.submit_job(ticket, command),
-        }
+        self.open.environment.submit(ticket, request);
         ticket
     }
 

@@ -18,11 +18,11 @@ use millpond_rules::record::Record;
 use millpond_rules::row::{DeliveryRow, DeliveryState};
 use millpond_rules::spec::{AtLimit, AttemptLimit, Counted, QueueSpec};
 use millpond_rules::time::Timestamp;
-use millpond_rules::{Command, JobCommand, Outcome};
+use millpond_rules::{Command, Outcome};
 use millpond_runtime::environment::{Action, Ticket};
 
 use crate::auditor::{Breach, Verdict, demand};
-use crate::driver::{Driver, Request, Simulation};
+use crate::driver::{Driver, Simulation};
 use crate::invariants;
 use crate::redrive::{content_of, lease};
 
@@ -38,7 +38,7 @@ const STEPS_PER_ROUND: u64 = 120;
 
 pub(crate) struct World {
     driver: Driver,
-    calls: BTreeMap<Ticket, Request>,
+    calls: BTreeMap<Ticket, Command>,
     last_outcome: Option<Outcome>,
     leases: Vec<(Box<str>, LeaseRef)>,
     /// When the server last started. A crash can lose an attempt that was waiting for a read.
@@ -79,24 +79,18 @@ impl Simulation for World {
     }
 
     fn receive(&mut self, action: Action) -> Verdict {
-        match action {
-            Action::Answer(ticket, answer) => {
-                match (self.driver.end_call(&mut self.calls, ticket, &answer.outcome)?, &answer.outcome) {
-                    (Request::Queue(Command::Lease(Lease { queue, .. })), Outcome::Leased(grants)) => {
-                        self.leases.extend(grants.iter().map(|grant| (queue.clone(), grant.lease())));
-                    }
-                    (_, Outcome::Purged(1..)) => self.driver.note("purges"),
-                    (_, Outcome::Revived { revived, .. }) if !revived.is_empty() => {
-                        self.driver.note("replays")
-                    }
-                    _ => {}
+        if let Action::Answer(ticket, answer) = action {
+            match (self.driver.end_call(&mut self.calls, ticket, &answer.outcome)?, &answer.outcome) {
+                (Command::Lease(Lease { queue, .. }), Outcome::Leased(grants)) => {
+                    self.leases.extend(grants.iter().map(|grant| (queue.clone(), grant.lease())));
                 }
+                (_, Outcome::Purged(1..)) => self.driver.note("purges"),
+                (_, Outcome::Revived { revived, .. }) if !revived.is_empty() => self.driver.note("replays"),
+                _ => {}
+            }
+            if !matches!(answer.outcome, Outcome::Evidence(_)) {
                 self.last_outcome = Some(answer.outcome);
             }
-            Action::JobAnswer(ticket, outcome) => {
-                _ = self.driver.end_call(&mut self.calls, ticket, &outcome)?
-            }
-            _ => {}
         }
         Ok(())
     }
@@ -109,13 +103,13 @@ impl Simulation for World {
 }
 
 impl World {
-    fn submit(&mut self, request: Request) {
+    fn submit(&mut self, request: Command) {
         self.calls.insert(self.driver.submit(request.clone()), request);
     }
 
     /// Submits a command, runs the server with the clock stopped until it is idle, and returns the last outcome.
     fn call(&mut self, command: Command) -> Result<Option<Outcome>, Breach> {
-        self.submit(Request::Queue(command));
+        self.submit(command);
         self.run_until_idle()?;
         demand!(self.calls.is_empty(), "a request gets no response: {:?}", self.calls);
         invariants::check(&self.driver.open.environment, &self.driver.dump()?, &self.driver.settings)?;
@@ -146,12 +140,12 @@ impl World {
         Ok(())
     }
 
-    fn draw_request(&mut self, deliveries: Vec<DeliveryRow>) -> Request {
+    fn draw_request(&mut self, deliveries: Vec<DeliveryRow>) -> Command {
         let mut dead = deliveries;
         let random = &mut self.driver.streams.workload;
         dead.retain(|row| row.state == DeliveryState::Dead && random.chance(600));
         let reader = random.one_of(&[QUEUE, GROUP, GROUP, DROPPING]);
-        Request::Queue(match random.below(100) {
+        match random.below(100) {
             0..12 => {
                 let content = Arc::new(content_of(1));
                 let messages = vec![NewMessage { content, delay: None, priority: 0, time_to_live: None }];
@@ -171,7 +165,7 @@ impl World {
                 Command::Revive(Revive { queue: reader.into(), messages, before: Tally::default() })
             }
             22..26 => {
-                return Request::Job(JobCommand::Evidence(EvidenceCommand::Resolve(dead, Resolution::Retry)));
+                return Command::Evidence(EvidenceCommand::Resolve(dead, Resolution::Retry));
             }
             26..62 => {
                 let settlement = |(queue, lease)| {
@@ -183,7 +177,7 @@ impl World {
                 Command::Settle(Settle { settlements, sends: Vec::new(), require: Require::Fresh })
             }
             _ => lease(reader),
-        })
+        }
     }
 
     fn view(&mut self, name: &str) -> Result<QueueView, Breach> {

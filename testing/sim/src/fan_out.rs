@@ -9,8 +9,7 @@ mod model;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use millpond_rules::event::EventRejection;
-use millpond_rules::{Command, EventCommand, EventOutcome, Stamp};
+use millpond_rules::{Command, EventCommand, Outcome, Rejection, Stamp};
 use millpond_runtime::environment::{Action, EnvironmentSettings, Ticket};
 use millpond_store::{MemoryDisk, StoreErrorKind};
 
@@ -38,12 +37,6 @@ pub struct FanOutCoverage {
     pub interrupted: usize,
 }
 
-#[derive(Clone, Debug)]
-enum Request {
-    Queue(Command),
-    Event(EventCommand),
-}
-
 pub(crate) struct World {
     streams: Streams,
     clock: SimClock,
@@ -51,7 +44,7 @@ pub(crate) struct World {
     disk: MemoryDisk,
     next_fault: NextFault,
     open: Opening,
-    unanswered: BTreeMap<Ticket, Request>,
+    unanswered: BTreeMap<Ticket, Command>,
     next_ticket: Ticket,
     model: Model,
     coverage: FanOutCoverage,
@@ -100,18 +93,15 @@ impl World {
     }
 
     /// Submits requests and waits for all their responses.
-    fn call(&mut self, requests: Vec<Request>) -> Verdict {
+    fn call(&mut self, requests: Vec<Command>) -> Verdict {
         requests.into_iter().for_each(|request| self.submit(request));
         self.run_until(|world| world.unanswered.is_empty())?;
         invariants::check(&self.open.environment, &self.disk.dump(ENVIRONMENT), &self.settings)
     }
 
-    fn submit(&mut self, request: Request) {
+    fn submit(&mut self, request: Command) {
         self.next_ticket += 1;
-        match request.clone() {
-            Request::Queue(command) => self.open.environment.submit(self.next_ticket, command),
-            Request::Event(command) => self.open.environment.submit_event(self.next_ticket, command),
-        }
+        self.open.environment.submit(self.next_ticket, request.clone());
         self.unanswered.insert(self.next_ticket, request);
     }
 
@@ -163,19 +153,15 @@ impl World {
             Action::Contents(id, messages) => io.ask(id, ReadRequest::Contents(messages)),
             Action::Scan(id, scan) => io.ask(id, ReadRequest::Scan(scan)),
             Action::External(id, limit) => io.ask(id, ReadRequest::External(limit)),
-            Action::Alert(_) | Action::JobAnswer(..) | Action::Push(_) => {}
-            // A repeat may be rejected as already done. One that had no effect fails the final check.
-            Action::Answer(ticket, _) => drop(self.unanswered.remove(&ticket)),
-            Action::EventAnswer(ticket, outcome) => match (self.unanswered.remove(&ticket), outcome) {
-                (Some(Request::Event(EventCommand::Publish(publish))), outcome) => {
+            Action::Alert(_) | Action::Push(_) => {}
+            Action::Answer(ticket, answer) => match (self.unanswered.remove(&ticket), answer.outcome) {
+                (Some(Command::Event(EventCommand::Publish(publish))), outcome) => {
                     self.model.published(&publish, &outcome)?
                 }
-                (_, EventOutcome::Rejected(rejection)) => {
-                    demand!(
-                        matches!(rejection, EventRejection::SubscriptionAlreadyExists(_)),
-                        "{rejection:?}"
-                    );
+                (Some(Command::Event(_)), Outcome::Rejected(rejection)) => {
+                    demand!(matches!(rejection, Rejection::SubscriptionAlreadyExists(_)), "{rejection:?}");
                 }
+                // A repeat may be rejected as already done. One that had no effect fails the final check.
                 _ => {}
             },
         }

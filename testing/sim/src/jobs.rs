@@ -25,11 +25,11 @@ mod workload;
 
 use std::collections::BTreeMap;
 
-use millpond_rules::{Command, JobOutcome};
+use millpond_rules::{Command, Outcome};
 use millpond_runtime::environment::{Action, Ticket};
 
 use crate::auditor::{Breach, Verdict, demand};
-use crate::driver::{Backup, Driver, Request, Simulation};
+use crate::driver::{Backup, Driver, Simulation};
 use crate::invariants;
 use history::Commit;
 use ledger::Ledger;
@@ -112,11 +112,7 @@ impl Simulation for World {
 
     fn receive(&mut self, action: Action) -> Verdict {
         match action {
-            Action::Answer(ticket, answer) => {
-                let call = self.driver.end_call(&mut self.calls, ticket, &answer.outcome)?;
-                self.ledger.plain_response(&call, &answer.outcome)
-            }
-            Action::JobAnswer(ticket, outcome) => self.job_answered(ticket, &outcome),
+            Action::Answer(ticket, answer) => self.answered(ticket, &answer.outcome),
             _ => Err(Breach(format!("unexpected {action:?}"))),
         }
     }
@@ -162,13 +158,16 @@ impl World {
         Ok(())
     }
 
-    fn submit(&mut self, request: Request) {
+    fn submit(&mut self, request: Command) {
         let ticket = self.driver.submit(request.clone());
         self.calls.insert(ticket, Call::new(request, &self.stored));
     }
 
-    fn job_answered(&mut self, ticket: Ticket, outcome: &JobOutcome) -> Verdict {
+    fn answered(&mut self, ticket: Ticket, outcome: &Outcome) -> Verdict {
         let call = self.driver.end_call(&mut self.calls, ticket, outcome)?;
+        if !call.request.is_task() {
+            return self.ledger.plain_response(&call, outcome);
+        }
         self.ledger.response(&call, outcome, &mut self.driver.coverage)?;
         let leases = outcome.leases();
         if leases.is_empty() {

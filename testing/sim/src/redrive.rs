@@ -22,7 +22,7 @@ use millpond_runtime::environment::{Action, Ticket};
 use millpond_store::MemoryDump;
 
 use crate::auditor::{Breach, Token, Verdict, demand, token_of};
-use crate::driver::{Driver, Request, Simulation};
+use crate::driver::{Driver, Simulation};
 use crate::invariants;
 
 const TOPIC: &str = "topics/t";
@@ -107,7 +107,7 @@ impl Simulation for World {
 
 impl World {
     fn submit(&mut self, command: Command) {
-        let ticket = self.driver.submit(Request::Queue(command.clone()));
+        let ticket = self.driver.submit(command.clone());
         self.calls.insert(ticket, command);
     }
 

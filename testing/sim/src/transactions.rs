@@ -228,9 +228,6 @@ impl World {
                 Action::External(id, limit) => self.io.ask(id, ReadRequest::External(limit)),
                 Action::Answer(ticket, answer) => self.answered(ticket, &answer)?,
                 Action::Alert(_) | Action::Push(_) => {}
-                Action::EventAnswer(ticket, _) | Action::JobAnswer(ticket, _) => {
-                    return Err(Breach(format!("#{ticket} was not an event command")));
-                }
             }
         }
         Ok(())

@@ -336,5 +336,11 @@ pub fn predict(auditor: &mut Auditor, answered: &Answered<'_>) -> Verdict {
         Command::TakeExternal(_) | Command::Tick => tick::predict(answered),
         Command::Undo(leases) => undo::predict(auditor, leases, answered),
         Command::UpdateQueue(update) => update_queue::predict(auditor, update, answered),
+        Command::Alert(_)
+        | Command::App(_)
+        | Command::Event(_)
+        | Command::Evidence(_)
+        | Command::Job(_)
+        | Command::Worker(_) => unreachable!("these commands have simulations of their own"),
     }
 }

@@ -6,7 +6,7 @@ use millpond_push::CallSettings;
 use millpond_push::alerter::Alerter;
 use millpond_push::mail::Mailer;
 use millpond_rules::alert::{AlertChange, AlertCommand, AlertDelivery, AlertOutcome};
-use millpond_rules::{JobCommand, JobOutcome};
+use millpond_rules::{Command, Outcome};
 use millpond_runtime::{Engine, EngineSettings};
 use millpond_test_stores::new_store;
 use millpond_test_wait::eventually_async;
@@ -45,7 +45,7 @@ async fn attempt(path: &str, verb: &str, refusal: &str) -> (String, AlertDeliver
     let mailer = Mailer::new(&url, "Queues <queues@example.com>").expect("valid");
     let _alerter = Alerter::start(engine.clone(), CallSettings::default(), Some(mailer));
     let submit = async |command| {
-        engine.submit_job(ENVIRONMENT, JobCommand::Alert(command)).await.expect("a response").outcome
+        engine.submit(ENVIRONMENT, Command::Alert(command)).await.expect("a response").outcome
     };
     let mut change = AlertChange::default();
     change.emails = Some(vec!["ops@example.com".into()]);
@@ -53,7 +53,7 @@ async fn attempt(path: &str, verb: &str, refusal: &str) -> (String, AlertDeliver
     submit(AlertCommand::Test).await;
     let greeting = refuse(&listener, verb, refusal).await;
     let delivery = eventually_async("the attempt is reported", async || {
-        let JobOutcome::Alert(AlertOutcome::Alerts(alerts)) = submit(AlertCommand::List(1)).await else {
+        let Outcome::Alert(AlertOutcome::Alerts(alerts)) = submit(AlertCommand::List(1)).await else {
             panic!("not a list of alerts");
         };
         Some(alerts[0].deliveries[0].clone()).filter(|delivery| delivery.attempts > 0)

@@ -8,7 +8,7 @@ use crate::job::Span;
 use crate::row::CountersRow;
 use crate::time::Timestamp;
 
-/// A request about the app, submitted as [`crate::JobCommand::App`]. Each command is atomic.
+/// A request about the app, submitted as [`crate::Command::App`]. Each command is atomic.
 #[derive(Clone, PartialEq, Eq, Debug)]
 #[non_exhaustive]
 pub enum AppCommand {
@@ -84,7 +84,6 @@ pub struct SettleBatch {
 
 /// The result of an [`AppCommand`].
 #[derive(Clone, PartialEq, Eq, Debug)]
-#[non_exhaustive]
 pub enum AppOutcome {
     /// The app.
     App(Box<AppView>),

@@ -7,9 +7,8 @@ use std::sync::Arc;
 
 use crate::alert::{AlertChange, AlertCommand, AlertKind, AlertOutcome, AlertRule, AlertSettings};
 use crate::apply::create_queue::check_range;
-use crate::apply::jobs::{Halt, Step};
+use crate::apply::{Step, Stop};
 use crate::command::TriggersOf;
-use crate::job::JobRejection;
 use crate::outcome::Rejection;
 use crate::record::RecordKey;
 use crate::row::Role;
@@ -31,7 +30,7 @@ impl Core {
             }
             AlertCommand::Test => {
                 let raised = self.raise(AlertKind::Test, "", stamp, || "This is a test alert.".to_owned());
-                vec![raised.ok_or(Halt::Rejected(JobRejection::NoAlert))?]
+                vec![raised.ok_or(Stop::Rejected(Rejection::NoAlert))?]
             }
         };
         Ok(AlertOutcome::Alerts(alerts))

@@ -7,8 +7,8 @@ mod status;
 
 use crate::app::limits::{DAILY_OPERATIONS, REASON_BYTES_MAX};
 use crate::app::{AppCommand, AppOutcome, BatchRow, BatchView};
+use crate::apply::Step;
 use crate::apply::create_queue::check_range;
-use crate::apply::jobs::Step;
 use crate::command::WaiterId;
 use crate::outcome::Rejection;
 use crate::record::RecordKey;

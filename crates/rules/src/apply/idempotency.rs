@@ -5,14 +5,13 @@ use std::time::Duration;
 
 use crate::apply::Stop;
 use crate::change::RowKey;
-use crate::command::{Command, Idempotency, Once};
-use crate::limits;
+use crate::command::{Command, Idempotency, WaiterId};
 use crate::outcome::{Outcome, Rejection};
-use crate::planted;
 use crate::remembered::Remembered;
 use crate::row::{DedupKey, DedupRow};
 use crate::stamp::Stamp;
 use crate::state::Core;
+use crate::{limits, planted};
 
 /// Returns the deduplication key of a call other than a send.
 pub(super) fn call_key(idempotency: &Idempotency) -> DedupKey {
@@ -29,12 +28,14 @@ pub(super) fn window_max(key: &str) -> Duration {
 }
 
 impl Core {
-    pub(super) fn once(&mut self, once: &Once, stamp: &Stamp) -> Result<Outcome, Stop> {
-        let Once { idempotency, command } = once;
+    pub(super) fn once(
+        &mut self,
+        idempotency: &Idempotency,
+        command: &Command,
+        stamp: &Stamp,
+    ) -> Result<Outcome, Stop> {
         check_key(&idempotency.key)?;
-        if let Command::BeginUpload(_) | Command::Browse(_) | Command::Lease(_) | Command::LeaseMessage(_) =
-            **command
-        {
+        if command.waits() || command.is_task() || matches!(command, Command::LeaseMessage(_)) {
             // These calls may wait, and what they grant cannot be given to two clients.
             let limit = "no key on a call that waits";
             return Err(Rejection::out_of_range("idempotency-key", &idempotency.key, limit).into());
@@ -43,7 +44,7 @@ impl Core {
         if let Some(row) = self.remembered(&key, idempotency.digest, stamp)? {
             return Ok(Outcome::Repeated(Box::new(row.answer.outcome())));
         }
-        let outcome = self.dispatch(command, stamp)?;
+        let outcome = self.dispatch(WaiterId(0), command, stamp)?;
         if let Some(answer) = Remembered::of(command, &outcome) {
             let expires_at = self.jump.keep_until(stamp.now.plus(window_max(&key.key)));
             self.remember(DedupRow { key, digest: idempotency.digest, answer, expires_at });

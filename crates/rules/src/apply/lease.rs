@@ -125,7 +125,7 @@ impl Core {
         if !self.remove_waiting_upload(id, stamp) {
             self.take_waiter(id);
             self.browses.remove(&id);
-            self.cancel_fetch(id);
+            self.cancel_call(id);
         }
         Outcome::Done
     }
@@ -160,7 +160,7 @@ impl Core {
     /// Serves the waiters of every queue that changed.
     pub(crate) fn serve_changed_queues(&mut self, stamp: &Stamp) {
         while let Some(number) = self.batch.queues_to_serve.pop() {
-            self.jobs.recheck_waiters(number);
+            self.recheck_fetches(number);
             for reader in self.readers_of(number) {
                 self.serve(reader, stamp);
             }

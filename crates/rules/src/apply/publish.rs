@@ -8,7 +8,7 @@ use crate::apply::Stop;
 use crate::apply::send::{Form, SendPlan};
 use crate::change::RowKey;
 use crate::command::{NewMessage, Send};
-use crate::event::{EventOutcome, EventRejection, NewEvent, Publish, Published};
+use crate::event::{EventOutcome, NewEvent, Publish, Published};
 use crate::id::{MessageId, QueueNumber};
 use crate::outcome::Rejection;
 use crate::planted;
@@ -48,7 +48,7 @@ impl Core {
                 in_command.map(|(index, own)| (own.digest, Stored::New { index, repeated: true }));
             match self.earlier_event(topic, event, stamp.now).or(in_command) {
                 Some((digest, known)) if digest == event.digest => stored.push(known),
-                Some(_) => return Ok(EventRejection::EventConflict(at).into()),
+                Some(_) => return Err(Rejection::EventConflict(at).into()),
                 None => {
                     stored.push(Stored::New { index: fresh.len(), repeated: false });
                     fresh.push(event);

@@ -6,7 +6,7 @@
 //! - A job fails without a retry.
 
 use crate::alert::AlertKind;
-use crate::apply::jobs::Unfinished;
+use crate::apply::Stop;
 use crate::command::LeaseRef;
 use crate::evidence::AttemptOutcome;
 use crate::id::MessageId;
@@ -16,11 +16,11 @@ use crate::stamp::Stamp;
 use crate::state::{Core, Task};
 
 impl Core {
-    /// Quarantines the messages of these leases in the next [`Core::run_jobs`]. A lease that has ended is ignored.
+    /// Quarantines the messages of these leases in the next [`Core::run_tasks`]. A lease that has ended is ignored.
     pub fn quarantine(&mut self, leases: impl IntoIterator<Item = LeaseRef>) {
         self.jobs.damaged.extend(leases);
         if !self.jobs.damaged.is_empty() {
-            self.jobs.tasks.add(Task::Quarantine);
+            self.tasks.add(Task::Quarantine);
         }
     }
 
@@ -31,10 +31,10 @@ impl Core {
         (row.state == DeliveryState::Leased && row.message_id() == message).then(|| row.lease())
     }
 
-    pub(super) fn run_quarantine(&mut self, stamp: &Stamp) -> Result<(), Unfinished> {
+    pub(super) fn run_quarantine(&mut self, stamp: &Stamp) -> Result<(), Stop> {
         let missing = self.missing_leases(self.jobs.damaged.iter());
         if !missing.is_empty() {
-            return Err(Unfinished::Needs(missing));
+            return Err(Stop::Needs(missing));
         }
         let held = |lease: &LeaseRef| {
             let row = self.rows.live(lease.delivery)?;
@@ -66,13 +66,13 @@ impl Core {
         if is_deleted || self.erase_if_purged_or_expired(&row, stamp.now) {
             return;
         }
-        self.record_attempt(&row, AttemptOutcome::Damaged, stamp.now);
+        self.record_attempt(&row, AttemptOutcome::Damaged, None, stamp.now);
         let Some(part) = self.queues.get_mut(&row.queue) else { return };
         part.counters.total_dead += 1;
         if row.is_progress() && part.row.spec.at_limit == AtLimit::Drop {
             return self.drop_row(&row);
         }
-        row.dead_letter = Some(Box::new(DeadLetter { at: stamp.now, reason: DeadReason::Refused, queue }));
+        row.dead_letter = Some(Box::new(DeadLetter { at: stamp.now, reason: DeadReason::Damaged, queue }));
         self.keep_dead(row, stamp.now);
     }
 }

@@ -29,16 +29,16 @@ use crate::time::Timestamp;
 
 /// How a lease ended.
 #[derive(Clone, Copy, Debug)]
-pub(super) enum Ended {
-    /// The holder nacked it. The message is retried after this delay, or else the queue's backoff.
-    Nacked(Option<Duration>),
+pub(super) enum Ended<'a> {
+    /// The holder nacked it, possibly with an error. The message is retried after this delay, or else the queue's backoff.
+    Nacked(Option<Duration>, Option<&'a str>),
     /// It expired.
     Lost,
 }
 
 impl Core {
     /// Ends an unsuccessful attempt. The delivery must be leased or rescheduled.
-    pub(super) fn end_attempt(&mut self, sequence: Sequence, ended: Ended, stamp: &Stamp) {
+    pub(super) fn end_attempt(&mut self, sequence: Sequence, ended: Ended<'_>, stamp: &Stamp) {
         let Some(mut row) = self.rows.live(sequence).cloned() else { return };
         if self.erase_if_purged_or_expired(&row, stamp.now) {
             return;
@@ -55,7 +55,7 @@ impl Core {
         if self.erase_if_purged_or_expired(&row, now) {
             return;
         }
-        self.count_attempt(&mut row, Ended::Nacked(None), now);
+        self.count_attempt(&mut row, Ended::Nacked(None, None), now);
         row.state = DeliveryState::Delayed;
         self.write_row(row);
     }
@@ -78,14 +78,14 @@ impl Core {
         })
     }
 
-    fn count_attempt(&mut self, row: &mut DeliveryRow, ended: Ended, now: Timestamp) {
+    fn count_attempt(&mut self, row: &mut DeliveryRow, ended: Ended<'_>, now: Timestamp) {
         match ended {
-            Ended::Nacked(_) => self.record_attempt(row, AttemptOutcome::Failed, now),
-            Ended::Lost => self.record_attempt(row, AttemptOutcome::LeaseExpired, row.due_at),
+            Ended::Nacked(_, error) => self.record_attempt(row, AttemptOutcome::Failed, error, now),
+            Ended::Lost => self.record_attempt(row, AttemptOutcome::LeaseExpired, None, row.due_at),
         }
         let Some(queue) = self.queues.get(&row.queue) else { return };
         let spends = match ended {
-            Ended::Nacked(_) => {
+            Ended::Nacked(..) => {
                 row.lost_lease_count = 0;
                 true
             }
@@ -97,7 +97,7 @@ impl Core {
         row.failure_count += u32::from(spends);
     }
 
-    fn retry_or_dead_letter(&mut self, mut row: DeliveryRow, ended: Ended, stamp: &Stamp) {
+    fn retry_or_dead_letter(&mut self, mut row: DeliveryRow, ended: Ended<'_>, stamp: &Stamp) {
         let Some(queue) = self.queues.get(&row.queue) else { return };
         let spec = &queue.row.spec;
         if let Some(reason) = out_of_attempts(&row, spec) {
@@ -105,9 +105,9 @@ impl Core {
             return;
         }
         let wait = match ended {
-            Ended::Nacked(Some(delay)) => delay,
+            Ended::Nacked(Some(delay), _) => delay,
             Ended::Lost if !spec.lost_lease.backs_off => Duration::ZERO,
-            Ended::Nacked(None) | Ended::Lost => backoff(spec.backoff, &row, stamp),
+            Ended::Nacked(None, _) | Ended::Lost => backoff(spec.backoff, &row, stamp),
         };
         let at = if matches!(ended, Ended::Lost) { row.due_at } else { stamp.now };
         make_available(&mut row, spec, self.jump.start(at, wait), wait);
@@ -284,7 +284,7 @@ impl Core {
     /// limit is reached.
     pub(super) fn run_due(&mut self, number: QueueNumber, stamp: &Stamp) -> bool {
         if self.jobs.is_job_queue(number) {
-            self.jobs.tasks.add(Task::Due(number));
+            self.tasks.add(Task::Due(number));
             return true;
         }
         let claims = self.is_settled_by_sql(number);
@@ -324,7 +324,7 @@ impl Core {
             self.queues.get(&row.queue).is_some_and(|queue| out_of_attempts(row, &queue.row.spec).is_some())
         };
         if self.rows.live(sequence).is_some_and(|row| row.is_rescheduled() && is_spent(row)) {
-            self.end_attempt(sequence, Ended::Nacked(None), stamp);
+            self.end_attempt(sequence, Ended::Nacked(None, None), stamp);
         } else {
             self.promote(sequence);
         }

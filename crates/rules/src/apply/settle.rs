@@ -125,7 +125,11 @@ impl Core {
             match settlement.action {
                 SettleAction::Ack => self.ack(delivery, stamp.now),
                 SettleAction::Extend(timeout) => self.extend(delivery, timeout, stamp.now),
-                SettleAction::Nack(delay) => self.end_attempt(delivery, Ended::Nacked(delay), stamp),
+                SettleAction::Nack(delay) => self.end_attempt(
+                    delivery,
+                    Ended::Nacked(delay, settlement.holder.error.as_deref()),
+                    stamp,
+                ),
                 SettleAction::EndCall => self.end_call(delivery, stamp),
                 SettleAction::Reserve => self.reserve(delivery),
             }
@@ -370,7 +374,7 @@ impl Core {
         let Some(row) = self.rows.live(sequence) else { return };
         match row.hold {
             Hold::Granted if planted!(EndCallFreesAll) => {
-                self.end_attempt(sequence, Ended::Nacked(None), stamp);
+                self.end_attempt(sequence, Ended::Nacked(None, None), stamp);
             }
             Hold::Granted => {}
             Hold::Extended if planted!(EndCallKeepsSlot) => {}
@@ -380,9 +384,9 @@ impl Core {
             }
             Hold::Extended => {
                 let wait = self.jump.remaining(stamp.now, row.due_at);
-                self.end_attempt(sequence, Ended::Nacked(Some(wait)), stamp);
+                self.end_attempt(sequence, Ended::Nacked(Some(wait), None), stamp);
             }
-            Hold::Reserved => self.end_attempt(sequence, Ended::Nacked(None), stamp),
+            Hold::Reserved => self.end_attempt(sequence, Ended::Nacked(None, None), stamp),
         }
     }
 

@@ -13,7 +13,7 @@ impl Core {
     /// Sets whether the remaining space is needed for deletions.
     pub fn set_space_exhausted(&mut self, exhausted: bool) {
         if std::mem::replace(&mut self.space_exhausted, exhausted) && !exhausted {
-            self.jobs.tasks.resume_watching();
+            self.tasks.resume_watching();
             self.resume_after_stall(self.environment.stamp);
         }
     }

@@ -6,11 +6,9 @@ use std::sync::Arc;
 
 use crate::apply::Stop;
 use crate::apply::create_queue::{check_range, check_topic_id, draw_uid};
-use crate::event::{
-    DeleteSubscription, EventOutcome, EventRejection, PutSubscription, SubscriptionSpec, SubscriptionView,
-};
+use crate::event::{DeleteSubscription, EventOutcome, PutSubscription, SubscriptionSpec, SubscriptionView};
 use crate::limits::{ANNOTATIONS_BYTES_MAX, FILTER_ENTRIES_MAX, FILTER_ENTRY_BYTES_MAX, SUBSCRIPTIONS_MAX};
-use crate::outcome::Rejection;
+use crate::outcome::{Outcome, Rejection};
 use crate::record::{RecordKey, SubscriptionRow};
 use crate::stamp::Stamp;
 use crate::state::Core;
@@ -22,15 +20,15 @@ impl Core {
         stamp: &Stamp,
     ) -> Result<EventOutcome, Stop> {
         if !self.keeps_records {
-            return Ok(EventRejection::Unsupported.into());
+            return Err(Rejection::Unsupported.into());
         }
         check_topic_id("subscription_id", &put.id)?;
         check_range("annotations", put.annotations.len(), 0, ANNOTATIONS_BYTES_MAX)?;
         check_filter(&put.spec)?;
         let current = self.subscriptions.get(&put.id).cloned();
         let mut row = match (&current, &put.replaces) {
-            (None, Some(_)) => return Ok(EventRejection::SubscriptionNotFound(put.id.clone()).into()),
-            (Some(_), None) => return Ok(EventRejection::SubscriptionAlreadyExists(put.id.clone()).into()),
+            (None, Some(_)) => return Err(Rejection::SubscriptionNotFound(put.id.clone()).into()),
+            (Some(_), None) => return Err(Rejection::SubscriptionAlreadyExists(put.id.clone()).into()),
             (Some(current), Some(etag)) => {
                 check_etag(current, etag)?;
                 if current.spec == put.spec && current.annotations == put.annotations {
@@ -52,7 +50,7 @@ impl Core {
         row.annotations = put.annotations.clone();
         self.check_endpoints(&put.spec, current.as_deref())?;
         if current.is_none() && self.subscriptions.len() >= SUBSCRIPTIONS_MAX {
-            return Ok(EventRejection::SubscriptionLimit(SUBSCRIPTIONS_MAX).into());
+            return Err(Rejection::SubscriptionLimit(SUBSCRIPTIONS_MAX).into());
         }
         let row = Arc::new(row);
         if !put.validate_only {
@@ -79,10 +77,10 @@ impl Core {
         Ok(())
     }
 
-    pub(super) fn delete_subscription(&mut self, delete: &DeleteSubscription) -> Result<EventOutcome, Stop> {
+    pub(super) fn delete_subscription(&mut self, delete: &DeleteSubscription) -> Result<Outcome, Stop> {
         let Some(row) = self.subscriptions.get(&delete.id) else {
-            let missing = || EventRejection::SubscriptionNotFound(delete.id.clone()).into();
-            return Ok(if delete.allow_missing { EventOutcome::Deleted } else { missing() });
+            let missing = || Rejection::SubscriptionNotFound(delete.id.clone()).into();
+            return if delete.allow_missing { Ok(Outcome::Done) } else { Err(missing()) };
         };
         if let Some(etag) = &delete.etag {
             check_etag(row, etag)?;
@@ -90,7 +88,7 @@ impl Core {
         if !delete.validate_only {
             self.forget_subscription(delete.id.clone());
         }
-        Ok(EventOutcome::Deleted)
+        Ok(Outcome::Done)
     }
 
     pub(super) fn forget_subscription(&mut self, id: Box<str>) {
@@ -98,11 +96,9 @@ impl Core {
         self.batch.records.insert(RecordKey::Subscription(id));
     }
 
-    pub(super) fn get_subscription(&self, id: &str) -> EventOutcome {
-        match self.subscriptions.get(id) {
-            Some(row) => EventOutcome::Subscription(self.subscription_view(row)),
-            None => EventRejection::SubscriptionNotFound(id.into()).into(),
-        }
+    pub(super) fn get_subscription(&self, id: &str) -> Result<EventOutcome, Stop> {
+        let row = self.subscriptions.get(id).ok_or_else(|| Rejection::SubscriptionNotFound(id.into()))?;
+        Ok(EventOutcome::Subscription(self.subscription_view(row)))
     }
 
     pub(super) fn list_subscriptions(&self) -> EventOutcome {

@@ -210,8 +210,8 @@ impl Core {
                 }
                 ExternalAction::Fail { delay, output } => {
                     let delay = delay.map(|delay| delay.min(limits::DELAY_MAX));
-                    let errors = output.iter().map(|output| (delivery, error_in(output).into())).collect();
-                    self.reporting(errors, |core| core.end_attempt(delivery, Ended::Nacked(delay), stamp));
+                    let error = output.as_deref().map(error_in);
+                    self.end_attempt(delivery, Ended::Nacked(delay, error.as_deref()), stamp);
                     self.claims.note_settled(key, SqlSettlement::Failed);
                 }
             }

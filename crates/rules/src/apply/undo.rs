@@ -32,7 +32,7 @@ impl Core {
             }
             if self.jobs.is_job_queue(number) {
                 self.jobs.undoing.push(*lease);
-                self.jobs.tasks.add(Task::Undo);
+                self.tasks.add(Task::Undo);
                 continue;
             }
             self.note_batch_undone(lease.delivery);

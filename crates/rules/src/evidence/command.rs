@@ -9,7 +9,6 @@ use crate::time::Timestamp;
 
 /// A request about evidence. Names are those of queues, job queues or groups.
 #[derive(Clone, PartialEq, Eq, Debug)]
-#[non_exhaustive]
 pub enum EvidenceCommand {
     /// Reads the health of a queue.
     Health(Box<str>),
@@ -35,7 +34,6 @@ pub enum Resolution {
 
 /// The result of an [`EvidenceCommand`].
 #[derive(Clone, PartialEq, Eq, Debug)]
-#[non_exhaustive]
 pub enum EvidenceOutcome {
     /// The health of a queue.
     Health(Box<Health>),
@@ -80,7 +78,6 @@ pub enum Blocker {
 
 /// A message's current location or outcome.
 #[derive(Clone, PartialEq, Eq, Debug)]
-#[non_exhaustive]
 pub enum Whereabouts {
     /// There is no record of it.
     Gone,

@@ -5,22 +5,14 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 
 use super::{JobEdit, JobGroup, JobId, JobOptions, JobState, Policy, Span};
-use crate::alert::AlertCommand;
-use crate::app::{AppCommand, LeaseBatch};
-use crate::evidence::EvidenceCommand;
 use crate::id::{LeaseGeneration, Sequence};
 use crate::time::Timestamp;
-use crate::worker::{Watch, Worker, WorkerCommand};
+use crate::worker::Worker;
 
 /// A request about jobs. The first field is the queue's name unless the variant says otherwise. Each command is
 /// atomic. To delete a job queue, use [`crate::Command::DeleteQueue`].
 #[derive(Clone, PartialEq, Eq, Debug)]
-#[non_exhaustive]
 pub enum JobCommand {
-    /// A command about alerts. Like apps, they share the tasks that let job commands wait for rows.
-    Alert(AlertCommand),
-    /// A command about the app.
-    App(AppCommand),
     /// Lists up to this many keys, after the given one, that a failed job blocks in a FIFO queue.
     BlockedKeys(Box<str>, Option<Box<str>>, usize),
     /// Applies up to 10,000 steps in order, in any queues. If one fails, none is applied.
@@ -29,8 +21,6 @@ pub enum JobCommand {
     CreateQueue(Box<str>, Policy, JobQueueChange),
     /// Deletes the schedule with this key, if it exists.
     DeleteSchedule(Box<str>, Box<str>),
-    /// A command about the evidence of any queue or group.
-    Evidence(EvidenceCommand),
     /// Leases jobs.
     Fetch(Box<str>, Fetch),
     /// Reads a page of jobs in creation order.
@@ -67,33 +57,6 @@ pub enum JobCommand {
     Update(Box<str>, Box<UpdateJobs>),
     /// Changes a queue's defaults. Existing jobs keep their settings.
     UpdateQueue(Box<str>, JobQueueChange),
-    /// A command about workers.
-    Worker(WorkerCommand),
-}
-
-impl JobCommand {
-    /// Returns the queue on which it waits, if it leases jobs or a batch.
-    #[must_use]
-    pub fn waits_on(&self) -> Option<&str> {
-        match self {
-            Self::Fetch(queue, _) => Some(queue),
-            _ => self.batch_lease().map(|lease| &*lease.queue),
-        }
-    }
-
-    /// Returns whether it is a fetch, a batch lease or a watch, which is cancelled when its caller leaves.
-    #[must_use]
-    pub fn waits(&self) -> bool {
-        self.waits_on().is_some() || self.watch().is_some()
-    }
-
-    pub(crate) fn watch(&self) -> Option<&Watch> {
-        if let Self::Worker(WorkerCommand::Watch(watch)) = self { Some(watch) } else { None }
-    }
-
-    pub(crate) fn batch_lease(&self) -> Option<&LeaseBatch> {
-        if let Self::App(AppCommand::Lease(lease)) = self { Some(lease) } else { None }
-    }
 }
 
 /// A job command that an application committed from SQL. Jobs that are refused are stored as cancelled.

@@ -5,32 +5,21 @@ use std::time::Duration;
 
 use super::statistics::Sample;
 use super::{JobId, JobQueueRow, JobRow, JobState, Policy, ScheduleRow};
-use crate::alert::AlertOutcome;
-use crate::app::{AppOutcome, BatchMessage};
 use crate::command::LeaseRef;
-use crate::evidence::EvidenceOutcome;
 use crate::id::Sequence;
-use crate::outcome::{QueueView, Rejection};
+use crate::outcome::QueueView;
 use crate::row::{DeliveryRow, MessageContent};
 use crate::time::Timestamp;
-use crate::worker::WorkerOutcome;
 
 /// The result of a [`super::JobCommand`].
 #[derive(Clone, PartialEq, Eq, Debug)]
-#[non_exhaustive]
 pub enum JobOutcome {
     /// The jobs that were changed or deleted, and the cursor of a purge that has more to examine.
     Affected(Vec<JobId>, Option<Sequence>),
-    /// The result of an alert command.
-    Alert(AlertOutcome),
-    /// The result of an app command.
-    App(AppOutcome),
     /// The number of jobs that each step of a commit affected.
     Committed(Vec<u64>),
     /// The command has no result.
     Done,
-    /// The result of an evidence command.
-    Evidence(EvidenceOutcome),
     /// Leased jobs.
     Fetched(Vec<JobView>),
     /// A page of jobs, and the cursor of the next page.
@@ -43,8 +32,6 @@ pub enum JobOutcome {
     Queues(Vec<JobQueueView>),
     /// The result for each queued job of a redrive, in request order.
     Redriven(Vec<Redriven>),
-    /// The command was rejected and changed nothing.
-    Rejected(JobRejection),
     /// Queue names and job IDs, sorted.
     Related(Vec<(Box<str>, JobId)>),
     /// Samples, newest first.
@@ -53,31 +40,6 @@ pub enum JobOutcome {
     Schedules(Vec<Arc<ScheduleRow>>),
     /// The result for each job of a send, flow, publish or inserting upsert, in order.
     Sent(Vec<SentJob>),
-    /// The result of a worker command.
-    Worker(WorkerOutcome),
-}
-
-impl JobOutcome {
-    /// Returns the jobs that it holds.
-    #[must_use]
-    pub fn jobs(&self) -> &[JobView] {
-        if let Self::Fetched(jobs) | Self::Found(jobs, _) = self { jobs } else { &[] }
-    }
-
-    /// Returns the messages of the batch that it grants.
-    #[must_use]
-    pub fn batch_messages(&self) -> &[BatchMessage] {
-        if let Self::App(AppOutcome::Leased(_, Some(batch))) = self { &batch.messages } else { &[] }
-    }
-
-    /// Returns the leases that it grants.
-    #[must_use]
-    pub fn leases(&self) -> Vec<LeaseRef> {
-        match self {
-            Self::Fetched(jobs) => jobs.iter().map(JobView::lease).collect(),
-            _ => self.batch_messages().iter().map(BatchMessage::lease).collect(),
-        }
-    }
 }
 
 /// A job as it is returned.
@@ -244,34 +206,4 @@ pub enum JobWhy {
     WorkerMissing(Box<str>, Timestamp, u64),
     /// This many workers are connected, and all their slots, of which there are this many, are busy.
     WorkersBusy(u64, u64),
-}
-
-/// The reason a job command was rejected.
-#[derive(Clone, PartialEq, Eq, Debug)]
-#[non_exhaustive]
-pub enum JobRejection {
-    /// The batch with this number does not exist or has ended otherwise.
-    BatchStale(u64),
-    /// A reason that queue commands share.
-    Common(Rejection),
-    /// This job conflicts with another.
-    Conflict(JobId, Refusal),
-    /// The worker has abandoned the fetch with this number, or has sent it before.
-    FetchRepeated(u64),
-    /// No alert can be raised: none has a recipient, or the day's limit is reached.
-    NoAlert,
-    /// The environment's app has this other name.
-    OtherApp(Box<str>),
-    /// This job is no longer in the attempt that a step names.
-    Stale(JobId),
-    /// The store cannot keep jobs.
-    Unsupported,
-    /// No stored version has this number.
-    VersionNotFound(u64),
-}
-
-impl From<Rejection> for JobRejection {
-    fn from(rejection: Rejection) -> Self {
-        Self::Common(rejection)
-    }
 }

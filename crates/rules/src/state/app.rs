@@ -97,7 +97,7 @@ impl Core {
     pub(crate) fn forget_batches_of(&mut self, queue: QueueNumber) {
         let numbers = self.app.batches_of(queue).map(|row| row.number).collect();
         self.delete_batches(queue, numbers);
-        self.jobs.recheck_waiters(queue);
+        self.recheck_fetches(queue);
     }
 
     /// Counts a message whose lease ends in its batch, if it has one. The last one closes the batch.

@@ -9,7 +9,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::change::RowKey;
-use crate::evidence::{Attempt, AttemptOutcome, ERROR_BYTES_MAX, NackErrors, extended, truncated};
+use crate::evidence::{Attempt, AttemptOutcome, ERROR_BYTES_MAX, extended, truncated};
 use crate::id::Sequence;
 use crate::job::{JobKey, JobRange, JobValue};
 use crate::row::DeliveryRow;
@@ -26,8 +26,6 @@ pub(crate) struct Pending {
 
 #[derive(Debug, Default)]
 pub(crate) struct Histories {
-    /// The errors of the command being applied.
-    pub(crate) reported: NackErrors,
     /// The histories that wait for a read, by delivery.
     pub(crate) pending: BTreeMap<Sequence, Pending>,
     /// The deliveries whose stored history a pending one takes over, and deletes when it is done.
@@ -76,12 +74,16 @@ impl Core {
     }
 
     /// Records the end of a plain message's attempt. `row` must be as it was during the attempt.
-    pub(crate) fn record_attempt(&mut self, row: &DeliveryRow, outcome: AttemptOutcome, at: Timestamp) {
+    pub(crate) fn record_attempt(
+        &mut self,
+        row: &DeliveryRow,
+        outcome: AttemptOutcome,
+        error: Option<&str>,
+        at: Timestamp,
+    ) {
         if !self.jobs.statistics.enabled {
             return;
         }
-        let reported = self.histories.reported.iter().find(|(delivery, _)| *delivery == row.sequence);
-        let error = reported.filter(|_| outcome == AttemptOutcome::Failed).map(|(_, error)| &**error);
         let attempt = self.attempt(row, outcome, error, at);
         self.note_failure(row.queue, row.message_id(), &attempt);
         // The remaining space is for settlements, which free more.
@@ -121,7 +123,7 @@ impl Core {
             self.place_history(delivery, pending);
         }
         // New failures can keep the task alive, and its pin must not stop the cache from evicting meanwhile.
-        self.jobs.tasks.unpin(Task::History);
+        self.tasks.unpin(Task::History);
         let keys = self.histories.pending.values().map(|pending| JobKey::history(pending.source));
         keys.map(|from| RowKey::Jobs(JobRange { until: from.successor(), from, limit: 1 })).collect()
     }
@@ -139,7 +141,7 @@ impl Core {
         let Some(stored) = self.jobs.entries.get(&JobKey::history(pending.source)) else {
             self.histories.handed_over.extend(is_moved.then_some(pending.source));
             self.histories.pending.insert(delivery, pending);
-            return self.jobs.tasks.add(Task::History);
+            return self.tasks.add(Task::History);
         };
         let attempts = extended(stored.map_or(&[], JobValue::attempts), &pending.attempts);
         if is_moved {

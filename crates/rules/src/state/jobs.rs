@@ -3,10 +3,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use crate::change::RowKey;
 use crate::command::{LeaseRef, WaiterId};
 use crate::id::{QueueNumber, Sequence};
-use crate::job::{JobCommand, JobOutcome, JobQueueRow, JobWhy, ScheduleRow, Skipped, SkippedEdit};
+use crate::job::{JobQueueRow, JobWhy, ScheduleRow, Skipped, SkippedEdit};
 use crate::record::RecordKey;
 use crate::row::{DeliveryRow, DeliveryState};
 use crate::state::holders::Holders;
@@ -24,9 +23,6 @@ const ENTRY_BYTES_PER_CACHED_ROW: usize = 200;
 pub(crate) struct Jobs {
     pub(crate) queues: BTreeMap<QueueNumber, Arc<JobQueueRow>>,
     pub(crate) entries: JobEntries,
-    pub(crate) tasks: Tasks,
-    /// Unfinished commands, with their arrival times.
-    pub(crate) calls: BTreeMap<WaiterId, (Arc<JobCommand>, Timestamp)>,
     /// The deadline of each waiting fetch, by queue and arrival.
     pub(crate) fetches: BTreeMap<(QueueNumber, WaiterId), Timestamp>,
     /// The times at which a queue's waiting fetches and watches are rechecked.
@@ -37,7 +33,6 @@ pub(crate) struct Jobs {
     pub(crate) resumed_at: Timestamp,
     /// Why each queue's last fetch found nothing although jobs were ready.
     pub(crate) held_back: BTreeMap<QueueNumber, JobWhy>,
-    pub(crate) outcomes: Vec<(WaiterId, JobOutcome)>,
     /// The work of [`Task::Expire`].
     pub(crate) expiring: Vec<Sequence>,
     /// The work of [`Task::Undo`].
@@ -71,16 +66,6 @@ impl Jobs {
         own.map(|((_, id), deadline)| (*id, *deadline))
     }
 
-    /// Schedules a recheck of a queue's waiting fetches and watches.
-    pub(crate) fn recheck_waiters(&mut self, queue: QueueNumber) {
-        if self.fetches_on(queue).next().is_some() {
-            self.tasks.add(Task::Serve(queue));
-        }
-        if self.roster.waiting_on(queue).next().is_some() {
-            self.tasks.add(Task::Wake(queue));
-        }
-    }
-
     /// Reserves jobs for a woken worker, and rechecks the queue when the reservation ends.
     pub(crate) fn reserve(
         &mut self,
@@ -110,30 +95,9 @@ impl Jobs {
         self.reservations_in(queue).map(|(.., own)| own.jobs).sum()
     }
 
-    /// Ends the oldest reservation of a worker that has fetched, or of any worker.
-    pub(crate) fn end_reservation(&mut self, queue: QueueNumber, worker: Option<WorkerId>) {
-        let found = self.reservations_in(queue).find(|(.., own)| worker.is_none_or(|id| id == own.worker));
-        if let Some((until, call, _)) = found {
-            self.end_deadline(until, queue, call);
-        }
-    }
-
-    /// Removes an entry of `deadlines` with its reservation, and rechecks its queue.
-    pub(crate) fn end_deadline(&mut self, at: Timestamp, queue: QueueNumber, call: WaiterId) {
-        self.deadlines.remove(&(at, queue, call));
-        self.roster.reservations.remove(&(queue, at, call));
-        self.recheck_waiters(queue);
-    }
-
     pub(crate) fn end_fetch(&mut self, queue: QueueNumber, id: WaiterId) {
         if let Some(deadline) = self.fetches.remove(&(queue, id)) {
             self.deadlines.remove(&(deadline, queue, id));
-        }
-    }
-
-    pub(crate) fn answer(&mut self, id: WaiterId, outcome: JobOutcome) {
-        if self.calls.remove(&id).is_some() {
-            self.outcomes.push((id, outcome));
         }
     }
 
@@ -152,11 +116,11 @@ impl Jobs {
     }
 
     /// Returns when a task has to run or be added.
-    pub(crate) fn next_due(&self) -> Option<Timestamp> {
-        let runnable = self.tasks.has_runnable().then_some(Timestamp::ZERO);
+    pub(crate) fn next_due(&self, tasks: &Tasks) -> Option<Timestamp> {
+        let runnable = tasks.has_runnable().then_some(Timestamp::ZERO);
         let deadline = self.deadlines.first().map(|(at, ..)| *at);
-        let schedule = self.next_occurrence().filter(|_| !self.tasks.has(Task::Schedules));
-        let sample = self.statistics.due_at.filter(|_| !self.tasks.has(Task::Sample));
+        let schedule = self.next_occurrence().filter(|_| !tasks.has(Task::Schedules));
+        let sample = self.statistics.due_at.filter(|_| !tasks.has(Task::Sample));
         [runnable, deadline, schedule, sample, self.roster.next_due(), self.holders.next_due()]
             .into_iter()
             .flatten()
@@ -168,56 +132,53 @@ impl Jobs {
     }
 
     /// Returns when a closed environment has to be opened for its jobs.
-    pub(crate) fn next_due_when_closed(&self) -> Option<Timestamp> {
-        let unfinished = self
-            .tasks
-            .any(|task| matches!(task, Task::Cancel(_) | Task::Due(_) | Task::Expire | Task::Sweep));
+    pub(crate) fn next_due_when_closed(&self, tasks: &Tasks) -> Option<Timestamp> {
+        let unfinished =
+            tasks.any(|task| matches!(task, Task::Cancel(_) | Task::Due(_) | Task::Expire | Task::Sweep));
         if unfinished { Some(Timestamp::ZERO) } else { self.next_occurrence() }
     }
 }
 
 impl Core {
-    /// Accepts a job command. [`Core::run_jobs`] applies it, and [`Core::take_job_outcomes`] returns its outcome
-    /// under `id`. [`crate::Command::CancelWait`] cancels a fetch.
-    pub fn submit_job(&mut self, id: WaiterId, command: Arc<JobCommand>, now: Timestamp) {
-        self.jobs.calls.insert(id, (command, now));
-        self.jobs.tasks.add(Task::Call(id));
+    /// Schedules a recheck of a queue's waiting fetches and watches.
+    pub(crate) fn recheck_fetches(&mut self, queue: QueueNumber) {
+        if self.jobs.fetches_on(queue).next().is_some() {
+            self.tasks.add(Task::Serve(queue));
+        }
+        if self.jobs.roster.waiting_on(queue).next().is_some() {
+            self.tasks.add(Task::Wake(queue));
+        }
     }
 
-    /// Returns the outcomes of job commands, to be released once the batch is durable.
-    pub fn take_job_outcomes(&mut self) -> Vec<(WaiterId, JobOutcome)> {
-        std::mem::take(&mut self.jobs.outcomes)
+    /// Ends the oldest reservation of a worker that has fetched, or of any worker.
+    pub(crate) fn end_reservation(&mut self, queue: QueueNumber, worker: Option<WorkerId>) {
+        let found =
+            self.jobs.reservations_in(queue).find(|(.., own)| worker.is_none_or(|id| id == own.worker));
+        if let Some((until, call, _)) = found {
+            self.end_deadline(until, queue, call);
+        }
     }
 
-    /// Returns the rows that job work needs, and the number to pass to [`Core::job_rows_read`].
-    pub fn take_job_read(&mut self) -> Option<(u64, Vec<RowKey>)> {
-        self.jobs.tasks.take_read()
+    /// Removes an entry of `deadlines` with its reservation, and rechecks its queue.
+    pub(crate) fn end_deadline(&mut self, at: Timestamp, queue: QueueNumber, call: WaiterId) {
+        self.jobs.deadlines.remove(&(at, queue, call));
+        self.jobs.roster.reservations.remove(&(queue, at, call));
+        self.recheck_fetches(queue);
     }
 
-    /// Resumes the work that waited for a read. Call it after [`Core::absorb_rows`].
-    pub fn job_rows_read(&mut self, read: u64) {
-        self.jobs.tasks.read_finished(read);
-    }
-
-    /// Returns whether a job command other than a waiting fetch, the return of a lease or a history is unfinished.
-    #[must_use]
-    pub fn has_job_requests(&self) -> bool {
-        self.jobs.tasks.any(|task| matches!(task, Task::Call(_) | Task::History | Task::Undo))
-    }
-
-    pub(crate) fn cancel_fetch(&mut self, id: WaiterId) {
-        let Some((command, _)) = self.jobs.calls.get(&id) else { return };
+    pub(crate) fn cancel_call(&mut self, id: WaiterId) {
+        let Some((command, _)) = self.tasks.calls.get(&id) else { return };
         if !command.waits() {
             return;
         }
         let watcher = command.watch().map(|watch| watch.worker.id);
-        if let Some(queue) = command.waits_on().and_then(|name| self.number_of(name)) {
+        if let Some(queue) = command.fetches_from().and_then(|name| self.number_of(name)) {
             self.jobs.end_fetch(queue, id);
         }
         if let Some(worker) = watcher.filter(|worker| self.jobs.roster.call_of(*worker) == Some(id)) {
             self.jobs.roster.close(worker, self.environment.stamp);
         }
-        self.jobs.calls.remove(&id);
+        self.tasks.calls.remove(&id);
     }
 
     /// Makes a plain message that enters a job queue due immediately, so that [`Task::Due`] turns it into a job.
@@ -243,12 +204,12 @@ impl Core {
             self.jobs.roster.pollers.remove(&queue);
             self.forget_holders_in(queue);
         }
-        self.jobs.recheck_waiters(queue);
+        self.recheck_fetches(queue);
         self.jobs.statistics.forget(queue);
         if was_job_queue || self.is_sampled(queue) {
             self.jobs.deleted_queues.insert(queue);
             self.batch.records.insert(RecordKey::DeletedQueue(queue));
-            self.jobs.tasks.add(Task::Sweep);
+            self.tasks.add(Task::Sweep);
         }
     }
 
@@ -258,7 +219,7 @@ impl Core {
     }
 
     pub(super) fn evict_job_entries(&mut self) {
-        let (entries, deliveries) = self.jobs.tasks.oldest_pin();
+        let (entries, deliveries) = self.tasks.oldest_pin();
         self.rows.pinned_from = Some(deliveries);
         let bytes = self.settings.cached_rows.saturating_mul(ENTRY_BYTES_PER_CACHED_ROW);
         self.jobs.entries.evict(bytes, self.rows.settled, entries);

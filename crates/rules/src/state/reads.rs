@@ -423,7 +423,7 @@ impl Core {
             // Deleting a job needs more rows. The sweep must not move past it meanwhile, or a crash would leave it.
             self.sweeps.expiry.pause_before(row.expires_at);
             self.jobs.expiring.push(sequence);
-            return self.jobs.tasks.add(Task::Expire);
+            return self.tasks.add(Task::Expire);
         }
         let gone = self.queues.get(&number).is_none_or(|queue| queue.is_gone(row));
         if !gone {

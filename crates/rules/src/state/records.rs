@@ -26,12 +26,12 @@ impl Core {
                 Record::Fetch(row) => self.jobs.holders.insert(*row),
                 Record::DeletedQueue(queue) => {
                     self.jobs.deleted_queues.insert(queue);
-                    self.jobs.tasks.add(Task::Sweep);
+                    self.tasks.add(Task::Sweep);
                 }
                 Record::Job(_) => {}
                 Record::JobQueue(row) => {
                     if row.cancel_before.is_some() && !planted!(CancelAllForgotten) {
-                        self.jobs.tasks.add(Task::Cancel(row.queue));
+                        self.tasks.add(Task::Cancel(row.queue));
                     }
                     // The consumer that was last seen may have been a worker, which has to show that it is still there.
                     if let Some(queue) = self.queues.get_mut(&row.queue) {

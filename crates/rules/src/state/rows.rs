@@ -41,7 +41,7 @@ pub(crate) struct Rows {
     cached: VecDeque<Sequence>,
     /// The number of rows that have left `cached`.
     evicted: u64,
-    /// Rows cached from this [`Rows::serial`] on are kept, because job work is waiting for more.
+    /// Rows cached from this [`Rows::serial`] on are kept, because a task is waiting for more.
     pub(crate) pinned_from: Option<u64>,
     /// The last commit that is durable and visible to every read in flight.
     pub(crate) settled: CommitSequence,

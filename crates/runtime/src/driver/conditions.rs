@@ -6,6 +6,7 @@ use std::time::Duration;
 use millpond_rules::Command;
 use millpond_store::{Outage, Store, StoreError};
 
+use crate::LOG_TARGET;
 use crate::clock::Reading;
 use crate::driver::lock;
 use crate::driver::slot::{Phase, Slot, State};
@@ -41,10 +42,13 @@ impl Slot {
         }
         match (open.environment.core().is_space_exhausted(), space.is_exhausted) {
             (false, true) => tracing::warn!(
+                target: LOG_TARGET,
                 environment = %self.name,
                 "storage is exhausted; jobs are paused until you purge finished jobs or add space"
             ),
-            (true, false) => tracing::info!(environment = %self.name, "storage is no longer exhausted"),
+            (true, false) => {
+                tracing::info!(target: LOG_TARGET, environment = %self.name, "storage is no longer exhausted")
+            }
             _ => {}
         }
         open.environment.set_space_exhausted(space.is_exhausted);
@@ -57,10 +61,11 @@ impl Slot {
         let outage: &mut Outage = &mut state.clock_ahead;
         if ahead <= AHEAD_WARNING {
             if let Some(lasted) = outage.over(reading.monotonic) {
-                tracing::info!(environment = %self.name, ?lasted, "the wall clock has caught up");
+                tracing::info!(target: LOG_TARGET, environment = %self.name, ?lasted, "the wall clock has caught up");
             }
         } else if outage.failed(reading.monotonic).is_some() {
             tracing::warn!(
+                target: LOG_TARGET,
                 environment = %self.name,
                 ahead_seconds = ahead.as_secs(),
                 "the environment's time is ahead of the wall clock, so start times and schedules are early; \

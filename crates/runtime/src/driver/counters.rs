@@ -93,7 +93,13 @@ impl ExternalRefused {
                 Some(DeadReason::Deduplicated) => counts.deduplicated += 1,
                 Some(DeadReason::QueueDeleted) => counts.queue_deleted += 1,
                 Some(DeadReason::Refused) => counts.refused += 1,
-                Some(DeadReason::AttemptsSpent | DeadReason::LeasesLost | DeadReason::Cancelled) | None => {}
+                Some(
+                    DeadReason::AttemptsSpent
+                    | DeadReason::LeasesLost
+                    | DeadReason::Cancelled
+                    | DeadReason::Damaged,
+                )
+                | None => {}
             }
         }
         counts

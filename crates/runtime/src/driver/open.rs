@@ -12,12 +12,12 @@ use millpond_rules::id::Incarnation;
 use millpond_rules::time::Timestamp;
 use millpond_store::{Lineage, Opened, Outage, Store, StoreError, StoreErrorKind};
 
-use crate::EngineError;
 use crate::clock::Reading;
 use crate::commit::CommitFailure;
 use crate::driver::slot::{Failed, Failure, OpenEnvironment, Phase, Slot, State};
 use crate::driver::{Shared, lock, unavailable};
 use crate::environment::{Doubt, Environment, Leftovers, PushNotice};
+use crate::{EngineError, LOG_TARGET};
 
 /// The initial backoff before reopening a store. It doubles up to `REOPEN_WAIT_MAX`.
 const REOPEN_WAIT_MIN: Duration = Duration::from_millis(50);
@@ -40,7 +40,7 @@ impl Slot {
             Ok((records, mut store, opened)) => {
                 let restored = opened.lineage == Lineage::Restored;
                 if restored {
-                    tracing::warn!(environment = %self.name, "opened a restored copy; its leases are void, and it may lack recent revocations of access keys");
+                    tracing::warn!(target: LOG_TARGET, environment = %self.name, "opened a restored copy; its leases are void, and it may lack recent revocations of access keys");
                 }
                 let left = failed.as_ref().map(|failed| failed.left.incarnation()).unwrap_or_default();
                 let reading = await_incarnation(shared, opened.environment.incarnation.max(left), restored);
@@ -59,7 +59,7 @@ impl Slot {
                 if let Some(mut failed) = failed {
                     environment.resume(failed.left);
                     let lasted = failed.outage.over(reading.monotonic).unwrap_or_default();
-                    tracing::info!(environment = %self.name, ?lasted, "environment reopened");
+                    tracing::info!(target: LOG_TARGET, environment = %self.name, ?lasted, "environment reopened");
                 }
                 *lock(&self.store) = Some((state.opening, store));
                 state.space_low = space.is_low;
@@ -109,7 +109,7 @@ impl Slot {
         failed.error = unavailable(error);
         if let Some(lasted) = failed.outage.failed(now) {
             let attempts = failed.attempts;
-            tracing::error!(environment = %self.name, %error, attempts, ?lasted, "cannot open the store");
+            tracing::error!(target: LOG_TARGET, environment = %self.name, %error, attempts, ?lasted, "cannot open the store");
         }
         state.phase = Phase::Failed(Box::new(failed));
         self.set_failed(true);
@@ -138,7 +138,7 @@ impl Slot {
         if error.kind == StoreErrorKind::Full {
             self.note_full(now);
         }
-        tracing::error!(environment = %self.name, %error, unknown, "store failed; reopening the environment");
+        tracing::error!(target: LOG_TARGET, environment = %self.name, %error, unknown, "store failed; reopening the environment");
         // The failure was logged above. Failed reopens count as part of the same outage.
         let mut outage = Outage::default();
         let _: Option<Duration> = outage.failed(now);
@@ -204,12 +204,12 @@ impl Slot {
         let next_due = open.environment.next_due_when_closed().map(Timestamp::as_millis);
         // Saved before closing: a closed environment without a saved time counts as due immediately.
         if let Err(error) = shared.factory.set_next_due(&self.name, next_due) {
-            tracing::warn!(environment = %self.name, %error, "cannot save the due time of a closed environment");
+            tracing::warn!(target: LOG_TARGET, environment = %self.name, %error, "cannot save the due time of a closed environment");
         }
         if let Some((_, store)) = lock(&self.store).take()
             && let Err(error) = store.close()
         {
-            tracing::warn!(environment = %self.name, %error, "cannot close the store cleanly");
+            tracing::warn!(target: LOG_TARGET, environment = %self.name, %error, "cannot close the store cleanly");
         }
     }
 }

@@ -12,13 +12,13 @@ use millpond_rules::{ChangeSet, RowKey, Scan};
 use millpond_store::{Store, StoreError, StoreErrorKind, StoreReader};
 use tokio::sync::oneshot;
 
-use crate::EngineSettings;
 use crate::commit::{CommitFailure, commit};
 use crate::driver::backup::CopyJob;
 use crate::driver::counters::{Committed, ExternalRefused};
 use crate::driver::lock;
 use crate::driver::slot::{Event, Slot};
 use crate::environment::ReadId;
+use crate::{EngineSettings, LOG_TARGET};
 
 pub(crate) struct WriteJob {
     pub(crate) slot: Arc<Slot>,
@@ -115,7 +115,7 @@ fn read_all(jobs: &Receiver<ReadJob>) {
 pub(crate) fn start(name: &str, body: impl FnOnce() + Send + 'static) {
     let started = thread::Builder::new().name(format!("millpond-{name}")).spawn(body);
     if let Err(error) = started {
-        tracing::error!(%error, name, "cannot start a thread");
+        tracing::error!(target: LOG_TARGET, %error, name, "cannot start a thread");
     }
 }
 
@@ -202,13 +202,13 @@ fn measure(slot: &Slot, store: &mut dyn Store) -> Option<Event> {
     match slot.measure_space(store, now) {
         Ok(space) => {
             if let Some(lasted) = outage.over(now) {
-                tracing::info!(environment = %slot.name, ?lasted, "free space check recovered");
+                tracing::info!(target: LOG_TARGET, environment = %slot.name, ?lasted, "free space check recovered");
             }
             Some(Event::Space(space))
         }
         Err(error) => {
             if let Some(lasted) = outage.failed(now) {
-                tracing::warn!(environment = %slot.name, %error, ?lasted, "cannot check free space");
+                tracing::warn!(target: LOG_TARGET, environment = %slot.name, %error, ?lasted, "cannot check free space");
             }
             None
         }

@@ -5,17 +5,16 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use millpond_rules::outcome::Grant;
 use millpond_rules::time::Timestamp;
-use millpond_rules::{Command, JobOutcome, Outcome, Stamp};
+use millpond_rules::{Command, Outcome, Stamp};
 use millpond_store::{StoreError, StoreErrorKind};
 
 use crate::driver::pools::{ReadJob, ReadWork, WriteJob, WriteWork};
-use crate::driver::slot::{Caller, Event, Failure, PendingInput, Phase, Response, Slot, State};
+use crate::driver::slot::{Caller, Event, Failure, PendingInput, Phase, Slot, State};
 use crate::driver::{Shared, lock, not_owned};
-use crate::environment::{Action, Environment, EnvironmentAnswer, PushNotice, Request, Ticket};
+use crate::environment::{Action, Environment, EnvironmentAnswer, PushNotice, Ticket};
 use crate::receipt::{Pin, Receipt};
-use crate::{Answer, EngineError, JobAnswer};
+use crate::{Answer, EngineError};
 
 impl Slot {
     /// Runs one turn. Only the thread that has the turn may call this.
@@ -34,7 +33,7 @@ impl Slot {
         let mut commands = Vec::with_capacity(inbox.mails.len());
         for (ticket, mail) in inbox.mails {
             state.callers.insert(ticket, Caller { sender: mail.sender, bytes: mail.bytes });
-            commands.push((ticket, mail.request));
+            commands.push((ticket, mail.command));
         }
         let woken = inbox.woken && !shared.is_closing() && !self.is_deleted() && !self.is_leaving();
         let wanted = woken || !commands.is_empty() || !inbox.notices.iter().all(is_about_memory);
@@ -50,7 +49,7 @@ impl Slot {
             }
             left_before.iter().for_each(|&ticket| open.environment.abandon(ticket));
             for (ticket, command) in commands {
-                open.environment.submit_request(ticket, command);
+                open.environment.submit(ticket, command);
             }
             for command in inbox.notices {
                 open.environment.notify(command);
@@ -127,7 +126,7 @@ impl Slot {
     fn keep_for_later(
         &self,
         state: &mut State,
-        commands: Vec<(Ticket, Request)>,
+        commands: Vec<(Ticket, Arc<Command>)>,
         notices: Vec<Command>,
         abandoned: &[Ticket],
     ) {
@@ -213,23 +212,13 @@ impl Slot {
             let slot = Arc::clone(self);
             let read = |work| shared.read(ReadJob { slot: Arc::clone(&slot), opening, work });
             match action {
-                Action::Answer(ticket, _) | Action::EventAnswer(ticket, _) | Action::JobAnswer(ticket, _)
-                    if !held =>
-                {
+                Action::Answer(ticket, _) if !held => {
                     let error = EngineError::Unknown(not_held().to_string());
                     self.reply(shared, state, ticket, Err(error));
                 }
                 Action::Answer(ticket, answer) => {
                     let answer = self.seal_answer(opening, answer);
-                    self.reply(shared, state, ticket, Ok(Response::Queue(answer)));
-                }
-                Action::EventAnswer(ticket, outcome) => {
-                    self.reply(shared, state, ticket, Ok(Response::Event(outcome)))
-                }
-                Action::JobAnswer(ticket, outcome) => {
-                    let leases = Some(outcome.leases()).filter(|leases| !leases.is_empty());
-                    let receipt = leases.map(|leases| Receipt::of_leases(slot, leases));
-                    self.reply(shared, state, ticket, Ok(Response::Job(JobAnswer { outcome, receipt })));
+                    self.reply(shared, state, ticket, Ok(answer));
                 }
                 Action::Commit(changes) => {
                     let commands = match &state.phase {
@@ -254,17 +243,16 @@ impl Slot {
         let EnvironmentAnswer { outcome, contents } = answer;
         let slot = || Arc::clone(self);
         let receipt = match &outcome {
-            Outcome::Leased(grants) if !grants.is_empty() => {
-                Some(Receipt::of_leases(slot(), grants.iter().map(Grant::lease).collect()))
-            }
             Outcome::UploadBegun(Some(upload)) => Some(Receipt::of_upload(slot(), *upload)),
-            _ => None,
+            _ => Some(outcome.leases())
+                .filter(|leases| !leases.is_empty())
+                .map(|leases| Receipt::of_leases(slot(), leases)),
         };
         let pin = match &outcome {
             Outcome::Data(view) => view.pin.map(|pin| Pin::new(slot(), opening, view.message, pin)),
             _ => None,
         };
-        Answer { outcome, contents, receipt, pin }
+        Answer { repeated: matches!(outcome, Outcome::Repeated(_)), outcome, contents, receipt, pin }
     }
 
     pub(super) fn reply(
@@ -272,7 +260,7 @@ impl Slot {
         shared: &Shared,
         state: &mut State,
         ticket: Ticket,
-        answer: Result<Response, EngineError>,
+        answer: Result<Answer, EngineError>,
     ) {
         let Some(caller) = state.callers.remove(&ticket) else { return };
         shared.counters.commands.fetch_add(1, Ordering::Relaxed);
@@ -332,26 +320,16 @@ impl Slot {
     /// Ends waiting requests before a close. Long polls return empty results.
     fn end_waits(self: &Arc<Self>, shared: &Shared, state: &mut State) {
         let Phase::Open(open) = &mut state.phase else { return };
-        let is_lease = |command: &Command| matches!(command, Command::Lease(_));
-        let waiting: Vec<(Ticket, bool)> =
-            open.environment.waiting().map(|(ticket, command)| (ticket, is_lease(command))).collect();
-        let fetching: Vec<Ticket> = open.environment.fetching().collect();
-        for &ticket in waiting.iter().map(|(ticket, _)| ticket).chain(&fetching) {
-            open.environment.abandon(ticket);
-        }
-        for &ticket in &fetching {
-            let nothing = JobAnswer { outcome: JobOutcome::Fetched(Vec::new()), receipt: None };
-            self.reply(shared, state, ticket, Ok(Response::Job(nothing)));
-        }
-        for &(ticket, is_lease) in &waiting {
-            let answer = if is_lease {
-                Ok(Response::Queue(Answer::nothing()))
-            } else {
-                Err(EngineError::ShuttingDown)
-            };
-            self.reply(shared, state, ticket, answer);
-        }
-        if !waiting.is_empty() || !fetching.is_empty() {
+        let waiting: Vec<_> =
+            open.environment.waiting().map(|(ticket, command)| (ticket, command.empty_outcome())).collect();
+        if !waiting.is_empty() {
+            waiting.iter().for_each(|(ticket, _)| open.environment.abandon(*ticket));
+            for (ticket, outcome) in waiting {
+                let answer = outcome.map(|outcome| {
+                    self.seal_answer(state.opening, EnvironmentAnswer { outcome, contents: Vec::new() })
+                });
+                self.reply(shared, state, ticket, answer.ok_or(EngineError::ShuttingDown));
+            }
             let mut actions = Vec::new();
             self.step(shared, state, &mut actions);
         }

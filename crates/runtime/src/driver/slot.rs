@@ -14,7 +14,7 @@ use millpond_rules::id::{CommitSequence, MessageId};
 use millpond_rules::job::{JobEntry, JobValue};
 use millpond_rules::record::Record;
 use millpond_rules::row::MessageContent;
-use millpond_rules::{ChangeSet, Command, DeliveryChange, EventOutcome, Page, Rows};
+use millpond_rules::{ChangeSet, Command, DeliveryChange, Page, Rows};
 use millpond_store::{ExternalPage, Outage, Store, StoreError, StoreReader};
 use tokio::sync::oneshot;
 
@@ -26,21 +26,14 @@ use crate::driver::pools::ReadJob;
 use crate::driver::survey::{Asked, Seen};
 use crate::driver::turn::Turn;
 use crate::driver::{WeakShared, lock};
-use crate::environment::{Environment, Leftovers, ReadId, Request, Ticket};
+use crate::environment::{Environment, Leftovers, ReadId, Ticket};
 use crate::{Answer, EngineError, EngineSettings};
 
-pub(crate) type Reply = oneshot::Sender<Result<Response, EngineError>>;
-
-/// The response to a [`Request`] of the same family.
-pub(crate) enum Response {
-    Queue(Answer),
-    Event(EventOutcome),
-    Job(crate::JobAnswer),
-}
+pub(crate) type Reply = oneshot::Sender<Result<Answer, EngineError>>;
 
 /// A command with its caller.
 pub(crate) struct Mail {
-    pub(crate) request: Request,
+    pub(crate) command: Arc<Command>,
     pub(crate) sender: Reply,
     pub(crate) bytes: usize,
 }

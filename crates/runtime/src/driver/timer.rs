@@ -13,6 +13,7 @@ use std::time::{Duration, Instant};
 use millpond_rules::Command;
 use millpond_store::Outage;
 
+use crate::LOG_TARGET;
 use crate::clock::Reading;
 use crate::driver::pools::{WriteJob, WriteWork};
 use crate::driver::slot::Phase;
@@ -104,7 +105,7 @@ pub(super) fn spawn(shared: &Arc<Shared>) {
     let weak = Arc::downgrade(shared);
     let started = thread::Builder::new().name("millpond-timer".into()).spawn(move || keep_time(&weak));
     if let Err(error) = started {
-        tracing::error!(%error, "cannot start the timer thread");
+        tracing::error!(target: LOG_TARGET, %error, "cannot start the timer thread");
     }
 }
 
@@ -176,7 +177,7 @@ fn open_due(shared: &Arc<Shared>, now: Reading) {
     match due {
         Ok(due) => {
             if let Some(lasted) = outage.over(now.monotonic) {
-                tracing::info!(?lasted, "listing due environments recovered");
+                tracing::info!(target: LOG_TARGET, ?lasted, "listing due environments recovered");
             }
             for environment in due {
                 if let Ok(slot) = shared.slot_blocking(&environment)
@@ -188,7 +189,7 @@ fn open_due(shared: &Arc<Shared>, now: Reading) {
         }
         Err(error) => {
             if let Some(lasted) = outage.failed(now.monotonic) {
-                tracing::warn!(%error, ?lasted, "cannot list due environments");
+                tracing::warn!(target: LOG_TARGET, %error, ?lasted, "cannot list due environments");
             }
         }
     }

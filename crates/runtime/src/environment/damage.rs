@@ -6,16 +6,15 @@
 
 use std::sync::Arc;
 
-use millpond_rules::app::BatchMessage;
 use millpond_rules::command::LeaseRef;
 use millpond_rules::id::MessageId;
 use millpond_rules::outcome::Rejection;
 use millpond_rules::row::MessageContent;
-use millpond_rules::{Command, JobOutcome, Outcome};
+use millpond_rules::{Command, Outcome};
 use millpond_store::checksum::is_damaged;
 
 use super::Environment;
-use super::responses::Reply;
+use crate::LOG_TARGET;
 
 impl Environment {
     /// Records that a download found a damaged chunk.
@@ -26,18 +25,16 @@ impl Environment {
         self.has_new_damage = true;
     }
 
-    /// Quarantines the damaged messages that a reply leases, and sets their contents to `None`. Returns their leases.
+    /// Quarantines the damaged messages that an outcome leases, and sets their contents to `None`. Returns their leases.
     pub(super) fn withhold_damaged(
         &mut self,
-        reply: &mut Reply,
+        outcome: &mut Outcome,
         contents: &mut [Option<Arc<MessageContent>>],
     ) -> Vec<LeaseRef> {
         if !contents.iter().flatten().any(is_damaged) {
             return Vec::new();
         }
-        if let Reply::Queue(outcome) = reply
-            && let Outcome::Data(view) = outcome
-        {
+        if let Outcome::Data(view) = outcome {
             if let Some(pin) = view.pin {
                 self.notify(Command::CloseData(pin));
             }
@@ -46,7 +43,7 @@ impl Environment {
             *outcome = Outcome::Rejected(Rejection::Unsuited { name, wanted });
         }
         let mut withheld = Vec::new();
-        for (lease, content) in leases(reply).into_iter().zip(contents) {
+        for (lease, content) in outcome.leases().into_iter().zip(contents) {
             if content.take_if(|content| is_damaged(content)).is_some() {
                 report(lease.message);
                 withheld.push(lease);
@@ -58,15 +55,5 @@ impl Environment {
 }
 
 fn report(message: MessageId) {
-    tracing::error!(message_id = %message, "a stored payload is damaged and was not delivered; run `millpond check`");
-}
-
-/// Returns the leases of a reply, in the order of its contents.
-fn leases(reply: &Reply) -> Vec<LeaseRef> {
-    match reply {
-        Reply::Queue(Outcome::Leased(grants)) => grants.iter().map(|grant| grant.lease()).collect(),
-        Reply::Queue(_) => Vec::new(),
-        Reply::Job(JobOutcome::Fetched(jobs)) => jobs.iter().map(|job| job.lease()).collect(),
-        Reply::Job(outcome) => outcome.batch_messages().iter().map(BatchMessage::lease).collect(),
-    }
+    tracing::error!(target: LOG_TARGET, message_id = %message, "a stored payload is damaged and was not delivered; run `millpond check`");
 }

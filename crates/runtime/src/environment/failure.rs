@@ -3,13 +3,13 @@
 //!
 //! Long polls restart their full `wait`. Uploads and chunked downloads fail and must be retried.
 
+use std::sync::Arc;
+
+use millpond_rules::Command;
 use millpond_rules::command::LeaseRef;
 use millpond_rules::id::Incarnation;
-use millpond_rules::outcome::Grant;
-use millpond_rules::{Command, Outcome};
 
-use crate::environment::responses::{Held, Reply};
-use crate::environment::{Environment, Mail, Request, Ticket};
+use crate::environment::{Environment, Mail, Ticket};
 
 /// The in-flight commits whose outcome is unknown.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -37,8 +37,8 @@ pub struct Leftovers {
 
 impl Leftovers {
     /// Keeps a command that arrived while the environment is down.
-    pub(crate) fn keep(&mut self, ticket: Option<Ticket>, request: Request) {
-        self.mails.push(Mail::new(ticket, request));
+    pub(crate) fn keep(&mut self, ticket: Option<Ticket>, command: Arc<Command>) {
+        self.mails.push(Mail::new(ticket, command));
     }
 
     /// Returns the incarnation that failed.
@@ -71,10 +71,10 @@ impl Environment {
         let mut left = Leftovers { incarnation, ..Leftovers::default() };
         for (index, commit) in self.commits.into_iter().enumerate() {
             let tickets = commit.responses.iter().map(|held| held.ticket);
-            let tickets = tickets.chain(commit.event_answers.iter().map(|(ticket, _)| *ticket));
+
             if index == 0 || doubt == Doubt::All {
                 left.doubtful.extend(tickets);
-                left.grants.extend(commit.responses.iter().flat_map(grants));
+                left.grants.extend(commit.responses.iter().flat_map(|held| held.outcome.leases()));
             } else {
                 left.later.extend(tickets);
             }
@@ -82,19 +82,17 @@ impl Environment {
         // Revoke the leases of durable responses that were still waiting for contents.
         for read in self.content_reads.into_values() {
             for held in read.held {
-                left.grants.extend(grants(&held));
+                left.grants.extend(held.outcome.leases());
                 left.later.push(held.ticket);
             }
         }
-        left.mails.extend(self.waiters.into_values());
-        left.mails.extend(self.job_calls.into_values());
-        left.mails.extend(self.parked.into_values().flatten());
+        left.mails.extend(self.calls.into_values());
         left.mails.extend(self.held_back);
         left.mails.extend(self.intake.into_waiting());
         left.mails.extend(self.mailbox);
         left.mails.extend(self.chunks);
         // External commands are still in the intake, and are read again.
-        left.mails.retain(|mail| !matches!(mail.request.command(), Some(Command::TakeExternal(_))));
+        left.mails.retain(|mail| !matches!(*mail.command, Command::TakeExternal(_)));
         left
     }
 
@@ -105,13 +103,5 @@ impl Environment {
             self.notify(Command::Undo(left.grants));
         }
         self.mailbox.extend(left.mails.into_iter().map(Mail::as_submitted));
-    }
-}
-
-fn grants(held: &Held) -> Vec<LeaseRef> {
-    match &held.reply {
-        Reply::Queue(Outcome::Leased(grants)) => grants.iter().map(Grant::lease).collect(),
-        Reply::Queue(_) => Vec::new(),
-        Reply::Job(outcome) => outcome.leases(),
     }
 }

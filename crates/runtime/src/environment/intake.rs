@@ -8,18 +8,22 @@
 //! intake read that started after the request.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::Duration;
 
+use millpond_rules::app::AppCommand;
 use millpond_rules::external::{External, ExternalCommand, ExternalId};
 use millpond_rules::id::CommitSequence;
+use millpond_rules::job::{JobAction, JobStep, JobTarget, NewJob, Span};
 use millpond_rules::outcome::Rejection;
 use millpond_rules::time::Timestamp;
-use millpond_rules::{Command, Outcome, Stamp, planted};
+use millpond_rules::worker::WorkerCommand;
+use millpond_rules::{Command, JobCommand, JobOutcome, Outcome, Stamp, planted};
 use millpond_store::ExternalPage;
 
 use super::reads::OpenRead;
 use super::responses::Wanted;
-use super::{Action, Environment, Mail, ReadId, Request, Ticket};
+use super::{Action, Environment, Mail, ReadId, Ticket};
 
 /// The page size, excluding commands consumed by commits in flight. A page is extended to end on a
 /// transaction boundary.
@@ -87,12 +91,12 @@ impl Intake {
         outcome: Outcome,
         now: Timestamp,
     ) -> Option<Outcome> {
-        if !mail.request.command().is_some_and(|command| may_miss(command, &outcome))
-            || !self.may_learn(&mail, now)
-        {
+        if !may_miss(&mail.command, &outcome) || !self.may_learn(&mail, now) {
             return Some(outcome);
         }
-        if let (Request::Queue(Command::Lease(lease)), Outcome::Leased(_)) = (&mut mail.request, &outcome) {
+        if let Outcome::Leased(_) = outcome
+            && let Command::Lease(lease) = Arc::make_mut(&mut mail.command)
+        {
             mail.waited += std::mem::take(&mut lease.wait);
         }
         self.set_aside(mail, now);
@@ -101,18 +105,7 @@ impl Intake {
 
     /// Defers a request whose effect depends on unread external commands. Otherwise returns it.
     pub(super) fn defer_if_dependent(&mut self, mail: Mail, now: Timestamp) -> Option<Mail> {
-        let depends = match &mail.request {
-            Request::Queue(Command::Once(once)) => matches!(*once.command, Command::PurgeQueue { .. }),
-            Request::Queue(command) => matches!(command, Command::PurgeQueue { .. }),
-            Request::Event(_) | Request::Reporting(..) => false,
-            Request::Job(command) => super::jobs::follows_intake(command),
-        };
-        if depends { self.defer_until_read(mail, now) } else { Some(mail) }
-    }
-
-    /// Defers a request until the intake has been read, or returns it if that has already happened.
-    pub(super) fn defer_until_read(&mut self, mail: Mail, now: Timestamp) -> Option<Mail> {
-        if !self.may_learn(&mail, now) {
+        if !follows_intake(&mail.command) || !self.may_learn(&mail, now) {
             return Some(mail);
         }
         self.set_aside(mail, now);
@@ -127,7 +120,7 @@ impl Intake {
 
     fn set_aside(&mut self, mut mail: Mail, now: Timestamp) {
         mail.deferred_since.get_or_insert(now);
-        mail.rounds = 0;
+
         self.wanted = true;
         self.awaiting_next_read.push(mail);
     }
@@ -280,12 +273,46 @@ fn payload_bytes(page: &[External]) -> usize {
 fn may_miss(command: &Command, outcome: &Outcome) -> bool {
     match outcome {
         Outcome::Browsed(page) => page.deliveries.is_empty(),
+        Outcome::Job(JobOutcome::Fetched(jobs)) => {
+            jobs.is_empty()
+                && matches!(command, Command::Job(JobCommand::Fetch(_, fetch)) if fetch.wait == Span::ZERO)
+        }
         Outcome::Leased(grants) => grants.is_empty(),
         Outcome::Queue(_) => matches!(command, Command::GetQueue { .. }),
         Outcome::Queues { .. } => true,
-        Outcome::Rejected(rejection) => {
+        Outcome::Rejected(rejection) if !command.is_task() && !matches!(command, Command::Event(_)) => {
             matches!(rejection, Rejection::MessageNotFound { .. } | Rejection::QueueNotFound { .. })
         }
         _ => false,
+    }
+}
+
+/// Returns whether a command's effect can depend on SQL commands that were committed before it.
+fn follows_intake(command: &Command) -> bool {
+    match command {
+        Command::App(command) => *command == AppCommand::Get,
+        Command::Evidence(_) | Command::PurgeQueue { .. } | Command::Worker(WorkerCommand::List(..)) => true,
+        Command::Job(command) => job_follows_intake(command),
+        Command::Once(once) => follows_intake(&once.command),
+        _ => false,
+    }
+}
+
+fn job_follows_intake(command: &JobCommand) -> bool {
+    let is_keyed = |job: &NewJob| job.key.is_some() || job.throttle.is_some();
+    match command {
+        JobCommand::Commit(steps) => steps.iter().any(|step| match step {
+            JobStep::Send(_, job) => is_keyed(job),
+            JobStep::Settle(_, _, target) => !target.is_fenced(),
+            _ => true,
+        }),
+        JobCommand::Flow(jobs) => jobs.iter().any(|flow| is_keyed(&flow.job)),
+        JobCommand::Publish(_, job) => is_keyed(job),
+        JobCommand::Send(_, jobs) => jobs.iter().any(is_keyed),
+        JobCommand::Settle(_, settle) => {
+            settle.action != JobAction::Complete && !settle.jobs.iter().all(JobTarget::is_fenced)
+        }
+        JobCommand::CreateQueue(..) | JobCommand::Fetch(..) => false,
+        _ => true,
     }
 }

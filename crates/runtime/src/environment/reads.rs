@@ -18,22 +18,22 @@ pub(super) struct OpenRead {
     /// The last durable commit when it started.
     pub(super) began_at: Option<CommitSequence>,
     pub(super) ticket: Option<ScanTicket>,
-    /// The core's number for it, if job work waits for it.
-    pub(super) job_read: Option<u64>,
+    /// The core's number for it, if tasks wait for it.
+    pub(super) task_read: Option<u64>,
 }
 
 impl OpenRead {
     pub(super) fn rows(durable: CommitSequence) -> Self {
-        Self { began_at: Some(durable), ticket: None, job_read: None }
+        Self { began_at: Some(durable), ticket: None, task_read: None }
     }
 
     /// Creates an intake read. It returns no rows that in-memory changes could supersede.
     pub(super) fn external() -> Self {
-        Self { began_at: None, ticket: None, job_read: None }
+        Self { began_at: None, ticket: None, task_read: None }
     }
 
     fn page(durable: CommitSequence, ticket: ScanTicket) -> Self {
-        Self { began_at: Some(durable), ticket: Some(ticket), job_read: None }
+        Self { began_at: Some(durable), ticket: Some(ticket), task_read: None }
     }
 }
 
@@ -98,6 +98,19 @@ impl Environment {
         }
     }
 
+    /// Starts the reads that tasks wait for.
+    pub(super) fn start_reads(&mut self, actions: &mut Vec<Action>) {
+        for (task_read, keys) in self.core.take_reads() {
+            let read =
+                self.begin_read(OpenRead { task_read: Some(task_read), ..OpenRead::rows(self.durable) });
+            if keys.iter().any(|key| matches!(key, RowKey::Claim(_))) {
+                self.claim_reads.push((self.core.next_commit(), read, keys));
+            } else {
+                actions.push(Action::Rows(read, keys));
+            }
+        }
+    }
+
     /// Requests claims on expired leases.
     pub(super) fn claim_due_leases(&mut self) {
         let claims: Vec<_> = self.core.take_claims().into_iter().map(RowKey::Claim).collect();
@@ -122,19 +135,16 @@ impl Environment {
         }
     }
 
-    /// Supplies the result of an [`Action::Rows`] read, including claims on expired leases. Commands that
-    /// needed the rows go first in the next round.
+    /// Supplies the result of an [`Action::Rows`] read, including claims on expired leases. Tasks that
+    /// needed the rows run first in the next round.
     pub fn rows_read(&mut self, id: ReadId, rows: Rows) {
         let Some(read) = self.reads.remove(&id) else { return };
         if rows.claims.iter().any(|(_, claim)| *claim == Claim::Settled) {
             self.wake_external();
         }
         self.core.absorb_rows(rows);
-        if let Some(job_read) = read.job_read {
-            self.core.job_rows_read(job_read);
-        }
-        for mail in self.parked.remove(&id).unwrap_or_default().into_iter().rev() {
-            self.mailbox.push_front(mail);
+        if let Some(task_read) = read.task_read {
+            self.core.read_finished(task_read);
         }
     }
 

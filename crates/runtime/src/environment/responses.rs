@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use millpond_rules::app::{AppOutcome, BatchMessage};
+use millpond_rules::app::AppOutcome;
 use millpond_rules::command::LeaseRef;
 use millpond_rules::id::Sequence;
 use millpond_rules::outcome::Rejection;
@@ -21,40 +21,28 @@ pub struct EnvironmentAnswer {
     pub contents: Vec<Arc<MessageContent>>,
 }
 
-/// An outcome that can carry message contents.
-#[derive(Debug)]
-pub(crate) enum Reply {
-    Queue(Outcome),
-    Job(JobOutcome),
-}
-
 /// A response before its contents are attached.
 #[derive(Debug)]
 pub(crate) struct Wanted {
     pub(crate) ticket: Ticket,
-    pub(crate) reply: Reply,
+    pub(crate) outcome: Outcome,
 }
 
 /// A response that waits for its commit.
 #[derive(Debug)]
 pub(crate) struct Held {
     pub(crate) ticket: Ticket,
-    pub(crate) reply: Reply,
+    pub(crate) outcome: Outcome,
     contents: Vec<Option<Arc<MessageContent>>>,
     /// The read that supplies the missing `contents`.
     read: Option<ReadId>,
 }
 
 /// Returns the messages whose contents a response includes.
-fn carried(reply: &Reply) -> Vec<Sequence> {
-    let outcome = match reply {
-        Reply::Queue(outcome) => outcome,
-        Reply::Job(outcome) => {
-            let batch = outcome.batch_messages().iter().map(|own| own.delivery.message);
-            return outcome.jobs().iter().map(|job| job.delivery.message).chain(batch).collect();
-        }
-    };
+fn carried(outcome: &Outcome) -> Vec<Sequence> {
     match outcome {
+        Outcome::App(_) => outcome.batch_messages().iter().map(|own| own.delivery.message).collect(),
+        Outcome::Job(_) => outcome.jobs().iter().map(|job| job.delivery.message).collect(),
         Outcome::Browsed(page) if page.contents => page.deliveries.iter().map(|row| row.message).collect(),
         Outcome::Data(view) => vec![view.message.sequence],
         Outcome::Leased(grants) => grants.iter().map(|grant| grant.message.sequence).collect(),
@@ -63,18 +51,37 @@ fn carried(reply: &Reply) -> Vec<Sequence> {
     }
 }
 
-/// Removes messages that have since been deleted from a response.
-fn remove_missing(outcome: &mut Outcome, contents: &[Option<Arc<MessageContent>>]) {
-    let mut present = contents.iter().map(Option::is_some);
-    let mut is_present = || present.next().unwrap_or(false);
+/// Gives jobs and batches their contents, and returns those of other messages. A message that has since been deleted is
+/// removed from the outcome, except from a page of jobs, which the caller reads again.
+fn attach(outcome: &mut Outcome, contents: Vec<Option<Arc<MessageContent>>>) -> Vec<Arc<MessageContent>> {
+    let mut rest = contents.iter();
+    let mut next = || rest.next().and_then(Option::as_ref);
     match outcome {
-        Outcome::Browsed(page) => page.deliveries.retain(|_| is_present()),
-        Outcome::Leased(grants) => grants.retain(|_| is_present()),
-        Outcome::Message(row) if !is_present() => {
+        Outcome::App(AppOutcome::Leased(_, leased)) => {
+            leased
+                .iter_mut()
+                .flat_map(|batch| &mut batch.messages)
+                .for_each(|own| own.content = next().cloned());
+            leased.take_if(|batch| batch.messages.iter().any(|own| own.content.is_none()));
+            return Vec::new();
+        }
+        Outcome::Job(outcome) => {
+            if let JobOutcome::Fetched(jobs) | JobOutcome::Found(jobs, _) = outcome {
+                jobs.iter_mut().for_each(|job| job.content = next().cloned());
+            }
+            if let JobOutcome::Fetched(jobs) = outcome {
+                jobs.retain(|job| job.content.is_some());
+            }
+            return Vec::new();
+        }
+        Outcome::Browsed(page) if page.contents => page.deliveries.retain(|_| next().is_some()),
+        Outcome::Leased(grants) => grants.retain(|_| next().is_some()),
+        Outcome::Message(row) if next().is_none() => {
             *outcome = Outcome::Rejected(Rejection::MessageNotFound { message: row.message_id() });
         }
         _ => {}
     }
+    contents.into_iter().flatten().collect()
 }
 
 impl Environment {
@@ -84,9 +91,9 @@ impl Environment {
         let mut held = Vec::with_capacity(responses.len());
         let read = self.next_read;
         let mut users = 0;
-        for Wanted { ticket, reply } in responses {
+        for Wanted { ticket, outcome } in responses {
             let before = missing.len();
-            let carried = carried(&reply);
+            let carried = carried(&outcome);
             let mut contents = Vec::with_capacity(carried.len());
             for sequence in carried {
                 let known = self.content_of(sequence).cloned();
@@ -97,7 +104,7 @@ impl Environment {
             }
             let lacks = missing.len() > before;
             users += usize::from(lacks);
-            held.push(Held { ticket, reply, contents, read: lacks.then_some(read) });
+            held.push(Held { ticket, outcome, contents, read: lacks.then_some(read) });
         }
         if users > 0 {
             self.next_read += 1;
@@ -129,63 +136,21 @@ impl Environment {
                 self.content_reads.remove(&id);
             }
         }
-        let Held { ticket, mut reply, mut contents, .. } = answer;
-        let damaged = self.withhold_damaged(&mut reply, &mut contents);
-        let mut outcome = match reply {
-            Reply::Queue(outcome) => outcome,
-            Reply::Job(outcome) => {
-                return actions.push(Action::JobAnswer(ticket, self.fill_jobs(outcome, contents, &damaged)));
-            }
-        };
+        let Held { ticket, mut outcome, mut contents, .. } = answer;
+        let damaged = self.withhold_damaged(&mut outcome, &mut contents);
         if contents.iter().any(Option::is_none) {
-            self.revoke_missing(&outcome, &contents, &damaged);
-            remove_missing(&mut outcome, &contents);
+            // A batch is delivered whole or not at all.
+            let is_batch = matches!(outcome, Outcome::App(_));
+            let lost =
+                outcome.leases().into_iter().zip(&contents).filter(|(_, own)| is_batch || own.is_none());
+            self.revoke(lost.map(|(lease, _)| lease).collect(), &damaged);
         }
-        let contents = contents.into_iter().flatten().collect();
+        let contents = attach(&mut outcome, contents);
         actions.push(Action::Answer(ticket, EnvironmentAnswer { outcome, contents }));
     }
 
-    /// Adds contents to jobs and batches. A lease whose message was deleted before it could be read is revoked.
-    fn fill_jobs(
-        &mut self,
-        mut outcome: JobOutcome,
-        contents: Vec<Option<Arc<MessageContent>>>,
-        damaged: &[LeaseRef],
-    ) -> JobOutcome {
-        let mut lost = Vec::new();
-        if let JobOutcome::Fetched(jobs) | JobOutcome::Found(jobs, _) = &mut outcome {
-            jobs.iter_mut().zip(contents).for_each(|(job, content)| job.content = content);
-        } else if let JobOutcome::App(AppOutcome::Leased(_, leased)) = &mut outcome
-            && let Some(batch) = leased
-        {
-            batch.messages.iter_mut().zip(contents).for_each(|(own, content)| own.content = content);
-            if let Some(batch) =
-                leased.take_if(|batch| batch.messages.iter().any(|own| own.content.is_none()))
-            {
-                lost.extend(batch.messages.iter().map(BatchMessage::lease));
-            }
-        }
-        if let JobOutcome::Fetched(jobs) = &mut outcome {
-            lost.extend(jobs.extract_if(.., |job| job.content.is_none()).map(|job| job.lease()));
-        }
-        self.revoke(lost, damaged);
-        outcome
-    }
-
-    /// Revokes a group's leases on messages that were deleted from the topic before they could be read.
-    fn revoke_missing(
-        &mut self,
-        outcome: &Outcome,
-        contents: &[Option<Arc<MessageContent>>],
-        damaged: &[LeaseRef],
-    ) {
-        let Outcome::Leased(grants) = outcome else { return };
-        let gone = grants.iter().zip(contents).filter(|(_, content)| content.is_none());
-        self.revoke(gone.map(|(grant, _)| grant.lease()).collect(), damaged);
-    }
-
     /// Revokes undelivered leases, except those that the core is quarantining.
-    fn revoke(&mut self, mut leases: Vec<LeaseRef>, damaged: &[LeaseRef]) {
+    pub(super) fn revoke(&mut self, mut leases: Vec<LeaseRef>, damaged: &[LeaseRef]) {
         leases.retain(|lease| !damaged.contains(lease));
         if !leases.is_empty() {
             self.notify(Command::Undo(leases));
@@ -209,7 +174,7 @@ impl Environment {
 
 fn fill(answer: &mut Held, read: &ContentRead) {
     let Some(result) = &read.result else { return };
-    for (sequence, slot) in carried(&answer.reply).into_iter().zip(&mut answer.contents) {
+    for (sequence, slot) in carried(&answer.outcome).into_iter().zip(&mut answer.contents) {
         if slot.is_none() {
             *slot = result.get(&sequence).cloned().flatten();
         }

@@ -4,12 +4,12 @@
 use std::sync::Arc;
 
 use millpond_rules::command::WaiterId;
-use millpond_rules::{ChangeSet, Command, DeliveryChange, Effect, Outcome, RowKey, Stamp, planted};
+use millpond_rules::worker::WorkerOutcome;
+use millpond_rules::{ChangeSet, Command, DeliveryChange, Effect, Outcome, Stamp, planted};
 
-use super::reads::OpenRead;
-use super::responses::{Reply, Wanted};
+use super::responses::Wanted;
 use super::{
-    Action, BUSY_AFTER_MAIL, Environment, InFlight, Mail, PushNotice, READ_ROUNDS_MAX, Request, event_answer,
+    Action, BUSY_AFTER_MAIL, Environment, EnvironmentAnswer, InFlight, Mail, PushNotice, command_bytes,
 };
 
 impl Environment {
@@ -20,25 +20,27 @@ impl Environment {
         }
         self.rounds += 1;
         let mut responses = Vec::new();
-        if !self.mailbox.is_empty() {
+        if !self.mailbox.is_empty() || self.core.resumed_commands() > 0 {
             self.mail_seen_at = stamp.now;
         }
         self.busy = stamp.now.since(self.mail_seen_at) < BUSY_AFTER_MAIL;
         self.core.set_busy(self.busy);
         // Before the worker's nack, which could drop the message.
         if std::mem::take(&mut self.has_new_damage) {
-            self.run_jobs(stamp, &mut responses, actions);
+            self.run_tasks(stamp, &mut responses, actions);
         }
         self.absorb_pages(stamp);
         // Respond to completed browses before any command that is applied after them.
-        self.carry_out_effects(&mut responses);
+        self.carry_out_effects(&mut responses, actions);
         self.take_external(stamp, &mut responses, actions);
         if self.core.next_due().is_some_and(|due| due <= stamp.now) {
             self.apply(Mail::new(None, Command::Tick), stamp, &mut responses, actions);
         }
         let commands = self.apply_mail(stamp, &mut responses, actions);
-        self.run_jobs(stamp, &mut responses, actions);
-        self.carry_out_effects(&mut responses);
+        self.run_tasks(stamp, &mut responses, actions);
+        let commands = commands.saturating_sub(self.core.suspended_commands());
+        self.start_reads(actions);
+        self.carry_out_effects(&mut responses, actions);
         let changes = self.core.seal();
         self.start_scans(actions);
         self.read_external(actions);
@@ -49,33 +51,33 @@ impl Environment {
         self.contents.shrink(held, self.durable);
     }
 
-    /// Returns how many commands were applied.
+    /// Runs the commands whose rows have arrived, and then new ones. Returns their number.
     fn apply_mail(&mut self, stamp: &Stamp, responses: &mut Vec<Wanted>, actions: &mut Vec<Action>) -> usize {
-        let mut bytes = 0;
-        let mut batch = Vec::new();
-        while let Some(mail) = self.mailbox.pop_front() {
-            bytes += mail.request.bytes();
-            if let Some(Command::CancelWait(waiter)) = mail.request.command() {
+        let resumed = self.core.resumed_commands();
+        self.core.resume_tasks(stamp);
+        self.take_outcomes(responses, actions);
+        let (mut commands, mut bytes) = (0, 0);
+        while commands < self.settings.batch_commands.max(1)
+            && bytes < self.settings.batch_bytes.max(1)
+            && let Some(mail) = self.mailbox.pop_front()
+        {
+            bytes += command_bytes(&mail.command);
+            if let Command::CancelWait(waiter) = *mail.command {
                 self.held_back.retain(|held| !held.is_abandoned(waiter.0));
                 self.intake.forget_waiting(waiter.0);
             }
-            if mail.request.command().is_some_and(|command| self.has_to_wait(command)) {
+            if self.has_to_wait(&mail.command) {
                 self.held_back.push(mail);
-                continue;
-            }
-            let Some(mail) = self.intake.defer_if_dependent(mail, stamp.now) else { continue };
-            batch.push(mail);
-            if batch.len() >= self.settings.batch_commands || bytes >= self.settings.batch_bytes {
-                break;
+            } else if let Some(mail) = self.intake.defer_if_dependent(mail, stamp.now) {
+                commands += 1;
+                self.apply(mail, stamp, responses, actions);
             }
         }
-        let mut batch = self.park_for_rows(batch, actions);
-        batch.extend(self.take_chunks());
-        let commands = batch.len();
-        for mail in batch {
+        for mail in self.take_chunks() {
+            commands += 1;
             self.apply(mail, stamp, responses, actions);
         }
-        commands
+        resumed + commands
     }
 
     /// Takes as many upload chunks as fit in one round.
@@ -85,113 +87,79 @@ impl Environment {
         while (taken.is_empty() || bytes < self.settings.upload_batch_bytes)
             && let Some(mail) = self.chunks.pop_front()
         {
-            bytes += mail.request.bytes();
+            bytes += command_bytes(&mail.command);
             taken.push(mail);
         }
         taken
     }
 
-    /// Defers the commands that need uncached rows, and requests all those rows in one read.
-    fn park_for_rows(&mut self, batch: Vec<Mail>, actions: &mut Vec<Action>) -> Vec<Mail> {
-        let mut missing = Vec::new();
-        let mut parked = Vec::new();
-        let mut rest = Vec::with_capacity(batch.len());
-        for mail in batch {
-            let lacks = mail.request.missing(&self.core);
-            if lacks.is_empty() || mail.rounds >= READ_ROUNDS_MAX {
-                rest.push(mail);
-            } else {
-                missing.extend(lacks);
-                parked.push(mail);
-            }
-        }
-        if !parked.is_empty() {
-            self.read_rows(missing, parked, actions);
-        }
-        rest
-    }
-
-    fn read_rows(&mut self, mut keys: Vec<RowKey>, mut mails: Vec<Mail>, actions: &mut Vec<Action>) {
-        // A retried command rereads all its rows, since one may have been evicted while it waited for another.
-        for mail in mails.iter().filter(|mail| mail.rounds > 0) {
-            keys.extend(mail.request.needed(&self.core));
-        }
-        keys.sort_unstable();
-        keys.dedup();
-        for mail in &mut mails {
-            mail.rounds = mail.rounds.saturating_add(1);
-        }
-        let read = self.begin_read(OpenRead::rows(self.durable));
-        self.parked.insert(read, mails);
-        if keys.iter().any(|key| matches!(key, RowKey::Claim(_))) {
-            self.claim_reads.push((self.core.next_commit(), read, keys));
-        } else {
-            actions.push(Action::Rows(read, keys));
-        }
-    }
-
     pub(super) fn apply(
         &mut self,
-        mail: Mail,
+        mut mail: Mail,
         stamp: &Stamp,
         responses: &mut Vec<Wanted>,
         actions: &mut Vec<Action>,
     ) {
-        let mut mail = mail;
-        let (command, errors) = match &mut mail.request {
-            Request::Queue(command) => (command, Vec::new()),
-            Request::Reporting(command, errors) => (&mut **command, errors.clone()),
-            Request::Job(command) => {
-                let command = Arc::clone(command);
-                return self.apply_job(mail, command, stamp);
-            }
-            Request::Event(command) => {
-                return match self.core.apply_event(command, stamp) {
-                    Ok(outcome) => self.event_answers.extend(mail.ticket.map(|ticket| (ticket, outcome))),
-                    Err(needs) => self.read_rows(needs.0, vec![mail], actions),
-                };
-            }
-        };
-        if let Some(ticket) = mail.ticket {
-            match command {
-                Command::BeginUpload(begin) => begin.waiter = WaiterId(ticket),
-                Command::Browse(browse) => browse.waiter = WaiterId(ticket),
-                Command::Lease(lease) => lease.waiter = WaiterId(ticket),
+        let id = WaiterId(mail.ticket.unwrap_or_else(|| {
+            self.last_notice -= 1;
+            self.last_notice
+        }));
+        if !mail.command.is_task() && mail.command.waits() {
+            match Arc::make_mut(&mut mail.command) {
+                Command::BeginUpload(begin) => begin.waiter = id,
+                Command::Browse(browse) => browse.waiter = id,
+                Command::Lease(lease) => lease.waiter = id,
                 _ => {}
             }
         }
-        match self.core.apply_reporting(command, errors, stamp) {
-            Ok(Outcome::Waiting) => {
-                if let Some(ticket) = mail.ticket {
-                    self.waiters.insert(WaiterId(ticket), mail);
-                }
+        match self.core.submit(id, &mail.command, stamp) {
+            Some(outcome) => self.answer(mail, outcome, responses, actions),
+            None => _ = self.calls.insert(id, mail),
+        }
+    }
+
+    fn run_tasks(&mut self, stamp: &Stamp, responses: &mut Vec<Wanted>, actions: &mut Vec<Action>) {
+        self.core.run_tasks(stamp);
+        self.notices.extend(self.core.take_alert_dispatches().into_iter().map(Action::Alert));
+        self.take_outcomes(responses, actions);
+    }
+
+    fn take_outcomes(&mut self, responses: &mut Vec<Wanted>, actions: &mut Vec<Action>) {
+        for (id, outcome) in self.core.take_outcomes() {
+            if let Some(mail) = self.calls.remove(&id) {
+                self.answer(mail, outcome, responses, actions);
             }
-            Ok(outcome) => {
-                match &*command {
-                    Command::CancelWait(waiter) => {
-                        self.waiters.remove(waiter);
-                        if self.job_calls.get(&waiter.0).is_some_and(|mail| mail.is_abandoned(waiter.0)) {
-                            self.job_calls.remove(&waiter.0);
-                        }
-                    }
-                    Command::TakeExternal(page) => self.external_applied(page),
-                    _ => {}
-                }
-                self.answer(mail, outcome, responses);
-            }
-            Err(needs) => self.read_rows(needs.0, vec![mail], actions),
         }
     }
 
     /// Queues a response, or defers the request if an earlier SQL command could change its outcome.
-    fn answer(&mut self, mail: Mail, outcome: Outcome, responses: &mut Vec<Wanted>) {
+    fn answer(
+        &mut self,
+        mail: Mail,
+        outcome: Outcome,
+        responses: &mut Vec<Wanted>,
+        actions: &mut Vec<Action>,
+    ) {
+        match &*mail.command {
+            Command::CancelWait(waiter)
+                if self.calls.get(waiter).is_some_and(|call| call.command.waits()) =>
+            {
+                self.calls.remove(waiter);
+            }
+            Command::TakeExternal(page) => self.external_applied(page),
+            _ => {}
+        }
         let Some(ticket) = mail.ticket else { return };
-        if let Some(outcome) = self.intake.defer_if_stale(mail, outcome, self.core.environment().stamp) {
-            responses.push(Wanted { ticket, reply: Reply::Queue(outcome) });
+        if let Outcome::Worker(WorkerOutcome::Ready(_)) = outcome {
+            // A watch reveals nothing that a failed commit would take back, so the worker's fetch can overlap the commit.
+            actions.push(Action::Answer(ticket, EnvironmentAnswer { outcome, contents: Vec::new() }));
+        } else if let Some(outcome) = self.intake.defer_if_stale(mail, outcome, self.core.environment().stamp)
+        {
+            responses.push(Wanted { ticket, outcome });
         }
     }
 
-    fn carry_out_effects(&mut self, responses: &mut Vec<Wanted>) {
+    fn carry_out_effects(&mut self, responses: &mut Vec<Wanted>, actions: &mut Vec<Action>) {
         for effect in self.core.take_effects() {
             let (waiter, outcome) = match effect {
                 Effect::Answered { waiter, outcome } => (waiter, outcome),
@@ -204,23 +172,12 @@ impl Environment {
                     continue;
                 }
             };
-            match self.waiters.remove(&waiter) {
-                Some(mail) => self.answer(mail, outcome, responses),
-                // The caller left during this round, so revoke its leases.
-                None => self.undo(&outcome),
+            match (self.calls.remove(&waiter), outcome) {
+                (Some(mail), outcome) => self.answer(mail, outcome, responses, actions),
+                // The caller left during this round, so revoke what it was granted.
+                (None, Outcome::UploadBegun(Some(upload))) => self.notify(Command::CancelUpload(upload)),
+                (None, outcome) => self.revoke(outcome.leases(), &[]),
             }
-        }
-    }
-
-    /// Revokes what an outcome granted.
-    fn undo(&mut self, outcome: &Outcome) {
-        match outcome {
-            Outcome::Leased(grants) if !grants.is_empty() => {
-                let leases = grants.iter().map(millpond_rules::outcome::Grant::lease).collect();
-                self.notify(Command::Undo(leases));
-            }
-            Outcome::UploadBegun(Some(upload)) => self.notify(Command::CancelUpload(*upload)),
-            _ => {}
         }
     }
 
@@ -237,7 +194,6 @@ impl Environment {
         }
         let responses = self.attach_contents(responses, actions);
         let notices = std::mem::take(&mut self.notices);
-        let event_answers = std::mem::take(&mut self.event_answers);
         match changes {
             Some(changes) if planted!(AnswerBeforeCommit) => {
                 let commit = changes.commit;
@@ -246,7 +202,6 @@ impl Environment {
                     sealed_at: self.stamp(),
                     commands,
                     responses: Vec::new(),
-                    event_answers,
                     notices,
                 });
                 actions.push(Action::Commit(Box::new(changes)));
@@ -258,7 +213,6 @@ impl Environment {
                     sealed_at: self.stamp(),
                     commands,
                     responses,
-                    event_answers,
                     notices,
                 });
                 actions.push(Action::Commit(Box::new(changes)));
@@ -267,12 +221,10 @@ impl Environment {
             None => match self.commits.back_mut() {
                 Some(last) => {
                     last.responses.extend(responses);
-                    last.event_answers.extend(event_answers);
                     last.notices.extend(notices);
                 }
                 None => {
                     self.release(responses, actions);
-                    actions.extend(event_answers.into_iter().map(event_answer));
                     actions.extend(notices);
                 }
             },

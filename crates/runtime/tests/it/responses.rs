@@ -3,12 +3,13 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use millpond_rules::Outcome;
 use millpond_rules::spec::QueueSpec;
 use millpond_runtime::EngineSettings;
 use millpond_test_stores::new_store;
 use millpond_test_wait::eventually_async;
 
-use crate::support::{ENVIRONMENT, World, lease, leased, send};
+use crate::support::{ENVIRONMENT, World, lease, send};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn an_undelivered_lease_is_revoked_without_counting_a_delivery() {
@@ -101,15 +102,18 @@ async fn messages_that_exceed_the_response_size_stay_queued_without_a_delivery()
     for _ in 0..5 {
         world.send("mail", &"x".repeat(1_000)).await;
     }
-    let mut answer = world.run(lease("mail", Duration::ZERO)).await;
+    let take = async || {
+        let grants = |outcome| if let Outcome::Leased(grants) = outcome { Some(grants) } else { None };
+        world.run(lease("mail", Duration::ZERO)).await.read(grants).expect("grants").expect("no rejection")
+    };
+    let mut answer = take().await;
     answer.keep_bytes(2_500);
     answer.receipt.take().expect("grants").delivered();
-    assert_eq!(leased(answer).len(), 2);
+    assert_eq!((answer.outcome.len(), answer.contents.len()), (2, 2));
     let rest = world.lease("mail", 20).await;
     assert_eq!(rest.iter().map(|(grant, _)| grant.delivery_count).collect::<Vec<_>>(), [1, 1, 1]);
-    let mut answer = world.run(send("mail", &"x".repeat(5_000))).await;
+    world.send("mail", &"x".repeat(5_000)).await;
+    let mut answer = take().await;
     answer.keep_bytes(1);
-    let mut answer = world.run(lease("mail", Duration::ZERO)).await;
-    answer.keep_bytes(1);
-    assert_eq!(leased(answer).len(), 1, "one message at least, however large");
+    assert_eq!(answer.outcome.len(), 1, "one message at least, however large");
 }

@@ -175,7 +175,7 @@ pub(super) fn reason_of(reason: DeadReason) -> &'static str {
         DeadReason::Cancelled => "cancelled",
         DeadReason::Deduplicated => "deduplicated",
         DeadReason::QueueDeleted => "queue_deleted",
-        DeadReason::Refused => "refused",
+        DeadReason::Refused | DeadReason::Damaged => "refused",
     }
 }
 

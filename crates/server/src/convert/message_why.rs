@@ -135,7 +135,7 @@ fn dead(row: &DeliveryRow, trail: &Trail) -> (&'static str, String) {
     let (since, count) = (at(row.due_at), row.delivery_count);
     let attempts = if count == 1 { "1 attempt".to_owned() } else { format!("{count} attempts") };
     match row.dead_letter.as_ref().map(|dead| dead.reason) {
-        Some(DeadReason::Refused) => (
+        Some(DeadReason::Damaged) => (
             "damaged",
             "has a damaged stored payload, so a replay cannot help; delete it and send it again".to_owned(),
         ),

@@ -3,35 +3,36 @@
 //! A malformed message id cannot name a lease, so it is reported as stale without reaching the core.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 
 use millpond_api::name::{EnvironmentName, Kind};
 use millpond_api::settle::{LeaseId, SendTo, SettleRequest, SettleSend};
 use millpond_rules::command::{
     CreateQueue, Holder, LeaseRef, Require, Send, Settle, SettleAction, Settlement, Start,
 };
-use millpond_rules::evidence::NackErrors;
 use millpond_rules::id::{LeaseGeneration, MessageId, Sequence};
 use millpond_rules::outcome::Stale;
 
-use crate::auto_create::create_command;
 use crate::convert::message::{content_of, new_message};
 use crate::convert::name::called;
 use crate::convert::queue::{queue_of, topic_of};
 use crate::error::ApiError;
+use crate::submit::create_command;
 
 /// Converts lease IDs to the core's settlements.
-pub(crate) fn settlements(queue: &str, leases: &[LeaseId], action: SettleAction) -> Vec<Settlement> {
+pub(crate) fn settlements(
+    queue: &str,
+    leases: &[LeaseId],
+    action: SettleAction,
+    error: Option<&str>,
+) -> Vec<Settlement> {
     let known = leases.iter().filter_map(lease_ref);
-    known.map(|lease| settlement(queue, lease, action)).collect()
+    let error = error.map(Arc::from);
+    known.map(|lease| settlement(queue, lease, action, error.clone())).collect()
 }
 
-/// Returns the nack errors of the leases whose IDs are well-formed.
-pub(crate) fn nack_errors<'a>(errors: impl Iterator<Item = (&'a LeaseId, &'a String)>) -> NackErrors {
-    errors.filter_map(|(id, error)| Some((lease_ref(id)?.delivery, error.as_str().into()))).collect()
-}
-
-fn settlement(queue: &str, lease: LeaseRef, action: SettleAction) -> Settlement {
-    Settlement { queue: queue.into(), lease, action, holder: Holder::default() }
+fn settlement(queue: &str, lease: LeaseRef, action: SettleAction, error: Option<Arc<str>>) -> Settlement {
+    Settlement { queue: queue.into(), lease, action, holder: Holder { error, ..Holder::default() } }
 }
 
 /// Returns whether a lease ID is well-formed, so that it can be passed to the core.
@@ -51,10 +52,12 @@ pub(crate) fn to_settle(
     let nacks = request.nacks.iter().map(|(lease, delay)| (lease, SettleAction::Nack(*delay)));
     let extends = request.extends.iter();
     let extends = extends.map(|(lease, own)| (lease, SettleAction::Extend(*own)));
+    let error_of =
+        |id| request.errors.iter().find(|(own, _)| own == id).map(|(_, error)| error.as_str().into());
     let settlements = acks
         .chain(nacks)
         .chain(extends)
-        .filter_map(|(id, action)| Some(settlement(queue, lease_ref(id)?, action)));
+        .filter_map(|(id, action)| Some(settlement(queue, lease_ref(id)?, action, error_of(id))));
     let settlements = settlements.collect();
     let sends = request.sends.into_iter().enumerate();
     let sends = sends.map(|(at, send)| to_send(at, send, own, environment)).collect::<Result<_, _>>()?;
@@ -150,7 +153,7 @@ mod tests {
     #[test]
     fn a_malformed_message_id_is_reported_as_stale_in_request_order() {
         let leases = vec![unknown(), id(1), unknown(), id(2), id(3)];
-        assert_eq!(settlements("q", &leases, SettleAction::Ack).len(), 3);
+        assert_eq!(settlements("q", &leases, SettleAction::Ack, None).len(), 3);
         assert_eq!(stale_of(leases.clone(), &[stale(2)]), [unknown(), unknown(), id(2)]);
         assert_eq!(stale_of(leases, &[]), [unknown(), unknown()]);
     }

@@ -4,11 +4,11 @@
 
 use millpond_api::name::{Kind, check_id};
 use millpond_api::{ErrorCode, time};
+use millpond_rules::Rejection;
 use millpond_rules::app::limits::DAILY_OPERATIONS;
 use millpond_rules::command::TriggersOf;
 use millpond_rules::outcome::DeadLetterProblem;
 use millpond_rules::time::Timestamp;
-use millpond_rules::{EventRejection, JobRejection, Rejection};
 
 use super::{ApiError, RETRY_UNAVAILABLE_MS};
 use crate::convert::name::called;
@@ -76,6 +76,54 @@ impl From<Rejection> for ApiError {
             ),
             Rejection::UploadLimit { what, limit } => upload_limit(what, limit),
             Rejection::UploadLost => upload_lost(),
+            Rejection::Unsupported => Self::internal("the store cannot keep records"),
+            Rejection::EventConflict(index) => {
+                let field = format!("events[{index}]");
+                let detail = format!(
+                    "{field} has the source and id of an earlier event, but another type, subject or data"
+                );
+                Self::new(ErrorCode::EventConflict, detail).about(&field)
+            }
+            Rejection::SubscriptionAlreadyExists(id) => {
+                Self::new(ErrorCode::SubscriptionAlreadyExists, format!("subscription {id} already exists"))
+            }
+            Rejection::SubscriptionLimit(limit) => {
+                let detail = format!("the environment has {limit} subscriptions, which is the limit");
+                Self::limited(ErrorCode::SubscriptionLimit, detail, limit)
+            }
+            Rejection::SubscriptionNotFound(id) => {
+                Self::new(ErrorCode::SubscriptionNotFound, format!("subscription {id} does not exist"))
+            }
+            Rejection::JobConflict(id, refusal) => {
+                let detail =
+                    format!("job {id} conflicts with job {} ({})", refusal.existing, refusal.reason.word());
+                Self::new(ErrorCode::JobConflict, detail)
+            }
+            Rejection::BatchStale(number) => {
+                Self::new(ErrorCode::LeaseStale, format!("batch {number} is no longer held"))
+            }
+            Rejection::FetchRepeated(number) => {
+                let detail = format!(
+                    "fetch_number {number} was abandoned or used before; give each fetch a new number"
+                );
+                Self::new(ErrorCode::InvalidState, detail).about("fetch_number")
+            }
+            Rejection::NoAlert => {
+                let detail = "alerts have no recipient or webhook, or today's limit of 1,000 is reached";
+                Self::new(ErrorCode::InvalidState, detail)
+            }
+            Rejection::OtherApp(name) => {
+                let detail =
+                    format!("the environment runs the app {name:?}; use another environment, or replace it");
+                Self::new(ErrorCode::InvalidState, detail).about("name")
+            }
+            Rejection::JobStale(id) => {
+                Self::new(ErrorCode::LeaseStale, format!("job {id} is no longer in that attempt"))
+            }
+            Rejection::VersionNotFound(number) => {
+                Self::new(ErrorCode::VersionNotFound, format!("version {number} does not exist"))
+            }
+
             Rejection::WaiterLimit { limit } => {
                 Self::overloaded("too many lease requests are waiting".into(), limit)
             }
@@ -83,70 +131,15 @@ impl From<Rejection> for ApiError {
     }
 }
 
-impl From<EventRejection> for ApiError {
-    fn from(rejection: EventRejection) -> Self {
+impl ApiError {
+    /// Converts the rejection of a job command. Job queues have other names and fields than plain queues.
+    pub(crate) fn of_job_rejection(rejection: Rejection) -> Self {
         match rejection {
-            EventRejection::Common(rejection) => rejection.into(),
-            EventRejection::EventConflict(index) => {
-                let field = format!("events[{index}]");
-                let detail = format!(
-                    "{field} has the source and id of an earlier event, but another type, subject or data"
-                );
-                Self::new(ErrorCode::EventConflict, detail).about(&field)
-            }
-            EventRejection::SubscriptionAlreadyExists(id) => {
-                Self::new(ErrorCode::SubscriptionAlreadyExists, format!("subscription {id} already exists"))
-            }
-            EventRejection::SubscriptionLimit(limit) => {
-                let detail = format!("the environment has {limit} subscriptions, which is the limit");
-                Self::limited(ErrorCode::SubscriptionLimit, detail, limit)
-            }
-            EventRejection::SubscriptionNotFound(id) => {
-                Self::new(ErrorCode::SubscriptionNotFound, format!("subscription {id} does not exist"))
-            }
-            other => Self::internal(format!("event command rejected: {other:?}")),
-        }
-    }
-}
-
-impl From<JobRejection> for ApiError {
-    fn from(rejection: JobRejection) -> Self {
-        match rejection {
-            JobRejection::Common(Rejection::QueueNotFound { name }) => not_found(&name),
-            JobRejection::Common(Rejection::DeadLetterQueueInvalid { name, problem }) => {
+            Rejection::QueueNotFound { name } => not_found(&name),
+            Rejection::DeadLetterQueueInvalid { name, problem } => {
                 dead_letter_queue_invalid(&name, problem).under(|_| "dead_letter".to_owned())
             }
-            JobRejection::Common(rejection) => rejection.into(),
-            JobRejection::Conflict(id, refusal) => {
-                let detail =
-                    format!("job {id} conflicts with job {} ({})", refusal.existing, refusal.reason.word());
-                Self::new(ErrorCode::JobConflict, detail)
-            }
-            JobRejection::BatchStale(number) => {
-                Self::new(ErrorCode::LeaseStale, format!("batch {number} is no longer held"))
-            }
-            JobRejection::FetchRepeated(number) => {
-                let detail = format!(
-                    "fetch_number {number} was abandoned or used before; give each fetch a new number"
-                );
-                Self::new(ErrorCode::InvalidState, detail).about("fetch_number")
-            }
-            JobRejection::NoAlert => {
-                let detail = "alerts have no recipient or webhook, or today's limit of 1,000 is reached";
-                Self::new(ErrorCode::InvalidState, detail)
-            }
-            JobRejection::OtherApp(name) => {
-                let detail =
-                    format!("the environment runs the app {name:?}; use another environment, or replace it");
-                Self::new(ErrorCode::InvalidState, detail).about("name")
-            }
-            JobRejection::Stale(id) => {
-                Self::new(ErrorCode::LeaseStale, format!("job {id} is no longer in that attempt"))
-            }
-            JobRejection::VersionNotFound(number) => {
-                Self::new(ErrorCode::VersionNotFound, format!("version {number} does not exist"))
-            }
-            other => Self::internal(format!("job command rejected: {other:?}")),
+            other => other.into(),
         }
     }
 }

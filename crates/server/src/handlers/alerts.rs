@@ -5,25 +5,15 @@ use axum::http::request::Parts;
 use axum::response::Response;
 use millpond_api::{ErrorCode, alert as request, page};
 use millpond_push::mail::is_address;
-use millpond_rules::alert::{ALERTS_KEPT, AlertChange, AlertCommand, AlertOutcome};
-use millpond_rules::{JobCommand, JobOutcome};
+use millpond_rules::alert::{ALERTS_KEPT, AlertChange};
+use millpond_rules::requests;
 
-use super::{json, read, triggers, unexpected};
+use super::{json, read, triggers};
 use crate::app::App;
 use crate::convert::alert as convert;
 use crate::convert::job::Object;
 use crate::error::ApiError;
 use crate::extract::{Query, Target};
-
-async fn run(app: &App, target: &Target<'_>, command: AlertCommand) -> Result<Vec<String>, ApiError> {
-    match app.submit_job(&target.environment, JobCommand::Alert(command)).await?.outcome {
-        JobOutcome::Alert(AlertOutcome::Alerts(rows)) => {
-            Ok(rows.iter().map(|row| convert::alert(row)).collect())
-        }
-        JobOutcome::Alert(AlertOutcome::Settings(settings)) => Ok(vec![convert::settings(&settings)]),
-        other => Err(unexpected(&other)),
-    }
-}
 
 pub(crate) async fn get_settings(
     app: &App,
@@ -32,7 +22,7 @@ pub(crate) async fn get_settings(
     _: Body,
 ) -> Result<Response, ApiError> {
     Query::of(&parts.uri, &[])?;
-    Ok(json(run(app, target, AlertCommand::Configure(Box::default())).await?.concat()))
+    configure(app, target, AlertChange::default()).await
 }
 
 pub(crate) async fn update_settings(
@@ -44,7 +34,12 @@ pub(crate) async fn update_settings(
     let body = read(app, parts, body).await?;
     let change = convert::change(&request::SETTINGS.parse(&body)?);
     check_recipients(app, &change)?;
-    Ok(json(run(app, target, AlertCommand::Configure(Box::new(change))).await?.concat()))
+    configure(app, target, change).await
+}
+
+async fn configure(app: &App, target: &Target<'_>, change: AlertChange) -> Result<Response, ApiError> {
+    let settings = app.submit(&target.environment, requests::configure_alerts(change)).await?.outcome;
+    Ok(json(convert::settings(&settings)))
 }
 
 fn check_recipients(app: &App, change: &AlertChange) -> Result<(), ApiError> {
@@ -73,9 +68,8 @@ pub(crate) async fn list(
     _: Body,
 ) -> Result<Response, ApiError> {
     let size = page::read_size(Query::of(&parts.uri, &["page_size"])?.text("page_size"), ALERTS_KEPT as u32)?;
-    Ok(json(
-        Object::default().list("alerts", run(app, target, AlertCommand::List(size as usize)).await?).end(),
-    ))
+    let alerts = app.submit(&target.environment, requests::list_alerts(size as usize)).await?.outcome;
+    Ok(json(Object::default().list("alerts", alerts.iter().map(|row| convert::alert(row))).end()))
 }
 
 pub(crate) async fn test(
@@ -85,5 +79,5 @@ pub(crate) async fn test(
     body: Body,
 ) -> Result<Response, ApiError> {
     request::TEST.parse(&read(app, parts, body).await?)?;
-    Ok(json(run(app, target, AlertCommand::Test).await?.concat()))
+    Ok(json(convert::alert(&app.submit(&target.environment, requests::test_alert()).await?.outcome)))
 }

@@ -9,12 +9,12 @@ use millpond_api::job::{BODY_BYTES_MAX, JOBS_MAX};
 use millpond_api::name::check_id;
 use millpond_api::send::render_sent;
 use millpond_api::{app as request, page};
-use millpond_rules::app::{AppCommand, AppOutcome, LeaseBatch};
+use millpond_rules::app::LeaseBatch;
 use millpond_rules::command::Send;
 use millpond_rules::job::Span;
-use millpond_rules::{Command, JobCommand, JobOutcome, Outcome};
+use millpond_rules::requests::{self, Request};
 
-use super::{JSON, json, read, unexpected};
+use super::{JSON, json, read};
 use crate::app::App;
 use crate::convert::job::Object;
 use crate::convert::{app as render, app_input};
@@ -24,28 +24,9 @@ use crate::extract::{self, Query, Target};
 use crate::idempotency::{Key, mark};
 use crate::request::Phases;
 
-/// Applies a command and renders its result, wrapped in a list if it has a name for one.
-async fn run(
-    app: &App,
-    target: &Target<'_>,
-    command: AppCommand,
-    list: Option<&str>,
-) -> Result<Response, ApiError> {
-    let answer = app.submit_job(&target.environment, JobCommand::App(command)).await;
-    let answer = answer
-        .map_err(|error| error.under(|field| field.replace("dead_letter", "consumers.dead_letter_queue")))?;
-    let items: Vec<String> = match answer.outcome {
-        JobOutcome::App(AppOutcome::App(view)) => vec![render::app(&view)],
-        JobOutcome::App(AppOutcome::Batches(views)) => {
-            views.iter().map(|own| render::batch(own).end()).collect()
-        }
-        JobOutcome::App(AppOutcome::Versions(views)) => views.iter().map(render::version).collect(),
-        other => return Err(unexpected(&other)),
-    };
-    Ok(json(match list {
-        Some(name) => Object::default().list(name, items).end(),
-        None => items.concat(),
-    }))
+async fn run<T>(app: &App, target: &Target<'_>, request: Request<T>) -> Result<T, ApiError> {
+    let in_consumer = |field: &str| field.replace("dead_letter", "consumers.dead_letter_queue");
+    Ok(app.submit(&target.environment, request).await.map_err(|error| error.under(in_consumer))?.outcome)
 }
 
 fn queue_of(target: &Target<'_>) -> Result<Box<str>, ApiError> {
@@ -67,7 +48,7 @@ pub(crate) async fn get(
     _: Body,
 ) -> Result<Response, ApiError> {
     Query::of(&parts.uri, &[])?;
-    run(app, target, AppCommand::Get, None).await
+    Ok(json(render::app(&run(app, target, requests::get_app()).await?)))
 }
 
 pub(crate) async fn update(
@@ -78,7 +59,9 @@ pub(crate) async fn update(
 ) -> Result<Response, ApiError> {
     let body = read(app, parts, body).await?;
     let cap = request::UPDATE.parse(&body)?.get("daily_operations_max").change(|value| value.number());
-    run(app, target, cap.map_or(AppCommand::Get, AppCommand::SetDailyCap), None).await
+    Ok(json(render::app(
+        &run(app, target, cap.map_or_else(requests::get_app, requests::set_daily_cap)).await?,
+    )))
 }
 
 pub(crate) async fn deploy(
@@ -89,7 +72,7 @@ pub(crate) async fn deploy(
 ) -> Result<Response, ApiError> {
     let body = read(app, parts, body).await?;
     let deploy = app_input::deploy(&request::DEPLOY.parse(&body)?);
-    run(app, target, AppCommand::Deploy(Box::new(deploy)), None).await
+    Ok(json(render::version(&run(app, target, requests::deploy(deploy)).await?)))
 }
 
 pub(crate) async fn rollback(
@@ -100,7 +83,7 @@ pub(crate) async fn rollback(
 ) -> Result<Response, ApiError> {
     let body = read(app, parts, body).await?;
     let version = request::ROLLBACK.parse(&body)?.get("version").number().unwrap_or_default();
-    run(app, target, AppCommand::Rollback(version), None).await
+    Ok(json(render::version(&run(app, target, requests::roll_back(version)).await?)))
 }
 
 pub(crate) async fn list_versions(
@@ -110,7 +93,8 @@ pub(crate) async fn list_versions(
     _: Body,
 ) -> Result<Response, ApiError> {
     Query::of(&parts.uri, &[])?;
-    run(app, target, AppCommand::ListVersions, Some("versions")).await
+    let versions = run(app, target, requests::list_versions()).await?;
+    Ok(json(Object::default().list("versions", versions.iter().map(render::version)).end()))
 }
 
 pub(crate) async fn get_version(
@@ -120,7 +104,7 @@ pub(crate) async fn get_version(
     _: Body,
 ) -> Result<Response, ApiError> {
     Query::of(&parts.uri, &[])?;
-    run(app, target, AppCommand::GetVersion(number_of(target, "version")?), None).await
+    Ok(json(render::version(&run(app, target, requests::get_version(number_of(target, "version")?)).await?)))
 }
 
 pub(crate) async fn list_batches(
@@ -132,7 +116,8 @@ pub(crate) async fn list_batches(
     let query = Query::of(&parts.uri, &["page_size", "queue"])?;
     let (size, queue) = (page::read_size(query.text("page_size"), JOBS_MAX as u32)?, query.text("queue"));
     queue.map_or(Ok(()), |name| check_id(name).map_err(|fault| fault.at("queue", name)))?;
-    run(app, target, AppCommand::ListBatches(queue.map(Into::into), size as usize), Some("batches")).await
+    let batches = run(app, target, requests::list_batches(queue.map(Into::into), size as usize)).await?;
+    Ok(json(Object::default().list("batches", batches.iter().map(|own| render::batch(own).end())).end()))
 }
 
 pub(crate) async fn send(
@@ -146,13 +131,9 @@ pub(crate) async fn send(
     let body = extract::json_body(app, &parts.headers, body, BODY_BYTES_MAX).await?;
     let messages = app_input::messages(&request::SEND.parse(&body)?)?;
     let send = Send { queue, messages, idempotency: key.with(parts, &body) };
-    match app.submit(&target.environment, Command::Send(send)).await?.outcome {
-        Outcome::Sent(sent) => {
-            let ids: Vec<String> = sent.ids.iter().map(ToString::to_string).collect();
-            Ok(mark(json(render_sent(&ids)), sent.repeated))
-        }
-        other => Err(unexpected(&other)),
-    }
+    let sent = app.submit(&target.environment, requests::send(send)).await?.outcome;
+    let ids: Vec<String> = sent.ids.iter().map(ToString::to_string).collect();
+    Ok(mark(json(render_sent(&ids)), sent.repeated))
 }
 
 pub(crate) async fn lease(
@@ -167,15 +148,13 @@ pub(crate) async fn lease(
     let mut lease = LeaseBatch::default();
     (lease.queue, lease.version, lease.wait) = (queue, version, Span(wait));
     Phases::may_wait(lease.wait.duration());
-    let (mut shutdown, nothing) =
-        (app.shutdown.clone(), || Ok(json(render::leased(environment, version, None))));
+    let mut shutdown = app.shutdown.clone();
     let answer = tokio::select! {
         biased;
-        answer = app.submit_job(environment, JobCommand::App(AppCommand::Lease(lease))) => answer?,
-        () = shutdown.draining(), if wait > 0 => return nothing(),
+        answer = app.submit(environment, requests::lease_batch(lease)) => answer?,
+        () = shutdown.draining(), if wait > 0 => return Ok(json(render::leased(environment, version, None))),
     };
-    // An engine that shuts down ends every wait with an empty fetch.
-    let JobOutcome::App(AppOutcome::Leased(current, batch)) = &answer.outcome else { return nothing() };
+    let (current, batch) = &answer.outcome;
     let text = render::leased(environment, *current, batch.as_deref());
     let Some(receipt) = answer.receipt else { return Ok(json(text)) };
     let deliveries = parts.extensions.get::<Deliveries>().cloned();
@@ -193,5 +172,5 @@ pub(crate) async fn settle(
     let (queue, batch) = (queue_of(target)?, number_of(target, "batch")?);
     let body = read(app, parts, body).await?;
     let settle = app_input::settle(queue, batch, &request::SETTLE.parse(&body)?)?;
-    run(app, target, AppCommand::Settle(Box::new(settle)), None).await
+    Ok(json(render::batch(&run(app, target, requests::settle_batch(settle)).await?).end()))
 }

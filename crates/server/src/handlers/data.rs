@@ -18,11 +18,10 @@ use millpond_rules::command::{MessageRef, OpenData};
 use millpond_rules::id::{LeaseGeneration, MessageId};
 use millpond_rules::outcome::DataView;
 use millpond_rules::row::Data;
-use millpond_rules::{Command, Outcome, Rejection};
+use millpond_rules::{Rejection, requests};
 use millpond_runtime::Answer;
 
 use super::messages::named;
-use super::unexpected;
 use crate::access::caller;
 use crate::app::App;
 use crate::convert::message::content_type_of;
@@ -50,10 +49,10 @@ pub(crate) async fn get(
         caller().require(Scope::Read, "a download without a lease")?;
     }
     let MessageRef { queue, message } = named(app, path).await?;
-    let open = Command::OpenData(OpenData { queue, message, generation });
+    let open = requests::open_data(OpenData { queue, message, generation });
     let answer = app.submit(&path.environment, open).await;
-    let Answer { outcome, contents, pin, .. } = answer.map_err(|error| explain(error, message))?;
-    let Outcome::Data(view) = outcome else { return Err(unexpected(&outcome)) };
+    let Answer { outcome: view, contents, pin, .. } = answer.map_err(|error| explain(error, message))?;
+
     let Some(content) = contents.first() else {
         return Err(Rejection::MessageNotFound { message: view.message }.into());
     };

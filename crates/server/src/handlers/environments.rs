@@ -7,7 +7,7 @@ use millpond_api::ErrorCode;
 use millpond_api::limits::CALL_BYTES_MAX;
 use millpond_api::name::{EnvironmentName, parse_id};
 use millpond_rules::command::Listed;
-use millpond_rules::{Command, Outcome};
+use millpond_rules::requests;
 use serde_json::json;
 
 use super::triggers::body_of;
@@ -98,9 +98,9 @@ async fn delete_environment(app: &App, environment: &Environment, force: bool) -
 
 async fn is_empty(app: &App, environment: &Environment) -> Result<bool, ApiError> {
     for listed in [Listed::Queues, Listed::Topics] {
-        let list = Command::ListQueues { listed, after: None, descending: false, limit: 1 };
-        if !matches!(app.submit(environment, list).await?.outcome, Outcome::Queues { views, .. } if views.is_empty())
-        {
+        let (views, _) =
+            app.submit(environment, requests::list_queues(listed, None, false, 1)).await?.outcome;
+        if !views.is_empty() {
             return Ok(false);
         }
     }

@@ -17,12 +17,12 @@ use millpond_rules::command::{Browse, Cursor, MessageRef, WaiterId};
 use millpond_rules::event::{NewEvent, Publish};
 use millpond_rules::id::{MessageId, Sequence};
 use millpond_rules::limits::{BROWSE_MESSAGES_MAX, CHUNK_BYTES};
+use millpond_rules::requests;
 use millpond_rules::row::{DeliveryState, DueKey, MessageContent};
 use millpond_rules::time::Timestamp;
-use millpond_rules::{Command, EventCommand, EventOutcome, Outcome};
 use sha2::{Digest as _, Sha256};
 
-use super::{json, unexpected};
+use super::json;
 use crate::app::App;
 use crate::convert::message::{content_of, data_url, event_of};
 use crate::convert::name;
@@ -31,6 +31,7 @@ use crate::error::ApiError;
 use crate::extract::{self, Environment, Query, Target};
 use crate::idempotency::{Key, event_headers};
 use crate::reads::Read;
+use crate::submit::default_topic;
 
 /// The pages of the core that one request examines. A filter that selects few events gets short pages.
 const PAGES_EXAMINED_MAX: usize = 5;
@@ -49,7 +50,7 @@ pub(crate) async fn publish(
     if events.is_empty() {
         // An empty CloudEvents batch stores nothing, but a mistyped topic is still an error.
         if topic != DEFAULT_TOPIC {
-            app.submit(environment, Command::GetQueue { queue: name::topic(topic) }).await?;
+            app.submit(environment, requests::get_queue(name::topic(topic))).await?;
         }
         return Ok(json(render_events(&environment.name, topic, &[], None)));
     }
@@ -60,11 +61,8 @@ pub(crate) async fn publish(
             hash(&publish::payload(event)),
         )
     });
-    let command = EventCommand::Publish(Publish::new(topic, new.collect()));
-    let published = match app.submit_event_on(environment, topic, command).await? {
-        (EventOutcome::Published(published), _) => published,
-        (other, _) => return Err(unexpected(&other)),
-    };
+    let publish = requests::publish_events(Publish::new(topic, new.collect()));
+    let published = app.submit_creating(environment, default_topic(topic).as_slice(), publish).await?.outcome;
     let mut stored = Vec::with_capacity(events.len());
     for (published, event) in published.into_iter().zip(events) {
         let message = published.message;
@@ -106,9 +104,8 @@ pub(crate) async fn get(
     let missing =
         || ApiError::new(ErrorCode::EventNotFound, format!("event {id} does not exist or has expired"));
     let message: MessageId = publish::message_id_of(id).parse().map_err(|_| missing())?;
-    let topic = match app.submit_event(environment, EventCommand::Locate(message)).await {
-        Ok((EventOutcome::Located(topic), _)) => topic,
-        Ok((other, _)) => return Err(unexpected(&other)),
+    let topic = match app.submit(environment, requests::locate_event(message)).await {
+        Ok(answer) => answer.outcome,
         Err(error) if error.code() == ErrorCode::MessageNotFound => return Err(missing()),
         Err(error) => return Err(error),
     };
@@ -124,9 +121,11 @@ async fn fetch(
     topic: &str,
     message: MessageId,
 ) -> Result<Option<StoredEvent>, ApiError> {
-    let answer =
-        app.ask(environment, Command::GetMessage(MessageRef { queue: name::topic(topic), message })).await?;
-    answer.contents.first().map(|content| decode(environment, topic, message, content)).transpose()
+    let answer = app
+        .ask(environment, requests::get_message(MessageRef { queue: name::topic(topic), message }))
+        .await?;
+    let contents = answer.map(|answer| answer.contents).unwrap_or_default();
+    contents.first().map(|content| decode(environment, topic, message, content)).transpose()
 }
 
 fn decode(
@@ -224,8 +223,8 @@ impl Page {
             // The engine assigns the ID.
             waiter: WaiterId(0),
         };
-        let answer = app.submit(environment, Command::Browse(browse)).await?;
-        let Outcome::Browsed(browsed) = &answer.outcome else { return Err(unexpected(&answer.outcome)) };
+        let answer = app.submit(environment, requests::browse(browse)).await?;
+        let browsed = &answer.outcome;
         let mut rows = browsed.deliveries.iter().zip(&answer.contents);
         while !self.is_full(size)
             && let Some((row, content)) = rows.next()

@@ -10,15 +10,15 @@ use axum::response::Response;
 use millpond_api::Fault;
 use millpond_api::failures::{ERROR_ID_BYTES, EXAMINED_DEFAULT, EXAMINED_MAX, SELECTION};
 use millpond_rules::command::{Browse, Cursor, WaiterId};
-use millpond_rules::evidence::{EvidenceCommand, EvidenceOutcome, Health, Resolution, Trail};
+use millpond_rules::evidence::{Health, Resolution, Trail};
+use millpond_rules::requests;
 use millpond_rules::row::{DeliveryRow, DeliveryState};
 use millpond_rules::time::Timestamp;
-use millpond_rules::{Command, Outcome};
 
 use super::messages::trails_of;
 use super::statistics::parameter;
 use super::why::health;
-use super::{json, read, unexpected};
+use super::{json, read};
 use crate::app::App;
 use crate::convert::job::{Object, at};
 use crate::error::ApiError;
@@ -64,8 +64,8 @@ impl<'a> Walk<'a> {
         let until = (state == DeliveryState::Dead).then(|| Timestamp::from_millis(self.end.as_millis() + 1));
         let (queue, after, waiter) = (self.path.queue()?, self.after, WaiterId(0));
         let browse = Browse { queue, state, after, from: None, until, limit, contents: false, waiter };
-        let outcome = self.app.submit(&self.path.environment, Command::Browse(browse)).await?.outcome;
-        let Outcome::Browsed(page) = outcome else { return Err(unexpected(&outcome)) };
+        let page = self.app.submit(&self.path.environment, requests::browse(browse)).await?.outcome;
+
         self.after = page.next;
         if self.after.is_none() {
             self.states.pop();
@@ -149,10 +149,7 @@ pub(crate) async fn resolve<const DELETE: bool>(
             continue;
         }
         selected += rows.len() as u64;
-        match app.submit_evidence(&path.environment, EvidenceCommand::Resolve(rows, resolution)).await? {
-            EvidenceOutcome::Resolved(count) => affected += count,
-            other => return Err(unexpected(&other)),
-        }
+        affected += app.submit(&path.environment, requests::resolve(rows, resolution)).await?.outcome;
     }
     Ok(json(
         Object::default().put("affected_count", affected).put("skipped_count", selected - affected).end(),

@@ -13,7 +13,7 @@ use std::borrow::Cow;
 use millpond_api::job::JOBS_MAX;
 use millpond_api::name::check_job_queue_id;
 use millpond_api::page;
-use millpond_rules::{JobCommand, JobOutcome};
+use millpond_rules::requests::Request;
 
 use super::{read, read_unkeyed};
 use crate::app::App;
@@ -28,8 +28,8 @@ pub(super) fn queue_of(target: &Target<'_>) -> Result<Box<str>, ApiError> {
     Ok(name.into())
 }
 
-async fn submit(app: &App, target: &Target<'_>, command: JobCommand) -> Result<JobOutcome, ApiError> {
-    Ok(app.submit_job(&target.environment, command).await?.outcome)
+async fn submit<T>(app: &App, target: &Target<'_>, request: Request<T>) -> Result<T, ApiError> {
+    Ok(app.submit(&target.environment, request).await?.outcome)
 }
 
 /// Returns `page_token` and `page_size`. In these lists a token is the last name of the previous page.

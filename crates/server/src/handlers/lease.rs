@@ -18,12 +18,12 @@ use millpond_api::limits::{CALL_BYTES_MAX, LEASE_RESPONSE_BYTES_MAX};
 use millpond_api::name::Kind;
 use millpond_api::settle::LeaseId;
 use millpond_rules::command::{Lease, Reading, Require, Settle, SettleAction, WaiterId};
-use millpond_rules::{Command, Outcome};
+use millpond_rules::outcome::Grant;
+use millpond_rules::requests;
 use millpond_runtime::{Answer, Receipt};
 
-use super::{JSON, unexpected};
+use super::JSON;
 use crate::app::App;
-use crate::auto_create::create_command;
 use crate::convert::message::render_grants;
 use crate::convert::queue;
 use crate::convert::settle::{settlements, stale_of};
@@ -31,6 +31,7 @@ use crate::delivery::{Deliveries, ReceiptBody};
 use crate::error::ApiError;
 use crate::extract::{self, Query, ResourcePath};
 use crate::request::Phases;
+use crate::submit::create_command;
 
 pub(crate) async fn lease(
     app: &App,
@@ -72,7 +73,7 @@ pub(crate) async fn lease(
         return Box::pin(ack_and_lease(app, path, parts, acks, lease)).await;
     }
     Phases::may_wait(request.wait);
-    let submitted = app.submit_creating(&path.environment, &create_if_missing, Command::Lease(lease));
+    let submitted = app.submit_creating(&path.environment, &create_if_missing, requests::lease(lease));
     let answer = if request.wait.is_zero() {
         Some(submitted.await?)
     } else {
@@ -98,21 +99,16 @@ async fn ack_and_lease(
     acks: Vec<LeaseId>,
     lease: Lease,
 ) -> Result<Response, ApiError> {
-    let settlements = settlements(&lease.queue, &acks, SettleAction::Ack);
-    let first = if settlements.is_empty() {
+    let settlements = settlements(&lease.queue, &acks, SettleAction::Ack, None);
+    let (environment, queue, lease) = (&path.environment, lease.queue.clone(), requests::lease(lease));
+    let (stale, leased) = if settlements.is_empty() {
         // No ID names a message, but a missing queue is still an error.
-        Command::GetQueue { queue: lease.queue.clone() }
+        (acks, app.submit_both(environment, requests::get_queue(queue), lease).await?.1)
     } else {
-        Command::Settle(Settle { settlements, sends: Vec::new(), require: Require::Fresh })
+        let settle = requests::settle(Settle { settlements, sends: Vec::new(), require: Require::Fresh });
+        let ((stale, _), leased) = app.submit_both(environment, settle, lease).await?;
+        (stale_of(acks, &stale), leased)
     };
-    let both = app.engine.submit_both(&path.environment.text, first, Command::Lease(lease));
-    let (acked, leased) = Phases::engine(both).await?;
-    let stale = match acked.outcome {
-        Outcome::Rejected(rejection) => return Err(rejection.into()),
-        Outcome::Settled { stale, .. } => stale_of(acks, &stale),
-        _ => acks,
-    };
-    let leased = leased.ok().filter(|answer| matches!(answer.outcome, Outcome::Leased(_)));
     let (mut text, receipt) = render(path, leased, false)?;
     add_stale(&mut text, &stale);
     Ok(respond(text, receipt, false, parts.extensions.get()))
@@ -120,19 +116,12 @@ async fn ack_and_lease(
 
 fn render(
     path: &ResourcePath<'_>,
-    mut answer: Option<Answer>,
+    answer: Option<Answer<Vec<Grant>>>,
     as_batch: bool,
 ) -> Result<(String, Option<Receipt>), ApiError> {
-    if let Some(answer) = &mut answer {
-        answer.keep_bytes(LEASE_RESPONSE_BYTES_MAX);
-    }
-    match answer {
-        None => Ok((render_grants(path, &[], &[], as_batch)?, None)),
-        Some(Answer { outcome: Outcome::Leased(grants), contents, receipt, .. }) => {
-            Ok((render_grants(path, &grants, &contents, as_batch)?, receipt))
-        }
-        Some(Answer { outcome, .. }) => Err(unexpected(&outcome)),
-    }
+    let Some(mut answer) = answer else { return Ok((render_grants(path, &[], &[], as_batch)?, None)) };
+    answer.keep_bytes(LEASE_RESPONSE_BYTES_MAX);
+    Ok((render_grants(path, &answer.outcome, &answer.contents, as_batch)?, answer.receipt))
 }
 
 fn respond(

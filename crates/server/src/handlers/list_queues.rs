@@ -10,9 +10,9 @@ use millpond_api::queue::{LIST_PARAMETERS, ListQueuesRequest, Queue, render_queu
 use millpond_rules::command::Listed;
 use millpond_rules::limits::LISTED_QUEUES_MAX;
 use millpond_rules::outcome::QueueView;
-use millpond_rules::{Command, Outcome};
+use millpond_rules::requests;
 
-use super::{json, unexpected};
+use super::json;
 use crate::app::App;
 use crate::convert::queue;
 use crate::error::ApiError;
@@ -73,12 +73,8 @@ impl Page {
     ) -> Result<(), ApiError> {
         let limit = if list.filter.is_empty() { self.wants(list) } else { LISTED_QUEUES_MAX };
         let after = self.after.as_deref().map(Into::into);
-        let command =
-            Command::ListQueues { listed: listed.clone(), after, descending: list.descending, limit };
-        let (views, more) = match app.submit(&path.environment, command).await?.outcome {
-            Outcome::Queues { views, more } => (views, more),
-            other => return Err(unexpected(&other)),
-        };
+        let request = requests::list_queues(listed.clone(), after, list.descending, limit);
+        let (views, more) = app.submit(&path.environment, request).await?.outcome;
         let mut rest = views.iter();
         for view in rest.by_ref() {
             self.take(view, path, list)?;

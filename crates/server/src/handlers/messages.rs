@@ -10,13 +10,13 @@ use millpond_api::message::{Message, PeekRequest, render_messages};
 use millpond_api::name::Kind;
 use millpond_api::{ErrorCode, page};
 use millpond_rules::command::{Browse, Cursor, MessageRef, WaiterId};
-use millpond_rules::evidence::{EvidenceCommand, EvidenceOutcome, Trail};
+use millpond_rules::evidence::Trail;
 use millpond_rules::id::Sequence;
+use millpond_rules::requests;
 use millpond_rules::row::{DeliveryRow, DueKey, MessageContent, ReadyKey};
 use millpond_rules::time::Timestamp;
-use millpond_rules::{Command, Outcome};
 
-use super::{json, unexpected};
+use super::json;
 use crate::app::App;
 use crate::convert::message::{message_of, state_to_core};
 use crate::error::ApiError;
@@ -33,9 +33,9 @@ pub(crate) async fn get(
     Query::of(&parts.uri, &[])?;
     let wanted = named(app, path).await?;
     let _share = app.reads.reserve(&path.environment, Read::Message).await?;
-    let answer = app.submit(&path.environment, Command::GetMessage(wanted)).await?;
-    let Outcome::Message(row) = answer.outcome else { return Err(unexpected(&answer.outcome)) };
-    let messages = with_attempts(app, path, vec![*row], &answer.contents).await?;
+    let answer = app.submit(&path.environment, requests::get_message(wanted)).await?;
+
+    let messages = with_attempts(app, path, vec![answer.outcome], &answer.contents).await?;
     Ok(json(messages.iter().map(Message::render).collect::<String>()))
 }
 
@@ -47,11 +47,8 @@ pub(crate) async fn delete(
 ) -> Result<Response, ApiError> {
     Query::of(&parts.uri, &[])?;
     let key = no_arguments(app, parts, body).await?;
-    let command = Command::DeleteMessage(named(app, path).await?);
-    match app.submit_once(&path.environment, key, command).await? {
-        (Outcome::MessageDeleted, repeated) => Ok(mark(json("{}"), repeated)),
-        (other, _) => Err(unexpected(&other)),
-    }
+    let request = requests::delete_message(named(app, path).await?).once(key);
+    Ok(mark(json("{}"), app.submit(&path.environment, request).await?.repeated))
 }
 
 /// Returns the message that a path names. A malformed ID is not found, but a missing queue is reported first.
@@ -60,7 +57,7 @@ pub(super) async fn named(app: &App, path: &ResourcePath<'_>) -> Result<MessageR
     if let Ok(message) = path.message.parse() {
         return Ok(MessageRef { queue, message });
     }
-    app.submit(&path.environment, Command::GetQueue { queue }).await?;
+    app.submit(&path.environment, requests::get_queue(queue)).await?;
     Err(ApiError::new(ErrorCode::MessageNotFound, "the message id in the path is not valid"))
 }
 
@@ -100,13 +97,9 @@ pub(super) async fn browse_messages(
     path: &ResourcePath<'_>,
     browse: Browse,
 ) -> Result<(Vec<Message>, Option<Cursor>), ApiError> {
-    let answer = app.submit(&path.environment, Command::Browse(browse)).await?;
-    match answer.outcome {
-        Outcome::Browsed(page) => {
-            Ok((with_attempts(app, path, page.deliveries, &answer.contents).await?, page.next))
-        }
-        other => Err(unexpected(&other)),
-    }
+    let answer = app.submit(&path.environment, requests::browse(browse)).await?;
+    let page = answer.outcome;
+    Ok((with_attempts(app, path, page.deliveries, &answer.contents).await?, page.next))
 }
 
 async fn with_attempts(
@@ -132,10 +125,7 @@ pub(super) async fn trails_of(
     if rows.is_empty() {
         return Ok(Vec::new());
     }
-    match app.submit_evidence(environment, EvidenceCommand::Trails(rows)).await? {
-        EvidenceOutcome::Trails(trails) => Ok(trails),
-        other => Err(unexpected(&other)),
-    }
+    Ok(app.submit(environment, requests::trails(rows)).await?.outcome)
 }
 
 /// Encodes a cursor for a page token.

@@ -4,10 +4,11 @@ use axum::body::Body;
 use axum::http::request::Parts;
 use axum::response::Response;
 use millpond_api::{Fault, page};
-use millpond_rules::evidence::{EvidenceCommand, EvidenceOutcome, OverviewKind, OverviewQuery};
+use millpond_rules::evidence::{OverviewKind, OverviewQuery};
+use millpond_rules::requests;
 
+use super::json;
 use super::statistics::parameter;
-use super::{json, unexpected};
 use crate::app::App;
 use crate::convert::evidence;
 use crate::error::ApiError;
@@ -37,8 +38,5 @@ pub(crate) async fn get(
     wanted.attention_only = query.flag("attention")?;
     wanted.offset = parameter(&query, "offset", offset)?.unwrap_or(0) as usize;
     wanted.limit = page::read_size(query.text("page_size"), PAGE_SIZE_MAX)? as usize;
-    match app.submit_evidence(&target.environment, EvidenceCommand::Overview(wanted)).await? {
-        EvidenceOutcome::Overview(overview) => Ok(json(evidence::overview(&overview))),
-        other => Err(unexpected(&other)),
-    }
+    Ok(json(evidence::overview(&app.submit(&target.environment, requests::overview(wanted)).await?.outcome)))
 }

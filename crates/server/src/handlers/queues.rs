@@ -11,9 +11,9 @@ use millpond_api::purge::{PurgeRequest, render_purged};
 use millpond_api::queue::{QueueBody, QueueUpdate};
 use millpond_rules::command::DeleteQueue;
 use millpond_rules::outcome::QueueView;
-use millpond_rules::{Command, Outcome};
+use millpond_rules::requests::{self, Request};
+use millpond_runtime::Answer;
 
-use super::unexpected;
 use super::update_queue::{IfMatch, one_etag};
 use crate::app::App;
 use crate::convert::queue;
@@ -41,9 +41,8 @@ pub(crate) async fn create(
     let update = QueueUpdate::parse(path.kind, &body, None)?;
     let name = new_name(given, &update.body, path)?;
     let create = queue::to_create(path.kind, name, &update, &path.environment.name, validate_only)?;
-    let answer = app.submit_once(&path.environment, key, Command::CreateQueue(create)).await;
-    let (outcome, repeated) = answer.map_err(|error| error.under(queue::path_of))?;
-    Ok(mark(show(outcome, path)?, repeated))
+    let answer = app.submit(&path.environment, requests::create_queue(create).once(key)).await;
+    show(&answer.map_err(|error| error.under(queue::path_of))?, path)
 }
 
 /// Returns the new resource's name: from the ID in the query, else from the name in the body, else generated.
@@ -82,8 +81,8 @@ pub(crate) async fn get(
     _: Body,
 ) -> Result<Response, ApiError> {
     Query::of(&parts.uri, &[])?;
-    let command = Command::GetQueue { queue: path.queue()? };
-    show(app.submit(&path.environment, command).await?.outcome, path)
+    let command = requests::get_queue(path.queue()?);
+    show(&app.submit(&path.environment, command).await?, path)
 }
 
 pub(crate) async fn delete(
@@ -97,7 +96,7 @@ pub(crate) async fn delete(
     let known = if matches!(path.kind, Kind::Queue | Kind::Topic) { &known[..] } else { &known[..3] };
     let query = Query::of(&parts.uri, known)?;
     let if_match = IfMatch::of(&parts.headers)?;
-    let command = Command::DeleteQueue(DeleteQueue {
+    let command = requests::delete_queue(DeleteQueue {
         name: path.queue()?,
         etag: one_etag([query.text("etag"), if_match.etag()])?.map(Into::into),
         allow_missing: query.flag("allow_missing")? && if_match != IfMatch::Any,
@@ -105,10 +104,7 @@ pub(crate) async fn delete(
         validate_only: query.flag("validate_only")?,
     });
     let key = no_arguments(app, parts, body).await?;
-    match app.submit_once(&path.environment, key, command).await? {
-        (Outcome::QueueDeleted(_), repeated) => Ok(mark(super::json("{}"), repeated)),
-        (other, _) => Err(unexpected(&other)),
-    }
+    Ok(mark(super::json("{}"), app.submit(&path.environment, command.once(key)).await?.repeated))
 }
 
 pub(crate) async fn pause(
@@ -117,7 +113,7 @@ pub(crate) async fn pause(
     parts: &Parts,
     body: Body,
 ) -> Result<Response, ApiError> {
-    let command = Command::PauseQueue { queue: path.queue()? };
+    let command = requests::pause_queue(path.queue()?);
     show_changed(app, path, parts, body, command).await
 }
 
@@ -127,7 +123,7 @@ pub(crate) async fn resume(
     parts: &Parts,
     body: Body,
 ) -> Result<Response, ApiError> {
-    let command = Command::ResumeQueue { queue: path.queue()? };
+    let command = requests::resume_queue(path.queue()?);
     show_changed(app, path, parts, body, command).await
 }
 
@@ -136,12 +132,11 @@ async fn show_changed(
     path: &ResourcePath<'_>,
     parts: &Parts,
     body: Body,
-    command: Command,
+    command: Request<QueueView>,
 ) -> Result<Response, ApiError> {
     Query::of(&parts.uri, &[])?;
     let key = no_arguments(app, parts, body).await?;
-    let (outcome, repeated) = app.submit_once(&path.environment, key, command).await?;
-    Ok(mark(show(outcome, path)?, repeated))
+    show(&app.submit(&path.environment, command.once(key)).await?, path)
 }
 
 pub(crate) async fn purge(
@@ -156,16 +151,13 @@ pub(crate) async fn purge(
         extract::check_no_fields(&body)?;
     }
     let target = queue::purge_target(PurgeRequest::parse(&body)?.target);
-    let command = Command::PurgeQueue { queue: path.queue()?, target };
-    match app.submit_once(&path.environment, key, command).await? {
-        (Outcome::Purged(count), repeated) => Ok(mark(super::json(render_purged(count)), repeated)),
-        (other, _) => Err(unexpected(&other)),
-    }
+    let answer =
+        app.submit(&path.environment, requests::purge_queue(path.queue()?, target).once(key)).await?;
+    Ok(mark(super::json(render_purged(answer.outcome)), answer.repeated))
 }
 
-pub(super) fn show(outcome: Outcome, path: &ResourcePath<'_>) -> Result<Response, ApiError> {
-    let Outcome::Queue(view) = outcome else { return Err(unexpected(&outcome)) };
-    let view: &QueueView = &view;
+pub(super) fn show(answer: &Answer<QueueView>, path: &ResourcePath<'_>) -> Result<Response, ApiError> {
+    let view = &answer.outcome;
     let name = path.name_of(&view.queue.name)?;
-    Ok(super::json(queue::from_view(view, name).render()))
+    Ok(mark(super::json(queue::from_view(view, name).render()), answer.repeated))
 }

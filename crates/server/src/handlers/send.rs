@@ -14,16 +14,16 @@ use millpond_api::send::{
 };
 use millpond_rules::command::{NewMessage, Send, Start};
 use millpond_rules::outcome::Sent;
-use millpond_rules::{Command, Outcome};
+use millpond_rules::requests;
 
-use super::{json, unexpected};
+use super::json;
 use crate::app::App;
-use crate::auto_create::create_command;
 use crate::convert::message::{content_of, new_message};
 use crate::error::ApiError;
 use crate::extract::{self, Query, ResourcePath};
 use crate::idempotency::{CallDigest, Key, event_headers, mark};
 use crate::incoming::{self, Draft};
+use crate::submit::create_command;
 
 pub(crate) async fn send(
     app: &App,
@@ -54,14 +54,13 @@ pub(crate) async fn send(
     let messages = with_options(options, SendRequest::parse(form, &body)?)?;
     if messages.is_empty() {
         // An empty CloudEvents batch stores nothing, but a mistyped destination is still an error.
-        app.submit(&path.environment, Command::GetQueue { queue: path.queue()? }).await?;
+        app.submit(&path.environment, requests::get_queue(path.queue()?)).await?;
         return Ok(json(render_sent::<&str>(&[])));
     }
     let send = Send { queue, messages, idempotency: key.with(parts, &body) };
-    match app.submit_creating(&path.environment, &create_if_missing, Command::Send(send)).await?.outcome {
-        Outcome::Sent(sent) => Ok(answer(&sent)),
-        other => Err(unexpected(&other)),
-    }
+    Ok(answer(
+        &app.submit_creating(&path.environment, &create_if_missing, requests::send(send)).await?.outcome,
+    ))
 }
 
 fn partition_of(path: &ResourcePath<'_>, id: &str) -> Result<Box<str>, ApiError> {

@@ -13,14 +13,14 @@ use millpond_api::settle::{
 };
 use millpond_rules::command::{Require, Settle, SettleAction};
 use millpond_rules::outcome::Sent;
-use millpond_rules::{Command, Outcome};
+use millpond_rules::requests;
+use millpond_runtime::Answer;
 
-use super::{json, unexpected};
+use super::json;
 use crate::access::caller;
 use crate::app::App;
-use crate::auto_create::CommandWithErrors;
 use crate::convert::settle::{
-    is_valid_lease_id, nack_errors, partitions_of, path_in_settle, settlements, stale_of, to_settle,
+    is_valid_lease_id, partitions_of, path_in_settle, settlements, stale_of, to_settle,
 };
 use crate::error::ApiError;
 use crate::extract::{self, Query, ResourcePath};
@@ -84,7 +84,7 @@ fn reader(path: &ResourcePath<'_>, group: Option<&str>) -> Result<Box<str>, ApiE
 
 /// Fails if the queue does not exist.
 async fn check_queue(app: &App, path: &ResourcePath<'_>, queue: &str) -> Result<(), ApiError> {
-    app.submit(&path.environment, Command::GetQueue { queue: queue.into() }).await.map(drop)
+    app.submit(&path.environment, requests::get_queue(queue.into())).await.map(drop)
 }
 
 async fn settle(
@@ -95,22 +95,15 @@ async fn settle(
     action: SettleAction,
     error: Option<String>,
 ) -> Result<Response, ApiError> {
-    let settlements = settlements(queue, &leases, action);
+    let settlements = settlements(queue, &leases, action, error.as_deref());
     if settlements.is_empty() {
         // No lease ID is well-formed, but a missing queue is still an error.
         check_queue(app, path, queue).await?;
         return Ok(json(render_stale(&leases)));
     }
     let command = Settle { settlements, sends: Vec::new(), require: Require::Fresh };
-    let errors = nack_errors(leases.iter().zip(error.iter().cycle()));
-    match app
-        .submit_creating(&path.environment, &[], CommandWithErrors(Command::Settle(command), errors))
-        .await?
-        .outcome
-    {
-        Outcome::Settled { stale, .. } => Ok(json(render_stale(&stale_of(leases, &stale)))),
-        other => Err(unexpected(&other)),
-    }
+    let (stale, _) = app.submit(&path.environment, requests::settle(command)).await?.outcome;
+    Ok(json(render_stale(&stale_of(leases, &stale))))
 }
 
 /// Applies acks, nacks, extensions and sends in one commit.
@@ -141,17 +134,14 @@ pub(crate) async fn together(
         check_queue(app, path, &queue).await?;
         return Ok(json(render_settled(&leases, &[])));
     }
-    let errors = nack_errors(request.errors.iter().map(|(lease, error)| (lease, error)));
+
     let command = to_settle(&queue, &path.queue()?, request, &path.environment.name)?;
     let create_if_missing = partitions_of(&command);
-    let command = CommandWithErrors(Command::Settle(command), errors);
-    let answer = app.submit_once_creating(&path.environment, &create_if_missing, key, command).await;
-    match answer.map_err(|error| error.under(path_in_settle))? {
-        (Outcome::Settled { stale, sent }, repeated) => {
-            let ids = |sent: &Sent| sent.ids.iter().map(ToString::to_string).collect::<Vec<_>>();
-            let sends: Vec<_> = sent.iter().map(ids).collect();
-            Ok(mark(json(render_settled(&stale_of(leases, &stale), &sends)), repeated))
-        }
-        (other, _) => Err(unexpected(&other)),
-    }
+    let answer =
+        app.submit_creating(&path.environment, &create_if_missing, requests::settle(command).once(key)).await;
+    let Answer { outcome: (stale, sent), repeated, .. } =
+        answer.map_err(|error| error.under(path_in_settle))?;
+    let ids = |sent: &Sent| sent.ids.iter().map(ToString::to_string).collect::<Vec<_>>();
+    let sends: Vec<_> = sent.iter().map(ids).collect();
+    Ok(mark(json(render_settled(&stale_of(leases, &stale), &sends)), repeated))
 }

@@ -8,7 +8,7 @@ use axum::response::Response;
 use millpond_api::signing_secret::{RotateRequest, SigningSecret};
 use millpond_push::signature::Secret;
 use millpond_rules::command::SetSecret;
-use millpond_rules::{Command, Outcome};
+use millpond_rules::requests;
 
 use super::{json, triggers};
 use crate::app::App;
@@ -41,10 +41,7 @@ pub(crate) async fn rotate(
 }
 
 async fn submit(app: &App, environment: &Environment, set: SetSecret) -> Result<Response, ApiError> {
-    let Outcome::Secret(row) = app.submit(environment, Command::SetSecret(set)).await?.outcome else {
-        // Do not log the outcome, which may contain the secret.
-        return Err(ApiError::internal("unexpected outcome of setting a secret"));
-    };
+    let row = app.submit(environment, requests::set_secret(set)).await?.outcome;
     let secret = SigningSecret {
         secret: row.current.into(),
         since: row.since.as_millis(),

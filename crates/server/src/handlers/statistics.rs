@@ -12,10 +12,10 @@ use millpond_api::{Fault, duration, time};
 use millpond_rules::job::Span;
 use millpond_rules::job::limits::{JOBS_MAX, SPAN_MAX};
 use millpond_rules::job::statistics::{Aggregate, Sample, downsample};
+use millpond_rules::requests;
 use millpond_rules::time::Timestamp;
-use millpond_rules::{JobCommand, JobOutcome};
 
-use super::{json, unexpected};
+use super::json;
 use crate::app::App;
 use crate::convert::job::{self, Object};
 use crate::error::ApiError;
@@ -121,11 +121,8 @@ pub(crate) async fn get(
     let mut samples: Vec<Arc<Sample>> = Vec::new();
     while samples.len() < most {
         let size = JOBS_MAX.min(most - samples.len());
-        let outcome = app
-            .submit_job(&path.environment, JobCommand::Samples(name.clone(), from, to, size))
-            .await?
-            .outcome;
-        let JobOutcome::Samples(page) = outcome else { return Err(unexpected(&outcome)) };
+        let page =
+            app.submit(&path.environment, requests::samples(name.clone(), from, to, size)).await?.outcome;
         let last = page.last().filter(|_| page.len() == size).map(|last| last.at);
         samples.extend(page);
         let Some(last) = last else { break };

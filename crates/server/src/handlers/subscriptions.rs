@@ -9,18 +9,19 @@ use millpond_api::name::{Kind, check_topic_id};
 use millpond_api::queue::{LIST_PARAMETERS, ListQueuesRequest};
 use millpond_api::subscription::SubscriptionUpdate;
 use millpond_rules::event::{DeleteSubscription, PutSubscription, SubscriptionView};
-use millpond_rules::{EventCommand, EventOutcome};
+use millpond_rules::requests;
 use serde_json::json;
 
+use super::json;
 use super::queues::generate_id;
 use super::update_queue::{IfMatch, TRIES_MAX, one_etag};
-use super::{json, unexpected};
 use crate::app::App;
 use crate::convert::queue::path_of;
 use crate::convert::subscription::{from_view, merge, name_of};
 use crate::error::ApiError;
 use crate::extract::{Environment, Query, Target};
 use crate::idempotency::{keyed_body, mark, no_arguments};
+use crate::submit::default_topic;
 
 pub(crate) async fn create(
     app: &App,
@@ -42,12 +43,10 @@ pub(crate) async fn create(
 }
 
 async fn submit(app: &App, environment: &Environment, put: PutSubscription) -> Result<Response, ApiError> {
-    let topic = put.spec.topic.clone();
-    let result = app.submit_event_on(environment, &topic, EventCommand::PutSubscription(put)).await;
-    match result.map_err(|error| error.under(path_of))? {
-        (EventOutcome::Subscription(view), repeated) => Ok(mark(show(&view, environment), repeated)),
-        (other, _) => Err(unexpected(&other)),
-    }
+    let topic = default_topic(&put.spec.topic);
+    let answer = app.submit_creating(environment, topic.as_slice(), requests::put_subscription(put)).await;
+    let answer = answer.map_err(|error| error.under(path_of))?;
+    Ok(mark(show(&answer.outcome, environment), answer.repeated))
 }
 
 fn show(view: &SubscriptionView, environment: &Environment) -> Response {
@@ -65,11 +64,10 @@ pub(crate) async fn get(
 }
 
 async fn fetch(app: &App, target: &Target<'_>) -> Result<SubscriptionView, ApiError> {
-    let command = EventCommand::GetSubscription(target.id("subscription")?.into());
-    match app.submit_event(&target.environment, command).await? {
-        (EventOutcome::Subscription(view), _) => Ok(view),
-        (other, _) => Err(unexpected(&other)),
-    }
+    Ok(app
+        .submit(&target.environment, requests::get_subscription(target.id("subscription")?.into()))
+        .await?
+        .outcome)
 }
 
 pub(crate) async fn list(
@@ -83,10 +81,7 @@ pub(crate) async fn list(
     // Subscriptions have the same IDs as topics.
     let list =
         ListQueuesRequest::parse(Kind::Topic, &name_of(&environment.name, ""), |name| query.text(name))?;
-    let mut views = match app.submit_event(environment, EventCommand::ListSubscriptions).await? {
-        (EventOutcome::Subscriptions(views), _) => views,
-        (other, _) => return Err(unexpected(&other)),
-    };
+    let mut views = app.submit(environment, requests::list_subscriptions()).await?.outcome;
     if list.descending {
         views.reverse();
     }
@@ -148,7 +143,6 @@ pub(crate) async fn delete(
     delete.allow_missing = query.flag("allow_missing")? && if_match != IfMatch::Any;
     delete.validate_only = query.flag("validate_only")?;
     delete.idempotency = no_arguments(app, parts, body).await?;
-    let (_, repeated) =
-        app.submit_event(&target.environment, EventCommand::DeleteSubscription(delete)).await?;
+    let repeated = app.submit(&target.environment, requests::delete_subscription(delete)).await?.repeated;
     Ok(mark(json("{}"), repeated))
 }

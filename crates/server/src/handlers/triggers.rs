@@ -10,10 +10,10 @@ use millpond_api::name::check_topic_id;
 use millpond_api::trigger::{Trigger, TriggerBody, render_triggers};
 use millpond_rules::command::{PutTriggers, TriggersOf};
 use millpond_rules::outcome::TriggerView;
-use millpond_rules::{Command, Outcome, Rejection};
+use millpond_rules::{Rejection, requests};
 
+use super::json;
 use super::queues::generate_id;
-use super::{json, unexpected};
 use crate::app::App;
 use crate::convert::trigger;
 use crate::error::ApiError;
@@ -43,7 +43,7 @@ pub(crate) async fn create(
     let environment = &target.environment;
     let triggers = vec![trigger::to_core(id, body, "", &environment.name)?];
     let views = put(app, environment, PutTriggers { deployment: None, triggers, validate_only }).await?;
-    let made = views.into_iter().next().ok_or_else(|| unexpected(&Outcome::Triggers(Vec::new())))?;
+    let made = views.into_iter().next().ok_or_else(|| ApiError::internal("no trigger was created"))?;
     Ok(json(show(app, environment, made).render()))
 }
 
@@ -102,11 +102,10 @@ pub(super) async fn delete_these(
 ) -> Result<Response, ApiError> {
     let allow_missing = Query::of(&parts.uri, &["allow_missing"])?.flag("allow_missing")?;
     extract::check_no_fields(&body_of(app, parts, body).await?)?;
-    match app.ask(environment, Command::DeleteTriggers(of)).await?.outcome {
-        Outcome::Triggers(_) => changed(app, environment).await,
-        Outcome::Rejected(Rejection::TriggerNotFound { .. }) if allow_missing => {}
-        Outcome::Rejected(rejection) => return Err(rejection.into()),
-        other => return Err(unexpected(&other)),
+    match app.ask(environment, requests::delete_triggers(of)).await? {
+        Ok(_) => changed(app, environment).await,
+        Err(Rejection::TriggerNotFound { .. }) if allow_missing => {}
+        Err(rejection) => return Err(rejection.into()),
     }
     Ok(json("{}"))
 }
@@ -127,24 +126,17 @@ pub(super) async fn put(
     for (at, trigger) in put.triggers.iter().enumerate() {
         check_target(app, &trigger.target).map_err(|refusal| target_refused(&put, at, refusal))?;
     }
-    match app.ask(environment, Command::PutTriggers(put.clone())).await?.outcome {
-        Outcome::Triggers(views) => {
-            if !put.validate_only {
-                changed(app, environment).await;
-            }
-            Ok(views)
-        }
-        Outcome::Rejected(rejection) => Err(refused(&put, rejection)),
-        other => Err(unexpected(&other)),
+    let answer = app.ask(environment, requests::put_triggers(put.clone())).await?;
+    let views = answer.map_err(|rejection| refused(&put, rejection))?.outcome;
+    if !put.validate_only {
+        changed(app, environment).await;
     }
+    Ok(views)
 }
 
 /// Returns every trigger of an environment, in ID order.
 pub(super) async fn all(app: &App, environment: &Environment) -> Result<Vec<TriggerView>, ApiError> {
-    match app.submit(environment, Command::ListTriggers).await?.outcome {
-        Outcome::Triggers(views) => Ok(views),
-        other => Err(unexpected(&other)),
-    }
+    Ok(app.submit(environment, requests::list_triggers()).await?.outcome)
 }
 
 async fn one(app: &App, target: &Target<'_>) -> Result<TriggerView, ApiError> {

@@ -9,15 +9,15 @@ use millpond_api::queue::QueueUpdate;
 use millpond_api::{ErrorCode, Fault};
 use millpond_rules::command::{Idempotency, UpdateQueue};
 use millpond_rules::outcome::QueueView;
-use millpond_rules::{Command, Outcome};
+use millpond_rules::requests::{self, Request};
+use millpond_runtime::Answer;
 
 use super::queues::show;
-use super::unexpected;
 use crate::app::App;
 use crate::convert::queue;
 use crate::error::ApiError;
 use crate::extract::{Query, ResourcePath};
-use crate::idempotency::{keyed_body, mark};
+use crate::idempotency::keyed_body;
 
 /// The maximum number of attempts after write conflicts. Each conflict means that a concurrent update succeeded.
 pub(super) const TRIES_MAX: usize = 100;
@@ -61,8 +61,7 @@ pub(crate) async fn update(
         key,
         update,
     };
-    let (outcome, repeated) = change.apply_with_retries(app, path).await?;
-    Ok(mark(show(outcome, path)?, repeated))
+    show(&change.apply_with_retries(app, path).await?, path)
 }
 
 impl Change {
@@ -71,11 +70,11 @@ impl Change {
         &self,
         app: &App,
         path: &ResourcePath<'_>,
-    ) -> Result<(Outcome, bool), ApiError> {
+    ) -> Result<Answer<QueueView>, ApiError> {
         let mut tries = 1;
         loop {
             let command = self.command(self.current(app, path).await?.as_ref(), path)?;
-            let answer = app.submit_once(&path.environment, self.key.clone(), command).await;
+            let answer = app.submit(&path.environment, command.once(self.key.clone())).await;
             match answer.map_err(|error| error.under(queue::path_of)) {
                 Err(error) if self.is_race(&error) && tries < TRIES_MAX => tries += 1,
                 answer => return answer,
@@ -85,26 +84,29 @@ impl Change {
 
     /// Returns the queue, if it exists.
     async fn current(&self, app: &App, path: &ResourcePath<'_>) -> Result<Option<QueueView>, ApiError> {
-        let command = Command::GetQueue { queue: self.queue.clone() };
-        match app.submit(&path.environment, command).await.map(|answer| answer.outcome) {
-            Ok(Outcome::Queue(view)) => Ok(Some(*view)),
-            Ok(other) => Err(unexpected(&other)),
+        let command = requests::get_queue(self.queue.clone());
+        match app.submit(&path.environment, command).await {
+            Ok(answer) => Ok(Some(answer.outcome)),
             Err(error) if error.is_missing() => Ok(None),
             Err(error) => Err(error),
         }
     }
 
-    fn command(&self, current: Option<&QueueView>, path: &ResourcePath<'_>) -> Result<Command, ApiError> {
+    fn command(
+        &self,
+        current: Option<&QueueView>,
+        path: &ResourcePath<'_>,
+    ) -> Result<Request<QueueView>, ApiError> {
         let home = &path.environment.name;
         if current.is_none() && self.allow_missing && self.etag.is_none() {
             let create =
                 queue::to_create(path.kind, self.queue.clone(), &self.update, home, self.validate_only);
-            return Ok(Command::CreateQueue(create?));
+            return Ok(requests::create_queue(create?));
         }
         // If the queue was missing, the update must not overwrite one that has been created since.
         let seen = current.map_or_else(|| NO_ETAG.into(), |view| view.etag().into());
         let (spec, annotations) = queue::merge(path.kind, current, &self.update, home)?;
-        Ok(Command::UpdateQueue(UpdateQueue {
+        Ok(requests::update_queue(UpdateQueue {
             name: self.queue.clone(),
             spec,
             annotations,

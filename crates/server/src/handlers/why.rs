@@ -4,12 +4,13 @@ use axum::body::Body;
 use axum::http::request::Parts;
 use axum::response::Response;
 use millpond_rules::command::MessageRef;
-use millpond_rules::evidence::{EvidenceCommand, EvidenceOutcome, Health};
+use millpond_rules::evidence::Health;
+use millpond_rules::requests;
 
 use super::jobs::queue_of;
 use super::jobs::search::{id_of, lookup};
+use super::json;
 use super::messages::named;
-use super::{json, unexpected};
 use crate::app::App;
 use crate::convert::evidence::explanation;
 use crate::convert::message_why::{Located, job_gone};
@@ -17,10 +18,7 @@ use crate::error::ApiError;
 use crate::extract::{Environment, Query, ResourcePath, Target};
 
 pub(super) async fn health(app: &App, path: &ResourcePath<'_>) -> Result<Health, ApiError> {
-    match app.submit_evidence(&path.environment, EvidenceCommand::Health(path.queue()?)).await? {
-        EvidenceOutcome::Health(health) => Ok(*health),
-        other => Err(unexpected(&other)),
-    }
+    Ok(app.submit(&path.environment, requests::health(path.queue()?)).await?.outcome)
 }
 
 pub(crate) async fn of_queue(
@@ -60,8 +58,7 @@ pub(crate) async fn of_job(
 }
 
 async fn explain(app: &App, environment: &Environment, wanted: MessageRef) -> Result<Response, ApiError> {
-    let outcome = app.submit_evidence(environment, EvidenceCommand::Locate(wanted.clone())).await?;
-    let EvidenceOutcome::Located(whereabouts, health) = outcome else { return Err(unexpected(&outcome)) };
+    let (whereabouts, health) = app.submit(environment, requests::locate(wanted.clone())).await?.outcome;
     let MessageRef { queue: asked, message } = wanted;
-    Ok(json(Located { asked, message, whereabouts: *whereabouts, health: *health }.render()))
+    Ok(json(Located { asked, message, whereabouts, health }.render()))
 }

@@ -18,13 +18,12 @@ use millpond_api::{EventData, Fault};
 use millpond_rules::command::{Require, Send, Settle};
 use millpond_rules::limits::CHUNK_BYTES;
 use millpond_rules::outcome::Sent;
-use millpond_rules::{Command, Outcome};
+use millpond_rules::requests;
 
 use super::send::answered_id;
 use super::{Call, Refusal};
 use crate::app::App;
 use crate::convert::message::{content_of, new_message};
-use crate::handlers::unexpected;
 use crate::idempotency::Key;
 use crate::incoming::{self, Draft};
 
@@ -163,13 +162,8 @@ impl Batch {
 }
 
 async fn send_together(app: &App, call: &Call<'_>, sends: Vec<Send>) -> Result<Vec<Sent>, Refusal> {
-    let count = sends.len();
     let settle = Settle { settlements: Vec::new(), sends, require: Require::All };
-    let command = Command::Settle(settle);
-    let answer = app.ask_creating(&call.environment, &call.log_resources(), command).await?;
-    match answer.outcome {
-        Outcome::Settled { sent, .. } if sent.len() == count => Ok(sent),
-        Outcome::Rejected(rejection) => Err(rejection.into()),
-        other => Err(unexpected(&other).into()),
-    }
+    let (_, sent) =
+        app.ask_creating(&call.environment, &call.log_resources(), requests::settle(settle)).await??.outcome;
+    Ok(sent)
 }

@@ -17,11 +17,11 @@ use millpond_rules::command::{Holder, LeaseRef, MessageRef, Require, Settle, Set
 use millpond_rules::id::{LeaseGeneration, MessageId, Sequence};
 use millpond_rules::outcome::WhyStale;
 use millpond_rules::time::Timestamp;
-use millpond_rules::{Command, Outcome, Rejection};
+use millpond_rules::{Rejection, requests};
+use millpond_runtime::Answer;
 
 use super::{Call, Refusal};
 use crate::app::App;
-use crate::handlers::unexpected;
 
 const HANDOFF: HeaderName = HeaderName::from_static("vqs-experimental-handoff");
 /// After this many leases of a message, a handoff spends an attempt, so that a handler cannot loop for ever.
@@ -60,10 +60,8 @@ pub(crate) async fn change(app: &App, call: &Call<'_>, body: Body) -> Result<Res
 /// extended lease revocable. After a crash between the two steps, it expires like any other lease.
 async fn hand_off(app: &App, call: &Call<'_>, handle: &ReceiptHandle) -> Result<(), Refusal> {
     let lease = settle(app, call, handle, SettleAction::Reserve).await?;
-    match app.ask(&call.environment, Command::Undo(vec![lease])).await?.outcome {
-        Outcome::Undone(_) => Ok(()),
-        other => Err(unexpected(&other).into()),
-    }
+    app.submit(&call.environment, requests::undo(vec![lease])).await?;
+    Ok(())
 }
 
 fn handle_of(call: &Call<'_>) -> Result<ReceiptHandle, Refusal> {
@@ -90,6 +88,7 @@ async fn settle(
         holder: Holder {
             asked_at: header::client_time(|name| call.header(name)).map(Timestamp::from_millis),
             partition: call.deployment.filter(|_| !is_of_push).map(Into::into),
+            error: None,
         },
     };
     let settle = Settle { settlements: vec![settlement], sends: Vec::new(), require: Require::Fresh };
@@ -97,18 +96,15 @@ async fn settle(
     if let Some(pushes) = pushes {
         pushes.gather_ack(&call.environment.text, lease).await;
     }
-    match app.ask(&call.environment, Command::Settle(settle)).await?.outcome {
-        Outcome::Settled { stale, .. } => {
+    match app.ask(&call.environment, requests::settle(settle)).await? {
+        Ok(Answer { outcome: (stale, _), .. }) => {
             if let Some(pushes) = pushes.filter(|_| stale.is_empty()) {
                 pushes.acked(&call.environment.text, lease);
             }
             stale.first().map_or(Ok(()), |stale| no_longer_held(stale.why, action)).map(|()| lease)
         }
-        Outcome::Rejected(Rejection::BeyondExpiry { expires_at, requested }) => {
-            Err(beyond_expiry(expires_at, requested))
-        }
-        Outcome::Rejected(rejection) => Err(rejection.into()),
-        other => Err(unexpected(&other).into()),
+        Err(Rejection::BeyondExpiry { expires_at, requested }) => Err(beyond_expiry(expires_at, requested)),
+        Err(rejection) => Err(rejection.into()),
     }
 }
 
@@ -128,12 +124,9 @@ fn no_longer_held(why: WhyStale, action: SettleAction) -> Result<(), Refusal> {
 /// Returns the error for a receipt handle of another group: not in flight if the message exists, otherwise
 /// not found.
 async fn of_another_group(app: &App, call: &Call<'_>, message: MessageId) -> Result<Refusal, Refusal> {
-    let command = Command::GetMessage(MessageRef { queue: call.log(), message });
-    match app.ask(&call.environment, command).await?.outcome {
-        Outcome::Message(_) => Ok(Refusal::new(ErrorCode::LeaseStale, 409, answer::NOT_IN_FLIGHT)),
-        Outcome::Rejected(rejection) => Err(rejection.into()),
-        other => Err(unexpected(&other).into()),
-    }
+    let command = requests::get_message(MessageRef { queue: call.log(), message });
+    app.ask(&call.environment, command).await??;
+    Ok(Refusal::new(ErrorCode::LeaseStale, 409, answer::NOT_IN_FLIGHT))
 }
 
 fn beyond_expiry(expires_at: Timestamp, requested: Timestamp) -> Refusal {

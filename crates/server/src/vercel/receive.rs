@@ -18,20 +18,19 @@ use millpond_rules::id::MessageId;
 use millpond_rules::outcome::Grant;
 use millpond_rules::row::{Data, MessageContent};
 use millpond_rules::time::Timestamp;
-use millpond_rules::{Command, Outcome, Rejection};
+use millpond_rules::{Rejection, requests};
 use millpond_runtime::Answer;
 
 use super::response_body::Writer;
 use super::{Call, Refusal};
 use crate::app::App;
 use crate::error::ApiError;
-use crate::handlers::unexpected;
 use crate::stream::DataStream;
 
 pub(crate) async fn receive(app: &App, call: &Call<'_>, _: Body) -> Result<Response, Refusal> {
     let options = ReceiveOptions::read(|name| call.header(name))?;
     let group = call.group();
-    let command = Command::Lease(Lease {
+    let command = requests::lease(Lease {
         queue: group.clone(),
         max_messages: options.max_messages,
         min_messages: 1,
@@ -46,11 +45,8 @@ pub(crate) async fn receive(app: &App, call: &Call<'_>, _: Body) -> Result<Respo
         CursorFallback::Earliest => Start::Earliest,
         CursorFallback::Latest => Start::Latest,
     };
-    let answer = app.ask_creating(&call.environment, &call.group_resources(start), command).await?;
-    match answer.outcome {
-        Outcome::Rejected(rejection) => Err(rejection.into()),
-        _ => respond(app, call, &options, group_tag(&call.names.group), answer).await,
-    }
+    let answer = app.ask_creating(&call.environment, &call.group_resources(start), command).await??;
+    respond(app, call, &options, group_tag(&call.names.group), answer).await
 }
 
 fn reading(call: &Call<'_>, options: &ReceiveOptions) -> Reading {
@@ -70,34 +66,31 @@ pub(crate) async fn receive_by_id(app: &App, call: &Call<'_>, _: Body) -> Result
     }
     let message: MessageId = call.names.id.parse().map_err(|_| Refusal::not_found())?;
     let group = call.group();
-    let command = Command::LeaseMessage(LeaseMessage {
+    let command = requests::lease_message(LeaseMessage {
         queue: group.clone(),
         message,
         visibility_timeout: options.visibility,
         reading: reading(call, &options),
     });
     let mut answer = app.ask(&call.environment, command.clone()).await?;
-    if let Outcome::Rejected(Rejection::QueueNotFound { .. }) = answer.outcome {
+    if let Err(Rejection::QueueNotFound { .. }) = answer {
         // Do not create a group for a message that does not exist.
         find(app, call, message).await?;
         let create_if_missing = call.group_resources(Start::default());
         answer = app.ask_creating(&call.environment, &create_if_missing, command).await?;
     }
-    match answer.outcome {
-        Outcome::Rejected(rejection) => Err(not_by_id(rejection, app.engine.now())),
+    match answer {
+        Err(rejection) => Err(not_by_id(rejection, app.engine.now())),
         // This is how the handler of a header-only push gets its handle.
-        _ => respond(app, call, &options, push_tag(&call.names.group), answer).await,
+        Ok(answer) => respond(app, call, &options, push_tag(&call.names.group), answer).await,
     }
 }
 
 /// Fails if the message does not exist.
 async fn find(app: &App, call: &Call<'_>, message: MessageId) -> Result<(), Refusal> {
-    let command = Command::GetMessage(MessageRef { queue: call.log(), message });
-    match app.ask(&call.environment, command).await?.outcome {
-        Outcome::Message(_) => Ok(()),
-        Outcome::Rejected(rejection) => Err(rejection.into()),
-        other => Err(unexpected(&other).into()),
-    }
+    let command = requests::get_message(MessageRef { queue: call.log(), message });
+    app.ask(&call.environment, command).await??;
+    Ok(())
 }
 
 /// Returns the error for the ID of a deduplicated send. It names the original message, if that still exists.
@@ -132,7 +125,7 @@ async fn respond(
     call: &Call<'_>,
     options: &ReceiveOptions,
     tag: u32,
-    mut answer: Answer,
+    mut answer: Answer<Vec<Grant>>,
 ) -> Result<Response, Refusal> {
     // A peek holds no lease, so there is nothing to revoke.
     if options.visibility.is_none()
@@ -142,8 +135,8 @@ async fn respond(
     }
     let fits = fitting(&answer.contents);
     answer.keep(fits);
-    let Answer { outcome, contents, receipt, .. } = answer;
-    let Outcome::Leased(grants) = outcome else { return Err(unexpected(&outcome).into()) };
+    let Answer { outcome: grants, contents, receipt, .. } = answer;
+
     if grants.len() != contents.len() {
         let cause = format!("{} grants, {} contents", grants.len(), contents.len());
         return Err(ApiError::internal(cause).into());
@@ -194,16 +187,12 @@ async fn open(
     let Data::Chunked { bytes } = content.data else { return Ok(Opened::Whole) };
     // No lease generation, because leases belong to groups, not to the topic's message.
     let open = OpenData { queue: call.topic(), message: grant.message, generation: None };
-    let Answer { outcome, pin, .. } = app.ask(&call.environment, Command::OpenData(open)).await?;
-    match (outcome, pin) {
-        (Outcome::Data(view), Some(pin)) => {
+    match app.ask(&call.environment, requests::open_data(open)).await? {
+        Ok(Answer { outcome: view, pin: Some(pin), .. }) => {
             Ok(Opened::Stream(DataStream::new(pin, view.chunk_bytes, 0, bytes)))
         }
-        (Outcome::Data(_), None) => Err(ApiError::internal("data in chunks without a pin").into()),
-        (Outcome::Rejected(Rejection::MessageNotFound { .. } | Rejection::QueueNotFound { .. }), _) => {
-            Ok(Opened::Gone)
-        }
-        (Outcome::Rejected(rejection), _) => Err(rejection.into()),
-        (other, _) => Err(unexpected(&other).into()),
+        Ok(_) => Err(ApiError::internal("data in chunks without a pin").into()),
+        Err(Rejection::MessageNotFound { .. } | Rejection::QueueNotFound { .. }) => Ok(Opened::Gone),
+        Err(rejection) => Err(rejection.into()),
     }
 }

@@ -94,20 +94,22 @@ pub fn dead_reason_code(reason: DeadReason) -> i64 {
         DeadReason::Cancelled => 2,
         DeadReason::Deduplicated => 3,
         DeadReason::QueueDeleted => 4,
-        DeadReason::Refused => 5,
+        DeadReason::Refused | DeadReason::Damaged => 5,
     }
 }
 
-/// Decodes a dead-letter reason. Returns `None` for an unknown code.
+/// Decodes a dead-letter reason. Returns `None` for an unknown code. Two reasons share a code, which the SQL views show as
+/// `refused`: a refused message is always cancelled, and a damaged one never is.
 #[must_use]
-pub fn dead_reason_of(code: i64) -> Option<DeadReason> {
+pub fn dead_reason_of(code: i64, state: DeliveryState) -> Option<DeadReason> {
     Some(match code {
         0 => DeadReason::AttemptsSpent,
         1 => DeadReason::LeasesLost,
         2 => DeadReason::Cancelled,
         3 => DeadReason::Deduplicated,
         4 => DeadReason::QueueDeleted,
-        5 => DeadReason::Refused,
+        5 if state == DeliveryState::Cancelled => DeadReason::Refused,
+        5 => DeadReason::Damaged,
         _ => return None,
     })
 }

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use millpond_rules::Command;
 use millpond_rules::alert::{AlertCommand, AlertDelivery, AlertDispatch, AlertKind, AlertRow, RETRY_FOR};
 use millpond_rules::app::{BatchOutcome, BatchRow};
 use millpond_rules::row::QueueRow;
@@ -10,7 +11,7 @@ use super::calls::alert;
 use super::model::Commit;
 use super::stored::Stored;
 use crate::auditor::{Breach, Verdict, demand};
-use crate::driver::{Driver, Request};
+use crate::driver::Driver;
 
 #[derive(Default)]
 pub(super) struct Receiver {
@@ -35,7 +36,7 @@ impl Receiver {
     }
 
     /// Ends an attempt, and usually returns its report.
-    pub(super) fn report(&mut self, driver: &mut Driver) -> Option<Request> {
+    pub(super) fn report(&mut self, driver: &mut Driver) -> Option<Command> {
         let random = &mut driver.streams.faults;
         let dispatch = self.attempts.swap_remove(random.size(0, self.attempts.len().checked_sub(1)?));
         match random.below(10) {
@@ -56,11 +57,11 @@ impl Receiver {
         }
     }
 
-    pub(super) fn accept_all(&mut self) -> Vec<Request> {
+    pub(super) fn accept_all(&mut self) -> Vec<Command> {
         std::mem::take(&mut self.attempts).into_iter().map(|dispatch| self.accept(dispatch)).collect()
     }
 
-    fn accept(&mut self, dispatch: AlertDispatch) -> Request {
+    fn accept(&mut self, dispatch: AlertDispatch) -> Command {
         self.accepted.insert((dispatch.alert.id.clone(), dispatch.delivery));
         alert(AlertCommand::Report(dispatch, None))
     }

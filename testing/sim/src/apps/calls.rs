@@ -2,27 +2,26 @@
 
 use std::collections::BTreeSet;
 
+use millpond_rules::Command;
 use millpond_rules::alert::AlertCommand;
 use millpond_rules::app::{AppCommand, LeaseBatch, SettleBatch};
 use millpond_rules::command::Send;
 use millpond_rules::time::Timestamp;
-use millpond_rules::{Command, JobCommand};
 
 use super::stored::Stored;
-use crate::driver::Request;
 
-pub(super) fn app(command: AppCommand) -> Request {
-    Request::Job(JobCommand::App(command))
+pub(super) fn app(command: AppCommand) -> Command {
+    Command::App(command)
 }
 
-pub(super) fn alert(command: AlertCommand) -> Request {
-    Request::Job(JobCommand::Alert(command))
+pub(super) fn alert(command: AlertCommand) -> Command {
+    Command::Alert(command)
 }
 
 /// A request without a response.
 #[derive(Debug)]
 pub(super) struct Call {
-    pub(super) request: Request,
+    pub(super) request: Command,
     pub(super) host: Option<usize>,
     pub(super) asked_at: Timestamp,
     pub(super) abandoned: bool,
@@ -41,7 +40,7 @@ pub(super) struct Call {
 }
 
 impl Call {
-    pub(super) fn new(request: Request, host: Option<usize>, stored: &Stored, now: Timestamp) -> Self {
+    pub(super) fn new(request: Command, host: Option<usize>, stored: &Stored, now: Timestamp) -> Self {
         let mut call = Self {
             request,
             host,
@@ -72,11 +71,11 @@ impl Call {
     }
 
     pub(super) fn app(&self) -> Option<&AppCommand> {
-        if let Request::Job(JobCommand::App(command)) = &self.request { Some(command) } else { None }
+        if let Command::App(command) = &self.request { Some(command) } else { None }
     }
 
     pub(super) fn command(&self) -> Option<&Command> {
-        if let Request::Queue(command) = &self.request { Some(command) } else { None }
+        Some(&self.request).filter(|command| !command.is_task())
     }
 
     pub(super) fn lease(&self) -> Option<&LeaseBatch> {
@@ -95,12 +94,9 @@ impl Call {
     pub(super) fn is_change(&self) -> bool {
         use AppCommand::{Deploy, Rollback, SetDailyCap};
         match &self.request {
-            Request::Queue(command) => !matches!(command, Command::Send(_)),
-            Request::Job(command) => matches!(
-                command,
-                JobCommand::App(Deploy(_) | Rollback(_) | SetDailyCap(_))
-                    | JobCommand::Alert(AlertCommand::Configure(_))
-            ),
+            Command::App(command) => matches!(command, Deploy(_) | Rollback(_) | SetDailyCap(_)),
+            Command::Alert(command) => matches!(command, AlertCommand::Configure(_)),
+            command => !matches!(command, Command::Send(_)),
         }
     }
 }

@@ -13,7 +13,7 @@ use super::calls::app;
 use super::hosts::lease;
 use super::workload::{QUEUES, Workload};
 use crate::auditor::{Breach, Verdict, demand};
-use crate::driver::{Request, Simulation};
+use crate::driver::Simulation;
 use crate::invariants;
 
 /// The number of rounds of leasing within which all work must be done.
@@ -40,7 +40,7 @@ impl World {
         Ok(())
     }
 
-    pub(super) fn call(&mut self, request: Request) -> Verdict {
+    pub(super) fn call(&mut self, request: Command) -> Verdict {
         self.submit(request, None);
         self.rest()
     }
@@ -52,7 +52,7 @@ impl World {
         let deploy = self.workload.deploy_consumers(Workload::draining_consumer);
         self.call(deploy)?;
         for queue in QUEUES {
-            self.call(Request::Queue(Command::ResumeQueue { queue: queue.into() }))?;
+            self.call(Command::ResumeQueue { queue: queue.into() })?;
         }
         for _ in 0..ROUNDS_MAX {
             if self.work_left().is_none() {

@@ -9,13 +9,12 @@ use millpond_rules::app::{
 };
 use millpond_rules::command::Send;
 use millpond_rules::id::MessageId;
-use millpond_rules::{Command, JobCommand, JobOutcome, JobRejection, Outcome, Rejection};
+use millpond_rules::{Command, Outcome, Rejection};
 
 use super::World;
 use super::calls::Call;
 use super::hosts::INVALID;
 use crate::auditor::{Breach, Verdict, demand};
-use crate::driver::Request;
 
 fn unexpected(call: &Call, outcome: &dyn std::fmt::Debug) -> Verdict {
     Err(Breach(format!("{outcome:?} is the wrong response to {call:?}")))
@@ -57,26 +56,19 @@ impl World {
         Ok(())
     }
 
-    pub(super) fn check_app_response(&mut self, call: &Call, outcome: &JobOutcome) -> Verdict {
+    pub(super) fn check_app_response(&mut self, call: &Call, outcome: &Outcome) -> Verdict {
         match (&call.request, outcome) {
-            (Request::Job(JobCommand::App(command)), JobOutcome::App(result)) => {
-                self.check_result(call, command, result)
-            }
-            (Request::Job(JobCommand::App(command)), JobOutcome::Rejected(rejection)) => {
+            (Command::App(command), Outcome::App(result)) => self.check_result(call, command, result),
+            (Command::App(command), Outcome::Rejected(rejection)) => {
                 self.check_rejection(call, command, rejection)
             }
-            (_, JobOutcome::Alert(AlertOutcome::Alerts(rows))) => {
+            (_, Outcome::Alert(AlertOutcome::Alerts(rows))) => {
                 let is_stored = |id: &str| self.stored.alerts.values().any(|row| *row.id == *id);
                 demand!(rows.iter().all(|row| is_stored(&row.id)), "{rows:?} are returned but not stored");
                 Ok(())
             }
-            (_, JobOutcome::Alert(AlertOutcome::Settings(own))) if *own == self.stored.alert_settings => {
-                Ok(())
-            }
-            (
-                Request::Job(JobCommand::Alert(AlertCommand::Test)),
-                JobOutcome::Rejected(JobRejection::NoAlert),
-            ) => Ok(()),
+            (_, Outcome::Alert(AlertOutcome::Settings(own))) if *own == self.stored.alert_settings => Ok(()),
+            (Command::Alert(AlertCommand::Test), Outcome::Rejected(Rejection::NoAlert)) => Ok(()),
             _ => unexpected(call, outcome),
         }
     }
@@ -164,11 +156,11 @@ impl World {
         (row.generation == settle.generation).then_some(&**row)
     }
 
-    fn check_rejection(&mut self, call: &Call, command: &AppCommand, rejection: &JobRejection) -> Verdict {
-        use JobRejection::{BatchStale, Common, VersionNotFound};
+    fn check_rejection(&mut self, call: &Call, command: &AppCommand, rejection: &Rejection) -> Verdict {
+        use Rejection::{BatchStale, VersionNotFound};
         let is_right = match (command, rejection) {
-            (AppCommand::Lease(_), Common(Rejection::WaiterLimit { .. })) => true,
-            (AppCommand::Lease(lease), Common(Rejection::Unsuited { .. })) => {
+            (AppCommand::Lease(_), Rejection::WaiterLimit { .. }) => true,
+            (AppCommand::Lease(lease), Rejection::Unsuited { .. }) => {
                 let version = self.stored.versions.get(&lease.version);
                 version.is_none_or(|row| row.declaration.consumer(&lease.queue).is_none())
             }
@@ -176,7 +168,7 @@ impl World {
                 self.driver.note("stale settles");
                 self.is_stale(settle)
             }
-            (AppCommand::Settle(settle), Common(Rejection::OutOfRange { .. })) => {
+            (AppCommand::Settle(settle), Rejection::OutOfRange { .. }) => {
                 self.driver.note("invalid settles");
                 settle.reason.as_deref() == Some(INVALID)
             }

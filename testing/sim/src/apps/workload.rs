@@ -12,7 +12,6 @@ use millpond_rules::row::{DataKind, DeliveryState, MessageContent};
 
 use super::calls::{alert, app};
 use super::stored::Stored;
-use crate::driver::Request;
 use crate::random::Random;
 
 /// A queue's dead letters move only to a later one, so there is never a cycle.
@@ -29,12 +28,12 @@ impl Workload {
         Self { random, drawn: 0 }
     }
 
-    pub(super) fn set_up(&mut self) -> [Request; 2] {
+    pub(super) fn set_up(&mut self) -> [Command; 2] {
         [self.deploy_consumers(Self::consumer), self.configure_alerts()]
     }
 
     /// Deploys a consumer of every queue.
-    pub(super) fn deploy_consumers(&mut self, consumer: fn(&mut Self, usize) -> Consumer) -> Request {
+    pub(super) fn deploy_consumers(&mut self, consumer: fn(&mut Self, usize) -> Consumer) -> Command {
         let consumers = (0..QUEUES.len()).map(|index| consumer(self, index)).collect();
         self.deploy(consumers)
     }
@@ -44,11 +43,11 @@ impl Workload {
         format!("{}{}", self.drawn, " ".repeat(self.random.size(0, 20)))
     }
 
-    pub(super) fn send(&mut self) -> Request {
+    pub(super) fn send(&mut self) -> Command {
         let count = self.random.one_of(&[1, 1, 1, 2, 3, 7]);
         let messages = (0..count).map(|_| self.message()).collect();
         let queue = self.random.one_of(&["a", "a", "a", "b", "b", "c"]).into();
-        Request::Queue(Command::Send(Send { queue, messages, idempotency: None }))
+        Command::Send(Send { queue, messages, idempotency: None })
     }
 
     fn message(&mut self) -> NewMessage {
@@ -58,7 +57,7 @@ impl Workload {
         NewMessage { content, delay, priority: 0, time_to_live: None }
     }
 
-    pub(super) fn read(&mut self, stored: &Stored) -> Request {
+    pub(super) fn read(&mut self, stored: &Stored) -> Command {
         match self.random.below(4) {
             0 => app(AppCommand::GetVersion(self.version(stored))),
             1 => alert(AlertCommand::Test),
@@ -66,11 +65,11 @@ impl Workload {
         }
     }
 
-    pub(super) fn change(&mut self, stored: &Stored) -> Request {
+    pub(super) fn change(&mut self, stored: &Stored) -> Command {
         let queue = self.random.one_of(&QUEUES).into();
         let paused = stored.dump.queues.iter().find(|row| row.paused_at.is_some());
         if let Some(row) = paused.filter(|_| self.random.chance(500)) {
-            return Request::Queue(Command::ResumeQueue { queue: row.name.clone() });
+            return Command::ResumeQueue { queue: row.name.clone() };
         }
         match self.random.below(20) {
             0..5 => {
@@ -84,12 +83,12 @@ impl Workload {
                 app(AppCommand::SetDailyCap(self.random.chance(400).then_some(near)))
             }
             10 | 11 => self.configure_alerts(),
-            12 | 13 => Request::Queue(Command::PauseQueue { queue }),
+            12 | 13 => Command::PauseQueue { queue },
             14 => {
                 let target = self.random.one_of(&[PurgeTarget::Waiting, PurgeTarget::All]);
-                Request::Queue(Command::PurgeQueue { queue, target })
+                Command::PurgeQueue { queue, target }
             }
-            _ => Request::Queue(self.redrive(stored, queue)),
+            _ => self.redrive(stored, queue),
         }
     }
 
@@ -98,7 +97,7 @@ impl Workload {
         self.random.between(1, stored.versions.keys().last().map_or(1, |last| last + 1))
     }
 
-    fn deploy(&mut self, consumers: Vec<Consumer>) -> Request {
+    fn deploy(&mut self, consumers: Vec<Consumer>) -> Command {
         let mut deploy = Deploy::default();
         let bundle = self.text();
         (deploy.digest, deploy.bundle) = (bundle.as_str().into(), bundle.into());
@@ -145,7 +144,7 @@ impl Workload {
         Command::MoveMessages(MoveMessages { queue, messages, to, before })
     }
 
-    fn configure_alerts(&mut self) -> Request {
+    fn configure_alerts(&mut self) -> Command {
         let (random, mut change, mut rule) = (&mut self.random, AlertChange::default(), AlertRule::default());
         rule.queue = random.chance(300).then(|| random.one_of(&QUEUES).into());
         (rule.backlog, rule.retry_depth) = (Some(random.between(3, 15)), Some(random.between(2, 4)));

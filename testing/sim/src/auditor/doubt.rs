@@ -98,7 +98,13 @@ impl<'a> Doubt<'a> {
                 self.leases.extend(&self.undone);
             }
             Command::UpdateQueue(update) => self.updates.push(update),
-            Command::AppendUpload(_)
+            Command::Alert(_)
+            | Command::App(_)
+            | Command::Event(_)
+            | Command::Evidence(_)
+            | Command::Job(_)
+            | Command::Worker(_)
+            | Command::AppendUpload(_)
             | Command::BeginUpload(_)
             | Command::Browse(_)
             | Command::CancelUpload(_)

@@ -8,10 +8,9 @@ use millpond_rules::event::{DeleteSubscription, NewEvent, Publish, PutSubscripti
 use millpond_rules::id::MessageId;
 use millpond_rules::row::{Data, DataKind, MessageContent};
 use millpond_rules::spec::QueueSpec;
-use millpond_rules::{Command, EventCommand, EventOutcome};
+use millpond_rules::{Command, EventCommand, EventOutcome, Outcome};
 use millpond_store::MemoryDump;
 
-use super::Request;
 use crate::auditor::{Breach, Verdict, demand};
 use crate::random::Random;
 
@@ -39,23 +38,23 @@ pub(super) struct Model {
     bursts: u64,
 }
 
-fn create(name: &str) -> Request {
-    Request::Queue(Command::CreateQueue(CreateQueue {
+fn create(name: &str) -> Command {
+    Command::CreateQueue(CreateQueue {
         name: name.into(),
         start: Default::default(),
         spec: if QUEUES.contains(&name) { QueueSpec::default() } else { QueueSpec::topic() },
         annotations: "{}".into(),
         validate_only: false,
-    }))
+    })
 }
 
 impl Model {
-    pub(super) fn set_up() -> Vec<Request> {
+    pub(super) fn set_up() -> Vec<Command> {
         QUEUES.into_iter().chain(["topics/t"]).map(create).collect()
     }
 
     /// Returns requests, to be made in turn, that replace some subscriptions or the whole topic.
-    pub(super) fn change(&mut self, random: &mut Random) -> Vec<Request> {
+    pub(super) fn change(&mut self, random: &mut Random) -> Vec<Command> {
         let mut requests = Vec::new();
         if random.chance(60) {
             let delete = DeleteQueue {
@@ -65,7 +64,7 @@ impl Model {
                 force: true,
                 validate_only: false,
             };
-            requests.extend([Request::Queue(Command::DeleteQueue(delete)), create("topics/t")]);
+            requests.extend([Command::DeleteQueue(delete), create("topics/t")]);
             self.subscriptions.clear();
             self.events.clear();
         }
@@ -81,7 +80,7 @@ impl Model {
             let put = PutSubscription::new(id.to_string(), spec.clone());
             requests.extend(
                 [EventCommand::DeleteSubscription(delete), EventCommand::PutSubscription(put)]
-                    .map(Request::Event),
+                    .map(Command::Event),
             );
             self.subscriptions.insert(id, (spec, matched));
         }
@@ -89,11 +88,11 @@ impl Model {
     }
 
     /// Returns concurrent publishes of new and repeated events.
-    pub(super) fn burst(&mut self, random: &mut Random) -> Vec<Request> {
+    pub(super) fn burst(&mut self, random: &mut Random) -> Vec<Command> {
         self.bursts += 1;
         let publishes = (0..random.between(1, 4)).map(|_| {
             let events = (0..random.between(1, 3)).map(|_| self.event(random)).collect();
-            Request::Event(EventCommand::Publish(Publish::new(TOPIC, events)))
+            Command::Event(EventCommand::Publish(Publish::new(TOPIC, events)))
         });
         publishes.collect()
     }
@@ -122,8 +121,8 @@ impl Model {
     }
 
     /// Checks that a publish succeeded, and that each event has always been the same message.
-    pub(super) fn published(&mut self, publish: &Publish, outcome: &EventOutcome) -> Verdict {
-        let EventOutcome::Published(published) = outcome else {
+    pub(super) fn published(&mut self, publish: &Publish, outcome: &Outcome) -> Verdict {
+        let Outcome::Event(EventOutcome::Published(published)) = outcome else {
             return Err(Breach(format!("a publish failed: {outcome:?}")));
         };
         demand!(published.len() == publish.events.len(), "{publish:?} returned {published:?}");

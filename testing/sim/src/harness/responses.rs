@@ -226,9 +226,7 @@ impl World {
                         let rows = self.io.rows_now(&keys)?;
                         self.environment.rows_read(id, rows);
                     }
-                    Action::EventAnswer(ticket, _) | Action::JobAnswer(ticket, _) => {
-                        return Err(Breach(format!("#{ticket} was not an event command")));
-                    }
+
                     Action::Alert(alert) => return Err(Breach(format!("unexpected {alert:?}"))),
                     Action::Push(notice) => {
                         return Err(Breach(format!("{command:?} tells of {notice:?}")));

@@ -29,9 +29,7 @@ impl World {
                 }
                 Action::External(id, limit) => self.io.ask(id, ReadRequest::External(limit)),
                 Action::Answer(ticket, answer) => self.answer(ticket, &answer)?,
-                Action::EventAnswer(ticket, _) | Action::JobAnswer(ticket, _) => {
-                    return Err(crate::auditor::Breach(format!("#{ticket} was not an event command")));
-                }
+
                 Action::Alert(alert) => return Err(crate::auditor::Breach(format!("unexpected {alert:?}"))),
                 Action::Push(notice) => {
                     self.trace.note(|| format!("push: {notice:?}"));

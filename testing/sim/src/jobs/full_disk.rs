@@ -8,7 +8,7 @@ use millpond_rules::Command;
 
 use super::World;
 use crate::auditor::{Verdict, demand};
-use crate::driver::{Request, Simulation};
+use crate::driver::Simulation;
 
 const STEPS: u64 = 40;
 
@@ -26,7 +26,7 @@ impl World {
             let now = self.driver.now();
             match self.workload.request(&self.stored, now) {
                 // Low space has stopped these already.
-                Request::Queue(Command::Send(_)) => {}
+                Command::Send(_) => {}
                 request => self.submit(request),
             }
             self.driver.clock.pass(Duration::from_secs(2));

@@ -18,7 +18,7 @@ use super::history::{COMPLETIONS, Commit};
 use super::requests::Call;
 use super::stored::{Job, Stored};
 use crate::auditor::{Verdict, demand};
-use crate::driver::{EventCounts, Request};
+use crate::driver::EventCounts;
 
 #[derive(Clone, Default)]
 pub(super) struct Ledger {
@@ -212,7 +212,7 @@ impl Ledger {
     }
 
     pub(super) fn plain_response(&self, call: &Call, outcome: &Outcome) -> Verdict {
-        if let (Request::Queue(Command::Send(_)), Outcome::Sent(sent)) = (&call.request, outcome) {
+        if let (Command::Send(_), Outcome::Sent(sent)) = (&call.request, outcome) {
             let is_stored = sent.ids.iter().all(|id| self.contents.contains_key(&id.sequence));
             demand!(
                 is_stored || self.wiped_in > call.since,
@@ -222,17 +222,13 @@ impl Ledger {
         Ok(())
     }
 
-    pub(super) fn response(
-        &mut self,
-        call: &Call,
-        outcome: &JobOutcome,
-        coverage: &mut EventCounts,
-    ) -> Verdict {
+    pub(super) fn response(&mut self, call: &Call, outcome: &Outcome, coverage: &mut EventCounts) -> Verdict {
         let mut note = |event, count: usize| *coverage.entry(event).or_default() += count as u64;
         for job in outcome.jobs() {
             let is_intact = job.content.as_ref().zip(self.contents.get(&job.delivery.sequence));
             demand!(is_intact.is_none_or(|(returned, stored)| returned == stored), "wrong payload: {job:?}");
         }
+        let Outcome::Job(outcome) = outcome else { return Ok(()) };
         match outcome {
             JobOutcome::Sent(sent) => {
                 note("refused jobs", sent.iter().filter(|job| job.refusal.is_some()).count());

@@ -14,7 +14,7 @@ use super::World;
 use super::stored::Job;
 use super::workload::{PLAIN, QUEUES, delete_queue, settlement, target};
 use crate::auditor::{Breach, Verdict, demand};
-use crate::driver::{Request, Simulation};
+use crate::driver::Simulation;
 use crate::invariants;
 
 /// The number of rounds of fetching within which every job must have run.
@@ -55,7 +55,7 @@ impl World {
         Ok(())
     }
 
-    fn call(&mut self, requests: impl IntoIterator<Item = Request>) -> Verdict {
+    fn call(&mut self, requests: impl IntoIterator<Item = Command>) -> Verdict {
         requests.into_iter().for_each(|request| self.submit(request));
         self.rest()
     }
@@ -76,9 +76,9 @@ impl World {
         demand!(expired.is_none(), "at {now:?}, an expired job is not deleted: {expired:?}");
         let schedules = self.stored.schedules.values();
         let mut requests: Vec<_> = schedules
-            .map(|row| Request::Job(JobCommand::DeleteSchedule(row.queue.clone(), row.spec.key.clone())))
+            .map(|row| Command::Job(JobCommand::DeleteSchedule(row.queue.clone(), row.spec.key.clone())))
             .collect();
-        requests.extend(QUEUES.map(|queue| Request::Queue(Command::ResumeQueue { queue: queue.into() })));
+        requests.extend(QUEUES.map(|queue| Command::ResumeQueue { queue: queue.into() }));
         self.call(requests)?;
         self.workload.group_limit = None;
         self.run_every_job()?;
@@ -111,14 +111,14 @@ impl World {
                 let mut fetch = Fetch::default();
                 fetch.max_jobs = 1_000;
                 let leased_before = self.stored.queues.get(queue).map(|row| self.stored.counters(row.queue));
-                self.call([Request::Job(JobCommand::Fetch(queue.into(), fetch))])?;
+                self.call([Command::Job(JobCommand::Fetch(queue.into(), fetch))])?;
                 let leased = self.stored.queues.get(queue).map(|row| self.stored.counters(row.queue));
                 let job = self.stored.runnable(queue, now).filter(|_| leased == leased_before);
                 demand!(job.is_none(), "a fetch did not lease {job:?}");
                 let active =
                     self.stored.jobs.values().filter(|job| *job.queue == *queue && job.lease().is_some());
                 let settle = settlement(JobAction::Complete, active.map(|job| target(job.row.id)).collect());
-                self.call([Request::Job(JobCommand::Settle(queue.into(), settle))])?;
+                self.call([Command::Job(JobCommand::Settle(queue.into(), settle))])?;
             }
             self.driver.clock.pass(Duration::from_secs(3));
             self.rest()?;

@@ -9,15 +9,15 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use millpond_rules::command::UpdateQueue;
-use millpond_rules::job::{Fetch, JobQueueChange, JobRejection, Policy, Span};
+use millpond_rules::job::{Fetch, JobQueueChange, Policy, Span};
 use millpond_rules::spec::QueueSpec;
-use millpond_rules::{Command, JobCommand, JobOutcome, Outcome};
+use millpond_rules::{Command, JobCommand, JobOutcome, Outcome, Rejection};
 use millpond_runtime::environment::{Action, Ticket};
 
 use super::entries;
 use super::stored::Stored;
 use crate::auditor::{Breach, Verdict, demand};
-use crate::driver::{Backup, Driver, Request, Simulation};
+use crate::driver::{Backup, Driver, Simulation};
 use crate::invariants;
 use model::Model;
 use workload::Workload;
@@ -31,7 +31,7 @@ const STEPS: u64 = 700;
 /// A request without a response.
 #[derive(Debug)]
 struct Call {
-    request: Request,
+    request: Command,
     /// Whether its steps are durable.
     applied: bool,
     abandoned: bool,
@@ -39,7 +39,7 @@ struct Call {
 
 impl Call {
     fn is_fetch(&self) -> bool {
-        matches!(self.request, Request::Job(JobCommand::Fetch(..)))
+        matches!(self.request, Command::Job(JobCommand::Fetch(..)))
     }
 }
 
@@ -73,7 +73,7 @@ impl Simulation for World {
         for _ in 0..STEPS {
             if self.calls.len() < 8 && self.driver.streams.ids.chance(500) {
                 let command = self.workload.command(&self.stored);
-                self.submit(Request::Job(command));
+                self.submit(Command::Job(command));
             }
             self.step_with_faults()?;
             // A cancellation spans only a few commits, so the driver's own crashes rarely interrupt one.
@@ -99,12 +99,7 @@ impl Simulation for World {
 
     fn receive(&mut self, action: Action) -> Verdict {
         match action {
-            Action::Answer(ticket, answer) => {
-                let call = self.driver.end_call(&mut self.calls, ticket, &answer.outcome)?;
-                demand!(matches!(answer.outcome, Outcome::Queue(_)), "{call:?} got {:?}", answer.outcome);
-                Ok(())
-            }
-            Action::JobAnswer(ticket, outcome) => self.job_answered(ticket, &outcome),
+            Action::Answer(ticket, answer) => self.answered(ticket, &answer.outcome),
             _ => Err(Breach(format!("unexpected {action:?}"))),
         }
     }
@@ -138,7 +133,7 @@ impl World {
         for name in POOLS.into_iter().chain([DONE]) {
             let mut change = JobQueueChange::default();
             change.options.delete_after = Some(Span::ZERO);
-            self.submit(Request::Job(JobCommand::CreateQueue(name.into(), Policy::Standard, change)));
+            self.submit(Command::Job(JobCommand::CreateQueue(name.into(), Policy::Standard, change)));
         }
         self.rest()?;
         let limit = self.driver.streams.settings.count(1, 5);
@@ -147,31 +142,35 @@ impl World {
 
     fn limit_pools(&mut self, concurrency_max: Option<u32>) -> Verdict {
         for row in self.stored.dump.queues.clone().iter().filter(|row| *row.name != *DONE) {
-            self.submit(Request::Queue(Command::UpdateQueue(UpdateQueue {
+            self.submit(Command::UpdateQueue(UpdateQueue {
                 name: row.name.clone(),
                 spec: QueueSpec { concurrency_max, ..row.spec.clone() },
                 annotations: row.annotations.clone(),
                 etag: None,
                 allow_missing: false,
                 validate_only: false,
-            })));
+            }));
         }
         self.rest()
     }
 
-    fn submit(&mut self, request: Request) {
+    fn submit(&mut self, request: Command) {
         let ticket = self.driver.submit(request.clone());
         self.calls.insert(ticket, Call { request, applied: false, abandoned: false });
     }
 
-    fn job_answered(&mut self, ticket: Ticket, outcome: &JobOutcome) -> Verdict {
+    fn answered(&mut self, ticket: Ticket, outcome: &Outcome) -> Verdict {
         let call = self.driver.end_call(&mut self.calls, ticket, outcome)?;
-        let is_committed = matches!(outcome, JobOutcome::Committed(_));
+        if !call.request.is_task() {
+            demand!(matches!(outcome, Outcome::Queue(_)), "{call:?} got {outcome:?}");
+            return Ok(());
+        }
+        let is_committed = matches!(outcome, Outcome::Job(JobOutcome::Committed(_)));
         demand!(call.applied == is_committed, "{call:?} got {outcome:?}");
-        if matches!(outcome, JobOutcome::Rejected(JobRejection::Stale(_))) {
+        if matches!(outcome, Outcome::Rejected(Rejection::JobStale(_))) {
             self.driver.note("stale commits");
         }
-        if let Request::Job(JobCommand::Fetch(pool, _)) = &call.request
+        if let Command::Job(JobCommand::Fetch(pool, _)) = &call.request
             && !call.abandoned
         {
             self.workload.hold(pool, outcome.jobs());
@@ -201,7 +200,7 @@ impl World {
         for pool in POOLS {
             let mut fetch = Fetch::default();
             fetch.max_jobs = 1_000;
-            self.submit(Request::Job(JobCommand::Fetch(pool.into(), fetch)));
+            self.submit(Command::Job(JobCommand::Fetch(pool.into(), fetch)));
         }
         self.rest()?;
         let left = self.stored.jobs.values().find(|job| *job.queue != *DONE && job.state().is_queued());

@@ -8,12 +8,11 @@ use millpond_rules::job::{EditAction, ExternalJob, Fetch, JobAction, JobId, JobT
 use millpond_rules::{Command, JobCommand};
 
 use super::stored::{Job, Stored};
-use crate::driver::Request;
 
 /// A request without a response.
 #[derive(Debug)]
 pub(super) struct Call {
-    pub(super) request: Request,
+    pub(super) request: Command,
     /// The last commit before it was submitted.
     pub(super) since: CommitSequence,
     /// The targets whose lease had already ended by then.
@@ -22,9 +21,9 @@ pub(super) struct Call {
 }
 
 impl Call {
-    pub(super) fn new(request: Request, stored: &Stored) -> Self {
+    pub(super) fn new(request: Command, stored: &Stored) -> Self {
         let mut stale = BTreeSet::new();
-        if let Request::Job(JobCommand::Settle(queue, settle)) = &request {
+        if let Command::Job(JobCommand::Settle(queue, settle)) = &request {
             let is_stale = |target: &&JobTarget| {
                 let lease = stored.find(queue, target.id).and_then(Job::lease);
                 target.generation.is_some_and(|fence| {
@@ -38,7 +37,7 @@ impl Call {
     }
 
     pub(super) fn fetch(&self) -> Option<(&str, &Fetch)> {
-        if let Request::Job(JobCommand::Fetch(queue, fetch)) = &self.request {
+        if let Command::Job(JobCommand::Fetch(queue, fetch)) = &self.request {
             Some((queue, fetch))
         } else {
             None
@@ -48,7 +47,7 @@ impl Call {
 
 /// The requests that may have been applied in one commit.
 pub(super) struct Causes<'a> {
-    requests: Vec<&'a Request>,
+    requests: Vec<&'a Command>,
     /// The SQL commands that the commit consumed.
     pub(super) taken: Vec<&'a ExternalCommand>,
 }
@@ -69,7 +68,7 @@ impl<'a> Causes<'a> {
     pub(super) fn commands(&self) -> impl Iterator<Item = &'a JobCommand> {
         self.requests
             .iter()
-            .filter_map(|request| if let Request::Job(own) = request { Some(own) } else { None })
+            .filter_map(|request| if let Command::Job(own) = request { Some(own) } else { None })
     }
 
     /// Iterates over the actions that name a job, with their fences.
@@ -119,9 +118,9 @@ impl<'a> Causes<'a> {
 
     /// Returns whether a purge or the deletion of its queue may have removed any job.
     pub(super) fn wipes(&self) -> bool {
-        self.requests.iter().any(|request| {
-            matches!(request, Request::Queue(Command::DeleteQueue(_)) | Request::Job(JobCommand::Purge(..)))
-        })
+        self.requests
+            .iter()
+            .any(|request| matches!(request, Command::DeleteQueue(_) | Command::Job(JobCommand::Purge(..))))
     }
 
     pub(super) fn has_update(&self) -> bool {

@@ -12,12 +12,12 @@ use std::time::Duration;
 use millpond_rules::job::{JobId, JobQueueChange, NewJob, Policy, Span};
 use millpond_rules::time::Timestamp;
 use millpond_rules::worker::{WAKE_TIMEOUT, WorkerId};
-use millpond_rules::{JobCommand, JobOutcome};
-use millpond_runtime::environment::{Action, Ticket};
+use millpond_rules::{Command, JobCommand, Outcome};
+use millpond_runtime::environment::{Action, EnvironmentAnswer, Ticket};
 
 use super::stored::Stored;
 use crate::auditor::{Breach, Verdict, demand};
-use crate::driver::{Driver, Request, Simulation};
+use crate::driver::{Driver, Simulation};
 use crate::faults::draw_commit_fault;
 use process::{Call, Process};
 
@@ -38,7 +38,7 @@ pub(crate) struct World {
     /// The requests without a response, and the process that waits for each.
     calls: BTreeMap<Ticket, Option<(WorkerId, Call)>>,
     /// Fetches that the network delays, with their arrival times.
-    delayed: Vec<(Timestamp, JobCommand)>,
+    delayed: Vec<(Timestamp, Command)>,
     /// The names of the processes that have died.
     dead: BTreeSet<Box<str>>,
     started: BTreeSet<JobId>,
@@ -91,11 +91,11 @@ impl Simulation for World {
     }
 
     fn receive(&mut self, action: Action) -> Verdict {
-        let Action::JobAnswer(ticket, outcome) = action else {
+        let Action::Answer(ticket, EnvironmentAnswer { outcome, .. }) = action else {
             return Err(Breach(format!("unexpected {action:?}")));
         };
         let Some((id, call)) = self.driver.end_call(&mut self.calls, ticket, &outcome)? else {
-            if matches!(outcome, JobOutcome::Rejected(_)) {
+            if matches!(outcome, Outcome::Rejected(_)) {
                 self.driver.note("late fetches refused");
             }
             return Ok(());
@@ -137,7 +137,7 @@ impl World {
             change.options.retry_limit = Some(0);
             change.options.heartbeat = Some(heartbeat.map(Span::seconds));
             change.options.expire_in = Some(Span::seconds(expire_in));
-            self.submit(JobCommand::CreateQueue(name.into(), policy, change), None);
+            self.submit(Command::Job(JobCommand::CreateQueue(name.into(), policy, change)), None);
         }
         self.run_until_idle()?;
         (0..PROCESSES).for_each(|_| self.start_process());
@@ -150,8 +150,8 @@ impl World {
         self.processes.insert(process.worker.id, process);
     }
 
-    fn submit(&mut self, command: JobCommand, call: Option<(WorkerId, Call)>) {
-        let ticket = self.driver.submit(Request::Job(command));
+    fn submit(&mut self, command: Command, call: Option<(WorkerId, Call)>) {
+        let ticket = self.driver.submit(command);
         self.calls.insert(ticket, call);
     }
 
@@ -160,7 +160,7 @@ impl World {
         let mut job = NewJob::default();
         job.key = Some(random.one_of(&["a", "b", "c"]).into());
         let jobs = vec![job; random.one_of(&[1, 1, 1, 3])];
-        let command = JobCommand::Send(random.one_of(&QUEUES).into(), jobs);
+        let command = Command::Job(JobCommand::Send(random.one_of(&QUEUES).into(), jobs));
         self.submit(command, None);
     }
 

@@ -14,7 +14,6 @@ use millpond_rules::{Command, JobCommand};
 use super::commands::{EVENTS, FIRST_FRESH_ID, GROUPS, SCHEDULES};
 use super::stored::{Job, Stored};
 use crate::auditor::{Verdict, demand};
-use crate::driver::Request;
 use crate::random::Random;
 
 pub(super) const QUEUES: [&str; 3] = ["q", "q-1", "q2"];
@@ -51,10 +50,10 @@ pub(super) fn target(id: JobId) -> JobTarget {
     target
 }
 
-pub(super) fn delete_queue(name: &str, force: bool) -> Request {
+pub(super) fn delete_queue(name: &str, force: bool) -> Command {
     let delete =
         DeleteQueue { name: name.into(), etag: None, allow_missing: true, force, validate_only: false };
-    Request::Queue(Command::DeleteQueue(delete))
+    Command::DeleteQueue(delete)
 }
 
 impl Workload {
@@ -63,8 +62,8 @@ impl Workload {
         Self { random, drawn: FIRST_FRESH_ID, group_limit, held: Vec::new() }
     }
 
-    pub(super) fn set_up(&mut self) -> Vec<Request> {
-        QUEUES.iter().map(|name| Request::Job(self.create(name))).collect()
+    pub(super) fn set_up(&mut self) -> Vec<Command> {
+        QUEUES.iter().map(|name| Command::Job(self.create(name))).collect()
     }
 
     fn create(&mut self, name: &str) -> JobCommand {
@@ -77,8 +76,8 @@ impl Workload {
         change
     }
 
-    pub(super) fn hold(&mut self, request: &Request, jobs: &[JobView]) {
-        let Request::Job(JobCommand::Fetch(queue, _)) = request else { return };
+    pub(super) fn hold(&mut self, request: &Command, jobs: &[JobView]) {
+        let Command::Job(JobCommand::Fetch(queue, _)) = request else { return };
         self.held.extend(jobs.iter().map(|job| Held {
             queue: queue.clone(),
             id: job.row.id,
@@ -107,10 +106,10 @@ impl Workload {
         (0..self.random.size(1, 3)).map(|_| self.random.pick(&ids).copied().unwrap_or_default()).collect()
     }
 
-    pub(super) fn request(&mut self, stored: &Stored, now: Timestamp) -> Request {
+    pub(super) fn request(&mut self, stored: &Stored, now: Timestamp) -> Command {
         let queue = self.queue();
         if !stored.queues.contains_key(&*queue) && self.random.chance(500) {
-            return Request::Job(self.create(&queue));
+            return Command::Job(self.create(&queue));
         }
         // The dead letter of a parent rarely waits for long.
         let is_of_parent = |copy: &Job| stored.source_of(copy).is_some_and(|source| source.row.blocking);
@@ -118,9 +117,9 @@ impl Workload {
             && self.random.chance(300)
             && let Some(command) = self.pursue_failure(stored)
         {
-            return Request::Job(command);
+            return Command::Job(command);
         }
-        Request::Job(match self.random.below(100) {
+        Command::Job(match self.random.below(100) {
             0..17 => JobCommand::Send(queue, self.jobs(now)),
             17..21 => JobCommand::Flow(self.flow(now)),
             21..43 => JobCommand::Fetch(queue, self.fetch()),
@@ -255,8 +254,8 @@ impl Workload {
         job
     }
 
-    fn plain(&mut self, stored: &Stored, queue: Box<str>) -> Request {
-        Request::Queue(match self.random.below(24) {
+    fn plain(&mut self, stored: &Stored, queue: Box<str>) -> Command {
+        match self.random.below(24) {
             0 => return delete_queue(&queue, self.random.chance(700)),
             1 => Command::PauseQueue { queue },
             2..8 => Command::ResumeQueue { queue },
@@ -285,7 +284,7 @@ impl Workload {
                 waiter: WaiterId(0),
                 reading: Reading::default(),
             }),
-        })
+        }
     }
 
     pub(super) fn check_group_limits(&self, stored: &Stored) -> Verdict {

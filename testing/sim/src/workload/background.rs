@@ -52,7 +52,7 @@ impl Background {
     }
 
     fn settle(&mut self, queue: &str, lease: LeaseRef, action: SettleAction, asked_at: Option<Timestamp>) {
-        let holder = Holder { asked_at, partition: None };
+        let holder = Holder { asked_at, ..Holder::default() };
         let settlements = vec![Settlement { queue: queue.into(), lease, action, holder }];
         self.0.push_back(Command::Settle(Settle { settlements, sends: Vec::new(), require: Require::Fresh }));
     }

@@ -156,6 +156,12 @@ impl Kind {
             Command::TakeExternal(_) | Command::Tick => Self::Tick,
             Command::Undo(_) => Self::Undo,
             Command::UpdateQueue(_) => Self::UpdateQueue,
+            Command::Alert(_)
+            | Command::App(_)
+            | Command::Event(_)
+            | Command::Evidence(_)
+            | Command::Job(_)
+            | Command::Worker(_) => unreachable!("these commands have simulations of their own"),
         }
     }
 

@@ -57,7 +57,7 @@ fn draw_holder(scene: &mut Scene<'_>, hand: &mut HeldLease) -> Holder {
     }
     // The holder has its own clock.
     let asked_at = scene.random.chance(250).then(|| Timestamp::ZERO.plus(scene.random.millis(0, 6)));
-    Holder { asked_at, partition }
+    Holder { asked_at, partition, error: None }
 }
 
 /// Returns a group's recently acked lease, to retry an ack whose response was lost.

@@ -136,7 +136,7 @@ fn a_long_poll_returns_a_message_of_a_subscription() {
         for queue in ["a", "b", "c"] {
             create(server, queue, QueueSpec::default());
             let put = PutSubscription::new(queue, SubscriptionSpec::new("t", queue));
-            server.call_event(EventCommand::PutSubscription(put));
+            server.call(Command::Event(EventCommand::PutSubscription(put)));
         }
         let poll = server.submit(long_poll("c"));
         let message = message(b"abc".as_slice().into());
@@ -148,12 +148,16 @@ fn a_long_poll_returns_a_message_of_a_subscription() {
 /// Creates three job queues and leases a job in `work`. Returns the command that moves the job to [`DEAD`].
 fn start_job(server: &mut Server) -> JobCommand {
     for queue in [DEAD, "work", "again"] {
-        server.call_job(JobCommand::CreateQueue(queue.into(), Policy::Standard, JobQueueChange::default()));
+        server.call(Command::Job(JobCommand::CreateQueue(
+            queue.into(),
+            Policy::Standard,
+            JobQueueChange::default(),
+        )));
     }
     let mut job = NewJob::default();
     (job.data, job.options.dead_letter) = (Some(JOB_DATA.into()), Some(Some(DEAD.into())));
-    server.call_job(JobCommand::Send("work".into(), vec![job]));
-    let fetched = server.call_job(JobCommand::Fetch("work".into(), Fetch::default()));
+    server.call(Command::Job(JobCommand::Send("work".into(), vec![job])));
+    let fetched = server.call(Command::Job(JobCommand::Fetch("work".into(), Fetch::default())));
     let mut target = JobTarget::default();
     target.id = fetched.jobs()[0].row.id;
     let mut settle = SettleJobs::default();
@@ -164,15 +168,15 @@ fn start_job(server: &mut Server) -> JobCommand {
 fn start_fetch(server: &mut Server, queue: &str) -> Ticket {
     let mut fetch = Fetch::default();
     fetch.wait = Span::from(WAIT);
-    let ticket = server.submit_job(JobCommand::Fetch(queue.into(), fetch));
+    let ticket = server.submit(Command::Job(JobCommand::Fetch(queue.into(), fetch)));
     server.run_until_idle();
     ticket
 }
 
 /// Asserts that a fetch returned the job, and that its content came from the store.
 fn assert_fetched(server: &mut Server, fetch: Ticket) {
-    let outcome = server.job_response(fetch);
-    let JobOutcome::Fetched(jobs) = &outcome else { panic!("{outcome:?}") };
+    let outcome = server.response(fetch).outcome;
+    let Outcome::Job(JobOutcome::Fetched(jobs)) = &outcome else { panic!("{outcome:?}") };
     let payloads: Vec<_> = jobs.iter().flat_map(|job| &job.content).map(|own| own.data.held()).collect();
     assert_eq!(payloads, [JOB_DATA.as_bytes()], "{outcome:?}");
     assert!(server.has_read(jobs[0].delivery.message), "the content was cached");
@@ -183,7 +187,7 @@ fn a_fetch_returns_a_dead_letter_of_a_job() {
     for_each_read_order(|server| {
         let fail = start_job(server);
         let fetch = start_fetch(server, DEAD);
-        server.call_job(fail);
+        server.call(Command::Job(fail));
         assert_fetched(server, fetch);
     });
 }
@@ -202,11 +206,11 @@ fn a_fetch_returns_a_redriven_job_whose_dead_letter_is_not_committed_either() {
     for_each_read_order(|server| {
         let fail = start_job(server);
         let fetch = start_fetch(server, "again");
-        server.submit_job(fail);
+        server.submit(Command::Job(fail));
         server.apply();
         let mut redrive = Redrive::default();
         (redrive.ids, redrive.destination) = (vec![uncommitted_dead_letter(server)], Some("again".into()));
-        server.submit_job(JobCommand::Redrive(DEAD.into(), redrive));
+        server.submit(Command::Job(JobCommand::Redrive(DEAD.into(), redrive)));
         server.apply();
         let copies: Vec<_> = server.commits().flat_map(|changes| &changes.copies).collect();
         assert!(matches!(copies[..], [first, second] if first.to == second.from), "{copies:?}");

@@ -7,13 +7,13 @@ use std::sync::Arc;
 
 use crate::app::limits::{BATCH_TIMEOUT_MAX, CONCURRENCY_MAX, DELAY_MAX, QUEUES_MAX, VERSIONS_KEPT};
 use crate::app::{Consumer, Declaration, Deploy, VersionRow, VersionView};
-use crate::apply::Stop;
 use crate::apply::create_queue::{check_name, check_range, check_spec};
-use crate::apply::jobs::{Halt, Step, check_span};
+use crate::apply::jobs::check_span;
 use crate::apply::update_queue::updated;
+use crate::apply::{Step, Stop};
 use crate::change::RowKey;
 use crate::id::QueueNumber;
-use crate::job::{JobKey, JobRange, JobRejection, JobValue, Span};
+use crate::job::{JobKey, JobRange, JobValue, Span};
 use crate::limits::{ATTEMPTS_MAX, DEAD_LETTER_CHAIN_MAX, LEASE_MESSAGES_MAX, RETENTION_MAX};
 use crate::outcome::{DeadLetterProblem, Rejection};
 use crate::record::RecordKey;
@@ -36,7 +36,7 @@ impl Core {
         let current = self.app.current().cloned();
         let other = current.as_ref().filter(|row| row.declaration.name != deploy.declaration.name);
         if let Some(other) = other.filter(|_| !deploy.replace) {
-            return Err(Halt::Rejected(JobRejection::OtherApp(other.declaration.name.clone())));
+            return Err(Stop::Rejected(Rejection::OtherApp(other.declaration.name.clone())));
         }
         let plan = self.plan_queues(&deploy.declaration)?;
         let row = current.filter(|row| row.digest == deploy.digest).unwrap_or_else(|| {
@@ -73,7 +73,7 @@ impl Core {
     }
 
     fn version(&self, number: u64) -> Step<Arc<VersionRow>> {
-        self.app.versions.get(&number).cloned().ok_or(Halt::Rejected(JobRejection::VersionNotFound(number)))
+        self.app.versions.get(&number).cloned().ok_or(Stop::Rejected(Rejection::VersionNotFound(number)))
     }
 
     pub(super) fn version_view(&self, row: &Arc<VersionRow>) -> VersionView {
@@ -89,7 +89,7 @@ impl Core {
         let (row, keys) = (self.version(number)?, code_keys(number));
         if keys.iter().any(|key| self.jobs.entries.get(key).is_none()) {
             let read = |key: JobKey| RowKey::Jobs(JobRange { until: key.successor(), from: key, limit: 1 });
-            return Err(Stop::Needs(keys.map(read).into()).into());
+            return Err(Stop::Needs(keys.map(read).into()));
         }
         let [bundle, vars] = keys.map(|key| match self.jobs.entries.get(&key) {
             Some(Some(JobValue::Text(text))) => Some(Arc::clone(text)),

@@ -4,12 +4,13 @@
 //! timeout. That time is stored with the message, so the wait spans lease calls and restarts.
 
 use crate::app::{AppOutcome, BatchMessage, BatchOutcome, BatchRow, Consumer, LeaseBatch, LeasedBatch};
-use crate::apply::jobs::{Step, Unfinished, check_span};
+use crate::apply::jobs::check_span;
+use crate::apply::{Step, Stop};
 use crate::command::{Reading, WaiterId};
 use crate::id::{LeaseGeneration, QueueNumber};
-use crate::job::{JobOutcome, Span};
+use crate::job::Span;
 use crate::limits::WAIT_MAX;
-use crate::outcome::Rejection;
+use crate::outcome::{Outcome, Rejection};
 use crate::planted;
 use crate::stamp::{Stamp, mix};
 use crate::state::{Core, Fate, QueueState, Waiter};
@@ -39,22 +40,18 @@ impl Core {
         Ok(None)
     }
 
-    pub(in crate::apply) fn serve_batches(
-        &mut self,
-        queue: QueueNumber,
-        stamp: &Stamp,
-    ) -> Result<(), Unfinished> {
+    pub(in crate::apply) fn serve_batches(&mut self, queue: QueueNumber, stamp: &Stamp) -> Result<(), Stop> {
         let waiting: Vec<_> = self.jobs.fetches_on(queue).collect();
         let mut is_deferred = false;
         for (id, deadline) in waiting {
-            let lease = self.jobs.calls.get(&id).and_then(|(command, _)| command.batch_lease().cloned());
+            let lease = self.tasks.calls.get(&id).and_then(|(command, _)| command.batch_lease().cloned());
             let Some(lease) = lease else {
                 self.jobs.end_fetch(queue, id);
                 continue;
             };
             if self.number_of(&lease.queue) != Some(queue) {
                 let rejection = Rejection::QueueNotFound { name: lease.queue };
-                self.answer_fetch(queue, id, JobOutcome::Rejected(rejection.into()));
+                self.answer_fetch(queue, id, Outcome::Rejected(rejection));
                 continue;
             }
             let current = self.app.row.current;
@@ -72,10 +69,10 @@ impl Core {
                 }
             }
             self.polled(queue, stamp.now);
-            self.jobs.end_reservation(queue, None);
-            self.answer_fetch(queue, id, JobOutcome::App(AppOutcome::Leased(current, batch.map(Box::new))));
+            self.end_reservation(queue, None);
+            self.answer_fetch(queue, id, Outcome::App(AppOutcome::Leased(current, batch.map(Box::new))));
         }
-        if is_deferred { Err(Unfinished::Watch) } else { Ok(()) }
+        if is_deferred { Err(Stop::Watch) } else { Ok(()) }
     }
 
     fn is_reading_ready(&self, queue: QueueNumber) -> bool {

@@ -3,18 +3,17 @@
 //! Validation order: queue, batch and generation, the listed messages, stale leases.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
 
 use crate::app::limits::{DELAY_MAX, ERROR_DELAY};
 use crate::app::{BatchOutcome, BatchRow, BatchView, SettleBatch};
-use crate::apply::Stop;
 use crate::apply::app::clip;
-use crate::apply::jobs::{Halt, Step, check_span};
+use crate::apply::jobs::check_span;
 use crate::apply::retry::set_ready_order;
+use crate::apply::{Step, Stop};
 use crate::change::RowKey;
 use crate::command::{Holder, LeaseRef, Require, Settle, SettleAction, Settlement};
 use crate::id::Sequence;
-use crate::job::{JobRejection, Span};
+use crate::job::Span;
 use crate::outcome::Rejection;
 use crate::planted;
 use crate::row::{DeliveryRow, DeliveryState};
@@ -24,7 +23,7 @@ use crate::state::Core;
 impl Core {
     pub(super) fn settle_batch(&mut self, settle: &SettleBatch, stamp: &Stamp) -> Step<BatchView> {
         let key = (self.existing(&settle.queue)?, settle.batch);
-        let stale = || Halt::Rejected(JobRejection::BatchStale(settle.batch));
+        let stale = || Stop::Rejected(Rejection::BatchStale(settle.batch));
         let row = self.app.batches.get(&key).filter(|row| row.generation == settle.generation);
         let row = row.ok_or_else(stale)?;
         if row.outcome.is_some() && (row.ended_at.is_some() || row.outcome == Some(settle.outcome)) {
@@ -35,6 +34,7 @@ impl Core {
         if leases.iter().any(|lease| self.held(lease, key.0, stamp.now).is_none()) {
             return Err(stale());
         }
+        let holder = Holder { error: settle.reason.as_deref().map(Into::into), ..Holder::default() };
         let (mut settlements, mut undecided) = (Vec::new(), Vec::new());
         for lease in leases {
             let action = decided.get(&lease.delivery).copied().or(default_action(settle.outcome));
@@ -44,18 +44,15 @@ impl Core {
                         queue: settle.queue.clone(),
                         lease,
                         action,
-                        holder: Holder::default(),
+                        holder: holder.clone(),
                     });
                 }
                 None => undecided.push(lease.delivery),
             }
         }
         if !settlements.is_empty() {
-            let reason: Option<Arc<str>> = settle.reason.as_deref().map(Into::into);
-            let errors =
-                settlements.iter().filter_map(|own| Some((own.lease.delivery, reason.clone()?))).collect();
             let all = Settle { settlements, sends: Vec::new(), require: Require::Fresh };
-            self.reporting(errors, |core| core.settle(&all, stamp))?;
+            self.settle(&all, stamp)?;
         }
         undecided.into_iter().for_each(|sequence| self.put_back(sequence, settle.outcome, stamp));
         if let Some(row) = self.batch_mut(key) {

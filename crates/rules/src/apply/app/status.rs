@@ -4,7 +4,7 @@ use std::cmp::Reverse;
 use std::time::Duration;
 
 use crate::app::{AppOutcome, AppQueueView, AppView, AppWhy, Consumer, Declaration};
-use crate::apply::jobs::Step;
+use crate::apply::Step;
 use crate::stamp::Stamp;
 use crate::state::{Core, QueueState};
 

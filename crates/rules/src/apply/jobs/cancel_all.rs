@@ -6,8 +6,8 @@
 use std::ops::Bound::Excluded;
 use std::sync::Arc;
 
-use super::Unfinished;
-use super::transaction::{Step, Transaction};
+use super::transaction::Transaction;
+use crate::apply::{Step, Stop};
 use crate::id::{QueueNumber, Sequence};
 use crate::job::{JobKey, JobQueueRow, JobRef, Policy};
 use crate::outcome::Rejection;
@@ -20,22 +20,14 @@ impl Core {
         let Some(row) = self.jobs.queues.get_mut(&queue) else { return };
         Arc::make_mut(row).cancel_before = before;
         self.batch.records.insert(RecordKey::JobQueue(queue));
-        if before.is_some() {
-            self.jobs.tasks.add(Task::Cancel(queue))
-        } else {
-            self.jobs.recheck_waiters(queue)
-        }
+        if before.is_some() { self.tasks.add(Task::Cancel(queue)) } else { self.recheck_fetches(queue) }
     }
 
-    pub(super) fn cancel_queued_jobs(
-        &mut self,
-        number: QueueNumber,
-        stamp: &Stamp,
-    ) -> Result<(), Unfinished> {
+    pub(crate) fn cancel_queued_jobs(&mut self, number: QueueNumber, stamp: &Stamp) -> Step<()> {
         let Some(queue) = self.jobs.queues.get(&number).cloned() else { return Ok(()) };
         let (Some(before), most) = (queue.cancel_before, self.step_jobs()) else { return Ok(()) };
         if self.maintain(stamp, |own| own.cancel_page(&queue, before, most))? > 0 {
-            return Err(Unfinished::Yield);
+            return Err(Stop::Yield);
         }
         self.set_cancel_before(number, None);
         Ok(())

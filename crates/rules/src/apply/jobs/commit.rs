@@ -43,7 +43,7 @@ impl Core {
         self.jobs.skipped_edits.extend(writes.skipped_edits);
         for queue in queues {
             self.refill_ready(queue);
-            self.jobs.recheck_waiters(queue);
+            self.recheck_fetches(queue);
         }
     }
 

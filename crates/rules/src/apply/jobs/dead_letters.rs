@@ -6,7 +6,8 @@
 use std::collections::BTreeMap;
 use std::ops::Bound::Included;
 
-use super::transaction::{Job, MISSED, Step, Transaction};
+use super::transaction::{Job, MISSED, Transaction};
+use crate::apply::Step;
 use crate::id::QueueNumber;
 use crate::job::{JobId, JobKey, JobState, Source};
 use crate::time::Timestamp;

@@ -2,9 +2,9 @@
 
 use std::ops::Bound::Included;
 
-use super::Unfinished;
-use super::transaction::{Job, Step, Tally, Transaction};
+use super::transaction::{Job, Tally, Transaction};
 use crate::apply::claim::next_claim_check;
+use crate::apply::{Step, Stop};
 use crate::change::LeaseKey;
 use crate::command::LeaseRef;
 use crate::id::{QueueNumber, Sequence};
@@ -27,7 +27,7 @@ impl Core {
         self.settings.due_per_batch.clamp(1, STEP_JOBS)
     }
 
-    pub(super) fn run_due_jobs(&mut self, number: QueueNumber, stamp: &Stamp) -> Result<(), Unfinished> {
+    pub(crate) fn run_due_jobs(&mut self, number: QueueNumber, stamp: &Stamp) -> Step<()> {
         let Some(queue) = self.queues.get(&number) else { return Ok(()) };
         let most = self.step_jobs();
         let is_due = |key: &&DueKey| key.due_at <= stamp.now;
@@ -37,11 +37,11 @@ impl Core {
         due.sort_unstable();
         let is_share = due.len() >= most;
         self.maintain(stamp, |own| own.each(due, |own, key| own.handle_due(key.sequence)))?;
-        if is_share { Err(Unfinished::Yield) } else { Ok(()) }
+        if is_share { Err(Stop::Yield) } else { Ok(()) }
     }
 
     /// Deletes the jobs that the expiry sweep found, and lets the sweep continue.
-    pub(super) fn expire_jobs(&mut self, stamp: &Stamp) -> Result<(), Unfinished> {
+    pub(crate) fn expire_jobs(&mut self, stamp: &Stamp) -> Step<()> {
         let sequences = self.jobs.expiring.clone();
         self.maintain(stamp, |own| own.each(sequences, |own, sequence| own.expire(sequence)))?;
         self.jobs.expiring.clear();
@@ -49,18 +49,14 @@ impl Core {
         Ok(())
     }
 
-    pub(super) fn undo_job_leases(&mut self, stamp: &Stamp) -> Result<(), Unfinished> {
+    pub(crate) fn undo_job_leases(&mut self, stamp: &Stamp) -> Step<()> {
         let leases = self.jobs.undoing.clone();
         self.maintain(stamp, |own| own.each(leases, |own, lease| own.undo(&lease)))?;
         self.jobs.undoing.clear();
         Ok(())
     }
 
-    pub(in crate::apply) fn fail_damaged_jobs(
-        &mut self,
-        leases: Vec<LeaseRef>,
-        stamp: &Stamp,
-    ) -> Result<(), Unfinished> {
+    pub(in crate::apply) fn fail_damaged_jobs(&mut self, leases: Vec<LeaseRef>, stamp: &Stamp) -> Step<()> {
         let fail = |own: &mut Transaction<'_>, lease: LeaseRef| match own.job_of_lease(&lease)? {
             Some(job) => own.fail(&job, Some(DAMAGED), false),
             None => Ok(false),
@@ -69,7 +65,7 @@ impl Core {
     }
 
     /// Deletes a page of a deleted queue's entries. The core's own sweep deletes its deliveries.
-    pub(super) fn sweep_job_entries(&mut self, stamp: &Stamp) -> Result<(), Unfinished> {
+    pub(crate) fn sweep_job_entries(&mut self, stamp: &Stamp) -> Step<()> {
         let Some(&queue) = self.jobs.deleted_queues.first() else { return Ok(()) };
         let (prefix, most) = (JobKey::queue(queue), self.step_jobs());
         let deleted = self.maintain(stamp, |own| {
@@ -81,7 +77,7 @@ impl Core {
             self.jobs.deleted_queues.remove(&queue);
             self.batch.records.insert(RecordKey::DeletedQueue(queue));
         }
-        if self.jobs.deleted_queues.is_empty() { Ok(()) } else { Err(Unfinished::Yield) }
+        if self.jobs.deleted_queues.is_empty() { Ok(()) } else { Err(Stop::Yield) }
     }
 }
 

@@ -1,7 +1,8 @@
 //! Applies changes to jobs that a SQL statement selected. Its transaction has already committed, so a change that no
 //! longer fits the job is skipped and reported.
 
-use super::transaction::{Job, Step, Transaction};
+use super::transaction::{Job, Transaction};
+use crate::apply::Step;
 use crate::job::{EditAction, JobAction, JobEdit, JobState, SkippedEdit, StartTime, UpdateJobs};
 use crate::planted;
 use crate::state::Core;

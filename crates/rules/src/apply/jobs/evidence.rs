@@ -2,8 +2,9 @@
 
 use super::check::check_count;
 use super::dead_letters::Origin;
-use super::transaction::{Halt, Job, Step, Transaction};
+use super::transaction::{Job, Transaction};
 use crate::apply::move_messages::is_dead_letter;
+use crate::apply::{Step, Stop};
 use crate::change::RowKey;
 use crate::command::MessageRef;
 use crate::evidence::{EvidenceCommand, EvidenceOutcome, Resolution, Trail, Whereabouts};
@@ -14,7 +15,7 @@ use crate::stamp::Stamp;
 use crate::state::Core;
 
 impl Core {
-    pub(super) fn dispatch_evidence(
+    pub(crate) fn dispatch_evidence(
         &mut self,
         command: &EvidenceCommand,
         stamp: &Stamp,
@@ -66,7 +67,7 @@ impl Core {
         check_count("messages", rows.len())?;
         let keys: Vec<_> = rows.iter().map(|row| RowKey::Delivery(row.sequence)).collect();
         if keys.iter().any(|key| self.lacks(key)) {
-            return Err(Halt::Unfinished(super::Unfinished::Needs(keys)));
+            return Err(Stop::Needs(keys));
         }
         let (jobs, plain): (Vec<_>, Vec<_>) = rows.iter().partition(|row| self.jobs.is_job_queue(row.queue));
         let jobs = self.transact(stamp, |own| own.each(jobs, |own, row| own.resolve(row, resolution)))?;
@@ -127,7 +128,7 @@ impl Transaction<'_> {
         }
         match self.transition(&job, JobAction::Retry, None) {
             // The queue's policy allows no second job with its key, and nothing was changed.
-            Err(Halt::Rejected(_)) => Ok(false),
+            Err(Stop::Rejected(_)) => Ok(false),
             other => other,
         }
     }

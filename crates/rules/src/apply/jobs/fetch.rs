@@ -3,7 +3,8 @@
 use std::ops::Bound::{Excluded, Included};
 use std::sync::Arc;
 
-use super::transaction::{Job, Step, Tally, Transaction};
+use super::transaction::{Job, Tally, Transaction};
+use crate::apply::Step;
 use crate::id::LeaseGeneration;
 use crate::job::limits::PAGE_BYTES;
 use crate::job::{Fetch, JobKey, JobQueueRow, JobRef, JobState, JobView, JobWhy};

@@ -4,7 +4,8 @@ use std::ops::Bound::{Excluded, Included};
 use std::sync::Arc;
 
 use super::check::{check_count, check_text};
-use super::transaction::{Job, Step, Transaction};
+use super::transaction::{Job, Transaction};
+use crate::apply::Step;
 use crate::id::{QueueNumber, Sequence};
 use crate::job::limits::{JOBS_MAX, KEY_BYTES_MAX, PAGE_BYTES};
 use crate::job::{

@@ -8,14 +8,14 @@ use std::ops::Bound::Included;
 use std::sync::Arc;
 
 use super::check::check_count;
-use super::transaction::{Halt, Job, Payload, Step, Transaction};
+use super::transaction::{Job, Payload, Transaction};
 use crate::apply::create_queue::check_range;
+use crate::apply::{Step, Stop};
 use crate::evidence::Blocker;
 use crate::id::QueueNumber;
 use crate::job::limits::DEPENDENCIES_MAX;
 use crate::job::{
-    FlowJob, JobId, JobKey, JobOutcome, JobQueueRow, JobRejection, JobState, JobValue, Refusal, Relation,
-    SentJob,
+    FlowJob, JobId, JobKey, JobOutcome, JobQueueRow, JobState, JobValue, Refusal, Relation, SentJob,
 };
 use crate::outcome::Rejection;
 use crate::state::Core;
@@ -67,7 +67,7 @@ impl Transaction<'_> {
         if let Some((id, refusal)) =
             drafted.iter().find_map(|(job, _, refusal)| Some((job.row.id, (*refusal)?)))
         {
-            return Err(Halt::Rejected(JobRejection::Conflict(id, refusal)));
+            return Err(Stop::Rejected(Rejection::JobConflict(id, refusal)));
         }
         self.check_quotas()?;
         let sent = |(flow, (job, ..)): (&FlowJob, &Drafted)| SentJob {

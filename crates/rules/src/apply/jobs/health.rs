@@ -3,7 +3,8 @@
 use std::ops::Bound::Included;
 
 use super::check::check_count;
-use super::transaction::{Step, Transaction};
+use super::transaction::Transaction;
+use crate::apply::Step;
 use crate::evidence::{
     Attention, Health, LOSS_REPORTED_FOR, LastFailure, LossKind, Overview, OverviewKind, OverviewQuery,
     RECENT,

@@ -4,7 +4,8 @@
 use serde_json::Value;
 
 use super::due::{DAMAGED, HEARTBEAT_MISSED, TIMED_OUT};
-use super::transaction::{Job, Step, Tally, Transaction};
+use super::transaction::{Job, Tally, Transaction};
+use crate::apply::Step;
 use crate::evidence::{Attempt, AttemptOutcome, extended};
 use crate::job::{JobKey, JobValue};
 use crate::row::DeliveryRow;

@@ -6,7 +6,8 @@
 //! Due jobs that a fetch would skip for the same reason share a lane, and only the lane's head is in the ready index.
 //! A fetch therefore steps over a busy key or saturated group once, however long its backlog is.
 
-use super::transaction::{Job, Step, Transaction};
+use super::transaction::{Job, Transaction};
+use crate::apply::Step;
 use crate::job::{JobKey, JobRef, JobState, JobValue, Policy, Refusal, RefusalReason};
 use crate::planted;
 use crate::row::DeliveryState;

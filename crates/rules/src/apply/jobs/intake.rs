@@ -6,10 +6,9 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use super::Unfinished;
-use super::transaction::{Halt, Step, Transaction};
-use crate::apply::Stop;
+use super::transaction::Transaction;
 use crate::apply::take_external::REFUSED_RETENTION_MIN;
+use crate::apply::{Step, Stop};
 use crate::change::{LeaseKey, RowKey};
 use crate::command::LeaseRef;
 use crate::external::{External, ExternalAction, ExternalCommand, ExternalId};
@@ -17,7 +16,7 @@ use crate::id::QueueNumber;
 use crate::job::{ExternalJob, FlowJob, JobAction, JobQueueRow, NewJob, RefusalReason};
 use crate::row::{DeadLetter, DeadReason, DeliveryState};
 use crate::stamp::Stamp;
-use crate::state::{Core, Task};
+use crate::state::Core;
 
 impl Core {
     /// Returns the commands that it has applied. The caller applies the others, for which it needs `claims`.
@@ -30,7 +29,6 @@ impl Core {
         if self.jobs.queues.is_empty()
             && !page.iter().any(|own| matches!(own.command, ExternalCommand::Job(..)))
         {
-            self.jobs.tasks.finish(Task::Intake);
             return Ok(BTreeSet::new());
         }
         // A page is ordered by transaction, which can put a cancellation before the send that it followed.
@@ -40,16 +38,13 @@ impl Core {
             Ok(own.take(&external.command)?.then_some(external.id))
         };
         match self.maintain(stamp, |own| own.each(in_call_order, take)) {
-            Ok(taken) => {
-                self.jobs.tasks.finish(Task::Intake);
-                Ok(taken.into_iter().flatten().collect())
-            }
-            Err(Unfinished::Needs(mut rows)) => {
+            Ok(taken) => Ok(taken.into_iter().flatten().collect()),
+            Err(Stop::Needs(mut rows)) => {
                 // Claims that are not free last for one batch, so the page needs all of them from one read.
                 if rows.iter().any(|key| matches!(key, RowKey::Claim(_))) {
                     rows.extend(claims.iter().copied().map(RowKey::Claim));
                 }
-                self.pin_caches(Task::Intake);
+
                 Err(Stop::Needs(rows))
             }
             Err(other) => unreachable!("a transaction only waits for rows: {other:?}"),
@@ -92,7 +87,7 @@ impl Transaction<'_> {
     fn take_job(&mut self, command: &ExternalJob) -> Step<()> {
         match command {
             ExternalJob::CancelAll(name) => match self.cancel_all(name) {
-                Ok(_) | Err(Halt::Rejected(_)) => Ok(()),
+                Ok(_) | Err(Stop::Rejected(_)) => Ok(()),
                 Err(missed) => Err(missed),
             },
             ExternalJob::Edit(name, edit) => self.take_edit(name, edit),
@@ -110,7 +105,7 @@ impl Transaction<'_> {
             }
             ExternalJob::Send(name, jobs) => self.each(jobs, |own, job| own.take_send(name, job)).map(drop),
             ExternalJob::Settle(name, settle) => match self.settle(name, settle) {
-                Ok(_) | Err(Halt::Rejected(_)) => Ok(()),
+                Ok(_) | Err(Stop::Rejected(_)) => Ok(()),
                 Err(missed) => Err(missed),
             },
         }
@@ -135,7 +130,7 @@ impl Transaction<'_> {
     /// If any job of a flow is refused, all are stored as cancelled.
     fn take_flow(&mut self, jobs: &[FlowJob]) -> Step<()> {
         let drafted = match self.admit_flow(jobs) {
-            Err(Halt::Rejected(_)) => {
+            Err(Stop::Rejected(_)) => {
                 jobs.iter().for_each(|flow| self.keep_unsendable(&flow.queue, &flow.job));
                 return Ok(());
             }

@@ -1,6 +1,7 @@
 //! Copies a job that has ended to its dead-letter and `on_complete` queues, in the commit that ends it.
 
-use super::transaction::{Job, Step, Tally, Transaction};
+use super::transaction::{Job, Tally, Transaction};
+use crate::apply::Step;
 use crate::job::{JobState, JobValue, Source, Successor};
 use crate::planted;
 

@@ -4,8 +4,8 @@ use std::sync::Arc;
 
 use millpond_recurrence::Recurrence;
 
-use super::Unfinished;
-use super::transaction::{Step, Transaction};
+use super::transaction::Transaction;
+use crate::apply::Step;
 use crate::job::limits::{MISSED_COUNTED_MAX, SCHEDULE_LATE_MAX, SCHEDULES_MAX};
 use crate::job::{RefusalReason, ScheduleRow, SkipReason, Skipped};
 use crate::planted;
@@ -73,7 +73,7 @@ impl ScheduleRow {
 }
 
 impl Core {
-    pub(super) fn fire_schedules(&mut self, stamp: &Stamp) -> Result<(), Unfinished> {
+    pub(crate) fn fire_schedules(&mut self, stamp: &Stamp) -> Step<()> {
         let ids = self.jobs.schedules_due.iter().take_while(|(at, _)| *at <= stamp.now).take(FIRED_PER_BATCH);
         let (mut due, mut counted) = (Vec::new(), 0);
         for row in ids.filter_map(|(_, id)| self.jobs.schedules.get(id)) {

@@ -5,7 +5,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::check::{check_annotations, check_queue_name, check_text};
-use super::transaction::{Step, Transaction};
+use super::transaction::Transaction;
+use crate::apply::Step;
 use crate::apply::create_queue::check_range;
 use crate::id::QueueNumber;
 use crate::job::limits::{EVENTS_MAX, JOBS_MAX, NAME_BYTES_MAX, WARNING_SIZE_DEFAULT};

@@ -4,7 +4,8 @@ use std::sync::Arc;
 
 use super::check::check_count;
 use super::dead_letters::Origin;
-use super::transaction::{Job, Step, Transaction, Writes};
+use super::transaction::{Job, Transaction, Writes};
+use crate::apply::Step;
 use crate::job::{JobKey, JobOutcome, JobQueueRow, Redrive, Redriven, Successor};
 use crate::outcome::Rejection;
 

@@ -4,9 +4,9 @@ use std::ops::Bound::Included;
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::Unfinished;
 use super::check::{check_count, check_span};
-use super::transaction::{Halt, Step, Transaction};
+use super::transaction::Transaction;
+use crate::apply::{Step, Stop};
 use crate::command::WaiterId;
 use crate::id::QueueNumber;
 use crate::job::limits::{SAMPLE_RETENTION_MAX, SAMPLE_RETENTION_MIN};
@@ -38,9 +38,9 @@ impl Core {
             Some(name) => vec![self.job_queue(name)?.queue],
             None => self.jobs.queues.keys().copied().collect(),
         };
-        let since = self.jobs.calls.get(&id).map_or(stamp.now, |(_, at)| *at);
+        let since = self.tasks.calls.get(&id).map_or(stamp.now, |(_, at)| *at);
         if stamp.now.since(since) < SUPERVISE_WAIT_MAX && self.has_due_work(&queues, since) {
-            return Err(Halt::Unfinished(Unfinished::Watch));
+            return Err(Stop::Watch);
         }
         if supervise.sample {
             self.sample(&queues, stamp)?;
@@ -58,13 +58,13 @@ impl Core {
             self.sweeps.expiry.next_check = Timestamp::ZERO;
         }
         !is_swept
-            || self.jobs.tasks.has(Task::Expire)
+            || self.tasks.has(Task::Expire)
             || self.jobs.next_occurrence().is_some_and(|at| at <= since)
             || queues.iter().any(|queue| self.has_due_jobs(*queue, since))
     }
 
     /// Samples the queues that have changed, a bounded number per batch.
-    pub(super) fn sample_changed(&mut self, stamp: &Stamp) -> Result<(), Unfinished> {
+    pub(crate) fn sample_changed(&mut self, stamp: &Stamp) -> Step<()> {
         if self.jobs.statistics.sampling.is_empty() {
             self.jobs.statistics.due_at = None;
             let changed = std::mem::take(&mut self.jobs.statistics.changed);
@@ -72,11 +72,11 @@ impl Core {
                 changed.into_iter().flat_map(|part| self.sampled_with(part)).collect();
         }
         let share: Vec<_> = self.jobs.statistics.sampling.iter().copied().take(self.step_jobs()).collect();
-        if let Err(Halt::Unfinished(unfinished)) = self.sample(&share, stamp) {
+        if let Err(unfinished @ (Stop::Needs(_) | Stop::Watch | Stop::Yield)) = self.sample(&share, stamp) {
             return Err(unfinished);
         }
         share.iter().for_each(|queue| _ = self.jobs.statistics.sampling.remove(queue));
-        if self.jobs.statistics.sampling.is_empty() { Ok(()) } else { Err(Unfinished::Yield) }
+        if self.jobs.statistics.sampling.is_empty() { Ok(()) } else { Err(Stop::Yield) }
     }
 
     /// Returns the queues and groups whose counts include those of a part.
@@ -96,7 +96,7 @@ impl Core {
         let unread: Vec<_> =
             queues.iter().filter(|queue| self.queues.get(queue).is_some_and(is_unread)).collect();
         unread.iter().for_each(|queue| self.refill_ready(**queue));
-        if unread.is_empty() { Ok(()) } else { Err(Halt::Unfinished(Unfinished::Watch)) }
+        if unread.is_empty() { Ok(()) } else { Err(Stop::Watch) }
     }
 
     fn sample(&mut self, queues: &[QueueNumber], stamp: &Stamp) -> Step<()> {

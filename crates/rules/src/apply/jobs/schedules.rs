@@ -8,7 +8,8 @@ use std::sync::Arc;
 use millpond_recurrence::Recurrence;
 
 use super::check::{check_annotations, check_bytes, check_span, check_text};
-use super::transaction::{Step, Transaction};
+use super::transaction::Transaction;
+use crate::apply::Step;
 use crate::apply::create_queue::check_range;
 use crate::id::QueueNumber;
 use crate::job::limits::{

@@ -3,7 +3,8 @@
 use std::sync::Arc;
 
 use super::check::{check_copies, check_count, check_text};
-use super::transaction::{Job, Payload, Step, Tally, Transaction};
+use super::transaction::{Job, Payload, Tally, Transaction};
+use crate::apply::Step;
 use crate::apply::send::first_delivery;
 use crate::job::limits::NAME_BYTES_MAX;
 use crate::job::{

@@ -3,16 +3,15 @@
 
 use std::sync::Arc;
 
-use super::Unfinished;
 use super::check::{check_span, check_text};
-use super::transaction::Step;
+use crate::apply::Step;
 use crate::apply::create_queue::check_range;
-use crate::command::WaiterId;
+use crate::command::{Command, WaiterId};
 use crate::id::QueueNumber;
 use crate::job::limits::{GRACE_MAX, JOBS_MAX, NAME_BYTES_MAX};
-use crate::job::{Fetch, JobCommand, JobOutcome, JobQueueRow, JobRejection, JobView, JobWhy, Policy, Span};
+use crate::job::{Fetch, JobCommand, JobOutcome, JobQueueRow, JobView, JobWhy, Policy, Span};
 use crate::limits::WAIT_MAX;
-use crate::outcome::Rejection;
+use crate::outcome::{Outcome, Rejection};
 use crate::planted;
 use crate::stamp::Stamp;
 use crate::state::{Core, Task};
@@ -50,27 +49,27 @@ impl Core {
         let deadline = stamp.now.plus(wait.duration());
         self.jobs.fetches.insert((queue, id), deadline);
         self.jobs.deadlines.insert((deadline, queue, id));
-        self.jobs.recheck_waiters(queue);
+        self.recheck_fetches(queue);
         Ok(())
     }
 
-    pub(super) fn serve_fetches(&mut self, number: QueueNumber, stamp: &Stamp) -> Result<(), Unfinished> {
+    pub(crate) fn serve_fetches(&mut self, number: QueueNumber, stamp: &Stamp) -> Step<()> {
         let waiting: Vec<_> = self.jobs.fetches_on(number).collect();
         // Skip a fetch that is identical to one that just found nothing.
-        let mut unserved: Option<Arc<JobCommand>> = None;
+        let mut unserved: Option<Arc<Command>> = None;
         for (id, deadline) in waiting {
-            let Some((command, asked_at)) = self.jobs.calls.get(&id).cloned() else {
+            let Some((command, asked_at)) = self.tasks.calls.get(&id).cloned() else {
                 self.jobs.end_fetch(number, id);
                 continue;
             };
-            let JobCommand::Fetch(name, fetch) = &*command else { continue };
+            let Command::Job(JobCommand::Fetch(name, fetch)) = &*command else { continue };
             let Some(queue) = self.jobs.queues.get(&number).cloned() else {
                 let rejection = Rejection::QueueNotFound { name: name.clone() };
-                self.answer_fetch(number, id, JobOutcome::Rejected(rejection.into()));
+                self.answer_fetch(number, id, Outcome::Rejected(rejection));
                 continue;
             };
             if let Some(repeated) = self.repeated_number(fetch) {
-                self.answer_fetch(number, id, JobOutcome::Rejected(JobRejection::FetchRepeated(repeated)));
+                self.answer_fetch(number, id, Outcome::Rejected(Rejection::FetchRepeated(repeated)));
                 continue;
             }
             if !self.is_behind(&queue, asked_at) && unserved.as_ref() != Some(&command) {
@@ -78,16 +77,16 @@ impl Core {
                 self.note_held_back(number, fetch, &jobs, why);
                 if let Some((worker, fetch_number)) = &fetch.worker {
                     self.note_holder(worker, *fetch_number, &jobs);
-                    self.jobs.end_reservation(number, Some(worker.id));
+                    self.end_reservation(number, Some(worker.id));
                 }
                 if !jobs.is_empty() {
-                    self.jobs.tasks.unpin(Task::Serve(number));
-                    self.answer_fetch(number, id, JobOutcome::Fetched(jobs));
+                    self.tasks.unpin(Task::Serve(number));
+                    self.answer_fetch(number, id, Outcome::Job(JobOutcome::Fetched(jobs)));
                     continue;
                 }
             }
             if deadline <= stamp.now && !self.has_due_jobs(number, deadline) {
-                self.answer_fetch(number, id, JobOutcome::Fetched(Vec::new()));
+                self.answer_fetch(number, id, Outcome::Job(JobOutcome::Fetched(Vec::new())));
             }
             unserved = Some(command);
         }
@@ -120,9 +119,9 @@ impl Core {
         self.jobs.held_back.extend(why.map(|why| (queue, why)));
     }
 
-    pub(in crate::apply) fn answer_fetch(&mut self, queue: QueueNumber, id: WaiterId, outcome: JobOutcome) {
+    pub(in crate::apply) fn answer_fetch(&mut self, queue: QueueNumber, id: WaiterId, outcome: Outcome) {
         self.jobs.end_fetch(queue, id);
-        self.jobs.answer(id, outcome);
+        self.tasks.answer(id, outcome);
     }
 
     /// Returns whether timed work that is already due may still change the queue. Finishing it wakes the

@@ -5,13 +5,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::check::{check_bytes, check_copies, check_count};
-use super::transaction::{Halt, Job, Step, Tally, Transaction};
+use super::transaction::{Job, Tally, Transaction};
+use crate::apply::{Step, Stop};
 use crate::change::LeaseKey;
 use crate::job::limits::{FACTOR_DELAY_MAX, OUTPUT_BYTES_MAX, RETRY_LIMIT_MAX, SPAN_MAX};
-use crate::job::{
-    JobAction, JobOutcome, JobQueueRow, JobRejection, JobState, JobTarget, JobValue, SettleJobs, Span,
-};
+use crate::job::{JobAction, JobOutcome, JobQueueRow, JobState, JobTarget, JobValue, SettleJobs, Span};
 use crate::limits::RETENTION_MIN;
+use crate::outcome::Rejection;
 use crate::planted;
 use crate::row::{DeadLetter, DeadReason, DeliveryState, Hold};
 use crate::stamp::mix;
@@ -246,7 +246,7 @@ impl Transaction<'_> {
         row.settings.retry_limit = (row.settings.retry_limit + u32::from(has_failed)).min(RETRY_LIMIT_MAX);
         self.start(&mut next, job.row.start_at.max(self.now));
         match self.save(Some(job), Some(&next))? {
-            Some(refusal) => Err(Halt::Rejected(JobRejection::Conflict(job.row.id, refusal))),
+            Some(refusal) => Err(Stop::Rejected(Rejection::JobConflict(job.row.id, refusal))),
             None => self.withdraw_dead_letter(job),
         }
     }

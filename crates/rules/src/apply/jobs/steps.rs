@@ -1,10 +1,12 @@
 //! Applies several sends and settlements atomically, for stores that have no application transactions.
 
 use super::check::check_bytes;
-use super::transaction::{Halt, Step, Transaction};
+use super::transaction::Transaction;
 use crate::apply::create_queue::check_range;
+use crate::apply::{Step, Stop};
 use crate::job::limits::{OUTPUT_BYTES_MAX, STEPS_MAX};
-use crate::job::{JobOutcome, JobRejection, JobStep, RefusalReason};
+use crate::job::{JobOutcome, JobStep, RefusalReason};
+use crate::outcome::Rejection;
 
 impl Transaction<'_> {
     pub(super) fn run_steps(&mut self, steps: &[JobStep]) -> Step<JobOutcome> {
@@ -25,7 +27,7 @@ impl Transaction<'_> {
                 let (job, payload) = self.draft(queue, new);
                 match self.admit_or_debounce(&job, &payload, new)? {
                     Some(refusal) if refusal.reason == RefusalReason::DuplicateId => Ok(0),
-                    Some(refusal) => Err(Halt::Rejected(JobRejection::Conflict(job.row.id, refusal))),
+                    Some(refusal) => Err(Stop::Rejected(Rejection::JobConflict(job.row.id, refusal))),
                     None => Ok(1),
                 }
             }
@@ -35,7 +37,7 @@ impl Transaction<'_> {
                 let job = self.target(self.core.job_queue(name)?, target)?;
                 let applied = job.map_or(Ok(false), |job| self.transition(&job, *action, output))?;
                 if target.is_fenced() && !applied {
-                    return Err(Halt::Rejected(JobRejection::Stale(target.id)));
+                    return Err(Stop::Rejected(Rejection::JobStale(target.id)));
                 }
                 Ok(applied.into())
             }

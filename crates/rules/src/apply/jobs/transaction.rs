@@ -4,57 +4,19 @@ use std::collections::BTreeMap;
 use std::ops::Bound::{self, Excluded, Included};
 use std::sync::Arc;
 
-use super::Unfinished;
 use super::dead_letters::Arrivals;
-use crate::apply::Stop;
+use crate::apply::{Step, Stop};
 use crate::change::{Claim, LeaseKey, RowKey};
 use crate::evidence::Attempt;
 use crate::id::{MessageId, QueueNumber, Sequence};
-use crate::job::{
-    JobId, JobKey, JobQueueRow, JobRange, JobRef, JobRejection, JobRow, JobState, JobValue, SkippedEdit,
-};
-use crate::outcome::Rejection;
+use crate::job::{JobId, JobKey, JobQueueRow, JobRange, JobRef, JobRow, JobState, JobValue, SkippedEdit};
 use crate::row::{DeliveryRow, MessageContent};
 use crate::stamp::Stamp;
 use crate::state::Core;
 use crate::time::Timestamp;
 
-/// The reason a transaction stopped.
-#[derive(Debug)]
-pub(in crate::apply) enum Halt {
-    Rejected(JobRejection),
-    Unfinished(Unfinished),
-}
-
-impl Halt {
-    /// Converts the halt of background work, which nothing rejects.
-    pub(super) fn unfinished(self) -> Unfinished {
-        match self {
-            Self::Unfinished(unfinished) => unfinished,
-            Self::Rejected(rejection) => unreachable!("background work was rejected: {rejection:?}"),
-        }
-    }
-}
-
 /// Stops at a read that missed. The transaction has recorded what it needs.
-pub(super) const MISSED: Halt = Halt::Unfinished(Unfinished::Needs(Vec::new()));
-
-impl From<Rejection> for Halt {
-    fn from(rejection: Rejection) -> Self {
-        Self::Rejected(rejection.into())
-    }
-}
-
-impl From<Stop> for Halt {
-    fn from(stop: Stop) -> Self {
-        match stop {
-            Stop::Needs(rows) => Self::Unfinished(Unfinished::Needs(rows)),
-            Stop::Rejected(rejection) => rejection.into(),
-        }
-    }
-}
-
-pub(in crate::apply) type Step<T> = Result<T, Halt>;
+pub(super) const MISSED: Stop = Stop::Needs(Vec::new());
 
 /// The fewest entries that a read of a range asks for.
 const READ_AHEAD: usize = 32;
@@ -160,7 +122,7 @@ impl<'a> Transaction<'a> {
     pub(super) fn finish(self) -> Step<Writes> {
         let lacks_claim = self.claims.iter().any(|key| self.core.lacks(key));
         let needs = if self.needs.is_empty() && lacks_claim { self.claims } else { self.needs };
-        if needs.is_empty() { Ok(self.writes) } else { Err(Halt::Unfinished(Unfinished::Needs(needs))) }
+        if needs.is_empty() { Ok(self.writes) } else { Err(Stop::Needs(needs)) }
     }
 
     /// Runs `work` on every item, continuing after a miss in order to find all the rows that are needed.
@@ -173,8 +135,8 @@ impl<'a> Transaction<'a> {
         for item in items {
             match work(self, item) {
                 Ok(result) => results.push(result),
-                Err(Halt::Unfinished(_)) => halt = Some(MISSED),
-                Err(rejected) => return Err(rejected),
+                Err(rejected @ Stop::Rejected(_)) => return Err(rejected),
+                Err(_) => halt = Some(MISSED),
             }
         }
         halt.map_or(Ok(results), Err)

@@ -6,7 +6,8 @@
 use std::sync::Arc;
 
 use super::check::{check_bytes, check_copies, check_group, check_start, check_text};
-use super::transaction::{Job, Step, Transaction};
+use super::transaction::{Job, Transaction};
+use crate::apply::Step;
 use crate::job::limits::{DATA_BYTES_MAX, KEY_BYTES_MAX, UPDATED_MAX};
 use crate::job::{JobKey, JobOutcome, JobQueueRow, Matching, NewJob, UpdateJobs};
 use crate::outcome::Rejection;

@@ -5,17 +5,16 @@
 
 use std::sync::Arc;
 
-use super::Unfinished;
 use super::check::{check_span, check_text};
 use super::serve::check_fetch;
-use super::transaction::Step;
 use crate::apply::create_queue::check_range;
-use crate::command::WaiterId;
+use crate::apply::{Step, Stop};
+use crate::command::{Command, WaiterId};
 use crate::id::QueueNumber;
 use crate::job::limits::{JOBS_MAX, NAME_BYTES_MAX};
-use crate::job::{Fetch, JobCommand, JobOutcome, JobQueueRow, Span};
+use crate::job::{Fetch, JobQueueRow, Span};
 use crate::limits::WAIT_MAX;
-use crate::outcome::Rejection;
+use crate::outcome::{Outcome, Rejection};
 use crate::planted;
 use crate::stamp::Stamp;
 use crate::state::{Core, Entry, Reservation, Task};
@@ -67,7 +66,7 @@ impl Core {
         missing.into_iter().for_each(|index| self.jobs.roster.wake(id, index));
         for entry in entries {
             self.seen(entry.queue, stamp);
-            self.jobs.recheck_waiters(entry.queue);
+            self.recheck_fetches(entry.queue);
         }
         if watch.queues.is_empty() {
             self.end_watch(id, stamp.now);
@@ -77,25 +76,25 @@ impl Core {
 
     fn end_watch(&mut self, id: WorkerId, now: Timestamp) {
         if let Some((call, ready)) = self.jobs.roster.close(id, now) {
-            self.jobs.answer(call, JobOutcome::Worker(WorkerOutcome::Ready(ready)));
+            self.tasks.answer(call, Outcome::Worker(WorkerOutcome::Ready(ready)));
         }
     }
 
     /// Responds to the watches that have ended. It runs after a batch's tasks, so that one response names every queue
     /// that is ready.
-    pub(super) fn end_watches(&mut self, now: Timestamp) {
-        let tasks = &self.jobs.tasks;
+    pub(crate) fn end_watches(&mut self, now: Timestamp) {
+        let tasks = &self.tasks;
         for id in self.jobs.roster.ended(now, |queue| tasks.has(Task::Wake(queue))) {
             self.end_watch(id, now);
         }
     }
 
-    pub(super) fn wake_workers(&mut self, number: QueueNumber, stamp: &Stamp) -> Result<(), Unfinished> {
+    pub(crate) fn wake_workers(&mut self, number: QueueNumber, stamp: &Stamp) -> Step<()> {
         let mut reserved = self.jobs.reserved_in(number);
         // Skip an entry that is identical to one that just found nothing.
-        let mut unserved: Option<(Arc<JobCommand>, usize)> = None;
+        let mut unserved: Option<(Arc<Command>, usize)> = None;
         for (waiting @ (_, call, index), worker) in self.jobs.roster.waiting_on(number).collect::<Vec<_>>() {
-            let Some((command, asked_at)) = self.jobs.calls.get(&call).cloned() else { continue };
+            let Some((command, asked_at)) = self.tasks.calls.get(&call).cloned() else { continue };
             let Some(wanted) = watched(&command, index) else { continue };
             if unserved.as_ref().is_some_and(|(other, index)| watched(other, *index) == Some(wanted)) {
                 continue;
@@ -114,7 +113,7 @@ impl Core {
                 }
             }
             self.jobs.roster.wake_waiting(waiting);
-            self.jobs.tasks.unpin(Task::Wake(number));
+            self.tasks.unpin(Task::Wake(number));
         }
         Ok(())
     }
@@ -126,7 +125,7 @@ impl Core {
         reserved: usize,
         asked_at: Timestamp,
         stamp: &Stamp,
-    ) -> Result<Readiness, Unfinished> {
+    ) -> Result<Readiness, Stop> {
         let has_work = match (self.jobs.queues.get(&number).cloned(), wanted.version) {
             (Some(queue), None) => {
                 !self.is_behind(&queue, asked_at)
@@ -154,7 +153,7 @@ impl Core {
         fetch: &Fetch,
         reserved: usize,
         stamp: &Stamp,
-    ) -> Result<bool, Unfinished> {
+    ) -> Result<bool, Stop> {
         let Some(counters) = self.queues.get(&queue.queue).map(|own| own.counters) else { return Ok(false) };
         let candidates = counters.ready + if fetch.ignore_start { counters.delayed } else { 0 };
         if candidates <= reserved as u64 || reserved >= JOBS_MAX {
@@ -169,7 +168,7 @@ impl Core {
     }
 }
 
-fn watched(command: &JobCommand, index: usize) -> Option<&WatchedQueue> {
+fn watched(command: &Command, index: usize) -> Option<&WatchedQueue> {
     command.watch()?.queues.get(index)
 }
 

@@ -3,7 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use super::transaction::{Step, Tally, Transaction};
+use super::transaction::{Tally, Transaction};
+use crate::apply::Step;
 use crate::apply::create_queue::check_range;
 use crate::command::WaiterId;
 use crate::id::{QueueNumber, Sequence};
@@ -19,7 +20,7 @@ use crate::worker::{
 
 impl Core {
     /// Returns `None` for a watch that has to wait.
-    pub(super) fn dispatch_worker(
+    pub(crate) fn dispatch_worker(
         &mut self,
         call: WaiterId,
         command: &WorkerCommand,

@@ -228,6 +228,7 @@ impl World {
             let (lease, queue) = self.lease_of(text);
             let queue = words.get("queue").unwrap_or(&queue).into();
             let holder = Holder {
+                error: None,
                 asked_at: words.get("asked").map(time),
                 partition: words.get("partition").map(Into::into),
             };

@@ -60,6 +60,12 @@ impl World {
             Outcome::UploadBegun(_) => self.show_begun(words.bare.first().copied().unwrap_or("it"), outcome),
             Outcome::Waiting if words.verb == "browse" => String::new(),
             Outcome::Waiting => "waits".to_owned(),
+            other @ (Outcome::Alert(_)
+            | Outcome::App(_)
+            | Outcome::Event(_)
+            | Outcome::Evidence(_)
+            | Outcome::Job(_)
+            | Outcome::Worker(_)) => panic!("no script returns {other:?}"),
             Outcome::Browsed(page) => self.show_page(page),
             Outcome::Message(row) => self.show_row(row),
             Outcome::MessageDeleted => "removed".to_owned(),

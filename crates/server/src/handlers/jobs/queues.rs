@@ -3,14 +3,13 @@
 use axum::body::Body;
 use axum::http::request::Parts;
 use axum::response::Response;
-use millpond_api::ErrorCode;
-use millpond_api::job as request;
 use millpond_api::limits::PAGE_TOKEN_BYTES_MAX;
 use millpond_api::name::check_job_queue_id;
+use millpond_api::{ErrorCode, job as request};
 use millpond_rules::command::DeleteQueue;
 use millpond_rules::job::limits::KEY_BYTES_MAX;
-use millpond_rules::job::{Policy, Supervise};
-use millpond_rules::{Command, JobCommand, JobOutcome};
+use millpond_rules::job::{JobQueueView, Policy, Supervise};
+use millpond_rules::requests::{self, Request};
 
 use super::{cut_page, paging, queue_of, read, read_unkeyed, submit};
 use crate::app::App;
@@ -18,13 +17,10 @@ use crate::convert::job::{self, Object};
 use crate::convert::job_input;
 use crate::error::ApiError;
 use crate::extract::{Query, Target, check_no_fields};
-use crate::handlers::{json, unexpected};
+use crate::handlers::json;
 
-async fn show(app: &App, target: &Target<'_>, command: JobCommand) -> Result<Response, ApiError> {
-    match submit(app, target, command).await? {
-        JobOutcome::Queue(view) => Ok(json(job::queue(&view, &target.environment))),
-        other => Err(unexpected(&other)),
-    }
+async fn show(app: &App, target: &Target<'_>, request: Request<JobQueueView>) -> Result<Response, ApiError> {
+    Ok(json(job::queue(&submit(app, target, request).await?, &target.environment)))
 }
 
 pub(crate) async fn create(
@@ -40,7 +36,7 @@ pub(crate) async fn create(
     let body = request::CREATE_QUEUE.parse(&body)?;
     let policy = Policy::ALL.into_iter().find(|policy| Some(policy.word()) == body.get("policy").text());
     let change = job_input::queue_change(&body);
-    show(app, target, JobCommand::CreateQueue(name.into(), policy.unwrap_or_default(), change)).await
+    show(app, target, requests::create_job_queue(name.into(), policy.unwrap_or_default(), change)).await
 }
 
 pub(crate) async fn get(
@@ -50,7 +46,7 @@ pub(crate) async fn get(
     _: Body,
 ) -> Result<Response, ApiError> {
     Query::of(&parts.uri, &[])?;
-    show(app, target, JobCommand::GetQueue(queue_of(target)?)).await
+    show(app, target, requests::get_job_queue(queue_of(target)?)).await
 }
 
 pub(crate) async fn list(
@@ -60,10 +56,7 @@ pub(crate) async fn list(
     _: Body,
 ) -> Result<Response, ApiError> {
     let (after, size) = paging(&Query::of(&parts.uri, &["page_size", "page_token"])?, PAGE_TOKEN_BYTES_MAX)?;
-    let mut views = match submit(app, target, JobCommand::ListQueues(after, size + 1)).await? {
-        JobOutcome::Queues(views) => views,
-        other => return Err(unexpected(&other)),
-    };
+    let mut views = submit(app, target, requests::list_job_queues(after, size + 1)).await?;
     let token = cut_page(&mut views, size, |view| view.queue.queue.name.clone());
     let queues = views.iter().map(|view| job::queue(view, &target.environment));
     Ok(json(Object::default().list("job_queues", queues).put("next_page_token", token).end()))
@@ -77,7 +70,7 @@ pub(crate) async fn update(
 ) -> Result<Response, ApiError> {
     let body = read(app, parts, body).await?;
     let change = job_input::queue_change(&request::UPDATE_QUEUE.parse(&body)?);
-    show(app, target, JobCommand::UpdateQueue(queue_of(target)?, change)).await
+    show(app, target, requests::update_job_queue(queue_of(target)?, change)).await
 }
 
 pub(crate) async fn delete(
@@ -91,12 +84,12 @@ pub(crate) async fn delete(
         (queue_of(target)?, query.flag("allow_missing")?, query.flag("force")?);
     check_no_fields(&read_unkeyed(app, parts, body).await?)?;
     // A plain queue of this name must not be deleted here.
-    match submit(app, target, JobCommand::GetQueue(name.clone())).await {
+    match submit(app, target, requests::get_job_queue(name.clone())).await {
         Err(error) if allow_missing && error.code() == ErrorCode::QueueNotFound => return Ok(json("{}")),
         found => found?,
     };
     let delete = DeleteQueue { name, etag: None, allow_missing: true, force, validate_only: false };
-    app.submit(&target.environment, Command::DeleteQueue(delete)).await?;
+    app.submit(&target.environment, requests::delete_queue(delete)).await?;
     Ok(json("{}"))
 }
 
@@ -109,7 +102,7 @@ pub(crate) async fn subscribe<const WANTED: bool>(
 ) -> Result<Response, ApiError> {
     let body = read(app, parts, body).await?;
     let event = request::SUBSCRIBE.parse(&body)?.get("event").boxed().unwrap_or_default();
-    show(app, target, JobCommand::Subscribe(queue_of(target)?, event, WANTED)).await
+    show(app, target, requests::subscribe_queue(queue_of(target)?, event, WANTED)).await
 }
 
 pub(crate) async fn blocked_keys(
@@ -119,11 +112,7 @@ pub(crate) async fn blocked_keys(
     _: Body,
 ) -> Result<Response, ApiError> {
     let (after, size) = paging(&Query::of(&parts.uri, &["page_size", "page_token"])?, KEY_BYTES_MAX)?;
-    let mut keys =
-        match submit(app, target, JobCommand::BlockedKeys(queue_of(target)?, after, size + 1)).await? {
-            JobOutcome::Keys(keys) => keys,
-            other => return Err(unexpected(&other)),
-        };
+    let mut keys = submit(app, target, requests::blocked_keys(queue_of(target)?, after, size + 1)).await?;
     let token = cut_page(&mut keys, size, Clone::clone);
     Ok(json(serde_json::json!({ "keys": keys, "next_page_token": token }).to_string()))
 }
@@ -139,6 +128,6 @@ pub(crate) async fn supervise(
     let mut supervise = Supervise::default();
     (supervise.sample, supervise.queue) = (body.get("sample").flag(), body.get("queue").boxed());
     supervise.sample_retention = job_input::span(body.get("statistics_retention"));
-    submit(app, target, JobCommand::Supervise(supervise)).await?;
+    submit(app, target, requests::supervise(supervise)).await?;
     Ok(json("{}"))
 }

@@ -6,7 +6,7 @@ use axum::response::Response;
 use millpond_api::job as request;
 use millpond_api::limits::PAGE_TOKEN_BYTES_MAX;
 use millpond_api::name::check_job_queue_id;
-use millpond_rules::{JobCommand, JobOutcome};
+use millpond_rules::requests;
 
 use super::{cut_page, paging, queue_of, read, submit};
 use crate::app::App;
@@ -14,7 +14,7 @@ use crate::convert::job::{self, Object};
 use crate::convert::job_input;
 use crate::error::ApiError;
 use crate::extract::{Query, Target};
-use crate::handlers::{json, unexpected};
+use crate::handlers::json;
 
 /// The size at which a page of schedules ends.
 const PAGE_BYTES: usize = 4 << 20;
@@ -27,12 +27,7 @@ pub(crate) async fn put(
 ) -> Result<Response, ApiError> {
     let body = read(app, parts, body).await?;
     let schedule = job_input::schedule(&request::SCHEDULE.parse(&body)?)?;
-    match submit(app, target, JobCommand::PutSchedule(queue_of(target)?, Box::new(schedule))).await? {
-        JobOutcome::Schedules(rows) => {
-            Ok(json(rows.iter().map(|row| job::schedule(row)).collect::<String>()))
-        }
-        other => Err(unexpected(&other)),
-    }
+    Ok(json(job::schedule(&*submit(app, target, requests::put_schedule(queue_of(target)?, schedule)).await?)))
 }
 
 pub(crate) async fn delete(
@@ -43,7 +38,7 @@ pub(crate) async fn delete(
 ) -> Result<Response, ApiError> {
     let body = read(app, parts, body).await?;
     let key = request::UNSCHEDULE.parse(&body)?.get("key").boxed().unwrap_or_default();
-    submit(app, target, JobCommand::DeleteSchedule(queue_of(target)?, key)).await?;
+    submit(app, target, requests::delete_schedule(queue_of(target)?, key)).await?;
     Ok(json("{}"))
 }
 
@@ -57,10 +52,7 @@ pub(crate) async fn list(
     let ((after, size), queue) = (paging(&query, PAGE_TOKEN_BYTES_MAX)?, query.text("queue"));
     queue.map_or(Ok(()), |name| check_job_queue_id(name).map_err(|fault| fault.at("queue", name)))?;
     let mut rows =
-        match submit(app, target, JobCommand::ListSchedules(queue.map(Into::into), after, size + 1)).await? {
-            JobOutcome::Schedules(rows) => rows,
-            other => return Err(unexpected(&other)),
-        };
+        submit(app, target, requests::list_schedules(queue.map(Into::into), after, size + 1)).await?;
     let (mut schedules, mut bytes) = (Vec::new(), 0);
     for row in rows.iter().take(size) {
         schedules.push(job::schedule(row));

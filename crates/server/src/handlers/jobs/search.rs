@@ -14,8 +14,8 @@ use millpond_api::shape::parse_uuid;
 use millpond_api::{ErrorCode, job as request, page};
 use millpond_rules::job::limits::{JOBS_MAX, PAGE_BYTES};
 use millpond_rules::job::{Find, JobId, JobState, JobView, Redrive, Redriven, Relation, Selection};
+use millpond_rules::requests;
 use millpond_rules::time::Timestamp;
-use millpond_rules::{JobCommand, JobOutcome};
 use serde_json::json;
 
 use super::{queue_of, read, submit};
@@ -24,8 +24,8 @@ use crate::convert::job::{self, Object};
 use crate::convert::{evidence, job_input};
 use crate::error::ApiError;
 use crate::extract::{Environment, Query, Target};
+use crate::handlers::json;
 use crate::handlers::messages::trails_of;
-use crate::handlers::{json, unexpected};
 use listings::Subject;
 use pages::{Cursor, Filter, Pages, Start};
 
@@ -44,13 +44,7 @@ pub(in crate::handlers) async fn lookup(
 ) -> Result<Option<JobView>, ApiError> {
     let mut find = Find::default();
     find.selection = Selection::Ids(vec![id]);
-    Ok(app
-        .submit_job(environment, JobCommand::Find(queue.into(), find))
-        .await?
-        .outcome
-        .jobs()
-        .first()
-        .cloned())
+    Ok(app.submit(environment, requests::find_jobs(queue.into(), find)).await?.outcome.0.pop())
 }
 
 async fn one(app: &App, target: &Target<'_>, queue: &str, id: JobId) -> Result<JobView, ApiError> {
@@ -83,13 +77,10 @@ pub(crate) async fn related<const PARENTS: bool>(
 ) -> Result<Response, ApiError> {
     Query::of(&parts.uri, &[])?;
     let relation = if PARENTS { Relation::Parents } else { Relation::Children };
-    match submit(app, target, JobCommand::Related(queue_of(target)?, id_of(target)?, relation)).await? {
-        JobOutcome::Related(jobs) => {
-            let jobs: Vec<_> = jobs.iter().map(|(queue, id)| json!({ "queue": queue, "id": id })).collect();
-            Ok(json(json!({ "jobs": jobs }).to_string()))
-        }
-        other => Err(unexpected(&other)),
-    }
+    let jobs =
+        submit(app, target, requests::related_jobs(queue_of(target)?, id_of(target)?, relation)).await?;
+    let jobs: Vec<_> = jobs.iter().map(|(queue, id)| json!({ "queue": queue, "id": id })).collect();
+    Ok(json(json!({ "jobs": jobs }).to_string()))
 }
 
 pub(crate) async fn find(
@@ -176,8 +167,8 @@ pub(crate) async fn redrive(
         if redrive.ids.is_empty() {
             continue;
         }
-        let outcome = submit(app, target, JobCommand::Redrive(queue.clone(), redrive.clone())).await?;
-        let JobOutcome::Redriven(results) = outcome else { return Err(unexpected(&outcome)) };
+        let results = submit(app, target, requests::redrive_jobs(queue.clone(), redrive.clone())).await?;
+
         for result in results {
             match result {
                 Redriven::Moved(name) => {

@@ -6,7 +6,7 @@ use axum::response::Response;
 use millpond_api::access::Scope;
 use millpond_api::job as request;
 use millpond_rules::job::SentJob;
-use millpond_rules::{JobCommand, JobOutcome};
+use millpond_rules::requests;
 use serde_json::{Map, Value};
 
 use super::{queue_of, read, submit};
@@ -16,14 +16,7 @@ use crate::convert::job::{self, Object};
 use crate::convert::job_input;
 use crate::error::ApiError;
 use crate::extract::Target;
-use crate::handlers::{json, unexpected};
-
-async fn create(app: &App, target: &Target<'_>, command: JobCommand) -> Result<Vec<SentJob>, ApiError> {
-    match submit(app, target, command).await? {
-        JobOutcome::Sent(sent) => Ok(sent),
-        other => Err(unexpected(&other)),
-    }
-}
+use crate::handlers::json;
 
 fn results(sent: &[SentJob]) -> Response {
     json(Object::default().list("results", sent.iter().map(job::sent)).end())
@@ -43,7 +36,7 @@ pub(crate) async fn send(
         .iter()
         .map(job_input::new_job)
         .collect::<Result<_, _>>()?;
-    Ok(results(&create(app, target, JobCommand::Send(queue_of(target)?, jobs)).await?))
+    Ok(results(&submit(app, target, requests::send_jobs(queue_of(target)?, jobs)).await?))
 }
 
 pub(crate) async fn publish(
@@ -55,7 +48,7 @@ pub(crate) async fn publish(
     let body = read(app, parts, body).await?;
     let body = request::PUBLISH.parse(&body)?;
     let (event, job) = (body.get("event").boxed().unwrap_or_default(), job_input::new_job(body.get("job"))?);
-    Ok(results(&create(app, target, JobCommand::Publish(event, Box::new(job))).await?))
+    Ok(results(&submit(app, target, requests::publish_job(event, job)).await?))
 }
 
 pub(crate) async fn flow(
@@ -67,7 +60,7 @@ pub(crate) async fn flow(
     let body = read(app, parts, body).await?;
     let body = request::FLOW.parse(&body)?;
     let jobs = body.get("jobs").items();
-    let sent = create(app, target, JobCommand::Flow(job_input::flow(jobs)?)).await?;
+    let sent = submit(app, target, requests::send_flow(job_input::flow(jobs)?)).await?;
     let names = jobs.iter().filter_map(|job| job.get("ref").text()).map(str::to_owned);
     let ids: Map<_, _> = names.zip(sent.iter().map(|job| Value::from(job.id.to_string()))).collect();
     Ok(json(Object::default().put("ids", ids).end()))
@@ -85,12 +78,7 @@ pub(crate) async fn update(
         caller().require(Scope::Publish, "an upsert or a new payload")?;
         app.check_durability()?;
     }
-    let (updated, sent) =
-        match submit(app, target, JobCommand::Update(queue_of(target)?, Box::new(update))).await? {
-            JobOutcome::Affected(ids, _) => (ids, Vec::new()),
-            JobOutcome::Sent(sent) => (Vec::new(), sent),
-            other => return Err(unexpected(&other)),
-        };
+    let (updated, sent) = submit(app, target, requests::update_jobs(queue_of(target)?, update)).await?;
     let inserted: Vec<_> = sent.iter().filter(|job| job.refusal.is_none()).map(|job| job.id).collect();
     let refusal = sent.first().and_then(|job| job.refusal);
     let object = Object::default()

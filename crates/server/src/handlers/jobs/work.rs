@@ -9,7 +9,7 @@ use millpond_api::access::Scope;
 use millpond_api::job as request;
 use millpond_api::shape::Parsed;
 use millpond_rules::job::{JobAction, JobStep};
-use millpond_rules::{JobCommand, JobOutcome};
+use millpond_rules::requests;
 
 use super::{queue_of, read, submit};
 use crate::access::caller;
@@ -19,7 +19,7 @@ use crate::convert::job_input;
 use crate::delivery::{Deliveries, ReceiptBody};
 use crate::error::ApiError;
 use crate::extract::Target;
-use crate::handlers::{JSON, json, unexpected};
+use crate::handlers::{JSON, json};
 use crate::request::Phases;
 
 pub(crate) async fn fetch(
@@ -33,22 +33,19 @@ pub(crate) async fn fetch(
     let fetch = job_input::fetch(&body)?;
     let (wait, metadata, mut shutdown) = (fetch.wait.duration(), fetch.outputs, app.shutdown.clone());
     let (completed, answer) = if let Some(settle) = job_input::completions(&body, &fetch)? {
-        let both = app.engine.settle_and_fetch(&target.environment.text, &queue, settle, fetch);
-        match Phases::engine(both).await? {
-            (JobOutcome::Affected(ids, _), answer) => (Some(ids), answer),
-            (JobOutcome::Rejected(rejection), _) => return Err(rejection.into()),
-            (other, _) => return Err(unexpected(&other)),
-        }
+        let (settle, fetch) =
+            (requests::settle_jobs(queue.clone(), settle), requests::fetch_jobs(queue.clone(), fetch));
+        let (ids, answer) = app.submit_both(&target.environment, settle, fetch).await?;
+        (Some(ids), answer)
     } else {
         Phases::may_wait(wait);
         tokio::select! {
             biased;
-            answer = app.submit_job(&target.environment, JobCommand::Fetch(queue.clone(), fetch)) => (None, Some(answer?)),
+            answer = app.submit(&target.environment, requests::fetch_jobs(queue.clone(), fetch)) => (None, Some(answer?)),
             () = shutdown.draining(), if !wait.is_zero() => (None, None),
         }
     };
-    let jobs =
-        answer.iter().flat_map(|answer| answer.outcome.jobs()).map(|own| job::job(&queue, own, metadata));
+    let jobs = answer.iter().flat_map(|answer| &answer.outcome).map(|own| job::job(&queue, own, metadata));
     let text = Object::default().list("jobs", jobs).some("completed_ids", completed).end();
     let Some(receipt) = answer.and_then(|answer| answer.receipt) else { return Ok(json(text)) };
     let deliveries = parts.extensions.get::<Deliveries>().cloned();
@@ -63,10 +60,9 @@ async fn settle(
     body: &Parsed<'_>,
     action: JobAction,
 ) -> Result<Response, ApiError> {
-    match submit(app, target, JobCommand::Settle(queue_of(target)?, job_input::settle(body, action))).await? {
-        JobOutcome::Affected(ids, _) => Ok(json(serde_json::json!({ "ids": ids }).to_string())),
-        other => Err(unexpected(&other)),
-    }
+    let ids = submit(app, target, requests::settle_jobs(queue_of(target)?, job_input::settle(body, action)))
+        .await?;
+    Ok(json(serde_json::json!({ "ids": ids }).to_string()))
 }
 
 pub(crate) async fn complete(
@@ -121,10 +117,8 @@ pub(crate) async fn commit(
         caller().require(Scope::Publish, "a commit with sends")?;
         app.check_durability()?;
     }
-    match submit(app, target, JobCommand::Commit(steps)).await? {
-        JobOutcome::Committed(counts) => Ok(json(Object::default().put("affected_counts", counts).end())),
-        other => Err(unexpected(&other)),
-    }
+    let counts = submit(app, target, requests::commit_jobs(steps)).await?;
+    Ok(json(Object::default().put("affected_counts", counts).end()))
 }
 
 /// Defines the handlers of actions that take only a list of jobs.

@@ -6,8 +6,8 @@ use axum::response::Response;
 use millpond_api::name::check_job_queue_id;
 use millpond_api::shape::{Parsed, parse_uuid};
 use millpond_api::{page, worker as request};
-use millpond_rules::worker::{WorkerCommand, WorkerId, WorkerOutcome};
-use millpond_rules::{JobCommand, JobOutcome};
+use millpond_rules::requests;
+use millpond_rules::worker::WorkerId;
 use serde_json::json;
 
 use super::{cut_page, paging, read, submit};
@@ -15,7 +15,7 @@ use crate::app::App;
 use crate::convert;
 use crate::error::ApiError;
 use crate::extract::{Query, Target};
-use crate::handlers::{json, unexpected};
+use crate::handlers::json;
 use crate::request::Phases;
 
 pub(crate) async fn watch(
@@ -28,14 +28,11 @@ pub(crate) async fn watch(
     let watch = convert::worker::watch(&request::WATCH.parse(&body)?)?;
     let (wait, mut shutdown) = (watch.wait.duration(), app.shutdown.clone());
     Phases::may_wait(wait);
-    let outcome = tokio::select! {
+    let ready = tokio::select! {
         biased;
-        outcome = submit(app, target, JobCommand::Worker(WorkerCommand::Watch(watch))) => Some(outcome?),
-        () = shutdown.draining(), if !wait.is_zero() => None,
+        ready = submit(app, target, requests::watch(watch)) => ready?,
+        () = shutdown.draining(), if !wait.is_zero() => Vec::new(),
     };
-    // An environment that closes ends every wait as an empty fetch.
-    let ready =
-        if let Some(JobOutcome::Worker(WorkerOutcome::Ready(ready))) = outcome { ready } else { Vec::new() };
     Ok(json(json!({ "ready": ready }).to_string()))
 }
 
@@ -49,12 +46,8 @@ pub(crate) async fn abandon(
     let body = request::ABANDON.parse(&body)?;
     let worker = WorkerId(body.get("worker_id").uuid().unwrap_or_default());
     let numbers = body.get("fetch_numbers").items().iter().filter_map(Parsed::number).collect();
-    match submit(app, target, JobCommand::Worker(WorkerCommand::Abandon(worker, numbers))).await? {
-        JobOutcome::Worker(WorkerOutcome::Abandoned(count)) => {
-            Ok(json(json!({ "released_count": count }).to_string()))
-        }
-        other => Err(unexpected(&other)),
-    }
+    let count = submit(app, target, requests::abandon_fetches(worker, numbers)).await?;
+    Ok(json(json!({ "released_count": count }).to_string()))
 }
 
 pub(crate) async fn list(
@@ -70,11 +63,8 @@ pub(crate) async fn list(
         token.map(|token| parse_uuid(&token).map(WorkerId).map_err(|_| page::refuse(&token))).transpose()?;
     let queue = query.text("queue");
     queue.map_or(Ok(()), |name| check_job_queue_id(name).map_err(|fault| fault.at("queue", name)))?;
-    let command = WorkerCommand::List(queue.map(Into::into), after, size + 1);
-    let outcome = submit(app, target, JobCommand::Worker(command)).await?;
-    let JobOutcome::Worker(WorkerOutcome::Workers(mut workers)) = outcome else {
-        return Err(unexpected(&outcome));
-    };
+    let mut workers =
+        submit(app, target, requests::list_workers(queue.map(Into::into), after, size + 1)).await?;
     let token = cut_page(&mut workers, size, |view| view.worker.id.to_string().into());
     let workers: Vec<_> = workers.iter().map(convert::worker::worker).collect();
     Ok(json(json!({ "workers": workers, "next_page_token": token }).to_string()))

@@ -1,6 +1,6 @@
 //! When alerts are raised and retried. Their delivery is tested with the real binary.
 
-use millpond_rules::JobCommand;
+use millpond_rules::Command;
 use millpond_rules::alert::{AlertCommand, Recipient};
 use serde_json::{Value, json};
 
@@ -119,8 +119,8 @@ async fn a_delivery_is_retried_with_backoff_for_three_days() {
     let mut fail = async || {
         let (_, dispatch) = dispatches.recv().await.expect("an attempt");
         assert_eq!(dispatch.recipient, Recipient::Email("ops@example.com".into()));
-        let report = JobCommand::Alert(AlertCommand::Report(dispatch, Some("down".into())));
-        world.server.engine.submit_job(HOME, report).await.expect("it is recorded");
+        let report = Command::Alert(AlertCommand::Report(dispatch, Some("down".into())));
+        world.server.engine.submit(HOME, report).await.expect("it is recorded");
         world.alerts().await[0]["deliveries"][0].take()
     };
     assert_eq!(fail().await["next_time"], "2023-11-14T22:13:21Z");

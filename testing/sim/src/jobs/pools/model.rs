@@ -3,15 +3,15 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use millpond_rules::JobCommand;
 use millpond_rules::id::Sequence;
 use millpond_rules::job::limits::{FACTOR_DELAY_MAX, RERUNS_MAX};
 use millpond_rules::job::{JobAction, JobId, JobState, JobStep, JobTarget, JobValue};
+use millpond_rules::{Command, JobCommand};
 use millpond_runtime::environment::Ticket;
 
 use super::{Call, DONE};
 use crate::auditor::{Breach, Verdict, demand};
-use crate::driver::{EventCounts, Request};
+use crate::driver::EventCounts;
 use crate::jobs::stored::{Job, Stored};
 
 #[derive(Clone, Default)]
@@ -52,7 +52,7 @@ impl Model {
             demand!(!is_barred || !was_fetched(old, new), "a stopped or cancelled job was fetched: {new:?}");
         }
         for call in calls.values_mut().filter(|call| !call.applied) {
-            if let Request::Job(JobCommand::Commit(steps)) = &call.request {
+            if let Command::Job(JobCommand::Commit(steps)) = &call.request {
                 call.applied = self.apply(steps, before, after)?;
             }
         }
@@ -150,8 +150,8 @@ fn completed_by(job: &Job, target: &JobTarget, stored: &Stored) -> bool {
 fn settles(call: &Call, job: &Job) -> bool {
     let names = |target: &JobTarget| target.id == job.row.id && target.is_fenced();
     match &call.request {
-        Request::Job(JobCommand::Settle(_, settle)) => settle.jobs.iter().any(names),
-        Request::Job(JobCommand::Commit(steps)) => {
+        Command::Job(JobCommand::Settle(_, settle)) => settle.jobs.iter().any(names),
+        Command::Job(JobCommand::Commit(steps)) => {
             steps.iter().any(|step| matches!(step, JobStep::Settle(_, _, target) if names(target)))
         }
         _ => false,

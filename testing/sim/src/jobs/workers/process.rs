@@ -8,7 +8,7 @@ use millpond_rules::id::LeaseGeneration;
 use millpond_rules::job::{Fetch, JobAction, JobId, JobState, Span};
 use millpond_rules::time::Timestamp;
 use millpond_rules::worker::{Watch, WatchedQueue, Worker, WorkerCommand, WorkerId, WorkerOutcome};
-use millpond_rules::{JobCommand, JobOutcome};
+use millpond_rules::{Command, JobCommand, JobOutcome, Outcome};
 
 use super::QUEUES;
 use crate::auditor::{Breach, Verdict, demand};
@@ -92,7 +92,7 @@ impl Process {
     }
 
     /// Returns the requests that the process sends now.
-    pub(super) fn requests(&mut self, now: Timestamp) -> Vec<(JobCommand, Call)> {
+    pub(super) fn requests(&mut self, now: Timestamp) -> Vec<(Command, Call)> {
         let mut requests = Vec::new();
         if now < self.frozen_until {
             return requests;
@@ -102,20 +102,23 @@ impl Process {
                 (self.phases[queue], self.last_number) = (Phase::Fetching, self.last_number + 1);
                 let mut fetch = Self::fetch(self.free_slots(queue));
                 fetch.worker = Some((self.worker.clone(), self.last_number));
-                requests.push((JobCommand::Fetch(name.into(), fetch), Call::Fetch(queue, self.last_number)));
+                requests.push((
+                    Command::Job(JobCommand::Fetch(name.into(), fetch)),
+                    Call::Fetch(queue, self.last_number),
+                ));
             }
         }
         if !self.to_abandon.is_empty() && !std::mem::replace(&mut self.is_abandoning, true) {
             let numbers = std::mem::take(&mut self.to_abandon);
             let command = WorkerCommand::Abandon(self.worker.id, numbers.clone());
-            requests.push((JobCommand::Worker(command), Call::Abandon(numbers)));
+            requests.push((Command::Worker(command), Call::Abandon(numbers)));
         }
         requests.extend(self.runs.iter_mut().filter_map(|(id, run)| run.report(*id, now)));
         requests.extend(self.renew_watch());
         requests
     }
 
-    fn renew_watch(&mut self) -> Option<(JobCommand, Call)> {
+    fn renew_watch(&mut self) -> Option<(Command, Call)> {
         let wanted = [0, 1]
             .map(|queue| if self.phases[queue] == Phase::Watching { self.free_slots(queue) } else { 0 });
         if self
@@ -133,7 +136,7 @@ impl Process {
             (watched.queue, watched.fetch) = (queue.into(), Self::fetch(max_jobs));
             watch.queues.push(watched);
         }
-        Some((JobCommand::Worker(WorkerCommand::Watch(watch)), Call::Watch(self.last_number)))
+        Some((Command::Worker(WorkerCommand::Watch(watch)), Call::Watch(self.last_number)))
     }
 
     /// Handles a request that will get no response.
@@ -157,14 +160,14 @@ impl Process {
     pub(super) fn answered(
         &mut self,
         call: Call,
-        outcome: &JobOutcome,
+        outcome: &Outcome,
         stored: &Stored,
         now: Timestamp,
         random: &mut Random,
     ) -> Verdict {
         match (call, outcome) {
-            (Call::Abandon(_), JobOutcome::Worker(WorkerOutcome::Abandoned(_))) => self.is_abandoning = false,
-            (Call::Fetch(queue, _), JobOutcome::Fetched(jobs)) => {
+            (Call::Abandon(_), Outcome::Worker(WorkerOutcome::Abandoned(_))) => self.is_abandoning = false,
+            (Call::Fetch(queue, _), Outcome::Job(JobOutcome::Fetched(jobs))) => {
                 self.phases[queue] = Phase::Watching;
                 for job in jobs {
                     let run = Run {
@@ -177,20 +180,20 @@ impl Process {
                     self.runs.insert(job.row.id, run);
                 }
             }
-            (Call::Settle(id, JobAction::Touch), JobOutcome::Affected(ids, _)) => {
+            (Call::Settle(id, JobAction::Touch), Outcome::Job(JobOutcome::Affected(ids, _))) => {
                 demand!(*ids == [id], "a healthy worker has lost the lease of {id}");
                 if let Some(run) = self.runs.get_mut(&id) {
                     (run.is_reporting, run.touch_at) = (false, Some(now.plus(HEARTBEAT_EVERY)));
                 }
             }
-            (Call::Settle(id, _), JobOutcome::Affected(..)) => {
+            (Call::Settle(id, _), Outcome::Job(JobOutcome::Affected(..))) => {
                 let job = self.runs.remove(&id).and_then(|run| stored.find(QUEUES[run.queue], id));
                 demand!(
                     job.is_some_and(|job| job.state() == JobState::Completed),
                     "a completion left {job:?}"
                 );
             }
-            (Call::Watch(number), JobOutcome::Worker(WorkerOutcome::Ready(ready))) => {
+            (Call::Watch(number), Outcome::Worker(WorkerOutcome::Ready(ready))) => {
                 self.watch.take_if(|(open, _)| *open == number);
                 for &queue in ready {
                     if self.phases[queue] == Phase::Watching && self.free_slots(queue) > 0 {
@@ -206,7 +209,7 @@ impl Process {
 
 impl Run {
     /// Returns the completion or heartbeat that is due.
-    fn report(&mut self, id: JobId, now: Timestamp) -> Option<(JobCommand, Call)> {
+    fn report(&mut self, id: JobId, now: Timestamp) -> Option<(Command, Call)> {
         let action = if now >= self.done_at { JobAction::Complete } else { JobAction::Touch };
         let is_due = now >= self.done_at || self.touch_at.is_some_and(|at| now >= at);
         if !is_due || std::mem::replace(&mut self.is_reporting, true) {
@@ -215,7 +218,7 @@ impl Run {
         let mut target = target(id);
         target.generation = Some(self.generation);
         Some((
-            JobCommand::Settle(QUEUES[self.queue].into(), settlement(action, vec![target])),
+            Command::Job(JobCommand::Settle(QUEUES[self.queue].into(), settlement(action, vec![target]))),
             Call::Settle(id, action),
         ))
     }

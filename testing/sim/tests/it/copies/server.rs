@@ -4,9 +4,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use millpond_rules::id::Sequence;
 use millpond_rules::time::Timestamp;
-use millpond_rules::{
-    ChangeSet, Command, EventCommand, EventOutcome, JobCommand, JobOutcome, Outcome, Stamp,
-};
+use millpond_rules::{ChangeSet, Command, Outcome, Stamp};
 use millpond_runtime::environment::{
     Action, Environment, EnvironmentAnswer, EnvironmentSettings, ReadId, Ticket,
 };
@@ -28,7 +26,6 @@ pub(super) struct Server {
     content_reads: Vec<(ReadId, Vec<Sequence>)>,
     read_messages: BTreeSet<Sequence>,
     responses: BTreeMap<Ticket, EnvironmentAnswer>,
-    job_responses: BTreeMap<Ticket, JobOutcome>,
     last_ticket: Ticket,
 }
 
@@ -58,7 +55,6 @@ impl Server {
             content_reads: Vec::new(),
             read_messages: BTreeSet::new(),
             responses: BTreeMap::new(),
-            job_responses: BTreeMap::new(),
             last_ticket: 0,
         }
     }
@@ -66,12 +62,6 @@ impl Server {
     pub(super) fn submit(&mut self, command: Command) -> Ticket {
         self.last_ticket += 1;
         self.environment.submit(self.last_ticket, command);
-        self.last_ticket
-    }
-
-    pub(super) fn submit_job(&mut self, command: JobCommand) -> Ticket {
-        self.last_ticket += 1;
-        self.environment.submit_job(self.last_ticket, command);
         self.last_ticket
     }
 
@@ -83,24 +73,8 @@ impl Server {
         outcome
     }
 
-    pub(super) fn call_job(&mut self, command: JobCommand) -> JobOutcome {
-        let ticket = self.submit_job(command);
-        self.run_until_idle();
-        self.job_response(ticket)
-    }
-
-    pub(super) fn call_event(&mut self, command: EventCommand) {
-        self.last_ticket += 1;
-        self.environment.submit_event(self.last_ticket, command);
-        self.run_until_idle();
-    }
-
     pub(super) fn response(&mut self, ticket: Ticket) -> EnvironmentAnswer {
         self.responses.remove(&ticket).expect("a response")
-    }
-
-    pub(super) fn job_response(&mut self, ticket: Ticket) -> JobOutcome {
-        self.job_responses.remove(&ticket).expect("a response")
     }
 
     /// Iterates over the commits in flight.
@@ -173,10 +147,6 @@ impl Server {
                     environment.external_read(id, reader.external(limit).expect("intake"));
                 }
                 Action::Answer(ticket, answer) => _ = self.responses.insert(ticket, answer),
-                Action::JobAnswer(ticket, outcome) => _ = self.job_responses.insert(ticket, outcome),
-                Action::EventAnswer(_, outcome) => {
-                    assert!(!matches!(outcome, EventOutcome::Rejected(_)), "{outcome:?}");
-                }
                 Action::Push(_) | Action::Alert(_) => {}
             }
         }

@@ -9,15 +9,14 @@ use millpond_rules::command::{Browse, WaiterId};
 use millpond_rules::id::Sequence;
 use millpond_rules::job::JobState;
 use millpond_rules::job::limits::JOBS_MAX;
+use millpond_rules::requests;
 use millpond_rules::row::DeliveryState;
-use millpond_rules::{Command, JobCommand, JobOutcome, Outcome};
 use quick_cache::sync::Cache;
 
 use crate::app::App;
 use crate::error::ApiError;
 use crate::extract::Target;
 use crate::handlers::jobs::submit;
-use crate::handlers::unexpected;
 
 /// The most jobs in a listing. For more, every job of the queue is examined.
 const LISTED_MAX: u64 = 10_000;
@@ -67,8 +66,8 @@ impl Subject<'_> {
 
     /// Reads a listing, unless examining every job is cheaper. `serves` is the most jobs that it will be used for.
     pub(super) async fn list(&self, serves: usize) -> Result<Option<Listing>, ApiError> {
-        let outcome = submit(self.app, self.target, JobCommand::GetQueue(self.queue.into())).await?;
-        let JobOutcome::Queue(view) = &outcome else { return Err(unexpected(&outcome)) };
+        let view = submit(self.app, self.target, requests::get_job_queue(self.queue.into())).await?;
+
         let (counters, states) = (view.queue.counters, &self.states);
         let queued = states.iter().any(|state| state.is_queued());
         let parts = [
@@ -100,9 +99,7 @@ impl Subject<'_> {
         let mut browse =
             Browse { queue, state, after: None, from: None, until: None, limit, contents: false, waiter };
         loop {
-            let command = Command::Browse(browse.clone());
-            let outcome = self.app.submit(&self.target.environment, command).await?.outcome;
-            let Outcome::Browsed(page) = outcome else { return Err(unexpected(&outcome)) };
+            let page = submit(self.app, self.target, requests::browse(browse.clone())).await?;
             orders.extend(page.deliveries.iter().map(|row| row.entered));
             browse.after = page.next;
             if browse.after.is_none() {

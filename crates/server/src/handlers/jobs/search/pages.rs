@@ -7,8 +7,8 @@ use millpond_api::shape::Parsed;
 use millpond_rules::id::Sequence;
 use millpond_rules::job::limits::JOBS_MAX;
 use millpond_rules::job::{Find, JobId, JobState, JobView, Selection};
+use millpond_rules::requests;
 use millpond_rules::time::Timestamp;
-use millpond_rules::{JobCommand, JobOutcome};
 use serde_json::Value;
 use tokio::sync::Semaphore;
 
@@ -18,7 +18,6 @@ use crate::convert::job::data_of;
 use crate::convert::job_input::job_id;
 use crate::error::ApiError;
 use crate::handlers::jobs::submit;
-use crate::handlers::unexpected;
 
 /// Limits the pages whose payloads are being read and compared. Each takes a thread and up to 20 MiB.
 static COMPARING: Semaphore = Semaphore::const_new(4);
@@ -145,8 +144,8 @@ impl<'a> Pages<'a> {
         let Some(find) = self.find(if is_filtered { JOBS_MAX } else { limit }) else { return Ok(None) };
         let permit = if data.is_some() { COMPARING.acquire().await.ok() } else { None };
         let Subject { app, target, queue, .. } = self.subject;
-        let outcome = submit(app, target, JobCommand::Find(queue.into(), find)).await?;
-        let JobOutcome::Found(mut jobs, mut next) = outcome else { return Err(unexpected(&outcome)) };
+        let (mut jobs, mut next) = submit(app, target, requests::find_jobs(queue.into(), find)).await?;
+
         jobs.retain(|job| self.filter.admits(job));
         if let Some(wanted) = data.clone() {
             let comparing = tokio::task::spawn_blocking(move || {
@@ -156,7 +155,7 @@ impl<'a> Pages<'a> {
                 let jobs = matching.take(limit + 1).collect();
                 containment.finish().map(|()| jobs)
             });
-            jobs = comparing.await.map_err(|error| unexpected(&error))??;
+            jobs = comparing.await.map_err(|error| ApiError::internal(error.to_string()))??;
         }
         if jobs.len() > limit {
             jobs.truncate(limit);
@@ -170,8 +169,8 @@ impl<'a> Pages<'a> {
     pub(super) async fn purge(&mut self) -> Result<Option<usize>, ApiError> {
         let Some(find) = self.find(JOBS_MAX) else { return Ok(None) };
         let Subject { app, target, queue, .. } = self.subject;
-        let outcome = submit(app, target, JobCommand::Purge(queue.into(), find)).await?;
-        let JobOutcome::Affected(ids, next) = outcome else { return Err(unexpected(&outcome)) };
+        let (ids, next) = submit(app, target, requests::purge_jobs(queue.into(), find)).await?;
+
         self.advance(next);
         Ok(Some(ids.len()))
     }

@@ -1,12 +1,15 @@
-//! The queue of job work. A task that needs rows waits here for its read and then runs again from the start.
+//! The queue of tasks. A task that needs rows waits here for its read and then runs again from the start.
 
 use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
 
 use crate::change::RowKey;
-use crate::command::WaiterId;
+use crate::command::{Command, WaiterId};
 use crate::id::QueueNumber;
+use crate::outcome::Outcome;
+use crate::time::Timestamp;
 
-/// A unit of job work. Each is queued at most once.
+/// A unit of work. Each is queued at most once.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub(crate) enum Task {
     /// A client's command.
@@ -19,8 +22,6 @@ pub(crate) enum Task {
     Expire,
     /// Changes to histories that wait for a read.
     History,
-    /// A page of the SQL intake. The engine runs it; it is here only for its pin.
-    Intake,
     /// Leases of messages whose stored content is damaged.
     Quarantine,
     /// Periodic statistics.
@@ -41,6 +42,12 @@ pub(crate) enum Task {
 pub(crate) type Pin = (u64, u64);
 
 #[derive(Debug, Default)]
+struct Read {
+    rows: Vec<RowKey>,
+    tasks: Vec<Task>,
+}
+
+#[derive(Debug, Default)]
 pub(crate) struct Tasks {
     /// Every unfinished task, with its pin once it has waited for a read.
     pending: BTreeMap<Task, Option<Pin>>,
@@ -49,11 +56,16 @@ pub(crate) struct Tasks {
     yielded: Vec<Task>,
     /// Tasks that wait for other work, and are checked again after each batch's tasks.
     watching: Vec<Task>,
-    /// The rows that this batch's tasks need.
-    wanted: Vec<RowKey>,
-    /// The tasks that wait for each read. The entry for `next_read` is this batch's.
+    /// Tasks whose rows have arrived.
+    resumed: Vec<Task>,
+    /// This batch's reads, without and with claims. Claims can take a commit longer, and must not delay the others.
+    wanted: [Read; 2],
+    /// The tasks that wait for each read in flight.
     reading: BTreeMap<u64, Vec<Task>>,
     next_read: u64,
+    /// Unfinished commands, with their arrival times.
+    pub(crate) calls: BTreeMap<WaiterId, (Arc<Command>, Timestamp)>,
+    pub(crate) outcomes: Vec<(WaiterId, Outcome)>,
 }
 
 impl Tasks {
@@ -72,8 +84,9 @@ impl Tasks {
         self.pending.keys().copied().any(wanted)
     }
 
+    /// Returns whether a batch should start now. Resumed commands wait for one, as new commands do.
     pub(crate) fn has_runnable(&self) -> bool {
-        !self.runnable.is_empty() || !self.yielded.is_empty()
+        !self.runnable.is_empty() || !self.yielded.is_empty() || self.resumed_calls() < self.resumed.len()
     }
 
     pub(crate) fn next(&mut self) -> Option<Task> {
@@ -119,22 +132,47 @@ impl Tasks {
     }
 
     pub(crate) fn wait_for(&mut self, task: Task, rows: Vec<RowKey>) {
-        self.wanted.extend(rows);
-        self.reading.entry(self.next_read).or_default().push(task);
+        let [plain, claiming] = &mut self.wanted;
+        let read = if rows.iter().any(|key| matches!(key, RowKey::Claim(_))) { claiming } else { plain };
+        read.rows.extend(rows);
+        read.tasks.push(task);
     }
 
-    pub(crate) fn take_read(&mut self) -> Option<(u64, Vec<RowKey>)> {
-        let mut rows = std::mem::take(&mut self.wanted);
-        if rows.is_empty() {
-            return None;
-        }
-        rows.sort_unstable();
-        rows.dedup();
-        self.next_read += 1;
-        Some((self.next_read - 1, rows))
+    pub(crate) fn take_reads(&mut self) -> Vec<(u64, Vec<RowKey>)> {
+        let wanted = std::mem::take(&mut self.wanted).into_iter().filter(|read| !read.tasks.is_empty());
+        let start = |Read { mut rows, tasks }| {
+            rows.sort_unstable();
+            rows.dedup();
+            self.next_read += 1;
+            self.reading.insert(self.next_read, tasks);
+            (self.next_read, rows)
+        };
+        wanted.map(start).collect()
     }
 
     pub(crate) fn read_finished(&mut self, read: u64) {
-        self.runnable.extend(self.reading.remove(&read).unwrap_or_default());
+        self.resumed.extend(self.reading.remove(&read).unwrap_or_default());
     }
+
+    pub(crate) fn take_resumed(&mut self) -> Vec<Task> {
+        std::mem::take(&mut self.resumed)
+    }
+
+    pub(crate) fn resumed_calls(&self) -> usize {
+        count_calls(&self.resumed)
+    }
+
+    pub(crate) fn suspended_calls(&self) -> usize {
+        self.wanted.iter().map(|read| count_calls(&read.tasks)).sum()
+    }
+
+    pub(crate) fn answer(&mut self, id: WaiterId, outcome: Outcome) {
+        if self.calls.remove(&id).is_some() {
+            self.outcomes.push((id, outcome));
+        }
+    }
+}
+
+fn count_calls(tasks: &[Task]) -> usize {
+    tasks.iter().filter(|task| matches!(task, Task::Call(_))).count()
 }

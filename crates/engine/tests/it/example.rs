@@ -6,7 +6,7 @@ use millpond_store::MemoryDisk;
 use millpond_store_sqlite::{SqliteFactory, SqliteSettings};
 
 #[allow(dead_code, reason = "its main is for people")]
-#[path = "../examples/embed.rs"]
+#[path = "../../examples/embed.rs"]
 mod embed;
 
 #[tokio::test]

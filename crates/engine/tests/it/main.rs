@@ -1,0 +1,4 @@
+//! Tests of the embedding API.
+
+mod conversions;
+mod example;

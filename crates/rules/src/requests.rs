@@ -1,0 +1,215 @@
+//! Commands with typed responses. Each constructor pairs a command with the outcome that it produces, so that no caller
+//! has to handle the others.
+
+use std::sync::Arc;
+
+use crate::alert::{AlertChange, AlertCommand, AlertOutcome, AlertRow, AlertSettings};
+use crate::app::{
+    AppCommand, AppOutcome, AppView, BatchView, Deploy, LeaseBatch, LeasedBatch, SettleBatch, VersionView,
+};
+use crate::command::{
+    AppendUpload, BeginUpload, Browse, Command, CreateQueue, DeleteQueue, FinishUpload, Idempotency, Lease,
+    LeaseMessage, LeaseRef, Listed, MessageRef, Once, OpenData, PurgeTarget, PutTriggers, Send, SetSecret,
+    Settle, TriggersOf, UpdateQueue,
+};
+use crate::event::{
+    DeleteSubscription, EventCommand, EventOutcome, Publish, Published, PutSubscription, SubscriptionView,
+};
+use crate::evidence::{
+    EvidenceCommand, EvidenceOutcome, Health, Overview, OverviewQuery, Resolution, Trail, Whereabouts,
+};
+use crate::id::{MessageId, Sequence, UploadId};
+use crate::job::statistics::Sample;
+use crate::job::{
+    Fetch, Find, FlowJob, JobCommand, JobId, JobOutcome, JobQueueChange, JobQueueView, JobStep, JobView,
+    NewJob, NewSchedule, Policy, Redrive, Redriven, Relation, ScheduleRow, SentJob, SettleJobs, Supervise,
+    UpdateJobs,
+};
+use crate::outcome::{Browsed, DataView, Grant, Outcome, QueueView, Sent, Stale, TriggerView};
+use crate::row::{DeliveryRow, SecretRow};
+use crate::time::Timestamp;
+use crate::worker::{Watch, WorkerCommand, WorkerId, WorkerOutcome, WorkerView};
+
+/// Takes a response from the outcome of a command that succeeded. Returns `None` for another command's outcome.
+pub type Reader<T> = fn(Outcome) -> Option<T>;
+
+/// A command whose response has the type `T`.
+#[derive(Debug)]
+pub struct Request<T> {
+    /// The command.
+    pub command: Command,
+    /// The way to read its outcome.
+    pub reader: Reader<T>,
+}
+
+impl<T> Clone for Request<T> {
+    fn clone(&self) -> Self {
+        Self { command: self.command.clone(), reader: self.reader }
+    }
+}
+
+impl<T> Request<T> {
+    /// Runs the command under an idempotency key, if there is one. See [`Once`].
+    #[must_use]
+    pub fn once(self, key: Option<Idempotency>) -> Self {
+        let Some(idempotency) = key else { return self };
+        Self {
+            command: Command::Once(Once { idempotency, command: Box::new(self.command) }),
+            reader: self.reader,
+        }
+    }
+}
+
+/// Defines constructors as `name(arguments) -> Response = command, outcome => response;`. A subject in front stands for
+/// the variants of [`Command`] and [`Outcome`] that wrap the others.
+macro_rules! requests {
+    (@ [$($subject:ident)?] $name:ident($($argument:ident: $type:ty),*) -> $response:ty = $command:expr,
+        $($outcome:pat => $value:expr),+) => {
+        #[doc = concat!("Returns the request for `", stringify!($command), "`.")]
+        #[must_use]
+        pub fn $name($($argument: $type),*) -> Request<$response> {
+            let reader = |outcome| {
+                $(let Outcome::$subject(outcome) = outcome else { return None };)?
+                match outcome {
+                    $($outcome => Some($value),)+
+                    _ => None,
+                }
+            };
+            let command = $command;
+            $(let command = Command::$subject(command);)?
+            Request { command, reader }
+        }
+    };
+    ($subject:tt $($name:ident $arguments:tt -> $response:ty = $command:expr, $($outcome:pat => $value:expr),+;)+) => {
+        $(requests!(@ $subject $name $arguments -> $response = $command, $($outcome => $value),+);)+
+    };
+}
+
+requests! { []
+    append_upload(append: AppendUpload) -> () = Command::AppendUpload(append), Outcome::Done => ();
+    begin_upload(begin: BeginUpload) -> Option<UploadId> = Command::BeginUpload(begin), Outcome::UploadBegun(id) => id;
+    browse(browse: Browse) -> Browsed = Command::Browse(browse), Outcome::Browsed(page) => page;
+    create_queue(create: CreateQueue) -> QueueView = Command::CreateQueue(create), Outcome::Queue(view) => *view;
+    delete_message(message: MessageRef) -> () = Command::DeleteMessage(message), Outcome::MessageDeleted => ();
+    delete_queue(delete: DeleteQueue) -> bool = Command::DeleteQueue(delete), Outcome::QueueDeleted(existed) => existed;
+    delete_subscription(delete: DeleteSubscription) -> () =
+        Command::Event(EventCommand::DeleteSubscription(delete)), Outcome::Done => ();
+    delete_triggers(of: TriggersOf) -> Vec<TriggerView> = Command::DeleteTriggers(of), Outcome::Triggers(views) => views;
+    finish_upload(finish: FinishUpload) -> Sent = Command::FinishUpload(finish), Outcome::Sent(sent) => sent;
+    get_message(message: MessageRef) -> DeliveryRow = Command::GetMessage(message), Outcome::Message(row) => *row;
+    get_queue(queue: Box<str>) -> QueueView = Command::GetQueue { queue }, Outcome::Queue(view) => *view;
+    lease(lease: Lease) -> Vec<Grant> = Command::Lease(lease), Outcome::Leased(grants) => grants;
+    lease_message(lease: LeaseMessage) -> Vec<Grant> = Command::LeaseMessage(lease), Outcome::Leased(grants) => grants;
+    list_queues(listed: Listed, after: Option<Box<str>>, descending: bool, limit: usize) -> (Vec<QueueView>, bool) =
+        Command::ListQueues { listed, after, descending, limit }, Outcome::Queues { views, more } => (views, more);
+    list_triggers() -> Vec<TriggerView> = Command::ListTriggers, Outcome::Triggers(views) => views;
+    open_data(open: OpenData) -> DataView = Command::OpenData(open), Outcome::Data(view) => view;
+    pause_queue(queue: Box<str>) -> QueueView = Command::PauseQueue { queue }, Outcome::Queue(view) => *view;
+    purge_queue(queue: Box<str>, target: PurgeTarget) -> u64 =
+        Command::PurgeQueue { queue, target }, Outcome::Purged(count) => count;
+    put_triggers(put: PutTriggers) -> Vec<TriggerView> = Command::PutTriggers(put), Outcome::Triggers(views) => views;
+    resume_queue(queue: Box<str>) -> QueueView = Command::ResumeQueue { queue }, Outcome::Queue(view) => *view;
+    send(send: Send) -> Sent = Command::Send(send), Outcome::Sent(sent) => sent;
+    set_secret(set: SetSecret) -> SecretRow = Command::SetSecret(set), Outcome::Secret(row) => row;
+    settle(settle: Settle) -> (Vec<Stale>, Vec<Sent>) =
+        Command::Settle(settle), Outcome::Settled { stale, sent } => (stale, sent);
+    undo(leases: Vec<LeaseRef>) -> u64 = Command::Undo(leases), Outcome::Undone(count) => count;
+    update_queue(update: UpdateQueue) -> QueueView = Command::UpdateQueue(update), Outcome::Queue(view) => *view;
+}
+
+requests! { [Event]
+    get_subscription(id: Box<str>) -> SubscriptionView =
+        EventCommand::GetSubscription(id), EventOutcome::Subscription(view) => view;
+    list_subscriptions() -> Vec<SubscriptionView> =
+        EventCommand::ListSubscriptions, EventOutcome::Subscriptions(views) => views;
+    locate_event(message: MessageId) -> Box<str> = EventCommand::Locate(message), EventOutcome::Located(topic) => topic;
+    publish_events(publish: Publish) -> Vec<Published> =
+        EventCommand::Publish(publish), EventOutcome::Published(events) => events;
+    put_subscription(put: PutSubscription) -> SubscriptionView =
+        EventCommand::PutSubscription(put), EventOutcome::Subscription(view) => view;
+}
+
+requests! { [Job]
+    blocked_keys(queue: Box<str>, after: Option<Box<str>>, limit: usize) -> Vec<Box<str>> =
+        JobCommand::BlockedKeys(queue, after, limit), JobOutcome::Keys(keys) => keys;
+    commit_jobs(steps: Vec<JobStep>) -> Vec<u64> = JobCommand::Commit(steps), JobOutcome::Committed(counts) => counts;
+    create_job_queue(name: Box<str>, policy: Policy, change: JobQueueChange) -> JobQueueView =
+        JobCommand::CreateQueue(name, policy, change), JobOutcome::Queue(view) => *view;
+    delete_schedule(queue: Box<str>, key: Box<str>) -> () = JobCommand::DeleteSchedule(queue, key), JobOutcome::Done => ();
+    fetch_jobs(queue: Box<str>, fetch: Fetch) -> Vec<JobView> =
+        JobCommand::Fetch(queue, fetch), JobOutcome::Fetched(jobs) => jobs;
+    find_jobs(queue: Box<str>, find: Find) -> (Vec<JobView>, Option<Sequence>) =
+        JobCommand::Find(queue, find), JobOutcome::Found(jobs, next) => (jobs, next);
+    get_job_queue(name: Box<str>) -> JobQueueView = JobCommand::GetQueue(name), JobOutcome::Queue(view) => *view;
+    list_job_queues(after: Option<Box<str>>, limit: usize) -> Vec<JobQueueView> =
+        JobCommand::ListQueues(after, limit), JobOutcome::Queues(views) => views;
+    list_schedules(queue: Option<Box<str>>, after: Option<Box<str>>, limit: usize) -> Vec<Arc<ScheduleRow>> =
+        JobCommand::ListSchedules(queue, after, limit), JobOutcome::Schedules(rows) => rows;
+    publish_job(event: Box<str>, job: NewJob) -> Vec<SentJob> =
+        JobCommand::Publish(event, Box::new(job)), JobOutcome::Sent(sent) => sent;
+    purge_jobs(queue: Box<str>, find: Find) -> (Vec<JobId>, Option<Sequence>) =
+        JobCommand::Purge(queue, find), JobOutcome::Affected(ids, next) => (ids, next);
+    put_schedule(queue: Box<str>, schedule: NewSchedule) -> Arc<ScheduleRow> =
+        JobCommand::PutSchedule(queue, Box::new(schedule)), JobOutcome::Schedules(mut rows) => rows.pop()?;
+    redrive_jobs(queue: Box<str>, redrive: Redrive) -> Vec<Redriven> =
+        JobCommand::Redrive(queue, redrive), JobOutcome::Redriven(results) => results;
+    related_jobs(queue: Box<str>, job: JobId, relation: Relation) -> Vec<(Box<str>, JobId)> =
+        JobCommand::Related(queue, job, relation), JobOutcome::Related(jobs) => jobs;
+    samples(queue: Box<str>, from: Timestamp, to: Timestamp, limit: usize) -> Vec<Arc<Sample>> =
+        JobCommand::Samples(queue, from, to, limit), JobOutcome::Samples(samples) => samples;
+    send_flow(jobs: Vec<FlowJob>) -> Vec<SentJob> = JobCommand::Flow(jobs), JobOutcome::Sent(sent) => sent;
+    send_jobs(queue: Box<str>, jobs: Vec<NewJob>) -> Vec<SentJob> =
+        JobCommand::Send(queue, jobs), JobOutcome::Sent(sent) => sent;
+    settle_jobs(queue: Box<str>, settle: SettleJobs) -> Vec<JobId> =
+        JobCommand::Settle(queue, settle), JobOutcome::Affected(ids, _) => ids;
+    subscribe_queue(queue: Box<str>, event: Box<str>, wanted: bool) -> JobQueueView =
+        JobCommand::Subscribe(queue, event, wanted), JobOutcome::Queue(view) => *view;
+    supervise(supervise: Supervise) -> () = JobCommand::Supervise(supervise), JobOutcome::Done => ();
+    update_job_queue(name: Box<str>, change: JobQueueChange) -> JobQueueView =
+        JobCommand::UpdateQueue(name, change), JobOutcome::Queue(view) => *view;
+    update_jobs(queue: Box<str>, update: UpdateJobs) -> (Vec<JobId>, Vec<SentJob>) =
+        JobCommand::Update(queue, Box::new(update)),
+        JobOutcome::Affected(updated, _) => (updated, Vec::new()), JobOutcome::Sent(inserted) => (Vec::new(), inserted);
+}
+
+requests! { [Worker]
+    abandon_fetches(worker: WorkerId, numbers: Vec<u64>) -> u64 =
+        WorkerCommand::Abandon(worker, numbers), WorkerOutcome::Abandoned(count) => count;
+    list_workers(queue: Option<Box<str>>, after: Option<WorkerId>, limit: usize) -> Vec<WorkerView> =
+        WorkerCommand::List(queue, after, limit), WorkerOutcome::Workers(views) => views;
+    watch(watch: Watch) -> Vec<usize> = WorkerCommand::Watch(watch), WorkerOutcome::Ready(ready) => ready;
+}
+
+requests! { [App]
+    deploy(deploy: Deploy) -> VersionView =
+        AppCommand::Deploy(Box::new(deploy)), AppOutcome::Versions(mut views) => views.pop()?;
+    get_app() -> AppView = AppCommand::Get, AppOutcome::App(view) => *view;
+    get_version(number: u64) -> VersionView =
+        AppCommand::GetVersion(number), AppOutcome::Versions(mut views) => views.pop()?;
+    lease_batch(lease: LeaseBatch) -> (u64, Option<Box<LeasedBatch>>) =
+        AppCommand::Lease(lease), AppOutcome::Leased(version, batch) => (version, batch);
+    list_batches(queue: Option<Box<str>>, limit: usize) -> Vec<BatchView> =
+        AppCommand::ListBatches(queue, limit), AppOutcome::Batches(views) => views;
+    list_versions() -> Vec<VersionView> = AppCommand::ListVersions, AppOutcome::Versions(views) => views;
+    roll_back(number: u64) -> VersionView = AppCommand::Rollback(number), AppOutcome::Versions(mut views) => views.pop()?;
+    set_daily_cap(most: Option<u64>) -> AppView = AppCommand::SetDailyCap(most), AppOutcome::App(view) => *view;
+    settle_batch(settle: SettleBatch) -> BatchView =
+        AppCommand::Settle(Box::new(settle)), AppOutcome::Batches(mut views) => views.pop()?;
+}
+
+requests! { [Alert]
+    configure_alerts(change: AlertChange) -> Arc<AlertSettings> =
+        AlertCommand::Configure(Box::new(change)), AlertOutcome::Settings(settings) => settings;
+    list_alerts(limit: usize) -> Vec<Arc<AlertRow>> = AlertCommand::List(limit), AlertOutcome::Alerts(rows) => rows;
+    test_alert() -> Arc<AlertRow> = AlertCommand::Test, AlertOutcome::Alerts(mut rows) => rows.pop()?;
+}
+
+requests! { [Evidence]
+    health(queue: Box<str>) -> Health = EvidenceCommand::Health(queue), EvidenceOutcome::Health(health) => *health;
+    locate(message: MessageRef) -> (Whereabouts, Health) =
+        EvidenceCommand::Locate(message), EvidenceOutcome::Located(whereabouts, health) => (*whereabouts, *health);
+    overview(query: OverviewQuery) -> Overview = EvidenceCommand::Overview(query), EvidenceOutcome::Overview(page) => page;
+    resolve(rows: Vec<DeliveryRow>, resolution: Resolution) -> u64 =
+        EvidenceCommand::Resolve(rows, resolution), EvidenceOutcome::Resolved(count) => count;
+    trails(rows: Vec<DeliveryRow>) -> Vec<Trail> = EvidenceCommand::Trails(rows), EvidenceOutcome::Trails(trails) => trails;
+}

@@ -1,0 +1,56 @@
+//! The size of a command, as counted against `mailbox_bytes` and `batch_bytes`.
+
+use millpond_rules::app::AppCommand;
+use millpond_rules::command::{Send, Settlement};
+use millpond_rules::job::{JobStep, NewJob};
+use millpond_rules::{Command, EventCommand, JobCommand};
+
+/// The nominal size of a job without its payload, which bounds the number of jobs per round.
+const JOB_BYTES: usize = 512;
+/// The nominal size of a moved or replayed message, which limits a round to a few pages of them.
+const MOVED_BYTES: usize = 1_024;
+
+pub(crate) fn command_bytes(command: &Command) -> usize {
+    let sent = |send: &Send| send.messages.iter().map(|message| message.content.held_bytes()).sum::<usize>();
+    let error = |settlement: &Settlement| settlement.holder.error.as_deref().map_or(0, str::len);
+    match command {
+        Command::App(AppCommand::Deploy(deploy)) => deploy.bundle.len(),
+        Command::AppendUpload(append) => append.data.len(),
+        Command::Event(EventCommand::Publish(publish)) => {
+            publish.events.iter().map(|event| event.content.held_bytes()).sum()
+        }
+        Command::Job(command) => job_command_bytes(command),
+        Command::MoveMessages(moves) => moves.messages.len() * MOVED_BYTES,
+        Command::Revive(revive) => revive.messages.len() * MOVED_BYTES,
+        Command::Once(once) => command_bytes(&once.command),
+        Command::Send(send) => sent(send),
+        Command::Settle(settle) => {
+            settle.sends.iter().map(sent).chain(settle.settlements.iter().map(error)).sum()
+        }
+        _ => 0,
+    }
+}
+
+fn job_command_bytes(command: &JobCommand) -> usize {
+    let text = |text: &Option<Box<str>>| text.as_deref().map_or(0, str::len);
+    let job = |job: &NewJob| JOB_BYTES + text(&job.data);
+    match command {
+        JobCommand::Commit(steps) => steps
+            .iter()
+            .map(|step| match step {
+                JobStep::Send(_, new) => job(new),
+                JobStep::Settle(_, _, target) => JOB_BYTES + text(&target.output),
+                _ => JOB_BYTES,
+            })
+            .sum(),
+        JobCommand::Flow(jobs) => jobs.iter().map(|flow| job(&flow.job)).sum(),
+        JobCommand::Publish(_, new) => job(new),
+        JobCommand::Send(_, jobs) => jobs.iter().map(job).sum(),
+        JobCommand::Settle(_, settle) => {
+            text(&settle.output)
+                + settle.jobs.iter().map(|target| JOB_BYTES + text(&target.output)).sum::<usize>()
+        }
+        JobCommand::Update(_, update) => update.data.as_ref().map_or(0, text),
+        _ => 0,
+    }
+}
