@@ -7,12 +7,13 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, bail};
 use millpond_load::Processes;
-use millpond_rules::command::{
-    CreateQueue, Holder, Idempotency, Lease, LeaseRef, NewMessage, Reading, Require, Send, Settle,
-    SettleAction, Settlement, Start, WaiterId,
+use millpond_rules::command::{Idempotency, WaiterId};
+use millpond_rules::queue::spec::QueueSpec;
+use millpond_rules::queue::{
+    CreateQueue, DataKind, Holder, Lease, LeaseRef, MessageContent, NewMessage, Require, Send, Settle,
+    SettleAction, Settlement,
 };
-use millpond_rules::row::{DataKind, MessageContent};
-use millpond_rules::spec::QueueSpec;
+use millpond_rules::topic::{Reading, Start};
 use millpond_rules::{Command, Outcome};
 use millpond_runtime::{Answer, Engine, EngineSettings};
 use millpond_store::StoreFactory;
@@ -123,7 +124,7 @@ impl Target {
             receipt.delivered();
         }
         let Outcome::Leased(grants) = answer.outcome else { bail!("not leased") };
-        Ok(grants.iter().map(millpond_rules::outcome::Grant::lease).collect())
+        Ok(grants.iter().map(millpond_rules::queue::Grant::lease).collect())
     }
 
     pub(crate) async fn ack(&self, queue: &str, leases: Vec<LeaseRef>) -> anyhow::Result<()> {

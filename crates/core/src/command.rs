@@ -1,6 +1,6 @@
 //! The commands about queues, topics and triggers.
 
-use millpond_rules::command as inner;
+use millpond_rules as inner;
 
 use crate::external::External;
 use crate::id::{Uid, UploadId};
@@ -8,11 +8,13 @@ use crate::row::{DeliveryRow, DeliveryState, DueKey, ReadyKey};
 use crate::time::Timestamp;
 use crate::{boxed, each};
 
-pub use millpond_rules::command::{
-    AppendUpload, BeginUpload, CreateQueue, DeleteQueue, FinishUpload, Idempotency, Lease, LeaseMessage,
-    LeaseRef, Listed, MessageRef, MoveMessages, NewMessage, NewTrigger, OpenData, PinId, PurgeTarget,
-    PutTriggers, Reading, Require, Revive, Send, SetSecret, SettleAction, Start, TriggersOf, Trouble,
-    UpdateQueue, WaiterId,
+pub use millpond_rules::command::{Idempotency, WaiterId};
+pub use millpond_rules::queue::{
+    AppendUpload, BeginUpload, CreateQueue, DeleteQueue, FinishUpload, Lease, LeaseRef, Listed, MessageRef,
+    MoveMessages, NewMessage, OpenData, PinId, PurgeTarget, Require, Revive, Send, SettleAction, UpdateQueue,
+};
+pub use millpond_rules::topic::{
+    LeaseMessage, NewTrigger, PutTriggers, Reading, SetSecret, Start, TriggersOf, Trouble,
 };
 
 /// A request to the core.
@@ -209,7 +211,7 @@ impl Cursor {
     /// Returns a delivery's position in the index of its state.
     #[must_use]
     pub fn of(row: &DeliveryRow) -> Self {
-        inner::Cursor::of(&row.clone().into()).into()
+        inner::queue::Cursor::of(&row.clone().into()).into()
     }
 }
 
@@ -257,7 +259,7 @@ impl From<Command> for inner::Command {
     }
 }
 
-impl From<Browse> for inner::Browse {
+impl From<Browse> for inner::queue::Browse {
     fn from(own: Browse) -> Self {
         Self {
             queue: own.queue,
@@ -272,7 +274,7 @@ impl From<Browse> for inner::Browse {
     }
 }
 
-impl From<Cursor> for inner::Cursor {
+impl From<Cursor> for inner::queue::Cursor {
     fn from(own: Cursor) -> Self {
         match own {
             Cursor::Ready(own) => Self::Ready(own),
@@ -281,34 +283,34 @@ impl From<Cursor> for inner::Cursor {
     }
 }
 
-impl From<inner::Cursor> for Cursor {
-    fn from(own: inner::Cursor) -> Self {
+impl From<inner::queue::Cursor> for Cursor {
+    fn from(own: inner::queue::Cursor) -> Self {
         match own {
-            inner::Cursor::Ready(own) => Self::Ready(own),
-            inner::Cursor::Due(own) => Self::Due(own),
+            inner::queue::Cursor::Ready(own) => Self::Ready(own),
+            inner::queue::Cursor::Due(own) => Self::Due(own),
         }
     }
 }
 
-impl From<Once> for inner::Once {
+impl From<Once> for inner::command::Once {
     fn from(own: Once) -> Self {
         Self { idempotency: own.idempotency, command: boxed(*own.command) }
     }
 }
 
-impl From<Settle> for inner::Settle {
+impl From<Settle> for inner::queue::Settle {
     fn from(own: Settle) -> Self {
         Self { settlements: each(own.settlements), sends: own.sends, require: own.require }
     }
 }
 
-impl From<Settlement> for inner::Settlement {
+impl From<Settlement> for inner::queue::Settlement {
     fn from(own: Settlement) -> Self {
         Self { queue: own.queue, lease: own.lease, action: own.action, holder: own.holder.into() }
     }
 }
 
-impl From<Holder> for inner::Holder {
+impl From<Holder> for inner::queue::Holder {
     fn from(own: Holder) -> Self {
         Self { asked_at: own.asked_at, partition: own.partition, error: None }
     }

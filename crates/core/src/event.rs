@@ -5,7 +5,7 @@ use millpond_rules as inner;
 use crate::boxed;
 use crate::outcome::Rejection;
 
-pub use millpond_rules::event::{
+pub use millpond_rules::topic::event::{
     DeleteSubscription, EventCommand, NewEvent, Publish, Published, PutSubscription, SubscriptionSpec,
     SubscriptionView,
 };

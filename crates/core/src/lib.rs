@@ -49,9 +49,10 @@ pub mod record {
 
 /// The policies of queues and triggers.
 pub mod spec {
-    pub use millpond_rules::spec::{
-        AtLimit, AttemptLimit, Backoff, Counted, Gone, LostLease, Order, QueueSpec, TriggerSpec,
+    pub use millpond_rules::queue::spec::{
+        AtLimit, AttemptLimit, Backoff, Counted, Gone, LostLease, Order, QueueSpec,
     };
+    pub use millpond_rules::topic::TriggerSpec;
 }
 
 /// Points in time.

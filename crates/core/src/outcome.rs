@@ -1,6 +1,6 @@
 //! The results of commands. A rejection is an ordinary outcome.
 
-use millpond_rules::outcome as inner;
+use millpond_rules as inner;
 
 use crate::command::{Cursor, LeaseRef, TriggersOf, WaiterId};
 use crate::id::{LeaseGeneration, MessageId, QueueNumber, Sequence, UploadId};
@@ -8,9 +8,10 @@ use crate::row::{DeadLetter, DeliveryRow, SecretRow};
 use crate::time::Timestamp;
 use crate::{boxed, each};
 
-pub use millpond_rules::outcome::{
-    DataView, DeadLetterProblem, QueueView, Sent, Stale, Tally, TriggerView, Why, WhyStale, etag,
+pub use millpond_rules::queue::{
+    DataView, DeadLetterProblem, QueueView, Sent, Stale, Tally, Why, WhyStale, etag,
 };
+pub use millpond_rules::topic::TriggerView;
 
 /// The result of a command.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -370,8 +371,8 @@ impl From<inner::Outcome> for Outcome {
     }
 }
 
-impl From<inner::Browsed> for Browsed {
-    fn from(own: inner::Browsed) -> Self {
+impl From<inner::queue::Browsed> for Browsed {
+    fn from(own: inner::queue::Browsed) -> Self {
         Self {
             at: own.at,
             deliveries: each(own.deliveries),
@@ -381,8 +382,8 @@ impl From<inner::Browsed> for Browsed {
     }
 }
 
-impl From<inner::Grant> for Grant {
-    fn from(own: inner::Grant) -> Self {
+impl From<inner::queue::Grant> for Grant {
+    fn from(own: inner::queue::Grant) -> Self {
         Self {
             delivery: own.delivery,
             message: own.message,

@@ -1,17 +1,18 @@
 //! The stored rows that outcomes contain.
 
-use millpond_rules::row as inner;
+use millpond_rules as inner;
 
 use crate::boxed;
 use crate::command::LeaseRef;
 use crate::id::{LeaseGeneration, MessageId, QueueNumber, Sequence};
 use crate::time::Timestamp;
 
-pub use millpond_rules::row::{
-    ChunkRow, CountersRow, Data, DataKind, DedupKey, DedupRow, DeliveryState, DueKey, EnvironmentRow, Hold,
-    MessageContent, MessageRow, QueueRow, ReadyKey, Role, RunRow, SecretRow, SegmentRow, TriggerRow,
-    UploadRow,
+pub use millpond_rules::queue::{
+    ChunkRow, CountersRow, Data, DataKind, DeliveryState, DueKey, Hold, MessageContent, MessageRow, QueueRow,
+    ReadyKey, Role, UploadRow,
 };
+pub use millpond_rules::row::{DedupKey, DedupRow, EnvironmentRow};
+pub use millpond_rules::topic::{RunRow, SecretRow, SegmentRow, TriggerRow};
 
 /// The processing record of one message for one queue or group.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -106,8 +107,8 @@ pub enum DeadReason {
     Refused,
 }
 
-impl From<inner::DeliveryRow> for DeliveryRow {
-    fn from(own: inner::DeliveryRow) -> Self {
+impl From<inner::queue::DeliveryRow> for DeliveryRow {
+    fn from(own: inner::queue::DeliveryRow) -> Self {
         Self {
             sequence: own.sequence,
             message: own.message,
@@ -134,15 +135,15 @@ impl From<inner::DeliveryRow> for DeliveryRow {
     }
 }
 
-impl From<DeliveryRow> for inner::DeliveryRow {
+impl From<DeliveryRow> for inner::queue::DeliveryRow {
     fn from(own: DeliveryRow) -> Self {
-        let mut dead_letter: Option<Box<inner::DeadLetter>> = own.dead_letter.map(|own| boxed(*own));
+        let mut dead_letter: Option<Box<inner::queue::DeadLetter>> = own.dead_letter.map(|own| boxed(*own));
         // Only a cancelled message was refused at intake.
         if let Some(dead) = &mut dead_letter
-            && dead.reason == inner::DeadReason::Refused
+            && dead.reason == inner::queue::DeadReason::Refused
             && own.state != DeliveryState::Cancelled
         {
-            dead.reason = inner::DeadReason::Damaged;
+            dead.reason = inner::queue::DeadReason::Damaged;
         }
         Self {
             sequence: own.sequence,
@@ -170,32 +171,32 @@ impl From<DeliveryRow> for inner::DeliveryRow {
     }
 }
 
-impl From<inner::DeadLetter> for DeadLetter {
-    fn from(own: inner::DeadLetter) -> Self {
+impl From<inner::queue::DeadLetter> for DeadLetter {
+    fn from(own: inner::queue::DeadLetter) -> Self {
         Self { at: own.at, reason: own.reason.into(), queue: own.queue }
     }
 }
 
-impl From<DeadLetter> for inner::DeadLetter {
+impl From<DeadLetter> for inner::queue::DeadLetter {
     fn from(own: DeadLetter) -> Self {
         Self { at: own.at, reason: own.reason.into(), queue: own.queue }
     }
 }
 
-impl From<inner::DeadReason> for DeadReason {
-    fn from(own: inner::DeadReason) -> Self {
+impl From<inner::queue::DeadReason> for DeadReason {
+    fn from(own: inner::queue::DeadReason) -> Self {
         match own {
-            inner::DeadReason::AttemptsSpent => Self::AttemptsSpent,
-            inner::DeadReason::LeasesLost => Self::LeasesLost,
-            inner::DeadReason::Cancelled => Self::Cancelled,
-            inner::DeadReason::Deduplicated => Self::Deduplicated,
-            inner::DeadReason::QueueDeleted => Self::QueueDeleted,
-            inner::DeadReason::Refused | inner::DeadReason::Damaged => Self::Refused,
+            inner::queue::DeadReason::AttemptsSpent => Self::AttemptsSpent,
+            inner::queue::DeadReason::LeasesLost => Self::LeasesLost,
+            inner::queue::DeadReason::Cancelled => Self::Cancelled,
+            inner::queue::DeadReason::Deduplicated => Self::Deduplicated,
+            inner::queue::DeadReason::QueueDeleted => Self::QueueDeleted,
+            inner::queue::DeadReason::Refused | inner::queue::DeadReason::Damaged => Self::Refused,
         }
     }
 }
 
-impl From<DeadReason> for inner::DeadReason {
+impl From<DeadReason> for inner::queue::DeadReason {
     fn from(own: DeadReason) -> Self {
         match own {
             DeadReason::AttemptsSpent => Self::AttemptsSpent,

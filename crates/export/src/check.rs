@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 
 use millpond_rules::id::{MessageId, QueueNumber, Sequence};
 use millpond_rules::job::{JobEntry, JobId, JobValue};
+use millpond_rules::queue::{CountersRow, DeliveryRow, MessageRow, QueueRow, Role};
 use millpond_rules::record::Record;
-use millpond_rules::row::{CountersRow, DeliveryRow, MessageRow, QueueRow, Role};
 use millpond_store::{Snapshots, StoreError, StoreErrorKind, StoredRow};
 
 use crate::MoveProgress;

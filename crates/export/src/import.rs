@@ -18,9 +18,11 @@ use std::io::{BufRead, Read as _};
 
 use millpond_api::name::EnvironmentName;
 use millpond_rules::id::{CommitSequence, Incarnation, LeaseGeneration, Sequence};
+use millpond_rules::queue::DueKey;
 use millpond_rules::remembered::{Remembered, SentIds};
-use millpond_rules::row::{DedupKey, DedupRow, DueKey, EnvironmentRow, SecretRow};
+use millpond_rules::row::{DedupKey, DedupRow, EnvironmentRow};
 use millpond_rules::time::Timestamp;
+use millpond_rules::topic::SecretRow;
 use millpond_rules::{ChangeSet, DeliveryChange, LowWater, RowKey, Scan};
 use millpond_store::{
     Opened, Resolution, RowCounts, RowKind, Store, StoreErrorKind, StoreFactory, StoredRow,

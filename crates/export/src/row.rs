@@ -4,12 +4,13 @@
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use millpond_rules::id::{LeaseGeneration, LogNumber, QueueNumber, Sequence, Uid};
-use millpond_rules::remembered::{Remembered, SentIds};
-use millpond_rules::row::{
-    ChunkRow, CountersRow, Data, DeadLetter, DedupKey, DedupRow, DeliveryRow, MessageContent, MessageRow,
-    QueueRow, RunRow, SecretRow, SegmentRow, TriggerRow, UploadRow,
+use millpond_rules::queue::{
+    ChunkRow, CountersRow, Data, DeadLetter, DeliveryRow, MessageContent, MessageRow, QueueRow, UploadRow,
 };
+use millpond_rules::remembered::{Remembered, SentIds};
+use millpond_rules::row::{DedupKey, DedupRow};
 use millpond_rules::time::Timestamp;
+use millpond_rules::topic::{RunRow, SecretRow, SegmentRow, TriggerRow};
 use millpond_store::persisted::{
     LIVE_BYTES, answer_from_text, answer_to_text, data_kind_code, data_kind_of, dead_reason_code,
     dead_reason_of, hold_code, hold_of, live_from_bytes, live_to_bytes, queue_spec_from_text,

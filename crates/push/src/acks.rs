@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use millpond_rules::command::LeaseRef;
+use millpond_rules::queue::LeaseRef;
 use tokio::sync::Notify;
 use tokio::time::Instant;
 

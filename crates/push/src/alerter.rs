@@ -8,7 +8,7 @@ use std::time::Duration;
 use hyper::header::{CONTENT_TYPE, HeaderMap, HeaderValue};
 use millpond_api::time;
 use millpond_rules::alert::{ATTEMPT_LEASE, AlertCommand, AlertDispatch, AlertRow, Recipient};
-use millpond_rules::command::SetSecret;
+use millpond_rules::topic::SetSecret;
 use millpond_rules::{Command, Outcome};
 use millpond_runtime::Engine;
 use serde_json::json;

@@ -7,11 +7,10 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
-use millpond_rules::command::{Holder, Require, Settle, SettleAction, Settlement, Trouble};
 use millpond_rules::limits::TRIGGER_WAIT_MAX;
-use millpond_rules::outcome::Grant;
-use millpond_rules::row::MessageContent;
+use millpond_rules::queue::{Grant, Holder, MessageContent, Require, Settle, SettleAction, Settlement};
 use millpond_rules::time::Timestamp;
+use millpond_rules::topic::Trouble;
 use millpond_rules::{Command, Outcome};
 use millpond_runtime::Receipt;
 use tokio::sync::oneshot;

@@ -3,9 +3,7 @@
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use millpond_rules::command::Reading;
-use millpond_rules::outcome::TriggerView;
-use millpond_rules::row::TriggerRow;
+use millpond_rules::topic::{Reading, TriggerRow, TriggerView};
 use tokio::sync::{Notify, Semaphore, watch};
 use tokio::task::JoinHandle;
 

@@ -12,8 +12,8 @@ use hyper::header::{CONTENT_TYPE, HeaderMap, HeaderName, HeaderValue};
 use millpond_api::vercel::handle::{ReceiptHandle, push_tag};
 use millpond_api::vercel::{self, EVENT_TYPE};
 use millpond_api::{DataKind, Event, time};
-use millpond_rules::outcome::Grant;
-use millpond_rules::row::{self, Data, MessageContent};
+use millpond_rules::queue::{Data, Grant, MessageContent};
+use millpond_rules::row;
 use millpond_rules::time::Timestamp;
 
 /// The largest inline payload, in bytes. Larger ones are pushed by reference.

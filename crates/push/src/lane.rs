@@ -4,12 +4,14 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use millpond_rules::command::{CreateQueue, Lease, Start, WaiterId};
+use millpond_rules::command::WaiterId;
 use millpond_rules::limits::WAIT_MAX;
-use millpond_rules::outcome::{Grant, Rejection};
+use millpond_rules::outcome::Rejection;
+use millpond_rules::queue::spec::QueueSpec;
+use millpond_rules::queue::{CreateQueue, Grant, Lease};
 use millpond_rules::requests::{self, Request};
-use millpond_rules::spec::QueueSpec;
 use millpond_rules::time::Timestamp;
+use millpond_rules::topic::Start;
 use millpond_rules::{Command, Outcome};
 use millpond_runtime::{Answer, EngineError};
 use tokio::sync::OwnedSemaphorePermit;

@@ -11,10 +11,11 @@ use std::collections::HashMap;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-use millpond_rules::command::{LeaseRef, Listed, SetSecret};
+use millpond_rules::queue::{LeaseRef, Listed};
+use millpond_rules::topic::SetSecret;
 
 use millpond_rules::id::Uid;
-use millpond_rules::row::TriggerRow;
+use millpond_rules::topic::TriggerRow;
 use millpond_rules::{Command, Outcome};
 use millpond_runtime::{Engine, EngineError, PushNotice};
 use tokio::sync::{mpsc, watch};

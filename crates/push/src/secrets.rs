@@ -1,7 +1,7 @@
 //! Selects the signing secrets that are valid for an environment at a given time.
 
-use millpond_rules::row::SecretRow;
 use millpond_rules::time::Timestamp;
+use millpond_rules::topic::SecretRow;
 
 use crate::signature::Secret;
 

@@ -7,14 +7,16 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use criterion::{Criterion, Throughput, criterion_group, criterion_main};
-use millpond_rules::command::{
-    CreateQueue, Holder, Lease, LeaseRef, NewMessage, Reading, Require, Send, Settle, SettleAction,
-    Settlement, WaiterId,
-};
+use millpond_rules::command::WaiterId;
 use millpond_rules::id::CommitSequence;
-use millpond_rules::row::{DataKind, EnvironmentRow, MessageContent};
-use millpond_rules::spec::QueueSpec;
+use millpond_rules::queue::spec::QueueSpec;
+use millpond_rules::queue::{
+    CreateQueue, DataKind, Holder, Lease, LeaseRef, MessageContent, NewMessage, Require, Send, Settle,
+    SettleAction, Settlement,
+};
+use millpond_rules::row::EnvironmentRow;
 use millpond_rules::time::Timestamp;
+use millpond_rules::topic::Reading;
 use millpond_rules::{Command, Core, CoreSettings, OpenState, Outcome, Stamp};
 
 const ROUND: u64 = 256;
@@ -33,7 +35,7 @@ impl Bench {
             segments: Vec::new(),
             runs: Vec::new(),
             triggers: Vec::new(),
-            secret: millpond_rules::row::SecretRow::default(),
+            secret: millpond_rules::topic::SecretRow::default(),
             low_water: Vec::new(),
             restored: false,
             now: Timestamp::from_millis(1_700_000_000_000),
@@ -70,7 +72,7 @@ impl Bench {
         let mut leases = Vec::new();
         for _ in 0..ROUND {
             if let Outcome::Leased(grants) = self.apply(lease) {
-                leases.extend(grants.iter().map(millpond_rules::outcome::Grant::lease));
+                leases.extend(grants.iter().map(millpond_rules::queue::Grant::lease));
             }
         }
         self.finish();

@@ -3,6 +3,11 @@
 //! The core decides when to raise an alert and when to try each delivery. The caller that receives the
 //! [`AlertDispatch`] sends it. These types are non-exhaustive: start from `default()`. Rows are stored as JSON.
 
+pub(crate) mod dispatch;
+pub(crate) mod outbox;
+pub(crate) mod rules;
+pub(crate) mod state;
+
 use std::sync::Arc;
 use std::time::Duration;
 

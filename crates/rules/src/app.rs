@@ -5,7 +5,13 @@
 
 mod batch;
 mod command;
+pub(crate) mod deploy;
+pub(crate) mod dispatch;
+pub(crate) mod lease;
 pub mod limits;
+pub(crate) mod settle;
+pub(crate) mod state;
+pub(crate) mod status;
 mod version;
 
 pub use batch::{BatchMessage, BatchOutcome, BatchRow, BatchView, LeasedBatch};

@@ -1,57 +1,23 @@
-//! Dispatches each command to its module in `apply/`.
+//! Dispatches each command to the module of its subject.
 //!
 //! A command either applies in full, or changes nothing and reports the rows it needs. Validation comes
 //! first, in the order that each module documents; the changes that follow cannot fail. Due work on the
 //! source queue may be processed before validation, since it would have happened without the command.
 
-mod alerts;
-mod app;
-mod append_upload;
-mod begin_upload;
-mod browse;
-mod cancel_upload;
-mod claim;
-mod create_queue;
-mod delete_message;
-mod delete_queue;
-mod finish_upload;
-mod get_message;
-mod idempotency;
-mod jobs;
-mod lease;
-mod lease_group;
-mod lease_message;
-mod list_queues;
-mod move_messages;
-mod open_data;
-mod pause_queue;
-mod publish;
-mod purge_queue;
-mod quarantine;
-mod retire;
-mod retry;
-mod revive;
-mod route;
-mod send;
-mod settle;
+pub(crate) mod idempotency;
 mod space;
-mod subscriptions;
-mod take_external;
+pub(crate) mod take_external;
 mod tasks;
 mod tick;
-mod triggers;
-mod undo;
-mod update_queue;
-mod view;
 
 use crate::apply::idempotency::call_key;
-pub(crate) use crate::apply::retire::Retirement;
 use crate::change::RowKey;
-use crate::command::{Command, Send, WaiterId};
-use crate::event::EventCommand;
+use crate::command::{Command, WaiterId};
 use crate::outcome::{Outcome, Rejection};
+use crate::queue::Send;
 use crate::stamp::Stamp;
 use crate::state::Core;
+use crate::topic::event::EventCommand;
 
 /// The uncached rows that a command needs. Nothing was changed. It can be applied again after [`Core::absorb_rows`].
 #[derive(Clone, PartialEq, Eq, Debug)]

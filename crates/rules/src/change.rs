@@ -3,12 +3,13 @@
 use crate::external::ExternalId;
 use crate::id::{CommitSequence, LeaseGeneration, LogNumber, QueueNumber, Sequence};
 use crate::job::{JobEntry, JobRange};
-use crate::record::{Record, RecordKey};
-use crate::row::{
-    ChunkRow, CountersRow, DedupKey, DedupRow, DeliveryRow, DeliveryState, DueKey, EnvironmentRow,
-    MessageRow, QueueRow, ReadyKey, RunRow, SecretRow, SegmentRow, TriggerRow, UploadRow,
+use crate::queue::{
+    ChunkRow, CountersRow, DeliveryRow, DeliveryState, DueKey, MessageRow, QueueRow, ReadyKey, UploadRow,
 };
+use crate::record::{Record, RecordKey};
+use crate::row::{DedupKey, DedupRow, EnvironmentRow};
 use crate::time::Timestamp;
+use crate::topic::{RunRow, SecretRow, SegmentRow, TriggerRow};
 
 /// All changes of one commit, at most one per row. Each list is in the order in which its rows were first
 /// touched, which has no other significance.

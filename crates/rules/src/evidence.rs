@@ -3,6 +3,11 @@
 //! It is recorded by an environment that keeps statistics. These types are non-exhaustive and stored as JSON.
 
 mod command;
+pub(crate) mod dispatch;
+pub(crate) mod health;
+pub(crate) mod histories;
+pub(crate) mod job_history;
+pub(crate) mod losses;
 
 use std::time::Duration;
 

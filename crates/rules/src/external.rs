@@ -8,9 +8,9 @@ use std::fmt;
 use std::time::Duration;
 
 use crate::change::LeaseKey;
-use crate::command::{LeaseRef, MessageRef, NewMessage};
 use crate::id::{MessageId, Sequence};
 use crate::job::ExternalJob;
+use crate::queue::{LeaseRef, MessageRef, NewMessage};
 use crate::time::Timestamp;
 
 /// A command's number in the intake, by which it is marked as applied. It is never reused.
@@ -46,7 +46,7 @@ pub enum ExternalCommand {
         /// The lease.
         lease: LeaseRef,
         /// The duration from when the command is applied, within the limits of
-        /// [`SettleAction::Extend`](crate::command::SettleAction::Extend).
+        /// [`SettleAction::Extend`](crate::queue::SettleAction::Extend).
         by: Duration,
     },
     /// Cancels a message, leased or not. It has no effect if the message is finished or an open transaction
@@ -55,7 +55,7 @@ pub enum ExternalCommand {
     /// A job command, and the lease that writing it claimed.
     Job(Box<ExternalJob>, Option<LeaseKey>),
     /// Allows the leases of a queue or group to be settled from SQL, by setting
-    /// [`QueueRow::settled_by_sql`](crate::row::QueueRow::settled_by_sql).
+    /// [`QueueRow::settled_by_sql`](crate::queue::QueueRow::settled_by_sql).
     AllowSettle {
         /// The name of the queue or group.
         queue: Box<str>,

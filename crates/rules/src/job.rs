@@ -6,20 +6,44 @@
 //!
 //! The structs are non-exhaustive: start from `default()`, then set the public fields.
 
+pub(crate) mod cancel_all;
+pub(crate) mod check;
 mod command;
+pub(crate) mod commit;
+pub(crate) mod dead_letters;
+pub(crate) mod dispatch;
+pub(crate) mod due;
 mod edit;
 mod entry;
+pub(crate) mod entry_cache;
+pub(crate) mod fetch;
+pub(crate) mod find;
+pub(crate) mod flow;
 mod id;
+pub(crate) mod index;
+pub(crate) mod intake;
 pub mod limits;
+pub(crate) mod notify;
 mod outcome;
+pub(crate) mod queues;
+pub(crate) mod redrive;
 mod row;
+pub(crate) mod schedule;
+pub(crate) mod send;
+pub(crate) mod serve;
 mod settings;
+pub(crate) mod settle;
+pub(crate) mod state;
 pub mod statistics;
+pub(crate) mod steps;
+pub(crate) mod take_edit;
+pub(crate) mod transaction;
+pub(crate) mod update;
+pub mod worker;
 
 pub use command::{
     ExternalJob, Fetch, Find, FlowJob, GroupLimit, JobAction, JobCommand, JobQueueChange, JobStep, JobTarget,
-    Matching, NewJob, NewSchedule, Redrive, Relation, Selection, SettleJobs, StartTime, Supervise,
-    UpdateJobs,
+    Matching, NewJob, Redrive, Relation, Selection, SettleJobs, StartTime, Supervise, UpdateJobs,
 };
 pub use edit::{EditAction, JobEdit, SkippedEdit};
 pub use entry::{JobEntry, JobKey, JobRange, JobRef, JobValue};
@@ -28,7 +52,6 @@ pub use millpond_recurrence::Kind as ScheduleKind;
 pub use outcome::{
     JobCounts, JobOutcome, JobQueueView, JobView, JobWhy, Redriven, Refusal, RefusalReason, SentJob,
 };
-pub use row::{
-    EventTimes, JobQueueRow, JobRow, JobState, ScheduleRow, SkipReason, Skipped, Source, Successor,
-};
+pub use row::{EventTimes, JobQueueRow, JobRow, JobState, Source, Successor};
+pub use schedule::{NewSchedule, ScheduleRow, SkipReason, Skipped};
 pub use settings::{JobGroup, JobOptions, JobSettings, Policy, Span};

@@ -10,7 +10,7 @@
 //! - counters match a full scan of the rows;
 //! - a delivery's `lease_generation` only increases;
 //! - no lease is granted beyond a queue's limits (asserted at grant time, as lowering a limit revokes none);
-//! - every chunk belongs to a message or is tracked by an upload row (`state/uploads.rs`).
+//! - every chunk belongs to a message or is tracked by an upload row (`queue/upload/state.rs`).
 
 #![warn(missing_docs)]
 #![cfg_attr(not(test), warn(clippy::unwrap_used, clippy::panic, clippy::indexing_slicing))]
@@ -20,7 +20,6 @@ pub mod app;
 mod apply;
 pub mod change;
 pub mod command;
-pub mod event;
 pub mod evidence;
 pub mod external;
 pub mod id;
@@ -29,30 +28,32 @@ mod jump;
 pub mod limits;
 pub mod outcome;
 pub mod planted;
+pub mod queue;
 pub mod record;
 mod recount;
 pub mod remembered;
 pub mod requests;
 pub mod row;
-pub mod spec;
 mod stamp;
+pub mod topic;
 pub use stamp::mix;
 mod state;
 pub mod time;
-pub mod worker;
 
+pub use crate::topic::event::{EventCommand, EventOutcome};
 pub use apply::Needs;
 pub use change::{
     ChangeSet, ChunkRange, Claim, DeliveryChange, LeaseKey, LowWater, MessageCopy, Page, ProgressKey, RowKey,
     Rows, Scan, StoredOrder,
 };
 pub use command::Command;
-pub use event::{EventCommand, EventOutcome};
 pub use external::{External, ExternalCommand, ExternalId};
 pub use job::{JobCommand, JobOutcome};
 pub use jump::ClockJump;
 pub use limits::CoreSettings;
 pub use outcome::{Effect, Outcome, Rejection};
 pub use stamp::Stamp;
-pub use state::{Core, OpenState, QueueReading, ScanTicket, Violation, WantedScan};
-pub use state::{Details, JobQueueReading, ScheduleReading};
+pub use state::{
+    Core, Details, JobQueueReading, OpenState, QueueReading, ScanTicket, ScheduleReading, Violation,
+    WantedScan,
+};

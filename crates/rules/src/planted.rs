@@ -28,7 +28,7 @@ mod faults {
     use std::cell::{Cell, RefCell};
 
     use crate::id::{QueueNumber, Sequence};
-    use crate::row::{DeliveryRow, DeliveryState};
+    use crate::queue::{DeliveryRow, DeliveryState};
     use crate::state::Core;
 
     thread_local! {

@@ -6,12 +6,12 @@ use std::sync::Arc;
 
 use crate::alert::{AlertRow, AlertSettings};
 use crate::app::{AppRow, BatchRow, VersionRow};
-use crate::event::SubscriptionSpec;
 use crate::evidence::EvidenceRow;
 use crate::id::{QueueNumber, Sequence, Uid};
+use crate::job::worker::{FetchKey, FetchRow};
 use crate::job::{JobEntry, JobKey, JobQueueRow, ScheduleRow, Span};
 use crate::time::Timestamp;
-use crate::worker::{FetchKey, FetchRow};
+use crate::topic::event::SubscriptionSpec;
 
 /// A stored record. This is a storage type: later versions add variants.
 #[derive(Clone, PartialEq, Eq, Debug)]

@@ -1,6 +1,6 @@
 //! Recounts a queue from its stored deliveries, to verify its counters.
 
-use crate::row::{CountersRow, DeliveryRow, DeliveryState, QueueRow};
+use crate::queue::{CountersRow, DeliveryRow, DeliveryState, QueueRow};
 
 impl QueueRow {
     /// Returns whether a stored delivery was purged or its queue deleted. It is not counted, and only awaits removal.

@@ -2,12 +2,13 @@
 //!
 //! The expiry sweep decodes each record in full, so an undecodable record stops its environment.
 
-use crate::command::{Command, LeaseRef};
-use crate::event::{EventOutcome, SubscriptionView};
+use crate::command::Command;
 use crate::id::{MessageId, Sequence};
-use crate::outcome::{Outcome, QueueView, Sent, Stale, Tally, WhyStale};
+use crate::outcome::Outcome;
+use crate::queue::{LeaseRef, QueueView, Sent, Stale, Tally, WhyStale};
 use crate::stamp::nonce;
 use crate::time::Timestamp;
+use crate::topic::event::{EventOutcome, SubscriptionView};
 
 /// The original outcome for an idempotency key. It is persisted, so a new variant needs support in the stores.
 #[derive(Clone, PartialEq, Eq, Debug)]

@@ -7,28 +7,29 @@ use crate::alert::{AlertChange, AlertCommand, AlertOutcome, AlertRow, AlertSetti
 use crate::app::{
     AppCommand, AppOutcome, AppView, BatchView, Deploy, LeaseBatch, LeasedBatch, SettleBatch, VersionView,
 };
-use crate::command::{
-    AppendUpload, BeginUpload, Browse, Command, CreateQueue, DeleteQueue, FinishUpload, Idempotency, Lease,
-    LeaseMessage, LeaseRef, Listed, MessageRef, Once, OpenData, PurgeTarget, PutTriggers, Send, SetSecret,
-    Settle, TriggersOf, UpdateQueue,
-};
-use crate::event::{
-    DeleteSubscription, EventCommand, EventOutcome, Publish, Published, PutSubscription, SubscriptionView,
-};
+use crate::command::{Command, Idempotency, Once};
 use crate::evidence::{
     EvidenceCommand, EvidenceOutcome, Health, Overview, OverviewQuery, Resolution, Trail, Whereabouts,
 };
 use crate::id::{MessageId, Sequence, UploadId};
 use crate::job::statistics::Sample;
+use crate::job::worker::{Watch, WorkerCommand, WorkerId, WorkerOutcome, WorkerView};
 use crate::job::{
     Fetch, Find, FlowJob, JobCommand, JobId, JobOutcome, JobQueueChange, JobQueueView, JobStep, JobView,
     NewJob, NewSchedule, Policy, Redrive, Redriven, Relation, ScheduleRow, SentJob, SettleJobs, Supervise,
     UpdateJobs,
 };
-use crate::outcome::{Browsed, DataView, Grant, Outcome, QueueView, Sent, Stale, TriggerView};
-use crate::row::{DeliveryRow, SecretRow};
+use crate::outcome::Outcome;
+use crate::queue::{
+    AppendUpload, BeginUpload, Browse, Browsed, CreateQueue, DataView, DeleteQueue, DeliveryRow,
+    FinishUpload, Grant, Lease, LeaseRef, Listed, MessageRef, OpenData, PurgeTarget, QueueView, Send, Sent,
+    Settle, Stale, UpdateQueue,
+};
 use crate::time::Timestamp;
-use crate::worker::{Watch, WorkerCommand, WorkerId, WorkerOutcome, WorkerView};
+use crate::topic::event::{
+    DeleteSubscription, EventCommand, EventOutcome, Publish, Published, PutSubscription, SubscriptionView,
+};
+use crate::topic::{LeaseMessage, PutTriggers, SecretRow, SetSecret, TriggerView, TriggersOf};
 
 /// Takes a response from the outcome of a command that succeeded. Returns `None` for another command's outcome.
 pub type Reader<T> = fn(Outcome) -> Option<T>;

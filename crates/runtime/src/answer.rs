@@ -2,9 +2,8 @@
 
 use std::sync::Arc;
 
-use millpond_rules::outcome::Grant;
+use millpond_rules::queue::{Grant, MessageContent};
 use millpond_rules::requests::Reader;
-use millpond_rules::row::MessageContent;
 use millpond_rules::{Outcome, Rejection};
 
 use crate::{EngineError, Pin, Receipt};

@@ -15,11 +15,12 @@
 
 use std::collections::{BTreeSet, VecDeque};
 
-use millpond_rules::command::{Browse, Cursor, Idempotency, MoveMessages, Once, Revive, WaiterId};
+use millpond_rules::command::{Idempotency, Once, WaiterId};
 use millpond_rules::id::MessageId;
 use millpond_rules::limits::{BROWSE_MESSAGES_MAX, MOVE_MESSAGES_MAX};
-use millpond_rules::outcome::{Browsed, Tally};
-use millpond_rules::row::{DeliveryRow, DeliveryState};
+use millpond_rules::queue::{
+    Browse, Browsed, Cursor, DeliveryRow, DeliveryState, MoveMessages, Revive, Tally,
+};
 use millpond_rules::time::Timestamp;
 use millpond_rules::{Command, Outcome, Rejection};
 

@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use millpond_rules::MessageCopy;
 use millpond_rules::id::{CommitSequence, Sequence};
-use millpond_rules::row::MessageContent;
+use millpond_rules::queue::MessageContent;
 use millpond_store::checksum::damaged_content;
 
 #[derive(Debug, Default)]
@@ -110,7 +110,7 @@ impl Contents {
 
 #[cfg(test)]
 mod tests {
-    use millpond_rules::row::DataKind;
+    use millpond_rules::queue::DataKind;
 
     use super::*;
 

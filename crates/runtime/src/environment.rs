@@ -24,8 +24,8 @@ use std::time::Duration;
 use millpond_rules::alert::AlertDispatch;
 use millpond_rules::command::WaiterId;
 use millpond_rules::id::{CommitSequence, Sequence};
+use millpond_rules::queue::MessageContent;
 use millpond_rules::record::Record;
-use millpond_rules::row::MessageContent;
 use millpond_rules::time::Timestamp;
 use millpond_rules::{
     ChangeSet, ClockJump, Command, Core, CoreSettings, OpenState, Page, QueueReading, RowKey, Scan,

@@ -4,8 +4,8 @@
 use std::sync::Arc;
 
 use millpond_rules::Command;
-use millpond_rules::command::{LeaseRef, PinId};
 use millpond_rules::id::{MessageId, UploadId};
+use millpond_rules::queue::{LeaseRef, PinId};
 use tokio::sync::oneshot;
 
 use crate::EngineError;

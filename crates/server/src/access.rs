@@ -12,6 +12,7 @@
 mod audit;
 mod caller;
 mod failures;
+pub(crate) mod guard;
 mod jwks;
 mod keys;
 mod oidc;
@@ -32,9 +33,9 @@ use quick_cache::sync::Cache;
 use sha2::{Digest as _, Sha256};
 
 use crate::app::App;
-use crate::client::Client;
 use crate::error::ApiError;
-use crate::extract::Environment;
+use crate::http::client::Client;
+use crate::http::extract::Environment;
 pub use audit::AUDIT_TARGET;
 pub(crate) use audit::Audit;
 pub(crate) use caller::{CALLER, Caller, Kind, caller};

@@ -11,24 +11,24 @@ use millpond_runtime::Engine;
 use millpond_store::Servers;
 
 use crate::access::AccessControl;
+use crate::access::guard::AllowedHosts;
 use crate::backups::{BackupRetention, Backups};
-use crate::bodies::Bodies;
-use crate::connections::Connections;
-use crate::envelope;
 use crate::error::ApiError;
-use crate::extract::Environment;
-use crate::front::Front;
-use crate::guard::AllowedHosts;
-use crate::handlers::jobs::search::listings::Listings;
+use crate::http::bodies::Bodies;
+use crate::http::connections::Connections;
+use crate::http::envelope;
+use crate::http::extract::Environment;
+use crate::http::reads::Reads;
+use crate::http::responses::ResponseBudget;
 use crate::metrics::Metrics;
 use crate::peers::Peers;
+use crate::peers::front::Front;
 use crate::pushes::Pushes;
-use crate::reads::Reads;
 use crate::request::Observer;
-use crate::responses::ResponseBudget;
+use crate::routes::handlers::jobs::search::listings::Listings;
+use crate::routes::vercel::Regions;
 use crate::runtime_cache::RuntimeCache;
 use crate::shutdown::ShutdownWatch;
-use crate::vercel::Regions;
 
 /// The state that all handlers share.
 pub struct App {

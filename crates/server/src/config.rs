@@ -16,7 +16,7 @@ use millpond_rules::limits::CHUNK_BYTES;
 use millpond_runtime::EngineSettings;
 
 pub use crate::backups::BackupRetention;
-use crate::connections::{CONNECTIONS, CONNECTIONS_MAX};
+use crate::http::connections::{CONNECTIONS, CONNECTIONS_MAX};
 use crate::metrics::{METRICS_QUEUES, METRICS_QUEUES_MAX};
 use crate::runtime_cache::{RUNTIME_CACHE_BYTES_MAX, RUNTIME_CACHE_BYTES_MIN};
 pub(crate) use access::read_text;

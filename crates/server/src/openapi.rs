@@ -17,7 +17,7 @@ use serde_json::{Map, Value, json};
 
 pub(crate) use entry::{Entry, JSON};
 
-use crate::operations::OPERATIONS;
+use crate::routes::operations::OPERATIONS;
 
 /// Returns the document as it is served and committed: JSON with a trailing newline.
 pub fn text() -> &'static str {
@@ -96,7 +96,7 @@ mod tests {
     use millpond_api::ErrorCode;
 
     use super::*;
-    use crate::router::ROUTER;
+    use crate::routes::router::ROUTER;
 
     #[test]
     fn every_route_is_documented() {

@@ -6,6 +6,8 @@
 //! - a request is sent again only if no connection was made, so it never takes effect twice.
 
 mod forwarder;
+pub(crate) mod front;
+pub(crate) mod relayed;
 mod transport;
 
 use std::sync::Arc;
@@ -19,11 +21,11 @@ use millpond_store::{Owner, Servers, Standing};
 use tokio::time::{Instant, sleep};
 
 use crate::app::App;
-use crate::envelope;
 use crate::error::ApiError;
-use crate::extract::Target;
+use crate::http::envelope;
+use crate::http::extract::Target;
 use crate::request::Observer;
-use crate::router::ROUTER;
+use crate::routes::router::ROUTER;
 use crate::shutdown::ShutdownWatch;
 use forwarder::{Failure, Forwarder};
 pub use transport::{ByteStream, Dialer, Transport};

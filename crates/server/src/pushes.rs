@@ -9,10 +9,10 @@ use millpond_api::Fault;
 use millpond_push::record::{Ended, Record, Statistics};
 use millpond_push::token::{Claims, TokenError};
 use millpond_push::{Pusher, Target};
-use millpond_rules::command::LeaseRef;
 use millpond_rules::id::{MessageId, Uid};
-use millpond_rules::row::TriggerRow;
+use millpond_rules::queue::LeaseRef;
 use millpond_rules::time::Timestamp;
+use millpond_rules::topic::TriggerRow;
 
 pub use millpond_api::push::PushOutcome;
 

@@ -16,7 +16,7 @@ use tokio::time::Instant;
 use tracing::Span;
 
 use crate::metrics::{Ending, HttpMetrics};
-use crate::router::Label;
+use crate::routes::router::Label;
 
 /// The header that carries the request id.
 pub(crate) const REQUEST_ID: HeaderName = HeaderName::from_static("millpond-request-id");

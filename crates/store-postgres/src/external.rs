@@ -16,12 +16,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use millpond_rules::LeaseKey;
-use millpond_rules::command::{LeaseRef, MessageRef, NewMessage};
 use millpond_rules::external::{
     External, ExternalAction, ExternalCommand, ExternalId, ExternalSend, ExternalSettle,
 };
 use millpond_rules::id::{LeaseGeneration, MessageId, Sequence};
-use millpond_rules::row::MessageContent;
+use millpond_rules::queue::{LeaseRef, MessageContent, MessageRef, NewMessage};
 use millpond_store::StoreError;
 use millpond_store::persisted::{data_kind_of, external_job_from_json};
 use tokio_postgres::Row;

@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use futures_util::future::{join, join_all, join3};
 use millpond_rules::id::{CommitSequence, Sequence};
-use millpond_rules::row::MessageContent;
+use millpond_rules::queue::MessageContent;
 use millpond_rules::{Claim, LeaseKey, Page, RowKey, Rows, Scan};
 use millpond_store::checksum::{damaged_chunk, damaged_content};
 use millpond_store::{ExternalPage, StoreError, StoreErrorKind, StoreReader};

@@ -2,12 +2,13 @@
 //! integers are stored as signed ones with the same bits.
 
 use millpond_rules::id::{Incarnation, LeaseGeneration, LogNumber, QueueNumber, Sequence, Uid};
-use millpond_rules::remembered::{Remembered, SentIds};
-use millpond_rules::row::{
-    CountersRow, DeadLetter, DedupKey, DedupRow, DeliveryRow, DeliveryState, EnvironmentRow, MessageContent,
-    QueueRow, ReadyKey, RunRow, SecretRow, SegmentRow, TriggerRow, UploadRow,
+use millpond_rules::queue::{
+    CountersRow, DeadLetter, DeliveryRow, DeliveryState, MessageContent, QueueRow, ReadyKey, UploadRow,
 };
+use millpond_rules::remembered::{Remembered, SentIds};
+use millpond_rules::row::{DedupKey, DedupRow, EnvironmentRow};
 use millpond_rules::time::Timestamp;
+use millpond_rules::topic::{RunRow, SecretRow, SegmentRow, TriggerRow};
 use millpond_rules::{LowWater, StoredOrder};
 use millpond_store::checksum::{MessageColumns, intact_chunk};
 use millpond_store::persisted::{

@@ -1,7 +1,7 @@
 //! Index scans with keyset pagination by row comparison. A scan reads one extra row to detect the end
 //! exactly.
 
-use millpond_rules::row::DueKey;
+use millpond_rules::queue::DueKey;
 use millpond_rules::{Page, Scan};
 use millpond_store::StoreError;
 use millpond_store::persisted::state_code;

@@ -4,7 +4,7 @@
 use std::sync::Arc;
 
 use millpond_rules::id::{CommitSequence, Sequence};
-use millpond_rules::row::MessageContent;
+use millpond_rules::queue::MessageContent;
 use millpond_rules::{Claim, Page, RowKey, Rows, Scan};
 use millpond_store::checksum::{damaged_chunk, damaged_content};
 use millpond_store::{StoreError, StoreReader};

@@ -2,10 +2,9 @@
 //! integers are stored as signed ones with the same bits.
 
 use millpond_rules::id::{LeaseGeneration, LogNumber, QueueNumber, Sequence, Uid};
+use millpond_rules::queue::{CountersRow, DeadLetter, DeliveryRow, MessageContent, QueueRow, UploadRow};
 use millpond_rules::remembered::{Remembered, SentIds};
-use millpond_rules::row::{
-    CountersRow, DeadLetter, DedupKey, DedupRow, DeliveryRow, MessageContent, QueueRow, UploadRow,
-};
+use millpond_rules::row::{DedupKey, DedupRow};
 use millpond_rules::time::Timestamp;
 use millpond_store::checksum::{MessageColumns, intact_chunk};
 use millpond_store::persisted::{

@@ -8,7 +8,7 @@
 //! A scan reads one extra row to detect the end exactly.
 
 use millpond_rules::id::Sequence;
-use millpond_rules::row::DueKey;
+use millpond_rules::queue::DueKey;
 use millpond_rules::{Page, Scan};
 use millpond_store::persisted::state_code;
 use rusqlite::{Connection, Error, Params, Row, params_from_iter};

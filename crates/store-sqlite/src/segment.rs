@@ -5,7 +5,7 @@
 
 use millpond_rules::ChangeSet;
 use millpond_rules::id::{LogNumber, QueueNumber};
-use millpond_rules::row::{RunRow, SegmentRow};
+use millpond_rules::topic::{RunRow, SegmentRow};
 use millpond_store::persisted::{LIVE_BYTES, live_from_bytes, live_to_bytes};
 use rusqlite::{Connection, Error, Row, params};
 

@@ -4,7 +4,8 @@ use std::fs::File;
 use std::path::Path;
 
 use millpond_rules::id::{CommitSequence, Incarnation, LeaseGeneration, QueueNumber, Sequence};
-use millpond_rules::row::{EnvironmentRow, MessageRow};
+use millpond_rules::queue::MessageRow;
+use millpond_rules::row::EnvironmentRow;
 use millpond_rules::time::Timestamp;
 use millpond_store::persisted::record_key_to_text;
 use millpond_store::{

@@ -2,8 +2,8 @@
 
 use millpond_rules::ChangeSet;
 use millpond_rules::id::Uid;
-use millpond_rules::row::{SecretRow, TriggerRow};
 use millpond_rules::time::Timestamp;
+use millpond_rules::topic::{SecretRow, TriggerRow};
 use millpond_store::persisted::{trigger_spec_from_text, trigger_spec_to_text};
 use rusqlite::{Connection, Error, OptionalExtension, Row, params};
 

@@ -8,10 +8,9 @@ use std::collections::BTreeSet;
 use std::sync::LazyLock;
 
 use millpond_rules::id::{CommitSequence, Sequence};
+use millpond_rules::queue::{CountersRow, DeliveryRow, MessageRow, QueueRow};
 use millpond_rules::remembered::Remembered;
-use millpond_rules::row::{
-    CountersRow, DedupKey, DedupRow, DeliveryRow, EnvironmentRow, MessageRow, QueueRow,
-};
+use millpond_rules::row::{DedupKey, DedupRow, EnvironmentRow};
 use millpond_rules::{ChangeSet, DeliveryChange, MessageCopy};
 use millpond_store::checksum::{self, MessageColumns};
 use millpond_store::persisted::{

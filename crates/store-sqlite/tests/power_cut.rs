@@ -2,7 +2,8 @@
 //! resolved, and deletes still work on a full disk.
 
 use millpond_rules::id::{CommitSequence, Sequence};
-use millpond_rules::row::{DeliveryState, Hold, TriggerRow};
+use millpond_rules::queue::{DeliveryState, Hold};
+use millpond_rules::topic::TriggerRow;
 use millpond_rules::{ChangeSet, DeliveryChange};
 use millpond_store::{Lineage, MemoryDisk, Opened, Resolution, StoreError, StoreErrorKind, StoreFactory};
 use millpond_store_conformance::rows::{

@@ -9,7 +9,7 @@ use std::sync::{Arc, LazyLock};
 use crc32fast::Hasher;
 use millpond_rules::ChangeSet;
 use millpond_rules::id::Sequence;
-use millpond_rules::row::{ChunkRow, Data, DataKind, MessageContent, MessageRow};
+use millpond_rules::queue::{ChunkRow, Data, DataKind, MessageContent, MessageRow};
 
 use crate::persisted::{data_kind_code, data_kind_of};
 use crate::{StoreError, StoreErrorKind};

@@ -52,10 +52,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use millpond_rules::id::{CommitSequence, Sequence};
+use millpond_rules::queue::{CountersRow, MessageContent, QueueRow};
 use millpond_rules::record::Record;
-use millpond_rules::row::{
-    CountersRow, EnvironmentRow, MessageContent, QueueRow, RunRow, SecretRow, SegmentRow, TriggerRow,
-};
+use millpond_rules::row::EnvironmentRow;
+use millpond_rules::topic::{RunRow, SecretRow, SegmentRow, TriggerRow};
 use millpond_rules::{ChangeSet, External, LowWater, Page, RowKey, Rows, Scan};
 
 pub use access_key::AccessKey;

@@ -16,11 +16,10 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use millpond_rules::external::External;
 use millpond_rules::id::CommitSequence;
+use millpond_rules::queue::{ChunkRow, CountersRow, DeliveryRow, MessageRow, QueueRow, UploadRow};
 use millpond_rules::record::Record;
-use millpond_rules::row::{
-    ChunkRow, CountersRow, DedupRow, DeliveryRow, EnvironmentRow, MessageRow, QueueRow, RunRow, SecretRow,
-    SegmentRow, TriggerRow, UploadRow,
-};
+use millpond_rules::row::{DedupRow, EnvironmentRow};
+use millpond_rules::topic::{RunRow, SecretRow, SegmentRow, TriggerRow};
 
 use millpond_rules::{Claim, LeaseKey, LowWater};
 

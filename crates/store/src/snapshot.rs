@@ -5,11 +5,10 @@
 //! vacuum.
 
 use millpond_rules::id::CommitSequence;
+use millpond_rules::queue::{ChunkRow, CountersRow, DeliveryRow, MessageRow, QueueRow, UploadRow};
 use millpond_rules::record::Record;
-use millpond_rules::row::{
-    ChunkRow, CountersRow, DedupRow, DeliveryRow, EnvironmentRow, MessageRow, QueueRow, RunRow, SecretRow,
-    SegmentRow, TriggerRow, UploadRow,
-};
+use millpond_rules::row::{DedupRow, EnvironmentRow};
+use millpond_rules::topic::{RunRow, SecretRow, SegmentRow, TriggerRow};
 
 use crate::{StoreError, checksum};
 

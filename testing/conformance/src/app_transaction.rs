@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use millpond_rules::command::LeaseRef;
 use millpond_rules::external::ExternalSend;
 use millpond_rules::id::MessageId;
+use millpond_rules::queue::LeaseRef;
 use millpond_store::{AppTransactionError, MemoryAppTransaction};
 
 /// An application transaction, rolled back when dropped. It never blocks on the owner, nor the owner on it.

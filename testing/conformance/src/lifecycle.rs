@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use millpond_rules::id::{CommitSequence, LeaseGeneration, Sequence};
-use millpond_rules::row::{CountersRow, DataKind, DeliveryRow, DeliveryState, MessageContent, MessageRow};
+use millpond_rules::queue::{CountersRow, DataKind, DeliveryRow, DeliveryState, MessageContent, MessageRow};
 use millpond_rules::time::Timestamp;
 use millpond_rules::{ChangeSet, DeliveryChange};
 use millpond_store::{Store, StoreError};

@@ -6,16 +6,17 @@ use std::time::Duration;
 use millpond_rules::id::{
     CommitSequence, Incarnation, LeaseGeneration, LogNumber, QueueNumber, Sequence, Uid,
 };
+use millpond_rules::queue::spec::{
+    AtLimit, AttemptLimit, Backoff, Counted, Gone, LostLease, Order, QueueSpec,
+};
+use millpond_rules::queue::{
+    ChunkRow, CountersRow, DataKind, DeadLetter, DeadReason, DeliveryRow, DeliveryState, Hold,
+    MessageContent, MessageRow, QueueRow, Role, UploadRow,
+};
 use millpond_rules::remembered::{Remembered, SentIds};
-use millpond_rules::row::{
-    ChunkRow, CountersRow, DataKind, DeadLetter, DeadReason, DedupKey, DedupRow, DeliveryRow, DeliveryState,
-    EnvironmentRow, Hold, MessageContent, MessageRow, QueueRow, Role, RunRow, SecretRow, SegmentRow,
-    TriggerRow, UploadRow,
-};
-use millpond_rules::spec::{
-    AtLimit, AttemptLimit, Backoff, Counted, Gone, LostLease, Order, QueueSpec, TriggerSpec,
-};
+use millpond_rules::row::{DedupKey, DedupRow, EnvironmentRow};
 use millpond_rules::time::Timestamp;
+use millpond_rules::topic::{RunRow, SecretRow, SegmentRow, TriggerRow, TriggerSpec};
 use millpond_rules::{ChangeSet, DeliveryChange, MessageCopy, Page, ProgressKey, RowKey, Scan};
 use millpond_store::{Opened, Store, StoreError, StoreErrorKind, StoreFactory, StoreReader};
 

@@ -43,9 +43,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::sync::Arc;
 
-use millpond_rules::command::Send;
 use millpond_rules::id::{CommitSequence, LeaseGeneration, MessageId, QueueNumber, Sequence, UploadId};
-use millpond_rules::row::{DeliveryRow, MessageContent};
+use millpond_rules::queue::{DeliveryRow, MessageContent, Send};
 use millpond_rules::time::Timestamp;
 use millpond_rules::{Command, CoreSettings, Outcome};
 use millpond_runtime::environment::Ticket;
@@ -248,7 +247,7 @@ impl Auditor {
     /// Adds a message to the model.
     fn admit(
         &mut self,
-        message: &millpond_rules::command::NewMessage,
+        message: &millpond_rules::queue::NewMessage,
         id: MessageId,
         queue: QueueNumber,
         index: u64,

@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 use std::fmt;
 
 use millpond_rules::Command;
-use millpond_rules::command::{SettleAction, Settlement};
 use millpond_rules::outcome::{Outcome, Rejection};
+use millpond_rules::queue::{SettleAction, Settlement};
 use millpond_runtime::environment::Action;
 use millpond_runtime::{BulkDone, PushNotice};
 

@@ -6,11 +6,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use millpond_rules::command::{CreateQueue, NewMessage, Revive, Send, Start};
 use millpond_rules::limits::LEASE_MAX;
-use millpond_rules::outcome::Tally;
-use millpond_rules::row::{DeliveryRow, DeliveryState};
-use millpond_rules::spec::{AtLimit, QueueSpec};
+use millpond_rules::queue::spec::{AtLimit, QueueSpec};
+use millpond_rules::queue::{CreateQueue, DeliveryRow, DeliveryState, NewMessage, Revive, Send, Tally};
+use millpond_rules::topic::Start;
 use millpond_rules::{Command, Outcome};
 use millpond_runtime::environment::{Action, Ticket};
 use millpond_store::checksum::{damaged_content, is_damaged};

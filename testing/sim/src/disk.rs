@@ -5,7 +5,7 @@ mod power_cut;
 
 use std::collections::BTreeSet;
 
-use millpond_rules::row::Role;
+use millpond_rules::queue::Role;
 use millpond_store::{
     MemoryAppTransaction, MemoryDisk, MemoryDump, Opened, Store, StoreError, StoreFactory, Wake,
 };

@@ -7,17 +7,17 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use millpond_rules::command::{
-    Browse, CreateQueue, Holder, Lease, LeaseRef, NewMessage, PurgeTarget, Require, Revive, Send, Settle,
-    SettleAction, Settlement, Start, WaiterId,
-};
+use millpond_rules::command::WaiterId;
 use millpond_rules::evidence::{EvidenceCommand, LOSS_REPORTED_FOR, LossKind, Resolution};
 use millpond_rules::id::QueueNumber;
-use millpond_rules::outcome::{QueueView, Tally};
+use millpond_rules::queue::spec::{AtLimit, AttemptLimit, Counted, QueueSpec};
+use millpond_rules::queue::{
+    Browse, CreateQueue, DeliveryRow, DeliveryState, Holder, Lease, LeaseRef, NewMessage, PurgeTarget,
+    QueueView, Require, Revive, Send, Settle, SettleAction, Settlement, Tally,
+};
 use millpond_rules::record::Record;
-use millpond_rules::row::{DeliveryRow, DeliveryState};
-use millpond_rules::spec::{AtLimit, AttemptLimit, Counted, QueueSpec};
 use millpond_rules::time::Timestamp;
+use millpond_rules::topic::Start;
 use millpond_rules::{Command, Outcome};
 use millpond_runtime::environment::{Action, Ticket};
 

@@ -6,8 +6,8 @@ use millpond_rules::CoreSettings;
 use millpond_rules::evidence::{ATTEMPTS_KEPT, Attempt};
 use millpond_rules::id::Sequence;
 use millpond_rules::job::{JobEntry, JobValue};
+use millpond_rules::queue::DeliveryRow;
 use millpond_rules::record::Record;
-use millpond_rules::row::DeliveryRow;
 use millpond_runtime::environment::{Environment, EnvironmentSettings};
 use millpond_store::MemoryDump;
 

@@ -5,7 +5,7 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 
 use millpond_rules::id::{CommitSequence, Sequence};
-use millpond_rules::row::MessageContent;
+use millpond_rules::queue::MessageContent;
 use millpond_rules::{ChangeSet, Page, RowKey, Rows, Scan};
 use millpond_runtime::environment::ReadId;
 use millpond_runtime::{CommitFailure, commit};

@@ -8,15 +8,15 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use millpond_rules::command::{
-    CreateQueue, Holder, Lease, LeaseMessage, LeaseRef, MoveMessages, NewMessage, NewTrigger, PutTriggers,
-    Reading, Require, Send, Settle, SettleAction, Settlement, Start, WaiterId,
-};
+use millpond_rules::command::WaiterId;
 use millpond_rules::id::MessageId;
 use millpond_rules::limits::LEASE_MAX;
-use millpond_rules::outcome::Tally;
-use millpond_rules::row::{DataKind, DeliveryRow, MessageContent, Role};
-use millpond_rules::spec::{QueueSpec, TriggerSpec};
+use millpond_rules::queue::spec::QueueSpec;
+use millpond_rules::queue::{
+    CreateQueue, DataKind, DeliveryRow, Holder, Lease, LeaseRef, MessageContent, MoveMessages, NewMessage,
+    Require, Role, Send, Settle, SettleAction, Settlement, Tally,
+};
+use millpond_rules::topic::{LeaseMessage, NewTrigger, PutTriggers, Reading, Start, TriggerSpec};
 use millpond_rules::{Command, Outcome};
 use millpond_runtime::environment::{Action, Ticket};
 use millpond_store::MemoryDump;

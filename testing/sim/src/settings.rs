@@ -3,7 +3,9 @@
 use std::time::Duration;
 
 use millpond_rules::CoreSettings;
-use millpond_rules::spec::{AtLimit, AttemptLimit, Backoff, Counted, Gone, LostLease, Order, QueueSpec};
+use millpond_rules::queue::spec::{
+    AtLimit, AttemptLimit, Backoff, Counted, Gone, LostLease, Order, QueueSpec,
+};
 use millpond_runtime::environment::EnvironmentSettings;
 
 use crate::random::Random;

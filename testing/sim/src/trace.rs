@@ -1,6 +1,6 @@
 //! The event log of a run, recorded only on request.
 
-use millpond_rules::row::DeliveryRow;
+use millpond_rules::queue::DeliveryRow;
 use millpond_rules::{ChangeSet, DeliveryChange};
 
 /// An event log, one line per event.

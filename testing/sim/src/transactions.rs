@@ -15,8 +15,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use millpond_rules::command::CreateQueue;
-use millpond_rules::spec::QueueSpec;
+use millpond_rules::queue::CreateQueue;
+use millpond_rules::queue::spec::QueueSpec;
 use millpond_rules::time::Timestamp;
 use millpond_rules::{Command, Stamp};
 use millpond_runtime::clock::StampClock;

@@ -41,9 +41,10 @@ mod tick;
 mod undo;
 mod update_queue;
 
-use millpond_rules::command::{BeginUpload, Browse, LeaseRef, Once, PinId, WaiterId};
+use millpond_rules::command::{Once, WaiterId};
 use millpond_rules::id::{MessageId, Sequence, UploadId};
 use millpond_rules::limits::MOVE_MESSAGES_MAX;
+use millpond_rules::queue::{BeginUpload, Browse, LeaseRef, PinId};
 use millpond_rules::time::Timestamp;
 use millpond_rules::{Command, Outcome};
 use millpond_runtime::BulkWalk;

@@ -3,7 +3,7 @@
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-use millpond_rules::spec::QueueSpec;
+use millpond_rules::queue::spec::QueueSpec;
 use millpond_rules::{Command, Outcome};
 use serde_json::{Value, json};
 

@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use millpond_load::Processes;
 use millpond_rules::ChangeSet;
 use millpond_rules::id::CommitSequence;
-use millpond_rules::spec::QueueSpec;
+use millpond_rules::queue::spec::QueueSpec;
 use millpond_store::{Opened, Resolution, Store, StoreError, StoreFactory, StoreReader, StoreStats};
 use millpond_store_sqlite::{SqliteFactory, SqliteSettings};
 use serde_json::{Value, json};

@@ -4,7 +4,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use millpond_load::Processes;
-use millpond_rules::spec::QueueSpec;
+use millpond_rules::queue::spec::QueueSpec;
 use serde_json::{Value, json};
 
 use super::{figures, times};

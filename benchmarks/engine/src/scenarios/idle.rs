@@ -6,8 +6,9 @@ use std::time::{Duration, Instant};
 
 use millpond_load::Processes;
 use millpond_rules::Command;
-use millpond_rules::command::{CreateQueue, Start};
-use millpond_rules::spec::QueueSpec;
+use millpond_rules::queue::CreateQueue;
+use millpond_rules::queue::spec::QueueSpec;
+use millpond_rules::topic::Start;
 use millpond_runtime::{Engine, EngineSettings};
 use millpond_store::{StoreError, StoreErrorKind};
 use millpond_store_sqlite::{SqliteFactory, SqliteSettings};

@@ -6,10 +6,12 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use anyhow::bail;
-use millpond_rules::command::{AppendUpload, BeginUpload, FinishUpload, NewMessage, Send, WaiterId};
+use millpond_rules::command::WaiterId;
 use millpond_rules::limits::{CHUNK_BYTES, DATA_BYTES_MAX};
-use millpond_rules::row::{Data, DataKind, MessageContent};
-use millpond_rules::spec::QueueSpec;
+use millpond_rules::queue::spec::QueueSpec;
+use millpond_rules::queue::{
+    AppendUpload, BeginUpload, Data, DataKind, FinishUpload, MessageContent, NewMessage, Send,
+};
 use millpond_rules::{Command, Outcome};
 use serde_json::{Value, json};
 

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::ensure;
 use millpond_load::Processes;
-use millpond_rules::spec::QueueSpec;
+use millpond_rules::queue::spec::QueueSpec;
 use serde_json::{Value, json};
 
 use super::{figures, times};

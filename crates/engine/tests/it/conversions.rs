@@ -128,11 +128,11 @@ async fn a_damaged_message_is_shown_as_refused_and_recognised_again() {
     let dead_letter =
         Some(Box::new(DeadLetter { at: row.due_at, reason: DeadReason::Refused, queue: QUEUE.into() }));
     for (state, reason) in [
-        (DeliveryState::Dead, millpond_rules::row::DeadReason::Damaged),
-        (DeliveryState::Cancelled, millpond_rules::row::DeadReason::Refused),
+        (DeliveryState::Dead, millpond_rules::queue::DeadReason::Damaged),
+        (DeliveryState::Cancelled, millpond_rules::queue::DeadReason::Refused),
     ] {
         let shown = DeliveryRow { state, dead_letter: dead_letter.clone(), ..(*row).clone() };
-        let inner = millpond_rules::row::DeliveryRow::from(shown.clone());
+        let inner = millpond_rules::queue::DeliveryRow::from(shown.clone());
         assert_eq!(inner.dead_letter.as_ref().map(|dead| dead.reason), Some(reason));
         assert_eq!(DeliveryRow::from(inner), shown);
     }

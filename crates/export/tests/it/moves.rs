@@ -2,7 +2,7 @@
 
 use millpond_export::{MoveError, export, import};
 use millpond_rules::id::{CommitSequence, Incarnation};
-use millpond_rules::row::DueKey;
+use millpond_rules::queue::DueKey;
 use millpond_rules::time::Timestamp;
 use millpond_rules::{ChangeSet, LowWater, StoredOrder};
 use millpond_store::{

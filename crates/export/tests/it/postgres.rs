@@ -3,7 +3,7 @@
 use millpond_export::{MoveError, export};
 use millpond_rules::DeliveryChange;
 use millpond_rules::id::Sequence;
-use millpond_rules::row::QueueRow;
+use millpond_rules::queue::QueueRow;
 use millpond_store::{Snapshots as _, StoreErrorKind, StoreFactory as _};
 use millpond_store_conformance::rows::{Owner, delivery, insert, queue};
 use millpond_store_postgres::{PostgresFactory, PostgresSettings, PostgresSnapshots};

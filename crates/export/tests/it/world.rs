@@ -4,10 +4,10 @@ use std::sync::Arc;
 
 use millpond_export::{MoveError, MoveProgress, Moved, Origin, export, import};
 use millpond_rules::id::{LeaseGeneration, QueueNumber, Sequence};
-use millpond_rules::remembered::Remembered;
-use millpond_rules::row::{
+use millpond_rules::queue::{
     Data, DataKind, DeliveryState, Hold, MessageContent, MessageRow, QueueRow, UploadRow,
 };
+use millpond_rules::remembered::Remembered;
 use millpond_rules::time::Timestamp;
 use millpond_rules::{ChangeSet, DeliveryChange};
 use millpond_store::{MemoryDisk, MemoryDump, SnapshotHead, Snapshots, StoreFactory, StoredRow};
@@ -98,7 +98,7 @@ fn one(draw: &mut Draw, changes: &mut ChangeSet, sequence: u64) {
     let generation = LeaseGeneration(draw.below(1 << 53));
     let queue = if row.is_progress() { row.queue } else { QueueNumber(1) };
     let mut row =
-        millpond_rules::row::DeliveryRow { state, hold, lease_generation: generation, queue, ..row };
+        millpond_rules::queue::DeliveryRow { state, hold, lease_generation: generation, queue, ..row };
     if !row.is_progress() {
         let (message, chunks) = message(draw, sequence);
         row.chunks = message.chunks;

@@ -5,14 +5,13 @@ use std::time::Duration;
 
 use millpond_push::record::{Ended, Statistics};
 use millpond_push::{PushSettings, Pusher};
-use millpond_rules::command::{
-    CreateQueue, Holder, LeaseMessage, LeaseRef, NewMessage, NewTrigger, PutTriggers, Reading, Require, Send,
-    Settle, SettleAction, Settlement, Start, TriggersOf,
-};
 use millpond_rules::id::{LeaseGeneration, MessageId, Sequence, Uid};
-use millpond_rules::outcome::{QueueView, Why};
-use millpond_rules::row::{DataKind, MessageContent};
-use millpond_rules::spec::{QueueSpec, TriggerSpec};
+use millpond_rules::queue::spec::QueueSpec;
+use millpond_rules::queue::{
+    CreateQueue, DataKind, Holder, LeaseRef, MessageContent, NewMessage, QueueView, Require, Send, Settle,
+    SettleAction, Settlement, Why,
+};
+use millpond_rules::topic::{LeaseMessage, NewTrigger, PutTriggers, Reading, Start, TriggerSpec, TriggersOf};
 use millpond_rules::{Command, Outcome};
 use millpond_runtime::{Engine, EngineSettings};
 use millpond_test_stores::{TestStore, new_store};

@@ -5,9 +5,8 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use crate::command::LeaseRef;
 use crate::id::{LeaseGeneration, QueueNumber, Sequence};
-use crate::row::{DeliveryRow, MessageContent};
+use crate::queue::{DeliveryRow, LeaseRef, MessageContent};
 use crate::time::Timestamp;
 
 /// How a batch ended, which decides the messages that its handler neither acked nor retried.

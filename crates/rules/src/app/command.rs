@@ -5,7 +5,7 @@ use std::sync::Arc;
 use super::{BatchOutcome, BatchView, Consumer, Declaration, LeasedBatch, VersionRow};
 use crate::id::{LeaseGeneration, MessageId};
 use crate::job::Span;
-use crate::row::CountersRow;
+use crate::queue::CountersRow;
 use crate::time::Timestamp;
 
 /// A request about the app, submitted as [`crate::Command::App`]. Each command is atomic.

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use crate::job::Span;
-use crate::spec::Backoff;
+use crate::queue::spec::Backoff;
 
 /// The most queues that a version declares, including dead-letter queues, and the most producers.
 pub const QUEUES_MAX: usize = 100;

@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use super::limits::{BACKOFF, HANDLER_GRACE, LEASE_GRACE, LOST_IN_A_ROW_MAX};
 use crate::job::Span;
-use crate::spec::{AtLimit, AttemptLimit, Backoff, Counted, Gone, LostLease, Order, QueueSpec};
+use crate::queue::spec::{AtLimit, AttemptLimit, Backoff, Counted, Gone, LostLease, Order, QueueSpec};
 use crate::time::Timestamp;
 
 /// The state of an environment's app.

@@ -19,7 +19,7 @@ pub(super) fn call_key(idempotency: &Idempotency) -> DedupKey {
 }
 
 /// Returns the longest time for which a key is kept.
-pub(super) fn window_max(key: &str) -> Duration {
+pub(crate) fn window_max(key: &str) -> Duration {
     if key.starts_with(limits::RETRY_KEY_PREFIX) {
         limits::RETRY_KEY_WINDOW
     } else {
@@ -28,7 +28,7 @@ pub(super) fn window_max(key: &str) -> Duration {
 }
 
 impl Core {
-    pub(super) fn once(
+    pub(crate) fn once(
         &mut self,
         idempotency: &Idempotency,
         command: &Command,
@@ -54,7 +54,7 @@ impl Core {
 
     /// Returns the response stored under a key, or `None` if the key is unused. Rejects a key that was used
     /// for a different call. A send from SQL has no digest, so it always counts as different.
-    pub(super) fn remembered(
+    pub(crate) fn remembered(
         &self,
         key: &DedupKey,
         digest: u128,
@@ -68,7 +68,7 @@ impl Core {
     }
 
     /// Returns the response stored under a key without comparing digests, or `None` if the key is unused.
-    pub(super) fn remembered_under(&self, key: &DedupKey, stamp: &Stamp) -> Result<Option<&DedupRow>, Stop> {
+    pub(crate) fn remembered_under(&self, key: &DedupKey, stamp: &Stamp) -> Result<Option<&DedupRow>, Stop> {
         let Some(resident) = self.dedup.get(key) else {
             return Err(Stop::Needs(vec![RowKey::Dedup(key.clone())]));
         };
@@ -83,7 +83,7 @@ impl Core {
     }
 
     /// Stores a response. Its key must be cached and unused.
-    pub(super) fn remember(&mut self, row: DedupRow) {
+    pub(crate) fn remember(&mut self, row: DedupRow) {
         if row.key.queue.is_none() && planted!(CallRowLost) {
             return;
         }
@@ -98,7 +98,7 @@ impl Core {
 }
 
 /// Validates the length of an idempotency key.
-pub(super) fn check_key(key: &str) -> Result<(), Rejection> {
+pub(crate) fn check_key(key: &str) -> Result<(), Rejection> {
     let length = key.len();
     if (1..=limits::IDEMPOTENCY_KEY_BYTES_MAX).contains(&length) {
         return Ok(());

@@ -6,7 +6,7 @@
 
 use crate::id::QueueNumber;
 use crate::outcome::Rejection;
-use crate::spec::AtLimit;
+use crate::queue::spec::AtLimit;
 use crate::state::Core;
 
 impl Core {
@@ -25,12 +25,12 @@ impl Core {
     }
 
     /// Checks that data may be added.
-    pub(super) fn check_space(&self) -> Result<(), Rejection> {
+    pub(crate) fn check_space(&self) -> Result<(), Rejection> {
         if self.space_exhausted { Err(Rejection::StorageFull) } else { Ok(()) }
     }
 
     /// Checks that messages may be leased. A group's dead letter is a copy, whereas a queue's is moved.
-    pub(super) fn check_space_to_lease(&self, reader: QueueNumber) -> Result<(), Rejection> {
+    pub(crate) fn check_space_to_lease(&self, reader: QueueNumber) -> Result<(), Rejection> {
         let copies = || {
             self.queues.get(&reader).is_some_and(|queue| {
                 queue.group().is_some() && matches!(queue.row.spec.at_limit, AtLimit::MoveTo { .. })

@@ -17,29 +17,30 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::apply::Stop;
-use crate::apply::jobs::error_in;
-use crate::apply::retry::{Ended, set_ready_order};
-use crate::apply::send::{Form, check_message, first_delivery, new_row};
-use crate::apply::settle::max_lease_deadline;
 use crate::change::{Claim, LeaseKey, RowKey};
-use crate::command::{CreateQueue, LeaseRef, MessageRef, Start};
+use crate::evidence::job_history::error_in;
 use crate::external::{External, ExternalAction, ExternalCommand, ExternalSend, ExternalSettle};
 use crate::id::{QueueNumber, Sequence};
-use crate::limits;
 use crate::outcome::Outcome;
-use crate::planted;
+use crate::queue::claim_cache::SqlSettlement;
+use crate::queue::retry::{Ended, set_ready_order};
+use crate::queue::send::{Form, check_message, first_delivery, new_row};
+use crate::queue::settle::max_lease_deadline;
+use crate::queue::spec::QueueSpec;
+use crate::queue::{CreateQueue, DeadLetter, DeadReason, DeliveryState, LeaseRef, MessageRef, Role};
 use crate::remembered::{Remembered, SentIds};
-use crate::row::{DeadLetter, DeadReason, DedupKey, DedupRow, DeliveryState, Role};
-use crate::spec::QueueSpec;
+use crate::row::{DedupKey, DedupRow};
 use crate::stamp::Stamp;
-use crate::state::{Core, SqlSettlement};
+use crate::state::Core;
 use crate::time::Timestamp;
+use crate::topic::Start;
+use crate::{limits, planted};
 
 /// The minimum time for which a rejected message can be looked up.
-pub(super) const REFUSED_RETENTION_MIN: Duration = Duration::from_secs(24 * 3600);
+pub(crate) const REFUSED_RETENTION_MIN: Duration = Duration::from_secs(24 * 3600);
 
 impl Core {
-    pub(super) fn take_external(&mut self, page: &[External], stamp: &Stamp) -> Result<Outcome, Stop> {
+    pub(crate) fn take_external(&mut self, page: &[External], stamp: &Stamp) -> Result<Outcome, Stop> {
         let missing: Vec<_> = self.rows_of_external(page).filter(|key| self.lacks(key)).collect();
         if !missing.is_empty() {
             return Err(Stop::Needs(missing));
@@ -183,7 +184,7 @@ impl Core {
         let keep = self.queues.get(&number).map(|queue| queue.row.spec.finished_retention);
         let entered = self.allocate_sequence();
         let message = send.message;
-        let mut row = crate::row::DeliveryRow::refused(message, &send.content, entered);
+        let mut row = crate::queue::DeliveryRow::refused(message, &send.content, entered);
         row.chunks = u32::from(send.content.content.data.held().len() > self.settings.inline_bytes);
         row.due_at = stamp.now;
         row.order_at = stamp.now;
@@ -257,7 +258,7 @@ impl Core {
         self.batch.queues_to_serve.push(number);
     }
 
-    pub(super) fn allow_settle(&mut self, name: &str, now: Timestamp) {
+    pub(crate) fn allow_settle(&mut self, name: &str, now: Timestamp) {
         let Some(number) = self.number_of(name) else { return };
         let Some(queue) = self.queues.get_mut(&number) else { return };
         if queue.row.settled_by_sql || !matches!(queue.row.role, Role::Queue | Role::Group { .. }) {
@@ -270,7 +271,7 @@ impl Core {
     }
 
     /// Returns a message that was rejected at intake, looked up by the queue that it was sent to.
-    pub(super) fn refused(&self, wanted: &MessageRef, now: Timestamp) -> Option<&crate::row::DeliveryRow> {
+    pub(crate) fn refused(&self, wanted: &MessageRef, now: Timestamp) -> Option<&crate::queue::DeliveryRow> {
         let row = self.rows.live(wanted.message.sequence)?;
         let sent_to = &row.dead_letter.as_ref()?.queue;
         let rest = sent_to.strip_prefix(&*wanted.queue)?;
@@ -280,13 +281,9 @@ impl Core {
     }
 }
 
-impl crate::row::DeliveryRow {
+impl crate::queue::DeliveryRow {
     /// Builds the delivery row of a rejected message.
-    fn refused(
-        message: crate::id::MessageId,
-        content: &crate::command::NewMessage,
-        entered: Sequence,
-    ) -> Self {
+    fn refused(message: crate::id::MessageId, content: &crate::queue::NewMessage, entered: Sequence) -> Self {
         Self {
             size_bytes: crate::state::Totals::of_content(&content.content).bytes,
             entered,

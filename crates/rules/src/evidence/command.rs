@@ -1,10 +1,8 @@
 //! The commands that read evidence or act on failures, and their results.
 
 use super::{Attempt, LastFailure, Loss, LostMessage};
-use crate::command::MessageRef;
 use crate::job::{JobId, JobQueueView, JobState, Successor};
-use crate::outcome::QueueView;
-use crate::row::DeliveryRow;
+use crate::queue::{DeliveryRow, MessageRef, QueueView};
 use crate::time::Timestamp;
 
 /// A request about evidence. Names are those of queues, job queues or groups.

@@ -6,8 +6,9 @@ use serde::{Deserialize, Serialize};
 
 use super::{JobEdit, JobGroup, JobId, JobOptions, JobState, Policy, Span};
 use crate::id::{LeaseGeneration, Sequence};
+use crate::job::NewSchedule;
+use crate::job::worker::Worker;
 use crate::time::Timestamp;
-use crate::worker::Worker;
 
 /// A request about jobs. The first field is the queue's name unless the variant says otherwise. Each command is
 /// atomic. To delete a job queue, use [`crate::Command::DeleteQueue`].
@@ -369,31 +370,6 @@ pub struct Redrive {
     pub destination: Option<Box<str>>,
     /// Reports the result without changing anything.
     pub validate_only: bool,
-}
-
-/// The definition of a schedule.
-#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
-#[non_exhaustive]
-pub struct NewSchedule {
-    /// Distinguishes the schedules of one queue. Default: empty.
-    pub key: Box<str>,
-    /// A cron expression or an RFC 5545 recurrence rule.
-    pub expression: Box<str>,
-    /// An IANA time zone, such as `UTC`.
-    pub time_zone: Box<str>,
-    /// Whether to send one job for occurrences that were missed by more than 60 s. Default: `false`.
-    pub catch_up: bool,
-    /// Whether each occurrence that is at most 60 s late sends a job, instead of only the latest. Default: `false`.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub every_occurrence: bool,
-    /// Allows one job in each window of this length, aligned to the Unix epoch. Default: 0, for no limit.
-    pub min_interval: Span,
-    /// Also sends an occurrence up to this far in the past. Range: 0 to 60 s. Default: 0.
-    pub look_back: Span,
-    /// The job to send. It has no ID, and at most 256 KiB of data.
-    pub job: NewJob,
-    /// Data for clients; at most 16 KiB.
-    pub annotations: BTreeMap<String, String>,
 }
 
 /// Arguments of [`JobCommand::Supervise`].

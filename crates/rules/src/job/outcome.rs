@@ -5,10 +5,8 @@ use std::time::Duration;
 
 use super::statistics::Sample;
 use super::{JobId, JobQueueRow, JobRow, JobState, Policy, ScheduleRow};
-use crate::command::LeaseRef;
 use crate::id::Sequence;
-use crate::outcome::QueueView;
-use crate::row::{DeliveryRow, MessageContent};
+use crate::queue::{DeliveryRow, LeaseRef, MessageContent, QueueView};
 use crate::time::Timestamp;
 
 /// The result of a [`super::JobCommand`].

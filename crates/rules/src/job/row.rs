@@ -1,14 +1,13 @@
-//! The stored rows of jobs, job queues and schedules. Their JSON is part of the storage format, and the SQL views
+//! The stored rows of jobs and job queues. Their JSON is part of the storage format, and the SQL views
 //! read it: add fields with defaults, and never rename one.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use super::{JobGroup, JobId, JobSettings, NewSchedule, Policy, Span};
+use super::{JobGroup, JobId, JobSettings, Policy, Span};
 use crate::id::{QueueNumber, Sequence};
-use crate::row::{DeliveryRow, DeliveryState};
+use crate::queue::{DeliveryRow, DeliveryState};
 use crate::time::Timestamp;
 
 /// The state of a job.
@@ -55,7 +54,7 @@ impl JobState {
     }
 }
 
-fn is_default<T: Default + PartialEq>(value: &T) -> bool {
+pub(super) fn is_default<T: Default + PartialEq>(value: &T) -> bool {
     *value == T::default()
 }
 
@@ -209,136 +208,4 @@ pub struct EventTimes {
     pub created_at: Timestamp,
     /// When it last subscribed again.
     pub updated_at: Timestamp,
-}
-
-/// A schedule and its progress.
-#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-#[non_exhaustive]
-pub struct ScheduleRow {
-    /// The name of the queue that receives its jobs.
-    pub queue: Box<str>,
-    /// Its definition.
-    pub spec: NewSchedule,
-    /// When it was created.
-    pub created_at: Timestamp,
-    /// When it was last replaced.
-    pub updated_at: Timestamp,
-    /// The last occurrence that sent a job.
-    pub last_at: Option<Timestamp>,
-    /// The next occurrence, if there is one.
-    pub next_at: Option<Timestamp>,
-    /// The last job that it sent.
-    pub last_job: Option<JobId>,
-    /// The occurrences that sent no job.
-    #[serde(default, skip_serializing_if = "is_default")]
-    pub skipped: Option<Skipped>,
-}
-
-/// Occurrences of a schedule that sent no job.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
-#[non_exhaustive]
-pub struct Skipped {
-    /// Their number.
-    pub count: u64,
-    /// The last of them.
-    pub last_at: Timestamp,
-    /// Why that one was skipped, unless version 0.2 skipped it.
-    pub reason: Option<SkipReason>,
-}
-
-impl Skipped {
-    pub(crate) fn sum(earlier: Option<Self>, later: Option<Self>) -> Option<Self> {
-        let before = earlier.map_or(0, |earlier| earlier.count);
-        later.map(|later| Self { count: before + later.count, ..later }).or(earlier)
-    }
-}
-
-/// The reason an occurrence sent no job.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
-#[serde(rename_all = "snake_case")]
-#[non_exhaustive]
-pub enum SkipReason {
-    /// No server handled it in time.
-    Missed,
-    /// The queue's policy refused its job.
-    Policy,
-    /// The throttle window of its job was taken.
-    Throttled,
-}
-
-impl SkipReason {
-    /// Returns the reason's name.
-    #[must_use]
-    pub fn word(self) -> &'static str {
-        match self {
-            Self::Missed => "missed",
-            Self::Policy => "policy",
-            Self::Throttled => "throttled",
-        }
-    }
-}
-
-impl ScheduleRow {
-    /// Returns the last occurrence that sent a job or was skipped.
-    #[must_use]
-    pub fn handled_at(&self) -> Option<Timestamp> {
-        self.last_at.max(self.skipped.map(|skipped| skipped.last_at))
-    }
-
-    /// Returns its size for the environment's byte quota.
-    pub(crate) fn size_bytes(&self) -> u64 {
-        let NewSchedule { key, expression, job, annotations, .. } = &self.spec;
-        let annotations: usize = annotations.iter().map(|(key, value)| key.len() + value.len()).sum();
-        (key.len() + expression.len() + job.data.as_deref().map_or(0, str::len) + annotations) as u64
-    }
-
-    /// Corrects a row of version 0.2, which stored a skipped occurrence in `last_at` too. Such an occurrence is later
-    /// than the time in the ID of the last job.
-    pub(crate) fn upgraded(mut row: Arc<Self>) -> Arc<Self> {
-        let sent_at = row.last_job.map(JobId::generated_at);
-        if let Some(last_at) = row.last_at.filter(|last| Some(*last) > sent_at) {
-            let own = Arc::make_mut(&mut row);
-            (own.last_at, own.skipped) = (sent_at, Some(Skipped { count: 1, last_at, reason: None }));
-        }
-        row
-    }
-
-    /// Returns the ID of a queue's schedule. IDs sort by queue, then by key.
-    #[must_use]
-    pub fn id_of(queue: &str, key: &str) -> Box<str> {
-        format!("{queue} {key}").into()
-    }
-
-    /// Returns this schedule's ID.
-    #[must_use]
-    pub fn id(&self) -> Box<str> {
-        Self::id_of(&self.queue, &self.spec.key)
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_skip_that_was_stored_as_the_last_occurrence_is_not_shown_as_a_run() {
-        let at = Timestamp::from_millis;
-        for (sent, last_at, count) in
-            [(None, None, 1), (Some(10), Some(at(10)), 1), (Some(61), Some(at(60)), 0)]
-        {
-            let row = ScheduleRow {
-                queue: "q".into(),
-                spec: NewSchedule::default(),
-                created_at: at(0),
-                updated_at: at(0),
-                last_at: Some(at(60)),
-                next_at: None,
-                last_job: sent.map(|millis| JobId::first_at(at(millis))),
-                skipped: None,
-            };
-            let row = ScheduleRow::upgraded(ScheduleRow::upgraded(Arc::new(row)));
-            let skipped = row.skipped.map_or(0, |skipped| skipped.count);
-            assert_eq!((row.last_at, row.handled_at(), skipped), (last_at, Some(at(60)), count));
-        }
-    }
 }

@@ -1,5 +1,8 @@
 //! Samples of queue statistics, their latency histograms, and downsampling.
 
+pub(crate) mod sample;
+pub(crate) mod state;
+
 use std::collections::BTreeMap;
 use std::f64::consts::{LN_2, SQRT_2};
 use std::sync::Arc;

@@ -3,8 +3,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::id::{LogNumber, QueueNumber, Sequence};
-use crate::row::{CountersRow, DeliveryRow, DeliveryState, ReadyKey, Role, UploadRow};
-use crate::state::{Core, QueueState, Totals};
+use crate::queue::state::QueueState;
+use crate::queue::{CountersRow, DeliveryRow, DeliveryState, ReadyKey, Role, UploadRow};
+use crate::state::{Core, Totals};
 
 /// A broken invariant.
 #[derive(Clone, PartialEq, Eq, Debug)]

@@ -8,7 +8,8 @@ use std::collections::VecDeque;
 use crate::change::{LowWater, Page, Rows as ReadRows, Scan, StoredOrder};
 use crate::command::WaiterId;
 use crate::id::{CommitSequence, QueueNumber, Sequence};
-use crate::row::{DedupRow, DeliveryRow, DeliveryState, DueKey, ReadyKey};
+use crate::queue::{DeliveryRow, DeliveryState, DueKey, ReadyKey};
+use crate::row::DedupRow;
 use crate::stamp::Stamp;
 use crate::state::timed::TimedSweep;
 use crate::state::{Core, Task};
@@ -229,7 +230,7 @@ impl Sweeps {
 }
 
 impl Core {
-    pub(super) fn page_rows(&self, first: bool) -> usize {
+    pub(crate) fn page_rows(&self, first: bool) -> usize {
         let most = if first { FIRST_PAGE_ROWS } else { PAGE_ROWS };
         most.min(self.settings.window_entries.max(1))
     }

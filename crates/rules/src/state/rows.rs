@@ -9,7 +9,7 @@ use std::collections::{BTreeSet, VecDeque};
 
 use crate::change::ProgressKey;
 use crate::id::{CommitSequence, Sequence};
-use crate::row::{DeliveryRow, DeliveryState};
+use crate::queue::{DeliveryRow, DeliveryState};
 use crate::state::hash::NumberMap;
 
 #[derive(Debug)]
@@ -172,7 +172,7 @@ mod tests {
             leased_at: Timestamp::ZERO,
             expires_at: Timestamp::NEVER,
             lease_generation: LeaseGeneration(1),
-            hold: crate::row::Hold::Granted,
+            hold: crate::queue::Hold::Granted,
             delivery_count: 1,
             failure_count: 0,
             lost_lease_count: 0,

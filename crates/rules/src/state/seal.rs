@@ -6,9 +6,10 @@ use crate::change::{ChangeSet, DeliveryChange, LeaseKey};
 use crate::id::{CommitSequence, QueueNumber};
 use crate::outcome::Effect;
 use crate::planted;
-use crate::row::{DeliveryRow, MessageRow, RunRow};
+use crate::queue::{DeliveryRow, MessageRow};
 use crate::state::rows::Rows;
 use crate::state::{Batch, Core, WantedScan};
+use crate::topic::RunRow;
 
 /// The maximum number of unchanged idempotency lookups to cache, including misses.
 const LOOKED_UP_KEYS_MAX: usize = 4_096;

@@ -8,8 +8,9 @@ mod details;
 use std::ops::Bound;
 
 use crate::id::QueueNumber;
-use crate::row::CountersRow;
-use crate::state::{Core, QueueState};
+use crate::queue::CountersRow;
+use crate::queue::state::QueueState;
+use crate::state::Core;
 use crate::time::Timestamp;
 pub use details::{Details, JobQueueReading, ScheduleReading};
 

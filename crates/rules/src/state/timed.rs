@@ -11,7 +11,7 @@ use std::collections::VecDeque;
 use crate::change::{LowWater, Page, StoredOrder};
 use crate::id::{CommitSequence, Sequence};
 use crate::planted;
-use crate::row::{DueKey, ReadyKey};
+use crate::queue::{DueKey, ReadyKey};
 use crate::state::window::OrderKey as _;
 use crate::time::Timestamp;
 

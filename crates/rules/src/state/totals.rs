@@ -2,7 +2,7 @@
 //!
 //! Invariant: an environment's totals equal the sums of its queues' counters, excluding deleted queues.
 
-use crate::row::{CountersRow, DeliveryRow, MessageContent};
+use crate::queue::{CountersRow, DeliveryRow, MessageContent};
 
 /// Messages and the bytes of their contents.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]

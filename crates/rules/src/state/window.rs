@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 
 use crate::id::Sequence;
 use crate::planted;
-use crate::row::{DueKey, ReadyKey};
+use crate::queue::{DueKey, ReadyKey};
 use crate::time::Timestamp;
 
 /// The key of an index.

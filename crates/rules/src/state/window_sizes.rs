@@ -5,9 +5,9 @@
 //! fixed number of rows has been written or read, which also bounds the sum of those extras.
 
 use crate::id::QueueNumber;
-use crate::state::queue::Part;
+use crate::queue::state::{Part, QueueState};
+use crate::state::Core;
 use crate::state::rows::{Resident, Rows};
-use crate::state::{Core, QueueState};
 
 /// The number of messages cached at the end of a log. Groups that keep up read there; others read pages.
 const TAIL_ENTRIES: usize = 1_000;
@@ -33,14 +33,14 @@ impl Default for WindowSizes {
 #[derive(Debug, Default)]
 pub(crate) struct Consumption {
     /// `total_delivered` when the sizes were last computed.
-    pub(super) total: u64,
+    pub(crate) total: u64,
     /// The deliveries in the period before that.
-    pub(super) recent: usize,
+    pub(crate) recent: usize,
 }
 
 impl Core {
     /// Returns the size of a queue's windows. A window may grow to twice that before it is trimmed.
-    pub(super) fn window_size(&self, number: QueueNumber) -> usize {
+    pub(crate) fn window_size(&self, number: QueueNumber) -> usize {
         let most = self.settings.window_entries.max(1);
         let share = self.window_sizes.share;
         let Some(queue) = self.queues.get(&number).filter(|_| share < most) else { return most };

@@ -3,7 +3,7 @@
 use crate::change::LeaseKey;
 use crate::id::Sequence;
 use crate::planted;
-use crate::row::{DeliveryRow, DeliveryState, Hold};
+use crate::queue::{DeliveryRow, DeliveryState, Hold};
 use crate::state::{Core, Resident, Totals};
 use crate::time::Timestamp;
 

@@ -4,7 +4,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use millpond_rules::id::QueueNumber;
-use millpond_rules::row::DeadReason;
+use millpond_rules::queue::DeadReason;
 use millpond_rules::{ChangeSet, DeliveryChange};
 
 use crate::EngineError;

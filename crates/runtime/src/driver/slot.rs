@@ -12,8 +12,8 @@ use std::time::Duration;
 
 use millpond_rules::id::{CommitSequence, MessageId};
 use millpond_rules::job::{JobEntry, JobValue};
+use millpond_rules::queue::MessageContent;
 use millpond_rules::record::Record;
-use millpond_rules::row::MessageContent;
 use millpond_rules::{ChangeSet, Command, DeliveryChange, Page, Rows};
 use millpond_store::{ExternalPage, Outage, Store, StoreError, StoreReader};
 use tokio::sync::oneshot;

@@ -6,10 +6,9 @@
 
 use std::sync::Arc;
 
-use millpond_rules::command::LeaseRef;
 use millpond_rules::id::MessageId;
 use millpond_rules::outcome::Rejection;
-use millpond_rules::row::MessageContent;
+use millpond_rules::queue::{LeaseRef, MessageContent};
 use millpond_rules::{Command, Outcome};
 use millpond_store::checksum::is_damaged;
 

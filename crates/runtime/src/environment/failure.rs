@@ -6,8 +6,8 @@
 use std::sync::Arc;
 
 use millpond_rules::Command;
-use millpond_rules::command::LeaseRef;
 use millpond_rules::id::Incarnation;
+use millpond_rules::queue::LeaseRef;
 
 use crate::environment::{Environment, Mail, Ticket};
 

@@ -14,10 +14,10 @@ use std::time::Duration;
 use millpond_rules::app::AppCommand;
 use millpond_rules::external::{External, ExternalCommand, ExternalId};
 use millpond_rules::id::CommitSequence;
+use millpond_rules::job::worker::WorkerCommand;
 use millpond_rules::job::{JobAction, JobStep, JobTarget, NewJob, Span};
 use millpond_rules::outcome::Rejection;
 use millpond_rules::time::Timestamp;
-use millpond_rules::worker::WorkerCommand;
 use millpond_rules::{Command, JobCommand, JobOutcome, Outcome, Stamp, planted};
 use millpond_store::ExternalPage;
 

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 
 use millpond_rules::id::{CommitSequence, Sequence};
-use millpond_rules::row::MessageContent;
+use millpond_rules::queue::MessageContent;
 use millpond_rules::{Claim, Page, RowKey, Rows, ScanTicket, Stamp};
 
 use crate::contents::Contents;

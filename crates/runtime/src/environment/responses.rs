@@ -3,10 +3,9 @@
 use std::sync::Arc;
 
 use millpond_rules::app::AppOutcome;
-use millpond_rules::command::LeaseRef;
 use millpond_rules::id::Sequence;
 use millpond_rules::outcome::Rejection;
-use millpond_rules::row::MessageContent;
+use millpond_rules::queue::{LeaseRef, MessageContent};
 use millpond_rules::{Command, JobOutcome, Outcome};
 
 use crate::environment::reads::ContentRead;

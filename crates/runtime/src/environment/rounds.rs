@@ -4,7 +4,7 @@
 use std::sync::Arc;
 
 use millpond_rules::command::WaiterId;
-use millpond_rules::worker::WorkerOutcome;
+use millpond_rules::job::worker::WorkerOutcome;
 use millpond_rules::{ChangeSet, Command, DeliveryChange, Effect, Outcome, Stamp, planted};
 
 use super::responses::Wanted;

@@ -1,8 +1,8 @@
 //! The size of a command, as counted against `mailbox_bytes` and `batch_bytes`.
 
 use millpond_rules::app::AppCommand;
-use millpond_rules::command::{Send, Settlement};
 use millpond_rules::job::{JobStep, NewJob};
+use millpond_rules::queue::{Send, Settlement};
 use millpond_rules::{Command, EventCommand, JobCommand};
 
 /// The nominal size of a job without its payload, which bounds the number of jobs per round.

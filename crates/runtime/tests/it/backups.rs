@@ -7,8 +7,8 @@ use std::time::Duration;
 
 use millpond_rules::ChangeSet;
 use millpond_rules::id::{CommitSequence, Incarnation};
+use millpond_rules::queue::spec::QueueSpec;
 use millpond_rules::row::EnvironmentRow;
-use millpond_rules::spec::QueueSpec;
 use millpond_rules::time::Timestamp;
 use millpond_runtime::EngineError;
 use millpond_runtime::clock::Clock as _;

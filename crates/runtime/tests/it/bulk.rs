@@ -4,14 +4,13 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use millpond_rules::command::{
-    Browse, DeleteQueue, Idempotency, Lease, NewMessage, Require, Send, Settle, SettleAction, Settlement,
-    WaiterId,
-};
+use millpond_rules::command::{Idempotency, WaiterId};
 use millpond_rules::id::MessageId;
-use millpond_rules::outcome::Tally;
-use millpond_rules::row::{DataKind, DeliveryState, MessageContent};
-use millpond_rules::spec::{AtLimit, AttemptLimit, Counted, Gone, QueueSpec};
+use millpond_rules::queue::spec::{AtLimit, AttemptLimit, Counted, Gone, QueueSpec};
+use millpond_rules::queue::{
+    Browse, DataKind, DeleteQueue, DeliveryState, Lease, MessageContent, NewMessage, Require, Send, Settle,
+    SettleAction, Settlement, Tally,
+};
 use millpond_rules::{Command, Outcome, Rejection};
 use millpond_runtime::{BulkDone, BulkStep, BulkWalk, EngineSettings, Which};
 use millpond_test_stores::new_store;

@@ -4,9 +4,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use millpond_rules::Command;
-use millpond_rules::command::{NewMessage, Send};
-use millpond_rules::row::{DataKind, MessageContent};
-use millpond_rules::spec::QueueSpec;
+use millpond_rules::queue::spec::QueueSpec;
+use millpond_rules::queue::{DataKind, MessageContent, NewMessage, Send};
 use millpond_runtime::{EngineSettings, SurveyPage};
 use millpond_test_stores::new_store;
 use millpond_test_wait::eventually_async;

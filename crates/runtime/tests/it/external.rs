@@ -5,11 +5,10 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use millpond_rules::command::{NewMessage, PurgeTarget};
 use millpond_rules::external::ExternalSend;
 use millpond_rules::id::{MessageId, Sequence};
-use millpond_rules::row::{DataKind, MessageContent};
-use millpond_rules::spec::QueueSpec;
+use millpond_rules::queue::spec::QueueSpec;
+use millpond_rules::queue::{DataKind, MessageContent, NewMessage, PurgeTarget};
 use millpond_rules::time::Timestamp;
 use millpond_rules::{Command, Outcome};
 use millpond_store::MemoryDisk;
@@ -271,11 +270,11 @@ async fn a_message_that_cannot_be_sent_is_found_by_its_id() {
     let ids = sent.map(|send| app.send(send).expect("it is sent"));
     app.commit().expect("it commits");
     until_taken(&disk).await;
-    let wanted = millpond_rules::command::MessageRef { queue: "mail".into(), message: ids[1] };
+    let wanted = millpond_rules::queue::MessageRef { queue: "mail".into(), message: ids[1] };
     let Outcome::Message(row) = world.run(millpond_rules::Command::GetMessage(wanted)).await.outcome else {
         panic!("it is not found");
     };
     let reason = row.dead_letter.expect("a reason").reason;
-    assert_eq!(reason, millpond_rules::row::DeadReason::Deduplicated);
+    assert_eq!(reason, millpond_rules::queue::DeadReason::Deduplicated);
     assert_eq!(take(&world, 1).await, ["one"]);
 }

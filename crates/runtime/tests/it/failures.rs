@@ -4,10 +4,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
-use millpond_rules::command::{LeaseRef, PurgeTarget};
 use millpond_rules::id::{CommitSequence, LeaseGeneration, Sequence};
-use millpond_rules::row::MessageContent;
-use millpond_rules::spec::QueueSpec;
+use millpond_rules::queue::spec::QueueSpec;
+use millpond_rules::queue::{LeaseRef, MessageContent, PurgeTarget};
 use millpond_rules::{ChangeSet, Command, Outcome, Page, Rejection, RowKey, Rows, Scan};
 use millpond_runtime::{Answer, EngineError, Failures, SurveyPage};
 use millpond_store::{

@@ -3,8 +3,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use millpond_rules::outcome::Why;
-use millpond_rules::spec::QueueSpec;
+use millpond_rules::queue::Why;
+use millpond_rules::queue::spec::QueueSpec;
 use millpond_runtime::EngineError;
 use millpond_test_stores::new_store;
 use millpond_test_wait::eventually_async;

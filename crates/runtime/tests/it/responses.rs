@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use millpond_rules::Outcome;
-use millpond_rules::spec::QueueSpec;
+use millpond_rules::queue::spec::QueueSpec;
 use millpond_runtime::EngineSettings;
 use millpond_test_stores::new_store;
 use millpond_test_wait::eventually_async;

@@ -3,11 +3,13 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use millpond_rules::command::{AppendUpload, BeginUpload, CreateQueue, NewMessage, WaiterId};
+use millpond_rules::command::WaiterId;
 use millpond_rules::id::{CommitSequence, UploadId};
 use millpond_rules::limits::CHUNK_BYTES;
-use millpond_rules::row::{Data, DataKind, MessageContent};
-use millpond_rules::spec::QueueSpec;
+use millpond_rules::queue::spec::QueueSpec;
+use millpond_rules::queue::{
+    AppendUpload, BeginUpload, CreateQueue, Data, DataKind, MessageContent, NewMessage,
+};
 use millpond_rules::time::Timestamp;
 use millpond_rules::{ChangeSet, Command, Outcome, Stamp};
 use millpond_runtime::environment::{Action, Environment, EnvironmentSettings};

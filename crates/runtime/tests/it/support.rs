@@ -4,12 +4,12 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
 use std::time::Duration;
 
-use millpond_rules::command::{
-    CreateQueue, Lease, LeaseRef, NewMessage, Require, Send, Settle, SettleAction, Settlement, WaiterId,
+use millpond_rules::command::WaiterId;
+use millpond_rules::queue::spec::QueueSpec;
+use millpond_rules::queue::{
+    CreateQueue, DataKind, Grant, Lease, LeaseRef, MessageContent, NewMessage, QueueView, Require, Send,
+    Settle, SettleAction, Settlement,
 };
-use millpond_rules::outcome::{Grant, QueueView};
-use millpond_rules::row::{DataKind, MessageContent};
-use millpond_rules::spec::QueueSpec;
 use millpond_rules::{Command, Outcome};
 use millpond_runtime::clock::{Clock, Reading};
 use millpond_runtime::{Answer, Engine, EngineSettings};

@@ -3,13 +3,14 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use millpond_rules::command::{
-    AppendUpload, BeginUpload, FinishUpload, NewMessage, OpenData, PurgeTarget, Send, WaiterId,
-};
+use millpond_rules::command::WaiterId;
 use millpond_rules::id::{MessageId, UploadId};
 use millpond_rules::limits::CHUNK_BYTES;
-use millpond_rules::row::{Data, DataKind, MessageContent};
-use millpond_rules::spec::QueueSpec;
+use millpond_rules::queue::spec::QueueSpec;
+use millpond_rules::queue::{
+    AppendUpload, BeginUpload, Data, DataKind, FinishUpload, MessageContent, NewMessage, OpenData,
+    PurgeTarget, Send,
+};
 use millpond_rules::{Command, Outcome, Rejection};
 use millpond_runtime::{Answer, EngineError, Receipt};
 use millpond_test_stores::{TestStore, new_store};

@@ -6,8 +6,8 @@ use axum::http::StatusCode;
 use axum::http::request::Parts;
 
 use super::{Caller, Kind};
-use crate::extract::Target;
-use crate::operations::{Mount, Operation};
+use crate::http::extract::Target;
+use crate::routes::operations::{Mount, Operation};
 
 /// The log target of audit lines, which are written at level `info`.
 pub const AUDIT_TARGET: &str = "millpond_audit";

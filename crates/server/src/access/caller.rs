@@ -10,9 +10,9 @@ use millpond_runtime::Engine;
 use super::rate::RateLimit;
 use super::{Permission, invalid};
 use crate::error::ApiError;
-use crate::extract::{Environment, Target};
-use crate::operations::{Handler, Mount, Operation};
-use crate::vercel::PushToken;
+use crate::http::extract::{Environment, Target};
+use crate::routes::operations::{Handler, Mount, Operation};
+use crate::routes::vercel::PushToken;
 
 tokio::task_local! {
     /// The caller of the running handler.

@@ -13,8 +13,8 @@ use quick_cache::sync::Cache;
 
 use super::rate::RateLimit;
 use super::{SecretHash, hash};
-use crate::client::Client;
 use crate::error::ApiError;
+use crate::http::client::Client;
 
 /// The maximum number of addresses, and of valid credentials, that are remembered.
 const REMEMBERED_MAX: usize = 50_000;

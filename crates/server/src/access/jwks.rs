@@ -24,7 +24,7 @@ use tokio::time::Instant;
 
 use super::OidcSettings;
 use crate::error::ApiError;
-use crate::tls::Trust;
+use crate::http::tls::Trust;
 
 const REFRESH_EVERY: Duration = Duration::from_secs(300);
 const RETRY_AFTER: Duration = Duration::from_secs(5);

@@ -17,7 +17,7 @@ use serde_json::{Map, Value};
 use super::jwks::{Jwks, KeySource};
 use super::{Caller, Kind, SecretHash, hash, invalid};
 use crate::error::ApiError;
-use crate::tls::Trust;
+use crate::http::tls::Trust;
 
 /// The allowance for clock skew between the issuer and this server.
 const LEEWAY_MS: i64 = 60_000;

@@ -15,8 +15,8 @@ use serde_json::Value;
 use tower::ServiceExt as _;
 
 use super::{AccessControl, Keyring, Permission};
-use crate::client::{CLIENT, Client};
-use crate::operations::{Mount, OPERATIONS, Operation};
+use crate::http::client::{CLIENT, Client};
+use crate::routes::operations::{Mount, OPERATIONS, Operation};
 use crate::{AllowedHosts, App, RUNTIME_CACHE_BYTES_MIN, Shutdown, app};
 
 const HOME: &str = "orgs/x/projects/x/envs/x";

@@ -7,7 +7,7 @@ use millpond_api::access::Scope;
 
 use super::SettingsError;
 use crate::access::OidcSettings;
-use crate::tls::{TlsFiles, Trust};
+use crate::http::tls::{TlsFiles, Trust};
 
 /// The length of an admin key, in characters.
 const ADMIN_KEY_CHARS: std::ops::RangeInclusive<usize> = 16..=512;

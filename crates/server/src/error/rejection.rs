@@ -6,12 +6,12 @@ use millpond_api::name::{Kind, check_id};
 use millpond_api::{ErrorCode, time};
 use millpond_rules::Rejection;
 use millpond_rules::app::limits::DAILY_OPERATIONS;
-use millpond_rules::command::TriggersOf;
-use millpond_rules::outcome::DeadLetterProblem;
+use millpond_rules::queue::DeadLetterProblem;
 use millpond_rules::time::Timestamp;
+use millpond_rules::topic::TriggersOf;
 
 use super::{ApiError, RETRY_UNAVAILABLE_MS};
-use crate::convert::name::called;
+use crate::routes::convert::name::called;
 
 impl From<Rejection> for ApiError {
     fn from(rejection: Rejection) -> Self {

@@ -8,7 +8,7 @@ use millpond_runtime::histogram::{DURATION_BOUNDS, Histogram};
 
 use super::names;
 use super::text::Text;
-use crate::router::{Label, ROUTER};
+use crate::routes::router::{Label, ROUTER};
 
 /// How a request ended.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

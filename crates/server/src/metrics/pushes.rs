@@ -1,8 +1,8 @@
 //! Push metrics by trigger. They come from the pusher's memory, so no environment is involved.
 
 use millpond_api::access::Parent;
-use millpond_rules::row::TriggerRow;
 use millpond_rules::time::Timestamp;
+use millpond_rules::topic::TriggerRow;
 
 use super::names::details as names;
 use super::text::{Family, Label, Text};

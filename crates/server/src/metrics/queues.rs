@@ -8,7 +8,7 @@ use std::collections::{BTreeSet, HashMap};
 use std::time::Duration;
 
 use millpond_api::access::Parent;
-use millpond_rules::row::CountersRow;
+use millpond_rules::queue::CountersRow;
 use millpond_rules::time::Timestamp;
 use millpond_rules::{Command, QueueReading};
 use millpond_runtime::{Conditions, Engine, SurveyPage};

@@ -12,7 +12,7 @@ use serde_json::{Map, Value, json};
 
 use super::errors;
 use crate::access::Permission;
-use crate::operations::Operation;
+use crate::routes::operations::Operation;
 
 pub(crate) const JSON: &str = "application/json";
 /// The content type of a payload, which its sender chose.

@@ -24,9 +24,9 @@ use hyper_util::client::legacy::connect::HttpConnector;
 use hyper_util::rt::{TokioExecutor, TokioTimer};
 
 use super::transport::{Connector, Transport};
-use crate::connection::HEAD_READ_MAX;
-use crate::relayed;
-use crate::tls::Trust;
+use crate::http::connection::HEAD_READ_MAX;
+use crate::http::tls::Trust;
+use crate::peers::relayed;
 
 const CONNECT_MAX: Duration = Duration::from_secs(2);
 /// Detects a machine that was lost in the middle of a response.

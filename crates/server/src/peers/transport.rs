@@ -12,7 +12,7 @@ use hyper_util::rt::TokioIo;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::time::timeout;
 
-use crate::tls::Trust;
+use crate::http::tls::Trust;
 
 const DIAL_MAX: Duration = Duration::from_secs(4);
 

@@ -8,7 +8,7 @@ use axum::Router;
 use axum::body::{Body, to_bytes};
 use axum::http::{HeaderMap, Method, Request, StatusCode};
 use millpond_api::name::EnvironmentName;
-use millpond_rules::outcome::QueueView;
+use millpond_rules::queue::QueueView;
 use millpond_rules::{Command, Outcome};
 use millpond_runtime::clock::{Clock, Reading};
 use millpond_runtime::{Engine, EngineSettings};

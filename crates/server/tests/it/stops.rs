@@ -1,6 +1,7 @@
 //! Graceful shutdown.
 
-use millpond_server::{bind, serve};
+use millpond_server::bind;
+use millpond_server::http::serve;
 use serde_json::{Value, json};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;

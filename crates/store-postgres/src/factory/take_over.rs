@@ -1,7 +1,8 @@
 //! Fences an environment's previous owner and reads the state that the new one starts from.
 
 use millpond_rules::id::{CommitSequence, LeaseGeneration};
-use millpond_rules::row::{EnvironmentRow, SecretRow};
+use millpond_rules::row::EnvironmentRow;
+use millpond_rules::topic::SecretRow;
 use millpond_store::{Lineage, Opened, StoreError, StoreErrorKind};
 use tokio_postgres::Row;
 

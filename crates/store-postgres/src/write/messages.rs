@@ -3,8 +3,8 @@
 use std::collections::BTreeSet;
 
 use millpond_rules::id::Sequence;
+use millpond_rules::queue::{DeliveryRow, MessageRow};
 use millpond_rules::remembered::Remembered;
-use millpond_rules::row::{DeliveryRow, MessageRow};
 use millpond_rules::{ChangeSet, DeliveryChange};
 use millpond_store::checksum::{self, MessageColumns};
 use millpond_store::persisted::{answer_to_text, data_kind_code, dead_reason_code, hold_code, state_code};

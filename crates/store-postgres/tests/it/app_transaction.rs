@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use millpond_rules::command::LeaseRef;
 use millpond_rules::external::ExternalSend;
 use millpond_rules::id::MessageId;
+use millpond_rules::queue::LeaseRef;
 use millpond_store::AppTransactionError;
 use millpond_store::persisted::data_kind_code;
 use millpond_store_conformance::AppTransaction;

@@ -1,7 +1,7 @@
 //! Input validation and authorization in the SQL functions.
 
 use millpond_rules::external::ExternalCommand;
-use millpond_rules::row::{QueueRow, Role};
+use millpond_rules::queue::{QueueRow, Role};
 use millpond_store_conformance::rows::{ENVIRONMENT, Owner, delivery, insert, queue};
 use millpond_store_postgres::PostgresFactory;
 use millpond_test_postgres::Cluster;

@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant};
 
 use millpond_rules::id::{LeaseGeneration, QueueNumber, Sequence};
-use millpond_rules::row::{DeliveryRow, DeliveryState, QueueRow};
+use millpond_rules::queue::{DeliveryRow, DeliveryState, QueueRow};
 use millpond_rules::time::Timestamp;
 use millpond_rules::{Claim, LeaseKey, RowKey};
 use millpond_store::StoreFactory as _;

@@ -1,7 +1,7 @@
 //! Runs the examples in `docs/reference/sql.md` and checks that it covers every function and view.
 
 use millpond_rules::id::{LeaseGeneration, QueueNumber, Sequence};
-use millpond_rules::row::{DeliveryRow, DeliveryState, QueueRow, Role};
+use millpond_rules::queue::{DeliveryRow, DeliveryState, QueueRow, Role};
 use millpond_rules::time::Timestamp;
 use millpond_store::StoreFactory as _;
 use millpond_store_conformance::rows::{Owner, delivery, insert, queue};

@@ -1,7 +1,7 @@
 //! The size of intake pages, which bounds the server's memory during a bulk load from SQL.
 
 use millpond_rules::external::ExternalCommand;
-use millpond_rules::row::QueueRow;
+use millpond_rules::queue::QueueRow;
 use millpond_store::EXTERNAL_REST_BYTES;
 use millpond_store_conformance::rows::{Owner, queue};
 

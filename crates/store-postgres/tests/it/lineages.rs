@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use millpond_rules::row::QueueRow;
+use millpond_rules::queue::QueueRow;
 use millpond_store::{Lineage, StoreErrorKind, StoreFactory as _};
 use millpond_store_conformance::rows::{Owner, queue};
 use millpond_store_postgres::{PostgresFactory, PostgresSettings};

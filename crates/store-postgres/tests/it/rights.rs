@@ -1,6 +1,6 @@
 //! Access control in SQL, and its resistance to privilege escalation.
 
-use millpond_rules::row::QueueRow;
+use millpond_rules::queue::QueueRow;
 use millpond_store::StoreErrorKind;
 use millpond_store_conformance::rows::{ENVIRONMENT, Owner, delivery, insert, queue};
 use millpond_store_postgres::{PostgresFactory, PostgresSettings};

@@ -3,8 +3,8 @@
 use millpond_rules::external::{ExternalAction, ExternalCommand};
 use millpond_rules::id::{MessageId, QueueNumber, Sequence};
 use millpond_rules::job::JobQueueRow;
+use millpond_rules::queue::{DeliveryRow, DeliveryState, QueueRow};
 use millpond_rules::record::Record;
-use millpond_rules::row::{DeliveryRow, DeliveryState, QueueRow};
 use millpond_rules::time::Timestamp;
 use millpond_store::{StoreFactory as _, StoreReader};
 use millpond_store_conformance::rows::{Owner, delivery, insert, queue};
@@ -328,9 +328,9 @@ fn the_first_to_claim_a_lease_ends_it() {
     let factory = factory(&url);
     let mut owner = Owner::open_named(&factory, DEFAULT);
     let far = Timestamp::from_millis(4_000_000_000_000);
-    let leased = |sequence: u64| millpond_rules::row::DeliveryRow {
+    let leased = |sequence: u64| millpond_rules::queue::DeliveryRow {
         queue: millpond_rules::id::QueueNumber(1),
-        state: millpond_rules::row::DeliveryState::Leased,
+        state: millpond_rules::queue::DeliveryState::Leased,
         due_at: far,
         lease_generation: millpond_rules::id::LeaseGeneration(9 << 20),
         ..millpond_store_conformance::rows::delivery(sequence)

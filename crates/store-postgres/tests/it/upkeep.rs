@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use millpond_rules::id::{CommitSequence, QueueNumber, Sequence};
+use millpond_rules::queue::ChunkRow;
 use millpond_rules::record::Record;
-use millpond_rules::row::ChunkRow;
 use millpond_rules::{ChangeSet, ChunkRange, DeliveryChange};
 use millpond_store_conformance::rows::{Owner, delivery, environment, insert};
 use millpond_store_postgres::{PostgresFactory, PostgresSettings};

@@ -3,7 +3,8 @@
 use std::sync::Arc;
 
 use millpond_rules::id::{CommitSequence, Incarnation, LeaseGeneration, QueueNumber, Sequence};
-use millpond_rules::row::{ChunkRow, Data, EnvironmentRow, MessageRow};
+use millpond_rules::queue::{ChunkRow, Data, MessageRow};
+use millpond_rules::row::EnvironmentRow;
 use millpond_rules::time::Timestamp;
 use millpond_store::{MemoryDump, StoreError, StoreErrorKind};
 use rusqlite::{Connection, Error, Row};

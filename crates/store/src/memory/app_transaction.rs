@@ -1,9 +1,9 @@
 //! Simulates an application transaction that calls the SQL functions, on a [`MemoryDisk`].
 
-use millpond_rules::command::{LeaseRef, MessageRef};
 use millpond_rules::external::{External, ExternalAction, ExternalCommand, ExternalSend, ExternalSettle};
 use millpond_rules::id::MessageId;
 use millpond_rules::job::ExternalJob;
+use millpond_rules::queue::{LeaseRef, MessageRef};
 use millpond_rules::time::Timestamp;
 use millpond_rules::{LeaseKey, mix};
 use std::time::Duration;

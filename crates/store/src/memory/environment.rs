@@ -8,15 +8,15 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound::{Excluded, Unbounded};
 use std::sync::Arc;
 
-use millpond_rules::command::LeaseRef;
 use millpond_rules::id::{CommitSequence, LeaseGeneration, LogNumber, QueueNumber, Sequence};
-use millpond_rules::record::{Record, RecordKey};
-use millpond_rules::row::{
-    ChunkRow, CountersRow, Data, DedupKey, DedupRow, DeliveryRow, DeliveryState, DueKey, EnvironmentRow,
-    MessageContent, MessageRow, QueueRow, ReadyKey, Role, RunRow, SecretRow, SegmentRow, TriggerRow,
-    UploadRow,
+use millpond_rules::queue::{
+    ChunkRow, CountersRow, Data, DeliveryRow, DeliveryState, DueKey, LeaseRef, MessageContent, MessageRow,
+    QueueRow, ReadyKey, Role, UploadRow,
 };
+use millpond_rules::record::{Record, RecordKey};
+use millpond_rules::row::{DedupKey, DedupRow, EnvironmentRow};
 use millpond_rules::time::Timestamp;
+use millpond_rules::topic::{RunRow, SecretRow, SegmentRow, TriggerRow};
 use millpond_rules::{
     ChangeSet, ChunkRange, DeliveryChange, LowWater, MessageCopy, Page, ProgressKey, RowKey, Rows, Scan,
     StoredOrder,

@@ -3,7 +3,7 @@
 use std::collections::VecDeque;
 use std::sync::Arc;
 
-use millpond_rules::row::{CountersRow, Data, MessageContent, MessageRow};
+use millpond_rules::queue::{CountersRow, Data, MessageContent, MessageRow};
 
 use super::{MemoryDisk, MemoryDump};
 use crate::snapshot::{PAGE_BYTES, PAGE_ROWS, Snapshot, SnapshotHead, Snapshots, StoredRow};
@@ -71,7 +71,7 @@ fn rows(dump: MemoryDump) -> VecDeque<StoredRow> {
     rows.extend(dump.segments.into_iter().map(|row| StoredRow::Segment(Box::new(row))));
     rows.extend(dump.runs.into_iter().map(StoredRow::Run));
     rows.extend(dump.triggers.into_iter().map(|row| StoredRow::Trigger(Box::new(row))));
-    if dump.secret != millpond_rules::row::SecretRow::default() {
+    if dump.secret != millpond_rules::topic::SecretRow::default() {
         rows.push_back(StoredRow::Secret(dump.secret));
     }
     rows.extend(dump.dedup.into_iter().map(|row| StoredRow::Dedup(Box::new(row))));

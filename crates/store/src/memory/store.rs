@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use millpond_rules::id::{CommitSequence, Sequence};
+use millpond_rules::queue::MessageContent;
 use millpond_rules::record::Record;
-use millpond_rules::row::MessageContent;
 use millpond_rules::{ChangeSet, Page, RowKey, Rows, Scan};
 
 use super::environment::Environment;

@@ -2,11 +2,10 @@
 //!
 //! Expiry scans decode each response, so an unreadable one stops its environment.
 
-use millpond_rules::command::LeaseRef;
-use millpond_rules::event::SubscriptionView;
 use millpond_rules::id::{LeaseGeneration, MessageId, Sequence};
-use millpond_rules::outcome::{QueueView, Sent, Tally};
+use millpond_rules::queue::{LeaseRef, QueueView, Sent, Tally};
 use millpond_rules::remembered::{Remembered, SentIds};
+use millpond_rules::topic::event::SubscriptionView;
 use serde::{Deserialize, Serialize};
 use serde_json::value::{Serializer, Value};
 use serde_with::{As, serde_conv};

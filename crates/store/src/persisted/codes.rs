@@ -1,7 +1,7 @@
 //! Integer codes for enum columns. They are persisted, so a code never changes its meaning.
 
 use millpond_rules::id::{LogNumber, QueueNumber};
-use millpond_rules::row::{DataKind, DeadReason, DeliveryState, Hold, Role};
+use millpond_rules::queue::{DataKind, DeadReason, DeliveryState, Hold, Role};
 
 /// Encodes a delivery state.
 #[must_use]

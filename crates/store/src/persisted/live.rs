@@ -1,6 +1,6 @@
 //! The stored format of a segment's bitmap.
 
-use millpond_rules::row::SegmentRow;
+use millpond_rules::topic::SegmentRow;
 
 const WORD_BYTES: usize = 8;
 

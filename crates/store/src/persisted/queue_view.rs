@@ -1,11 +1,10 @@
 //! Stored JSON of a queue as a response showed it: its row, its counters and its `why`.
 
-use millpond_rules::command::Trouble;
 use millpond_rules::id::{LogNumber, QueueNumber, Sequence, Uid};
-use millpond_rules::outcome::{QueueView, Why};
-use millpond_rules::row::{CountersRow, QueueRow, Role};
-use millpond_rules::spec::QueueSpec;
+use millpond_rules::queue::spec::QueueSpec;
+use millpond_rules::queue::{CountersRow, QueueRow, QueueView, Role, Why};
 use millpond_rules::time::Timestamp;
+use millpond_rules::topic::Trouble;
 use serde::{Deserialize, Serialize};
 use serde_with::{As, FromInto};
 

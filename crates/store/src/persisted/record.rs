@@ -5,16 +5,16 @@ use std::sync::Arc;
 
 use millpond_rules::alert::{AlertRow, AlertSettings};
 use millpond_rules::app::{AppRow, BatchRow, VersionRow};
-use millpond_rules::event::{SubscriptionSpec, SubscriptionView};
 use millpond_rules::evidence::{Attempt, EvidenceRow};
 use millpond_rules::id::{QueueNumber, Sequence, Uid};
 use millpond_rules::job::statistics::Sample;
+use millpond_rules::job::worker::FetchRow;
 use millpond_rules::job::{
     JobEntry, JobId, JobKey, JobQueueRow, JobRange, JobRef, JobRow, JobValue, ScheduleRow, Span,
 };
 use millpond_rules::record::{FanOutRow, Record, RecordKey, SubscriptionRow};
 use millpond_rules::time::Timestamp;
-use millpond_rules::worker::FetchRow;
+use millpond_rules::topic::event::{SubscriptionSpec, SubscriptionView};
 use serde::{Deserialize, Serialize};
 use serde_with::{As, serde_conv};
 

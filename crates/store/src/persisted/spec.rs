@@ -3,9 +3,10 @@
 
 use std::time::Duration;
 
-use millpond_rules::spec::{
-    AtLimit, AttemptLimit, Backoff, Counted, Gone, LostLease, Order, QueueSpec, TriggerSpec,
+use millpond_rules::queue::spec::{
+    AtLimit, AttemptLimit, Backoff, Counted, Gone, LostLease, Order, QueueSpec,
 };
+use millpond_rules::topic::TriggerSpec;
 use serde::{Deserialize, Serialize};
 use serde_json::value::{Map, Serializer, Value};
 use serde_with::As;

@@ -2,10 +2,9 @@
 
 use std::time::Duration;
 
-use millpond_rules::command::LeaseRef;
 use millpond_rules::external::{ExternalAction, ExternalCommand, ExternalSettle};
 use millpond_rules::id::{LeaseGeneration, Sequence};
-use millpond_rules::row::{DeliveryRow, DeliveryState};
+use millpond_rules::queue::{DeliveryRow, DeliveryState, LeaseRef};
 use millpond_rules::{Claim, DeliveryChange, LeaseKey, RowKey};
 use millpond_store::AppTransactionError;
 
@@ -166,7 +165,7 @@ pub(super) fn other_commands_are_read_unchanged(place: &mut dyn Place) {
     app.cancel("queue-1", row.message_id()).expect("it is written");
     app.allow_settle("queue-1").expect("it is written");
     app.commit().expect("it commits");
-    let message = millpond_rules::command::MessageRef { queue: "queue-1".into(), message: row.message_id() };
+    let message = millpond_rules::queue::MessageRef { queue: "queue-1".into(), message: row.message_id() };
     let expected = [
         ExternalCommand::Extend { queue: "queue-1".into(), lease: lease(&row), by },
         ExternalCommand::Cancel(message),

@@ -2,11 +2,13 @@
 
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use millpond_rules::command::{LeaseRef, Trouble};
 use millpond_rules::id::{LeaseGeneration, MessageId, QueueNumber, Sequence};
-use millpond_rules::outcome::{QueueView, Sent, Tally, Why};
+use millpond_rules::queue::{
+    DeliveryRow, DeliveryState, Hold, LeaseRef, QueueRow, QueueView, Role, Sent, Tally, Why,
+};
 use millpond_rules::remembered::Remembered;
-use millpond_rules::row::{DedupKey, DedupRow, DeliveryRow, DeliveryState, Hold, QueueRow, Role, SecretRow};
+use millpond_rules::row::{DedupKey, DedupRow};
+use millpond_rules::topic::{SecretRow, Trouble};
 use millpond_rules::{DeliveryChange, RowKey, Scan};
 use millpond_store::StoreErrorKind;
 
@@ -65,7 +67,7 @@ pub(super) fn every_field_of_a_delivery_round_trips(place: &mut dyn Place) {
         let mut row = odd_delivery(sequence);
         row.state = state;
         row.dead_letter.as_mut().expect("odd ones are dead letters").reason =
-            millpond_rules::row::DeadReason::AttemptsSpent;
+            millpond_rules::queue::DeadReason::AttemptsSpent;
         rows.push(row);
     }
     owner.send(rows.clone());
@@ -135,8 +137,8 @@ pub(super) fn queues_and_counters_round_trip(place: &mut dyn Place) {
     owner.close();
     let mut queues = Owner::open(factory.as_ref()).opened.queues;
     queues.sort_by_key(|(row, _)| row.number);
-    let none = millpond_rules::row::CountersRow { queue: QueueNumber(8), ..Default::default() };
-    let none_last = millpond_rules::row::CountersRow { queue: QueueNumber(u32::MAX), ..Default::default() };
+    let none = millpond_rules::queue::CountersRow { queue: QueueNumber(8), ..Default::default() };
+    let none_last = millpond_rules::queue::CountersRow { queue: QueueNumber(u32::MAX), ..Default::default() };
     let expected = vec![
         (queue(3), counters(3, (1 << 62) - 100)),
         (queue(7), counters(7, 200)),
@@ -158,7 +160,7 @@ pub(super) fn removing_a_queue_removes_its_counters(place: &mut dyn Place) {
     owner.close();
     let queues = Owner::open(factory.as_ref()).opened.queues;
     let of_one = queues.iter().find(|(row, _)| row.number.0 == 1).expect("queue 1 was put again");
-    assert_eq!(of_one.1, millpond_rules::row::CountersRow { queue: QueueNumber(1), ..Default::default() });
+    assert_eq!(of_one.1, millpond_rules::queue::CountersRow { queue: QueueNumber(1), ..Default::default() });
     assert_eq!(queues.len(), 2);
 }
 

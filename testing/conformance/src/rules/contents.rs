@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use millpond_rules::DeliveryChange;
 use millpond_rules::id::Sequence;
-use millpond_rules::row::{DataKind, MessageContent, MessageRow};
+use millpond_rules::queue::{DataKind, MessageContent, MessageRow};
 
 use crate::Place;
 use crate::rows::{Owner, delivery, message};

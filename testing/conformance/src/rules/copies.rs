@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use millpond_rules::id::Sequence;
-use millpond_rules::row::{ChunkRow, Data, DataKind, MessageContent, MessageRow};
+use millpond_rules::queue::{ChunkRow, Data, DataKind, MessageContent, MessageRow};
 use millpond_rules::{ChangeSet, ChunkRange, DeliveryChange, MessageCopy};
 use millpond_store::StoreErrorKind;
 

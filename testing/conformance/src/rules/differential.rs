@@ -4,10 +4,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use millpond_rules::id::{LeaseGeneration, LogNumber, QueueNumber, Sequence};
-use millpond_rules::remembered::Remembered;
-use millpond_rules::row::{
-    Data, DeliveryRow, DeliveryState, DueKey, Hold, MessageContent, ReadyKey, TriggerRow, UploadRow,
+use millpond_rules::queue::{
+    Data, DeliveryRow, DeliveryState, DueKey, Hold, MessageContent, ReadyKey, UploadRow,
 };
+use millpond_rules::remembered::Remembered;
+use millpond_rules::topic::TriggerRow;
 use millpond_rules::{ChangeSet, ChunkRange, DeliveryChange, ProgressKey, RowKey, Scan};
 use millpond_store::MemoryDisk;
 

@@ -4,9 +4,9 @@ use std::sync::Arc;
 use std::sync::mpsc;
 use std::time::Duration;
 
-use millpond_rules::command::NewMessage;
 use millpond_rules::external::{ExternalCommand, ExternalId, ExternalSend};
 use millpond_rules::id::{MessageId, Sequence};
+use millpond_rules::queue::NewMessage;
 use millpond_rules::time::Timestamp;
 use millpond_store::{AppTransactionError, ExternalPage, StoreErrorKind, StoreFactory};
 
@@ -96,7 +96,7 @@ pub(super) fn a_large_message_is_read_unchanged(place: &mut dyn Place) {
     let mut send = sent(1);
     let mut content = (*send.content.content).clone();
     content.data = (0..256 * 1024).map(|at| u8::try_from(at % 251).unwrap_or(0)).collect::<Vec<u8>>().into();
-    content.data_kind = millpond_rules::row::DataKind::Binary;
+    content.data_kind = millpond_rules::queue::DataKind::Binary;
     send.content.content = Arc::new(content);
     let mut app = begin(place);
     send.message = app.send(send.clone()).expect("it is sent");

@@ -1,7 +1,8 @@
 //! Rules for log segments, cursor runs and the progress rows of groups.
 
 use millpond_rules::id::{LogNumber, QueueNumber, Sequence};
-use millpond_rules::row::{DeliveryRow, DeliveryState, RunRow, SegmentRow};
+use millpond_rules::queue::{DeliveryRow, DeliveryState};
+use millpond_rules::topic::{RunRow, SegmentRow};
 use millpond_rules::{DeliveryChange, ProgressKey, RowKey, Scan};
 use millpond_store::StoreFactory;
 

@@ -2,9 +2,9 @@
 
 use std::sync::Arc;
 
-use millpond_rules::event::SubscriptionSpec;
 use millpond_rules::id::{QueueNumber, Sequence, Uid};
 use millpond_rules::record::{FanOutRow, Record, SubscriptionRow};
+use millpond_rules::topic::event::SubscriptionSpec;
 use millpond_store::AccessKey;
 
 use crate::Place;

@@ -1,7 +1,7 @@
 //! Recovery after a restart, crash or restore. A restore must be detected, because only it voids leases.
 
 use millpond_rules::id::{LeaseGeneration, LogNumber, QueueNumber, Sequence};
-use millpond_rules::row::{DeliveryState, Hold, QueueRow, ReadyKey};
+use millpond_rules::queue::{DeliveryState, Hold, QueueRow, ReadyKey};
 use millpond_rules::{DeliveryChange, LowWater, ProgressKey, RowKey, Rows, Scan, StoredOrder};
 use millpond_store::{Lineage, Opened};
 

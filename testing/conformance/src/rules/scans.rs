@@ -1,7 +1,7 @@
 //! Rules for index scans: ordering, page boundaries and exact detection of the end.
 
 use millpond_rules::id::{QueueNumber, Sequence};
-use millpond_rules::row::{DeliveryRow, DeliveryState, DueKey, ReadyKey};
+use millpond_rules::queue::{DeliveryRow, DeliveryState, DueKey, ReadyKey};
 use millpond_rules::{DeliveryChange, Scan};
 
 use crate::Place;

@@ -3,8 +3,10 @@
 use std::time::Duration;
 
 use millpond_rules::id::{LogNumber, QueueNumber};
-use millpond_rules::row::{QueueRow, Role};
-use millpond_rules::spec::{AtLimit, AttemptLimit, Backoff, Counted, Gone, LostLease, Order, QueueSpec};
+use millpond_rules::queue::spec::{
+    AtLimit, AttemptLimit, Backoff, Counted, Gone, LostLease, Order, QueueSpec,
+};
+use millpond_rules::queue::{QueueRow, Role};
 use proptest::prelude::*;
 use proptest::strategy::ValueTree;
 use proptest::test_runner::{Config, TestRunner};

@@ -1,8 +1,7 @@
 //! Rules for triggers and the push signing secret.
 
 use millpond_rules::id::Uid;
-use millpond_rules::row::{SecretRow, TriggerRow};
-use millpond_rules::spec::TriggerSpec;
+use millpond_rules::topic::{SecretRow, TriggerRow, TriggerSpec};
 use millpond_store::StoreFactory;
 use proptest::prelude::*;
 use proptest::strategy::ValueTree;

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use millpond_rules::Command;
 use millpond_rules::alert::{AlertCommand, AlertDelivery, AlertDispatch, AlertKind, AlertRow, RETRY_FOR};
 use millpond_rules::app::{BatchOutcome, BatchRow};
-use millpond_rules::row::QueueRow;
+use millpond_rules::queue::QueueRow;
 
 use super::calls::alert;
 use super::model::Commit;

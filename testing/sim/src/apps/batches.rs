@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use millpond_rules::app::{BatchOutcome, BatchRow, Consumer};
-use millpond_rules::row::{DeliveryRow, DeliveryState};
+use millpond_rules::queue::{DeliveryRow, DeliveryState};
 
 use super::calls::Call;
 use super::hosts::INVALID;

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use millpond_rules::Command;
 use millpond_rules::alert::AlertCommand;
 use millpond_rules::app::{AppCommand, LeaseBatch, SettleBatch};
-use millpond_rules::command::Send;
+use millpond_rules::queue::Send;
 use millpond_rules::time::Timestamp;
 
 use super::stored::Stored;

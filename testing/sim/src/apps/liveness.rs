@@ -6,7 +6,7 @@ use std::time::Duration;
 use millpond_rules::Command;
 use millpond_rules::app::AppCommand;
 use millpond_rules::job::Span;
-use millpond_rules::row::DeliveryState;
+use millpond_rules::queue::DeliveryState;
 
 use super::World;
 use super::calls::app;

@@ -12,7 +12,7 @@ use millpond_rules::Command;
 use millpond_rules::app::{BatchOutcome, BatchRow, SettleBatch};
 use millpond_rules::id::{MessageId, QueueNumber};
 use millpond_rules::job::Span;
-use millpond_rules::row::{DeliveryRow, DeliveryState, MessageContent};
+use millpond_rules::queue::{DeliveryRow, DeliveryState, MessageContent};
 use millpond_rules::time::Timestamp;
 
 use super::calls::Call;

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use millpond_rules::app::{AppCommand, BatchRow, Consumer, SettleBatch};
 use millpond_rules::id::{LeaseGeneration, MessageId, QueueNumber};
-use millpond_rules::row::MessageContent;
+use millpond_rules::queue::MessageContent;
 use millpond_rules::time::Timestamp;
 use millpond_runtime::environment::Ticket;
 

@@ -7,8 +7,8 @@ use millpond_rules::app::limits::DAILY_OPERATIONS;
 use millpond_rules::app::{
     AppCommand, AppOutcome, BatchRow, LeaseBatch, LeasedBatch, SettleBatch, VersionView,
 };
-use millpond_rules::command::Send;
 use millpond_rules::id::MessageId;
+use millpond_rules::queue::Send;
 use millpond_rules::{Command, Outcome, Rejection};
 
 use super::World;

@@ -6,8 +6,8 @@ use std::sync::Arc;
 use millpond_rules::alert::{AlertRow, AlertSettings};
 use millpond_rules::app::{AppRow, BatchRow, Consumer, Declaration, VersionRow};
 use millpond_rules::id::{LeaseGeneration, MessageId, QueueNumber};
+use millpond_rules::queue::{CountersRow, DeliveryRow, DeliveryState, QueueRow};
 use millpond_rules::record::Record;
-use millpond_rules::row::{CountersRow, DeliveryRow, DeliveryState, QueueRow};
 use millpond_rules::time::Timestamp;
 use millpond_store::MemoryDump;
 

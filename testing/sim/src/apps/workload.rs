@@ -5,10 +5,10 @@ use std::sync::Arc;
 use millpond_rules::Command;
 use millpond_rules::alert::{AlertChange, AlertCommand, AlertRule};
 use millpond_rules::app::{AppCommand, Consumer, Deploy, Producer};
-use millpond_rules::command::{MoveMessages, NewMessage, PurgeTarget, Revive, Send};
 use millpond_rules::job::Span;
-use millpond_rules::outcome::Tally;
-use millpond_rules::row::{DataKind, DeliveryState, MessageContent};
+use millpond_rules::queue::{
+    DataKind, DeliveryState, MessageContent, MoveMessages, NewMessage, PurgeTarget, Revive, Send, Tally,
+};
 
 use super::calls::{alert, app};
 use super::stored::Stored;

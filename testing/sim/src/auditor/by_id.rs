@@ -3,11 +3,10 @@
 use std::ops::RangeInclusive;
 
 use millpond_rules::Rejection;
-use millpond_rules::command::LeaseMessage;
 use millpond_rules::id::QueueNumber;
-use millpond_rules::outcome::Grant as Granted;
-use millpond_rules::row::{CountersRow, Role};
-use millpond_rules::spec::QueueSpec;
+use millpond_rules::queue::spec::QueueSpec;
+use millpond_rules::queue::{CountersRow, Grant as Granted, Role};
+use millpond_rules::topic::LeaseMessage;
 
 use crate::auditor::doubt::Doubt;
 use crate::auditor::group_lease::Asked;

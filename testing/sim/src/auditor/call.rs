@@ -4,7 +4,7 @@
 use millpond_rules::Outcome;
 use millpond_rules::command::{Command, Idempotency, Once};
 use millpond_rules::id::MessageId;
-use millpond_rules::outcome::{Stale, Tally, WhyStale};
+use millpond_rules::queue::{Stale, Tally, WhyStale};
 use millpond_rules::row::DedupRow;
 use millpond_rules::time::Timestamp;
 use millpond_store::MemoryDump;

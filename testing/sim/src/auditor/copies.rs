@@ -7,8 +7,8 @@
 use std::collections::BTreeSet;
 
 use millpond_rules::id::{CommitSequence, LeaseGeneration, QueueNumber, Sequence};
-use millpond_rules::row::{DeliveryRow, DeliveryState, MessageContent};
-use millpond_rules::spec::AtLimit;
+use millpond_rules::queue::spec::AtLimit;
+use millpond_rules::queue::{DeliveryRow, DeliveryState, MessageContent};
 use millpond_rules::time::Timestamp;
 use millpond_rules::{ChangeSet, Command, DeliveryChange};
 use millpond_store::MemoryDump;

@@ -2,11 +2,10 @@
 
 use std::time::Duration;
 
-use millpond_rules::command::Send;
 use millpond_rules::id::MessageId;
 use millpond_rules::limits::{IDEMPOTENCY_WINDOW_MAX, RETRY_KEY_PREFIX, RETRY_KEY_WINDOW};
-use millpond_rules::outcome::Sent;
-use millpond_rules::spec::QueueSpec;
+use millpond_rules::queue::spec::QueueSpec;
+use millpond_rules::queue::{Send, Sent};
 use millpond_rules::time::Timestamp;
 
 use crate::auditor::{Answered, Auditor, Breach, Verdict, demand};

@@ -3,10 +3,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use millpond_rules::Command;
-use millpond_rules::command::{LeaseMessage, LeaseRef, NewMessage, Once, Send, SettleAction, UpdateQueue};
+use millpond_rules::command::Once;
 use millpond_rules::id::{LeaseGeneration, MessageId, QueueNumber, Sequence};
-use millpond_rules::row::{DeliveryRow, DeliveryState, QueueRow};
+use millpond_rules::queue::{
+    DeliveryRow, DeliveryState, LeaseRef, NewMessage, QueueRow, Send, SettleAction, UpdateQueue,
+};
 use millpond_rules::time::Timestamp;
+use millpond_rules::topic::LeaseMessage;
 use millpond_store::MemoryDump;
 
 use crate::auditor::dedup::Remembered;

@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
-use millpond_rules::command::Reading;
 use millpond_rules::id::{LeaseGeneration, QueueNumber};
-use millpond_rules::outcome::Grant as Granted;
+use millpond_rules::queue::Grant as Granted;
 use millpond_rules::time::Timestamp;
+use millpond_rules::topic::Reading;
 
 use crate::auditor::queue::within;
 use crate::auditor::{

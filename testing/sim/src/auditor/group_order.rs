@@ -1,12 +1,12 @@
 //! Checks the order in which a group receives a log's messages: by offset, and with first deliveries before
 //! retries if the group is configured that way.
 
-use millpond_rules::command::Reading;
 use millpond_rules::id::QueueNumber;
 use millpond_rules::limits::LEASE_MIN;
-use millpond_rules::outcome::Grant as Granted;
-use millpond_rules::spec::QueueSpec;
+use millpond_rules::queue::Grant as Granted;
+use millpond_rules::queue::spec::QueueSpec;
 use millpond_rules::time::Timestamp;
+use millpond_rules::topic::Reading;
 
 use crate::auditor::{Answered, Auditor, Breach, Message, Token, Verdict};
 use crate::names::id_of;

@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 
 use millpond_rules::id::{LeaseGeneration, QueueNumber};
-use millpond_rules::row::Role;
+use millpond_rules::queue::Role;
 
 use crate::auditor::{Answered, Auditor, Life, Message, Token, Verdict, demand};
 

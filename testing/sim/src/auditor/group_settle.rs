@@ -1,9 +1,9 @@
 //! Checks specific to groups' leases: why one is stale, how long it may last, and which settlement wins.
 
-use millpond_rules::command::{LeaseRef, SettleAction, Settlement};
 use millpond_rules::id::{LeaseGeneration, QueueNumber};
 use millpond_rules::limits::ACK_REMEMBERED_FOR;
-use millpond_rules::outcome::{Rejection, WhyStale};
+use millpond_rules::outcome::Rejection;
+use millpond_rules::queue::{LeaseRef, SettleAction, Settlement, WhyStale};
 use millpond_rules::time::Timestamp;
 
 use crate::auditor::doubt::Doubt;

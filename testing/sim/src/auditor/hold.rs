@@ -1,12 +1,11 @@
 //! Tracks whether a lease was extended or reserved.
 
-use millpond_rules::command::{LeaseMessage, LeaseRef, SettleAction, Settlement};
 use millpond_rules::id::{MessageId, QueueNumber};
 use millpond_rules::limits::LEASE_MAX;
-use millpond_rules::outcome::Grant as Granted;
-use millpond_rules::row;
+use millpond_rules::queue::{Grant as Granted, LeaseRef, SettleAction, Settlement};
 use millpond_rules::time::Timestamp;
-use millpond_rules::{Command, Outcome};
+use millpond_rules::topic::LeaseMessage;
+use millpond_rules::{Command, Outcome, row};
 
 use crate::auditor::group_lease::Asked;
 use crate::auditor::queue::within;
@@ -132,7 +131,7 @@ impl Auditor {
             _ => {
                 let policies = self.policies_since(own, answered.submitted.index);
                 // Clients cannot predict a backoff that has jitter.
-                let fixed = |spec: &millpond_rules::spec::QueueSpec| {
+                let fixed = |spec: &millpond_rules::queue::spec::QueueSpec| {
                     let backoff = spec.backoff.filter(|backoff| backoff.jitter_permille == (1_000, 1_000));
                     backoff.map(|backoff| backoff.initial.min(backoff.max))
                 };

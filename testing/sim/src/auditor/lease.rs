@@ -2,11 +2,10 @@
 
 use std::time::Duration;
 
-use millpond_rules::command::Lease;
 use millpond_rules::id::{LeaseGeneration, QueueNumber};
 use millpond_rules::limits::LEASE_MIN;
-use millpond_rules::outcome::Grant as Granted;
-use millpond_rules::spec::{AttemptLimit, Counted, QueueSpec};
+use millpond_rules::queue::spec::{AttemptLimit, Counted, QueueSpec};
+use millpond_rules::queue::{Grant as Granted, Lease};
 use millpond_rules::time::Timestamp;
 
 use crate::auditor::group_lease::Asked;

@@ -1,7 +1,7 @@
 //! Checks the low-water marks of the indexes against a full scan. Every row that a starting server must find
 //! has to be at or after its mark.
 
-use millpond_rules::row::{DeliveryRow, DeliveryState, QueueRow};
+use millpond_rules::queue::{DeliveryRow, DeliveryState, QueueRow};
 use millpond_rules::time::Timestamp;
 use millpond_rules::{LowWater, StoredOrder};
 use millpond_store::MemoryDump;

@@ -3,11 +3,9 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use millpond_rules::command::NewMessage;
 use millpond_rules::id::{LeaseGeneration, MessageId, QueueNumber, Sequence};
-use millpond_rules::outcome::Grant as Granted;
-use millpond_rules::row::{DeliveryRow, DeliveryState, MessageContent};
-use millpond_rules::spec::{Counted, QueueSpec};
+use millpond_rules::queue::spec::{Counted, QueueSpec};
+use millpond_rules::queue::{DeliveryRow, DeliveryState, Grant as Granted, MessageContent, NewMessage};
 use millpond_rules::time::Timestamp;
 
 use crate::auditor::{Breach, Hold, QueueModel, Reader, Verdict, demand};

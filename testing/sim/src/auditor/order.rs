@@ -2,7 +2,7 @@
 //! before its first lease must have been ahead of it.
 
 use millpond_rules::id::Sequence;
-use millpond_rules::spec::Order;
+use millpond_rules::queue::spec::Order;
 use millpond_rules::time::Timestamp;
 
 use crate::auditor::{Auditor, Breach, Message, QueueModel, Verdict};

@@ -3,10 +3,10 @@
 use std::borrow::Cow;
 
 use millpond_rules::id::QueueNumber;
-use millpond_rules::outcome::{QueueView, Why};
-use millpond_rules::row::{Role, TriggerRow};
-use millpond_rules::spec::{AtLimit, AttemptLimit, Backoff, Counted, Gone, QueueSpec, TriggerSpec};
+use millpond_rules::queue::spec::{AtLimit, AttemptLimit, Backoff, Counted, Gone, QueueSpec};
+use millpond_rules::queue::{QueueView, Role, Why};
 use millpond_rules::time::Timestamp;
+use millpond_rules::topic::{TriggerRow, TriggerSpec};
 
 use crate::auditor::triggers::{Triggers, is_for, over};
 use crate::auditor::{Auditor, Message, QueueModel, Verdict, demand};

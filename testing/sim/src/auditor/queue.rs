@@ -2,11 +2,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use millpond_rules::command::{PurgeTarget, Start};
 use millpond_rules::id::{MessageId, QueueNumber, Sequence};
-use millpond_rules::row::{QueueRow, Role};
-use millpond_rules::spec::QueueSpec;
+use millpond_rules::queue::spec::QueueSpec;
+use millpond_rules::queue::{PurgeTarget, QueueRow, Role};
 use millpond_rules::time::Timestamp;
+use millpond_rules::topic::Start;
 
 use crate::auditor::group_order::LogLeaseResult;
 use crate::auditor::order::LeaseResult;
@@ -83,7 +83,7 @@ impl QueueModel {
             order_changed: 0,
             annotations: row.annotations.clone(),
             generation: row.generation,
-            etag: millpond_rules::outcome::etag(row),
+            etag: millpond_rules::queue::etag(row),
             alive: true,
             paused: row.paused_at.is_some(),
             pause_changed: index,
@@ -133,7 +133,7 @@ impl QueueModel {
         self.take_policies(&row.spec, index);
         self.annotations = row.annotations.clone();
         self.generation = row.generation;
-        self.etag = millpond_rules::outcome::etag(row);
+        self.etag = millpond_rules::queue::etag(row);
     }
 }
 
@@ -275,7 +275,7 @@ impl Auditor {
             queue.annotations,
             queue.generation
         );
-        queue.etag = millpond_rules::outcome::etag(row);
+        queue.etag = millpond_rules::queue::etag(row);
         Ok(())
     }
 

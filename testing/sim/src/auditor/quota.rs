@@ -1,8 +1,7 @@
 //! Checks the environment's quotas against the lower and upper bounds on usage that clients can infer.
 
 use millpond_rules::Rejection;
-use millpond_rules::command::{BeginUpload, Send};
-use millpond_rules::row::MessageContent;
+use millpond_rules::queue::{BeginUpload, MessageContent, Send};
 
 use crate::auditor::doubt::Doubt;
 use crate::auditor::{Answered, Auditor, Life, Message, Verdict, demand};

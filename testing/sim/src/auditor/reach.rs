@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use millpond_rules::id::{LogNumber, QueueNumber, Sequence};
-use millpond_rules::row::{DeliveryRow, DeliveryState, Role};
+use millpond_rules::queue::{DeliveryRow, DeliveryState, Role};
 use millpond_rules::time::Timestamp;
 use millpond_store::MemoryDump;
 

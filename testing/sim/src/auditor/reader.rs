@@ -1,7 +1,7 @@
 //! Looks up deliveries by reader. A queue's message has one delivery; a topic's message has one per group.
 
 use millpond_rules::id::{LeaseGeneration, MessageId, QueueNumber, Sequence};
-use millpond_rules::row::{DeliveryRow, DeliveryState, QueueRow, Role};
+use millpond_rules::queue::{DeliveryRow, DeliveryState, QueueRow, Role};
 use millpond_rules::time::Timestamp;
 use millpond_rules::{ChangeSet, DeliveryChange};
 

@@ -3,10 +3,10 @@
 
 use std::collections::BTreeSet;
 
-use millpond_rules::command::{MoveMessages, Revive};
 use millpond_rules::id::{MessageId, QueueNumber};
 use millpond_rules::limits::RETENTION_MIN;
-use millpond_rules::spec::{AtLimit, QueueSpec};
+use millpond_rules::queue::spec::{AtLimit, QueueSpec};
+use millpond_rules::queue::{MoveMessages, Revive};
 use millpond_rules::time::Timestamp;
 
 use crate::auditor::{Answered, Auditor, Breach, Life, Message, Verdict, demand};

@@ -1,9 +1,8 @@
 //! Checks settlements and revocations of leases.
 
-use millpond_rules::command::{LeaseRef, MessageRef, SettleAction, Settlement};
 use millpond_rules::limits::{LEASE_MAX, LEASE_MIN};
-use millpond_rules::outcome::WhyStale;
-use millpond_rules::spec::{AtLimit, Gone};
+use millpond_rules::queue::spec::{AtLimit, Gone};
+use millpond_rules::queue::{LeaseRef, MessageRef, SettleAction, Settlement, WhyStale};
 
 use crate::auditor::doubt::Doubt;
 use crate::auditor::group_settle::Acked;

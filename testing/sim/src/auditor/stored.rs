@@ -4,9 +4,9 @@
 use std::borrow::Cow;
 
 use millpond_rules::limits::RETENTION_MIN;
+use millpond_rules::queue::spec::{AtLimit, AttemptLimit, Counted, Gone, QueueSpec};
+use millpond_rules::queue::{DeliveryRow, DeliveryState, Hold};
 use millpond_rules::remembered::Remembered;
-use millpond_rules::row::{DeliveryRow, DeliveryState, Hold};
-use millpond_rules::spec::{AtLimit, AttemptLimit, Counted, Gone, QueueSpec};
 use millpond_rules::time::Timestamp;
 use millpond_store::MemoryDump;
 

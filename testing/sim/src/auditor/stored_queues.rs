@@ -1,7 +1,7 @@
 //! Compares the model's queues, topics, partitions and groups with the store.
 
 use millpond_rules::id::{QueueNumber, Sequence};
-use millpond_rules::row::{QueueRow, Role};
+use millpond_rules::queue::{QueueRow, Role};
 use millpond_rules::time::Timestamp;
 use millpond_store::MemoryDump;
 

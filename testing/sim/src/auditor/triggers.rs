@@ -3,10 +3,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use millpond_rules::Command;
-use millpond_rules::command::{PutTriggers, SetSecret, TriggersOf, Trouble};
-use millpond_rules::outcome::TriggerView;
-use millpond_rules::row::{SecretRow, TriggerRow};
 use millpond_rules::time::Timestamp;
+use millpond_rules::topic::{
+    PutTriggers, SecretRow, SetSecret, TriggerRow, TriggerView, TriggersOf, Trouble,
+};
 use millpond_runtime::PushNotice;
 
 use crate::auditor::queue::within;

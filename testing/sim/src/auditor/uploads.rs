@@ -1,10 +1,8 @@
 //! Checks uploads and downloads: a payload is stored entirely or not at all, and is kept while it is being read.
 
-use millpond_rules::command::{AppendUpload, BeginUpload, FinishUpload, OpenData, Send};
 use millpond_rules::id::UploadId;
 use millpond_rules::limits::UPLOAD_STALL_MAX;
-use millpond_rules::outcome::{DataView, Sent};
-use millpond_rules::row::Data;
+use millpond_rules::queue::{AppendUpload, BeginUpload, Data, DataView, FinishUpload, OpenData, Send, Sent};
 use millpond_rules::time::Timestamp;
 use millpond_store::MemoryDump;
 

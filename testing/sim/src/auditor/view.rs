@@ -3,10 +3,10 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use millpond_rules::command::{Browse, Cursor};
 use millpond_rules::id::{LeaseGeneration, QueueNumber};
-use millpond_rules::outcome::Browsed;
-use millpond_rules::row::{DeliveryRow, DeliveryState, DueKey, MessageContent, ReadyKey, Role};
+use millpond_rules::queue::{
+    Browse, Browsed, Cursor, DeliveryRow, DeliveryState, DueKey, MessageContent, ReadyKey, Role,
+};
 use millpond_rules::time::Timestamp;
 
 use crate::auditor::doubt::Doubt;

@@ -3,11 +3,12 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use millpond_rules::command::{CreateQueue, DeleteQueue};
-use millpond_rules::event::{DeleteSubscription, NewEvent, Publish, PutSubscription, SubscriptionSpec};
 use millpond_rules::id::MessageId;
-use millpond_rules::row::{Data, DataKind, MessageContent};
-use millpond_rules::spec::QueueSpec;
+use millpond_rules::queue::spec::QueueSpec;
+use millpond_rules::queue::{CreateQueue, Data, DataKind, DeleteQueue, MessageContent};
+use millpond_rules::topic::event::{
+    DeleteSubscription, NewEvent, Publish, PutSubscription, SubscriptionSpec,
+};
 use millpond_rules::{Command, EventCommand, EventOutcome, Outcome};
 use millpond_store::MemoryDump;
 

@@ -3,11 +3,11 @@
 use std::time::Duration;
 
 use millpond_rules::Command;
-use millpond_rules::command::{
-    DeleteQueue, Holder, Lease, Reading, Require, Settle, SettleAction, Settlement, TriggersOf, WaiterId,
-};
+use millpond_rules::command::WaiterId;
 use millpond_rules::limits::{GROUP_UNUSED_MAX, IDEMPOTENCY_WINDOW_MAX};
-use millpond_rules::spec::Order;
+use millpond_rules::queue::spec::Order;
+use millpond_rules::queue::{DeleteQueue, Holder, Lease, Require, Settle, SettleAction, Settlement};
+use millpond_rules::topic::{Reading, TriggersOf};
 
 use super::World;
 use crate::auditor::{Breach, Verdict, demand};

@@ -1,8 +1,8 @@
 //! Restarts after failed commits, crashes, restores and takeovers.
 
 use millpond_rules::Command;
-use millpond_rules::row::{SecretRow, TriggerRow};
 use millpond_rules::time::Timestamp;
+use millpond_rules::topic::{SecretRow, TriggerRow};
 use millpond_runtime::CommitFailure;
 use millpond_runtime::clock::StampClock;
 use millpond_runtime::environment::{Doubt, Environment, EnvironmentSettings, Leftovers};

@@ -2,9 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use millpond_rules::command::{Browse, Cursor, WaiterId};
+use millpond_rules::command::WaiterId;
 use millpond_rules::id::QueueNumber;
-use millpond_rules::row::{DeliveryRow, DeliveryState, QueueRow};
+use millpond_rules::queue::{Browse, Cursor, DeliveryRow, DeliveryState, QueueRow};
 use millpond_rules::{Command, Outcome};
 use millpond_store::MemoryDump;
 

@@ -1,7 +1,6 @@
 //! Delivers responses to clients, which may have disconnected.
 
-use millpond_rules::command::LeaseRef;
-use millpond_rules::outcome::{DataView, Grant};
+use millpond_rules::queue::{DataView, Grant, LeaseRef};
 use millpond_rules::{Command, Outcome, Rejection, Stamp};
 use millpond_runtime::environment::{Action, EnvironmentAnswer, Ticket};
 use millpond_store::MemoryDump;
@@ -193,10 +192,7 @@ impl World {
     }
 
     /// Gets a queue from the idle server, without advancing the clock.
-    pub(super) fn look_at(
-        &mut self,
-        name: &str,
-    ) -> Result<Option<millpond_rules::outcome::QueueView>, Breach> {
+    pub(super) fn look_at(&mut self, name: &str) -> Result<Option<millpond_rules::queue::QueueView>, Breach> {
         match self.ask(Command::GetQueue { queue: name.into() })?.outcome {
             Outcome::Queue(view) => Ok(Some(*view)),
             other => Err(Breach(format!("{name} could not be looked at: {other:?}"))),

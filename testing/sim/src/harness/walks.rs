@@ -2,11 +2,10 @@
 
 use std::time::Duration;
 
-use millpond_rules::command::{Browse, Idempotency, WaiterId};
+use millpond_rules::command::{Idempotency, WaiterId};
 use millpond_rules::limits::BROWSE_MESSAGES_MAX;
-use millpond_rules::outcome::Tally;
-use millpond_rules::row::DeliveryState;
-use millpond_rules::spec::AtLimit;
+use millpond_rules::queue::spec::AtLimit;
+use millpond_rules::queue::{Browse, DeliveryState, Tally};
 use millpond_rules::time::Timestamp;
 use millpond_rules::{Command, Outcome};
 use millpond_runtime::{BulkStep, BulkWalk, Which};

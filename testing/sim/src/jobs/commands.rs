@@ -3,12 +3,11 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use millpond_rules::command::NewMessage;
 use millpond_rules::job::{
     Fetch, Find, FlowJob, GroupLimit, JobGroup, JobId, JobOptions, JobState, Matching, NewJob, NewSchedule,
     Selection, Span, StartTime, UpdateJobs,
 };
-use millpond_rules::row::{DataKind, MessageContent};
+use millpond_rules::queue::{DataKind, MessageContent, NewMessage};
 use millpond_rules::time::Timestamp;
 
 use super::workload::{QUEUES, Workload};

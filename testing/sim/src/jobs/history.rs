@@ -5,7 +5,7 @@ use millpond_rules::JobCommand;
 use millpond_rules::external::ExternalCommand;
 use millpond_rules::job::limits::{MISSED_COUNTED_MAX, SCHEDULE_LATE_MAX};
 use millpond_rules::job::{ExternalJob, JobAction, JobState, Policy, ScheduleRow};
-use millpond_rules::row::DeliveryState;
+use millpond_rules::queue::DeliveryState;
 use millpond_rules::time::Timestamp;
 
 use super::commands::period_of;

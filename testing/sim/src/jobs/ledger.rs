@@ -3,13 +3,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use millpond_rules::command::LeaseRef;
 use millpond_rules::external::ExternalCommand;
 use millpond_rules::id::{CommitSequence, LeaseGeneration, QueueNumber, Sequence};
 use millpond_rules::job::{
     ExternalJob, Fetch, FlowJob, JobAction, JobId, JobState, JobView, NewJob, SentJob,
 };
-use millpond_rules::row::MessageContent;
+use millpond_rules::queue::{LeaseRef, MessageContent};
 use millpond_rules::time::Timestamp;
 use millpond_rules::{Command, JobCommand, JobOutcome, LeaseKey, Outcome};
 

@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use millpond_rules::id::QueueNumber;
 use millpond_rules::job::{Fetch, JobAction, Span};
+use millpond_rules::queue::DeliveryState;
 use millpond_rules::record::Record;
-use millpond_rules::row::DeliveryState;
 use millpond_rules::time::Timestamp;
 use millpond_rules::{Command, JobCommand};
 

@@ -8,9 +8,9 @@ mod workload;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use millpond_rules::command::UpdateQueue;
 use millpond_rules::job::{Fetch, JobQueueChange, Policy, Span};
-use millpond_rules::spec::QueueSpec;
+use millpond_rules::queue::UpdateQueue;
+use millpond_rules::queue::spec::QueueSpec;
 use millpond_rules::{Command, JobCommand, JobOutcome, Outcome, Rejection};
 use millpond_runtime::environment::{Action, Ticket};
 

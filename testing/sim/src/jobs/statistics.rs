@@ -2,7 +2,7 @@
 
 use millpond_rules::job::JobValue;
 use millpond_rules::job::statistics::Throughput;
-use millpond_rules::row::DeliveryState::{Cancelled, Completed, Dead, Delayed, Leased, Ready};
+use millpond_rules::queue::DeliveryState::{Cancelled, Completed, Dead, Delayed, Leased, Ready};
 
 use super::stored::Stored;
 use crate::auditor::{Verdict, demand};

@@ -6,8 +6,8 @@ use std::sync::Arc;
 use millpond_rules::LeaseKey;
 use millpond_rules::id::{QueueNumber, Sequence};
 use millpond_rules::job::{JobId, JobQueueRow, JobRow, JobState, JobValue, Policy, ScheduleRow};
+use millpond_rules::queue::{CountersRow, DeliveryRow, DeliveryState, MessageContent};
 use millpond_rules::record::Record;
-use millpond_rules::row::{CountersRow, DeliveryRow, DeliveryState, MessageContent};
 use millpond_rules::time::Timestamp;
 use millpond_store::MemoryDump;
 

@@ -9,9 +9,9 @@ mod process;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use millpond_rules::job::worker::{WAKE_TIMEOUT, WorkerId};
 use millpond_rules::job::{JobId, JobQueueChange, NewJob, Policy, Span};
 use millpond_rules::time::Timestamp;
-use millpond_rules::worker::{WAKE_TIMEOUT, WorkerId};
 use millpond_rules::{Command, JobCommand, Outcome};
 use millpond_runtime::environment::{Action, EnvironmentAnswer, Ticket};
 

@@ -2,13 +2,15 @@
 
 use std::collections::BTreeMap;
 
-use millpond_rules::command::{CreateQueue, DeleteQueue, Lease, LeaseRef, Reading, Send, WaiterId};
+use millpond_rules::command::WaiterId;
 use millpond_rules::job::{
     JobAction, JobId, JobQueueChange, JobState, JobTarget, JobValue, JobView, Policy, Redrive, Relation,
     SettleJobs, Supervise,
 };
-use millpond_rules::spec::{AtLimit, AttemptLimit, Counted, Gone, QueueSpec};
+use millpond_rules::queue::spec::{AtLimit, AttemptLimit, Counted, Gone, QueueSpec};
+use millpond_rules::queue::{CreateQueue, DeleteQueue, Lease, LeaseRef, Send};
 use millpond_rules::time::Timestamp;
+use millpond_rules::topic::Reading;
 use millpond_rules::{Command, JobCommand};
 
 use super::commands::{EVENTS, FIRST_FRESH_ID, GROUPS, SCHEDULES};

@@ -1,7 +1,7 @@
 //! The faults of this simulation: failed commits, crashes and takeovers.
 
 use millpond_rules::Command;
-use millpond_rules::command::SettleAction;
+use millpond_rules::queue::SettleAction;
 use millpond_runtime::CommitFailure;
 use millpond_runtime::environment::{Doubt, Leftovers};
 use millpond_store::{StoreErrorKind, StoreFactory};

@@ -2,10 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use millpond_rules::command::LeaseRef;
 use millpond_rules::id::{LeaseGeneration, MessageId};
-use millpond_rules::outcome::Grant;
-use millpond_rules::row::{DeadReason, DeliveryState};
+use millpond_rules::queue::{DeadReason, DeliveryState, Grant, LeaseRef};
 use millpond_rules::time::Timestamp;
 use millpond_store::MemoryDump;
 

@@ -3,13 +3,14 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use millpond_rules::command::{
-    Lease, LeaseRef, NewMessage, Reading, Require, Settle, SettleAction, Settlement, WaiterId,
-};
+use millpond_rules::command::WaiterId;
 use millpond_rules::external::ExternalSend;
 use millpond_rules::id::{MessageId, Sequence};
-use millpond_rules::row::{DataKind, MessageContent};
+use millpond_rules::queue::{
+    DataKind, Lease, LeaseRef, MessageContent, NewMessage, Require, Settle, SettleAction, Settlement,
+};
 use millpond_rules::time::Timestamp;
+use millpond_rules::topic::Reading;
 use millpond_rules::{Command, Outcome};
 use millpond_runtime::environment::{EnvironmentAnswer, Ticket};
 use millpond_store::AppTransactionError;

@@ -1,6 +1,6 @@
 //! Appends the next chunk of an upload, or sometimes an invalid one.
 
-use millpond_rules::command::AppendUpload;
+use millpond_rules::queue::AppendUpload;
 use millpond_rules::{Command, Outcome, Rejection};
 
 use super::{Scene, begin_upload, finish_upload, large, send};

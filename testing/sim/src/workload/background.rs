@@ -6,10 +6,9 @@
 use std::collections::VecDeque;
 
 use millpond_rules::Command;
-use millpond_rules::command::{
-    Holder, LeaseMessage, LeaseRef, Reading, Require, Settle, SettleAction, Settlement,
-};
+use millpond_rules::queue::{Holder, LeaseRef, Require, Settle, SettleAction, Settlement};
 use millpond_rules::time::Timestamp;
+use millpond_rules::topic::{LeaseMessage, Reading};
 
 use super::is_poisoned;
 use crate::auditor::Auditor;

@@ -2,8 +2,9 @@
 
 use std::time::Duration;
 
-use millpond_rules::command::{BeginUpload, WaiterId};
+use millpond_rules::command::WaiterId;
 use millpond_rules::limits::{LEASE_MIN, WAIT_MAX};
+use millpond_rules::queue::BeginUpload;
 use millpond_rules::{Command, Outcome, Rejection};
 
 use super::{Scene, large, send};

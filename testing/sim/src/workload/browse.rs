@@ -1,8 +1,8 @@
 //! Browses a page of messages.
 
-use millpond_rules::command::{Browse, Cursor, WaiterId};
+use millpond_rules::command::WaiterId;
 use millpond_rules::limits::BROWSE_MESSAGES_MAX;
-use millpond_rules::row::DeliveryState;
+use millpond_rules::queue::{Browse, Cursor, DeliveryState};
 use millpond_rules::time::Timestamp;
 use millpond_rules::{Command, Outcome, Rejection};
 

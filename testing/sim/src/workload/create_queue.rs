@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
-use millpond_rules::command::{CreateQueue, Start};
 use millpond_rules::limits::{DEAD_LETTER_CHAIN_MAX, LEASE_MIN};
-use millpond_rules::outcome::{DeadLetterProblem, QueueView};
-use millpond_rules::spec::{AtLimit, QueueSpec};
+use millpond_rules::queue::spec::{AtLimit, QueueSpec};
+use millpond_rules::queue::{CreateQueue, DeadLetterProblem, QueueView};
+use millpond_rules::topic::Start;
 use millpond_rules::{Command, Outcome, Rejection};
 
 use super::Scene;

@@ -1,6 +1,6 @@
 //! Removes one message.
 
-use millpond_rules::command::MessageRef;
+use millpond_rules::queue::MessageRef;
 use millpond_rules::{Command, Outcome, Rejection};
 
 use super::{Scene, get_message};

@@ -1,8 +1,8 @@
 //! Removes a queue.
 
-use millpond_rules::command::DeleteQueue;
-use millpond_rules::row::TriggerRow;
-use millpond_rules::spec::AtLimit;
+use millpond_rules::queue::DeleteQueue;
+use millpond_rules::queue::spec::AtLimit;
+use millpond_rules::topic::TriggerRow;
 use millpond_rules::{Command, Outcome, Rejection};
 
 use super::Scene;

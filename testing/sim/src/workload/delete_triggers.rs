@@ -1,6 +1,6 @@
 //! Removes triggers: one by its id, or those of a deployment.
 
-use millpond_rules::command::TriggersOf;
+use millpond_rules::topic::TriggersOf;
 use millpond_rules::{Command, Outcome, Rejection};
 
 use super::{Scene, put_triggers};

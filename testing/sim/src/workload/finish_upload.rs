@@ -1,6 +1,6 @@
 //! Finishes an upload, sometimes before all its chunks have arrived.
 
-use millpond_rules::command::FinishUpload;
+use millpond_rules::queue::FinishUpload;
 use millpond_rules::{Command, Outcome, Rejection};
 
 use super::{Scene, append_upload, large, send};

@@ -1,6 +1,6 @@
 //! Peeks at one message.
 
-use millpond_rules::command::MessageRef;
+use millpond_rules::queue::MessageRef;
 use millpond_rules::{Command, Outcome, Rejection};
 
 use super::Scene;

@@ -1,6 +1,6 @@
 //! Gets a queue.
 
-use millpond_rules::outcome::Why;
+use millpond_rules::queue::Why;
 use millpond_rules::{Command, Outcome, Rejection};
 
 use super::Scene;

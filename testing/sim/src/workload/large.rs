@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use millpond_rules::CoreSettings;
-use millpond_rules::command::{BeginUpload, Idempotency, NewMessage, Send};
-use millpond_rules::row::{Data, DataKind, MessageContent};
+use millpond_rules::command::Idempotency;
+use millpond_rules::queue::{BeginUpload, Data, DataKind, MessageContent, NewMessage, Send};
 
 use crate::auditor::{Token, attributes_of, token_of};
 

@@ -2,8 +2,10 @@
 
 use std::time::Duration;
 
-use millpond_rules::command::{Lease, Reading, WaiterId};
+use millpond_rules::command::WaiterId;
 use millpond_rules::limits::{LEASE_MESSAGES_MAX, LEASE_MIN, WAIT_MAX};
+use millpond_rules::queue::Lease;
+use millpond_rules::topic::Reading;
 use millpond_rules::{Command, Outcome, Rejection};
 
 use super::Scene;

@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use millpond_rules::command::{LeaseMessage, Reading};
 use millpond_rules::id::MessageId;
 use millpond_rules::limits::LEASE_MIN;
+use millpond_rules::topic::{LeaseMessage, Reading};
 use millpond_rules::{Command, Outcome, Rejection};
 
 use super::{Scene, lease};

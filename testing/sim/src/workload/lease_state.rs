@@ -1,6 +1,6 @@
 //! Asks whether a lease is held.
 
-use millpond_rules::command::LeaseRef;
+use millpond_rules::queue::LeaseRef;
 use millpond_rules::{Command, Outcome, Rejection};
 
 use super::{Scene, UNKNOWN_MESSAGE};

@@ -1,7 +1,7 @@
 //! Lists a page of queues.
 
-use millpond_rules::command::Listed;
 use millpond_rules::limits::LISTED_QUEUES_MAX;
+use millpond_rules::queue::Listed;
 use millpond_rules::{Command, Outcome, Rejection};
 
 use super::Scene;

@@ -1,8 +1,7 @@
 //! Moves dead letters.
 
-use millpond_rules::command::MoveMessages;
 use millpond_rules::limits::MOVE_MESSAGES_MAX;
-use millpond_rules::outcome::Tally;
+use millpond_rules::queue::{MoveMessages, Tally};
 use millpond_rules::{Command, Outcome, Rejection};
 
 use super::Scene;

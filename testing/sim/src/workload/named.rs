@@ -1,8 +1,7 @@
 //! Draws the queue, topic, group or partition that a request names.
 
-use millpond_rules::command::MessageRef;
 use millpond_rules::id::MessageId;
-use millpond_rules::row::Role;
+use millpond_rules::queue::{MessageRef, Role};
 
 use super::{Scene, UNKNOWN_MESSAGE};
 use crate::auditor::{Life, Message};

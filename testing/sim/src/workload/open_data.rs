@@ -1,8 +1,7 @@
 //! Opens the payload of a message, leased or not.
 
-use millpond_rules::command::OpenData;
 use millpond_rules::id::LeaseGeneration;
-use millpond_rules::row::Data;
+use millpond_rules::queue::{Data, OpenData};
 use millpond_rules::{Command, Outcome, Rejection};
 
 use super::{HeldLease, Scene, lease};

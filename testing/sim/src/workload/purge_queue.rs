@@ -1,6 +1,6 @@
 //! Empties a queue, or its dead-letter set.
 
-use millpond_rules::command::PurgeTarget;
+use millpond_rules::queue::PurgeTarget;
 use millpond_rules::{Command, Outcome, Rejection};
 
 use super::Scene;

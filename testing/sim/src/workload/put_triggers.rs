@@ -2,10 +2,9 @@
 
 use std::time::Duration;
 
-use millpond_rules::command::{NewTrigger, PutTriggers};
 use millpond_rules::limits::{LEASE_MIN, RETRY_AFTER_MIN, TRIGGER_WAIT_MAX};
-use millpond_rules::outcome::DeadLetterProblem;
-use millpond_rules::spec::TriggerSpec;
+use millpond_rules::queue::DeadLetterProblem;
+use millpond_rules::topic::{NewTrigger, PutTriggers, TriggerSpec};
 use millpond_rules::{Command, Outcome, Rejection};
 
 use super::Scene;

@@ -1,8 +1,8 @@
 //! Reports the health of a trigger's target.
 
-use millpond_rules::command::Trouble;
 use millpond_rules::id::Uid;
 use millpond_rules::time::Timestamp;
+use millpond_rules::topic::Trouble;
 use millpond_rules::{Command, Outcome};
 
 use super::{Scene, put_triggers};

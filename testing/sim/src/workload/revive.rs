@@ -1,9 +1,8 @@
 //! Replays dead letters.
 
-use millpond_rules::command::Revive;
 use millpond_rules::limits::MOVE_MESSAGES_MAX;
-use millpond_rules::outcome::Tally;
-use millpond_rules::spec::AtLimit;
+use millpond_rules::queue::spec::AtLimit;
+use millpond_rules::queue::{Revive, Tally};
 use millpond_rules::{Command, Outcome, Rejection};
 
 use super::Scene;

@@ -3,9 +3,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use millpond_rules::command::{Idempotency, NewMessage, Send};
+use millpond_rules::command::Idempotency;
 use millpond_rules::limits::{DELAY_MAX, IDEMPOTENCY_KEY_BYTES_MAX, LEASE_MIN, SEND_MESSAGES_MAX};
-use millpond_rules::row::{DataKind, MessageContent};
+use millpond_rules::queue::{DataKind, MessageContent, NewMessage, Send};
 use millpond_rules::{Command, Outcome, Rejection};
 
 use super::Scene;

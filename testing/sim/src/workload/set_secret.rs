@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use millpond_rules::command::SetSecret;
 use millpond_rules::limits::{LEASE_MIN, SECRET_GRACE_MAX};
+use millpond_rules::topic::SetSecret;
 use millpond_rules::{Command, Outcome, Rejection};
 
 use super::Scene;

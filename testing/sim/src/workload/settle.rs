@@ -2,10 +2,9 @@
 
 use std::time::Duration;
 
-use millpond_rules::command::{Holder, Require, Settle, SettleAction, Settlement};
 use millpond_rules::id::MessageId;
 use millpond_rules::limits::{DELAY_MAX, LEASE_MAX, LEASE_MIN};
-use millpond_rules::outcome::Sent;
+use millpond_rules::queue::{Holder, Require, Sent, Settle, SettleAction, Settlement};
 use millpond_rules::time::Timestamp;
 use millpond_rules::{Command, Outcome, Rejection};
 
@@ -220,7 +219,7 @@ fn predict_refusal(
             far || !is_valid(settle) || by_send
         }
         Rejection::IdempotencyKeyReused { key } => {
-            let alike = |send: &&millpond_rules::command::Send| {
+            let alike = |send: &&millpond_rules::queue::Send| {
                 send.idempotency.as_ref().is_some_and(|idempotency| idempotency.key == *key)
             };
             by_send || settle.sends.iter().filter(alike).count() > 1

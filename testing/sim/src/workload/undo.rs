@@ -1,6 +1,6 @@
 //! Revokes leases, both held and stale.
 
-use millpond_rules::command::LeaseRef;
+use millpond_rules::queue::LeaseRef;
 use millpond_rules::{Command, Outcome};
 
 use super::Scene;

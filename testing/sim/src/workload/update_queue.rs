@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use millpond_rules::command::{CreateQueue, Start, UpdateQueue};
-use millpond_rules::outcome::QueueView;
-use millpond_rules::spec::QueueSpec;
+use millpond_rules::queue::spec::QueueSpec;
+use millpond_rules::queue::{CreateQueue, QueueView, UpdateQueue};
+use millpond_rules::topic::Start;
 use millpond_rules::{Command, Outcome, Rejection};
 
 use super::{Scene, create_queue};

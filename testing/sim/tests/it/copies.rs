@@ -8,18 +8,19 @@ mod server;
 use std::sync::Arc;
 use std::time::Duration;
 
-use millpond_rules::command::{
-    AppendUpload, BeginUpload, CreateQueue, FinishUpload, Holder, Lease, NewMessage, NewTrigger, PutTriggers,
-    Reading, Require, Send, Settle, SettleAction, Settlement, Start, WaiterId,
-};
-use millpond_rules::event::{PutSubscription, SubscriptionSpec};
+use millpond_rules::command::WaiterId;
 use millpond_rules::job::{
     Fetch, JobAction, JobEntry, JobId, JobQueueChange, JobTarget, JobValue, NewJob, Policy, Redrive,
     SettleJobs, Span,
 };
+use millpond_rules::queue::spec::QueueSpec;
+use millpond_rules::queue::{
+    AppendUpload, BeginUpload, CreateQueue, Data, DataKind, FinishUpload, Holder, Lease, MessageContent,
+    NewMessage, Require, Send, Settle, SettleAction, Settlement,
+};
 use millpond_rules::record::Record;
-use millpond_rules::row::{Data, DataKind, MessageContent};
-use millpond_rules::spec::{QueueSpec, TriggerSpec};
+use millpond_rules::topic::event::{PutSubscription, SubscriptionSpec};
+use millpond_rules::topic::{NewTrigger, PutTriggers, Reading, Start, TriggerSpec};
 use millpond_rules::{Command, EventCommand, JobCommand, JobOutcome, Outcome};
 use millpond_runtime::environment::Ticket;
 

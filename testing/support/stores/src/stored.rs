@@ -1,7 +1,7 @@
 //! The stored rows of an environment.
 
 use millpond_rules::id::Sequence;
-use millpond_rules::row::{DeliveryRow, UploadRow};
+use millpond_rules::queue::{DeliveryRow, UploadRow};
 
 /// The rows of one environment, each list in key order. This is not a consistent snapshot if commits run
 /// concurrently.

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use millpond_rules::change::DeliveryChange;
 use millpond_rules::id::{CommitSequence, Sequence};
-use millpond_rules::row::UploadRow;
+use millpond_rules::queue::UploadRow;
 use millpond_rules::{ChangeSet, RowKey, Scan};
 use millpond_store::{Resolution, Store, StoreError, StoreErrorKind, StoreReader, StoreStats};
 

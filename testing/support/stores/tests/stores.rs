@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use millpond_rules::ChangeSet;
 use millpond_rules::id::{CommitSequence, Sequence};
-use millpond_rules::row::ChunkRow;
+use millpond_rules::queue::ChunkRow;
 use millpond_store::StoreFactory as _;
 use millpond_test_stores::{Stored, new_store};
 

@@ -9,10 +9,11 @@ use super::{QueueReading, reading};
 use crate::id::QueueNumber;
 use crate::job::limits::WARNING_SIZE_DEFAULT;
 use crate::job::{JobKey, JobQueueRow, JobValue};
-use crate::row::CountersRow;
-use crate::state::log::Log;
-use crate::state::{Core, QueueState};
+use crate::queue::CountersRow;
+use crate::queue::state::QueueState;
+use crate::state::Core;
 use crate::time::Timestamp;
+use crate::topic::log::Log;
 
 /// The cost after which a step ends, in bitmap segments of 1,024 messages. A step reads at least one item.
 const STEP_COST: usize = 16_000;

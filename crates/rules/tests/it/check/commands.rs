@@ -3,14 +3,14 @@
 use std::sync::Arc;
 
 use millpond_rules::Command;
-use millpond_rules::command::{
-    AppendUpload, BeginUpload, Browse, CreateQueue, DeleteQueue, FinishUpload, Holder, Idempotency, Lease,
-    LeaseMessage, Listed, MessageRef, MoveMessages, NewMessage, OpenData, PurgeTarget, Reading, Require,
-    Revive, Send, Settle, SettleAction, Settlement, Start, UpdateQueue, WaiterId,
-};
+use millpond_rules::command::{Idempotency, WaiterId};
 use millpond_rules::id::MessageId;
-use millpond_rules::outcome::Tally;
-use millpond_rules::row::{Data, DataKind, MessageContent};
+use millpond_rules::queue::{
+    AppendUpload, BeginUpload, Browse, CreateQueue, Data, DataKind, DeleteQueue, FinishUpload, Holder, Lease,
+    Listed, MessageContent, MessageRef, MoveMessages, NewMessage, OpenData, PurgeTarget, Require, Revive,
+    Send, Settle, SettleAction, Settlement, Tally, UpdateQueue,
+};
+use millpond_rules::topic::{LeaseMessage, Reading, Start};
 
 use super::triggers;
 use super::words::{Words, spec, state, time};

@@ -1,11 +1,12 @@
 //! Formats outcomes as transcript text, using the names that the transcript gave to messages and requests.
 
 use millpond_rules::Outcome;
-use millpond_rules::command::LeaseRef;
 use millpond_rules::id::MessageId;
-use millpond_rules::outcome::{Browsed, Grant, QueueView, Sent, Stale, TriggerView, WhyStale};
-use millpond_rules::row::{DeadLetter, DeliveryRow};
+use millpond_rules::queue::{
+    Browsed, DeadLetter, DeliveryRow, Grant, LeaseRef, QueueView, Sent, Stale, WhyStale,
+};
 use millpond_rules::time::Timestamp;
+use millpond_rules::topic::TriggerView;
 
 use super::triggers;
 use super::words::{Words, refusal, show, why};

@@ -5,10 +5,9 @@
 
 use std::sync::Arc;
 
-use millpond_rules::command::{MessageRef, NewMessage};
 use millpond_rules::external::{ExternalAction, ExternalSend, ExternalSettle};
 use millpond_rules::id::{MessageId, Sequence};
-use millpond_rules::row::{Data, DataKind, MessageContent};
+use millpond_rules::queue::{Data, DataKind, MessageContent, MessageRef, NewMessage};
 use millpond_rules::{Claim, Command, External, ExternalCommand, ExternalId, LeaseKey};
 
 use super::words::{Words, time};

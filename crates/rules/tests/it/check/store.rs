@@ -3,10 +3,9 @@
 use std::collections::BTreeMap;
 
 use millpond_rules::id::{CommitSequence, LogNumber, QueueNumber, Sequence};
-use millpond_rules::row::{
-    CountersRow, DedupKey, DedupRow, DeliveryRow, DeliveryState, EnvironmentRow, QueueRow, ReadyKey, RunRow,
-    SecretRow, SegmentRow, TriggerRow, UploadRow,
-};
+use millpond_rules::queue::{CountersRow, DeliveryRow, DeliveryState, QueueRow, ReadyKey, UploadRow};
+use millpond_rules::row::{DedupKey, DedupRow, EnvironmentRow};
+use millpond_rules::topic::{RunRow, SecretRow, SegmentRow, TriggerRow};
 use millpond_rules::{
     ChangeSet, Claim, DeliveryChange, LeaseKey, LowWater, OpenState, Page, RowKey, Rows, Scan, StoredOrder,
 };

@@ -3,11 +3,10 @@
 use std::collections::BTreeMap;
 
 use millpond_rules::Command;
-use millpond_rules::command::{NewTrigger, PutTriggers, SetSecret, TriggersOf, Trouble};
 use millpond_rules::id::Uid;
-use millpond_rules::outcome::TriggerView;
-use millpond_rules::row::SecretRow;
-use millpond_rules::spec::TriggerSpec;
+use millpond_rules::topic::{
+    NewTrigger, PutTriggers, SecretRow, SetSecret, TriggerSpec, TriggerView, TriggersOf, Trouble,
+};
 
 use super::words::{Words, show as show_time, time};
 

@@ -2,9 +2,11 @@
 
 use std::time::Duration;
 
-use millpond_rules::outcome::{Rejection, Why};
-use millpond_rules::row::DeliveryState;
-use millpond_rules::spec::{AtLimit, AttemptLimit, Backoff, Counted, Gone, LostLease, Order, QueueSpec};
+use millpond_rules::outcome::Rejection;
+use millpond_rules::queue::spec::{
+    AtLimit, AttemptLimit, Backoff, Counted, Gone, LostLease, Order, QueueSpec,
+};
+use millpond_rules::queue::{DeliveryState, Why};
 use millpond_rules::time::Timestamp;
 
 /// The initial time of every test.

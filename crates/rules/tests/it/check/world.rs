@@ -3,8 +3,9 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use millpond_rules::command::{Cursor, Idempotency, LeaseRef, MessageRef, Once, PinId};
+use millpond_rules::command::{Idempotency, Once};
 use millpond_rules::id::{LeaseGeneration, MessageId, QueueNumber, Sequence, Uid, UploadId};
+use millpond_rules::queue::{Cursor, LeaseRef, MessageRef, PinId};
 use millpond_rules::time::Timestamp;
 use millpond_rules::{
     Command, Core, CoreSettings, Effect, External, Outcome, Page, RowKey, ScanTicket, Stamp,

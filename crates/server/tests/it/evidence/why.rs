@@ -1,8 +1,9 @@
 //! `:why` of queues, groups and messages, and the overview.
 
 use millpond_rules::Command;
-use millpond_rules::command::{CreateQueue, Start};
-use millpond_rules::spec::QueueSpec;
+use millpond_rules::queue::CreateQueue;
+use millpond_rules::queue::spec::QueueSpec;
+use millpond_rules::topic::Start;
 use millpond_test_wait::eventually_async;
 use serde_json::{Value, json};
 

@@ -1,8 +1,10 @@
 //! Sending one message.
 
 use axum::body::Body;
-use millpond_rules::command::{Lease, Reading, Start, WaiterId};
+use millpond_rules::command::WaiterId;
 use millpond_rules::limits::CoreSettings;
+use millpond_rules::queue::Lease;
+use millpond_rules::topic::{Reading, Start};
 use millpond_rules::{Command, Outcome};
 
 use super::{GROUP, TOPIC, Timed, error, failure, sent};
@@ -40,10 +42,10 @@ async fn any_payload_is_stored_unchanged() {
 async fn attributes(timed: &Timed) -> String {
     let engine = &timed.server.engine;
     let group: Box<str> = "topics/orders/groups/looking".into();
-    let create = millpond_rules::command::CreateQueue {
+    let create = millpond_rules::queue::CreateQueue {
         name: group.clone(),
         start: Start::Earliest,
-        spec: millpond_rules::spec::QueueSpec::topic(),
+        spec: millpond_rules::queue::spec::QueueSpec::topic(),
         annotations: "{}".into(),
         validate_only: false,
     };

@@ -5,9 +5,9 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use millpond_rules::id::LeaseGeneration;
+use millpond_rules::job::worker::{Watch, WatchedQueue, Worker, WorkerCommand, WorkerId, WorkerOutcome};
 use millpond_rules::job::{Fetch, JobAction, JobId, JobState, Span};
 use millpond_rules::time::Timestamp;
-use millpond_rules::worker::{Watch, WatchedQueue, Worker, WorkerCommand, WorkerId, WorkerOutcome};
 use millpond_rules::{Command, JobCommand, JobOutcome, Outcome};
 
 use super::QUEUES;

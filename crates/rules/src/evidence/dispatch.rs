@@ -1,0 +1,134 @@
+//! Locates messages, reads their trails, and retries or deletes dead letters of any kind of queue.
+
+use crate::apply::{Step, Stop};
+use crate::change::RowKey;
+use crate::evidence::{EvidenceCommand, EvidenceOutcome, Resolution, Trail, Whereabouts};
+use crate::id::QueueNumber;
+use crate::job::check::check_count;
+use crate::job::dead_letters::Origin;
+use crate::job::transaction::{Job, Transaction};
+use crate::job::{JobAction, JobState, Redriven};
+use crate::queue::move_messages::is_dead_letter;
+use crate::queue::{DeliveryRow, DeliveryState, MessageRef, Role};
+use crate::stamp::Stamp;
+use crate::state::Core;
+
+impl Core {
+    pub(crate) fn dispatch_evidence(
+        &mut self,
+        command: &EvidenceCommand,
+        stamp: &Stamp,
+    ) -> Step<EvidenceOutcome> {
+        Ok(match command {
+            EvidenceCommand::Health(name) => {
+                EvidenceOutcome::Health(self.health(self.existing_reader(name)?, stamp)?)
+            }
+            EvidenceCommand::Locate(wanted) => {
+                let (reader, whereabouts) = self.find_whereabouts(wanted, stamp)?;
+                EvidenceOutcome::Located(Box::new(whereabouts), self.health(reader, stamp)?)
+            }
+            EvidenceCommand::Overview(query) => EvidenceOutcome::Overview(self.overview(query, stamp)?),
+            EvidenceCommand::Resolve(rows, resolution) => {
+                EvidenceOutcome::Resolved(self.resolve(rows, *resolution, stamp)?)
+            }
+            EvidenceCommand::Trails(rows) => {
+                check_count("messages", rows.len())?;
+                EvidenceOutcome::Trails(self.transact(stamp, |own| own.each(rows, Transaction::trail))?)
+            }
+        })
+    }
+
+    /// Returns what became of a message, and the queue that holds it or else the one that was named.
+    fn find_whereabouts(&mut self, wanted: &MessageRef, stamp: &Stamp) -> Step<(QueueNumber, Whereabouts)> {
+        let (reader, message) = (self.existing_reader(&wanted.queue)?, wanted.message);
+        self.demand_messages(&[message])?;
+        self.demand_progress(reader, &[message])?;
+        // A moved message keeps its ID.
+        let home = self.rows.live(message.sequence).and_then(|row| self.queues.get(&row.queue));
+        let role = self.queues.get(&reader).map(|queue| queue.row.role).unwrap_or_default();
+        let holder = home.filter(|home| home.row.role == Role::Queue).map_or(reader, |home| home.number());
+        if let Some(row) = self.shown_to(holder, message, stamp.now).cloned() {
+            let trail = self.transact(stamp, |own| own.trail_with_blocker(&row))?;
+            return Ok((holder, Whereabouts::Stored(row, trail)));
+        }
+        let mut lost = self.evidence.get(&reader).into_iter().flat_map(|row| row.lost.iter().rev());
+        let whereabouts = match (lost.find(|lost| lost.message == message), role) {
+            (Some(lost), _) => Whereabouts::Lost(lost.clone()),
+            (None, Role::Group { topic }) if self.shown(topic, message, stamp.now).is_some() => {
+                Whereabouts::Settled
+            }
+            (None, _) => Whereabouts::Gone,
+        };
+        Ok((reader, whereabouts))
+    }
+
+    fn resolve(&mut self, rows: &[DeliveryRow], resolution: Resolution, stamp: &Stamp) -> Step<u64> {
+        check_count("messages", rows.len())?;
+        let keys: Vec<_> = rows.iter().map(|row| RowKey::Delivery(row.sequence)).collect();
+        if keys.iter().any(|key| self.lacks(key)) {
+            return Err(Stop::Needs(keys));
+        }
+        let (jobs, plain): (Vec<_>, Vec<_>) = rows.iter().partition(|row| self.jobs.is_job_queue(row.queue));
+        let jobs = self.transact(stamp, |own| own.each(jobs, |own, row| own.resolve(row, resolution)))?;
+        let plain = plain.into_iter().map(|row| self.resolve_message(row, resolution, stamp));
+        Ok(plain.chain(jobs).map(u64::from).sum())
+    }
+
+    fn resolve_message(&mut self, row: &DeliveryRow, resolution: Resolution, stamp: &Stamp) -> bool {
+        let is_shown = self.queues.get(&row.queue).is_some_and(|queue| queue.shows(row, stamp.now));
+        if !is_shown || !is_dead_letter(row) || self.rows.live(row.sequence) != Some(row) {
+            return false;
+        }
+        match (resolution, self.home(row)) {
+            (Resolution::Delete, _) => self.erase_row(row.sequence, true),
+            _ if row.state == DeliveryState::Dead => self.revive_row(row.clone(), stamp.now),
+            (_, Some(home)) => self.redrive_row(row.clone(), home, stamp),
+            (_, None) => return false,
+        }
+        self.batch.queues_to_serve.push(row.queue);
+        true
+    }
+}
+
+impl Transaction<'_> {
+    fn trail(&mut self, row: &DeliveryRow) -> Step<Trail> {
+        let (attempts, job) = (self.history(row), self.job_of(row.clone()));
+        let (attempts, job) = (attempts?, job?);
+        let copy = job.as_ref().filter(|job| job.is_waiting_dead_letter());
+        let origin = copy.map(|copy| self.origin(copy)).transpose()?;
+        let redriven_as = job.as_ref().and_then(|job| job.row.redriven_as()).cloned().map(Box::new);
+        let failed_at = match (&job, &origin) {
+            (_, Some(Origin::Retried)) => None,
+            (_, Some(_)) => Some(row.sent_at),
+            (Some(job), None) if job.state() != JobState::Failed || redriven_as.is_some() => None,
+            _ => row.dead_letter.as_ref().filter(|_| is_dead_letter(row)).map(|dead| dead.at),
+        };
+        let is_copy = matches!(origin, Some(Origin::Failed(failed)) if !self.has_expired(&failed));
+        Ok(Trail { attempts, job: job.map(|job| job.row.id), failed_at, is_copy, redriven_as, blocker: None })
+    }
+
+    fn trail_with_blocker(&mut self, row: &DeliveryRow) -> Step<Trail> {
+        let trail = self.trail(row)?;
+        let blocked = self.job_of(row.clone())?.filter(Job::is_blocked);
+        Ok(Trail { blocker: blocked.map(|job| self.blocker(&job).map(Box::new)).transpose()?, ..trail })
+    }
+
+    fn resolve(&mut self, row: &DeliveryRow, resolution: Resolution) -> Step<bool> {
+        let Some(current) = self.delivery(row.sequence)?.filter(|current| current == row) else {
+            return Ok(false);
+        };
+        let has_failed = |job: &Job| job.state() == JobState::Failed || job.is_waiting_dead_letter();
+        let Some(job) = self.job_of(current)?.filter(has_failed) else { return Ok(false) };
+        if resolution == Resolution::Delete {
+            return self.transition(&job, JobAction::Delete, None);
+        }
+        if job.is_waiting_dead_letter() {
+            return Ok(matches!(self.redrive_job(&job, None)?, Some(Redriven::Moved(_))));
+        }
+        match self.transition(&job, JobAction::Retry, None) {
+            // The queue's policy allows no second job with its key, and nothing was changed.
+            Err(Stop::Rejected(_)) => Ok(false),
+            other => other,
+        }
+    }
+}

@@ -1,0 +1,163 @@
+//! Judges whether queues and groups need attention, and ranks them for an overview.
+
+use std::ops::Bound::Included;
+
+use crate::apply::Step;
+use crate::evidence::{
+    Attention, Health, LOSS_REPORTED_FOR, LastFailure, LossKind, Overview, OverviewKind, OverviewQuery,
+    RECENT,
+};
+use crate::id::QueueNumber;
+use crate::job::check::check_count;
+use crate::job::transaction::Transaction;
+use crate::job::{JobKey, JobValue};
+use crate::outcome::Rejection;
+use crate::queue::state::QueueState;
+use crate::queue::{CountersRow, Role, Why};
+use crate::stamp::Stamp;
+use crate::state::Core;
+
+/// The most queues and groups that an overview examines.
+const EXAMINED_MAX: usize = 50_000;
+/// The most work that an overview spends on counting groups, each of which visits all its topic's partitions. It
+/// covers about 6,000 groups without partitions, or 160 with 500 each.
+const GROUPS_COST_MAX: usize = 420_000;
+/// The number of samples in a trend.
+const TREND_SAMPLES: usize = 30;
+/// The number of consecutive failures at which a queue counts as failing.
+const FAILING_FROM: u64 = 3;
+
+impl Core {
+    pub(crate) fn health(&mut self, reader: QueueNumber, stamp: &Stamp) -> Step<Box<Health>> {
+        let health = self.healths(&[reader], stamp)?.pop();
+        Ok(Box::new(health.ok_or_else(|| Rejection::QueueNotFound { name: self.name_of(reader) })?))
+    }
+
+    pub(crate) fn overview(&mut self, query: &OverviewQuery, stamp: &Stamp) -> Step<Overview> {
+        check_count("page_size", query.limit)?;
+        let (ranked, mut overview) = self.rank(query, stamp);
+        let page: Vec<_> = ranked.into_iter().skip(query.offset).take(query.limit).collect();
+        let trends = self.transact(stamp, |own| own.each(&page, |own, queue| own.trend(*queue)))?;
+        overview.items = self.healths(&page, stamp)?;
+        overview.items.iter_mut().zip(trends).for_each(|(item, trend)| item.trend = trend);
+        Ok(overview)
+    }
+
+    /// Returns the matching queues and groups in the order of an overview, and the overview without its items.
+    fn rank(&self, query: &OverviewQuery, stamp: &Stamp) -> (Vec<QueueNumber>, Overview) {
+        let (search, mut budget) = (query.search.to_ascii_lowercase(), GROUPS_COST_MAX);
+        let (mut overview, mut ranked) = (Overview::default(), Vec::new());
+        for queue in self.readers().take(EXAMINED_MAX) {
+            let is_named = search.is_empty() || queue.row.name.to_ascii_lowercase().contains(&search);
+            let matches = is_named && query.kind.is_none_or(|kind| kind == self.kind_of(queue));
+            let Some(left) = budget.checked_sub(if matches { self.cost_of_counting(queue) } else { 0 })
+            else {
+                break;
+            };
+            (budget, overview.examined) = (left, overview.examined + 1);
+            if !matches {
+                continue;
+            }
+            let (counters, totals) = (self.counters_of(queue), &mut overview.totals);
+            let urgent = self.attention(queue, &counters, stamp).next();
+            totals.queues += 1;
+            totals.attention += u64::from(urgent.is_some());
+            totals.ready += counters.ready;
+            totals.delayed += counters.delayed;
+            totals.leased += counters.leased;
+            totals.dead += counters.dead;
+            if urgent.is_some() || !query.attention_only {
+                let is_idle = counters.ready + counters.delayed + counters.leased == 0;
+                ranked.push(((urgent.is_none(), urgent, is_idle), queue.number()));
+            }
+        }
+        ranked.sort_by_key(|(rank, _)| *rank);
+        (overview.matched, overview.complete) =
+            (ranked.len(), self.readers().nth(overview.examined).is_none());
+        (ranked.into_iter().map(|(_, queue)| queue).collect(), overview)
+    }
+
+    fn cost_of_counting(&self, queue: &QueueState) -> usize {
+        let Role::Group { topic } = queue.row.role else { return 0 };
+        self.queues.get(&topic).and_then(QueueState::log).map_or(0, |topic| self.cost_of_group(topic))
+    }
+
+    fn kind_of(&self, queue: &QueueState) -> OverviewKind {
+        match queue.group() {
+            Some(_) => OverviewKind::Group,
+            None if self.jobs.is_job_queue(queue.number()) => OverviewKind::JobQueue,
+            None => OverviewKind::Queue,
+        }
+    }
+
+    fn healths(&mut self, readers: &[QueueNumber], stamp: &Stamp) -> Step<Vec<Health>> {
+        let rows = readers.iter().filter_map(|queue| self.jobs.queues.get(queue).cloned()).collect();
+        let mut jobs = self.job_queue_views(rows, stamp)?.into_iter().peekable();
+        let health = |number: &QueueNumber| {
+            let (queue, view) = (self.queues.get(number)?, self.view_of(*number, stamp)?);
+            let losses = self.evidence.get(number).into_iter().flat_map(|row| &row.losses);
+            Some(Health {
+                jobs: jobs.next_if(|own| own.row.queue == *number),
+                attention: self.attention(queue, &view.counters, stamp).collect(),
+                receives_dead_letters: self.receives_dead_letters(*number),
+                losses: losses
+                    .filter(|loss| stamp.now.since(loss.last_at) < LOSS_REPORTED_FOR)
+                    .cloned()
+                    .collect(),
+                last_failure: self
+                    .recent_failure(queue, stamp)
+                    .map(|(last, in_a_row)| LastFailure { in_a_row, ..last.clone() }),
+                trend: Vec::new(),
+                view,
+            })
+        };
+        Ok(readers.iter().filter_map(health).collect())
+    }
+
+    /// Returns a queue's latest failure if it is recent, and the number of failures since the last ack.
+    fn recent_failure(&self, queue: &QueueState, stamp: &Stamp) -> Option<(&LastFailure, u64)> {
+        let last = self.evidence.get(&queue.number())?.last_failure.as_ref()?;
+        let in_a_row = if last.acked == self.acked_by(queue) { last.in_a_row } else { 0 };
+        (stamp.now.since(last.at) < RECENT).then_some((last, in_a_row))
+    }
+
+    /// Iterates over the reasons why a queue needs attention, the most urgent first.
+    fn attention(
+        &self,
+        queue: &QueueState,
+        counters: &CountersRow,
+        stamp: &Stamp,
+    ) -> impl Iterator<Item = Attention> {
+        let waiting = counters.ready + counters.delayed;
+        let receives_dead_letters = self.receives_dead_letters(queue.number());
+        let is_stalled = match self.why(queue, counters, stamp) {
+            // Busy workers do not poll, and a dead-letter queue needs no consumer.
+            Why::NoConsumer { .. } => counters.leased == 0 && !receives_dead_letters,
+            Why::HeldByTransactions { .. } | Why::NoDeployment { .. } | Why::TargetDown { .. } => true,
+            _ => false,
+        };
+        let is_failing =
+            self.recent_failure(queue, stamp).is_some_and(|(_, in_a_row)| in_a_row >= FAILING_FROM);
+        let mut losses = self.evidence.get(&queue.number()).into_iter().flat_map(|row| &row.losses);
+        let has_lost =
+            losses.any(|loss| loss.kind != LossKind::Purged && stamp.now.since(loss.last_at) < RECENT);
+        let reasons = [
+            (Attention::Stalled, is_stalled),
+            (Attention::Failing, is_failing && waiting + counters.leased > 0),
+            (Attention::DeadLetters, counters.dead > 0 || receives_dead_letters && waiting > 0),
+            (Attention::Lost, has_lost),
+            (Attention::Paused, queue.row.paused_at.is_some()),
+        ];
+        reasons.into_iter().filter_map(|(reason, applies)| applies.then_some(reason))
+    }
+}
+
+impl Transaction<'_> {
+    fn trend(&mut self, queue: QueueNumber) -> Step<Vec<u64>> {
+        let prefix = JobKey::new(queue, "sample", "");
+        let samples = self.scan(Included(&prefix), &prefix.end(), TREND_SAMPLES)?;
+        let depth =
+            |value| if let JobValue::Sample(sample) = value { Some(sample.gauges.queued) } else { None };
+        Ok(samples.into_iter().rev().filter_map(|(_, value)| depth(value)).collect())
+    }
+}

@@ -1,0 +1,132 @@
+//! Runs job work: clients' commands, waiting fetches and timed work.
+//!
+//! The rules are written against a [`Transaction`], which buffers its writes. If it reads something that is not
+//! cached, it is discarded, and its task runs again when the rows arrive. Nothing is ever applied in part.
+//!
+//! A job's delivery changes only here. Plain commands that would change one are rejected, and the core's timed work
+//! hands job queues to tasks.
+
+use std::sync::Arc;
+
+use crate::apply::{Step, Stop};
+use crate::command::WaiterId;
+use crate::id::QueueNumber;
+use crate::job::transaction::Transaction;
+use crate::job::{JobCommand, JobOutcome, JobQueueRow};
+use crate::outcome::Rejection;
+use crate::stamp::Stamp;
+use crate::state::Core;
+
+impl Core {
+    /// Returns `None` for a fetch, which joins its queue's waiters.
+    pub(crate) fn dispatch_job(
+        &mut self,
+        id: WaiterId,
+        command: &JobCommand,
+        stamp: &Stamp,
+    ) -> Step<Option<JobOutcome>> {
+        let outcome = match command {
+            JobCommand::BlockedKeys(queue, after, limit) => {
+                self.transact(stamp, |own| own.blocked_keys(queue, after.as_deref(), *limit))
+            }
+            JobCommand::Commit(steps) => self.transact(stamp, |own| own.run_steps(steps)),
+            JobCommand::CreateQueue(name, policy, change) => {
+                self.create_job_queue(name, *policy, change, stamp)
+            }
+            JobCommand::DeleteSchedule(queue, key) => self.delete_schedule(queue, key, stamp),
+
+            JobCommand::Fetch(queue, fetch) => {
+                return self.begin_fetch(id, queue, fetch, stamp).map(|()| None);
+            }
+            JobCommand::Find(queue, find) => self.transact(stamp, |own| own.find(queue, find)),
+            JobCommand::Flow(jobs) => self.transact(stamp, |own| own.send_flow(jobs)),
+            JobCommand::GetQueue(name) => self.get_job_queue(name, stamp),
+            JobCommand::ListQueues(after, limit) => self.list_job_queues(after.as_deref(), *limit, stamp),
+            JobCommand::ListSchedules(queue, after, limit) => {
+                Ok(self.list_schedules(queue.as_deref(), after.as_deref(), *limit))
+            }
+            JobCommand::Publish(event, job) => self.transact(stamp, |own| own.publish(event, job)),
+            JobCommand::Purge(queue, find) => self.transact(stamp, |own| own.purge(queue, find)),
+            JobCommand::PutSchedule(..) if self.space_exhausted => Err(Rejection::StorageFull.into()),
+            JobCommand::PutSchedule(queue, spec) => self.put_schedule(queue, spec, stamp),
+            JobCommand::Redrive(queue, redrive) => self.transact(stamp, |own| own.redrive(queue, redrive)),
+            JobCommand::Related(queue, job, relation) => {
+                self.transact(stamp, |own| own.related(queue, *job, *relation))
+            }
+            JobCommand::Samples(name, from, to, limit) => {
+                self.transact(stamp, |own| own.samples(name, *from, *to, *limit))
+            }
+            JobCommand::Send(queue, jobs) => self.transact(stamp, |own| own.send(queue, jobs)),
+            JobCommand::Settle(queue, settle) => self.transact(stamp, |own| own.settle(queue, settle)),
+            JobCommand::Subscribe(queue, event, wanted) => self.subscribe_queue(queue, event, *wanted, stamp),
+            JobCommand::Supervise(supervise) => self.supervise(id, supervise, stamp),
+            JobCommand::Update(queue, update) => self.transact(stamp, |own| own.update(queue, update)),
+            JobCommand::UpdateQueue(name, change) => self.update_job_queue(name, change, stamp),
+        };
+        outcome.map(Some)
+    }
+
+    /// Runs a client's `work` and applies its writes, unless it lacks rows, is rejected or adds data for which there is
+    /// no space.
+    pub(crate) fn transact<T>(
+        &mut self,
+        stamp: &Stamp,
+        work: impl FnOnce(&mut Transaction<'_>) -> Step<T>,
+    ) -> Step<T> {
+        self.maintain(stamp, |own| {
+            let value = work(own)?;
+            if own.core.space_exhausted && own.writes.add_data() {
+                return Err(Rejection::StorageFull.into());
+            }
+            Ok(value)
+        })
+    }
+
+    /// Runs background work like `transact`, but whatever the free space.
+    pub(super) fn maintain<T>(
+        &mut self,
+        stamp: &Stamp,
+        work: impl FnOnce(&mut Transaction<'_>) -> Step<T>,
+    ) -> Step<T> {
+        let mut transaction = Transaction::new(self, stamp);
+        let result = work(&mut transaction);
+        let writes = transaction.finish()?;
+        let value = result?;
+        self.commit_jobs(writes, stamp);
+        Ok(value)
+    }
+
+    /// Returns what background work would return, without applying its writes.
+    pub(super) fn rehearse<T>(
+        &self,
+        stamp: &Stamp,
+        work: impl FnOnce(&mut Transaction<'_>) -> Step<T>,
+    ) -> Result<T, Stop> {
+        let mut transaction = Transaction::new(self, stamp);
+        let result = work(&mut transaction);
+        transaction.finish().and(result)
+    }
+
+    pub(super) fn job_queue(&self, name: &str) -> Result<&Arc<JobQueueRow>, Rejection> {
+        let number = self.existing(name)?;
+        self.jobs
+            .queues
+            .get(&number)
+            .ok_or_else(|| Rejection::Unsuited { name: name.into(), wanted: "a job queue" })
+    }
+
+    pub(crate) fn name_of(&self, queue: QueueNumber) -> Box<str> {
+        self.queues.get(&queue).map(|queue| queue.row.name.clone()).unwrap_or_default()
+    }
+
+    /// Rejects a plain command that would change a job without updating its indexes.
+    pub(crate) fn refuse_job_queue(&self, name: &str) -> Result<(), Rejection> {
+        if self.jobs.queues.is_empty() || self.job_queue(name).is_err() {
+            return Ok(());
+        }
+        Err(Rejection::Unsuited {
+            name: name.into(),
+            wanted: "a plain queue (use the job API for a job queue)",
+        })
+    }
+}

@@ -1,0 +1,176 @@
+//! Background work on jobs: start times, expired leases, retention, undelivered leases and deleted queues.
+
+use std::ops::Bound::Included;
+
+use super::transaction::{Job, Tally, Transaction};
+use crate::apply::{Step, Stop};
+use crate::change::LeaseKey;
+use crate::id::{QueueNumber, Sequence};
+use crate::job::limits::{HELD_WITHOUT_SPACE, RERUNS_MAX};
+use crate::job::{JobKey, JobState};
+use crate::queue::claim::next_claim_check;
+use crate::queue::{DeliveryRow, DeliveryState, DueKey, Hold, LeaseRef};
+use crate::record::RecordKey;
+use crate::stamp::Stamp;
+use crate::state::Core;
+
+/// The most jobs in one step of background work, each of which may have to wait for a read.
+const STEP_JOBS: usize = 250;
+
+pub(crate) const TIMED_OUT: &str = r#"{"value":{"message":"job timed out"}}"#;
+pub(crate) const HEARTBEAT_MISSED: &str = r#"{"value":{"message":"job heartbeat timeout"}}"#;
+pub(crate) const DAMAGED: &str = r#"{"message":"the job's stored data is damaged"}"#;
+
+impl Core {
+    pub(super) fn step_jobs(&self) -> usize {
+        self.settings.due_per_batch.clamp(1, STEP_JOBS)
+    }
+
+    pub(crate) fn run_due_jobs(&mut self, number: QueueNumber, stamp: &Stamp) -> Step<()> {
+        let Some(queue) = self.queues.get(&number) else { return Ok(()) };
+        let most = self.step_jobs();
+        let is_due = |key: &&DueKey| key.due_at <= stamp.now;
+        let leases = queue.leased.iter().take_while(is_due).take(if self.defer_leases { 0 } else { most });
+        let mut due: Vec<DueKey> =
+            queue.delayed.iter().take_while(is_due).take(most).chain(leases).copied().collect();
+        due.sort_unstable();
+        let is_share = due.len() >= most;
+        self.maintain(stamp, |own| own.each(due, |own, key| own.handle_due(key.sequence)))?;
+        if is_share { Err(Stop::Yield) } else { Ok(()) }
+    }
+
+    /// Deletes the jobs that the expiry sweep found, and lets the sweep continue.
+    pub(crate) fn expire_jobs(&mut self, stamp: &Stamp) -> Step<()> {
+        let sequences = self.jobs.expiring.clone();
+        self.maintain(stamp, |own| own.each(sequences, |own, sequence| own.expire(sequence)))?;
+        self.jobs.expiring.clear();
+        self.sweeps.expiry.scanning = false;
+        Ok(())
+    }
+
+    pub(crate) fn undo_job_leases(&mut self, stamp: &Stamp) -> Step<()> {
+        let leases = self.jobs.undoing.clone();
+        self.maintain(stamp, |own| own.each(leases, |own, lease| own.undo(&lease)))?;
+        self.jobs.undoing.clear();
+        Ok(())
+    }
+
+    pub(crate) fn fail_damaged_jobs(&mut self, leases: Vec<LeaseRef>, stamp: &Stamp) -> Step<()> {
+        let fail = |own: &mut Transaction<'_>, lease: LeaseRef| match own.job_of_lease(&lease)? {
+            Some(job) => own.fail(&job, Some(DAMAGED), false),
+            None => Ok(false),
+        };
+        self.maintain(stamp, |own| own.each(leases, fail)).map(drop)
+    }
+
+    /// Deletes a page of a deleted queue's entries. The core's own sweep deletes its deliveries.
+    pub(crate) fn sweep_job_entries(&mut self, stamp: &Stamp) -> Step<()> {
+        let Some(&queue) = self.jobs.deleted_queues.first() else { return Ok(()) };
+        let (prefix, most) = (JobKey::queue(queue), self.step_jobs());
+        let deleted = self.maintain(stamp, |own| {
+            let page = own.scan(Included(&prefix), &prefix.end(), most)?;
+            page.iter().for_each(|(key, _)| own.put(key.clone(), None));
+            Ok(page.len())
+        })?;
+        if deleted < most {
+            self.jobs.deleted_queues.remove(&queue);
+            self.batch.records.insert(RecordKey::DeletedQueue(queue));
+        }
+        if self.jobs.deleted_queues.is_empty() { Ok(()) } else { Err(Stop::Yield) }
+    }
+}
+
+impl Transaction<'_> {
+    fn handle_due(&mut self, sequence: Sequence) -> Step<()> {
+        let Some(delivery) = self.delivery(sequence)? else { return Ok(()) };
+        let Some(job) = self.job_of(delivery.clone())? else { return self.adopt(delivery) };
+        if job.state() == JobState::Active {
+            return self.end_expired_lease(&job);
+        }
+        if job.delivery.expires_at <= self.now {
+            return self.expire(sequence);
+        }
+        let mut due = job.clone();
+        due.enqueue(self.now);
+        self.replace(&job, &due)
+    }
+
+    /// Turns a plain message into a job with its queue's settings.
+    fn adopt(&mut self, delivery: DeliveryRow) -> Step<()> {
+        let Some(queue) = self.core.jobs.queues.get(&delivery.queue) else { return Ok(()) };
+        let (visible_at, expires_at) = (delivery.order_at, delivery.expires_at);
+        let mut job = self.blank(queue, delivery);
+        self.start(&mut job, visible_at);
+        job.edit().keep_until = job.row.keep_until.min(expires_at);
+        job.enqueue(self.now);
+        if let Some(refusal) = self.save(None, Some(&job))? {
+            self.mark_refused(&mut job, refusal);
+            self.save(None, Some(&job))?;
+        }
+        Ok(())
+    }
+
+    fn end_expired_lease(&mut self, job: &Job) -> Step<()> {
+        // Before the claim, which would keep the worker from settling the job from SQL.
+        if let Some(extended) = self.with_grace(job) {
+            return self.replace(job, &extended);
+        }
+        let delivery = &job.delivery;
+        let is_void = delivery.lease_generation < self.core.environment.leases_void_below;
+        // Its worker may be retrying a completion for which there is no space.
+        if self.core.space_exhausted && !is_void {
+            let mut held = job.clone();
+            held.delivery.due_at = self.now.plus(HELD_WITHOUT_SPACE.duration());
+            return self.replace(job, &held);
+        }
+        if !self.claim(job) {
+            let mut held = job.clone();
+            held.delivery.due_at = next_claim_check(self.now);
+            self.tally(delivery.queue, Tally::Prolonged(LeaseKey::of(delivery), delivery.due_at));
+            return self.replace(job, &held);
+        }
+        if is_void {
+            return self.release(job);
+        }
+        let timed_out = delivery.due_at >= delivery.leased_at.plus(job.row.settings.expire_in.duration());
+        if job.row.settings.rerun_lost && !timed_out && delivery.lost_lease_count + 1 < RERUNS_MAX {
+            let mut lost = job.clone();
+            lost.delivery.lost_lease_count += 1;
+            self.record_attempt(job, Some(HEARTBEAT_MISSED))?;
+            return self.release(&lost);
+        }
+        self.fail(job, Some(if timed_out { TIMED_OUT } else { HEARTBEAT_MISSED }), true).map(drop)
+    }
+
+    fn expire(&mut self, sequence: Sequence) -> Step<()> {
+        let now = self.now;
+        let has_expired = |row: &DeliveryRow| row.state != DeliveryState::Leased && row.expires_at <= now;
+        // A plain message is adopted first, and expires as a job.
+        let Some(delivery) = self.delivery(sequence)?.filter(has_expired) else { return Ok(()) };
+        let Some(job) = self.job_of(delivery)? else { return Ok(()) };
+        if job.is_blocked() && self.keep_for_parents(&job)? {
+            return Ok(());
+        }
+        if job.state().is_queued() {
+            self.tally(job.queue.queue, Tally::Expired(job.delivery.message_id()));
+        }
+        self.delete(&job)
+    }
+
+    /// Returns the job that a lease holds.
+    pub(super) fn job_of_lease(&mut self, lease: &LeaseRef) -> Step<Option<Job>> {
+        let is_held = |row: &DeliveryRow| {
+            row.state == DeliveryState::Leased
+                && (row.message_id(), row.lease_generation) == (lease.message, lease.generation)
+        };
+        self.delivery(lease.delivery)?.filter(is_held).map_or(Ok(None), |row| self.job_of(row))
+    }
+
+    fn undo(&mut self, lease: &LeaseRef) -> Step<()> {
+        // A heartbeat shows that the lease did reach a worker.
+        let job = self.job_of_lease(lease)?.filter(|job| job.delivery.hold != Hold::Extended);
+        let Some(job) = job else { return Ok(()) };
+        self.tally(job.queue.queue, Tally::Undone);
+        self.release(&job)
+    }
+}

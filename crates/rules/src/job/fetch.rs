@@ -1,0 +1,183 @@
+//! Chooses and leases the jobs for one fetch.
+
+use std::ops::Bound::{Excluded, Included};
+use std::sync::Arc;
+
+use super::transaction::{Job, Tally, Transaction};
+use crate::apply::Step;
+use crate::id::LeaseGeneration;
+use crate::job::limits::PAGE_BYTES;
+use crate::job::{Fetch, JobKey, JobQueueRow, JobRef, JobState, JobView, JobWhy};
+use crate::planted;
+use crate::queue::state::QueueState;
+use crate::queue::{DeliveryRow, DeliveryState, Hold};
+
+/// The fewest jobs that a fetch loads when it misses one, so that the next fetches need no read.
+const PREFETCH: usize = 256;
+/// Half of the generations of one incarnation.
+const GENERATION_OFFSETS: u64 = 1 << 19;
+/// [`GENERATION_OFFSETS`] divided by the golden ratio, which puts jobs that were sent close together far apart.
+const GENERATION_STRIDE: u64 = 324_027;
+
+/// A walk through the `ready` or `deferred` index between two priorities.
+struct Walk {
+    start: JobKey,
+    last: Option<JobKey>,
+    until: JobKey,
+}
+
+impl Walk {
+    fn new(queue: &JobQueueRow, kind: &str, fetch: &Fetch) -> Self {
+        let rank = |priority| JobKey::ranked(queue.queue, kind, priority);
+        Self { start: rank(fetch.max_priority), last: None, until: rank(fetch.min_priority).end() }
+    }
+
+    fn peek(&self, transaction: &mut Transaction<'_>, ahead: usize) -> Step<Option<(JobKey, JobRef)>> {
+        let from = self.last.as_ref().map_or(Included(&self.start), Excluded);
+        Ok(transaction.first(from, &self.until, ahead)?.and_then(|(key, value)| Some((key, value.job()?))))
+    }
+}
+
+/// The leased jobs, and why the first job that was skipped could not run.
+pub(crate) type Fetched = (Vec<JobView>, Option<JobWhy>);
+
+impl Transaction<'_> {
+    pub(crate) fn fetch(&mut self, queue: &Arc<JobQueueRow>, fetch: &Fetch) -> Step<Fetched> {
+        let open = self.core.queues.get(&queue.queue).filter(|queue| queue.row.paused_at.is_none());
+        let most =
+            fetch.max_jobs.min(usize::try_from(open.map_or(0, QueueState::room)).unwrap_or(usize::MAX));
+        let mut walks = vec![Walk::new(queue, "ready", fetch)];
+        walks.extend(fetch.ignore_start.then(|| Walk::new(queue, "deferred", fetch)));
+        let (mut leased, mut why, mut bytes, mut seen) = (Vec::new(), None, 0, 0);
+        while leased.len() < most && bytes < PAGE_BYTES {
+            // The read-ahead grows with the number of jobs skipped, so that a long skip does not take
+            // quadratic time.
+            let ahead = PREFETCH.max(most).max(seen);
+            let Some(candidate) = self.next_candidate(&mut walks, ahead)? else { break };
+            seen += 1;
+            match self.try_lease(queue, candidate, fetch, &mut why) {
+                Ok(Some(job)) => {
+                    bytes += job.size_bytes();
+                    leased.push(job);
+                }
+                Ok(None) => {}
+                Err(missed) => {
+                    self.prefetch(queue, candidate, &mut walks, ahead);
+                    return Err(missed);
+                }
+            }
+        }
+        Ok((self.each(leased, |own, job| own.view(job, fetch.outputs))?, why))
+    }
+
+    /// Advances the walk whose next job comes first. It rereads the index each time, because leasing the head
+    /// of a lane makes the next job ready.
+    fn next_candidate(&mut self, walks: &mut [Walk], ahead: usize) -> Step<Option<JobRef>> {
+        let heads = self.each(walks, |own, walk| Ok(walk.peek(own, ahead)?.map(|head| (walk, head))))?;
+        let first =
+            heads.into_iter().flatten().min_by_key(|(_, (_, job))| (-i64::from(job.priority), job.order));
+        Ok(first.map(|(walk, (key, job))| {
+            walk.last = Some(key);
+            job
+        }))
+    }
+
+    /// Requests what the next candidates will need. Misses are recorded, and otherwise ignored.
+    fn prefetch(&mut self, queue: &Arc<JobQueueRow>, missed: JobRef, walks: &mut [Walk], ahead: usize) {
+        let mut candidates = vec![missed];
+        while candidates.len() < ahead
+            && let Ok(Some(next)) = self.next_candidate(walks, ahead)
+        {
+            candidates.push(next);
+        }
+        let per_lane = ahead / candidates.len();
+        for candidate in candidates {
+            let Ok(Some(job)) = self.load(queue, candidate) else { continue };
+            let mut active = job.clone();
+            active.delivery.state = DeliveryState::Leased;
+            self.prefetch_save(&job, &active);
+            let Some(lane) = job.lane().filter(|_| per_lane > 1 && !job.is_fifo()) else { continue };
+            for follower in self.refs(&lane, Some(candidate.order), per_lane).unwrap_or_default() {
+                _ = self.load(queue, follower);
+            }
+        }
+    }
+
+    fn try_lease(
+        &mut self,
+        queue: &Arc<JobQueueRow>,
+        candidate: JobRef,
+        fetch: &Fetch,
+        why: &mut Option<JobWhy>,
+    ) -> Step<Option<Job>> {
+        let Some(job) = self.load(queue, candidate)?.filter(|job| !self.has_expired(job)) else {
+            return Ok(None);
+        };
+        if let Some(group) = &job.row.group {
+            if fetch.ignore_groups.contains(&group.id) {
+                return Ok(None);
+            }
+            if let Some(limits) = fetch.group_limit.as_ref().filter(|_| !planted!(GroupLimitIgnored)) {
+                let limit =
+                    group.tier.as_ref().and_then(|tier| limits.tiers.get(tier)).unwrap_or(&limits.default);
+                let active = self.count(&JobKey::new(queue.queue, "active", &group.id))?;
+                if active >= u64::from(*limit) {
+                    why.get_or_insert_with(|| JobWhy::GroupSaturated(group.id.clone(), active));
+                    return Ok(None);
+                }
+            }
+        }
+        if fetch.ignore_start && job.is_fifo() && !self.is_first_of_key(&job)? {
+            return Ok(None);
+        }
+        let leased = self.leased(&job, fetch);
+        if self.save(Some(&job), Some(&leased))?.is_some() {
+            why.get_or_insert(JobWhy::KeysBusy);
+            return Ok(None);
+        }
+        self.tally(queue.queue, Tally::Delivered);
+        Ok(Some(leased))
+    }
+
+    fn leased(&self, job: &Job, fetch: &Fetch) -> Job {
+        let mut leased = job.clone();
+        if job.row.settings.heartbeat.is_some() {
+            leased.edit().grace = fetch.grace;
+        }
+        if job.row.outage_graces > 0 {
+            leased.edit().outage_graces = 0;
+        }
+        let leased_at =
+            self.core.jump.start(self.now, job.row.settings.expire_in.duration() + fetch.grace.duration());
+        let delivery = &mut leased.delivery;
+        delivery.lease_generation = self.generation_for(delivery);
+        (delivery.state, delivery.hold, delivery.leased_at) =
+            (DeliveryState::Leased, Hold::Granted, leased_at);
+        delivery.delivery_count = delivery.delivery_count.saturating_add(1);
+        leased.delivery.due_at = leased.lease_end(self.beat(job), fetch.grace);
+        leased
+    }
+
+    /// Returns the generation of a job's next lease. A fence is an ID and a generation, and the ID of a deleted job can
+    /// be used again, so each job starts at its own offset in the lower half of the incarnation's generations.
+    fn generation_for(&self, delivery: &DeliveryRow) -> LeaseGeneration {
+        let offset = delivery.entered.0.wrapping_mul(GENERATION_STRIDE) % GENERATION_OFFSETS;
+        let first = LeaseGeneration(self.core.environment.incarnation.generation_floor().0 + offset);
+        self.core.next_generation(delivery).max(first)
+    }
+
+    /// Returns whether a job is next for its FIFO key when deferred jobs count too.
+    fn is_first_of_key(&mut self, job: &Job) -> Step<bool> {
+        if job.state() == JobState::Retry {
+            return Ok(true);
+        }
+        let (prefix, mut after) = (JobKey::named(job.queue.queue, "queued", job.key()), None);
+        while let Some(next) = self.refs(&prefix, after, 1)?.pop() {
+            if self.row(job.queue.queue, next.order)?.is_some_and(|row| row.pending_parents == 0) {
+                return Ok(next.order == job.delivery.entered);
+            }
+            after = Some(next.order);
+        }
+        Ok(false)
+    }
+}

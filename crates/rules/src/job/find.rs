@@ -1,0 +1,143 @@
+//! Reads and purges pages of jobs.
+
+use std::ops::Bound::{Excluded, Included};
+use std::sync::Arc;
+
+use super::check::{check_count, check_text};
+use super::transaction::{Job, Transaction};
+use crate::apply::Step;
+use crate::id::{QueueNumber, Sequence};
+use crate::job::limits::{JOBS_MAX, KEY_BYTES_MAX, PAGE_BYTES};
+use crate::job::{
+    Find, JobAction, JobKey, JobOutcome, JobQueueRow, JobRef, JobState, JobValue, JobView, Policy, Selection,
+};
+use crate::outcome::Rejection;
+
+impl Job {
+    /// Returns the size of its payload and outputs.
+    pub(crate) fn size_bytes(&self) -> u64 {
+        let source = self.row.source.as_ref().map_or(0, |source| source.output_bytes);
+        self.delivery.size_bytes + self.row.output_bytes + source
+    }
+}
+
+impl Transaction<'_> {
+    pub(crate) fn view(&mut self, job: Job, outputs: bool) -> Step<JobView> {
+        let source_bytes = job.row.source.as_ref().map_or(0, |source| source.output_bytes);
+        let mut text =
+            |kind, bytes: u64| if outputs && bytes > 0 { self.text(&job.entry(kind)) } else { Ok(None) };
+        let (output, source_output) = (text("output", job.row.output_bytes), text("source", source_bytes));
+        let Job { queue, row, delivery } = job;
+        Ok(JobView {
+            row,
+            delivery,
+            policy: queue.policy,
+            content: None,
+            output: output?,
+            source_output: source_output?,
+        })
+    }
+
+    pub(crate) fn find(&mut self, name: &str, find: &Find) -> Step<JobOutcome> {
+        let (jobs, next) = self.page(name, find, PAGE_BYTES)?;
+        Ok(JobOutcome::Found(self.each(jobs, |own, job| own.view(job, true))?, next))
+    }
+
+    pub(crate) fn purge(&mut self, name: &str, find: &Find) -> Step<JobOutcome> {
+        let (jobs, next) = self.page(name, find, u64::MAX)?;
+        let deleted = self.each(jobs, |own, job| {
+            Ok(own.transition(&job, JobAction::Delete, None)?.then_some(job.row.id))
+        })?;
+        Ok(JobOutcome::Affected(deleted.into_iter().flatten().collect(), next))
+    }
+
+    /// Returns the matching jobs of one page, and the cursor of the next.
+    fn page(&mut self, name: &str, find: &Find, most_bytes: u64) -> Step<(Vec<Job>, Option<Sequence>)> {
+        let queue = self.core.job_queue(name)?;
+        check_count("page_size", find.limit)?;
+        // Orders come from an index of the wanted states, so few of those jobs are filtered out.
+        let is_filtered = JobState::ALL.iter().any(|state| !find.states.contains(state))
+            && !matches!(find.selection, Selection::Orders(_));
+        let examined = if is_filtered { JOBS_MAX } else { find.limit };
+        let mut orders = self.select(queue, find, examined + 1)?;
+        let mut next = orders.get(examined - 1).copied().filter(|_| orders.len() > examined);
+        orders.truncate(examined);
+        let loaded = self.each(orders, |own, order| {
+            own.row(queue.queue, order)?.map_or(Ok(None), |row| own.load_row(queue, row))
+        })?;
+        let (mut jobs, mut bytes) = (Vec::<Job>::new(), 0);
+        for job in loaded
+            .into_iter()
+            .flatten()
+            .filter(|job| find.states.contains(&job.state()) && !self.has_expired(job))
+        {
+            if jobs.len() == find.limit || bytes >= most_bytes {
+                next = jobs.last().map(|last| last.delivery.entered);
+                break;
+            }
+            bytes += job.size_bytes();
+            jobs.push(job);
+        }
+        Ok((jobs, next))
+    }
+
+    /// Returns the orders of the selected jobs after the cursor, ascending: all of them, or at least `limit`.
+    fn select(&mut self, queue: &Arc<JobQueueRow>, find: &Find, limit: usize) -> Step<Vec<Sequence>> {
+        let number = queue.queue;
+        let order = |job: JobRef| job.order;
+        let mut orders: Vec<Sequence> = match &find.selection {
+            Selection::All => {
+                let prefix = JobKey::new(number, "job", "");
+                let after = find.after.map(|after| prefix.at(after));
+                let rows =
+                    self.scan(after.as_ref().map_or(Included(&prefix), Excluded), &prefix.end(), limit)?;
+                rows.iter().map(|(key, _)| key.order()).collect()
+            }
+            Selection::Ids(ids) => {
+                check_count("ids", ids.len())?;
+                self.each(ids, |own, id| own.find_id(number, *id))?.into_iter().flatten().map(order).collect()
+            }
+            Selection::Key(key) => {
+                check_text("singleton_key", Some(key), KEY_BYTES_MAX)?;
+                let kinds = [("queued", true), ("started", false)].into_iter();
+                let kinds =
+                    kinds.filter(|(_, queued)| find.states.iter().any(|state| state.is_queued() == *queued));
+                let found = self.each(kinds, |own, (kind, _)| {
+                    own.refs(&JobKey::named(number, kind, key), find.after, limit)
+                })?;
+                found.into_iter().flatten().map(order).collect()
+            }
+            Selection::Orders(orders) => orders.clone(),
+        };
+        orders.retain(|order| Some(*order) > find.after);
+        orders.sort_unstable();
+        orders.dedup();
+        Ok(orders)
+    }
+
+    pub(crate) fn blocked_keys(&mut self, name: &str, after: Option<&str>, limit: usize) -> Step<JobOutcome> {
+        let queue = self.core.job_queue(name)?;
+        if queue.policy != Policy::KeyStrictFifo {
+            return Err(Rejection::Unsuited { name: name.into(), wanted: "a key_strict_fifo queue" }.into());
+        }
+        check_text("page_token", after, KEY_BYTES_MAX)?;
+        let keys = self.keys_of_class(queue.queue, "failed", after, limit)?;
+        Ok(JobOutcome::Keys(keys.into_iter().map(|(key, _)| key).collect()))
+    }
+
+    /// Returns the singleton keys that have a unique entry of a class.
+    pub(super) fn keys_of_class(
+        &mut self,
+        queue: QueueNumber,
+        class: &str,
+        after: Option<&str>,
+        limit: usize,
+    ) -> Step<Vec<(Box<str>, JobRef)>> {
+        let prefix = JobKey::unique(queue, class, "");
+        let after = after.map(|key| JobKey::unique(queue, class, key));
+        let found = self.scan(after.as_ref().map_or(Included(&prefix), Excluded), &prefix.end(), limit)?;
+        let key_of =
+            |(key, value): &(JobKey, JobValue)| Some((key.0.strip_prefix(&*prefix.0)?.into(), value.job()?));
+        Ok(found.iter().filter_map(key_of).collect())
+    }
+}

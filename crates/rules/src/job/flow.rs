@@ -1,0 +1,251 @@
+//! Flows: jobs that wait for other jobs to complete.
+//!
+//! A parent releases its children in the commit that completes it. A parent that fails, is cancelled or is deleted
+//! leaves them blocked, and only then does their retention run. A redriven job's replacement takes its place.
+
+use std::collections::BTreeSet;
+use std::ops::Bound::Included;
+use std::sync::Arc;
+
+use super::check::check_count;
+use super::transaction::{Job, Payload, Transaction};
+use crate::apply::{Step, Stop};
+use crate::evidence::Blocker;
+use crate::id::QueueNumber;
+use crate::job::limits::DEPENDENCIES_MAX;
+use crate::job::{
+    FlowJob, JobId, JobKey, JobOutcome, JobQueueRow, JobState, JobValue, Refusal, Relation, SentJob,
+};
+use crate::outcome::Rejection;
+use crate::queue::create::check_range;
+use crate::state::Core;
+use crate::time::Timestamp;
+
+/// A job of a flow as it was drafted, and the conflict that kept it from being stored.
+pub(super) type Drafted = (Job, Payload, Option<Refusal>);
+
+impl Core {
+    /// Returns the queue of each job.
+    pub(super) fn check_flow(&self, jobs: &[FlowJob]) -> Result<Vec<&Arc<JobQueueRow>>, Rejection> {
+        check_count("jobs", jobs.len())?;
+        check_range("depends_on", jobs.iter().map(|job| job.parents.len()).sum(), 0, DEPENDENCIES_MAX)?;
+        let mut waiting: BTreeSet<usize> = (0..jobs.len()).collect();
+        let is_free = |position: &usize, waiting: &BTreeSet<usize>| {
+            let done = |parent: &usize| *parent < jobs.len() && !waiting.contains(parent);
+            jobs.get(*position).is_some_and(|job| job.parents.iter().all(done))
+        };
+        while let Some(&first) = waiting.first() {
+            let free: Vec<usize> = waiting.iter().copied().filter(|own| is_free(own, &waiting)).collect();
+            if free.is_empty() {
+                let value = format!("a cycle at or before job {first}");
+                return Err(Rejection::out_of_range(
+                    "depends_on",
+                    value,
+                    "other jobs of the flow, without cycles",
+                ));
+            }
+            free.iter().for_each(|position| _ = waiting.remove(position));
+        }
+        let queue_of = |flow: &FlowJob| {
+            let queue = self.job_queue(&flow.queue)?;
+            self.check_new_job(queue, &flow.job).map(|()| queue)
+        };
+        jobs.iter().map(queue_of).collect()
+    }
+}
+
+impl Job {
+    /// Returns the name by which dependencies refer to it.
+    fn node(&self) -> (QueueNumber, JobId) {
+        (self.queue.queue, self.row.id)
+    }
+}
+
+impl Transaction<'_> {
+    pub(crate) fn send_flow(&mut self, jobs: &[FlowJob]) -> Step<JobOutcome> {
+        let drafted = self.admit_flow(jobs)?;
+        if let Some((id, refusal)) =
+            drafted.iter().find_map(|(job, _, refusal)| Some((job.row.id, (*refusal)?)))
+        {
+            return Err(Stop::Rejected(Rejection::JobConflict(id, refusal)));
+        }
+        self.check_quotas()?;
+        let sent = |(flow, (job, ..)): (&FlowJob, &Drafted)| SentJob {
+            queue: flow.queue.clone(),
+            id: job.row.id,
+            refusal: None,
+        };
+        Ok(JobOutcome::Sent(jobs.iter().zip(&drafted).map(sent).collect()))
+    }
+
+    /// Stores the jobs that do not conflict, and their dependencies if none does.
+    pub(super) fn admit_flow(&mut self, jobs: &[FlowJob]) -> Step<Vec<Drafted>> {
+        let queues = self.core.check_flow(jobs)?;
+        let parents: BTreeSet<usize> = jobs.iter().flat_map(|job| job.parents.iter().copied()).collect();
+        let drafted = self.each(jobs.iter().zip(queues).enumerate(), |own, (position, (flow, queue))| {
+            let (mut job, payload) = own.draft(queue, &flow.job);
+            let row = job.edit();
+            row.pending_parents = flow.parents.iter().collect::<BTreeSet<_>>().len() as u32;
+            row.blocking = parents.contains(&position);
+            row.in_flow = row.blocking || row.pending_parents > 0;
+            job.enqueue(own.now);
+            let refusal = own.admit_or_debounce(&job, &payload, &flow.job)?;
+            Ok((job, payload, refusal))
+        })?;
+        if drafted.iter().all(|(.., refusal)| refusal.is_none()) {
+            for (flow, (child, ..)) in jobs.iter().zip(&drafted) {
+                for (parent, ..) in flow.parents.iter().filter_map(|position| drafted.get(*position)) {
+                    self.link(parent.node(), child.node(), true);
+                }
+            }
+        }
+        Ok(drafted)
+    }
+
+    fn link(&mut self, parent: (QueueNumber, JobId), child: (QueueNumber, JobId), present: bool) {
+        for (own, relation, other) in
+            [(parent, Relation::Children, child), (child, Relation::Parents, parent)]
+        {
+            self.put(JobKey::edge(own, relation, other), present.then_some(JobValue::Edge(other.0, other.1)));
+        }
+    }
+
+    fn edges(&mut self, own: (QueueNumber, JobId), relation: Relation) -> Step<Vec<(QueueNumber, JobId)>> {
+        let prefix = JobKey::edges(own.0, own.1, relation);
+        let other = |(_, value)| if let JobValue::Edge(queue, id) = value { Some((queue, id)) } else { None };
+        Ok(self.scan(Included(&prefix), &prefix.end(), usize::MAX)?.into_iter().filter_map(other).collect())
+    }
+
+    /// Returns the parents or children that are stored.
+    fn relatives(&mut self, job: &Job, relation: Relation) -> Step<Vec<Job>> {
+        let edges = self.edges(job.node(), relation)?;
+        let load = |own: &mut Self, (queue, id)| {
+            own.core.jobs.queues.get(&queue).map_or(Ok(None), |queue| own.load_stored(queue, id))
+        };
+        Ok(self.each(edges, load)?.into_iter().flatten().collect())
+    }
+
+    /// Removes one side of a job's dependencies, or transfers it to `heir`.
+    fn relink(&mut self, job: &Job, relation: Relation, heir: Option<&Job>) -> Step<()> {
+        for other in self.edges(job.node(), relation)? {
+            let heir = heir.filter(|_| self.core.jobs.is_job_queue(other.0)).map(|heir| (heir.node(), true));
+            for (own, present) in [(job.node(), false)].into_iter().chain(heir) {
+                match relation {
+                    Relation::Children => self.link(own, other, present),
+                    Relation::Parents => self.link(other, own, present),
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Prepares a draft to take the place of `job`, if that is in a flow.
+    pub(super) fn inherit_flow(&mut self, job: &Job, heir: &mut Job) -> Step<()> {
+        if job.row.in_flow {
+            let blocking = !self.edges(job.node(), Relation::Children)?.is_empty();
+            let row = heir.edit();
+            (row.in_flow, row.blocking, row.pending_parents) = (true, blocking, job.row.pending_parents);
+            heir.enqueue(self.now);
+        }
+        Ok(())
+    }
+
+    pub(super) fn move_dependencies(&mut self, job: &Job, heir: &Job) -> Step<()> {
+        let sides = [Relation::Parents, Relation::Children].into_iter().filter(|_| job.row.in_flow);
+        self.each(sides, |own, relation| own.relink(job, relation, Some(heir))).map(drop)
+    }
+
+    /// Removes the dependencies of a job that is being deleted. A failed job leaves its children to its dead letter,
+    /// which holds them for a redrive but does not release them itself.
+    pub(super) fn leave_flow(&mut self, job: &Job) -> Step<()> {
+        let parents = self.relink(job, Relation::Parents, None);
+        let heir = if job.row.blocking { self.dead_letter_of(job)? } else { None };
+        if let Some(heir) = &heir {
+            let mut holder = heir.clone();
+            holder.edit().in_flow = true;
+            self.replace(heir, &holder)?;
+        } else if job.row.blocking {
+            self.orphan_children(job)?;
+        }
+        self.relink(job, Relation::Children, heir.as_ref()).and(parents)
+    }
+
+    /// Starts the retention of a deleted parent's children. If its own retention has ended, theirs counts from their
+    /// start time, because a chain would otherwise take one retention per job to expire.
+    fn orphan_children(&mut self, parent: &Job) -> Step<()> {
+        let has_expired = parent.state() != JobState::Active && parent.delivery.expires_at <= self.now;
+        let children = self.relatives(parent, Relation::Children)?.into_iter().filter(Job::is_blocked);
+        let orphan = |own: &mut Self, child: Job| {
+            let since = if has_expired { child.delivery.sent_at } else { own.now };
+            let until = child.row.start_at.max(since).plus(child.row.settings.retention.duration());
+            own.keep_blocked(&child, until.max(own.now))
+        };
+        self.each(children, orphan).map(drop)
+    }
+
+    fn keep_blocked(&mut self, job: &Job, until: Timestamp) -> Step<()> {
+        let mut next = job.clone();
+        next.edit().keep_until = self.core.jump.keep_until(until);
+        next.enqueue(self.now);
+        self.replace(job, &next)
+    }
+
+    /// Extends the retention of a blocked job, which has ended, to count from when a parent last could complete.
+    /// Returns whether that keeps the job.
+    pub(super) fn keep_for_parents(&mut self, job: &Job) -> Step<bool> {
+        let parents = self.open_parents(job)?;
+        let last = self.each(&parents, Self::could_complete_at)?.into_iter().flatten().max();
+        let until = last.map(|at| at.plus(job.row.settings.retention.duration()));
+        let Some(until) = until.filter(|until| *until > self.now) else { return Ok(false) };
+        self.keep_blocked(job, until).map(|()| true)
+    }
+
+    /// Returns the last time at which a parent was queued or active, or its dead letter was.
+    fn could_complete_at(&mut self, parent: &Job) -> Step<Option<Timestamp>> {
+        let copy = self.dead_letter_of(parent)?;
+        let is_open = |job: &Job| job.state() <= JobState::Active && !self.has_expired(job);
+        Ok(if is_open(parent) || copy.as_ref().is_some_and(is_open) {
+            Some(self.now)
+        } else {
+            (parent.state() > JobState::Active).then_some(parent.delivery.due_at)
+        })
+    }
+
+    fn open_parents(&mut self, job: &Job) -> Step<Vec<Job>> {
+        let mut parents = self.relatives(job, Relation::Parents)?;
+        parents.retain(|parent| parent.state() != JobState::Completed);
+        Ok(parents)
+    }
+
+    /// Returns what a blocked job waits for, preferably a parent that will not complete by itself.
+    pub(crate) fn blocker(&mut self, job: &Job) -> Step<Blocker> {
+        let mut parents = self.open_parents(job)?;
+        parents.retain(|parent| !self.has_expired(parent));
+        let are_all_stored = parents.len() >= job.row.pending_parents as usize;
+        let parent = parents.iter().max_by_key(|parent| parent.state()).filter(|_| are_all_stored);
+        Ok(parent.map_or(Blocker::Gone, |parent| {
+            Blocker::Parent(self.core.name_of(parent.queue.queue), parent.row.id, parent.state())
+        }))
+    }
+
+    pub(super) fn release_children(&mut self, parent: &Job) -> Step<()> {
+        let children = self.relatives(parent, Relation::Children)?;
+        let release = |own: &mut Self, child: Job| {
+            let mut next = child.clone();
+            next.edit().pending_parents = child.row.pending_parents.saturating_sub(1);
+            if next.row.pending_parents == 0 && next.state().is_queued() {
+                own.start(&mut next, child.row.start_at.max(own.now));
+            }
+            own.replace(&child, &next)
+        };
+        self.each(children, release).map(drop)
+    }
+
+    pub(super) fn related(&mut self, name: &str, id: JobId, relation: Relation) -> Step<JobOutcome> {
+        let edges = self.edges((self.core.job_queue(name)?.queue, id), relation)?;
+        let existing = edges.into_iter().filter(|(queue, _)| self.core.jobs.is_job_queue(*queue));
+        let mut related: Vec<_> = existing.map(|(queue, id)| (self.core.name_of(queue), id)).collect();
+        related.sort_unstable();
+        Ok(JobOutcome::Related(related))
+    }
+}

@@ -1,0 +1,263 @@
+//! Creates, changes and describes job queues.
+
+use std::ops::Bound::{Excluded, Unbounded};
+use std::sync::Arc;
+use std::time::Duration;
+
+use super::check::{check_annotations, check_queue_name, check_text};
+use super::transaction::Transaction;
+use crate::apply::Step;
+use crate::id::QueueNumber;
+use crate::job::limits::{EVENTS_MAX, JOBS_MAX, NAME_BYTES_MAX, WARNING_SIZE_DEFAULT};
+use crate::job::statistics::Sample;
+use crate::job::{
+    EventTimes, JobCounts, JobKey, JobOutcome, JobQueueChange, JobQueueRow, JobQueueView, JobWhy, Policy,
+};
+use crate::limits::LEASED_MAX;
+use crate::outcome::Rejection;
+use crate::queue::create::check_range;
+use crate::queue::spec::{Order, QueueSpec};
+use crate::queue::{CountersRow, QueueView, Role, Why};
+use crate::record::RecordKey;
+use crate::stamp::Stamp;
+use crate::state::Core;
+
+/// The stored data from which a view is built.
+#[derive(Default)]
+struct Status {
+    blocked: u64,
+    active_keys: Vec<Box<str>>,
+    why: Option<JobWhy>,
+    last_sample: Option<Arc<Sample>>,
+}
+
+impl JobCounts {
+    pub(crate) fn of(counters: &CountersRow, blocked: u64) -> Self {
+        Self { deferred: counters.delayed.saturating_sub(blocked), blocked, ready: counters.ready }
+    }
+}
+
+impl Core {
+    pub(crate) fn create_job_queue(
+        &mut self,
+        name: &str,
+        policy: Policy,
+        change: &JobQueueChange,
+        stamp: &Stamp,
+    ) -> Step<JobOutcome> {
+        check_queue_name(name)?;
+        let blank = JobQueueRow { queue: self.environment.next_queue, policy, ..JobQueueRow::default() };
+        let row = Arc::new(self.changed(name, &blank, change)?);
+        if self.number_of(name).is_some() {
+            return Err(Rejection::QueueAlreadyExists { name: name.into() }.into());
+        }
+        self.role_of_new(name)?;
+        // Each job has its own retry limit and retention.
+        let spec = QueueSpec {
+            attempt_limit: None,
+            leased_max: LEASED_MAX,
+            order: Order::Sent,
+            retention: None,
+            ..QueueSpec::default()
+        };
+        self.add_queue(self.new_queue_row(Role::Queue, name, spec, "{}", stamp));
+        self.batch.records.insert(RecordKey::JobQueue(row.queue));
+        self.jobs.queues.insert(row.queue, Arc::clone(&row));
+        self.job_queue_outcome(row, Status::default(), stamp)
+    }
+
+    fn changed(
+        &self,
+        name: &str,
+        row: &JobQueueRow,
+        change: &JobQueueChange,
+    ) -> Result<JobQueueRow, Rejection> {
+        self.check_job_options(name, &change.options)?;
+        change.annotations.as_ref().map_or(Ok(()), check_annotations)?;
+        Ok(JobQueueRow {
+            settings: change.options.over(&row.settings),
+            warning_size: change.warning_size.unwrap_or(row.warning_size),
+            annotations: change.annotations.as_ref().unwrap_or(&row.annotations).clone(),
+            ..row.clone()
+        })
+    }
+
+    pub(crate) fn update_job_queue(
+        &mut self,
+        name: &str,
+        change: &JobQueueChange,
+        stamp: &Stamp,
+    ) -> Step<JobOutcome> {
+        let row = self.changed(name, self.job_queue(name)?, change)?;
+        let number = row.queue;
+        let status = self.transact(stamp, |own| own.status(&row))?;
+        if let Some(queue) = self.queue_mut(number) {
+            queue.row.generation += 1;
+            queue.row.revision += 1;
+            queue.row.updated_at = stamp.now;
+        }
+        self.touch_queue(number);
+        self.put_job_queue(row, status, stamp)
+    }
+
+    pub(crate) fn subscribe_queue(
+        &mut self,
+        name: &str,
+        event: &str,
+        wanted: bool,
+        stamp: &Stamp,
+    ) -> Step<JobOutcome> {
+        let mut row = JobQueueRow::clone(self.job_queue(name)?);
+        check_text("event", Some(event), NAME_BYTES_MAX)?;
+        if wanted {
+            row.events.insert(event.into());
+            let new = EventTimes { created_at: stamp.now, updated_at: stamp.now };
+            row.event_times.entry(event.into()).or_insert(new).updated_at = stamp.now;
+        } else {
+            row.events.remove(event);
+            row.event_times.remove(event);
+        }
+        check_range("events", row.events.len(), 0, EVENTS_MAX)?;
+        let status = self.transact(stamp, |own| own.status(&row))?;
+        self.put_job_queue(row, status, stamp)
+    }
+
+    fn put_job_queue(&mut self, row: JobQueueRow, status: Status, stamp: &Stamp) -> Step<JobOutcome> {
+        let row = Arc::new(row);
+        self.batch.records.insert(RecordKey::JobQueue(row.queue));
+        self.jobs.queues.insert(row.queue, Arc::clone(&row));
+        self.job_queue_outcome(row, status, stamp)
+    }
+
+    pub(crate) fn get_job_queue(&mut self, name: &str, stamp: &Stamp) -> Step<JobOutcome> {
+        let row = Arc::clone(self.job_queue(name)?);
+        self.await_ready_heads(&[row.queue])?;
+        let status = self.transact(stamp, |own| own.status(&row))?;
+        self.job_queue_outcome(row, status, stamp)
+    }
+
+    pub(crate) fn list_job_queues(
+        &mut self,
+        after: Option<&str>,
+        limit: usize,
+        stamp: &Stamp,
+    ) -> Step<JobOutcome> {
+        let names = self.names.range::<str, _>((after.map_or(Unbounded, Excluded), Unbounded));
+        let rows: Vec<_> =
+            names.filter_map(|(_, number)| self.jobs.queues.get(number).cloned()).take(limit).collect();
+        self.job_queue_views(rows, stamp).map(JobOutcome::Queues)
+    }
+
+    pub(crate) fn job_queue_views(
+        &mut self,
+        rows: Vec<Arc<JobQueueRow>>,
+        stamp: &Stamp,
+    ) -> Step<Vec<JobQueueView>> {
+        self.await_ready_heads(&rows.iter().map(|row| row.queue).collect::<Vec<_>>())?;
+        let statuses = self.transact(stamp, |own| own.each(&rows, |own, row| own.status(row)))?;
+        let views = rows.into_iter().zip(statuses);
+        Ok(views.filter_map(|(row, status)| self.job_queue_view(row, status, stamp)).collect())
+    }
+
+    fn job_queue_outcome(&self, row: Arc<JobQueueRow>, status: Status, stamp: &Stamp) -> Step<JobOutcome> {
+        let name = self.name_of(row.queue);
+        let view = self.job_queue_view(row, status, stamp).ok_or(Rejection::QueueNotFound { name })?;
+        Ok(JobOutcome::Queue(Box::new(view)))
+    }
+
+    fn job_queue_view(&self, row: Arc<JobQueueRow>, status: Status, stamp: &Stamp) -> Option<JobQueueView> {
+        let queue = self.view_of(row.queue, stamp)?;
+        let counts = JobCounts::of(&queue.counters, status.blocked);
+        Some(JobQueueView {
+            why: self.job_why(&queue, counts, status.why, stamp),
+            backlog_warning: counts.queued() > self.warning_size(row.queue),
+            ready_oldest: self.ready_oldest(row.queue, stamp),
+            queue,
+            row,
+            counts,
+            active_keys: status.active_keys,
+            last_sample: status.last_sample,
+        })
+    }
+
+    fn job_why(
+        &self,
+        queue: &QueueView,
+        counts: JobCounts,
+        by_keys: Option<JobWhy>,
+        stamp: &Stamp,
+    ) -> Option<JobWhy> {
+        let by_workers = || self.workers_why(queue, stamp.now);
+        match queue.why {
+            Why::Paused { .. } => None,
+            _ if counts.ready == 0 => {
+                by_workers().or((counts.blocked > 0).then_some(JobWhy::WaitingForParents(counts.blocked)))
+            }
+            _ => by_keys.or_else(by_workers).or_else(|| {
+                let still_holds = |why: &&JobWhy| match why {
+                    JobWhy::FilteredOut => queue.why == Why::Delivering,
+                    _ => queue.counters.leased > 0,
+                };
+                self.jobs.held_back.get(&queue.queue.number).filter(still_holds).cloned()
+            }),
+        }
+    }
+
+    pub(crate) fn warning_size(&self, queue: QueueNumber) -> u64 {
+        self.jobs
+            .queues
+            .get(&queue)
+            .map(|row| row.warning_size)
+            .filter(|size| *size > 0)
+            .unwrap_or(WARNING_SIZE_DEFAULT)
+    }
+
+    /// Returns the longest wait among the ready messages at the head of a queue.
+    pub(super) fn ready_oldest(&self, queue: QueueNumber, stamp: &Stamp) -> Duration {
+        let head = self.queues.get(&queue).into_iter().flat_map(|queue| queue.ready.iter());
+        let since = head.filter_map(|key| self.rows.live(key.sequence)).map(|row| row.due_at).min();
+        since.map_or(Duration::ZERO, |since| stamp.now.since(since))
+    }
+
+    /// Returns the job queue that has `name` as its dead-letter or `on_complete` queue.
+    pub(crate) fn job_queue_using(&self, name: &str) -> Option<Box<str>> {
+        let user = self.jobs.queues.values().find(|row| {
+            [&row.settings.dead_letter, &row.settings.on_complete]
+                .iter()
+                .any(|own| own.as_deref() == Some(name))
+        });
+        user.map(|row| self.name_of(row.queue))
+    }
+}
+
+impl Transaction<'_> {
+    fn status(&mut self, row: &JobQueueRow) -> Step<Status> {
+        let blocked = self.count(&JobKey::new(row.queue, "blocked", ""));
+        let last_sample = self.last_sample(row.queue);
+        let mut status = Status { why: row.cancel_before.map(|_| JobWhy::Cancelling), ..Status::default() };
+        match row.policy {
+            Policy::Singleton | Policy::Stately => {
+                let keys = self.keys_of_class(row.queue, "active", None, JOBS_MAX)?;
+                status.active_keys = keys.into_iter().map(|(key, _)| key).collect();
+            }
+            Policy::KeyStrictFifo => status.why = self.why_keys_wait(row.queue)?,
+            _ => {}
+        }
+        Ok(Status { blocked: blocked?, last_sample: last_sample?, ..status })
+    }
+
+    /// Returns a blocked FIFO key that has jobs waiting, or else whether every due job waits for its key.
+    fn why_keys_wait(&mut self, queue: QueueNumber) -> Step<Option<JobWhy>> {
+        let (failed, fetchable) = (
+            self.keys_of_class(queue, "failed", None, 100),
+            self.first_ref(&JobKey::new(queue, "ready", "")),
+        );
+        let with_backlog = self.each(failed?, |own, (key, job)| {
+            Ok(own.first_ref(&JobKey::named(queue, "lane", &key))?.map(|_| (key, job)))
+        })?;
+        if let Some((key, job)) = with_backlog.into_iter().flatten().next() {
+            return Ok(self.row(queue, job.order)?.map(|row| JobWhy::KeyBlocked(key, row.id)));
+        }
+        Ok(fetchable?.is_none().then_some(JobWhy::KeysBusy))
+    }
+}

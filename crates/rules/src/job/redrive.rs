@@ -1,0 +1,90 @@
+//! Replaces dead letters with new jobs, which get the current settings and policy of their destination.
+
+use std::sync::Arc;
+
+use super::check::check_count;
+use super::dead_letters::Origin;
+use super::transaction::{Job, Transaction, Writes};
+use crate::apply::Step;
+use crate::job::{JobKey, JobOutcome, JobQueueRow, Redrive, Redriven, Successor};
+use crate::outcome::Rejection;
+
+impl Transaction<'_> {
+    pub(crate) fn redrive(&mut self, name: &str, redrive: &Redrive) -> Step<JobOutcome> {
+        let queue = self.core.job_queue(name)?;
+        check_count("ids", redrive.ids.len())?;
+        if redrive.destination.as_deref() == Some(name) {
+            return Err(Rejection::out_of_range(
+                "destination",
+                name,
+                "a queue other than the one being redriven",
+            )
+            .into());
+        }
+        let results = self.each(&redrive.ids, |own, id| match own.load_id(queue, *id)? {
+            Some(job) => own.redrive_job(&job, redrive.destination.as_deref()),
+            None => Ok(None),
+        })?;
+        if redrive.validate_only {
+            self.writes = Writes { next_sequence: self.core.environment.next_sequence, ..Writes::default() };
+        }
+        Ok(JobOutcome::Redriven(results.into_iter().flatten().collect()))
+    }
+
+    /// Redrives a job, by default to its source. Returns `None` if it is not waiting, must keep its place, or is the
+    /// dead letter of a job that has been retried.
+    pub(crate) fn redrive_job(&mut self, job: &Job, destination: Option<&str>) -> Step<Option<Redriven>> {
+        // Taking a job from behind a held FIFO key would let it overtake the holder.
+        if !job.state().is_queued()
+            || job.is_fifo()
+                && self.get_ref(&job.unique("holder"))?.is_some_and(|holder| holder != job.reference())
+        {
+            return Ok(None);
+        }
+        let failed = match self.origin(job)? {
+            Origin::Absent => None,
+            Origin::Failed(failed) => Some(failed),
+            Origin::Retried => return Ok(None),
+        };
+        let destination = destination.or(job.row.source.as_ref().map(|source| &*source.queue));
+        match destination.and_then(|name| self.core.job_queue(name).ok()) {
+            Some(destination) => self.redrive_one(job, failed.as_deref(), destination).map(Some),
+            None => Ok(Some(Redriven::Unroutable)),
+        }
+    }
+
+    /// Redrives the dead letter `job`. `failed` is the job that it was copied from, if that still exists.
+    fn redrive_one(
+        &mut self,
+        job: &Job,
+        failed: Option<&Job>,
+        destination: &Arc<JobQueueRow>,
+    ) -> Step<Redriven> {
+        let (mut copy, payload) = self.draft_copy(destination, job);
+        self.copy_history(job, &mut copy)?;
+        let predecessor = failed.unwrap_or(job);
+        self.inherit_flow(predecessor, &mut copy)?;
+        let name = self.core.name_of(destination.queue);
+        let Some(refusal) = self.admit(&copy, &payload)? else {
+            self.move_dependencies(predecessor, &copy)?;
+            if let Some(failed) = failed {
+                let mut redriven = failed.clone();
+                let row = redriven.edit();
+                (row.in_flow, row.blocking, row.pending_parents) = (false, false, 0);
+                row.successor =
+                    Some(Box::new(Successor { queue: name.clone(), id: copy.row.id, redriven: true }));
+                self.replace(failed, &redriven)?;
+            }
+            return self.delete(job).map(|()| Redriven::Moved(name));
+        };
+        self.put(JobKey::history(copy.delivery.sequence), None);
+        let output = serde_json::json!({
+            "message": format!("not redriven because it conflicts with job {} in queue {name}", refusal.existing),
+            "reason": "redrive_conflict",
+            "destination": name,
+            "policy": destination.policy.word(),
+            "singletonKey": job.row.key,
+        });
+        self.fail(job, Some(&output.to_string()), false).map(|_| Redriven::Conflict(name))
+    }
+}

@@ -1,0 +1,200 @@
+//! Creates jobs: sends, publishes, and the copies that other rules make.
+
+use std::sync::Arc;
+
+use super::check::{check_copies, check_count, check_text};
+use super::transaction::{Job, Payload, Tally, Transaction};
+use crate::apply::Step;
+use crate::job::limits::NAME_BYTES_MAX;
+use crate::job::{
+    JobId, JobOutcome, JobQueueRow, JobRow, NewJob, Refusal, RefusalReason, SentJob, StartTime,
+};
+use crate::outcome::Rejection;
+use crate::planted;
+use crate::queue::send::first_delivery;
+use crate::queue::{DataKind, DeadReason, DeliveryRow, DeliveryState, MessageContent};
+use crate::stamp::nonce;
+use crate::state::Totals;
+use crate::time::Timestamp;
+
+impl Job {
+    /// Puts the job in the queued state that its start time and parents call for.
+    pub(super) fn enqueue(&mut self, now: Timestamp) {
+        let (row, delivery) = (&self.row, &mut self.delivery);
+        let blocked = row.pending_parents > 0 && !planted!(ChildNotBlocked);
+        let is_due = !blocked && row.start_at <= now;
+        delivery.state = if is_due { DeliveryState::Ready } else { DeliveryState::Delayed };
+        // A blocked job is next checked when its retention ends.
+        delivery.due_at = if blocked { row.keep_until } else { row.start_at.max(delivery.sent_at) };
+        delivery.order_at = delivery.sent_at;
+        delivery.expires_at = row.keep_until;
+        delivery.dead_letter = None;
+    }
+
+    /// Sets the start time, and counts the retention from then, or from now if it would already have ended.
+    pub(super) fn start_from(&mut self, start_at: Timestamp, now: Timestamp) {
+        let row = self.edit();
+        let retention = row.settings.retention.duration();
+        let kept_from = if start_at.plus(retention) > now { start_at } else { now };
+        (row.start_at, row.keep_until) = (start_at, kept_from.plus(retention));
+        self.enqueue(now);
+    }
+}
+
+impl Transaction<'_> {
+    pub(crate) fn start_time(&self, start: StartTime) -> Timestamp {
+        match start {
+            StartTime::After(delay) => self.core.jump.end(self.now, delay.duration()),
+            StartTime::At(at) => at,
+        }
+    }
+
+    /// As [`Job::start_from`], with a retention that a pending clock jump does not shorten.
+    pub(crate) fn start(&self, job: &mut Job, start_at: Timestamp) {
+        job.start_from(start_at, self.now);
+        let (retention, jump) = (job.row.settings.retention.duration(), self.core.jump);
+        let from = self.now.plus(jump.remaining(self.now, start_at));
+        let (plain, moved) = (from.plus(retention), jump.keep_until(from.plus(retention)));
+        if moved > plain.max(job.row.keep_until) {
+            job.edit().keep_until = moved;
+            job.enqueue(self.now);
+        }
+    }
+
+    pub(crate) fn send(&mut self, name: &str, jobs: &[NewJob]) -> Step<JobOutcome> {
+        let queue = self.core.job_queue(name)?;
+        check_count("jobs", jobs.len())?;
+        jobs.iter().try_for_each(|job| self.core.check_new_job(queue, job))?;
+        self.send_each(jobs.iter().map(|job| (queue, job)))
+    }
+
+    pub(crate) fn publish(&mut self, event: &str, job: &NewJob) -> Step<JobOutcome> {
+        check_text("event", Some(event), NAME_BYTES_MAX)?;
+        let queues: Vec<_> =
+            self.core.jobs.queues.values().filter(|queue| queue.events.contains(event)).collect();
+        queues.iter().try_for_each(|queue| self.core.check_new_job(queue, job))?;
+        check_copies("data", job.data.as_deref(), queues.len())?;
+        self.send_each(queues.into_iter().map(|queue| (queue, job)))
+    }
+
+    fn send_each<'j>(
+        &mut self,
+        jobs: impl Iterator<Item = (&'j Arc<JobQueueRow>, &'j NewJob)>,
+    ) -> Step<JobOutcome> {
+        let sent = self.each(jobs, |own, (queue, new)| {
+            let (job, payload) = own.draft(queue, new);
+            let refusal = own.admit_or_debounce(&job, &payload, new)?;
+            Ok(SentJob { queue: own.core.name_of(queue.queue), id: job.row.id, refusal })
+        })?;
+        self.check_quotas()?;
+        Ok(JobOutcome::Sent(sent))
+    }
+
+    /// Checks that the environment has room for the messages that this transaction has created.
+    pub(crate) fn check_quotas(&self) -> Result<(), Rejection> {
+        let mut more = Totals::default();
+        let created =
+            self.writes.messages.keys().filter_map(|sequence| self.writes.deliveries.get(sequence)?.as_ref());
+        created.for_each(|row| more.add(Totals::of_row(row)));
+        if self.core.space_low && more.messages > 0 {
+            return Err(Rejection::StorageFull);
+        }
+        self.core.check_room(self.core.totals, more)
+    }
+
+    /// Returns the delivery of a new message with this payload.
+    pub(super) fn new_message(&mut self, job: &mut Job, data: Option<&str>) -> Payload {
+        let id = job.row.id;
+        let attributes =
+            format!(r#"{{"id":"{id}","source":"job","type":"job","datacontenttype":"application/json"}}"#);
+        let data_kind = if data.is_some() { DataKind::Json } else { DataKind::None };
+        let data = data.unwrap_or_default().as_bytes();
+        let content = MessageContent { attributes: attributes.into(), data_kind, data: data.into() };
+        job.delivery.size_bytes = Totals::of_content(&content).bytes;
+        job.delivery.chunks = u32::from(data.len() > self.core.settings.inline_bytes);
+        Payload::New(Arc::new(content))
+    }
+
+    /// Returns a job with its queue's settings that may start now.
+    pub(super) fn blank(&self, queue: &Arc<JobQueueRow>, delivery: DeliveryRow) -> Job {
+        let id = JobId::generate(self.stamp, delivery.entered);
+        let row =
+            JobRow { id, delivery: delivery.sequence, settings: queue.settings.clone(), ..JobRow::default() };
+        let mut job = Job { queue: Arc::clone(queue), row: Arc::new(row), delivery };
+        self.start(&mut job, self.now);
+        job
+    }
+
+    fn fresh(&mut self, queue: &Arc<JobQueueRow>) -> Job {
+        let sequence = self.allocate_sequence();
+        self.blank(
+            queue,
+            first_delivery(queue.queue, sequence, nonce(self.stamp.entropy, sequence.0), self.now),
+        )
+    }
+
+    /// Builds a job without storing it.
+    pub(super) fn draft(&mut self, queue: &Arc<JobQueueRow>, new: &NewJob) -> (Job, Payload) {
+        let (mut job, now) = (self.fresh(queue), self.now);
+        job.delivery.priority = new.priority;
+        let row = job.edit();
+        row.id = new.id.unwrap_or(row.id);
+        (row.key, row.group) = (new.key.clone(), new.group.clone());
+        row.settings = new.options.over(&queue.settings);
+        row.throttled_at = new.throttle.map(|window| now.floor(window.duration()));
+        self.start(&mut job, new.start.map_or(now, |start| self.start_time(start)));
+        let payload = self.new_message(&mut job, new.data.as_deref());
+        (job, payload)
+    }
+
+    /// Builds a job with the payload, priority, key and group of `source`, and the settings of `queue`.
+    pub(super) fn draft_copy(&mut self, queue: &Arc<JobQueueRow>, source: &Job) -> (Job, Payload) {
+        let mut job = self.fresh(queue);
+        let DeliveryRow { sequence, priority, chunks, size_bytes, .. } = source.delivery;
+        (job.delivery.priority, job.delivery.chunks, job.delivery.size_bytes) =
+            (priority, chunks, size_bytes);
+        let row = job.edit();
+        (row.key, row.group, row.root) = (source.row.key.clone(), source.row.group.clone(), source.row.root);
+        (job, self.writes.messages.get(&sequence).cloned().unwrap_or(Payload::CopyOf(sequence)))
+    }
+
+    /// Stores a new job unless it conflicts with another.
+    pub(super) fn admit(&mut self, job: &Job, payload: &Payload) -> Step<Option<Refusal>> {
+        let refusal = self.save(None, Some(job))?;
+        if refusal.is_none() {
+            self.writes.messages.insert(job.delivery.sequence, payload.clone());
+            self.tally(job.queue.queue, Tally::Sent);
+        }
+        Ok(refusal)
+    }
+
+    /// Stores a client's job. A debounced one that is refused tries the next window.
+    pub(super) fn admit_or_debounce(
+        &mut self,
+        job: &Job,
+        payload: &Payload,
+        new: &NewJob,
+    ) -> Step<Option<Refusal>> {
+        let taken = new.id.map_or(Ok(None), |id| self.find_id(job.queue.queue, id));
+        if let Ok(Some(_)) = taken {
+            return Ok(Some(Refusal { reason: RefusalReason::DuplicateId, existing: job.row.id }));
+        }
+        let refusal = self.admit(job, payload)?;
+        taken?;
+        let window = new.throttle.zip(job.row.throttled_at).filter(|_| new.debounce && refusal.is_some());
+        let Some((length, start)) = window else { return Ok(refusal) };
+        let (mut later, next) = (job.clone(), start.plus(length.duration()));
+        later.edit().throttled_at = Some(next);
+        self.start(&mut later, next.max(job.row.start_at));
+        self.admit(&later, payload)
+    }
+
+    /// Cancels a rejected job whose sender cannot receive an error, with the reason as its output.
+    pub(super) fn mark_refused(&mut self, job: &mut Job, refusal: Refusal) {
+        let (reason, existing) = (refusal.reason.word(), refusal.existing);
+        let message = format!("refused because it conflicts with job {existing}");
+        let output = serde_json::json!({ "message": message, "reason": reason, "existing_id": existing });
+        self.set_output(job, Some(&output.to_string()));
+        self.finish_as(job, DeliveryState::Cancelled, Some(DeadReason::Refused));
+    }
+}

@@ -1,0 +1,227 @@
+//! The in-memory state of jobs, and the points at which the rest of the core hands work to it.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use crate::command::WaiterId;
+use crate::id::{QueueNumber, Sequence};
+use crate::job::entry_cache::JobEntries;
+use crate::job::statistics::state::Statistics;
+use crate::job::worker::WorkerId;
+use crate::job::worker::holders::Holders;
+use crate::job::worker::roster::{Reservation, Roster};
+use crate::job::{JobQueueRow, JobWhy, ScheduleRow, Skipped, SkippedEdit};
+use crate::queue::{DeliveryRow, DeliveryState, LeaseRef};
+use crate::record::RecordKey;
+use crate::state::{Core, Task, Tasks};
+use crate::time::Timestamp;
+
+/// The memory for job entries, per row of `CoreSettings::cached_rows`.
+const ENTRY_BYTES_PER_CACHED_ROW: usize = 200;
+
+#[derive(Debug, Default)]
+pub(crate) struct Jobs {
+    pub(crate) queues: BTreeMap<QueueNumber, Arc<JobQueueRow>>,
+    pub(crate) entries: JobEntries,
+    /// The deadline of each waiting fetch, by queue and arrival.
+    pub(crate) fetches: BTreeMap<(QueueNumber, WaiterId), Timestamp>,
+    /// The times at which a queue's waiting fetches and watches are rechecked.
+    pub(crate) deadlines: BTreeSet<(Timestamp, QueueNumber, WaiterId)>,
+    pub(crate) roster: Roster,
+    pub(crate) holders: Holders,
+    /// When the environment opened, or last resumed after a stall.
+    pub(crate) resumed_at: Timestamp,
+    /// Why each queue's last fetch found nothing although jobs were ready.
+    pub(crate) held_back: BTreeMap<QueueNumber, JobWhy>,
+    /// The work of [`Task::Expire`].
+    pub(crate) expiring: Vec<Sequence>,
+    /// The work of [`Task::Undo`].
+    pub(crate) undoing: Vec<LeaseRef>,
+    /// The work of [`Task::Quarantine`].
+    pub(crate) damaged: Vec<LeaseRef>,
+    /// The number of leases that [`Task::Quarantine`] has ended.
+    pub(crate) quarantined: u64,
+    /// The work of [`Task::Sweep`].
+    pub(crate) deleted_queues: BTreeSet<QueueNumber>,
+    /// When the expiry sweep last reached the present.
+    pub(crate) swept_at: Timestamp,
+    pub(crate) schedules: BTreeMap<Box<str>, Arc<ScheduleRow>>,
+    pub(crate) schedules_due: BTreeSet<(Timestamp, Box<str>)>,
+    /// The size of all schedules, which counts towards the byte quota.
+    pub(crate) schedule_bytes: u64,
+    /// The result of [`Core::take_skipped_occurrences`].
+    pub(crate) skips: Vec<(Box<str>, Box<str>, Skipped)>,
+    /// The result of [`Core::take_skipped_edits`].
+    pub(crate) skipped_edits: Vec<SkippedEdit>,
+    pub(crate) statistics: Statistics,
+}
+
+impl Jobs {
+    pub(crate) fn is_job_queue(&self, queue: QueueNumber) -> bool {
+        self.queues.contains_key(&queue)
+    }
+
+    pub(crate) fn fetches_on(&self, queue: QueueNumber) -> impl Iterator<Item = (WaiterId, Timestamp)> {
+        let own = self.fetches.range((queue, WaiterId(0))..=(queue, WaiterId(u64::MAX)));
+        own.map(|((_, id), deadline)| (*id, *deadline))
+    }
+
+    /// Reserves jobs for a woken worker, and rechecks the queue when the reservation ends.
+    pub(crate) fn reserve(
+        &mut self,
+        queue: QueueNumber,
+        call: WaiterId,
+        reservation: Reservation,
+        until: Timestamp,
+    ) {
+        self.roster
+            .reservations
+            .entry((queue, until, call))
+            .and_modify(|own| own.jobs += reservation.jobs)
+            .or_insert(reservation);
+        self.deadlines.insert((until, queue, call));
+    }
+
+    fn reservations_in(
+        &self,
+        queue: QueueNumber,
+    ) -> impl Iterator<Item = (Timestamp, WaiterId, Reservation)> {
+        let all = (queue, Timestamp::ZERO, WaiterId(0))..=(queue, Timestamp::NEVER, WaiterId(u64::MAX));
+        self.roster.reservations.range(all).map(|((_, until, call), own)| (*until, *call, *own))
+    }
+
+    /// Returns the number of a queue's jobs that woken workers are expected to fetch.
+    pub(crate) fn reserved_in(&self, queue: QueueNumber) -> usize {
+        self.reservations_in(queue).map(|(.., own)| own.jobs).sum()
+    }
+
+    pub(crate) fn end_fetch(&mut self, queue: QueueNumber, id: WaiterId) {
+        if let Some(deadline) = self.fetches.remove(&(queue, id)) {
+            self.deadlines.remove(&(deadline, queue, id));
+        }
+    }
+
+    /// Replaces or removes a schedule in memory.
+    pub(crate) fn set_schedule(&mut self, id: Box<str>, row: Option<Arc<ScheduleRow>>) {
+        if let Some(old) = self.schedules.remove(&id) {
+            self.schedule_bytes -= old.size_bytes();
+            if let Some(next) = old.next_at {
+                self.schedules_due.remove(&(next, id.clone()));
+            }
+        }
+        let Some(row) = row else { return };
+        self.schedule_bytes += row.size_bytes();
+        self.schedules_due.extend(row.next_at.map(|next| (next, id.clone())));
+        self.schedules.insert(id, row);
+    }
+
+    /// Returns when a task has to run or be added.
+    pub(crate) fn next_due(&self, tasks: &Tasks) -> Option<Timestamp> {
+        let runnable = tasks.has_runnable().then_some(Timestamp::ZERO);
+        let deadline = self.deadlines.first().map(|(at, ..)| *at);
+        let schedule = self.next_occurrence().filter(|_| !tasks.has(Task::Schedules));
+        let sample = self.statistics.due_at.filter(|_| !tasks.has(Task::Sample));
+        [runnable, deadline, schedule, sample, self.roster.next_due(), self.holders.next_due()]
+            .into_iter()
+            .flatten()
+            .min()
+    }
+
+    pub(crate) fn next_occurrence(&self) -> Option<Timestamp> {
+        self.schedules_due.first().map(|(at, _)| *at)
+    }
+
+    /// Returns when a closed environment has to be opened for its jobs.
+    pub(crate) fn next_due_when_closed(&self, tasks: &Tasks) -> Option<Timestamp> {
+        let unfinished =
+            tasks.any(|task| matches!(task, Task::Cancel(_) | Task::Due(_) | Task::Expire | Task::Sweep));
+        if unfinished { Some(Timestamp::ZERO) } else { self.next_occurrence() }
+    }
+}
+
+impl Core {
+    /// Schedules a recheck of a queue's waiting fetches and watches.
+    pub(crate) fn recheck_fetches(&mut self, queue: QueueNumber) {
+        if self.jobs.fetches_on(queue).next().is_some() {
+            self.tasks.add(Task::Serve(queue));
+        }
+        if self.jobs.roster.waiting_on(queue).next().is_some() {
+            self.tasks.add(Task::Wake(queue));
+        }
+    }
+
+    /// Ends the oldest reservation of a worker that has fetched, or of any worker.
+    pub(crate) fn end_reservation(&mut self, queue: QueueNumber, worker: Option<WorkerId>) {
+        let found =
+            self.jobs.reservations_in(queue).find(|(.., own)| worker.is_none_or(|id| id == own.worker));
+        if let Some((until, call, _)) = found {
+            self.end_deadline(until, queue, call);
+        }
+    }
+
+    /// Removes an entry of `deadlines` with its reservation, and rechecks its queue.
+    pub(crate) fn end_deadline(&mut self, at: Timestamp, queue: QueueNumber, call: WaiterId) {
+        self.jobs.deadlines.remove(&(at, queue, call));
+        self.jobs.roster.reservations.remove(&(queue, at, call));
+        self.recheck_fetches(queue);
+    }
+
+    pub(crate) fn cancel_call(&mut self, id: WaiterId) {
+        let Some((command, _)) = self.tasks.calls.get(&id) else { return };
+        if !command.waits() {
+            return;
+        }
+        let watcher = command.watch().map(|watch| watch.worker.id);
+        if let Some(queue) = command.fetches_from().and_then(|name| self.number_of(name)) {
+            self.jobs.end_fetch(queue, id);
+        }
+        if let Some(worker) = watcher.filter(|worker| self.jobs.roster.call_of(*worker) == Some(id)) {
+            self.jobs.roster.close(worker, self.environment.stamp);
+        }
+        self.tasks.calls.remove(&id);
+    }
+
+    /// Makes a plain message that enters a job queue due immediately, so that [`Task::Due`] turns it into a job.
+    /// Until then, `order_at` holds its visible time.
+    pub(crate) fn hold_for_adoption(&self, row: &mut DeliveryRow) {
+        let arrives = || self.rows.live(row.sequence).is_none_or(|old| old.queue != row.queue);
+        if self.jobs.is_job_queue(row.queue) && arrives() {
+            (row.state, row.order_at, row.due_at) =
+                (DeliveryState::Delayed, row.due_at, self.environment.stamp);
+        }
+    }
+
+    /// Removes a deleted queue's job settings and schedules, and starts deleting its entries.
+    pub(crate) fn forget_jobs_of(&mut self, queue: QueueNumber, name: &str) {
+        let was_job_queue = self.jobs.queues.remove(&queue).is_some();
+        if was_job_queue {
+            self.batch.records.insert(RecordKey::JobQueue(queue));
+            let own = self.jobs.schedules.range(ScheduleRow::id_of(name, "")..);
+            let own: Vec<_> =
+                own.take_while(|(_, row)| *row.queue == *name).map(|(id, _)| id.clone()).collect();
+            own.into_iter().for_each(|id| self.write_schedule(id, None));
+            self.jobs.held_back.remove(&queue);
+            self.jobs.roster.pollers.remove(&queue);
+            self.forget_holders_in(queue);
+        }
+        self.recheck_fetches(queue);
+        self.jobs.statistics.forget(queue);
+        if was_job_queue || self.is_sampled(queue) {
+            self.jobs.deleted_queues.insert(queue);
+            self.batch.records.insert(RecordKey::DeletedQueue(queue));
+            self.tasks.add(Task::Sweep);
+        }
+    }
+
+    pub(crate) fn write_schedule(&mut self, id: Box<str>, row: Option<Arc<ScheduleRow>>) {
+        self.batch.records.insert(RecordKey::Schedule(id.clone()));
+        self.jobs.set_schedule(id, row);
+    }
+
+    pub(crate) fn evict_job_entries(&mut self) {
+        let (entries, deliveries) = self.tasks.oldest_pin();
+        self.rows.pinned_from = Some(deliveries);
+        let bytes = self.settings.cached_rows.saturating_mul(ENTRY_BYTES_PER_CACHED_ROW);
+        self.jobs.entries.evict(bytes, self.rows.settled, entries);
+    }
+}

@@ -1,0 +1,46 @@
+//! Applies several sends and settlements atomically, for stores that have no application transactions.
+
+use super::check::check_bytes;
+use super::transaction::Transaction;
+use crate::apply::{Step, Stop};
+use crate::job::limits::{OUTPUT_BYTES_MAX, STEPS_MAX};
+use crate::job::{JobOutcome, JobStep, RefusalReason};
+use crate::outcome::Rejection;
+use crate::queue::create::check_range;
+
+impl Transaction<'_> {
+    pub(super) fn run_steps(&mut self, steps: &[JobStep]) -> Step<JobOutcome> {
+        check_range("steps", steps.len(), 1, STEPS_MAX)?;
+        let affected = self.each(steps, Self::run_step)?;
+        if steps.iter().any(|step| matches!(step, JobStep::Send(..))) {
+            self.check_quotas()?;
+        }
+        Ok(JobOutcome::Committed(affected))
+    }
+
+    fn run_step(&mut self, step: &JobStep) -> Step<u64> {
+        match step {
+            JobStep::CancelAll(name) => self.cancel_all(name),
+            JobStep::Send(name, new) => {
+                let queue = self.core.job_queue(name)?;
+                self.core.check_new_job(queue, new)?;
+                let (job, payload) = self.draft(queue, new);
+                match self.admit_or_debounce(&job, &payload, new)? {
+                    Some(refusal) if refusal.reason == RefusalReason::DuplicateId => Ok(0),
+                    Some(refusal) => Err(Stop::Rejected(Rejection::JobConflict(job.row.id, refusal))),
+                    None => Ok(1),
+                }
+            }
+            JobStep::Settle(name, action, target) => {
+                let output = target.output.as_deref();
+                check_bytes("output", output, OUTPUT_BYTES_MAX)?;
+                let job = self.target(self.core.job_queue(name)?, target)?;
+                let applied = job.map_or(Ok(false), |job| self.transition(&job, *action, output))?;
+                if target.is_fenced() && !applied {
+                    return Err(Stop::Rejected(Rejection::JobStale(target.id)));
+                }
+                Ok(applied.into())
+            }
+        }
+    }
+}

@@ -1,0 +1,313 @@
+//! A view of the caches with buffered writes. Reads that miss are recorded, so that one store read serves them all.
+
+use std::collections::BTreeMap;
+use std::ops::Bound::{self, Excluded, Included};
+use std::sync::Arc;
+
+use super::dead_letters::Arrivals;
+use crate::apply::{Step, Stop};
+use crate::change::{Claim, LeaseKey, RowKey};
+use crate::evidence::Attempt;
+use crate::id::{MessageId, QueueNumber, Sequence};
+use crate::job::{JobId, JobKey, JobQueueRow, JobRange, JobRef, JobRow, JobState, JobValue, SkippedEdit};
+use crate::queue::{DeliveryRow, MessageContent};
+use crate::stamp::Stamp;
+use crate::state::Core;
+use crate::time::Timestamp;
+
+/// Stops at a read that missed. The transaction has recorded what it needs.
+pub(super) const MISSED: Stop = Stop::Needs(Vec::new());
+
+/// The fewest entries that a read of a range asks for.
+const READ_AHEAD: usize = 32;
+
+/// A job as the rules see it.
+#[derive(Clone, Debug)]
+pub(crate) struct Job {
+    pub(crate) queue: Arc<JobQueueRow>,
+    pub(crate) row: Arc<JobRow>,
+    pub(crate) delivery: DeliveryRow,
+}
+
+impl Job {
+    pub(crate) fn state(&self) -> JobState {
+        self.row.state(&self.delivery)
+    }
+
+    pub(super) fn edit(&mut self) -> &mut JobRow {
+        Arc::make_mut(&mut self.row)
+    }
+
+    pub(super) fn reference(&self) -> JobRef {
+        let row = &self.delivery;
+        JobRef { order: row.entered, delivery: row.sequence, priority: row.priority }
+    }
+
+    /// Returns the key of one of the entries that belong to this job alone.
+    pub(crate) fn entry(&self, kind: &str) -> JobKey {
+        JobKey::ordered(self.queue.queue, kind, self.delivery.entered)
+    }
+
+    pub(super) fn retry_count(&self) -> u32 {
+        self.delivery.delivery_count.saturating_sub(1)
+    }
+}
+
+/// The content of a new message.
+#[derive(Clone, Debug)]
+pub(super) enum Payload {
+    CopyOf(Sequence),
+    New(Arc<MessageContent>),
+}
+
+/// An event that a queue's totals count.
+#[derive(Debug)]
+pub(crate) enum Tally {
+    /// A dead letter arrived.
+    DeadLetter,
+    Delivered,
+    Expired(MessageId),
+    /// An attempt was unsuccessful.
+    Failed(MessageId, Box<Attempt>),
+    /// A job completed or failed. Contains the new delivery and the job's start time.
+    Finished(Box<DeliveryRow>, Timestamp),
+    /// A SQL transaction holds this lease past its deadline.
+    Prolonged(LeaseKey, Timestamp),
+    Sent,
+    Undone,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Writes {
+    pub(crate) entries: BTreeMap<JobKey, Option<JobValue>>,
+    pub(crate) deliveries: BTreeMap<Sequence, Option<DeliveryRow>>,
+    pub(crate) messages: BTreeMap<Sequence, Payload>,
+    pub(super) tallies: Vec<(QueueNumber, Tally)>,
+    /// The new [`JobQueueRow::cancel_before`] of queues.
+    pub(super) cancels: BTreeMap<QueueNumber, Sequence>,
+    pub(super) skipped_edits: Vec<SkippedEdit>,
+    pub(crate) next_sequence: Sequence,
+}
+
+impl Writes {
+    /// Returns whether they store a payload or an output.
+    pub(super) fn add_data(&self) -> bool {
+        !self.messages.is_empty()
+            || self.entries.values().any(|value| matches!(value, Some(JobValue::Text(_))))
+    }
+}
+
+#[derive(Debug)]
+pub(crate) struct Transaction<'a> {
+    pub(crate) core: &'a Core,
+    pub(crate) stamp: &'a Stamp,
+    pub(crate) now: Timestamp,
+    pub(super) writes: Writes,
+    /// The lease that the command being applied has claimed from SQL.
+    pub(crate) claimed: Option<LeaseKey>,
+    /// The searches for dead letters so far, by queue and time. `None` if rows were missing.
+    pub(super) arrivals: BTreeMap<(QueueNumber, Timestamp), Option<Arrivals>>,
+    needs: Vec<RowKey>,
+    claims: Vec<RowKey>,
+}
+
+impl<'a> Transaction<'a> {
+    pub(crate) fn new(core: &'a Core, stamp: &'a Stamp) -> Self {
+        let writes = Writes { next_sequence: core.environment.next_sequence, ..Writes::default() };
+        let (arrivals, needs, claims) = Default::default();
+        Self { core, stamp, now: stamp.now, writes, claimed: None, arrivals, needs, claims }
+    }
+
+    /// Returns the writes, or the rows to read first. Claims are final, so they are requested last.
+    pub(super) fn finish(self) -> Step<Writes> {
+        let lacks_claim = self.claims.iter().any(|key| self.core.lacks(key));
+        let needs = if self.needs.is_empty() && lacks_claim { self.claims } else { self.needs };
+        if needs.is_empty() { Ok(self.writes) } else { Err(Stop::Needs(needs)) }
+    }
+
+    /// Runs `work` on every item, continuing after a miss in order to find all the rows that are needed.
+    pub(crate) fn each<I, T>(
+        &mut self,
+        items: impl IntoIterator<Item = I>,
+        mut work: impl FnMut(&mut Self, I) -> Step<T>,
+    ) -> Step<Vec<T>> {
+        let (mut results, mut halt) = (Vec::new(), None);
+        for item in items {
+            match work(self, item) {
+                Ok(result) => results.push(result),
+                Err(rejected @ Stop::Rejected(_)) => return Err(rejected),
+                Err(_) => halt = Some(MISSED),
+            }
+        }
+        halt.map_or(Ok(results), Err)
+    }
+
+    pub(crate) fn allocate_sequence(&mut self) -> Sequence {
+        let drawn = self.writes.next_sequence;
+        self.writes.next_sequence = drawn.next();
+        drawn
+    }
+
+    pub(crate) fn tally(&mut self, queue: QueueNumber, tally: Tally) {
+        self.writes.tallies.push((queue, tally));
+    }
+
+    pub(crate) fn put(&mut self, key: JobKey, value: Option<JobValue>) {
+        self.writes.entries.insert(key, value);
+    }
+
+    fn lookup(&mut self, key: &JobKey, until: impl FnOnce() -> JobKey) -> Step<Option<JobValue>> {
+        let written = self.writes.entries.get(key).map(Option::as_ref);
+        if let Some(value) = written.or_else(|| self.core.jobs.entries.get(key)) {
+            return Ok(value.cloned());
+        }
+        self.needs.push(RowKey::Jobs(JobRange { from: key.clone(), until: until(), limit: 1 }));
+        Err(MISSED)
+    }
+
+    pub(crate) fn get(&mut self, key: &JobKey) -> Step<Option<JobValue>> {
+        self.lookup(key, || key.successor())
+    }
+
+    pub(super) fn get_ref(&mut self, key: &JobKey) -> Step<Option<JobRef>> {
+        Ok(self.get(key)?.and_then(|value| value.job()))
+    }
+
+    pub(crate) fn count(&mut self, key: &JobKey) -> Step<u64> {
+        Ok(if let Some(JobValue::Count(count)) = self.get(key)? { count } else { 0 })
+    }
+
+    pub(crate) fn text(&mut self, key: &JobKey) -> Step<Option<Arc<str>>> {
+        Ok(if let Some(JobValue::Text(text)) = self.get(key)? { Some(text) } else { None })
+    }
+
+    /// Looks up an ID. A miss also reads the gap up to the next ID, so that ascending IDs need no further reads.
+    pub(super) fn find_id(&mut self, queue: QueueNumber, id: JobId) -> Step<Option<JobRef>> {
+        let found = self.lookup(&JobKey::new(queue, "id", id), || JobKey::new(queue, "id", "").end())?;
+        Ok(found.and_then(|value| value.job()))
+    }
+
+    /// Returns the first entry of a range. A miss reads at least `ahead` entries.
+    pub(crate) fn first(
+        &mut self,
+        from: Bound<&JobKey>,
+        until: &JobKey,
+        ahead: usize,
+    ) -> Step<Option<(JobKey, JobValue)>> {
+        if matches!(from, Included(start) | Excluded(start) if start >= until) {
+            return Ok(None);
+        }
+        let entries = &self.writes.entries;
+        let cached = self.core.jobs.entries.first(from, until, |key| entries.contains_key(key));
+        let end = match cached {
+            Ok(None) => Excluded(until),
+            Ok(Some((key, _))) | Err(key) => Included(key),
+        };
+        let written =
+            entries.range::<JobKey, _>((from, end)).find_map(|(key, value)| Some((key, value.as_ref()?)));
+        match written.map_or(cached, |written| Ok(Some(written))) {
+            Ok(found) => Ok(found.map(|(key, value)| (key.clone(), value.clone()))),
+            Err(from) => {
+                let range = JobRange { from: from.clone(), until: until.clone(), limit: ahead.max(2) };
+                self.needs.push(RowKey::Jobs(range));
+                Err(MISSED)
+            }
+        }
+    }
+
+    /// Returns up to `limit` entries of a range.
+    pub(crate) fn scan(
+        &mut self,
+        from: Bound<&JobKey>,
+        until: &JobKey,
+        limit: usize,
+    ) -> Step<Vec<(JobKey, JobValue)>> {
+        let mut found: Vec<(JobKey, JobValue)> = Vec::new();
+        while found.len() < limit {
+            let from = found.last().map_or(from, |(key, _)| Excluded(key));
+            let ahead = (limit - found.len()).min(found.len().max(1_000)) + 1;
+            let Some(entry) = self.first(from, until, ahead)? else { break };
+            found.push(entry);
+        }
+        Ok(found)
+    }
+
+    /// Returns up to `limit` references with a prefix, after the given order.
+    pub(super) fn refs(
+        &mut self,
+        prefix: &JobKey,
+        after: Option<Sequence>,
+        limit: usize,
+    ) -> Step<Vec<JobRef>> {
+        let after = after.map(|order| prefix.at(order));
+        let found = self.scan(after.as_ref().map_or(Included(prefix), Excluded), &prefix.end(), limit)?;
+        Ok(found.iter().filter_map(|(_, value)| value.job()).collect())
+    }
+
+    pub(super) fn first_ref(&mut self, prefix: &JobKey) -> Step<Option<JobRef>> {
+        Ok(self.first(Included(prefix), &prefix.end(), READ_AHEAD)?.and_then(|(_, value)| value.job()))
+    }
+
+    pub(crate) fn delivery(&mut self, sequence: Sequence) -> Step<Option<DeliveryRow>> {
+        let cached = || self.core.rows.get(sequence).map(|resident| &resident.row);
+        if let Some(row) = self.writes.deliveries.get(&sequence).or_else(cached) {
+            return Ok(row.clone());
+        }
+        self.needs.push(RowKey::Delivery(sequence));
+        Err(MISSED)
+    }
+
+    pub(crate) fn row(&mut self, queue: QueueNumber, order: Sequence) -> Step<Option<Arc<JobRow>>> {
+        let found = self.get(&JobKey::ordered(queue, "job", order))?;
+        Ok(if let Some(JobValue::Row(row)) = found { Some(row) } else { None })
+    }
+
+    pub(super) fn load(&mut self, queue: &Arc<JobQueueRow>, job: JobRef) -> Step<Option<Job>> {
+        let (row, delivery) = (self.row(queue.queue, job.order), self.delivery(job.delivery));
+        Ok(row?.zip(delivery?).map(|(row, delivery)| Job { queue: Arc::clone(queue), row, delivery }))
+    }
+
+    pub(super) fn load_row(&mut self, queue: &Arc<JobQueueRow>, row: Arc<JobRow>) -> Step<Option<Job>> {
+        Ok(self.delivery(row.delivery)?.map(|delivery| Job { queue: Arc::clone(queue), row, delivery }))
+    }
+
+    /// Returns the job with an ID, even if it has expired and awaits deletion.
+    pub(super) fn load_stored(&mut self, queue: &Arc<JobQueueRow>, id: JobId) -> Step<Option<Job>> {
+        self.find_id(queue.queue, id)?.map_or(Ok(None), |found| self.load(queue, found))
+    }
+
+    /// Returns the job with an ID, unless its retention has ended.
+    pub(super) fn load_id(&mut self, queue: &Arc<JobQueueRow>, id: JobId) -> Step<Option<Job>> {
+        Ok(self.load_stored(queue, id)?.filter(|job| !self.has_expired(job)))
+    }
+
+    /// Returns the job of a delivery, or `None` if it is a plain message or its queue is deleted.
+    pub(crate) fn job_of(&mut self, delivery: DeliveryRow) -> Step<Option<Job>> {
+        let Some(queue) = self.core.jobs.queues.get(&delivery.queue) else { return Ok(None) };
+        Ok(self.row(delivery.queue, delivery.entered)?.map(|row| Job {
+            queue: Arc::clone(queue),
+            row,
+            delivery,
+        }))
+    }
+
+    /// Returns whether a job has expired and awaits deletion. Whether a blocked one is deleted depends on its
+    /// parents.
+    pub(crate) fn has_expired(&self, job: &Job) -> bool {
+        job.state() != JobState::Active && !job.is_blocked() && job.delivery.expires_at <= self.now
+    }
+
+    /// Returns whether the owner may end a job's lease, which it may not while a SQL transaction is settling it.
+    pub(crate) fn claim(&mut self, job: &Job) -> bool {
+        let Some(key) = self.core.claim_needed(&job.delivery).filter(|key| Some(*key) != self.claimed) else {
+            return true;
+        };
+        let known = self.core.claims.get(key);
+        // A claim that is not free is forgotten with the batch, so it is requested again along with any unknown one.
+        if known != Some(Claim::Free) {
+            self.claims.push(RowKey::Claim(key));
+        }
+        // Assume that an unknown claim is free, to find the other rows that are needed before asking for it.
+        known.is_none_or(|claim| claim == Claim::Free)
+    }
+}

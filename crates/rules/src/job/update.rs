@@ -1,0 +1,89 @@
+//! Changes queued jobs, or with an upsert sends one if none matches.
+//!
+//! Message contents are immutable, because they are cached by sequence. New data therefore replaces the message and
+//! its delivery. The job keeps its ID, creation time, counts and position.
+
+use std::sync::Arc;
+
+use super::check::{check_bytes, check_copies, check_group, check_start, check_text};
+use super::transaction::{Job, Transaction};
+use crate::apply::Step;
+use crate::job::limits::{DATA_BYTES_MAX, KEY_BYTES_MAX, UPDATED_MAX};
+use crate::job::{JobKey, JobOutcome, JobQueueRow, Matching, NewJob, UpdateJobs};
+use crate::outcome::Rejection;
+
+impl Transaction<'_> {
+    pub(crate) fn update(&mut self, name: &str, update: &UpdateJobs) -> Step<JobOutcome> {
+        let queue = self.core.job_queue(name)?;
+        check_text("singleton_key", update.key.as_deref(), KEY_BYTES_MAX)?;
+        check_bytes("data", update.data.as_ref().and_then(Option::as_deref), DATA_BYTES_MAX)?;
+        check_group(update.group.as_ref().and_then(Option::as_ref))?;
+        check_start(update.start, self.now)?;
+        self.core.check_job_options(name, &update.options)?;
+        let jobs = self.matching(queue, update)?;
+        if jobs.is_empty() && update.upsert {
+            let job = NewJob {
+                id: update.id,
+                data: update.data.clone().flatten(),
+                priority: update.priority.unwrap_or_default(),
+                start: update.start,
+                key: update.key.clone(),
+                group: update.group.clone().flatten(),
+                options: update.options.clone(),
+                ..NewJob::default()
+            };
+            return self.send(name, &[job]);
+        }
+        check_copies("data", update.data.as_ref().and_then(Option::as_deref), jobs.len())?;
+        let ids = self.each(jobs, |own, job| own.update_one(&job, update).map(|()| job.row.id))?;
+        self.check_quotas()?;
+        Ok(JobOutcome::Affected(ids, None))
+    }
+
+    fn matching(&mut self, queue: &Arc<JobQueueRow>, update: &UpdateJobs) -> Step<Vec<Job>> {
+        let key = match (update.id, &update.key) {
+            (Some(id), _) => {
+                return Ok(self
+                    .load_id(queue, id)?
+                    .into_iter()
+                    .filter(|job| job.state().is_queued())
+                    .collect());
+            }
+            (None, Some(key)) => key,
+            (None, None) => {
+                return Err(Rejection::out_of_range("id", "missing", "an id or a singleton_key").into());
+            }
+        };
+        let limit = if update.matching == Matching::Oldest { 1 } else { UPDATED_MAX + 1 };
+        let mut found = self.refs(&JobKey::named(queue.queue, "queued", key), None, limit)?;
+        if found.len() > UPDATED_MAX {
+            let limit = format!("a key with at most {UPDATED_MAX} queued jobs, unless match is oldest");
+            return Err(Rejection::out_of_range("singleton_key", key, limit).into());
+        }
+        if update.matching == Matching::Newest {
+            found.drain(..found.len().saturating_sub(1));
+        }
+        let jobs = self.each(found, |own, job| own.load(queue, job))?;
+        Ok(jobs.into_iter().flatten().filter(|job| !self.has_expired(job)).collect())
+    }
+
+    pub(super) fn update_one(&mut self, job: &Job, update: &UpdateJobs) -> Step<()> {
+        let mut next = job.clone();
+        next.delivery.priority = update.priority.unwrap_or(job.delivery.priority);
+        let row = next.edit();
+        row.settings = update.options.over(&row.settings);
+        row.group = update.group.as_ref().unwrap_or(&row.group).clone();
+        if update.start.is_some() || update.options.retention.is_some() {
+            self.start(&mut next, update.start.map_or(job.row.start_at, |start| self.start_time(start)));
+        }
+        if let Some(data) = &update.data {
+            let sequence = self.allocate_sequence();
+            (next.edit().delivery, next.delivery.sequence, next.delivery.message) =
+                (sequence, sequence, sequence);
+            let payload = self.new_message(&mut next, data.as_deref());
+            self.writes.messages.insert(sequence, payload);
+            self.copy_history(job, &mut next)?;
+        }
+        self.replace(job, &next)
+    }
+}

@@ -1,0 +1,169 @@
+//! Commands about workers, and what the roster adds to a queue's `why`.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use crate::apply::Step;
+use crate::command::WaiterId;
+use crate::id::{QueueNumber, Sequence};
+use crate::job::transaction::{Tally, Transaction};
+use crate::job::worker::{
+    ABANDONED_PER_CALL_MAX, LISTED_JOBS_MAX, RENEWAL_TIMEOUT, Worker, WorkerCommand, WorkerId, WorkerOutcome,
+    WorkerQueueView, WorkerState, WorkerView,
+};
+use crate::job::{JobAction, JobWhy};
+use crate::queue::create::check_range;
+use crate::queue::{QueueView, Why};
+use crate::stamp::Stamp;
+use crate::state::Core;
+use crate::time::Timestamp;
+
+impl Core {
+    /// Returns `None` for a watch that has to wait.
+    pub(crate) fn dispatch_worker(
+        &mut self,
+        call: WaiterId,
+        command: &WorkerCommand,
+        stamp: &Stamp,
+    ) -> Step<Option<WorkerOutcome>> {
+        match command {
+            WorkerCommand::Abandon(worker, numbers) => {
+                self.abandon_fetches(*worker, numbers, stamp).map(Some)
+            }
+            WorkerCommand::List(queue, after, limit) => {
+                self.list_workers(queue.as_deref(), *after, *limit, stamp.now).map(Some)
+            }
+            WorkerCommand::Watch(watch) => self.begin_watch(call, watch, stamp),
+        }
+    }
+
+    fn abandon_fetches(&mut self, worker: WorkerId, numbers: &[u64], stamp: &Stamp) -> Step<WorkerOutcome> {
+        check_range("fetch_numbers", numbers.len(), 1, ABANDONED_PER_CALL_MAX)?;
+        let rows = numbers.iter().flat_map(|number| self.jobs.holders.of_fetch(worker, *number));
+        let deliveries: BTreeSet<_> =
+            rows.flat_map(|row| &row.leases).map(|(_, delivery, _)| *delivery).collect();
+        let released = self.transact(stamp, |own| own.each(deliveries, Transaction::release_undelivered))?;
+        numbers.iter().for_each(|number| self.note_abandoned(worker, *number, stamp.now));
+        Ok(WorkerOutcome::Abandoned(released.into_iter().map(u64::from).sum()))
+    }
+
+    fn list_workers(
+        &self,
+        queue: Option<&str>,
+        after: Option<WorkerId>,
+        limit: usize,
+        now: Timestamp,
+    ) -> Step<WorkerOutcome> {
+        let only = queue.map(|name| self.existing(name)).transpose()?;
+        let pairs = self.jobs.roster.pairs(now).chain(self.jobs.holders.pairs());
+        let is_wanted = |(queue, id): &(QueueNumber, WorkerId)| {
+            only.is_none_or(|only| only == *queue) && Some(*id) > after
+        };
+        let ids: BTreeSet<_> = pairs.filter(is_wanted).map(|(_, id)| id).collect();
+        let views = ids.into_iter().filter_map(|id| self.worker_view(id, only, now));
+        Ok(WorkerOutcome::Workers(views.take(limit).collect()))
+    }
+
+    fn worker_view(&self, id: WorkerId, only: Option<QueueNumber>, now: Timestamp) -> Option<WorkerView> {
+        let mut queues = BTreeMap::<QueueNumber, WorkerQueueView>::new();
+        let state = self.worker_state(id, now);
+        for entry in self.jobs.roster.get(id).into_iter().flat_map(|member| &member.entries) {
+            let view = queues.entry(entry.queue).or_default();
+            view.slots += u64::from(entry.slots);
+            view.is_waiting |= entry.is_waiting && state == WorkerState::Connected;
+        }
+        for row in self.jobs.holders.of_worker(id) {
+            let view = queues.entry(row.queue).or_default();
+            view.active += row.leases.len() as u64;
+            let room = LISTED_JOBS_MAX - view.jobs.len();
+            view.jobs.extend(row.leases.iter().take(room).map(|(job, ..)| (*job, row.at)));
+        }
+        let named = queues.into_iter().filter_map(|(number, view)| {
+            let queue = self.queues.get(&number).filter(|queue| !queue.row.deleted)?;
+            only.is_none_or(|only| only == number)
+                .then(|| WorkerQueueView { queue: queue.row.name.clone(), ..view })
+        });
+        let mut queues: Vec<_> = named.collect();
+        queues.sort_by(|one, other| one.queue.cmp(&other.queue));
+        let (worker, seen_at) = self.last_seen(id).filter(|_| !queues.is_empty())?;
+        Some(WorkerView { worker, state, seen_at, queues })
+    }
+
+    fn worker_state(&self, id: WorkerId, now: Timestamp) -> WorkerState {
+        match self.jobs.roster.get(id).filter(|member| !member.entries.is_empty()) {
+            Some(member) if now < member.missing_at => WorkerState::Connected,
+            Some(_) => WorkerState::Missing,
+            None if self.jobs.holders.of_worker(id).any(|row| row.is_watched) => WorkerState::Missing,
+            None => WorkerState::Polling,
+        }
+    }
+
+    fn last_seen(&self, id: WorkerId) -> Option<(Arc<Worker>, Timestamp)> {
+        let member = self.jobs.roster.get(id).map(|member| (Arc::clone(&member.worker), member.seen_at));
+        member.or_else(|| {
+            self.jobs.holders.of_worker(id).next_back().map(|row| (Arc::new(row.worker.clone()), row.at))
+        })
+    }
+
+    /// Returns why a queue's jobs are not being processed, if the state of its workers explains it.
+    pub(crate) fn workers_why(&self, queue: &QueueView, now: Timestamp) -> Option<JobWhy> {
+        let number = queue.queue.number;
+        match queue.why {
+            Why::Delivering if !self.was_polled(number, now) => self.busy_workers(number, now),
+            Why::NoConsumer { .. } => {
+                let watchers = self.jobs.roster.of_queue(number, now).map(|member| (member.worker.id, 0));
+                self.missing_worker(watchers.chain(self.jobs.holders.in_queue(number)), now)
+            }
+            Why::AllDelayed { .. } | Why::AllLeased { .. } | Why::ConcurrencyFull { .. } => {
+                self.missing_worker(self.jobs.holders.in_queue(number), now)
+            }
+            _ => None,
+        }
+    }
+
+    fn busy_workers(&self, queue: QueueNumber, now: Timestamp) -> Option<JobWhy> {
+        let (mut workers, mut slots) = (0, 0);
+        for member in self.jobs.roster.of_queue(queue, now).filter(|member| now < member.missing_at) {
+            // A worker that polls at intervals is not waiting either, but holds no job.
+            self.jobs.holders.of_worker(member.worker.id).find(|row| row.queue == queue)?;
+            workers += 1;
+            for entry in member.entries.iter().filter(|entry| entry.queue == queue) {
+                if entry.is_waiting {
+                    return None;
+                }
+                slots += u64::from(entry.slots);
+            }
+        }
+        (workers > 0).then_some(JobWhy::WorkersBusy(workers, slots))
+    }
+
+    /// Returns the missing worker that holds the most jobs, or else the one that was seen last.
+    fn missing_worker(
+        &self,
+        workers: impl Iterator<Item = (WorkerId, u64)>,
+        now: Timestamp,
+    ) -> Option<JobWhy> {
+        // After a restart, workers need a moment to send their first watch.
+        if now.since(self.jobs.resumed_at) < RENEWAL_TIMEOUT {
+            return None;
+        }
+        let missing = workers.filter(|(id, _)| self.worker_state(*id, now) == WorkerState::Missing);
+        let seen = missing.filter_map(|(id, held)| Some((held, self.last_seen(id)?)));
+        let (held, (worker, seen_at)) = seen.max_by_key(|(held, (_, seen_at))| (*held, *seen_at))?;
+        Some(JobWhy::WorkerMissing(worker.name(), seen_at, held))
+    }
+}
+
+impl Transaction<'_> {
+    /// Requeues a job whose lease never reached its worker.
+    fn release_undelivered(&mut self, delivery: Sequence) -> Step<bool> {
+        let Some(job) = self.delivery(delivery)?.map_or(Ok(None), |row| self.job_of(row))? else {
+            return Ok(false);
+        };
+        let is_released = self.transition(&job, JobAction::Release, None)?;
+        if is_released {
+            self.tally(job.queue.queue, Tally::Undone);
+        }
+        Ok(is_released)
+    }
+}

@@ -1,0 +1,217 @@
+//! One HTTP connection: hyper over a socket that reports its writes to [`Deliveries`].
+//!
+//! A disconnect during a long poll is detected immediately. With `half_close` off, hyper keeps reading after
+//! a request and treats end of input as a disconnect, which drops the handler and the engine's future. As a
+//! result, a client that shuts down its sending side early gets no response. If the client has pipelined
+//! another request, hyper stops reading, and the disconnect is detected only when the response is written.
+
+use std::future::Future as _;
+use std::io;
+use std::pin::{Pin, pin};
+use std::task::{Context, Poll, ready};
+use std::time::Duration;
+
+use axum::Router;
+use axum::body::Body;
+use hyper::server::conn::http1;
+use hyper::service::service_fn;
+use hyper_util::rt::{TokioIo, TokioTimer};
+use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+use tokio::time::Sleep;
+use tower::Service;
+
+use crate::http::delivery::Deliveries;
+use crate::http::linger::Lingering;
+use crate::shutdown::ShutdownWatch;
+
+/// The write timeout. A client that reads less than [`WRITE_LEAST`] in this time is disconnected, because it
+/// may be holding leases, memory or pinned chunks.
+const WRITE_STALL_MAX: Duration = Duration::from_secs(60);
+/// The minimum number of bytes that counts as progress: 273 per second.
+const WRITE_LEAST: usize = 16 << 10;
+/// The size of a connection's read and write buffers. Request headers that exceed it get a 431.
+const BUFFER_BYTES: usize = 64 << 10;
+
+/// The timeout for a request's headers, counted from the start of the connection or the end of the previous
+/// response. It is therefore also the idle timeout. Two minutes exceeds the idle timeouts of proxies and
+/// clients, so they close first and never send a request on a connection that the server is closing.
+pub const HEAD_READ_MAX: Duration = Duration::from_secs(120);
+
+/// A stream that counts what it writes.
+struct Tracked<S> {
+    stream: S,
+    deliveries: Deliveries,
+    /// The write timeout, which runs while the client reads too slowly.
+    stalled: Option<Pin<Box<Sleep>>>,
+    /// The bytes written since `stalled` started.
+    taken: usize,
+}
+
+impl<S> Tracked<S> {
+    /// Returns the result of a write, or an error if the write timeout has expired.
+    fn watch(
+        &mut self,
+        context: &mut Context<'_>,
+        written: Poll<io::Result<usize>>,
+    ) -> Poll<io::Result<usize>> {
+        if let Poll::Ready(result) = &written {
+            self.taken = self.taken.saturating_add(*result.as_ref().unwrap_or(&0));
+            if self.taken >= WRITE_LEAST {
+                self.rest();
+            }
+            return written;
+        }
+        let stalled = self.stalled.get_or_insert_with(|| Box::pin(tokio::time::sleep(WRITE_STALL_MAX)));
+        ready!(stalled.as_mut().poll(context));
+        Poll::Ready(Err(io::Error::new(io::ErrorKind::TimedOut, "the client reads too slowly")))
+    }
+
+    fn rest(&mut self) {
+        self.stalled = None;
+        self.taken = 0;
+    }
+}
+
+impl<S> Drop for Tracked<S> {
+    fn drop(&mut self) {
+        self.deliveries.end();
+    }
+}
+
+impl<S: AsyncRead + Unpin> AsyncRead for Tracked<S> {
+    fn poll_read(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        buffer: &mut ReadBuf<'_>,
+    ) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.stream).poll_read(context, buffer)
+    }
+}
+
+impl<S: AsyncWrite + Unpin> AsyncWrite for Tracked<S> {
+    fn poll_write(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        bytes: &[u8],
+    ) -> Poll<io::Result<usize>> {
+        let written = Pin::new(&mut self.stream).poll_write(context, bytes);
+        let written = ready!(self.watch(context, written))?;
+        self.deliveries.wrote(written);
+        Poll::Ready(Ok(written))
+    }
+
+    fn poll_write_vectored(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        slices: &[io::IoSlice<'_>],
+    ) -> Poll<io::Result<usize>> {
+        let written = Pin::new(&mut self.stream).poll_write_vectored(context, slices);
+        let written = ready!(self.watch(context, written))?;
+        self.deliveries.wrote(written);
+        Poll::Ready(Ok(written))
+    }
+
+    fn is_write_vectored(&self) -> bool {
+        self.stream.is_write_vectored()
+    }
+
+    fn poll_flush(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        ready!(Pin::new(&mut self.stream).poll_flush(context))?;
+        self.rest();
+        self.deliveries.flushed();
+        Poll::Ready(Ok(()))
+    }
+
+    fn poll_shutdown(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.stream).poll_shutdown(context)
+    }
+}
+
+/// Serves one connection until it closes or the server shuts it down.
+pub async fn serve_connection<S>(stream: S, app: Router, mut shutdown: ShutdownWatch)
+where
+    S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
+{
+    let deliveries = Deliveries::default();
+    let io = TokioIo::new(Tracked { stream, deliveries: deliveries.clone(), stalled: None, taken: 0 });
+    let service = service_fn(move |request: hyper::Request<hyper::body::Incoming>| {
+        let mut request = request.map(|body| Body::new(Lingering::new(body)));
+        request.extensions_mut().insert(deliveries.clone());
+        app.clone().call(request)
+    });
+    // No `pipeline_flush`: it would delay a response in the write buffer.
+    let mut builder = http1::Builder::new();
+    builder.timer(TokioTimer::new()).header_read_timeout(HEAD_READ_MAX).max_buf_size(BUFFER_BYTES);
+    let mut connection = pin!(builder.serve_connection(io, service));
+    // Poll the drain first, so that the response to a long poll that it ends has `Connection: close`.
+    let finished = tokio::select! {
+        biased;
+        () = shutdown.draining() => {
+            connection.as_mut().graceful_shutdown();
+            tokio::select! {
+                finished = connection.as_mut() => finished,
+                () = shutdown.cutting() => Ok(()),
+            }
+        }
+        finished = connection.as_mut() => finished,
+    };
+    if let Err(error) = finished {
+        tracing::debug!(%error, "connection ended early");
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, duplex};
+
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_stalled_client_times_out_but_a_slow_one_does_not() {
+        const PIECE: usize = WRITE_LEAST;
+        let (mut client, stream) = duplex(PIECE);
+        let mut tracked = Tracked { stream, deliveries: Deliveries::default(), stalled: None, taken: 0 };
+        tracked.write_all(&[0; PIECE]).await.expect("there is room");
+        for _ in 0..3 {
+            let begun = tokio::time::Instant::now();
+            let slow = async {
+                tokio::time::advance(WRITE_STALL_MAX - Duration::from_secs(1)).await;
+                client.read_exact(&mut [0; PIECE]).await
+            };
+            let (written, read) = tokio::join!(tracked.write_all(&[0; PIECE]), slow);
+            assert!(written.is_ok() && read.is_ok());
+            assert_eq!(begun.elapsed(), WRITE_STALL_MAX - Duration::from_secs(1));
+        }
+        let begun = tokio::time::Instant::now();
+        let trickle = async {
+            loop {
+                tokio::time::advance(Duration::from_secs(1)).await;
+                client.read_exact(&mut [0; 1]).await.expect("there is more");
+            }
+        };
+        let written = tokio::select! {
+            written = tracked.write_all(&[0; PIECE]) => written,
+            () = trickle => Ok(()),
+        };
+        let error = written.expect_err("nobody reads to speak of");
+        assert_eq!(error.kind(), io::ErrorKind::TimedOut);
+        // The clock advances in whole seconds, possibly before the write is polled.
+        let late = begun.elapsed() - WRITE_STALL_MAX;
+        assert!(late < Duration::from_secs(5), "{late:?}");
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn the_write_timeout_restarts_for_each_response() {
+        let (mut client, stream) = duplex(4);
+        let mut tracked = Tracked { stream, deliveries: Deliveries::default(), stalled: None, taken: 0 };
+        for _ in 0..2 {
+            let slow = async {
+                tokio::time::advance(WRITE_STALL_MAX - Duration::from_secs(1)).await;
+                client.read_exact(&mut [0; 8]).await
+            };
+            let (written, read) = tokio::join!(tracked.write_all(&[0; 8]), slow);
+            assert!(written.is_ok() && read.is_ok());
+            tracked.flush().await.expect("all is written");
+        }
+    }
+}

@@ -1,0 +1,207 @@
+//! The pipeline of every request: route, check the caller (`guard`, `access`), run the handler, write any
+//! error, and record metrics and logs (`request`).
+//!
+//! An error travels as an [`ApiError`] in the response's extensions. Here it gets the request id and a body
+//! in the format of the request's protocol. Its internal cause goes only to the log, under the same id.
+
+use std::pin::pin;
+use std::sync::Arc;
+
+use axum::body::Body;
+use axum::extract::{Request, State};
+use axum::http::header::{
+    ACCEPT_ENCODING, ALLOW, CONTENT_RANGE, CONTENT_TYPE, RETRY_AFTER, WWW_AUTHENTICATE,
+};
+use axum::http::request::Parts;
+use axum::http::{HeaderValue, StatusCode};
+use axum::response::{IntoResponse, Response};
+use http_body::Body as _;
+use millpond_api::{ErrorCode, problem};
+use tracing::Instrument as _;
+
+use crate::access::{Audit, CALLER, Permission, guard};
+use crate::app::App;
+use crate::error::ApiError;
+use crate::http::content_coding::{self, Coding};
+use crate::http::extract::{ResourcePath, Target};
+use crate::http::preconditions;
+use crate::peers::{self, Served};
+use crate::request::{Observed, Observer, PHASES, Phases, REQUEST_ID};
+use crate::routes::operations::{Handler, Operation};
+use crate::routes::router::{Protocol, ROUTER, Routed};
+use crate::routes::sylphx;
+use crate::routes::vercel::{Call, Refusal, Refused};
+
+/// Serves one request.
+pub(crate) async fn serve(State(app): State<Arc<App>>, mut request: Request) -> Response {
+    if let Some(peers) = app.peers.as_ref().filter(|peers| !peers.servers.is_alone()) {
+        match Box::pin(peers.route(&app, request)).await {
+            Served::Here(returned) => request = returned,
+            Served::Elsewhere(response) => return response,
+        }
+    }
+    let (parts, body) = request.into_parts();
+    let routed = ROUTER.route(&parts.method, parts.uri.path());
+    let protocol = routed.protocol;
+    let mut observed = Observed::begin(&app.observer, &parts, routed.label);
+    let span = observed.span.clone();
+    let id = observed.id.clone();
+    let dispatched = dispatch(&app, routed, &parts, body, id.to_str().unwrap_or_default());
+    let mut work = pin!(PHASES.scope(Phases::default(), dispatched));
+    let result = work.as_mut().instrument(span.clone()).await;
+    let _inside = span.enter();
+    let result = result.map_err(|error| error.with_reset(app.engine.now()));
+    // RFC 9110 allows `Accept-Encoding` in a 415 only if the coding was the cause.
+    let refuses_coding = result.as_ref().is_err_and(|error| error.code() == ErrorCode::UnsupportedMediaType)
+        && Coding::of(&parts.headers).is_err();
+    let held = result.and_then(|response| app.responses.hold(response, parts.extensions.get()));
+    let mut response = finish(&mut observed, protocol, held.into_response(), work.take_value());
+    if refuses_coding {
+        response.headers_mut().insert(ACCEPT_ENCODING, HeaderValue::from_static(content_coding::ACCEPTED));
+    }
+    response
+}
+
+/// Runs the checks that apply to every operation, then its handler. Only the handler reads the body.
+async fn dispatch(
+    app: &App,
+    routed: Routed<'_>,
+    parts: &Parts,
+    body: Body,
+    id: &str,
+) -> Result<Response, ApiError> {
+    let is_public =
+        routed.operation.as_ref().is_ok_and(|operation| operation.permission == Permission::Public);
+    let checks_host = !app.access.is_enforced() || app.hosts.is_restricted() && !is_public;
+    // A front removes the header from the requests that are meant for it.
+    if parts.headers.contains_key(peers::FORWARDED_TO) {
+        return Err(peers::misdirected());
+    }
+    guard::check(checks_host.then_some(&app.hosts), parts)?;
+    let caller =
+        if is_public { app.access.anonymous() } else { app.access.authenticate(app, &parts.headers).await? };
+    let operation = routed.operation?;
+    let target = Target::resolve(app, routed.parameters, &caller)?;
+    let mut audit = Audit::begin(&caller, operation, &target, parts, id);
+    let result = match caller.authorize(operation, &target) {
+        Err(refusal) => Err(refusal),
+        Ok(()) if routed.protocol == Protocol::Sylphx => {
+            Box::pin(CALLER.scope(Arc::clone(&caller), run_for_sylphx(app, operation, target, parts, body)))
+                .await
+        }
+        Ok(()) => CALLER.scope(Arc::clone(&caller), run(app, operation, target, parts, body)).await,
+    };
+    if let Some(audit) = &mut audit {
+        audit.status = Some(result.as_ref().map_or_else(ApiError::status, Response::status));
+    }
+    result
+}
+
+async fn run_for_sylphx(
+    app: &App,
+    operation: &Operation,
+    target: Target<'_>,
+    parts: &Parts,
+    body: Body,
+) -> Result<Response, ApiError> {
+    sylphx::prepare(app, operation, &target).await?;
+    sylphx::translate(operation, run(app, operation, target, parts, body).await?).await
+}
+
+async fn run(
+    app: &App,
+    operation: &Operation,
+    target: Target<'_>,
+    parts: &Parts,
+    body: Body,
+) -> Result<Response, ApiError> {
+    preconditions::check(operation, &parts.headers)?;
+    if operation.permission == Permission::Sends {
+        app.check_durability()?;
+    }
+    let body = content_coding::decode(&parts.headers, body)?;
+    match operation.handler {
+        Handler::Plain(handler) => handler(app, &target, parts, body).await,
+        Handler::Resource(kind, handler) => handler(app, &ResourcePath::new(kind, target), parts, body).await,
+        Handler::Vercel(push_token, handler) => Ok(match Call::read(app, target, parts, push_token).await {
+            Ok(call) => handler(app, &call, body).await.into_response(),
+            Err(refusal) => refusal.into_response(),
+        }),
+    }
+}
+
+/// Copies what [`refuse`] needs of a request.
+pub(crate) fn head_of(request: &Request) -> Parts {
+    let (mut head, ()) = Request::new(()).into_parts();
+    (head.method, head.uri) = (request.method().clone(), request.uri().clone());
+    head.headers.extend(request.headers().get(REQUEST_ID).map(|id| (REQUEST_ID, id.clone())));
+    head
+}
+
+/// Writes the response to a request that was refused before it entered the pipeline.
+pub(crate) fn refuse(observer: &Arc<Observer>, head: &Parts, error: ApiError) -> Response {
+    let routed = ROUTER.route(&head.method, head.uri.path());
+    finish(&mut Observed::begin(observer, head, routed.label), routed.protocol, error.into_response(), None)
+}
+
+fn finish(
+    observed: &mut Observed,
+    protocol: Protocol,
+    mut response: Response,
+    phases: Option<Phases>,
+) -> Response {
+    if protocol == Protocol::Vercel
+        && let Some(error) = response.extensions_mut().remove::<ApiError>()
+    {
+        response = Refusal::from(error).into_response();
+    }
+    if let Some(error) = response.extensions_mut().remove::<ApiError>() {
+        observed.refused(error.code());
+        write_error(&mut response, protocol, error, observed.id());
+    } else if let Some(Refused { code, cause }) = response.extensions_mut().remove() {
+        observed.refused(code);
+        log_refusal(observed.id(), code, cause.as_deref());
+    }
+    observed.end(response.status().as_u16(), response.body().size_hint().exact(), phases.as_ref());
+    response.headers_mut().insert(REQUEST_ID, observed.id.clone());
+    if protocol == Protocol::Sylphx {
+        response.headers_mut().insert(sylphx::REQUEST_ID, observed.id.clone());
+    }
+    if response.status() == StatusCode::UNAUTHORIZED {
+        response.headers_mut().insert(WWW_AUTHENTICATE, HeaderValue::from_static("Bearer"));
+    }
+    response
+}
+
+pub(crate) fn write_error(response: &mut Response, protocol: Protocol, error: ApiError, id: &str) {
+    log_refusal(id, error.code(), error.cause());
+    if let Some(allow) = error.allow() {
+        response.headers_mut().insert(ALLOW, HeaderValue::from_static(allow));
+    }
+    if let Some(total) = error.total()
+        && let Ok(range) = HeaderValue::try_from(format!("bytes */{total}"))
+    {
+        response.headers_mut().insert(CONTENT_RANGE, range);
+    }
+    let current_etag = error.current_etag().map(str::to_owned);
+    let problem = error.problem(id);
+    if let Some(milliseconds) = problem.retry_after_ms {
+        response.headers_mut().insert(RETRY_AFTER, HeaderValue::from(milliseconds.div_ceil(1_000)));
+    }
+    response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static(problem::MEDIA_TYPE));
+    *response.body_mut() = Body::from(if protocol == Protocol::Sylphx {
+        let status = StatusCode::from_u16(millpond_api::sylphx::status(problem.code));
+        *response.status_mut() = status.unwrap_or(StatusCode::INTERNAL_SERVER_ERROR);
+        millpond_api::sylphx::render_problem(&problem, current_etag.as_deref())
+    } else {
+        problem.render()
+    });
+}
+
+/// Logs a refused request with its internal cause, which the client never sees.
+fn log_refusal(id: &str, code: ErrorCode, cause: Option<&str>) {
+    match cause {
+        Some(cause) => tracing::error!(request_id = id, %code, cause, "request failed"),
+        None => tracing::debug!(request_id = id, %code, "request refused"),
+    }
+}

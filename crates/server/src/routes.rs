@@ -1,0 +1,9 @@
+//! The table of operations, and the handlers of the native, Sylphx and Vercel APIs.
+
+pub(crate) mod convert;
+pub(crate) mod handlers;
+pub(crate) mod operations;
+pub(crate) mod router;
+pub(crate) mod submit;
+pub(crate) mod sylphx;
+pub(crate) mod vercel;

@@ -1,0 +1,165 @@
+//! Explains what has become of one message or job.
+
+use millpond_rules::evidence::{Attempt, Blocker, Health, LossKind, Trail, Whereabouts};
+use millpond_rules::id::MessageId;
+use millpond_rules::job::JobId;
+use millpond_rules::queue::{DeadReason, DeliveryRow, DeliveryState};
+use serde_json::json;
+
+use super::evidence::{attempt, describe_loss, why};
+use super::job::{Object, at};
+use super::message::reason_of;
+use super::name::called;
+
+/// A located message.
+pub(crate) struct Located {
+    /// The name of the queue or group in which it was looked for.
+    pub(crate) asked: Box<str>,
+    pub(crate) message: MessageId,
+    pub(crate) whereabouts: Whereabouts,
+    /// The health of the queue that holds it, or else of the one that was asked.
+    pub(crate) health: Health,
+}
+
+impl Located {
+    pub(crate) fn render(&self) -> String {
+        let object = Object::default().put("message_id", self.message.to_string());
+        let (object, (reason, sentence), attempts) = match &self.whereabouts {
+            Whereabouts::Stored(row, trail) => {
+                let object = object.some("job_id", trail.job.map(|id| id.to_string()));
+                let redriven = trail.redriven_as.as_ref();
+                let object = object
+                    .some("redriven_as", redriven.map(|own| json!({ "queue": own.queue, "id": own.id })));
+                (
+                    object.put("queue", &*self.health.view.queue.name),
+                    self.stored(row, trail),
+                    &trail.attempts[..],
+                )
+            }
+            _ => (object, self.absent(), &[][..]),
+        };
+        object
+            .put("reason", reason)
+            .put("sentence", sentence)
+            .list("attempts", attempts.iter().map(attempt))
+            .end()
+    }
+
+    fn stored(&self, row: &DeliveryRow, trail: &Trail) -> (&'static str, String) {
+        let (holder, due) = (&self.health.view.queue.name, at(row.due_at));
+        let (reason, state) = match row.state {
+            _ if *holder != self.asked => {
+                let how = row
+                    .dead_letter
+                    .as_ref()
+                    .map(|dead| format!("ran out of attempts at {} and ", at(dead.at)));
+                ("moved", format!("{}was moved to {}", how.unwrap_or_default(), called(holder).1))
+            }
+            DeliveryState::Cancelled => {
+                let cause = row.dead_letter.as_ref().filter(|dead| dead.reason != DeadReason::Cancelled);
+                let cause = cause.map(|dead| format!(" ({})", reason_of(dead.reason))).unwrap_or_default();
+                ("cancelled", format!("was cancelled at {due}{cause}"))
+            }
+            DeliveryState::Completed => ("completed", format!("completed at {due}")),
+            DeliveryState::Dead => dead(row, trail),
+            DeliveryState::Delayed | DeliveryState::Ready => self.waiting(row, trail),
+            DeliveryState::Leased => {
+                let (attempt, since) = (row.delivery_count, at(row.leased_at));
+                (
+                    "leased",
+                    format!(
+                        "has been in attempt {attempt} since {since}, under a lease that expires at {due}"
+                    ),
+                )
+            }
+        };
+        let noun = if trail.job.is_some() { "job" } else { "message" };
+        let error = trail.attempts.last().and_then(Attempt::summary).filter(|_| reason != "damaged");
+        (reason, format!("the {noun} {state}{}", last_error(error)))
+    }
+
+    fn waiting(&self, row: &DeliveryRow, trail: &Trail) -> (&'static str, String) {
+        let due = at(row.due_at);
+        if let Some(blocker) = trail.blocker.as_deref() {
+            let Blocker::Parent(queue, id, state) = blocker else {
+                let cause = "cannot run because a parent was deleted before it completed";
+                return ("blocked", format!("{cause}; its retention ends at {due}"));
+            };
+            let state = state.word();
+            return (
+                "blocked",
+                format!("waits for its parent {id} in queue {queue}, which is in state {state}"),
+            );
+        }
+        match (row.state, row.delivery_count) {
+            (DeliveryState::Delayed, 0) => ("delayed", format!("is delayed until {due}")),
+            (DeliveryState::Delayed, count) => {
+                ("retrying", format!("is retried at {due}, as attempt {}", count + 1))
+            }
+            _ => ("ready", format!("has been ready since {due} ({})", why(&self.health).detail)),
+        }
+    }
+
+    fn absent(&self) -> (&'static str, String) {
+        match &self.whereabouts {
+            Whereabouts::Lost(lost) => {
+                let (reason, fate) = describe_loss(&lost.kind, false);
+                (
+                    reason,
+                    format!("the message {fate} at {}{}", at(lost.at), last_error(lost.error.as_deref())),
+                )
+            }
+            Whereabouts::Settled => {
+                ("settled", format!("the group has passed the message: {}", self.possible_fates()))
+            }
+            _ => (
+                "gone",
+                format!(
+                    "the message is not stored: {}, or the ID is not of this queue",
+                    self.possible_fates()
+                ),
+            ),
+        }
+    }
+
+    /// Lists what can have happened to a message that left no trace. Only the last losses are remembered by ID.
+    fn possible_fates(&self) -> String {
+        let losses = self.health.losses.iter().filter(|loss| loss.last_at >= self.message.sent_at);
+        let kinds: Vec<&LossKind> = losses.map(|loss| &loss.kind).collect();
+        let fates = kinds.iter().map(|kind| format!(", or it {}", describe_loss(kind, false).1));
+        format!("it was acknowledged or deleted{}", fates.collect::<String>())
+    }
+}
+
+fn dead(row: &DeliveryRow, trail: &Trail) -> (&'static str, String) {
+    let (since, count) = (at(row.due_at), row.delivery_count);
+    let attempts = if count == 1 { "1 attempt".to_owned() } else { format!("{count} attempts") };
+    match row.dead_letter.as_ref().map(|dead| dead.reason) {
+        Some(DeadReason::Damaged) => (
+            "damaged",
+            "has a damaged stored payload, so a replay cannot help; delete it and send it again".to_owned(),
+        ),
+        Some(DeadReason::LeasesLost) => {
+            ("dead", format!("was dead-lettered at {since} because its lease expired too often in a row"))
+        }
+        _ if trail.job.is_some() => {
+            let redriven = trail.redriven_as.as_ref();
+            let redriven =
+                redriven.map(|own| format!(" and was redriven as job {} in queue {}", own.id, own.queue));
+            ("dead", format!("failed at {since} after {attempts}{}", redriven.unwrap_or_default()))
+        }
+        _ => ("dead", format!("was dead-lettered at {since} after {attempts}")),
+    }
+}
+
+fn last_error(error: Option<&str>) -> String {
+    error.map(|error| format!("; last error: {error}")).unwrap_or_default()
+}
+
+/// Explains a job that does not exist.
+pub(crate) fn job_gone(id: JobId) -> String {
+    let sentence =
+        "the job is not stored: its retention ended, it was deleted or redriven, or it was never created";
+    let object = Object::default().put("job_id", id.to_string()).put("reason", "gone");
+    object.put("sentence", sentence).list("attempts", []).end()
+}

@@ -1,0 +1,187 @@
+//! Explains a queue's delivery state with a machine-readable reason and a sentence.
+//!
+//! It describes only what blocks the next delivery. `evidence` adds what was lost or has failed.
+
+use millpond_api::duration::render as show;
+use millpond_api::queue::Why;
+use millpond_rules::job::{JobQueueView, JobWhy};
+use millpond_rules::queue::{QueueView, Role, Why as CoreWhy};
+use millpond_rules::time::Timestamp;
+
+use super::job::at;
+
+const DAY: u64 = 86_400;
+
+/// Returns the `why` of a queue's status, with its sentence in `detail`.
+pub(crate) fn why_of(view: &QueueView) -> Why {
+    let counts = &view.counters;
+    let ready = numbered(counts.ready, "ready");
+    match &view.why {
+        CoreWhy::Paused { since } => {
+            because("paused", format!("paused since {}", at(*since))).since(Some(*since))
+        }
+        CoreWhy::ConcurrencyFull { limit, until } => {
+            let detail =
+                format!("{ready}, but concurrency_max is reached: {}", numbered((*limit).into(), "leased"));
+            because("concurrency_full", detail).until(*until, "the first lease expires")
+        }
+        CoreWhy::LeasedLimit { limit } => {
+            let detail =
+                format!("{ready}, but leased_max is reached: {}", numbered((*limit).into(), "leased"));
+            because("leased_limit", detail)
+        }
+        CoreWhy::NoConsumer { since: None } => {
+            because("no_consumer", format!("{ready}, but no worker has ever polled"))
+        }
+        CoreWhy::NoConsumer { since: Some(since) } => {
+            let detail = format!("{ready}, but no worker has polled since {}", at(*since));
+            because("no_consumer", detail).since(Some(*since))
+        }
+        CoreWhy::TargetDown { trigger, trouble } => {
+            let detail = format!(
+                "{ready}, but the target of trigger {trigger} has been unreachable since {}: {}",
+                at(trouble.since),
+                trouble.error
+            );
+            because("target_down", detail)
+                .since(Some(trouble.since))
+                .until(Some(trouble.next_try), "the next attempt is")
+        }
+        CoreWhy::TriggerStarts { trigger, at } => {
+            because("trigger_starts", format!("{ready}, but trigger {trigger} has not started yet"))
+                .until(Some(*at), "it starts")
+        }
+        CoreWhy::NoDeployment { deployment } => {
+            let cause = "which has no trigger for this group, and no worker is polling";
+            because("no_deployment", format!("{ready} for deployment {deployment}, {cause}"))
+        }
+        CoreWhy::Delivering => because("delivering", format!("{ready} and being delivered")),
+        CoreWhy::AllDelayed { until } => {
+            because("all_delayed", format!("{} and none is ready", numbered(counts.delayed, "delayed")))
+                .until(*until, "the first is due")
+        }
+        CoreWhy::AllLeased { until } => {
+            because("all_leased", format!("{} and none is ready", numbered(counts.leased, "leased")))
+                .until(*until, "the first lease expires")
+        }
+        CoreWhy::HeldByTransactions { since } => {
+            because("held_by_transactions", held(counts.leased, *since)).since(Some(*since))
+        }
+        CoreWhy::AllDead => {
+            let dead = numbered(counts.dead, "dead-lettered");
+            because("all_dead", format!("{dead}{} and none is ready", attempt_limit(view)))
+        }
+        // A group has no retention of its own; its topic's applies.
+        CoreWhy::Empty if matches!(view.queue.role, Role::Group { .. }) => {
+            because("empty", "the group has no backlog".to_owned())
+        }
+        CoreWhy::Empty => {
+            because("empty", format!("the queue is empty; messages are retained {}", kept(view)))
+        }
+    }
+}
+
+/// Returns the `why` of a job queue, whose keys, groups and flows can also block jobs.
+pub(crate) fn job_why(view: &JobQueueView) -> Why {
+    let jobs = |count: u64| if count == 1 { "1 job is".to_owned() } else { format!("{count} jobs are") };
+    let (ready, failed) = (jobs(view.counts.ready), jobs(view.queue.counters.dead));
+    match (&view.why, &view.queue.why) {
+        (Some(JobWhy::FilteredOut), _) => because(
+            "filtered_out",
+            format!("{ready} ready, but outside the priorities or groups that the last worker asked for"),
+        ),
+        (Some(JobWhy::GroupSaturated(group, active)), _) => {
+            let detail = format!(
+                "{ready} ready, but group {group} is at the workers' limit: {} active",
+                jobs(*active)
+            );
+            because("group_saturated", detail)
+        }
+        (Some(JobWhy::KeyBlocked(key, id)), _) => because(
+            "key_blocked",
+            format!("{ready} ready, but failed job {id} blocks key {key}; retry or delete it"),
+        ),
+        (Some(JobWhy::Cancelling), _) => {
+            because("cancelling", "its queued jobs are being cancelled".to_owned())
+        }
+        (Some(JobWhy::KeysBusy), _) => because(
+            "keys_busy",
+            format!("{ready} ready, but waiting for earlier jobs with the same singleton key"),
+        ),
+        (Some(JobWhy::WaitingForParents(count)), _) => {
+            let detail =
+                format!("{} waiting for parents in a flow to complete, and none is ready", jobs(*count));
+            because("waiting_for_parents", detail)
+        }
+        (Some(JobWhy::WorkersBusy(workers, slots)), _) => {
+            let count = |count: u64, noun| format!("{count} {noun}{}", if count == 1 { "" } else { "s" });
+            let capacity = format!("{} with {}", count(*workers, "worker"), count(*slots, "slot"));
+            because("workers_busy", format!("{ready} ready, but every slot is busy: {capacity}"))
+        }
+        (Some(JobWhy::WorkerMissing(name, seen_at, held)), _) => {
+            let gone = format!("worker {name}, which has not been seen since {}", at(*seen_at));
+            let detail = match held {
+                0 => format!("{ready} ready, but no worker is connected; the last was {gone}"),
+                _ => format!("{} held by {gone}", jobs(*held)),
+            };
+            because("worker_missing", detail).since(Some(*seen_at))
+        }
+        (_, CoreWhy::AllDead) => because("all_dead", format!("{failed} out of retries and none is ready")),
+        (_, CoreWhy::Empty) => because("empty", "no job is queued or active".to_owned()),
+        _ => why_of(&view.queue),
+    }
+}
+
+fn because(reason: &str, detail: String) -> Why {
+    Why { reason: reason.to_owned(), detail, since: None, until: None }
+}
+
+/// Describes leases that open transactions hold.
+fn held(leased: u64, since: Timestamp) -> String {
+    format!(
+        "{}, some held past lease expiry by open SQL transactions; the first lease expired at {}",
+        numbered(leased, "leased"),
+        at(since)
+    )
+}
+
+/// Formats a count, as in `1 message is ready` or `2 messages are ready`.
+fn numbered(count: u64, how: &str) -> String {
+    if count == 1 { format!("1 message is {how}") } else { format!("{count} messages are {how}") }
+}
+
+fn attempt_limit(view: &QueueView) -> String {
+    view.queue.spec.attempt_limit.map(|limit| format!(" (attempt limit {})", limit.max)).unwrap_or_default()
+}
+
+fn kept(view: &QueueView) -> String {
+    view.queue.spec.retention.map_or_else(
+        || "indefinitely".to_owned(),
+        |retention| match retention.as_secs() {
+            DAY => "for a day".to_owned(),
+            seconds if seconds > 0 && seconds % DAY == 0 => format!("for {} days", seconds / DAY),
+            _ => format!("for {}", show(retention)),
+        },
+    )
+}
+
+/// Methods that add the known timestamps to a `why`.
+trait Times {
+    fn since(self, since: Option<Timestamp>) -> Self;
+    fn until(self, until: Option<Timestamp>, what: &str) -> Self;
+}
+
+impl Times for Why {
+    fn since(mut self, since: Option<Timestamp>) -> Self {
+        self.since = since.map(Timestamp::as_millis);
+        self
+    }
+
+    fn until(mut self, until: Option<Timestamp>, what: &str) -> Self {
+        if let Some(until) = until {
+            self.detail = format!("{}; {what} at {}", self.detail, at(until));
+            self.until = Some(until.as_millis());
+        }
+        self
+    }
+}

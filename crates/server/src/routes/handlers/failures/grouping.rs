@@ -1,0 +1,124 @@
+//! Groups failures whose errors differ only in numbers and IDs.
+
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
+
+use millpond_api::failures::ERROR_ID_BYTES;
+use millpond_rules::evidence::{Attempt, Trail};
+use millpond_rules::queue::DeliveryRow;
+use millpond_rules::time::Timestamp;
+use sha2::{Digest as _, Sha256};
+
+use crate::routes::convert::job::{Object, at};
+
+const GROUPS_MAX: usize = 100;
+/// The number of messages listed per group: when all groups are returned, and when only one is.
+const LISTED: usize = 5;
+const LISTED_ALONE: usize = 100;
+/// The endings of words after which a short number names the kind of error.
+const CODE_WORDS: [&str; 6] = ["code", "errno", "error", "http", "signal", "status"];
+
+/// Replaces each word that contains a digit with `#`, unless it is a status code. A word includes `-`, `_`, `.` and
+/// `@` between its characters, so a UUID or a decimal is one word. Mail addresses are masked too.
+fn mask(summary: &str) -> String {
+    let is_inner = |own: char| matches!(own, '-' | '_' | '.' | '@');
+    let (mut masked, mut rest, mut previous) = (String::new(), summary, "");
+    while let Some(start) = rest.find(char::is_alphanumeric) {
+        let (gap, tail) = rest.split_at(start);
+        let end = tail.find(|own: char| !own.is_alphanumeric() && !is_inner(own)).unwrap_or(tail.len());
+        let word = tail[..end].trim_end_matches(is_inner);
+        let is_code =
+            word.len() <= 5 && CODE_WORDS.iter().any(|known| previous.to_ascii_lowercase().ends_with(known));
+        let varies = word.contains(|own: char| own.is_ascii_digit() || own == '@');
+        masked.extend([gap, if varies && !is_code && previous != "trigger" { "#" } else { word }]);
+        (rest, previous) = (&tail[word.len()..], word);
+    }
+    masked + rest
+}
+
+fn error_of(trail: &Trail) -> Option<String> {
+    trail.attempts.last().and_then(Attempt::summary).map(mask)
+}
+
+/// Returns the ID of the group to which a failure belongs. It is the same in every queue and on every server.
+pub(super) fn error_id(trail: &Trail) -> String {
+    let digest = Sha256::digest(error_of(trail).unwrap_or_default());
+    digest.iter().take(ERROR_ID_BYTES / 2).map(|byte| format!("{byte:02x}")).collect()
+}
+
+#[derive(Default)]
+struct Group {
+    error: Option<String>,
+    last_error: Option<Box<str>>,
+    count: u64,
+    first_at: Timestamp,
+    last_at: Timestamp,
+    messages: Vec<String>,
+}
+
+/// The groups of the failures examined so far.
+pub(super) struct Groups {
+    only: Option<String>,
+    by_id: BTreeMap<String, Group>,
+}
+
+impl Groups {
+    /// Collects every group, or only the one with this ID.
+    pub(super) fn new(only: Option<String>) -> Self {
+        Self { only, by_id: BTreeMap::new() }
+    }
+
+    pub(super) fn add(&mut self, row: &DeliveryRow, trail: &Trail) {
+        let (id, failed_at) = (error_id(trail), trail.failed_at.unwrap_or(row.due_at));
+        if self.only.as_ref().is_some_and(|only| *only != id) {
+            return;
+        }
+        let new = || Group { error: error_of(trail), first_at: failed_at, ..Group::default() };
+        let group = self.by_id.entry(id).or_insert_with(new);
+        (group.count, group.first_at) = (group.count + 1, group.first_at.min(failed_at));
+        if failed_at >= group.last_at {
+            (group.last_at, group.last_error) =
+                (failed_at, trail.attempts.last().and_then(|last| last.error.clone()));
+        }
+        if group.messages.len() < if self.only.is_some() { LISTED_ALONE } else { LISTED } {
+            let message =
+                Object::default().put("message_id", row.message_id().to_string()).put("time", at(failed_at));
+            group.messages.push(message.some("job_id", trail.job.map(|id| id.to_string())).end());
+        }
+    }
+
+    pub(super) fn render(self) -> Object {
+        let mut groups: Vec<_> = self.by_id.into_iter().collect();
+        groups.sort_by_key(|(_, group)| Reverse((group.count, group.last_at)));
+        let render = |(id, group): (String, Group)| {
+            let object =
+                Object::default().put("error_id", id).some("error", group.error).put("count", group.count);
+            let object = object.put("first_time", at(group.first_at)).put("last_time", at(group.last_at));
+            object.some("last_error", group.last_error.as_deref()).list("messages", group.messages).end()
+        };
+        Object::default()
+            .put("group_count", groups.len())
+            .list("groups", groups.into_iter().take(GROUPS_MAX).map(render))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::mask;
+
+    #[test]
+    fn numbers_and_ids_are_masked_but_status_codes_are_not() {
+        for (summary, masked) in [
+            ("order 1234 not found.", "order # not found."),
+            ("user 0b9e7c1a-aaaa-4bcd-8def-0123456789ab: gone", "user #: gone"),
+            ("timed out after 1.5s (10.0.0.7:5432)", "timed out after # (#:#)"),
+            ("no mailbox for ada@example.com", "no mailbox for #"),
+            ("HTTP 503 from trigger v2-mail: busy", "HTTP 503 from trigger v2-mail: busy"),
+            ("exit code 2: error 123456", "exit code 2: error #"),
+            ("SMTPError: 451 4.7.1", "SMTPError: 451 #"),
+            ("größe 7 €", "größe # €"),
+        ] {
+            assert_eq!(mask(summary), masked);
+        }
+    }
+}

@@ -1,0 +1,49 @@
+//! The job API. Each handler converts a request to one of the core's commands, except that searches and bulk
+//! changes page through several.
+
+pub(crate) mod queues;
+pub(crate) mod schedules;
+pub(crate) mod search;
+pub(crate) mod send;
+pub(crate) mod work;
+pub(crate) mod workers;
+
+use std::borrow::Cow;
+
+use millpond_api::job::JOBS_MAX;
+use millpond_api::name::check_job_queue_id;
+use millpond_api::page;
+use millpond_rules::requests::Request;
+
+use super::{read, read_unkeyed};
+use crate::app::App;
+use crate::error::ApiError;
+use crate::http::extract::{Query, Target};
+
+/// Returns the name of the queue in the path. Some clients percent-encode `~`.
+pub(super) fn queue_of(target: &Target<'_>) -> Result<Box<str>, ApiError> {
+    let name: Cow<'_, str> =
+        percent_encoding::percent_decode_str(target.raw("job_queue")).decode_utf8_lossy();
+    check_job_queue_id(&name).map_err(|fault| fault.at("queue", &name))?;
+    Ok(name.into())
+}
+
+async fn submit<T>(app: &App, target: &Target<'_>, request: Request<T>) -> Result<T, ApiError> {
+    Ok(app.submit(&target.environment, request).await?.outcome)
+}
+
+/// Returns `page_token` and `page_size`. In these lists a token is the last name of the previous page.
+fn paging(query: &Query<'_>, token_bytes_max: usize) -> Result<(Option<Box<str>>, usize), ApiError> {
+    if let Some(token) = query.text("page_token").filter(|token| token.len() > token_bytes_max) {
+        return Err(page::refuse(token).into());
+    }
+    let size = page::read_size(query.text("page_size"), JOBS_MAX as u32)?;
+    Ok((query.text("page_token").map(Into::into), size as usize))
+}
+
+/// Cuts a list that was read with one item to spare, and returns the token of the next page.
+fn cut_page<T>(items: &mut Vec<T>, size: usize, token: impl Fn(&T) -> Box<str>) -> String {
+    let has_more = items.len() > size;
+    items.truncate(size);
+    items.last().filter(|_| has_more).map(token).unwrap_or_default().into()
+}

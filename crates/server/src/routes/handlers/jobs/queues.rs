@@ -1,0 +1,133 @@
+//! Creates, reads, changes and deletes job queues.
+
+use axum::body::Body;
+use axum::http::request::Parts;
+use axum::response::Response;
+use millpond_api::limits::PAGE_TOKEN_BYTES_MAX;
+use millpond_api::name::check_job_queue_id;
+use millpond_api::{ErrorCode, job as request};
+use millpond_rules::job::limits::KEY_BYTES_MAX;
+use millpond_rules::job::{JobQueueView, Policy, Supervise};
+use millpond_rules::queue::DeleteQueue;
+use millpond_rules::requests::{self, Request};
+
+use super::{cut_page, paging, queue_of, read, read_unkeyed, submit};
+use crate::app::App;
+use crate::error::ApiError;
+use crate::http::extract::{Query, Target, check_no_fields};
+use crate::routes::convert::job::{self, Object};
+use crate::routes::convert::job_input;
+use crate::routes::handlers::json;
+
+async fn show(app: &App, target: &Target<'_>, request: Request<JobQueueView>) -> Result<Response, ApiError> {
+    Ok(json(job::queue(&submit(app, target, request).await?, &target.environment)))
+}
+
+pub(crate) async fn create(
+    app: &App,
+    target: &Target<'_>,
+    parts: &Parts,
+    body: Body,
+) -> Result<Response, ApiError> {
+    let query = Query::of(&parts.uri, &["queue_id"])?;
+    let name = query.text("queue_id").ok_or_else(|| ApiError::missing("queue_id"))?;
+    check_job_queue_id(name).map_err(|fault| fault.at("queue_id", name))?;
+    let body = read_unkeyed(app, parts, body).await?;
+    let body = request::CREATE_QUEUE.parse(&body)?;
+    let policy = Policy::ALL.into_iter().find(|policy| Some(policy.word()) == body.get("policy").text());
+    let change = job_input::queue_change(&body);
+    show(app, target, requests::create_job_queue(name.into(), policy.unwrap_or_default(), change)).await
+}
+
+pub(crate) async fn get(
+    app: &App,
+    target: &Target<'_>,
+    parts: &Parts,
+    _: Body,
+) -> Result<Response, ApiError> {
+    Query::of(&parts.uri, &[])?;
+    show(app, target, requests::get_job_queue(queue_of(target)?)).await
+}
+
+pub(crate) async fn list(
+    app: &App,
+    target: &Target<'_>,
+    parts: &Parts,
+    _: Body,
+) -> Result<Response, ApiError> {
+    let (after, size) = paging(&Query::of(&parts.uri, &["page_size", "page_token"])?, PAGE_TOKEN_BYTES_MAX)?;
+    let mut views = submit(app, target, requests::list_job_queues(after, size + 1)).await?;
+    let token = cut_page(&mut views, size, |view| view.queue.queue.name.clone());
+    let queues = views.iter().map(|view| job::queue(view, &target.environment));
+    Ok(json(Object::default().list("job_queues", queues).put("next_page_token", token).end()))
+}
+
+pub(crate) async fn update(
+    app: &App,
+    target: &Target<'_>,
+    parts: &Parts,
+    body: Body,
+) -> Result<Response, ApiError> {
+    let body = read(app, parts, body).await?;
+    let change = job_input::queue_change(&request::UPDATE_QUEUE.parse(&body)?);
+    show(app, target, requests::update_job_queue(queue_of(target)?, change)).await
+}
+
+pub(crate) async fn delete(
+    app: &App,
+    target: &Target<'_>,
+    parts: &Parts,
+    body: Body,
+) -> Result<Response, ApiError> {
+    let query = Query::of(&parts.uri, &["allow_missing", "force"])?;
+    let (name, allow_missing, force) =
+        (queue_of(target)?, query.flag("allow_missing")?, query.flag("force")?);
+    check_no_fields(&read_unkeyed(app, parts, body).await?)?;
+    // A plain queue of this name must not be deleted here.
+    match submit(app, target, requests::get_job_queue(name.clone())).await {
+        Err(error) if allow_missing && error.code() == ErrorCode::QueueNotFound => return Ok(json("{}")),
+        found => found?,
+    };
+    let delete = DeleteQueue { name, etag: None, allow_missing: true, force, validate_only: false };
+    app.submit(&target.environment, requests::delete_queue(delete)).await?;
+    Ok(json("{}"))
+}
+
+/// Subscribes a queue to an event, or unsubscribes it.
+pub(crate) async fn subscribe<const WANTED: bool>(
+    app: &App,
+    target: &Target<'_>,
+    parts: &Parts,
+    body: Body,
+) -> Result<Response, ApiError> {
+    let body = read(app, parts, body).await?;
+    let event = request::SUBSCRIBE.parse(&body)?.get("event").boxed().unwrap_or_default();
+    show(app, target, requests::subscribe_queue(queue_of(target)?, event, WANTED)).await
+}
+
+pub(crate) async fn blocked_keys(
+    app: &App,
+    target: &Target<'_>,
+    parts: &Parts,
+    _: Body,
+) -> Result<Response, ApiError> {
+    let (after, size) = paging(&Query::of(&parts.uri, &["page_size", "page_token"])?, KEY_BYTES_MAX)?;
+    let mut keys = submit(app, target, requests::blocked_keys(queue_of(target)?, after, size + 1)).await?;
+    let token = cut_page(&mut keys, size, Clone::clone);
+    Ok(json(serde_json::json!({ "keys": keys, "next_page_token": token }).to_string()))
+}
+
+pub(crate) async fn supervise(
+    app: &App,
+    target: &Target<'_>,
+    parts: &Parts,
+    body: Body,
+) -> Result<Response, ApiError> {
+    let body = read(app, parts, body).await?;
+    let body = request::SUPERVISE.parse(&body)?;
+    let mut supervise = Supervise::default();
+    (supervise.sample, supervise.queue) = (body.get("sample").flag(), body.get("queue").boxed());
+    supervise.sample_retention = job_input::span(body.get("statistics_retention"));
+    submit(app, target, requests::supervise(supervise)).await?;
+    Ok(json("{}"))
+}

@@ -1,0 +1,66 @@
+//! Sets, removes and lists schedules.
+
+use axum::body::Body;
+use axum::http::request::Parts;
+use axum::response::Response;
+use millpond_api::job as request;
+use millpond_api::limits::PAGE_TOKEN_BYTES_MAX;
+use millpond_api::name::check_job_queue_id;
+use millpond_rules::requests;
+
+use super::{cut_page, paging, queue_of, read, submit};
+use crate::app::App;
+use crate::error::ApiError;
+use crate::http::extract::{Query, Target};
+use crate::routes::convert::job::{self, Object};
+use crate::routes::convert::job_input;
+use crate::routes::handlers::json;
+
+/// The size at which a page of schedules ends.
+const PAGE_BYTES: usize = 4 << 20;
+
+pub(crate) async fn put(
+    app: &App,
+    target: &Target<'_>,
+    parts: &Parts,
+    body: Body,
+) -> Result<Response, ApiError> {
+    let body = read(app, parts, body).await?;
+    let schedule = job_input::schedule(&request::SCHEDULE.parse(&body)?)?;
+    Ok(json(job::schedule(&*submit(app, target, requests::put_schedule(queue_of(target)?, schedule)).await?)))
+}
+
+pub(crate) async fn delete(
+    app: &App,
+    target: &Target<'_>,
+    parts: &Parts,
+    body: Body,
+) -> Result<Response, ApiError> {
+    let body = read(app, parts, body).await?;
+    let key = request::UNSCHEDULE.parse(&body)?.get("key").boxed().unwrap_or_default();
+    submit(app, target, requests::delete_schedule(queue_of(target)?, key)).await?;
+    Ok(json("{}"))
+}
+
+pub(crate) async fn list(
+    app: &App,
+    target: &Target<'_>,
+    parts: &Parts,
+    _: Body,
+) -> Result<Response, ApiError> {
+    let query = Query::of(&parts.uri, &["page_size", "page_token", "queue"])?;
+    let ((after, size), queue) = (paging(&query, PAGE_TOKEN_BYTES_MAX)?, query.text("queue"));
+    queue.map_or(Ok(()), |name| check_job_queue_id(name).map_err(|fault| fault.at("queue", name)))?;
+    let mut rows =
+        submit(app, target, requests::list_schedules(queue.map(Into::into), after, size + 1)).await?;
+    let (mut schedules, mut bytes) = (Vec::new(), 0);
+    for row in rows.iter().take(size) {
+        schedules.push(job::schedule(row));
+        bytes += schedules.last().map_or(0, String::len);
+        if bytes >= PAGE_BYTES {
+            break;
+        }
+    }
+    let token = cut_page(&mut rows, schedules.len(), |row| row.id());
+    Ok(json(Object::default().list("schedules", schedules).put("next_page_token", token).end()))
+}

@@ -1,0 +1,90 @@
+//! Creates and edits jobs.
+
+use axum::body::Body;
+use axum::http::request::Parts;
+use axum::response::Response;
+use millpond_api::access::Scope;
+use millpond_api::job as request;
+use millpond_rules::job::SentJob;
+use millpond_rules::requests;
+use serde_json::{Map, Value};
+
+use super::{queue_of, read, submit};
+use crate::access::caller;
+use crate::app::App;
+use crate::error::ApiError;
+use crate::http::extract::Target;
+use crate::routes::convert::job::{self, Object};
+use crate::routes::convert::job_input;
+use crate::routes::handlers::json;
+
+fn results(sent: &[SentJob]) -> Response {
+    json(Object::default().list("results", sent.iter().map(job::sent)).end())
+}
+
+pub(crate) async fn send(
+    app: &App,
+    target: &Target<'_>,
+    parts: &Parts,
+    body: Body,
+) -> Result<Response, ApiError> {
+    let body = read(app, parts, body).await?;
+    let jobs = request::SEND
+        .parse(&body)?
+        .get("jobs")
+        .items()
+        .iter()
+        .map(job_input::new_job)
+        .collect::<Result<_, _>>()?;
+    Ok(results(&submit(app, target, requests::send_jobs(queue_of(target)?, jobs)).await?))
+}
+
+pub(crate) async fn publish(
+    app: &App,
+    target: &Target<'_>,
+    parts: &Parts,
+    body: Body,
+) -> Result<Response, ApiError> {
+    let body = read(app, parts, body).await?;
+    let body = request::PUBLISH.parse(&body)?;
+    let (event, job) = (body.get("event").boxed().unwrap_or_default(), job_input::new_job(body.get("job"))?);
+    Ok(results(&submit(app, target, requests::publish_job(event, job)).await?))
+}
+
+pub(crate) async fn flow(
+    app: &App,
+    target: &Target<'_>,
+    parts: &Parts,
+    body: Body,
+) -> Result<Response, ApiError> {
+    let body = read(app, parts, body).await?;
+    let body = request::FLOW.parse(&body)?;
+    let jobs = body.get("jobs").items();
+    let sent = submit(app, target, requests::send_flow(job_input::flow(jobs)?)).await?;
+    let names = jobs.iter().filter_map(|job| job.get("ref").text()).map(str::to_owned);
+    let ids: Map<_, _> = names.zip(sent.iter().map(|job| Value::from(job.id.to_string()))).collect();
+    Ok(json(Object::default().put("ids", ids).end()))
+}
+
+pub(crate) async fn update(
+    app: &App,
+    target: &Target<'_>,
+    parts: &Parts,
+    body: Body,
+) -> Result<Response, ApiError> {
+    let body = read(app, parts, body).await?;
+    let update = job_input::update(&request::UPDATE.parse(&body)?)?;
+    if update.upsert || update.data.is_some() {
+        caller().require(Scope::Publish, "an upsert or a new payload")?;
+        app.check_durability()?;
+    }
+    let (updated, sent) = submit(app, target, requests::update_jobs(queue_of(target)?, update)).await?;
+    let inserted: Vec<_> = sent.iter().filter(|job| job.refusal.is_none()).map(|job| job.id).collect();
+    let refusal = sent.first().and_then(|job| job.refusal);
+    let object = Object::default()
+        .put("updated_count", updated.len())
+        .put("inserted_count", inserted.len())
+        .put("ids", serde_json::json!([updated, inserted].concat()))
+        .refusal(refusal);
+    Ok(json(object.end()))
+}

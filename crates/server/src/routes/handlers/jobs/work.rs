@@ -1,0 +1,139 @@
+//! Fetches and settles jobs. As with leases, jobs whose response does not reach the client return to their queue.
+
+use axum::body::Body;
+use axum::http::HeaderValue;
+use axum::http::header::CONTENT_TYPE;
+use axum::http::request::Parts;
+use axum::response::Response;
+use millpond_api::access::Scope;
+use millpond_api::job as request;
+use millpond_api::shape::Parsed;
+use millpond_rules::job::{JobAction, JobStep};
+use millpond_rules::requests;
+
+use super::{queue_of, read, submit};
+use crate::access::caller;
+use crate::app::App;
+use crate::error::ApiError;
+use crate::http::delivery::{Deliveries, ReceiptBody};
+use crate::http::extract::Target;
+use crate::request::Phases;
+use crate::routes::convert::job::{self, Object};
+use crate::routes::convert::job_input;
+use crate::routes::handlers::{JSON, json};
+
+pub(crate) async fn fetch(
+    app: &App,
+    target: &Target<'_>,
+    parts: &Parts,
+    body: Body,
+) -> Result<Response, ApiError> {
+    let (queue, body) = (queue_of(target)?, read(app, parts, body).await?);
+    let body = request::FETCH.parse(&body)?;
+    let fetch = job_input::fetch(&body)?;
+    let (wait, metadata, mut shutdown) = (fetch.wait.duration(), fetch.outputs, app.shutdown.clone());
+    let (completed, answer) = if let Some(settle) = job_input::completions(&body, &fetch)? {
+        let (settle, fetch) =
+            (requests::settle_jobs(queue.clone(), settle), requests::fetch_jobs(queue.clone(), fetch));
+        let (ids, answer) = app.submit_both(&target.environment, settle, fetch).await?;
+        (Some(ids), answer)
+    } else {
+        Phases::may_wait(wait);
+        tokio::select! {
+            biased;
+            answer = app.submit(&target.environment, requests::fetch_jobs(queue.clone(), fetch)) => (None, Some(answer?)),
+            () = shutdown.draining(), if !wait.is_zero() => (None, None),
+        }
+    };
+    let jobs = answer.iter().flat_map(|answer| &answer.outcome).map(|own| job::job(&queue, own, metadata));
+    let text = Object::default().list("jobs", jobs).some("completed_ids", completed).end();
+    let Some(receipt) = answer.and_then(|answer| answer.receipt) else { return Ok(json(text)) };
+    let deliveries = parts.extensions.get::<Deliveries>().cloned();
+    let mut response = Response::new(Body::new(ReceiptBody::new(text.into(), receipt, deliveries)));
+    response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static(JSON));
+    Ok(response)
+}
+
+async fn settle(
+    app: &App,
+    target: &Target<'_>,
+    body: &Parsed<'_>,
+    action: JobAction,
+) -> Result<Response, ApiError> {
+    let ids = submit(app, target, requests::settle_jobs(queue_of(target)?, job_input::settle(body, action)))
+        .await?;
+    Ok(json(serde_json::json!({ "ids": ids }).to_string()))
+}
+
+pub(crate) async fn complete(
+    app: &App,
+    target: &Target<'_>,
+    parts: &Parts,
+    body: Body,
+) -> Result<Response, ApiError> {
+    let body = read(app, parts, body).await?;
+    let body = request::COMPLETE.parse(&body)?;
+    let action =
+        if body.get("include_queued").flag() { JobAction::CompleteQueued } else { JobAction::Complete };
+    settle(app, target, &body, action).await
+}
+
+pub(crate) async fn fail(
+    app: &App,
+    target: &Target<'_>,
+    parts: &Parts,
+    body: Body,
+) -> Result<Response, ApiError> {
+    let body = read(app, parts, body).await?;
+    let body = request::FAIL.parse(&body)?;
+    let action = if body.get("terminal").flag() { JobAction::FailTerminal } else { JobAction::Fail };
+    settle(app, target, &body, action).await
+}
+
+pub(crate) async fn cancel(
+    app: &App,
+    target: &Target<'_>,
+    parts: &Parts,
+    body: Body,
+) -> Result<Response, ApiError> {
+    let body = read(app, parts, body).await?;
+    let body = request::CANCEL.parse(&body)?;
+    let action = if body.get("finish_active").flag() { JobAction::Stop } else { JobAction::Cancel };
+    settle(app, target, &body, action).await
+}
+
+pub(crate) async fn commit(
+    app: &App,
+    target: &Target<'_>,
+    parts: &Parts,
+    body: Body,
+) -> Result<Response, ApiError> {
+    let body = read(app, parts, body).await?;
+    let body = request::COMMIT.parse(&body)?;
+    let steps =
+        body.get("steps").items().iter().enumerate().map(|(index, step)| job_input::step(index, step));
+    let steps: Vec<_> = steps.collect::<Result<_, _>>()?;
+    if steps.iter().any(|step| matches!(step, JobStep::Send(..))) {
+        caller().require(Scope::Publish, "a commit with sends")?;
+        app.check_durability()?;
+    }
+    let counts = submit(app, target, requests::commit_jobs(steps)).await?;
+    Ok(json(Object::default().put("affected_counts", counts).end()))
+}
+
+/// Defines the handlers of actions that take only a list of jobs.
+macro_rules! actions {
+    ($($name:ident => $action:ident),+) => {$(
+        pub(crate) async fn $name(
+            app: &App,
+            target: &Target<'_>,
+            parts: &Parts,
+            body: Body,
+        ) -> Result<Response, ApiError> {
+            let body = read(app, parts, body).await?;
+            settle(app, target, &request::TARGETS.parse(&body)?, JobAction::$action).await
+        }
+    )+};
+}
+
+actions!(delete => Delete, release => Release, resume => Resume, retry => Retry, touch => Touch);

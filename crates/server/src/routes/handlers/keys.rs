@@ -1,0 +1,107 @@
+//! Creates, lists and revokes access keys. A caller sees and manages only the keys within its own parent.
+
+use std::sync::Arc;
+
+use axum::body::Body;
+use axum::http::HeaderValue;
+use axum::http::header::CACHE_CONTROL;
+use axum::http::request::Parts;
+use axum::response::Response;
+use millpond_api::access::{Key, KeyRequest, Parent};
+use millpond_api::{ErrorCode, time};
+use millpond_store::AccessKey;
+use serde_json::json;
+
+use super::triggers::body_of;
+use super::{json, paginate};
+use crate::access::{AUDIT_TARGET, Keyring, caller, state_of};
+use crate::app::App;
+use crate::error::ApiError;
+use crate::http::extract::{Query, Target, check_no_fields};
+use crate::routes::convert::job::Object;
+
+pub(crate) async fn create(
+    app: &App,
+    target: &Target<'_>,
+    parts: &Parts,
+    body: Body,
+) -> Result<Response, ApiError> {
+    Query::of(&parts.uri, &[])?;
+    let request = KeyRequest::parse(&body_of(app, parts, body).await?, app.engine.now().as_millis())?;
+    let parent = request.parent.clone().unwrap_or_else(|| Parent::from(&target.environment.name));
+    let caller = caller();
+    caller.require_within(&parent.to_string())?;
+    let (key, secret) = keyring(app)?.create(request, &parent).await?;
+    let scopes = key.scopes.join(" ");
+    tracing::info!(target: AUDIT_TARGET, caller = caller.id, key_id = key.id, parent = key.parent, scopes, "access key created");
+    let mut response = json(json!(Key { secret: Some(secret), ..show(app, key) }).to_string());
+    response.headers_mut().insert(CACHE_CONTROL, HeaderValue::from_static("no-store"));
+    Ok(response)
+}
+
+pub(crate) async fn list(app: &App, _: &Target<'_>, parts: &Parts, _: Body) -> Result<Response, ApiError> {
+    let mut keys = match app.access.keyring() {
+        Some(keyring) => keyring.list().await?,
+        None => Vec::new(),
+    };
+    let caller = caller();
+    keys.retain(|key| caller.parent.contains(&key.parent));
+    let token = paginate(&parts.uri, &mut keys, |key| &key.id)?;
+    let keys: Vec<_> = keys.into_iter().map(|key| show(app, key)).collect();
+    Ok(json(json!({ "keys": keys, "next_page_token": token }).to_string()))
+}
+
+pub(crate) async fn revoke(
+    app: &App,
+    target: &Target<'_>,
+    parts: &Parts,
+    body: Body,
+) -> Result<Response, ApiError> {
+    Query::of(&parts.uri, &[])?;
+    let id = target.id("key_id")?;
+    check_no_fields(&body_of(app, parts, body).await?)?;
+    let caller = caller();
+    let revoked =
+        keyring(app)?.revoke(|key| key.id == id && caller.parent.contains(&key.parent)).await?.pop();
+    let key = revoked.ok_or_else(|| ApiError::new(ErrorCode::KeyNotFound, "no access key has this id"))?;
+    Ok(json(json!(show(app, key)).to_string()))
+}
+
+/// On an open server a first key would lock out every other client, and any local process could create it.
+fn keyring(app: &App) -> Result<&Arc<Keyring>, ApiError> {
+    let detail =
+        "this server does not require access keys; restart it with MILLPOND_ADMIN_KEY to enable them";
+    app.access.keyring().ok_or_else(|| ApiError::new(ErrorCode::InvalidState, detail))
+}
+
+fn show(app: &App, key: AccessKey) -> Key {
+    Key {
+        name: format!("keys/{}", key.id),
+        state: state_of(&key, app.engine.now().as_millis()),
+        key_id: key.id,
+        display_name: key.display_name,
+        parent: key.parent,
+        scopes: key.scopes,
+        rate_limit: key.rate_limit,
+        create_time: time::render(key.created_at_ms),
+        expire_time: key.expires_at_ms.map(time::render),
+        revoke_time: key.revoked_at_ms.map(time::render),
+        secret: None,
+    }
+}
+
+pub(crate) async fn credential(
+    app: &App,
+    target: &Target<'_>,
+    parts: &Parts,
+    _: Body,
+) -> Result<Response, ApiError> {
+    Query::of(&parts.uri, &[])?;
+    let caller = caller();
+    let object = Object::default()
+        .put("enforced", app.access.is_enforced())
+        .some("id", Some(&*caller.id).filter(|id| !id.is_empty()))
+        .put("parent", caller.parent.to_string())
+        .put("scopes", caller.scopes.iter().map(|scope| scope.name()).collect::<Vec<_>>());
+    Ok(json(object.put("environment", &*target.environment.text).end()))
+}

@@ -1,0 +1,64 @@
+//! `:why` for a queue or group, a message and a job.
+
+use axum::body::Body;
+use axum::http::request::Parts;
+use axum::response::Response;
+use millpond_rules::evidence::Health;
+use millpond_rules::queue::MessageRef;
+use millpond_rules::requests;
+
+use super::jobs::queue_of;
+use super::jobs::search::{id_of, lookup};
+use super::json;
+use super::messages::named;
+use crate::app::App;
+use crate::error::ApiError;
+use crate::http::extract::{Environment, Query, ResourcePath, Target};
+use crate::routes::convert::evidence::explanation;
+use crate::routes::convert::message_why::{Located, job_gone};
+
+pub(super) async fn health(app: &App, path: &ResourcePath<'_>) -> Result<Health, ApiError> {
+    Ok(app.submit(&path.environment, requests::health(path.queue()?)).await?.outcome)
+}
+
+pub(crate) async fn of_queue(
+    app: &App,
+    path: &ResourcePath<'_>,
+    parts: &Parts,
+    _: Body,
+) -> Result<Response, ApiError> {
+    Query::of(&parts.uri, &[])?;
+    Ok(json(explanation(&health(app, path).await?)))
+}
+
+pub(crate) async fn of_message(
+    app: &App,
+    path: &ResourcePath<'_>,
+    parts: &Parts,
+    _: Body,
+) -> Result<Response, ApiError> {
+    Query::of(&parts.uri, &[])?;
+    explain(app, &path.environment, named(app, path).await?).await
+}
+
+pub(crate) async fn of_job(
+    app: &App,
+    target: &Target<'_>,
+    parts: &Parts,
+    _: Body,
+) -> Result<Response, ApiError> {
+    Query::of(&parts.uri, &[])?;
+    let (queue, id) = (queue_of(target)?, id_of(target)?);
+    match lookup(app, &target.environment, &queue, id).await? {
+        Some(job) => {
+            explain(app, &target.environment, MessageRef { queue, message: job.delivery.message_id() }).await
+        }
+        None => Ok(json(job_gone(id))),
+    }
+}
+
+async fn explain(app: &App, environment: &Environment, wanted: MessageRef) -> Result<Response, ApiError> {
+    let (whereabouts, health) = app.submit(environment, requests::locate(wanted.clone())).await?.outcome;
+    let MessageRef { queue: asked, message } = wanted;
+    Ok(json(Located { asked, message, whereabouts, health }.render()))
+}

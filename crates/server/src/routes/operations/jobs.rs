@@ -1,0 +1,298 @@
+//! Operations on job queues, jobs, schedules and statistics.
+
+use millpond_api::ErrorCode::{self, *};
+use millpond_api::job::LIMIT_MAX;
+use millpond_api::schema::{boolean, integer, job_queue_id, text, time, words};
+use millpond_rules::job::limits::KEY_BYTES_MAX;
+use serde_json::json;
+
+use super::Mount::Environment;
+use super::parameters::or_empty;
+use super::{DELETE, GET, Handler, Operation, PATCH, POST};
+use crate::access::Permission::{self, Consumes, Deploys, Manages, Reads, Sends};
+use crate::routes::handlers::jobs::{queues, schedules, search, send, work, workers};
+use crate::routes::handlers::statistics;
+
+const JOBS: &str = "jobs";
+const QUEUES: &str = "job queues";
+const WORKERS: &str = "workers";
+const ONE: &str = "jobQueues/{job_queue}";
+
+const QUEUE_ERRORS: &[ErrorCode] = &[QueueNotFound, UnsuitedResource];
+const SEND_ERRORS: &[ErrorCode] = &[ByteLimit, DurabilityLost, MessageLimit, MissingField, StorageFull];
+
+pub(super) fn all() -> Vec<Operation> {
+    let sections = [job_queues, sending, working, watching, controlling, searching, scheduling, history];
+    sections.into_iter().flat_map(|section| section()).map(Operation::uses_engine).collect()
+}
+
+/// A custom verb that names a job queue.
+fn on_queue(path: &'static str, label: &'static str, permission: Permission, handler: Handler) -> Operation {
+    Operation::new(POST, Environment, path, label, permission, handler)
+        .codes(QUEUE_ERRORS)
+        .codes(&[MissingField])
+}
+
+fn read(path: &'static str, label: &'static str, handler: Handler) -> Operation {
+    Operation::new(GET, Environment, path, label, Reads, handler).codes(QUEUE_ERRORS)
+}
+
+fn job_queues() -> Vec<Operation> {
+    vec![
+        Operation::new(GET, Environment, "jobQueues", "list_job_queues", Reads, handler!(queues::list))
+            .named(QUEUES, "jobQueues.list", "List job queues").description("Sorted by id. Any id is a valid `page_token`.").paged("1,000").returns("JobQueueList"),
+        Operation::new(POST, Environment, "jobQueues", "create_job_queue", Manages, handler!(queues::create))
+            .named(QUEUES, "jobQueues.create", "Create a job queue")
+            .query("queue_id", job_queue_id(), "The id. Plain queues and job queues share one namespace.").required()
+            .optional_body("JobQueueInput").returns("JobQueue").codes(&[MissingField, QueueAlreadyExists, QueueLimit, UnsuitedResource]),
+        read(ONE, "get_job_queue", handler!(queues::get)).named(QUEUES, "jobQueues.get", "Get a job queue and its exact counts").returns("JobQueue"),
+        Operation::new(PATCH, Environment, ONE, "update_job_queue", Manages, handler!(queues::update))
+            .named(QUEUES, "jobQueues.update", "Update a job queue")
+            .description("Changes the fields in the body. Existing jobs keep their settings.")
+            .optional_body("JobQueueUpdateInput").returns("JobQueue").codes(QUEUE_ERRORS),
+        Operation::new(DELETE, Environment, ONE, "delete_job_queue", Manages, handler!(queues::delete))
+            .named(QUEUES, "jobQueues.delete", "Delete a job queue, its jobs and its schedules").allow_missing()
+            .query("force", boolean(), "Delete it even if it is another queue's dead-letter queue.")
+            .returns("Empty").codes(QUEUE_ERRORS).codes(&[InvalidState]),
+        read("jobQueues/{job_queue}/blockedKeys", "list_blocked_keys", handler!(queues::blocked_keys))
+            .named(QUEUES, "jobQueues.blockedKeys", "List the keys that failed jobs block in a FIFO queue").query("page_size", json!({ "type": "integer", "minimum": 0 }), "Default 50, at most 1,000.").query("page_token", text(0..=KEY_BYTES_MAX), "The last key of the previous page.").codes(&[PageTokenInvalid]).returns("BlockedKeyList"),
+        on_queue("jobs:supervise", "supervise_jobs", Consumes, handler!(queues::supervise))
+            .named(QUEUES, "jobs.supervise", "Wait for due work")
+            .description("Returns when the expiry, retention and schedules that are due have been handled, or after 10 s.")
+            .optional_body("JobSuperviseInput").returns("Empty"),
+    ]
+}
+
+fn sending() -> Vec<Operation> {
+    vec![
+        on_queue("jobQueues/{job_queue}:send", "send_jobs", Sends, handler!(send::send))
+            .named(JOBS, "jobQueues.send", "Send jobs")
+            .description("A job that conflicts with another is not created, and its result names the other.")
+            .body("JobSendInput")
+            .returns("JobsSent")
+            .codes(SEND_ERRORS),
+        on_queue("jobQueues/{job_queue}:update", "update_jobs", Consumes, handler!(send::update))
+            .named(JOBS, "jobQueues.updateJobs", "Update or upsert queued jobs")
+            .body("JobUpdateInput")
+            .returns("JobsUpdated")
+            .codes(SEND_ERRORS),
+        on_queue("jobs:flow", "send_flow", Sends, handler!(send::flow))
+            .named(JOBS, "jobs.flow", "Send jobs that depend on each other")
+            .description("Atomic: if any job conflicts with another, none is created.")
+            .body("JobFlowInput")
+            .returns("JobFlow")
+            .codes(SEND_ERRORS)
+            .codes(&[JobConflict]),
+        on_queue("jobs:commit", "commit_jobs", Consumes, handler!(work::commit))
+            .named(JOBS, "jobs.commit", "Send, cancel and complete jobs atomically")
+            .description("Sends also need the publish scope.")
+            .body("JobCommitInput")
+            .returns("JobsCommitted")
+            .codes(SEND_ERRORS)
+            .codes(&[JobConflict, LeaseStale]),
+        on_queue("jobs:publish", "publish_job", Sends, handler!(send::publish))
+            .named(JOBS, "jobs.publish", "Send a job to every subscribed queue")
+            .body("JobPublishInput")
+            .returns("JobsSent")
+            .codes(SEND_ERRORS),
+        on_queue(
+            "jobQueues/{job_queue}:subscribe",
+            "subscribe_jobs",
+            Manages,
+            handler!(queues::subscribe::<true>),
+        )
+        .named(QUEUES, "jobQueues.subscribe", "Subscribe a job queue to an event")
+        .body("JobSubscribeInput")
+        .returns("JobQueue"),
+        on_queue(
+            "jobQueues/{job_queue}:unsubscribe",
+            "unsubscribe_jobs",
+            Manages,
+            handler!(queues::subscribe::<false>),
+        )
+        .named(QUEUES, "jobQueues.unsubscribe", "Unsubscribe a job queue from an event")
+        .body("JobSubscribeInput")
+        .returns("JobQueue"),
+    ]
+}
+
+fn working() -> Vec<Operation> {
+    vec![
+        on_queue("jobQueues/{job_queue}:fetch", "fetch_jobs", Consumes, handler!(work::fetch))
+            .named(JOBS, "jobQueues.fetch", "Fetch jobs")
+            .description("Leases jobs by descending priority, then in creation order.")
+            .optional_body("JobFetchInput")
+            .returns("JobsFetched")
+            .codes(&[InvalidState]),
+        on_queue("jobQueues/{job_queue}:complete", "complete_jobs", Consumes, handler!(work::complete))
+            .named(JOBS, "jobQueues.complete", "Complete active jobs")
+            .body("JobCompleteInput")
+            .returns("JobsAffected"),
+        on_queue("jobQueues/{job_queue}:fail", "fail_jobs", Consumes, handler!(work::fail))
+            .named(JOBS, "jobQueues.fail", "Fail jobs, which are retried if they have retries left")
+            .body("JobFailInput")
+            .returns("JobsAffected"),
+        on_queue("jobQueues/{job_queue}:touch", "touch_jobs", Consumes, handler!(work::touch))
+            .named(JOBS, "jobQueues.touch", "Send heartbeats for active jobs")
+            .body("JobTargetsInput")
+            .returns("JobsAffected"),
+        on_queue("jobQueues/{job_queue}:release", "release_jobs", Consumes, handler!(work::release))
+            .named(JOBS, "jobQueues.release", "Return active jobs without using an attempt")
+            .body("JobTargetsInput")
+            .returns("JobsAffected"),
+    ]
+}
+
+fn watching() -> Vec<Operation> {
+    vec![
+        Operation::new(GET, Environment, "workers", "list_workers", Reads, handler!(workers::list))
+            .named(WORKERS, "workers.list", "List workers and the jobs that they hold")
+            .description("Sorted by id.")
+            .query("queue", or_empty(job_queue_id()), "Only the workers of this queue.")
+            .paged("1,000")
+            .returns("WorkerList")
+            .codes(&[QueueNotFound]),
+        Operation::new(
+            POST,
+            Environment,
+            "workers:watch",
+            "watch_queues",
+            Consumes,
+            handler!(workers::watch),
+        )
+        .named(WORKERS, "workers.watch", "Wait until a queue has work, without leasing it")
+        .description(
+            "It ends the worker's previous watch. A queue that cannot be fetched from is reported as ready.",
+        )
+        .body("WorkerWatchInput")
+        .returns("WorkerWatchResult")
+        .codes(&[MissingField]),
+        Operation::new(
+            POST,
+            Environment,
+            "workers:abandon",
+            "abandon_fetches",
+            Consumes,
+            handler!(workers::abandon),
+        )
+        .named(WORKERS, "workers.abandon", "Release the jobs of fetches whose responses were lost")
+        .description("The jobs use no attempt, and a fetch that arrives afterwards is refused.")
+        .body("WorkerAbandonInput")
+        .returns("FetchesAbandoned")
+        .codes(&[MissingField]),
+    ]
+}
+
+fn controlling() -> Vec<Operation> {
+    vec![
+        on_queue("jobQueues/{job_queue}:cancel", "cancel_jobs", Manages, handler!(work::cancel)).named(JOBS, "jobQueues.cancel", "Cancel queued or active jobs").body("JobCancelInput").returns("JobsAffected"),
+        on_queue("jobQueues/{job_queue}:resume", "resume_jobs", Manages, handler!(work::resume)).named(JOBS, "jobQueues.resume", "Resume cancelled jobs").body("JobTargetsInput").returns("JobsAffected").codes(&[JobConflict]),
+        on_queue("jobQueues/{job_queue}:retry", "retry_jobs", Manages, handler!(work::retry)).named(JOBS, "jobQueues.retry", "Retry failed jobs").description("Raises each job's `retry_limit` by one.").body("JobTargetsInput").returns("JobsAffected").codes(&[JobConflict]),
+        on_queue("jobQueues/{job_queue}:delete", "delete_jobs", Manages, handler!(work::delete)).named(JOBS, "jobQueues.deleteJobs", "Delete jobs in any state").body("JobTargetsInput").returns("JobsAffected"),
+        on_queue("jobQueues/{job_queue}:purge", "purge_jobs", Manages, handler!(search::purge)).named(JOBS, "jobQueues.purge", "Delete all jobs in some states").description("Commits up to 1,000 jobs at a time, so an error can leave it partly done.").body("JobPurgeInput").returns("JobsPurged"),
+        on_queue("jobQueues/{job_queue}:redrive", "redrive_jobs", Manages, handler!(search::redrive)).named(JOBS, "jobQueues.redrive", "Replace dead letters with new jobs").description("A job that its destination's policy refuses fails in place. Commits up to 1,000 jobs at a time.").optional_body("JobRedriveInput").returns("JobsRedriven"),
+    ]
+}
+
+fn searching() -> Vec<Operation> {
+    vec![
+        on_queue("jobQueues/{job_queue}:find", "find_jobs", Reads, handler!(search::find))
+            .named(JOBS, "jobQueues.find", "Find jobs")
+            .description("In creation order. A short page is not necessarily the last.")
+            .optional_body("JobFindInput")
+            .returns("JobList")
+            .codes(&[JobNotFound, PageTokenInvalid]),
+        read("jobQueues/{job_queue}/jobs/{job}", "get_job", handler!(search::get))
+            .named(JOBS, "jobs.get", "Get a job")
+            .returns("Job")
+            .codes(&[JobNotFound]),
+        read(
+            "jobQueues/{job_queue}/jobs/{job}/parents",
+            "list_job_parents",
+            handler!(search::related::<true>),
+        )
+        .named(JOBS, "jobs.parents", "List the jobs that a job waits for")
+        .returns("JobReferences"),
+        read(
+            "jobQueues/{job_queue}/jobs/{job}/children",
+            "list_job_children",
+            handler!(search::related::<false>),
+        )
+        .named(JOBS, "jobs.children", "List the jobs that wait for a job")
+        .returns("JobReferences"),
+    ]
+}
+
+fn scheduling() -> Vec<Operation> {
+    vec![
+        on_queue("jobQueues/{job_queue}:schedule", "schedule_jobs", Deploys, handler!(schedules::put))
+            .named(QUEUES, "jobQueues.schedule", "Create or replace a schedule")
+            .body("JobScheduleInput")
+            .returns("JobSchedule")
+            .codes(&[ByteLimit]),
+        on_queue("jobQueues/{job_queue}:unschedule", "unschedule_jobs", Manages, handler!(schedules::delete))
+            .named(QUEUES, "jobQueues.unschedule", "Delete a schedule")
+            .optional_body("JobUnscheduleInput")
+            .returns("Empty"),
+        Operation::new(GET, Environment, "jobSchedules", "list_schedules", Reads, handler!(schedules::list))
+            .named(QUEUES, "jobSchedules.list", "List schedules")
+            .description("Sorted by queue, then by key.")
+            .query("queue", text(0..=255), "Only the schedules of this queue.")
+            .paged("1,000")
+            .returns("JobScheduleList"),
+    ]
+}
+
+fn history() -> Vec<Operation> {
+    let of_queue = Operation::new(
+        GET,
+        Environment,
+        "queues/{queue}/statistics",
+        "statistics",
+        Reads,
+        handler!(Queue, statistics::get),
+    );
+    let of_group = Operation::new(
+        GET,
+        Environment,
+        "topics/{topic}/groups/{group}/statistics",
+        "group_statistics",
+        Reads,
+        handler!(Group, statistics::get),
+    );
+    let both = [
+        of_queue.named("queues", "queues.statistics", "Get a queue's statistics").codes(&[QueueNotFound]),
+        of_group
+            .named("groups", "groups.statistics", "Get a group's statistics")
+            .codes(&[GroupNotFound, TopicNotFound]),
+    ];
+    let describe = |operation: Operation| {
+        operation
+            .description("Newest first. The server takes a sample each minute in which the counts changed.")
+            .query("from", or_empty(time()), "Only samples taken at or after this time.")
+            .query("to", or_empty(time()), "Only samples taken at or before this time.")
+            .query("limit", integer(1..=LIMIT_MAX), "The most samples or buckets. Default: 1,000.")
+            .query(
+                "bucket",
+                json!({ "type": "string" }),
+                "Merges samples into buckets of this duration, such as `300s`.",
+            )
+            .query(
+                "max_points",
+                integer(1..=LIMIT_MAX),
+                "Without `bucket`, chooses one that gives this many points.",
+            )
+            .query(
+                "aggregate",
+                words(["max", "min", "avg", ""]),
+                "How a bucket's counts are merged. Default: `max`.",
+            )
+            .query(
+                "percentiles",
+                json!({ "type": "string" }),
+                "Percents of the wait and run times, such as `50,99.9`.",
+            )
+            .returns("SampleList")
+    };
+    both.map(describe).into()
+}
