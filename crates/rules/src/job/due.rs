@@ -132,7 +132,11 @@ impl Transaction<'_> {
         if is_void {
             return self.release(job);
         }
-        let timed_out = delivery.due_at >= delivery.leased_at.plus(job.row.settings.expire_in.duration());
+        // A grace period can carry a lease past the job's expiry, although it was a heartbeat that was missed.
+        let last_beat = job.row.heartbeat_at.unwrap_or_default().max(delivery.leased_at);
+        let ended_at =
+            if job.row.outage_graces > 0 { job.lease_end(last_beat, job.row.grace) } else { delivery.due_at };
+        let timed_out = ended_at >= delivery.leased_at.plus(job.row.settings.expire_in.duration());
         if job.row.settings.rerun_lost && !timed_out && delivery.lost_lease_count + 1 < RERUNS_MAX {
             let mut lost = job.clone();
             lost.delivery.lost_lease_count += 1;

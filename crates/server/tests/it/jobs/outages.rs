@@ -67,6 +67,15 @@ async fn grace_ends_ten_seconds_after_the_expiry_and_a_heartbeat_does_not_shorte
 }
 
 #[tokio::test]
+async fn an_outage_longer_than_the_expiry_does_not_turn_a_missed_heartbeat_into_a_timeout() {
+    let (jobs, id) =
+        Jobs::with_active_job(json!({ "heartbeat": "5s", "expire_in": "100s", "rerun_lost": true })).await;
+    let jobs = jobs.after_outage(3_600).await;
+    assert_eq!(jobs.state_after(4, &id).await, "active");
+    assert_eq!(jobs.state_after(1, &id).await, "created");
+}
+
+#[tokio::test]
 async fn a_lease_gets_three_grace_periods_between_two_reports() {
     let (mut jobs, id) = Jobs::with_active_job(json!({ "heartbeat": "5s" })).await;
     for outage in 0..6 {
