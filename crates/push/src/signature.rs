@@ -66,8 +66,12 @@ impl Secret {
         Ok(Self(bytes.into()))
     }
 
+    pub(crate) fn bytes(&self) -> &[u8] {
+        &self.0
+    }
+
     /// Returns an HMAC keyed with this secret.
-    pub(crate) fn mac(&self) -> Hmac<Sha256> {
+    fn mac(&self) -> Hmac<Sha256> {
         Hmac::new_from_slice(&self.0).expect("a key may have any length")
     }
 }

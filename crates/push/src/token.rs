@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
-use hmac::Mac as _;
+use jsonwebtoken::{Algorithm, DecodingKey, EncodingKey, crypto};
 use millpond_rules::time::Timestamp;
 use serde::{Deserialize, Serialize};
 
@@ -22,7 +22,8 @@ pub const TOKEN_MARGIN: Duration = Duration::from_secs(3_600);
 /// The maximum length of a token, in bytes.
 pub const TOKEN_BYTES_MAX: usize = 4_096;
 
-/// `{"alg":"HS256","typ":"JWT"}`.
+/// `{"alg":"HS256","typ":"JWT"}`. The library would order these members differently, and servers of other versions compare
+/// the bytes.
 const HEADER: &str = "eyJhbGciOiJIUzI1NiIsInR5cCI6IkpXVCJ9";
 const ISSUER: &str = "millpond";
 
@@ -84,11 +85,10 @@ pub fn mint(secret: &Secret, push: &PushNames<'_>, until: Timestamp, now: Timest
         message: push.message.to_owned(),
     };
     let payload = serde_json::to_vec(&payload).expect("strings and numbers are JSON");
-    let mut token = format!("{HEADER}.{}", URL_SAFE_NO_PAD.encode(payload));
-    let code = secret.mac().chain_update(&token).finalize().into_bytes();
-    token.push('.');
-    URL_SAFE_NO_PAD.encode_string(code, &mut token);
-    token
+    let signed = format!("{HEADER}.{}", URL_SAFE_NO_PAD.encode(payload));
+    let key = EncodingKey::from_secret(secret.bytes());
+    let signature = key.and_then(|key| crypto::sign(signed.as_bytes(), &key, Algorithm::HS256));
+    format!("{signed}.{}", signature.expect("a secret is never empty"))
 }
 
 /// The names that identify a push.
@@ -120,7 +120,11 @@ pub fn claimed_environment(token: &str) -> Option<String> {
 /// Returns a token's claims, if one of these secrets signed it and it has not expired.
 pub fn verify(token: &str, secrets: &[Secret], now: Timestamp) -> Result<Claims, TokenError> {
     let parts = Parts::of(token).ok_or(TokenError::Foreign)?;
-    let signed = |secret: &Secret| secret.mac().chain_update(parts.signed).verify_slice(&parts.code).is_ok();
+    let signed = |secret: &Secret| {
+        let key = DecodingKey::from_secret(secret.bytes());
+        key.and_then(|key| crypto::verify(parts.signature, parts.signed.as_bytes(), &key, Algorithm::HS256))
+            .unwrap_or(false)
+    };
     if !secrets.iter().any(signed) {
         return Err(TokenError::WrongSignature);
     }
@@ -133,7 +137,7 @@ pub fn verify(token: &str, secrets: &[Secret], now: Timestamp) -> Result<Claims,
 /// The parts of a token.
 struct Parts<'t> {
     signed: &'t str,
-    code: Vec<u8>,
+    signature: &'t str,
     claims: Claims,
 }
 
@@ -142,7 +146,7 @@ impl<'t> Parts<'t> {
         if token.len() > TOKEN_BYTES_MAX {
             return None;
         }
-        let (signed, code) = token.rsplit_once('.')?;
+        let (signed, signature) = token.rsplit_once('.')?;
         let payload = signed.strip_prefix(HEADER)?.strip_prefix('.')?;
         let payload = URL_SAFE_NO_PAD.decode(payload).ok()?;
         let payload: Payload<'_> = serde_json::from_slice(&payload).ok()?;
@@ -158,13 +162,14 @@ impl<'t> Parts<'t> {
             issued_at: time(payload.iat)?,
             expires_at: time(payload.exp)?,
         };
-        Some(Self { signed, code: URL_SAFE_NO_PAD.decode(code).ok()?, claims })
+        URL_SAFE_NO_PAD.decode(signature).is_ok().then_some(Self { signed, signature, claims })
     }
 }
 
 #[cfg(test)]
 mod tests {
     use base64::engine::general_purpose::STANDARD;
+    use hmac::{Hmac, Mac as _};
     use proptest::prelude::*;
 
     use super::*;
@@ -201,6 +206,14 @@ mod tests {
             expires_at: Timestamp::from_millis(1_800_003_900_000),
         };
         assert_eq!(claims, expected);
+    }
+
+    #[test]
+    fn the_signature_is_the_hmac_that_earlier_versions_check() {
+        let token = minted(after(0));
+        let (signed, signature) = token.rsplit_once('.').expect("three parts");
+        let mac = Hmac::<sha2::Sha256>::new_from_slice(&[1; 32]).expect("any length").chain_update(signed);
+        assert_eq!(signature, URL_SAFE_NO_PAD.encode(mac.finalize().into_bytes()));
     }
 
     #[test]
