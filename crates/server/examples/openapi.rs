@@ -1,5 +1,5 @@
-//! Prints the OpenAPI document, as it is served and committed in `docs/openapi.json`.
+//! Prints the OpenAPI document, as it is committed in `docs/openapi.json`.
 
 fn main() {
-    print!("{}", millpond_server::openapi::text());
+    print!("{}", millpond_server::openapi::compact_text());
 }

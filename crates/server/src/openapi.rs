@@ -1,12 +1,13 @@
 //! The OpenAPI document, generated from the table of operations and the parsers' schemas.
 //!
-//! It is served at `/openapi.json` and committed as `docs/openapi.json`. The tests validate every response
-//! against it (`tests/it/documented.rs`). To regenerate the file:
+//! It is served at `/openapi.json`, and the tests validate every response against it (`tests/it/documented.rs`).
+//! `docs/openapi.json` is a compact form. To regenerate the file:
 //!
 //! ```sh
 //! cargo run -p millpond-server --example openapi > docs/openapi.json
 //! ```
 
+mod compact;
 mod entry;
 pub(crate) mod errors;
 
@@ -15,11 +16,12 @@ use std::sync::LazyLock;
 use millpond_api::schema;
 use serde_json::{Map, Value, json};
 
+pub use compact::compact_text;
 pub(crate) use entry::{Entry, JSON};
 
 use crate::routes::operations::OPERATIONS;
 
-/// Returns the document as it is served and committed: JSON with a trailing newline.
+/// Returns the document as it is served: JSON with a trailing newline.
 pub fn text() -> &'static str {
     static TEXT: LazyLock<String> = LazyLock::new(|| format!("{:#}\n", document()));
     &TEXT

@@ -17,7 +17,11 @@ use serde_json::{Map, Value, json};
 
 use crate::harness::{Reply, Server};
 
-static DOCUMENT: LazyLock<Document> = LazyLock::new(Document::new);
+/// The committed form, which is much quicker to get. A test below checks that it is up to date.
+static COMPACT: LazyLock<Document> =
+    LazyLock::new(|| Document::new(include_str!("../../../../docs/openapi.json").parse().expect("json")));
+/// The served form, which also has the long paths.
+static SERVED: LazyLock<Document> = LazyLock::new(|| Document::new(millpond_server::openapi::document()));
 
 struct Document {
     whole: Value,
@@ -27,9 +31,7 @@ struct Document {
 }
 
 impl Document {
-    fn new() -> Self {
-        // The committed copy, which a test below compares with the server's, is much quicker to get.
-        let whole: Value = serde_json::from_str(include_str!("../../../../docs/openapi.json")).expect("json");
+    fn new(whole: Value) -> Self {
         let mut components = whole["components"].clone();
         for schema in components["schemas"].as_object_mut().expect("an object").values_mut() {
             close(schema);
@@ -113,7 +115,7 @@ fn segment_is_like(wanted: &str, given: &str) -> bool {
     }
 }
 
-fn check_body(name: &str, response: &Value, reply: &Reply) {
+fn check_body(document: &Document, name: &str, response: &Value, reply: &Reply) {
     let contents = &response["content"];
     // A payload is the sender's, so it has no schema.
     if contents.get("*/*").is_some() {
@@ -122,7 +124,7 @@ fn check_body(name: &str, response: &Value, reply: &Reply) {
     let media_type = reply.header("content-type");
     let schema = contents.get(media_type).map(|content| &content["schema"]);
     let schema = schema.unwrap_or_else(|| panic!("{name} as {media_type} is not documented"));
-    let validator = DOCUMENT.validator(&format!("{name} {media_type}"), schema);
+    let validator = document.validator(&format!("{name} {media_type}"), schema);
     let text = String::from_utf8_lossy(&reply.body);
     let parsed = if media_type.contains("json") { reply.json() } else { json!(text) };
     let errors: Vec<_> =
@@ -133,15 +135,16 @@ fn check_body(name: &str, response: &Value, reply: &Reply) {
 /// Validates a response against the document. Requests to undocumented operations are skipped.
 #[track_caller]
 pub(crate) fn check(method: &Method, path: &str, reply: &Reply) {
-    let Some((name, operation)) = DOCUMENT.operation(method, path) else { return };
+    let document = if path.contains("/envs/") { &*SERVED } else { &*COMPACT };
+    let Some((name, operation)) = document.operation(method, path) else { return };
     let name = format!("{name} {}", reply.status.as_u16());
     let body = String::from_utf8_lossy(&reply.body);
-    let response = DOCUMENT.response(operation, reply.status);
+    let response = document.response(operation, reply.status);
     let response = response.unwrap_or_else(|| panic!("{name} is not documented: {body}"));
-    check_body(&name, response, reply);
+    check_body(document, &name, response, reply);
     for (header, wanted) in response["headers"].as_object().into_iter().flatten() {
         let pointer = wanted["$ref"].as_str().map_or("", |reference| &reference[1..]);
-        let required = DOCUMENT.whole.pointer(pointer).is_some_and(|header| header["required"] == true);
+        let required = document.whole.pointer(pointer).is_some_and(|header| header["required"] == true);
         assert!(!required || reply.headers.contains_key(header.as_str()), "{name} lacks {header}");
     }
 }
@@ -151,7 +154,10 @@ fn the_committed_document_is_up_to_date() {
     let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/openapi.json");
     let kept = std::fs::read_to_string(path).expect("docs/openapi.json can be read");
     let command = "cargo run -p millpond-server --example openapi > docs/openapi.json";
-    assert!(kept == millpond_server::openapi::text(), "docs/openapi.json is old; write it anew: {command}");
+    assert!(
+        kept == millpond_server::openapi::compact_text(),
+        "docs/openapi.json is old; write it anew: {command}"
+    );
 }
 
 #[tokio::test]
@@ -170,7 +176,7 @@ async fn every_documented_operation_is_routed() {
         app.with_runtime_cache(RUNTIME_CACHE_BYTES_MIN).with_backups(directory.path().to_owned(), None)
     };
     let server = Server::made(engine, CONNECTIONS, whole).await;
-    let paths = DOCUMENT.whole["paths"].as_object().expect("an object");
+    let paths = SERVED.whole["paths"].as_object().expect("an object");
     for (template, item) in paths {
         let names = ["org", "project", "env", "queue", "topic", "group", "partition", "message", "key"];
         let path = names

@@ -16,8 +16,7 @@ const SEED_BY_DEFAULT: &str = "1";
 const LONG_PATHS: &str = "/envs/{env}/";
 
 /// Returns the number of documented operations whose paths are `wanted`.
-fn count_operations(wanted: impl Fn(&str) -> bool) -> usize {
-    let document: Value = include_str!("../../../../docs/openapi.json").parse().expect("it is JSON");
+fn count_operations(document: &Value, wanted: impl Fn(&str) -> bool) -> usize {
     let paths = document["paths"].as_object().expect("it has paths").iter();
     let methods = paths.filter(|(path, _)| wanted(path)).flat_map(|(_, item)| item.as_object()).flatten();
     methods.filter(|(_, operation)| operation.get("operationId").is_some()).count()
@@ -53,8 +52,10 @@ fn every_response_is_documented() {
         tests.args(["--exclude-path-regex", &LONG_PATHS.replace('{', "\\{")]);
     }
     // schemathesis leaves out the document itself.
-    let operations =
-        count_operations(|path| path != "/openapi.json" && (all_paths || !path.contains(LONG_PATHS)));
+    let document = server.client().call("GET", "/openapi.json", &[], None).expect("it is served");
+    let operations = count_operations(&document, |path| {
+        path != "/openapi.json" && (all_paths || !path.contains(LONG_PATHS))
+    });
     let output = tests.output().expect("schemathesis can be run");
     let [out, error] = [&output.stdout, &output.stderr].map(|text| String::from_utf8_lossy(text));
     assert!(output.status.success() && out.contains(&format!("Tested: {operations}\n")), "{out}\n{error}");
