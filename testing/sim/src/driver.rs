@@ -1,7 +1,6 @@
-//! Runs an environment on a faulty store, with delayed reads and tiny caches, to simulate jobs, pools and apps.
-//!
-//! The simulation checks every commit exactly once. A commit that a power cut interrupts is checked after the
-//! restart, if it survived, and before the requests that caused it are forgotten.
+//! The driver of every simulation: one environment on a faulty store, with a simulated clock and delayed I/O.
+
+mod simulation;
 
 use std::collections::BTreeMap;
 use std::fmt::Debug;
@@ -14,21 +13,20 @@ use millpond_rules::time::Timestamp;
 use millpond_rules::{Command, Stamp};
 use millpond_runtime::CommitFailure;
 use millpond_runtime::environment::{Action, Doubt, EnvironmentSettings, Leftovers, Ticket};
-use millpond_store::{Lineage, MemoryDump, StoreErrorKind};
+use millpond_store::MemoryDump;
 
-use crate::auditor::{Breach, Verdict, demand};
+use crate::auditor::Breach;
 use crate::clock::SimClock;
 use crate::disk::{Disk, retry_open};
-use crate::faults::{NextFault, draw_commit_fault};
+use crate::faults::NextFault;
 use crate::io::{Event, ReadRequest};
-use crate::opening::{Opening, start};
+use crate::opening::{Features, Opening, start};
 use crate::random::{Random, Streams};
 use crate::settings::draw_settings;
 use crate::trace::Trace;
 use crate::workload::Theme;
 
-/// The number of steps within which the server must become idle.
-const STEPS_MAX: u64 = 20_000;
+pub(crate) use simulation::Simulation;
 
 /// How often each event of interest happened in a run.
 pub type EventCounts = BTreeMap<&'static str, u64>;
@@ -46,9 +44,10 @@ pub(crate) struct Driver {
     pub(crate) open: Opening,
     pub(crate) coverage: EventCounts,
     pub(crate) trace: Trace,
+    features: Features,
     backup: Option<Backup>,
     backups: usize,
-    openings: u64,
+    pub(crate) openings: u64,
     /// The last commit that the simulation has checked.
     checked: CommitSequence,
     /// Whether the store has a wake-up that the server has not received.
@@ -69,12 +68,22 @@ fn draw_tight_settings(random: &mut Random) -> EnvironmentSettings {
 }
 
 impl Driver {
+    /// Creates a driver with tiny caches, whose environment keeps statistics.
     pub(crate) fn new(seed: u64, trace: Trace, disk: Box<dyn Disk>) -> Result<Self, Breach> {
         let mut streams = Streams::new(seed);
         let settings = draw_tight_settings(&mut streams.settings);
+        Self::start(streams, settings, Features::Statistics, trace, disk)
+    }
+
+    pub(crate) fn start(
+        streams: Streams,
+        settings: EnvironmentSettings,
+        features: Features,
+        trace: Trace,
+        disk: Box<dyn Disk>,
+    ) -> Result<Self, Breach> {
         let (clock, next_fault) = (SimClock::default(), NextFault::default());
-        let mut open = start(disk.open(), &next_fault, &clock, settings)?;
-        open.environment.keep_statistics();
+        let open = start(disk.open(), &next_fault, &clock, settings, features)?;
         let wake = Arc::new(AtomicBool::new(false));
         let woken = Arc::clone(&wake);
         disk.watch(Arc::new(move |_: &str| woken.store(true, Ordering::SeqCst)));
@@ -87,6 +96,7 @@ impl Driver {
             open,
             coverage: EventCounts::new(),
             trace,
+            features,
             backup: None,
             backups: 0,
             openings: 1,
@@ -144,7 +154,7 @@ impl Driver {
     }
 
     /// Starts the I/O that an action asks for. Returns any other action.
-    fn start_io(&mut self, action: Action) -> Option<Action> {
+    pub(crate) fn start_io(&mut self, action: Action) -> Option<Action> {
         let io = &mut self.open.io;
         match action {
             Action::Commit(changes) => {
@@ -152,15 +162,47 @@ impl Driver {
                 io.commit(*changes);
             }
             Action::Rows(id, keys) => {
-                self.trace.note(|| format!("read {keys:?}"));
+                self.trace.note(|| format!("read {id}: {keys:?}"));
                 io.ask(id, ReadRequest::Rows(keys));
             }
             Action::Contents(id, messages) => io.ask(id, ReadRequest::Contents(messages)),
-            Action::Scan(id, scan) => io.ask(id, ReadRequest::Scan(scan)),
+            Action::Scan(id, scan) => {
+                self.trace.note(|| format!("read {id}: {scan:?}"));
+                io.ask(id, ReadRequest::Scan(scan));
+            }
             Action::External(id, limit) => io.ask(id, ReadRequest::External(limit)),
             other => return Some(other),
         }
         None
+    }
+
+    /// Gives the result of a commit or read to the environment. Returns its actions, or the failure of a commit.
+    pub(crate) fn deliver(&mut self, event: Event) -> Result<Vec<Action>, CommitFailure> {
+        let (environment, mut actions) = (&mut self.open.environment, Vec::new());
+        match event {
+            Event::Committed(commit) => {
+                self.trace.note(|| format!("durable {commit}"));
+                environment.committed(commit, &mut actions);
+            }
+            Event::Failed(failure) => {
+                self.trace.note(|| format!("failed: {:?}, unknown: {}", failure.error.kind, failure.unknown));
+                return Err(failure);
+            }
+            Event::Rows(id, rows) => {
+                self.trace.note(|| format!("rows {id}: claims {:?}", rows.claims));
+                environment.rows_read(id, rows);
+            }
+            Event::Contents(id, contents) => environment.contents_read(id, contents, &mut actions),
+            Event::Page(id, page) => {
+                self.trace.note(|| format!("page {id}: {} rows of {}", page.deliveries.len(), page.snapshot));
+                environment.page_read(id, page);
+            }
+            Event::External(id, page) => {
+                self.trace.note(|| format!("intake {id}: {} of {}", page.commands.len(), page.snapshot));
+                environment.external_read(id, page);
+            }
+        }
+        Ok(actions)
     }
 
     /// Usually runs a round, if there is work.
@@ -168,8 +210,14 @@ impl Driver {
         if self.streams.latency.chance(400) && self.wake.swap(false, Ordering::SeqCst) {
             self.open.environment.wake_external();
         }
-        let (now, mut actions) = (self.now(), Vec::new());
-        if self.streams.latency.chance(800) && self.open.environment.has_work(now) {
+        let now = self.now();
+        if self.streams.latency.chance(800) { self.round_at(now) } else { Vec::new() }
+    }
+
+    /// Runs a round, if there is work.
+    pub(crate) fn round_at(&mut self, now: Timestamp) -> Vec<Action> {
+        let mut actions = Vec::new();
+        if self.open.environment.has_work(now) {
             self.trace.note(|| format!("round at {}", now.as_millis()));
             self.open.environment.step(&Stamp { now, entropy: self.streams.ids.bits() }, &mut actions);
         }
@@ -181,232 +229,23 @@ impl Driver {
         self.open.io.is_idle() && !self.open.environment.has_work(now) && !self.wake.load(Ordering::SeqCst)
     }
 
-    fn reopen(&mut self) -> Result<Leftovers, Breach> {
-        self.trace.note(|| "the environment is opened again".to_owned());
+    /// Opens the environment a second later, since lease generations come from the time of opening. Returns the
+    /// unfinished work of its predecessor.
+    pub(crate) fn reopen(&mut self) -> Result<Leftovers, Breach> {
+        self.clock.pass(Duration::from_secs(1));
+        self.reopen_at_once()
+    }
+
+    pub(crate) fn reopen_at_once(&mut self) -> Result<Leftovers, Breach> {
         self.next_fault.set(None);
         self.open.io.release();
-        // Lease generations come from the time of opening.
-        self.clock.pass(Duration::from_secs(1));
         self.openings += 1;
         let disk = &*self.disk;
-        let mut opening =
-            retry_open(disk, || start(disk.open(), &self.next_fault, &self.clock, self.settings))?;
+        let opening = retry_open(disk, || {
+            start(disk.open(), &self.next_fault, &self.clock, self.settings, self.features)
+        })?;
         self.disk.heal_flushes();
-        opening.environment.keep_statistics();
+        self.trace.note(|| format!("opened as {:?} at {:?}", opening.lineage, opening.environment.stamp()));
         Ok(std::mem::replace(&mut self.open, opening).environment.fail(Doubt::First))
-    }
-}
-
-/// The clients and the model of a simulation. The provided methods run the server and inject faults.
-pub(crate) trait Simulation: Sized {
-    fn new(driver: Driver) -> Self;
-
-    fn driver(&mut self) -> &mut Driver;
-
-    fn run(&mut self) -> Verdict;
-
-    /// Checks the store after one commit.
-    fn check_commit(&mut self) -> Verdict;
-
-    /// Checks that the store is as it was at the last checked commit. Called after a crash or a failed commit.
-    fn check_recovery(&mut self) -> Verdict {
-        Ok(())
-    }
-
-    /// Handles a response or notice.
-    fn receive(&mut self, action: Action) -> Verdict;
-
-    /// Reloads the stored state after a restart, and forgets the calls that will get no response.
-    fn reopened(&mut self, is_lost: impl Fn(Ticket) -> bool) -> Verdict;
-
-    /// Copies the store. A simulation whose model depends on the history copies that too.
-    fn back_up(&mut self) {
-        let driver = self.driver();
-        driver.backup = Some(driver.back_up());
-    }
-
-    /// Restores the backup with [`Self::restore_from`], if there is one.
-    fn restore(&mut self) -> Verdict {
-        self.driver().backup.take().map_or(Ok(()), |backup| self.restore_from(backup))
-    }
-
-    /// Disconnects the client of the Nth long poll, if there is one.
-    fn abandon(&mut self, _nth: usize) {}
-
-    /// Injects a fault now and then, advances the clock, and takes a step.
-    fn step_with_faults(&mut self) -> Verdict {
-        let driver = self.driver();
-        if !driver.disk.flushes_fail() && driver.disk.fail_flushes() {
-            driver.trace.note(|| "the next flushes will fail".to_owned());
-            driver.note("flush faults");
-        }
-        let can_back_up = driver.can_back_up();
-        let random = &mut driver.streams.faults;
-        match random.below(1_000) {
-            0..5 => driver.next_fault.set(draw_commit_fault(random)),
-            5..9 => self.plan_crash()?,
-            9..11 => {
-                driver.clock.disturb(random);
-                driver.note("clock faults");
-            }
-            11..15 if can_back_up => self.back_up(),
-            15 => {
-                self.finish_power_cut()?;
-                self.restore()?;
-            }
-            16..40 => {
-                let nth = random.size(0, 2);
-                self.abandon(nth);
-            }
-            // Runs with power cuts are slow and few, so each gets three times as many crashes.
-            40..48 if driver.disk.loses_power() => self.plan_crash()?,
-            _ => {}
-        }
-        let driver = self.driver();
-        driver.clock.tick(&mut driver.streams.latency);
-        self.step()
-    }
-
-    /// Crashes now, or schedules a power cut for a later write or flush.
-    fn plan_crash(&mut self) -> Verdict {
-        self.finish_power_cut()?;
-        if self.driver().disk.arm() { Ok(()) } else { self.crash() }
-    }
-
-    /// Cuts the power now if a cut is scheduled.
-    fn finish_power_cut(&mut self) -> Verdict {
-        if self.driver().disk.is_armed() { self.crash() } else { Ok(()) }
-    }
-
-    /// Ensures that no planned fault strikes later.
-    fn stop_faults(&mut self) -> Verdict {
-        let driver = self.driver();
-        driver.next_fault.set(None);
-        driver.disk.heal_flushes();
-        self.finish_power_cut()
-    }
-
-    /// Lets some I/O finish, and usually runs a round.
-    fn step(&mut self) -> Verdict {
-        for _ in 0..self.driver().streams.latency.below(12) {
-            let driver = self.driver();
-            let event = driver.open.io.advance(&mut driver.streams.latency);
-            if driver.disk.has_failed() {
-                return self.crash();
-            }
-            self.observe()?;
-            event.map_or(Ok(()), |event| self.handle(event))?;
-        }
-        let actions = self.driver().round();
-        self.carry_out(actions)
-    }
-
-    /// Runs the server with the clock stopped until it is idle, and returns the time.
-    fn run_until_idle(&mut self) -> Result<Timestamp, Breach> {
-        self.driver().trace.note(|| "the clock stops".to_owned());
-        for _ in 0..STEPS_MAX {
-            self.step()?;
-            let driver = self.driver();
-            if driver.is_idle() {
-                driver.note("idle checks");
-                return Ok(driver.now());
-            }
-        }
-        Err(Breach("the server never becomes idle".to_owned()))
-    }
-
-    /// Checks the store if a commit has just been written.
-    fn observe(&mut self) -> Verdict {
-        let driver = self.driver();
-        let last = driver.last_commit()?;
-        let checked = std::mem::replace(&mut driver.checked, last);
-        if last == checked {
-            return Ok(());
-        }
-        demand!(last > checked, "commit {checked} is lost: the store is back at commit {last}");
-        driver.trace.note(|| format!("commit {last} is written"));
-        self.check_commit()
-    }
-
-    fn handle(&mut self, event: Event) -> Verdict {
-        let (environment, mut actions) = (&mut self.driver().open.environment, Vec::new());
-        match event {
-            Event::Committed(commit) => environment.committed(commit, &mut actions),
-            Event::Failed(failure) => return self.recover(&failure),
-            Event::Rows(id, rows) => environment.rows_read(id, rows),
-            Event::Contents(id, contents) => environment.contents_read(id, contents, &mut actions),
-            Event::Page(id, page) => environment.page_read(id, page),
-            Event::External(id, page) => environment.external_read(id, page),
-        }
-        self.carry_out(actions)
-    }
-
-    fn carry_out(&mut self, actions: Vec<Action>) -> Verdict {
-        actions
-            .into_iter()
-            .try_for_each(|action| self.driver().start_io(action).map_or(Ok(()), |other| self.receive(other)))
-    }
-
-    /// Kills the server after some of its commits are written. No request gets a response.
-    fn crash(&mut self) -> Verdict {
-        for _ in 0..self.driver().streams.faults.below(3) {
-            self.driver().open.io.write();
-            if !self.driver().disk.has_failed() {
-                self.observe()?;
-            }
-        }
-        let driver = self.driver();
-        driver.trace.note(|| "the server crashes".to_owned());
-        driver.note("crashes");
-        let (is_interrupted, checked) = (driver.disk.has_failed(), driver.checked);
-        driver.disk.crash()?;
-        driver.reopen()?;
-        self.check_restart()?;
-        let driver = self.driver();
-        if is_interrupted {
-            driver.note("power cuts during a write");
-            driver.note(if driver.checked == checked {
-                "interrupted commits lost"
-            } else {
-                "interrupted commits kept"
-            });
-        }
-        self.reopened(|_| true)
-    }
-
-    /// Checks what the store holds after a crash or a failed commit.
-    fn check_restart(&mut self) -> Verdict {
-        self.observe()?;
-        let lineage = self.driver().open.lineage;
-        demand!(lineage == Lineage::Restarted, "after a restart the store opens as {lineage:?}");
-        self.check_recovery()
-    }
-
-    fn restore_from(&mut self, Backup(index): Backup) -> Verdict {
-        let driver = self.driver();
-        driver.trace.note(|| "a backup is restored".to_owned());
-        driver.note("restores");
-        driver.disk.restore(index)?;
-        driver.backups = index + 1;
-        let now = driver.now();
-        driver.clock.pass_all_history(driver.openings, now);
-        driver.reopen()?;
-        driver.checked = driver.last_commit()?;
-        self.reopened(|_| true)
-    }
-
-    /// Handles a failed commit as the engine's driver does: the requests that were not applied carry over.
-    fn recover(&mut self, failure: &CommitFailure) -> Verdict {
-        demand!(failure.error.kind != StoreErrorKind::Corrupt, "an invalid commit: {failure:?}");
-        self.driver().note("failed commits");
-        let left = self.driver().reopen();
-        if self.driver().disk.has_failed() {
-            return self.crash();
-        }
-        let left = left?;
-        self.check_restart()?;
-        self.reopened(|ticket| left.doubtful.contains(&ticket) || left.later.contains(&ticket))?;
-        self.driver().open.environment.resume(left);
-        Ok(())
     }
 }

@@ -164,9 +164,7 @@ impl World {
                 let messages = dead.iter().map(DeliveryRow::message_id).collect();
                 Command::Revive(Revive { queue: reader.into(), messages, before: Tally::default() })
             }
-            22..26 => {
-                return Command::Evidence(EvidenceCommand::Resolve(dead, Resolution::Retry));
-            }
+            22..26 => Command::Evidence(EvidenceCommand::Resolve(dead, Resolution::Retry)),
             26..62 => {
                 let settlement = |(queue, lease)| {
                     let action =

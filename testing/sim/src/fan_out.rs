@@ -7,20 +7,21 @@
 mod model;
 
 use std::collections::BTreeMap;
-use std::time::Duration;
 
-use millpond_rules::{Command, EventCommand, Outcome, Rejection, Stamp};
-use millpond_runtime::environment::{Action, EnvironmentSettings, Ticket};
-use millpond_store::{MemoryDisk, StoreErrorKind};
+use millpond_rules::record::Record;
+use millpond_rules::{Command, EventCommand, Outcome, Rejection};
+use millpond_runtime::environment::{Action, Ticket};
+use millpond_store::StoreErrorKind;
 
 use crate::auditor::{Breach, Verdict, demand};
-use crate::clock::SimClock;
-use crate::faults::{NextFault, draw_commit_fault};
+use crate::disk::PlainDisk;
+use crate::driver::Driver;
+use crate::faults::draw_commit_fault;
 use crate::invariants;
-use crate::io::{Event, ReadRequest};
-use crate::opening::{ENVIRONMENT, Opening, open};
+use crate::opening::Features;
 use crate::random::Streams;
 use crate::settings::draw_settings;
+use crate::trace::Trace;
 use crate::workload::Theme;
 use model::Model;
 
@@ -38,14 +39,8 @@ pub struct FanOutCoverage {
 }
 
 pub(crate) struct World {
-    streams: Streams,
-    clock: SimClock,
-    settings: EnvironmentSettings,
-    disk: MemoryDisk,
-    next_fault: NextFault,
-    open: Opening,
+    pub(crate) driver: Driver,
     unanswered: BTreeMap<Ticket, Command>,
-    next_ticket: Ticket,
     model: Model,
     coverage: FanOutCoverage,
 }
@@ -55,54 +50,49 @@ impl World {
         let mut streams = Streams::new(seed);
         let mut settings = draw_settings(&mut streams.settings, Theme::Queues);
         (settings.core.messages, settings.core.bytes) = (u64::MAX, u64::MAX);
-        let (disk, clock, next_fault) = (MemoryDisk::new(), SimClock::default(), NextFault::default());
-        let open = open(&disk, &next_fault, &clock, settings)?;
         let mut world = Self {
-            streams,
-            clock,
-            settings,
-            disk,
-            next_fault,
-            open,
+            driver: Driver::start(
+                streams,
+                settings,
+                Features::Records,
+                Trace::default(),
+                Box::new(PlainDisk::default()),
+            )?,
             unanswered: BTreeMap::new(),
-            next_ticket: 1,
+
             model: Model::default(),
             coverage: FanOutCoverage::default(),
         };
         world.call(Model::set_up())?;
         for _ in 0..ROUNDS {
-            for request in world.model.change(&mut world.streams.ids) {
+            for request in world.model.change(&mut world.driver.streams.ids) {
                 world.call(vec![request])?;
             }
-            let burst = world.model.burst(&mut world.streams.ids);
+            let burst = world.model.burst(&mut world.driver.streams.ids);
             world.call(burst)?;
         }
         world.run_until(|world| {
-            world.open.io.is_idle() && world.open.environment.is_quiet() && !world.has_fan_out()
+            world.driver.open.io.is_idle() && world.driver.open.environment.is_quiet() && !world.has_fan_out()
         })?;
-        world.coverage.copies = world.model.check(&world.disk.dump(ENVIRONMENT))?;
+        world.coverage.copies = world.model.check(&world.driver.dump()?)?;
         Ok(world.coverage)
     }
 
     fn has_fan_out(&self) -> bool {
-        self.disk
-            .dump(ENVIRONMENT)
-            .records
-            .iter()
-            .any(|record| matches!(record, millpond_rules::record::Record::FanOut(_)))
+        self.driver
+            .dump()
+            .is_ok_and(|dump| dump.records.iter().any(|record| matches!(record, Record::FanOut(_))))
     }
 
     /// Submits requests and waits for all their responses.
     fn call(&mut self, requests: Vec<Command>) -> Verdict {
         requests.into_iter().for_each(|request| self.submit(request));
         self.run_until(|world| world.unanswered.is_empty())?;
-        invariants::check(&self.open.environment, &self.disk.dump(ENVIRONMENT), &self.settings)
+        invariants::check(&self.driver.open.environment, &self.driver.dump()?, &self.driver.settings)
     }
 
     fn submit(&mut self, request: Command) {
-        self.next_ticket += 1;
-        self.open.environment.submit(self.next_ticket, request.clone());
-        self.unanswered.insert(self.next_ticket, request);
+        self.unanswered.insert(self.driver.submit(request.clone()), request);
     }
 
     fn run_until(&mut self, is_done: impl Fn(&Self) -> bool) -> Verdict {
@@ -116,63 +106,49 @@ impl World {
     }
 
     fn step(&mut self) -> Verdict {
-        self.clock.tick(&mut self.streams.latency);
-        if self.streams.faults.chance(15) {
-            self.next_fault.set(draw_commit_fault(&mut self.streams.faults));
+        self.driver.clock.tick(&mut self.driver.streams.latency);
+        if self.driver.streams.faults.chance(15) {
+            self.driver.next_fault.set(draw_commit_fault(&mut self.driver.streams.faults));
         }
-        if self.streams.faults.chance(20) {
-            (0..self.streams.faults.below(3)).for_each(|_| self.open.io.write());
+        if self.driver.streams.faults.chance(20) {
+            (0..self.driver.streams.faults.below(3)).for_each(|_| self.driver.open.io.write());
             return self.restart();
         }
-        let mut actions = Vec::new();
-        let environment = &mut self.open.environment;
-        match self.open.io.advance(&mut self.streams.latency) {
-            Some(Event::Committed(commit)) => environment.committed(commit, &mut actions),
-            Some(Event::Failed(failure)) => {
+        let mut actions = match self
+            .driver
+            .open
+            .io
+            .advance(&mut self.driver.streams.latency)
+            .map(|event| self.driver.deliver(event))
+        {
+            Some(Err(failure)) => {
                 demand!(failure.error.kind != StoreErrorKind::Corrupt, "an invalid commit: {failure:?}");
                 return self.restart();
             }
-            Some(Event::Rows(id, rows)) => environment.rows_read(id, rows),
-            Some(Event::Contents(id, contents)) => environment.contents_read(id, contents, &mut actions),
-            Some(Event::Page(id, page)) => environment.page_read(id, page),
-            Some(Event::External(id, page)) => environment.external_read(id, page),
-            None => {}
-        }
-        let now = self.open.stamps.advance(self.clock.read());
-        if self.streams.latency.chance(700) && environment.has_work(now) {
-            environment.step(&Stamp { now, entropy: self.streams.ids.bits() }, &mut actions);
-        }
+            Some(Ok(actions)) => actions,
+            None => Vec::new(),
+        };
+        actions.extend(self.driver.round());
         actions.into_iter().try_for_each(|action| self.carry_out(action))
     }
 
     fn carry_out(&mut self, action: Action) -> Verdict {
-        let io = &mut self.open.io;
-        match action {
-            Action::Commit(changes) => io.commit(*changes),
-            Action::Rows(id, keys) => io.ask(id, ReadRequest::Rows(keys)),
-            Action::Contents(id, messages) => io.ask(id, ReadRequest::Contents(messages)),
-            Action::Scan(id, scan) => io.ask(id, ReadRequest::Scan(scan)),
-            Action::External(id, limit) => io.ask(id, ReadRequest::External(limit)),
-            Action::Alert(_) | Action::Push(_) => {}
-            Action::Answer(ticket, answer) => match (self.unanswered.remove(&ticket), answer.outcome) {
-                (Some(Command::Event(EventCommand::Publish(publish))), outcome) => {
-                    self.model.published(&publish, &outcome)?
-                }
-                (Some(Command::Event(_)), Outcome::Rejected(rejection)) => {
-                    demand!(matches!(rejection, Rejection::SubscriptionAlreadyExists(_)), "{rejection:?}");
-                }
-                // A repeat may be rejected as already done. One that had no effect fails the final check.
-                _ => {}
-            },
+        let Some(Action::Answer(ticket, answer)) = self.driver.start_io(action) else { return Ok(()) };
+        match (self.unanswered.remove(&ticket), answer.outcome) {
+            (Some(Command::Event(EventCommand::Publish(publish))), outcome) => {
+                self.model.published(&publish, &outcome)?
+            }
+            (Some(Command::Event(_)), Outcome::Rejected(rejection)) => {
+                demand!(matches!(rejection, Rejection::SubscriptionAlreadyExists(_)), "{rejection:?}");
+            }
+            // A repeat may be rejected as already done. One that had no effect fails the final check.
+            _ => {}
         }
         Ok(())
     }
 
     fn restart(&mut self) -> Verdict {
-        self.next_fault.set(None);
-        self.open.io.release();
-        self.clock.pass(Duration::from_secs(1));
-        self.open = open(&self.disk, &self.next_fault, &self.clock, self.settings)?;
+        self.driver.reopen()?;
         self.coverage.interrupted += usize::from(self.has_fan_out());
         std::mem::take(&mut self.unanswered).into_values().for_each(|request| self.submit(request));
         Ok(())

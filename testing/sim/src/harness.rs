@@ -13,26 +13,23 @@ mod walks;
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use millpond_rules::Command;
 use millpond_rules::time::Timestamp;
-use millpond_rules::{Command, Stamp};
-use millpond_runtime::clock::StampClock;
-use millpond_runtime::environment::{Environment, EnvironmentSettings, Ticket};
+use millpond_runtime::environment::Ticket;
 use millpond_runtime::{BulkDone, BulkWalk};
 use millpond_store::MemoryDump;
 
 use crate::auditor::{Auditor, Breach, Submitted, Verdict};
-use crate::clock::SimClock;
 use crate::coverage::Coverage;
 use crate::disk::{Disk, mark_orphans};
-use crate::faults::{Fault, NextFault};
+use crate::driver::Driver;
+use crate::faults::Fault;
 use crate::invariants;
-use crate::io::Io;
+use crate::opening::Features;
 use crate::random::Streams;
 use crate::settings::draw_settings;
 use crate::trace::Trace;
 use crate::workload::{Kind, Scene, Theme, Workload};
-
-use failure::StoredTriggers;
 
 /// The number of steps between invariant checks.
 const CHECK_EVERY: u64 = 24;
@@ -61,22 +58,13 @@ enum Planned {
 
 /// The state of one run.
 pub(crate) struct World {
-    streams: Streams,
-    clock: SimClock,
-    stamps: StampClock,
+    pub(crate) driver: Driver,
     highest_stamp: Timestamp,
-    settings: EnvironmentSettings,
-    disk: Box<dyn Disk>,
     /// The number of commands in the phase with faults.
     commands: u64,
-    next_fault: NextFault,
     pending_fault: Option<Fault>,
     /// Whether another owner has taken over, which the next commit will detect.
     is_fenced: bool,
-    io: Io,
-    environment: Environment,
-    /// The triggers loaded at the last open.
-    opened_triggers: StoredTriggers,
     auditor: Auditor,
     workload: Workload,
     tickets: BTreeMap<Ticket, Submitted>,
@@ -86,11 +74,9 @@ pub(crate) struct World {
     walks: BTreeMap<Ticket, BulkWalk>,
     /// The result of the last one that finished.
     walked: Option<BulkDone>,
-    next_ticket: Ticket,
     index: u64,
     steps: u64,
     submitted: u64,
-    openings: u64,
     faults_on: bool,
     /// A restored copy has not committed yet. Until its incarnation is stored, only a correct clock prevents
     /// the reuse of lease generations.
@@ -98,7 +84,6 @@ pub(crate) struct World {
     plan: Vec<(u64, Planned)>,
     backups: Vec<Backup>,
     pub(crate) coverage: Coverage,
-    pub(crate) trace: Trace,
 }
 
 fn make_plan(streams: &mut Streams, commands: u64) -> Vec<(u64, Planned)> {
@@ -123,47 +108,38 @@ impl World {
         let theme = Theme::draw(&mut streams.settings);
         let settings = draw_settings(&mut streams.settings, theme);
         let commands = commands * theme.length_factor();
-        let clock = SimClock::default();
-        let next_fault = NextFault::default();
+
         let plan = make_plan(&mut streams, commands);
-        let opened = failure::open(&*disk, &next_fault, &clock, settings)?;
+
         Ok(Self {
-            streams,
-            stamps: opened.stamps,
+            driver: Driver::start(streams, settings, Features::Plain, trace, disk)?,
             highest_stamp: Timestamp::ZERO,
-            clock,
-            settings,
-            disk,
             commands,
-            next_fault,
             pending_fault: None,
             is_fenced: false,
-            io: opened.io,
-            environment: opened.environment,
-            opened_triggers: opened.triggers,
+
             auditor: Auditor::new(settings.core),
             workload: Workload::new(theme),
             tickets: BTreeMap::new(),
             abandoned: BTreeSet::new(),
             walks: BTreeMap::new(),
             walked: None,
-            next_ticket: 1,
+
             index: 1,
             steps: 0,
             submitted: 0,
-            openings: 1,
+
             faults_on: true,
             trusts_clock: false,
             plan,
             backups: Vec::new(),
             coverage: Coverage::expected(),
-            trace,
         })
     }
 
     /// Runs all phases.
     pub(crate) fn live(&mut self) -> Verdict {
-        self.trace.note(|| format!("{:?}, settings {:?}", self.workload.theme, self.settings));
+        self.driver.trace.note(|| format!("{:?}, settings {:?}", self.workload.theme, self.driver.settings));
         while self.auditor.names.len() < self.workload.theme.names_to_begin_with() {
             self.submit_kind(Kind::CreateQueue);
             self.rest()?;
@@ -184,35 +160,35 @@ impl World {
     /// Runs one step: advances the clock, submits commands, delivers I/O results and may inject a fault.
     fn step(&mut self, busy: bool) -> Verdict {
         self.steps += 1;
-        self.clock.tick(&mut self.streams.latency);
+        self.driver.clock.tick(&mut self.driver.streams.latency);
         if busy {
-            for _ in 0..self.streams.workload.below(4) {
-                let kind = Kind::draw(&mut self.streams.workload, self.workload.theme);
+            for _ in 0..self.driver.streams.workload.below(4) {
+                let kind = Kind::draw(&mut self.driver.streams.workload, self.workload.theme);
                 self.submit_kind(kind);
             }
             if let Some(command) = self.workload.background.next_request() {
                 self.submit(command);
             }
-            if self.streams.workload.chance(WALK_CHANCE) {
+            if self.driver.streams.workload.chance(WALK_CHANCE) {
                 self.start_a_walk();
             }
             self.break_something()?;
-            if self.disk.has_failed() {
+            if self.driver.disk.has_failed() {
                 return self.crash();
             }
         }
-        for _ in 0..self.streams.latency.below(6) {
-            if let Some(event) = self.io.advance(&mut self.streams.latency) {
+        for _ in 0..self.driver.streams.latency.below(6) {
+            if let Some(event) = self.driver.open.io.advance(&mut self.driver.streams.latency) {
                 self.handle(event)?;
             }
-            if self.disk.has_failed() {
+            if self.driver.disk.has_failed() {
                 return self.crash();
             }
         }
-        if self.streams.latency.chance(800) {
+        if self.driver.streams.latency.chance(800) {
             self.step_environment()?;
         }
-        if busy && self.streams.latency.chance(300) {
+        if busy && self.driver.streams.latency.chance(300) {
             self.read_on()?;
         }
         if self.steps.is_multiple_of(LOOK_EVERY) {
@@ -227,7 +203,7 @@ impl World {
     /// Surveys all queues, as a metrics scrape does. Its reads may change only the cache.
     fn look(&mut self) -> Verdict {
         let mut actions = Vec::new();
-        let (_, queues) = self.environment.survey(None, usize::MAX, true, &mut actions);
+        let (_, queues) = self.driver.open.environment.survey(None, usize::MAX, true, &mut actions);
         if let Some(queue) =
             queues.iter().find(|queue| queue.counters.ready == 0 && queue.ready_since.is_some())
         {
@@ -238,28 +214,25 @@ impl World {
     }
 
     fn step_environment(&mut self) -> Verdict {
-        let now = self.stamps.advance(self.clock.read());
+        let now = self.driver.now();
         self.highest_stamp = self.highest_stamp.max(now);
-        if !self.environment.has_work(now) {
+        if !self.driver.open.environment.has_work(now) {
             return Ok(());
         }
-        let stamp = Stamp { now, entropy: self.streams.ids.bits() };
-        let mut actions = Vec::new();
-        self.environment.step(&stamp, &mut actions);
-        self.trace.note(|| format!("round at {}", now.as_millis()));
+        let actions = self.driver.round_at(now);
         self.carry_out(actions)
     }
 
     /// Returns all stored data.
     fn dump(&self) -> Result<MemoryDump, Breach> {
-        let mut dump = self.disk.dump()?;
+        let mut dump = self.driver.disk.dump()?;
         mark_orphans(&mut dump);
         Ok(dump)
     }
 
     /// Checks the invariants of the in-memory state against the store.
     fn check(&mut self) -> Verdict {
-        invariants::check(&self.environment, &self.dump()?, &self.settings)
+        invariants::check(&self.driver.open.environment, &self.dump()?, &self.driver.settings)
     }
 
     fn submit_kind(&mut self, kind: Kind) {
@@ -267,7 +240,7 @@ impl World {
         let waiting = self.tickets.values().filter(waits);
         let waiting: Vec<Ticket> = waiting.map(|one| one.ticket).collect();
         let mut scene = Scene {
-            random: &mut self.streams.workload,
+            random: &mut self.driver.streams.workload,
             auditor: &self.auditor,
             workload: &mut self.workload,
             waiting: &waiting,
@@ -283,14 +256,13 @@ impl World {
 
     fn submit(&mut self, mut command: Command) -> Ticket {
         self.auditor.keep_copies_from_groups(&mut command);
-        let ticket = self.next_ticket;
-        self.next_ticket += 1;
+
         self.index += 1;
         self.submitted += 1;
         self.coverage.command(Kind::of(&command));
-        self.trace.note(|| format!("#{ticket} {command:?}"));
-        let stamp = self.environment.stamp();
-        self.environment.submit(ticket, command.clone());
+
+        let stamp = self.driver.open.environment.stamp();
+        let ticket = self.driver.submit(command.clone());
         self.tickets.insert(ticket, Submitted { ticket, command, index: self.index, stamp });
         ticket
     }
@@ -303,11 +275,11 @@ impl World {
                 return Err(Breach(format!("it never comes to rest: {:?}", self.tickets.values().next())));
             }
             self.step(false)?;
-            let now = self.stamps.advance(self.clock.read());
+            let now = self.driver.open.stamps.advance(self.driver.clock.read());
             let owed = self.tickets.keys().any(|ticket| !self.abandoned.contains(ticket));
             let reads = !self.workload.readings.is_empty();
-            let quiet = self.environment.is_quiet() && self.io.is_idle();
-            let still = quiet && !reads && !self.environment.has_work(now);
+            let quiet = self.driver.open.environment.is_quiet() && self.driver.open.io.is_idle();
+            let still = quiet && !reads && !self.driver.open.environment.has_work(now);
             if reads {
                 // These downloads were requested earlier and have only just opened.
                 self.close_readings();
@@ -327,8 +299,8 @@ impl World {
         self.auditor.check_push_notices(true)?;
         self.auditor.note_taking(std::iter::empty());
         let dump = self.dump()?;
-        self.auditor.compare(&dump, &left, self.environment.stamp(), self.index)?;
-        self.auditor.compare_chunks(&dump, self.environment.stamp(), true)?;
+        self.auditor.compare(&dump, &left, self.driver.open.environment.stamp(), self.index)?;
+        self.auditor.compare_chunks(&dump, self.driver.open.environment.stamp(), true)?;
         self.check()?;
         if self.faults_on {
             self.compare_pages(&dump)?;

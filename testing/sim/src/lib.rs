@@ -92,9 +92,9 @@ pub fn run_transactions(seed: u64, trace: Trace) -> Result<(TransactionCoverage,
         Err(breach) => return fail(breach.0, Trace::default()),
     };
     match catch_unwind(AssertUnwindSafe(|| world.live())) {
-        Ok(Ok(())) => Ok((world.met, world.trace)),
-        Ok(Err(breach)) => fail(breach.0, world.trace),
-        Err(panic) => fail(format!("panicked: {}", panic_text(&*panic)), world.trace),
+        Ok(Ok(())) => Ok((world.met, world.driver.trace)),
+        Ok(Err(breach)) => fail(breach.0, world.driver.trace),
+        Err(panic) => fail(format!("panicked: {}", panic_text(&*panic)), world.driver.trace),
     }
 }
 
@@ -254,8 +254,8 @@ fn live(
         Err(breach) => return fail(breach.0, Trace::default()),
     };
     match catch_unwind(AssertUnwindSafe(|| world.live())) {
-        Ok(Ok(())) => Ok((world.coverage, world.trace)),
-        Ok(Err(breach)) => fail(breach.0, world.trace),
-        Err(panic) => fail(format!("panicked: {}", panic_text(&*panic)), world.trace),
+        Ok(Ok(())) => Ok((world.coverage, world.driver.trace)),
+        Ok(Err(breach)) => fail(breach.0, world.driver.trace),
+        Err(panic) => fail(format!("panicked: {}", panic_text(&*panic)), world.driver.trace),
     }
 }

@@ -1,9 +1,10 @@
-//! Opens an environment for the simulations that have a model of their own.
+//! Opens a simulation's environment as the engine's driver does.
 
 use millpond_rules::time::Timestamp;
+use millpond_rules::topic::{SecretRow, TriggerRow};
 use millpond_runtime::clock::StampClock;
 use millpond_runtime::environment::{Environment, EnvironmentSettings};
-use millpond_store::{Lineage, MemoryDisk, Opened, Store, StoreError, StoreFactory};
+use millpond_store::{Lineage, Opened, Store, StoreError};
 
 use crate::auditor::Breach;
 use crate::clock::SimClock;
@@ -17,15 +18,18 @@ pub(crate) struct Opening {
     pub(crate) environment: Environment,
     pub(crate) stamps: StampClock,
     pub(crate) lineage: Lineage,
+    pub(crate) triggers: StoredTriggers,
 }
 
-pub(crate) fn open(
-    disk: &MemoryDisk,
-    next_fault: &NextFault,
-    clock: &SimClock,
-    settings: EnvironmentSettings,
-) -> Result<Opening, Breach> {
-    start(disk.open(ENVIRONMENT), next_fault, clock, settings)
+/// The stored triggers and signing secret.
+pub(crate) type StoredTriggers = (Vec<TriggerRow>, SecretRow);
+
+/// What an environment keeps besides queues and topics. Each level includes the one before it.
+#[derive(Clone, Copy, PartialEq, PartialOrd, Debug)]
+pub(crate) enum Features {
+    Plain,
+    Records,
+    Statistics,
 }
 
 /// Starts an environment from the result of opening any store.
@@ -34,15 +38,21 @@ pub(crate) fn start(
     next_fault: &NextFault,
     clock: &SimClock,
     settings: EnvironmentSettings,
+    features: Features,
 ) -> Result<Opening, Breach> {
     let refused = |error| Breach(format!("it does not open: {error:?}"));
     let (mut store, opened) = store.map_err(refused)?;
-    let records = store.records().map_err(refused)?.unwrap_or_default();
+    let records = (features >= Features::Records).then(|| store.records()).transpose().map_err(refused)?;
     let io = Io::new(Box::new(FaultyStore::new(store, next_fault.clone()))).map_err(refused)?;
     let reading = clock.read();
     let stamps = StampClock::new(opened.environment.stamp, reading);
-    let lineage = opened.lineage;
+    let (lineage, triggers) = (opened.lineage, (opened.triggers.clone(), opened.secret.clone()));
     let mut environment = Environment::new(settings, opened, Timestamp::from_millis(reading.wall_millis));
-    environment.load_records(records);
-    Ok(Opening { io, environment, stamps, lineage })
+    if let Some(records) = records {
+        environment.load_records(records.unwrap_or_default());
+    }
+    if features == Features::Statistics {
+        environment.keep_statistics();
+    }
+    Ok(Opening { io, environment, stamps, lineage, triggers })
 }

@@ -2,7 +2,7 @@
 //! handlers' writes. They stay open past lease expiry, commit late or roll back, while the owner fails,
 //! crashes or is replaced.
 //!
-//! Its model (`app/ledger.rs`) is small and strict: a committed message is delivered, and never again once
+//! Its model (`transactions/ledger.rs`) is small and strict: a committed message is delivered, and never again once
 //! its handler's writes have committed. The main model (`auditor.rs`) does not cover such transactions.
 //!
 //! This is a separate simulation with one queue. It does not cover restores, topics, uploads or dead letters.
@@ -12,23 +12,20 @@ mod ledger;
 mod work;
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
 
+use millpond_rules::Command;
 use millpond_rules::queue::CreateQueue;
 use millpond_rules::queue::spec::QueueSpec;
 use millpond_rules::time::Timestamp;
-use millpond_rules::{Command, Stamp};
-use millpond_runtime::clock::StampClock;
-use millpond_runtime::environment::{Action, Environment, EnvironmentSettings, Ticket};
-use millpond_store::{MemoryAppTransaction, MemoryDisk, StoreFactory};
+use millpond_runtime::environment::{Action, Ticket};
+use millpond_store::MemoryAppTransaction;
 
 use crate::auditor::{Breach, Verdict, demand};
-use crate::clock::SimClock;
-use crate::faults::NextFault;
+use crate::disk::PlainDisk;
+use crate::driver::Driver;
 use crate::invariants;
-use crate::io::{Event, Io, ReadRequest};
-use crate::opening::{ENVIRONMENT, open};
+use crate::io::Event;
+use crate::opening::Features;
 use crate::random::Streams;
 use crate::settings::draw_settings;
 use crate::trace::Trace;
@@ -69,64 +66,37 @@ pub(crate) struct Open {
 
 /// The state of one run.
 pub(crate) struct World {
-    streams: Streams,
-    clock: SimClock,
-    stamps: StampClock,
-    settings: EnvironmentSettings,
-    disk: MemoryDisk,
-    next_fault: NextFault,
-    io: Io,
-    environment: Environment,
+    pub(crate) driver: Driver,
     tickets: BTreeMap<Ticket, Command>,
-    next_ticket: Ticket,
-    /// The wake-ups that the store has issued, and those that have been delivered.
-    wakes: Arc<AtomicU64>,
-    woken: u64,
     open: Vec<Open>,
     held_leases: Vec<HeldLease>,
     ledger: Ledger,
     steps: u64,
     pub(crate) met: TransactionCoverage,
-    pub(crate) trace: Trace,
 }
 
 impl World {
     pub(crate) fn new(seed: u64, trace: Trace) -> Result<Self, Breach> {
         let mut streams = Streams::new(seed);
-        let settings = draw_settings(&mut streams.settings, Theme::Queues);
-        let mut settings = settings;
+        let mut settings = draw_settings(&mut streams.settings, Theme::Queues);
         // Quotas never reject SQL sends, and other sends are not under test here.
         settings.core.messages = u64::MAX;
         settings.core.bytes = u64::MAX;
         settings.core.chunk_bytes = settings.core.chunk_bytes.max(60);
-        let disk = MemoryDisk::new();
-        let clock = SimClock::default();
-        let next_fault = NextFault::default();
-        let opening = open(&disk, &next_fault, &clock, settings)?;
-        let wakes = Arc::new(AtomicU64::new(0));
-        let woken = Arc::clone(&wakes);
-        disk.watch(Arc::new(move |_: &str| {
-            woken.fetch_add(1, Ordering::SeqCst);
-        }));
         Ok(Self {
-            streams,
-            clock,
-            stamps: opening.stamps,
-            settings,
-            disk,
-            next_fault,
-            io: opening.io,
-            environment: opening.environment,
+            driver: Driver::start(
+                streams,
+                settings,
+                Features::Records,
+                trace,
+                Box::new(PlainDisk::default()),
+            )?,
             tickets: BTreeMap::new(),
-            next_ticket: 1,
-            wakes,
-            woken: 0,
             open: Vec::new(),
             held_leases: Vec::new(),
             ledger: Ledger::default(),
             steps: 0,
             met: TransactionCoverage::default(),
-            trace,
         })
     }
 
@@ -152,82 +122,37 @@ impl World {
     }
 
     pub(crate) fn submit(&mut self, command: Command) {
-        let ticket = self.next_ticket;
-        self.next_ticket += 1;
-        self.trace.note(|| format!("#{ticket} {command:?}"));
-        self.environment.submit(ticket, command.clone());
-        self.tickets.insert(ticket, command);
+        self.tickets.insert(self.driver.submit(command.clone()), command);
     }
 
     /// Advances the clock, delivers I/O results and runs the owner.
     pub(crate) fn step(&mut self) -> Verdict {
         self.steps += 1;
-        self.clock.tick(&mut self.streams.latency);
-        for _ in 0..self.streams.latency.below(6) {
-            if let Some(event) = self.io.advance(&mut self.streams.latency) {
+        self.driver.clock.tick(&mut self.driver.streams.latency);
+        for _ in 0..self.driver.streams.latency.below(6) {
+            if let Some(event) = self.driver.open.io.advance(&mut self.driver.streams.latency) {
                 self.handle(event)?;
             }
         }
-        let wakes = self.wakes.load(Ordering::SeqCst);
-        if wakes > self.woken && self.streams.latency.chance(400) {
-            self.woken = wakes;
-            self.trace.note(|| "woken".to_owned());
-            self.environment.wake_external();
-        }
-        if self.streams.latency.chance(800) {
-            let now = self.stamps.advance(self.clock.read());
-            if self.environment.has_work(now) {
-                let stamp = Stamp { now, entropy: self.streams.ids.bits() };
-                let mut actions = Vec::new();
-                self.environment.step(&stamp, &mut actions);
-                self.trace.note(|| format!("round at {}", now.as_millis()));
-                self.carry_out(actions)?;
-            }
-        }
+        let actions = self.driver.round();
+        self.carry_out(actions)?;
         if self.steps.is_multiple_of(CHECK_EVERY) {
-            invariants::check(&self.environment, &self.disk.dump(ENVIRONMENT), &self.settings)?;
+            invariants::check(&self.driver.open.environment, &self.driver.dump()?, &self.driver.settings)?;
         }
         Ok(())
     }
 
     fn handle(&mut self, event: Event) -> Verdict {
-        let mut actions = Vec::new();
-        match event {
-            Event::Committed(commit) => self.environment.committed(commit, &mut actions),
-            Event::Failed(failure) => return self.commit_failed(&failure),
-            Event::Rows(id, rows) => {
-                self.trace.note(|| format!("rows {id}: claims {:?}", rows.claims));
-                self.environment.rows_read(id, rows);
-            }
-            Event::Contents(id, contents) => self.environment.contents_read(id, contents, &mut actions),
-            Event::Page(id, page) => self.environment.page_read(id, page),
-            Event::External(id, page) => {
-                self.trace.note(|| format!("intake {id}: {} of {}", page.commands.len(), page.snapshot));
-                self.environment.external_read(id, page);
-            }
+        match self.driver.deliver(event) {
+            Ok(actions) => self.carry_out(actions),
+            Err(failure) => self.commit_failed(&failure),
         }
-        self.carry_out(actions)
     }
 
     fn carry_out(&mut self, actions: Vec<Action>) -> Verdict {
         for action in actions {
-            match action {
-                Action::Commit(changes) => {
-                    self.trace.note_commit(&changes);
-                    self.trace.note(|| {
-                        format!(
-                            "  takes {:?}, claims end {:?}",
-                            changes.external_taken, changes.claims_removed
-                        )
-                    });
-                    self.io.commit(*changes);
-                }
-                Action::Rows(id, keys) => self.io.ask(id, ReadRequest::Rows(keys)),
-                Action::Contents(id, messages) => self.io.ask(id, ReadRequest::Contents(messages)),
-                Action::Scan(id, scan) => self.io.ask(id, ReadRequest::Scan(scan)),
-                Action::External(id, limit) => self.io.ask(id, ReadRequest::External(limit)),
-                Action::Answer(ticket, answer) => self.answered(ticket, &answer)?,
-                Action::Alert(_) | Action::Push(_) => {}
+            if let Some(Action::Answer(ticket, answer)) = self.driver.start_io(action) {
+                self.answered(ticket, &answer)?;
             }
         }
         Ok(())
@@ -237,10 +162,7 @@ impl World {
     fn come_to_rest(&mut self) -> Verdict {
         for _ in 0..DRAIN_STEPS {
             self.step()?;
-            let now = self.stamps.advance(self.clock.read());
-            let woken = self.wakes.load(Ordering::SeqCst) == self.woken;
-            let quiet = self.environment.is_quiet() && self.io.is_idle() && woken;
-            if quiet && self.tickets.is_empty() && !self.environment.has_work(now) {
+            if self.driver.open.environment.is_quiet() && self.tickets.is_empty() && self.driver.is_idle() {
                 return Ok(());
             }
         }
@@ -254,7 +176,7 @@ impl World {
             self.end(open)?;
         }
         self.come_to_rest()?;
-        let dump = self.disk.dump(ENVIRONMENT);
+        let dump = self.driver.dump()?;
         demand!(dump.external.is_empty(), "left in the intake: {:?}", dump.external);
         for _ in 0..DRAIN_STEPS {
             if self.ledger.is_done() {
@@ -266,14 +188,18 @@ impl World {
             self.step()?;
         }
         self.come_to_rest()?;
-        let dump = self.disk.dump(ENVIRONMENT);
+        let dump = self.driver.dump()?;
         self.met.refused = self.ledger.settle_with(&dump)?;
         let left: Vec<_> = dump.claims.iter().collect();
         demand!(left.is_empty() || !self.ledger.is_done(), "keys of leases are left: {left:?}");
-        invariants::check(&self.environment, &dump, &self.settings)
+        invariants::check(&self.driver.open.environment, &dump, &self.driver.settings)
+    }
+
+    fn begin_transaction(&self) -> MemoryAppTransaction {
+        self.driver.disk.begin_transaction().expect("the memory store has transactions")
     }
 
     pub(crate) fn now(&self) -> Timestamp {
-        self.environment.stamp()
+        self.driver.open.environment.stamp()
     }
 }

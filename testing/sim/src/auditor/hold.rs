@@ -5,7 +5,7 @@ use millpond_rules::limits::LEASE_MAX;
 use millpond_rules::queue::{Grant as Granted, LeaseRef, SettleAction, Settlement};
 use millpond_rules::time::Timestamp;
 use millpond_rules::topic::LeaseMessage;
-use millpond_rules::{Command, Outcome, row};
+use millpond_rules::{Command, Outcome, queue as rules};
 
 use crate::auditor::group_lease::Asked;
 use crate::auditor::queue::within;
@@ -25,12 +25,12 @@ pub enum Hold {
     Unsure,
 }
 
-impl From<row::Hold> for Hold {
-    fn from(stored: row::Hold) -> Self {
+impl From<rules::Hold> for Hold {
+    fn from(stored: rules::Hold) -> Self {
         match stored {
-            row::Hold::Granted => Self::Granted,
-            row::Hold::Extended => Self::Extended,
-            row::Hold::Reserved => Self::Reserved,
+            rules::Hold::Granted => Self::Granted,
+            rules::Hold::Extended => Self::Extended,
+            rules::Hold::Reserved => Self::Reserved,
         }
     }
 }

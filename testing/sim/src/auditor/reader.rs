@@ -91,7 +91,7 @@ impl Auditor {
     }
 
     /// Records a commit in flight.
-    pub fn told(&mut self, changes: &ChangeSet, index: u64) -> Verdict {
+    pub fn note_commit(&mut self, changes: &ChangeSet, index: u64) -> Verdict {
         self.know_cursors(&changes.queues_put);
         for change in &changes.deliveries {
             match change {

@@ -24,7 +24,7 @@ const POISONED_COMES_AGAIN_AFTER: Duration = Duration::from_secs(3_600);
 impl World {
     /// Processes all messages and deletes everything.
     pub(super) fn drain(&mut self) -> Verdict {
-        self.clock.set_right();
+        self.driver.clock.set_right();
         self.submit(Command::SetSpace { low: false });
         self.resume_queues()?;
         self.bring_all_back()?;
@@ -35,7 +35,7 @@ impl World {
             }
             self.work_off()?;
             // The longest lease lasts twelve hours.
-            self.clock.pass(self.streams.latency.millis(100, 3_000 * round));
+            self.driver.clock.pass(self.driver.streams.latency.millis(100, 3_000 * round));
         }
         Err(Breach(format!("it does not drain: {} messages are left", self.left()?)))
     }
@@ -134,9 +134,9 @@ impl World {
     fn leave_unused_but_fed(&mut self) -> Verdict {
         let groups = self.auditor.names.keys().filter(|name| kind_of(name) == Kind::Group);
         let groups: Vec<_> = groups.cloned().collect();
-        let used = self.streams.latency.pick(&groups).cloned();
+        let used = self.driver.streams.latency.pick(&groups).cloned();
         for _ in 0..2 {
-            self.clock.pass(GROUP_UNUSED_MAX / 2 + Duration::from_secs(3600));
+            self.driver.clock.pass(GROUP_UNUSED_MAX / 2 + Duration::from_secs(3600));
             self.rest()?;
             if let Some(used) = &used {
                 self.lease_all(used.clone());
@@ -144,7 +144,7 @@ impl World {
             }
         }
         // The cleanup runs hourly, and the messages expire before it.
-        self.clock.pass(Duration::from_secs(2 * 3600));
+        self.driver.clock.pass(Duration::from_secs(2 * 3600));
         self.rest()?;
         let stays = |name: &str| self.auditor.is_fed(name) || used.as_deref() == Some(name);
         let expected: Vec<_> = groups.iter().filter(|name| stays(name)).collect();
@@ -168,10 +168,10 @@ impl World {
             }));
         }
         self.rest()?;
-        self.clock.pass(IDEMPOTENCY_WINDOW_MAX + Duration::from_secs(60));
+        self.driver.clock.pass(IDEMPOTENCY_WINDOW_MAX + Duration::from_secs(60));
         for _ in 0..3 {
             self.rest()?;
-            self.clock.pass(Duration::from_secs(5));
+            self.driver.clock.pass(Duration::from_secs(5));
         }
         self.rest()?;
         let dump = self.dump()?;

@@ -2,69 +2,34 @@
 
 use millpond_rules::Command;
 use millpond_rules::time::Timestamp;
-use millpond_rules::topic::{SecretRow, TriggerRow};
 use millpond_runtime::CommitFailure;
-use millpond_runtime::clock::StampClock;
-use millpond_runtime::environment::{Doubt, Environment, EnvironmentSettings, Leftovers};
+use millpond_runtime::environment::Leftovers;
 use millpond_store::{Lineage, StoreErrorKind};
 
 use super::{Backup, Planned, World};
 use crate::auditor::{Breach, Submitted, Verdict, demand};
-use crate::clock::SimClock;
-use crate::disk::{Disk, retry_open};
-use crate::faults::{Fault, FaultyStore, NextFault};
-use crate::io::Io;
-
-/// The result of opening the environment.
-pub(super) struct Opening {
-    pub(super) io: Io,
-    pub(super) environment: Environment,
-    pub(super) stamps: StampClock,
-    pub(super) lineage: Lineage,
-    pub(super) triggers: StoredTriggers,
-}
-
-/// The stored triggers and signing secret.
-pub(super) type StoredTriggers = (Vec<TriggerRow>, SecretRow);
-
-/// Opens the environment as the engine's driver does.
-pub(super) fn open(
-    disk: &dyn Disk,
-    next_fault: &NextFault,
-    clock: &SimClock,
-    settings: EnvironmentSettings,
-) -> Result<Opening, Breach> {
-    let refused = |error| Breach(format!("it does not open: {error:?}"));
-    let (store, opened) = disk.open().map_err(refused)?;
-    let io = Io::new(Box::new(FaultyStore::new(store, next_fault.clone()))).map_err(refused)?;
-    let reading = clock.read();
-    let stamps = StampClock::new(opened.environment.stamp, reading);
-    let lineage = opened.lineage;
-    let triggers = (opened.triggers.clone(), opened.secret.clone());
-    let environment = Environment::new(settings, opened, Timestamp::from_millis(reading.wall_millis));
-    Ok(Opening { io, environment, stamps, lineage, triggers })
-}
+use crate::faults::Fault;
 
 impl World {
     pub(super) fn carry_out_plan(&mut self, planned: Planned) -> Verdict {
-        self.trace.note(|| format!("{planned:?}"));
+        self.driver.trace.note(|| format!("{planned:?}"));
         match planned {
             Planned::Backup => self.back_up(),
             Planned::Crash => {
-                if self.disk.is_armed() {
+                if self.driver.disk.is_armed() {
                     self.crash()?;
                 }
-                if !self.disk.arm() {
+                if !self.driver.disk.arm() {
                     return self.crash();
                 }
             }
             Planned::Restore => return self.restore(),
             Planned::Takeover => {
                 self.coverage.fault(Fault::Takeover);
-                self.openings += 1;
+                self.driver.openings += 1;
                 self.is_fenced = true;
-                if let Err(error) = self.disk.open() {
-                    self.trace.note(|| format!("the other owner failed: {:?}", error.kind));
+                if let Err(error) = self.driver.disk.open() {
+                    self.driver.trace.note(|| format!("the other owner failed: {:?}", error.kind));
                 }
             }
         }
@@ -72,7 +37,7 @@ impl World {
     }
 
     fn back_up(&mut self) {
-        self.disk.back_up();
+        self.driver.disk.back_up();
         self.backups.push(Backup {
             auditor: self.auditor.clone(),
             unanswered: self.tickets.values().cloned().collect(),
@@ -82,29 +47,19 @@ impl World {
 
     /// Reopens the environment, and returns its lineage and its predecessor's unfinished work.
     fn reopen(&mut self) -> Result<(Lineage, Leftovers), Breach> {
-        self.openings += 1;
-        self.next_fault.set(None);
         self.pending_fault = None;
         self.is_fenced = false;
-        self.io.release();
-        let disk = &*self.disk;
-        let opened = retry_open(disk, || open(disk, &self.next_fault, &self.clock, self.settings))?;
-        self.disk.heal_flushes();
-        self.io = opened.io;
-        self.stamps = opened.stamps;
-        self.opened_triggers = opened.triggers;
-        let old = std::mem::replace(&mut self.environment, opened.environment);
+        let left = self.driver.reopen_at_once()?;
         self.auditor.failed();
         self.workload.lose_uploads();
         self.index += 1;
-        self.trace.note(|| format!("opened as {:?} at {:?}", opened.lineage, self.environment.stamp()));
-        Ok((opened.lineage, old.fail(Doubt::First)))
+        Ok((self.driver.open.lineage, left))
     }
 
     fn compare(&mut self, lost: &[Submitted], now: Timestamp) -> Verdict {
         let dump = self.dump()?;
         self.auditor.note_taking(std::iter::empty());
-        self.auditor.compare_triggers(&self.opened_triggers, lost, self.index)?;
+        self.auditor.compare_triggers(&self.driver.open.triggers, lost, self.index)?;
         self.auditor.compare(&dump, lost, now, self.index)?;
         self.check()
     }
@@ -113,22 +68,22 @@ impl World {
     /// until after time has passed that the reopened environment would not know about.
     pub(super) fn heal(&mut self) -> Verdict {
         self.faults_on = false;
-        self.next_fault.set(None);
+        self.driver.next_fault.set(None);
         self.pending_fault = None;
-        self.disk.heal_flushes();
-        if self.disk.is_armed() || self.is_fenced { self.crash() } else { Ok(()) }
+        self.driver.disk.heal_flushes();
+        if self.driver.disk.is_armed() || self.is_fenced { self.crash() } else { Ok(()) }
     }
 
     /// Kills the process. Some commits in flight may have been written.
     pub(super) fn crash(&mut self) -> Verdict {
         self.coverage.fault(Fault::Crash);
-        for _ in 0..self.streams.faults.below(3) {
-            self.io.write();
+        for _ in 0..self.driver.streams.faults.below(3) {
+            self.driver.open.io.write();
         }
-        if self.disk.has_failed() {
+        if self.driver.disk.has_failed() {
             self.coverage.fault(Fault::PowerLost);
         }
-        self.disk.crash()?;
+        self.driver.disk.crash()?;
         let lost: Vec<Submitted> = std::mem::take(&mut self.tickets).into_values().collect();
         self.abandoned.clear();
         self.walks.clear();
@@ -143,14 +98,14 @@ impl World {
         if self.backups.is_empty() {
             return self.crash();
         }
-        if self.disk.is_armed() {
+        if self.driver.disk.is_armed() {
             self.crash()?;
         }
         self.coverage.fault(Fault::Restore);
-        let index = self.streams.faults.size(0, self.backups.len() - 1);
+        let index = self.driver.streams.faults.size(0, self.backups.len() - 1);
         self.backups.truncate(index + 1);
         let Some(backup) = self.backups.last() else { return Ok(()) };
-        self.disk.restore(index)?;
+        self.driver.disk.restore(index)?;
         let mut auditor = backup.auditor.clone();
         auditor.history = std::mem::take(&mut self.auditor.history);
         auditor.era = self.auditor.era;
@@ -161,8 +116,8 @@ impl World {
         self.walks.clear();
         self.workload.retired.append(&mut self.workload.held_leases);
         self.trusts_clock = true;
-        self.clock.set_right();
-        self.clock.pass_all_history(self.openings, self.highest_stamp);
+        self.driver.clock.set_right();
+        self.driver.clock.pass_all_history(self.driver.openings, self.highest_stamp);
         let (lineage, _) = self.reopen()?;
         self.compare(&lost, now)?;
         demand!(lineage != Lineage::New, "a restored copy opens as new");
@@ -174,7 +129,6 @@ impl World {
 
     /// Handles a failed commit: reopens the environment and resumes the commands that were not applied.
     pub(super) fn commit_failed(&mut self, failure: &CommitFailure) -> Verdict {
-        self.trace.note(|| format!("failed: {:?}, unknown: {}", failure.error.kind, failure.unknown));
         if failure.error.kind != StoreErrorKind::Fenced
             && let Some(fault) = self.pending_fault
         {
@@ -183,7 +137,7 @@ impl World {
         demand!(failure.error.kind != StoreErrorKind::Corrupt, "a commit does not fit: {failure:?}");
         let left = match self.reopen() {
             Ok((_, left)) => left,
-            Err(_) if self.disk.has_failed() => return self.crash(),
+            Err(_) if self.driver.disk.has_failed() => return self.crash(),
             Err(breach) => return Err(breach),
         };
         let mut lost: Vec<Submitted> = Vec::new();
@@ -210,8 +164,8 @@ impl World {
                 self.auditor.perhaps_taken_back(lease, self.index);
             }
         }
-        self.environment.resume(left);
-        let stamp = self.environment.stamp();
+        self.driver.open.environment.resume(left);
+        let stamp = self.driver.open.environment.stamp();
         for submitted in self.tickets.values_mut() {
             submitted.stamp = submitted.stamp.min(stamp);
         }

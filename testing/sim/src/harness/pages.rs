@@ -24,7 +24,7 @@ const STATES: [DeliveryState; 6] = [
 impl World {
     /// Browses every state of every queue, and compares the pages with the store.
     pub(super) fn compare_pages(&mut self, dump: &MemoryDump) -> Verdict {
-        let now = self.environment.stamp();
+        let now = self.driver.open.environment.stamp();
         let queues: BTreeMap<QueueNumber, &QueueRow> =
             dump.queues.iter().map(|row| (row.number, row)).collect();
         let mut stored: BTreeMap<(QueueNumber, DeliveryState), BTreeMap<Cursor, &DeliveryRow>> =
@@ -61,8 +61,8 @@ impl World {
                 after,
                 from: None,
                 until: None,
-                limit: self.streams.latency.size(1, 6),
-                contents: self.streams.latency.chance(200),
+                limit: self.driver.streams.latency.size(1, 6),
+                contents: self.driver.streams.latency.chance(200),
                 waiter: WaiterId(0),
             };
             let answer = self.ask(Command::Browse(browse))?;

@@ -21,14 +21,14 @@ impl World {
             return Err(Breach(format!("#{ticket} was answered out of turn: {:?}", answer.outcome)));
         };
         self.index += 1;
-        self.trace.note(|| format!("#{ticket} -> {:?}", answer.outcome));
+        self.driver.trace.note(|| format!("#{ticket} -> {:?}", answer.outcome));
         self.coverage.outcome(&submitted.command, &answer.outcome);
         let answered = Answered {
             submitted: &submitted,
             outcome: &answer.outcome,
             contents: &answer.contents,
             index: self.index,
-            stamp: self.environment.stamp(),
+            stamp: self.driver.open.environment.stamp(),
         };
         if let Outcome::Leased(grants) = &answer.outcome {
             for grant in grants {
@@ -67,7 +67,7 @@ impl World {
         };
         let leases: Vec<LeaseRef> = grants.iter().map(Grant::lease).collect();
         let gone = self.abandoned.contains(&submitted.ticket);
-        if gone || (self.faults_on && self.streams.faults.chance(40)) {
+        if gone || (self.faults_on && self.driver.streams.faults.chance(40)) {
             if !gone {
                 self.coverage.fault(Fault::Undelivered);
             }
@@ -79,7 +79,12 @@ impl World {
                 self.workload.retired.push(HeldLease { queue: queue.clone(), lease });
             } else {
                 self.workload.take(&queue, lease);
-                self.workload.background.offer(&queue, lease, &self.auditor, &mut self.streams.workload);
+                self.workload.background.offer(
+                    &queue,
+                    lease,
+                    &self.auditor,
+                    &mut self.driver.streams.workload,
+                );
             }
         }
     }
@@ -134,17 +139,17 @@ impl World {
         if count == 0 {
             return Ok(());
         }
-        let at = self.streams.latency.size(0, count - 1);
+        let at = self.driver.streams.latency.size(0, count - 1);
         let Reading { pin, token, next } = self.workload.readings[at];
-        let expected = data_of(token, next, &self.settings.core);
-        let left = expected.is_empty() || self.streams.latency.chance(40);
+        let expected = data_of(token, next, &self.driver.settings.core);
+        let left = expected.is_empty() || self.driver.streams.latency.chance(40);
         if left {
             self.workload.readings.swap_remove(at);
             self.submit(Command::CloseData(pin));
             return Ok(());
         }
         // Reads fail after a power cut.
-        let Some(found) = self.io.chunk(pin.sequence, next) else { return Ok(()) };
+        let Some(found) = self.driver.open.io.chunk(pin.sequence, next) else { return Ok(()) };
         demand!(found.as_ref() == Some(&expected), "chunk {next} of message {token} is read as {found:?}");
         self.coverage.chunk_read();
         self.workload.readings[at].next += 1;
@@ -166,7 +171,7 @@ impl World {
             let Some(view) = self.look_at(&name)? else { continue };
             let Some(number) = self.auditor.names.get(&name) else { continue };
             let counters = view.counters;
-            let now = self.environment.stamp();
+            let now = self.driver.open.environment.stamp();
             self.auditor.check_why_of_group(&view, (now, now))?;
             if kind_of(&name) != Kind::Queue {
                 let known = amounts.get(number).copied().unwrap_or_default();
@@ -201,13 +206,11 @@ impl World {
 
     /// Runs a read-only command on the idle server, without advancing the clock. Reads are served immediately.
     pub(super) fn ask(&mut self, command: Command) -> Result<EnvironmentAnswer, Breach> {
-        let ticket = self.next_ticket;
-        self.next_ticket += 1;
-        self.environment.submit(ticket, command.clone());
-        let stamp = Stamp { now: self.environment.stamp(), entropy: 0 };
+        self.driver.submit(command.clone());
+        let stamp = Stamp { now: self.driver.open.environment.stamp(), entropy: 0 };
         for _ in 0..ROUNDS_TO_ANSWER {
             let mut actions = Vec::new();
-            self.environment.step(&stamp, &mut actions);
+            self.driver.open.environment.step(&stamp, &mut actions);
             while let Some(action) = actions.pop() {
                 match action {
                     Action::Answer(_, answer) => return Ok(answer),
@@ -215,12 +218,12 @@ impl World {
                         return Err(Breach(format!("{command:?} changes something: {changes:?}")));
                     }
                     Action::Contents(id, messages) => {
-                        let contents = self.io.contents_now(&messages)?;
-                        self.environment.contents_read(id, contents, &mut actions);
+                        let contents = self.driver.open.io.contents_now(&messages)?;
+                        self.driver.open.environment.contents_read(id, contents, &mut actions);
                     }
                     Action::Rows(id, keys) => {
-                        let rows = self.io.rows_now(&keys)?;
-                        self.environment.rows_read(id, rows);
+                        let rows = self.driver.open.io.rows_now(&keys)?;
+                        self.driver.open.environment.rows_read(id, rows);
                     }
 
                     Action::Alert(alert) => return Err(Breach(format!("unexpected {alert:?}"))),
@@ -228,12 +231,12 @@ impl World {
                         return Err(Breach(format!("{command:?} tells of {notice:?}")));
                     }
                     Action::External(id, limit) => {
-                        let page = self.io.external_now(limit)?;
-                        self.environment.external_read(id, page);
+                        let page = self.driver.open.io.external_now(limit)?;
+                        self.driver.open.environment.external_read(id, page);
                     }
                     Action::Scan(id, scan) => {
-                        let page = self.io.page_now(&scan)?;
-                        self.environment.page_read(id, page);
+                        let page = self.driver.open.io.page_now(&scan)?;
+                        self.driver.open.environment.page_read(id, page);
                     }
                 }
             }

@@ -29,7 +29,7 @@ impl World {
         let dead = self.auditor.messages.values();
         let dead = dead.filter(|message| message.dead_at.is_some() || message.home.is_some());
         let dead: Vec<_> = dead.map(|message| (message.queue, message.id)).collect();
-        let random = &mut self.streams.workload;
+        let random = &mut self.driver.streams.workload;
         let likely = random.pick(&dead).and_then(|(number, _)| self.auditor.queues.get(number));
         let own = likely.map(|queue| queue.number);
         let likely = likely.filter(|queue| queue.alive).map(|queue| queue.name.clone());
@@ -82,7 +82,7 @@ impl World {
                 self.walks.insert(ticket, walk);
             }
             BulkStep::Done(done) => {
-                self.trace.note(|| format!("bulk verb done: {done:?}"));
+                self.driver.trace.note(|| format!("bulk verb done: {done:?}"));
                 self.coverage.bulk(&done);
                 self.walked = done.ok();
             }
@@ -95,7 +95,7 @@ impl World {
         for name in &names {
             let Some(view) = self.look_at(name)? else { continue };
             let (dead, died) = (view.counters.dead, view.counters.total_dead);
-            let began_at = self.environment.stamp();
+            let began_at = self.driver.open.environment.stamp();
             let elsewhere = matches!(view.queue.spec.at_limit, AtLimit::MoveTo { .. });
             let other = names.iter().find(|other| *other != name);
             let all = Which::Died { from: None, until: None };

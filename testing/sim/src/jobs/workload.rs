@@ -258,7 +258,7 @@ impl Workload {
 
     fn plain(&mut self, stored: &Stored, queue: Box<str>) -> Command {
         match self.random.below(24) {
-            0 => return delete_queue(&queue, self.random.chance(700)),
+            0 => delete_queue(&queue, self.random.chance(700)),
             1 => Command::PauseQueue { queue },
             2..8 => Command::ResumeQueue { queue },
             8..16 => Command::Send(Send { queue, messages: vec![self.message()], idempotency: None }),

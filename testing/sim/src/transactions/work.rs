@@ -16,7 +16,7 @@ use millpond_runtime::environment::{EnvironmentAnswer, Ticket};
 use millpond_store::AppTransactionError;
 
 use super::ledger::{HeldLease, Written};
-use super::{ENVIRONMENT, Open, QUEUE, World};
+use super::{Open, QUEUE, World};
 use crate::auditor::{Breach, Verdict, demand};
 
 /// The maximum number of open transactions.
@@ -27,16 +27,16 @@ const KEYS: u64 = 12;
 impl World {
     /// Performs a random action, or none.
     pub(super) fn act(&mut self) -> Verdict {
-        match self.streams.workload.below(12) {
+        match self.driver.streams.workload.below(12) {
             0 => self.begin(),
             1 | 2 => self.send(),
             3 | 4 => self.lease(2),
             5..=7 => self.use_a_lease()?,
             8 => self.write_more(),
             9 | 10 => {
-                let late = self.streams.workload.chance(500);
+                let late = self.driver.streams.workload.chance(500);
                 if !self.open.is_empty() && !late {
-                    let index = self.streams.workload.size(0, self.open.len() - 1);
+                    let index = self.driver.streams.workload.size(0, self.open.len() - 1);
                     let open = self.open.swap_remove(index);
                     self.end(open)?;
                 }
@@ -48,7 +48,7 @@ impl World {
 
     fn begin(&mut self) {
         if self.open.len() < OPEN_MAX {
-            let mut app = millpond_store::MemoryDisk::app_transaction(&self.disk, ENVIRONMENT);
+            let mut app = self.begin_transaction();
             app.set_now(self.now());
             let written = Written { began: self.ledger.moment(), ..Written::default() };
             self.open.push(Open { app, written });
@@ -60,7 +60,7 @@ impl World {
         if self.open.is_empty() {
             self.begin();
         }
-        let index = self.streams.workload.size(0, self.open.len() - 1);
+        let index = self.driver.streams.workload.size(0, self.open.len() - 1);
         let now = self.now();
         let open = self.open.get_mut(index)?;
         open.app.set_now(now);
@@ -68,7 +68,7 @@ impl World {
     }
 
     fn send(&mut self) {
-        let random = &mut self.streams.workload;
+        let random = &mut self.driver.streams.workload;
         let key = random.chance(150).then(|| format!("key {}", random.below(KEYS)).into());
         let bytes = random.size(0, 50);
         let content = MessageContent {
@@ -88,12 +88,12 @@ impl World {
         let Some(open) = self.some_open() else { return };
         if let Ok(id) = open.app.send(send) {
             open.written.sends.push((id, key));
-            self.trace.note(|| format!("{id} is sent from beside"));
+            self.driver.trace.note(|| format!("{id} is sent from beside"));
         }
     }
 
     pub(super) fn allow_settle(&mut self) -> Verdict {
-        let mut app = self.disk.app_transaction(ENVIRONMENT);
+        let mut app = self.begin_transaction();
         let allowed = app.allow_settle(QUEUE).and_then(|()| app.commit());
         demand!(allowed == Ok(()), "it cannot be allowed: {allowed:?}");
         Ok(())
@@ -101,7 +101,7 @@ impl World {
 
     fn write_more(&mut self) {
         let ids = self.ledger.ids();
-        let random = &mut self.streams.workload;
+        let random = &mut self.driver.streams.workload;
         let by = random.millis(1_000, 60_000);
         let cancelled = random.pick(&ids).copied().filter(|_| random.chance(80));
         let hand = random.pick(&self.held_leases).copied();
@@ -121,7 +121,7 @@ impl World {
             queue: QUEUE.into(),
             max_messages: most,
             min_messages: 1,
-            visibility_timeout: Some(self.streams.workload.millis(1_000, 20_000)),
+            visibility_timeout: Some(self.driver.streams.workload.millis(1_000, 20_000)),
             wait: Duration::ZERO,
             max_wait: None,
             waiter: WaiterId(0),
@@ -135,9 +135,9 @@ impl World {
         if self.held_leases.is_empty() {
             return Ok(());
         }
-        let index = self.streams.workload.size(0, self.held_leases.len() - 1);
+        let index = self.driver.streams.workload.size(0, self.held_leases.len() - 1);
         let hand = self.held_leases.swap_remove(index);
-        match self.streams.workload.below(10) {
+        match self.driver.streams.workload.below(10) {
             0..=5 => self.settle_from_sql(hand, true),
             6 => self.settle_from_sql(hand, false),
             7 => self.settle(hand, SettleAction::Ack),
@@ -156,7 +156,8 @@ impl World {
             let list = if complete { &mut open.written.completes } else { &mut open.written.fails };
             list.push(hand);
         }
-        self.trace
+        self.driver
+            .trace
             .note(|| format!("{:?} is settled from beside, complete: {complete}: {done:?}", hand.lease));
     }
 
@@ -170,8 +171,8 @@ impl World {
     /// Commits or rolls back a transaction.
     pub(super) fn end(&mut self, open: Open) -> Verdict {
         let Open { app, written } = open;
-        if self.streams.workload.chance(300) {
-            self.trace.note(|| format!("rolled back: {written:?}"));
+        if self.driver.streams.workload.chance(300) {
+            self.driver.trace.note(|| format!("rolled back: {written:?}"));
             self.met.rolled_back += 1;
             app.roll_back();
             return Ok(());
@@ -180,7 +181,7 @@ impl World {
         self.met.late += u64::try_from(late).unwrap_or(0);
         match app.commit() {
             Ok(()) => {
-                self.trace.note(|| format!("committed: {written:?}"));
+                self.driver.trace.note(|| format!("committed: {written:?}"));
                 self.met.sent += u64::try_from(written.sends.len()).unwrap_or(0);
                 self.met.settled += u64::try_from(written.completes.len()).unwrap_or(0);
                 self.ledger.committed(&written)
@@ -201,7 +202,7 @@ impl World {
 
     pub(super) fn answered(&mut self, ticket: Ticket, answer: &EnvironmentAnswer) -> Verdict {
         let Some(command) = self.tickets.remove(&ticket) else { return Ok(()) };
-        self.trace.note(|| format!("#{ticket} is answered {:?}", answer.outcome));
+        self.driver.trace.note(|| format!("#{ticket} is answered {:?}", answer.outcome));
         match (&command, &answer.outcome) {
             (Command::Lease(_), Outcome::Leased(grants)) => {
                 let held = self.held();
@@ -231,11 +232,11 @@ impl World {
             self.lease(5);
             return Ok(());
         };
-        if self.streams.workload.chance(500) {
+        if self.driver.streams.workload.chance(500) {
             self.settle(hand, SettleAction::Ack);
             return Ok(());
         }
-        let mut app = self.disk.app_transaction(ENVIRONMENT);
+        let mut app = self.begin_transaction();
         app.set_now(self.now());
         let mut written = Written { began: self.ledger.moment(), ..Written::default() };
         if app.complete(hand.lease, None).is_ok() {
