@@ -8,8 +8,7 @@ use anyhow::Context as _;
 use clap::{ArgMatches, Args};
 use millpond_runtime::Engine;
 use millpond_runtime::clock::Clock;
-use millpond_server::http::serve;
-use millpond_server::{Listener, Settings, SettingsError, Shutdown, StopSignals, Tls, app, bind};
+use millpond_server::{Listener, Settings, SettingsError, Shutdown, StopSignals, Tls, app, bind, serve};
 use tokio::runtime::Runtime;
 
 use crate::attached::{Attachment, Status, report_failure};

@@ -6,8 +6,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use millpond_server::config::Database;
-use millpond_server::http::serve;
-use millpond_server::{DRAIN_MAX, Dialer, Front, Listener, Settings, Shutdown, Transport, app};
+use millpond_server::{DRAIN_MAX, Dialer, Front, Listener, Settings, Shutdown, Transport, app, serve};
 use millpond_store::{Outage, Servers as _, Standing};
 use tokio::time::{sleep, timeout};
 

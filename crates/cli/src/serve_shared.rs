@@ -8,8 +8,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::Context as _;
 use millpond_server::config::Database;
-use millpond_server::http::serve;
-use millpond_server::{Front, Listener, Settings, Shutdown, StopSignals, Transport, app};
+use millpond_server::{Front, Listener, Settings, Shutdown, StopSignals, Transport, app, serve};
 use millpond_store::{Outage, Servers as _, Standing, StoreErrorKind};
 use tokio::time::sleep;
 

@@ -12,8 +12,8 @@ use hyper::header::{CONTENT_TYPE, HeaderMap, HeaderName, HeaderValue};
 use millpond_api::vercel::handle::{ReceiptHandle, push_tag};
 use millpond_api::vercel::{self, EVENT_TYPE};
 use millpond_api::{DataKind, Event, time};
+use millpond_rules::queue as rules;
 use millpond_rules::queue::{Data, Grant, MessageContent};
-use millpond_rules::row;
 use millpond_rules::time::Timestamp;
 
 /// The largest inline payload, in bytes. Larger ones are pushed by reference.
@@ -180,10 +180,10 @@ fn put_inline(headers: &mut HeaderMap, push: &Push<'_>, event: &Event) -> Result
         put(headers, name, &value)?;
     }
     let kind = match push.content.data_kind {
-        row::DataKind::None => None,
-        row::DataKind::Json => Some(DataKind::Json),
-        row::DataKind::Text => Some(DataKind::Text),
-        row::DataKind::Binary => Some(DataKind::Binary),
+        rules::DataKind::None => None,
+        rules::DataKind::Json => Some(DataKind::Json),
+        rules::DataKind::Text => Some(DataKind::Text),
+        rules::DataKind::Binary => Some(DataKind::Binary),
     };
     put(headers, CONTENT_TYPE, vercel::content_type(event, kind))?;
     match push.content.data {

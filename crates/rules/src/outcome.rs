@@ -125,7 +125,7 @@ impl Outcome {
 }
 
 /// The reason a command was rejected. Nothing was changed. If several reasons apply, the validation order
-/// documented in the command's `apply/` module determines which is returned.
+/// documented in the command's module determines which is returned.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Rejection {
     /// Replay is not possible because the queue moves its dead letters to another queue.

@@ -138,7 +138,7 @@ impl Mail {
     }
 
     /// Restores the command as it was submitted, for a reopened environment that does not know how long it waited.
-    fn as_submitted(mut self) -> Self {
+    fn into_submitted(mut self) -> Self {
         if !self.waited.is_zero()
             && let Command::Lease(lease) = Arc::make_mut(&mut self.command)
         {

@@ -5,8 +5,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use anyhow::ensure;
-use millpond_server::http::serve;
-use millpond_server::{Dialer, Front, Listener, Settings, Shutdown, Transport};
+use millpond_server::{Dialer, Front, Listener, Settings, Shutdown, Transport, serve};
 use millpond_store::{Owner, ServerEntry, Servers, Standing};
 use tokio::net::UnixStream;
 

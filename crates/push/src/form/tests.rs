@@ -9,7 +9,7 @@ const MESSAGE: &str = "msg_01KC9Z1V0G00000004Q3HRAZRX";
 const SENT: &str =
     r#"{"source":"/topics/orders","type":"com.vercel.queue.v2beta","datacontenttype":"text/plain"}"#;
 
-fn content(attributes: &str, kind: row::DataKind, data: &[u8]) -> Arc<MessageContent> {
+fn content(attributes: &str, kind: rules::DataKind, data: &[u8]) -> Arc<MessageContent> {
     let data = Data::Whole(data.into());
     Arc::new(MessageContent { attributes: attributes.into(), data_kind: kind, data })
 }
@@ -56,7 +56,7 @@ fn lines(rendered: &Rendered) -> Vec<String> {
 #[test]
 fn a_push_inline_has_the_lease_and_the_data() {
     let push =
-        rendered(&content(SENT, row::DataKind::Text, b"hello"), Mode::Inline).expect("it can be written");
+        rendered(&content(SENT, rules::DataKind::Text, b"hello"), Mode::Inline).expect("it can be written");
     let handle = ReceiptHandle {
         message_id: MESSAGE.to_owned(),
         group_tag: push_tag("app_Sroute_Dts"),
@@ -86,8 +86,8 @@ fn a_push_inline_has_the_lease_and_the_data() {
 
 #[test]
 fn a_push_by_reference_has_neither_lease_nor_data() {
-    let push =
-        rendered(&content(SENT, row::DataKind::Text, b"hello"), Mode::Reference).expect("it can be written");
+    let push = rendered(&content(SENT, rules::DataKind::Text, b"hello"), Mode::Reference)
+        .expect("it can be written");
     let expected = [
         &format!("ce-id: {MESSAGE}"),
         "ce-source: /topic/orders/consumer/app_Sroute_Dts",
@@ -106,7 +106,7 @@ fn a_push_by_reference_has_neither_lease_nor_data() {
 #[test]
 fn trace_headers_are_pushed_whichever_api_sent_the_message() {
     let traced = |attributes: &str| {
-        let push = rendered(&content(attributes, row::DataKind::Json, b"{}"), Mode::Inline);
+        let push = rendered(&content(attributes, rules::DataKind::Json, b"{}"), Mode::Inline);
         let headers = push.expect("it can be written").headers;
         let text = |name: &str| headers.get(name).map(|value| value.to_str().expect("ascii").to_owned());
         [
@@ -135,10 +135,10 @@ fn data_that_is_large_or_empty_goes_by_reference() {
         (vec![0; bytes], Mode::Inline),
         (vec![0; bytes + 1], Mode::Reference),
     ] {
-        assert_eq!(Mode::of(&content("{}", row::DataKind::Binary, &data)), mode, "{}", data.len());
+        assert_eq!(Mode::of(&content("{}", rules::DataKind::Binary, &data)), mode, "{}", data.len());
     }
     let data = Data::Chunked { bytes: 1 << 20 };
-    let chunked = MessageContent { attributes: "{}".into(), data_kind: row::DataKind::Binary, data };
+    let chunked = MessageContent { attributes: "{}".into(), data_kind: rules::DataKind::Binary, data };
     assert_eq!(Mode::of(&chunked), Mode::Reference);
     let chunked = Arc::new(chunked);
     assert_eq!(rendered(&chunked, Mode::Inline).err(), Some(FormError::NotInline));
@@ -147,9 +147,9 @@ fn data_that_is_large_or_empty_goes_by_reference() {
 
 #[test]
 fn unencodable_pushes_are_rejected() {
-    let damaged = content("{", row::DataKind::Json, b"{}");
+    let damaged = content("{", rules::DataKind::Json, b"{}");
     assert!(matches!(rendered(&damaged, Mode::Inline), Err(FormError::Unreadable(_))));
-    let content = content(SENT, row::DataKind::Text, b"hello");
+    let content = content(SENT, rules::DataKind::Text, b"hello");
     let grant = grant();
     let push = Push {
         topic: "orders",
@@ -182,7 +182,7 @@ proptest! {
         topic: String, token: String, value: String, millis: i64, count: u32,
     ) {
         let attributes = serde_json::json!({"datacontenttype": value, "traceparent": value, "baggage": topic});
-        let content = content(&attributes.to_string(), row::DataKind::Binary, b"x");
+        let content = content(&attributes.to_string(), rules::DataKind::Binary, b"x");
         let time = Timestamp::from_millis(millis);
         let grant = Grant { delivery_count: count, sent_at: time, expires_at: time, lease_until: time, ..grant() };
         let push = Push {

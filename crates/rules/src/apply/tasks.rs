@@ -30,10 +30,10 @@ impl Core {
         None
     }
 
-    /// Runs the tasks whose rows have arrived. Call it before a batch's commands.
+    /// Resumes the tasks whose rows have arrived, ahead of new work. Call it before a batch's commands.
     pub fn resume_tasks(&mut self, stamp: &Stamp) {
         self.set_stamp(stamp);
-        for task in self.tasks.take_resumed() {
+        for task in self.tasks.resume() {
             self.advance(task, stamp);
         }
     }

@@ -154,8 +154,14 @@ impl Tasks {
         self.resumed.extend(self.reading.remove(&read).unwrap_or_default());
     }
 
-    pub(crate) fn take_resumed(&mut self) -> Vec<Task> {
-        std::mem::take(&mut self.resumed)
+    /// Returns the resumed commands that do not [run as tasks](Command::is_task), and queues the rest first. Each task
+    /// thus gets one turn per batch.
+    pub(crate) fn resume(&mut self) -> Vec<Task> {
+        let is_direct = |task: &Task| matches!(task, Task::Call(id) if self.calls.get(id).is_some_and(|(command, _)| !command.is_task()));
+        let (direct, queued): (Vec<_>, Vec<_>) =
+            std::mem::take(&mut self.resumed).into_iter().partition(is_direct);
+        queued.into_iter().rev().for_each(|task| self.runnable.push_front(task));
+        direct
     }
 
     pub(crate) fn resumed_calls(&self) -> usize {

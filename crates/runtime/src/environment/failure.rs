@@ -102,6 +102,6 @@ impl Environment {
         if !left.grants.is_empty() {
             self.notify(Command::Undo(left.grants));
         }
-        self.mailbox.extend(left.mails.into_iter().map(Mail::as_submitted));
+        self.mailbox.extend(left.mails.into_iter().map(Mail::into_submitted));
     }
 }

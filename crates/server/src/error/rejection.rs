@@ -2,10 +2,14 @@
 //!
 //! The detail of `byte_limit` counts the declared sizes of uploads in flight as bytes already held.
 
+use std::fmt::Display;
+
 use millpond_api::name::{Kind, check_id};
 use millpond_api::{ErrorCode, time};
 use millpond_rules::Rejection;
 use millpond_rules::app::limits::DAILY_OPERATIONS;
+use millpond_rules::id::MessageId;
+use millpond_rules::job::{JobId, Refusal};
 use millpond_rules::queue::DeadLetterProblem;
 use millpond_rules::time::Timestamp;
 use millpond_rules::topic::TriggersOf;
@@ -15,118 +19,65 @@ use crate::routes::convert::name::called;
 
 impl From<Rejection> for ApiError {
     fn from(rejection: Rejection) -> Self {
+        use Rejection as R;
         let of_state = |detail| Self::new(ErrorCode::InvalidState, detail);
+        let stale = |detail| Self::new(ErrorCode::LeaseStale, detail);
         match rejection {
-            Rejection::AlreadySettled { message } => Self::new(
-                ErrorCode::MessageSettled,
-                format!("the group has already settled message {message}"),
-            ),
-            Rejection::BeyondExpiry { expires_at, requested } => beyond_expiry(expires_at, requested),
-            Rejection::ByteLimit { held, more, limit } => {
-                room(ErrorCode::ByteLimit, "bytes", held, more, limit)
-            }
-            Rejection::ConcurrencyReached { in_flight, limit } => concurrency(in_flight, limit),
-            Rejection::DeadLettersElsewhere { queue, to } => {
+            R::AlreadySettled { message } => already_settled(message),
+            R::BatchStale(number) => stale(format!("batch {number} is no longer held")),
+            R::BeyondExpiry { expires_at, requested } => beyond_expiry(expires_at, requested),
+            R::ByteLimit { held, more, limit } => room(ErrorCode::ByteLimit, "bytes", held, more, limit),
+            R::ConcurrencyReached { in_flight, limit } => concurrency(in_flight, limit),
+            R::DeadLettersElsewhere { queue, to } => {
                 of_state(format!("dead letters of {queue} go to {to}: redrive them from there"))
             }
-            Rejection::DeadLetterQueueInvalid { name, problem } => dead_letter_queue_invalid(&name, problem),
-            Rejection::DedupLimit { limit } => {
+            R::DeadLetterQueueInvalid { name, problem } => dead_letter_queue_invalid(&name, problem),
+            R::DedupLimit { limit } => {
                 let detail = format!("the limit of {limit} idempotency keys is reached");
                 Self::limited(ErrorCode::DedupLimit, detail, limit)
             }
-            Rejection::EtagMismatch { current } => etag_mismatch(current),
-            Rejection::IdempotencyKeyReused { key } => {
-                let detail = format!("idempotency key {key} was used for another request");
-                Self::new(ErrorCode::IdempotencyKeyReused, detail).about("idempotency-key")
+            R::EtagMismatch { current } => etag_mismatch(current),
+            R::EventConflict(index) => event_conflict(index),
+            R::FetchRepeated(number) => fetch_repeated(number),
+            R::IdempotencyKeyReused { key } => key_reused(&key),
+            R::JobConflict(id, refusal) => job_conflict(id, refusal),
+            R::JobStale(id) => stale(format!("job {id} is no longer in that attempt")),
+            R::LeaseStale { stale } => {
+                Self::lease_stale(&stale.iter().map(|lease| lease.message.to_string()).collect::<Vec<_>>())
             }
-            Rejection::LeaseStale { stale } => {
-                let stale: Vec<_> = stale.iter().map(|lease| lease.message.to_string()).collect();
-                Self::lease_stale(&stale)
-            }
-            Rejection::MessageDelayed { message, until } => {
-                let until = time::render(until.as_millis());
-                let detail = format!("message {message} is not visible before {until}");
-                Self::new(ErrorCode::MessageDelayed, detail)
-            }
-            Rejection::MessageLeased { message, .. } => of_state(format!("message {message} is leased")),
-            Rejection::MessageLimit { held, more, limit } => {
+            R::MessageDelayed { message, until } => message_delayed(message, until),
+            R::MessageLeased { message, .. } => of_state(format!("message {message} is leased")),
+            R::MessageLimit { held, more, limit } => {
                 room(ErrorCode::MessageLimit, "messages", held, more, limit)
             }
-            Rejection::MessageNotFound { message } => {
-                Self::new(ErrorCode::MessageNotFound, format!("message {message} does not exist"))
+            R::MessageNotFound { message } => missing(ErrorCode::MessageNotFound, "message", message),
+            R::NoAlert => {
+                of_state("alerts have no recipient or webhook, or today's limit of 1,000 is reached".into())
             }
-            Rejection::OutOfRange { field, value, limit } => out_of_range(field, value, limit),
-            Rejection::Paused { name } => of_state(format!("{} is paused", called(&name).1)),
-            Rejection::QueueAlreadyExists { name } => already_exists(&name),
-            Rejection::QueueInUse { by } => of_state(in_use(&by)),
-            Rejection::QueueLimit { what, limit } => queue_limit(what, limit),
-            Rejection::QueueNotFound { name } => invalid_or_not_found(&name),
-            Rejection::RunLimit { limit } => run_limit(limit),
-            Rejection::StorageFull => storage_full(),
-            Rejection::TriggerAlreadyExists { id } => {
-                Self::new(ErrorCode::TriggerAlreadyExists, format!("trigger {id} already exists"))
-                    .about("trigger_id")
-            }
-            Rejection::TriggerLimit { limit } => trigger_limit(limit),
-            Rejection::TriggerNotFound { of } => trigger_not_found(&of),
-            Rejection::TriggerOverlaps { id, other } => trigger_overlaps(&id, &other),
-            Rejection::Unsuited { name, wanted } => Self::new(
-                ErrorCode::UnsuitedResource,
-                format!("{name} does not support this operation, expected {wanted}"),
-            ),
-            Rejection::UploadLimit { what, limit } => upload_limit(what, limit),
-            Rejection::UploadLost => upload_lost(),
-            Rejection::Unsupported => Self::internal("the store cannot keep records"),
-            Rejection::EventConflict(index) => {
-                let field = format!("events[{index}]");
-                let detail = format!(
-                    "{field} has the source and id of an earlier event, but another type, subject or data"
-                );
-                Self::new(ErrorCode::EventConflict, detail).about(&field)
-            }
-            Rejection::SubscriptionAlreadyExists(id) => {
+            R::OtherApp(name) => other_app(&name),
+            R::OutOfRange { field, value, limit } => out_of_range(field, value, limit),
+            R::Paused { name } => of_state(format!("{} is paused", called(&name).1)),
+            R::QueueAlreadyExists { name } => already_exists(&name),
+            R::QueueInUse { by } => of_state(in_use(&by)),
+            R::QueueLimit { what, limit } => queue_limit(what, limit),
+            R::QueueNotFound { name } => invalid_or_not_found(&name),
+            R::RunLimit { limit } => run_limit(limit),
+            R::StorageFull => storage_full(),
+            R::SubscriptionAlreadyExists(id) => {
                 Self::new(ErrorCode::SubscriptionAlreadyExists, format!("subscription {id} already exists"))
             }
-            Rejection::SubscriptionLimit(limit) => {
-                let detail = format!("the environment has {limit} subscriptions, which is the limit");
-                Self::limited(ErrorCode::SubscriptionLimit, detail, limit)
-            }
-            Rejection::SubscriptionNotFound(id) => {
-                Self::new(ErrorCode::SubscriptionNotFound, format!("subscription {id} does not exist"))
-            }
-            Rejection::JobConflict(id, refusal) => {
-                let detail =
-                    format!("job {id} conflicts with job {} ({})", refusal.existing, refusal.reason.word());
-                Self::new(ErrorCode::JobConflict, detail)
-            }
-            Rejection::BatchStale(number) => {
-                Self::new(ErrorCode::LeaseStale, format!("batch {number} is no longer held"))
-            }
-            Rejection::FetchRepeated(number) => {
-                let detail = format!(
-                    "fetch_number {number} was abandoned or used before; give each fetch a new number"
-                );
-                Self::new(ErrorCode::InvalidState, detail).about("fetch_number")
-            }
-            Rejection::NoAlert => {
-                let detail = "alerts have no recipient or webhook, or today's limit of 1,000 is reached";
-                Self::new(ErrorCode::InvalidState, detail)
-            }
-            Rejection::OtherApp(name) => {
-                let detail =
-                    format!("the environment runs the app {name:?}; use another environment, or replace it");
-                Self::new(ErrorCode::InvalidState, detail).about("name")
-            }
-            Rejection::JobStale(id) => {
-                Self::new(ErrorCode::LeaseStale, format!("job {id} is no longer in that attempt"))
-            }
-            Rejection::VersionNotFound(number) => {
-                Self::new(ErrorCode::VersionNotFound, format!("version {number} does not exist"))
-            }
-
-            Rejection::WaiterLimit { limit } => {
-                Self::overloaded("too many lease requests are waiting".into(), limit)
-            }
+            R::SubscriptionLimit(limit) => subscription_limit(limit),
+            R::SubscriptionNotFound(id) => missing(ErrorCode::SubscriptionNotFound, "subscription", id),
+            R::TriggerAlreadyExists { id } => trigger_exists(&id),
+            R::TriggerLimit { limit } => trigger_limit(limit),
+            R::TriggerNotFound { of } => trigger_not_found(&of),
+            R::TriggerOverlaps { id, other } => trigger_overlaps(&id, &other),
+            R::Unsuited { name, wanted } => unsuited(&name, wanted),
+            R::Unsupported => Self::internal("the store cannot keep records"),
+            R::UploadLimit { what, limit } => upload_limit(what, limit),
+            R::UploadLost => upload_lost(),
+            R::VersionNotFound(number) => missing(ErrorCode::VersionNotFound, "version", number),
+            R::WaiterLimit { limit } => Self::overloaded("too many lease requests are waiting".into(), limit),
         }
     }
 }
@@ -287,4 +238,60 @@ fn storage_full() -> ApiError {
 fn upload_lost() -> ApiError {
     let detail = "the upload was aborted because it stalled or the store was reopened";
     ApiError::retryable(ErrorCode::RequestTimeout, detail.to_owned())
+}
+
+fn missing(code: ErrorCode, kind: &str, id: impl Display) -> ApiError {
+    ApiError::new(code, format!("{kind} {id} does not exist"))
+}
+
+fn already_settled(message: MessageId) -> ApiError {
+    ApiError::new(ErrorCode::MessageSettled, format!("the group has already settled message {message}"))
+}
+
+fn event_conflict(index: usize) -> ApiError {
+    let field = format!("events[{index}]");
+    let detail =
+        format!("{field} has the source and id of an earlier event, but another type, subject or data");
+    ApiError::new(ErrorCode::EventConflict, detail).about(&field)
+}
+
+fn fetch_repeated(number: u64) -> ApiError {
+    let detail = format!("fetch_number {number} was abandoned or used before; give each fetch a new number");
+    ApiError::new(ErrorCode::InvalidState, detail).about("fetch_number")
+}
+
+fn job_conflict(id: JobId, refusal: Refusal) -> ApiError {
+    let detail = format!("job {id} conflicts with job {} ({})", refusal.existing, refusal.reason.word());
+    ApiError::new(ErrorCode::JobConflict, detail)
+}
+
+fn key_reused(key: &str) -> ApiError {
+    let detail = format!("idempotency key {key} was used for another request");
+    ApiError::new(ErrorCode::IdempotencyKeyReused, detail).about("idempotency-key")
+}
+
+fn message_delayed(message: MessageId, until: Timestamp) -> ApiError {
+    let until = time::render(until.as_millis());
+    ApiError::new(ErrorCode::MessageDelayed, format!("message {message} is not visible before {until}"))
+}
+
+fn other_app(name: &str) -> ApiError {
+    let detail = format!("the environment runs the app {name:?}; use another environment, or replace it");
+    ApiError::new(ErrorCode::InvalidState, detail).about("name")
+}
+
+fn subscription_limit(limit: usize) -> ApiError {
+    let detail = format!("the environment has {limit} subscriptions, which is the limit");
+    ApiError::limited(ErrorCode::SubscriptionLimit, detail, limit)
+}
+
+fn trigger_exists(id: &str) -> ApiError {
+    ApiError::new(ErrorCode::TriggerAlreadyExists, format!("trigger {id} already exists")).about("trigger_id")
+}
+
+fn unsuited(name: &str, wanted: &str) -> ApiError {
+    ApiError::new(
+        ErrorCode::UnsuitedResource,
+        format!("{name} does not support this operation, expected {wanted}"),
+    )
 }

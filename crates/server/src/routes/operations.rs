@@ -24,17 +24,17 @@ use crate::routes::vercel::{Call, PushToken, Refusal};
 /// Wraps an `async fn` in a [`Handler`], boxing its future so that all rows have one type.
 macro_rules! handler {
     (PushToken::$access:ident, $function:path) => {
-        crate::Handler::Vercel(crate::PushToken::$access, |app, call, body| {
+        super::Handler::Vercel(super::PushToken::$access, |app, call, body| {
             Box::pin($function(app, call, body))
         })
     };
     ($kind:ident, $function:path) => {
-        crate::Handler::Resource(crate::Kind::$kind, |app, path, parts, body| {
+        super::Handler::Resource(super::Kind::$kind, |app, path, parts, body| {
             Box::pin($function(app, path, parts, body))
         })
     };
     ($function:path) => {
-        crate::Handler::Plain(|app, target, parts, body| Box::pin($function(app, target, parts, body)))
+        super::Handler::Plain(|app, target, parts, body| Box::pin($function(app, target, parts, body)))
     };
 }
 

@@ -1,7 +1,6 @@
 //! Graceful shutdown.
 
-use millpond_server::bind;
-use millpond_server::http::serve;
+use millpond_server::{bind, serve};
 use serde_json::{Value, json};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;

@@ -4,8 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use millpond_runtime::{Engine, EngineSettings};
-use millpond_server::http::serve;
-use millpond_server::{HEAD_READ_MAX, METRICS_QUEUES, bind, serve_connection};
+use millpond_server::{HEAD_READ_MAX, METRICS_QUEUES, bind, serve, serve_connection};
 use millpond_test_stores::new_store;
 use millpond_test_wait::eventually_async;
 use serde_json::{Value, json};

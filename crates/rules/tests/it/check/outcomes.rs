@@ -61,12 +61,7 @@ impl World {
             Outcome::UploadBegun(_) => self.show_begun(words.bare.first().copied().unwrap_or("it"), outcome),
             Outcome::Waiting if words.verb == "browse" => String::new(),
             Outcome::Waiting => "waits".to_owned(),
-            other @ (Outcome::Alert(_)
-            | Outcome::App(_)
-            | Outcome::Event(_)
-            | Outcome::Evidence(_)
-            | Outcome::Job(_)
-            | Outcome::Worker(_)) => panic!("no script returns {other:?}"),
+
             Outcome::Browsed(page) => self.show_page(page),
             Outcome::Message(row) => self.show_row(row),
             Outcome::MessageDeleted => "removed".to_owned(),
@@ -120,6 +115,7 @@ impl World {
             Outcome::Sent(sent) => self.show_sent(&words.bare, sent),
             Outcome::Settled { stale, sent } => self.show_settled(words, stale, sent),
             Outcome::Undone(count) => format!("undone {count}"),
+            other => panic!("no script returns {other:?}"),
         }
     }
 

@@ -12,10 +12,10 @@ use millpond_api::send::SendOptions;
 use millpond_api::{AttributeValue, DataKind, Event, time, vercel};
 use millpond_rules::evidence::Attempt;
 use millpond_rules::id::MessageId;
+use millpond_rules::queue as rules;
 use millpond_rules::queue::{
     Data, DeadLetter, DeadReason, DeliveryRow, DeliveryState, Grant, MessageContent, NewMessage,
 };
-use millpond_rules::row;
 
 use crate::error::ApiError;
 use crate::http::extract::ResourcePath;
@@ -31,7 +31,7 @@ const DEAD_LETTER_TIME: &str = "deadlettertime";
 pub(crate) fn content_of(event: Event) -> MessageContent {
     let attributes = event.attributes_json().into_boxed_str();
     let (data_kind, data) = match event.data {
-        None => (row::DataKind::None, Vec::new()),
+        None => (rules::DataKind::None, Vec::new()),
         Some(data) => (kind_to_core(data.kind), data.bytes),
     };
     MessageContent { attributes, data_kind, data: data.into() }
@@ -203,19 +203,19 @@ fn state_from_core(state: DeliveryState) -> MessageState {
     }
 }
 
-fn kind_to_core(kind: DataKind) -> row::DataKind {
+fn kind_to_core(kind: DataKind) -> rules::DataKind {
     match kind {
-        DataKind::Json => row::DataKind::Json,
-        DataKind::Text => row::DataKind::Text,
-        DataKind::Binary => row::DataKind::Binary,
+        DataKind::Json => rules::DataKind::Json,
+        DataKind::Text => rules::DataKind::Text,
+        DataKind::Binary => rules::DataKind::Binary,
     }
 }
 
-fn kind_from_core(kind: row::DataKind) -> Option<DataKind> {
+fn kind_from_core(kind: rules::DataKind) -> Option<DataKind> {
     match kind {
-        row::DataKind::None => None,
-        row::DataKind::Json => Some(DataKind::Json),
-        row::DataKind::Text => Some(DataKind::Text),
-        row::DataKind::Binary => Some(DataKind::Binary),
+        rules::DataKind::None => None,
+        rules::DataKind::Json => Some(DataKind::Json),
+        rules::DataKind::Text => Some(DataKind::Text),
+        rules::DataKind::Binary => Some(DataKind::Binary),
     }
 }

@@ -8,7 +8,6 @@ use std::collections::BTreeMap;
 use millpond_api::name::{EnvironmentName, Kind, QueueReference, ResourceName, TopicReference};
 use millpond_api::purge::PurgeTarget;
 use millpond_api::queue::{self, Condition, ConditionStatus, Queue, QueueMeta, QueueStatus, QueueUpdate};
-use millpond_rules::command;
 use millpond_rules::queue::spec::QueueSpec;
 use millpond_rules::queue::{CreateQueue, QueueRow, QueueView};
 use millpond_rules::time::Timestamp;
@@ -134,11 +133,11 @@ pub(crate) fn topic_id_of(
 }
 
 /// Converts the target of a purge.
-pub(crate) fn purge_target(target: PurgeTarget) -> command::PurgeTarget {
+pub(crate) fn purge_target(target: PurgeTarget) -> millpond_rules::queue::PurgeTarget {
     match target {
-        PurgeTarget::All => command::PurgeTarget::All,
-        PurgeTarget::DeadLetters => command::PurgeTarget::DeadLetters,
-        PurgeTarget::Waiting => command::PurgeTarget::Waiting,
+        PurgeTarget::All => millpond_rules::queue::PurgeTarget::All,
+        PurgeTarget::DeadLetters => millpond_rules::queue::PurgeTarget::DeadLetters,
+        PurgeTarget::Waiting => millpond_rules::queue::PurgeTarget::Waiting,
     }
 }
 
