@@ -105,9 +105,8 @@ impl World {
                 let more = more.then(|| "and more".to_owned());
                 named.chain(more).collect::<Vec<_>>().join(", ")
             }
-            Outcome::QueueDeleted(was_there) => {
-                (if *was_there { "deleted" } else { "was not there" }).to_owned()
-            }
+            Outcome::QueueDeleted(true) => "deleted".to_owned(),
+            Outcome::QueueDeleted(false) => "was not there".to_owned(),
             Outcome::Rejected(rejection) => refusal(rejection),
             Outcome::Repeated(first) => {
                 format!("repeated: {}", self.show(words, first)).trim_end().to_owned()
