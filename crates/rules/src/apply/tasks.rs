@@ -31,9 +31,10 @@ impl Core {
     }
 
     /// Resumes the tasks whose rows have arrived, ahead of new work. Call it before a batch's commands.
-    pub fn resume_tasks(&mut self, stamp: &Stamp) {
+    /// `admit` decides whether a command that does not run as a task fits in this batch. Otherwise it stays resumed.
+    pub fn resume_tasks(&mut self, stamp: &Stamp, admit: impl FnMut(&Command) -> bool) {
         self.set_stamp(stamp);
-        for task in self.tasks.resume() {
+        for task in self.tasks.resume(admit) {
             self.advance(task, stamp);
         }
     }
@@ -151,7 +152,7 @@ impl Core {
         self.tasks.read_finished(read);
     }
 
-    /// Returns the number of commands that the next [`Core::resume_tasks`] runs.
+    /// Returns the number of commands that wait for [`Core::resume_tasks`].
     #[must_use]
     pub fn resumed_commands(&self) -> usize {
         self.tasks.resumed_calls()

@@ -84,9 +84,17 @@ impl Tasks {
         self.pending.keys().copied().any(wanted)
     }
 
-    /// Returns whether a batch should start now. Resumed commands wait for one, as new commands do.
+    /// Returns whether a batch should start now. Resumed direct commands wait for one, as new commands do.
     pub(crate) fn has_runnable(&self) -> bool {
-        !self.runnable.is_empty() || !self.yielded.is_empty() || self.resumed_calls() < self.resumed.len()
+        !self.runnable.is_empty()
+            || !self.yielded.is_empty()
+            || self.resumed.iter().any(|&task| self.direct_command(task).is_none())
+    }
+
+    /// Returns the command of a call that does not [run as a task](Command::is_task).
+    fn direct_command(&self, task: Task) -> Option<&Command> {
+        let Task::Call(id) = task else { return None };
+        self.calls.get(&id).map(|(command, _)| &**command).filter(|command| !command.is_task())
     }
 
     pub(crate) fn next(&mut self) -> Option<Task> {
@@ -154,14 +162,19 @@ impl Tasks {
         self.resumed.extend(self.reading.remove(&read).unwrap_or_default());
     }
 
-    /// Returns the resumed commands that do not [run as tasks](Command::is_task), and queues the rest first. Each task
-    /// thus gets one turn per batch.
-    pub(crate) fn resume(&mut self) -> Vec<Task> {
-        let is_direct = |task: &Task| matches!(task, Task::Call(id) if self.calls.get(id).is_some_and(|(command, _)| !command.is_task()));
-        let (direct, queued): (Vec<_>, Vec<_>) =
-            std::mem::take(&mut self.resumed).into_iter().partition(is_direct);
+    /// Returns the resumed direct commands that `admit` accepts, and queues the other tasks first. Each task thus gets
+    /// one turn per batch.
+    pub(crate) fn resume(&mut self, mut admit: impl FnMut(&Command) -> bool) -> Vec<Task> {
+        let (mut admitted, mut queued) = (Vec::new(), Vec::new());
+        for task in std::mem::take(&mut self.resumed) {
+            match self.direct_command(task).map(&mut admit) {
+                Some(true) => admitted.push(task),
+                Some(false) => self.resumed.push(task),
+                None => queued.push(task),
+            }
+        }
         queued.into_iter().rev().for_each(|task| self.runnable.push_front(task));
-        direct
+        admitted
     }
 
     pub(crate) fn resumed_calls(&self) -> usize {

@@ -53,12 +53,22 @@ impl Environment {
 
     /// Runs the commands whose rows have arrived, and then new ones. Returns their number.
     fn apply_mail(&mut self, stamp: &Stamp, responses: &mut Vec<Wanted>, actions: &mut Vec<Action>) -> usize {
-        let resumed = self.core.resumed_commands();
-        self.core.resume_tasks(stamp);
-        self.take_outcomes(responses, actions);
+        let (max_commands, max_bytes) =
+            (self.settings.batch_commands.max(1), self.settings.batch_bytes.max(1));
+        let has_room = |commands, bytes| commands < max_commands && bytes < max_bytes;
         let (mut commands, mut bytes) = (0, 0);
-        while commands < self.settings.batch_commands.max(1)
-            && bytes < self.settings.batch_bytes.max(1)
+        let resumed = self.core.resumed_commands();
+        self.core.resume_tasks(stamp, |command| {
+            let fits = has_room(commands, bytes);
+            if fits {
+                commands += 1;
+                bytes += command_bytes(command);
+            }
+            fits
+        });
+        let resumed_tasks = resumed - self.core.resumed_commands() - commands;
+        self.take_outcomes(responses, actions);
+        while has_room(commands, bytes)
             && let Some(mail) = self.mailbox.pop_front()
         {
             bytes += command_bytes(&mail.command);
@@ -77,7 +87,7 @@ impl Environment {
             commands += 1;
             self.apply(mail, stamp, responses, actions);
         }
-        resumed + commands
+        resumed_tasks + commands
     }
 
     /// Takes as many upload chunks as fit in one round.

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use millpond_rules::command::WaiterId;
+use millpond_rules::command::{Idempotency, WaiterId};
 use millpond_rules::id::{CommitSequence, UploadId};
 use millpond_rules::limits::CHUNK_BYTES;
 use millpond_rules::queue::spec::QueueSpec;
@@ -11,7 +11,7 @@ use millpond_rules::queue::{
     AppendUpload, BeginUpload, CreateQueue, Data, DataKind, MessageContent, NewMessage,
 };
 use millpond_rules::time::Timestamp;
-use millpond_rules::{ChangeSet, Command, Outcome, Stamp};
+use millpond_rules::{ChangeSet, Command, Outcome, RowKey, Rows, Stamp};
 use millpond_runtime::environment::{Action, Environment, EnvironmentSettings};
 use millpond_store::{MemoryDisk, StoreFactory};
 
@@ -132,6 +132,31 @@ fn the_end_of_a_commit_starts_a_round_of_the_pending_commands() {
     assert_eq!(machine.committed(second), 1);
     assert!(!machine.environment.has_work(NOW));
     assert_eq!(machine.environment.wants_mail(), 1, "one command is worth a round when nothing is under way");
+}
+
+#[test]
+fn sends_whose_reads_finish_together_keep_to_the_batch_limit() {
+    let mut machine = Machine::with_queue();
+    let limit = EnvironmentSettings::default().batch_commands;
+    for number in 0..limit + 5 {
+        let Command::Send(mut keyed) = send("mail", "hello") else { panic!("a send") };
+        keyed.idempotency = Some(Idempotency { key: number.to_string().into(), digest: 1 });
+        machine.submit(Command::Send(keyed));
+    }
+    for action in [machine.actions(), machine.actions()].into_iter().flatten() {
+        let Action::Rows(read, keys) = action else { panic!("only reads are expected") };
+        let absent = |key| match key {
+            RowKey::Dedup(key) => (key, None),
+            other => panic!("unexpected read of {other:?}"),
+        };
+        let dedup = keys.into_iter().map(absent).collect();
+        machine.environment.rows_read(read, Rows { snapshot: CommitSequence(1), dedup, ..Rows::default() });
+    }
+    let (first, stored) = machine.step();
+    assert_eq!(stored, limit);
+    assert_eq!(machine.committed(first), limit);
+    assert!(machine.environment.has_work(NOW));
+    assert_eq!(machine.step().1, 5);
 }
 
 /// Chunks are queued separately and a round takes 1 MiB of them, so a send that follows many chunks is still
