@@ -15,7 +15,7 @@ pub mod row;
 
 pub use command::Command;
 pub use event::{EventCommand, EventOutcome, EventRejection};
-pub use external::External;
+pub use external::{External, ExternalCommand, ExternalId};
 pub use job::{JobCommand, JobOutcome, JobRejection};
 pub use limits::CoreSettings;
 pub use millpond_rules::{QueueReading, limits};
@@ -31,7 +31,9 @@ pub mod alert {
 
 /// Commands that were sent from SQL.
 pub mod external {
-    pub use millpond_rules::external::External;
+    pub use millpond_rules::external::{
+        External, ExternalAction, ExternalCommand, ExternalId, ExternalSend, ExternalSettle,
+    };
 }
 
 /// Identifiers.
