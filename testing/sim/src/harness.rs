@@ -145,7 +145,8 @@ impl World {
             self.rest()?;
         }
         let mut next_rest = REST_EVERY;
-        while self.submitted < self.commands {
+        // The last commands can be submitted after a step's faults, so a planned event may still be due.
+        while self.submitted < self.commands || !self.plan.is_empty() {
             self.step(true)?;
             if self.submitted >= next_rest {
                 next_rest += REST_EVERY;
