@@ -88,7 +88,7 @@ impl World {
         let Some(open) = self.some_open() else { return };
         if let Ok(id) = open.app.send(send) {
             open.written.sends.push((id, key));
-            self.driver.trace.note(|| format!("{id} is sent from beside"));
+            self.driver.trace.note(|| format!("{id} is sent from SQL"));
         }
     }
 
@@ -158,7 +158,7 @@ impl World {
         }
         self.driver
             .trace
-            .note(|| format!("{:?} is settled from beside, complete: {complete}: {done:?}", hand.lease));
+            .note(|| format!("{:?} is settled from SQL, complete: {complete}: {done:?}", hand.lease));
     }
 
     fn settle(&mut self, hand: HeldLease, action: SettleAction) {

@@ -80,7 +80,7 @@ impl World {
                 self.write(ExternalCommand::Cancel(MessageRef { queue, message }));
             }
             "allow" => self.write(ExternalCommand::AllowSettle { queue }),
-            other => panic!("{other} cannot be done from beside"),
+            other => panic!("{other} cannot be done from SQL"),
         }
     }
 
