@@ -123,8 +123,13 @@ create table millpond.message (
     chunks              bigint not null, -- rows of chunk that hold the data; 0: it is in this row
     data                bytea not null,
     checksum            integer,
+    job_id              uuid,
+    job_queue           bigint,
+    job_order           bigint,
     PRIMARY KEY (environment, sequence)
 ) with (autovacuum_vacuum_scale_factor=0.02, autovacuum_vacuum_insert_scale_factor=0.2);
+CREATE INDEX message_job_id ON millpond.message USING btree (environment, job_queue, job_id) WHERE (job_id IS NOT NULL);
+CREATE INDEX message_job_order ON millpond.message USING btree (environment, job_queue, job_order) WHERE (job_order IS NOT NULL);
 
 create table millpond.chunk (
     environment         integer not null,
@@ -168,10 +173,16 @@ create table millpond.delivery (
     chunks              bigint not null, -- as in message
     message             bigint, -- of a group's progress: the message's sequence
     hold                smallint not null, -- of a lease: 0 granted, 1 extended, 2 reserved
+    listed              boolean,
+    job_id              uuid,
+    job                 text,
+    start_at            bigint,
+    keep_until          bigint,
     PRIMARY KEY (environment, sequence)
 ) with (fillfactor=80, autovacuum_vacuum_scale_factor=0.02, autovacuum_analyze_scale_factor=0.2);
 CREATE INDEX delivery_due ON millpond.delivery USING btree (environment, queue, state, due_at, sequence) WHERE (state <> 1);
 CREATE INDEX delivery_expiry ON millpond.delivery USING btree (environment, expires_at, sequence) WHERE (state >= 0);
+CREATE INDEX delivery_listed ON millpond.delivery USING btree (environment, queue, state, priority_descending, entered) WHERE listed;
 CREATE INDEX delivery_message ON millpond.delivery USING btree (environment, queue, message) WHERE (message IS NOT NULL);
 CREATE INDEX delivery_ready ON millpond.delivery USING btree (environment, queue, priority_descending, retried, order_at, sequence) WHERE (state = 1);
 
@@ -299,11 +310,6 @@ create table millpond.record (
     value               text not null, -- JSON
     PRIMARY KEY (environment, key)
 ) with (autovacuum_vacuum_scale_factor=0.02, autovacuum_analyze_scale_factor=0.2);
-CREATE INDEX record_job_id ON millpond.record USING btree (environment, "left"(key, 12), (
-CASE
-    WHEN (key ~~ 'job/________/id/%'::text) THEN ("right"(key, 36))::uuid
-    ELSE NULL::uuid
-END)) WHERE (key ~~ 'job/________/id/%'::text);
 
 create table millpond.access_key (
     id                  text collate "C" not null,
@@ -858,7 +864,7 @@ CREATE OR REPLACE FUNCTION millpond.fail_job(queue text, id uuid, output jsonb D
  SET jit TO 'off'
 AS $function$
 begin
-    perform check_options(options, array['environment', 'lease_generation', 'retry_count', 'terminal']);
+    perform check_options(options, array['delay', 'environment', 'lease_generation', 'retry_count', 'terminal']);
     return settle_job(queue, id, case when option_boolean(options, 'terminal') then 'fail_terminal' else 'fail' end, output, options);
 end $function$;
 
@@ -1070,7 +1076,8 @@ begin
     if id is null then
         raise exception using errcode = '22023', message = 'id is null: it has to be a UUID';
     end if;
-    return (select r.value::jsonb #>> '{job,1,ref,1}' from record r where r.environment = target and r.key = job_key(queue, 'id', id::text));
+    return (select m.sequence from message m where m.environment = target and m.job_queue = queue and m.job_id between id and id
+        order by m.job_id limit 1);
 end $function$;
 
 CREATE OR REPLACE FUNCTION millpond.job_fields()
@@ -1080,7 +1087,7 @@ CREATE OR REPLACE FUNCTION millpond.job_fields()
 AS $function$
     select array['dead_letter', 'debounce', 'delay', 'delete_after', 'expire_in', 'group', 'heartbeat', 'id', 'priority', 'retention',
                  'retry_backoff', 'retry_delay', 'retry_delay_max', 'retry_limit', 'singleton_key', 'start_at', 'throttle',
-                 'on_complete', 'rerun_lost', 'retry_factor_permille']
+                 'on_complete', 'rerun_lost', 'retry_factor_permille', 'dedup_key', 'dedup_window']
 $function$;
 
 CREATE OR REPLACE FUNCTION millpond.job_group(given jsonb)
@@ -1305,12 +1312,16 @@ begin
             raise exception using errcode = '22023', message = format('option throttle is %s: it has to be whole seconds', job -> 'throttle');
         elsif option_boolean(job, 'debounce') and throttle is null then
             raise exception using errcode = '22023', message = 'option debounce requires option throttle';
+        elsif job ->> 'dedup_window' is not null and job ->> 'dedup_key' is null then
+            raise exception using errcode = '22023', message = 'option dedup_window requires option dedup_key';
         end if;
         made := jsonb_strip_nulls(jsonb_build_object(
             'priority', option_integer(job, 'priority', -2147483648, 2147483647),
             'start', case when job ?| array['delay', 'start_at'] then job_start(job) end,
             'key', job_text(job -> 'singleton_key', 'option singleton_key', 1024),
             'throttle', throttle,
+            'dedup_key', case when job ? 'dedup_key' then job_text(job -> 'dedup_key', 'option dedup_key', 1024) end,
+            'dedup_window', case when job ? 'dedup_window' then job_millis(job, 'dedup_window', 1, 3155760000) end,
             'debounce', option_boolean(job, 'debounce'),
             'group', case when job -> 'group' <> 'null' then job_group(job -> 'group') end))
             || jsonb_build_object('options', job_options(job));
@@ -2192,6 +2203,7 @@ declare
     target integer := environment_number(options ->> 'environment');
     fence bigint := option_integer(options, 'lease_generation', 0, 9223372036854775807);
     retry_count bigint := option_integer(options, 'retry_count', 0, 2147483647);
+    delay bigint := case when options ? 'delay' then job_millis(options, 'delay', 0, 3155760000) end;
     written pg_catalog.text := job_payload(output, 'output', 1048576);
     found_queue pg_catalog.record := job_queue(target, queue, 'queue');
     wanted bigint := job_delivery(target, found_queue.number, id);
@@ -2202,6 +2214,8 @@ declare
 begin
     if fence is null and retry_count is null then
         raise exception using errcode = '22023', message = 'option lease_generation or retry_count is required';
+    elsif delay is not null and action <> 'fail' then
+        raise exception using errcode = '22023', message = 'options delay and terminal cannot be combined';
     end if;
     select d.state, d.lease_generation, d.delivery_count - 1 as retries, d.due_at, h.leases_void_below into held
         from delivery d cross join lateral (select n.leases_void_below from head n where n.environment = d.environment
@@ -2218,7 +2232,7 @@ begin
         return false;
     end if;
     command := jsonb_build_object('settle', jsonb_build_array(queue, jsonb_build_object('action', action, 'output', written,
-        'jobs', jsonb_build_array(jsonb_build_object('id', id, 'generation', held.lease_generation)))));
+        'jobs', jsonb_build_array(jsonb_build_object('id', id, 'generation', held.lease_generation, 'delay', delay)))));
     -- A heartbeat does not end the lease, so it claims nothing.
     if action = 'touch' then
         perform from settlement s where s.environment = target and s.delivery = wanted and s.generation = held.lease_generation;
@@ -2348,7 +2362,7 @@ create view millpond.deliveries with (security_barrier=true) as
 create view millpond.messages with (security_barrier=true) as
  SELECT v.environment, v.queue, v.message_id, v.state, v.priority, v.sent_at, v.visible_at,
     v.lease_until, v.finished_at, v.expires_at, v.delivery_count, v.failure_count, v.reason,
-    m.attributes::json AS attributes,
+    COALESCE(NULLIF(m.attributes, ''::text), ('{"id":"'::text || m.job_id) || '","source":"job","type":"job","datacontenttype":"application/json"}'::text)::json AS attributes,
     (ARRAY['none'::text, 'json'::text, 'text'::text, 'binary'::text])[m.data_kind + 1] AS data_kind,
     m.data_bytes,
         CASE
@@ -2361,7 +2375,7 @@ create view millpond.messages with (security_barrier=true) as
         END AS data_bytes_raw
    FROM millpond.deliveries v
      CROSS JOIN LATERAL ( SELECT t.environment, t.sequence, t.attributes, t.data_kind, t.data_bytes,
-            t.chunks, t.data
+            t.chunks, t.data, t.checksum, t.job_id, t.job_queue, t.job_order
            FROM millpond.message t
           WHERE t.environment = (( SELECT e.number
                    FROM millpond.environment e
@@ -2423,7 +2437,16 @@ create view millpond.job_queues with (security_barrier=true) as
     c.ready + c.delayed AS queued_count, c.delayed - b.blocked AS deferred_count,
     b.blocked AS blocked_count, c.ready AS ready_count, c.leased AS active_count,
     c.completed AS completed_count, c.cancelled AS cancelled_count, c.dead AS failed_count,
-    c.ready + c.delayed + c.leased + c.completed + c.cancelled + c.dead AS total_count
+    c.ready + c.delayed + c.leased + c.completed + c.cancelled + c.dead AS total_count,
+    (j.stored #>> '{settings,retry_factor_permille}'::text[])::integer AS retry_factor_permille,
+    j.stored #>> '{settings,on_complete}'::text[] AS on_complete,
+    COALESCE((j.stored #>> '{settings,rerun_lost}'::text[])::boolean, false) AS rerun_lost,
+    (q.spec::jsonb ->> 'concurrency_max'::text)::integer AS concurrency_max,
+    (j.stored #>> '{rate_limit,max}'::text[])::integer AS rate_limit_max,
+    millpond.duration((j.stored #>> '{rate_limit,per}'::text[])::bigint) AS rate_limit_per,
+    (j.stored #>> '{group_rate_limit,max}'::text[])::integer AS group_rate_limit_max,
+    millpond.duration((j.stored #>> '{group_rate_limit,per}'::text[])::bigint) AS group_rate_limit_per,
+    millpond.at((j.stored ->> 'held_until'::text)::bigint) AS held_until
    FROM millpond.allowed_queues q
      CROSS JOIN LATERAL ( SELECT millpond.record_json(r.value) -> 'job_queue'::text AS stored
            FROM millpond.record r
@@ -2449,11 +2472,12 @@ create view millpond.jobs with (security_barrier=true) as
     j.retry_limit, j.retry_delay, j.retry_backoff, j.retry_delay_max, j.expire_in, j.heartbeat,
     j.retention, j.delete_after, j.dead_letter, j.created_at, j.start_at, j.keep_until, j.started_at,
     j.finished_at, j.lease_until, j.lease_generation, j.pending_dependencies, j.blocking,
-    j.source_queue, j.source_id, j.root_id
+    j.source_queue, j.source_id, j.root_id, j.retry_factor_permille, j.on_complete, j.rerun_lost,
+    j.dedup_key, j.dedup_until, j.progress
    FROM millpond.allowed_queues q
-     CROSS JOIN LATERAL ( SELECT "right"(r.key, 36)::uuid AS id, r.value
-           FROM millpond.record r
-          WHERE r.environment = q.environment AND r.key > millpond.job_key(q.number, 'id'::text, ''::text) AND r.key < millpond.job_key(q.number, 'id'::text, 'g'::text)
+     CROSS JOIN LATERAL ( SELECT m.job_id AS id, m.sequence
+           FROM millpond.message m
+          WHERE m.environment = q.environment AND m.job_queue = q.number AND m.job_id IS NOT NULL AND m.job_queue >= q.number AND m.job_queue <= q.number
          OFFSET 0) i
      CROSS JOIN LATERAL ( SELECT millpond.message_id(d.sent_at, d.sequence, d.nonce) AS message_id,
                 CASE
@@ -2480,24 +2504,22 @@ create view millpond.jobs with (security_barrier=true) as
                   WHERE m.environment = q.environment AND m.sequence = d.sequence) AS data,
             ( SELECT millpond.embedded_json(millpond.record_json(o.value) #>> '{job,1,text}'::text[]) AS embedded_json
                    FROM millpond.record o
-                  WHERE o.environment = q.environment AND o.key = millpond.job_key(q.number, 'output'::text, lpad(to_hex(d.entered), 12, '0'::text))) AS output,
+                  WHERE r.stored ? 'output_bytes'::text AND o.environment = q.environment AND o.key = millpond.job_key(q.number, 'output'::text, lpad(to_hex(d.entered), 12, '0'::text))) AS output,
             r.stored ->> 'key'::text AS singleton_key,
             millpond.at((r.stored ->> 'throttled_at'::text)::bigint) AS throttled_at,
             r.stored #>> '{group,id}'::text[] AS group_id,
             r.stored #>> '{group,tier}'::text[] AS group_tier,
             GREATEST(d.delivery_count - 1, 0::bigint)::integer AS retry_count,
-            (r.stored #>> '{settings,retry_limit}'::text[])::integer AS retry_limit,
-            millpond.duration((r.stored #>> '{settings,retry_delay}'::text[])::bigint) AS retry_delay,
-            (r.stored #>> '{settings,retry_backoff}'::text[])::boolean AS retry_backoff,
-            millpond.duration((r.stored #>> '{settings,retry_delay_max}'::text[])::bigint) AS retry_delay_max,
-            millpond.duration((r.stored #>> '{settings,expire_in}'::text[])::bigint) AS expire_in,
-            millpond.duration((r.stored #>> '{settings,heartbeat}'::text[])::bigint) AS heartbeat,
-            millpond.duration((r.stored #>> '{settings,retention}'::text[])::bigint) AS retention,
-            millpond.duration((r.stored #>> '{settings,delete_after}'::text[])::bigint) AS delete_after,
-            r.stored #>> '{settings,dead_letter}'::text[] AS dead_letter,
-            millpond.at(d.sent_at) AS created_at,
-            millpond.at((r.stored ->> 'start_at'::text)::bigint) AS start_at,
-            millpond.at((r.stored ->> 'keep_until'::text)::bigint) AS keep_until,
+            (r.settings ->> 'retry_limit'::text)::integer AS retry_limit,
+            millpond.duration((r.settings ->> 'retry_delay'::text)::bigint) AS retry_delay,
+            (r.settings ->> 'retry_backoff'::text)::boolean AS retry_backoff,
+            millpond.duration((r.settings ->> 'retry_delay_max'::text)::bigint) AS retry_delay_max,
+            millpond.duration((r.settings ->> 'expire_in'::text)::bigint) AS expire_in,
+            millpond.duration((r.settings ->> 'heartbeat'::text)::bigint) AS heartbeat,
+            millpond.duration((r.settings ->> 'retention'::text)::bigint) AS retention,
+            millpond.duration((r.settings ->> 'delete_after'::text)::bigint) AS delete_after,
+            r.settings ->> 'dead_letter'::text AS dead_letter, millpond.at(d.sent_at) AS created_at,
+            millpond.at(d.start_at) AS start_at, millpond.at(d.keep_until) AS keep_until,
                 CASE
                     WHEN d.delivery_count > 0 THEN millpond.at(d.leased_at)
                     ELSE NULL::timestamp with time zone
@@ -2518,18 +2540,27 @@ create view millpond.jobs with (security_barrier=true) as
             COALESCE((r.stored ->> 'blocking'::text)::boolean, false) AS blocking,
             r.stored #>> '{source,queue}'::text[] AS source_queue,
             (r.stored #>> '{source,id}'::text[])::uuid AS source_id,
-            (r.stored ->> 'root'::text)::uuid AS root_id
+            (r.stored ->> 'root'::text)::uuid AS root_id,
+            (r.settings ->> 'retry_factor_permille'::text)::integer AS retry_factor_permille,
+            r.settings ->> 'on_complete'::text AS on_complete,
+            COALESCE((r.settings ->> 'rerun_lost'::text)::boolean, false) AS rerun_lost,
+            r.stored #>> '{dedup,key}'::text[] AS dedup_key,
+            millpond.at((r.stored #>> '{dedup,until}'::text[])::bigint) AS dedup_until,
+            ( SELECT millpond.embedded_json(millpond.record_json(o.value) #>> '{job,1,report,progress}'::text[]) AS embedded_json
+                   FROM millpond.record o
+                  WHERE r.stored ? 'report_bytes'::text AND o.environment = q.environment AND o.key = millpond.job_key(q.number, 'report'::text, lpad(to_hex(d.entered), 12, '0'::text))) AS progress
            FROM ( SELECT t.environment, t.sequence, t.queue, t.state, t.priority_descending,
                     t.retried, t.order_at, t.due_at, t.leased_at, t.lease_generation,
                     t.delivery_count, t.failure_count, t.lost_lease_count, t.expires_at, t.nonce,
                     t.sent_at, t.entered, t.dead_at, t.dead_reason, t.dead_queue, t.size_bytes,
-                    t.chunks, t.message, t.hold
+                    t.chunks, t.message, t.hold, t.listed, t.job_id, t.job, t.start_at, t.keep_until
                    FROM millpond.delivery t
-                  WHERE t.environment = q.environment AND t.sequence = ((i.value::jsonb #>> '{job,1,ref,1}'::text[])::bigint)
+                  WHERE t.environment = q.environment AND t.sequence = i.sequence
                  OFFSET 0) d
-             CROSS JOIN LATERAL ( SELECT millpond.record_json(t.value) #> '{job,1,row}'::text[] AS stored
-                   FROM millpond.record t
-                  WHERE t.environment = q.environment AND t.key = millpond.job_key(q.number, 'job'::text, lpad(to_hex(d.entered), 12, '0'::text))
+             CROSS JOIN LATERAL ( SELECT t.stored,
+                    '{"expire_in": 900000, "retention": 1209600000, "retry_delay": 0, "retry_limit": 2, "delete_after": 604800000, "retry_backoff": false}'::jsonb || COALESCE(t.stored -> 'settings'::text, '{}'::jsonb) AS settings
+                   FROM ( SELECT millpond.record_json(d.job) AS stored
+                         OFFSET 0) t
                  OFFSET 0) r
          OFFSET 0) j;
 
@@ -2548,7 +2579,8 @@ create view millpond.job_schedules with (security_barrier=true) as
     millpond.at((s.stored ->> 'updated_at'::text)::bigint) AS updated_at,
     millpond.at((s.stored ->> 'next_at'::text)::bigint) AS next_at,
     millpond.at((s.stored ->> 'last_at'::text)::bigint) AS last_at,
-    (s.stored ->> 'last_job'::text)::uuid AS last_job_id
+    (s.stored ->> 'last_job'::text)::uuid AS last_job_id,
+    millpond.at((s.stored ->> 'paused_at'::text)::bigint) AS paused_since
    FROM millpond.environment e
      CROSS JOIN LATERAL ( SELECT millpond.record_json(r.value) -> 'schedule'::text AS stored
            FROM millpond.record r
@@ -2626,19 +2658,6 @@ create view millpond.allowed_pg_boss_queues with (security_barrier=true) as
   WHERE NOT starts_with(q.name, '__millpond__'::text)
  OFFSET 0;
 
-create view millpond.allowed_pg_boss_ids with (security_barrier=true) as
- SELECT q.environment, q.environment_name, q.number, q.queue, q.name, q.policy, i.id, i.value
-   FROM millpond.allowed_pg_boss_queues q
-     CROSS JOIN LATERAL ( SELECT
-                CASE
-                    WHEN r.key ~~ 'job/________/id/%'::text THEN "right"(r.key, 36)::uuid
-                    ELSE NULL::uuid
-                END AS id,
-            r.value
-           FROM millpond.record r
-          WHERE r.environment = q.environment AND "left"(r.key, 12) = ('job/'::text || lpad(to_hex(q.number), 8, '0'::text)) AND r.key ~~ 'job/________/id/%'::text
-          ORDER BY r.environment) i;
-
 create view millpond.allowed_job_edits as
  SELECT i.environment, i.queue, i.key AS id,
     max(i.id) FILTER (WHERE c.action = '"delete"'::jsonb) AS deleted,
@@ -2658,181 +2677,6 @@ create view millpond.allowed_edited_ids as
  SELECT jsonb_object_agg(i.key, true) AS ids
    FROM millpond.intake i
   WHERE (i.environment = ANY ((ARRAY( SELECT millpond.allowed_environments(CURRENT_USER) AS allowed_environments)))) AND (i.kind = ANY (ARRAY[6, 7])) AND i.key IS NOT NULL;
-
-create view millpond.pg_boss_job as
- SELECT i.environment_name AS environment, i.id, i.name, d.priority,
-    ( SELECT
-                CASE m.data_kind
-                    WHEN 1 THEN millpond.payload_jsonb(t.data)
-                    WHEN 2 THEN to_jsonb(t.data)
-                    ELSE NULL::jsonb
-                END AS "case"
-           FROM millpond.message m
-             CROSS JOIN LATERAL ( SELECT millpond.data_text(m.data_kind,
-                        CASE
-                            WHEN m.chunks = 0 THEN m.data
-                            ELSE ( SELECT string_agg(c.data, '\x'::bytea ORDER BY c.number) AS string_agg
-                               FROM millpond.chunk c
-                              WHERE c.environment = m.environment AND c.sequence = m.sequence)
-                        END) AS data
-                 OFFSET 0) t
-          WHERE m.environment = i.environment AND m.sequence = e.delivery) AS data,
-    d.state, r.retry_limit, d.retry_count, r.retry_delay, r.retry_backoff, r.retry_delay_max,
-    r.expire_seconds, r.deletion_seconds, k.singleton_key, r.singleton_on, r.group_id, r.group_tier,
-    COALESCE(millpond.at(n.start_at[2]), r.start_after) AS start_after, d.created_on, d.started_on,
-    d.completed_on,
-    COALESCE(millpond.at(n.start_at[2]) + (r.keep_until - r.start_after), r.keep_until) AS keep_until,
-    ( SELECT millpond.payload_jsonb(millpond.embedded_json(millpond.record_json(o.value) #>> '{job,1,text}'::text[])::text) AS payload_jsonb
-           FROM millpond.record o
-          WHERE o.environment = i.environment AND o.key = millpond.job_key(i.number, 'output'::text, e.entered)) AS output,
-    r.dead_letter, i.policy,
-        CASE
-            WHEN d.started_on IS NOT NULL AND (d.state <> ALL (ARRAY['created'::text, 'retry'::text])) THEN GREATEST(d.started_on, r.heartbeat_at)
-            ELSE NULL::timestamp with time zone
-        END AS heartbeat_on,
-    r.heartbeat_seconds, r.pending_dependencies > 0 AS blocked, r.blocking, r.pending_dependencies,
-    r.source_name, r.source_id, r.source_created_on, r.source_retry_count,
-    ( SELECT millpond.payload_jsonb(millpond.embedded_json(millpond.record_json(o.value) #>> '{job,1,text}'::text[])::text) AS payload_jsonb
-           FROM millpond.record o
-          WHERE r.source_id IS NOT NULL AND o.environment = i.environment AND o.key = millpond.job_key(i.number, 'source'::text, e.entered)) AS source_output,
-    r.source_root_id, NULL::jsonb AS trace_context, NULL::boolean AS upsert_by_key
-   FROM millpond.allowed_pg_boss_ids i
-     LEFT JOIN LATERAL ( SELECT t.environment, t.queue, t.id, t.deleted, t.cancelled, t.priority,
-            t.start_at
-           FROM millpond.allowed_job_edits t
-          WHERE (( SELECT allowed_edited_ids.ids
-                   FROM millpond.allowed_edited_ids)) ? i.id::text AND t.environment = i.environment AND t.queue = i.queue AND t.id >= i.id::text AND t.id <= i.id::text
-         OFFSET 0) n ON true
-     CROSS JOIN LATERAL ( SELECT lpad(to_hex((t.ref ->> 0)::bigint), 12, '0'::text) AS entered,
-            (t.ref ->> 1)::bigint AS delivery
-           FROM ( SELECT i.value::jsonb #> '{job,1,ref}'::text[] AS ref
-                 OFFSET 0) t
-         OFFSET 0) e
-     CROSS JOIN LATERAL ( SELECT ( SELECT
-                        CASE
-                            WHEN strpos(t.value, '"key":'::text) > 0 THEN millpond.record_json(t.value) #>> '{job,1,row,key}'::text[]
-                            ELSE NULL::text
-                        END AS "case"
-                   FROM millpond.record t
-                  WHERE t.environment = i.environment AND t.key = millpond.job_key(i.number, 'job'::text, e.entered)) AS singleton_key
-         OFFSET 0) k
-     CROSS JOIN LATERAL ( SELECT
-                CASE
-                    WHEN t.state < 3 AND n.cancelled IS NOT NULL THEN 'cancelled'::text
-                    WHEN t.state >= 2 THEN (ARRAY['active'::text, 'completed'::text, 'failed'::text, 'cancelled'::text])[t.state - 1]
-                    WHEN ( SELECT strpos(j.value, '"retrying":true'::text) > 0
-                       FROM millpond.record j
-                      WHERE j.environment = i.environment AND j.key = millpond.job_key(i.number, 'job'::text, e.entered)) THEN 'retry'::text
-                    ELSE 'created'::text
-                END AS state,
-            COALESCE(n.priority[2], - t.priority_descending)::integer AS priority,
-            GREATEST(t.delivery_count - 1, 0::bigint)::integer AS retry_count,
-            millpond.at(t.sent_at) AS created_on,
-                CASE
-                    WHEN t.delivery_count > 0 THEN millpond.at(t.leased_at)
-                    ELSE NULL::timestamp with time zone
-                END AS started_on,
-            millpond.at(
-                CASE
-                    WHEN t.state >= 3 THEN t.due_at
-                    ELSE n.cancelled[2]
-                END) AS completed_on
-           FROM millpond.delivery t
-          WHERE t.environment = i.environment AND t.sequence = e.delivery
-         OFFSET 0) d
-     CROSS JOIN LATERAL ( SELECT (s.stored #>> '{settings,retry_limit}'::text[])::integer AS retry_limit,
-            millpond.pg_boss_seconds(s.stored #>> '{settings,retry_delay}'::text[]) AS retry_delay,
-            (s.stored #>> '{settings,retry_backoff}'::text[])::boolean AS retry_backoff,
-            millpond.pg_boss_seconds(s.stored #>> '{settings,retry_delay_max}'::text[]) AS retry_delay_max,
-            millpond.pg_boss_seconds(s.stored #>> '{settings,expire_in}'::text[]) AS expire_seconds,
-            millpond.pg_boss_seconds(s.stored #>> '{settings,delete_after}'::text[]) AS deletion_seconds,
-            millpond.pg_boss_seconds(s.stored #>> '{settings,heartbeat}'::text[]) AS heartbeat_seconds,
-            replace(s.stored #>> '{settings,dead_letter}'::text[], '~'::text, '/'::text) AS dead_letter,
-            (millpond.at((s.stored ->> 'throttled_at'::text)::bigint) AT TIME ZONE 'UTC'::text) AS singleton_on,
-            s.stored #>> '{group,id}'::text[] AS group_id,
-            s.stored #>> '{group,tier}'::text[] AS group_tier,
-            millpond.at((s.stored ->> 'start_at'::text)::bigint) AS start_after,
-            millpond.at((s.stored ->> 'keep_until'::text)::bigint) AS keep_until,
-            millpond.at((s.stored ->> 'heartbeat_at'::text)::bigint) AS heartbeat_at,
-            COALESCE((s.stored ->> 'pending_parents'::text)::integer, 0) AS pending_dependencies,
-            COALESCE((s.stored ->> 'blocking'::text)::boolean, false) AS blocking,
-            replace(s.stored #>> '{source,queue}'::text[], '~'::text, '/'::text) AS source_name,
-            (s.stored #>> '{source,id}'::text[])::uuid AS source_id,
-            millpond.at((s.stored #>> '{source,created_at}'::text[])::bigint) AS source_created_on,
-            (s.stored #>> '{source,retry_count}'::text[])::integer AS source_retry_count,
-            (s.stored ->> 'root'::text)::uuid AS source_root_id
-           FROM ( SELECT ( SELECT millpond.record_json(t.value) #> '{job,1,row}'::text[]
-                           FROM millpond.record t
-                          WHERE t.environment = i.environment AND t.key = millpond.job_key(i.number, 'job'::text, e.entered)) AS stored
-                 OFFSET 0) s
-         OFFSET 0) r
-  WHERE n.deleted IS NULL
-UNION ALL
- SELECT e.name AS environment, p.id, p.name, p.priority, p.data, p.state, p.retry_limit,
-    p.retry_count, p.retry_delay, p.retry_backoff, p.retry_delay_max, p.expire_seconds,
-    p.deletion_seconds, p.singleton_key, p.singleton_on, p.group_id, p.group_tier, p.start_after,
-    p.created_on, p.started_on, p.completed_on, p.keep_until, p.output, p.dead_letter, p.policy,
-    p.heartbeat_on, p.heartbeat_seconds, p.blocked, p.blocking, p.pending_dependencies,
-    p.source_name, p.source_id, p.source_created_on, p.source_retry_count, p.source_output,
-    p.source_root_id, p.trace_context, p.upsert_by_key
-   FROM ( SELECT t.number, t.name
-           FROM millpond.environment t
-          WHERE t.number = ANY ((ARRAY( SELECT millpond.allowed_environments(CURRENT_USER) AS allowed_environments)))
-         OFFSET 0) e
-     CROSS JOIN LATERAL ( SELECT s.id, s.name, s.priority, s.data, s.state, s.retry_limit,
-            s.retry_count, s.retry_delay, s.retry_backoff, s.retry_delay_max, s.expire_seconds,
-            s.deletion_seconds, s.singleton_key, s.singleton_on, s.group_id, s.group_tier,
-            s.start_after, s.created_on, s.started_on, s.completed_on, s.keep_until, s.output,
-            s.dead_letter, s.policy, s.heartbeat_on, s.heartbeat_seconds, s.blocked, s.blocking,
-            s.pending_dependencies, s.source_name, s.source_id, s.source_created_on,
-            s.source_retry_count, s.source_output, s.source_root_id, s.trace_context,
-            s.upsert_by_key
-           FROM ( SELECT c.queue, c.job,
-                    COALESCE(i.sent_at, (EXTRACT(epoch FROM now()) * 1000::numeric)::bigint) AS sent_at,
-                    i.id AS number,
-                    lag(i.id) OVER (PARTITION BY c.queue, (c.job ->> 'id'::text) ORDER BY i.id) AS previous
-                   FROM millpond.intake i
-                     CROSS JOIN LATERAL millpond.command_jobs(i.data) c(queue, job)
-                  WHERE i.environment = e.number AND (i.kind = ANY (ARRAY[6, 7])) AND (substr(i.data, 3, 4) = ANY (ARRAY['\x73656e64'::bytea, '\x666c6f77'::bytea, '\x7075626c'::bytea])) AND i.transaction >= COALESCE(( SELECT LEAST(n_1.since, n_1.earlier[1]) AS "least"
-                           FROM millpond.intake_reach n_1
-                          WHERE n_1.environment = e.number
-                          ORDER BY n_1.since DESC
-                         LIMIT 1), 0::bigint)::text::xid8) w
-             LEFT JOIN LATERAL ( SELECT t.environment, t.queue, t.id, t.deleted, t.cancelled,
-                    t.priority, t.start_at
-                   FROM millpond.allowed_job_edits t
-                  WHERE (( SELECT allowed_edited_ids.ids
-                           FROM millpond.allowed_edited_ids)) ? (w.job ->> 'id'::text) AND t.environment = e.number AND t.queue = w.queue AND t.id >= (w.job ->> 'id'::text) AND t.id <= (w.job ->> 'id'::text)
-                 OFFSET 0) n ON true
-             CROSS JOIN LATERAL ( SELECT t.number
-                   FROM millpond.queue t
-                  WHERE t.environment = e.number AND t.name = w.queue AND NOT t.deleted AND NOT starts_with(t.name, '__millpond__'::text)
-                 OFFSET 0) q
-             CROSS JOIN LATERAL ( SELECT millpond.record_json(t.value) -> 'job_queue'::text AS stored
-                   FROM millpond.record t
-                  WHERE t.environment = e.number AND t.key = ('job_queue/'::text || lpad(to_hex(q.number), 8, '0'::text))
-                 OFFSET 0) j
-             CROSS JOIN LATERAL jsonb_to_record(millpond.pg_boss_sent(w.queue, j.stored, (w.job ||
-                CASE
-                    WHEN n.priority[1] > w.number THEN jsonb_build_object('priority', n.priority[2])
-                    ELSE '{}'::jsonb
-                END) ||
-                CASE
-                    WHEN n.start_at[1] > w.number THEN jsonb_build_object('start', jsonb_build_object('at', n.start_at[2]))
-                    ELSE '{}'::jsonb
-                END, w.sent_at) ||
-                CASE
-                    WHEN n.cancelled[1] > w.number THEN jsonb_build_object('state', 'cancelled', 'completed_on', millpond.at(n.cancelled[2]))
-                    ELSE '{}'::jsonb
-                END) s(id uuid, name text, priority integer, data jsonb, state text, retry_limit integer, retry_count integer, retry_delay integer, retry_backoff boolean, retry_delay_max integer, expire_seconds integer, deletion_seconds integer, singleton_key text, singleton_on timestamp without time zone, group_id text, group_tier text, start_after timestamp with time zone, created_on timestamp with time zone, started_on timestamp with time zone, completed_on timestamp with time zone, keep_until timestamp with time zone, output jsonb, dead_letter text, policy text, heartbeat_on timestamp with time zone, heartbeat_seconds integer, blocked boolean, blocking boolean, pending_dependencies integer, source_name text, source_id uuid, source_created_on timestamp with time zone, source_retry_count integer, source_output jsonb, source_root_id uuid, trace_context jsonb, upsert_by_key boolean)
-          WHERE
-                CASE
-                    WHEN n.deleted IS NOT NULL THEN n.deleted >= COALESCE(w.previous, 0::bigint) AND n.deleted <= w.number
-                    ELSE w.previous IS NULL AND (( SELECT true
-                       FROM millpond.record t
-                      WHERE t.environment = e.number AND t.key = millpond.job_key(q.number, 'id'::text, w.job ->> 'id'::text))) IS NULL
-                END
-         OFFSET 0) p;
 
 create view millpond.pg_boss_queue with (security_barrier=true) as
  SELECT DISTINCT ON (q.environment, q.number) q.environment_name AS environment, q.name, q.policy,
@@ -2923,6 +2767,189 @@ create view millpond.pg_boss_schedule with (security_barrier=true) as
   WHERE e.number = ANY ((ARRAY( SELECT millpond.allowed_environments(CURRENT_USER) AS allowed_environments)))
  OFFSET 0;
 
+create view millpond.allowed_pg_boss_ids with (security_barrier=true) as
+ SELECT q.environment, q.environment_name, q.number, q.queue, q.name, q.policy, i.id, i.delivery
+   FROM millpond.allowed_pg_boss_queues q
+     CROSS JOIN LATERAL ( SELECT m.job_id AS id, m.sequence AS delivery
+           FROM millpond.message m
+          WHERE m.environment = q.environment AND m.job_queue = q.number AND m.job_id IS NOT NULL AND m.job_queue >= q.number AND m.job_queue <= q.number
+          ORDER BY m.environment) i;
+
+create view millpond.pg_boss_job as
+ SELECT i.environment_name AS environment, i.id, i.name, d.priority,
+    ( SELECT
+                CASE m.data_kind
+                    WHEN 1 THEN millpond.payload_jsonb(t.data)
+                    WHEN 2 THEN to_jsonb(t.data)
+                    ELSE NULL::jsonb
+                END AS "case"
+           FROM millpond.message m
+             CROSS JOIN LATERAL ( SELECT millpond.data_text(m.data_kind,
+                        CASE
+                            WHEN m.chunks = 0 THEN m.data
+                            ELSE ( SELECT string_agg(c.data, '\x'::bytea ORDER BY c.number) AS string_agg
+                               FROM millpond.chunk c
+                              WHERE c.environment = m.environment AND c.sequence = m.sequence)
+                        END) AS data
+                 OFFSET 0) t
+          WHERE m.environment = i.environment AND m.sequence = i.delivery) AS data,
+    d.state, r.retry_limit, d.retry_count, r.retry_delay, r.retry_backoff, r.retry_delay_max,
+    r.expire_seconds, r.deletion_seconds, k.singleton_key, r.singleton_on, r.group_id, r.group_tier,
+    COALESCE(millpond.at(n.start_at[2]), r.start_after) AS start_after, d.created_on, d.started_on,
+    d.completed_on,
+    COALESCE(millpond.at(n.start_at[2]) + (r.keep_until - r.start_after), r.keep_until) AS keep_until,
+    ( SELECT millpond.payload_jsonb(millpond.embedded_json(millpond.record_json(o.value) #>> '{job,1,text}'::text[])::text) AS payload_jsonb
+           FROM millpond.record o
+          WHERE strpos(e.job, '"output_bytes":'::text) > 0 AND o.environment = i.environment AND o.key = millpond.job_key(i.number, 'output'::text, e.place)) AS output,
+    r.dead_letter, i.policy,
+        CASE
+            WHEN d.started_on IS NOT NULL AND (d.state <> ALL (ARRAY['created'::text, 'retry'::text])) THEN GREATEST(d.started_on, r.heartbeat_at)
+            ELSE NULL::timestamp with time zone
+        END AS heartbeat_on,
+    r.heartbeat_seconds, r.pending_dependencies > 0 AS blocked, r.blocking, r.pending_dependencies,
+    r.source_name, r.source_id, r.source_created_on, r.source_retry_count,
+    ( SELECT millpond.payload_jsonb(millpond.embedded_json(millpond.record_json(o.value) #>> '{job,1,text}'::text[])::text) AS payload_jsonb
+           FROM millpond.record o
+          WHERE r.source_id IS NOT NULL AND o.environment = i.environment AND o.key = millpond.job_key(i.number, 'source'::text, e.place)) AS source_output,
+    r.source_root_id, NULL::jsonb AS trace_context, NULL::boolean AS upsert_by_key
+   FROM millpond.allowed_pg_boss_ids i
+     LEFT JOIN LATERAL ( SELECT t.environment, t.queue, t.id, t.deleted, t.cancelled, t.priority,
+            t.start_at
+           FROM millpond.allowed_job_edits t
+          WHERE (( SELECT allowed_edited_ids.ids
+                   FROM millpond.allowed_edited_ids)) ? i.id::text AND t.environment = i.environment AND t.queue = i.queue AND t.id >= i.id::text AND t.id <= i.id::text
+         OFFSET 0) n ON true
+     CROSS JOIN LATERAL ( SELECT t.environment, t.sequence, t.queue, t.state, t.priority_descending,
+            t.retried, t.order_at, t.due_at, t.leased_at, t.lease_generation, t.delivery_count,
+            t.failure_count, t.lost_lease_count, t.expires_at, t.nonce, t.sent_at, t.entered,
+            t.dead_at, t.dead_reason, t.dead_queue, t.size_bytes, t.chunks, t.message, t.hold,
+            t.listed, t.job_id, t.job, t.start_at, t.keep_until,
+            lpad(to_hex(t.entered), 12, '0'::text) AS place
+           FROM millpond.delivery t
+          WHERE t.environment = i.environment AND t.sequence = i.delivery
+         OFFSET 0) e
+     CROSS JOIN LATERAL ( SELECT
+                CASE
+                    WHEN strpos(e.job, '"key":'::text) > 0 THEN millpond.record_json(e.job) ->> 'key'::text
+                    ELSE NULL::text
+                END AS singleton_key
+         OFFSET 0) k
+     CROSS JOIN LATERAL ( SELECT
+                CASE
+                    WHEN e.state < 3 AND n.cancelled IS NOT NULL THEN 'cancelled'::text
+                    WHEN e.state >= 2 THEN (ARRAY['active'::text, 'completed'::text, 'failed'::text, 'cancelled'::text])[e.state - 1]
+                    WHEN strpos(e.job, '"retrying":'::text) > 0 THEN 'retry'::text
+                    ELSE 'created'::text
+                END AS state,
+            COALESCE(n.priority[2], - e.priority_descending)::integer AS priority,
+            GREATEST(e.delivery_count - 1, 0::bigint)::integer AS retry_count,
+            millpond.at(e.sent_at) AS created_on,
+                CASE
+                    WHEN e.delivery_count > 0 THEN millpond.at(e.leased_at)
+                    ELSE NULL::timestamp with time zone
+                END AS started_on,
+            millpond.at(
+                CASE
+                    WHEN e.state >= 3 THEN e.due_at
+                    ELSE n.cancelled[2]
+                END) AS completed_on
+         OFFSET 0) d
+     CROSS JOIN LATERAL ( SELECT (s.settings ->> 'retry_limit'::text)::integer AS retry_limit,
+            millpond.pg_boss_seconds(s.settings ->> 'retry_delay'::text) AS retry_delay,
+            (s.settings ->> 'retry_backoff'::text)::boolean AS retry_backoff,
+            millpond.pg_boss_seconds(s.settings ->> 'retry_delay_max'::text) AS retry_delay_max,
+            millpond.pg_boss_seconds(s.settings ->> 'expire_in'::text) AS expire_seconds,
+            millpond.pg_boss_seconds(s.settings ->> 'delete_after'::text) AS deletion_seconds,
+            millpond.pg_boss_seconds(s.settings ->> 'heartbeat'::text) AS heartbeat_seconds,
+            replace(s.settings ->> 'dead_letter'::text, '~'::text, '/'::text) AS dead_letter,
+            (millpond.at((s.stored ->> 'throttled_at'::text)::bigint) AT TIME ZONE 'UTC'::text) AS singleton_on,
+            s.stored #>> '{group,id}'::text[] AS group_id,
+            s.stored #>> '{group,tier}'::text[] AS group_tier,
+            millpond.at(e.start_at) AS start_after, millpond.at(e.keep_until) AS keep_until,
+            millpond.at((s.stored ->> 'heartbeat_at'::text)::bigint) AS heartbeat_at,
+            COALESCE((s.stored ->> 'pending_parents'::text)::integer, 0) AS pending_dependencies,
+            COALESCE((s.stored ->> 'blocking'::text)::boolean, false) AS blocking,
+            replace(s.stored #>> '{source,queue}'::text[], '~'::text, '/'::text) AS source_name,
+            (s.stored #>> '{source,id}'::text[])::uuid AS source_id,
+            millpond.at((s.stored #>> '{source,created_at}'::text[])::bigint) AS source_created_on,
+            (s.stored #>> '{source,retry_count}'::text[])::integer AS source_retry_count,
+            (s.stored ->> 'root'::text)::uuid AS source_root_id
+           FROM ( SELECT t.stored,
+                    '{"expire_in": 900000, "retention": 1209600000, "retry_delay": 0, "retry_limit": 2, "delete_after": 604800000, "retry_backoff": false}'::jsonb || COALESCE(t.stored -> 'settings'::text, '{}'::jsonb) AS settings
+                   FROM ( SELECT millpond.record_json(e.job) AS stored
+                         OFFSET 0) t
+                 OFFSET 0) s
+         OFFSET 0) r
+  WHERE n.deleted IS NULL
+UNION ALL
+ SELECT e.name AS environment, p.id, p.name, p.priority, p.data, p.state, p.retry_limit,
+    p.retry_count, p.retry_delay, p.retry_backoff, p.retry_delay_max, p.expire_seconds,
+    p.deletion_seconds, p.singleton_key, p.singleton_on, p.group_id, p.group_tier, p.start_after,
+    p.created_on, p.started_on, p.completed_on, p.keep_until, p.output, p.dead_letter, p.policy,
+    p.heartbeat_on, p.heartbeat_seconds, p.blocked, p.blocking, p.pending_dependencies,
+    p.source_name, p.source_id, p.source_created_on, p.source_retry_count, p.source_output,
+    p.source_root_id, p.trace_context, p.upsert_by_key
+   FROM ( SELECT t.number, t.name
+           FROM millpond.environment t
+          WHERE t.number = ANY ((ARRAY( SELECT millpond.allowed_environments(CURRENT_USER) AS allowed_environments)))
+         OFFSET 0) e
+     CROSS JOIN LATERAL ( SELECT s.id, s.name, s.priority, s.data, s.state, s.retry_limit,
+            s.retry_count, s.retry_delay, s.retry_backoff, s.retry_delay_max, s.expire_seconds,
+            s.deletion_seconds, s.singleton_key, s.singleton_on, s.group_id, s.group_tier,
+            s.start_after, s.created_on, s.started_on, s.completed_on, s.keep_until, s.output,
+            s.dead_letter, s.policy, s.heartbeat_on, s.heartbeat_seconds, s.blocked, s.blocking,
+            s.pending_dependencies, s.source_name, s.source_id, s.source_created_on,
+            s.source_retry_count, s.source_output, s.source_root_id, s.trace_context,
+            s.upsert_by_key
+           FROM ( SELECT c.queue, c.job,
+                    COALESCE(i.sent_at, (EXTRACT(epoch FROM now()) * 1000::numeric)::bigint) AS sent_at,
+                    i.id AS number,
+                    lag(i.id) OVER (PARTITION BY c.queue, (c.job ->> 'id'::text) ORDER BY i.id) AS previous
+                   FROM millpond.intake i
+                     CROSS JOIN LATERAL millpond.command_jobs(i.data) c(queue, job)
+                  WHERE i.environment = e.number AND (i.kind = ANY (ARRAY[6, 7])) AND (substr(i.data, 3, 4) = ANY (ARRAY['\x73656e64'::bytea, '\x666c6f77'::bytea, '\x7075626c'::bytea])) AND i.transaction >= COALESCE(( SELECT LEAST(n_1.since, n_1.earlier[1]) AS "least"
+                           FROM millpond.intake_reach n_1
+                          WHERE n_1.environment = e.number
+                          ORDER BY n_1.since DESC
+                         LIMIT 1), 0::bigint)::text::xid8) w
+             LEFT JOIN LATERAL ( SELECT t.environment, t.queue, t.id, t.deleted, t.cancelled,
+                    t.priority, t.start_at
+                   FROM millpond.allowed_job_edits t
+                  WHERE (( SELECT allowed_edited_ids.ids
+                           FROM millpond.allowed_edited_ids)) ? (w.job ->> 'id'::text) AND t.environment = e.number AND t.queue = w.queue AND t.id >= (w.job ->> 'id'::text) AND t.id <= (w.job ->> 'id'::text)
+                 OFFSET 0) n ON true
+             CROSS JOIN LATERAL ( SELECT t.number
+                   FROM millpond.queue t
+                  WHERE t.environment = e.number AND t.name = w.queue AND NOT t.deleted AND NOT starts_with(t.name, '__millpond__'::text)
+                 OFFSET 0) q
+             CROSS JOIN LATERAL ( SELECT millpond.record_json(t.value) -> 'job_queue'::text AS stored
+                   FROM millpond.record t
+                  WHERE t.environment = e.number AND t.key = ('job_queue/'::text || lpad(to_hex(q.number), 8, '0'::text))
+                 OFFSET 0) j
+             CROSS JOIN LATERAL jsonb_to_record(millpond.pg_boss_sent(w.queue, j.stored, (w.job ||
+                CASE
+                    WHEN n.priority[1] > w.number THEN jsonb_build_object('priority', n.priority[2])
+                    ELSE '{}'::jsonb
+                END) ||
+                CASE
+                    WHEN n.start_at[1] > w.number THEN jsonb_build_object('start', jsonb_build_object('at', n.start_at[2]))
+                    ELSE '{}'::jsonb
+                END, w.sent_at) ||
+                CASE
+                    WHEN n.cancelled[1] > w.number THEN jsonb_build_object('state', 'cancelled', 'completed_on', millpond.at(n.cancelled[2]))
+                    ELSE '{}'::jsonb
+                END) s(id uuid, name text, priority integer, data jsonb, state text, retry_limit integer, retry_count integer, retry_delay integer, retry_backoff boolean, retry_delay_max integer, expire_seconds integer, deletion_seconds integer, singleton_key text, singleton_on timestamp without time zone, group_id text, group_tier text, start_after timestamp with time zone, created_on timestamp with time zone, started_on timestamp with time zone, completed_on timestamp with time zone, keep_until timestamp with time zone, output jsonb, dead_letter text, policy text, heartbeat_on timestamp with time zone, heartbeat_seconds integer, blocked boolean, blocking boolean, pending_dependencies integer, source_name text, source_id uuid, source_created_on timestamp with time zone, source_retry_count integer, source_output jsonb, source_root_id uuid, trace_context jsonb, upsert_by_key boolean)
+          WHERE
+                CASE
+                    WHEN n.deleted IS NOT NULL THEN n.deleted >= COALESCE(w.previous, 0::bigint) AND n.deleted <= w.number
+                    ELSE w.previous IS NULL AND (( SELECT true
+                       FROM millpond.message t
+                      WHERE t.environment = e.number AND t.job_queue = q.number AND t.job_id >= ((w.job ->> 'id'::text)::uuid) AND t.job_id <= ((w.job ->> 'id'::text)::uuid)
+                      ORDER BY t.job_id
+                     LIMIT 1)) IS NULL
+                END
+         OFFSET 0) p;
+
 comment on function millpond.allow_sql_settle(text,jsonb) is 'Lets complete and fail end leases of a queue or group (topics/T/groups/G), from when the server has taken this in, for good. From then on the server asks before it gives up a lease of this queue, which costs it a statement.';
 comment on function millpond.cancel(text,text,jsonb) is 'Ends a message of a queue before it is done, once this transaction is committed. Does nothing if it is done by then, or while an open transaction has called complete or fail for it.';
 comment on function millpond.cancel_all_jobs(text,jsonb) is 'Cancels the queued jobs of a standard queue when this transaction commits. options: environment.';
@@ -2934,7 +2961,7 @@ comment on function millpond.create_pg_boss_views(name,text) is 'Creates the vie
 comment on function millpond.delete_job(text,uuid,jsonb) is 'Deletes an active job when this transaction commits. Its result and options are those of complete_job.';
 comment on function millpond.extend(text,bigint,interval,jsonb) is 'Makes a lease last longer, counted from when the server takes this in: after the commit of this transaction, within milliseconds. Does nothing then if the lease is not held any more. A transaction in which complete was called needs no extension.';
 comment on function millpond.fail(text,bigint,jsonb,jsonb) is 'Ends a lease because the work failed, together with what this transaction writes. The message is tried again after the queue''s backoff, or after option retry_after (seconds, or an interval), or is dead if that was its last attempt. Raises as complete does.';
-comment on function millpond.fail_job(text,uuid,jsonb,jsonb) is 'Fails an active job when this transaction commits. It is retried if it has retries left, unless option terminal is true. Otherwise as complete_job.';
+comment on function millpond.fail_job(text,uuid,jsonb,jsonb) is 'Fails an active job when this transaction commits. It is retried if it has retries left, after option delay if that is given, unless option terminal is true. Otherwise as complete_job.';
 comment on function millpond.grant_access(name,text) is 'Lets a role use an environment (the default one, unless another is named) by SQL: grants it the functions and the views of this schema, and a type that stands for the environment. Only for the owner of the schema.';
 comment on function millpond.job_queue_uid(text,jsonb) is 'Returns the uid of a job queue, or null if there is none. Compare it with the HTTP API''s to verify that the server uses this database. options: environment.';
 comment on function millpond.publish_job(text,jsonb,jsonb) is 'Sends a job to every queue that subscribes to the event when this transaction commits. options: environment.';
@@ -2967,7 +2994,7 @@ comment on view millpond.deliveries is 'How far each queue or group is with each
 comment on view millpond.environments is 'The environments that the role can access.';
 comment on view millpond.job_queues is 'Job queues with their defaults and exact counts.';
 comment on view millpond.job_schedules is 'Schedules, with their last and next occurrence.';
-comment on view millpond.jobs is 'Jobs in every state. Filter by queue: a lookup by id scans the ID entries of the queues that match.';
+comment on view millpond.jobs is 'Jobs in every state. Filter by queue: a lookup by id scans the jobs of the queues that match.';
 comment on view millpond.messages is 'Messages with what was sent. data is JSON or text; data that is larger than 64 KiB is read over HTTP.';
 comment on view millpond.pg_boss_job is 'Jobs, including sends and edits in the intake, with the columns of pg-boss''s table job.';
 comment on view millpond.pg_boss_queue is 'Job queues, with the columns of pg-boss''s table queue.';

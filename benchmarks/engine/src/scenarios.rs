@@ -40,7 +40,7 @@ pub(crate) enum Scenario {
     IdleEnvironments,
     /// Sends with an idempotency key while many are live. Scale: keys (10 million).
     Keyed,
-    /// Bodies of 100 MiB, one after the other, beside a lifecycle load.
+    /// Bodies of 100 MiB, one after the other, during a lifecycle load.
     Large,
     /// Send, lease and ack of one message a call with 256 operations in flight.
     Lifecycle256,
@@ -48,9 +48,9 @@ pub(crate) enum Scenario {
     Lifecycle1024,
     /// The same with one in flight: what one caller waits.
     Lifecycle1,
-    /// Many messages that mature at one instant, beside a lifecycle load. Scale: messages (1 million).
+    /// Many messages that mature at one instant, during a lifecycle load. Scale: messages (1 million).
     Maturing,
-    /// Many messages that expire at one instant, beside a lifecycle load. Scale: messages (1 million).
+    /// Many messages that expire at one instant, during a lifecycle load. Scale: messages (1 million).
     Expiring,
     /// Single sends with 64 in flight.
     Sends64,
@@ -70,7 +70,7 @@ pub(crate) async fn run(scenario: Scenario, options: &Options) -> anyhow::Result
     let directory = tempfile::Builder::new()
         .prefix("millpond-bench-")
         .tempdir_in(&options.directory)
-        .context("making a directory for the data")?;
+        .context("creating a directory for the data")?;
     let path = directory.path();
     let mut result = match scenario {
         Scenario::Backlog => backlog::run(path, options, "backlog", 0).await,

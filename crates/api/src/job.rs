@@ -1,6 +1,6 @@
 //! The request bodies of the job API.
 
-use crate::limits::{ANNOTATION_VALUE_BYTES_MAX, ANNOTATIONS_MAX, PAGE_TOKEN_BYTES_MAX};
+use crate::limits::{ANNOTATION_VALUE_BYTES_MAX, ANNOTATIONS_MAX, LEASED_MAX, PAGE_TOKEN_BYTES_MAX};
 use crate::shape::Shape::{
     self, Boolean, Counter, Duration, Generation, Integer, Json, List, Map, Object, QueueId, Signed, Text,
     Time, Uuid, Word,
@@ -89,11 +89,25 @@ const AT_SEND: &[Field] = &[
     optional("id", Uuid, "Unique in the queue, so that a send can be retried safely. Default: a new UUIDv7."),
     optional("throttle", Duration(1, CENTURY), "Allows one job per key in each window of this length."),
     optional("debounce", Boolean, "If the throttle window is taken, defers the job to the next one."),
+    optional("dedup_key", KEY, "Refuses the job while another job of the queue holds this key."),
+    optional(
+        "dedup_window",
+        Duration(1, CENTURY),
+        "How long it holds `dedup_key`. Default: until it finishes.",
+    ),
 ];
 
 const JOB: Shape = Object(&[EDITABLE, AT_SEND, OPTIONS]);
 
+const RATE_LIMIT: Shape = Object(&[&[
+    required("max", Integer(1, 1_000_000), "The most jobs that start in any window."),
+    required("per", Duration(1, 31 * DAY), "The length of the window."),
+]]);
+
 const QUEUE: &[Field] = &[
+    clearable("concurrency_max", Integer(1, LEASED_MAX), "The most active jobs. Null clears it."),
+    clearable("rate_limit", RATE_LIMIT, "The limit on the starts of all jobs. Null clears it."),
+    clearable("group_rate_limit", RATE_LIMIT, "The limit on the starts of each group. Null clears it."),
     optional(
         "warning_size",
         Integer(0, COUNT_MAX),
@@ -111,6 +125,13 @@ pub const CREATE_QUEUE: Shape = Object(&[
 
 /// Updates a job queue.
 pub const UPDATE_QUEUE: Shape = Object(&[OPTIONS, QUEUE]);
+
+/// `:hold`.
+pub const HOLD: Shape = Object(&[&[
+    optional("delay", Duration(0, 14 * DAY), "Starts no job for this long. Give exactly one field."),
+    optional("until", Time, "Starts no job before this time, at most 14 days ahead."),
+    optional("clear", Boolean, "Ends the hold."),
+]]);
 
 /// `:send`.
 pub const SEND: Shape = Object(&[&[required("jobs", List(&JOB, 1, JOBS_MAX), "The jobs.")]]);
@@ -169,21 +190,43 @@ const TARGET: &[Field] = &[
     optional("retry_count", Integer(0, COUNT_MAX), "Skips the job unless it is active in this attempt."),
 ];
 
-const TARGETS_WITH_OUTPUTS: Shape =
-    List(&Object(&[TARGET, &[optional("output", OUTPUT, "This job's output.")]]), 1, JOBS_MAX);
+const OWN_OUTPUT: Field = optional("output", OUTPUT, "This job's output.");
+const OWN_DELAY: Field = optional("delay", Duration(0, CENTURY), "This job's delay.");
+const SHARED_OUTPUT: Field =
+    optional("output", OUTPUT, "The output of jobs that have none of their own: any JSON of up to 1 MiB.");
 
-const WITH_OUTPUTS: &[Field] = &[
-    required("jobs", TARGETS_WITH_OUTPUTS, "The jobs."),
-    optional("output", OUTPUT, "The output of jobs that have none of their own: any JSON of up to 1 MiB."),
-];
+const TARGETS_WITH_OUTPUTS: Shape = List(&Object(&[TARGET, &[OWN_OUTPUT]]), 1, JOBS_MAX);
 
 /// `:complete`.
-pub const COMPLETE: Shape =
-    Object(&[WITH_OUTPUTS, &[optional("include_queued", Boolean, "Completes queued jobs too.")]]);
+pub const COMPLETE: Shape = Object(&[&[
+    required("jobs", TARGETS_WITH_OUTPUTS, "The jobs."),
+    SHARED_OUTPUT,
+    optional("include_queued", Boolean, "Completes queued jobs too."),
+]]);
 
 /// `:fail`.
-pub const FAIL: Shape =
-    Object(&[WITH_OUTPUTS, &[optional("terminal", Boolean, "Skips the remaining retries.")]]);
+pub const FAIL: Shape = Object(&[&[
+    required("jobs", List(&Object(&[TARGET, &[OWN_OUTPUT, OWN_DELAY]]), 1, JOBS_MAX), "The jobs."),
+    SHARED_OUTPUT,
+    optional("terminal", Boolean, "Skips the remaining retries."),
+    optional("delay", Duration(0, CENTURY), "Replaces the delay before this retry. Excludes `terminal`."),
+]]);
+
+/// `:release`.
+pub const RELEASE: Shape = Object(&[&[
+    required("jobs", List(&Object(&[TARGET, &[OWN_DELAY]]), 1, JOBS_MAX), "The jobs."),
+    optional("delay", Duration(0, CENTURY), "How long the jobs wait before they run again. Default: 0s."),
+]]);
+
+/// `:report`.
+pub const REPORT: Shape = Object(&[&[
+    required("id", Uuid, "The job."),
+    required("lease_generation", Generation, "Skips the job unless it is active under this lease."),
+    optional("number", Counter, "Increases with each report under a lease, so that a retry adds nothing."),
+    optional("progress", Json(4 << 10), "Replaces the progress: any JSON of up to 4 KiB."),
+    optional("logs", List(&Text(0, BODY_BYTES_MAX), 0, 1_000), "Lines to append, truncated at 4 KiB."),
+    optional("dropped_count", Integer(0, COUNT_MAX), "The lines that the worker dropped before these."),
+]]);
 
 /// `:cancel`.
 pub const CANCEL: Shape = Object(&[&[
@@ -309,7 +352,7 @@ pub const SCHEDULE: Shape = Object(&[&[
     ANNOTATIONS,
 ]]);
 
-/// `:unschedule`.
+/// `:unschedule`, `:pauseSchedule` and `:resumeSchedule`.
 pub const UNSCHEDULE: Shape = Object(&[&[SCHEDULE_KEY]]);
 
 /// `jobs:supervise`.
@@ -324,7 +367,7 @@ pub const SUPERVISE: Shape = Object(&[&[
 ]]);
 
 /// Every body, by the name of its OpenAPI component.
-pub const BODIES: [(&str, Shape); 19] = [
+pub const BODIES: [(&str, Shape); 22] = [
     ("JobCancelInput", CANCEL),
     ("JobCommitInput", COMMIT),
     ("JobCompleteInput", COMPLETE),
@@ -332,11 +375,14 @@ pub const BODIES: [(&str, Shape); 19] = [
     ("JobFetchInput", FETCH),
     ("JobFindInput", FIND),
     ("JobFlowInput", FLOW),
+    ("JobHoldInput", HOLD),
     ("JobPublishInput", PUBLISH),
     ("JobPurgeInput", PURGE),
     ("JobQueueInput", CREATE_QUEUE),
     ("JobQueueUpdateInput", UPDATE_QUEUE),
     ("JobRedriveInput", REDRIVE),
+    ("JobReleaseInput", RELEASE),
+    ("JobReportInput", REPORT),
     ("JobScheduleInput", SCHEDULE),
     ("JobSendInput", SEND),
     ("JobSubscribeInput", SUBSCRIBE),

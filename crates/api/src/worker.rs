@@ -1,7 +1,7 @@
 //! The request bodies of the worker API.
 
 use crate::job::{FILTERS, JOBS_MAX};
-use crate::shape::Shape::{self, Counter, Duration, Integer, List, Object, QueueId, Text, Uuid};
+use crate::shape::Shape::{self, Counter, Duration, Generation, Integer, List, Object, QueueId, Text, Uuid};
 use crate::shape::{Field, optional, required};
 
 /// The most queues in a watch, and the most fetches in a request to abandon them.
@@ -37,6 +37,11 @@ pub const WATCH: Shape = Object(&[&[
         "Increases with each watch of the worker. A watch with a lower number is ignored.",
     ),
     optional("wait", Duration(0, 20), "How long to wait. Default: 0s."),
+    optional(
+        "cancellations_after",
+        Generation,
+        "Also waits for the cancellation of a job that the worker holds. Pass the last `number` in `cancelled`, or 0.",
+    ),
     required(
         "queues",
         List(&Object(&[WATCHED, FILTERS]), 0, LIST_MAX),

@@ -60,12 +60,15 @@ millpond group delete billing --topic orders
 millpond import --from shop.jsonl --database-url postgres://millpond@127.0.0.1/shop
 millpond job send reports '{"month": "2026-10"}' --priority 5 --singleton-key 2026-10
 millpond job send reports --file months.jsonl --set retry_limit=5
+millpond job send reports '{"month": "2026-10"}' --dedup-key 2026-10 --wait
 millpond job list reports --state failed
 millpond job show reports JOB
 millpond job update reports JOB --priority 10
 millpond job fetch reports --max 10 --wait 20s
 millpond job complete reports JOB@1048577 --output '{"pages": 12}'
 millpond job fail reports JOB@1048577 --output 'no such month' --terminal
+millpond job release reports JOB@1048577 --delay 5m
+millpond job report reports JOB@1048577 --progress 40 --log 'wrote page 5'
 millpond job cancel reports JOB
 millpond job resume reports JOB
 millpond job retry reports JOB
@@ -79,6 +82,8 @@ millpond job-queue create reports --policy stately --set retry_limit=5 --set hea
 millpond job-queue list
 millpond job-queue show reports
 millpond job-queue update reports --set expire_in=1h --unset heartbeat
+millpond job-queue update reports --rate-limit 5/1s --concurrency-max none
+millpond job-queue hold reports --delay 10m
 millpond job-queue subscribe reports month.closed
 millpond job-queue unsubscribe reports month.closed
 millpond job-queue blocked-keys ledger
@@ -113,6 +118,8 @@ millpond rollback
 millpond rollback 3 --yes
 millpond schedule set reports '0 6 * * MON' '{"kind": "weekly"}' --key weekly --time-zone Europe/Berlin
 millpond schedule list
+millpond schedule pause reports --key weekly
+millpond schedule resume reports --key weekly
 millpond schedule remove reports --key weekly
 millpond send mail '{"to": "ada@example.com"}' --delay 5m
 millpond send mail --file customers.jsonl --idempotency-key welcome-1

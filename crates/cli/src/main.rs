@@ -34,7 +34,7 @@ use clap::{CommandFactory as _, FromArgMatches as _};
 use millpond_server::SettingsError;
 
 use arguments::{Arguments, Command};
-use commands::offline::CHECK_DATABASE;
+use commands::offline::database_advice;
 use commands::{npm, run, run_to_end, servers};
 use exit::Exit;
 use serve_arguments::ArgumentError;
@@ -107,7 +107,7 @@ fn finish(done: anyhow::Result<()>) -> ExitCode {
     // If stderr cannot be written either, only the exit code reports the failure.
     let _ = writeln!(std::io::stderr(), "millpond: {}", output::safe(&one_line(&error)));
     if error.is::<DatabaseFailed>() {
-        let _ = writeln!(std::io::stderr(), "  what to do: {CHECK_DATABASE}");
+        let _ = writeln!(std::io::stderr(), "  what to do: {}", database_advice(&one_line(&error)));
     }
     let is_usage = error.is::<SettingsError>() || error.is::<ArgumentError>();
     let exit = match error.is::<millpond_load::Interrupted>() {

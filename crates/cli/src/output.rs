@@ -69,7 +69,7 @@ pub(crate) fn print_json<T: Serialize>(value: &T) -> Outcome<()> {
 
 /// Serializes a value as one line of JSON. Payloads are raw JSON, so they can contain the sender's line breaks.
 fn json_line<T: Serialize>(value: &T) -> String {
-    let json = serde_json::to_string(value).expect("answers are structs and maps with string keys");
+    let json = serde_json::to_string(value).expect("responses are structs and maps with string keys");
     let (mut line, mut in_string, mut escaped) = (String::with_capacity(json.len()), false, false);
     for character in json.chars() {
         if !in_string && character.is_ascii_whitespace() {

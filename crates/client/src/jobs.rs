@@ -20,9 +20,10 @@
 //!
 //! | Request | After an unknown outcome |
 //! | --- | --- |
-//! | Reads, queue updates, subscriptions, schedules, `supervise` | Retried, because they are idempotent |
+//! | Reads, queue updates, holds, subscriptions, schedules, `supervise` | Retried, because they are idempotent |
 //! | `send`, `publish`, `flow` | Retried with the same job IDs, so each job is stored once |
 //! | Changes of state whose targets all have a lease generation | Retried, because they are fenced |
+//! | `report` with a `number` | Retried, because the server ignores a repeated number |
 //! | All others | Not retried; [`Error::may_have_happened`] returns `true` |
 //!
 //! A request that is known to have had no effect is retried in every case.
@@ -31,12 +32,15 @@
 
 mod input;
 mod job;
+mod limits;
 mod queues;
+mod report;
 mod roster;
 mod schedules;
 mod search;
 mod send;
 mod update;
+mod wait;
 mod work;
 pub mod worker;
 
@@ -45,12 +49,14 @@ use serde::de::DeserializeOwned;
 
 pub use self::input::{JobGroup, JobOptions, NewJob};
 pub use self::job::{Job, JobReference, JobSettings, JobSource, JobState};
+pub use self::limits::{Hold, RateLimit};
 pub use self::queues::{
     DeleteJobQueue, JobQueue, JobQueueSpec, JobQueueStatus, JobQueueUpdate, JobSubscription, NewJobQueue,
     Policy, Supervise,
 };
+pub use self::report::{JobReport, LogLine};
 pub use self::roster::{HeldJob, WorkerQueue, WorkerState, WorkerStatus};
-pub use self::schedules::{Missed, NewSchedule, Schedule, SkipReason};
+pub use self::schedules::{Missed, NewSchedule, Occurrence, OccurrenceOutcome, Schedule, SkipReason};
 pub use self::search::{JobPage, JobQuery, JobRedrive, JobsRedriven, RedriveDestination};
 pub use self::send::{FlowJob, Refusal, RefusalReason, SentJob};
 pub use self::update::{JobChanges, JobUpdate, JobsUpdated, Matching};

@@ -19,8 +19,8 @@ pub use millpond_rules::job::limits;
 pub use millpond_rules::job::{
     Fetch, Find, FlowJob, GroupLimit, JobAction, JobCounts, JobGroup, JobId, JobOptions, JobQueueChange,
     JobQueueRow, JobQueueView, JobSettings, JobState, JobStep, JobTarget, JobWhy, Matching, NewJob,
-    NewSchedule, Policy, Redrive, Redriven, Refusal, RefusalReason, Relation, ScheduleRow, Selection,
-    SentJob, SettleJobs, Source, Span, StartTime, Supervise, UpdateJobs,
+    NewSchedule, Occurrence, OccurrenceOutcome, Policy, RateLimit, Redrive, Redriven, Refusal, RefusalReason,
+    Relation, ScheduleRow, Selection, SentJob, SettleJobs, Source, Span, StartTime, Supervise, UpdateJobs,
 };
 
 /// The samples of a queue.
@@ -296,7 +296,7 @@ impl From<JobCommand> for inner::Command {
             JobCommand::App(own) => return Self::App(own),
             JobCommand::BlockedKeys(a, b, c) => inner::JobCommand::BlockedKeys(a, b, c),
             JobCommand::Commit(own) => inner::JobCommand::Commit(own),
-            JobCommand::CreateQueue(a, b, c) => inner::JobCommand::CreateQueue(a, b, c),
+            JobCommand::CreateQueue(a, b, c) => inner::JobCommand::CreateQueue(a, b, Box::new(c)),
             JobCommand::DeleteSchedule(a, b) => inner::JobCommand::DeleteSchedule(a, b),
             JobCommand::Evidence(own) => return Self::Evidence(own.into()),
             JobCommand::Fetch(a, b) => inner::JobCommand::Fetch(a, b),
@@ -316,7 +316,7 @@ impl From<JobCommand> for inner::Command {
             JobCommand::Subscribe(a, b, c) => inner::JobCommand::Subscribe(a, b, c),
             JobCommand::Supervise(own) => inner::JobCommand::Supervise(own),
             JobCommand::Update(a, b) => inner::JobCommand::Update(a, b),
-            JobCommand::UpdateQueue(a, b) => inner::JobCommand::UpdateQueue(a, b),
+            JobCommand::UpdateQueue(a, b) => inner::JobCommand::UpdateQueue(a, Box::new(b)),
         })
     }
 }

@@ -167,6 +167,8 @@ impl From<DeliveryRow> for inner::queue::DeliveryRow {
             failure_count: own.failure_count,
             lost_lease_count: own.lost_lease_count,
             dead_letter,
+            job: None,
+            listed: false,
         }
     }
 }

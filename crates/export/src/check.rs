@@ -3,9 +3,8 @@
 use std::collections::BTreeMap;
 
 use millpond_rules::id::{MessageId, QueueNumber, Sequence};
-use millpond_rules::job::{JobEntry, JobId, JobValue};
+use millpond_rules::job::JobId;
 use millpond_rules::queue::{CountersRow, DeliveryRow, MessageRow, QueueRow, Role};
-use millpond_rules::record::Record;
 use millpond_store::{Snapshots, StoreError, StoreErrorKind, StoredRow};
 
 use crate::MoveProgress;
@@ -37,7 +36,7 @@ pub fn check(
     match checker.run(from, environment, progress) {
         Err(error) if error.kind == StoreErrorKind::Corrupt => {
             let cause = error.source.map(|source| format!(": {source}")).unwrap_or_default();
-            checker.found(None, None, format!("the check stopped early: {}{cause}", error.context));
+            checker.found(None, format!("the check stopped early: {}{cause}", error.context));
         }
         other => other?,
     }
@@ -51,8 +50,6 @@ struct Checker {
     chunks: BTreeMap<Sequence, u64>,
     messages: u64,
     found: Vec<Damage>,
-    /// The index in `found` of each damaged message, by the `entered` of its delivery. A snapshot has job rows last.
-    positions: BTreeMap<Sequence, usize>,
 }
 
 struct Queue {
@@ -72,7 +69,7 @@ impl Checker {
         let mut done = MoveProgress { rows: 0, rows_total: snapshot.head().counts.total() };
         progress(done);
         for problem in snapshot.storage_faults()? {
-            self.found(None, None, problem);
+            self.found(None, problem);
         }
         loop {
             let page = snapshot.next_page()?;
@@ -106,12 +103,6 @@ impl Checker {
             StoredRow::Delivery(delivery, message) => {
                 self.check_delivery(&delivery, message.as_ref(), is_damaged)
             }
-            StoredRow::Record(Record::Job(JobEntry { key, value: JobValue::Row(job) })) => {
-                if let Some(damage) = self.positions.get(&key.order()).and_then(|at| self.found.get_mut(*at))
-                {
-                    damage.job = Some(job.id);
-                }
-            }
             _ => {}
         }
     }
@@ -137,8 +128,12 @@ impl Checker {
             }
             Some(_) => return,
         };
-        self.positions.insert(delivery.entered, self.found.len());
-        self.found(Some(delivery.queue), Some(delivery.message_id()), problem.to_owned());
+        self.found.push(Damage {
+            queue: self.name_of(delivery.queue),
+            message: Some(delivery.message_id()),
+            job: delivery.job.as_ref().map(|job| job.id),
+            problem: problem.to_owned(),
+        });
     }
 
     fn check_counters(&mut self) {
@@ -154,13 +149,13 @@ impl Checker {
             }
         }
         for (queue, problem) in wrong {
-            self.found(Some(queue), None, problem);
+            self.found(Some(queue), problem);
         }
     }
 
-    fn found(&mut self, queue: Option<QueueNumber>, message: Option<MessageId>, problem: String) {
+    fn found(&mut self, queue: Option<QueueNumber>, problem: String) {
         let queue = queue.and_then(|number| self.name_of(number));
-        self.found.push(Damage { queue, message, job: None, problem });
+        self.found.push(Damage { queue, message: None, job: None, problem });
     }
 
     /// Returns the name of a queue, topic or group. A cursor has no name, so it uses its group's.

@@ -24,13 +24,14 @@ use millpond_rules::row::{DedupKey, DedupRow, EnvironmentRow};
 use millpond_rules::time::Timestamp;
 use millpond_rules::topic::SecretRow;
 use millpond_rules::{ChangeSet, DeliveryChange, LowWater, RowKey, Scan};
+use millpond_store::persisted::FormerRecord;
 use millpond_store::{
     Opened, Resolution, RowCounts, RowKind, Store, StoreErrorKind, StoreFactory, StoredRow,
 };
 
 use crate::format::{Check, Checksum, Counts, End, Header, LINE_BYTES_MAX, Line, PAGE_ROWS_MAX, VERSION};
 use crate::row::RowLine;
-use crate::{MoveError, MoveProgress, Moved};
+use crate::{MoveError, MoveProgress, Moved, former_jobs};
 
 /// The idempotency key that stores an import's progress. A client's key cannot start with a space.
 const KEY: &str = " import";
@@ -65,12 +66,7 @@ pub fn import(
     let mut page = Page::default();
     let end = loop {
         match lines.next()? {
-            Line::Row(line) => {
-                let row = line
-                    .row()
-                    .map_err(|field| lines.wrong(format!("{field} is not valid in this format version")))?;
-                page.take(row).map_err(|what| lines.wrong(what))?;
-            }
+            Line::Row(line) => page.take_line(line).map_err(|what| lines.wrong(what))?,
             Line::Check(check) => {
                 lines.check(&check.sha256)?;
                 Target::once(&mut target, into, &name, &header)?.end_page(&lines, &check, &mut page)?;
@@ -94,14 +90,31 @@ pub fn import(
 #[derive(Default)]
 struct Page {
     changes: ChangeSet,
+    former: Vec<FormerRecord>,
     counts: RowCounts,
     /// The kind of the last row.
     kind: Option<RowKind>,
 }
 
 impl Page {
-    fn take(&mut self, row: StoredRow) -> Result<(), &'static str> {
-        let kind = row.kind();
+    fn take_line(&mut self, line: RowLine) -> Result<(), String> {
+        if let RowLine::Record(text) = &line
+            && let Some(record) = FormerRecord::from_text(text)
+        {
+            // Its delivery must have been committed, as it is when each page has one kind of row.
+            if !self.changes.deliveries.is_empty() {
+                return Err("a job follows deliveries without a checksum in between".to_owned());
+            }
+            self.former.push(record);
+            return Ok(self.count(RowKind::Record)?);
+        }
+        let row = line.row().map_err(|field| format!("{field} is not valid in this format version"))?;
+        self.count(row.kind())?;
+        self.take(row);
+        Ok(())
+    }
+
+    fn count(&mut self, kind: RowKind) -> Result<(), &'static str> {
         if self.counts.total() == PAGE_ROWS_MAX {
             return Err("too many rows without a checksum");
         }
@@ -110,6 +123,10 @@ impl Page {
         }
         self.kind = Some(kind);
         self.counts.add(kind, 1);
+        Ok(())
+    }
+
+    fn take(&mut self, row: StoredRow) {
         let changes = &mut self.changes;
         match row {
             StoredRow::Queue(row, counters) => {
@@ -129,7 +146,6 @@ impl Page {
                 changes.messages.extend(message);
             }
         }
-        Ok(())
     }
 }
 
@@ -280,7 +296,7 @@ impl Target {
         if page.counts.total() != check.rows {
             return Err(lines.wrong("the row counts do not match the file"));
         }
-        let changes = std::mem::take(&mut page.changes);
+        let (mut changes, former) = (std::mem::take(&mut page.changes), std::mem::take(&mut page.former));
         let line = lines.checksum.lines;
         match self.done {
             Some((done, _)) if line < done => Ok(()),
@@ -289,7 +305,10 @@ impl Target {
                 Ok(())
             }
             Some((line, _)) => Err(MoveError::OtherFile { environment: self.name.clone(), line }),
-            None => self.commit(changes, lines),
+            None => {
+                former_jobs::fold(former, self.store.as_mut(), &mut changes)?;
+                self.commit(changes, lines)
+            }
         }
     }
 

@@ -14,6 +14,7 @@ mod check;
 mod error;
 mod export;
 mod format;
+mod former_jobs;
 mod import;
 mod row;
 

@@ -2,7 +2,7 @@
 
 use crate::external::ExternalId;
 use crate::id::{CommitSequence, LeaseGeneration, LogNumber, QueueNumber, Sequence};
-use crate::job::{JobEntry, JobRange};
+use crate::job::{IndexKey, JobEntry, JobRange};
 use crate::queue::{
     ChunkRow, CountersRow, DeliveryRow, DeliveryState, DueKey, MessageRow, QueueRow, ReadyKey, UploadRow,
 };
@@ -184,6 +184,8 @@ pub enum RowKey {
     Claim(LeaseKey),
     /// The first job entries of a range.
     Jobs(JobRange),
+    /// The deliveries of the first jobs in a range of an index.
+    JobIndex(JobRange<IndexKey>),
 }
 
 /// The key of a lease.
@@ -231,6 +233,8 @@ pub struct Rows {
     pub claims: Vec<(LeaseKey, Claim)>,
     /// The job entries of each range, in key order.
     pub jobs: Vec<(JobRange, Vec<JobEntry>)>,
+    /// The deliveries in each range of a job index, in key order.
+    pub indexed: Vec<(JobRange<IndexKey>, Vec<DeliveryRow>)>,
 }
 
 /// An ordered scan. `after` is exclusive; results ascend.

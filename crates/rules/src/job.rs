@@ -1,8 +1,8 @@
 //! Jobs: messages with an ID, a retry policy of their own and a stored result.
 //!
-//! A job is an ordinary message and delivery plus a [`JobRow`], so counters, leases, claims, pausing, quotas and
+//! A job is an ordinary message whose delivery holds a [`JobRow`], so counters, leases, claims, pausing, quotas and
 //! retention work as they do for plain messages. Jobs live in job queues, whose [`Policy`] restricts the jobs that
-//! share a singleton key. Plain queues have none of these rows.
+//! share a singleton key.
 //!
 //! The structs are non-exhaustive: start from `default()`, then set the public fields.
 
@@ -11,23 +11,27 @@ pub(crate) mod check;
 mod command;
 pub(crate) mod commit;
 pub(crate) mod dead_letters;
+mod dedup;
 pub(crate) mod dispatch;
 pub(crate) mod due;
 mod edit;
 mod entry;
-pub(crate) mod entry_cache;
 pub(crate) mod fetch;
 pub(crate) mod find;
 pub(crate) mod flow;
 mod id;
-pub(crate) mod index;
+mod index;
 pub(crate) mod intake;
 pub mod limits;
 pub(crate) mod notify;
 mod outcome;
 pub(crate) mod queues;
+pub(crate) mod range_cache;
+pub(crate) mod rate;
 pub(crate) mod redrive;
+mod report;
 mod row;
+mod save;
 pub(crate) mod schedule;
 pub(crate) mod send;
 pub(crate) mod serve;
@@ -39,19 +43,24 @@ pub(crate) mod steps;
 pub(crate) mod take_edit;
 pub(crate) mod transaction;
 pub(crate) mod update;
+pub(crate) mod wait;
 pub mod worker;
 
 pub use command::{
     ExternalJob, Fetch, Find, FlowJob, GroupLimit, JobAction, JobCommand, JobQueueChange, JobStep, JobTarget,
     Matching, NewJob, Redrive, Relation, Selection, SettleJobs, StartTime, Supervise, UpdateJobs,
 };
+pub use dedup::Dedup;
 pub use edit::{EditAction, JobEdit, SkippedEdit};
 pub use entry::{JobEntry, JobKey, JobRange, JobRef, JobValue};
 pub use id::JobId;
+pub use index::{IndexBounds, IndexKey, JobIndex};
 pub use millpond_recurrence::Kind as ScheduleKind;
 pub use outcome::{
     JobCounts, JobOutcome, JobQueueView, JobView, JobWhy, Redriven, Refusal, RefusalReason, SentJob,
 };
+pub use rate::RateLimit;
+pub use report::{JobReport, LogLine, NewReport};
 pub use row::{EventTimes, JobQueueRow, JobRow, JobState, Source, Successor};
-pub use schedule::{NewSchedule, ScheduleRow, SkipReason, Skipped};
+pub use schedule::{NewSchedule, Occurrence, OccurrenceOutcome, ScheduleRow, SkipReason, Skipped};
 pub use settings::{JobGroup, JobOptions, JobSettings, Policy, Span};

@@ -138,10 +138,14 @@ mod faults {
         WakeNotPassedOn,
         /// A job with unfinished parents can be fetched.
         ChildNotBlocked,
+        /// A job gives up its deduplication key when it starts.
+        DedupFreedAtStart,
         /// An edit from SQL is applied to a job that has since started.
         EditIgnoresStart,
         /// A fetch ignores its limit on a group's active jobs.
         GroupLimitIgnored,
+        /// A restart empties the windows of rate limits.
+        RateWindowForgotten,
         /// A job that waits for a retry no longer holds its FIFO key.
         RetryFreesKey,
         /// A schedule sends a job without storing its progress.
@@ -201,10 +205,12 @@ mod faults {
             [Self::EventIdentityLost, Self::FanOutForgotten, Self::FanOutProgressLost];
 
         /// The faults that appear only in the simulation of jobs. They are not in [`Self::ALL`].
-        pub const JOBS: [Self; 6] = [
+        pub const JOBS: [Self; 8] = [
             Self::ChildNotBlocked,
+            Self::DedupFreedAtStart,
             Self::EditIgnoresStart,
             Self::GroupLimitIgnored,
+            Self::RateWindowForgotten,
             Self::RetryFreesKey,
             Self::ScheduleProgressLost,
             Self::SingletonRunsTwice,

@@ -13,11 +13,11 @@ use crate::evidence::{
 };
 use crate::id::{MessageId, Sequence, UploadId};
 use crate::job::statistics::Sample;
-use crate::job::worker::{Watch, WorkerCommand, WorkerId, WorkerOutcome, WorkerView};
+use crate::job::worker::{Cancellation, Watch, WorkerCommand, WorkerId, WorkerOutcome, WorkerView};
 use crate::job::{
     Fetch, Find, FlowJob, JobCommand, JobId, JobOutcome, JobQueueChange, JobQueueView, JobStep, JobView,
-    NewJob, NewSchedule, Policy, Redrive, Redriven, Relation, ScheduleRow, SentJob, SettleJobs, Supervise,
-    UpdateJobs,
+    NewJob, NewReport, NewSchedule, Policy, Redrive, Redriven, Relation, ScheduleRow, SentJob, SettleJobs,
+    Span, StartTime, Supervise, UpdateJobs,
 };
 use crate::outcome::Outcome;
 use crate::queue::{
@@ -135,17 +135,21 @@ requests! { [Job]
         JobCommand::BlockedKeys(queue, after, limit), JobOutcome::Keys(keys) => keys;
     commit_jobs(steps: Vec<JobStep>) -> Vec<u64> = JobCommand::Commit(steps), JobOutcome::Committed(counts) => counts;
     create_job_queue(name: Box<str>, policy: Policy, change: JobQueueChange) -> JobQueueView =
-        JobCommand::CreateQueue(name, policy, change), JobOutcome::Queue(view) => *view;
+        JobCommand::CreateQueue(name, policy, Box::new(change)), JobOutcome::Queue(view) => *view;
     delete_schedule(queue: Box<str>, key: Box<str>) -> () = JobCommand::DeleteSchedule(queue, key), JobOutcome::Done => ();
     fetch_jobs(queue: Box<str>, fetch: Fetch) -> Vec<JobView> =
         JobCommand::Fetch(queue, fetch), JobOutcome::Fetched(jobs) => jobs;
     find_jobs(queue: Box<str>, find: Find) -> (Vec<JobView>, Option<Sequence>) =
         JobCommand::Find(queue, find), JobOutcome::Found(jobs, next) => (jobs, next);
     get_job_queue(name: Box<str>) -> JobQueueView = JobCommand::GetQueue(name), JobOutcome::Queue(view) => *view;
+    hold_job_queue(name: Box<str>, until: Option<StartTime>) -> JobQueueView =
+        JobCommand::Hold(name, until), JobOutcome::Queue(view) => *view;
     list_job_queues(after: Option<Box<str>>, limit: usize) -> Vec<JobQueueView> =
         JobCommand::ListQueues(after, limit), JobOutcome::Queues(views) => views;
     list_schedules(queue: Option<Box<str>>, after: Option<Box<str>>, limit: usize) -> Vec<Arc<ScheduleRow>> =
         JobCommand::ListSchedules(queue, after, limit), JobOutcome::Schedules(rows) => rows;
+    pause_schedule(queue: Box<str>, key: Box<str>, paused: bool) -> Arc<ScheduleRow> =
+        JobCommand::PauseSchedule(queue, key, paused), JobOutcome::Schedules(mut rows) => rows.pop()?;
     publish_job(event: Box<str>, job: NewJob) -> Vec<SentJob> =
         JobCommand::Publish(event, Box::new(job)), JobOutcome::Sent(sent) => sent;
     purge_jobs(queue: Box<str>, find: Find) -> (Vec<JobId>, Option<Sequence>) =
@@ -156,6 +160,8 @@ requests! { [Job]
         JobCommand::Redrive(queue, redrive), JobOutcome::Redriven(results) => results;
     related_jobs(queue: Box<str>, job: JobId, relation: Relation) -> Vec<(Box<str>, JobId)> =
         JobCommand::Related(queue, job, relation), JobOutcome::Related(jobs) => jobs;
+    report_job(queue: Box<str>, report: NewReport) -> Vec<JobId> =
+        JobCommand::Report(queue, Box::new(report)), JobOutcome::Affected(ids, _) => ids;
     samples(queue: Box<str>, from: Timestamp, to: Timestamp, limit: usize) -> Vec<Arc<Sample>> =
         JobCommand::Samples(queue, from, to, limit), JobOutcome::Samples(samples) => samples;
     send_flow(jobs: Vec<FlowJob>) -> Vec<SentJob> = JobCommand::Flow(jobs), JobOutcome::Sent(sent) => sent;
@@ -167,10 +173,11 @@ requests! { [Job]
         JobCommand::Subscribe(queue, event, wanted), JobOutcome::Queue(view) => *view;
     supervise(supervise: Supervise) -> () = JobCommand::Supervise(supervise), JobOutcome::Done => ();
     update_job_queue(name: Box<str>, change: JobQueueChange) -> JobQueueView =
-        JobCommand::UpdateQueue(name, change), JobOutcome::Queue(view) => *view;
+        JobCommand::UpdateQueue(name, Box::new(change)), JobOutcome::Queue(view) => *view;
     update_jobs(queue: Box<str>, update: UpdateJobs) -> (Vec<JobId>, Vec<SentJob>) =
         JobCommand::Update(queue, Box::new(update)),
         JobOutcome::Affected(updated, _) => (updated, Vec::new()), JobOutcome::Sent(inserted) => (Vec::new(), inserted);
+    wait_for_job(queue: Box<str>, job: JobId, wait: Span) -> () = JobCommand::Wait(queue, job, wait), JobOutcome::Done => ();
 }
 
 requests! { [Worker]
@@ -178,7 +185,8 @@ requests! { [Worker]
         WorkerCommand::Abandon(worker, numbers), WorkerOutcome::Abandoned(count) => count;
     list_workers(queue: Option<Box<str>>, after: Option<WorkerId>, limit: usize) -> Vec<WorkerView> =
         WorkerCommand::List(queue, after, limit), WorkerOutcome::Workers(views) => views;
-    watch(watch: Watch) -> Vec<usize> = WorkerCommand::Watch(watch), WorkerOutcome::Ready(ready) => ready;
+    watch(watch: Watch) -> (Vec<usize>, Vec<Cancellation>) = WorkerCommand::Watch(watch),
+        WorkerOutcome::Ready(ready) => (ready, Vec::new()), WorkerOutcome::Cancelled(ready, jobs) => (ready, jobs);
 }
 
 requests! { [App]

@@ -115,7 +115,8 @@ impl PostgresFactory {
             upkeep: Arc::default(),
             vacuuming: None,
         };
-        schema::migrate(&session, &shared.pool.settings().schema)?;
+        let migrating = is_behind.then(|| shared.pool.connect_for(schema::STATEMENT_TIMEOUT)).transpose()?;
+        schema::migrate(migrating.as_ref().unwrap_or(&session), &shared.pool.settings().schema)?;
         shared.pool.give(session);
         if let Some(url) = advertised {
             shared.presence.share(&shared.pool, url)?;

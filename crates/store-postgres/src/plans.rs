@@ -5,7 +5,7 @@ use std::collections::HashMap;
 use millpond_test_postgres::Cluster;
 
 use crate::session::preparation;
-use crate::write::{messages, queues};
+use crate::write::{chunks, dedup, messages, queues};
 use crate::{external, job_ranges, reader, scan, sweep, watcher, write};
 
 /// Statements that scan an index over a whole environment, but read no more rows than they return.
@@ -16,6 +16,9 @@ const BY_EXPIRY: &[&str] = &[scan::DEDUP_EXPIRY, scan::EXPIRY, scan::EXPIRY_AFTE
 
 const STATEMENTS: &[&str] = &[
     job_ranges::JOB_ENTRIES,
+    job_ranges::BY_ID,
+    job_ranges::BY_ORDER,
+    job_ranges::LISTED,
     reader::CHUNK,
     reader::CONTENTS,
     reader::DEDUP,
@@ -35,11 +38,12 @@ const STATEMENTS: &[&str] = &[
     reader::COMMIT_NUMBER,
     messages::COPY_CHUNKS,
     messages::COPY_MESSAGES,
-    messages::REMOVE_CHUNKS,
-    messages::REMOVE_DEDUP,
+    chunks::REMOVE_CHUNKS,
+    dedup::REMOVE_DEDUP,
     messages::REMOVE_DELIVERIES,
-    messages::REMOVE_UPLOADS,
+    chunks::REMOVE_UPLOADS,
     messages::UPDATE_DELIVERIES,
+    messages::UPDATE_JOBS,
     queues::CLEAR_SEGMENTS,
     queues::REMOVE_QUEUES,
     queues::REMOVE_RECORDS,
@@ -185,9 +189,10 @@ fn check(cluster: &Cluster, database: &str, state: &str) {
 
 /// Inserts rows for one environment into each table that grows.
 const FILL: &str = "\
-    insert into delivery select 1, n, 0, n % 6, 0, false, n, n, n, n, 1, 0, 0, n, n, n, n, null, null, null, 1, 0, null, 0 \
+    insert into delivery select 1, n, 0, n % 6, 0, false, n, n, n, n, 1, 0, 0, n, n, n, n, null, null, null, 1, 0, null, 0, \
+        n % 6 < 2, md5(n::text)::uuid, null, n, n \
         from generate_series($from, $to) n; \
-    insert into message select 1, n, '{}', 0, 0, 0, '' from generate_series($from, $to) n; \
+    insert into message select 1, n, '{}', 0, 0, 0, '', null, md5(n::text)::uuid, 0, n from generate_series($from, $to) n; \
     insert into dedup select 1, n, n::text, '', n, n, 1, 1, null, n from generate_series($from, $to) n; \
     insert into chunk select 1, n, 0, '' from generate_series($from, $to) n; \
     insert into upload select 1, n, 1 from generate_series($from, $to) n; \

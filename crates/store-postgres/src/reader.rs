@@ -20,10 +20,10 @@ use crate::external::{
     Reach, Reached, SIZE,
 };
 use crate::factory::FactoryState;
-use crate::job_ranges::{JOB_ENTRIES, JobRanges};
+use crate::job_ranges::{self, JobRanges};
 use crate::keyed::lookup;
 use crate::lineage::Seen;
-use crate::row::{self, dedup_columns, delivery_columns, get};
+use crate::row::{self, content_columns, dedup_columns, delivery_columns, get};
 use crate::scan::{Walk, page};
 use crate::session::Session;
 
@@ -39,7 +39,7 @@ pub(crate) struct PostgresReader {
     claims: Arc<Claims>,
 }
 
-type Query<'a> = (&'static str, Vec<&'a (dyn ToSql + Sync)>);
+pub(crate) type Query<'a> = (&'static str, Vec<&'a (dyn ToSql + Sync)>);
 
 const BEGIN: &str = "begin isolation level repeatable read read only";
 pub(crate) const COMMIT_NUMBER: &str =
@@ -158,8 +158,9 @@ pub(crate) const DEDUP: &str = concat!(
     )
 );
 pub(crate) const CONTENTS: &str = concat!(
-    "select t.sequence, t.attributes, t.data_kind, t.data_bytes, t.chunks, t.data, t.checksum, \
-     case when t.chunks = 1 then (select c.data from chunk c \
+    "select t.sequence, ",
+    content_columns!(),
+    ", case when t.chunks = 1 then (select c.data from chunk c \
      where c.environment = $1 and c.sequence = t.sequence and c.number = 0) end, \
      case when t.chunks = 1 then (select c.checksum from chunk c \
      where c.environment = $1 and c.sequence = t.sequence and c.number = 0) end from ",
@@ -189,7 +190,7 @@ fn in_request_order(
             RowKey::Dedup(key) => rows.dedup.push((key.clone(), dedup.get(key).cloned())),
             RowKey::Progress(key) => rows.progress.push((*key, progress.get(&Some(*key)).cloned())),
             RowKey::Claim(lease) => rows.claims.extend(claims.get(lease).map(|claim| (*lease, *claim))),
-            RowKey::Jobs(_) => {}
+            RowKey::Jobs(_) | RowKey::JobIndex(_) => {}
         }
     }
     Ok(())
@@ -211,10 +212,11 @@ impl StoreReader for PostgresReader {
                     messages.push(key.message.0.cast_signed());
                 }
                 RowKey::Claim(lease) => leases.push(*lease),
-                RowKey::Jobs(_) => {}
+                RowKey::Jobs(_) | RowKey::JobIndex(_) => {}
             }
         }
-        let (environment, ranges) = (self.environment, JobRanges::among(keys));
+        let mut rows = Rows::default();
+        let (environment, ranges) = (self.environment, JobRanges::among(keys, &mut rows));
         let mut queries: Vec<Query<'_>> = Vec::new();
         if !sequences.is_empty() {
             queries.push((DELIVERIES, vec![&environment, &sequences]));
@@ -225,9 +227,7 @@ impl StoreReader for PostgresReader {
         if !queues.is_empty() {
             queries.push((DEDUP, vec![&environment, &queues, &texts]));
         }
-        if !ranges.from.is_empty() {
-            queries.push((JOB_ENTRIES, vec![&environment, &ranges.from, &ranges.until, &ranges.limits]));
-        }
+        queries.extend(ranges.queries(&environment));
         let (snapshot, results) = self.ask(&queries, "reading rows")?;
         let found = |wanted| {
             queries
@@ -236,7 +236,8 @@ impl StoreReader for PostgresReader {
                 .find(|((sql, _), _)| *sql == wanted)
                 .map_or(&[][..], |(_, rows)| rows)
         };
-        let mut rows = Rows { snapshot, jobs: ranges.results(found(JOB_ENTRIES))?, ..Rows::default() };
+        rows.snapshot = snapshot;
+        job_ranges::add_results(found, &mut rows)?;
         let mut claims = HashMap::new();
         if !leases.is_empty() {
             let owner = (environment, self.epoch);

@@ -2,6 +2,7 @@
 //! integers are stored as signed ones with the same bits.
 
 use millpond_rules::id::{Incarnation, LeaseGeneration, LogNumber, QueueNumber, Sequence, Uid};
+use millpond_rules::job::JobId;
 use millpond_rules::queue::{
     CountersRow, DeadLetter, DeliveryRow, DeliveryState, MessageContent, QueueRow, ReadyKey, UploadRow,
 };
@@ -12,93 +13,62 @@ use millpond_rules::topic::{RunRow, SecretRow, SegmentRow, TriggerRow};
 use millpond_rules::{LowWater, StoredOrder};
 use millpond_store::checksum::{MessageColumns, intact_chunk};
 use millpond_store::persisted::{
-    LIVE_BYTES, answer_from_text, dead_reason_of, hold_of, live_from_bytes, queue_spec_from_text, role_of,
-    state_code, state_of, trigger_spec_from_text,
+    JobColumns, LIVE_BYTES, answer_from_text, dead_reason_of, hold_of, live_from_bytes, queue_spec_from_text,
+    role_of, state_code, state_of, trigger_spec_from_text,
 };
 use millpond_store::{StoreError, StoreErrorKind};
 use tokio_postgres::Row;
 use tokio_postgres::types::FromSql;
+use uuid::Uuid;
 
 use crate::text::given;
+
+/// Qualifies columns with a table alias.
+macro_rules! qualified {
+    ($row:literal: $first:ident $($column:ident)*) => {
+        concat!($row, ".", stringify!($first) $(, ", ", $row, ".", stringify!($column))*)
+    };
+}
+pub(crate) use qualified;
 
 /// The columns that [`delivery`] decodes, in order, qualified with the given table alias.
 macro_rules! delivery_columns {
     ($row:literal) => {
-        concat!(
-            $row,
-            ".sequence, ",
-            $row,
-            ".queue, ",
-            $row,
-            ".state, ",
-            $row,
-            ".priority_descending, ",
-            $row,
-            ".retried, ",
-            $row,
-            ".order_at, ",
-            $row,
-            ".due_at, ",
-            $row,
-            ".leased_at, ",
-            $row,
-            ".lease_generation, ",
-            $row,
-            ".delivery_count, ",
-            $row,
-            ".failure_count, ",
-            $row,
-            ".lost_lease_count, ",
-            $row,
-            ".expires_at, ",
-            $row,
-            ".nonce, ",
-            $row,
-            ".sent_at, ",
-            $row,
-            ".entered, ",
-            $row,
-            ".dead_at, ",
-            $row,
-            ".dead_reason, ",
-            $row,
-            ".dead_queue, ",
-            $row,
-            ".size_bytes, ",
-            $row,
-            ".chunks, ",
-            $row,
-            ".message, ",
-            $row,
-            ".hold"
-        )
+        $crate::row::qualified!($row: sequence queue state priority_descending retried order_at due_at leased_at
+            lease_generation delivery_count failure_count lost_lease_count expires_at nonce sent_at entered dead_at
+            dead_reason dead_queue size_bytes chunks message hold listed job_id job start_at keep_until)
     };
 }
 pub(crate) use delivery_columns;
 
+/// `JobId::attributes` in SQL.
+macro_rules! job_attributes {
+    ($id:literal) => {
+        concat!(
+            r#"'{"id":"' || "#,
+            $id,
+            r#" || '","source":"job","type":"job","datacontenttype":"application/json"}'"#
+        )
+    };
+}
+pub(crate) use job_attributes;
+
+/// The columns that [`content`] decodes, of the message `t`. Empty attributes stand for those of the job's ID.
+macro_rules! content_columns {
+    () => {
+        concat!(
+            "coalesce(nullif(t.attributes, ''), ",
+            $crate::row::job_attributes!("t.job_id"),
+            ", ''), t.data_kind, t.data_bytes, t.chunks, t.data, t.checksum"
+        )
+    };
+}
+pub(crate) use content_columns;
+
 /// The columns that [`dedup`] decodes, in order, qualified with the given table alias.
 macro_rules! dedup_columns {
     ($row:literal) => {
-        concat!(
-            $row,
-            ".queue, ",
-            $row,
-            ".key, ",
-            $row,
-            ".digest, ",
-            $row,
-            ".sent_at, ",
-            $row,
-            ".first_sequence, ",
-            $row,
-            ".count, ",
-            $row,
-            ".nonce_seed, ",
-            $row,
-            ".answer, ",
-            $row,
-            ".expires_at"
-        )
+        $crate::row::qualified!($row: queue key digest sent_at first_sequence count nonce_seed answer expires_at)
     };
 }
 pub(crate) use dedup_columns;
@@ -192,7 +162,7 @@ pub(crate) fn delivery(row: &Row) -> Read<DeliveryRow> {
     };
     let message = get::<Option<i64>>(row, 21)?.map(|message| Sequence(message.cast_unsigned()));
     let own = sequence(row, 0)?;
-    Ok(DeliveryRow {
+    let plain = DeliveryRow {
         sequence: own,
         message: message.unwrap_or(own),
         queue: QueueNumber(narrow(row, 1)?),
@@ -214,7 +184,18 @@ pub(crate) fn delivery(row: &Row) -> Read<DeliveryRow> {
         failure_count: narrow(row, 10)?,
         lost_lease_count: narrow(row, 11)?,
         dead_letter,
-    })
+        job: None,
+        listed: false,
+    };
+    let Some(id) = get::<Option<Uuid>>(row, 24)? else { return Ok(plain) };
+    let job = JobColumns {
+        listed: get(row, 23)?,
+        id: JobId(id.as_u128()),
+        details: optional_text(row, 25)?.map(String::from),
+        start_at_ms: get(row, 26)?,
+        keep_until_ms: get(row, 27)?,
+    };
+    known(25, job.added_to(plain))
 }
 
 /// Decodes an idempotency record from [`dedup_columns`].
@@ -241,7 +222,7 @@ pub(crate) fn dedup(row: &Row) -> Read<DedupRow> {
 }
 
 /// Returns a message's content and the number of its chunks, or `None` if it is damaged. The columns from `first` on are
-/// `attributes, data_kind, data_bytes, chunks, data, checksum`.
+/// [`content_columns`].
 pub(crate) fn content(row: &Row, first: usize) -> Option<(MessageContent, u32)> {
     let attributes = text(row, first).ok()?;
     let columns = MessageColumns {

@@ -1,5 +1,7 @@
 //! Schema migrations. Never edit a released migration; add a new one.
 
+use std::time::Duration;
+
 use millpond_store::{StoreError, StoreErrorKind};
 
 use crate::row::get;
@@ -24,7 +26,17 @@ const STEPS: &[Step] = &[
     Step { name: "sharing", sql: include_str!("../migrations/0009_sharing.sql") },
     Step { name: "relay", sql: include_str!("../migrations/0010_relay.sql") },
     Step { name: "pg_boss", sql: include_str!("../migrations/0011_pg_boss.sql") },
+    Step { name: "job_columns", sql: include_str!("../migrations/0012_job_columns.sql") },
+    Step { name: "move_jobs", sql: include_str!("../migrations/0013_move_jobs.sql") },
+    Step { name: "job_controls", sql: include_str!("../migrations/0014_job_controls.sql") },
 ];
+
+/// The migrations that take long on a large schema. Each is committed alone, so that earlier locks do not block
+/// applications meanwhile, and a later failure does not undo it.
+const LONG_STEPS: [i32; 1] = [13];
+
+/// The statement timeout of migrations, whose duration depends on the amount of stored data.
+pub(crate) const STATEMENT_TIMEOUT: Duration = Duration::from_secs(24 * 3_600);
 
 /// The oldest supported PostgreSQL version and the newest tested one, as in `server_version_num`.
 const VERSION_MIN: i32 = 140_000;
@@ -64,7 +76,11 @@ pub(crate) fn migrate(session: &Session, schema: &str) -> Result<(), StoreError>
         if before == known {
             return check_owner(session, schema);
         }
-        let Err(error) = migrate_from(session, schema, known) else { return Ok(()) };
+        let last = LONG_STEPS
+            .into_iter()
+            .flat_map(|long| [long - 1, long])
+            .find(|last| (1..*last).contains(&before));
+        let Err(error) = migrate_to(session, schema, last.unwrap_or(known)) else { continue };
         session.batch("rollback", "finishing a migration")?;
         // If several servers start at once, those that lose the race get an error, and then find the
         // migration applied.
@@ -105,7 +121,7 @@ fn check_not_later(schema: &str, applied: i32, known: i32) -> Result<(), StoreEr
 
 /// Migrates in one transaction. A concurrent server blocks on creating the same objects or, if they exist, on
 /// the lock of the table `migration`.
-fn migrate_from(session: &Session, schema: &str, known: i32) -> Result<(), StoreError> {
+fn migrate_to(session: &Session, schema: &str, last: i32) -> Result<(), StoreError> {
     let context = "migrating the schema";
     session.batch("begin", context)?;
     let exists = session.query("select 1 from pg_namespace where nspname = $1", &[&schema], context)?;
@@ -121,7 +137,7 @@ fn migrate_from(session: &Session, schema: &str, known: i32) -> Result<(), Store
             applied(session, schema)?
         }
     };
-    for (step, number) in STEPS.iter().zip(1..=known) {
+    for (step, number) in STEPS.iter().zip(1..=last) {
         if number > applied {
             tracing::info!(schema, step = step.name, "applying a schema migration");
             let literal = format!("'{}'", schema.replace('\'', "''"));
@@ -238,7 +254,15 @@ fn check_number(number: i32, version: &str) -> Result<(), StoreError> {
 
 #[cfg(test)]
 mod tests {
+    use std::process::Command;
+
+    use millpond_test_postgres::Cluster;
+    use millpond_test_wait::eventually;
+
     use super::*;
+    use crate::PostgresSettings;
+    use crate::connection::Target;
+    use crate::pool::Pool;
 
     /// Type names that are SQL keywords. Other unqualified names are resolved on the search path of the
     /// function's first caller in a session.
@@ -262,6 +286,77 @@ mod tests {
             }
         }
         assert!(found > 50, "{found} variables");
+    }
+
+    /// Returns the rows of the application's pg-boss view, `jobs` and `messages`, as the application's role sees them.
+    fn job_rows(cluster: &Cluster) -> Vec<Vec<Option<String>>> {
+        let sql = "set role app; select to_jsonb(j)::text from pgboss.job j where id in (select id from millpond.jobs) \
+                   union all select to_json(j)::text from millpond.jobs j \
+                   union all select to_json(m)::text from millpond.messages m order by 1";
+        cluster.sql("postgres", sql).expect("the views can be read")
+    }
+
+    /// Migrates while an application reads `first` and then `second`, which the migration locks in the opposite order.
+    /// Only the migration can give way.
+    fn migrate_during_reads(cluster: &Cluster, session: &mut Session, step: i32, [first, second]: [&str; 2]) {
+        let mut app = postgres::Client::connect(&cluster.url("postgres"), postgres::NoTls).unwrap();
+        app.batch_execute(&format!("set deadlock_timeout = '1h'; begin; select count(*) from {first}"))
+            .unwrap();
+        std::thread::scope(|scope| {
+            let migration = scope.spawn(move || migrate_to(session, "millpond", step));
+            let waiting =
+                format!("select 1 from pg_locks where not granted and relation = '{first}'::regclass");
+            eventually("the migration waits", || {
+                !cluster.sql("postgres", &waiting).unwrap().is_empty() || migration.is_finished()
+            });
+            app.batch_execute(&format!("select count(*) from {second}; commit")).unwrap();
+            migration.join().unwrap().unwrap();
+        });
+    }
+
+    /// Returns the data of release 0.2.0, at the last migration that keeps jobs in records.
+    fn before_job_columns() -> (Cluster, Session) {
+        let root = tempfile::tempdir().unwrap();
+        let archive =
+            concat!(env!("CARGO_MANIFEST_DIR"), "/../../testing/compat/fixtures/4facaf1/stored.tar.gz");
+        assert!(Command::new("tar").args(["-xzf", archive]).current_dir(&root).status().unwrap().success());
+        let cluster = Cluster::start().unwrap();
+        cluster.sql("postgres", "create role app").unwrap();
+        cluster.load_file("postgres", &root.path().join("dump.sql")).unwrap();
+        let target = Target::parse(&cluster.url("postgres")).unwrap();
+        let session = Pool::new(target, PostgresSettings::default(), String::new()).connect().unwrap();
+        migrate_to(&session, "millpond", 11).unwrap();
+        (cluster, session)
+    }
+
+    #[test]
+    fn adding_the_job_columns_does_not_deadlock_with_a_reader() {
+        let (cluster, mut session) = before_job_columns();
+        migrate_during_reads(&cluster, &mut session, 12, ["millpond.message", "millpond.delivery"]);
+        assert_eq!(applied(&session, "millpond").unwrap(), 12);
+    }
+
+    #[test]
+    fn views_show_the_same_jobs_after_they_have_moved() {
+        let (cluster, mut session) = before_job_columns();
+        let run = |sql: &str| cluster.sql("postgres", sql).unwrap();
+        run("select millpond.create_pg_boss_views('pgboss', 'orgs/default/projects/default/envs/default'); \
+             grant usage on schema pgboss to app; grant all on pgboss.job to app");
+        let before = job_rows(&cluster);
+        assert!(before.len() > 40, "{before:?}");
+
+        // A failure at the very end leaves every job in its records.
+        run("create view millpond.obstacle as select * from millpond.allowed_pg_boss_ids");
+        assert!(migrate(&session, "millpond").is_err());
+        assert_eq!((applied(&session, "millpond").unwrap(), job_rows(&cluster)), (12, before.clone()));
+        run("drop view millpond.obstacle");
+
+        migrate_during_reads(&cluster, &mut session, 13, ["millpond.jobs", "pgboss.job"]);
+        assert_eq!(job_rows(&cluster), before);
+        let former = "select key from millpond.record where key ~ '^job/.{8}/(deferred|id|job|ready)/'";
+        assert_eq!(run(former), Vec::<Vec<_>>::new());
+        run("set role app; delete from pgboss.job where state = 'completed'");
+        assert_eq!(run("select id from pgboss.job where state = 'completed'"), Vec::<Vec<_>>::new());
     }
 
     #[test]

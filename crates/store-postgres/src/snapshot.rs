@@ -273,21 +273,20 @@ fn columns(kind: RowKind) -> String {
         RowKind::Chunk => "sequence, number, data, checksum".to_owned(),
         RowKind::Upload => "sequence, chunks".to_owned(),
         RowKind::Record => "value".to_owned(),
-        RowKind::Delivery => format!(
-            "{}, m.sequence, m.attributes, m.data_kind, m.data_bytes, m.chunks, m.data, m.checksum",
-            delivery_columns!("d")
-        ),
+        RowKind::Delivery => {
+            concat!(delivery_columns!("d"), ", t.sequence, ", row::content_columns!()).to_owned()
+        }
     }
 }
 
 /// The index of the first message column in a delivery's row.
-const MESSAGE: usize = 23;
+const MESSAGE: usize = 28;
 
 /// Returns the SQL for the size of a row's contents, for kinds that have any. It does not read the contents.
 fn lengths(kind: RowKind) -> Option<&'static str> {
     match kind {
         RowKind::Chunk => Some("octet_length(data)::bigint"),
-        RowKind::Delivery => Some("coalesce(octet_length(m.attributes) + octet_length(m.data), 0)::bigint"),
+        RowKind::Delivery => Some("coalesce(octet_length(t.attributes) + octet_length(t.data), 0)::bigint"),
         _ => None,
     }
 }
@@ -297,7 +296,7 @@ fn page_sql(kind: RowKind, columns: &str, is_behind: bool) -> String {
         RowKind::Queue => (concat!("queue q left join ", newest_counters!()), "q.environment"),
         RowKind::Dedup => ("dedup c", "c.environment"),
         RowKind::Delivery => (
-            "delivery d left join message m on m.environment = d.environment and m.sequence = d.sequence",
+            "delivery d left join message t on t.environment = d.environment and t.sequence = d.sequence",
             "d.environment",
         ),
         other => (other.word(), "environment"),

@@ -1,6 +1,6 @@
 //! Vacuums Millpond's tables from the server, and removes the rows of deleted environments.
 //!
-//! Each message leaves three dead tuples: two deliveries and the message. A job also leaves its entries in
+//! Each message leaves three dead tuples: two deliveries and the message. A job can also leave entries in
 //! `record`. Autovacuum runs once a minute and is throttled, so under full load the tables grow to gigabytes and
 //! commits pay for cache misses. The server counts the rows it removes, checks at half of `vacuum_after`, and
 //! vacuums tables that are one-fifth dead. While tables stay small this takes a fraction of a second.

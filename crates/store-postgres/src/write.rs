@@ -4,6 +4,8 @@
 //! Each statement takes one array per column and checks its own preconditions (`demand` in `migrations/`), so
 //! no round trip is needed between statements.
 
+pub(crate) mod chunks;
+pub(crate) mod dedup;
 pub(crate) mod messages;
 pub(crate) mod queues;
 
@@ -33,6 +35,15 @@ struct Step {
 #[derive(Default)]
 struct Steps {
     steps: Vec<Step>,
+}
+
+impl Steps {
+    /// Adds a parameter to the last statement.
+    fn add(&mut self, value: impl ToSql + Sync + Send + 'static) {
+        if let Some(step) = self.steps.last_mut() {
+            step.values.push(Box::new(value));
+        }
+    }
 }
 
 macro_rules! step {
@@ -165,8 +176,8 @@ fn steps_of(environment: i32, epoch: i64, changes: &ChangeSet) -> Result<Steps, 
     queues::remove_queues(&mut steps, environment, changes);
     messages::copy_messages(&mut steps, environment, changes)?;
     messages::write_deliveries(&mut steps, environment, changes);
-    messages::put_dedup(&mut steps, environment, changes);
-    messages::write_chunks(&mut steps, environment, changes);
+    dedup::put_dedup(&mut steps, environment, changes);
+    chunks::write_chunks(&mut steps, environment, changes);
     take_external(&mut steps, environment, changes);
     Ok(steps)
 }

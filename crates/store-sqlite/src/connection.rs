@@ -18,7 +18,7 @@ use crate::settings::Synchronous;
 pub(crate) const BUSY_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The size of each connection's prepared statement cache, enough for all of a writer's statements.
-const STATEMENTS: usize = 48;
+const STATEMENTS: usize = 56;
 
 /// A database's location and write settings.
 #[derive(Clone, Debug)]

@@ -6,10 +6,12 @@
 //! Both kinds of database share the numbers. The catalogue migrates at startup, before any environment, so an older
 //! server refuses the whole directory instead of serving the environments that happen not to have been opened yet.
 
+mod jobs;
 #[cfg(test)]
 mod tests;
 
 use std::path::Path;
+use std::time::{Duration, Instant};
 
 use millpond_store::{StoreError, StoreErrorKind};
 use rusqlite::{Connection, Error, Transaction, TransactionBehavior};
@@ -26,15 +28,17 @@ const FIRST_LAYOUT: i64 = 5;
 
 /// Append a step to change the tables. Never edit a released one.
 const STEPS: &[Step] = &[
-    Step { catalogue: schema::CATALOGUE, environment: schema::ENVIRONMENT },
-    Step {
-        catalogue: "create table access_key (id text primary key, value text not null) strict, without rowid",
-        environment: "create table record (key text primary key, value text not null) strict",
-    },
-    Step {
-        catalogue: "",
-        environment: "alter table message add column checksum integer; alter table chunk add column checksum integer",
-    },
+    Step::of(schema::CATALOGUE, schema::ENVIRONMENT),
+    Step::of(
+        "create table access_key (id text primary key, value text not null) strict, without rowid",
+        "create table record (key text primary key, value text not null) strict",
+    ),
+    Step::of(
+        "",
+        "alter table message add column checksum integer; alter table chunk add column checksum integer",
+    ),
+    jobs::ADD_COLUMNS,
+    jobs::MOVE,
     #[cfg(test)]
     tests::MOVE_ROWS_OUT,
     #[cfg(test)]
@@ -48,6 +52,53 @@ pub(crate) const LAYOUT: i64 = FIRST_LAYOUT + STEPS.len() as i64 - 1;
 struct Step {
     catalogue: &'static str,
     environment: &'static str,
+    /// Work on an environment that comes first.
+    pages: Option<Pages>,
+}
+
+impl Step {
+    const fn of(catalogue: &'static str, environment: &'static str) -> Self {
+        Self { catalogue, environment, pages: None }
+    }
+}
+
+/// Work on many rows. Each page is committed and checkpointed by itself, which bounds memory and the WAL. After a crash
+/// the work starts again, so a finished page must have nothing left to do.
+struct Pages {
+    /// Selects the keys after `?1`, in order.
+    keys: &'static str,
+    /// The statements for the keys after `?1`, up to `?2`.
+    statements: &'static [&'static str],
+}
+
+/// The number of keys in a page. Unit tests use several pages for a small database.
+const PAGE_KEYS: usize = if cfg!(test) { 25 } else { 20_000 };
+const LOG_EVERY: Duration = Duration::from_secs(2);
+
+impl Pages {
+    fn run(&self, connection: &Connection, layout: i64) -> Result<(), Error> {
+        let count = format!("select count(*) from ({})", self.keys);
+        let total: i64 = connection.query_row(&count, [""], |row| row.get(0))?;
+        let page = format!("select count(*), max(key) from ({} limit {PAGE_KEYS})", self.keys);
+        let (mut after, mut done, mut log_at) = (String::new(), 0, Instant::now());
+        loop {
+            let transaction = Transaction::new_unchecked(connection, TransactionBehavior::Immediate)?;
+            let found: (i64, Option<String>) =
+                transaction.query_row(&page, [&after], |row| row.try_into())?;
+            let (keys, Some(last)) = found else { return Ok(()) };
+            for sql in self.statements {
+                transaction.execute(sql, [&after, &last])?;
+            }
+            transaction.commit()?;
+            connection.query_row("pragma wal_checkpoint(passive)", [], |_| Ok(()))?;
+            (after, done) = (last, done + keys);
+            if Instant::now() >= log_at || done >= total {
+                // A warning, so that the pause is explained at the default log level.
+                tracing::warn!(file = connection.path(), layout, done, total, "migrating stored rows");
+                log_at = Instant::now() + LOG_EVERY;
+            }
+        }
+    }
 }
 
 /// A kind of database.
@@ -66,6 +117,9 @@ impl Schema {
     }
 
     fn apply(self, connection: &Connection, step: &Step, layout: i64) -> Result<(), Error> {
+        if let (Self::Environment, Some(pages)) = (self, &step.pages) {
+            pages.run(connection, layout)?;
+        }
         let transaction = Transaction::new_unchecked(connection, TransactionBehavior::Immediate)?;
         // Another connection may have applied this step while this one waited for the lock.
         if get(&transaction, "user_version")? >= layout {
@@ -116,7 +170,7 @@ pub(crate) fn for_reading(connection: Connection, path: &Path) -> Result<Connect
     let copy = || {
         let mut temporary = Connection::open("")?;
         let backup = rusqlite::backup::Backup::new(&connection, &mut temporary)?;
-        backup.run_to_completion(i32::MAX, std::time::Duration::from_millis(10), None)?;
+        backup.run_to_completion(i32::MAX, Duration::from_millis(10), None)?;
         drop(backup);
         Ok(temporary)
     };

@@ -75,6 +75,9 @@ impl StoreReader for SqliteReader {
                     RowKey::Jobs(range) => {
                         rows.jobs.push((range.clone(), crate::record::job_entries(connection, range)?))
                     }
+                    RowKey::JobIndex(range) => {
+                        rows.indexed.push((range.clone(), scan::jobs(connection, range)?))
+                    }
                     // Only the owner writes to SQLite, so every claim is free.
                     RowKey::Claim(key) => rows.claims.push((*key, Claim::Free)),
                 }

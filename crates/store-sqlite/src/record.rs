@@ -34,12 +34,11 @@ pub(crate) fn loaded(connection: &Connection) -> Result<Vec<Record>, Error> {
 }
 
 pub(crate) fn job_entries(connection: &Connection, range: &JobRange) -> Result<Vec<JobEntry>, Error> {
-    let (from, until, _) = job_range_to_text(range);
     // Binding a limit would make SQLite prepare the statement again each time.
     let mut statement =
         connection.prepare_cached("select value from record where key >= ?1 and key < ?2 order by key")?;
     let entry = |row: &Row<'_>| known(0, job_entry_from_text(row.get_ref(0)?.as_str()?));
-    statement.query_map([from, until], entry)?.take(range.limit).collect()
+    statement.query_map(job_range_to_text(range), entry)?.take(range.limit).collect()
 }
 
 #[cfg(feature = "power-cut")]

@@ -2,13 +2,14 @@
 //! integers are stored as signed ones with the same bits.
 
 use millpond_rules::id::{LeaseGeneration, LogNumber, QueueNumber, Sequence, Uid};
+use millpond_rules::job::JobId;
 use millpond_rules::queue::{CountersRow, DeadLetter, DeliveryRow, MessageContent, QueueRow, UploadRow};
 use millpond_rules::remembered::{Remembered, SentIds};
 use millpond_rules::row::{DedupKey, DedupRow};
 use millpond_rules::time::Timestamp;
 use millpond_store::checksum::{MessageColumns, intact_chunk};
 use millpond_store::persisted::{
-    answer_from_text, dead_reason_of, hold_of, queue_spec_from_text, role_of, state_of,
+    JobColumns, answer_from_text, dead_reason_of, hold_of, queue_spec_from_text, role_of, state_of,
 };
 use rusqlite::types::Type;
 use rusqlite::{Error, Row};
@@ -16,7 +17,8 @@ use rusqlite::{Error, Row};
 /// The columns that [`delivery`] decodes, in order.
 pub(crate) const DELIVERY_COLUMNS: &str = "sequence, queue, state, priority_descending, retried, order_at, due_at, \
      leased_at, lease_generation, delivery_count, failure_count, lost_lease_count, expires_at, nonce, sent_at, \
-     entered, dead_at, dead_reason, dead_queue, size_bytes, chunks, message, hold";
+     entered, dead_at, dead_reason, dead_queue, size_bytes, chunks, message, hold, job_id, listed, start_at, \
+     keep_until, job";
 
 /// The columns that [`dedup`] decodes, in order.
 pub(crate) const DEDUP_COLUMNS: &str =
@@ -54,7 +56,7 @@ pub(crate) fn delivery(row: &Row<'_>) -> Result<DeliveryRow, Error> {
     };
     let message = row.get::<_, Option<i64>>(21)?.map(|message| Sequence(message.cast_unsigned()));
     let own = sequence(row, 0)?;
-    Ok(DeliveryRow {
+    let plain = DeliveryRow {
         sequence: own,
         message: message.unwrap_or(own),
         queue: QueueNumber(row.get(1)?),
@@ -76,7 +78,18 @@ pub(crate) fn delivery(row: &Row<'_>) -> Result<DeliveryRow, Error> {
         failure_count: row.get(10)?,
         lost_lease_count: row.get(11)?,
         dead_letter,
-    })
+        job: None,
+        listed: false,
+    };
+    let Some(id) = row.get(23)? else { return Ok(plain) };
+    let job = JobColumns {
+        id: JobId(u128::from_be_bytes(id)),
+        listed: row.get::<_, Option<i64>>(24)?.is_some(),
+        start_at_ms: row.get(25)?,
+        keep_until_ms: row.get(26)?,
+        details: row.get(27)?,
+    };
+    known(27, job.added_to(plain))
 }
 
 /// Decodes an idempotency record from [`DEDUP_COLUMNS`].

@@ -8,9 +8,11 @@
 //! A scan reads one extra row to detect the end exactly.
 
 use millpond_rules::id::Sequence;
-use millpond_rules::queue::DueKey;
+use millpond_rules::job::{IndexBounds, IndexKey, JobId, JobRange};
+use millpond_rules::queue::{DeliveryRow, DueKey};
 use millpond_rules::{Page, Scan};
 use millpond_store::persisted::state_code;
+use rusqlite::types::Value;
 use rusqlite::{Connection, Error, Params, Row, params_from_iter};
 
 use crate::row::{self, DEDUP_COLUMNS, DELIVERY_COLUMNS};
@@ -47,6 +49,30 @@ pub(crate) fn page(connection: &Connection, scan: &Scan) -> Result<Page, Error> 
     }
     let end = cut(&mut deliveries, limit);
     Ok(Page { deliveries, end, ..Page::default() })
+}
+
+/// Reads the first jobs in a range of an index.
+pub(crate) fn jobs(connection: &Connection, range: &JobRange<IndexKey>) -> Result<Vec<DeliveryRow>, Error> {
+    let id = |id: JobId| Value::Blob(id.0.to_be_bytes().into());
+    let (from, bounds): (_, Vec<Value>) = match range.bounds() {
+        IndexBounds::Ids(first, last) => (JOBS_BY_ID, vec![id(first), id(last)]),
+        IndexBounds::Listed(state, (priority, order), last) => {
+            (JOBS_LISTED, [state_code(state), priority, order, last].map(Value::from).into())
+        }
+        IndexBounds::Orders(first, last) => (JOBS_BY_ORDER, vec![first.into(), last.into()]),
+    };
+    let values = params_from_iter([range.from.queue.0.into()].into_iter().chain(bounds));
+    // Binding a limit would make SQLite prepare the statement again each time.
+    connection.prepare_cached(&jobs_sql(from))?.query_map(values, row::delivery)?.take(range.limit).collect()
+}
+
+const JOBS_BY_ID: &str = "delivery_job_id where queue = ?1 and job_id between ?2 and ?3 order by job_id";
+const JOBS_BY_ORDER: &str = "delivery_job_order where queue = ?1 and job_id is not null and entered between ?2 and ?3 order by entered";
+const JOBS_LISTED: &str = "delivery_listed where queue = ?1 and listed = ?2 \
+     and (priority_descending, entered) >= (?3, ?4) and priority_descending <= ?5 order by priority_descending, entered";
+
+fn jobs_sql(from: &str) -> String {
+    format!("select {DELIVERY_COLUMNS} from delivery indexed by {from}")
 }
 
 /// An index over deliveries and how a scan uses it.
@@ -202,6 +228,16 @@ mod tests {
         assert_eq!(plan(&dedup_expiry_sql()), "SEARCH dedup USING INDEX dedup_expiry (expires_at>?)");
         let progress = "SEARCH delivery USING INDEX delivery_message (queue=? AND message=?)";
         assert_eq!(plan(&progress_sql()), progress);
+        for (from, search) in [
+            (JOBS_BY_ID, "delivery_job_id (queue=? AND job_id>? AND job_id<?)"),
+            (JOBS_BY_ORDER, "delivery_job_order (queue=? AND entered>? AND entered<?)"),
+            (
+                JOBS_LISTED,
+                "delivery_listed (queue=? AND listed=? AND (priority_descending,entered)>(?,?) AND priority_descending<?)",
+            ),
+        ] {
+            assert_eq!(plan(&jobs_sql(from)), format!("SEARCH delivery USING INDEX {search}"));
+        }
         assert_eq!(plan(UPLOADS), "SEARCH upload USING INTEGER PRIMARY KEY (rowid>?)");
     }
 }

@@ -343,5 +343,5 @@ impl Place for OnDisk {
 #[test]
 fn the_store_passes_the_conformance_suite_on_the_simulated_disk() {
     let left_out = exercise(|| Box::new(OnDisk(new_disk(), None)));
-    assert!(!left_out.is_empty(), "nobody writes beside the owner");
+    assert!(!left_out.is_empty(), "SQLite has no application transactions");
 }

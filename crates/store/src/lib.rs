@@ -25,6 +25,8 @@
 //!   source is missing or any part of the copy already exists.
 //! - **Progress rows are ordinary deliveries.** They appear in every index and can also be read by cursor and
 //!   message. They have no message row, so deleting one deletes no message.
+//! - **Jobs are indexed by their deliveries.** Each is under its [`job_keys`](millpond_rules::queue::DeliveryRow::job_keys).
+//!   An update can give a plain message a job, but never removes a job or changes its ID, queue or order.
 //! - **Chunks are independent rows.** Deleting a delivery deletes its message but not the message's chunks.
 //! - **External commands are consumed once.** Consuming one that is uncommitted or already consumed returns
 //!   `Corrupt`. Until consumed, a command is visible to every read by any owner.

@@ -6,6 +6,7 @@
 mod adapters;
 mod answer;
 mod codes;
+mod job;
 mod live;
 mod queue_view;
 mod record;
@@ -16,6 +17,7 @@ pub use codes::{
     RoleColumns, data_kind_code, data_kind_of, dead_reason_code, dead_reason_of, hold_code, hold_of,
     role_columns, role_of, state_code, state_of,
 };
+pub use job::{FormerRecord, JobColumns};
 pub use live::{LIVE_BYTES, live_from_bytes, live_to_bytes};
 pub use record::{
     external_job_from_json, job_entry_from_text, job_range_to_text, record_from_text, record_key_to_text,

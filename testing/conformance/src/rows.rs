@@ -55,6 +55,8 @@ pub fn delivery(sequence: u64) -> DeliveryRow {
         failure_count: 0,
         lost_lease_count: 0,
         dead_letter: None,
+        job: None,
+        listed: false,
     }
 }
 

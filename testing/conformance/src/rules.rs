@@ -10,6 +10,7 @@ mod differential;
 mod external;
 mod fencing;
 mod job_entries;
+mod jobs;
 mod logs;
 mod records;
 mod recovery;
@@ -132,6 +133,13 @@ rules! { OWNER_RULES false:
         job_entries_are_replaced_removed_and_read_with_other_rows,
         job_records_are_restored_and_only_entries_are_left_out_at_open,
         snapshots_hold_job_records_in_their_stored_format;
+    jobs:
+        job_columns_keep_their_stored_format,
+        every_field_of_a_job_round_trips,
+        a_plain_message_can_become_a_job,
+        the_attributes_of_a_job_survive_in_its_copies,
+        a_job_with_a_copied_or_replaced_message_is_indexed,
+        ranges_of_job_indexes_follow_key_order_and_limits;
     triggers:
         triggers_are_loaded_in_id_order,
         triggers_are_removed_then_written,

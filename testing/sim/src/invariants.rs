@@ -26,7 +26,13 @@ pub(crate) fn check(environment: &Environment, dump: &MemoryDump, settings: &Env
 /// Iterates over the stored histories, by delivery.
 pub(crate) fn histories(dump: &MemoryDump) -> impl Iterator<Item = (Sequence, &[Attempt])> {
     dump.records.iter().filter_map(|record| match record {
-        Record::Job(JobEntry { key, value: JobValue::History(attempts) }) => Some((key.order(), &**attempts)),
+        Record::Job(JobEntry { key, value: JobValue::History(attempts) }) => {
+            let digits = key.0.rsplit('/').next()?;
+            Some((
+                Sequence(u64::from_str_radix(digits, 16).expect("a history's key ends with its delivery")),
+                &**attempts,
+            ))
+        }
         _ => None,
     })
 }

@@ -15,6 +15,7 @@ mod history;
 mod ledger;
 mod liveness;
 pub(crate) mod pools;
+mod rates;
 mod requests;
 mod sql;
 mod statistics;
@@ -90,6 +91,7 @@ impl Simulation for World {
     fn check_commit(&mut self) -> Verdict {
         let after = Stored::read(self.driver.dump()?)?;
         entries::check(&after)?;
+        rates::check_entries(&after)?;
         statistics::check(&after)?;
         let causes = Causes::new(self.calls.values(), &self.stored, &after);
         let commit = Commit { before: &self.stored, after: &after, causes: &causes };

@@ -89,6 +89,15 @@ fn settings() -> Fields {
     [others, each(&texts, string)].concat()
 }
 
+fn report() -> Fields {
+    let line = answer(vec![("time", time()), ("attempt", number()), ("text", string())]);
+    vec![
+        ("progress", about(json!({}), "The last progress that any attempt reported.")),
+        ("logs", about(array(line), "The newest log lines, oldest first. Lists and fetches omit them.")),
+        ("logs_dropped_count", about(number(), "The log lines that were not kept.")),
+    ]
+}
+
 fn job() -> Value {
     let always = vec![
         ("id", uuid()),
@@ -132,11 +141,13 @@ fn job() -> Value {
         "start_at",
         "keep_until",
         "throttle_time",
+        "dedup_until",
         "start_time",
         "heartbeat_time",
         "finish_time",
     ];
-    let sometimes = [others, settings(), each(&times, time), each(&["message_id", "singleton_key"], string)];
+    let texts = each(&["message_id", "singleton_key", "dedup_key"], string);
+    let sometimes = [others, settings(), report(), each(&times, time), texts];
     about(
         answer_with(always, sometimes.concat()),
         "A job. A fetch without `include_metadata` omits most optional fields.",
@@ -145,7 +156,13 @@ fn job() -> Value {
 
 fn refusal() -> Fields {
     vec![
-        ("reason", about(words(["duplicate_id", "policy", "throttled"]), "Why the job was not created.")),
+        (
+            "reason",
+            about(
+                words(["duplicate_id", "duplicate_key", "policy", "throttled"]),
+                "Why the job was not created.",
+            ),
+        ),
         ("existing_id", about(uuid(), "The job that is in its way.")),
     ]
 }
@@ -176,10 +193,16 @@ fn job_queue() -> Value {
         ),
         ("why", component("Why")),
     ];
-    let sometimes =
-        vec![("pause_time", about(time(), "When it was paused.")), ("last_sample", component("Sample"))];
+    let sometimes = vec![
+        ("pause_time", about(time(), "When it was paused.")),
+        ("held_until", about(time(), "The end of its hold.")),
+        ("last_sample", component("Sample")),
+    ];
     let status = answer_with([each(&counts, number), status].concat(), sometimes);
-    let spec = answer_with(vec![("warning_size", number()), ("annotations", map(string()))], settings());
+    let rates =
+        each(&["rate_limit", "group_rate_limit"], || answer(vec![("max", number()), ("per", string())]));
+    let sometimes = [settings(), rates, vec![("concurrency_max", number())]].concat();
+    let spec = answer_with(vec![("warning_size", number()), ("annotations", map(string()))], sometimes);
     let subscription = answer(vec![("event", string()), ("create_time", time()), ("update_time", time())]);
     let others = vec![
         ("spec", spec),
@@ -193,6 +216,12 @@ fn job_queue() -> Value {
 }
 
 fn schedule() -> Value {
+    let reason = || words(["missed", "duplicate_key", "policy", "throttled"]);
+    let outcome = words(["sent", "completed", "failed", "cancelled", "skipped"]);
+    let occurrence = answer_with(
+        vec![("time", time()), ("outcome", outcome)],
+        vec![("job_id", uuid()), ("skip_reason", reason())],
+    );
     let others = vec![
         ("kind", words(["cron", "rrule"])),
         ("missed", words(["skip", "once"])),
@@ -200,14 +229,16 @@ fn schedule() -> Value {
         ("job", json!({ "type": "object" })),
         ("annotations", map(string())),
         ("skipped_count", about(number(), "The occurrences that sent no job.")),
+        ("paused", boolean()),
+        ("recent", about(array(occurrence), "The last 10 occurrences, newest first.")),
     ];
     let texts = each(&["queue", "key", "expression", "time_zone", "min_interval"], string);
     let last = vec![
         ("last_time", about(time(), "The last occurrence that sent a job.")),
         ("last_job_id", uuid()),
-        ("last_skip_reason", words(["missed", "policy", "throttled"])),
+        ("last_skip_reason", reason()),
     ];
-    let sometimes = [each(&["next_time", "last_skip_time"], time), last];
+    let sometimes = [each(&["next_time", "pause_time", "last_skip_time"], time), last];
     answer_with([texts, others, each(&["create_time", "update_time"], time)].concat(), sometimes.concat())
 }
 

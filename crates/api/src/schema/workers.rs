@@ -4,11 +4,17 @@ use serde_json::Value;
 
 use super::jobs::{array, number, string};
 use super::queues::next_page_token;
-use super::{about, answer, boolean, component, time, uuid, words};
+use super::{about, answer, answer_with, boolean, component, count, time, uuid, words};
 use crate::worker::BODIES;
 
 pub(super) fn all() -> Vec<(&'static str, Value)> {
     let ready = about(array(number()), "The positions in `queues` of the queues to fetch from.");
+    let cancelled = answer(vec![
+        ("number", number()),
+        ("queue", string()),
+        ("id", uuid()),
+        ("lease_generation", count()),
+    ]);
     let responses = vec![
         ("FetchesAbandoned", answer(vec![("released_count", number())])),
         ("Worker", worker()),
@@ -16,7 +22,7 @@ pub(super) fn all() -> Vec<(&'static str, Value)> {
             "WorkerList",
             answer(vec![("workers", array(component("Worker"))), ("next_page_token", next_page_token())]),
         ),
-        ("WorkerWatchResult", answer(vec![("ready", ready)])),
+        ("WorkerWatchResult", answer_with(vec![("ready", ready)], vec![("cancelled", array(cancelled))])),
     ];
     BODIES.iter().map(|(name, shape)| (*name, shape.schema())).chain(responses).collect()
 }

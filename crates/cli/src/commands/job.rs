@@ -6,9 +6,11 @@ mod fetch;
 mod flow;
 pub(super) mod input;
 pub(super) mod options;
+mod report;
 mod send;
 mod show;
 mod update;
+mod wait;
 mod work;
 
 use clap::Subcommand;
@@ -38,13 +40,17 @@ pub(crate) enum JobCommand {
     Purge(bulk::Purge),
     /// Move the jobs of a dead-letter queue back to their source queues
     Redrive(bulk::Redrive),
+    /// Return active jobs to the queue without using an attempt
+    Release(change::Release),
+    /// Store the progress or log lines of an active job
+    Report(report::Report),
     /// Queue cancelled jobs again
     Resume(change::Targets),
     /// Queue failed jobs again
     Retry(change::Targets),
     /// Send jobs to a job queue
     Send(send::Send),
-    /// Show a job's state, options, payload, output and failed attempts
+    /// Show a job's state, options, payload, output, progress, logs and failed attempts
     Show(show::Show),
     /// Change queued jobs, or send one if none matches
     Update(update::Update),
@@ -66,6 +72,8 @@ impl JobCommand {
             JobCommand::Publish(command) => run(command.run()),
             JobCommand::Purge(command) => run(command.run()),
             JobCommand::Redrive(command) => run(command.run()),
+            JobCommand::Release(command) => run(command.run()),
+            JobCommand::Report(command) => run(command.run()),
             JobCommand::Resume(targets) => run(targets.resume()),
             JobCommand::Retry(targets) => run(targets.retry()),
             JobCommand::Send(command) => run(command.run()),

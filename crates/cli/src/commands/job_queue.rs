@@ -1,10 +1,14 @@
 //! `millpond job-queue`: job queue management.
 
+mod hold;
+mod limits;
+
 use clap::{Args, Subcommand};
 use millpond_client::ErrorCode;
 use millpond_client::jobs::{DeleteJobQueue, JobQueue, JobQueueStatus, JobQueueUpdate, NewJobQueue, Policy};
 use serde_json::json;
 
+use self::limits::Limits;
 use super::job::failed;
 use super::job::options::{Options, word};
 use super::queue::DeleteFlags;
@@ -23,6 +27,8 @@ pub(crate) enum JobQueueCommand {
     Create(Create),
     /// Delete a job queue with its jobs and schedules
     Delete(Delete),
+    /// Keep a job queue from starting jobs for a time
+    Hold(hold::Hold),
     /// List the job queues of an environment, with their counts
     List(List),
     /// Show a job queue's options, counts and delivery status
@@ -31,7 +37,7 @@ pub(crate) enum JobQueueCommand {
     Subscribe(Subscription),
     /// Unsubscribe a job queue from an event
     Unsubscribe(Subscription),
-    /// Change the defaults for a job queue's new jobs
+    /// Change a job queue's limits, or the defaults for its new jobs
     Update(Update),
 }
 
@@ -41,6 +47,7 @@ impl JobQueueCommand {
             JobQueueCommand::BlockedKeys(queue) => queue.blocked_keys().await,
             JobQueueCommand::Create(command) => command.run().await,
             JobQueueCommand::Delete(command) => command.run().await,
+            JobQueueCommand::Hold(command) => command.run().await,
             JobQueueCommand::List(command) => command.run().await,
             JobQueueCommand::Show(queue) => queue.show().await,
             JobQueueCommand::Subscribe(subscription) => subscription.subscribe().await,
@@ -62,6 +69,9 @@ pub(crate) struct Create {
     #[command(flatten)]
     options: Options,
 
+    #[command(flatten)]
+    limits: Limits,
+
     /// Backlog above which the queue warns [default: 10000]
     #[arg(long, value_name = "COUNT")]
     warning_size: Option<u32>,
@@ -79,6 +89,9 @@ impl Create {
         let mut new = NewJobQueue::default();
         (new.policy, new.options, new.warning_size) =
             (self.policy.clone(), self.options.build(), self.warning_size);
+        new.rate_limit = self.limits.rate_limit.flatten();
+        new.group_rate_limit = self.limits.group_rate_limit.flatten();
+        new.concurrency_max = self.limits.concurrency_max.flatten();
         new.annotations.extend(self.annotations.iter().cloned());
         let queue = self.common.client()?.jobs().create_queue(&self.queue, &new).await;
         let queue = queue.map_err(|error| failed(&format!("create job queue {}", self.queue), &error))?;
@@ -95,6 +108,13 @@ pub(crate) struct Update {
     #[command(flatten)]
     options: Options,
 
+    #[command(flatten)]
+    limits: Limits,
+
+    /// Metadata for tools, which replaces all existing annotations; can be repeated
+    #[arg(long = "annotation", value_name = "KEY=VALUE", value_parser = value::pair)]
+    annotations: Vec<(String, String)>,
+
     /// Backlog above which the queue warns; 0 means 10000
     #[arg(long, value_name = "COUNT")]
     warning_size: Option<u32>,
@@ -106,12 +126,17 @@ pub(crate) struct Update {
 impl Update {
     async fn run(&self) -> Outcome {
         let what = format!("update job queue {}", self.queue);
-        if self.options.is_empty() && self.warning_size.is_none() {
+        let mut update = JobQueueUpdate::default();
+        (update.options, update.warning_size) = (self.options.build(), self.warning_size);
+        update.rate_limit = self.limits.rate_limit;
+        update.group_rate_limit = self.limits.group_rate_limit;
+        update.concurrency_max = self.limits.concurrency_max;
+        update.annotations =
+            (!self.annotations.is_empty()).then(|| self.annotations.iter().cloned().collect());
+        if update == JobQueueUpdate::default() {
             let failure = Failure::usage(format!("cannot {what}"), "no change was specified");
             return Err(failure.advise("add an option such as --set retry_limit=5"));
         }
-        let mut update = JobQueueUpdate::default();
-        (update.options, update.warning_size) = (self.options.build(), self.warning_size);
         let queue = self.common.client()?.jobs().update_queue(&self.queue, &update).await;
         let queue = queue.map_err(|error| failed(&what, &error))?;
         self.common.format.show(&queue, || format!("updated job queue {}", queue.id))?;
@@ -158,9 +183,8 @@ impl Delete {
         let mut how = DeleteJobQueue::default();
         (how.allow_missing, how.force) = (self.flags.allow_missing, self.flags.force);
         jobs.delete_queue(&self.queue, how).await.map_err(|error| match error.code() {
-            Some(ErrorCode::InvalidState) => {
-                Failure::call(&what, &error).advise("unset dead_letter on the other queue, or add --force")
-            }
+            Some(ErrorCode::InvalidState) => Failure::call(&what, &error)
+                .advise("unset dead_letter or on_complete on the other queue, or add --force"),
             _ => failed(&what, &error),
         })?;
         self.report()
@@ -253,10 +277,15 @@ fn describe(queue: &JobQueue) -> String {
         ("jobs", counts(status)),
         ("warning", warning.to_owned()),
         ("paused", if status.paused { "yes" } else { "no" }.to_owned()),
+        ("held until", status.held_until.map(when).unwrap_or_default()),
         ("why", why::job_sentence(&queue.id, &status.why)),
         ("events", queue.events.join(", ")),
     ];
-    let spec = members(&queue.spec);
+    // Rates are shown as their flags accept them, instead of as JSON.
+    let mut spec = queue.spec.clone();
+    let rates = [("rate_limit", spec.rate_limit.take()), ("group_rate_limit", spec.group_rate_limit.take())];
+    pairs.extend(rates.into_iter().filter_map(|(name, rate)| Some((name, rate?.to_string()))));
+    let spec = members(&spec);
     pairs.extend(spec.iter().map(|(name, value)| (name.as_str(), value.clone())));
     fields(&pairs)
 }

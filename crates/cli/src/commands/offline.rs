@@ -18,10 +18,17 @@ pub(crate) fn environment_name(text: &str) -> Result<String, String> {
     })
 }
 
-/// The advice for a failed database connection.
-pub(crate) const CHECK_DATABASE: &str = "check the address, the password (percent-encode it in a URL, such as \
-    %40 for @, or use PGPASSWORD or ~/.pgpass), the schema and the role's privileges; see \
-    docs/operations/postgresql.md";
+/// Returns the advice for a database that could not be opened, given the error with its causes.
+pub(crate) fn database_advice(error: &str) -> &'static str {
+    if error.contains("(SQLSTATE 55P03)") {
+        "an open transaction holds a lock on the schema: find it in pg_stat_activity, let it end, and retry"
+    } else if error.contains("version of Millpond") {
+        "use the version that last served this schema, or see docs/operations/upgrades.md"
+    } else {
+        "check the address, the password (percent-encode it in a URL, such as %40 for @, or use PGPASSWORD or \
+         ~/.pgpass), the schema and the role's privileges; see docs/operations/postgresql.md"
+    }
+}
 
 /// The data directory or database schema that a command operates on.
 #[derive(Debug)]
@@ -93,7 +100,7 @@ impl DataLocation {
             }
             StoreErrorKind::Full => "free disk space on the database server",
             StoreErrorKind::Fenced => "a server has taken ownership of the schema: stop it and retry",
-            _ => CHECK_DATABASE,
+            _ => database_advice(&with_causes(error)),
         })
     }
 }

@@ -5,7 +5,7 @@ use millpond_client::{Client, Destination, Error, GroupReader, Source};
 
 use crate::exit::{Failure, Outcome};
 
-/// Stands beside a QUEUE that need not be given then.
+/// A topic and consumer group, given instead of QUEUE.
 #[derive(Clone, Debug, Args)]
 pub(crate) struct GroupArguments {
     /// ID or full name of a topic to use instead of QUEUE; requires --group

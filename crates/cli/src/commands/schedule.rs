@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use clap::{Args, Subcommand};
 use millpond_client::jobs::{Missed, NewSchedule, Schedule};
+use millpond_client::{Error, ErrorCode};
 use serde_json::json;
 
 use super::Common;
@@ -14,12 +15,18 @@ use crate::exit::{Exit, Failure, Outcome};
 use crate::output::{Table, abbreviated, safe, when};
 use crate::value;
 
+const LIST_KEYS: &str = "list the schedules and their keys with `millpond schedule list`";
+
 #[derive(Debug, Subcommand)]
 pub(crate) enum ScheduleCommand {
-    /// List schedules with their next occurrences
+    /// List schedules with their next occurrences and recent outcomes
     List(List),
+    /// Stop a schedule from sending jobs
+    Pause(Named),
     /// Remove a schedule; the jobs that it has sent are kept
     Remove(Remove),
+    /// Resume a paused schedule
+    Resume(Named),
     /// Create or replace a schedule
     Set(Box<Set>),
 }
@@ -28,7 +35,9 @@ impl ScheduleCommand {
     pub(crate) async fn run(&self) -> Outcome {
         match self {
             ScheduleCommand::List(command) => command.run().await,
+            ScheduleCommand::Pause(schedule) => schedule.pause().await,
             ScheduleCommand::Remove(command) => command.run().await,
+            ScheduleCommand::Resume(schedule) => schedule.resume().await,
             ScheduleCommand::Set(command) => command.run().await,
         }
     }
@@ -96,10 +105,57 @@ impl Set {
         new.every_occurrence = self.every_occurrence;
         let schedule = jobs.schedule(&self.queue, &new).await;
         let schedule = schedule.map_err(|error| failed(&format!("set {called}"), &error))?;
-        self.common.format.show(&schedule, || match schedule.next_time {
-            Some(next) => format!("set {called}; the next job is due at {}", when(next)),
-            None => format!("set {called}; it has no future occurrence"),
+        self.common.format.show(&schedule, || format!("set {called}; {}", next_job(&schedule)))?;
+        Ok(Exit::Done)
+    }
+}
+
+/// Says when a schedule sends its next job.
+fn next_job(schedule: &Schedule) -> String {
+    match schedule.next_time {
+        Some(next) => format!("the next job is due at {}", when(next)),
+        None if schedule.paused => "it sends no jobs until `millpond schedule resume`".to_owned(),
+        None => "it has no future occurrence".to_owned(),
+    }
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct Named {
+    /// ID or full name of the job queue
+    queue: String,
+
+    /// Key of the schedule
+    #[arg(long, default_value = "", value_name = "KEY")]
+    key: String,
+
+    #[command(flatten)]
+    common: Common,
+}
+
+impl Named {
+    async fn pause(&self) -> Outcome {
+        self.report(
+            "pause",
+            "paused",
+            self.common.client()?.jobs().pause_schedule(&self.queue, &self.key).await,
+        )
+    }
+
+    async fn resume(&self) -> Outcome {
+        self.report(
+            "resume",
+            "resumed",
+            self.common.client()?.jobs().resume_schedule(&self.queue, &self.key).await,
+        )
+    }
+
+    fn report(&self, verb: &str, done: &str, result: Result<Schedule, Error>) -> Outcome {
+        let called = called(&self.queue, &self.key);
+        let schedule = result.map_err(|error| {
+            let failure = failed(&format!("{verb} {called}"), &error);
+            if error.code() == Some(&ErrorCode::InvalidField) { failure.advise(LIST_KEYS) } else { failure }
         })?;
+        self.common.format.show(&schedule, || format!("{done} {called}; {}", next_job(&schedule)))?;
         Ok(Exit::Done)
     }
 }
@@ -117,21 +173,33 @@ impl List {
     async fn run(&self) -> Outcome {
         let schedules = self.common.client()?.jobs().list_schedules(self.queue.as_deref()).await;
         let schedules = schedules.map_err(|error| failed("list schedules", &error))?;
-        let mut table = Table::new(&["QUEUE", "KEY", "EXPRESSION", "ZONE", "NEXT", "LAST", "SKIPPED"]);
+        let mut table =
+            Table::new(&["QUEUE", "KEY", "EXPRESSION", "ZONE", "NEXT", "LAST", "SKIPPED", "RECENT"]);
         for schedule in &schedules {
             table.row([
                 schedule.queue.clone(),
                 schedule.key.clone(),
                 abbreviated(&schedule.expression),
                 schedule.time_zone.clone(),
-                schedule.next_time.map(when).unwrap_or_default(),
+                if schedule.paused {
+                    "paused".to_owned()
+                } else {
+                    schedule.next_time.map(when).unwrap_or_default()
+                },
                 schedule.last_time.map(when).unwrap_or_default(),
                 skips(schedule).unwrap_or_default(),
+                recent(schedule),
             ]);
         }
         let empty = "no schedules; create one with `millpond schedule set QUEUE EXPRESSION`";
         self.common.format.list(&schedules, &table, empty)
     }
+}
+
+/// Describes the recent outcomes, newest first, such as `1 failed, 9 completed`.
+fn recent(schedule: &Schedule) -> String {
+    let runs = schedule.recent.chunk_by(|one, next| one.outcome == next.outcome);
+    runs.map(|run| format!("{} {}", run.len(), run[0].outcome)).collect::<Vec<_>>().join(", ")
 }
 
 /// Describes the occurrences that sent no job, if there are any.
@@ -180,7 +248,7 @@ impl Remove {
             jobs.unschedule(&self.queue, &self.key).await.map_err(|error| failed(&what, &error))?;
         } else if !self.allow_missing {
             let failure = Failure::new(Exit::Refused, format!("cannot {what}"), "it does not exist");
-            return Err(failure.advise("list the schedules and their keys with `millpond schedule list`"));
+            return Err(failure.advise(LIST_KEYS));
         }
         let result = json!({ "queue": self.queue, "key": self.key, "removed": true });
         self.common.format.show(&result, || format!("removed {called}"))?;

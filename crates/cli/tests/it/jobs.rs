@@ -208,12 +208,13 @@ fn a_flow_is_sent_atomically_and_why_explains_its_waiting_jobs() {
 #[test]
 fn queue_commands_accept_a_job_queue_or_name_the_job_commands() {
     let (_directory, server) = server(&[]);
-    let (id, before) = (send(&server, &["1"]), server.json_one("job-queue-show", &[QUEUE]));
+    let (id, mut before) = (send(&server, &["1"]), server.json_one("job-queue-show", &[QUEUE]));
     assert_eq!(server.json_one("peek", &[before["name"].as_str().expect("a name")])["event"]["id"], id);
     server.json_one("queue-pause", &[QUEUE]);
     assert_why(&server, "paused", "millpond queue resume");
     server.json_one("queue-resume", &[QUEUE]);
     server.json_one("queue-update", &[QUEUE, "--set", "concurrency_max=3", "--label", "a=b"]);
+    before["spec"]["concurrency_max"] = json!(3);
     assert_eq!(server.json_one("job-queue-show", &[QUEUE])["spec"], before["spec"]);
     assert!(server.run(&["lease", QUEUE]).failed(1).contains("`millpond job`"));
 }

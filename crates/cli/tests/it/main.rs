@@ -13,6 +13,8 @@ mod events;
 mod evidence;
 mod examples;
 mod file_formats;
+mod job_controls;
+mod job_options;
 mod job_transfers;
 mod job_workers;
 mod jobs;

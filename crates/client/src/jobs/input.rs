@@ -43,6 +43,16 @@ pub struct JobOptions {
     /// The job queue that receives a copy of a failed job. Default: none.
     #[serde(deserialize_with = "wire::present", skip_serializing_if = "Option::is_none")]
     pub dead_letter: Option<Option<String>>,
+    /// Replaces `retry_backoff`: multiplies the delay by this many thousandths with each retry, with jitter.
+    /// Range: 1,000 to 1,000,000. Default: none.
+    #[serde(deserialize_with = "wire::present", skip_serializing_if = "Option::is_none")]
+    pub retry_factor_permille: Option<Option<u32>>,
+    /// The job queue that receives a copy of a job when it finishes. Default: none.
+    #[serde(deserialize_with = "wire::present", skip_serializing_if = "Option::is_none")]
+    pub on_complete: Option<Option<String>>,
+    /// Whether a missed heartbeat queues the job again without using an attempt. Default: `false`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub rerun_lost: Option<bool>,
 }
 
 /// A job's concurrency key. Each fetch states how many jobs of one group may be active.
@@ -95,6 +105,13 @@ pub struct NewJob {
     /// Whether to defer the job to the next throttle window if the current one is taken.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub debounce: bool,
+    /// Refuses other jobs with this key until this job finishes, under any policy: 1 to 1,024 bytes.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub dedup_key: Option<String>,
+    /// Holds `dedup_key` for this long from the send instead, unless the job is cancelled.
+    /// Range: 1 s to 100 years.
+    #[serde(with = "wire::duration", skip_serializing_if = "Option::is_none")]
+    pub dedup_window: Option<Duration>,
     /// The concurrency key.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub group: Option<JobGroup>,

@@ -5,7 +5,7 @@ use std::time::{Duration, SystemTime};
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 
-use super::{JobGroup, JobTarget, Policy};
+use super::{JobGroup, JobTarget, LogLine, Policy};
 use crate::diagnosis::Attempt;
 use crate::wire;
 use crate::words::words;
@@ -25,6 +25,13 @@ words! {
         Cancelled "cancelled",
         /// Out of retries.
         Failed "failed",
+    }
+}
+
+impl JobState {
+    /// Returns whether the state is completed, cancelled or failed.
+    pub fn is_finished(&self) -> bool {
+        matches!(self, Self::Completed | Self::Cancelled | Self::Failed)
     }
 }
 
@@ -57,6 +64,15 @@ pub struct JobSettings {
     /// The job queue that receives a copy of a failed job.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub dead_letter: Option<String>,
+    /// The factor by which the delay grows with each retry, in thousandths.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub retry_factor_permille: Option<u32>,
+    /// The job queue that receives a copy of a job when it finishes.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub on_complete: Option<String>,
+    /// Whether a missed heartbeat queues the job again without using an attempt.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub rerun_lost: bool,
 }
 
 /// A job as returned by the server.
@@ -94,6 +110,12 @@ pub struct Job {
     /// The start of its throttle window.
     #[serde(default, with = "wire::optional_time", skip_serializing_if = "Option::is_none")]
     pub throttle_time: Option<SystemTime>,
+    /// The key for which other jobs are refused.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub dedup_key: Option<String>,
+    /// The end of its deduplication window.
+    #[serde(default, with = "wire::optional_time", skip_serializing_if = "Option::is_none")]
+    pub dedup_until: Option<SystemTime>,
     /// When the job was sent.
     #[serde(with = "wire::time")]
     pub create_time: SystemTime,
@@ -130,6 +152,16 @@ pub struct Job {
     /// Its last 10 unsuccessful attempts, oldest first. Only [`Jobs::get`](super::Jobs::get) returns them.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub attempts: Vec<Attempt>,
+    /// The progress that was last reported, in any attempt.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub progress: Option<Box<RawValue>>,
+    /// Its latest log lines, oldest first. Only [`Jobs::get`](super::Jobs::get) and
+    /// [`Jobs::wait`](super::Jobs::wait) return them.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub logs: Vec<LogLine>,
+    /// The number of lines that were dropped from `logs`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub logs_dropped_count: Option<u64>,
 }
 
 impl Job {

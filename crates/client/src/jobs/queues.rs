@@ -8,7 +8,7 @@ use serde::de::IgnoredAny;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 
-use super::{JobOptions, JobSettings, Jobs};
+use super::{JobOptions, JobSettings, Jobs, RateLimit};
 use crate::call::Call;
 use crate::error::Error;
 use crate::queue::Why;
@@ -84,6 +84,15 @@ pub struct JobQueueSpec {
     /// The defaults for new jobs.
     #[serde(flatten)]
     pub settings: JobSettings,
+    /// The limit on job starts, across all workers.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub rate_limit: Option<RateLimit>,
+    /// The limit on the job starts of each group.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub group_rate_limit: Option<RateLimit>,
+    /// The maximum number of active jobs, across all workers.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub concurrency_max: Option<u32>,
     /// The backlog above which the queue warns; 0 means 10,000.
     pub warning_size: u32,
     /// Key-value pairs for tools to store their own data.
@@ -119,6 +128,9 @@ pub struct JobQueueStatus {
     /// When delivery was paused.
     #[serde(default, with = "wire::optional_time", skip_serializing_if = "Option::is_none")]
     pub pause_time: Option<SystemTime>,
+    /// When the current [hold](Jobs::hold) ends.
+    #[serde(default, with = "wire::optional_time", skip_serializing_if = "Option::is_none")]
+    pub held_until: Option<SystemTime>,
     /// Whether the backlog exceeds the queue's `warning_size`.
     pub backlog_warning: bool,
     /// The first 1,000 keys with an active job, under the singleton and stately policies.
@@ -140,6 +152,15 @@ pub struct NewJobQueue {
     /// The defaults for its jobs.
     #[serde(flatten)]
     pub options: JobOptions,
+    /// The limit on job starts, across all workers. Default: no limit.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub rate_limit: Option<RateLimit>,
+    /// The limit on the job starts of each group. Default: no limit.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub group_rate_limit: Option<RateLimit>,
+    /// The maximum number of active jobs, across all workers. At least 1. Default: no limit.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub concurrency_max: Option<u32>,
     /// The backlog above which the queue warns. Default: 10,000.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub warning_size: Option<u32>,
@@ -157,6 +178,15 @@ pub struct JobQueueUpdate {
     /// The backlog above which the queue warns; 0 means 10,000.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub warning_size: Option<u32>,
+    /// The limit on job starts, across all workers. `Some(None)` clears it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub rate_limit: Option<Option<RateLimit>>,
+    /// The limit on the job starts of each group. `Some(None)` clears it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub group_rate_limit: Option<Option<RateLimit>>,
+    /// The maximum number of active jobs, across all workers. `Some(None)` clears it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub concurrency_max: Option<Option<u32>>,
     /// Replaces all annotations.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub annotations: Option<BTreeMap<String, String>>,

@@ -32,7 +32,42 @@ words! {
         Policy "policy",
         /// The throttle window of its job was taken.
         Throttled "throttled",
+        /// Another job holds the deduplication key.
+        DuplicateKey "duplicate_key",
     }
+}
+
+words! {
+    /// What became of an occurrence.
+    OccurrenceOutcome {
+        /// Its job was sent and is not known to have finished.
+        Sent "sent",
+        /// Its job completed.
+        Completed "completed",
+        /// Its job ran out of retries.
+        Failed "failed",
+        /// Its job was cancelled.
+        Cancelled "cancelled",
+        /// It sent no job.
+        Skipped "skipped",
+    }
+}
+
+/// A past occurrence of a schedule.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct Occurrence {
+    /// When it was due.
+    #[serde(with = "wire::time")]
+    pub time: SystemTime,
+    /// What became of it.
+    pub outcome: OccurrenceOutcome,
+    /// The ID of the job that it sent.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub job_id: Option<String>,
+    /// Why it sent no job.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub skip_reason: Option<SkipReason>,
 }
 
 /// A schedule to create or replace.
@@ -112,7 +147,7 @@ pub struct Schedule {
     /// When the schedule was last replaced.
     #[serde(with = "wire::time")]
     pub update_time: SystemTime,
-    /// The next occurrence, unless the rule has ended.
+    /// The next occurrence, unless the schedule is paused or its rule has ended.
     #[serde(default, with = "wire::optional_time", skip_serializing_if = "Option::is_none")]
     pub next_time: Option<SystemTime>,
     /// The latest occurrence that sent a job.
@@ -130,6 +165,15 @@ pub struct Schedule {
     /// Why that occurrence was skipped.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub last_skip_reason: Option<SkipReason>,
+    /// Whether the schedule is paused.
+    #[serde(default)]
+    pub paused: bool,
+    /// When it was paused.
+    #[serde(default, with = "wire::optional_time", skip_serializing_if = "Option::is_none")]
+    pub pause_time: Option<SystemTime>,
+    /// Its last 10 occurrences, newest first.
+    #[serde(default)]
+    pub recent: Vec<Occurrence>,
 }
 
 #[derive(Deserialize)]
@@ -147,6 +191,22 @@ impl Jobs {
     /// Deletes a schedule. Succeeds if it does not exist.
     pub async fn unschedule(&self, queue: &str, key: &str) -> Result<(), Error> {
         self.idempotent::<IgnoredAny>(self.verb(queue, "unschedule", &json!({ "key": key }))).await.map(drop)
+    }
+
+    /// Stops a schedule from sending jobs until it is resumed, even if it is replaced meanwhile.
+    ///
+    /// # Errors
+    /// `invalid_field` if the queue has no schedule with this key.
+    pub async fn pause_schedule(&self, queue: &str, key: &str) -> Result<Schedule, Error> {
+        self.idempotent(self.verb(queue, "pauseSchedule", &json!({ "key": key }))).await
+    }
+
+    /// Resumes a schedule. Succeeds if it is not paused.
+    ///
+    /// # Errors
+    /// `invalid_field` if the queue has no schedule with this key.
+    pub async fn resume_schedule(&self, queue: &str, key: &str) -> Result<Schedule, Error> {
+        self.idempotent(self.verb(queue, "resumeSchedule", &json!({ "key": key }))).await
     }
 
     /// Returns the schedules of one queue or of all queues, sorted by queue and key.

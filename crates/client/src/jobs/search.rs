@@ -161,7 +161,7 @@ impl Jobs {
         Ok(self.client.fetch::<Related>(call).await?.jobs)
     }
 
-    fn job_path(&self, queue: &str, id: &str) -> String {
+    pub(super) fn job_path(&self, queue: &str, id: &str) -> String {
         format!("{}/jobs/{}", self.path(queue), encode(id))
     }
 }

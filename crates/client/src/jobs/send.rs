@@ -20,6 +20,8 @@ words! {
         Policy "policy",
         /// Another job has taken the throttle window.
         Throttled "throttled",
+        /// Another job holds the deduplication key.
+        DuplicateKey "duplicate_key",
     }
 }
 
@@ -40,6 +42,7 @@ impl fmt::Display for Refusal {
             RefusalReason::DuplicateId => "already has this ID",
             RefusalReason::Policy => "already holds this key under the queue's policy",
             RefusalReason::Throttled => "has taken the throttle window",
+            RefusalReason::DuplicateKey => "already holds this deduplication key",
             RefusalReason::Other(_) => "conflicts with it",
         };
         write!(formatter, "job {existing_id} {conflict} ({reason})")

@@ -101,12 +101,16 @@ pub struct JobTarget {
     /// The result or error to store: any JSON of up to 1 MiB. Only for completing and failing.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub output: Option<Box<RawValue>>,
+    /// How long until the job may run again, up to 100 years. Only for [`Jobs::release`], and for [`Jobs::fail`],
+    /// where it replaces the retry delay.
+    #[serde(with = "wire::duration", skip_serializing_if = "Option::is_none")]
+    pub delay: Option<Duration>,
 }
 
 impl JobTarget {
     /// Creates an unfenced target, which applies to whichever attempt is current.
     pub fn new(id: impl Into<String>) -> Self {
-        Self { id: id.into(), lease_generation: None, retry_count: None, output: None }
+        Self { id: id.into(), lease_generation: None, retry_count: None, output: None, delay: None }
     }
 }
 
@@ -145,8 +149,8 @@ impl<'a> Change<'a> {
 }
 
 #[derive(Deserialize)]
-struct Affected {
-    ids: Vec<String>,
+pub(super) struct Affected {
+    pub(super) ids: Vec<String>,
 }
 
 /// Each change of state takes up to 1,000 targets and returns the IDs of the jobs that changed. Unknown jobs,

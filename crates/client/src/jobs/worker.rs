@@ -26,17 +26,22 @@
 //!   With a server that has no watch, they long-poll instead.
 //! - If the response to a fetch is lost, the worker has the server return its jobs without using an attempt.
 //! - While a handler runs, the worker sends a heartbeat after each third of the job's `heartbeat`, and at least
-//!   every 10 s, which also detects cancellation.
+//!   every 10 s.
+//! - The watch reports a cancelled job at once, which [cancels its handler](ActiveJob::cancelled).
+//! - A handler can store [progress](ActiveJob::progress) and [logs](ActiveJob::log), and choose when its job runs
+//!   again with a [`JobFailure`].
 //! - Heartbeats and results are retried through an outage, until they are stored or the server reports that the
 //!   lease is gone. Every request is fenced by the lease generation.
 //!
 //! Delivery is at least once, so handlers must be idempotent.
 
 mod attempt;
+mod cancellations;
 mod fetcher;
 mod handler;
 mod lease;
 mod presence;
+mod reports;
 mod run;
 mod verdict;
 
@@ -278,7 +283,7 @@ pub enum JobWorkerEvent<'a> {
         /// The server's explanation.
         why: &'a Why,
     },
-    /// A request failed and will be retried.
+    /// A request failed and will be retried, or a report or hold was given up.
     Trouble {
         /// The request's error.
         error: &'a Error,

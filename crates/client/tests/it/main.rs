@@ -3,6 +3,8 @@
 mod calls;
 mod combining;
 mod evidence;
+mod job_controls;
+mod job_reports;
 mod job_workers;
 mod job_workers_in_trouble;
 mod jobs;

@@ -110,7 +110,7 @@ impl World {
     }
 
     async fn ask(&self, command: Command) -> Outcome {
-        self.engine.submit(ENVIRONMENT, command).await.expect("the engine answers").outcome
+        self.engine.submit(ENVIRONMENT, command).await.expect("the engine responds").outcome
     }
 
     async fn make(&self, name: &str) {
@@ -309,7 +309,7 @@ async fn an_empty_payload_is_pushed_by_reference_and_leased_by_id() {
         })
     };
     // Dropping the response would revoke the lease.
-    let answer = world.engine.submit(ENVIRONMENT, take()).await.expect("the engine answers");
+    let answer = world.engine.submit(ENVIRONMENT, take()).await.expect("the engine responds");
     answer.receipt.expect("a grant").delivered();
     let Outcome::Leased(grants) = answer.outcome else { panic!("it is there to be taken") };
     assert_eq!(grants[0].delivery_count, 1);

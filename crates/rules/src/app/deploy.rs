@@ -11,6 +11,7 @@ use crate::apply::{Step, Stop};
 use crate::change::RowKey;
 use crate::id::QueueNumber;
 use crate::job::check::check_span;
+use crate::job::range_cache::RangeKey as _;
 use crate::job::{JobKey, JobRange, JobValue, Span};
 use crate::limits::{ATTEMPTS_MAX, DEAD_LETTER_CHAIN_MAX, LEASE_MESSAGES_MAX, RETENTION_MAX};
 use crate::outcome::Rejection;

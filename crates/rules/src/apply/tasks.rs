@@ -53,6 +53,7 @@ impl Core {
     }
 
     fn add_timed_tasks(&mut self, stamp: &Stamp) {
+        self.tasks.fire_timers(stamp.now);
         while let Some(&(deadline, queue, call)) = self.jobs.deadlines.first()
             && deadline <= stamp.now
         {
@@ -89,7 +90,7 @@ impl Core {
 
     /// Makes a task wait for a read. Whatever is cached meanwhile stays until the task makes progress.
     fn suspend(&mut self, task: Task, rows: Vec<RowKey>) {
-        self.tasks.pin(task, (self.jobs.entries.serial(), self.rows.serial()));
+        self.tasks.pin(task, [self.jobs.entries.serial(), self.jobs.index.serial(), self.rows.serial()]);
         self.tasks.wait_for(task, rows);
     }
 
@@ -105,6 +106,7 @@ impl Core {
                 reads => Err(Stop::Needs(reads)),
             },
             Task::Quarantine => self.run_quarantine(stamp),
+            Task::Rates(queue) => self.slide_rate_windows(queue, stamp),
             Task::Sample => self.sample_changed(stamp),
             Task::Schedules => self.fire_schedules(stamp),
             Task::Serve(queue) if self.awaits_batch(queue) => self.serve_batches(queue, stamp),

@@ -91,8 +91,16 @@ impl Core {
 }
 
 impl Transaction<'_> {
+    /// Returns the job of a delivery that a client has seen. The embedding API passes deliveries without their jobs.
+    fn current_job(&mut self, seen: &DeliveryRow) -> Step<Option<Job>> {
+        if !self.core.jobs.is_job_queue(seen.queue) {
+            return Ok(None);
+        }
+        Ok(self.delivery(seen.sequence)?.and_then(|row| self.job_of(row)))
+    }
+
     fn trail(&mut self, row: &DeliveryRow) -> Step<Trail> {
-        let (attempts, job) = (self.history(row), self.job_of(row.clone()));
+        let (attempts, job) = (self.history(row), self.current_job(row));
         let (attempts, job) = (attempts?, job?);
         let copy = job.as_ref().filter(|job| job.is_waiting_dead_letter());
         let origin = copy.map(|copy| self.origin(copy)).transpose()?;
@@ -109,16 +117,16 @@ impl Transaction<'_> {
 
     fn trail_with_blocker(&mut self, row: &DeliveryRow) -> Step<Trail> {
         let trail = self.trail(row)?;
-        let blocked = self.job_of(row.clone())?.filter(Job::is_blocked);
+        let blocked = self.current_job(row)?.filter(Job::is_blocked);
         Ok(Trail { blocker: blocked.map(|job| self.blocker(&job).map(Box::new)).transpose()?, ..trail })
     }
 
     fn resolve(&mut self, row: &DeliveryRow, resolution: Resolution) -> Step<bool> {
-        let Some(current) = self.delivery(row.sequence)?.filter(|current| current == row) else {
+        let seen = DeliveryRow { job: None, listed: false, ..row.clone() };
+        let has_failed = |job: &Job| job.state() == JobState::Failed || job.is_waiting_dead_letter();
+        let Some(job) = self.current_job(row)?.filter(|job| job.delivery == seen && has_failed(job)) else {
             return Ok(false);
         };
-        let has_failed = |job: &Job| job.state() == JobState::Failed || job.is_waiting_dead_letter();
-        let Some(job) = self.job_of(current)?.filter(has_failed) else { return Ok(false) };
         if resolution == Resolution::Delete {
             return self.transition(&job, JobAction::Delete, None);
         }

@@ -3,13 +3,13 @@
 //! The request is stored with the queue, so it continues after a crash. Fetches wait until it is done: a job that was
 //! reported as cancelled must not start, and skipping such jobs would make each fetch scan the backlog.
 
-use std::ops::Bound::Excluded;
+use std::ops::Bound::Included;
 use std::sync::Arc;
 
 use super::transaction::Transaction;
 use crate::apply::{Step, Stop};
 use crate::id::{QueueNumber, Sequence};
-use crate::job::{JobKey, JobQueueRow, JobRef, Policy};
+use crate::job::{IndexKey, JobIndex, JobKey, JobQueueRow, JobRef, Policy};
 use crate::outcome::Rejection;
 use crate::record::RecordKey;
 use crate::stamp::Stamp;
@@ -26,7 +26,10 @@ impl Core {
     pub(crate) fn cancel_queued_jobs(&mut self, number: QueueNumber, stamp: &Stamp) -> Step<()> {
         let Some(queue) = self.jobs.queues.get(&number).cloned() else { return Ok(()) };
         let (Some(before), most) = (queue.cancel_before, self.step_jobs()) else { return Ok(()) };
-        if self.maintain(stamp, |own| own.cancel_page(&queue, before, most))? > 0 {
+        if self.maintain(stamp, |own| {
+            Ok(own.unpark_any(&queue, most)? + own.cancel_page(&queue, before, most)?)
+        })? > 0
+        {
             return Err(Stop::Yield);
         }
         self.set_cancel_before(number, None);
@@ -51,9 +54,9 @@ impl Transaction<'_> {
     /// Returns the number cancelled. Each cancellation can bring a lane's next job into the ready index.
     fn cancel_page(&mut self, queue: &Arc<JobQueueRow>, before: Sequence, most: usize) -> Step<usize> {
         let mut cancelled = 0;
-        for kind in ["ready", "deferred"] {
+        for index in [JobIndex::Ready, JobIndex::Deferred] {
             loop {
-                let page = self.indexed_before(queue.queue, kind, before, most - cancelled)?;
+                let page = self.indexed_before(queue.queue, index, before, most - cancelled)?;
                 let ended = self
                     .each(page, |own, job| own.load(queue, job)?.map(|job| own.cancel(&job)).transpose())?;
                 match ended.iter().flatten().count() {
@@ -68,18 +71,18 @@ impl Transaction<'_> {
     fn indexed_before(
         &mut self,
         queue: QueueNumber,
-        kind: &str,
+        index: JobIndex,
         before: Sequence,
         most: usize,
     ) -> Step<Vec<JobRef>> {
-        let mut from = JobKey::new(queue, kind, "");
+        let mut from = IndexKey::start(queue, index);
         let (end, mut found) = (from.end(), Vec::new());
         while found.len() < most
-            && let Some((key, value)) = self.first(Excluded(&from), &end, most + 1)?
+            && let Some((key, value)) = self.first(Included(&from), &end, most + 1)?
             && let Some(job) = value.job()
         {
             found.extend((job.order < before).then_some(job));
-            from = if job.order < before { key } else { JobKey::ranked(queue, kind, job.priority).end() };
+            from = if job.order < before { key.after() } else { key.end_of_priority() };
         }
         Ok(found)
     }

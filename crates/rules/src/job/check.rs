@@ -6,7 +6,9 @@ use crate::job::limits::{
     COPIED_BYTES_MAX, DATA_BYTES_MAX, JOBS_MAX, KEY_BYTES_MAX, LEASE_MAX, NAME_BYTES_MAX, RETRY_LIMIT_MAX,
     SPAN_MAX,
 };
-use crate::job::{JobGroup, JobKey, JobOptions, JobQueueRow, NewJob, Policy, Span, StartTime};
+use crate::job::{
+    JobAction, JobGroup, JobKey, JobOptions, JobQueueRow, JobTarget, NewJob, Policy, Span, StartTime,
+};
 use crate::limits::ANNOTATIONS_BYTES_MAX;
 use crate::outcome::Rejection;
 use crate::queue::DeadLetterProblem;
@@ -81,6 +83,14 @@ pub(super) fn check_group(group: Option<&JobGroup>) -> Result<(), Rejection> {
     check_text("group.tier", group.and_then(|group| group.tier.as_deref()), NAME_BYTES_MAX)
 }
 
+/// Checks the delay of a job that is settled.
+pub(super) fn check_delay(action: JobAction, target: &JobTarget) -> Result<(), Rejection> {
+    if target.delay.is_some() && !matches!(action, JobAction::Fail | JobAction::Release) {
+        return Err(Rejection::out_of_range("delay", "set", "none, because the job does not run again"));
+    }
+    check_span("delay", target.delay, Span::ZERO, SPAN_MAX)
+}
+
 pub(super) fn check_start(start: Option<StartTime>, now: Timestamp) -> Result<(), Rejection> {
     match start {
         Some(StartTime::After(delay)) => check_span("delay", Some(delay), Span::ZERO, SPAN_MAX),
@@ -135,6 +145,15 @@ impl Core {
         check_span("throttle", job.throttle, SECOND, SPAN_MAX)?;
         if job.debounce && job.throttle.is_none() {
             return Err(Rejection::out_of_range("debounce", true, "false unless throttle is set"));
+        }
+        check_range("dedup_key", job.dedup_key.as_deref().map_or(1, str::len), 1, KEY_BYTES_MAX)?;
+        check_span("dedup_window", job.dedup_window, SECOND, SPAN_MAX)?;
+        if job.dedup_window.is_some() && job.dedup_key.is_none() {
+            return Err(Rejection::out_of_range(
+                "dedup_key",
+                "missing",
+                "a key, because dedup_window is set",
+            ));
         }
         check_group(job.group.as_ref())?;
         check_start(job.start, self.environment.stamp)?;

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use super::{JobEdit, JobGroup, JobId, JobOptions, JobState, Policy, Span};
+use super::{JobEdit, JobGroup, JobId, JobOptions, JobState, NewReport, Policy, RateLimit, Span};
 use crate::id::{LeaseGeneration, Sequence};
 use crate::job::NewSchedule;
 use crate::job::worker::Worker;
@@ -19,7 +19,7 @@ pub enum JobCommand {
     /// Applies up to 10,000 steps in order, in any queues. If one fails, none is applied.
     Commit(Vec<JobStep>),
     /// Creates a job queue with a policy.
-    CreateQueue(Box<str>, Policy, JobQueueChange),
+    CreateQueue(Box<str>, Policy, Box<JobQueueChange>),
     /// Deletes the schedule with this key, if it exists.
     DeleteSchedule(Box<str>, Box<str>),
     /// Leases jobs.
@@ -30,10 +30,14 @@ pub enum JobCommand {
     Flow(Vec<FlowJob>),
     /// Reads a job queue.
     GetQueue(Box<str>),
+    /// Starts no job before this time or that of an earlier hold. `None` ends the hold.
+    Hold(Box<str>, Option<StartTime>),
     /// Lists up to this many job queues after the given name.
     ListQueues(Option<Box<str>>, usize),
     /// Lists up to this many schedules, of one queue or all, after the given [`super::ScheduleRow::id`].
     ListSchedules(Option<Box<str>>, Option<Box<str>>, usize),
+    /// Pauses the schedule with this key, or with `false` resumes it.
+    PauseSchedule(Box<str>, Box<str>, bool),
     /// Sends a job to every queue that subscribes to this event.
     Publish(Box<str>, Box<NewJob>),
     /// Deletes the page of jobs that [`JobCommand::Find`] would return.
@@ -44,6 +48,8 @@ pub enum JobCommand {
     Redrive(Box<str>, Redrive),
     /// Lists a job's parents or children.
     Related(Box<str>, JobId, Relation),
+    /// Stores the progress and log lines of an active job.
+    Report(Box<str>, Box<NewReport>),
     /// Reads up to this many samples of any queue or group between two inclusive times, newest first.
     Samples(Box<str>, Timestamp, Timestamp, usize),
     /// Sends jobs. One that is refused does not affect the others.
@@ -57,7 +63,9 @@ pub enum JobCommand {
     /// Changes queued jobs.
     Update(Box<str>, Box<UpdateJobs>),
     /// Changes a queue's defaults. Existing jobs keep their settings.
-    UpdateQueue(Box<str>, JobQueueChange),
+    UpdateQueue(Box<str>, Box<JobQueueChange>),
+    /// Waits for up to 20 s until a job has finished or does not exist.
+    Wait(Box<str>, JobId, Span),
 }
 
 /// A job command that an application committed from SQL. Jobs that are refused are stored as cancelled.
@@ -103,6 +111,12 @@ pub struct JobQueueChange {
     pub warning_size: Option<u64>,
     /// Data for clients; at most 16 KiB.
     pub annotations: Option<BTreeMap<String, String>>,
+    /// The most active jobs. Range: 1 to 1,000,000. `Some(None)` removes this limit or either of the next two.
+    pub concurrency_max: Option<Option<u32>>,
+    /// The limit on the starts of all jobs.
+    pub rate_limit: Option<Option<RateLimit>>,
+    /// The limit on the starts of each group's jobs.
+    pub group_rate_limit: Option<Option<RateLimit>>,
 }
 
 /// When a job may start.
@@ -135,6 +149,12 @@ pub struct NewJob {
     pub throttle: Option<Span>,
     /// If the job is refused, tries again in the next throttle window and defers it until then.
     pub debounce: bool,
+    /// Refuses the job while another holds this key; any 1 to 1,024 bytes.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub dedup_key: Option<Box<str>>,
+    /// How long the job holds its `dedup_key`. Range: 1 s to 100 years. Default: until it finishes.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub dedup_window: Option<Span>,
     /// The concurrency key.
     pub group: Option<JobGroup>,
     /// Overrides of the queue's settings.
@@ -263,6 +283,8 @@ pub struct JobTarget {
     pub retry_count: Option<u32>,
     /// This job's output, instead of [`SettleJobs::output`].
     pub output: Option<Box<str>>,
+    /// When the job runs again after a failure or a release, instead of after its retry delay or at once.
+    pub delay: Option<Span>,
 }
 
 impl JobTarget {

@@ -9,7 +9,7 @@ use crate::evidence::LossKind;
 use crate::id::{QueueNumber, Sequence};
 use crate::queue::DeliveryState;
 use crate::stamp::Stamp;
-use crate::state::Core;
+use crate::state::{Core, Task};
 
 impl Core {
     pub(super) fn commit_jobs(&mut self, writes: Writes, stamp: &Stamp) {
@@ -33,6 +33,9 @@ impl Core {
         let commit = self.next_commit();
         for (key, value) in writes.entries {
             self.jobs.entries.put(key, value, commit);
+        }
+        for (key, value) in writes.index {
+            self.jobs.index.put(key, value, commit);
         }
         for (queue, tally) in writes.tallies {
             self.count_tally(queue, tally, stamp);
@@ -68,8 +71,11 @@ impl Core {
         let Some(queue) = self.queues.get_mut(&number) else { return };
         let counters = &mut queue.counters;
         match tally {
+            Tally::Cancelled(worker, job, generation) => self.note_cancelled(worker, number, job, generation),
+            Tally::CountedUntil(at) => self.tasks.add_at(Task::Rates(number), at),
             Tally::DeadLetter => self.note_dead_letter_queue(number),
             Tally::Delivered => counters.total_delivered += 1,
+            Tally::Ended(id) => self.wake_job_waiters(number, id..=id),
             Tally::Expired(message) => {
                 counters.total_expired += 1;
                 self.note_loss(number, LossKind::Expired, 1, &[message]);
@@ -81,6 +87,7 @@ impl Core {
                 self.note_finished(&row, start_at, stamp.now);
             }
             Tally::Prolonged(lease, since) => self.claims.note_held(lease, number, since),
+            Tally::Scheduled(job, state) => self.note_scheduled_end(number, &job, state),
             Tally::Sent => counters.total_sent += 1,
             Tally::Undone => counters.total_undone += 1,
         }

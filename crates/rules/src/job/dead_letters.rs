@@ -9,7 +9,7 @@ use std::ops::Bound::Included;
 use super::transaction::{Job, MISSED, Transaction};
 use crate::apply::Step;
 use crate::id::QueueNumber;
-use crate::job::{JobId, JobKey, JobState, Source};
+use crate::job::{IndexKey, JobId, JobState, Source};
 use crate::time::Timestamp;
 
 /// The IDs of the dead letters that a queue received in one millisecond, by the queue and ID of their source.
@@ -102,10 +102,11 @@ impl Transaction<'_> {
     }
 
     fn read_arrivals(&mut self, (queue, at): (QueueNumber, Timestamp)) -> Step<Arrivals> {
-        let prefix = JobKey::new(queue, "id", JobId::prefix_at(at));
-        let found = self.scan(Included(&prefix), &prefix.end(), usize::MAX)?;
+        let ids = JobId::all_at(at);
+        let (from, until) = (IndexKey::id(queue, *ids.start()), IndexKey::id(queue, *ids.end()).after());
+        let found = self.scan(Included(&from), &until, usize::MAX)?;
         let jobs = found.iter().filter_map(|(_, value)| value.job());
-        let rows = self.each(jobs, |own, job| own.row(queue, job.order))?;
+        let rows = self.each(jobs, Self::row)?;
         let arrivals = rows.iter().flatten().filter_map(|row| {
             let source = row.source.as_ref().filter(|source| source.state.is_none())?;
             Some(((source.queue.clone(), source.id), row.id))

@@ -18,7 +18,7 @@ use crate::stamp::Stamp;
 use crate::state::Core;
 
 impl Core {
-    /// Returns `None` for a fetch, which joins its queue's waiters.
+    /// Returns `None` for a command that waits.
     pub(crate) fn dispatch_job(
         &mut self,
         id: WaiterId,
@@ -41,10 +41,12 @@ impl Core {
             JobCommand::Find(queue, find) => self.transact(stamp, |own| own.find(queue, find)),
             JobCommand::Flow(jobs) => self.transact(stamp, |own| own.send_flow(jobs)),
             JobCommand::GetQueue(name) => self.get_job_queue(name, stamp),
+            JobCommand::Hold(name, until) => self.hold_job_queue(name, *until, stamp),
             JobCommand::ListQueues(after, limit) => self.list_job_queues(after.as_deref(), *limit, stamp),
             JobCommand::ListSchedules(queue, after, limit) => {
                 Ok(self.list_schedules(queue.as_deref(), after.as_deref(), *limit))
             }
+            JobCommand::PauseSchedule(queue, key, paused) => self.pause_schedule(queue, key, *paused, stamp),
             JobCommand::Publish(event, job) => self.transact(stamp, |own| own.publish(event, job)),
             JobCommand::Purge(queue, find) => self.transact(stamp, |own| own.purge(queue, find)),
             JobCommand::PutSchedule(..) if self.space_exhausted => Err(Rejection::StorageFull.into()),
@@ -53,6 +55,7 @@ impl Core {
             JobCommand::Related(queue, job, relation) => {
                 self.transact(stamp, |own| own.related(queue, *job, *relation))
             }
+            JobCommand::Report(queue, report) => self.transact(stamp, |own| own.report(queue, report)),
             JobCommand::Samples(name, from, to, limit) => {
                 self.transact(stamp, |own| own.samples(name, *from, *to, *limit))
             }
@@ -62,6 +65,7 @@ impl Core {
             JobCommand::Supervise(supervise) => self.supervise(id, supervise, stamp),
             JobCommand::Update(queue, update) => self.transact(stamp, |own| own.update(queue, update)),
             JobCommand::UpdateQueue(name, change) => self.update_job_queue(name, change, stamp),
+            JobCommand::Wait(queue, job, wait) => return self.wait_for_job(id, queue, *job, *wait, stamp),
         };
         outcome.map(Some)
     }

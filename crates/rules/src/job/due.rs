@@ -83,7 +83,7 @@ impl Core {
 impl Transaction<'_> {
     fn handle_due(&mut self, sequence: Sequence) -> Step<()> {
         let Some(delivery) = self.delivery(sequence)? else { return Ok(()) };
-        let Some(job) = self.job_of(delivery.clone())? else { return self.adopt(delivery) };
+        let Some(job) = self.job_of(delivery.clone()) else { return self.adopt(delivery) };
         if job.state() == JobState::Active {
             return self.end_expired_lease(&job);
         }
@@ -151,7 +151,7 @@ impl Transaction<'_> {
         let has_expired = |row: &DeliveryRow| row.state != DeliveryState::Leased && row.expires_at <= now;
         // A plain message is adopted first, and expires as a job.
         let Some(delivery) = self.delivery(sequence)?.filter(has_expired) else { return Ok(()) };
-        let Some(job) = self.job_of(delivery)? else { return Ok(()) };
+        let Some(job) = self.job_of(delivery) else { return Ok(()) };
         if job.is_blocked() && self.keep_for_parents(&job)? {
             return Ok(());
         }
@@ -167,7 +167,7 @@ impl Transaction<'_> {
             row.state == DeliveryState::Leased
                 && (row.message_id(), row.lease_generation) == (lease.message, lease.generation)
         };
-        self.delivery(lease.delivery)?.filter(is_held).map_or(Ok(None), |row| self.job_of(row))
+        Ok(self.delivery(lease.delivery)?.filter(is_held).and_then(|row| self.job_of(row)))
     }
 
     fn undo(&mut self, lease: &LeaseRef) -> Step<()> {

@@ -1,4 +1,4 @@
-//! Job entries: the job rows, indexes, outputs and samples of every queue, in one ordered key space.
+//! Job entries: what only some jobs need, such as keys, lanes, dependencies and outputs, in one ordered key space.
 //!
 //! Stores keep entries with the records but read them by range, never in full. A key is the queue number, a kind
 //! and the kind's fields, with numbers in fixed-width hexadecimal. `order` is the delivery's `entered`, which gives
@@ -6,16 +6,17 @@
 //!
 //! | Kind | Fields | Value | Present for |
 //! | --- | --- | --- | --- |
-//! | `job` | order | row | every job |
-//! | `id` | ID | reference | every job |
-//! | `ready` | priority, order | reference | jobs that a fetch considers |
-//! | `lane` | lane, order | reference | due jobs that share a key or group; only the head is also `ready` |
-//! | `deferred` | priority, order | reference | jobs that wait only for their start time |
+//! | `lane` | lane, order | reference | due jobs that share a key or group; only the head is in the ready index |
 //! | `unique` | class, key | reference | the one job that a policy or throttle window allows |
 //! | `queued`, `started` | key, order | reference | jobs with a singleton key |
 //! | `output`, `source` | order | text | jobs with an output, and dead letters |
 //! | `parent`, `child` | ID, other queue, other ID | edge | each side of a dependency |
 //! | `active`, `blocked` | group; none | count | a group's active jobs; the queue's blocked jobs |
+//! | `dedup` | key, end of the window, order | reference | jobs that hold or held a deduplication key |
+//! | `report` | order | report | jobs with progress or a log |
+//! | `rate` | group, or none | count | the starts in the window of a rate limit |
+//! | `starts`, `group_starts` | time, group | count | the same starts, by time |
+//! | `parked` | group, lane | count of 1 | lanes that a rate limit keeps out of the ready index |
 //! | `unscheduled` | minute, key | count | a deleted schedule's last occurrence in milliseconds, if that was recent |
 //! | `sample` | time, newest first | sample | statistics |
 //! | `bundle`, `vars` | version | text | the app's versions, under [`QueueNumber::NONE`] |
@@ -27,8 +28,9 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
+use super::range_cache::RangeKey;
 use super::statistics::Sample;
-use super::{JobId, JobRow, Relation};
+use super::{JobId, JobReport, Relation};
 use crate::evidence::Attempt;
 use crate::id::{QueueNumber, Sequence};
 use crate::time::Timestamp;
@@ -73,20 +75,23 @@ impl JobKey {
         Self::of(format_args!("{}{:012x}", self.0, order.0))
     }
 
+    /// Returns this prefix followed by a time and a slash.
+    pub(crate) fn timed(&self, at: Timestamp) -> Self {
+        Self::of(format_args!("{}{:016x}/", self.0, at.as_millis().max(0)))
+    }
+
+    /// Returns this prefix followed by a text.
+    pub(crate) fn with(&self, text: &str) -> Self {
+        Self::of(format_args!("{}{text}", self.0))
+    }
+
+    /// Returns the part of this key that follows a prefix.
+    pub(crate) fn after(&self, prefix: &Self) -> &str {
+        self.0.strip_prefix(&*prefix.0).unwrap_or_default()
+    }
+
     pub(crate) fn ordered(queue: QueueNumber, kind: &str, order: Sequence) -> Self {
         Self::new(queue, kind, format_args!("{:012x}", order.0))
-    }
-
-    /// Returns the order with which this key ends.
-    #[must_use]
-    pub fn order(&self) -> Sequence {
-        let digits = self.0.get(self.0.len().saturating_sub(12)..).unwrap_or_default();
-        Sequence(u64::from_str_radix(digits, 16).unwrap_or_default())
-    }
-
-    /// Returns the prefix of one priority in `ready` or `deferred`. Higher priorities sort first.
-    pub(crate) fn ranked(queue: QueueNumber, kind: &str, priority: i32) -> Self {
-        Self::new(queue, kind, format_args!("{:08x}", i32::MAX.abs_diff(priority)))
     }
 
     /// Returns the prefix of the entries of a kind that belong to a user's text.
@@ -130,20 +135,25 @@ impl JobKey {
     pub(crate) fn end(&self) -> Self {
         Self::of(format_args!("{}{}", self.0, Self::LAST))
     }
+}
 
-    /// Returns the bound immediately after this key. It is never a key.
-    pub(crate) fn successor(&self) -> Self {
+impl RangeKey for JobKey {
+    fn successor(&self) -> Self {
         Self::of(format_args!("{}{}", self.0, Self::SEPARATOR))
+    }
+
+    fn held_bytes(&self) -> usize {
+        self.0.len()
     }
 }
 
-/// A request for the first entries of a range.
+/// A request for the first entries of a range, or the first jobs in a range of an index.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
-pub struct JobRange {
+pub struct JobRange<K = JobKey> {
     /// The inclusive start.
-    pub from: JobKey,
+    pub from: K,
     /// The exclusive end. It must never be a key, because the cache records it as absent.
-    pub until: JobKey,
+    pub until: K,
     /// The most entries to return.
     pub limit: usize,
 }
@@ -168,15 +178,15 @@ pub enum JobValue {
     History(Arc<[Attempt]>),
     /// An index entry.
     Ref(JobRef),
-    /// A job.
-    Row(Arc<JobRow>),
+    /// A job's progress and log.
+    Report(Arc<JobReport>),
     /// A queue's statistics for one interval.
     Sample(Arc<Sample>),
     /// An output, as JSON.
     Text(Arc<str>),
 }
 
-/// An index entry, with enough to read the job row and its delivery together.
+/// A reference to a job.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(from = "(Sequence, Sequence, i32)", into = "(Sequence, Sequence, i32)")]
 pub struct JobRef {
@@ -213,7 +223,7 @@ impl JobValue {
                 };
                 attempts.iter().map(|own| size_of::<Attempt>() + text(own)).sum()
             }
-            Self::Row(row) => size_of::<JobRow>() + row.key.as_ref().map_or(0, |key| key.len()),
+            Self::Report(report) => report.size_bytes(),
             Self::Sample(_) => size_of::<Sample>() + 768,
             Self::Text(text) => text.len(),
         }
@@ -221,6 +231,10 @@ impl JobValue {
 
     pub(crate) fn attempts(&self) -> &[Attempt] {
         if let Self::History(attempts) = self { attempts } else { &[] }
+    }
+
+    pub(crate) fn count(&self) -> u64 {
+        if let Self::Count(count) = self { *count } else { 0 }
     }
 
     pub(crate) fn job(&self) -> Option<JobRef> {

@@ -1,13 +1,13 @@
 //! Chooses and leases the jobs for one fetch.
 
-use std::ops::Bound::{Excluded, Included};
+use std::ops::Bound::Included;
 use std::sync::Arc;
 
 use super::transaction::{Job, Tally, Transaction};
 use crate::apply::Step;
-use crate::id::LeaseGeneration;
+use crate::id::{LeaseGeneration, Sequence};
 use crate::job::limits::PAGE_BYTES;
-use crate::job::{Fetch, JobKey, JobQueueRow, JobRef, JobState, JobView, JobWhy};
+use crate::job::{Fetch, IndexKey, JobIndex, JobKey, JobQueueRow, JobRef, JobState, JobView, JobWhy};
 use crate::planted;
 use crate::queue::state::QueueState;
 use crate::queue::{DeliveryRow, DeliveryState, Hold};
@@ -19,22 +19,21 @@ const GENERATION_OFFSETS: u64 = 1 << 19;
 /// [`GENERATION_OFFSETS`] divided by the golden ratio, which puts jobs that were sent close together far apart.
 const GENERATION_STRIDE: u64 = 324_027;
 
-/// A walk through the `ready` or `deferred` index between two priorities.
+/// A walk through the ready or deferred index between two priorities.
 struct Walk {
-    start: JobKey,
-    last: Option<JobKey>,
-    until: JobKey,
+    from: IndexKey,
+    until: IndexKey,
 }
 
 impl Walk {
-    fn new(queue: &JobQueueRow, kind: &str, fetch: &Fetch) -> Self {
-        let rank = |priority| JobKey::ranked(queue.queue, kind, priority);
-        Self { start: rank(fetch.max_priority), last: None, until: rank(fetch.min_priority).end() }
+    fn new(queue: &JobQueueRow, index: JobIndex, fetch: &Fetch) -> Self {
+        let rank = |priority| IndexKey::ranked(queue.queue, index, priority, Sequence(0));
+        Self { from: rank(fetch.max_priority), until: rank(fetch.min_priority).end_of_priority() }
     }
 
-    fn peek(&self, transaction: &mut Transaction<'_>, ahead: usize) -> Step<Option<(JobKey, JobRef)>> {
-        let from = self.last.as_ref().map_or(Included(&self.start), Excluded);
-        Ok(transaction.first(from, &self.until, ahead)?.and_then(|(key, value)| Some((key, value.job()?))))
+    fn peek(&self, transaction: &mut Transaction<'_>, ahead: usize) -> Step<Option<(IndexKey, JobRef)>> {
+        let found = transaction.first(Included(&self.from), &self.until, ahead)?;
+        Ok(found.and_then(|(key, value)| Some((key, value.job()?))))
     }
 }
 
@@ -44,10 +43,10 @@ pub(crate) type Fetched = (Vec<JobView>, Option<JobWhy>);
 impl Transaction<'_> {
     pub(crate) fn fetch(&mut self, queue: &Arc<JobQueueRow>, fetch: &Fetch) -> Step<Fetched> {
         let open = self.core.queues.get(&queue.queue).filter(|queue| queue.row.paused_at.is_none());
-        let most =
-            fetch.max_jobs.min(usize::try_from(open.map_or(0, QueueState::room)).unwrap_or(usize::MAX));
-        let mut walks = vec![Walk::new(queue, "ready", fetch)];
-        walks.extend(fetch.ignore_start.then(|| Walk::new(queue, "deferred", fetch)));
+        let room = open.map_or(0, QueueState::room).min(self.starts_allowed(queue)?);
+        let most = fetch.max_jobs.min(usize::try_from(room).unwrap_or(usize::MAX));
+        let mut walks = vec![Walk::new(queue, JobIndex::Ready, fetch)];
+        walks.extend(fetch.ignore_start.then(|| Walk::new(queue, JobIndex::Deferred, fetch)));
         let (mut leased, mut why, mut bytes, mut seen) = (Vec::new(), None, 0, 0);
         while leased.len() < most && bytes < PAGE_BYTES {
             // The read-ahead grows with the number of jobs skipped, so that a long skip does not take
@@ -77,7 +76,7 @@ impl Transaction<'_> {
         let first =
             heads.into_iter().flatten().min_by_key(|(_, (_, job))| (-i64::from(job.priority), job.order));
         Ok(first.map(|(walk, (key, job))| {
-            walk.last = Some(key);
+            walk.from = key.after();
             job
         }))
     }
@@ -96,7 +95,8 @@ impl Transaction<'_> {
             let mut active = job.clone();
             active.delivery.state = DeliveryState::Leased;
             self.prefetch_save(&job, &active);
-            let Some(lane) = job.lane().filter(|_| per_lane > 1 && !job.is_fifo()) else { continue };
+            self.prefetch_group_rate(&job);
+            let Some(lane) = job.lane().filter(|_| !job.is_fifo()) else { continue };
             for follower in self.refs(&lane, Some(candidate.order), per_lane).unwrap_or_default() {
                 _ = self.load(queue, follower);
             }
@@ -117,6 +117,10 @@ impl Transaction<'_> {
             if fetch.ignore_groups.contains(&group.id) {
                 return Ok(None);
             }
+            if let Some(limited) = self.enforce_group_rate(&job)? {
+                why.get_or_insert(limited);
+                return Ok(None);
+            }
             if let Some(limits) = fetch.group_limit.as_ref().filter(|_| !planted!(GroupLimitIgnored)) {
                 let limit =
                     group.tier.as_ref().and_then(|tier| limits.tiers.get(tier)).unwrap_or(&limits.default);
@@ -135,6 +139,7 @@ impl Transaction<'_> {
             why.get_or_insert(JobWhy::KeysBusy);
             return Ok(None);
         }
+        self.count_start(&leased)?;
         self.tally(queue.queue, Tally::Delivered);
         Ok(Some(leased))
     }
@@ -173,7 +178,7 @@ impl Transaction<'_> {
         }
         let (prefix, mut after) = (JobKey::named(job.queue.queue, "queued", job.key()), None);
         while let Some(next) = self.refs(&prefix, after, 1)?.pop() {
-            if self.row(job.queue.queue, next.order)?.is_some_and(|row| row.pending_parents == 0) {
+            if self.row(next)?.is_some_and(|row| row.pending_parents == 0) {
                 return Ok(next.order == job.delivery.entered);
             }
             after = Some(next.order);

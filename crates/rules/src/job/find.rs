@@ -9,15 +9,16 @@ use crate::apply::Step;
 use crate::id::{QueueNumber, Sequence};
 use crate::job::limits::{JOBS_MAX, KEY_BYTES_MAX, PAGE_BYTES};
 use crate::job::{
-    Find, JobAction, JobKey, JobOutcome, JobQueueRow, JobRef, JobState, JobValue, JobView, Policy, Selection,
+    Find, IndexKey, JobAction, JobIndex, JobKey, JobOutcome, JobQueueRow, JobRef, JobState, JobValue,
+    JobView, Policy, Selection,
 };
 use crate::outcome::Rejection;
 
 impl Job {
-    /// Returns the size of its payload and outputs.
+    /// Returns the size of its payload, outputs and report.
     pub(crate) fn size_bytes(&self) -> u64 {
         let source = self.row.source.as_ref().map_or(0, |source| source.output_bytes);
-        self.delivery.size_bytes + self.row.output_bytes + source
+        self.delivery.size_bytes + self.row.output_bytes + source + u64::from(self.row.report_bytes)
     }
 }
 
@@ -27,6 +28,7 @@ impl Transaction<'_> {
         let mut text =
             |kind, bytes: u64| if outputs && bytes > 0 { self.text(&job.entry(kind)) } else { Ok(None) };
         let (output, source_output) = (text("output", job.row.output_bytes), text("source", source_bytes));
+        let report = if outputs { self.report_of(&job)? } else { None };
         let Job { queue, row, delivery } = job;
         Ok(JobView {
             row,
@@ -35,6 +37,7 @@ impl Transaction<'_> {
             content: None,
             output: output?,
             source_output: source_output?,
+            report,
         })
     }
 
@@ -59,12 +62,10 @@ impl Transaction<'_> {
         let is_filtered = JobState::ALL.iter().any(|state| !find.states.contains(state))
             && !matches!(find.selection, Selection::Orders(_));
         let examined = if is_filtered { JOBS_MAX } else { find.limit };
-        let mut orders = self.select(queue, find, examined + 1)?;
-        let mut next = orders.get(examined - 1).copied().filter(|_| orders.len() > examined);
-        orders.truncate(examined);
-        let loaded = self.each(orders, |own, order| {
-            own.row(queue.queue, order)?.map_or(Ok(None), |row| own.load_row(queue, row))
-        })?;
+        let mut selected = self.select(queue, find, examined + 1)?;
+        let mut next = selected.get(examined - 1).map(|job| job.order).filter(|_| selected.len() > examined);
+        selected.truncate(examined);
+        let loaded = self.each(selected, |own, job| own.load(queue, job))?;
         let (mut jobs, mut bytes) = (Vec::<Job>::new(), 0);
         for job in loaded
             .into_iter()
@@ -81,21 +82,19 @@ impl Transaction<'_> {
         Ok((jobs, next))
     }
 
-    /// Returns the orders of the selected jobs after the cursor, ascending: all of them, or at least `limit`.
-    fn select(&mut self, queue: &Arc<JobQueueRow>, find: &Find, limit: usize) -> Step<Vec<Sequence>> {
+    /// Returns the selected jobs after the cursor, in creation order: all of them, or at least `limit`.
+    fn select(&mut self, queue: &Arc<JobQueueRow>, find: &Find, limit: usize) -> Step<Vec<JobRef>> {
         let number = queue.queue;
-        let order = |job: JobRef| job.order;
-        let mut orders: Vec<Sequence> = match &find.selection {
+        let mut jobs: Vec<JobRef> = match &find.selection {
             Selection::All => {
-                let prefix = JobKey::new(number, "job", "");
-                let after = find.after.map(|after| prefix.at(after));
-                let rows =
-                    self.scan(after.as_ref().map_or(Included(&prefix), Excluded), &prefix.end(), limit)?;
-                rows.iter().map(|(key, _)| key.order()).collect()
+                let start = IndexKey::start(number, JobIndex::Order);
+                let from = find.after.map_or(start, |after| IndexKey::order(number, after).after());
+                let found = self.scan(Included(&from), &start.end(), limit)?;
+                found.iter().filter_map(|(_, value)| value.job()).collect()
             }
             Selection::Ids(ids) => {
                 check_count("ids", ids.len())?;
-                self.each(ids, |own, id| own.find_id(number, *id))?.into_iter().flatten().map(order).collect()
+                self.each(ids, |own, id| own.find_id(number, *id))?.into_iter().flatten().collect()
             }
             Selection::Key(key) => {
                 check_text("singleton_key", Some(key), KEY_BYTES_MAX)?;
@@ -105,14 +104,17 @@ impl Transaction<'_> {
                 let found = self.each(kinds, |own, (kind, _)| {
                     own.refs(&JobKey::named(number, kind, key), find.after, limit)
                 })?;
-                found.into_iter().flatten().map(order).collect()
+                found.into_iter().flatten().collect()
             }
-            Selection::Orders(orders) => orders.clone(),
+            Selection::Orders(orders) => {
+                let found = self.each(orders, |own, order| own.get_ref(&IndexKey::order(number, *order)))?;
+                found.into_iter().flatten().collect()
+            }
         };
-        orders.retain(|order| Some(*order) > find.after);
-        orders.sort_unstable();
-        orders.dedup();
-        Ok(orders)
+        jobs.retain(|job| Some(job.order) > find.after);
+        jobs.sort_unstable_by_key(|job| job.order);
+        jobs.dedup();
+        Ok(jobs)
     }
 
     pub(crate) fn blocked_keys(&mut self, name: &str, after: Option<&str>, limit: usize) -> Step<JobOutcome> {

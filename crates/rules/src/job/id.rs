@@ -1,6 +1,7 @@
 //! Job IDs.
 
 use std::fmt;
+use std::ops::RangeInclusive;
 
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
 
@@ -13,11 +14,17 @@ use crate::time::Timestamp;
 pub struct JobId(pub u128);
 
 impl JobId {
-    /// Returns a UUIDv7. `salt` distinguishes the IDs of one batch.
-    pub(crate) fn generate(stamp: &Stamp, salt: Sequence) -> Self {
-        let high = mix(stamp.entropy ^ mix(salt.0));
-        let random = u128::from(high & 0xfff) << 64 | u128::from(mix(high) >> 2);
-        Self(Self::first_at(stamp.now).0 | 0x7 << 76 | 0b10 << 62 | random)
+    /// Returns a UUIDv7. The low bits of `order` come after the timestamp, so that the IDs of one batch mostly
+    /// ascend, and an index by ID grows at its end.
+    pub(crate) fn generate(stamp: &Stamp, order: Sequence) -> Self {
+        let rest = u128::from(order.0 & 0xfff) << 64 | u128::from(mix(stamp.entropy ^ mix(order.0)) >> 2);
+        Self(Self::first_at(stamp.now).0 | 0x7 << 76 | 0b10 << 62 | rest)
+    }
+
+    /// Returns the attributes of the message that a send of this job creates. The text is part of the stored format.
+    #[must_use]
+    pub fn attributes(self) -> String {
+        format!(r#"{{"id":"{self}","source":"job","type":"job","datacontenttype":"application/json"}}"#)
     }
 
     /// Returns the lower bound of the IDs that are generated at a time.
@@ -25,9 +32,10 @@ impl JobId {
         Self((u128::from(at.as_millis().unsigned_abs()) & ((1 << 48) - 1)) << 80)
     }
 
-    /// Returns the text prefix of the IDs that are generated at a time.
-    pub(crate) fn prefix_at(at: Timestamp) -> String {
-        Self::first_at(at).to_string().chars().take("00000000-0000-".len()).collect()
+    /// Returns the IDs that can be generated at a time.
+    pub(crate) fn all_at(at: Timestamp) -> RangeInclusive<Self> {
+        let first = Self::first_at(at);
+        first..=Self(first.0 | ((1 << 80) - 1))
     }
 
     /// Returns when a generated ID was generated.

@@ -1,217 +1,140 @@
-//! Writes a job together with its index entries, and enforces the queue's policy.
-//!
-//! A job's entries are a function of its state, and [`Transaction::save`] writes the difference between two states.
-//! Each policy is a set of unique entries, so no transition can break it.
-//!
-//! Due jobs that a fetch would skip for the same reason share a lane, and only the lane's head is in the ready index.
-//! A fetch therefore steps over a busy key or saturated group once, however long its backlog is.
+//! The indexes that every job is in. Stores maintain them from a job's delivery, so they cost no row of their own.
 
-use super::transaction::{Job, Transaction};
-use crate::apply::Step;
-use crate::job::{JobKey, JobRef, JobState, JobValue, Policy, Refusal, RefusalReason};
-use crate::planted;
-use crate::queue::DeliveryState;
+use super::range_cache::RangeKey;
+use super::{JobId, JobRange, JobRef};
+use crate::id::{QueueNumber, Sequence};
+use crate::queue::{DeliveryRow, DeliveryState};
 
-/// An index entry, with the reason for refusing a second job if it is unique.
-type Entry = (JobKey, Option<RefusalReason>);
+/// An index of the jobs of a queue.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
+pub enum JobIndex {
+    /// Jobs that wait only for their start time, by priority and order.
+    Deferred,
+    /// Every job, by ID.
+    Id,
+    /// Every job, in creation order.
+    Order,
+    /// The due jobs that a fetch considers, by priority and order. It omits those behind the head of a lane.
+    Ready,
+}
 
-impl Job {
-    pub(crate) fn key(&self) -> &str {
-        self.row.key.as_deref().unwrap_or_default()
+/// A job's key in an index, or a bound between keys.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
+pub struct IndexKey {
+    /// The queue.
+    pub queue: QueueNumber,
+    /// The index.
+    pub index: JobIndex,
+    /// The ID, the order, or the rank of the priority in the high half and the order in the low half.
+    position: u128,
+    /// Whether this is the bound immediately after the position.
+    is_after: bool,
+}
+
+impl IndexKey {
+    /// Returns the lowest key of an index.
+    #[must_use]
+    pub fn start(queue: QueueNumber, index: JobIndex) -> Self {
+        Self { queue, index, position: 0, is_after: false }
     }
 
-    pub(super) fn is_fifo(&self) -> bool {
-        self.queue.policy == Policy::KeyStrictFifo
+    /// Returns the key of an ID.
+    #[must_use]
+    pub fn id(queue: QueueNumber, id: JobId) -> Self {
+        Self { position: id.0, ..Self::start(queue, JobIndex::Id) }
     }
 
-    pub(super) fn unique(&self, class: &str) -> JobKey {
-        JobKey::unique(self.queue.queue, class, self.key())
+    /// Returns the key of a position in creation order.
+    #[must_use]
+    pub fn order(queue: QueueNumber, order: Sequence) -> Self {
+        Self { position: order.0.into(), ..Self::start(queue, JobIndex::Order) }
     }
 
-    pub(crate) fn is_blocked(&self) -> bool {
-        self.state().is_queued() && self.row.pending_parents > 0
+    /// Returns a key of the ready or deferred index. Higher priorities sort first.
+    #[must_use]
+    pub fn ranked(queue: QueueNumber, index: JobIndex, priority: i32, order: Sequence) -> Self {
+        let position = u128::from(i32::MAX.abs_diff(priority)) << 64 | u128::from(order.0);
+        Self { position, ..Self::start(queue, index) }
     }
 
-    fn is_due(&self) -> bool {
-        self.delivery.state == DeliveryState::Ready
+    /// Returns the bound after every key with this key's priority.
+    #[must_use]
+    pub fn end_of_priority(self) -> Self {
+        Self { position: self.position | u128::from(u64::MAX), is_after: true, ..self }
     }
 
-    /// Returns the prefix of the job's lane, or `None` if no key or group can hold it back.
-    pub(crate) fn lane(&self) -> Option<JobKey> {
-        let (queue, separator) = (self.queue.queue, JobKey::SEPARATOR);
-        if self.is_fifo() {
-            return Some(JobKey::named(queue, "lane", self.key()));
-        }
-        let one_active = matches!(self.queue.policy, Policy::Singleton | Policy::Stately);
-        let group = self.row.group.as_ref();
-        let key = if one_active { self.key() } else { "" };
-        let id = group.map_or("", |group| &group.id);
-        let tier = group.and_then(|group| group.tier.as_deref()).unwrap_or_default();
-        let lane = format_args!("{key}{separator}{id}{separator}{tier}{separator}{}", self.delivery.priority);
-        (one_active || group.is_some()).then(|| JobKey::named(queue, "lane", lane))
+    /// Returns the bound after every key of this key's index.
+    #[must_use]
+    pub fn end(self) -> Self {
+        Self { position: u128::MAX, is_after: true, ..self }
     }
 
-    /// Returns the classes in which the policy allows no other job with the same key.
-    fn unique_classes(&self) -> &'static [&'static str] {
-        use JobState::{Active, Created, Failed, Retry};
-        match (self.queue.policy, self.state()) {
-            (Policy::Short | Policy::Stately, Created) => &["created"],
-            (Policy::Stately, Retry) => &["retry"],
-            (Policy::Singleton, Active) if planted!(SingletonRunsTwice) => &[],
-            (Policy::Singleton | Policy::Stately, Active) => &["active"],
-            (Policy::KeyStrictFifo, Retry) if planted!(RetryFreesKey) => &[],
-            (Policy::Exclusive, Created | Retry | Active) | (Policy::KeyStrictFifo, Retry | Active) => {
-                &["holder"]
-            }
-            (Policy::KeyStrictFifo, Failed) => &["holder", "failed"],
-            _ => &[],
-        }
-    }
-
-    /// Returns its index entries other than `id` and `ready`.
-    fn entries(&self) -> Vec<Entry> {
-        let (queue, order, state) = (self.queue.queue, self.delivery.entered, self.state());
-        let mut entries = Vec::new();
-        if let Some(window) = self.row.throttled_at.filter(|_| state != JobState::Cancelled) {
-            entries.push((
-                JobKey::unique(queue, window.as_millis(), self.key()),
-                Some(RefusalReason::Throttled),
-            ));
-        }
-        entries.extend(
-            self.unique_classes().iter().map(|class| (self.unique(class), Some(RefusalReason::Policy))),
-        );
-        if self.row.key.is_some() || self.is_fifo() {
-            let kind = if state.is_queued() { "queued" } else { "started" };
-            entries.push((JobKey::named(queue, kind, self.key()).at(order), None));
-        }
-        if self.is_due() {
-            entries.extend(self.lane().map(|lane| (lane.at(order), None)));
-        } else if state.is_queued() && !self.is_blocked() {
-            entries.push((JobKey::ranked(queue, "deferred", self.delivery.priority).at(order), None));
-        }
-        entries
-    }
-
-    /// Returns the count that includes this job.
-    fn counted_in(&self) -> Option<JobKey> {
-        if self.is_blocked() {
-            return Some(JobKey::new(self.queue.queue, "blocked", ""));
-        }
-        let group = self.row.group.as_ref().filter(|_| self.state() == JobState::Active)?;
-        Some(JobKey::new(self.queue.queue, "active", &group.id))
+    /// Returns the bound immediately after this key.
+    #[must_use]
+    pub fn after(self) -> Self {
+        Self { is_after: true, ..self }
     }
 }
 
-impl Transaction<'_> {
-    /// Replaces `old` with `new`, either of which may be absent. If `new` conflicts with another job, changes
-    /// nothing and returns the conflict.
-    pub(super) fn save(&mut self, old: Option<&Job>, new: Option<&Job>) -> Step<Option<Refusal>> {
-        let Some(job) = new.or(old) else { return Ok(None) };
-        let (before, after) =
-            (old.map(Job::entries).unwrap_or_default(), new.map(Job::entries).unwrap_or_default());
-        let added = after.iter().filter(|entry| !before.contains(entry));
-        // All three are attempted before any miss is returned, so that one read serves them.
-        let conflicts = self.each(added, |own, entry| own.conflict(job, entry));
-        let counts = self.each([old, new], |own, job| {
-            job.and_then(Job::counted_in).map(|key| Ok((own.count(&key)?, key))).transpose()
-        });
-        let ready_before = self.ready_among(old, new, old);
-        if let Some(conflict) = conflicts?.into_iter().flatten().next() {
-            return Ok(Some(conflict));
-        }
-        let (counts, ready_before) = (counts?, ready_before?);
-        if let [from, to] = &counts[..] {
-            self.move_count(from.as_ref(), to.as_ref());
-        }
-        let moved = old.map(Job::reference) != new.map(Job::reference);
-        let value = new.map(|job| JobValue::Ref(job.reference()));
-        for (key, _) in before.iter().filter(|entry| !after.contains(entry)) {
-            self.put(key.clone(), None);
-        }
-        for (key, _) in after.iter().filter(|entry| moved || !before.contains(entry)) {
-            self.put(key.clone(), value.clone());
-        }
-        if moved {
-            self.put(JobKey::new(job.queue.queue, "id", job.row.id), value);
-        }
-        let ready_after = self.ready_among(old, new, new)?;
-        let ready_key = |own: &JobRef| JobKey::ranked(job.queue.queue, "ready", own.priority).at(own.order);
-        for left in ready_before.iter().filter(|own| !ready_after.contains(own)) {
-            self.put(ready_key(left), None);
-        }
-        for came in ready_after.iter().filter(|own| !ready_before.contains(own)) {
-            self.put(ready_key(came), Some(JobValue::Ref(*came)));
-        }
-        self.save_rows(job, old, new);
-        Ok(None)
+impl RangeKey for IndexKey {
+    fn successor(&self) -> Self {
+        self.after()
     }
 
-    /// Requests the entries that saving a change would read.
-    pub(super) fn prefetch_save(&mut self, old: &Job, new: &Job) {
-        let unique = new.unique_classes().iter().map(|class| new.unique(class));
-        unique.chain(new.counted_in()).for_each(|key| _ = self.get(&key));
-        _ = self.head_of_lane(old);
+    fn held_bytes(&self) -> usize {
+        0
     }
+}
 
-    /// Saves a change that adds no unique entry, so it cannot conflict.
-    pub(crate) fn replace(&mut self, old: &Job, new: &Job) -> Step<()> {
-        self.save(Some(old), Some(new)).map(drop)
-    }
+/// The inclusive bounds of a range of an index, in terms of a delivery's fields.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum IndexBounds {
+    /// The first and last ID.
+    Ids(JobId, JobId),
+    /// The [listed](DeliveryRow::listed) jobs in a state, from a negated priority and order to the end of a negated
+    /// priority.
+    Listed(DeliveryState, (i64, i64), i64),
+    /// The first and last order.
+    Orders(i64, i64),
+}
 
-    fn save_rows(&mut self, job: &Job, old: Option<&Job>, new: Option<&Job>) {
-        if old.map(|old| &old.row) != new.map(|new| &new.row) {
-            self.put(job.entry("job"), new.map(|new| JobValue::Row(new.row.clone())));
-        }
-        if let Some(old) = old {
-            self.writes.deliveries.insert(old.delivery.sequence, None);
-        }
-        if let Some(new) = new {
-            self.writes.deliveries.insert(new.delivery.sequence, Some(new.delivery.clone()));
-        }
-    }
-
-    fn conflict(&mut self, job: &Job, (key, reason): &Entry) -> Step<Option<Refusal>> {
-        let Some(reason) = *reason else { return Ok(None) };
-        let Some(other) = self.get_ref(key)? else { return Ok(None) };
-        Ok(self.row(job.queue.queue, other.order)?.map(|row| Refusal { reason, existing: row.id }))
-    }
-
-    fn move_count(&mut self, from: Option<&(u64, JobKey)>, to: Option<&(u64, JobKey)>) {
-        if from == to {
-            return;
-        }
-        if let Some((count, key)) = from {
-            self.put(key.clone(), (*count > 1).then(|| JobValue::Count(count - 1)));
-        }
-        if let Some((count, key)) = to {
-            self.put(key.clone(), Some(JobValue::Count(count + 1)));
+impl JobRange<IndexKey> {
+    /// Returns the bounds. A range lies within one index, and one of ready or deferred jobs ends with a whole priority.
+    #[must_use]
+    pub fn bounds(&self) -> IndexBounds {
+        let (first, last) = (self.from.position + u128::from(self.from.is_after), self.until.position);
+        let signed = |number: u128| i64::try_from(number).unwrap_or(i64::MAX);
+        let priority = |position: u128| signed(position >> 64) - i64::from(i32::MAX);
+        let listed = |state| {
+            IndexBounds::Listed(
+                state,
+                (priority(first), signed(first & u128::from(u64::MAX))),
+                priority(last),
+            )
+        };
+        match self.from.index {
+            JobIndex::Deferred => listed(DeliveryState::Delayed),
+            JobIndex::Id => IndexBounds::Ids(JobId(first), JobId(last)),
+            JobIndex::Order => IndexBounds::Orders(signed(first), signed(last)),
+            JobIndex::Ready => listed(DeliveryState::Ready),
         }
     }
+}
 
-    /// Returns the ready entries that a change can affect: the heads of the lanes that it touches, and `current`
-    /// itself if it has no lane.
-    fn ready_among(
-        &mut self,
-        old: Option<&Job>,
-        new: Option<&Job>,
-        current: Option<&Job>,
-    ) -> Step<Vec<JobRef>> {
-        let touching = [old, new].into_iter().flatten().filter(|job| job.is_due() || job.is_fifo());
-        let heads = self.each(touching, |own, job| own.head_of_lane(job))?;
-        let alone = current.filter(|job| job.is_due() && job.lane().is_none()).map(Job::reference);
-        Ok(heads.into_iter().flatten().chain(alone).collect())
+impl DeliveryRow {
+    /// Returns its keys by ID, by order and by priority. A plain message has none.
+    #[must_use]
+    pub fn job_keys(&self) -> [Option<IndexKey>; 3] {
+        let Some(job) = &self.job else { return [None; 3] };
+        let index = if self.state == DeliveryState::Ready { JobIndex::Ready } else { JobIndex::Deferred };
+        [
+            Some(IndexKey::id(self.queue, job.id)),
+            Some(IndexKey::order(self.queue, self.entered)),
+            self.listed.then(|| IndexKey::ranked(self.queue, index, self.priority, self.entered)),
+        ]
     }
 
-    /// Returns the job that is next in this job's lane. In a FIFO queue, a job that has started keeps the lane
-    /// until it completes.
-    pub(super) fn head_of_lane(&mut self, job: &Job) -> Step<Option<JobRef>> {
-        let Some(lane) = job.lane() else { return Ok(None) };
-        let holder = if job.is_fifo() { self.get_ref(&job.unique("holder")) } else { Ok(None) };
-        match holder {
-            Ok(Some(holder)) => self.get_ref(&lane.at(holder.order)),
-            Ok(None) => self.first_ref(&lane),
-            Err(missed) => self.first_ref(&lane).and(Err(missed)),
-        }
+    pub(crate) fn job_ref(&self) -> JobRef {
+        JobRef { order: self.entered, delivery: self.sequence, priority: self.priority }
     }
 }

@@ -70,7 +70,7 @@ impl Transaction<'_> {
                 let queue = self.core.number_of(&wanted.queue);
                 let row = self.delivery(wanted.message.sequence)?;
                 let row = row.filter(|row| row.message_id() == wanted.message && Some(row.queue) == queue);
-                let Some(job) = row.map_or(Ok(None), |row| self.job_of(row))? else { return Ok(false) };
+                let Some(job) = row.and_then(|row| self.job_of(row)) else { return Ok(false) };
                 self.transition(&job, JobAction::Cancel, None).map(|_| true)
             }
             ExternalCommand::AllowSettle { .. } | ExternalCommand::Send(_) => Ok(false),

@@ -64,3 +64,19 @@ pub const RERUNS_MAX: u32 = 10;
 pub const FACTOR_DELAY_MAX: Span = Span::seconds(24 * 3600);
 /// The length of each extension of an overdue lease while storage is exhausted.
 pub const HELD_WITHOUT_SPACE: Span = Span::seconds(30);
+/// The most starts that a rate limit can allow in its window.
+pub const RATE_MAX: u32 = 1_000_000;
+/// The longest window of a rate limit.
+pub const RATE_WINDOW_MAX: Span = Span::seconds(31 * DAY);
+/// The longest hold of a queue.
+pub const HOLD_MAX: Span = Span::seconds(14 * DAY);
+/// The largest progress value.
+pub const PROGRESS_BYTES_MAX: usize = 4 << 10;
+/// The length at which a log line is truncated.
+pub const LOG_LINE_BYTES_MAX: usize = 4 << 10;
+/// The most log text that a job keeps.
+pub const LOG_BYTES_MAX: usize = 64 << 10;
+/// The most log lines that a job keeps, and that one report can add.
+pub const LOG_LINES_MAX: usize = 1_000;
+/// The number of recent occurrences that a schedule keeps.
+pub const OCCURRENCES_KEPT: usize = 10;

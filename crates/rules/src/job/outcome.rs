@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::statistics::Sample;
-use super::{JobId, JobQueueRow, JobRow, JobState, Policy, ScheduleRow};
+use super::{JobId, JobQueueRow, JobReport, JobRow, JobState, Policy, RateLimit, ScheduleRow};
 use crate::id::Sequence;
 use crate::queue::{DeliveryRow, LeaseRef, MessageContent, QueueView};
 use crate::time::Timestamp;
@@ -56,6 +56,8 @@ pub struct JobView {
     pub output: Option<Arc<str>>,
     /// The error of the job of which it is a dead letter, as JSON.
     pub source_output: Option<Arc<str>>,
+    /// Its progress and log, which are read along with the outputs.
+    pub report: Option<Arc<JobReport>>,
 }
 
 impl JobView {
@@ -116,6 +118,8 @@ pub enum RefusalReason {
     Policy,
     /// The throttle window has a job with this key.
     Throttled,
+    /// Another job holds the deduplication key.
+    DuplicateKey,
 }
 
 impl RefusalReason {
@@ -124,6 +128,7 @@ impl RefusalReason {
     pub fn word(self) -> &'static str {
         match self {
             Self::DuplicateId => "duplicate_id",
+            Self::DuplicateKey => "duplicate_key",
             Self::Policy => "policy",
             Self::Throttled => "throttled",
         }
@@ -182,6 +187,8 @@ pub struct JobQueueView {
     pub why: Option<JobWhy>,
     /// The latest sample.
     pub last_sample: Option<Arc<Sample>>,
+    /// The end of its hold, while it is held.
+    pub held_until: Option<Timestamp>,
 }
 
 /// A reason why jobs are not being delivered.
@@ -192,12 +199,18 @@ pub enum JobWhy {
     Cancelling,
     /// The last fetch found nothing that its priority or group filters allow.
     FilteredOut,
+    /// This group has reached the limit on its starts.
+    GroupRateLimited(Box<str>, RateLimit),
     /// This group has this many active jobs, which is the limit that workers ask for.
     GroupSaturated(Box<str>, u64),
+    /// The queue is held until this time.
+    Held(Timestamp),
     /// This failed job blocks this key.
     KeyBlocked(Box<str>, JobId),
     /// The ready jobs wait for earlier jobs with the same keys.
     KeysBusy,
+    /// The queue has reached the limit on its starts, the oldest of which leaves the window at this time.
+    RateLimited(RateLimit, Timestamp),
     /// This many jobs wait for their parents, and no job is ready.
     WaitingForParents(u64),
     /// The worker with this name was last seen at this time, and holds this many jobs.

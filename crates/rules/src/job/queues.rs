@@ -1,17 +1,18 @@
 //! Creates, changes and describes job queues.
 
-use std::ops::Bound::{Excluded, Unbounded};
+use std::ops::Bound::{Excluded, Included, Unbounded};
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::check::{check_annotations, check_queue_name, check_text};
+use super::check::{check_annotations, check_queue_name, check_span, check_text};
 use super::transaction::Transaction;
 use crate::apply::Step;
 use crate::id::QueueNumber;
-use crate::job::limits::{EVENTS_MAX, JOBS_MAX, NAME_BYTES_MAX, WARNING_SIZE_DEFAULT};
+use crate::job::limits::{EVENTS_MAX, HOLD_MAX, JOBS_MAX, NAME_BYTES_MAX, WARNING_SIZE_DEFAULT};
 use crate::job::statistics::Sample;
 use crate::job::{
-    EventTimes, JobCounts, JobKey, JobOutcome, JobQueueChange, JobQueueRow, JobQueueView, JobWhy, Policy,
+    EventTimes, IndexKey, JobCounts, JobIndex, JobKey, JobOutcome, JobQueueChange, JobQueueRow, JobQueueView,
+    JobWhy, Policy, Span, StartTime,
 };
 use crate::limits::LEASED_MAX;
 use crate::outcome::Rejection;
@@ -20,7 +21,7 @@ use crate::queue::spec::{Order, QueueSpec};
 use crate::queue::{CountersRow, QueueView, Role, Why};
 use crate::record::RecordKey;
 use crate::stamp::Stamp;
-use crate::state::Core;
+use crate::state::{Core, Task};
 
 /// The stored data from which a view is built.
 #[derive(Default)]
@@ -55,6 +56,7 @@ impl Core {
         // Each job has its own retry limit and retention.
         let spec = QueueSpec {
             attempt_limit: None,
+            concurrency_max: change.concurrency_max.flatten(),
             leased_max: LEASED_MAX,
             order: Order::Sent,
             retention: None,
@@ -74,11 +76,12 @@ impl Core {
     ) -> Result<JobQueueRow, Rejection> {
         self.check_job_options(name, &change.options)?;
         change.annotations.as_ref().map_or(Ok(()), check_annotations)?;
+        check_range("concurrency_max", change.concurrency_max.flatten().unwrap_or(1), 1, LEASED_MAX)?;
         Ok(JobQueueRow {
             settings: change.options.over(&row.settings),
             warning_size: change.warning_size.unwrap_or(row.warning_size),
             annotations: change.annotations.as_ref().unwrap_or(&row.annotations).clone(),
-            ..row.clone()
+            ..row.with_rate_limits(change)?
         })
     }
 
@@ -92,11 +95,32 @@ impl Core {
         let number = row.queue;
         let status = self.transact(stamp, |own| own.status(&row))?;
         if let Some(queue) = self.queue_mut(number) {
+            queue.row.spec.concurrency_max = change.concurrency_max.unwrap_or(queue.row.spec.concurrency_max);
             queue.row.generation += 1;
             queue.row.revision += 1;
             queue.row.updated_at = stamp.now;
         }
         self.touch_queue(number);
+        self.put_job_queue(row, status, stamp)
+    }
+
+    pub(super) fn hold_job_queue(
+        &mut self,
+        name: &str,
+        until: Option<StartTime>,
+        stamp: &Stamp,
+    ) -> Step<JobOutcome> {
+        let mut row = JobQueueRow::clone(self.job_queue(name)?);
+        let (field, length) = match until {
+            Some(StartTime::After(delay)) => ("delay", delay),
+            Some(StartTime::At(at)) => ("until", at.since(stamp.now).into()),
+            None => ("until", Span::ZERO),
+        };
+        check_span(field, Some(length), Span::ZERO, HOLD_MAX)?;
+        let status = self.transact(stamp, |own| {
+            row.held_until = until.and_then(|until| Some(own.start_time(until)).max(row.held_until));
+            own.status(&row)
+        })?;
         self.put_job_queue(row, status, stamp)
     }
 
@@ -124,6 +148,10 @@ impl Core {
 
     fn put_job_queue(&mut self, row: JobQueueRow, status: Status, stamp: &Stamp) -> Step<JobOutcome> {
         let row = Arc::new(row);
+        if row.has_rate_work() {
+            self.tasks.add(Task::Rates(row.queue));
+        }
+        self.recheck_fetches(row.queue);
         self.batch.records.insert(RecordKey::JobQueue(row.queue));
         self.jobs.queues.insert(row.queue, Arc::clone(&row));
         self.job_queue_outcome(row, status, stamp)
@@ -171,6 +199,7 @@ impl Core {
         Some(JobQueueView {
             why: self.job_why(&queue, counts, status.why, stamp),
             backlog_warning: counts.queued() > self.warning_size(row.queue),
+            held_until: row.hold_after(stamp.now),
             ready_oldest: self.ready_oldest(row.queue, stamp),
             queue,
             row,
@@ -184,18 +213,20 @@ impl Core {
         &self,
         queue: &QueueView,
         counts: JobCounts,
-        by_keys: Option<JobWhy>,
+        stored: Option<JobWhy>,
         stamp: &Stamp,
     ) -> Option<JobWhy> {
         let by_workers = || self.workers_why(queue, stamp.now);
         match queue.why {
             Why::Paused { .. } => None,
+            _ if counts.queued() > 0 && matches!(stored, Some(JobWhy::Held(_))) => stored,
             _ if counts.ready == 0 => {
                 by_workers().or((counts.blocked > 0).then_some(JobWhy::WaitingForParents(counts.blocked)))
             }
-            _ => by_keys.or_else(by_workers).or_else(|| {
+            _ => stored.or_else(by_workers).or_else(|| {
                 let still_holds = |why: &&JobWhy| match why {
                     JobWhy::FilteredOut => queue.why == Why::Delivering,
+                    JobWhy::GroupRateLimited(..) => true,
                     _ => queue.counters.leased > 0,
                 };
                 self.jobs.held_back.get(&queue.queue.number).filter(still_holds).cloned()
@@ -243,20 +274,20 @@ impl Transaction<'_> {
             Policy::KeyStrictFifo => status.why = self.why_keys_wait(row.queue)?,
             _ => {}
         }
-        Ok(Status { blocked: blocked?, last_sample: last_sample?, ..status })
+        let why = self.rate_why(row)?.filter(|_| row.cancel_before.is_none()).or(status.why);
+        Ok(Status { why, blocked: blocked?, last_sample: last_sample?, ..status })
     }
 
     /// Returns a blocked FIFO key that has jobs waiting, or else whether every due job waits for its key.
     fn why_keys_wait(&mut self, queue: QueueNumber) -> Step<Option<JobWhy>> {
-        let (failed, fetchable) = (
-            self.keys_of_class(queue, "failed", None, 100),
-            self.first_ref(&JobKey::new(queue, "ready", "")),
-        );
+        let ready = IndexKey::start(queue, JobIndex::Ready);
+        let (failed, fetchable) =
+            (self.keys_of_class(queue, "failed", None, 100), self.first(Included(&ready), &ready.end(), 1));
         let with_backlog = self.each(failed?, |own, (key, job)| {
             Ok(own.first_ref(&JobKey::named(queue, "lane", &key))?.map(|_| (key, job)))
         })?;
         if let Some((key, job)) = with_backlog.into_iter().flatten().next() {
-            return Ok(self.row(queue, job.order)?.map(|row| JobWhy::KeyBlocked(key, row.id)));
+            return Ok(self.row(job)?.map(|row| JobWhy::KeyBlocked(key, row.id)));
         }
         Ok(fetchable?.is_none().then_some(JobWhy::KeysBusy))
     }

@@ -5,7 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
-use super::{JobGroup, JobId, JobSettings, Policy, Span};
+use super::settings::SparseSettings;
+use super::{Dedup, JobGroup, JobId, JobSettings, Policy, RateLimit, Span};
 use crate::id::{QueueNumber, Sequence};
 use crate::queue::{DeliveryRow, DeliveryState};
 use crate::time::Timestamp;
@@ -58,14 +59,16 @@ pub(super) fn is_default<T: Default + PartialEq>(value: &T) -> bool {
     *value == T::default()
 }
 
-/// The part of a job that its delivery does not hold. An ordinary fetch or completion leaves it unchanged.
+/// What a job's delivery holds beyond a plain message's.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 #[non_exhaustive]
 pub struct JobRow {
     /// The ID.
+    #[serde(skip_serializing_if = "is_default")]
     pub id: JobId,
     /// Its message and delivery. Replacing the payload replaces both.
+    #[serde(skip_serializing_if = "is_default")]
     pub delivery: Sequence,
     /// The singleton key.
     #[serde(skip_serializing_if = "is_default")]
@@ -77,10 +80,13 @@ pub struct JobRow {
     #[serde(skip_serializing_if = "is_default")]
     pub group: Option<JobGroup>,
     /// Its settings.
+    #[serde(with = "SparseSettings", skip_serializing_if = "is_default")]
     pub settings: JobSettings,
     /// The earliest time of its next attempt.
+    #[serde(skip_serializing_if = "is_default")]
     pub start_at: Timestamp,
     /// When it is deleted if it is still waiting. For a blocked job this is postponed while a parent can complete.
+    #[serde(skip_serializing_if = "is_default")]
     pub keep_until: Timestamp,
     /// Whether it waits in the retry state instead of created.
     #[serde(skip_serializing_if = "is_default")]
@@ -118,6 +124,15 @@ pub struct JobRow {
     /// The job that continues it, while it is failed.
     #[serde(skip_serializing_if = "is_default")]
     pub successor: Option<Box<Successor>>,
+    /// Its deduplication key.
+    #[serde(skip_serializing_if = "is_default")]
+    pub dedup: Option<Box<Dedup>>,
+    /// The size of its progress and log, which are a separate row; 0 if it has never reported.
+    #[serde(skip_serializing_if = "is_default")]
+    pub report_bytes: u32,
+    /// The key of the schedule that sent it.
+    #[serde(skip_serializing_if = "is_default")]
+    pub schedule: Option<Box<str>>,
 }
 
 impl JobRow {
@@ -198,6 +213,18 @@ pub struct JobQueueRow {
     /// While set, the queued jobs that entered before this are being cancelled, and no job is fetched.
     #[serde(default, skip_serializing_if = "is_default")]
     pub cancel_before: Option<Sequence>,
+    /// The limit on the starts of all jobs.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub rate_limit: Option<RateLimit>,
+    /// The limit on the starts of each group's jobs.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub group_rate_limit: Option<RateLimit>,
+    /// Whether a rate limit was raised or removed, and its entries have yet to follow.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub is_unparking: bool,
+    /// The end of its last hold, before which no job starts.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub held_until: Option<Timestamp>,
 }
 
 /// The times of a job queue's subscription to an event.

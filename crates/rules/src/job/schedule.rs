@@ -6,7 +6,7 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 use super::row::is_default;
-use crate::job::{JobId, NewJob, Span};
+use crate::job::{JobId, JobState, NewJob, Span};
 use crate::time::Timestamp;
 
 pub(crate) mod manage;
@@ -58,6 +58,32 @@ pub struct ScheduleRow {
     /// The occurrences that sent no job.
     #[serde(default, skip_serializing_if = "is_default")]
     pub skipped: Option<Skipped>,
+    /// When it was paused. It then has no next occurrence.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub paused_at: Option<Timestamp>,
+    /// Its last 10 occurrences, newest first. Those that one outage missed appear as one.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub recent: Vec<Occurrence>,
+}
+
+/// A past occurrence of a schedule.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct Occurrence {
+    /// Its time.
+    pub at: Timestamp,
+    /// What became of it.
+    pub outcome: OccurrenceOutcome,
+}
+
+/// The result of an occurrence.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum OccurrenceOutcome {
+    /// It sent this job, which has finished if it has a state.
+    Sent(JobId, Option<JobState>),
+    /// It sent no job.
+    Skipped(SkipReason),
 }
 
 impl ScheduleRow {
@@ -128,6 +154,8 @@ pub enum SkipReason {
     Policy,
     /// The throttle window of its job was taken.
     Throttled,
+    /// Another job held the deduplication key of its job.
+    DuplicateKey,
 }
 
 impl SkipReason {
@@ -135,6 +163,7 @@ impl SkipReason {
     #[must_use]
     pub fn word(self) -> &'static str {
         match self {
+            Self::DuplicateKey => "duplicate_key",
             Self::Missed => "missed",
             Self::Policy => "policy",
             Self::Throttled => "throttled",
@@ -161,6 +190,8 @@ mod tests {
                 next_at: None,
                 last_job: sent.map(|millis| JobId::first_at(at(millis))),
                 skipped: None,
+                paused_at: None,
+                recent: Vec::new(),
             };
             let row = ScheduleRow::upgraded(ScheduleRow::upgraded(Arc::new(row)));
             let skipped = row.skipped.map_or(0, |skipped| skipped.count);

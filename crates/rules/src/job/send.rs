@@ -7,7 +7,7 @@ use super::transaction::{Job, Payload, Tally, Transaction};
 use crate::apply::Step;
 use crate::job::limits::NAME_BYTES_MAX;
 use crate::job::{
-    JobId, JobOutcome, JobQueueRow, JobRow, NewJob, Refusal, RefusalReason, SentJob, StartTime,
+    Dedup, JobId, JobOutcome, JobQueueRow, JobRow, NewJob, Refusal, RefusalReason, SentJob, StartTime,
 };
 use crate::outcome::Rejection;
 use crate::planted;
@@ -104,12 +104,10 @@ impl Transaction<'_> {
 
     /// Returns the delivery of a new message with this payload.
     pub(super) fn new_message(&mut self, job: &mut Job, data: Option<&str>) -> Payload {
-        let id = job.row.id;
-        let attributes =
-            format!(r#"{{"id":"{id}","source":"job","type":"job","datacontenttype":"application/json"}}"#);
+        let attributes = job.row.id.attributes().into();
         let data_kind = if data.is_some() { DataKind::Json } else { DataKind::None };
         let data = data.unwrap_or_default().as_bytes();
-        let content = MessageContent { attributes: attributes.into(), data_kind, data: data.into() };
+        let content = MessageContent { attributes, data_kind, data: data.into() };
         job.delivery.size_bytes = Totals::of_content(&content).bytes;
         job.delivery.chunks = u32::from(data.len() > self.core.settings.inline_bytes);
         Payload::New(Arc::new(content))
@@ -142,6 +140,8 @@ impl Transaction<'_> {
         (row.key, row.group) = (new.key.clone(), new.group.clone());
         row.settings = new.options.over(&queue.settings);
         row.throttled_at = new.throttle.map(|window| now.floor(window.duration()));
+        let until = new.dedup_window.map(|window| self.core.jump.end(now, window.duration()));
+        row.dedup = new.dedup_key.clone().map(|key| Box::new(Dedup { key, until }));
         self.start(&mut job, new.start.map_or(now, |start| self.start_time(start)));
         let payload = self.new_message(&mut job, new.data.as_deref());
         (job, payload)

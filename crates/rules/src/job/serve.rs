@@ -131,7 +131,10 @@ impl Core {
         let Some(queue) = self.queues.get(&number) else { return false };
         let unread =
             [&queue.delayed, &queue.leased].iter().any(|window| !window.is_complete() && window.len() == 0);
-        unread || self.defer_leases || queue.first_due(true).is_some_and(|due| due <= now)
+        unread
+            || self.defer_leases
+            || self.tasks.has(Task::Rates(number))
+            || queue.first_due(true).is_some_and(|due| due <= now)
     }
 }
 

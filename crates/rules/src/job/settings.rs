@@ -4,6 +4,14 @@ use std::time::Duration;
 
 use serde::{Deserialize, Deserializer, Serialize};
 
+use super::row::is_default;
+
+const RETRY_LIMIT: u32 = 2;
+// The default durations, in seconds.
+const EXPIRE_IN: u64 = 15 * 60;
+const RETENTION: u64 = 14 * 24 * 3600;
+const DELETE_AFTER: u64 = 7 * 24 * 3600;
+
 /// A duration in milliseconds.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Default, Serialize, Deserialize)]
 pub struct Span(pub u64);
@@ -122,13 +130,13 @@ pub struct JobSettings {
 impl Default for JobSettings {
     fn default() -> Self {
         Self {
-            retry_limit: 2,
+            retry_limit: RETRY_LIMIT,
             retry_delay: Span::ZERO,
             retry_backoff: false,
             retry_delay_max: None,
-            expire_in: Span::seconds(15 * 60),
-            retention: Span::seconds(14 * 24 * 3600),
-            delete_after: Span::seconds(7 * 24 * 3600),
+            expire_in: Span::seconds(EXPIRE_IN),
+            retention: Span::seconds(RETENTION),
+            delete_after: Span::seconds(DELETE_AFTER),
             heartbeat: None,
             dead_letter: None,
             retry_factor_permille: None,
@@ -136,6 +144,45 @@ impl Default for JobSettings {
             rerun_lost: false,
         }
     }
+}
+
+/// A job's stored settings, without those that have their default. The defaults are therefore part of the storage
+/// format, and the SQL views repeat them.
+#[derive(Serialize, Deserialize)]
+#[serde(remote = "JobSettings", default = "JobSettings::default")]
+pub(super) struct SparseSettings {
+    #[serde(skip_serializing_if = "is_retry_limit")]
+    retry_limit: u32,
+    #[serde(skip_serializing_if = "is_default")]
+    retry_delay: Span,
+    #[serde(skip_serializing_if = "is_default")]
+    retry_backoff: bool,
+    #[serde(skip_serializing_if = "is_default")]
+    retry_delay_max: Option<Span>,
+    #[serde(skip_serializing_if = "lasts::<EXPIRE_IN>")]
+    expire_in: Span,
+    #[serde(skip_serializing_if = "lasts::<RETENTION>")]
+    retention: Span,
+    #[serde(skip_serializing_if = "lasts::<DELETE_AFTER>")]
+    delete_after: Span,
+    #[serde(skip_serializing_if = "is_default")]
+    heartbeat: Option<Span>,
+    #[serde(skip_serializing_if = "is_default")]
+    dead_letter: Option<Box<str>>,
+    #[serde(skip_serializing_if = "is_default")]
+    retry_factor_permille: Option<u32>,
+    #[serde(skip_serializing_if = "is_default")]
+    on_complete: Option<Box<str>>,
+    #[serde(skip_serializing_if = "is_default")]
+    rerun_lost: bool,
+}
+
+fn is_retry_limit(limit: &u32) -> bool {
+    *limit == RETRY_LIMIT
+}
+
+fn lasts<const SECONDS: u64>(span: &Span) -> bool {
+    *span == Span::seconds(SECONDS)
 }
 
 /// Overrides of the [`JobSettings`] with the same names. `None` keeps a setting and `Some(None)` clears it.

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::check::{check_bytes, check_copies, check_count};
+use super::check::{check_bytes, check_copies, check_count, check_delay};
 use super::transaction::{Job, Tally, Transaction};
 use crate::apply::{Step, Stop};
 use crate::change::LeaseKey;
@@ -42,13 +42,14 @@ impl Transaction<'_> {
             .map(Option::as_deref)
             .try_for_each(|output| check_bytes("output", output, OUTPUT_BYTES_MAX))?;
         check_copies("output", settle.output.as_deref(), settle.jobs.len())?;
+        settle.jobs.iter().try_for_each(|target| check_delay(settle.action, target))?;
         let mut settled = BTreeSet::new();
         let affected = self.each(&settle.jobs, |own, target| {
             let Some(job) = own.target(queue, target)?.filter(|_| settled.insert(target.id)) else {
                 return Ok(None);
             };
             let output = target.output.as_deref().or(settle.output.as_deref());
-            Ok(own.transition(&job, settle.action, output)?.then_some(target.id))
+            Ok(own.transition_and_defer(&job, settle.action, output, target.delay)?.then_some(target.id))
         })?;
         Ok(JobOutcome::Affected(affected.into_iter().flatten().collect(), None))
     }
@@ -65,6 +66,28 @@ impl Transaction<'_> {
                 && target.retry_count.is_none_or(|fence| fence == job.retry_count())
         };
         Ok(self.load_id(queue, target.id)?.filter(|job| !target.is_fenced() || is_that_attempt(job)))
+    }
+
+    /// As [`Self::transition`], and defers the job if it is queued afterwards.
+    pub(super) fn transition_and_defer(
+        &mut self,
+        job: &Job,
+        action: JobAction,
+        output: Option<&str>,
+        delay: Option<Span>,
+    ) -> Step<bool> {
+        let applied = self.transition(job, action, output)?;
+        if let Some(delay) = delay.filter(|_| applied)
+            && let Some(queued) =
+                self.load(&job.queue, job.reference())?.filter(|own| own.state().is_queued())
+        {
+            let mut next = queued.clone();
+            // Only a retry holds its FIFO key while it is deferred. This job has just held it, so there is no conflict.
+            next.edit().retrying |= job.is_fifo();
+            self.start(&mut next, self.core.jump.end(self.now, delay.duration()));
+            self.replace(&queued, &next)?;
+        }
+        Ok(applied)
     }
 
     /// Applies an action. Returns whether the job was in a state that allows it.
@@ -94,7 +117,10 @@ impl Transaction<'_> {
                 next.edit().stopping = true;
                 self.replace(job, &next)?;
             }
-            JobAction::Cancel | JobAction::Stop => self.cancel(job)?,
+            JobAction::Cancel | JobAction::Stop => {
+                self.cancel(job)?;
+                self.notify_holder(job);
+            }
             JobAction::Complete | JobAction::CompleteQueued => self.complete(job, output)?,
             JobAction::Delete => self.delete(job)?,
             JobAction::Fail | JobAction::FailTerminal => {
@@ -122,6 +148,12 @@ impl Transaction<'_> {
         } else {
             self.core.jump.keep_until(self.now.plus(keep.duration()))
         };
+        // The job must stay for as long as it holds its deduplication key.
+        if let Some(until) = job.row.dedup.as_ref().and_then(|own| own.until)
+            && state != DeliveryState::Cancelled
+        {
+            delivery.expires_at = delivery.expires_at.max(until);
+        }
         let queue = || self.core.name_of(job.queue.queue);
         delivery.dead_letter =
             reason.map(|reason| Box::new(DeadLetter { at: self.now, reason, queue: queue() }));
@@ -156,6 +188,9 @@ impl Transaction<'_> {
         }
         if job.row.source.as_ref().is_some_and(|source| source.output_bytes > 0) {
             self.put(job.entry("source"), None);
+        }
+        if job.row.report_bytes > 0 {
+            self.put(job.entry("report"), None);
         }
         let unlinked = if job.row.in_flow { self.leave_flow(job) } else { Ok(()) };
         self.save(Some(job), None).and(unlinked)

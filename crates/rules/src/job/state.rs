@@ -5,30 +5,35 @@ use std::sync::Arc;
 
 use crate::command::WaiterId;
 use crate::id::{QueueNumber, Sequence};
-use crate::job::entry_cache::JobEntries;
+use crate::job::range_cache::RangeCache;
 use crate::job::statistics::state::Statistics;
+use crate::job::wait::Waiters;
 use crate::job::worker::WorkerId;
+use crate::job::worker::cancellations::Cancellations;
 use crate::job::worker::holders::Holders;
 use crate::job::worker::roster::{Reservation, Roster};
-use crate::job::{JobQueueRow, JobWhy, ScheduleRow, Skipped, SkippedEdit};
+use crate::job::{IndexKey, JobId, JobKey, JobQueueRow, JobWhy, ScheduleRow, Skipped, SkippedEdit};
 use crate::queue::{DeliveryRow, DeliveryState, LeaseRef};
 use crate::record::RecordKey;
 use crate::state::{Core, Task, Tasks};
 use crate::time::Timestamp;
 
-/// The memory for job entries, per row of `CoreSettings::cached_rows`.
-const ENTRY_BYTES_PER_CACHED_ROW: usize = 200;
+/// The memory for job entries, and again for index keys, per row of `CoreSettings::cached_rows`.
+const ENTRY_BYTES_PER_CACHED_ROW: usize = 100;
 
 #[derive(Debug, Default)]
 pub(crate) struct Jobs {
     pub(crate) queues: BTreeMap<QueueNumber, Arc<JobQueueRow>>,
-    pub(crate) entries: JobEntries,
+    pub(crate) entries: RangeCache<JobKey>,
+    pub(crate) index: RangeCache<IndexKey>,
     /// The deadline of each waiting fetch, by queue and arrival.
     pub(crate) fetches: BTreeMap<(QueueNumber, WaiterId), Timestamp>,
     /// The times at which a queue's waiting fetches and watches are rechecked.
     pub(crate) deadlines: BTreeSet<(Timestamp, QueueNumber, WaiterId)>,
     pub(crate) roster: Roster,
     pub(crate) holders: Holders,
+    pub(crate) cancellations: Cancellations,
+    pub(crate) waiters: Waiters,
     /// When the environment opened, or last resumed after a stall.
     pub(crate) resumed_at: Timestamp,
     /// Why each queue's last fetch found nothing although jobs were ready.
@@ -121,10 +126,18 @@ impl Jobs {
         let deadline = self.deadlines.first().map(|(at, ..)| *at);
         let schedule = self.next_occurrence().filter(|_| !tasks.has(Task::Schedules));
         let sample = self.statistics.due_at.filter(|_| !tasks.has(Task::Sample));
-        [runnable, deadline, schedule, sample, self.roster.next_due(), self.holders.next_due()]
-            .into_iter()
-            .flatten()
-            .min()
+        [
+            runnable,
+            tasks.next_timer(),
+            deadline,
+            schedule,
+            sample,
+            self.roster.next_due(),
+            self.holders.next_due(),
+        ]
+        .into_iter()
+        .flatten()
+        .min()
     }
 
     pub(crate) fn next_occurrence(&self) -> Option<Timestamp> {
@@ -178,6 +191,7 @@ impl Core {
         if let Some(worker) = watcher.filter(|worker| self.jobs.roster.call_of(*worker) == Some(id)) {
             self.jobs.roster.close(worker, self.environment.stamp);
         }
+        self.end_job_wait(id);
         self.tasks.calls.remove(&id);
     }
 
@@ -203,6 +217,8 @@ impl Core {
             self.jobs.held_back.remove(&queue);
             self.jobs.roster.pollers.remove(&queue);
             self.forget_holders_in(queue);
+            self.wake_job_waiters(queue, JobId(0)..=JobId(u128::MAX));
+            self.tasks.cancel_timer(Task::Rates(queue));
         }
         self.recheck_fetches(queue);
         self.jobs.statistics.forget(queue);
@@ -219,9 +235,10 @@ impl Core {
     }
 
     pub(crate) fn evict_job_entries(&mut self) {
-        let (entries, deliveries) = self.tasks.oldest_pin();
+        let [entries, index, deliveries] = self.tasks.oldest_pin();
         self.rows.pinned_from = Some(deliveries);
         let bytes = self.settings.cached_rows.saturating_mul(ENTRY_BYTES_PER_CACHED_ROW);
         self.jobs.entries.evict(bytes, self.rows.settled, entries);
+        self.jobs.index.evict(bytes, self.rows.settled, index);
     }
 }

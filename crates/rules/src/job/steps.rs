@@ -1,6 +1,6 @@
 //! Applies several sends and settlements atomically, for stores that have no application transactions.
 
-use super::check::check_bytes;
+use super::check::{check_bytes, check_delay};
 use super::transaction::Transaction;
 use crate::apply::{Step, Stop};
 use crate::job::limits::{OUTPUT_BYTES_MAX, STEPS_MAX};
@@ -34,8 +34,11 @@ impl Transaction<'_> {
             JobStep::Settle(name, action, target) => {
                 let output = target.output.as_deref();
                 check_bytes("output", output, OUTPUT_BYTES_MAX)?;
+                check_delay(*action, target)?;
                 let job = self.target(self.core.job_queue(name)?, target)?;
-                let applied = job.map_or(Ok(false), |job| self.transition(&job, *action, output))?;
+                let applied = job.map_or(Ok(false), |job| {
+                    self.transition_and_defer(&job, *action, output, target.delay)
+                })?;
                 if target.is_fenced() && !applied {
                     return Err(Stop::Rejected(Rejection::JobStale(target.id)));
                 }

@@ -5,12 +5,16 @@ use std::ops::Bound::{self, Excluded, Included};
 use std::sync::Arc;
 
 use super::dead_letters::Arrivals;
+use super::range_cache::{RangeCache, RangeKey};
 use crate::apply::{Step, Stop};
 use crate::change::{Claim, LeaseKey, RowKey};
 use crate::evidence::Attempt;
-use crate::id::{MessageId, QueueNumber, Sequence};
-use crate::job::{JobId, JobKey, JobQueueRow, JobRange, JobRef, JobRow, JobState, JobValue, SkippedEdit};
-use crate::queue::{DeliveryRow, MessageContent};
+use crate::id::{LeaseGeneration, MessageId, QueueNumber, Sequence};
+use crate::job::worker::WorkerId;
+use crate::job::{
+    IndexKey, JobId, JobKey, JobQueueRow, JobRange, JobRef, JobRow, JobState, JobValue, SkippedEdit,
+};
+use crate::queue::{DeliveryRow, DeliveryState, MessageContent};
 use crate::stamp::Stamp;
 use crate::state::Core;
 use crate::time::Timestamp;
@@ -26,10 +30,17 @@ const READ_AHEAD: usize = 32;
 pub(crate) struct Job {
     pub(crate) queue: Arc<JobQueueRow>,
     pub(crate) row: Arc<JobRow>,
+    /// Without its `job` and `listed`, which [`Transaction::save`] sets.
     pub(crate) delivery: DeliveryRow,
 }
 
 impl Job {
+    /// Returns the job of a delivery, or `None` if it is a plain message.
+    fn of(queue: &Arc<JobQueueRow>, mut delivery: DeliveryRow) -> Option<Self> {
+        delivery.listed = false;
+        Some(Self { queue: Arc::clone(queue), row: delivery.job.take()?, delivery })
+    }
+
     pub(crate) fn state(&self) -> JobState {
         self.row.state(&self.delivery)
     }
@@ -39,8 +50,7 @@ impl Job {
     }
 
     pub(super) fn reference(&self) -> JobRef {
-        let row = &self.delivery;
-        JobRef { order: row.entered, delivery: row.sequence, priority: row.priority }
+        self.delivery.job_ref()
     }
 
     /// Returns the key of one of the entries that belong to this job alone.
@@ -60,12 +70,18 @@ pub(super) enum Payload {
     New(Arc<MessageContent>),
 }
 
-/// An event that a queue's totals count.
+/// An event that changes a queue's totals or other state outside the transaction.
 #[derive(Debug)]
 pub(crate) enum Tally {
+    /// A job was cancelled while a worker held this lease.
+    Cancelled(WorkerId, JobId, LeaseGeneration),
+    /// A start counts towards a rate limit until this time.
+    CountedUntil(Timestamp),
     /// A dead letter arrived.
     DeadLetter,
     Delivered,
+    /// A job for which a caller may be waiting has finished or was deleted.
+    Ended(JobId),
     Expired(MessageId),
     /// An attempt was unsuccessful.
     Failed(MessageId, Box<Attempt>),
@@ -73,15 +89,18 @@ pub(crate) enum Tally {
     Finished(Box<DeliveryRow>, Timestamp),
     /// A SQL transaction holds this lease past its deadline.
     Prolonged(LeaseKey, Timestamp),
+    /// The job of a schedule has finished, or is queued again. Contains the job and its final state, if any.
+    Scheduled(Arc<JobRow>, Option<JobState>),
     Sent,
     Undone,
 }
 
 #[derive(Debug, Default)]
-pub(super) struct Writes {
+pub(crate) struct Writes {
     pub(crate) entries: BTreeMap<JobKey, Option<JobValue>>,
+    pub(super) index: BTreeMap<IndexKey, Option<JobValue>>,
     pub(crate) deliveries: BTreeMap<Sequence, Option<DeliveryRow>>,
-    pub(crate) messages: BTreeMap<Sequence, Payload>,
+    pub(super) messages: BTreeMap<Sequence, Payload>,
     pub(super) tallies: Vec<(QueueNumber, Tally)>,
     /// The new [`JobQueueRow::cancel_before`] of queues.
     pub(super) cancels: BTreeMap<QueueNumber, Sequence>,
@@ -90,10 +109,48 @@ pub(super) struct Writes {
 }
 
 impl Writes {
-    /// Returns whether they store a payload or an output.
+    /// Returns whether they store a payload, an output or a report.
     pub(super) fn add_data(&self) -> bool {
         !self.messages.is_empty()
-            || self.entries.values().any(|value| matches!(value, Some(JobValue::Text(_))))
+            || self
+                .entries
+                .values()
+                .any(|value| matches!(value, Some(JobValue::Report(_) | JobValue::Text(_))))
+    }
+}
+
+/// A key space that transactions read by range: the entries, or the indexes.
+pub(crate) trait KeySpace: RangeKey {
+    fn cached(core: &Core) -> &RangeCache<Self>;
+    fn written(writes: &Writes) -> &BTreeMap<Self, Option<JobValue>>;
+    fn read(range: JobRange<Self>) -> RowKey;
+}
+
+impl KeySpace for JobKey {
+    fn cached(core: &Core) -> &RangeCache<Self> {
+        &core.jobs.entries
+    }
+
+    fn written(writes: &Writes) -> &BTreeMap<Self, Option<JobValue>> {
+        &writes.entries
+    }
+
+    fn read(range: JobRange<Self>) -> RowKey {
+        RowKey::Jobs(range)
+    }
+}
+
+impl KeySpace for IndexKey {
+    fn cached(core: &Core) -> &RangeCache<Self> {
+        &core.jobs.index
+    }
+
+    fn written(writes: &Writes) -> &BTreeMap<Self, Option<JobValue>> {
+        &writes.index
+    }
+
+    fn read(range: JobRange<Self>) -> RowKey {
+        RowKey::JobIndex(range)
     }
 }
 
@@ -156,25 +213,51 @@ impl<'a> Transaction<'a> {
         self.writes.entries.insert(key, value);
     }
 
-    fn lookup(&mut self, key: &JobKey, until: impl FnOnce() -> JobKey) -> Step<Option<JobValue>> {
-        let written = self.writes.entries.get(key).map(Option::as_ref);
-        if let Some(value) = written.or_else(|| self.core.jobs.entries.get(key)) {
+    /// Writes or deletes a delivery, and the index keys that follow from it.
+    pub(super) fn put_delivery(&mut self, sequence: Sequence, row: Option<DeliveryRow>) {
+        let entries = |row: Option<&DeliveryRow>| {
+            row.map_or([None; 3], |row| row.job_keys().map(|key| Some((key?, row.job_ref()))))
+        };
+        let before = entries(self.known_delivery(sequence).flatten());
+        let after = entries(row.as_ref());
+        for (old, new) in before.into_iter().zip(after).filter(|(old, new)| old != new) {
+            self.writes.index.extend(old.map(|(key, _)| (key, None)));
+            self.writes.index.extend(new.map(|(key, job)| (key, Some(JobValue::Ref(job)))));
+        }
+        // A worker settles a job by its ID, which then needs no read.
+        if let [Some((id, job)), ..] = after
+            && row.as_ref().is_some_and(|row| row.state == DeliveryState::Leased)
+        {
+            self.writes.index.insert(id, Some(JobValue::Ref(job)));
+        }
+        // Erasing a delivery deletes its stored history, but not one that this transaction has written.
+        if row.is_none()
+            && let Some(history) = self.writes.entries.get_mut(&JobKey::history(sequence))
+        {
+            *history = None;
+        }
+        self.writes.deliveries.insert(sequence, row);
+    }
+
+    fn lookup<K: KeySpace>(&mut self, key: &K, until: impl FnOnce() -> K) -> Step<Option<JobValue>> {
+        let written = K::written(&self.writes).get(key).map(Option::as_ref);
+        if let Some(value) = written.or_else(|| K::cached(self.core).get(key)) {
             return Ok(value.cloned());
         }
-        self.needs.push(RowKey::Jobs(JobRange { from: key.clone(), until: until(), limit: 1 }));
+        self.needs.push(K::read(JobRange { from: key.clone(), until: until(), limit: 1 }));
         Err(MISSED)
     }
 
-    pub(crate) fn get(&mut self, key: &JobKey) -> Step<Option<JobValue>> {
+    pub(crate) fn get(&mut self, key: &impl KeySpace) -> Step<Option<JobValue>> {
         self.lookup(key, || key.successor())
     }
 
-    pub(super) fn get_ref(&mut self, key: &JobKey) -> Step<Option<JobRef>> {
+    pub(super) fn get_ref(&mut self, key: &impl KeySpace) -> Step<Option<JobRef>> {
         Ok(self.get(key)?.and_then(|value| value.job()))
     }
 
     pub(crate) fn count(&mut self, key: &JobKey) -> Step<u64> {
-        Ok(if let Some(JobValue::Count(count)) = self.get(key)? { count } else { 0 })
+        Ok(self.get(key)?.map_or(0, |value| value.count()))
     }
 
     pub(crate) fn text(&mut self, key: &JobKey) -> Step<Option<Arc<str>>> {
@@ -183,46 +266,45 @@ impl<'a> Transaction<'a> {
 
     /// Looks up an ID. A miss also reads the gap up to the next ID, so that ascending IDs need no further reads.
     pub(super) fn find_id(&mut self, queue: QueueNumber, id: JobId) -> Step<Option<JobRef>> {
-        let found = self.lookup(&JobKey::new(queue, "id", id), || JobKey::new(queue, "id", "").end())?;
-        Ok(found.and_then(|value| value.job()))
+        let key = IndexKey::id(queue, id);
+        Ok(self.lookup(&key, || key.end())?.and_then(|value| value.job()))
     }
 
     /// Returns the first entry of a range. A miss reads at least `ahead` entries.
-    pub(crate) fn first(
+    pub(crate) fn first<K: KeySpace>(
         &mut self,
-        from: Bound<&JobKey>,
-        until: &JobKey,
+        from: Bound<&K>,
+        until: &K,
         ahead: usize,
-    ) -> Step<Option<(JobKey, JobValue)>> {
+    ) -> Step<Option<(K, JobValue)>> {
         if matches!(from, Included(start) | Excluded(start) if start >= until) {
             return Ok(None);
         }
-        let entries = &self.writes.entries;
-        let cached = self.core.jobs.entries.first(from, until, |key| entries.contains_key(key));
+        let entries = K::written(&self.writes);
+        let cached = K::cached(self.core).first(from, until, |key| entries.contains_key(key));
         let end = match cached {
             Ok(None) => Excluded(until),
             Ok(Some((key, _))) | Err(key) => Included(key),
         };
-        let written =
-            entries.range::<JobKey, _>((from, end)).find_map(|(key, value)| Some((key, value.as_ref()?)));
+        let written = entries.range((from, end)).find_map(|(key, value)| Some((key, value.as_ref()?)));
         match written.map_or(cached, |written| Ok(Some(written))) {
             Ok(found) => Ok(found.map(|(key, value)| (key.clone(), value.clone()))),
             Err(from) => {
                 let range = JobRange { from: from.clone(), until: until.clone(), limit: ahead.max(2) };
-                self.needs.push(RowKey::Jobs(range));
+                self.needs.push(K::read(range));
                 Err(MISSED)
             }
         }
     }
 
     /// Returns up to `limit` entries of a range.
-    pub(crate) fn scan(
+    pub(crate) fn scan<K: KeySpace>(
         &mut self,
-        from: Bound<&JobKey>,
-        until: &JobKey,
+        from: Bound<&K>,
+        until: &K,
         limit: usize,
-    ) -> Step<Vec<(JobKey, JobValue)>> {
-        let mut found: Vec<(JobKey, JobValue)> = Vec::new();
+    ) -> Step<Vec<(K, JobValue)>> {
+        let mut found: Vec<(K, JobValue)> = Vec::new();
         while found.len() < limit {
             let from = found.last().map_or(from, |(key, _)| Excluded(key));
             let ahead = (limit - found.len()).min(found.len().max(1_000)) + 1;
@@ -248,27 +330,26 @@ impl<'a> Transaction<'a> {
         Ok(self.first(Included(prefix), &prefix.end(), READ_AHEAD)?.and_then(|(_, value)| value.job()))
     }
 
-    pub(crate) fn delivery(&mut self, sequence: Sequence) -> Step<Option<DeliveryRow>> {
+    /// Returns a delivery or its absence, or `None` if that is not known.
+    fn known_delivery(&self, sequence: Sequence) -> Option<Option<&DeliveryRow>> {
         let cached = || self.core.rows.get(sequence).map(|resident| &resident.row);
-        if let Some(row) = self.writes.deliveries.get(&sequence).or_else(cached) {
-            return Ok(row.clone());
+        self.writes.deliveries.get(&sequence).or_else(cached).map(Option::as_ref)
+    }
+
+    pub(crate) fn delivery(&mut self, sequence: Sequence) -> Step<Option<DeliveryRow>> {
+        if let Some(row) = self.known_delivery(sequence) {
+            return Ok(row.cloned());
         }
         self.needs.push(RowKey::Delivery(sequence));
         Err(MISSED)
     }
 
-    pub(crate) fn row(&mut self, queue: QueueNumber, order: Sequence) -> Step<Option<Arc<JobRow>>> {
-        let found = self.get(&JobKey::ordered(queue, "job", order))?;
-        Ok(if let Some(JobValue::Row(row)) = found { Some(row) } else { None })
+    pub(crate) fn row(&mut self, job: JobRef) -> Step<Option<Arc<JobRow>>> {
+        Ok(self.delivery(job.delivery)?.and_then(|row| row.job))
     }
 
     pub(super) fn load(&mut self, queue: &Arc<JobQueueRow>, job: JobRef) -> Step<Option<Job>> {
-        let (row, delivery) = (self.row(queue.queue, job.order), self.delivery(job.delivery));
-        Ok(row?.zip(delivery?).map(|(row, delivery)| Job { queue: Arc::clone(queue), row, delivery }))
-    }
-
-    pub(super) fn load_row(&mut self, queue: &Arc<JobQueueRow>, row: Arc<JobRow>) -> Step<Option<Job>> {
-        Ok(self.delivery(row.delivery)?.map(|delivery| Job { queue: Arc::clone(queue), row, delivery }))
+        Ok(self.delivery(job.delivery)?.and_then(|row| Job::of(queue, row)))
     }
 
     /// Returns the job with an ID, even if it has expired and awaits deletion.
@@ -282,13 +363,8 @@ impl<'a> Transaction<'a> {
     }
 
     /// Returns the job of a delivery, or `None` if it is a plain message or its queue is deleted.
-    pub(crate) fn job_of(&mut self, delivery: DeliveryRow) -> Step<Option<Job>> {
-        let Some(queue) = self.core.jobs.queues.get(&delivery.queue) else { return Ok(None) };
-        Ok(self.row(delivery.queue, delivery.entered)?.map(|row| Job {
-            queue: Arc::clone(queue),
-            row,
-            delivery,
-        }))
+    pub(crate) fn job_of(&self, delivery: DeliveryRow) -> Option<Job> {
+        Job::of(self.core.jobs.queues.get(&delivery.queue)?, delivery)
     }
 
     /// Returns whether a job has expired and awaits deletion. Whether a blocked one is deleted depends on its

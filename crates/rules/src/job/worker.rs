@@ -3,6 +3,7 @@
 //! A worker waits with a [`Watch`], which leases nothing, and then fetches without waiting. A process that is blocked,
 //! frozen or dead behind a proxy therefore never takes a job. These types are non-exhaustive.
 
+pub(crate) mod cancellations;
 pub(crate) mod dispatch;
 pub(crate) mod grace;
 pub(crate) mod holders;
@@ -17,6 +18,8 @@ use serde::{Deserialize, Serialize};
 use crate::id::{LeaseGeneration, QueueNumber, Sequence};
 use crate::job::{Fetch, JobId, Span};
 use crate::time::Timestamp;
+
+pub use cancellations::Cancellation;
 
 /// The most queues in one watch.
 pub const WATCHED_MAX: usize = 1_000;
@@ -96,6 +99,8 @@ pub struct Watch {
     pub wait: Span,
     /// The worker's queues; at most 1,000. With none, the worker leaves the roster.
     pub queues: Vec<WatchedQueue>,
+    /// Also waits for a [`Cancellation`] with a higher number than this. Default: none are reported.
+    pub cancellations_after: Option<u64>,
 }
 
 /// One queue of a watch.
@@ -117,6 +122,8 @@ pub struct WatchedQueue {
 pub enum WorkerOutcome {
     /// The number of jobs that were released.
     Abandoned(u64),
+    /// As [`Self::Ready`], with the worker's jobs that were cancelled. Only this response waits for a commit.
+    Cancelled(Vec<usize>, Vec<Cancellation>),
     /// The positions in the watch of the queues to fetch from, in ascending order.
     Ready(Vec<usize>),
     /// Workers, sorted by ID.

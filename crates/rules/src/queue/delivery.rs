@@ -1,7 +1,10 @@
 //! The part of a message that changes, and its index keys. It is kept small because every state change rewrites it.
 
+use std::sync::Arc;
+
 use crate::change::ProgressKey;
 use crate::id::{LeaseGeneration, LogNumber, MessageId, QueueNumber, Sequence};
+use crate::job::JobRow;
 use crate::queue::LeaseRef;
 use crate::time::Timestamp;
 
@@ -114,6 +117,10 @@ pub struct DeliveryRow {
     pub lost_lease_count: u32,
     /// Set once it has been cancelled or dead-lettered, here or in its source queue.
     pub dead_letter: Option<Box<DeadLetter>>,
+    /// The job, unless it is a plain message. Once it is set, its ID, `queue` and `entered` never change.
+    pub job: Option<Arc<JobRow>>,
+    /// Whether the job is in the ready or the deferred [index](crate::job::JobIndex), according to its state.
+    pub listed: bool,
 }
 
 impl DeliveryRow {

@@ -336,5 +336,7 @@ pub(crate) fn first_delivery(
         failure_count: 0,
         lost_lease_count: 0,
         dead_letter: None,
+        job: None,
+        listed: false,
     }
 }

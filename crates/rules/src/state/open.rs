@@ -3,8 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use super::hash::NumberMap;
-use super::reads::Sweeps;
 use super::rows::Rows;
+use super::sweeps::Sweeps;
 use super::tasks::Tasks;
 use super::totals::Totals;
 use super::window_sizes::WindowSizes;

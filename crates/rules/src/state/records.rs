@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use crate::change::ChangeSet;
-use crate::job::ScheduleRow;
+use crate::job::{JobEntry, ScheduleRow};
 use crate::planted;
 use crate::record::{Record, RecordKey};
 use crate::state::{Core, Task};
@@ -32,6 +32,9 @@ impl Core {
                 Record::JobQueue(row) => {
                     if row.cancel_before.is_some() && !planted!(CancelAllForgotten) {
                         self.tasks.add(Task::Cancel(row.queue));
+                    }
+                    if row.has_rate_work() {
+                        self.tasks.add(Task::Rates(row.queue));
                     }
                     // The consumer that was last seen may have been a worker, which has to show that it is still there.
                     if let Some(queue) = self.queues.get_mut(&row.queue) {
@@ -65,7 +68,7 @@ impl Core {
                 RecordKey::DeletedQueue(queue) => {
                     self.jobs.deleted_queues.get(queue).copied().map(Record::DeletedQueue)
                 }
-                // The cache of job entries seals its own changes.
+                // `seal_job_entries` writes these.
                 RecordKey::Job(_) => continue,
                 RecordKey::JobQueue(queue) => self.jobs.queues.get(queue).cloned().map(Record::JobQueue),
                 RecordKey::SampleRetention => self.jobs.statistics.retention.map(Record::SampleRetention),
@@ -79,5 +82,21 @@ impl Core {
                 None => changes.records_removed.push(key),
             }
         }
+    }
+
+    /// Returns whether any entry changed, even if the changes cancel out.
+    pub(super) fn seal_job_entries(&mut self, changes: &mut ChangeSet) -> bool {
+        let mut new = Vec::new();
+        let any = self.jobs.entries.seal(changes.commit, |key, value, was_stored| match value {
+            Some(value) => {
+                let list = if was_stored { &mut changes.records_put } else { &mut new };
+                list.push(Record::Job(JobEntry { key: key.clone(), value: value.clone() }));
+            }
+            None if was_stored => changes.records_removed.push(RecordKey::Job(key.clone())),
+            None => {}
+        });
+        changes.records_new = new.len();
+        changes.records_put.append(&mut new);
+        any
     }
 }

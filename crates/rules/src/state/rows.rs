@@ -177,6 +177,8 @@ mod tests {
             failure_count: 0,
             lost_lease_count: 0,
             dead_letter: None,
+            job: None,
+            listed: false,
         }
     }
 

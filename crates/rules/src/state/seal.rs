@@ -54,7 +54,8 @@ impl Core {
             }
         }
         self.seal_records(batch.records, &mut changes);
-        let entries_touched = self.jobs.entries.seal(&mut changes);
+        let entries_touched =
+            self.seal_job_entries(&mut changes) | self.jobs.index.seal(commit, |_, _, _| {});
         changes.external_taken = batch.external_taken;
         changes.claims_removed = batch.claims_removed;
         changes.secret = batch.secret_touched.then(|| self.secret.clone());

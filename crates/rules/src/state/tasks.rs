@@ -1,6 +1,6 @@
 //! The queue of tasks. A task that needs rows waits here for its read and then runs again from the start.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
 use crate::change::RowKey;
@@ -24,6 +24,8 @@ pub(crate) enum Task {
     History,
     /// Leases of messages whose stored content is damaged.
     Quarantine,
+    /// The end of a queue's hold, and the starts that leave the windows of its rate limits.
+    Rates(QueueNumber),
     /// Periodic statistics.
     Sample,
     /// Due schedules.
@@ -38,8 +40,8 @@ pub(crate) enum Task {
     Wake(QueueNumber),
 }
 
-/// The positions in the caches of entries and deliveries from which nothing may be evicted.
-pub(crate) type Pin = (u64, u64);
+/// The positions in the caches of entries, index keys and deliveries from which nothing may be evicted.
+pub(crate) type Pin = [u64; 3];
 
 #[derive(Debug, Default)]
 struct Read {
@@ -63,6 +65,9 @@ pub(crate) struct Tasks {
     /// The tasks that wait for each read in flight.
     reading: BTreeMap<u64, Vec<Task>>,
     next_read: u64,
+    /// The tasks to add later, by task and by time.
+    timers: BTreeMap<Task, Timestamp>,
+    timers_due: BTreeSet<(Timestamp, Task)>,
     /// Unfinished commands, with their arrival times.
     pub(crate) calls: BTreeMap<WaiterId, (Arc<Command>, Timestamp)>,
     pub(crate) outcomes: Vec<(WaiterId, Outcome)>,
@@ -73,6 +78,34 @@ impl Tasks {
         if !self.has(task) {
             self.pending.insert(task, None);
             self.runnable.push_back(task);
+        }
+    }
+
+    /// Adds a task at a time, unless it has an earlier timer.
+    pub(crate) fn add_at(&mut self, task: Task, at: Timestamp) {
+        if self.timers.get(&task).is_none_or(|known| at < *known) {
+            self.cancel_timer(task);
+            self.timers.insert(task, at);
+            self.timers_due.insert((at, task));
+        }
+    }
+
+    pub(crate) fn cancel_timer(&mut self, task: Task) {
+        if let Some(at) = self.timers.remove(&task) {
+            self.timers_due.remove(&(at, task));
+        }
+    }
+
+    pub(crate) fn next_timer(&self) -> Option<Timestamp> {
+        self.timers_due.first().map(|(at, _)| *at)
+    }
+
+    pub(crate) fn fire_timers(&mut self, now: Timestamp) {
+        while let Some(&(at, task)) = self.timers_due.first()
+            && at <= now
+        {
+            self.cancel_timer(task);
+            self.add(task);
         }
     }
 
@@ -136,7 +169,7 @@ impl Tasks {
         self.pending
             .values()
             .flatten()
-            .fold((u64::MAX, u64::MAX), |all, own| (all.0.min(own.0), all.1.min(own.1)))
+            .fold([u64::MAX; 3], |[a, b, c], [x, y, z]| [a.min(*x), b.min(*y), c.min(*z)])
     }
 
     pub(crate) fn wait_for(&mut self, task: Task, rows: Vec<RowKey>) {

@@ -299,7 +299,7 @@ fn follows_intake(command: &Command) -> bool {
 }
 
 fn job_follows_intake(command: &JobCommand) -> bool {
-    let is_keyed = |job: &NewJob| job.key.is_some() || job.throttle.is_some();
+    let is_keyed = |job: &NewJob| job.key.is_some() || job.throttle.is_some() || job.dedup_key.is_some();
     match command {
         JobCommand::Commit(steps) => steps.iter().any(|step| match step {
             JobStep::Send(_, job) => is_keyed(job),
@@ -312,7 +312,7 @@ fn job_follows_intake(command: &JobCommand) -> bool {
         JobCommand::Settle(_, settle) => {
             settle.action != JobAction::Complete && !settle.jobs.iter().all(JobTarget::is_fenced)
         }
-        JobCommand::CreateQueue(..) | JobCommand::Fetch(..) => false,
+        JobCommand::CreateQueue(..) | JobCommand::Fetch(..) | JobCommand::Report(..) => false,
         _ => true,
     }
 }

@@ -33,13 +33,19 @@ fn compact() -> Value {
     let parameters =
         share("parameters", parameters.map(|own| (own["name"].as_str().unwrap_or_default().to_owned(), own)));
     let successes = operations(&mut document).map(|own| &mut own["responses"]["200"]);
-    let successes = share("responses", successes.map(|own| ("success".to_owned(), own)));
+    let successes = share("responses", successes.map(|own| (response_name(own), own)));
     document["components"]["parameters"] = parameters.into();
     for (name, response) in successes {
         document["components"]["responses"][name] = response;
     }
     document["info"]["description"] = [super::DESCRIPTION, NOTE].concat().into();
     document
+}
+
+/// Names a response after its schema, so that adding one does not rename the others.
+fn response_name(response: &Value) -> String {
+    let schema = response["content"]["application/json"]["schema"]["$ref"].as_str();
+    format!("success.{}", schema.and_then(|path| path.rsplit('/').next()).unwrap_or("other"))
 }
 
 fn members(object: &mut Value) -> impl Iterator<Item = (&String, &mut Value)> {

@@ -83,7 +83,7 @@ impl Front {
         Connections::new(most, Arc::clone(&self.peers.observer))
     }
 
-    /// Answers a health check, or forwards the request. Returns it if the service has started meanwhile.
+    /// Responds to a health check, or forwards the request. Returns it if the service has started meanwhile.
     async fn stand_in(&self, request: Request) -> Served {
         let Peers { servers, observer, shutdown, .. } = &*self.peers;
         let health = match (request.method(), request.uri().path()) {

@@ -192,6 +192,11 @@ impl Server {
         self.call(Method::POST, path, &headers, body.to_string()).await
     }
 
+    pub(crate) async fn patch(&self, path: &str, body: Value) -> Reply {
+        let headers = [("content-type", "application/json")];
+        self.call(Method::PATCH, path, &headers, body.to_string()).await
+    }
+
     /// Posts without a body or content type.
     pub(crate) async fn post_nothing(&self, path: &str) -> Reply {
         self.call(Method::POST, path, &[], Body::empty()).await

@@ -1,16 +1,23 @@
 //! The job API, on a clock that the tests move.
 
 mod bad_input;
+mod cancellations;
 mod clock;
 mod complete_and_fetch;
 mod dead_letters;
+mod dedup;
+mod delays;
 mod flows;
 mod full_disk;
+mod order;
 mod outages;
 mod plain_calls;
 mod policies;
 mod pools;
 mod queue_times;
+mod rate_limits;
+mod reports;
+mod results;
 mod retention;
 mod retries;
 mod schedules;
@@ -128,4 +135,10 @@ fn field(list: &Value, name: &str) -> Value {
 
 fn millis(time: &Value) -> i64 {
     millpond_api::time::parse(time.as_str().expect("a time")).expect("a valid time")
+}
+
+/// Asserts that a request was refused because of a field.
+#[track_caller]
+fn assert_refused(reply: &Reply, field: &str) {
+    assert_eq!((reply.status.as_u16(), &reply.json()["field"]), (400, &json!(field)), "{}", reply.json());
 }

@@ -1,18 +1,18 @@
-//! Statements that write messages, deliveries, idempotency records and chunks.
+//! Statements that write messages and deliveries.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use millpond_rules::id::Sequence;
 use millpond_rules::queue::{DeliveryRow, MessageRow};
-use millpond_rules::remembered::Remembered;
 use millpond_rules::{ChangeSet, DeliveryChange};
 use millpond_store::checksum::{self, MessageColumns};
-use millpond_store::persisted::{answer_to_text, data_kind_code, dead_reason_code, hold_code, state_code};
+use millpond_store::persisted::{JobColumns, data_kind_code, dead_reason_code, hold_code, state_code};
 use millpond_store::{StoreError, StoreErrorKind};
+use uuid::Uuid;
 
 use super::{Step, Steps, Value, column, count_of, small, step, text_of};
 use crate::keyed::{delete_keyed, lookup};
-use crate::row::queue_of;
+use crate::row::{content_columns, job_attributes};
 
 pub(crate) const COPY_CHUNKS: &str = concat!(
     "with wanted as (select n.target, t.sequence, t.chunks from ",
@@ -23,9 +23,14 @@ pub(crate) const COPY_CHUNKS: &str = concat!(
      select demand((select count(*) from copied), (select coalesce(sum(chunks), 0)::bigint from wanted), 'MP002')"
 );
 pub(crate) const COPY_MESSAGES: &str = concat!(
-    "with copied as (insert into message \
-     select $1, n.target, t.attributes, t.data_kind, t.data_bytes, t.chunks, t.data, t.checksum from ",
-    lookup!("unnest($2::bigint[], $3::bigint[]) n(source, target)", "message", "t.sequence = n.source"),
+    "with copied as (insert into message select $1, n.target, ",
+    content_columns!(),
+    ", n.id, n.queue, n.entered from ",
+    lookup!(
+        "unnest($2::bigint[], $3::bigint[], $5::uuid[], $6::bigint[], $7::bigint[]) n(source, target, id, queue, entered)",
+        "message",
+        "t.sequence = n.source"
+    ),
     " returning 1) select demand(count(*), $4, 'MP002') from copied"
 );
 
@@ -47,6 +52,7 @@ pub(super) fn copy_messages(
     let to = column(copies, |copy| copy.to.0.cast_signed());
     step!(steps, COPY_CHUNKS, environment, from.clone(), to.clone());
     step!(steps, COPY_MESSAGES, environment, from, to, count_of(copies));
+    add_job_keys(steps, &new_jobs(changes), copies.iter().map(|copy| copy.to));
     Ok(())
 }
 
@@ -58,39 +64,80 @@ pub(crate) const REMOVE_DELIVERIES: &str = concat!(
     ") select demand(count(*), $3, 'MP002') from gone"
 );
 
-/// The columns of a delivery except `environment`, as arrays from `$2` on. In a select list, unlike in
-/// `from`, `unnest` does not first copy each array into a temporary table.
+/// The columns of a delivery except `environment`, as arrays from `$2` on, followed by the given ones. In a select list,
+/// unlike in `from`, `unnest` does not first copy each array into a temporary table.
 macro_rules! delivery_arrays {
-    () => {
-        "(select unnest($2::bigint[]), unnest($3::bigint[]), unnest($4::smallint[]), unnest($5::bigint[]), \
-         unnest($6::boolean[]), unnest($7::bigint[]), unnest($8::bigint[]), unnest($9::bigint[]), \
-         unnest($10::bigint[]), unnest($11::bigint[]), unnest($12::bigint[]), unnest($13::bigint[]), \
-         unnest($14::bigint[]), unnest($15::bigint[]), unnest($16::bigint[]), unnest($17::bigint[]), \
-         unnest($18::bigint[]), unnest($19::smallint[]), unnest($20::text[]), unnest($21::bigint[]), \
-         unnest($22::bigint[]), unnest($23::bigint[]), unnest($24::smallint[]))"
+    ($($more:expr)?) => {
+        concat!(
+            "(select unnest($2::bigint[]) sequence, unnest($3::bigint[]) queue, unnest($4::smallint[]) state, \
+             unnest($5::bigint[]) priority_descending, unnest($6::boolean[]) retried, unnest($7::bigint[]) order_at, \
+             unnest($8::bigint[]) due_at, unnest($9::bigint[]) leased_at, unnest($10::bigint[]) lease_generation, \
+             unnest($11::bigint[]) delivery_count, unnest($12::bigint[]) failure_count, \
+             unnest($13::bigint[]) lost_lease_count, unnest($14::bigint[]) expires_at, unnest($15::bigint[]) nonce, \
+             unnest($16::bigint[]) sent_at, unnest($17::bigint[]) entered, unnest($18::bigint[]) dead_at, \
+             unnest($19::smallint[]) dead_reason, unnest($20::text[]) dead_queue, unnest($21::bigint[]) size_bytes, \
+             unnest($22::bigint[]) chunks, unnest($23::bigint[]) message, unnest($24::smallint[]) \"hold\"",
+            $($more,)?
+            ") n"
+        )
     };
 }
 
-pub(crate) const INSERT_DELIVERIES: &str =
-    concat!("insert into delivery select $1, n.* from ", delivery_arrays!(), " n");
+/// The same, with the job columns. Jobs have statements of their own, so that plain messages do not pay for these.
+macro_rules! job_arrays {
+    () => {
+        delivery_arrays!(
+            ", unnest($25::boolean[]) listed, unnest($26::uuid[]) job_id, unnest($27::text[]) job, \
+             unnest($28::bigint[]) start_at, unnest($29::bigint[]) keep_until"
+        )
+    };
+}
+
+macro_rules! update_deliveries {
+    () => {
+        "with changed as (update delivery d set queue = n.queue, state = n.state, \
+         priority_descending = n.priority_descending, retried = n.retried, order_at = n.order_at, due_at = n.due_at, \
+         leased_at = n.leased_at, lease_generation = n.lease_generation, delivery_count = n.delivery_count, \
+         failure_count = n.failure_count, lost_lease_count = n.lost_lease_count, expires_at = n.expires_at, nonce = n.nonce, \
+         sent_at = n.sent_at, entered = n.entered, dead_at = n.dead_at, dead_reason = n.dead_reason, dead_queue = n.dead_queue, \
+         size_bytes = n.size_bytes, chunks = n.chunks, message = n.message, hold = n.hold"
+    };
+}
+
+const INSERT_DELIVERIES: &str = concat!("insert into delivery select $1, n.* from ", delivery_arrays!());
+const INSERT_JOBS: &str = concat!("insert into delivery select $1, n.* from ", job_arrays!());
 pub(crate) const UPDATE_DELIVERIES: &str = concat!(
-    "with changed as (update delivery d set queue = n.queue, state = n.state, \
-     priority_descending = n.priority_descending, retried = n.retried, order_at = n.order_at, due_at = n.due_at, \
-     leased_at = n.leased_at, lease_generation = n.lease_generation, delivery_count = n.delivery_count, \
-     failure_count = n.failure_count, lost_lease_count = n.lost_lease_count, expires_at = n.expires_at, nonce = n.nonce, \
-     sent_at = n.sent_at, entered = n.entered, dead_at = n.dead_at, dead_reason = n.dead_reason, dead_queue = n.dead_queue, \
-     size_bytes = n.size_bytes, chunks = n.chunks, message = n.message, hold = n.hold from (select n.*, \
-     (select t.ctid from delivery t where t.environment = $1 and t.sequence = n.sequence) as place from ",
+    update_deliveries!(),
+    " from (select n.*, (select t.ctid from delivery t where t.environment = $1 and t.sequence = n.sequence) as place from ",
     delivery_arrays!(),
-    " n(sequence, queue, state, priority_descending, retried, order_at, due_at, leased_at, lease_generation, \
-     delivery_count, failure_count, lost_lease_count, expires_at, nonce, sent_at, entered, dead_at, dead_reason, dead_queue, \
-     size_bytes, chunks, message, hold)) n where d.ctid = n.place returning 1) \
-     select demand(count(*), $25, 'MP002') from changed"
+    ") n where d.ctid = n.place returning 1) select demand(count(*), $25, 'MP002') from changed"
+);
+/// A plain message that becomes a job also gets the job's keys on its message row.
+pub(crate) const UPDATE_JOBS: &str = concat!(
+    update_deliveries!(),
+    ", listed = n.listed, job_id = n.job_id, job = n.job, start_at = n.start_at, keep_until = n.keep_until from ",
+    job_arrays!(),
+    " cross join lateral (select t.ctid as place, case when t.job_id is null then t.sequence end as adopted from delivery t \
+     where t.environment = $1 and t.sequence = n.sequence offset 0) t \
+     where d.ctid = t.place returning t.adopted, d.job_id, d.queue, d.entered), \
+     adopted as (update message m set job_id = c.job_id, job_queue = c.queue, job_order = c.entered, \
+     attributes = coalesce(nullif(m.attributes, ",
+    job_attributes!("c.job_id"),
+    "), '') from changed c cross join lateral (select t.ctid as place from message t \
+     where t.environment = $1 and t.sequence = c.adopted offset 0) t where m.ctid = t.place) \
+     select demand(count(*), $30, 'MP002') from changed"
 );
 
-pub(crate) const INSERT_MESSAGES: &str = "insert into message \
-     select $1, unnest($2::bigint[]), unnest($3::text[]), unnest($4::smallint[]), unnest($5::bigint[]), \
-     unnest($6::bigint[]), unnest($7::bytea[]), unnest($8::integer[])";
+macro_rules! insert_messages {
+    () => {
+        "insert into message select $1, unnest($2::bigint[]), unnest($3::text[]), unnest($4::smallint[]), \
+         unnest($5::bigint[]), unnest($6::bigint[]), unnest($7::bytea[]), unnest($8::integer[])"
+    };
+}
+
+const INSERT_MESSAGES: &str = insert_messages!();
+const INSERT_JOB_MESSAGES: &str =
+    concat!(insert_messages!(), ", unnest($9::uuid[]), unnest($10::bigint[]), unnest($11::bigint[])");
 
 /// Advances `external_sequence` past an imported sequence. The wide margin keeps it from moving backwards
 /// under concurrent senders, and makes this a no-op for most pages of an import.
@@ -110,34 +157,88 @@ pub(super) fn write_deliveries(steps: &mut Steps, environment: i32, changes: &Ch
         let count = count_of(&removed);
         step!(steps, REMOVE_DELIVERIES, environment, removed, count);
     }
-    if !updated.is_empty() {
-        step_of_deliveries(steps, UPDATE_DELIVERIES, environment, &updated);
-        if let Some(step) = steps.steps.last_mut() {
-            step.values.push(Box::new(count_of(&updated)));
-        }
-    }
-    let messages: &[MessageRow] = &changes.messages;
-    if !messages.is_empty() {
-        step!(
-            steps,
-            INSERT_MESSAGES,
-            environment,
-            column(messages, |row| row.sequence.0.cast_signed()),
-            column(messages, |row| text_of(&row.content.attributes)),
-            column(messages, |row| small(data_kind_code(row.content.data_kind))),
-            column(messages, |row| row.content.data.size_bytes().cast_signed()),
-            column(messages, |row| i64::from(row.chunks)),
-            column(messages, |row| MessageColumns::of(row).data.to_vec()),
-            column(messages, checksum::of_message),
-        );
-    }
-    if !inserted.is_empty() {
-        step_of_deliveries(steps, INSERT_DELIVERIES, environment, &inserted);
-    }
+    write_by_kind(steps, [UPDATE_DELIVERIES, UPDATE_JOBS], environment, &updated, true);
+    insert_messages(steps, environment, changes);
+    write_by_kind(steps, [INSERT_DELIVERIES, INSERT_JOBS], environment, &inserted, false);
     // If the commit ingests no commands, these sequences were allocated elsewhere and are being imported.
     let external = inserted.iter().map(|row| row.sequence).filter(|sequence| sequence.is_external());
     if let Some(highest) = external.max().filter(|_| changes.external_taken.is_empty()) {
         step!(steps, ADVANCE_SEQUENCE, highest.0.cast_signed());
+    }
+}
+
+/// Returns the deliveries of a commit's new jobs.
+fn new_jobs(changes: &ChangeSet) -> BTreeMap<Sequence, &DeliveryRow> {
+    let jobs = changes.deliveries.iter().filter_map(|change| match change {
+        DeliveryChange::Insert(row) if row.job.is_some() => Some((row.sequence, row)),
+        _ => None,
+    });
+    jobs.collect()
+}
+
+/// Adds the ID, queue and order of each message's job, if it has one, to the last statement.
+fn add_job_keys(
+    steps: &mut Steps,
+    jobs: &BTreeMap<Sequence, &DeliveryRow>,
+    messages: impl Iterator<Item = Sequence>,
+) {
+    let rows: Vec<_> = messages.map(|sequence| jobs.get(&sequence)).collect();
+    steps.add(column(&rows, |row| Some(Uuid::from_u128((*row)?.job.as_ref()?.id.0))));
+    steps.add(column(&rows, |row| row.map(|row| i64::from(row.queue.0))));
+    steps.add(column(&rows, |row| row.map(|row| row.entered.0.cast_signed())));
+}
+
+fn insert_messages(steps: &mut Steps, environment: i32, changes: &ChangeSet) {
+    let messages: &[MessageRow] = &changes.messages;
+    if messages.is_empty() {
+        return;
+    }
+    let jobs = new_jobs(changes);
+    // Attributes that only repeat the job's ID are left empty. `content_columns` and the view `messages` restore them.
+    let attributes = |row: &MessageRow| {
+        let (text, job) =
+            (&*row.content.attributes, jobs.get(&row.sequence).and_then(|row| row.job.as_ref()));
+        text_of(if job.is_some_and(|job| job.id.attributes() == text) { "" } else { text })
+    };
+    step!(
+        steps,
+        if jobs.is_empty() { INSERT_MESSAGES } else { INSERT_JOB_MESSAGES },
+        environment,
+        column(messages, |row| row.sequence.0.cast_signed()),
+        column(messages, attributes),
+        column(messages, |row| small(data_kind_code(row.content.data_kind))),
+        column(messages, |row| row.content.data.size_bytes().cast_signed()),
+        column(messages, |row| i64::from(row.chunks)),
+        column(messages, |row| MessageColumns::of(row).data.to_vec()),
+        column(messages, checksum::of_message),
+    );
+    if !jobs.is_empty() {
+        add_job_keys(steps, &jobs, messages.iter().map(|row| row.sequence));
+    }
+}
+
+/// Adds the statement for the plain messages among `rows`, and the one for the jobs. `is_counted` appends the number of rows.
+fn write_by_kind(
+    steps: &mut Steps,
+    statements: [&'static str; 2],
+    environment: i32,
+    rows: &[&DeliveryRow],
+    is_counted: bool,
+) {
+    let (plain, jobs): (Vec<_>, Vec<_>) = rows.iter().partition(|row| row.job.is_none());
+    for (sql, rows) in statements.into_iter().zip([plain, jobs]).filter(|(_, rows)| !rows.is_empty()) {
+        step_of_deliveries(steps, sql, environment, &rows);
+        let jobs: Vec<_> = rows.iter().filter_map(|row| JobColumns::of(row)).collect();
+        if !jobs.is_empty() {
+            steps.add(column(&jobs, |job| job.listed));
+            steps.add(column(&jobs, |job| Uuid::from_u128(job.id.0)));
+            steps.add(column(&jobs, |job| job.details.as_deref().map(text_of)));
+            steps.add(column(&jobs, |job| job.start_at_ms));
+            steps.add(column(&jobs, |job| job.keep_until_ms));
+        }
+        if is_counted {
+            steps.add(count_of(&rows));
+        }
     }
 }
 
@@ -171,109 +272,4 @@ fn step_of_deliveries(steps: &mut Steps, sql: &'static str, environment: i32, ro
         column(rows, |row| row.is_progress().then_some(row.message.0.cast_signed())),
         column(rows, |row| small(hold_code(row.hold))),
     );
-}
-
-pub(crate) const PUT_DEDUP: &str = "insert into dedup \
-     select $1, n.* from unnest($2::bigint[], $3::text[], $4::bytea[], $5::bigint[], $6::bigint[], $7::bigint[], \
-     $8::bigint[], $9::text[], $10::bigint[]) n \
-     on conflict (environment, queue, key) do update set digest = excluded.digest, sent_at = excluded.sent_at, \
-     first_sequence = excluded.first_sequence, count = excluded.count, nonce_seed = excluded.nonce_seed, \
-     answer = excluded.answer, expires_at = excluded.expires_at";
-pub(crate) const REMOVE_DEDUP: &str = delete_keyed!(
-    "dedup",
-    "unnest($2::bigint[], $3::text[]) n(queue, key)",
-    "t.queue = n.queue and t.key = n.key collate \"C\""
-);
-
-pub(super) fn put_dedup(steps: &mut Steps, environment: i32, changes: &ChangeSet) {
-    let rows = &changes.dedup_put;
-    if !rows.is_empty() {
-        let sent = |answer: &Remembered| match answer {
-            Remembered::Sent(sent) => Some(*sent),
-            _ => None,
-        };
-        step!(
-            steps,
-            PUT_DEDUP,
-            environment,
-            column(rows, |row| queue_of(&row.key)),
-            column(rows, |row| text_of(&row.key.key)),
-            column(rows, |row| row.digest.to_be_bytes().to_vec()),
-            column(rows, |row| sent(&row.answer).map(|sent| sent.sent_at.as_millis())),
-            column(rows, |row| sent(&row.answer).map(|sent| sent.first_sequence.0.cast_signed())),
-            column(rows, |row| sent(&row.answer).map(|sent| i64::from(sent.count))),
-            column(rows, |row| sent(&row.answer).map(|sent| sent.nonce_seed.cast_signed())),
-            column(rows, |row| answer_to_text(&row.answer).map(|text| text_of(&text))),
-            column(rows, |row| row.expires_at.as_millis()),
-        );
-    }
-    let keys = &changes.dedup_removed;
-    if !keys.is_empty() {
-        step!(
-            steps,
-            REMOVE_DEDUP,
-            environment,
-            column(keys, queue_of),
-            column(keys, |key| text_of(&key.key))
-        );
-    }
-}
-
-pub(crate) const INSERT_CHUNKS: &str =
-    "insert into chunk select $1, n.* from unnest($2::bigint[], $3::bigint[], $4::bytea[], $5::integer[]) n";
-pub(crate) const REMOVE_CHUNKS: &str = concat!(
-    "with gone as (",
-    delete_keyed!(
-        "chunk",
-        "unnest($2::bigint[], $3::bigint[], $4::bigint[]) n(sequence, first, behind)",
-        "t.sequence = n.sequence and t.number >= n.first and t.number < n.behind"
-    ),
-    " returning 1) select demand(count(*), $5, 'MP002') from gone"
-);
-pub(crate) const PUT_UPLOADS: &str = "insert into upload select $1, n.* from unnest($2::bigint[], $3::bigint[]) n \
-     on conflict (environment, sequence) do update set chunks = excluded.chunks";
-pub(crate) const REMOVE_UPLOADS: &str =
-    delete_keyed!("upload", "unnest($2::bigint[]) n(sequence)", "t.sequence = n.sequence");
-
-pub(super) fn write_chunks(steps: &mut Steps, environment: i32, changes: &ChangeSet) {
-    let chunks: Vec<_> = checksum::new_chunks(changes).collect();
-    if !chunks.is_empty() {
-        step!(
-            steps,
-            INSERT_CHUNKS,
-            environment,
-            column(&chunks, |(sequence, ..)| sequence.0.cast_signed()),
-            column(&chunks, |(_, number, ..)| i64::from(*number)),
-            column(&chunks, |(.., data, _)| data.to_vec()),
-            column(&chunks, |(.., checksum)| *checksum),
-        );
-    }
-    let ranges = &changes.chunks_removed;
-    if !ranges.is_empty() {
-        let count: i64 = ranges.iter().map(|range| i64::from(range.until.saturating_sub(range.from))).sum();
-        step!(
-            steps,
-            REMOVE_CHUNKS,
-            environment,
-            column(ranges, |range| range.sequence.0.cast_signed()),
-            column(ranges, |range| i64::from(range.from)),
-            column(ranges, |range| i64::from(range.until)),
-            count,
-        );
-    }
-    let uploads = &changes.uploads_put;
-    if !uploads.is_empty() {
-        let numbers = column(uploads, |upload| i64::from(upload.chunks));
-        step!(
-            steps,
-            PUT_UPLOADS,
-            environment,
-            column(uploads, |upload| upload.sequence.0.cast_signed()),
-            numbers
-        );
-    }
-    let removed = &changes.uploads_removed;
-    if !removed.is_empty() {
-        step!(steps, REMOVE_UPLOADS, environment, column(removed, |sequence| sequence.0.cast_signed()));
-    }
 }

@@ -93,10 +93,14 @@ fn a_server_that_survives_a_failover_opens_every_environment_as_restarted() {
     let factory = factory(&url);
     let mut owner = Owner::open_named(&factory, ENVIRONMENT);
     assert!(commit(&mut owner).expect("it works"));
+    let before = eventually("the lease is held", || factory.hold());
     cluster.raise_timeline().expect("it runs");
-    eventually("a commit succeeds", || commit(&mut owner).expect("a failover is nothing to speak of"));
+    eventually("a renewal finds the new timeline", || factory.hold().is_some_and(|hold| hold != before));
+    let error = commit(&mut owner).expect_err("an open store must be reopened");
+    assert_eq!(error.kind, StoreErrorKind::Fenced, "{error}");
     assert_eq!(lineage(&factory, ENVIRONMENT), Lineage::Restarted, "which it remembers");
     assert_eq!(lineage(&factory, OTHER), Lineage::Restarted, "which it does not");
+    assert!(commit(&mut Owner::open_named(&factory, ENVIRONMENT)).expect("it is reopened"));
 }
 
 /// After a restore, the epoch counts up again from its restored value and must not be compared with the lost one.

@@ -54,8 +54,11 @@ const FUNCTIONS: &str = "select pg_get_functiondef(oid), \
      case when has_function_privilege('public', oid, 'execute') then oid::regprocedure::text end \
      from pg_proc where pronamespace = 'millpond'::regnamespace and prokind = 'f' \
      order by proname, pg_get_function_identity_arguments(oid)";
+/// A view that was replaced can depend on a newer one, and then follows it.
 const VIEWS: &str = "select c.relname, coalesce(array_to_string(c.reloptions, ', '), ''), pg_get_viewdef(c.oid, 100) \
-     from pg_class c where c.relnamespace = 'millpond'::regnamespace and c.relkind = 'v' order by c.oid";
+     from pg_class c where c.relnamespace = 'millpond'::regnamespace and c.relkind = 'v' \
+     order by greatest(c.oid, (select max(d.refobjid) from pg_rewrite r join pg_depend d on d.objid = r.oid \
+     where r.ev_class = c.oid and d.classid = 'pg_rewrite'::regclass and d.refclassid = 'pg_class'::regclass)), c.oid desc";
 const COMMENTS: &str = "select format('comment on %s %s is %L;', \
      case c.relkind when 'v' then 'view' else 'table' end, c.oid::regclass, d.description) \
      from pg_description d join pg_class c on d.classoid = 'pg_class'::regclass and c.oid = d.objoid and d.objsubid = 0 \

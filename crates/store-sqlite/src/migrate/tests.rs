@@ -6,6 +6,7 @@ use std::path::PathBuf;
 use std::process::Command;
 
 use millpond_rules::id::Incarnation;
+use millpond_store::persisted::{FormerRecord, JobColumns};
 use millpond_store::{Snapshots as _, StoreFactory as _};
 use rusqlite::config::DbConfig;
 use rusqlite::types::Value;
@@ -13,22 +14,23 @@ use sha2::{Digest as _, Sha256};
 use tempfile::TempDir;
 
 use super::*;
+use crate::row::DELIVERY_COLUMNS;
 use crate::{SqliteBackup, SqliteFactory, SqliteSettings, SqliteSnapshots};
 
-pub(super) const MOVE_ROWS_OUT: Step = Step {
-    catalogue: "create table moved as select * from environment; delete from environment",
-    environment: "create table moved_message as select * from message; delete from message;
+pub(super) const MOVE_ROWS_OUT: Step = Step::of(
+    "create table moved as select * from environment; delete from environment",
+    "create table moved_message as select * from message; delete from message;
                   create table moved_chunk as select * from chunk; delete from chunk",
-};
-pub(super) const MOVE_ROWS_BACK: Step = Step {
-    catalogue: "insert into environment select * from moved; drop table moved",
-    environment: "insert into message select * from moved_message; drop table moved_message;
+);
+pub(super) const MOVE_ROWS_BACK: Step = Step::of(
+    "insert into environment select * from moved; drop table moved",
+    "insert into message select * from moved_message; drop table moved_message;
                   insert into chunk select * from moved_chunk; drop table moved_chunk",
-};
+);
 
 const NAME: &str = "orgs/default/projects/default/envs/default";
 
-/// A data directory and its backup, in layout 5.
+/// The data directory of a release, and its backup.
 struct Released {
     root: TempDir,
     data: PathBuf,
@@ -36,11 +38,16 @@ struct Released {
 }
 
 impl Released {
+    /// Returns those of layout 5.
     fn unpack() -> Self {
+        Self::of("09e60e5")
+    }
+
+    fn of(release: &str) -> Self {
         let root = tempfile::tempdir().unwrap();
         let archive =
-            concat!(env!("CARGO_MANIFEST_DIR"), "/../../testing/compat/fixtures/09e60e5/stored.tar.gz");
-        assert!(Command::new("tar").args(["-xzf", archive]).current_dir(&root).status().unwrap().success());
+            format!("{}/../../testing/compat/fixtures/{release}/stored.tar.gz", env!("CARGO_MANIFEST_DIR"));
+        assert!(Command::new("tar").args(["-xzf", &archive]).current_dir(&root).status().unwrap().success());
         Self { data: root.path().join("data"), backup: root.path().join("backup"), root }
     }
 
@@ -164,14 +171,63 @@ fn data_from_a_newer_version_is_refused_untouched() {
     assert_newer(SqliteBackup::open(&released.backup).unwrap_err());
 }
 
+#[test]
+fn jobs_move_into_their_deliveries_unchanged() {
+    let released = Released::of("4facaf1");
+    let texts = |connection: &Connection| -> Vec<String> {
+        let mut statement = connection.prepare("select value from record order by key").unwrap();
+        statement.query_map([], |row| row.get(0)).unwrap().map(Result::unwrap).collect()
+    };
+    let factory = open(&released.data).unwrap();
+    let connection = connect(&database(&factory).path);
+    let (former, kept): (Vec<_>, Vec<_>) =
+        texts(&connection).into_iter().partition(|text| FormerRecord::from_text(text).is_some());
+    assert!(former.len() > 2 * PAGE_KEYS);
+    factory.open(NAME).unwrap();
+    assert_eq!(texts(&connection), kept);
+
+    let sql =
+        format!("select {DELIVERY_COLUMNS} from delivery where job_id is not null order by queue, entered");
+    let mut statement = connection.prepare(&sql).unwrap();
+    let jobs =
+        statement.query_map([], |row| Ok((crate::row::delivery(row)?, row.get::<_, Option<String>>(27)?)));
+    let jobs: Vec<_> = jobs.unwrap().map(Result::unwrap).collect();
+    let rows = former.iter().filter_map(|text| FormerRecord::from_text(text));
+    let rows = rows.filter_map(|record| if let FormerRecord::Job(job) = record { Some(job) } else { None });
+    assert_eq!(
+        jobs.iter().filter_map(|(row, _)| row.job.clone()).collect::<Vec<_>>(),
+        rows.collect::<Vec<_>>()
+    );
+    for (row, details) in jobs {
+        let has = |kind: &str| {
+            let (key, own) =
+                (format!("/{kind}/"), format!("[{},{},{}]", row.entered.0, row.sequence.0, row.priority));
+            former.iter().any(|text| text.contains(&key) && text.contains(&own))
+        };
+        assert_eq!(row.listed, has("ready") || has("deferred"), "{row:?}");
+        assert_eq!(details, JobColumns::of(&row).unwrap().details, "defaults are not stored");
+    }
+}
+
 #[cfg(feature = "power-cut")]
 #[test]
 fn a_power_cut_at_any_write_of_a_migration_loses_nothing() {
+    assert_survives_power_cuts(&Released::unpack(), FIRST_LAYOUT, 1);
+}
+
+#[cfg(feature = "power-cut")]
+#[test]
+fn a_power_cut_while_jobs_move_loses_nothing() {
+    assert_survives_power_cuts(&Released::of("4facaf1"), 7, 3);
+}
+
+/// Cuts the power at every `stride`th disk operation of a migration from `layout`.
+#[cfg(feature = "power-cut")]
+fn assert_survives_power_cuts(released: &Released, layout: i64, stride: usize) {
     use std::collections::BTreeSet;
 
     use crate::power_cut::Disk;
 
-    let released = Released::unpack();
     let disk = Disk::new().unwrap();
     let files = disk.read_directory(&released.data).unwrap();
     let start = || {
@@ -182,7 +238,7 @@ fn a_power_cut_at_any_write_of_a_migration_loses_nothing() {
     let expected = start().unwrap().dump(NAME).unwrap();
     let mut layouts_after_cuts = BTreeSet::new();
     let mut random = 0;
-    for cut in 0..disk.operations() {
+    for cut in (0..disk.operations()).step_by(stride) {
         disk.restore(&files);
         disk.fail_after(cut);
         drop(start());
@@ -196,5 +252,5 @@ fn a_power_cut_at_any_write_of_a_migration_loses_nothing() {
         released.assert_migrated(&survivor.open_reader(0).unwrap());
         assert!(factory.dump(NAME).unwrap() == expected, "rows differ after a cut at operation {cut}");
     }
-    assert_eq!(layouts_after_cuts, (FIRST_LAYOUT..=LAYOUT).collect());
+    assert_eq!(layouts_after_cuts, (layout..=LAYOUT).collect());
 }

@@ -1,30 +1,30 @@
 //! One environment's rows in ordered maps, with an ordered set for each index.
 //!
 //! Invariant: the indexes match the rows exactly. `ready` covers ready deliveries, `due` all other
-//! deliveries, `expiry` every delivery, `progress` the groups' progress rows and `dedup_expiry` every
-//! idempotency record.
+//! deliveries, `expiry` every delivery, `progress` the groups' progress rows, `jobs` the jobs and
+//! `dedup_expiry` every idempotency record.
+
+mod checks;
+mod reads;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::ops::Bound::{Excluded, Unbounded};
 use std::sync::Arc;
 
 use millpond_rules::id::{CommitSequence, LeaseGeneration, LogNumber, QueueNumber, Sequence};
+use millpond_rules::job::IndexKey;
 use millpond_rules::queue::{
-    ChunkRow, CountersRow, Data, DeliveryRow, DeliveryState, DueKey, LeaseRef, MessageContent, MessageRow,
-    QueueRow, ReadyKey, Role, UploadRow,
+    ChunkRow, CountersRow, Data, DeliveryRow, DeliveryState, DueKey, MessageContent, MessageRow, QueueRow,
+    ReadyKey, UploadRow,
 };
 use millpond_rules::record::{Record, RecordKey};
 use millpond_rules::row::{DedupKey, DedupRow, EnvironmentRow};
 use millpond_rules::time::Timestamp;
 use millpond_rules::topic::{RunRow, SecretRow, SegmentRow, TriggerRow};
-use millpond_rules::{
-    ChangeSet, ChunkRange, DeliveryChange, LowWater, MessageCopy, Page, ProgressKey, RowKey, Rows, Scan,
-    StoredOrder,
-};
+use millpond_rules::{ChangeSet, ChunkRange, DeliveryChange, LowWater, MessageCopy, StoredOrder};
 
+use super::MemoryDump;
 use super::intake::Intake;
-use super::{AppTransactionError, MemoryDump};
-use crate::{Lineage, Opened, StoreError, StoreErrorKind};
+use crate::{Lineage, Opened};
 
 /// One environment. Its `lineage` is 0 until it is first opened.
 #[derive(Clone, Debug, Default)]
@@ -44,6 +44,7 @@ pub(super) struct Environment {
     due: BTreeSet<(QueueNumber, DeliveryState, DueKey)>,
     expiry: BTreeSet<DueKey>,
     progress: BTreeSet<(QueueNumber, Sequence, Sequence)>,
+    jobs: BTreeSet<(IndexKey, Sequence)>,
     dedup_expiry: BTreeSet<(Timestamp, DedupKey)>,
     segments: BTreeMap<(QueueNumber, u64), SegmentRow>,
     runs: BTreeMap<(QueueNumber, LogNumber), RunRow>,
@@ -130,77 +131,6 @@ impl Environment {
         let rows = rows + self.chunks.len() + self.uploads.len() + self.segments.len() + self.runs.len();
         let rows = rows + self.triggers.len() + self.records.len();
         self.content_bytes + ROW_BYTES * u64::try_from(rows).unwrap_or(u64::MAX / ROW_BYTES)
-    }
-
-    /// Checks the fence: returns `Fenced` unless `epoch` is current and `commit` is the next commit number.
-    pub(super) fn claim(&self, epoch: u64, commit: CommitSequence) -> Result<(), StoreError> {
-        if self.epoch == epoch && self.commit.0.checked_add(1) == Some(commit.0) {
-            return Ok(());
-        }
-        let found = format!("commit {commit} of epoch {epoch} meets {} of {}", self.commit, self.epoch);
-        Err(StoreError::new(StoreErrorKind::Fenced, found))
-    }
-
-    /// Validates every change against the stored rows first, so that a failed commit changes nothing.
-    pub(super) fn check(&self, changes: &ChangeSet) -> Result<(), StoreError> {
-        self.intake.check(changes)?;
-        self.check_chunks(changes)?;
-        self.check_copies(changes)?;
-        for change in &changes.deliveries {
-            let (sequence, expected) = match change {
-                DeliveryChange::Insert(row) => (row.sequence, false),
-                DeliveryChange::Update(row) => (row.sequence, true),
-                DeliveryChange::Remove(sequence) => (*sequence, true),
-            };
-            if self.deliveries.contains_key(&sequence) != expected {
-                let found = if expected { "is not there" } else { "is there already" };
-                return Err(StoreError::new(StoreErrorKind::Corrupt, format!("delivery {sequence} {found}")));
-            }
-        }
-        match changes.messages.iter().find(|message| self.messages.contains_key(&message.sequence)) {
-            None => Ok(()),
-            Some(message) => {
-                let context = format!("message {} is there already", message.sequence);
-                Err(StoreError::new(StoreErrorKind::Corrupt, context))
-            }
-        }
-    }
-
-    fn check_copies(&self, changes: &ChangeSet) -> Result<(), StoreError> {
-        let corrupt = |context| Err(StoreError::new(StoreErrorKind::Corrupt, context));
-        for copy in &changes.copies {
-            let Some(message) = self.messages.get(&copy.from) else {
-                return corrupt(format!("message {} is not there to be copied", copy.from));
-            };
-            if self.messages.contains_key(&copy.to) {
-                return corrupt(format!("message {} is there already", copy.to));
-            }
-            for number in 0..message.chunks {
-                if !self.chunks.contains_key(&(copy.from, number)) {
-                    return corrupt(format!("chunk {number} of {} is not there to be copied", copy.from));
-                }
-                if self.chunks.contains_key(&(copy.to, number)) {
-                    return corrupt(format!("chunk {number} of {} is there already", copy.to));
-                }
-            }
-        }
-        Ok(())
-    }
-
-    fn check_chunks(&self, changes: &ChangeSet) -> Result<(), StoreError> {
-        let written = changes.chunks.iter().map(|chunk| (chunk.sequence, chunk.number));
-        let with_messages = changes.messages.iter().filter(|message| is_whole_in_chunk(message));
-        let mut new = written.chain(with_messages.map(|message| (message.sequence, 0)));
-        if let Some((sequence, number)) = new.find(|key| self.chunks.contains_key(key)) {
-            let context = format!("chunk {number} of {sequence} is there already");
-            return Err(StoreError::new(StoreErrorKind::Corrupt, context));
-        }
-        let mut removed = changes.chunks_removed.iter().flat_map(range_keys);
-        if let Some((sequence, number)) = removed.find(|key| !self.chunks.contains_key(key)) {
-            let context = format!("chunk {number} of {sequence} is not there");
-            return Err(StoreError::new(StoreErrorKind::Corrupt, context));
-        }
-        Ok(())
     }
 
     /// Applies changes that have passed the fence and validation.
@@ -336,6 +266,7 @@ impl Environment {
             self.due.insert((row.queue, row.state, row.due_key()));
         }
         self.expiry.insert(row.expiry_key());
+        self.jobs.extend(row.job_keys().into_iter().flatten().map(|key| (key, row.sequence)));
         if row.is_progress() {
             self.progress.insert((row.queue, row.message, row.sequence));
         }
@@ -357,6 +288,9 @@ impl Environment {
             self.due.remove(&(row.queue, row.state, row.due_key()));
         }
         self.expiry.remove(&row.expiry_key());
+        for key in row.job_keys().into_iter().flatten() {
+            self.jobs.remove(&(key, row.sequence));
+        }
         self.progress.remove(&(row.queue, row.message, row.sequence));
     }
 
@@ -364,128 +298,6 @@ impl Environment {
         if let Some(old) = self.dedup.remove(key) {
             self.dedup_expiry.remove(&(old.expires_at, old.key));
         }
-    }
-
-    /// Returns whether a name accepts sends, as of the last commit.
-    pub(super) fn takes_messages(&self, name: &str) -> bool {
-        let mut named = self.queues.values().filter(|queue| !queue.deleted && *queue.name == *name);
-        named.any(|queue| queue.role == Role::Queue || queue.role.is_log())
-    }
-
-    /// Checks that an application transaction may settle a lease, as of the last commit.
-    pub(super) fn check_settlement(
-        &self,
-        lease: &LeaseRef,
-        now: Timestamp,
-    ) -> Result<(), AppTransactionError> {
-        let row = self.deliveries.get(&lease.delivery).ok_or(AppTransactionError::Stale)?;
-        let mut queue = self.queues.get(&row.queue).ok_or(AppTransactionError::Stale)?;
-        if let Role::Cursor { group, .. } = queue.role {
-            queue = self.queues.get(&group).ok_or(AppTransactionError::Stale)?;
-        }
-        if queue.deleted {
-            return Err(AppTransactionError::Stale);
-        }
-        if !queue.settled_by_sql {
-            return Err(AppTransactionError::NotAllowed);
-        }
-        let held = row.state == DeliveryState::Leased
-            && row.message_id() == lease.message
-            && row.lease_generation == lease.generation
-            && row.lease_generation >= self.row.leases_void_below
-            && row.due_at > now;
-        if held { Ok(()) } else { Err(AppTransactionError::Stale) }
-    }
-
-    pub(super) fn read(&mut self, keys: &[RowKey]) -> Rows {
-        let mut rows = Rows { snapshot: self.commit, ..Rows::default() };
-        for key in keys {
-            match key {
-                RowKey::Delivery(sequence) => {
-                    rows.deliveries.push((*sequence, self.deliveries.get(sequence).cloned()));
-                }
-                RowKey::Dedup(key) => rows.dedup.push((key.clone(), self.dedup.get(key).cloned())),
-                RowKey::Progress(key) => rows.progress.push((*key, self.progress(*key).cloned())),
-                RowKey::Jobs(range) => {
-                    let found = self
-                        .records
-                        .range(RecordKey::Job(range.from.clone())..RecordKey::Job(range.until.clone()));
-                    let entry = |(_, record): (_, &Record)| {
-                        if let Record::Job(entry) = record { Some(entry.clone()) } else { None }
-                    };
-                    rows.jobs.push((range.clone(), found.filter_map(entry).take(range.limit).collect()));
-                }
-                RowKey::Claim(key) => {
-                    let is_leased = self.deliveries.get(&key.delivery).is_some_and(|row| {
-                        row.state == DeliveryState::Leased && row.lease_generation == key.generation
-                    });
-                    rows.claims.push((*key, self.intake.claim(*key, is_leased)));
-                }
-            }
-        }
-        rows
-    }
-
-    fn progress(&self, key: ProgressKey) -> Option<&DeliveryRow> {
-        let ProgressKey { cursor, message } = key;
-        let all = (cursor, message, Sequence(0))..=(cursor, message, Sequence(u64::MAX));
-        self.progress.range(all).next().and_then(|(_, _, sequence)| self.deliveries.get(sequence))
-    }
-
-    pub(super) fn content(&self, message: Sequence) -> Option<Arc<MessageContent>> {
-        let Message { content, chunks } = self.messages.get(&message)?;
-        if *chunks != 1 {
-            return Some(Arc::clone(content));
-        }
-        let data = self.chunk(message, 0)?.into();
-        let attributes = content.attributes.clone();
-        Some(Arc::new(MessageContent { attributes, data_kind: content.data_kind, data }))
-    }
-
-    pub(super) fn chunk(&self, message: Sequence, number: u32) -> Option<Vec<u8>> {
-        self.chunks.get(&(message, number)).map(|data| data.to_vec())
-    }
-
-    pub(super) fn scan(&self, scan: &Scan) -> Page {
-        match scan {
-            Scan::Ready { queue, after, limit } => {
-                let from = after.unwrap_or(LOWEST_READY);
-                let keys = self.ready.range(((*queue, from)..).bounds_after(after.is_some()));
-                let own = keys.take_while(|(of, _)| of == queue).map(|(_, key)| key.sequence);
-                self.delivery_page(own, *limit)
-            }
-            Scan::Due { queue, state, after, limit } => {
-                let from = (*queue, *state, after.unwrap_or(LOWEST_DUE));
-                let keys = self.due.range((from..).bounds_after(after.is_some()));
-                let own = keys.take_while(|(of, is, _)| of == queue && is == state);
-                self.delivery_page(own.map(|(_, _, key)| key.sequence), *limit)
-            }
-            Scan::Expiry { after, limit } => {
-                let keys = self.expiry.range((after.unwrap_or(LOWEST_DUE)..).bounds_after(after.is_some()));
-                self.delivery_page(keys.map(|key| key.sequence), *limit)
-            }
-            Scan::DedupExpiry { from, limit } => {
-                let mut keys = self.dedup_expiry.iter().skip_while(|(expires_at, _)| expires_at < from);
-                let dedup: Vec<DedupRow> =
-                    keys.by_ref().take(*limit).filter_map(|(_, key)| self.dedup.get(key).cloned()).collect();
-                let end = keys.next().is_none();
-                Page { snapshot: self.commit, dedup, end, ..Page::default() }
-            }
-            Scan::Uploads { after, limit } => {
-                let from = after.map_or(Unbounded, Excluded);
-                let mut rows = self.uploads.range((from, Unbounded));
-                let upload = |(&sequence, &chunks): (&Sequence, &u32)| UploadRow { sequence, chunks };
-                let uploads = rows.by_ref().take(*limit).map(upload).collect();
-                let end = rows.next().is_none();
-                Page { snapshot: self.commit, uploads, end, ..Page::default() }
-            }
-        }
-    }
-
-    fn delivery_page(&self, mut sequences: impl Iterator<Item = Sequence>, limit: usize) -> Page {
-        let rows = sequences.by_ref().take(limit);
-        let deliveries = rows.filter_map(|sequence| self.deliveries.get(&sequence).cloned()).collect();
-        Page { snapshot: self.commit, deliveries, end: sequences.next().is_none(), ..Page::default() }
     }
 }
 
@@ -505,24 +317,4 @@ fn is_whole_in_chunk(message: &MessageRow) -> bool {
 fn range_keys(range: &ChunkRange) -> impl Iterator<Item = (Sequence, u32)> + use<> {
     let sequence = range.sequence;
     (range.from..range.until).map(move |number| (sequence, number))
-}
-
-const LOWEST_DUE: DueKey = DueKey { due_at: Timestamp::from_millis(i64::MIN), sequence: Sequence(0) };
-const LOWEST_READY: ReadyKey = ReadyKey {
-    priority_descending: i64::MIN,
-    retried: false,
-    order_at: Timestamp::from_millis(i64::MIN),
-    sequence: Sequence(0),
-};
-
-/// Converts `from..` to bounds that exclude `from`.
-trait BoundsAfter<T> {
-    fn bounds_after(self, exclusive: bool) -> (std::ops::Bound<T>, std::ops::Bound<T>);
-}
-
-impl<T> BoundsAfter<T> for std::ops::RangeFrom<T> {
-    fn bounds_after(self, exclusive: bool) -> (std::ops::Bound<T>, std::ops::Bound<T>) {
-        let lower = if exclusive { Excluded(self.start) } else { std::ops::Bound::Included(self.start) };
-        (lower, Unbounded)
-    }
 }

@@ -10,7 +10,7 @@ use millpond_rules::id::{QueueNumber, Sequence, Uid};
 use millpond_rules::job::statistics::Sample;
 use millpond_rules::job::worker::FetchRow;
 use millpond_rules::job::{
-    JobEntry, JobId, JobKey, JobQueueRow, JobRange, JobRef, JobRow, JobValue, ScheduleRow, Span,
+    JobEntry, JobId, JobKey, JobQueueRow, JobRange, JobRef, JobReport, JobValue, ScheduleRow, Span,
 };
 use millpond_rules::record::{FanOutRow, Record, RecordKey, SubscriptionRow};
 use millpond_rules::time::Timestamp;
@@ -43,11 +43,10 @@ pub fn record_key_to_text(key: &RecordKey) -> String {
     }
 }
 
-/// Returns the inclusive start, the exclusive end and the limit of a range of job entries, as they are stored.
+/// Returns the inclusive start and the exclusive end of a range of job entries, as they are stored.
 #[must_use]
-pub fn job_range_to_text(range: &JobRange) -> (String, String, i64) {
-    let text = |key: &JobKey| record_key_to_text(&RecordKey::Job(key.clone()));
-    (text(&range.from), text(&range.until), i64::try_from(range.limit).unwrap_or(i64::MAX))
+pub fn job_range_to_text(range: &JobRange) -> [String; 2] {
+    [&range.from, &range.until].map(|key| record_key_to_text(&RecordKey::Job(key.clone())))
 }
 
 /// Encodes a record.
@@ -135,7 +134,7 @@ enum StoredValue<'a> {
     Edge(QueueNumber, JobId),
     History(Cow<'a, [Attempt]>),
     Ref(JobRef),
-    Row(Cow<'a, JobRow>),
+    Report(Cow<'a, JobReport>),
     Sample(Cow<'a, Sample>),
     Text(Cow<'a, str>),
 }
@@ -147,7 +146,7 @@ impl<'a> StoredValue<'a> {
             JobValue::Edge(queue, id) => Self::Edge(*queue, *id),
             JobValue::History(attempts) => Self::History(Cow::Borrowed(attempts)),
             JobValue::Ref(job) => Self::Ref(*job),
-            JobValue::Row(row) => Self::Row(Cow::Borrowed(row)),
+            JobValue::Report(report) => Self::Report(Cow::Borrowed(report)),
             JobValue::Sample(sample) => Self::Sample(Cow::Borrowed(sample)),
             JobValue::Text(text) => Self::Text(Cow::Borrowed(text)),
         }
@@ -161,7 +160,7 @@ impl From<StoredValue<'_>> for JobValue {
             StoredValue::Edge(queue, id) => Self::Edge(queue, id),
             StoredValue::History(attempts) => Self::History(attempts.into()),
             StoredValue::Ref(job) => Self::Ref(job),
-            StoredValue::Row(row) => Self::Row(Arc::new(row.into_owned())),
+            StoredValue::Report(report) => Self::Report(Arc::new(report.into_owned())),
             StoredValue::Sample(sample) => Self::Sample(Arc::new(sample.into_owned())),
             StoredValue::Text(text) => Self::Text(text.into()),
         }

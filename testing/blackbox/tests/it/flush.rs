@@ -40,8 +40,8 @@ fn traced(choose: impl FnOnce(Launch) -> Launch) -> Vec<Step> {
     let mut client = server.client();
     for round in 0..ROUNDS {
         exchange(&mut client, "send", &format!("send-{round}."), &json!({"events": [event("1", "one")]}));
-        let answer = exchange(&mut client, "lease", &format!("lease-{round}."), &json!({}));
-        let lease = deliveries(&answer).pop().expect("a message").lease;
+        let response = exchange(&mut client, "lease", &format!("lease-{round}."), &json!({}));
+        let lease = deliveries(&response).pop().expect("a message").lease;
         exchange(&mut client, "ack", &format!("ack-{round}."), &leases(&lease));
     }
     std::thread::scope(|scope| {
@@ -49,7 +49,7 @@ fn traced(choose: impl FnOnce(Launch) -> Launch) -> Vec<Step> {
             let mut client = server.client();
             scope.spawn(move || {
                 for round in 0..ROUNDS {
-                    let mark = format!("beside-{sender}-{round}.");
+                    let mark = format!("concurrent-{sender}-{round}.");
                     exchange(&mut client, "send", &mark, &json!({"events": [event("1", "one")]}));
                 }
             });
@@ -65,7 +65,7 @@ fn read(trace: &Path) -> Vec<Step> {
 
 fn exchange(client: &mut Client, verb: &str, mark: &str, body: &Value) -> Value {
     let target = format!("/v1/queues/{QUEUE}:{verb}");
-    client.call("POST", &target, &[(MARK, mark)], Some(body)).expect("an answer")
+    client.call("POST", &target, &[(MARK, mark)], Some(body)).expect("a response")
 }
 
 fn leases(lease: &Lease) -> Value {
@@ -78,7 +78,7 @@ fn marks() -> Vec<String> {
     let rounds =
         (0..ROUNDS).flat_map(|round| ["send", "lease", "ack"].map(|verb| format!("{verb}-{round}.")));
     let concurrent =
-        (0..SENDERS).flat_map(|sender| (0..ROUNDS).map(move |round| format!("beside-{sender}-{round}.")));
+        (0..SENDERS).flat_map(|sender| (0..ROUNDS).map(move |round| format!("concurrent-{sender}-{round}.")));
     rounds.chain(concurrent).collect()
 }
 
@@ -94,11 +94,11 @@ fn until_response<'a>(steps: &'a [Step], mark: &str) -> &'a [Step] {
     let arrival = steps.iter().position(arrives).unwrap_or_else(|| panic!("{mark} is not in the trace"));
     let socket = steps[arrival].arguments.split(',').next().expect("a socket");
     let after = &steps[arrival + 1..];
-    let answers = |step: &Step| {
+    let is_response = |step: &Step| {
         step.sends() && step.arguments.starts_with(socket) && step.arguments.contains("HTTP/1.1 200 OK")
     };
-    let answer = after.iter().position(answers).unwrap_or_else(|| panic!("{mark} has no answer"));
-    &after[..answer]
+    let response = after.iter().position(is_response).unwrap_or_else(|| panic!("{mark} has no response"));
+    &after[..response]
 }
 
 /// Returns whether a flush begins and ends within these steps.

@@ -151,7 +151,7 @@ impl Crowd<'_> {
         }
         for _ in 0..2.min(self.polls.len()) {
             let chosen = self.random.below(self.polls.len() as u64) as usize;
-            if self.polls[chosen].has_response().expect("the server answers") {
+            if self.polls[chosen].has_response().expect("the server responds") {
                 let mut poll = self.polls.remove(chosen);
                 let response = poll.receive().expect("a whole answer");
                 self.take(&response, true);
@@ -178,7 +178,7 @@ impl Crowd<'_> {
         self.outcome.hung_up += 1;
         let response = match self.how {
             HangUp::StopSending => poll.hang_up(),
-            HangUp::Close => match poll.has_response().expect("the server answers") {
+            HangUp::Close => match poll.has_response().expect("the server responds") {
                 true => Some(poll.receive().expect("a whole answer")),
                 false => None,
             },

@@ -2,6 +2,7 @@
 
 mod access;
 mod bad_input;
+mod options;
 mod sending;
 mod settling;
 mod views;

@@ -132,6 +132,30 @@ fn an_export_imports_whole_into_postgresql(release: Release) {
     assert_whole(&Server::start(factory, release, "postgres.json"), Opening::Import);
 }
 
+/// The release exported the database that it dumped. One becomes today's rows in SQL, and the other during the import.
+#[test]
+fn a_migration_and_an_import_store_the_same_jobs() {
+    let root = unpack(Release::V0_2);
+    let cluster = Cluster::start().unwrap();
+    cluster.sql("postgres", "create role app").unwrap();
+    cluster.load_file("postgres", &root.path().join("dump.sql")).unwrap();
+    drop(postgres(&cluster));
+    let settings = PostgresSettings { schema: "imported".to_owned(), ..PostgresSettings::default() };
+    let factory = PostgresFactory::open(&cluster.url("postgres"), settings).unwrap();
+    let lines = std::fs::read(root.path().join("export.jsonl")).unwrap();
+    import(&mut &lines[..], &factory, None, &mut |_| {}).unwrap();
+    let [migrated, imported] = ["millpond", "imported"].map(|schema| {
+        let sql = format!(
+            "select sequence, listed, d.job_id, job::jsonb, start_at, keep_until, m.job_id, job_queue, job_order, \
+             attributes from {schema}.delivery d join {schema}.message m using (environment, sequence) \
+             where d.job_id is not null order by sequence"
+        );
+        cluster.sql("postgres", &sql).unwrap()
+    });
+    assert!(migrated.len() > 20);
+    assert_eq!(migrated, imported);
+}
+
 /// The fixture is the release's encoding of every kind of response.
 fn responses_stored_under_idempotency_keys_keep_their_encoding(release: Release) {
     let responses = release.text("idempotent-responses.jsonl");

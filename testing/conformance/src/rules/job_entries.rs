@@ -31,31 +31,11 @@ const KEYS: [&str; 14] = [
 ];
 
 /// The stored key and text of a record of each kind that jobs use. Backups and SQL views depend on them.
-const STORED: [(&str, &str); 12] = [
+const STORED: [(&str, &str); 10] = [
     ("deleted_queue/0000001a", r#"{"deleted_queue":26}"#),
     ("job/1/count", r#"{"job":["1/count",{"count":18446744073709551615}]}"#),
     ("job/1/edge", r#"{"job":["1/edge",{"edge":[2,"00000000-0000-0000-0000-0000000000ff"]}]}"#),
     ("job/1/ref", r#"{"job":["1/ref",{"ref":[3,140737488355328,-2147483648]}]}"#),
-    (
-        "job/1/row/full",
-        concat!(
-            r#"{"job":["1/row/full",{"row":{"id":"ffffffff-ffff-ffff-ffff-ffffffffffff","delivery":1,"key":"é","#,
-            r#""throttled_at":2,"group":{"id":"g","tier":"t"},"settings":{"retry_limit":3,"retry_delay":4,"#,
-            r#""retry_backoff":true,"retry_delay_max":5,"expire_in":6,"retention":7,"delete_after":8,"#,
-            r#""heartbeat":9,"dead_letter":"d"},"start_at":10,"keep_until":11,"retrying":true,"heartbeat_at":12,"#,
-            r#""grace":13,"in_flow":true,"pending_parents":14,"blocking":true,"output_bytes":15,"#,
-            r#""source":{"queue":"s","id":"00000000-0000-0000-0000-000000000001","created_at":16,"#,
-            r#""retry_count":17,"output_bytes":18},"root":"00000000-0000-0000-0000-000000000002"}}]}"#,
-        ),
-    ),
-    (
-        "job/1/row/plain",
-        concat!(
-            r#"{"job":["1/row/plain",{"row":{"id":"00000000-0000-0000-0000-000000000003","delivery":1,"#,
-            r#""settings":{"retry_limit":2,"retry_delay":0,"retry_backoff":false,"expire_in":3,"retention":4,"#,
-            r#""delete_after":5},"start_at":6,"keep_until":7}}]}"#,
-        ),
-    ),
     (
         "job/1/sample",
         concat!(

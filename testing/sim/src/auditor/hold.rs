@@ -216,6 +216,7 @@ impl Auditor {
             // Concurrent responses may have been applied before or after this one.
             known.until = (known.until.0.min(until), known.until.1.max(until));
             known.is_now(Hold::Unsure, answered.index);
+            known.may_have_new_clock = true;
         } else {
             known.until = (until, until);
             known.is_now(Hold::Granted, answered.index);
@@ -249,7 +250,8 @@ impl Auditor {
         let own = self.delivery(reader, &settlement.lease.message);
         // A hold is unsure if the taker has had its response, but other calls overlapped with it.
         let was_taken = |own: &Message| {
-            own.grants.get(&settlement.lease.generation).is_some_and(|grant| grant.hold == Hold::Unsure)
+            let grant = own.grants.get(&settlement.lease.generation);
+            grant.is_some_and(|grant| grant.hold == Hold::Unsure || grant.may_have_new_clock)
         };
         if own.is_some_and(|own| self.is_being_taken(own) || was_taken(own)) {
             let (queue, message) = (settlement.queue.clone(), settlement.lease.message);
@@ -258,6 +260,13 @@ impl Auditor {
                 &LeaseMessage { queue, message, visibility_timeout: None, reading },
                 index,
             );
+            // If the end of the call was applied, a later extension moves the redelivery instead of the lease's end.
+            let token =
+                self.by_id.get(&message).copied().filter(|_| settlement.action == SettleAction::EndCall);
+            let own = token.and_then(|token| self.delivery_mut(reader, token));
+            if let Some(grant) = own.and_then(|own| own.grants.get_mut(&settlement.lease.generation)) {
+                grant.rescheduled = true;
+            }
         }
     }
 

@@ -59,6 +59,8 @@ pub struct Grant {
     pub void: bool,
     /// The time of its holder's last request, by the holder's clock, if the server has recorded it.
     pub asked_at: Option<Timestamp>,
+    /// Whether a takeover that overlapped with that request may have made the server forget its time.
+    pub may_have_new_clock: bool,
     /// Whether its call ended after an extension, so that its holder can settle it until it expires. That is
     /// certain if it counts as nacked.
     pub rescheduled: bool,

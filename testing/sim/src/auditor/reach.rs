@@ -228,8 +228,13 @@ impl Auditor {
         doubt: &Doubt<'_>,
         (now, index): (Timestamp, u64),
     ) -> Verdict {
-        let Some(message) = self.messages.get(&token) else { return Ok(()) };
         let row = stored.row(Some(group), token);
+        let Some(message) = self.messages.get(&token) else {
+            // Requests without a response can send, lease and purge a message. Its lease still counts.
+            let leased = row.filter(|row| row.state == DeliveryState::Leased);
+            self.unseen.extend(leased.map(|row| (Some(group), row.message_id(), row.lease_generation)));
+            return Ok(());
+        };
         let in_log = stored.rows.get(&token).copied();
         let had = in_log.map(|own| {
             let reach = stored.reaches.get(&(group, own.queue));

@@ -77,6 +77,7 @@ impl Auditor {
         message.changed = answered.index;
         let Some(grant) = message.grants.get_mut(&lease.generation) else { return Ok(()) };
         grant.asked_at = settlement.holder.asked_at.or(grant.asked_at).filter(|_| reader.is_some());
+        grant.may_have_new_clock &= settlement.holder.asked_at.is_none();
         match settlement.action {
             SettleAction::Ack => {
                 demand!(

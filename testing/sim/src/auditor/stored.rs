@@ -227,6 +227,7 @@ impl Auditor {
                 ended: Ended::PerhapsUndone,
                 void: false,
                 asked_at: None,
+                may_have_new_clock: false,
                 rescheduled: false,
                 hold: row.hold.into(),
                 hold_changed: 0,

@@ -17,6 +17,8 @@ pub(super) const SENT: &str = "\"sent";
 pub(super) const EVENTS: [&str; 2] = ["a", "b"];
 /// Some keys are prefixes of others, and some sort around the separators in entry keys.
 const KEYS: [&str; 4] = ["k", "k\u{2}", "k/é", "\u{10fffe}"];
+/// The second is what the first becomes in an entry's key.
+const DEDUP_KEYS: [&str; 3] = ["d\u{1}", "d%1;", "d"];
 /// Only the second group has jobs with a tier.
 pub(super) const GROUPS: [&str; 2] = ["g", "g/"];
 const TIER: &str = "gold";
@@ -52,7 +54,7 @@ impl Workload {
         self.one_of(&KEYS).into()
     }
 
-    fn span(&mut self, most_seconds: u64) -> Span {
+    pub(super) fn span(&mut self, most_seconds: u64) -> Span {
         Span(self.random.between(1_000, most_seconds * 1_000))
     }
 
@@ -108,6 +110,8 @@ impl Workload {
         job.key = self.maybe(850, Self::key);
         job.throttle = self.maybe(100, |own| Span::seconds(own.one_of(&[5, 30])));
         job.debounce = job.throttle.is_some() && self.random.chance(500);
+        job.dedup_key = self.maybe(150, |own| own.one_of(&DEDUP_KEYS).into());
+        job.dedup_window = self.maybe(400, |own| own.span(60)).filter(|_| job.dedup_key.is_some());
         job.group = self.maybe(400, Self::group);
         job.options = self.options(100);
         job

@@ -1,14 +1,15 @@
-//! Recomputes every job entry from the job rows and deliveries, without the core's code, and compares them with the
-//! store. Computing the unique entries also checks each policy.
+//! Recomputes every job entry, and which jobs are listed as ready or deferred, without the core's code, and compares them
+//! with the store. Computing the unique entries also checks each policy.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use millpond_rules::id::QueueNumber;
 use millpond_rules::job::{JobId, JobRef, JobState, JobValue, Policy};
 use millpond_rules::record::Record;
 
+use super::rates;
 use super::stored::{Job, Stored};
-use crate::auditor::{Verdict, demand};
+use crate::auditor::{Breach, Verdict, demand};
 
 #[derive(Default)]
 struct Expected(BTreeMap<String, JobValue>);
@@ -20,10 +21,6 @@ fn key(job: &Job, rest: impl std::fmt::Display) -> String {
 /// Returns the key of an entry that ends with the job's order.
 fn ordered(job: &Job, rest: impl std::fmt::Display) -> String {
     key(job, format_args!("{rest}{:012x}", job.order().0))
-}
-
-fn ranked(job: &Job, kind: &str) -> String {
-    ordered(job, format_args!("{kind}/{:08x}", i64::from(i32::MAX) - i64::from(job.delivery.priority)))
 }
 
 fn lane(job: &Job) -> Option<String> {
@@ -75,10 +72,18 @@ impl Expected {
 
     fn add(&mut self, job: &Job, stored: &Stored) -> Verdict {
         let state = job.state();
-        self.0.insert(ordered(job, "job/"), JobValue::Row(job.row.clone()));
-        self.index(key(job, format_args!("id/{}", job.row.id)), job)?;
+        let mut is_listed = false;
         for class in classes(job) {
             self.index(key(job, format_args!("unique/{class}/{}", job.key())), job)?;
+        }
+        if let Some((own, until)) = job.dedup() {
+            let own = own.replace('%', "%25;").replace('\u{1}', "%1;");
+            self.index(ordered(job, format_args!("dedup/{own}\u{1}{:016x}/", until.as_millis())), job)?;
+        }
+        if job.row.report_bytes > 0 {
+            let report = stored.entries.get(&*ordered(job, "report/"));
+            demand!(matches!(report, Some(JobValue::Report(_))), "{job:?} has the report {report:?}");
+            self.0.extend(report.map(|report| (ordered(job, "report/"), report.clone())));
         }
         if job.row.key.is_some() || job.policy == Policy::KeyStrictFifo {
             let kind = if state.is_queued() { "queued" } else { "started" };
@@ -88,12 +93,13 @@ impl Expected {
             demand!(!job.is_ready(), "a job is ready before its parents have completed: {job:?}");
             self.count(key(job, "blocked/"));
         } else if job.is_ready() {
-            self.add_ready(job, stored)?;
+            is_listed = self.add_ready(job, stored)?;
         } else if state.is_queued() {
-            self.index(ranked(job, "deferred"), job)?;
+            is_listed = true;
         } else if let Some(group) = job.row.group.as_ref().filter(|_| state == JobState::Active) {
             self.count(key(job, format_args!("active/{}", group.id)));
         }
+        demand!(job.delivery.listed == is_listed, "listed should be {is_listed}: {job:?}");
         let source_bytes = job.row.source.as_ref().map_or(0, |source| source.output_bytes);
         for (kind, bytes) in [("output/", job.row.output_bytes), ("source/", source_bytes)] {
             let Some(key) = (bytes > 0).then(|| ordered(job, kind)) else { continue };
@@ -105,33 +111,48 @@ impl Expected {
         Ok(())
     }
 
-    /// Adds a due job. Jobs are added in order, so the first of a lane is its head, unless a FIFO key is held.
-    fn add_ready(&mut self, job: &Job, stored: &Stored) -> Verdict {
+    /// Adds a due job, and returns whether a fetch considers it. Jobs are added in order, so the first of a lane is its
+    /// head, unless a FIFO key is held.
+    fn add_ready(&mut self, job: &Job, stored: &Stored) -> Result<bool, Breach> {
         let mut is_head = true;
         if let Some(lane) = lane(job) {
             let prefix = key(job, &lane);
             is_head = self.0.range(prefix.clone()..).next().is_none_or(|(key, _)| !key.starts_with(&prefix));
+            let group = job.row.group.as_ref().map_or("", |group| &group.id);
+            let mark = key(job, format_args!("parked/{group}\u{1}{}", &lane["lane/".len()..lane.len() - 1]));
+            is_head &= !stored.entries.contains_key(&*mark);
             self.index(ordered(job, lane), job)?;
         }
         if job.policy == Policy::KeyStrictFifo {
             is_head = job.holds_key() || is_head && !stored.sharing_key(job).any(Job::holds_key);
         }
-        if is_head { self.index(ranked(job, "ready"), job) } else { Ok(()) }
+        Ok(is_head)
     }
 }
 
 pub(super) fn check(stored: &Stored) -> Verdict {
+    let mut held = BTreeSet::new();
+    for job in stored.jobs.values() {
+        let Some((key, _)) = job.dedup().filter(|(_, until)| *until > stored.now()) else { continue };
+        demand!(held.insert((&job.queue, key)), "two jobs hold the deduplication key of {job:?}");
+    }
     let mut expected = Expected::default();
     stored.jobs.values().try_for_each(|job| expected.add(job, stored))?;
+    let ids: BTreeSet<_> = stored.jobs.values().map(|job| (job.delivery.queue, job.row.id)).collect();
+    demand!(ids.len() == stored.jobs.len(), "two jobs of a queue share an ID: {:?}", stored.jobs);
     crate::invariants::check_histories(&stored.dump)?;
     for (key, value) in stored.entries.iter().filter(|(_, value)| !matches!(value, JobValue::History(_))) {
         let queue = QueueNumber(u32::from_str_radix(&key[..8], 16).unwrap_or(u32::MAX));
+        let kind = key.split('/').nth(1).unwrap_or_default();
         if stored.name_of(queue).is_none() {
             let is_owed = stored.dump.records.contains(&Record::DeletedQueue(queue));
             demand!(is_owed, "{key:?} belongs to a deleted queue and will never be removed");
         } else if let JobValue::Edge(other, id) = value {
-            check_edge(stored, key, queue, (*other, *id))?;
-        } else if !matches!(value, JobValue::Sample(_)) && !key[8..].starts_with("/unscheduled/") {
+            check_edge(stored, &ids, key, queue, (*other, *id))?;
+        } else if !matches!(value, JobValue::Sample(_))
+            && kind != "unscheduled"
+            && !rates::KINDS.contains(&kind)
+        {
             let wanted = expected.0.remove(&**key);
             demand!(wanted.as_ref() == Some(value), "{key:?} is {value:?}, but should be {wanted:?}");
         }
@@ -143,10 +164,17 @@ pub(super) fn check(stored: &Stored) -> Verdict {
 }
 
 /// Checks that an edge belongs to a job, and has its reverse unless the other queue was deleted.
-fn check_edge(stored: &Stored, key: &str, queue: QueueNumber, other: (QueueNumber, JobId)) -> Verdict {
+fn check_edge(
+    stored: &Stored,
+    ids: &BTreeSet<(QueueNumber, JobId)>,
+    key: &str,
+    queue: QueueNumber,
+    other: (QueueNumber, JobId),
+) -> Verdict {
     let mut fields = key.split('/').skip(1);
     let (kind, id) = (fields.next().unwrap_or_default(), fields.next().unwrap_or_default());
-    demand!(stored.entries.contains_key(&*format!("{:08x}/id/{id}", queue.0)), "the edge {key} has no job");
+    let own = u128::from_str_radix(&id.replace('-', ""), 16).map(JobId);
+    demand!(own.is_ok_and(|own| ids.contains(&(queue, own))), "the edge {key} has no job");
     let reverse = if kind == "parent" { "child" } else { "parent" };
     let reverse = format!("{:08x}/{reverse}/{}/{:08x}/{id}", other.0.0, other.1, queue.0);
     demand!(

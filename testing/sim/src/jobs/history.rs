@@ -4,7 +4,7 @@
 use millpond_rules::JobCommand;
 use millpond_rules::external::ExternalCommand;
 use millpond_rules::job::limits::{MISSED_COUNTED_MAX, SCHEDULE_LATE_MAX};
-use millpond_rules::job::{ExternalJob, JobAction, JobState, Policy, ScheduleRow};
+use millpond_rules::job::{ExternalJob, JobAction, JobState, OccurrenceOutcome, Policy, ScheduleRow};
 use millpond_rules::queue::DeliveryState;
 use millpond_rules::time::Timestamp;
 
@@ -57,6 +57,7 @@ impl Commit<'_> {
         }
         for schedule in self.after.schedules.values() {
             note("schedule occurrences", self.check_schedule(schedule)?);
+            self.check_outcomes(schedule)?;
         }
         self.check_succession(coverage)?;
         self.check_sql_completions()?;
@@ -130,8 +131,11 @@ impl Commit<'_> {
         };
         let sent = self.after.jobs.values().filter(is_sent).count();
         let old = self.before.schedules.get(&new.id()).filter(|old| old.created_at == new.created_at);
-        let is_deleted = self.causes.commands().any(|own| matches!(own, JobCommand::DeleteSchedule(..)));
-        let Some(old) = old.filter(|_| !is_deleted && !self.causes.wipes() && !self.causes.has_redrive())
+        let is_stopped = self
+            .causes
+            .commands()
+            .any(|own| matches!(own, JobCommand::DeleteSchedule(..) | JobCommand::PauseSchedule(..)));
+        let Some(old) = old.filter(|_| !is_stopped && !self.causes.wipes() && !self.causes.has_redrive())
         else {
             return Ok(false);
         };
@@ -140,6 +144,7 @@ impl Commit<'_> {
             demand!(new.next_at <= old.next_at, "{old:?} skipped an occurrence: {new:?}");
             return Ok(false);
         }
+        demand!(old.paused_at.is_none(), "a paused schedule advanced: {new:?}");
         let (now, period) = (self.after.now(), period_of(&new.spec.key));
         let latest = self.occurrence_due(old, new).unwrap_or(now.floor(period));
         let is_next = old.handled_at() < new.handled_at()
@@ -155,6 +160,17 @@ impl Commit<'_> {
         demand!(is_updated || has_run == (sent == 1), "{new:?} misreports its last run, of {sent} jobs");
         self.check_skips(old, new)?;
         Ok(sent > 0)
+    }
+
+    /// Checks that a schedule's recent occurrences show the final states of their jobs.
+    fn check_outcomes(&self, schedule: &ScheduleRow) -> Verdict {
+        for occurrence in &schedule.recent {
+            let OccurrenceOutcome::Sent(id, shown) = occurrence.outcome else { continue };
+            let Some(job) = self.after.find(&schedule.queue, id) else { continue };
+            let end = Some(job.state()).filter(|state| *state > JobState::Active);
+            demand!(shown == end, "{occurrence:?} does not match {job:?}");
+        }
+        Ok(())
     }
 
     /// Returns the oldest occurrence that is due, if the schedule must send each and that one is recent enough.

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use millpond_rules::external::ExternalCommand;
 use millpond_rules::id::{CommitSequence, LeaseGeneration, QueueNumber, Sequence};
 use millpond_rules::job::{
-    ExternalJob, Fetch, FlowJob, JobAction, JobId, JobState, JobView, NewJob, SentJob,
+    ExternalJob, Fetch, FlowJob, JobAction, JobId, JobState, JobView, NewJob, RefusalReason, SentJob,
 };
 use millpond_rules::queue::{LeaseRef, MessageContent};
 use millpond_rules::time::Timestamp;
@@ -14,6 +14,7 @@ use millpond_rules::{Command, JobCommand, JobOutcome, LeaseKey, Outcome};
 
 use super::commands::{SENT, is_reused};
 use super::history::{COMPLETIONS, Commit};
+use super::rates::Starts;
 use super::requests::Call;
 use super::stored::{Job, Stored};
 use crate::auditor::{Verdict, demand};
@@ -40,6 +41,7 @@ pub(super) struct Ledger {
     delivered: BTreeSet<LeaseKey>,
     /// The job that each fence was issued for.
     fences: BTreeMap<(QueueNumber, JobId, LeaseGeneration), Sequence>,
+    starts: Starts,
 }
 
 fn key_of(lease: &LeaseRef) -> LeaseKey {
@@ -84,6 +86,7 @@ impl Ledger {
         let changed = || after.jobs.values().filter(|job| before.jobs.get(&job.order()) != Some(job));
         let is_sent = |job: &Job| !before.jobs.contains_key(&job.order()) && !causes.has_redrive();
         changed().try_for_each(|job| self.note_job(job, is_sent(job)))?;
+        self.starts.committed(commit, coverage)?;
         self.check_occurrences(after)?;
         commit.check_edits(|job| self.is_held(job, commit), coverage)?;
         after.jobs.values().for_each(|job| self.note_heirs(job, after));
@@ -231,6 +234,11 @@ impl Ledger {
         match outcome {
             JobOutcome::Sent(sent) => {
                 note("refused jobs", sent.iter().filter(|job| job.refusal.is_some()).count());
+                let reasons = sent.iter().filter_map(|job| Some(job.refusal?.reason));
+                note(
+                    "duplicate keys",
+                    reasons.filter(|reason| *reason == RefusalReason::DuplicateKey).count(),
+                );
                 sent.iter().try_for_each(|job| self.check_sent(call, job))?;
             }
             JobOutcome::Affected(ids, _) => {

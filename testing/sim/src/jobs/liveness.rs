@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use millpond_rules::id::QueueNumber;
-use millpond_rules::job::{Fetch, JobAction, Span};
+use millpond_rules::job::{Fetch, JobAction, JobQueueChange, JobState, Span};
 use millpond_rules::queue::DeliveryState;
 use millpond_rules::record::Record;
 use millpond_rules::time::Timestamp;
@@ -33,6 +33,14 @@ impl World {
     fn check_idle(&self, now: Timestamp) -> Verdict {
         let stored = &self.stored;
         for (ticket, call) in &self.calls {
+            if let Command::Job(JobCommand::Wait(queue, id, _)) = &call.request {
+                let job = stored.find(queue, *id);
+                demand!(
+                    job.is_some_and(|job| job.state() <= JobState::Active),
+                    "#{ticket} waits for {job:?}"
+                );
+                continue;
+            }
             let Some((queue, fetch)) = call.fetch().filter(|(_, fetch)| fetch.wait > Span::ZERO) else {
                 return Err(Breach(format!("#{ticket} is never answered: {call:?}")));
             };
@@ -48,11 +56,12 @@ impl World {
             is_timed && row.due_at <= now && stored.name_of(row.queue) != Some(PLAIN)
         });
         demand!(overdue.is_none(), "at {now:?}, timed work is left for {overdue:?}");
-        let late = stored.schedules.values().find(|row| row.next_at.is_none_or(|next| next <= now));
+        let mut running = stored.schedules.values().filter(|row| row.paused_at.is_none());
+        let late = running.find(|row| row.next_at.is_none_or(|next| next <= now));
         demand!(late.is_none(), "at {now:?}, a schedule has not fired: {late:?}");
         let deleted = stored.dump.records.iter().find(|record| matches!(record, Record::DeletedQueue(_)));
         demand!(deleted.is_none(), "the entries of a deleted queue are left: {deleted:?}");
-        Ok(())
+        super::rates::check_idle(stored, now)
     }
 
     fn call(&mut self, requests: impl IntoIterator<Item = Command>) -> Verdict {
@@ -79,6 +88,11 @@ impl World {
             .map(|row| Command::Job(JobCommand::DeleteSchedule(row.queue.clone(), row.spec.key.clone())))
             .collect();
         requests.extend(QUEUES.map(|queue| Command::ResumeQueue { queue: queue.into() }));
+        let mut unlimited = Box::<JobQueueChange>::default();
+        (unlimited.rate_limit, unlimited.group_rate_limit) = (Some(None), Some(None));
+        requests.extend(
+            QUEUES.map(|queue| Command::Job(JobCommand::UpdateQueue(queue.into(), unlimited.clone()))),
+        );
         self.call(requests)?;
         self.workload.group_limit = None;
         self.run_every_job()?;

@@ -49,6 +49,12 @@ impl Job {
         (self.state() == JobState::Active).then_some(key)
     }
 
+    /// Returns its deduplication key and the time until which it holds that key, unless it has given it up.
+    pub(super) fn dedup(&self) -> Option<(&str, Timestamp)> {
+        let dedup = self.row.dedup.as_ref().filter(|_| self.state() != JobState::Cancelled)?;
+        Some((&dedup.key, dedup.until.or((self.state() <= JobState::Active).then_some(Timestamp::NEVER))?))
+    }
+
     /// Returns whether it keeps other jobs with its key from starting.
     pub(super) fn holds_key(&self) -> bool {
         match self.policy {
@@ -98,19 +104,26 @@ impl Stored {
             self.dump.messages.iter().map(|row| (row.sequence, &row.content)).collect();
         for delivery in &self.dump.deliveries {
             let Some((name, queue)) = self.queues.iter().find(|(_, own)| own.queue == delivery.queue) else {
+                let is_plain = delivery.job.is_none() && !delivery.listed;
+                demand!(
+                    is_plain || self.name_of(delivery.queue).is_none(),
+                    "a plain queue has a job: {delivery:?}"
+                );
                 continue;
             };
-            let key = format!("{:08x}/job/{:012x}", delivery.queue.0, delivery.entered.0);
-            let Some(JobValue::Row(row)) = self.entries.get(&*key) else {
+            let Some(row) = &delivery.job else {
                 let is_arriving = delivery.state == DeliveryState::Delayed && delivery.due_at <= self.now();
-                demand!(is_arriving, "a delivery has no job: {delivery:?}");
+                demand!(is_arriving && !delivery.listed, "a delivery has no job: {delivery:?}");
                 continue;
             };
             let content = contents.get(&delivery.sequence).filter(|_| row.delivery == delivery.sequence);
             let content = Arc::clone(content.ok_or_else(|| Breach(format!("{row:?} has lost its message")))?);
             let (queue, policy, row) = (Arc::clone(name), queue.policy, Arc::clone(row));
             let job = Job { queue, policy, row, delivery: delivery.clone(), content };
-            demand!(self.jobs.insert(delivery.entered, job).is_none(), "two deliveries belong to {key}");
+            demand!(
+                self.jobs.insert(delivery.entered, job).is_none(),
+                "two jobs have the order of {delivery:?}"
+            );
         }
         Ok(())
     }
@@ -167,6 +180,11 @@ impl Stored {
         if is_paused || own().any(|job| job.delivery.expires_at <= now) {
             return None;
         }
-        own().find(|job| job.is_ready() && !self.sharing_key(job).any(Job::holds_key))
+        // In a FIFO queue, a limited job holds back the later ones of its key.
+        let is_behind = |job: &Job, other: &Job| {
+            job.policy == Policy::KeyStrictFifo && other.is_ready() && other.order() < job.order()
+        };
+        let mut ready = own().filter(|job| job.is_ready() && !self.is_limited(job, now));
+        ready.find(|job| !self.sharing_key(job).any(|other| other.holds_key() || is_behind(job, other)))
     }
 }

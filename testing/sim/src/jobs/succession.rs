@@ -85,9 +85,12 @@ impl Commit<'_> {
     fn check_heir(&self, old: &Job, new: &Job) -> Result<bool, Breach> {
         let heir = new.row.redriven_as().and_then(|heir| self.after.find(&heir.queue, heir.id));
         let Some(heir) = heir else { return Ok(false) };
-        let kept =
-            self.before.related(old, "child").filter(|child| self.after.jobs.contains_key(&child.order()));
-        let kept: Vec<_> = kept.map(Job::order).collect();
+        // A child that the same commit redrives leaves its place to its own heir.
+        let current = |child: &Job| {
+            let child = self.after.jobs.get(&child.order())?;
+            child.row.redriven_as().map_or(Some(child), |own| self.after.find(&own.queue, own.id))
+        };
+        let kept: Vec<_> = self.before.related(old, "child").filter_map(current).map(Job::order).collect();
         let inherited: Vec<_> = self.after.related(heir, "child").map(Job::order).collect();
         let has_all = kept.iter().all(|child| heir.row.blocking && inherited.contains(child));
         demand!(has_all, "{heir:?} will not release the children {kept:?} of {old:?}");

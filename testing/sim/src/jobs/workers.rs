@@ -137,7 +137,7 @@ impl World {
             change.options.retry_limit = Some(0);
             change.options.heartbeat = Some(heartbeat.map(Span::seconds));
             change.options.expire_in = Some(Span::seconds(expire_in));
-            self.submit(Command::Job(JobCommand::CreateQueue(name.into(), policy, change)), None);
+            self.submit(Command::Job(JobCommand::CreateQueue(name.into(), policy, change.into())), None);
         }
         self.run_until_idle()?;
         (0..PROCESSES).for_each(|_| self.start_process());
@@ -262,6 +262,8 @@ impl World {
 
     /// Checks that no job waits while a process has a free slot, once every unresponsive one has had its turn.
     fn check_wakes(&mut self) -> Verdict {
+        // A fetch that the network delays would use up the turn of a worker that was woken.
+        self.has_faults = false;
         let mut waiting = None;
         for _ in 0..=PROCESSES + self.dead.len() {
             self.rest()?;
@@ -276,6 +278,7 @@ impl World {
             self.driver.note("wakes passed on");
             self.pass(WAKE_TIMEOUT);
         }
+        self.has_faults = true;
         demand!(waiting.is_none(), "no idle worker was woken for {waiting:?}");
         Ok(())
     }

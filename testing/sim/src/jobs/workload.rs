@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 
 use millpond_rules::command::WaiterId;
 use millpond_rules::job::{
-    JobAction, JobId, JobQueueChange, JobState, JobTarget, JobValue, JobView, Policy, Redrive, Relation,
-    SettleJobs, Supervise,
+    JobAction, JobId, JobQueueChange, JobState, JobTarget, JobValue, JobView, NewReport, Policy, RateLimit,
+    Redrive, Relation, SettleJobs, StartTime, Supervise,
 };
 use millpond_rules::queue::spec::{AtLimit, AttemptLimit, Counted, Gone, QueueSpec};
 use millpond_rules::queue::{CreateQueue, DeleteQueue, Lease, LeaseRef, Send};
@@ -72,10 +72,16 @@ impl Workload {
         JobCommand::CreateQueue(name.into(), self.one_of(&Policy::ALL), self.queue_change())
     }
 
-    fn queue_change(&mut self) -> JobQueueChange {
-        let mut change = JobQueueChange::default();
+    fn queue_change(&mut self) -> Box<JobQueueChange> {
+        let mut change = Box::<JobQueueChange>::default();
         change.options = self.options(800);
+        change.rate_limit = self.maybe(300, |own| own.rate_limit(5));
+        change.group_rate_limit = self.maybe(500, |own| own.rate_limit(2));
         change
+    }
+
+    fn rate_limit(&mut self, most: u32) -> Option<RateLimit> {
+        self.maybe(800, |own| RateLimit { max: own.random.count(1, most), per: own.span(20) })
     }
 
     pub(super) fn hold(&mut self, request: &Command, jobs: &[JobView]) {
@@ -121,7 +127,7 @@ impl Workload {
         {
             return Command::Job(command);
         }
-        Command::Job(match self.random.below(100) {
+        Command::Job(match self.random.below(105) {
             0..17 => JobCommand::Send(queue, self.jobs(now)),
             17..21 => JobCommand::Flow(self.flow(now)),
             21..43 => JobCommand::Fetch(queue, self.fetch()),
@@ -135,8 +141,30 @@ impl Workload {
             82..84 => self.pursue_failure(stored).unwrap_or_else(|| self.read(stored, queue, now)),
             84..88 => self.read(stored, queue, now),
             88..94 => self.administer(stored, queue, now),
+            94..99 => self.control(stored, queue),
             _ => return self.plain(stored, queue),
         })
+    }
+
+    /// Holds a queue, pauses a schedule, reports on a job or waits for one.
+    fn control(&mut self, stored: &Stored, queue: Box<str>) -> JobCommand {
+        match (self.random.below(8), self.held.last().cloned()) {
+            (0, _) => JobCommand::Hold(queue, self.maybe(700, |own| StartTime::After(own.span(10)))),
+            (1, _) => {
+                JobCommand::PauseSchedule(queue, self.one_of(&SCHEDULES).0.into(), self.random.chance(400))
+            }
+            (2..5, Some(Held { queue, id, lease, .. })) => {
+                let (generation, lines) = (lease.generation, vec![self.text("line")]);
+                JobCommand::Report(
+                    queue,
+                    Box::new(NewReport { id, generation, lines, ..NewReport::default() }),
+                )
+            }
+            _ => {
+                let ids = self.pick_ids(stored, &queue, |job| job.state() <= JobState::Active);
+                JobCommand::Wait(queue, ids[0], self.span(20))
+            }
+        }
     }
 
     fn settle_held(&mut self) -> Option<JobCommand> {
@@ -152,6 +180,7 @@ impl Workload {
             [Complete, Complete, Complete, Complete, Fail, Fail, Fail, FailTerminal, Cancel, Delete];
         let action =
             self.maybe(200, |own| own.one_of(&[Release, Touch])).unwrap_or_else(|| self.one_of(&actions));
+        target.delay = self.maybe(300, |own| own.span(10)).filter(|_| matches!(action, Fail | Release));
         if action == Touch {
             self.held.push(held.clone());
         }

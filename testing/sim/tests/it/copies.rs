@@ -3,28 +3,22 @@
 //! The store creates a copy's content in its commit, and the engine's read of that content runs concurrently. Each
 //! test runs with the read before, between and after the commits in flight.
 
-mod server;
-
 use std::sync::Arc;
 use std::time::Duration;
 
 use millpond_rules::command::WaiterId;
-use millpond_rules::job::{
-    Fetch, JobAction, JobEntry, JobId, JobQueueChange, JobTarget, JobValue, NewJob, Policy, Redrive,
-    SettleJobs, Span,
-};
+use millpond_rules::job::{Fetch, JobAction, JobId, JobTarget, NewJob, Policy, Redrive, SettleJobs, Span};
 use millpond_rules::queue::spec::QueueSpec;
 use millpond_rules::queue::{
     AppendUpload, BeginUpload, CreateQueue, Data, DataKind, FinishUpload, Holder, Lease, MessageContent,
     NewMessage, Require, Send, Settle, SettleAction, Settlement,
 };
-use millpond_rules::record::Record;
 use millpond_rules::topic::event::{PutSubscription, SubscriptionSpec};
 use millpond_rules::topic::{NewTrigger, PutTriggers, Reading, Start, TriggerSpec};
-use millpond_rules::{Command, EventCommand, JobCommand, JobOutcome, Outcome};
+use millpond_rules::{Command, DeliveryChange, EventCommand, JobCommand, JobOutcome, Outcome};
 use millpond_runtime::environment::Ticket;
 
-use server::{CHUNK_BYTES, Server, for_each_read_order};
+use crate::server::{CHUNK_BYTES, Server, for_each_read_order};
 
 const TOPIC: &str = "topics/t";
 const GROUP: &str = "topics/t/groups/g";
@@ -149,11 +143,7 @@ fn a_long_poll_returns_a_message_of_a_subscription() {
 /// Creates three job queues and leases a job in `work`. Returns the command that moves the job to [`DEAD`].
 fn start_job(server: &mut Server) -> JobCommand {
     for queue in [DEAD, "work", "again"] {
-        server.call(Command::Job(JobCommand::CreateQueue(
-            queue.into(),
-            Policy::Standard,
-            JobQueueChange::default(),
-        )));
+        server.call(Command::Job(JobCommand::CreateQueue(queue.into(), Policy::Standard, Box::default())));
     }
     let mut job = NewJob::default();
     (job.data, job.options.dead_letter) = (Some(JOB_DATA.into()), Some(Some(DEAD.into())));
@@ -195,8 +185,8 @@ fn a_fetch_returns_a_dead_letter_of_a_job() {
 
 /// Returns the ID of the dead letter that a commit in flight creates.
 fn uncommitted_dead_letter(server: &Server) -> JobId {
-    let id = server.commits().flat_map(|changes| &changes.records_put).find_map(|record| match record {
-        Record::Job(JobEntry { value: JobValue::Row(row), .. }) => row.source.as_ref().map(|_| row.id),
+    let id = server.commits().flat_map(|changes| &changes.deliveries).find_map(|change| match change {
+        DeliveryChange::Insert(row) => row.job.as_ref().filter(|job| job.source.is_some()).map(|job| job.id),
         _ => None,
     });
     id.expect("a commit in flight creates a dead letter")

@@ -6,7 +6,7 @@ use crate::driven::{assert_replays, assert_seeds_pass};
 
 const SEEDS_BY_DEFAULT: u64 = 12;
 
-pub(crate) const EVENTS: [&str; 27] = [
+pub(crate) const EVENTS: [&str; 30] = [
     "SQL edits applied",
     "SQL edits skipped",
     "SQL settlements",
@@ -14,13 +14,16 @@ pub(crate) const EVENTS: [&str; 27] = [
     "clock faults",
     "crashes",
     "dead letters",
+    "duplicate keys",
     "exclusive",
     "expired jobs",
     "expired leases",
     "failed commits",
+    "groups at their rate",
     "idle checks",
     "kept children",
     "key_strict_fifo",
+    "queues at their rate",
     "redriven jobs",
     "refused jobs",
     "released children",

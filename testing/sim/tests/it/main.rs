@@ -1,6 +1,7 @@
 //! The simulator's tests.
 
 mod apps;
+mod attempts;
 mod copies;
 mod damage;
 mod driven;
@@ -14,5 +15,6 @@ mod pools;
 mod power_cuts;
 mod redrive;
 mod seeds;
+mod server;
 mod transactions;
 mod workers;

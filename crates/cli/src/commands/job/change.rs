@@ -1,6 +1,7 @@
-//! `millpond job complete`, `fail`, `cancel`, `resume`, `retry` and `delete`.
+//! `millpond job complete`, `fail`, `release`, `cancel`, `resume`, `retry` and `delete`.
 
 use std::collections::HashSet;
+use std::time::Duration;
 
 use clap::Args;
 use millpond_client::Error;
@@ -12,6 +13,7 @@ use crate::commands::Common;
 use crate::confirm::Confirm;
 use crate::exit::{Exit, Failure, Outcome};
 use crate::output::count_of;
+use crate::value;
 
 #[derive(Debug, Args)]
 pub(crate) struct Targets {
@@ -26,7 +28,7 @@ pub(crate) struct Targets {
     common: Common,
 }
 
-fn target(text: &str) -> Result<JobTarget, String> {
+pub(super) fn target(text: &str) -> Result<JobTarget, String> {
     let (id, generation) = text.split_once('@').map_or((text, None), |(id, number)| (id, Some(number)));
     // The server returns IDs in lower case.
     let mut target = JobTarget::new(id.to_ascii_lowercase());
@@ -123,6 +125,10 @@ pub(crate) struct Fail {
     #[arg(long)]
     terminal: bool,
 
+    /// Delay before the retry, if one is left [default: the job's retry delay]
+    #[arg(long, value_name = "DURATION", value_parser = value::duration, conflicts_with = "terminal")]
+    delay: Option<Duration>,
+
     #[command(flatten)]
     targets: Targets,
 }
@@ -130,12 +136,32 @@ pub(crate) struct Fail {
 impl Fail {
     pub(super) async fn run(&self) -> Outcome {
         let (api, queue) = (self.targets.api()?, &self.targets.queue);
-        let jobs = self.targets.with_output(self.output.as_deref()).await?;
+        let mut jobs = self.targets.with_output(self.output.as_deref()).await?;
+        jobs.iter_mut().for_each(|job| job.delay = self.delay);
         let result = match self.terminal {
             true => api.fail_terminally(queue, &jobs).await,
             false => api.fail(queue, &jobs).await,
         };
         self.targets.report(&Wording { verb: "fail", done: "failed", states: "queued or active" }, result)
+    }
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct Release {
+    /// Delay before the jobs may start again [default: none]
+    #[arg(long, value_name = "DURATION", value_parser = value::duration)]
+    delay: Option<Duration>,
+
+    #[command(flatten)]
+    targets: Targets,
+}
+
+impl Release {
+    pub(super) async fn run(&self) -> Outcome {
+        let mut jobs = self.targets.jobs.clone();
+        jobs.iter_mut().for_each(|job| job.delay = self.delay);
+        let result = self.targets.api()?.release(&self.targets.queue, &jobs).await;
+        self.targets.report(&Wording { verb: "release", done: "released", states: "active" }, result)
     }
 }
 

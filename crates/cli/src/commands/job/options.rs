@@ -9,6 +9,9 @@ use serde_json::value::RawValue;
 
 use crate::value;
 
+const CLEARABLE: [&str; 5] =
+    ["retry_factor_permille", "retry_delay_max", "heartbeat", "dead_letter", "on_complete"];
+
 /// Returns a parser for one of the client's enums.
 pub(crate) fn word<T>(names: &'static [&'static str]) -> impl TypedValueParser<Value = T>
 where
@@ -19,13 +22,13 @@ where
 
 #[derive(Debug, Args)]
 pub(crate) struct Options {
-    /// Set an option: retry_limit, retry_delay, retry_backoff, retry_delay_max, expire_in, retention,
-    /// delete_after, heartbeat or dead_letter; can be repeated
+    /// Set an option: retry_limit, retry_delay, retry_backoff, retry_factor_permille, retry_delay_max, expire_in,
+    /// retention, delete_after, heartbeat, rerun_lost, dead_letter or on_complete; can be repeated
     #[arg(long, value_name = "FIELD=VALUE", value_parser = assignment)]
     set: Vec<(String, String)>,
 
     /// Clear an option; can be repeated
-    #[arg(long, value_name = "FIELD", value_parser = ["retry_delay_max", "heartbeat", "dead_letter"])]
+    #[arg(long, value_name = "FIELD", value_parser = CLEARABLE)]
     unset: Vec<String>,
 }
 
@@ -40,6 +43,8 @@ impl Options {
         options.retry_delay_max = is_unset("retry_delay_max").then_some(None);
         options.heartbeat = is_unset("heartbeat").then_some(None);
         options.dead_letter = is_unset("dead_letter").then_some(None);
+        options.on_complete = is_unset("on_complete").then_some(None);
+        options.retry_factor_permille = is_unset("retry_factor_permille").then_some(None);
         for (field, text) in &self.set {
             set(&mut options, field, text).expect("the argument parser has validated it");
         }
@@ -61,10 +66,16 @@ fn set(options: &mut JobOptions, field: &str, text: &str) -> Result<(), String> 
         "delete_after" => options.delete_after = Some(duration()?),
         "expire_in" => options.expire_in = Some(duration()?),
         "heartbeat" => options.heartbeat = Some(Some(duration()?)),
+        "on_complete" => options.on_complete = Some(Some(text.to_owned())),
+        "rerun_lost" => options.rerun_lost = Some(text.parse().map_err(|_| expected("true or false"))?),
         "retention" => options.retention = Some(duration()?),
         "retry_backoff" => options.retry_backoff = Some(text.parse().map_err(|_| expected("true or false"))?),
         "retry_delay" => options.retry_delay = Some(duration()?),
         "retry_delay_max" => options.retry_delay_max = Some(Some(duration()?)),
+        "retry_factor_permille" => {
+            options.retry_factor_permille =
+                Some(Some(text.parse().map_err(|_| expected("1000 to 1000000"))?));
+        }
         "retry_limit" => options.retry_limit = Some(text.parse().map_err(|_| expected("0 to 2147483647"))?),
         _ => return Err(format!("{field} is not a job option; --help lists them")),
     }
@@ -86,7 +97,7 @@ pub(super) struct Editable {
     #[arg(long, value_name = "TIME", value_parser = value::time, conflicts_with = "delay")]
     pub(super) start_at: Option<SystemTime>,
 
-    /// Group, such as a tenant, to which the workers' --group-limit applies
+    /// Group, such as a tenant, to which the workers' --group-limit and the queue's --group-rate-limit apply
     #[arg(long, value_name = "GROUP")]
     group: Option<String>,
 
@@ -129,6 +140,14 @@ pub(crate) struct Template {
     /// If the throttle window is taken, defer the job to the next one
     #[arg(long, requires = "throttle")]
     debounce: bool,
+
+    /// Refuse other jobs with this key until this job finishes
+    #[arg(long, value_name = "KEY")]
+    dedup_key: Option<String>,
+
+    /// Hold --dedup-key for this long from the send instead
+    #[arg(long, value_name = "DURATION", value_parser = value::duration, requires = "dedup_key")]
+    dedup_window: Option<Duration>,
 }
 
 impl Template {
@@ -139,6 +158,7 @@ impl Template {
             (editable.delay, editable.start_at, editable.options.build());
         (job.singleton_key, job.throttle, job.debounce) =
             (self.singleton_key.clone(), self.throttle, self.debounce);
+        (job.dedup_key, job.dedup_window) = (self.dedup_key.clone(), self.dedup_window);
         job
     }
 }

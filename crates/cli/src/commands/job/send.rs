@@ -1,17 +1,19 @@
 //! `millpond job send` and `publish`.
 
 use std::path::PathBuf;
+use std::time::Duration;
 
 use clap::Args;
 use millpond_client::jobs::{NewJob, SentJob};
 use serde_json::value::RawValue;
 
 use super::options::Template;
-use super::{failed, input};
+use super::{failed, input, wait};
 use crate::commands::Common;
 use crate::exit::{Exit, Failure, Outcome};
 use crate::output::{Format, count_of, notice};
 use crate::records::{Layout, suggest_split};
+use crate::value;
 
 /// The maximum number of jobs in a request.
 const BATCH_JOBS: usize = 1_000;
@@ -40,6 +42,14 @@ pub(crate) struct Send {
     #[arg(long, value_name = "UUID")]
     id: Option<String>,
 
+    /// Wait until the job finishes and print its output instead of its ID; exit with 4 if it fails or is cancelled
+    #[arg(long, conflicts_with_all = ["file", "split"])]
+    wait: bool,
+
+    /// Stop waiting after this long, without cancelling the job [default: no limit]
+    #[arg(long, value_name = "DURATION", value_parser = value::duration, requires = "wait", conflicts_with_all = ["file", "split"])]
+    wait_timeout: Option<Duration>,
+
     #[command(flatten)]
     template: Template,
 
@@ -62,6 +72,9 @@ impl Send {
             batch[0].id.clone_from(&self.id);
             let done = results.len();
             let sent = jobs.send_into(&self.queue, &batch, &mut results).await;
+            if let Some(job) = results.first().filter(|job| self.wait && job.created) {
+                return wait::result(&jobs, &self.queue, job, self.wait_timeout, self.common.format).await;
+            }
             show(self.common.format, &results[done..], |job| job.id.clone())?;
             sent.map_err(|error| {
                 let progress =

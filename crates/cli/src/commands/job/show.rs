@@ -8,7 +8,9 @@ use super::options::word;
 use super::{failed, input};
 use crate::commands::{Common, attempts};
 use crate::exit::{Exit, Outcome};
-use crate::output::{Table, abbreviated, fields, members, notice, print, print_bytes, print_json, when};
+use crate::output::{
+    Table, abbreviated, count_of, fields, members, notice, print, print_bytes, print_json, when,
+};
 
 /// The maximum number of jobs in a page.
 const PAGE: u32 = 1_000;
@@ -62,9 +64,12 @@ fn describe(job: &Job, parents: &[JobReference], children: &[JobReference]) -> S
         ("queue", job.queue.clone()),
         ("state", state(job)),
         ("lease", job.lease_generation.map(|_| lease(job)).unwrap_or_default()),
+        ("progress", json(job.progress.as_deref())),
         ("priority", job.priority.to_string()),
         ("retries", job.retry_count.to_string()),
         ("singleton key", job.singleton_key.clone().unwrap_or_default()),
+        ("dedup key", job.dedup_key.clone().unwrap_or_default()),
+        ("dedup until", job.dedup_until.map(when).unwrap_or_default()),
         ("group", group.unwrap_or_default()),
         ("created", when(job.create_time)),
         ("start at", when(job.start_at)),
@@ -78,7 +83,22 @@ fn describe(job: &Job, parents: &[JobReference], children: &[JobReference]) -> S
     let settings = members(&job.settings);
     pairs.extend(settings.iter().map(|(name, value)| (name.as_str(), value.clone())));
     pairs.extend([("data", json(Some(&job.data))), ("output", json(job.output.as_deref()))]);
-    attempts::append(fields(&pairs), &job.attempts)
+    attempts::append(fields(&pairs), &job.attempts) + &logs(job)
+}
+
+/// Returns the job's log, with a line break before each line.
+fn logs(job: &Job) -> String {
+    let dropped = job.logs_dropped_count.filter(|count| *count > 0);
+    let mut text =
+        dropped.map(|count| format!("\n{} dropped", count_of(count, "log line"))).unwrap_or_default();
+    for lines in job.logs.chunk_by(|one, next| one.attempt == next.attempt) {
+        text += &format!("\nlog of attempt {}:", lines[0].attempt);
+        for line in lines {
+            let line = format!("{}  {}", humantime::format_rfc3339_seconds(line.time), line.text);
+            text += &format!("\n{}", attempts::indented(&line));
+        }
+    }
+    text
 }
 
 fn state(job: &Job) -> String {

@@ -92,6 +92,7 @@ fn advice_on_queue(queue: &str, reason: &str) -> String {
 
 pub(super) fn advice_on_job_queue(queue: &str, reason: &str) -> String {
     let list = |states: &str| format!("`millpond job list {queue} --state {states}`");
+    let raise = |flag: &str| format!("raise the limit with `millpond job-queue update {queue} {flag}`");
     match reason {
         "all_dead" if queue.rsplit('/').next() == Some(FAILURE_RECORDS) => format!(
             "these are records of failed tasks: find a task's pool and ID with `millpond job show '{queue}' JOB`, then retry the task there"
@@ -105,13 +106,16 @@ pub(super) fn advice_on_job_queue(queue: &str, reason: &str) -> String {
             format!("wait for the workers, or list their jobs with {}", list("active"))
         }
         "cancelling" => "wait: newer jobs run when it is done".to_owned(),
+        "concurrency_full" => format!("wait for the workers, or {}", raise("--concurrency-max N")),
         "empty" => format!("send a job with `millpond job send {queue} DATA`"),
         "filtered_out" => {
             "start a worker without --min-priority, --max-priority or --ignore-group".to_owned()
         }
+        "group_rate_limited" => format!("wait, or {}", raise("--group-rate-limit COUNT/DURATION")),
         "group_saturated" => {
             "wait for the group's active jobs, or raise the workers' group limit (--group-limit)".to_owned()
         }
+        "held" => format!("wait, or end the hold with `millpond job-queue hold {queue} --clear`"),
         "key_blocked" => format!(
             "run `millpond job retry {queue} JOB` or `millpond job delete {queue} JOB`; `millpond job-queue blocked-keys {queue}` lists all such keys"
         ),
@@ -119,6 +123,7 @@ pub(super) fn advice_on_job_queue(queue: &str, reason: &str) -> String {
             "wait for the workers, or raise the limit with `millpond queue update {queue} --set leased_max=N`"
         ),
         "no_consumer" => format!("start a worker, such as `millpond job work {queue} -- COMMAND`"),
+        "rate_limited" => format!("wait, or {}", raise("--rate-limit COUNT/DURATION")),
         "waiting_for_parents" => format!(
             "find the parents with `millpond job show {queue} JOB`, then start their workers, or retry or resume them"
         ),

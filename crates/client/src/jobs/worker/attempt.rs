@@ -4,16 +4,24 @@
 use std::convert::Infallible;
 use std::future::pending;
 use std::sync::Arc;
+use std::time::Duration;
 
 use tokio::task::{JoinError, JoinSet};
 use tokio::time::{Instant, sleep_until, timeout};
 
+use super::fetcher::GRACE_MIN;
 use super::handler::Signal;
 use super::lease::Lease;
+use super::reports::{Reporter, Reports};
 use super::verdict::{Action, Verdict};
 use super::{ActiveJob, Cancellation, JobFailure, JobWorkerEvent};
+use crate::error::Error;
 use crate::error_text;
-use crate::jobs::Job;
+use crate::jobs::{Hold, Job};
+
+/// How long a hold and the last report may delay the result, which must still be stored within the lease's grace.
+const PREPARATION_MAX: Duration = Duration::from_secs(5);
+const _: () = assert!(2 * PREPARATION_MAX.as_secs() <= GRACE_MIN.as_secs());
 
 const NOT_STARTED: &str = "the handler was not started because its lease may have ended";
 const STOPPED: &str = "the worker was stopped";
@@ -35,7 +43,16 @@ pub(super) async fn run(lease: Lease, job: Job) {
 }
 
 async fn attempt(lease: &Lease, job: Job, handler: &mut JoinSet<Verdict>) {
-    let verdict = execute(lease, job, handler).await;
+    let reports = Arc::new(Reports::default());
+    let mut reporter = Reporter::new(lease, &reports);
+    let verdict = tokio::select! {
+        biased;
+        verdict = execute(lease, job, Arc::clone(&reports), handler) => verdict,
+        never = reporter.run() => match never {},
+    };
+    if let Some(verdict) = verdict.as_ref().filter(|verdict| verdict.holds_queue || reporter.has_unsent()) {
+        Box::pin(prepare(lease, verdict, &mut reporter)).await;
+    }
     let job_id = lease.job_id();
     let stored = match &verdict {
         Some(verdict) if !lease.lost.is_cancelled() => lease.settle(verdict).await,
@@ -51,18 +68,46 @@ async fn attempt(lease: &Lease, job: Job, handler: &mut JoinSet<Verdict>) {
     });
 }
 
+/// Sends the hold and the last report, which must precede the result. Neither can prevent it from being stored.
+async fn prepare(lease: &Lease, verdict: &Verdict, reporter: &mut Reporter<'_>) {
+    let (run, jobs) = (&lease.run, &lease.run.worker.jobs);
+    let requests = async {
+        if let Some(delay) = verdict.delay.filter(|_| verdict.holds_queue)
+            && let Err(error) = jobs.hold(&run.worker.queue, Hold::For(delay)).await
+        {
+            run.report(JobWorkerEvent::Trouble { error: &error });
+        }
+        reporter.flush().await;
+    };
+    tokio::select! {
+        biased;
+        () = requests => return,
+        () = run.overdue.cancelled() => {}
+        () = sleep_until(lease.expires_at.min(Instant::now()) + PREPARATION_MAX) => {}
+    }
+    let reason = format!("the hold or last report of job {} timed out", lease.job_id());
+    let error = Error::Unanswered { url: jobs.client.url().to_owned(), reason };
+    run.report(JobWorkerEvent::Trouble { error: &error });
+}
+
 /// Runs the handler and returns what to store, or `None` if the lease was lost.
-async fn execute(lease: &Lease, job: Job, handler: &mut JoinSet<Verdict>) -> Option<Verdict> {
+async fn execute(
+    lease: &Lease,
+    job: Job,
+    reports: Arc<Reports>,
+    handler: &mut JoinSet<Verdict>,
+) -> Option<Verdict> {
     let run = &lease.run;
     let valid_until = tokio::select! {
         biased;
+        () = lease.lost.cancelled() => return None,
         () = run.interrupt.cancelled() => return Some(Verdict::release(STOPPED)),
         valid_until = lease.confirm() => valid_until?,
     };
     let own_deadline = run.worker.timeout.and_then(|timeout| Instant::now().checked_add(timeout));
     let deadline = own_deadline.map_or(lease.expires_at, |own| own.min(lease.expires_at));
     let signal = Signal::default();
-    let (shared, active) = (Arc::clone(run), ActiveJob { job, signal: signal.clone() });
+    let (shared, active) = (Arc::clone(run), ActiveJob { job, signal: signal.clone(), reports });
     handler.spawn(async move {
         // Checked here, because another handler can block the thread before this task gets to run.
         if Instant::now() >= valid_until {

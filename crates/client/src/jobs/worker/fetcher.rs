@@ -29,7 +29,7 @@ const ABANDON_RETRY_DELAY: Duration = Duration::from_millis(250);
 const TIMEOUT_MIN: Duration = Duration::from_secs(1);
 const TIMEOUT_MAX: Duration = Duration::from_secs(5);
 /// The minimum time by which a lease outlasts `expire_in`, so that the worker can store a timeout's error.
-const GRACE_MIN: Duration = Duration::from_secs(10);
+pub(super) const GRACE_MIN: Duration = Duration::from_secs(10);
 /// After this many wakes in a row without a job, the worker pauses before each wait, to rule out a busy loop.
 const EMPTY_WAKES_MAX: u32 = 3;
 const EMPTY_WAKE_PAUSE: Duration = Duration::from_millis(50);
@@ -155,7 +155,7 @@ impl<'a> Fetcher<'a> {
         let count = jobs.len();
         for job in jobs {
             self.heartbeat = job.settings.heartbeat;
-            let lease = Lease::new(self.run, &job, sent_at, leased_at);
+            let lease = Lease::new(self.run, &job, self.registration.subscribe(&job), sent_at, leased_at);
             self.attempts.spawn(attempt::run(lease, job));
         }
         Ok(count)

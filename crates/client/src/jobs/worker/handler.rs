@@ -1,12 +1,19 @@
 //! The argument of a job's handler, and the failure that it can return.
 
 use std::sync::{Arc, OnceLock};
+use std::time::Duration;
 
+use serde::Serialize;
 use serde_json::{Map, Value};
 use tokio_util::sync::CancellationToken;
 
+use super::reports::Reports;
 use super::verdict::Action;
 use crate::jobs::Job;
+
+/// The server's limits on a job's delay and on a hold. A request beyond them would cost the job its attempt.
+const DELAY_MAX: Duration = Duration::from_secs(36_525 * 86_400);
+const HOLD_MAX: Duration = Duration::from_secs(14 * 86_400);
 
 /// The reason why a handler should return early.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -40,6 +47,7 @@ pub struct ActiveJob {
     /// The job to process.
     pub job: Job,
     pub(super) signal: Signal,
+    pub(super) reports: Arc<Reports>,
 }
 
 impl ActiveJob {
@@ -54,6 +62,20 @@ impl ActiveJob {
     pub fn cancellation(&self) -> Option<Cancellation> {
         self.signal.cause.get().copied()
     }
+
+    /// Replaces the job's progress with any JSON but `null`, of up to 4,096 bytes. For another value, the job's log
+    /// says why it was not stored. Progress is sent in the same way as [logs](Self::log).
+    pub fn progress<T: Serialize + ?Sized>(&self, progress: &T) {
+        self.reports.progress(progress);
+    }
+
+    /// Appends a line to the job's log, truncated to 4,096 bytes. This never waits and never fails the job.
+    ///
+    /// The worker sends new lines twice a second, and tries for up to 5 s to send the rest before it stores the
+    /// result. Beyond 1,000 unsent lines or 64 KiB, it drops the oldest and counts them.
+    pub fn log(&self, line: impl AsRef<str>) {
+        self.reports.log(line.as_ref());
+    }
 }
 
 /// A handler failure. The `?` operator converts any error into one.
@@ -65,13 +87,26 @@ pub struct JobFailure {
     pub(super) action: Action,
     pub(super) message: String,
     pub(super) fields: Map<String, Value>,
+    pub(super) delay: Option<Duration>,
+    pub(super) holds_queue: bool,
 }
 
 impl JobFailure {
     /// Creates a failure after which the job is retried, if it has retries left. Failures are grouped by the first
     /// line of `message`.
     pub fn new(message: impl Into<String>) -> Self {
-        Self { action: Action::Fail, message: message.into(), fields: Map::new() }
+        Self {
+            action: Action::Fail,
+            message: message.into(),
+            fields: Map::new(),
+            delay: None,
+            holds_queue: false,
+        }
+    }
+
+    /// Like [`JobFailure::new`], with `delay` in place of the job's retry delay. It is capped at 100 years.
+    pub fn retry_after(message: impl Into<String>, delay: Duration) -> Self {
+        Self { delay: Some(delay.min(DELAY_MAX)), ..Self::new(message) }
     }
 
     /// Creates a failure that skips the job's remaining retries.
@@ -83,6 +118,17 @@ impl JobFailure {
     /// worker that is about to stop. `reason` is passed to the observer, and nothing is stored.
     pub fn release(reason: impl Into<String>) -> Self {
         Self { action: Action::Release, ..Self::new(reason) }
+    }
+
+    /// Runs the job again after `delay`, without using an attempt. The delay is capped at 100 years.
+    pub fn snooze(delay: Duration) -> Self {
+        Self { delay: Some(delay.min(DELAY_MAX)), ..Self::release("the handler snoozed the job") }
+    }
+
+    /// [Holds](crate::jobs::Jobs::hold) the whole queue for `delay` and then snoozes the job, as a `Retry-After`
+    /// header asks. The delay is capped at 14 days. If the hold fails, the job is still snoozed.
+    pub fn snooze_queue(delay: Duration) -> Self {
+        Self { holds_queue: true, ..Self::snooze(delay.min(HOLD_MAX)) }
     }
 
     /// Adds a field to the stored error. The job's attempts record `name` and `stack` with the message.

@@ -11,6 +11,7 @@ use tokio::time::{Instant, sleep_until};
 use tokio_util::sync::CancellationToken;
 
 use super::JobWorkerEvent;
+use super::cancellations::Subscription;
 use super::run::{Run, is_outage};
 use super::verdict::{Action, Verdict};
 use crate::call::RESPONSE_TIMEOUT;
@@ -18,7 +19,7 @@ use crate::diagnosis::AttemptOutcome;
 use crate::error::{Error, ErrorCode};
 use crate::jobs::{Job, JobState, JobTarget};
 
-/// The longest time between heartbeats. They also detect cancellation, so every job gets them.
+/// The longest time between heartbeats. They also detect a lost lease, so every job gets them.
 const HEARTBEAT_MAX: Duration = Duration::from_secs(10);
 /// The maximum delay between the attempts of a heartbeat or settlement.
 const RETRY_MAX: Duration = Duration::from_secs(1);
@@ -31,6 +32,8 @@ pub(super) struct Lease {
     pub(super) run: Arc<Run>,
     /// Cancelled once the server has reported that the job is no longer active under this lease.
     pub(super) lost: CancellationToken,
+    /// Lets the watch cancel `lost`.
+    _subscription: Subscription,
     /// When the job's `expire_in` ends.
     pub(super) expires_at: Instant,
     target: JobTarget,
@@ -44,10 +47,17 @@ pub(super) struct Lease {
 
 impl Lease {
     /// `leased_at` is the best estimate of the lease's start: `sent_at`, except after a long poll.
-    pub(super) fn new(run: &Arc<Run>, job: &Job, sent_at: Instant, leased_at: Instant) -> Self {
+    pub(super) fn new(
+        run: &Arc<Run>,
+        job: &Job,
+        subscription: Subscription,
+        sent_at: Instant,
+        leased_at: Instant,
+    ) -> Self {
         Self {
             run: Arc::clone(run),
-            lost: CancellationToken::new(),
+            lost: subscription.token.clone(),
+            _subscription: subscription,
             expires_at: leased_at + job.settings.expire_in,
             target: job.target(),
             start_time: job.start_time,
@@ -59,6 +69,10 @@ impl Lease {
 
     pub(super) fn job_id(&self) -> &str {
         &self.target.id
+    }
+
+    pub(super) fn generation(&self) -> u64 {
+        self.target.lease_generation.unwrap_or_default()
     }
 
     /// Returns the time before which the handler may start, which can be in the past. Asks the server if the lease
@@ -128,7 +142,8 @@ impl Lease {
         verdict: &Verdict,
         last_error: &mut Option<Error>,
     ) -> Result<bool, Error> {
-        let mut target = JobTarget { output: verdict.output.clone(), ..self.target.clone() };
+        let mut target =
+            JobTarget { output: verdict.output.clone(), delay: verdict.delay, ..self.target.clone() };
         let (mut has_own_output, mut may_be_stored, mut failing_since) =
             (target.output.is_some(), false, None);
         loop {

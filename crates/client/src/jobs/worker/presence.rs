@@ -17,13 +17,14 @@ use tokio::sync::Notify;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep_until};
 
+use super::cancellations::{AttemptKey, Cancellations, Notice, Subscription};
 use super::{JobWorker, JobWorkerEvent, Observer};
 use crate::call::Call;
 use crate::client::Client;
 use crate::combine::lock;
 use crate::error::{Error, ErrorCode};
-use crate::jobs::JobFilters;
 use crate::jobs::work::Numbered;
+use crate::jobs::{Job, JobFilters};
 use crate::wire;
 
 /// The longest that the server holds a watch or a long poll.
@@ -61,6 +62,7 @@ struct Presence {
     path: String,
     identity: Identity,
     state: Mutex<State>,
+    cancellations: Cancellations,
     /// Held by the worker that sends the watches.
     watcher: tokio::sync::Mutex<()>,
     /// Asks that worker for a new watch.
@@ -101,11 +103,14 @@ struct WatchBody<'a> {
     #[serde(with = "wire::some_duration")]
     wait: Duration,
     queues: Vec<&'a Entry>,
+    cancellations_after: u64,
 }
 
 #[derive(Deserialize)]
 struct Ready {
     ready: Vec<usize>,
+    #[serde(default)]
+    cancelled: Vec<Notice>,
 }
 
 /// A watch that has been sent.
@@ -147,7 +152,14 @@ impl Presence {
             host: if host.is_empty() { "unknown".to_owned() } else { host },
             process_id: std::process::id(),
         };
-        Self { path, identity, state: Mutex::default(), watcher: Default::default(), changed: Notify::new() }
+        Self {
+            path,
+            identity,
+            state: Mutex::default(),
+            cancellations: Cancellations::default(),
+            watcher: Default::default(),
+            changed: Notify::new(),
+        }
     }
 
     /// Returns the request for a new watch, which replaces the previous one.
@@ -156,14 +168,17 @@ impl Presence {
         state.entries.values_mut().for_each(|entry| entry.is_watched = entry.max_jobs > 0);
         let waiting = state.entries.iter().map(|(key, entry)| entry.is_watched.then_some(*key)).collect();
         let queues = state.entries.values().collect();
-        let body = WatchBody { worker: &self.identity, number, wait: WATCH_WAIT, queues };
+        let cancellations_after = self.cancellations.last_number();
+        let body =
+            WatchBody { worker: &self.identity, number, wait: WATCH_WAIT, queues, cancellations_after };
         let call = Call::harmless(&format!("{}:watch", self.path)).json(&body).within(WATCH_TIMEOUT);
         (Watch { number, sent_at: Instant::now(), waiting }, call)
     }
 
     /// Wakes the workers whose queues are ready, and returns when the next watch is due. A watch that has been
     /// replaced, and is therefore not the `latest`, can have returned jobs just before.
-    fn watched(&self, watch: &Watch, ready: &[usize], latest: bool) -> Instant {
+    fn watched(&self, watch: &Watch, Ready { ready, cancelled }: Ready, latest: bool) -> Instant {
+        self.cancellations.deliver(cancelled);
         let mut state = lock(&self.state);
         let keys: Vec<u64> = ready.iter().filter_map(|index| *watch.waiting.get(*index)?).collect();
         for (key, entry) in &mut state.entries {
@@ -245,11 +260,11 @@ impl Registration {
             tokio::select! {
                 biased;
                 Some(Ok((watch, result))) = in_flight.join_next() => match (result, watch.number == latest) {
-                    (Ok(Ready { ready }), true) => {
-                        let renewal = self.presence.watched(&watch, &ready, true);
+                    (Ok(ready), true) => {
+                        let renewal = self.presence.watched(&watch, ready, true);
                         due = due.or(Some(renewal));
                     }
-                    (Ok(Ready { ready }), false) => _ = self.presence.watched(&watch, &ready, false),
+                    (Ok(ready), false) => _ = self.presence.watched(&watch, ready, false),
                     (Err(error), true) => {
                         self.presence.not_watched(&error);
                         not_before = self.state().too_old_until().unwrap_or(watch.sent_at + RETRY_DELAY);
@@ -298,6 +313,15 @@ impl Registration {
     /// Makes the client's workers long-poll for a while.
     pub(super) fn fall_back(&self) {
         self.state().fall_back();
+    }
+
+    /// Subscribes to the cancellation of a job that has just been fetched.
+    pub(super) fn subscribe(&self, job: &Job) -> Subscription {
+        self.presence.cancellations.subscribe(AttemptKey {
+            queue: job.queue.clone(),
+            id: job.id.clone(),
+            lease_generation: job.lease_generation.unwrap_or_default(),
+        })
     }
 
     pub(super) fn next_fetch(&self) -> Numbered<'_> {

@@ -32,7 +32,7 @@ pub(super) struct Run {
     /// Cancels the handlers.
     pub(super) interrupt: CancellationToken,
     /// Cancelled when the stop has timed out.
-    overdue: CancellationToken,
+    pub(super) overdue: CancellationToken,
     failure: OnceLock<Error>,
     tally: Mutex<JobTally>,
 }

@@ -1,6 +1,8 @@
 //! The result to store for an attempt. An output that cannot be stored never changes whether the job
 //! completes or fails, and never displaces an error's name, message and stack.
 
+use std::time::Duration;
+
 use serde::Serialize;
 use serde_json::value::{RawValue, to_raw_value};
 use serde_json::{Map, Value, json};
@@ -40,6 +42,10 @@ impl Action {
 pub(super) struct Verdict {
     pub(super) action: Action,
     pub(super) output: Option<Box<RawValue>>,
+    /// How long until the job may run again, if the handler chose that.
+    pub(super) delay: Option<Duration>,
+    /// Whether to hold the whole queue for `delay` first.
+    pub(super) holds_queue: bool,
     /// The message of a failure or release.
     pub(super) reason: String,
     /// The part of an error that survives a rejected output.
@@ -59,16 +65,23 @@ impl Verdict {
     }
 
     pub(super) fn of_failure(failure: JobFailure) -> Self {
-        let JobFailure { action, message, fields } = failure;
+        let JobFailure { action, message, fields, delay, holds_queue } = failure;
         if action == Action::Release {
-            return Self::release(&message);
+            return Self { delay, holds_queue, ..Self::release(&message) };
         }
         let mut error = Map::from_iter([("message".to_owned(), message.as_str().into())]);
         error.extend(fields);
         let essentials = ESSENTIAL_FIELDS.iter().filter_map(|&name| {
             Some((name.to_owned(), truncated(error.get(name)?.as_str()?, ERROR_BYTES_MAX)))
         });
-        let mut verdict = Self { action, output: None, reason: message, essentials: essentials.collect() };
+        let mut verdict = Self {
+            action,
+            output: None,
+            delay,
+            holds_queue,
+            reason: message,
+            essentials: essentials.collect(),
+        };
         let mut output = raw(&error);
         if output.get().len() > OUTPUT_BYTES_MAX {
             error.values_mut().for_each(shorten);
@@ -80,7 +93,14 @@ impl Verdict {
     }
 
     pub(super) fn release(reason: &str) -> Self {
-        Self { action: Action::Release, output: None, reason: reason.to_owned(), essentials: Map::new() }
+        Self {
+            action: Action::Release,
+            output: None,
+            delay: None,
+            holds_queue: false,
+            reason: reason.to_owned(),
+            essentials: Map::new(),
+        }
     }
 
     /// Returns the small output to store after the server or a proxy has rejected the original one.

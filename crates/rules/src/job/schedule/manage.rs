@@ -1,4 +1,4 @@
-//! Sets, deletes and lists schedules.
+//! Sets, pauses, deletes and lists schedules.
 //!
 //! Invariant: replacing a schedule, or deleting it and setting it again, does not repeat an occurrence.
 
@@ -52,6 +52,8 @@ impl Core {
             next_at: None,
             last_job: old.and_then(|old| old.last_job),
             skipped: old.and_then(|old| old.skipped),
+            paused_at: old.and_then(|old| old.paused_at),
+            recent: old.map(|old| old.recent.clone()).unwrap_or_default(),
         };
         let bytes = row.size_bytes().saturating_sub(old.map_or(0, ScheduleRow::size_bytes));
         self.check_room(self.totals, Totals { messages: 0, bytes })?;
@@ -73,15 +75,41 @@ impl Core {
             )
             .into());
         }
-        let row = Arc::new(row);
-        self.write_schedule(id, Some(Arc::clone(&row)));
-        Ok(JobOutcome::Schedules(vec![row]))
+        Ok(self.store_schedule(row))
+    }
+
+    pub(crate) fn pause_schedule(
+        &mut self,
+        name: &str,
+        key: &str,
+        paused: bool,
+        stamp: &Stamp,
+    ) -> Step<JobOutcome> {
+        self.job_queue(name)?;
+        let missing =
+            || Rejection::out_of_range("key", format!("{key:?}"), format!("the key of a schedule of {name}"));
+        let mut row =
+            ScheduleRow::clone(self.jobs.schedules.get(&ScheduleRow::id_of(name, key)).ok_or_else(missing)?);
+        if paused {
+            row.paused_at.get_or_insert(stamp.now);
+        } else if row.paused_at.take().is_some() {
+            row.next_at = row.next_after(&row.spec.recurrence()?, row.handled_at(), stamp.now.as_millis());
+        }
+        Ok(self.store_schedule(row))
+    }
+
+    fn store_schedule(&mut self, row: ScheduleRow) -> JobOutcome {
+        let row = Arc::new(ScheduleRow { next_at: row.next_at.filter(|_| row.paused_at.is_none()), ..row });
+        self.write_schedule(row.id(), Some(Arc::clone(&row)));
+        JobOutcome::Schedules(vec![row])
     }
 
     /// Resumes the schedules from an earlier time. They would otherwise be silent until the old time came round again.
     pub(crate) fn rewind_schedules(&mut self, now: Timestamp) {
         let rows: Vec<_> = self.jobs.schedules.values().cloned().collect();
-        for old in rows.iter().filter(|old| old.next_at.is_some_and(|next| next > now)) {
+        for old in
+            rows.iter().filter(|old| old.paused_at.is_some() || old.next_at.is_some_and(|next| next > now))
+        {
             let Ok(recurrence) = old.spec.recurrence() else { continue };
             let mut row =
                 ScheduleRow { last_at: old.last_at.filter(|last| *last <= now), ..ScheduleRow::clone(old) };
@@ -89,7 +117,7 @@ impl Core {
             if let Some(skipped) = &mut row.skipped {
                 skipped.last_at = skipped.last_at.min(now);
             }
-            self.write_schedule(row.id(), Some(Arc::new(row)));
+            self.store_schedule(row);
         }
     }
 

@@ -5,9 +5,12 @@ use std::sync::Arc;
 use millpond_recurrence::Recurrence;
 
 use crate::apply::Step;
-use crate::job::limits::{MISSED_COUNTED_MAX, SCHEDULE_LATE_MAX, SCHEDULES_MAX};
+use crate::id::QueueNumber;
+use crate::job::limits::{MISSED_COUNTED_MAX, OCCURRENCES_KEPT, SCHEDULE_LATE_MAX, SCHEDULES_MAX};
 use crate::job::transaction::Transaction;
-use crate::job::{RefusalReason, ScheduleRow, SkipReason, Skipped};
+use crate::job::{
+    JobRow, JobState, Occurrence, OccurrenceOutcome, RefusalReason, ScheduleRow, SkipReason, Skipped,
+};
 use crate::planted;
 use crate::stamp::Stamp;
 use crate::state::Core;
@@ -51,6 +54,11 @@ impl ScheduleRow {
         let last = (count > 0).then(|| recurrence.latest_in(first.as_millis(), end.as_millis() - 1))?;
         let last_at = last.map_or(first, Timestamp::from_millis);
         Some(Skipped { count, last_at, reason: Some(SkipReason::Missed) })
+    }
+
+    fn remember(&mut self, at: Timestamp, outcome: OccurrenceOutcome) {
+        self.recent.truncate(OCCURRENCES_KEPT - 1);
+        self.recent.insert(0, Occurrence { at, outcome });
     }
 
     fn due(&self, now: Timestamp) -> Due {
@@ -97,6 +105,18 @@ impl Core {
         Ok(())
     }
 
+    /// Sets or clears the final state of a job among its schedule's recent occurrences.
+    pub(crate) fn note_scheduled_end(&mut self, queue: QueueNumber, job: &JobRow, state: Option<JobState>) {
+        let id = ScheduleRow::id_of(&self.name_of(queue), job.schedule.as_deref().unwrap_or_default());
+        let Some(mut row) = self.jobs.schedules.get(&id).cloned() else { return };
+        let is_it =
+            |own: &&mut Occurrence| matches!(own.outcome, OccurrenceOutcome::Sent(sent, _) if sent == job.id);
+        if let Some(occurrence) = Arc::make_mut(&mut row).recent.iter_mut().find(is_it) {
+            occurrence.outcome = OccurrenceOutcome::Sent(job.id, state);
+            self.write_schedule(id, Some(row));
+        }
+    }
+
     /// Returns the occurrences that were skipped since the last call, with the queue and key of their schedule.
     pub fn take_skipped_occurrences(&mut self) -> Vec<(Box<str>, Box<str>, Skipped)> {
         std::mem::take(&mut self.jobs.skips)
@@ -110,8 +130,10 @@ impl Transaction<'_> {
             return Ok((row, None));
         };
         let reason = if row.spec.catch_up || self.now.since(latest) <= SCHEDULE_LATE_MAX.duration() {
-            let (job, payload) = self.draft(queue, &row.spec.job);
+            let (mut job, payload) = self.draft(queue, &row.spec.job);
+            job.edit().schedule = Some(row.spec.key.clone());
             match self.admit_or_debounce(&job, &payload, &row.spec.job)?.map(|refusal| refusal.reason) {
+                Some(RefusalReason::DuplicateKey) => Some(SkipReason::DuplicateKey),
                 Some(RefusalReason::Throttled) => Some(SkipReason::Throttled),
                 Some(_) => Some(SkipReason::Policy),
                 None => {
@@ -122,6 +144,11 @@ impl Transaction<'_> {
         } else {
             Some(SkipReason::Missed)
         };
+        if let Some(missed) = missed.filter(|_| reason != Some(SkipReason::Missed)) {
+            row.remember(missed.last_at, OccurrenceOutcome::Skipped(SkipReason::Missed));
+        }
+        let sent = OccurrenceOutcome::Sent(row.last_job.unwrap_or_default(), None);
+        row.remember(latest, reason.map_or(sent, OccurrenceOutcome::Skipped));
         let skipped = Skipped::sum(missed, reason.map(|_| Skipped { count: 1, last_at: latest, reason }));
         row.skipped = Skipped::sum(row.skipped, skipped);
         Ok((row, skipped))

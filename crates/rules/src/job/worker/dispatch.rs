@@ -157,7 +157,7 @@ impl Core {
 impl Transaction<'_> {
     /// Requeues a job whose lease never reached its worker.
     fn release_undelivered(&mut self, delivery: Sequence) -> Step<bool> {
-        let Some(job) = self.delivery(delivery)?.map_or(Ok(None), |row| self.job_of(row))? else {
+        let Some(job) = self.delivery(delivery)?.and_then(|row| self.job_of(row)) else {
             return Ok(false);
         };
         let is_released = self.transition(&job, JobAction::Release, None)?;

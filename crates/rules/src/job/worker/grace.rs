@@ -48,10 +48,14 @@ impl Transaction<'_> {
     /// Returns a job whose lease has run out with that lease extended, if an outage explains it. The number of
     /// extensions is limited, so that a server in a crash loop does not keep a dead worker's job forever.
     pub(crate) fn with_grace(&self, job: &Job) -> Option<Job> {
-        let end = self.grace_end(job).filter(|_| job.row.outage_graces < OUTAGE_GRACES_MAX)?;
+        // While the store has not caught up with the last extension, the outage that caused it continues.
+        let rows = &self.core.rows;
+        let is_same_outage = job.row.outage_graces > 0
+            && rows.get(job.delivery.sequence).is_some_and(|row| row.changed_in > rows.settled);
+        let graces = job.row.outage_graces + u8::from(!is_same_outage);
         let mut next = job.clone();
-        next.delivery.due_at = end;
-        next.edit().outage_graces += 1;
+        next.delivery.due_at = self.grace_end(job).filter(|_| graces <= OUTAGE_GRACES_MAX)?;
+        next.edit().outage_graces = graces;
         Some(next)
     }
 }

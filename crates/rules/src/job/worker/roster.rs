@@ -57,7 +57,7 @@ pub(crate) struct Roster {
     by_queue: BTreeSet<(QueueNumber, WorkerId)>,
     waiting: BTreeMap<Waiting, WorkerId>,
     deadlines: BTreeSet<(Timestamp, WorkerId)>,
-    /// The workers whose watch has a ready queue or has reached its deadline.
+    /// The workers whose watch has something to report or has reached its deadline.
     ending: BTreeSet<WorkerId>,
     /// The last worker that fetched from each queue without watching it, and when.
     pub(crate) pollers: BTreeMap<QueueNumber, (WorkerId, Timestamp)>,
@@ -174,6 +174,11 @@ impl Roster {
         self.deadlines.remove(&(watch.deadline, id));
         self.ending.remove(&id);
         Some((watch.call, watch.ready.into_iter().collect()))
+    }
+
+    /// Ends a worker's open watch as if it had reached its deadline.
+    pub(crate) fn interrupt(&mut self, id: WorkerId) {
+        self.ending.insert(id);
     }
 
     /// Records that the queue at this position of a worker's watch is ready.

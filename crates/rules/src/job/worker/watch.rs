@@ -69,6 +69,7 @@ impl Core {
             self.seen(entry.queue, stamp);
             self.recheck_fetches(entry.queue);
         }
+        self.interrupt_for_cancellations(id);
         if watch.queues.is_empty() {
             self.end_watch(id, stamp.now);
         }
@@ -76,8 +77,14 @@ impl Core {
     }
 
     fn end_watch(&mut self, id: WorkerId, now: Timestamp) {
+        let cancelled: Vec<_> = self.unseen_cancellations(id).cloned().collect();
         if let Some((call, ready)) = self.jobs.roster.close(id, now) {
-            self.tasks.answer(call, Outcome::Worker(WorkerOutcome::Ready(ready)));
+            let outcome = if cancelled.is_empty() {
+                WorkerOutcome::Ready(ready)
+            } else {
+                WorkerOutcome::Cancelled(ready, cancelled)
+            };
+            self.tasks.answer(call, Outcome::Worker(outcome));
         }
     }
 

@@ -6,13 +6,13 @@ use base64::Engine as _;
 use millpond_api::{duration, time};
 use millpond_rules::job::statistics::Sample;
 use millpond_rules::job::{
-    JobOptions, JobQueueView, JobSettings, JobState, JobView, NewJob, Refusal, ScheduleKind, ScheduleRow,
-    SentJob, SkipReason, Span, StartTime,
+    JobOptions, JobQueueView, JobSettings, JobState, JobView, LogLine, NewJob, Occurrence, OccurrenceOutcome,
+    RateLimit, Refusal, ScheduleKind, ScheduleRow, SentJob, SkipReason, Span, StartTime,
 };
 use millpond_rules::queue::{Data, DataKind};
 use millpond_rules::time::Timestamp;
 use serde::Serialize;
-use serde_json::json;
+use serde_json::{Value, json};
 
 use super::why::job_why;
 use crate::http::extract::Environment;
@@ -150,6 +150,9 @@ pub(crate) fn job_object(queue: &str, job: &JobView, metadata: bool) -> Object {
         .put("policy", job.policy.word())
         .some("singleton_key", row.key.as_deref())
         .some("throttle_time", row.throttled_at.map(at))
+        .some("dedup_key", row.dedup.as_ref().map(|dedup| &dedup.key))
+        .some("dedup_until", row.dedup.as_ref().and_then(|dedup| dedup.until).map(at))
+        .some_raw("progress", job.report.as_ref().and_then(|report| report.progress.as_deref()))
         .put("create_time", at(delivery.sent_at))
         .put("start_at", at(row.start_at))
         .put("keep_until", at(row.keep_until))
@@ -165,6 +168,14 @@ pub(crate) fn job_object(queue: &str, job: &JobView, metadata: bool) -> Object {
         .some("redriven_as", row.redriven_as().map(|own| json!({ "queue": own.queue, "id": own.id })))
 }
 
+pub(crate) fn with_logs(object: Object, job: &JobView) -> Object {
+    let Some(report) = &job.report else { return object };
+    let line = |own: &LogLine| json!({ "time": at(own.at), "attempt": own.attempt, "text": own.text });
+    object
+        .put("logs", report.lines.iter().map(line).collect::<Value>())
+        .put("logs_dropped_count", report.dropped)
+}
+
 pub(crate) fn sent(job: &SentJob) -> String {
     Object::default()
         .put("queue", &*job.queue)
@@ -177,7 +188,11 @@ pub(crate) fn sent(job: &SentJob) -> String {
 pub(crate) fn queue(view: &JobQueueView, environment: &Environment) -> String {
     let (queue, counters, row) = (&view.queue.queue, &view.queue.counters, &view.row);
     let spec = lease_settings(Object::default().put("policy", row.policy.word()), &row.settings);
+    let rate = |limit: RateLimit| json!({ "max": limit.max, "per": span(limit.per) });
     let spec = other_settings(spec, &row.settings)
+        .some("concurrency_max", queue.spec.concurrency_max)
+        .some("rate_limit", row.rate_limit.map(rate))
+        .some("group_rate_limit", row.group_rate_limit.map(rate))
         .put("warning_size", row.warning_size)
         .put("annotations", json!(row.annotations));
     let subscription = |event: &str| {
@@ -198,6 +213,7 @@ pub(crate) fn queue(view: &JobQueueView, environment: &Environment) -> String {
         .put("ready_oldest_seconds", view.ready_oldest.as_secs_f64())
         .put("paused", queue.paused_at.is_some())
         .some("pause_time", queue.paused_at.map(at))
+        .some("held_until", view.held_until.map(at))
         .put("backlog_warning", view.backlog_warning)
         .put("active_keys", json!(view.active_keys))
         .put("why", json!(job_why(view)))
@@ -263,7 +279,21 @@ pub(crate) fn schedule(row: &ScheduleRow) -> String {
         .put("skipped_count", row.skipped.map_or(0, |skipped| skipped.count))
         .some("last_skip_time", row.skipped.map(|skipped| at(skipped.last_at)))
         .some("last_skip_reason", row.skipped.and_then(|skipped| skipped.reason).map(SkipReason::word))
+        .put("paused", row.paused_at.is_some())
+        .some("pause_time", row.paused_at.map(at))
+        .put("recent", row.recent.iter().map(occurrence).collect::<Value>())
         .end()
+}
+
+fn occurrence(own: &Occurrence) -> Value {
+    match own.outcome {
+        OccurrenceOutcome::Sent(id, state) => {
+            json!({ "time": at(own.at), "outcome": state.map_or("sent", JobState::word), "job_id": id })
+        }
+        OccurrenceOutcome::Skipped(reason) => {
+            json!({ "time": at(own.at), "outcome": "skipped", "skip_reason": reason.word() })
+        }
+    }
 }
 
 /// Renders a schedule's job in the form in which it was sent.
@@ -290,6 +320,8 @@ fn template(job: &NewJob) -> String {
         .some("singleton_key", job.key.as_deref())
         .some("throttle", job.throttle.map(span))
         .some("debounce", job.debounce.then_some(true))
+        .some("dedup_key", job.dedup_key.as_deref())
+        .some("dedup_window", job.dedup_window.map(span))
         .some("group", job.group.as_ref().map(|group| json!(group)))
         .some("retry_limit", retry_limit)
         .some("retry_delay", retry_delay.map(span))
@@ -300,5 +332,8 @@ fn template(job: &NewJob) -> String {
         .some("delete_after", delete_after.map(span))
         .some("heartbeat", heartbeat.map(|interval| interval.map(span)))
         .some("dead_letter", job.options.dead_letter.as_ref().map(Option::as_deref))
+        .some("retry_factor_permille", job.options.retry_factor_permille)
+        .some("on_complete", job.options.on_complete.as_ref())
+        .some("rerun_lost", job.options.rerun_lost)
         .end()
 }

@@ -7,7 +7,7 @@ use millpond_api::shape::Parsed;
 use millpond_rules::id::LeaseGeneration;
 use millpond_rules::job::{
     Fetch, FlowJob, GroupLimit, JobAction, JobGroup, JobId, JobOptions, JobQueueChange, JobState, JobStep,
-    JobTarget, Matching, NewJob, NewSchedule, SettleJobs, Span, StartTime, UpdateJobs,
+    JobTarget, Matching, NewJob, NewReport, NewSchedule, RateLimit, SettleJobs, Span, StartTime, UpdateJobs,
 };
 use millpond_rules::time::Timestamp;
 
@@ -55,7 +55,34 @@ pub(crate) fn queue_change(body: &Parsed<'_>) -> JobQueueChange {
     change.options = options(body);
     change.warning_size = body.get("warning_size").number();
     change.annotations = annotations(body.get("annotations"));
+    change.concurrency_max = body.get("concurrency_max").change(Parsed::number);
+    change.rate_limit = body.get("rate_limit").change(rate_limit);
+    change.group_rate_limit = body.get("group_rate_limit").change(rate_limit);
     change
+}
+
+fn rate_limit(value: &Parsed<'_>) -> Option<RateLimit> {
+    Some(RateLimit { max: value.get("max").number()?, per: span(value.get("per"))? })
+}
+
+/// Returns the end of a hold, or `None` to clear it.
+pub(crate) fn hold(body: &Parsed<'_>) -> Result<Option<StartTime>, ApiError> {
+    match (start(body, "until")?, body.get("clear").flag()) {
+        (Some(_), true) => Err(excluded("clear", "delay or until")),
+        (None, false) => Err(ApiError::missing("delay")),
+        (until, _) => Ok(until),
+    }
+}
+
+pub(crate) fn report(body: &Parsed<'_>) -> NewReport {
+    NewReport {
+        id: job_id(body.get("id")).unwrap_or_default(),
+        generation: LeaseGeneration(body.get("lease_generation").number().unwrap_or_default()),
+        number: body.get("number").number(),
+        progress: body.get("progress").boxed(),
+        lines: body.get("logs").items().iter().filter_map(Parsed::boxed).collect(),
+        dropped: body.get("dropped_count").number().unwrap_or_default(),
+    }
 }
 
 fn group(value: &Parsed<'_>) -> Option<JobGroup> {
@@ -68,9 +95,10 @@ pub(super) fn excluded(field: &str, other: &str) -> ApiError {
     ApiError::field(field, "set", format!("{field} cannot be used together with {other}"))
 }
 
-fn start(job: &Parsed<'_>) -> Result<Option<StartTime>, ApiError> {
-    match (job.get("start_at").number(), span(job.get("delay"))) {
-        (Some(_), Some(_)) => Err(excluded("delay", "start_at")),
+/// Reads `delay`, or the time in `field`.
+fn start(job: &Parsed<'_>, field: &str) -> Result<Option<StartTime>, ApiError> {
+    match (job.get(field).number(), span(job.get("delay"))) {
+        (Some(_), Some(_)) => Err(excluded("delay", field)),
         (at, delay) => Ok(at.map(Timestamp::from_millis).map(StartTime::At).or(delay.map(StartTime::After))),
     }
 }
@@ -80,10 +108,12 @@ pub(crate) fn new_job(body: &Parsed<'_>) -> Result<NewJob, ApiError> {
     job.id = job_id(body.get("id"));
     job.data = body.get("data").boxed();
     job.priority = body.get("priority").number().unwrap_or_default();
-    job.start = start(body)?;
+    job.start = start(body, "start_at")?;
     job.key = body.get("singleton_key").boxed();
     job.throttle = span(body.get("throttle"));
     job.debounce = body.get("debounce").flag();
+    job.dedup_key = body.get("dedup_key").boxed();
+    job.dedup_window = span(body.get("dedup_window"));
     job.group = group(body.get("group"));
     job.options = options(body);
     Ok(job)
@@ -204,12 +234,17 @@ pub(crate) fn step(index: usize, body: &Parsed<'_>) -> Result<JobStep, ApiError>
 }
 
 pub(crate) fn settle(body: &Parsed<'_>, action: JobAction) -> SettleJobs {
-    use JobAction::{Complete, CompleteQueued, Fail, FailTerminal};
+    use JobAction::{Complete, CompleteQueued, Fail, FailTerminal, Release};
     let has_outputs = matches!(action, Complete | CompleteQueued | Fail | FailTerminal);
     let output = |object: &Parsed<'_>| if has_outputs { object.get("output").boxed() } else { None };
     let mut settle = SettleJobs::default();
     (settle.action, settle.output) = (action, output(body));
     settle.jobs = body.get("jobs").items().iter().map(|job| target(job, output(job))).collect();
+    if matches!(action, Fail | FailTerminal | Release) {
+        for (target, job) in settle.jobs.iter_mut().zip(body.get("jobs").items()) {
+            target.delay = span(job.get("delay")).or(span(body.get("delay")));
+        }
+    }
     settle
 }
 
@@ -233,7 +268,7 @@ pub(crate) fn update(body: &Parsed<'_>) -> Result<UpdateJobs, ApiError> {
     };
     update.data = job.get("data").change(Parsed::boxed);
     update.priority = job.get("priority").number();
-    update.start = start(job)?;
+    update.start = start(job, "start_at")?;
     update.group = job.get("group").change(group);
     update.options = options(job);
     Ok(update)

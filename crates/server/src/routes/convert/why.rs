@@ -4,7 +4,7 @@
 
 use millpond_api::duration::render as show;
 use millpond_api::queue::Why;
-use millpond_rules::job::{JobQueueView, JobWhy};
+use millpond_rules::job::{JobQueueView, JobWhy, RateLimit};
 use millpond_rules::queue::{QueueView, Role, Why as CoreWhy};
 use millpond_rules::time::Timestamp;
 
@@ -97,6 +97,16 @@ pub(crate) fn job_why(view: &JobQueueView) -> Why {
             );
             because("group_saturated", detail)
         }
+        (Some(JobWhy::GroupRateLimited(group, limit)), _) => {
+            because("group_rate_limited", format!("{ready} ready, but group {group} {}", reached(limit)))
+        }
+        (Some(JobWhy::RateLimited(limit, until)), _) => {
+            because("rate_limited", format!("{ready} ready, but the queue {}", reached(limit)))
+                .until(Some(*until), "the oldest start leaves the window")
+        }
+        (Some(JobWhy::Held(until)), _) => {
+            because("held", "the queue is held".to_owned()).until(Some(*until), "jobs start again")
+        }
         (Some(JobWhy::KeyBlocked(key, id)), _) => because(
             "key_blocked",
             format!("{ready} ready, but failed job {id} blocks key {key}; retry or delete it"),
@@ -130,6 +140,10 @@ pub(crate) fn job_why(view: &JobQueueView) -> Why {
         (_, CoreWhy::Empty) => because("empty", "no job is queued or active".to_owned()),
         _ => why_of(&view.queue),
     }
+}
+
+fn reached(limit: &RateLimit) -> String {
+    format!("has reached its rate limit of {} per {}", limit.max, show(limit.per.duration()))
 }
 
 fn because(reason: &str, detail: String) -> Why {

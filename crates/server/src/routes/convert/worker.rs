@@ -1,7 +1,9 @@
 //! Converts watches, and renders workers.
 
 use millpond_api::shape::Parsed;
-use millpond_rules::job::worker::{Watch, WatchedQueue, Worker, WorkerId, WorkerQueueView, WorkerView};
+use millpond_rules::job::worker::{
+    Cancellation, Watch, WatchedQueue, Worker, WorkerId, WorkerQueueView, WorkerView,
+};
 use millpond_rules::job::{Fetch, Span};
 use serde_json::{Value, json};
 
@@ -21,6 +23,7 @@ pub(crate) fn watch(body: &Parsed<'_>) -> Result<Watch, ApiError> {
     watch.worker = identity(body.get("worker")).unwrap_or_default();
     watch.number = body.get("number").number().unwrap_or_default();
     watch.wait = Span(body.get("wait").number().unwrap_or_default());
+    watch.cancellations_after = body.get("cancellations_after").number();
     watch.queues = body.get("queues").items().iter().enumerate().map(watched).collect::<Result<_, _>>()?;
     Ok(watch)
 }
@@ -36,6 +39,11 @@ fn watched((index, body): (usize, &Parsed<'_>)) -> Result<WatchedQueue, ApiError
         return Err(excluded(&format!("queues[{index}].version"), "the filters of a job queue"));
     }
     Ok(watched)
+}
+
+pub(crate) fn cancellation(own: &Cancellation) -> Value {
+    let generation = own.generation.to_string();
+    json!({ "number": own.number, "queue": own.queue, "id": own.id, "lease_generation": generation })
 }
 
 pub(crate) fn worker(view: &WorkerView) -> Value {

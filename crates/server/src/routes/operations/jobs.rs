@@ -49,7 +49,7 @@ fn job_queues() -> Vec<Operation> {
         Operation::new(PATCH, Environment, ONE, "update_job_queue", Manages, handler!(queues::update))
             .named(QUEUES, "jobQueues.update", "Update a job queue")
             .description("Changes the fields in the body. Existing jobs keep their settings.")
-            .optional_body("JobQueueUpdateInput").returns("JobQueue").codes(QUEUE_ERRORS),
+            .optional_body("JobQueueUpdateInput").returns("JobQueue").codes(QUEUE_ERRORS).codes(&[MissingField]),
         Operation::new(DELETE, Environment, ONE, "delete_job_queue", Manages, handler!(queues::delete))
             .named(QUEUES, "jobQueues.delete", "Delete a job queue, its jobs and its schedules").allow_missing()
             .query("force", boolean(), "Delete it even if it is another queue's dead-letter queue.")
@@ -138,8 +138,18 @@ fn working() -> Vec<Operation> {
             .returns("JobsAffected"),
         on_queue("jobQueues/{job_queue}:release", "release_jobs", Consumes, handler!(work::release))
             .named(JOBS, "jobQueues.release", "Return active jobs without using an attempt")
-            .body("JobTargetsInput")
+            .body("JobReleaseInput")
             .returns("JobsAffected"),
+        on_queue("jobQueues/{job_queue}:report", "report_job", Consumes, handler!(work::report))
+            .named(JOBS, "jobQueues.report", "Store the progress and log lines of an active job")
+            .body("JobReportInput")
+            .returns("JobsAffected")
+            .codes(&[StorageFull]),
+        on_queue("jobQueues/{job_queue}:hold", "hold_job_queue", Consumes, handler!(queues::hold))
+            .named(QUEUES, "jobQueues.hold", "Start no job until a given time")
+            .description("It never shortens an earlier hold. Sends and active jobs continue.")
+            .body("JobHoldInput")
+            .returns("JobQueue"),
     ]
 }
 
@@ -204,6 +214,11 @@ fn searching() -> Vec<Operation> {
             .codes(&[JobNotFound, PageTokenInvalid]),
         read("jobQueues/{job_queue}/jobs/{job}", "get_job", handler!(search::get))
             .named(JOBS, "jobs.get", "Get a job")
+            .query(
+                "wait",
+                json!({ "type": "string" }),
+                "Waits up to this long, at most `20s`, for it to finish.",
+            )
             .returns("Job")
             .codes(&[JobNotFound]),
         read(
@@ -234,6 +249,24 @@ fn scheduling() -> Vec<Operation> {
             .named(QUEUES, "jobQueues.unschedule", "Delete a schedule")
             .optional_body("JobUnscheduleInput")
             .returns("Empty"),
+        on_queue(
+            "jobQueues/{job_queue}:pauseSchedule",
+            "pause_schedule",
+            Manages,
+            handler!(schedules::pause::<true>),
+        )
+        .named(QUEUES, "jobQueues.pauseSchedule", "Pause a schedule")
+        .optional_body("JobUnscheduleInput")
+        .returns("JobSchedule"),
+        on_queue(
+            "jobQueues/{job_queue}:resumeSchedule",
+            "resume_schedule",
+            Manages,
+            handler!(schedules::pause::<false>),
+        )
+        .named(QUEUES, "jobQueues.resumeSchedule", "Resume a schedule from its next occurrence")
+        .optional_body("JobUnscheduleInput")
+        .returns("JobSchedule"),
         Operation::new(GET, Environment, "jobSchedules", "list_schedules", Reads, handler!(schedules::list))
             .named(QUEUES, "jobSchedules.list", "List schedules")
             .description("Sorted by queue, then by key.")

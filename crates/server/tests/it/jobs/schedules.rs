@@ -145,3 +145,36 @@ async fn schedules_count_towards_the_quota_and_their_pages_are_bounded() {
     call("unschedule", json!({ "key": "0" })).await.ok();
     set(20).await.ok();
 }
+
+#[tokio::test]
+async fn a_paused_schedule_stays_paused_and_skips_nothing() {
+    let (jobs, spec) = (Jobs::with(json!({})).await, json!({ "expression": "* * * * *", "missed": "once" }));
+    super::assert_refused(&jobs.call("pauseSchedule", json!({})).await, "key");
+    jobs.call("schedule", spec.clone()).await.ok();
+    jobs.call("pauseSchedule", json!({})).await.ok();
+    let jobs = jobs.restart(600).await;
+    let replaced = jobs.call("schedule", spec).await.ok();
+    assert!(replaced["paused"] == true && replaced["next_time"].is_null(), "{replaced}");
+    jobs.pass(600).await;
+    assert_eq!(jobs.call("resumeSchedule", json!({})).await.ok()["skipped_count"], 0);
+    for (seconds, sent) in [(0, 0), (60, 1)] {
+        jobs.pass(seconds).await;
+        assert_eq!(jobs.status().await["total_count"], sent);
+    }
+}
+
+#[tokio::test]
+async fn a_schedule_keeps_the_outcomes_of_its_last_ten_occurrences() {
+    let jobs = Jobs::with(json!({ "retry_limit": 0, "delete_after": "1s" })).await;
+    jobs.call("schedule", json!({ "expression": "* * * * *", "job": { "dedup_key": "k" } })).await.ok();
+    for verb in ["complete"; 8].into_iter().chain(["fail", "cancel", "touch"]) {
+        jobs.pass(60).await;
+        assert!(jobs.settle(verb, &jobs.call("fetch", json!({})).await.ok()["jobs"][0]["id"]).await);
+    }
+    jobs.pass(60).await;
+    let recent =
+        jobs.restart(0).await.server.get("/v1/jobSchedules").await.ok()["schedules"][0]["recent"].take();
+    let outcomes = [&["skipped", "sent", "cancelled", "failed"][..], &["completed"; 6]].concat();
+    assert_eq!(super::field(&recent, "outcome"), json!(outcomes));
+    assert_eq!(recent[0]["skip_reason"], "duplicate_key");
+}

@@ -45,6 +45,10 @@ fn jobs_and_their_counts_are_shown_in_every_state() {
     let failed = row(&mut world, "jobs", "state = 'failed'")["id"].take();
     let source = json!({"source_queue": "q", "source_id": failed, "root_id": failed, "data": ["fail"]});
     assert_fields(&row(&mut world, "jobs", "queue = 'dead'"), &source);
+    let attributes =
+        json!({"id": failed, "source": "job", "type": "job", "datacontenttype": "application/json"});
+    assert_eq!(row(&mut world, "dead_letters", "queue = 'q'")["attributes"], attributes);
+    assert_eq!(row(&mut world, "messages", "queue = 'dead'")["attributes"], attributes);
 
     let (status, shown) = (world.status("q"), row(&mut world, "job_queues", "queue = 'q'"));
     for count in "queued deferred blocked ready active completed cancelled failed total".split(' ') {
@@ -142,8 +146,13 @@ fn a_lookup_reads_only_the_ids_of_its_queue_and_one_job() {
     world.applied();
     let lookup = format!("select * from millpond.jobs where queue = 'q' and id = '{}'", ids[500]);
     let plan = world.sql.run(&format!("explain (analyze, costs off) {lookup}"));
-    let runs_once = |line: &&String| line.contains(" on record") || line.contains(" on delivery");
-    assert!(plan.iter().filter(runs_once).all(|line| line.ends_with("loops=1)")), "{plan:#?}");
+    // A job without an output needs no record.
+    for (table, runs) in [(" on delivery", "loops=1)"), (" on record", "(never executed)")] {
+        assert!(
+            plan.iter().filter(|line| line.contains(table)).all(|line| line.ends_with(runs)),
+            "{plan:#?}"
+        );
+    }
     assert!(plan.iter().any(|line| line.ends_with("Rows Removed by Filter: 999")), "{plan:#?}");
 }
 

@@ -42,7 +42,7 @@ fn a_server_recovers_from_connection_exhaustion() {
     }
     let refused = client.send(QUEUE, &[event("x", "x")], None).expect_err("there is no connection");
     assert_retryable(&refused);
-    assert!(!refused.code().is_empty(), "the server answers: {refused:?}");
+    assert!(!refused.code().is_empty(), "the server responds: {refused:?}");
     drop(others);
     retry_until_response(|| client.send(QUEUE, &[event("after", "after")], None));
     let came = drain(&mut client);

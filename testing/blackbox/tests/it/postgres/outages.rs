@@ -49,7 +49,7 @@ fn acknowledged_writes_survive_database_restarts_and_crashes() {
             // The database is down.
             let refused = client.send(QUEUE, &[event("x", "gone")], None).expect_err("the database is gone");
             assert_retryable(&refused);
-            assert!(!refused.code().is_empty(), "the server answers: {refused:?}");
+            assert!(!refused.code().is_empty(), "the server responds: {refused:?}");
             world.cluster.run().expect("it can be started again");
             let counted = retry_until_response(|| client.counts(QUEUE));
             assert_eq!(counted.leased, 1, "the lease is still held");

@@ -175,7 +175,7 @@ fn listed(row: &postgres::Row) -> [String; 4] {
 fn metrics(server: &Server) -> String {
     let mut connection = Connection::open(server.address()).expect("it is connected");
     let request = Request { method: "GET", target: "/metrics", headers: &[], body: &[] };
-    let page = connection.exchange(&request).expect("it answers");
+    let page = connection.exchange(&request).expect("it responds");
     String::from_utf8(page.body).expect("it is text")
 }
 

@@ -148,6 +148,9 @@ const DROP_LATER_OBJECTS: &str = "do $$ declare first oid := 'millpond.relay_ser
     union all select 'function if exists ' || oid::regprocedure from pg_proc \
     where pronamespace = 'millpond'::regnamespace and oid > first) \
     loop execute 'drop ' || one || ' cascade'; end loop; end $$";
+const DROP_JOB_COLUMNS: &str = "alter table millpond.message drop job_id cascade, drop job_queue, drop job_order; \
+    alter table millpond.delivery drop listed cascade, drop job_id cascade, drop job cascade, drop start_at cascade, \
+    drop keep_until cascade";
 
 #[test]
 fn a_server_forwards_to_an_earlier_version_and_migrates_only_after_that_has_stopped() {
@@ -163,6 +166,15 @@ fn a_server_forwards_to_an_earlier_version_and_migrates_only_after_that_has_stop
     // The migrations can run again once what they added is gone. Without its columns the row is that of release 0.1.0.
     earlier.signal(Signal::STOP);
     session.batch_execute(DROP_LATER_OBJECTS).expect("they are dropped");
+    session.batch_execute(DROP_JOB_COLUMNS).expect("they are dropped");
+    // These views went with those columns.
+    let views = include_str!("../../../../../crates/store-postgres/migrations/0003_views.sql");
+    let jobs = include_str!("../../../../../crates/store-postgres/migrations/0005_jobs.sql");
+    for (released, name) in [(views, "messages"), (views, "dead_letters"), (jobs, "jobs")] {
+        let start = format!("create view {name} ");
+        let view = released.split(";\n").find(|sql| sql.contains(&start)).expect("it is there");
+        session.batch_execute(&format!("set search_path = millpond; {view}")).expect("it is created");
+    }
     let columns = ["url", "version", "term", "yielded_to", "open_environments", "restored_timeline"];
     let drops = columns.map(|column| format!("drop column {column}")).join(", ");
     let renew = "update millpond.server set process = 'elsewhere', seen_at = clock_timestamp()";

@@ -22,7 +22,7 @@ fn a_frozen_server_serves_no_stale_data_after_a_takeover() {
     client.create_queue("empty", json!({})).expect("the queue is made");
     let waiting = wait_on(&first, "empty");
     first.signal(Signal::STOP);
-    let mut unread = Connection::open(first.address()).expect("the kernel answers");
+    let mut unread = Connection::open(first.address()).expect("the kernel responds");
     unread.send(&Request { body: b"{\"max_messages\": 10}", ..lease_call() }).expect("it is written");
 
     let second = start_unreachable(&world.launch, &first);

@@ -73,6 +73,17 @@ pub(crate) async fn update(
     show(app, target, requests::update_job_queue(queue_of(target)?, change)).await
 }
 
+pub(crate) async fn hold(
+    app: &App,
+    target: &Target<'_>,
+    parts: &Parts,
+    body: Body,
+) -> Result<Response, ApiError> {
+    let body = read(app, parts, body).await?;
+    let until = job_input::hold(&request::HOLD.parse(&body)?)?;
+    show(app, target, requests::hold_job_queue(queue_of(target)?, until)).await
+}
+
 pub(crate) async fn delete(
     app: &App,
     target: &Target<'_>,

@@ -1,4 +1,4 @@
-//! Sets, removes and lists schedules.
+//! Sets, pauses, removes and lists schedules.
 
 use axum::body::Body;
 use axum::http::request::Parts;
@@ -28,6 +28,19 @@ pub(crate) async fn put(
     let body = read(app, parts, body).await?;
     let schedule = job_input::schedule(&request::SCHEDULE.parse(&body)?)?;
     Ok(json(job::schedule(&*submit(app, target, requests::put_schedule(queue_of(target)?, schedule)).await?)))
+}
+
+/// Pauses a schedule, or resumes it.
+pub(crate) async fn pause<const PAUSED: bool>(
+    app: &App,
+    target: &Target<'_>,
+    parts: &Parts,
+    body: Body,
+) -> Result<Response, ApiError> {
+    let body = read(app, parts, body).await?;
+    let key = request::UNSCHEDULE.parse(&body)?.get("key").boxed().unwrap_or_default();
+    let row = submit(app, target, requests::pause_schedule(queue_of(target)?, key, PAUSED)).await?;
+    Ok(json(job::schedule(&row)))
 }
 
 pub(crate) async fn delete(

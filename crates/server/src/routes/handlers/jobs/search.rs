@@ -5,15 +5,17 @@ pub(crate) mod listings;
 mod pages;
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use axum::body::Body;
 use axum::http::request::Parts;
 use axum::response::Response;
 use millpond_api::limits::PAGE_SIZE_DEFAULT;
 use millpond_api::shape::parse_uuid;
-use millpond_api::{ErrorCode, job as request, page};
+use millpond_api::{ErrorCode, duration, job as request, page};
 use millpond_rules::job::limits::{JOBS_MAX, PAGE_BYTES};
 use millpond_rules::job::{Find, JobId, JobState, JobView, Redrive, Redriven, Relation, Selection};
+use millpond_rules::limits::WAIT_MAX;
 use millpond_rules::requests;
 use millpond_rules::time::Timestamp;
 use serde_json::json;
@@ -22,6 +24,7 @@ use super::{queue_of, read, submit};
 use crate::app::App;
 use crate::error::ApiError;
 use crate::http::extract::{Environment, Query, Target};
+use crate::request::Phases;
 use crate::routes::convert::job::{self, Object};
 use crate::routes::convert::{evidence, job_input};
 use crate::routes::handlers::json;
@@ -59,12 +62,22 @@ pub(crate) async fn get(
     parts: &Parts,
     _: Body,
 ) -> Result<Response, ApiError> {
-    Query::of(&parts.uri, &[])?;
-    let queue = queue_of(target)?;
-    let found = one(app, target, &queue, id_of(target)?).await?;
+    let (query, queue, id) = (Query::of(&parts.uri, &["wait"])?, queue_of(target)?, id_of(target)?);
+    if let Some(text) = query.text("wait") {
+        let wait = duration::parse_within(text, Duration::ZERO..=WAIT_MAX)
+            .map_err(|fault| fault.at("wait", text))?;
+        let mut shutdown = app.shutdown.clone();
+        Phases::may_wait(wait);
+        tokio::select! {
+            biased;
+            ended = submit(app, target, requests::wait_for_job(queue.clone(), id, wait.into())) => ended?,
+            () = shutdown.draining() => {}
+        }
+    }
+    let found = one(app, target, &queue, id).await?;
     let trails = trails_of(app, &target.environment, vec![found.delivery.clone()]).await?;
     let attempts: Vec<_> = trails.iter().flat_map(|trail| &trail.attempts).map(evidence::attempt).collect();
-    let object = job::job_object(&queue, &found, true);
+    let object = job::with_logs(job::job_object(&queue, &found, true), &found);
     Ok(json(if attempts.is_empty() { object } else { object.list("attempts", attempts) }.end()))
 }
 

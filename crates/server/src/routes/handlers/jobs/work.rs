@@ -90,6 +90,28 @@ pub(crate) async fn fail(
     settle(app, target, &body, action).await
 }
 
+pub(crate) async fn release(
+    app: &App,
+    target: &Target<'_>,
+    parts: &Parts,
+    body: Body,
+) -> Result<Response, ApiError> {
+    let body = read(app, parts, body).await?;
+    settle(app, target, &request::RELEASE.parse(&body)?, JobAction::Release).await
+}
+
+pub(crate) async fn report(
+    app: &App,
+    target: &Target<'_>,
+    parts: &Parts,
+    body: Body,
+) -> Result<Response, ApiError> {
+    let body = read(app, parts, body).await?;
+    let report = job_input::report(&request::REPORT.parse(&body)?);
+    let ids = submit(app, target, requests::report_job(queue_of(target)?, report)).await?;
+    Ok(json(Object::default().put("ids", ids).end()))
+}
+
 pub(crate) async fn cancel(
     app: &App,
     target: &Target<'_>,
@@ -136,4 +158,4 @@ macro_rules! actions {
     )+};
 }
 
-actions!(delete => Delete, release => Release, resume => Resume, retry => Retry, touch => Touch);
+actions!(delete => Delete, resume => Resume, retry => Retry, touch => Touch);

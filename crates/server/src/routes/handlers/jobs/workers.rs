@@ -28,12 +28,16 @@ pub(crate) async fn watch(
     let watch = convert::worker::watch(&request::WATCH.parse(&body)?)?;
     let (wait, mut shutdown) = (watch.wait.duration(), app.shutdown.clone());
     Phases::may_wait(wait);
-    let ready = tokio::select! {
+    let (ready, cancelled) = tokio::select! {
         biased;
         ready = submit(app, target, requests::watch(watch)) => ready?,
-        () = shutdown.draining(), if !wait.is_zero() => Vec::new(),
+        () = shutdown.draining(), if !wait.is_zero() => Default::default(),
     };
-    Ok(json(json!({ "ready": ready }).to_string()))
+    let mut response = json!({ "ready": ready });
+    if !cancelled.is_empty() {
+        response["cancelled"] = cancelled.iter().map(convert::worker::cancellation).collect();
+    }
+    Ok(json(response.to_string()))
 }
 
 pub(crate) async fn abandon(

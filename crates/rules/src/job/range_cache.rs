@@ -1,4 +1,4 @@
-//! The cache of job entries, which also remembers the ranges that it holds in full.
+//! A cache of job entries or of index keys, which also remembers the ranges that it holds in full.
 //!
 //! Invariant: a cached entry is current, and overrides any read. It is evicted only when its last change is durable
 //! and visible to every read in flight, as in `rows.rs`.
@@ -9,13 +9,18 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::Bound::{self, Excluded, Included, Unbounded};
 
-use crate::change::ChangeSet;
 use crate::id::CommitSequence;
-use crate::job::{JobEntry, JobKey, JobRange, JobValue};
-use crate::record::{Record, RecordKey};
+use crate::job::{JobRange, JobValue};
 
 /// The memory that a slot takes beyond its key and value.
 const SLOT_BYTES: usize = 200;
+
+pub(crate) trait RangeKey: Clone + Ord {
+    /// Returns the bound immediately after this key. It is never a key.
+    fn successor(&self) -> Self;
+    /// Returns the size of its heap allocations.
+    fn held_bytes(&self) -> usize;
+}
 
 #[derive(Debug)]
 struct Slot {
@@ -29,37 +34,44 @@ struct Slot {
     serial: u64,
 }
 
-#[derive(Debug, Default)]
-pub(crate) struct JobEntries {
-    slots: BTreeMap<JobKey, Slot>,
+#[derive(Debug)]
+pub(crate) struct RangeCache<K> {
+    slots: BTreeMap<K, Slot>,
     /// The keys in eviction order.
-    by_serial: BTreeMap<u64, JobKey>,
+    by_serial: BTreeMap<u64, K>,
     next_serial: u64,
     bytes: usize,
     /// The keys changed in this batch.
-    touched: Vec<JobKey>,
+    touched: Vec<K>,
     /// Deletions that are not yet durable, in commit order.
-    deleted: VecDeque<(CommitSequence, JobKey)>,
+    deleted: VecDeque<(CommitSequence, K)>,
 }
 
-fn cost(key: &JobKey, value: Option<&JobValue>) -> usize {
-    SLOT_BYTES + key.0.len() + value.map_or(0, JobValue::held_bytes)
+impl<K> Default for RangeCache<K> {
+    fn default() -> Self {
+        let (slots, by_serial, touched, deleted) = Default::default();
+        Self { slots, by_serial, next_serial: 0, bytes: 0, touched, deleted }
+    }
 }
 
-impl JobEntries {
+fn cost(key: &impl RangeKey, value: Option<&JobValue>) -> usize {
+    SLOT_BYTES + key.held_bytes() + value.map_or(0, JobValue::held_bytes)
+}
+
+impl<K: RangeKey> RangeCache<K> {
     /// Returns the position from which entries cached from now on can be pinned.
     pub(crate) fn serial(&self) -> u64 {
         self.next_serial
     }
 
     /// Returns whether `key` lies in a gap that is known to be empty.
-    fn is_in_empty_gap(&self, key: &JobKey) -> bool {
-        self.slots.range::<JobKey, _>(..key).next_back().is_some_and(|(_, slot)| slot.gap_empty)
+    fn is_in_empty_gap(&self, key: &K) -> bool {
+        self.slots.range(..key).next_back().is_some_and(|(_, slot)| slot.gap_empty)
     }
 
     /// Returns an entry or its absence, or `None` if that is not known.
-    pub(crate) fn get(&self, key: &JobKey) -> Option<Option<&JobValue>> {
-        let (found, slot) = self.slots.range::<JobKey, _>(..=key).next_back()?;
+    pub(crate) fn get(&self, key: &K) -> Option<Option<&JobValue>> {
+        let (found, slot) = self.slots.range(..=key).next_back()?;
         if found == key { Some(slot.value.as_ref()) } else { slot.gap_empty.then_some(None) }
     }
 
@@ -69,19 +81,19 @@ impl JobEntries {
     /// The key from which the range must be read.
     pub(crate) fn first<'a>(
         &'a self,
-        from: Bound<&'a JobKey>,
-        until: &JobKey,
-        skip: impl Fn(&JobKey) -> bool,
-    ) -> Result<Option<(&'a JobKey, &'a JobValue)>, &'a JobKey> {
+        from: Bound<&'a K>,
+        until: &K,
+        skip: impl Fn(&K) -> bool,
+    ) -> Result<Option<(&'a K, &'a JobValue)>, &'a K> {
         let (Included(start) | Excluded(start)) = from else { return Ok(None) };
         let (mut known_to, mut gap_empty) = (start, false);
-        if let Some((key, slot)) = self.slots.range::<JobKey, _>(..=start).next_back() {
+        if let Some((key, slot)) = self.slots.range(..=start).next_back() {
             gap_empty = slot.gap_empty;
             if let Some(value) = slot.value.as_ref().filter(|_| from == Included(key) && !skip(key)) {
                 return Ok(Some((key, value)));
             }
         }
-        for (key, slot) in self.slots.range::<JobKey, _>((Excluded(start), Unbounded)) {
+        for (key, slot) in self.slots.range((Excluded(start), Unbounded)) {
             if !gap_empty {
                 break;
             }
@@ -97,8 +109,8 @@ impl JobEntries {
     }
 
     /// Writes or deletes an entry in the batch that becomes `commit`.
-    pub(crate) fn put(&mut self, key: JobKey, value: Option<JobValue>, commit: CommitSequence) {
-        match self.slots.range_mut::<JobKey, _>(..=&key).next_back() {
+    pub(crate) fn put(&mut self, key: K, value: Option<JobValue>, commit: CommitSequence) {
+        match self.slots.range_mut(..=&key).next_back() {
             Some((found, slot)) if *found == key => {
                 self.bytes = self.bytes - cost(&key, slot.value.as_ref()) + cost(&key, value.as_ref());
                 self.by_serial.remove(&slot.serial);
@@ -120,14 +132,14 @@ impl JobEntries {
         }
     }
 
-    fn insert(&mut self, key: JobKey, slot: Slot) {
+    fn insert(&mut self, key: K, slot: Slot) {
         self.bytes += cost(&key, slot.value.as_ref());
         self.by_serial.insert(self.next_serial, key.clone());
         self.slots.insert(key, Slot { serial: self.next_serial, ..slot });
         self.next_serial += 1;
     }
 
-    fn remove(&mut self, key: &JobKey) -> Option<Slot> {
+    fn remove(&mut self, key: &K) -> Option<Slot> {
         let slot = self.slots.remove(key)?;
         self.bytes -= cost(key, slot.value.as_ref());
         self.by_serial.remove(&slot.serial);
@@ -135,7 +147,7 @@ impl JobEntries {
     }
 
     /// Caches the result of a read, unless the key's state is already known.
-    fn admit(&mut self, key: &JobKey, value: Option<JobValue>) {
+    fn admit(&mut self, key: &K, value: Option<JobValue>) {
         if !self.slots.contains_key(key) {
             let (gap_empty, stored) = (self.is_in_empty_gap(key), value.is_some());
             self.insert(
@@ -146,9 +158,9 @@ impl JobEntries {
     }
 
     /// Merges the result of a read.
-    pub(crate) fn absorb(&mut self, range: &JobRange, found: Vec<JobEntry>, settled: CommitSequence) {
-        let last = found.last().filter(|_| found.len() >= range.limit).map(|entry| entry.key.clone());
-        for JobEntry { key, value } in found {
+    pub(crate) fn absorb(&mut self, range: &JobRange<K>, found: Vec<(K, JobValue)>, settled: CommitSequence) {
+        let last = found.last().filter(|_| found.len() >= range.limit).map(|(key, _)| key.clone());
+        for (key, value) in found {
             self.admit(&key, Some(value));
         }
         self.admit(&range.from, None);
@@ -159,7 +171,7 @@ impl JobEntries {
         let end = last.unwrap_or_else(|| range.until.clone());
         self.admit(&end, None);
         let mut absent = Vec::new();
-        for (key, slot) in self.slots.range_mut::<JobKey, _>(&range.from..&end) {
+        for (key, slot) in self.slots.range_mut(&range.from..&end) {
             slot.gap_empty = true;
             if slot.value.is_none() {
                 absent.push(key.clone());
@@ -169,31 +181,28 @@ impl JobEntries {
     }
 
     /// Drops a tombstone that its neighbours imply, so that scans need not step over it.
-    fn drop_if_implied(&mut self, key: &JobKey, settled: CommitSequence) {
+    fn drop_if_implied(&mut self, key: &K, settled: CommitSequence) {
         let is_spent = |slot: &Slot| slot.value.is_none() && slot.gap_empty && slot.changed_in <= settled;
         if self.slots.get(key).is_some_and(is_spent) && self.is_in_empty_gap(key) {
             self.remove(key);
         }
     }
 
-    /// Adds the batch's changes to its commit. Returns whether there were any, even if they cancel out.
-    pub(crate) fn seal(&mut self, changes: &mut ChangeSet) -> bool {
-        let (any, mut new) = (!self.touched.is_empty(), Vec::new());
+    /// Passes each change of the batch to `write`, with whether the store may have the key. Returns whether there were
+    /// any, even if they cancel out.
+    pub(crate) fn seal(
+        &mut self,
+        commit: CommitSequence,
+        mut write: impl FnMut(&K, Option<&JobValue>, bool),
+    ) -> bool {
+        let any = !self.touched.is_empty();
         for key in std::mem::take(&mut self.touched) {
             let Some(slot) = self.slots.get_mut(&key) else { continue };
-            let was_stored = std::mem::replace(&mut slot.stored, slot.value.is_some());
-            if let Some(value) = slot.value.clone() {
-                let list = if was_stored { &mut changes.records_put } else { &mut new };
-                list.push(Record::Job(JobEntry { key, value }));
-                continue;
+            write(&key, slot.value.as_ref(), std::mem::replace(&mut slot.stored, slot.value.is_some()));
+            if slot.value.is_none() {
+                self.deleted.push_back((commit, key));
             }
-            if was_stored {
-                changes.records_removed.push(RecordKey::Job(key.clone()));
-            }
-            self.deleted.push_back((changes.commit, key));
         }
-        changes.records_new = new.len();
-        changes.records_put.append(&mut new);
         any
     }
 
@@ -211,7 +220,7 @@ impl JobEntries {
         {
             let key = key.clone();
             let leaves_no_hole = self.remove(&key).is_some_and(|slot| slot.value.is_none() && slot.gap_empty);
-            if let Some((_, before)) = self.slots.range_mut::<JobKey, _>(..&key).next_back() {
+            if let Some((_, before)) = self.slots.range_mut(..&key).next_back() {
                 before.gap_empty &= leaves_no_hole;
             }
         }

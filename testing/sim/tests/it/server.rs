@@ -1,6 +1,7 @@
-//! An environment on the memory store with no content cache and a stopped clock. Its I/O runs in a fixed order.
+//! An environment on the memory store with no content cache and a manual clock. Its I/O runs in a fixed order.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::time::Duration;
 
 use millpond_rules::id::Sequence;
 use millpond_rules::time::Timestamp;
@@ -12,7 +13,7 @@ use millpond_store::{MemoryDisk, Store, StoreFactory, StoreReader};
 
 pub(super) const CHUNK_BYTES: usize = 16;
 const PIPELINE_DEPTH: usize = 3;
-const NOW: Timestamp = Timestamp::from_millis(1_700_000_000_000);
+const START: Timestamp = Timestamp::from_millis(1_700_000_000_000);
 /// The number of rounds within which the environment must become idle.
 const ROUNDS_MAX: usize = 100;
 
@@ -27,6 +28,7 @@ pub(super) struct Server {
     read_messages: BTreeSet<Sequence>,
     responses: BTreeMap<Ticket, EnvironmentAnswer>,
     last_ticket: Ticket,
+    now: Timestamp,
 }
 
 /// Runs a test once for each position of the content reads among the commits in flight.
@@ -44,8 +46,9 @@ impl Server {
         let core = &mut settings.core;
         (core.inline_bytes, core.chunk_bytes, core.due_per_batch) = (CHUNK_BYTES / 2, CHUNK_BYTES, 1);
         let (mut store, opened) = MemoryDisk::new().open("copies").expect("open");
-        let mut environment = Environment::new(settings, opened, NOW);
+        let mut environment = Environment::new(settings, opened, START);
         environment.load_records(Vec::new());
+        environment.keep_statistics();
         Self {
             environment,
             reader: store.reader().expect("reader"),
@@ -56,6 +59,7 @@ impl Server {
             read_messages: BTreeSet::new(),
             responses: BTreeMap::new(),
             last_ticket: 0,
+            now: START,
         }
     }
 
@@ -91,7 +95,7 @@ impl Server {
     pub(super) fn apply(&mut self) {
         for _ in 0..ROUNDS_MAX {
             let mut actions = Vec::new();
-            self.environment.step(&Stamp { now: NOW, entropy: self.last_ticket }, &mut actions);
+            self.environment.step(&Stamp { now: self.now, entropy: self.last_ticket }, &mut actions);
             let reads_rows = |action: &Action| {
                 matches!(action, Action::Rows(..) | Action::Scan(..) | Action::External(..))
             };
@@ -104,11 +108,21 @@ impl Server {
         panic!("the environment keeps reading rows");
     }
 
+    /// Moves the clock and does the work that is due, without writing any commit.
+    pub(super) fn stall(&mut self, time: Duration) {
+        self.now = self.now.plus(time);
+        self.environment.check_for_stall(self.now);
+        self.apply();
+    }
+
     /// Runs until a round leaves nothing in flight. That round also empties the content cache.
     pub(super) fn run_until_idle(&mut self) {
         for _ in 0..ROUNDS_MAX {
             self.apply();
-            if self.commits.is_empty() && self.content_reads.is_empty() && !self.environment.has_work(NOW) {
+            if self.commits.is_empty()
+                && self.content_reads.is_empty()
+                && !self.environment.has_work(self.now)
+            {
                 return;
             }
             self.write(self.commits_before_read);

@@ -1,0 +1,45 @@
+//! `millpond job send --wait`. Without `--json`, stdout gets only the output of a completed job.
+
+use std::time::Duration;
+
+use millpond_client::jobs::{Job, JobState, Jobs, SentJob};
+use serde::Serialize;
+
+use super::failed;
+use crate::exit::{Exit, Failure, Outcome};
+use crate::output::{Format, print_json};
+
+#[derive(Serialize)]
+struct Awaited<'a> {
+    #[serde(flatten)]
+    sent: &'a SentJob,
+    job: &'a Job,
+}
+
+/// Waits for a job that has been sent, prints its result, and fails unless it completed.
+pub(super) async fn result(
+    jobs: &Jobs,
+    queue: &str,
+    sent: &SentJob,
+    timeout: Option<Duration>,
+    format: Format,
+) -> Outcome {
+    let id = &sent.id;
+    let job = jobs.wait(queue, id, timeout).await;
+    let job = job.map_err(|error| failed(&format!("wait for job {id}, which was sent"), &error))?;
+    let printed = match &job.output {
+        _ if format.json => print_json(&Awaited { sent, job: &job }),
+        Some(output) if job.state == JobState::Completed => print_json(output),
+        _ => Ok(()),
+    };
+    let failure = |exit, why| Failure::new(exit, format!("job {id} has not completed"), why);
+    let failure = match job.state {
+        JobState::Completed => return printed.map(|()| Exit::Done),
+        JobState::Failed => {
+            failure(Exit::CommandFailed, "it failed").detail(job.output.map(|error| error.to_string()))
+        }
+        JobState::Cancelled => failure(Exit::CommandFailed, "it was cancelled"),
+        _ => failure(Exit::Refused, "the wait timed out, and the job may still run"),
+    };
+    Err(failure.advise(format!("inspect it with `millpond job show {queue} {id}`")))
+}

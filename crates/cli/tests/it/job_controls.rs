@@ -1,0 +1,146 @@
+//! Limits, holds, delays, deduplication, reports, awaited results and paused schedules.
+
+use std::time::{Duration, SystemTime};
+
+use millpond_test_wait::eventually;
+use serde_json::json;
+
+use crate::jobs::{QUEUE, fetch, send, server, show};
+use crate::process::{Ran, Server, binary};
+use crate::schema;
+
+/// Asserts that no job starts, and that `why` gives this reason and advice.
+#[track_caller]
+fn assert_waiting(server: &Server, reason: &str, advice: &str) {
+    assert!(server.json("job-fetch", &[QUEUE]).is_empty());
+    let why = server.json_one("why", &[QUEUE]);
+    assert!(why["reason"] == reason && why["advice"].to_string().contains(advice), "{why}");
+}
+
+#[test]
+fn each_limit_is_shown_explained_and_cleared() {
+    for (flag, limit, invalid, reason) in [
+        ("--rate-limit", "1/1h", "0/1s", "rate_limited"),
+        ("--group-rate-limit", "1/1h", "1/32d", "group_rate_limited"),
+        ("--concurrency-max", "1", "0", "concurrency_full"),
+    ] {
+        let ((_directory, server), field) = (server(&[flag, limit]), flag[2..].replace('-', "_"));
+        server.feed(&["job", "send", QUEUE, "--group=acme", "--file=-"], "1\n2\n").done();
+        fetch(&server, &[]);
+        assert_waiting(&server, reason, flag);
+        let shown = server.run(&["job-queue", "show", QUEUE]).done();
+        assert!(shown.lines().any(|line| line.split_whitespace().eq([field.as_str(), limit])), "{shown}");
+        assert!(server.run(&["job-queue", "update", QUEUE, flag, invalid]).failed(1).contains(&field));
+        assert_eq!(server.run(&["job-queue", "update", QUEUE, flag, "5/"]).code, Some(2));
+        assert!(server.json_one("job-queue-update", &[QUEUE, flag, "none"])["spec"][&field].is_null());
+        fetch(&server, &[]);
+    }
+}
+
+#[test]
+fn a_held_queue_starts_no_job_until_the_hold_is_cleared() {
+    let (_directory, server) = server(&[]);
+    let hold = |flag: &str| server.json_one("job-queue-hold", &[QUEUE, flag])["status"]["held_until"].take();
+    send(&server, &[]);
+    assert!(hold("--delay=1h").is_string());
+    let until = humantime::format_rfc3339_seconds(SystemTime::now() + Duration::from_secs(86_400));
+    assert_eq!(hold(&format!("--until={until}")), until.to_string());
+    assert_eq!(server.run(&["job-queue", "hold", QUEUE]).code, Some(2));
+    assert_eq!(server.run(&["job-queue", "hold", QUEUE, "--clear", "--delay=1s"]).code, Some(2));
+    assert_waiting(&server, "held", "--clear");
+    assert!(hold("--clear").is_null());
+    fetch(&server, &[]);
+}
+
+#[test]
+fn a_delay_defers_a_released_or_failed_job() {
+    let (_directory, server) = server(&[]);
+    for (command, state) in [("job-release", "created"), ("job-fail", "retry")] {
+        let id = send(&server, &[]);
+        server.json_one(command, &[QUEUE, &fetch(&server, &[]), "--delay=1h"]);
+        assert_eq!(show(&server, &id)["state"], state);
+    }
+    assert_eq!(server.json_one("job-queue-show", &[QUEUE])["status"]["deferred_count"], 2);
+}
+
+#[test]
+fn a_deduplication_window_outlasts_its_job() {
+    let (_directory, server) = server(&[]);
+    let id = send(&server, &["--dedup-key=k", "--dedup-window=1h"]);
+    server.json_one("job-complete", &[QUEUE, &fetch(&server, &[])]);
+    let job = show(&server, &id);
+    assert!(job["dedup_key"] == "k" && job["dedup_until"].is_string(), "{job}");
+    let refused = server.run(&["job", "send", QUEUE, "--dedup-key=k", "--wait", "--json"]);
+    assert_eq!(schema::check("job-send", &refused.stdout)[0]["reason"], "duplicate_key");
+    assert!(refused.failed(1).contains(&id));
+}
+
+/// Runs `job send --wait`, and ends its job with the command `end`.
+fn awaited(server: &Server, options: &[&str], end: &[&str]) -> Ran {
+    std::thread::scope(|scope| {
+        let sender = scope.spawn(|| server.run(&[&["job", "send", QUEUE, "--wait"], options].concat()));
+        let job = eventually("the job is sent", || server.json("job-fetch", &[QUEUE]).pop());
+        server.run(&[&["job"], end, &[QUEUE, job["id"].as_str().expect("an ID")]].concat()).done();
+        sender.join().expect("no panic")
+    })
+}
+
+#[test]
+fn a_send_waits_for_the_result() {
+    let (_directory, server) = server(&["--set=retry_limit=0"]);
+    assert_eq!(awaited(&server, &[], &["complete", "--output=[1.50]"]).done(), "[1.50]\n");
+    let failed = awaited(&server, &[], &["fail", "--output=no such month"]);
+    assert!(failed.stdout.is_empty() && failed.failed(4).contains("no such month"));
+    let cancelled = awaited(&server, &["--json"], &["cancel"]);
+    assert_eq!(schema::check("job-send", &cancelled.stdout)[0]["job"]["state"], "cancelled");
+    cancelled.failed(4);
+    assert!(
+        server.run(&["job", "send", QUEUE, "--wait", "--wait-timeout=10ms"]).failed(1).contains("timed out")
+    );
+    assert_eq!(server.run(&["job", "send", QUEUE, "--wait-timeout=1s"]).code, Some(2));
+}
+
+#[test]
+fn reports_are_fenced_and_shown_and_stay_out_of_a_commands_output() {
+    let (_directory, server) = server(&[]);
+    let (id, lease) = (send(&server, &[]), fetch(&server, &[]));
+    server.json_one("job-report", &[QUEUE, &lease, "--log=first\u{1b}[2J"]);
+    server.run(&["job", "report", QUEUE, &id, "--log=unfenced"]).failed(2);
+    server.run(&["job", "report", QUEUE, &lease, "--progress=null"]).failed(2);
+    server.json_one("job-fail", &[QUEUE, &lease]);
+    server.run(&["job", "report", QUEUE, &lease, "--log=stale"]).failed(1);
+    let script = r#""$0" job report --progress halfway --log second && echo 12"#;
+    let ran = server.run(&["job", "work", QUEUE, "--drain", "--", "sh", "-c", script, binary()]);
+    let job = show(&server, &id);
+    assert_eq!((&job["output"], &job["progress"]), (&json!(12), &json!("halfway")), "{ran:?}");
+    let shown = server.run(&["job", "show", QUEUE, &id]).done();
+    for part in ["halfway", "first [2J\nlog of attempt 2:", "Z  second\n"] {
+        assert!(shown.contains(part), "{shown}");
+    }
+}
+
+#[test]
+fn cancelling_terminates_the_command_of_a_job_without_a_heartbeat() {
+    let (_directory, server) = server(&[]);
+    send(&server, &[]);
+    let script = r#""$0" job cancel "$MILLPOND_QUEUE" "$MILLPOND_JOB_ID" && exec sleep 600"#;
+    let ran = server.run(&["job", "work", QUEUE, "--drain", "--json", "--", "sh", "-c", script, binary()]);
+    assert_eq!(schema::check("job-work", &ran.stdout)[0]["outcome"], "lost");
+}
+
+#[test]
+fn a_schedule_is_paused_and_resumed_and_lists_its_outcomes() {
+    let (_directory, server) = server(&[]);
+    let set = server
+        .json_one("schedule-set", &[QUEUE, "* * * * * *", "--key=k", "--dedup-key=d", "--dedup-window=1h"]);
+    assert_eq!((&set["job"]["dedup_key"], &set["job"]["dedup_window"]), (&json!("d"), &json!("3600s")));
+    eventually("an occurrence is skipped", || {
+        server.json_one("schedule-list", &[])["recent"][0]["skip_reason"] == "duplicate_key"
+    });
+    let paused = server.json_one("schedule-pause", &[QUEUE, "--key=k"]);
+    assert!(paused["paused"] == true && paused["pause_time"].is_string(), "{paused}");
+    let table = server.run(&["schedule", "list"]).done();
+    assert!(table.contains(" paused ") && table.contains(" skipped"), "{table}");
+    assert!(server.json_one("schedule-resume", &[QUEUE, "--key=k"])["next_time"].is_string());
+    assert!(server.run(&["schedule", "pause", QUEUE]).failed(1).contains("millpond schedule list"));
+}

@@ -1,0 +1,59 @@
+//! Rate limits and holds, which restrict when a queue's jobs start. A job that waits for one uses no attempt.
+
+use std::fmt;
+use std::time::{Duration, SystemTime};
+
+use serde::{Deserialize, Serialize};
+use serde_json::json;
+
+use super::{JobQueue, Jobs};
+use crate::error::Error;
+use crate::wire;
+
+/// The maximum number of job starts in a sliding window. Retries count as starts.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct RateLimit {
+    /// The number of starts. Range: 1 to 1,000,000.
+    pub max: u32,
+    /// The length of the window. Range: 1 s to 31 days.
+    #[serde(with = "wire::some_duration")]
+    pub per: Duration,
+}
+
+impl RateLimit {
+    /// Creates a limit of `max` starts in any window of the length `per`.
+    pub fn new(max: u32, per: Duration) -> Self {
+        Self { max, per }
+    }
+}
+
+impl fmt::Display for RateLimit {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(formatter, "{}/{}", self.max, humantime::format_duration(self.per))
+    }
+}
+
+/// The end of a hold, at most 14 days from now.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
+#[non_exhaustive]
+pub enum Hold {
+    /// This long from now, on the server's clock.
+    #[serde(rename = "delay", with = "wire::some_duration")]
+    For(Duration),
+    /// This time.
+    #[serde(rename = "until", with = "wire::time")]
+    Until(SystemTime),
+}
+
+impl Jobs {
+    /// Keeps a queue from starting jobs for a time. Active jobs continue, and a longer hold stays in effect.
+    pub async fn hold(&self, queue: &str, hold: Hold) -> Result<JobQueue, Error> {
+        self.idempotent(self.verb(queue, "hold", &hold)).await
+    }
+
+    /// Ends a queue's hold. Succeeds if it has none.
+    pub async fn clear_hold(&self, queue: &str) -> Result<JobQueue, Error> {
+        self.idempotent(self.verb(queue, "hold", &json!({ "clear": true }))).await
+    }
+}

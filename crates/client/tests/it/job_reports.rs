@@ -1,0 +1,87 @@
+//! The progress and logs of a job worker's handler.
+
+use std::time::Duration;
+
+use millpond_client::jobs::{ActiveJob, Job};
+use millpond_test_wait::eventually_async;
+
+use crate::job_workers::{Handled, counts, get, never, send, server, worker};
+use crate::proxy::{Proxy, Route};
+
+/// Completes one job, whose first report takes `route`. Returns the job and the number of report requests.
+async fn complete(route: Route, handler: fn(&ActiveJob)) -> (Job, usize) {
+    let (server, mut route) = (server(|_| {}).await, Some(route));
+    let proxy =
+        Proxy::start(&server, move |verb, _| route.take_if(|_| verb == "report").unwrap_or(Route::Forward))
+            .await;
+    let id = send(&server, 1).await;
+    let running = worker(&proxy.client).until_empty().run(never(), move |active| {
+        handler(&active);
+        std::future::ready(Handled::Ok(()))
+    });
+    assert_eq!(counts(running.await), [1, 0, 0, 0]);
+    (get(&server, &id).await, proxy.bodies("report").len())
+}
+
+fn lines(job: &Job) -> Vec<&str> {
+    job.logs.iter().map(|line| line.text.as_str()).collect()
+}
+
+#[tokio::test]
+async fn a_burst_is_one_bounded_report_that_precedes_the_result() {
+    let burst = |active: &ActiveJob| {
+        for number in 1..=5_000 {
+            active.progress(&number);
+            active.log(number.to_string());
+        }
+    };
+    let (job, requests) = complete(Route::Forward, burst).await;
+    assert_eq!((requests, job.logs_dropped_count, lines(&job)[999]), (1, Some(4_000), "5000"));
+    assert_eq!(job.progress.unwrap().get(), "5000");
+}
+
+#[tokio::test]
+async fn what_cannot_be_stored_is_noted_in_the_log() {
+    let oversized = |active: &ActiveJob| {
+        active.log("€".repeat(1 << 20));
+        active.progress(&"x".repeat(4_096));
+        active.progress(&());
+        active.log("");
+        active.log("\0\n\u{1b}");
+    };
+    let (job, _) = complete(Route::Forward, oversized).await;
+    assert_eq!((job.logs.len(), job.progress.is_some()), (5, false));
+    for (line, end) in lines(&job).iter().zip(["€… (truncated)", "4,096 bytes", "it is null"]) {
+        assert!(line.ends_with(end), "{line}");
+    }
+}
+
+#[tokio::test]
+async fn a_report_is_stored_at_most_once_and_never_fails_its_job() {
+    for (route, stored) in
+        [(Route::LoseResponse, 1), (Route::Page(500), 1), (Route::Problem(404, "not_found"), 0)]
+    {
+        assert_eq!(complete(route, |active| active.log("a")).await.0.logs.len(), stored);
+    }
+    complete(Route::Delay(Duration::from_secs(6)), |active| active.log("a")).await;
+}
+
+#[tokio::test]
+async fn reports_can_be_read_while_the_handler_runs() {
+    let server = server(|_| {}).await;
+    let (id, stop) = (send(&server, 1).await, never());
+    let stopped = stop.clone();
+    let running = tokio::spawn(worker(&server.client).run(stop.clone(), move |active| {
+        let stopped = stopped.clone();
+        async move {
+            active.log("first");
+            stopped.cancelled().await;
+            active.log("last");
+            Handled::Ok(())
+        }
+    }));
+    eventually_async("the line is stored", async || lines(&get(&server, &id).await) == ["first"]).await;
+    stop.cancel();
+    assert_eq!(counts(running.await.unwrap()), [1, 0, 0, 0]);
+    assert_eq!(lines(&get(&server, &id).await), ["first", "last"]);
+}

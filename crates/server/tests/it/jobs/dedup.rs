@@ -1,0 +1,43 @@
+//! Deduplication keys.
+
+use serde_json::json;
+
+use super::{Jobs, assert_refused};
+
+#[tokio::test]
+async fn a_key_is_held_until_its_job_finishes_under_every_policy() {
+    for policy in millpond_api::job::POLICIES {
+        let jobs = Jobs::with(json!({ "policy": policy })).await;
+        let key = "any\0\u{1}\u{10ffff}%";
+        let job = |singleton_key| json!({ "dedup_key": key, "singleton_key": singleton_key });
+        let first = jobs.send(job("a")).await;
+        jobs.fetch().await;
+        let jobs = jobs.restart(0).await;
+        let refused = jobs.try_send(job("b")).await;
+        assert_eq!((&refused["reason"], &refused["existing_id"]), (&json!("duplicate_key"), &first));
+        assert_eq!(jobs.get(&first).await["dedup_key"], key);
+        jobs.call("fail", json!({ "jobs": [{ "id": first }], "terminal": true })).await.ok();
+        jobs.send(job("b")).await;
+        assert_eq!(
+            jobs.call("retry", json!({ "jobs": [{ "id": first }] })).await.json()["code"],
+            "job_conflict"
+        );
+    }
+}
+
+#[tokio::test]
+async fn a_window_outlasts_its_job_and_ends_even_if_the_job_is_queued() {
+    let jobs = Jobs::with(json!({ "delete_after": "1s" })).await;
+    let job = || json!({ "dedup_key": "k", "dedup_window": "100s" });
+    let first = jobs.send(job()).await;
+    jobs.fetch().await;
+    assert!(jobs.settle("complete", &first).await);
+    jobs.pass(99).await;
+    assert_eq!(jobs.try_send(job()).await["existing_id"], first);
+    jobs.pass(1).await;
+    jobs.send(job()).await;
+    jobs.pass(100).await;
+    assert!(jobs.settle("cancel", &jobs.send(job()).await).await);
+    jobs.send(job()).await;
+    assert_refused(&jobs.call("send", json!({ "jobs": [{ "dedup_window": "1s" }] })).await, "dedup_key");
+}

@@ -1,0 +1,72 @@
+//! The options of jobs and job queues in the functions and views.
+
+use serde_json::json;
+
+use super::{World, assert_fields};
+
+/// The fields that the views show under other names.
+const COLUMNS: [(&str, &str); 7] = [
+    ("debounce", "throttled_at"),
+    ("dedup_window", "dedup_until"),
+    ("delay", "start_at"),
+    ("group", "group_id"),
+    ("group_rate_limit", "group_rate_limit_max"),
+    ("rate_limit", "rate_limit_max"),
+    ("throttle", "throttled_at"),
+];
+
+#[test]
+fn every_option_of_the_http_api_is_in_sql() {
+    let mut world = World::new();
+    let document = world.client.call("GET", "/openapi.json", &[], None).expect("it is served");
+    let schemas = &document["components"]["schemas"];
+    let accepted = world.sql.run("select unnest(millpond.job_fields() || 'data'::text)");
+    let job = &schemas["JobSendInput"]["properties"]["jobs"]["items"];
+    for (view, input) in [("jobs", job), ("job_queues", &schemas["JobQueueInput"])] {
+        for field in input["properties"].as_object().expect("it has fields").keys() {
+            let column = COLUMNS.iter().find(|(own, _)| own == field).map_or(&**field, |(_, column)| column);
+            world.sql.run(&format!("select {column} from millpond.{view}"));
+            assert!(view != "jobs" || accepted.contains(field), "send_job does not accept {field}");
+        }
+    }
+}
+
+#[test]
+fn the_view_shows_the_limits_of_a_queue() {
+    let mut world = World::new();
+    let (whole, group) = (json!({"max": 5, "per": "1s"}), json!({"max": 2, "per": "60s"}));
+    world.create("l", &json!({"concurrency_max": 3, "rate_limit": whole, "group_rate_limit": group}));
+    world.post("jobQueues/l:hold", &json!({"delay": "1h"}));
+    let columns =
+        "concurrency_max, rate_limit_max, rate_limit_per, group_rate_limit_max, group_rate_limit_per";
+    let row =
+        world.sql.value(&format!("select ({columns}) from millpond.job_queues where held_until > now()"));
+    assert_eq!(row, "(3,5,00:00:01,2,00:01:00)");
+}
+
+#[test]
+fn a_job_is_deduplicated_reported_on_and_retried_later() {
+    let mut world = World::new();
+    let send = r#"select millpond.send_job('q', '1', '{"dedup_key": "k", "dedup_window": "1 hour"}')"#;
+    let (id, duplicate) = (world.sql.value(send), world.sql.value(send));
+    assert_fields(
+        &world.job("q", &duplicate)["output"],
+        &json!({"reason": "duplicate_key", "existing_id": id}),
+    );
+    let error = world.sql.error(&send.replace(r#""dedup_key": "k", "#, ""));
+    assert_eq!(error, "22023 option dedup_window requires option dedup_key");
+
+    let lease = world.fetch("q")["lease_generation"].take();
+    let report = json!({"id": id, "lease_generation": lease, "progress": 40, "logs": ["\0\u{10ffff}"]});
+    world.post("jobQueues/q:report", &report);
+    let fail = |terminal| {
+        let options = json!({"lease_generation": lease, "delay": "2 days", "terminal": terminal});
+        format!("select millpond.fail_job('q', '{id}', null, '{options}')")
+    };
+    assert_eq!(world.sql.error(&fail(true)), "22023 options delay and terminal cannot be combined");
+    assert_eq!(world.sql.value(&fail(false)), "t");
+    world.applied();
+    let columns = "state, dedup_key, dedup_until - created_at, progress, start_at > now() + '1 day'";
+    let row = world.sql.value(&format!("select ({columns}) from millpond.jobs where id = '{id}'"));
+    assert_eq!(row, "(retry,k,01:00:00,40,t)");
+}

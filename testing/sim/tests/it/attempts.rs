@@ -1,0 +1,50 @@
+//! A job's attempts under orders of events that few seeds reach.
+
+use millpond_rules::job::limits::OUTAGE_GRACES_MAX;
+use millpond_rules::job::{
+    Fetch, Find, JobAction, JobQueueChange, JobState, JobStep, JobTarget, JobValue, NewJob, Policy, Span,
+};
+use millpond_rules::record::Record;
+use millpond_rules::{Command, JobCommand};
+
+use crate::server::{Server, for_each_read_order};
+
+const HEARTBEAT: Span = Span::seconds(10);
+
+fn start_job(server: &mut Server) -> JobTarget {
+    let mut change = JobQueueChange::default();
+    change.options.heartbeat = Some(Some(HEARTBEAT));
+    server.call(Command::Job(JobCommand::CreateQueue("q".into(), Policy::Standard, change.into())));
+    server.call(Command::Job(JobCommand::Send("q".into(), vec![NewJob::default()])));
+    let mut target = JobTarget::default();
+    target.id = server.call(Command::Job(JobCommand::Fetch("q".into(), Fetch::default()))).jobs()[0].row.id;
+    target
+}
+
+#[test]
+fn a_job_that_one_command_fails_and_deletes_leaves_no_history() {
+    for (actions, kept) in [(&[JobAction::Fail][..], 1), (&[JobAction::Fail, JobAction::Delete], 0)] {
+        for_each_read_order(|server| {
+            let target = start_job(server);
+            let steps = actions.iter().map(|action| JobStep::Settle("q".into(), *action, target.clone()));
+            server.submit(Command::Job(JobCommand::Commit(steps.collect())));
+            server.apply();
+            let histories = server.commits().flat_map(|commit| &commit.records_put).filter(
+                |record| matches!(record, Record::Job(entry) if matches!(entry.value, JobValue::History(_))),
+            );
+            assert_eq!(histories.count(), kept);
+        });
+    }
+}
+
+#[test]
+fn one_long_stall_does_not_use_up_the_grace_periods() {
+    for_each_read_order(|server| {
+        start_job(server);
+        (0..=OUTAGE_GRACES_MAX).for_each(|_| server.stall(2 * HEARTBEAT.duration()));
+        assert_eq!(server.commits().count(), usize::from(OUTAGE_GRACES_MAX), "one per extension");
+        server.run_until_idle();
+        let found = server.call(Command::Job(JobCommand::Find("q".into(), Find::default())));
+        assert_eq!(found.jobs()[0].state(), JobState::Active);
+    });
+}
