@@ -25,6 +25,8 @@ export interface Rules<J extends LeasedJob> extends Holder {
   failure(reason: unknown): Settlement
   /** Returns the settlement of a job whose handler outlasts a stop's timeout. */
   stopped(job: J): Settlement
+  /** Holds the queue for a settlement with `holdMs`. It must not reject. */
+  hold?(delayMs: number): Promise<void>
   /** Default: a third of the shortest heartbeat. */
   heartbeatIntervalMs?: number
   /**
@@ -92,6 +94,20 @@ export class Attempt<J extends LeasedJob = LeasedJob> {
     const started = this.#state === 'running'
     const reason = new MillpondError('worker_stopped', 'the worker stopped before the handler finished')
     this.#end(({ job }) => (started ? this.#rules.stopped(job) : RELEASE), reason)
+    for (const lease of this.leases) lease.hurry()
+  }
+
+  /**
+   * Aborts the signals of cancelled jobs, and that of the call if no other job is left. The attempt goes on, so a
+   * handler that ignores its signal keeps its slot until it returns, times out or has a heartbeat refused.
+   */
+  abortCancelled(isCancelled: (lease: Lease<J>) => boolean): void {
+    if (this.#state === 'ended') return
+    let reason: Error | undefined
+    for (const lease of this.#held().filter(isCancelled))
+      this.#controller(lease).abort((reason = leaseLost(lease.job.id)))
+    if (reason && this.#held().every((lease) => this.#controllers.get(lease)?.signal.aborted))
+      this.#controller(undefined).abort(reason)
   }
 
   /** Stops trying to reach the server, and reports the jobs that are not settled. */
@@ -221,6 +237,8 @@ export class Attempt<J extends LeasedJob = LeasedJob> {
     const leases = this.#early.size > 0 ? this.leases.filter((lease) => !this.#early.has(lease)) : this.leases
     let settlements = leases.map(settlementOf)
     if (this.#task.conclude) settlements = await this.#task.conclude(leases, settlements)
+    const holdMs = settlements.reduce((most, own) => Math.max(most, own.holdMs ?? 0), 0)
+    if (holdMs > 0) await this.#rules.hold?.(holdMs)
     const settling = leases.map((lease, index) => lease.settle(settlements[index] as Settlement))
     await Promise.all([...settling, ...this.#early.values()])
     clearTimeout(this.#heartbeat)

@@ -43,6 +43,11 @@ export class Millpond {
     return new Millpond(await connect(options))
   }
 
+  /** @internal */
+  static over(connection: Connection): Millpond {
+    return new Millpond(connection)
+  }
+
   /** Creates the environment that was passed to `connect`, unless it exists. */
   ensureEnvironment(): Promise<void> {
     return this.#connection.ensureEnvironment()

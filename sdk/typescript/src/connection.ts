@@ -144,8 +144,7 @@ export async function connect(options: ConnectOptions = {}, ca?: string): Promis
   const socketPath = /^unix:(.+)$/s.exec(url ?? '')?.[1]
   const { origin, pathname } = parseUrl(socketPath ? 'http://localhost' : (url ?? DEFAULT_URL))
   const base = pathname.replace(/\/+$/, '')
-  const socket = socketPath ? { socketPath, failure: undefined, recheck() {} } : undefined
-  const transport = new Transport(origin, socket, ca)
+  const transport = new Transport(origin, socketPath ? fixedSocket(socketPath) : undefined, ca)
   try {
     const request: Request = { method: 'GET', path: `${base}/healthz`, headers: {}, body: undefined }
     await transport.send(request, now() + (requestTimeoutMs ?? REQUEST_TIMEOUT_MS))
@@ -155,6 +154,15 @@ export async function connect(options: ConnectOptions = {}, ca?: string): Promis
     throw new MillpondError('unreachable', `${messageOf(cause)}; ${remedy}`, { retryable: true, cause })
   }
   return new HttpConnection(transport, base, settings)
+}
+
+/** Connects to a socket that is known to listen, and reads no environment variable. */
+export function connectToSocket(socketPath: string): Connection {
+  return new HttpConnection(new Transport('http://localhost', fixedSocket(socketPath)), '', {})
+}
+
+function fixedSocket(socketPath: string): Attachment['server'] {
+  return { socketPath, failure: undefined, recheck() {} }
 }
 
 /** Warns if `MILLPOND_URL` takes the place of a store that the options name: a test could write to production. */

@@ -7,8 +7,8 @@
 import { invalidField, MillpondError } from './errors.js'
 
 /** Fields whose values, including their keys, belong to the user. */
-const VERBATIM = new Set(['data', 'output', 'annotations', 'tiers', 'extensions'])
-const TIME = /^(time|.*_time|start_at|seen_at|started_at|keep_until|since|until)$/
+const VERBATIM = new Set(['data', 'output', 'progress', 'annotations', 'tiers', 'extensions'])
+const TIME = /^(time|.*_time|start_at|seen_at|started_at|.*_until|since|until)$/
 const DURATIONS = new Set([
   ...[
     'retry_delay',
@@ -21,8 +21,13 @@ const DURATIONS = new Set([
     'throttle'
   ],
   ...['wait', 'grace', 'min_interval', 'look_back', 'bucket', 'statistics_retention'],
-  ...['visibility_timeout', 'max_wait', 'ttl', 'initial', 'max']
+  ...['visibility_timeout', 'max_wait', 'ttl', 'initial', 'per', 'dedup_window']
 ])
+
+/** `max` is a duration in a backoff, and a count in a rate limit. */
+function isDuration(key: string, parent?: string): boolean {
+  return DURATIONS.has(key) || (key === 'max' && parent === 'backoff')
+}
 
 interface Field {
   name: string
@@ -32,8 +37,8 @@ interface Field {
 /** Converted names, cached because responses repeat them for every job. */
 const clientFields = new Map<string, Field>()
 
-/** Converts options into a request body. */
-export function toWire<Body = Record<string, unknown>>(options: object): Body {
+/** Converts options into a request body. `parent` is the option that holds them. */
+export function toWire<Body = Record<string, unknown>>(options: object, parent?: string): Body {
   if (typeof options !== 'object' || options === null || Array.isArray(options)) {
     throw invalidField('options', options, 'an object')
   }
@@ -41,9 +46,9 @@ export function toWire<Body = Record<string, unknown>>(options: object): Body {
   for (const [name, value] of Object.entries(options)) {
     if (value === undefined) continue
     const snake = /[A-Z]/.test(name) ? name.replace(/[A-Z]/g, (letter) => `_${letter.toLowerCase()}`) : name
-    if (snake.endsWith('_ms') && DURATIONS.has(snake.slice(0, -3))) {
+    if (snake.endsWith('_ms') && isDuration(snake.slice(0, -3), parent)) {
       body[snake.slice(0, -3)] = value === null ? null : duration(name, value)
-    } else if (DURATIONS.has(snake)) {
+    } else if (isDuration(snake, parent)) {
       throw new MillpondError('unknown_field', `${name} is not an option; pass ${name}Ms in milliseconds`, {
         field: name
       })
@@ -54,7 +59,7 @@ export function toWire<Body = Record<string, unknown>>(options: object): Body {
   return body as Body
 }
 
-function duration(name: string, value: unknown): string {
+export function duration(name: string, value: unknown): string {
   if (typeof value !== 'number' || !(value >= 0 && value <= Number.MAX_SAFE_INTEGER)) {
     throw invalidField(name, value, 'a number of milliseconds, 0 or more')
   }
@@ -68,7 +73,7 @@ function valueToWire(name: string, value: unknown): unknown {
     return value.toISOString()
   }
   if (Array.isArray(value)) return value.map((item) => valueToWire(name, item))
-  if (typeof value === 'object' && value !== null) return toWire(value)
+  if (typeof value === 'object' && value !== null) return toWire(value, name)
   if (value === null || typeof value === 'string' || typeof value === 'boolean' || Number.isFinite(value))
     return value
   throw invalidField(name, value, 'a string, a finite number, a boolean or a date')
@@ -91,9 +96,9 @@ export function fromWire<T>(body: unknown): T {
   return result as T
 }
 
-function clientField(key: string): Field {
+function clientField(key: string, parent?: string): Field {
   const name = key.replace(/_([a-z])/g, (_, letter: string) => letter.toUpperCase())
-  if (DURATIONS.has(key)) return { name: `${name}Ms`, kind: 'duration' }
+  if (isDuration(key, parent)) return { name: `${name}Ms`, kind: 'duration' }
   return { name, kind: VERBATIM.has(key) ? 'verbatim' : TIME.test(key) ? 'time' : 'other' }
 }
 
@@ -101,7 +106,8 @@ function clientField(key: string): Field {
 export function rethrowWithClientField(error: unknown, prefix = /^/): never {
   if (!(error instanceof MillpondError) || error.status === undefined || error.field === undefined)
     throw error
-  const field = error.field.replace(prefix, '').replace(/\w+/g, (key) => clientField(key).name)
+  const parent = error.field.split('.').at(-2)
+  const field = error.field.replace(prefix, '').replace(/\w+/g, (key) => clientField(key, parent).name)
   throw new MillpondError(
     error.code,
     error.message.replace(error.field, () => field),

@@ -1,7 +1,9 @@
 export { TerminalError } from './attempt.js'
 export { Millpond } from './client.js'
 export type { ConnectOptions, DatabaseConfig } from './connection.js'
+export { RetryAfterError, SnoozeError } from './delays.js'
 export { MillpondError, type Effect } from './errors.js'
+export type { BatchHandler, BatchHandlerContext, Handler, HandlerContext, JobContext } from './handler.js'
 export { newJobId } from './ids.js'
 export { JobQueue } from './job-queue.js'
 export {
@@ -15,12 +17,4 @@ export {
 } from './queue.js'
 export type * from './types.js'
 export { Worker } from './worker.js'
-export type {
-  BatchHandler,
-  BatchHandlerContext,
-  BatchWorkerOptions,
-  Handler,
-  HandlerContext,
-  StopOptions,
-  WorkerOptions
-} from './worker.js'
+export type { BatchWorkerOptions, StopOptions, WorkerOptions } from './worker.js'

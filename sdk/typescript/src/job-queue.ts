@@ -4,19 +4,14 @@ import { call, pages, type CallOptions } from './api.js'
 import { checkRequestTimeout, type Connection } from './connection.js'
 import { fromWire, rethrowWithClientField, toWire } from './convert.js'
 import { hasCode, invalidField, refuseUnknown } from './errors.js'
+import type { BatchHandler, BatchHandlerContext, Handler, JobContext } from './handler.js'
 import { jobQueuePath, segment } from './paths.js'
+import { waitForResult } from './result.js'
 import type { Session } from './session.js'
 import { isError, storedError } from './stored-error.js'
 import type * as T from './types.js'
 import { JOBS_PER_REQUEST, type FetchRequest, type JobInput, type SettleVerb } from './wire.js'
-import {
-  Worker,
-  type BatchHandler,
-  type BatchHandlerContext,
-  type BatchWorkerOptions,
-  type Handler,
-  type WorkerOptions
-} from './worker.js'
+import { Worker, type BatchWorkerOptions, type WorkerOptions } from './worker.js'
 
 /** Declared so that an option which the call does not have is refused instead of ignored. */
 type NoOptions = Record<string, never>
@@ -66,7 +61,7 @@ export class JobQueue<Data = unknown, Output = unknown> {
     return call(this.#connection, 'GET', this.#path)
   }
 
-  /** Changes the defaults of jobs that are sent from now on. */
+  /** Changes the queue's limits, and the defaults of jobs that are sent from now on. */
   update(changes: T.JobQueueChanges): Promise<T.JobQueueInfo> {
     return call(this.#connection, 'PATCH', this.#path, { body: changes, idempotent: true })
   }
@@ -89,6 +84,17 @@ export class JobQueue<Data = unknown, Output = unknown> {
       body: {},
       idempotent: true
     })
+  }
+
+  /** Stops delivery until a time. It never shortens an earlier hold. */
+  async hold(options: T.HoldOptions): Promise<T.JobQueueInfo> {
+    refuseUnknown(options, ['delayMs', 'until'])
+    return this.#post('hold', options, { idempotent: true })
+  }
+
+  /** Ends the hold, if there is one. */
+  clearHold(): Promise<T.JobQueueInfo> {
+    return this.#post('hold', { clear: true }, { idempotent: true })
   }
 
   /** Sends one job. Concurrent sends to a queue share requests and are stored in the order of the calls. */
@@ -116,7 +122,7 @@ export class JobQueue<Data = unknown, Output = unknown> {
   }
 
   /** Starts a worker that calls `handler` for each job. Fails if the queue is missing or an option is invalid. */
-  work(handler: Handler<Data, Output>, options: WorkerOptions = {}): Promise<Worker> {
+  work(handler: Handler<Data, Output, JobContext>, options: WorkerOptions = {}): Promise<Worker> {
     return Worker.forJobs(this.#session, this.name, handler, options)
   }
 
@@ -143,8 +149,14 @@ export class JobQueue<Data = unknown, Output = unknown> {
     return this.#settle('complete', jobs, options)
   }
 
-  /** Fails jobs; `terminal` skips their remaining retries. Returns the IDs of the affected jobs. */
-  fail(jobs: Targets, options: { output?: unknown; terminal?: boolean } = {}): Promise<string[]> {
+  /**
+   * Fails jobs. `terminal` skips their remaining retries, or `delayMs` replaces the delay of the next one. Returns
+   * the IDs of the affected jobs.
+   */
+  fail(
+    jobs: Targets,
+    options: { output?: unknown; terminal?: boolean; delayMs?: number } = {}
+  ): Promise<string[]> {
     return this.#settle(
       'fail',
       jobs,
@@ -157,9 +169,19 @@ export class JobQueue<Data = unknown, Output = unknown> {
     return this.#settle('touch', jobs, options, [])
   }
 
-  /** Returns active jobs to the queue without using an attempt. */
-  release(jobs: Targets, options: NoOptions = {}): Promise<string[]> {
-    return this.#settle('release', jobs, options, [])
+  /** Returns active jobs to the queue without using an attempt. They are ready after `delayMs`, or at once. */
+  release(jobs: Targets, options: { delayMs?: number } = {}): Promise<string[]> {
+    return this.#settle('release', jobs, options, ['delayMs'])
+  }
+
+  /** Stores progress and log lines of a fetched job. Returns false if its attempt has ended. It is not a heartbeat. */
+  async report(job: { id: string; leaseGeneration: string }, report: T.JobReport): Promise<boolean> {
+    refuseUnknown(report, ['progress', 'logs'])
+    if (typeof job?.leaseGeneration !== 'string') throw invalidField('job', job, 'a fetched job')
+    const body = { ...report, id: job.id, leaseGeneration: job.leaseGeneration }
+    // A repeat would store the lines twice. Numbering prevents that only for a lease with a single reporter.
+    const { ids } = await this.#post<{ ids: string[] }>('report', body, { idempotent: !report.logs?.length })
+    return ids.length > 0
   }
 
   /** Cancels jobs. With `finishActive`, an active job keeps its lease and is cancelled only instead of a retry. */
@@ -194,6 +216,14 @@ export class JobQueue<Data = unknown, Output = unknown> {
       if (hasCode(error, 'job_not_found')) return undefined
       throw error
     }
+  }
+
+  /**
+   * Waits until a job is completed, through retries and outages, and returns its output. Rejects with `job_failed`,
+   * whose `cause` is the stored error, or with `job_cancelled`, `job_not_found` or `result_timeout`.
+   */
+  result(id: string, options: T.ResultOptions = {}): Promise<Output> {
+    return waitForResult(this.#connection, this.name, id, options)
   }
 
   /** Yields matching jobs in the order they were created. */
@@ -248,6 +278,15 @@ export class JobQueue<Data = unknown, Output = unknown> {
     await this.#post('unschedule', { key }, { idempotent: true })
   }
 
+  /** Stops a schedule from sending jobs. Setting the schedule again keeps it paused. */
+  pauseSchedule(key?: string): Promise<T.Schedule<Data>> {
+    return this.#post('pauseSchedule', { key }, { idempotent: true })
+  }
+
+  resumeSchedule(key?: string): Promise<T.Schedule<Data>> {
+    return this.#post('resumeSchedule', { key }, { idempotent: true })
+  }
+
   /** Returns recorded samples, newest first. */
   async statistics({ percentiles, ...options }: T.StatisticsOptions = {}): Promise<T.Sample[]> {
     const path = `/queues/${segment('queue', this.name)}/statistics`
@@ -271,14 +310,15 @@ export class JobQueue<Data = unknown, Output = unknown> {
     known?: string[]
   ): Promise<string[]> {
     if (known) refuseUnknown(options, known)
-    const rest = [targets].flat().map((job) => {
+    const given = [targets].flat().map((job) => {
       if (typeof job === 'string') return { id: job }
       if (typeof job?.id !== 'string') throw invalidField('jobs', job, 'job IDs or jobs')
-      return { id: job.id, leaseGeneration: job.leaseGeneration }
+      return job
     })
+    const rest = given.map(({ id, leaseGeneration }) => ({ id, leaseGeneration }))
     const endsLease =
       !['touch', 'resume', 'retry'].includes(verb) && !(options as { finishActive?: boolean }).finishActive
-    if (endsLease) this.#session.noteSettled(this.name, rest)
+    if (endsLease) this.#session.noteSettled(this.name, given)
     // Without a fence, a repeated call could hit the job's next attempt.
     const idempotent = rest.every((job) => job.leaseGeneration !== undefined)
     const ids: string[] = []

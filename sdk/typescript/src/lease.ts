@@ -5,8 +5,10 @@
 
 import type { FencedJob, Verb } from './batching.js'
 import { now } from './clock.js'
+import { duration } from './convert.js'
 import { hasCode, messageOf, MillpondError } from './errors.js'
 import { jobQueuePath } from './paths.js'
+import { Reporter } from './reporter.js'
 import { persist, TRY_TIMEOUT_MS } from './retry.js'
 import type { Session } from './session.js'
 import { briefError } from './stored-error.js'
@@ -33,6 +35,10 @@ export interface Settlement {
   /** `none`: the handler settled the job, or lets the lease expire. `refused`: its own completion was refused. */
   verb: Exclude<Verb, 'touch'> | 'none' | 'refused'
   output?: unknown
+  /** For `fail` and `release`: the time until the job is ready again. */
+  delayMs?: number
+  /** How long the worker holds the queue, before it sends the settlement. */
+  holdMs?: number
   /** The settlement is sent once this resolves. */
   after?: Promise<unknown>
   /** Whether a completion that the handler sent itself may have been stored. */
@@ -58,12 +64,15 @@ export class Lease<J extends LeasedJob = LeasedJob> {
   /** Whether this worker's settlement was stored. */
   stored = false
   settledByApplication = false
+  /** Whether the application's call passed the job object that the handler received. */
+  settledByHandler = false
   /** Set before a transaction that completes the job commits. Its result then decides whether the lease was lost. */
   committing = false
   /** When the last heartbeat that the server accepted was sent. */
   renewedAt = -Infinity
   readonly #holder: Holder
   #renewal: Promise<boolean> | undefined
+  #reporter: Reporter | undefined
   #uncertain = false
   #givenUp = false
 
@@ -81,6 +90,16 @@ export class Lease<J extends LeasedJob = LeasedJob> {
     return this.#renewal !== undefined
   }
 
+  /** The buffer of progress and logs, created on first use. It is undefined once the settlement has started. */
+  get reporter(): Reporter | undefined {
+    return this.state === 'held' ? (this.#reporter ??= new Reporter(this.#holder, this.job)) : undefined
+  }
+
+  /** Shortens the wait for the last report, because a stop's timeout has passed. */
+  hurry(): void {
+    this.#reporter?.hurry()
+  }
+
   /** Sends a heartbeat, and returns whether the lease is still held. Concurrent calls share one. */
   renew(): Promise<boolean> {
     return (this.#renewal ??= this.#touch().finally(() => (this.#renewal = undefined)))
@@ -89,14 +108,15 @@ export class Lease<J extends LeasedJob = LeasedJob> {
   /** Ends the lease. Failures are reported, not thrown. */
   async settle(settlement: Settlement): Promise<void> {
     if (this.state !== 'held') return
-    const { verb, output, after, uncertain = false } = settlement
+    const { verb, output, delayMs, after, uncertain = false } = settlement
     if (after) await after
     if (this.state !== 'held') return
     this.state = 'ending'
     this.#uncertain = uncertain
     try {
+      if (this.#reporter) await this.#reporter.flush()
       if (verb === 'none') return
-      this.stored = verb !== 'refused' && (await this.#storeOrShorten(verb, output))
+      this.stored = verb !== 'refused' && (await this.#storeOrShorten(verb, output, delayMs))
       if (!this.stored && this.#uncertain) this.stored = await this.#wasStored(verb)
       if (!this.stored) this.#reportLoss()
     } catch (error) {
@@ -119,6 +139,7 @@ export class Lease<J extends LeasedJob = LeasedJob> {
 
   #end(): void {
     this.state = 'ended'
+    this.#reporter?.close()
     const { leases } = this.#holder.session
     if (leases.get(this.job.id) === this) leases.delete(this.job.id)
   }
@@ -143,9 +164,9 @@ export class Lease<J extends LeasedJob = LeasedJob> {
   }
 
   /** An output that is too large or is not JSON must not change the job's fate, or hide its error. */
-  async #storeOrShorten(verb: Verb, output: unknown): Promise<boolean> {
+  async #storeOrShorten(verb: Verb, output: unknown, delayMs?: number): Promise<boolean> {
     try {
-      return await this.#store(verb, output)
+      return await this.#store(verb, output, delayMs)
     } catch (error) {
       const invalid = !(error instanceof MillpondError) || error.status === 400 || error.status === 413
       if (!invalid || output === undefined) throw error
@@ -153,13 +174,15 @@ export class Lease<J extends LeasedJob = LeasedJob> {
       if (!refusedOutput) this.#holder.report(error)
       return this.#store(
         verb,
-        (verb === 'complete' ? undefined : briefError(output)) ?? refusedOutput?.(error)
+        (verb === 'complete' ? undefined : briefError(output)) ?? refusedOutput?.(error),
+        delayMs
       )
     }
   }
 
-  async #store(verb: Verb, output: unknown): Promise<boolean> {
-    const job = { id: this.job.id, lease_generation: this.job.leaseGeneration, output }
+  async #store(verb: Verb, output: unknown, delayMs?: number): Promise<boolean> {
+    const delay = delayMs === undefined ? undefined : duration('delayMs', delayMs)
+    const job = { id: this.job.id, lease_generation: this.job.leaseGeneration, output, delay }
     const note = (error: unknown): void => {
       this.#uncertain ||= error instanceof MillpondError && error.effect === 'unknown'
     }

@@ -3,6 +3,7 @@
 import { JobBatcher } from './batching.js'
 import type { Connection } from './connection.js'
 import type { Lease } from './lease.js'
+import { ReportChannel } from './reporter.js'
 import { Watchers } from './watcher.js'
 import type { Worker } from './worker.js'
 
@@ -10,6 +11,7 @@ export class Session {
   readonly connection: Connection
   readonly batcher: JobBatcher
   readonly watchers: Watchers
+  readonly reports: ReportChannel
   readonly workers = new Set<Worker>()
   /** The leases of running attempts, by job ID. */
   readonly leases = new Map<string, Lease>()
@@ -18,14 +20,17 @@ export class Session {
     this.connection = connection
     this.batcher = new JobBatcher(connection)
     this.watchers = new Watchers(connection)
+    this.reports = new ReportChannel(connection)
   }
 
   /** Notes that the application ends these jobs itself, so that their workers do not report lost leases. */
   noteSettled(queue: string, jobs: readonly { id: string }[]): void {
     if (this.leases.size === 0) return
-    for (const { id } of jobs) {
-      const lease = this.leases.get(id.toLowerCase())
-      if (lease?.queue === queue) lease.settledByApplication = true
+    for (const job of jobs) {
+      const lease = this.leases.get(job.id.toLowerCase())
+      if (lease?.queue !== queue) continue
+      lease.settledByApplication = true
+      lease.settledByHandler ||= job === lease.job
     }
   }
 

@@ -61,7 +61,11 @@ export interface SendOptions extends JobOptions {
   throttleMs?: number
   /** Put a throttled job into the next window instead of refusing it. */
   debounce?: boolean
-  /** The concurrency key that `groupLimit` counts by. */
+  /** Refuse the job while an unfinished one in the queue has this key, 1 to 1,024 bytes. */
+  dedupKey?: string
+  /** Hold `dedupKey` for this long from the send instead, unless the job is cancelled: 1 s to 100 years. */
+  dedupWindowMs?: number
+  /** The key that `groupLimit` and `groupRateLimit` count by. */
   group?: Group
 }
 
@@ -103,6 +107,9 @@ export interface Job<Data = unknown, Output = unknown> extends StoredJobOptions 
   group?: Group
   singletonKey?: string
   throttleTime?: Date
+  dedupKey?: string
+  /** The end of the job's `dedupWindowMs`. */
+  dedupUntil?: Date
   createTime: Date
   startAt: Date
   keepUntil: Date
@@ -131,6 +138,33 @@ export interface Job<Data = unknown, Output = unknown> extends StoredJobOptions 
   redrivenAs?: { queue: string; id: string }
   /** The last 10 unsuccessful attempts, oldest first. Only `getJob` returns them, and only if there are any. */
   attempts?: FailedAttempt[]
+  /** The last progress that any attempt reported. */
+  progress?: unknown
+  /** The newest 1,000 lines or 64 KiB, oldest first. Only `getJob` returns them, and only if the job has reported. */
+  logs?: LogLine[]
+  /** The number of lines that are missing from `logs`. */
+  logsDroppedCount?: number
+}
+
+export interface LogLine {
+  /** When the server received the line. */
+  time: Date
+  attempt: number
+  text: string
+}
+
+export interface JobReport {
+  /** Any JSON value but `null`, up to 4,096 bytes. */
+  progress?: unknown
+  /** Up to 1,000 lines. The server truncates each at 4,096 bytes. */
+  logs?: readonly string[]
+}
+
+export interface ResultOptions {
+  /** How long to wait, up to 2^31 − 1; 0 checks once. Default: no limit. */
+  timeoutMs?: number
+  /** Ends the wait, but not the job. */
+  signal?: AbortSignal
 }
 
 export interface FailedAttempt {
@@ -188,7 +222,24 @@ export interface JobAddress {
   id: string
 }
 
+/** At most `max` attempts start in any window of `perMs`, across all workers. */
+export interface RateLimit {
+  /** 1 to 1,000,000. */
+  max: number
+  /** 1 s to 31 days. */
+  perMs: number
+}
+
+/** The end of a hold, up to 14 days from now. */
+export type HoldOptions = { delayMs: number; until?: never } | { until: Date; delayMs?: never }
+
 export interface JobQueueChanges extends JobOptions {
+  /** The limit of the whole queue; `null` removes it. Default: none. */
+  rateLimit?: RateLimit | null
+  /** The limit of each `group.id`; `null` removes it. Default: none. */
+  groupRateLimit?: RateLimit | null
+  /** Maximum active jobs across all workers, 1 or more; `null` removes it. Default: none. */
+  concurrencyMax?: number | null
   /** Number of queued jobs above which `backlogWarning` is set. Default: 10,000. */
   warningSize?: number
   annotations?: Record<string, string>
@@ -207,7 +258,14 @@ export interface JobQueueInfo {
   uid: string
   createTime: Date
   updateTime: Date
-  spec: StoredJobOptions & { policy: Policy; warningSize: number; annotations: Record<string, string> }
+  spec: StoredJobOptions & {
+    policy: Policy
+    warningSize: number
+    annotations: Record<string, string>
+    rateLimit?: RateLimit
+    groupRateLimit?: RateLimit
+    concurrencyMax?: number
+  }
   /** The events that the queue subscribes to. */
   events: string[]
   /** The same events, with the first and last time that the queue subscribed to each. */
@@ -225,6 +283,8 @@ export interface JobQueueInfo {
     readyOldestSeconds: number
     paused: boolean
     pauseTime?: Date
+    /** Set while the queue is held. */
+    heldUntil?: Date
     backlogWarning: boolean
     activeKeys?: string[]
     /** Why the queue is or is not delivering. */
@@ -352,6 +412,10 @@ export interface Schedule<Data = unknown> {
   annotations: Record<string, string>
   createTime: Date
   updateTime: Date
+  /** Absent on servers before 0.3.0, as is `recent`. */
+  paused?: boolean
+  pauseTime?: Date
+  /** Absent while the schedule is paused. */
   nextTime?: Date
   /** The last occurrence that sent a job. */
   lastTime?: Date
@@ -359,7 +423,19 @@ export interface Schedule<Data = unknown> {
   /** The number of occurrences that sent no job. */
   skippedCount?: number
   lastSkipTime?: Date
-  lastSkipReason?: 'missed' | 'policy' | 'throttled'
+  lastSkipReason?: SkipReason
+  /** The last 10 occurrences, newest first. */
+  recent?: Occurrence[]
+}
+
+export type SkipReason = 'missed' | 'policy' | 'throttled' | 'duplicate_key'
+
+export interface Occurrence {
+  time: Date
+  /** `sent` until the job finishes. */
+  outcome: 'sent' | 'completed' | 'failed' | 'cancelled' | 'skipped'
+  jobId?: string
+  skipReason?: SkipReason
 }
 
 export interface StatisticsOptions {

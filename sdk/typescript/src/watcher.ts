@@ -10,7 +10,8 @@ import { isTransient, type Connection } from './connection.js'
 import { hasCode, MillpondError } from './errors.js'
 import { Fetcher, PROBE_INTERVAL_MS } from './fetcher.js'
 import { RETRY_MS, TRY_TIMEOUT_MS } from './retry.js'
-import { JOBS_PER_REQUEST, LONG_POLL_MS, type WatchFilter } from './wire.js'
+import { JOBS_PER_REQUEST, LONG_POLL_MS } from './wire.js'
+import type { Cancellation, WatchFilter, WatchResponse } from './wire.js'
 
 const ENTRIES_MAX = 1000
 const SLOTS_MAX = 1_000_000
@@ -50,6 +51,8 @@ export class Watchers {
 export class Watch {
   readonly fetcher: Fetcher
   announced = false
+  /** Receives the cancellations of all the client's queues, possibly more than once. Set it before `announce`. */
+  onCancelled: ((cancelled: Cancellation[]) => void) | undefined
   readonly #watcher: Watcher
   readonly #queue: string
   readonly #slots: number
@@ -134,6 +137,8 @@ class Watcher {
   /** Cancels the watches in flight. It exists while the server may list this worker. */
   #cancel: AbortController | undefined
   #number = 0
+  /** The highest number of a cancellation that the workers have received. */
+  #lastCancellation = 0
   #timer: NodeJS.Timeout | undefined
   #due = false
   /** When the workers are told that the server has been failing. */
@@ -185,7 +190,8 @@ class Watcher {
     const listed = (this.#listed = new Map(watches.map((watch) => [watch, watch.interest])))
     if (!this.#cancel) setMaxListeners(0, (this.#cancel = new AbortController()).signal)
     this.#post(watches, LONG_POLL_MS, this.#cancel.signal).then(
-      ({ ready }) => {
+      ({ ready, cancelled }) => {
+        if (cancelled) this.#onCancelled(cancelled)
         const woken = ready.flatMap((index) => watches[index] ?? [])
         this.#onResponse(listed, woken)
       },
@@ -193,10 +199,21 @@ class Watcher {
     )
   }
 
-  #post(queues: Watch[], waitMs: number, signal?: AbortSignal): Promise<{ ready: number[] }> {
-    const body = { worker: this.fetcher.worker, number: ++this.#number, wait: `${waitMs / 1000}s`, queues }
+  #post(queues: Watch[], waitMs: number, signal?: AbortSignal): Promise<WatchResponse> {
+    const body = {
+      worker: this.fetcher.worker,
+      number: ++this.#number,
+      wait: `${waitMs / 1000}s`,
+      queues,
+      cancellations_after: queues.some((watch) => watch.onCancelled) ? this.#lastCancellation : undefined
+    }
     const deadline = now() + (waitMs > 0 ? waitMs + TRY_TIMEOUT_MS : FAREWELL_MS)
     return this.#connection.request('POST', '/workers:watch', { body, deadline, signal, retry: false })
+  }
+
+  #onCancelled(cancelled: Cancellation[]): void {
+    this.#lastCancellation = Math.max(this.#lastCancellation, cancelled.at(-1)?.number ?? 0)
+    for (const watch of this.watches) watch.onCancelled?.(cancelled)
   }
 
   #onResponse(listed: Map<Watch, string | undefined>, ready: Watch[]): void {
@@ -214,6 +231,8 @@ class Watcher {
 
   #onFailure(error: unknown): void {
     this.#listed = undefined
+    // The next server's numbers may be lower.
+    this.#lastCancellation = 0
     if (lacksWatch(error)) {
       this.fetcher.markUnsupported()
       return this.#fallBack()

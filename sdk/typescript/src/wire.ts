@@ -17,7 +17,7 @@ export type Time = string
 
 export type Policy = 'standard' | 'short' | 'singleton' | 'stately' | 'exclusive' | 'key_strict_fifo'
 export type JobState = 'created' | 'retry' | 'active' | 'completed' | 'cancelled' | 'failed'
-export type RefusalReason = 'duplicate_id' | 'policy' | 'throttled'
+export type RefusalReason = 'duplicate_id' | 'policy' | 'throttled' | 'duplicate_key'
 export type AttemptOutcome = 'failed' | 'lease_expired' | 'damaged'
 
 /** Options of a job, or their defaults on a queue. `null` clears a setting. */
@@ -66,6 +66,8 @@ export interface JobInput extends Options {
   singleton_key?: string
   throttle?: Duration
   debounce?: boolean
+  dedup_key?: string
+  dedup_window?: Duration
   group?: Group
 }
 
@@ -244,6 +246,19 @@ export interface WorkerIdentity {
   process_id: number
 }
 
+/** The notice that a job was cancelled while this worker held it. */
+export interface Cancellation {
+  number: number
+  queue: string
+  id: string
+  lease_generation: string
+}
+
+export interface WatchResponse {
+  ready: number[]
+  cancelled?: Cancellation[]
+}
+
 export type SettleVerb = 'complete' | 'fail' | 'touch' | 'cancel' | 'resume' | 'retry' | 'delete' | 'release'
 
 /** A job to settle. With `lease_generation` or `retry_count`, it must be active in that attempt. */
@@ -252,6 +267,7 @@ export interface JobReference {
   lease_generation?: string
   retry_count?: number
   output?: unknown
+  delay?: Duration
 }
 
 export interface SettleRequest {
@@ -279,7 +295,9 @@ export interface UpdateRequest {
   singleton_key?: string
   match?: 'newest' | 'oldest' | 'all'
   upsert?: boolean
-  job: Omit<JobInput, 'id' | 'throttle' | 'debounce' | 'group'> & { group?: Group | null }
+  job: Omit<JobInput, 'id' | 'throttle' | 'debounce' | 'dedup_key' | 'dedup_window' | 'group'> & {
+    group?: Group | null
+  }
 }
 
 export interface UpdateResponse {

@@ -1,19 +1,22 @@
 /** Runs handlers on the jobs of a queue. One fetch at a time fills all free slots, and carries the completions. */
 
-import { Attempt, TerminalError, type Rules, type Task } from './attempt.js'
+import { call } from './api.js'
+import { Attempt, type Rules, type Task } from './attempt.js'
 import { JOB_LIMITS, type FencedJob } from './batching.js'
 import { defer, endOfTick, now, sleep, TIMER_MAX_MS, until } from './clock.js'
 import { countThatFits } from './coalescer.js'
 import { fromWire, rethrowWithClientField, toWire } from './convert.js'
 import { checkInteger, hasCode, invalidField, messageOf, MillpondError, refuseUnknown } from './errors.js'
 import type { Fetched } from './fetcher.js'
+import { batchProgram, failure, jobProgram } from './handler.js'
+import type { BatchHandler, BatchHandlerContext, Handler, JobContext } from './handler.js'
 import { GRACE_MS, type Lease, type Settlement } from './lease.js'
+import { jobQueuePath } from './paths.js'
 import { STOP_MARGIN_MS } from './retry.js'
 import type { Session } from './session.js'
-import { storedError } from './stored-error.js'
 import type { ActiveJob, JobFilter } from './types.js'
 import type { Watch } from './watcher.js'
-import { JOBS_PER_REQUEST, LONG_POLL, type FetchRequest, type WatchFilter } from './wire.js'
+import { JOBS_PER_REQUEST, LONG_POLL, type Cancellation, type FetchRequest, type WatchFilter } from './wire.js'
 
 const RECONNECT_MS = 1000
 const STOP_TIMEOUT_MS = 30_000
@@ -23,34 +26,6 @@ const OPTIONS = [
   ...['minPriority', 'maxPriority', 'groupLimit', 'ignoreGroups']
 ]
 
-export interface HandlerContext {
-  /** Aborts with a `MillpondError` whose code is `handler_timeout`, `lease_lost` or `worker_stopped`. */
-  readonly signal: AbortSignal
-}
-
-export interface BatchHandlerContext extends HandlerContext {
-  /**
-   * Returns the signal of one job of the batch. It aborts with `signal`, and earlier if that job times out or loses
-   * its lease while others go on. The job can then run elsewhere, and the handler's result for it is discarded.
-   */
-  readonly signalOf: (job: { id: string }) => AbortSignal
-}
-
-/** Returning completes the job with that output; throwing fails the attempt and stores the error. */
-export type Handler<Data, Output> = (
-  job: ActiveJob<Data>,
-  context: HandlerContext
-) => Output | Promise<Output>
-
-/**
- * Returning nothing completes all jobs, and throwing fails all. To settle each job separately, return one result
- * per job, in order, as `Promise.allSettled` does. Give `BatchHandlerContext` as `Context` to use `signalOf`.
- */
-export type BatchHandler<Data, Output, Context = HandlerContext> = (
-  jobs: ActiveJob<Data>[],
-  context: Context
-) => void | PromiseSettledResult<Output>[] | Promise<void | PromiseSettledResult<Output>[]>
-
 export interface WorkerOptions extends JobFilter {
   /** Maximum handler calls in flight, 1 to 10,000. Default: 1. */
   concurrency?: number
@@ -58,7 +33,7 @@ export interface WorkerOptions extends JobFilter {
   timeoutMs?: number
   /** Stops the worker gracefully when it aborts. */
   signal?: AbortSignal
-  /** Receives lost leases and failures to fetch or settle, but not errors of the handler. Default: a process warning. */
+  /** Receives lost leases and failed requests and reports, but not errors of the handler. Default: a process warning. */
   onError?: (error: unknown) => void
 }
 
@@ -80,6 +55,8 @@ export interface Program extends Task<ActiveJob> {
   /** Default: the job is released. */
   stopped?(job: ActiveJob): Settlement
   settledBySql?: boolean
+  /** Returns whether the cancellation of a job aborts its signal. Default: the worker does not watch for them. */
+  abortsOnCancel?(lease: Lease): boolean
 }
 
 /** A completion that waits for the next fetch. */
@@ -110,20 +87,21 @@ export class Worker {
   #giveUp!: () => void
   /** Set while no fetch is in flight. */
   #completions: Completion[] | undefined
+  /** Set while a fetch is in flight, because the cancellation of one of its jobs can overtake the response. */
+  #overtaking: string[] | undefined
+  /** The holds of the queue that are in flight. */
+  readonly #holds = new Set<Promise<unknown>>()
 
   /** @internal */
   static async forJobs<Data>(
     session: Session,
     queue: string,
-    handler: Handler<Data, unknown>,
+    handler: Handler<Data, unknown, JobContext>,
     options: WorkerOptions
   ) {
     refuseUnknown(options, OPTIONS)
     checkFunction('handler', handler)
-    const run: Program['run'] = async ([lease], attempt) => [
-      { verb: 'complete', output: await handler(lease?.job as ActiveJob<Data>, contextOf(attempt)) }
-    ]
-    return Worker.start(session, queue, { run }, { ...options, batchSize: 1 })
+    return Worker.start(session, queue, jobProgram(handler), { ...options, batchSize: 1 })
   }
 
   /** @internal */
@@ -135,11 +113,7 @@ export class Worker {
   ) {
     refuseUnknown(options, [...OPTIONS, 'batchSize'])
     checkFunction('handler', handler)
-    const run: Program['run'] = async (leases, attempt) => {
-      const jobs = leases.map(({ job }) => job as ActiveJob<Data>)
-      return settlementsOf(await handler(jobs, batchContextOf(attempt)), leases)
-    }
-    return Worker.start(session, queue, { run }, options)
+    return Worker.start(session, queue, batchProgram(handler), options)
   }
 
   /** @internal */
@@ -164,12 +138,14 @@ export class Worker {
       timeoutMs: (job) => Math.min(timeoutMs, job.expireInMs),
       stopped: (job) => program.stopped?.(job) ?? { verb: 'release' },
       completeWithFetch: (job) => this.#completeWithFetch(job),
+      hold: (delayMs) => this.#hold(delayMs),
       report: (error) =>
         defer(() =>
           onError ? onError(error) : process.emitWarning(`worker of ${queue}: ${messageOf(error)}`)
         )
     }
     this.#watch = session.watchers.add(queue, concurrency, () => filter)
+    if (program.abortsOnCancel) this.#watch.onCancelled = (cancelled) => this.#onCancelled(cancelled)
 
     const stop = () => void this.stop()
     signal?.addEventListener('abort', stop)
@@ -225,11 +201,14 @@ export class Worker {
   async #step(): Promise<void> {
     const completions: Completion[] = (this.#completions = [])
     let ready = this.#backlog
+    this.#overtaking = undefined
     try {
       if (this.#freeSlots === 0) await new Promise<void>((resolve) => (this.#wake = resolve))
       else ready ||= await this.#watch.wait(this.#maxJobs())
       // Handlers that finish in the same tick share the request.
       await endOfTick()
+      // A fetch that overtook a hold would start the jobs that it is meant to delay.
+      while (this.#holds.size > 0) await Promise.all(this.#holds)
     } catch (error) {
       for (const completion of completions) completion.resolve(undefined)
       throw error
@@ -247,6 +226,7 @@ export class Worker {
   async #fetch(longPoll: boolean): Promise<void> {
     const { signal } = this.#stopping
     const request = { ...this.#request, max_jobs: this.#maxJobs(), wait: longPoll ? LONG_POLL : undefined }
+    this.#overtaking = []
     const fetching = this.#watch.fetcher.fetch(
       this.#rules.queue,
       request,
@@ -259,6 +239,7 @@ export class Worker {
     const request = { ...this.#request, max_jobs: this.#maxJobs() }
     const texts = completions.map(({ json }) => json)
     let fetched: Fetched
+    this.#overtaking = []
     try {
       fetched = await this.#watch.fetcher.completeAndFetch(this.#rules.queue, texts, request)
     } catch (error) {
@@ -281,6 +262,26 @@ export class Worker {
     return new Promise((resolve, reject) => completions.push({ id: job.id, json, resolve, reject }))
   }
 
+  async #hold(delayMs: number): Promise<void> {
+    const { session, queue } = this.#rules
+    const request = { body: { delayMs }, idempotent: true }
+    const holding = call(session.connection, 'POST', `${jobQueuePath(queue)}:hold`, request).catch(
+      (error: unknown) => this.#rules.report(error)
+    )
+    this.#holds.add(holding)
+    await holding
+    this.#holds.delete(holding)
+  }
+
+  #onCancelled(cancelled: Cancellation[]): void {
+    const own = cancelled.filter(({ queue }) => queue === this.#rules.queue)
+    if (own.length === 0) return
+    const keys = new Set(own.map(({ id, lease_generation: leaseGeneration }) => keyOf({ id, leaseGeneration })))
+    for (const key of keys) this.#overtaking?.push(key)
+    const aborts = (lease: Lease) => keys.has(keyOf(lease.job)) && !!this.#program.abortsOnCancel?.(lease)
+    for (const attempt of this.#attempts) attempt.abortCancelled(aborts)
+  }
+
   /** Ends the wait of `#step`. */
   #interrupt(): void {
     this.#watch.wake(false)
@@ -292,8 +293,12 @@ export class Worker {
   }
 
   #beginAll({ jobs: fetched, sentAt }: Fetched, maxJobs: number): void {
-    const jobs = fromWire<ActiveJob[]>(fetched)
+    let jobs = fromWire<ActiveJob[]>(fetched)
     this.#backlog = jobs.length === maxJobs
+    if (this.#overtaking?.length) {
+      const cancelled = new Set(this.#overtaking)
+      jobs = jobs.filter((job) => !cancelled.has(keyOf(job)))
+    }
     this.#watch.announce()
     while (jobs.length > 0) {
       const task = this.#stopping.signal.aborted ? undefined : this.#program
@@ -316,47 +321,14 @@ export function stopTimeoutMs(options: StopOptions): number {
   return checkInteger('timeoutMs', options.timeoutMs ?? STOP_TIMEOUT_MS, 0, TIMER_MAX_MS)
 }
 
-function failure(reason: unknown): Settlement {
-  return { verb: reason instanceof TerminalError ? 'terminal' : 'fail', output: storedError(reason) }
+function keyOf(job: { id: string; leaseGeneration: string }): string {
+  return `${job.id} ${job.leaseGeneration}`
 }
 
 function timeoutError(timeoutMs: number): Error {
   return new MillpondError('handler_timeout', `the handler timed out after ${timeoutMs} ms`)
 }
 
-function contextOf(attempt: Attempt<ActiveJob>): HandlerContext {
-  return {
-    get signal() {
-      return attempt.signal()
-    }
-  }
-}
-
-function batchContextOf(attempt: Attempt<ActiveJob>): BatchHandlerContext {
-  let leases: Map<string, Lease<ActiveJob>> | undefined
-  const signalOf: BatchHandlerContext['signalOf'] = (job) => {
-    const lease = (leases ??= new Map(attempt.leases.map((lease) => [lease.job.id, lease]))).get(job?.id)
-    if (!lease) throw invalidField('job', job?.id ?? job, 'a job of this batch')
-    return attempt.signal(lease)
-  }
-  return Object.assign(contextOf(attempt), { signalOf })
-}
-
 function checkFunction(field: string, value: unknown): void {
   if (typeof value !== 'function') throw invalidField(field, value, 'a function')
-}
-
-function settlementsOf(result: void | PromiseSettledResult<unknown>[], leases: Lease[]): Settlement[] {
-  if (result === undefined) return leases.map(() => ({ verb: 'complete' }))
-  const valid = (outcome?: { status?: string }) =>
-    outcome?.status === 'fulfilled' || outcome?.status === 'rejected'
-  if (!Array.isArray(result) || result.length !== leases.length || !result.every(valid))
-    throw invalidField(
-      "the handler's result",
-      result,
-      `undefined or ${leases.length} results of Promise.allSettled`
-    )
-  return result.map((outcome) =>
-    outcome.status === 'fulfilled' ? { verb: 'complete', output: outcome.value } : failure(outcome.reason)
-  )
 }

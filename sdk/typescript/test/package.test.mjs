@@ -142,17 +142,29 @@ describe('the packed SDK', () => {
     assert.equal(stdout, '')
   }
 
-  test('has types that accept the crawler and the examples of the reference', async () => {
-    const page = readFileSync(join(repository, 'docs/reference/typescript.md'), 'utf8')
-    const examples = [...page.matchAll(/```ts\n(.*?)```/gs)].map(([, code]) => code)
+  test('has types that accept the crawler and the examples of the manual', async () => {
+    const examplesOf = (name) => {
+      const page = readFileSync(join(repository, `docs/${name}.md`), 'utf8')
+      return [...page.matchAll(/```ts\n(.*?)```/gs)].map(([, code]) => code).join('')
+    }
     const rest = `
       declare function render(month: string, signal: AbortSignal): Promise<number>
       declare function transcode(file: string): Promise<void>
       // @ts-expect-error The data has the wrong type.
-      await reports.send({ month: 11 })`
-    writeFileSync(join(project, 'reference.ts'), examples.join('') + rest)
+      await reports.send({ month: 11 })
+      // A handler can be called with only a signal, as in a unit test.
+      declare const handler: import('millpond').Handler<{ month: string }, { pages: number }>
+      await handler((await reports.fetch())[0], { signal: AbortSignal.abort() })
+      await reports.work(handler)
+      const server = await (await import('millpond/testing')).TestServer.start()
+      for (const job of await server.enqueued<{ month: string }>('reports')) await reports.send(job.data)`
+    writeFileSync(join(project, 'reference.ts'), examplesOf('reference/typescript') + rest)
     cpSync(join(repository, 'examples/crawler/src'), join(project, 'crawler-src'), { recursive: true })
-    await typeCheck('--module', 'nodenext', 'reference.ts', 'crawler-src/index.ts')
+    const guides = ['limit-the-rate', 'report-progress', 'switch-from-bullmq'].map((name) => {
+      writeFileSync(join(project, `${name}.ts`), examplesOf(`guides/${name}`))
+      return `${name}.ts`
+    })
+    await typeCheck('--module', 'nodenext', 'reference.ts', 'crawler-src/index.ts', ...guides)
   })
 
   test('runs the example of its README', async () => {

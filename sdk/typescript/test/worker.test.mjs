@@ -278,7 +278,7 @@ describe('a worker', () => {
     await queue.send({})
     const [job] = await queue.fetch()
     for (const method of ['release', 'touch', 'resumeJobs', 'retryJobs', 'deleteJobs'])
-      await assert.rejects(queue[method](job, { delayMs: 5 }), { code: 'unknown_field', field: 'delayMs' })
+      await assert.rejects(queue[method](job, { waitMs: 5 }), { code: 'unknown_field', field: 'waitMs' })
     assert.equal((await queue.getJob(job.id)).state, 'active')
   })
 })

@@ -9,6 +9,7 @@ import { createInterface } from 'node:readline'
 import type { Readable, Writable } from 'node:stream'
 
 import { binaryPath } from '../binary.js'
+import { clearTimeout, setTimeout } from '../clock.js'
 
 /** The server drains for at most 10 s and then closes its store. */
 const STOP_TIMEOUT_MS = 20_000
@@ -25,8 +26,8 @@ export class Child {
   readonly exited: Promise<string>
   readonly #process: ChildProcessByStdio<Writable, Readable, null>
 
-  constructor(settings: Record<string, string>) {
-    const env = Object.fromEntries(Object.entries(process.env).filter(([name]) => !NOT_INHERITED.test(name)))
+  constructor(settings: Record<string, string>, notInherited = NOT_INHERITED) {
+    const env = Object.fromEntries(Object.entries(process.env).filter(([name]) => !notInherited.test(name)))
     // In its own process group, Ctrl-Z or a group kill does not stop the server that other processes use.
     const child = spawn(binaryPath(), ['serve', '--attached'], {
       env,

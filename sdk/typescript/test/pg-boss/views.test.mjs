@@ -487,7 +487,9 @@ test('FOR UPDATE on jobs locks no row that the server writes', async (t) => {
 
 test('a lookup reads no job of another queue, and one by ID no other job', async (t) => {
   const { boss, sql, begin } = await start(t, { q: {}, big: {} })
-  const [inBig] = await boss.insert('big', Array(2000).fill({}), { returnId: true })
+  // Only a job with a key has a row in all three tables.
+  const others = Array.from({ length: 4000 }, (_, n) => (n % 2 ? { singletonKey: `other-${n}` } : {}))
+  const [inBig] = await boss.insert('big', others, { returnId: true })
   const id = await boss.send('q', null, { singletonKey: 'k' })
   await sql('analyze')
   const tx = await begin()

@@ -1,6 +1,7 @@
 import { after, before } from 'node:test'
 import { Millpond } from 'millpond'
 
+import { startProxy } from './proxy.mjs'
 import { startServer } from './server.mjs'
 import { eventually } from './wait.mjs'
 
@@ -12,6 +13,13 @@ export function useClient() {
       const queue = fixture.millpond.jobQueue(`queue-${++queues}`)
       await queue.create(options)
       return queue
+    },
+    /** Returns a proxy for the test `t`, and a second client's handle to `queue` through it. */
+    async throughProxy(t, queue) {
+      t.after(() => client.close({ timeoutMs: 0 }))
+      const proxy = await startProxy(t, fixture.server.url)
+      const client = await Millpond.connect({ url: proxy.url })
+      return { proxy, proxied: client.jobQueue(queue.name) }
     }
   }
   before(async () => {

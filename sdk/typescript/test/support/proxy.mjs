@@ -8,11 +8,12 @@ import { buffer } from 'node:stream/consumers'
  *
  * - `refuse({ url, body })` returns the status of an error page to send instead of forwarding.
  * - `drop({ url, body }, responseBody)` returns true to close the connection instead of responding.
+ * - `delay({ url, body }, responseBody)` returns a promise that the response waits for.
  *
  * `requests` lists what arrived. One that was forwarded is `isPending` until the server has responded.
  */
 export async function startProxy(t, target) {
-  const proxy = { requests: [], refuse() {}, drop() {} }
+  const proxy = { requests: [], refuse() {}, drop() {}, delay() {} }
   const upstreams = new Set()
   async function forward(incoming, response) {
     const { method, url, headers } = incoming
@@ -27,6 +28,7 @@ export async function startProxy(t, target) {
     const [answer] = await once(upstream.end(body), 'response')
     const content = await buffer(answer)
     seen.isPending = false
+    await proxy.delay(seen, content.toString())
     if (proxy.drop(seen, content.toString())) response.destroy()
     else response.writeHead(answer.statusCode).end(content)
   }

@@ -1,0 +1,46 @@
+/**
+ * The errors with which a handler chooses when its job runs again. They check their delay, because a settlement that
+ * the server refused would leave the job active until it expires.
+ */
+
+import { invalidField, refuseUnknown } from './errors.js'
+
+const DAY_MS = 86_400_000
+const DELAY_MAX_MS = 36_500 * DAY_MS
+const HOLD_MAX_MS = 14 * DAY_MS
+
+/** Thrown by a handler, runs the job again after `delayMs` without using an attempt. */
+export class SnoozeError extends Error {
+  override readonly name: string = 'SnoozeError'
+  /** 0 to 100 years, or to 14 days with `holdQueue`. */
+  readonly delayMs: number
+  /** Whether the whole queue is held for the same time. Default: false. */
+  readonly holdQueue: boolean
+
+  constructor(options: { delayMs: number; holdQueue?: boolean }) {
+    refuseUnknown(options, ['delayMs', 'holdQueue'])
+    const { delayMs, holdQueue = false } = options
+    if (typeof holdQueue !== 'boolean') throw invalidField('holdQueue', holdQueue, 'a boolean')
+    super(`snoozed for ${delayMs} ms`)
+    this.delayMs = checkDelay(delayMs, holdQueue ? HOLD_MAX_MS : DELAY_MAX_MS)
+    this.holdQueue = holdQueue
+  }
+}
+
+/** Thrown by a handler, fails the attempt. If the job has a retry left, `delayMs` replaces its retry delay. */
+export class RetryAfterError extends Error {
+  override readonly name: string = 'RetryAfterError'
+  /** 0 to 100 years. */
+  readonly delayMs: number
+
+  constructor(message: string, options: { delayMs: number; cause?: unknown }) {
+    refuseUnknown(options, ['delayMs', 'cause'])
+    super(message, options)
+    this.delayMs = checkDelay(options.delayMs, DELAY_MAX_MS)
+  }
+}
+
+function checkDelay(delayMs: number, most: number): number {
+  if (typeof delayMs === 'number' && delayMs >= 0 && delayMs <= most) return delayMs
+  throw invalidField('delayMs', delayMs, `a number of milliseconds from 0 to ${most}`, delayMs < 0 ? 0 : most)
+}

@@ -1,0 +1,130 @@
+/** The handlers of the native client: what they receive, and how their results become settlements. */
+
+import { TerminalError, type Attempt } from './attempt.js'
+import { RetryAfterError, SnoozeError } from './delays.js'
+import { invalidField } from './errors.js'
+import type { Lease, Settlement } from './lease.js'
+import { storedError } from './stored-error.js'
+import type { ActiveJob } from './types.js'
+import type { Program } from './worker.js'
+
+export interface HandlerContext {
+  /** Aborts with a `MillpondError` whose code is `handler_timeout`, `lease_lost` or `worker_stopped`. */
+  readonly signal: AbortSignal
+}
+
+/** Reports are buffered, and stored before the job is settled. One that cannot be stored goes to `onError`. */
+export interface JobContext extends HandlerContext {
+  /** Replaces the job's progress with any JSON value but `null`, up to 4,096 bytes. */
+  readonly progress: (value: unknown) => void
+  /** Appends a line to the job's log. The server truncates it at 4,096 bytes. */
+  readonly log: (line: string) => void
+}
+
+export interface BatchHandlerContext extends HandlerContext {
+  /**
+   * Returns the signal of one job of the batch. It aborts with `signal`, and earlier if that job times out or loses
+   * its lease while others go on. The job can then run elsewhere, and the handler's result for it is discarded.
+   */
+  readonly signalOf: (job: { id: string }) => AbortSignal
+  /** Replaces the progress of one job of the batch, as in {@link JobContext}. */
+  readonly progress: (job: { id: string }, value: unknown) => void
+  /** Appends a line to the log of one job of the batch. */
+  readonly log: (job: { id: string }, line: string) => void
+}
+
+/**
+ * Returning completes the job with that output; throwing fails the attempt and stores the error. Give `JobContext`
+ * as `Context` to use `progress` and `log`.
+ */
+export type Handler<Data, Output, Context = HandlerContext> = (
+  job: ActiveJob<Data>,
+  context: Context
+) => Output | Promise<Output>
+
+/**
+ * Returning nothing completes all jobs, and throwing fails all. To settle each job separately, return one result
+ * per job, in order, as `Promise.allSettled` does. Give `BatchHandlerContext` as `Context` to use `signalOf`.
+ */
+export type BatchHandler<Data, Output, Context = HandlerContext> = (
+  jobs: ActiveJob<Data>[],
+  context: Context
+) => void | PromiseSettledResult<Output>[] | Promise<void | PromiseSettledResult<Output>[]>
+
+/** @internal */
+export function jobProgram<Data>(handler: Handler<Data, unknown, JobContext>): Program {
+  return cancellable(async (leases, attempt) => {
+    const lease = leases[0] as Lease<ActiveJob<Data>>
+    const context: JobContext = {
+      get signal() {
+        return attempt.signal()
+      },
+      progress: (value) => lease.reporter?.progress(value),
+      log: (line) => lease.reporter?.log(line)
+    }
+    try {
+      return [{ verb: 'complete', output: await handler(lease.job, context) }]
+    } catch (reason) {
+      return [rejection(reason)]
+    }
+  })
+}
+
+/** @internal */
+export function batchProgram<Data>(handler: BatchHandler<Data, unknown, BatchHandlerContext>): Program {
+  return cancellable(async (leases, attempt) => {
+    const jobs = leases.map(({ job }) => job as ActiveJob<Data>)
+    try {
+      return settlementsOf(await handler(jobs, batchContextOf(attempt)), leases)
+    } catch (reason) {
+      return Array<Settlement>(leases.length).fill(rejection(reason))
+    }
+  })
+}
+
+function cancellable(run: Program['run']): Program {
+  return { run, abortsOnCancel: (lease) => !lease.settledByHandler }
+}
+
+/** @internal */
+export function failure(reason: unknown): Settlement {
+  return { verb: reason instanceof TerminalError ? 'terminal' : 'fail', output: storedError(reason) }
+}
+
+function rejection(reason: unknown): Settlement {
+  if (reason instanceof SnoozeError)
+    return { verb: 'release', delayMs: reason.delayMs, holdMs: reason.holdQueue ? reason.delayMs : 0 }
+  return reason instanceof RetryAfterError ? { ...failure(reason), delayMs: reason.delayMs } : failure(reason)
+}
+
+function batchContextOf(attempt: Attempt<ActiveJob>): BatchHandlerContext {
+  let leases: Map<string, Lease<ActiveJob>> | undefined
+  const leaseOf = (job: { id: string }) => {
+    const lease = (leases ??= new Map(attempt.leases.map((lease) => [lease.job.id, lease]))).get(job?.id)
+    if (!lease) throw invalidField('job', job?.id ?? job, 'a job of this batch')
+    return lease
+  }
+  return {
+    get signal() {
+      return attempt.signal()
+    },
+    signalOf: (job) => attempt.signal(leaseOf(job)),
+    progress: (job, value) => leaseOf(job).reporter?.progress(value),
+    log: (job, line) => leaseOf(job).reporter?.log(line)
+  }
+}
+
+function settlementsOf(result: void | PromiseSettledResult<unknown>[], leases: Lease[]): Settlement[] {
+  if (result === undefined) return leases.map(() => ({ verb: 'complete' }))
+  const valid = (outcome?: { status?: string }) =>
+    outcome?.status === 'fulfilled' || outcome?.status === 'rejected'
+  if (!Array.isArray(result) || result.length !== leases.length || !result.every(valid))
+    throw invalidField(
+      "the handler's result",
+      result,
+      `undefined or ${leases.length} results of Promise.allSettled`
+    )
+  return result.map((outcome) =>
+    outcome.status === 'fulfilled' ? { verb: 'complete', output: outcome.value } : rejection(outcome.reason)
+  )
+}

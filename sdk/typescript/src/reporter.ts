@@ -1,0 +1,173 @@
+/**
+ * Buffers the progress and log lines of one attempt, and sends them in numbered reports, one at a time. A report that
+ * cannot be stored is given up, so that it never costs the job its attempt.
+ */
+
+import { endOfTick, now, setTimer, sleep, until } from './clock.js'
+import type { Connection } from './connection.js'
+import { hasCode, invalidField, messageOf, MillpondError } from './errors.js'
+import type { Holder, LeasedJob } from './lease.js'
+import { jobQueuePath } from './paths.js'
+import { isOutage, STOP_MARGIN_MS, TRY_TIMEOUT_MS } from './retry.js'
+import type { SettleResponse } from './wire.js'
+
+const INTERVAL_MS = 500
+/** How long a settlement waits for the last report. It is below the grace that a lease has after its timeout. */
+const FLUSH_MS = 4000
+/** Half of the shared connections, so that reports cannot hold up heartbeats and settlements. */
+const IN_FLIGHT_MAX = 32
+/** The server's limits. It would drop whatever a larger buffer held. */
+const PROGRESS_BYTES_MAX = 4096
+const LINE_BYTES_MAX = 4096
+const LOG_BYTES_MAX = 64 * 1024
+const LOG_LINES_MAX = 1000
+
+/** Sends the reports of one client. */
+export class ReportChannel {
+  readonly #connection: Connection
+  readonly #waiting: (() => void)[] = []
+  #free = IN_FLIGHT_MAX
+
+  constructor(connection: Connection) {
+    this.#connection = connection
+  }
+
+  /** Tries once, unless `closed` aborts before the report's turn. Returns false if the attempt has ended. */
+  async send(queue: string, body: object, closed: AbortSignal): Promise<boolean> {
+    if (this.#free > 0) this.#free -= 1
+    else await new Promise<void>((resolve) => this.#waiting.push(resolve))
+    try {
+      if (closed.aborted) return false
+      const path = `${jobQueuePath(queue)}:report`
+      const request = { body, deadline: now() + TRY_TIMEOUT_MS, retry: false }
+      return (await this.#connection.request<SettleResponse>('POST', path, request)).ids.length > 0
+    } finally {
+      const next = this.#waiting.shift()
+      if (next) next()
+      else this.#free += 1
+    }
+  }
+}
+
+export class Reporter {
+  readonly #holder: Holder
+  readonly #job: LeasedJob
+  /** Aborts when the buffer no longer waits for the interval. */
+  readonly #flushing = new AbortController()
+  readonly #closed = new AbortController()
+  /** JSON text, so that later changes to the handler's object are not sent. */
+  #progress: string | undefined
+  #lines: string[] = []
+  #bytes = 0
+  #droppedCount = 0
+  #number = 0
+  #sending: Promise<void> | undefined
+  /** Why the current report is being repeated. */
+  #outage: MillpondError | undefined
+  #endFlush: (() => void) | undefined
+  #warned = false
+
+  constructor(holder: Holder, job: LeasedJob) {
+    this.#holder = holder
+    this.#job = job
+  }
+
+  progress(value: unknown): void {
+    try {
+      const json = JSON.stringify(value) ?? 'null'
+      if (json === 'null' || Buffer.byteLength(json) > PROGRESS_BYTES_MAX)
+        throw invalidField('progress', value, `JSON other than null, up to ${PROGRESS_BYTES_MAX} bytes`)
+      this.#progress = json
+    } catch (error) {
+      return this.#warn(error)
+    }
+    this.#sending ??= this.#run()
+  }
+
+  log(line: string): void {
+    if (typeof line !== 'string') return this.#warn(invalidField('line', line, 'a string'))
+    // A long line stays over the limit, so that the server marks it as truncated. The copy replaces lone surrogates,
+    // and does not keep the original in memory as a slice would.
+    const text = Buffer.from(line.slice(0, LINE_BYTES_MAX + 1)).toString()
+    this.#lines.push(text)
+    this.#bytes += storedBytes(text)
+    while (this.#lines.length > LOG_LINES_MAX || this.#bytes > LOG_BYTES_MAX) {
+      this.#bytes -= storedBytes(this.#lines.shift() as string)
+      this.#droppedCount += 1
+    }
+    this.#sending ??= this.#run()
+  }
+
+  /** Sends the rest of the buffer and closes. It never rejects. */
+  async flush(): Promise<void> {
+    this.#flushing.abort()
+    const ended = Promise.race([this.#sending, new Promise<void>((resolve) => (this.#endFlush = resolve))])
+    while (!(await until(now() + FLUSH_MS, ended))) {
+      // While the server is down, waiting does not delay the settlement.
+      if (!hasCode(this.#outage, 'unreachable')) break
+    }
+    if (this.#sending) this.#warn(this.#outage ?? new Error('the server did not respond in time'))
+    this.close()
+  }
+
+  /** Ends the flush in time for a stopping worker to settle the job. */
+  hurry(): void {
+    setTimer(now() + STOP_MARGIN_MS / 2, () => this.#endFlush?.()).unref()
+  }
+
+  close(): void {
+    this.#flushing.abort()
+    this.#closed.abort()
+  }
+
+  async #run(): Promise<void> {
+    await endOfTick()
+    while (!this.#closed.signal.aborted && (this.#progress !== undefined || this.#lines.length > 0)) {
+      await this.#sendBuffer()
+      await sleep(INTERVAL_MS, this.#flushing.signal)
+    }
+    this.#sending = undefined
+  }
+
+  async #sendBuffer(): Promise<void> {
+    const { session, queue } = this.#holder
+    const body = {
+      id: this.#job.id,
+      lease_generation: this.#job.leaseGeneration,
+      number: ++this.#number,
+      progress: this.#progress && (JSON.parse(this.#progress) as unknown),
+      logs: this.#lines,
+      dropped_count: this.#droppedCount
+    }
+    this.#progress = undefined
+    this.#lines = []
+    this.#bytes = this.#droppedCount = 0
+    for (;;) {
+      try {
+        if (!(await session.reports.send(queue, body, this.#closed.signal))) this.close()
+        break
+      } catch (error) {
+        if (!isOutage(error)) {
+          this.#droppedCount += body.dropped_count + body.logs.length
+          this.#warn(error)
+          break
+        }
+        this.#outage = error
+        await sleep(INTERVAL_MS, this.#closed.signal)
+      }
+    }
+    this.#outage = undefined
+  }
+
+  /** Warns once per attempt, because a handler may report in a loop. */
+  #warn(cause: unknown): void {
+    if (this.#warned || this.#closed.signal.aborted) return
+    this.#warned = true
+    const message = `dropped progress or logs of job ${this.#job.id}: ${messageOf(cause)}`
+    this.#holder.report(new MillpondError('report_dropped', message, { value: this.#job.id, cause }))
+  }
+}
+
+function storedBytes(line: string): number {
+  return Math.min(Buffer.byteLength(line), LINE_BYTES_MAX)
+}
