@@ -6,6 +6,7 @@
 import { clearTimeout, now, setTimer } from './clock.js'
 import { MillpondError } from './errors.js'
 import { GRACE_MS, Lease, leaseLost, type Holder, type LeasedJob, type Settlement } from './lease.js'
+import { AttemptTrace } from './tracing/attempt-trace.js'
 
 /** Heartbeats per heartbeat interval, so that one late heartbeat does not end the lease. */
 const HEARTBEATS = 3
@@ -27,6 +28,8 @@ export interface Rules<J extends LeasedJob> extends Holder {
   stopped(job: J): Settlement
   /** Holds the queue for a settlement with `holdMs`. It must not reject. */
   hold?(delayMs: number): Promise<void>
+  /** The queue's name in spans. Default: `queue`. */
+  destination?: string
   /** Default: a third of the shortest heartbeat. */
   heartbeatIntervalMs?: number
   /**
@@ -54,6 +57,8 @@ export class Attempt<J extends LeasedJob = LeasedJob> {
   readonly settled: Promise<void>
   /** The handler's promise while it runs, which may be after its jobs have failed. It never rejects. */
   running: Promise<void> | undefined
+  /** Set from the start of the handler, if it is traced. */
+  trace: AttemptTrace | undefined
   readonly #rules: Rules<J>
   readonly #task: Task<J>
   readonly #controllers = new Map<Lease<J> | undefined, AbortController>()
@@ -159,7 +164,10 @@ export class Attempt<J extends LeasedJob = LeasedJob> {
       this.running = undefined
       this.#end(settlementOf)
     }
-    this.running = this.#task.run(leases, this).then(
+    const { session, queue, destination = queue } = this.#rules
+    const trace = (this.trace = AttemptTrace.start(session.tracing, destination, leases))
+    const running = trace ? trace.run(() => this.#task.run(leases, this)) : this.#task.run(leases, this)
+    this.running = running.then(
       (settlements) => {
         const byLease = new Map(leases.map((lease, index) => [lease, settlements[index]]))
         finish((lease) => byLease.get(lease) ?? RELEASE)
@@ -193,7 +201,7 @@ export class Attempt<J extends LeasedJob = LeasedJob> {
 
   /** The job can be retried while the handler still runs and its result is discarded, so this is a lost lease. */
   async #failEarly(lease: Lease<J>, failure: Settlement, cause: Error): Promise<void> {
-    await lease.settle(failure)
+    await (this.trace?.settle([lease], [failure]) ?? lease.settle(failure))
     // The lease reports a settlement that was not stored.
     if (!lease.stored) return
     const { id } = lease.job
@@ -237,9 +245,12 @@ export class Attempt<J extends LeasedJob = LeasedJob> {
     const leases = this.#early.size > 0 ? this.leases.filter((lease) => !this.#early.has(lease)) : this.leases
     let settlements = leases.map(settlementOf)
     if (this.#task.conclude) settlements = await this.#task.conclude(leases, settlements)
+    this.trace?.end(settlements, this.#abortReason)
     const holdMs = settlements.reduce((most, own) => Math.max(most, own.holdMs ?? 0), 0)
     if (holdMs > 0) await this.#rules.hold?.(holdMs)
-    const settling = leases.map((lease, index) => lease.settle(settlements[index] as Settlement))
+    const settling = this.trace
+      ? [this.trace.settle(leases, settlements)]
+      : leases.map((lease, index) => lease.settle(settlements[index] as Settlement))
     await Promise.all([...settling, ...this.#early.values()])
     clearTimeout(this.#heartbeat)
   }

@@ -6,6 +6,7 @@ import { isRefusedByProxy, type Connection } from './connection.js'
 import { newJobId } from './ids.js'
 import { jobQueuePath } from './paths.js'
 import { tryTimeoutMs } from './retry.js'
+import { sendWithFallback, withoutCarrier } from './tracing/carrier.js'
 import { BYTES_PER_REQUEST, JOBS_PER_REQUEST } from './wire.js'
 import type { JobInput, JobReference, SendResult, SettleResponse } from './wire.js'
 
@@ -19,6 +20,7 @@ export type FencedJob = JobReference & { lease_generation: string }
 
 interface NewJob extends Item {
   generatedId: boolean
+  hasContext: boolean
 }
 
 interface Report extends Item {
@@ -89,7 +91,14 @@ export class JobBatcher {
     return this.#sends.drain()
   }
 
-  async #postSend(queue: string, jobs: NewJob[], deadline: number | undefined): Promise<SendResult[]> {
+  #postSend(queue: string, jobs: NewJob[], deadline: number | undefined): Promise<SendResult[]> {
+    if (!jobs.some(({ hasContext }) => hasContext)) return this.#postJobs(queue, jobs, deadline)
+    return sendWithFallback(this.#connection, (traced) =>
+      this.#postJobs(queue, traced ? jobs : jobs.map(withoutContext), deadline)
+    )
+  }
+
+  async #postJobs(queue: string, jobs: NewJob[], deadline: number | undefined): Promise<SendResult[]> {
     const request = { json: bodyOf('jobs', jobs), idempotent: true, deadline }
     const path = `${jobQueuePath(queue)}:send`
     const { results } = await this.#connection.request<{ results: SendResult[] }>('POST', path, request)
@@ -114,7 +123,17 @@ export class JobBatcher {
   }
 }
 
+/** Returns the IDs of the jobs that were not refused. */
+export function createdIds(results: readonly { id: string; created: boolean }[]): string[] {
+  return results.flatMap(({ id, created }) => (created ? [id] : []))
+}
+
 function newJob(job: JobInput): NewJob {
   const id = job.id ?? newJobId()
-  return { id, json: JSON.stringify({ ...job, id }), generatedId: id !== job.id }
+  const json = JSON.stringify({ ...job, id })
+  return { id, json, generatedId: id !== job.id, hasContext: job.trace_context !== undefined }
+}
+
+function withoutContext(job: NewJob): NewJob {
+  return job.hasContext ? { ...job, json: JSON.stringify(withoutCarrier(JSON.parse(job.json) as JobInput)) } : job
 }

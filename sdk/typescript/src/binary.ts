@@ -6,6 +6,7 @@ import { delimiter, dirname, isAbsolute, join } from 'node:path'
 
 import { binaryPlaces, isBundled, mainFile, PLATFORM } from './binary-places.js'
 import { MillpondError } from './errors.js'
+import { VERSION } from './version.js'
 
 /**
  * Set while a program on the `PATH` is asked for its version. This package's own command is also named `millpond`, and
@@ -13,8 +14,6 @@ import { MillpondError } from './errors.js'
  */
 const PROBING = 'MILLPOND_PROBING_PATH'
 const PROBE_TIMEOUT_MS = 30_000
-/** The version in package.json, which a bundled copy of this module cannot read. */
-const VERSION = '0.3.0'
 /** Platforms whose archives are tested. */
 const PACKAGED = ['linux-x64', 'linux-arm64']
 

@@ -1,16 +1,20 @@
 /** The native client. */
 
 import { call, pages } from './api.js'
+import { createdIds } from './batching.js'
 import { now, until } from './clock.js'
 import { connect, warnIfOverridden, type Connection, type ConnectOptions } from './connection.js'
-import { rethrowWithClientField, toWire } from './convert.js'
-import { refuseUnknown } from './errors.js'
+import { fromWire, rethrowWithClientField, toWire } from './convert.js'
+import { hasCode, invalidField, refuseUnknown } from './errors.js'
 import { JobQueue } from './job-queue.js'
 import { MessageBatcher } from './message-batching.js'
+import { segment } from './paths.js'
 import { Queue } from './queue.js'
 import { STOP_MARGIN_MS } from './retry.js'
-import { Session } from './session.js'
+import { nativeTracing, Session } from './session.js'
+import { postJobs } from './tracing/carrier.js'
 import type * as T from './types.js'
+import type { FlowJob, JobInput } from './wire.js'
 import { stopTimeoutMs, type StopOptions } from './worker.js'
 
 const OPTIONS = [
@@ -22,25 +26,36 @@ const OPTIONS = [
   'directDatabaseUrl',
   'databaseSchema',
   'requestTimeoutMs',
-  'onWarning'
+  'onWarning',
+  'tracing'
 ]
+
+export interface ClientOptions extends ConnectOptions {
+  /**
+   * Whether to create OpenTelemetry spans for jobs and store the trace context with them, once the application has
+   * registered a provider. Default: true.
+   */
+  tracing?: boolean
+}
 
 export class Millpond {
   readonly #connection: Connection
   readonly #session: Session
   readonly #messages: MessageBatcher
 
-  private constructor(connection: Connection) {
+  private constructor(connection: Connection, tracing = true) {
     this.#connection = connection
-    this.#session = new Session(connection)
+    this.#session = new Session(connection, nativeTracing(connection, tracing))
     this.#messages = new MessageBatcher(connection)
   }
 
   /** Connects to `url`, or to an attached server on `database` or `dataDir`, or else to 127.0.0.1:8400. */
-  static async connect(options: ConnectOptions = {}): Promise<Millpond> {
+  static async connect(options: ClientOptions = {}): Promise<Millpond> {
     refuseUnknown(options, OPTIONS)
+    const { tracing = true } = options
+    if (typeof tracing !== 'boolean') throw invalidField('tracing', tracing, 'a boolean')
     warnIfOverridden(options, 'database')
-    return new Millpond(await connect(options))
+    return new Millpond(await connect(options), tracing)
   }
 
   /** @internal */
@@ -86,18 +101,45 @@ export class Millpond {
 
   /** Sends up to 1,000 jobs that depend on each other, all or none. Returns their IDs by `ref`. */
   async flow<Ref extends string>(jobs: readonly (T.FlowJob & { ref: Ref })[]): Promise<Record<Ref, string>> {
-    // The keys of the response are the caller's refs, so it bypasses the conversion of names.
-    const request = this.#connection.request<{ ids: Record<Ref, string> }>('POST', '/jobs:flow', {
-      body: toWire({ jobs })
-    })
-    return (await request.catch(rethrowWithClientField)).ids
+    return (await this.sendFlow(jobs)).ids
+  }
+
+  /** Sends jobs as `flow` does, and also returns the ID of the flow. */
+  async sendFlow<Ref extends string>(jobs: readonly (T.FlowJob & { ref: Ref })[]): Promise<T.SentFlow<Ref>> {
+    if (!Array.isArray(jobs)) throw invalidField('jobs', jobs, 'an array')
+    const inputs = jobs.map((job: T.FlowJob) => toWire<FlowJob>(job))
+    const queues = new Set(inputs.map(({ queue }) => queue))
+    const destination = queues.size === 1 ? inputs[0]?.queue : undefined
+    const post = async (carrier?: T.TraceContext) => {
+      const posting = postJobs(this.#connection, '/jobs:flow', carrier, (prepare) => ({ jobs: inputs.map(prepare) }))
+      // The keys of the response are the caller's refs, so it bypasses the conversion of names.
+      const sent = (await posting.catch(rethrowWithClientField)) as { flow_id: string; ids: Record<Ref, string> }
+      return { flowId: sent.flow_id, ids: sent.ids }
+    }
+    const idsOf = ({ ids }: T.SentFlow) => Object.values(ids)
+    return this.#session.tracing.send<T.SentFlow<Ref>>({ name: 'flow', destination, jobs: inputs, idsOf }, post)
+  }
+
+  /** Returns a flow with the states of its jobs, or undefined if none of them is stored. */
+  async getFlow(id: string): Promise<T.Flow | undefined> {
+    try {
+      return await call(this.#connection, 'GET', `/jobFlows/${segment('id', id)}`)
+    } catch (error) {
+      if (hasCode(error, 'job_not_found')) return undefined
+      throw error
+    }
   }
 
   /** Sends a job to every queue that subscribes to `event`, in one commit. */
   async publish(event: string, data?: unknown, options: T.SendOptions = {}): Promise<T.PublishResult[]> {
-    const request = { body: { event, job: { ...options, data } }, fieldPrefix: /^job\./ }
-    return (await call<{ results: T.PublishResult[] }>(this.#connection, 'POST', '/jobs:publish', request))
-      .results
+    const job = toWire<JobInput>({ ...options, data })
+    const post = async (carrier?: T.TraceContext) => {
+      const posting = postJobs(this.#connection, '/jobs:publish', carrier, (prepare) => ({ event, job: prepare(job) }))
+      const response = await posting.catch((error) => rethrowWithClientField(error, /^job\./))
+      return fromWire<{ results: T.PublishResult[] }>(response).results
+    }
+    const send = { name: 'publish', destination: event, jobs: [job], idsOf: createdIds }
+    return this.#session.tracing.send<T.PublishResult[]>(send, post)
   }
 
   /** Waits until the server has done all work that is due: expiry, retention and schedules. */

@@ -96,6 +96,8 @@ export interface Connection {
   readonly environment: string | undefined
   /** Whether the server is an attached server, started by this process or another. */
   readonly attached: boolean
+  /** The server's host and port, or the path of its socket. */
+  readonly server: { address: string; port?: number }
   /** The timeout that the application chose, if any. */
   readonly requestTimeoutMs: number | undefined
   /** Returns the deadline of a call that starts now. */
@@ -230,6 +232,10 @@ class HttpConnection implements Connection {
     this.#prefix = environment === undefined ? this.#root : `${this.#root}/${environment}`
     this.#headers = apiKey === undefined ? {} : { authorization: `Bearer ${apiKey}` }
     this.#jsonHeaders = { ...this.#headers, 'content-type': 'application/json' }
+  }
+
+  get server(): Connection['server'] {
+    return this.#transport.server
   }
 
   deadline(timeoutMs = this.requestTimeoutMs ?? REQUEST_TIMEOUT_MS): number {

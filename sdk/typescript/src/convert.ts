@@ -7,7 +7,10 @@
 import { invalidField, MillpondError } from './errors.js'
 
 /** Fields whose values, including their keys, belong to the user. */
-const VERBATIM = new Set(['data', 'output', 'progress', 'annotations', 'tiers', 'extensions'])
+const VERBATIM = new Set([
+  ...['data', 'output', 'progress', 'annotations', 'tiers', 'extensions'],
+  ...['traceContext', 'trace_context']
+])
 const TIME = /^(time|.*_time|start_at|seen_at|started_at|.*_until|since|until)$/
 const DURATIONS = new Set([
   ...[

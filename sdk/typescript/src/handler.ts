@@ -1,9 +1,11 @@
 /** The handlers of the native client: what they receive, and how their results become settlements. */
 
 import { TerminalError, type Attempt } from './attempt.js'
+import type { Connection } from './connection.js'
 import { RetryAfterError, SnoozeError } from './delays.js'
 import { invalidField } from './errors.js'
 import type { Lease, Settlement } from './lease.js'
+import { readParentOutputs } from './relatives.js'
 import { storedError } from './stored-error.js'
 import type { ActiveJob } from './types.js'
 import type { Program } from './worker.js'
@@ -19,6 +21,11 @@ export interface JobContext extends HandlerContext {
   readonly progress: (value: unknown) => void
   /** Appends a line to the job's log. The server truncates it at 4,096 bytes. */
   readonly log: (line: string) => void
+  /**
+   * Reads the outputs of the job's completed parents, by `ref`. A parent that did not complete, or is no longer stored,
+   * has no entry. The type is not checked at run time.
+   */
+  readonly parentOutputs: <Outputs = Record<string, unknown>>() => Promise<Outputs>
 }
 
 export interface BatchHandlerContext extends HandlerContext {
@@ -31,11 +38,13 @@ export interface BatchHandlerContext extends HandlerContext {
   readonly progress: (job: { id: string }, value: unknown) => void
   /** Appends a line to the log of one job of the batch. */
   readonly log: (job: { id: string }, line: string) => void
+  /** Reads the outputs of the completed parents of one job of the batch. */
+  readonly parentOutputs: <Outputs = Record<string, unknown>>(job: { id: string }) => Promise<Outputs>
 }
 
 /**
  * Returning completes the job with that output; throwing fails the attempt and stores the error. Give `JobContext`
- * as `Context` to use `progress` and `log`.
+ * as `Context` to use `progress`, `log` and `parentOutputs`.
  */
 export type Handler<Data, Output, Context = HandlerContext> = (
   job: ActiveJob<Data>,
@@ -52,7 +61,7 @@ export type BatchHandler<Data, Output, Context = HandlerContext> = (
 ) => void | PromiseSettledResult<Output>[] | Promise<void | PromiseSettledResult<Output>[]>
 
 /** @internal */
-export function jobProgram<Data>(handler: Handler<Data, unknown, JobContext>): Program {
+export function jobProgram<Data>(connection: Connection, handler: Handler<Data, unknown, JobContext>): Program {
   return cancellable(async (leases, attempt) => {
     const lease = leases[0] as Lease<ActiveJob<Data>>
     const context: JobContext = {
@@ -60,7 +69,8 @@ export function jobProgram<Data>(handler: Handler<Data, unknown, JobContext>): P
         return attempt.signal()
       },
       progress: (value) => lease.reporter?.progress(value),
-      log: (line) => lease.reporter?.log(line)
+      log: (line) => lease.reporter?.log(line),
+      parentOutputs: () => readParentOutputs(connection, lease.job)
     }
     try {
       return [{ verb: 'complete', output: await handler(lease.job, context) }]
@@ -71,11 +81,14 @@ export function jobProgram<Data>(handler: Handler<Data, unknown, JobContext>): P
 }
 
 /** @internal */
-export function batchProgram<Data>(handler: BatchHandler<Data, unknown, BatchHandlerContext>): Program {
+export function batchProgram<Data>(
+  connection: Connection,
+  handler: BatchHandler<Data, unknown, BatchHandlerContext>
+): Program {
   return cancellable(async (leases, attempt) => {
     const jobs = leases.map(({ job }) => job as ActiveJob<Data>)
     try {
-      return settlementsOf(await handler(jobs, batchContextOf(attempt)), leases)
+      return settlementsOf(await handler(jobs, batchContextOf(connection, attempt)), leases)
     } catch (reason) {
       return Array<Settlement>(leases.length).fill(rejection(reason))
     }
@@ -88,7 +101,7 @@ function cancellable(run: Program['run']): Program {
 
 /** @internal */
 export function failure(reason: unknown): Settlement {
-  return { verb: reason instanceof TerminalError ? 'terminal' : 'fail', output: storedError(reason) }
+  return { verb: reason instanceof TerminalError ? 'terminal' : 'fail', output: storedError(reason), reason }
 }
 
 function rejection(reason: unknown): Settlement {
@@ -97,7 +110,7 @@ function rejection(reason: unknown): Settlement {
   return reason instanceof RetryAfterError ? { ...failure(reason), delayMs: reason.delayMs } : failure(reason)
 }
 
-function batchContextOf(attempt: Attempt<ActiveJob>): BatchHandlerContext {
+function batchContextOf(connection: Connection, attempt: Attempt<ActiveJob>): BatchHandlerContext {
   let leases: Map<string, Lease<ActiveJob>> | undefined
   const leaseOf = (job: { id: string }) => {
     const lease = (leases ??= new Map(attempt.leases.map((lease) => [lease.job.id, lease]))).get(job?.id)
@@ -110,7 +123,8 @@ function batchContextOf(attempt: Attempt<ActiveJob>): BatchHandlerContext {
     },
     signalOf: (job) => attempt.signal(leaseOf(job)),
     progress: (job, value) => leaseOf(job).reporter?.progress(value),
-    log: (job, line) => leaseOf(job).reporter?.log(line)
+    log: (job, line) => leaseOf(job).reporter?.log(line),
+    parentOutputs: async (job) => readParentOutputs(connection, leaseOf(job).job)
   }
 }
 

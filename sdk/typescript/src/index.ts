@@ -1,5 +1,5 @@
 export { TerminalError } from './attempt.js'
-export { Millpond } from './client.js'
+export { Millpond, type ClientOptions } from './client.js'
 export type { ConnectOptions, DatabaseConfig } from './connection.js'
 export { RetryAfterError, SnoozeError } from './delays.js'
 export { MillpondError, type Effect } from './errors.js'

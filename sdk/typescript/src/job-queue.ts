@@ -1,14 +1,17 @@
 /** The calls on one job queue. */
 
 import { call, pages, type CallOptions } from './api.js'
+import { createdIds } from './batching.js'
 import { checkRequestTimeout, type Connection } from './connection.js'
 import { fromWire, rethrowWithClientField, toWire } from './convert.js'
 import { hasCode, invalidField, refuseUnknown } from './errors.js'
 import type { BatchHandler, BatchHandlerContext, Handler, JobContext } from './handler.js'
 import { jobQueuePath, segment } from './paths.js'
+import { readRelatives } from './relatives.js'
 import { waitForResult } from './result.js'
 import type { Session } from './session.js'
 import { isError, storedError } from './stored-error.js'
+import { postJobs, withCarrier } from './tracing/carrier.js'
 import type * as T from './types.js'
 import { JOBS_PER_REQUEST, type FetchRequest, type JobInput, type SettleVerb } from './wire.js'
 import { Worker, type BatchWorkerOptions, type WorkerOptions } from './worker.js'
@@ -105,11 +108,14 @@ export class JobQueue<Data = unknown, Output = unknown> {
     checkRequestTimeout(timeoutMs)
     if (job.data !== undefined) throw invalidField('options.data', job.data, 'data as the first argument')
     job.data = data
-    try {
-      return fromWire(await this.#session.batcher.send(this.name, job, timeoutMs))
-    } catch (error) {
-      rethrowWithClientField(error, /^jobs\[\d+\]\./)
-    }
+    const send = { name: 'send', destination: this.name, jobs: [job], idsOf: createdId }
+    return this.#session.tracing.send<T.SendResult>(send, async (carrier) => {
+      try {
+        return fromWire(await this.#session.batcher.send(this.name, withCarrier(job, carrier), timeoutMs))
+      } catch (error) {
+        rethrowWithClientField(error, /^jobs\[\d+\]\./)
+      }
+    })
   }
 
   /** Sends any number of jobs. Each request, of up to 1,000 jobs and 16 MiB, is atomic. */
@@ -117,8 +123,12 @@ export class JobQueue<Data = unknown, Output = unknown> {
     refuseUnknown(options, ['requestTimeoutMs'])
     checkRequestTimeout(options.requestTimeoutMs)
     const inputs = jobs.map((job) => toWire<JobInput>(job))
-    const sending = this.#session.batcher.sendAll(this.name, inputs, options.requestTimeoutMs)
-    return fromWire(await sending.catch(rethrowWithClientField))
+    const send = { name: 'send', destination: this.name, jobs: inputs, idsOf: createdIds }
+    return this.#session.tracing.send<T.SendResult[]>(send, async (carrier) => {
+      const traced = carrier ? inputs.map((job) => withCarrier(job, carrier)) : inputs
+      const sending = this.#session.batcher.sendAll(this.name, traced, options.requestTimeoutMs)
+      return fromWire(await sending.catch(rethrowWithClientField))
+    })
   }
 
   /** Starts a worker that calls `handler` for each job. Fails if the queue is missing or an option is invalid. */
@@ -140,8 +150,11 @@ export class JobQueue<Data = unknown, Output = unknown> {
     signal ??= options.waitMs ? new AbortController().signal : undefined
     const request = toWire<FetchRequest>({ ...options, includeMetadata: true })
     if (request.wait === '0s') delete request.wait
-    const fetching = this.#session.watchers.fetcher.fetch(this.name, request, { signal })
-    return fromWire((await fetching.catch(rethrowWithClientField)).jobs)
+    const fetch = async () => {
+      const fetching = this.#session.watchers.fetcher.fetch(this.name, request, { signal })
+      return fromWire<T.ActiveJob<Data>[]>((await fetching.catch(rethrowWithClientField)).jobs)
+    }
+    return this.#session.tracing.receive(this.name, fetch, (jobs) => jobs)
   }
 
   /** Completes active jobs, and with `includeQueued` also waiting ones. Returns the IDs of the affected jobs. */
@@ -204,8 +217,18 @@ export class JobQueue<Data = unknown, Output = unknown> {
   }
 
   /** Changes waiting jobs. */
-  updateJobs(target: T.UpdateTarget, changes: T.JobChanges<Data>): Promise<T.UpdateResult> {
-    return this.#post('update', { ...target, job: changes }, { fieldPrefix: /^job\./ })
+  async updateJobs(target: T.UpdateTarget, changes: T.JobChanges<Data>): Promise<T.UpdateResult> {
+    const [body, job] = [toWire({ ...target }), toWire<JobInput>(changes)]
+    const post = async (carrier?: T.TraceContext) => {
+      const path = `${this.#path}:update`
+      const posting = postJobs(this.#connection, path, carrier, (prepare) => ({ ...body, job: prepare(job) }))
+      return fromWire<T.UpdateResult>(await posting.catch((error) => rethrowWithClientField(error, /^job\./)))
+    }
+    if (!body.upsert) return post()
+    return this.#session.tracing.send(
+      { name: 'upsert', destination: this.name, jobs: [job], idsOf: ({ ids }) => ids },
+      post
+    )
   }
 
   /** Returns a job, or undefined if it does not exist. */
@@ -234,13 +257,13 @@ export class JobQueue<Data = unknown, Output = unknown> {
   }
 
   /** Returns the jobs that a job of a flow depends on. */
-  parents(id: string): Promise<T.JobAddress[]> {
-    return this.#relatives(id, 'parents')
+  parents(id: string, options: T.RelativesOptions = {}): Promise<T.Relative[]> {
+    return readRelatives(this.#connection, { queue: this.name, id }, 'parents', options)
   }
 
   /** Returns the jobs that depend on a job of a flow. */
-  children(id: string): Promise<T.JobAddress[]> {
-    return this.#relatives(id, 'children')
+  children(id: string, options: T.RelativesOptions = {}): Promise<T.Relative[]> {
+    return readRelatives(this.#connection, { queue: this.name, id }, 'children', options)
   }
 
   /** Yields the keys of a `key_strict_fifo` queue that a failed job blocks. */
@@ -298,11 +321,6 @@ export class JobQueue<Data = unknown, Output = unknown> {
     return call(this.#connection, 'POST', `${this.#path}:${verb}`, { ...options, body })
   }
 
-  async #relatives(id: string, kind: 'parents' | 'children'): Promise<T.JobAddress[]> {
-    const path = `${this.#path}/jobs/${segment('id', id)}/${kind}`
-    return (await call<{ jobs: T.JobAddress[] }>(this.#connection, 'GET', path)).jobs
-  }
-
   async #settle(
     verb: SettleVerb,
     targets: Targets,
@@ -316,16 +334,22 @@ export class JobQueue<Data = unknown, Output = unknown> {
       return job
     })
     const rest = given.map(({ id, leaseGeneration }) => ({ id, leaseGeneration }))
-    const endsLease =
-      !['touch', 'resume', 'retry'].includes(verb) && !(options as { finishActive?: boolean }).finishActive
-    if (endsLease) this.#session.noteSettled(this.name, given)
+    const settles = !['touch', 'resume', 'retry'].includes(verb)
+    if (settles && !(options as { finishActive?: boolean }).finishActive) this.#session.noteSettled(this.name, given)
     // Without a fence, a repeated call could hit the job's next attempt.
     const idempotent = rest.every((job) => job.leaseGeneration !== undefined)
-    const ids: string[] = []
-    while (rest.length > 0) {
-      const jobs = rest.splice(0, JOBS_PER_REQUEST)
-      ids.push(...(await this.#post<{ ids: string[] }>(verb, { ...options, jobs }, { idempotent })).ids)
+    const post = async () => {
+      const ids: string[] = []
+      while (rest.length > 0) {
+        const jobs = rest.splice(0, JOBS_PER_REQUEST)
+        ids.push(...(await this.#post<{ ids: string[] }>(verb, { ...options, jobs }, { idempotent })).ids)
+      }
+      return ids
     }
-    return ids
+    return settles && given.length > 0 ? this.#session.tracing.settle(verb, this.name, given, post) : post()
   }
+}
+
+function createdId(result: T.SendResult): string[] {
+  return createdIds([result])
 }

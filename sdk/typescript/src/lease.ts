@@ -12,7 +12,7 @@ import { Reporter } from './reporter.js'
 import { persist, TRY_TIMEOUT_MS } from './retry.js'
 import type { Session } from './session.js'
 import { briefError } from './stored-error.js'
-import type { Job } from './wire.js'
+import type { Job, TraceContext } from './wire.js'
 
 /** Keeps the lease past the job's expiry, so that the handler's timeout error is the one that is stored. */
 export const GRACE_MS = 5000
@@ -29,12 +29,15 @@ export interface LeasedJob {
   expireInMs: number
   heartbeatMs?: number
   startTime?: Date
+  traceContext?: TraceContext
 }
 
 export interface Settlement {
   /** `none`: the handler settled the job, or lets the lease expire. `refused`: its own completion was refused. */
   verb: Exclude<Verb, 'touch'> | 'none' | 'refused'
   output?: unknown
+  /** For `fail` and `terminal`: what the handler threw. */
+  reason?: unknown
   /** For `fail` and `release`: the time until the job is ready again. */
   delayMs?: number
   /** How long the worker holds the queue, before it sends the settlement. */
@@ -63,6 +66,8 @@ export class Lease<J extends LeasedJob = LeasedJob> {
   state: 'held' | 'ending' | 'ended' = 'held'
   /** Whether this worker's settlement was stored. */
   stored = false
+  /** Why the settlement was not stored, if that was reported. */
+  error: unknown
   settledByApplication = false
   /** Whether the application's call passed the job object that the handler received. */
   settledByHandler = false
@@ -120,7 +125,7 @@ export class Lease<J extends LeasedJob = LeasedJob> {
       if (!this.stored && this.#uncertain) this.stored = await this.#wasStored(verb)
       if (!this.stored) this.#reportLoss()
     } catch (error) {
-      if (!this.#givenUp) this.#holder.report(error)
+      if (!this.#givenUp) this.#fail(error)
     } finally {
       this.#end()
     }
@@ -132,9 +137,12 @@ export class Lease<J extends LeasedJob = LeasedJob> {
     this.#givenUp = true
     this.#end()
     const message = `the worker stopped before the server confirmed the settlement of job ${this.job.id}`
-    this.#holder.report(
-      new MillpondError('worker_stopped', message, { value: this.job.id, effect: 'unknown' })
-    )
+    this.#fail(new MillpondError('worker_stopped', message, { value: this.job.id, effect: 'unknown' }))
+  }
+
+  #fail(error: unknown): void {
+    this.error = error
+    this.#holder.report(error)
   }
 
   #end(): void {
@@ -236,7 +244,7 @@ export class Lease<J extends LeasedJob = LeasedJob> {
 
   #reportLoss(): void {
     if (this.settledByApplication || this.#givenUp) return
-    this.#holder.report(leaseLost(this.job.id))
+    this.#fail(leaseLost(this.job.id))
   }
 }
 

@@ -4,19 +4,35 @@ import { JobBatcher } from './batching.js'
 import type { Connection } from './connection.js'
 import type { Lease } from './lease.js'
 import { ReportChannel } from './reporter.js'
+import { Instrumentation } from './tracing/instrumentation.js'
 import { Watchers } from './watcher.js'
 import type { Worker } from './worker.js'
+
+/** Returns the instrumentation of the native client. */
+export function nativeTracing(connection: Connection, enabled: boolean): Instrumentation {
+  const { address, port } = connection.server
+  return new Instrumentation({
+    system: 'millpond',
+    enabled,
+    propagates: true,
+    attributes: { 'server.address': address, ...(port && { 'server.port': port }) },
+    retryCountAttribute: 'millpond.job.retry_count',
+    linksToParent: true
+  })
+}
 
 export class Session {
   readonly connection: Connection
   readonly batcher: JobBatcher
   readonly watchers: Watchers
   readonly reports: ReportChannel
+  readonly tracing: Instrumentation
   readonly workers = new Set<Worker>()
   /** The leases of running attempts, by job ID. */
   readonly leases = new Map<string, Lease>()
 
-  constructor(connection: Connection) {
+  constructor(connection: Connection, tracing = nativeTracing(connection, false)) {
+    this.tracing = tracing
     this.connection = connection
     this.batcher = new JobBatcher(connection)
     this.watchers = new Watchers(connection)

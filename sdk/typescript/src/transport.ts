@@ -70,6 +70,12 @@ export class Transport {
     })
   }
 
+  get server(): { address: string; port?: number } {
+    if (this.#attached) return { address: this.#attached.socketPath }
+    const { hostname, port, protocol } = new URL(this.#origin)
+    return { address: hostname.replace(/^\[|\]$/g, ''), port: Number(port) || (protocol === 'https:' ? 443 : 80) }
+  }
+
   /**
    * Rejects with `unreachable` if the request was not sent, and with `connection_lost` if it may have been. It does
    * so at `deadline` at the latest.

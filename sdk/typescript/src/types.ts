@@ -1,8 +1,8 @@
 /** Types of the native client. Durations are milliseconds and times are `Date`s. */
 
-import type { AttemptOutcome, Group, JobState, Policy, RefusalReason } from './wire.js'
+import type { AttemptOutcome, Group, JobState, Policy, RefusalReason, TraceContext } from './wire.js'
 
-export type { AttemptOutcome, Group, JobState, Policy, RefusalReason }
+export type { AttemptOutcome, Group, JobState, Policy, RefusalReason, TraceContext }
 
 /** Options of a job. On a queue they are defaults, copied to each job when it is sent. */
 export interface JobOptions {
@@ -67,6 +67,11 @@ export interface SendOptions extends JobOptions {
   dedupWindowMs?: number
   /** The key that `groupLimit` and `groupRateLimit` count by. */
   group?: Group
+  /**
+   * Stored as it is, in place of the active OpenTelemetry context: up to 16 entries and 8,192 bytes, with keys of 1 to
+   * 64 bytes.
+   */
+  traceContext?: TraceContext
 }
 
 export interface RequestTimeout {
@@ -121,6 +126,13 @@ export interface Job<Data = unknown, Output = unknown> extends StoredJobOptions 
   /** Whether the job has children in a flow. */
   blocking: boolean
   pendingDependencies: number
+  /** The job's flow, and its name in that flow. */
+  flowId?: string
+  ref?: string
+  /** Absent if it is `block`. */
+  onParentFailure?: ParentFailure
+  /** The context that the job was sent with. */
+  traceContext?: TraceContext
   /** The result of a completed job, or the error of the last failed attempt. */
   output?: Output | StoredError
   /** The original of a job in a dead-letter queue, or with its `state` in an `onComplete` queue. */
@@ -220,6 +232,21 @@ export type JobTarget = string | { id: string; leaseGeneration?: string }
 export interface JobAddress {
   queue: string
   id: string
+}
+
+/** A parent or a child of a job in a flow. */
+export interface Relative extends JobAddress {
+  /** Absent if the flow was sent before version 0.3.0. */
+  ref?: string
+  /** Absent on servers before 0.3.0. */
+  state?: JobState
+  /** With `includeOutputs`: the result of a completed job, or the error of its last failed attempt. */
+  output?: unknown
+}
+
+export interface RelativesOptions {
+  /** Default: false. */
+  includeOutputs?: boolean
 }
 
 /** At most `max` attempts start in any window of `perMs`, across all workers. */
@@ -344,6 +371,8 @@ export interface JobChanges<Data> extends JobOptions {
   group?: Group | null
   /** The key of the job that an upsert by ID sends. */
   singletonKey?: string
+  /** The context of the job that an upsert sends. A job that exists keeps its own. */
+  traceContext?: TraceContext
 }
 
 export interface UpdateResult {
@@ -373,12 +402,40 @@ export interface RedriveResult {
   conflictCount: number
 }
 
+/** What happens to a job if a parent fails for good, is cancelled, or is deleted before it completes. */
+export type ParentFailure = 'block' | 'cancel' | 'run'
+
 export interface FlowJob extends NewJob<unknown> {
   /** The job's name within the flow. */
   ref: string
   queue: string
   /** The refs of the jobs that must complete first. */
   dependsOn?: string[]
+  /** Needs `dependsOn`. Default: `block`, until the parent is retried and completes. */
+  onParentFailure?: ParentFailure
+}
+
+export interface SentFlow<Ref extends string = string> {
+  /** The ID to pass to `getFlow`. Servers before 0.3.0 return none. */
+  flowId: string
+  /** The IDs of the jobs by `ref`. */
+  ids: Record<Ref, string>
+}
+
+export interface Flow {
+  id: string
+  /** The jobs that are still stored, in creation order. */
+  jobs: FlowMember[]
+}
+
+export interface FlowMember extends JobAddress {
+  ref: string
+  state: JobState
+  /** Whether the job waits for its parents. */
+  blocked: boolean
+  /** The refs of its parents. */
+  dependsOn: string[]
+  onParentFailure: ParentFailure
 }
 
 export interface ScheduleOptions<Data> {
@@ -395,7 +452,7 @@ export interface ScheduleOptions<Data> {
   /** A new schedule also fires for an occurrence this recent, up to 60 s. Default: 0. */
   lookBackMs?: number
   /** The job to send, with up to 256 KiB of data. */
-  job?: Omit<NewJob<Data>, 'id'>
+  job?: Omit<NewJob<Data>, 'id' | 'traceContext'>
   annotations?: Record<string, string>
 }
 

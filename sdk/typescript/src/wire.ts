@@ -19,6 +19,8 @@ export type Policy = 'standard' | 'short' | 'singleton' | 'stately' | 'exclusive
 export type JobState = 'created' | 'retry' | 'active' | 'completed' | 'cancelled' | 'failed'
 export type RefusalReason = 'duplicate_id' | 'policy' | 'throttled' | 'duplicate_key'
 export type AttemptOutcome = 'failed' | 'lease_expired' | 'damaged'
+/** The entries that an OpenTelemetry propagator writes, such as `traceparent`, `tracestate` and `baggage`. */
+export type TraceContext = Record<string, string>
 
 /** Options of a job, or their defaults on a queue. `null` clears a setting. */
 export interface Options {
@@ -68,6 +70,7 @@ export interface JobInput extends Options {
   debounce?: boolean
   dedup_key?: string
   dedup_window?: Duration
+  trace_context?: TraceContext
   group?: Group
 }
 
@@ -83,6 +86,7 @@ export interface FetchedJob {
   heartbeat?: Duration
   group?: Group
   lease_generation?: string
+  trace_context?: TraceContext
 }
 
 export interface JobSource {
@@ -188,7 +192,7 @@ export interface ScheduleInput {
   every_occurrence?: boolean
   min_interval?: Duration
   look_back?: Duration
-  job?: Omit<JobInput, 'id'>
+  job?: Omit<JobInput, 'id' | 'trace_context'>
   annotations?: Record<string, string>
 }
 

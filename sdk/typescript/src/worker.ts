@@ -101,7 +101,7 @@ export class Worker {
   ) {
     refuseUnknown(options, OPTIONS)
     checkFunction('handler', handler)
-    return Worker.start(session, queue, jobProgram(handler), { ...options, batchSize: 1 })
+    return Worker.start(session, queue, jobProgram(session.connection, handler), { ...options, batchSize: 1 })
   }
 
   /** @internal */
@@ -113,7 +113,7 @@ export class Worker {
   ) {
     refuseUnknown(options, [...OPTIONS, 'batchSize'])
     checkFunction('handler', handler)
-    return Worker.start(session, queue, batchProgram(handler), options)
+    return Worker.start(session, queue, batchProgram(session.connection, handler), options)
   }
 
   /** @internal */

@@ -199,8 +199,10 @@ describe('the native client', () => {
       { ref: 'send_time', queue: queue.name, dependsOn: ['data'], priority: 9 },
       { ref: 'data', queue: queue.name }
     ])
-    assert.deepEqual(await queue.parents(ids.send_time), [{ queue: queue.name, id: ids.data }])
-    assert.deepEqual(await queue.children(ids.data), [{ queue: queue.name, id: ids.send_time }])
+    const parent = { queue: queue.name, id: ids.data, ref: 'data', state: 'created' }
+    assert.deepEqual(await queue.parents(ids.send_time), [parent])
+    const child = { queue: queue.name, id: ids.send_time, ref: 'send_time', state: 'created' }
+    assert.deepEqual(await queue.children(ids.data), [child])
     for (const id of [ids.data, ids.send_time]) {
       assert.deepEqual(await queue.complete(await queue.fetch({ maxJobs: 2, waitMs: 20_000 })), [id])
     }

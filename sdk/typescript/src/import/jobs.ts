@@ -6,6 +6,7 @@ import { hasCode } from '../errors.js'
 import { unless } from '../pg-boss/errors.js'
 import { toChangedSettings } from '../pg-boss/job-mapping.js'
 import { queueId, queuePath } from '../pg-boss/names.js'
+import { sendWithFallback, withinLimits, withoutCarrier } from '../tracing/carrier.js'
 import type { JobInput } from '../wire.js'
 import { groupFlows, labelOf, type Flow } from './flows.js'
 import type { Outcome, Report } from './report.js'
@@ -100,7 +101,10 @@ export class JobImport {
       return { ...toJobInput(job), ref, queue: queueId(job.name), depends_on: flow.parents.get(ref) }
     })
     try {
-      await this.#connection.request('POST', '/jobs:flow', { body: { jobs }, idempotent: true })
+      await sendWithFallback(this.#connection, (traced) => {
+        const body = { jobs: traced ? jobs : jobs.map(withoutCarrier) }
+        return this.#connection.request('POST', '/jobs:flow', { body, idempotent: true })
+      })
       return 'imported'
     } catch (error) {
       if (!hasCode(error, 'job_conflict')) throw error
@@ -132,6 +136,7 @@ function toJobInput(job: JobRow): JobInput {
     data: job.data,
     priority: job.priority,
     start_at: start.toISOString(),
+    trace_context: withinLimits(job.trace_context ?? {}),
     singleton_key: job.singleton_key || undefined,
     group: job.group_id ? { id: job.group_id, tier: job.group_tier ?? undefined } : undefined
   }

@@ -48,6 +48,7 @@ export interface JobRow extends SettingsRow {
   start_after: string
   started_on: string | null
   keep_until: string
+  trace_context?: Record<string, unknown> | null
 }
 
 export interface ScheduleRow {

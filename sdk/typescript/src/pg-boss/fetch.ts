@@ -15,7 +15,11 @@ export async function fetch<T>(session: Session, name: string, options: FetchOpt
   assert(name, 'missing queue name')
   checkFetchOptions(options)
   refuseDb('fetch', options)
-  const { jobs } = await lease(session.watchers.fetcher, name, toFetchRequest(options))
+  const { jobs } = await session.tracing.receive(
+    name,
+    () => lease(session.watchers.fetcher, name, toFetchRequest(options)),
+    (fetched) => fetched.jobs.map(({ id, trace_context: traceContext }) => ({ id, traceContext }))
+  )
   return jobs.map((job) => fromLeasedJob(name, job, options))
 }
 

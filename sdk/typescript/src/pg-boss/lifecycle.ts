@@ -8,10 +8,12 @@ import { hasCode, messageOf } from '../errors.js'
 import { STOP_MARGIN_MS } from '../retry.js'
 import { translateError } from './errors.js'
 import { databaseSettings, Pool } from './pool.js'
+import { listQueues } from './queues.js'
 import { prepareSchema } from './schema.js'
 import { Session, type Host } from './session.js'
 import { duration } from './start-after.js'
 import { runDueWork, warnOfQueues } from './supervise.js'
+import { Telemetry } from './telemetry.js'
 import type { PgBossEventMap, StartOptions, StopOptions } from './types/index.js'
 import { unsupportedOptions, type Config } from './validation/config.js'
 import { integer } from './validation/rules.js'
@@ -33,7 +35,7 @@ export class Lifecycle {
   constructor(config: Config, events: EventEmitter<PgBossEventMap>) {
     const settings = config.db ? undefined : databaseSettings(config)
     this.#pool = settings && new Pool(settings, (error) => events.emit('error', error))
-    this.host = { config, events, spies: new Map(), db: config.db ?? this.#pool }
+    this.host = { config, events, spies: new Map(), telemetry: new Telemetry(config), db: config.db ?? this.#pool }
   }
 
   /** Runs a call that concerns the queue `name`, if any. A stop waits for it before closing the connection. */
@@ -64,6 +66,7 @@ export class Lifecycle {
     return this.#enqueue('stop', async () => {
       const { workers } = this
       clearInterval(this.#superviseTimer)
+      this.host.telemetry.stopObserving()
       const timeoutMs = graceful ? Math.max(timeout, 1000) : 0
       const deadline = now() + timeoutMs + STOP_MARGIN_MS
       await workers?.stop(timeoutMs)
@@ -118,6 +121,7 @@ export class Lifecycle {
     }
     await prepareSchema(session)
     this.workers = new Workers(session)
+    this.host.telemetry.observe(() => listQueues(session))
     const { supervise = true, superviseIntervalSeconds = 60 } = config
     if (!supervise) return
     this.#superviseTimer = setInterval(() => {

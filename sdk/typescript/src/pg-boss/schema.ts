@@ -17,6 +17,7 @@ export async function prepareSchema(session: Session): Promise<void> {
   // With a separate server, the application need not be able to reach its database at this point.
   const contents = await views.inspect().catch(() => undefined)
   if (contents === undefined) return
+  session.host.telemetry.setDatabase(contents.database)
   session.hasOldTables = contents.hasTables
   if (contents.hasTables) return warnOfOldTables(session)
   const problem = await provideViews(session, views, contents).catch(messageOf)

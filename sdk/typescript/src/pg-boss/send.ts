@@ -1,15 +1,17 @@
 /** Creating and editing jobs, over HTTP or in the caller's transaction. */
 
 import assert from 'node:assert'
+import { createdIds } from '../batching.js'
 import { hasCode } from '../errors.js'
 import { newJobId } from '../ids.js'
+import { postJobs, withCarrier } from '../tracing/carrier.js'
 import type * as wire from '../wire.js'
 import { BYTES_PER_REQUEST, JOBS_PER_REQUEST } from '../wire.js'
 import { KEY_REQUIRED } from './errors.js'
 import { toChangedSettings, toJobInput } from './job-mapping.js'
-import { queueId, queueName } from './names.js'
+import { queueId, queueName, queuePath } from './names.js'
 import type { Session } from './session.js'
-import { refuseDb, runSql } from './sql.js'
+import { carrierForSql, refuseDb, runSql } from './sql.js'
 import type * as types from './types/index.js'
 import { checkFlow } from './validation/flow.js'
 import { checkSendOptions, readInsertedJob } from './validation/jobs.js'
@@ -20,9 +22,13 @@ const FLOW_CONFLICT =
 
 export async function send(session: Session, { name, data, options }: Required<types.Request>): Promise<string | null> {
   const job = toJobInput(data, options)
-  const [result] = options.db
-    ? await sendInTransaction(session, options.db, name, [job])
-    : [await session.batcher.send(queueId(name), job)]
+  const [result] = await session.tracing.send<wire.SendResult[]>(
+    { name: 'send', destination: name, jobs: [job], idsOf: createdIds },
+    async (carrier) =>
+      options.db
+        ? sendInTransaction(session, options.db, name, [job], carrier)
+        : [await session.batcher.send(queueId(name), withCarrier(job, carrier))]
+  )
   if (!result?.created) return null
   session.host.spies.get(name)?.record(result.id, data ?? {}, 'created')
   return result.id
@@ -43,14 +49,16 @@ export async function insert(
     seen.add(input.id)
     return input
   })
-  // With no request, nothing would report a missing queue. With several, a late error would leave earlier jobs stored.
-  if (inputs.length === 0 || inputs.length > JOBS_PER_REQUEST) checkKeys(await session.readQueue(name), inputs)
-  const results = options.db
-    ? await sendInTransaction(session, options.db, name, inputs)
-    : await session.batcher.sendAll(queueId(name), inputs)
+  const run = async (carrier?: wire.TraceContext): Promise<wire.SendResult[]> => {
+    // With no request, nothing would report a missing queue. With several, a late error would leave some jobs stored.
+    if (inputs.length === 0 || inputs.length > JOBS_PER_REQUEST) checkKeys(await session.readQueue(name), inputs)
+    if (options.db) return sendInTransaction(session, options.db, name, inputs, carrier)
+    return session.batcher.sendAll(queueId(name), carrier ? inputs.map((job) => withCarrier(job, carrier)) : inputs)
+  }
+  const results = await session.tracing.send({ name: 'insert', destination: name, jobs: inputs }, run)
   const spy = session.host.spies.get(name)
   results.forEach(({ id, created }, index) => created && spy?.record(id, jobs[index]?.data ?? {}, 'created'))
-  const ids = results.filter((result) => result.created).map((result) => result.id)
+  const ids = createdIds(results)
   return (options.returnId || spy) && ids.length > 0 ? ids : null
 }
 
@@ -59,11 +67,13 @@ async function sendInTransaction(
   session: Session,
   db: types.Db,
   name: string,
-  inputs: wire.JobInput[]
+  inputs: wire.JobInput[],
+  carrier: wire.TraceContext | undefined
 ): Promise<wire.SendResult[]> {
   const queue = await session.cachedQueue(name)
   checkKeys(queue, inputs)
-  const jobs = inputs.map((job) => ({ ...job, id: job.id ?? newJobId() }))
+  const context = await carrierForSql(session, db, carrier)
+  const jobs = inputs.map((job) => ({ ...job, id: job.id ?? newJobId(), trace_context: context }))
   for (const chunk of statementChunks(jobs)) await runSql(session, db, 'send', queue, [chunk])
   return jobs.map(({ id }) => ({ id, created: true }))
 }
@@ -99,13 +109,20 @@ export async function flow(
     const job = toJobInput(data, options ?? {})
     return { ...job, id: job.id ?? newJobId(), ref, queue: queueId(name), depends_on: [...new Set(dependsOn)] }
   })
-  if (db) {
-    await runSql(session, db, 'flow', await session.cachedQueue(steps[0]!.name), [jobs])
-  } else {
-    await session.connection.request('POST', '/jobs:flow', { body: { jobs } }).catch((cause) => {
+  const { name } = steps[0]!
+  const run = async (carrier?: wire.TraceContext): Promise<unknown> => {
+    if (db) {
+      const context = await carrierForSql(session, db, carrier)
+      const traced = jobs.map((job) => withCarrier(job, context))
+      return runSql(session, db, 'flow', await session.cachedQueue(name), [traced])
+    }
+    const posting = postJobs(session.connection, '/jobs:flow', carrier, (prepare) => ({ jobs: jobs.map(prepare) }))
+    return posting.catch((cause) => {
       throw hasCode(cause, 'job_conflict') ? new Error(FLOW_CONFLICT, { cause }) : cause
     })
   }
+  const destination = steps.every((step) => step.name === name) ? name : undefined
+  await session.tracing.send({ name: 'flow', destination, jobs, idsOf: () => jobs.map(({ id }) => id) }, run)
   return Object.fromEntries(jobs.map((job) => [job.ref, job.id]))
 }
 
@@ -117,19 +134,21 @@ export async function publish(
 ): Promise<void> {
   assert(event, 'Missing required argument')
   checkSendOptions(options)
-  const body = { event, job: toJobInput(data, options) }
-  if (options.db) {
+  const job = toJobInput(data, options)
+  const run = async (carrier?: wire.TraceContext): Promise<{ results: wire.PublishResult[] }> => {
+    if (!options.db)
+      return postJobs(session.connection, '/jobs:publish', carrier, (prepare) => ({ event, job: prepare(job) }))
     // Any queue will do to verify the database, and without one there are no subscribers.
     const page = await session.connection.request<wire.Page<'job_queues', wire.JobQueue>>('GET', '/jobQueues', {
       query: { page_size: 1 }
     })
+    const body = { event, job: withCarrier(job, await carrierForSql(session, options.db, carrier)) }
     for (const queue of page.job_queues) await runSql(session, options.db, 'publish', queue, [body])
-    return
+    return { results: [] }
   }
-  const { results } = await session.connection.request<{ results: wire.PublishResult[] }>('POST', '/jobs:publish', {
-    body
-  })
+  const { results } = await session.tracing.send({ name: 'publish', destination: event, jobs: [] }, run)
   for (const { queue, id, created } of results) {
+    session.host.telemetry.countPublished(queueName(queue))
     if (created) session.host.spies.get(queueName(queue))?.record(id, data ?? {}, 'created')
   }
 }
@@ -141,9 +160,16 @@ export async function update(
 ): Promise<types.UpsertResponse> {
   refuseDb(verb, options)
   const { id, singleton_key, priority, start_at, delay, group } = toJobInput(undefined, options)
-  const job = { ...toChangedSettings(options), data, priority, start_at, delay, group }
+  const job: wire.UpdateRequest['job'] = { ...toChangedSettings(options), data, priority, start_at, delay, group }
   const body: wire.UpdateRequest = { id, singleton_key, match: options.match, upsert: verb === 'upsert', job }
-  const { ids, updated_count, inserted_count } = await session.post<wire.UpdateResponse>(name, 'update', body)
+  const run = (carrier?: wire.TraceContext): Promise<wire.UpdateResponse> =>
+    postJobs(session.connection, `${queuePath(name)}:update`, carrier, (prepare) => ({ ...body, job: prepare(job) }))
+  const { ids, updated_count, inserted_count } = await (verb === 'update'
+    ? run()
+    : session.tracing.send(
+        { name: verb, destination: name, jobs: [job], idsOf: ({ ids }) => ids, countOf: (own) => own.inserted_count },
+        run
+      ))
   if (inserted_count > 0) for (const id of ids) session.host.spies.get(name)?.record(id, data ?? {}, 'created')
   return { jobs: ids, updated: updated_count, inserted: inserted_count }
 }

@@ -8,6 +8,7 @@ import type * as wire from '../wire.js'
 import { environmentOf, queuePath } from './names.js'
 import { databaseSettings } from './pool.js'
 import type { Spy } from './spy.js'
+import type { Telemetry } from './telemetry.js'
 import type { Db, PgBossEventMap } from './types/index.js'
 import type { Config } from './validation/config.js'
 
@@ -16,6 +17,7 @@ export interface Host {
   config: Config
   events: EventEmitter<PgBossEventMap>
   spies: Map<string, Spy>
+  telemetry: Telemetry
   /** The application's database, if it named one. */
   db: Db | undefined
 }
@@ -26,6 +28,8 @@ export class Session extends ClientSession {
   readonly pauseWarnings = new Map<string, { pausedAt: number; warnedAt: number }>()
   /** Whether `start()` found pg-boss's tables in the schema. */
   hasOldTables = false
+  /** Whether the server's SQL functions are known to accept a trace context. */
+  hasTracingInSql = false
   readonly #queues = new Map<string, { queue: wire.JobQueue; expires: number }>()
 
   static async open(host: Host): Promise<Session> {
@@ -55,7 +59,7 @@ export class Session extends ClientSession {
   }
 
   private constructor(host: Host, connection: Connection) {
-    super(connection)
+    super(connection, host.telemetry.tracing)
     this.host = host
   }
 

@@ -36,22 +36,25 @@ export async function settle(
   const { ids, jobs } = readTargets(method, targets)
   const output = toOutput(data)
   const verb = method === 'deleteJob' ? 'delete' : method
-  if (verb !== 'touch' && verb !== 'resume' && verb !== 'retry') session.noteSettled(queueId(name), jobs)
-  let settled: string[] = []
-  if (verb === 'resume' || verb === 'retry') {
-    refuseDb(method, options)
-  } else if (options.db) {
-    if (options.includeQueued) refuseDb('complete({ includeQueued })', options)
-    settled = await settleInTransaction(session, options.db, verb, name, jobs, output)
-  }
-  if (!options.db) {
+  const ends = verb !== 'touch' && verb !== 'resume' && verb !== 'retry'
+  if (ends) session.noteSettled(queueId(name), jobs)
+  const run = async (): Promise<string[]> => {
+    if (verb === 'resume' || verb === 'retry') {
+      refuseDb(method, options)
+    } else if (options.db) {
+      if (options.includeQueued) refuseDb('complete({ includeQueued })', options)
+      return settleInTransaction(session, options.db, verb, name, jobs, output)
+    }
     // Repeating one of the others could affect a later attempt.
     const idempotent = !['fail', 'resume', 'retry'].includes(verb) || jobs.every(isFenced)
+    const settled: string[] = []
     for (const chunk of chunks(jobs)) {
       const body: wire.SettleRequest = { jobs: chunk, output, include_queued: options.includeQueued || undefined }
       settled.push(...(await session.post<wire.SettleResponse>(name, verb, body, idempotent)).ids)
     }
+    return settled
   }
+  const settled = await (ends ? session.tracing.settle(verb, name, jobs, run) : run())
   return { jobs: ids, requested: ids.length, affected: settled.length, settled }
 }
 

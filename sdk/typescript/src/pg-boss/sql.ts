@@ -3,6 +3,7 @@
  * them after the commit. Every parameter and result is text, the one type that all drivers treat alike.
  */
 
+import { isRefused, noteRefusal } from '../tracing/carrier.js'
 import type * as wire from '../wire.js'
 import { queueName, quoteIdentifier } from './names.js'
 import type { Session } from './session.js'
@@ -24,6 +25,12 @@ const CALLS = {
   touch: "MILLPOND.touch_job($1::text, (item->>'id')::uuid, $2::text::jsonb || (item->'fence'))",
   delete: "MILLPOND.delete_job($1::text, (item->>'id')::uuid, $2::text::jsonb || (item->'fence'))"
 }
+
+/** Returns a row if the server's schema `$1` has trace contexts. Catalogs need no privileges. */
+const HAS_TRACING = `
+  select 'true' as result from pg_attribute a
+  join pg_class c on c.oid = a.attrelid join pg_namespace n on n.oid = c.relnamespace
+  where n.nspname = $1::text and c.relname = 'jobs' and a.attname = 'trace_context'`
 
 const UNDEFINED_SCHEMA = '3F000'
 const OTHER_DATABASE =
@@ -57,6 +64,23 @@ export async function runSql(
   if (rows.length === 0) rows = await run((await session.readQueue(queueName(queue.id))).uid)
   if (rows.length === 0) throw new Error(OTHER_DATABASE)
   return rows.map((row) => row.result)
+}
+
+/**
+ * Returns the context if the SQL functions accept one. This is checked first, because the refusal of an older server
+ * would abort the caller's transaction.
+ */
+export async function carrierForSql(
+  session: Session,
+  db: Db,
+  carrier: wire.TraceContext | undefined
+): Promise<wire.TraceContext | undefined> {
+  if (!carrier || session.hasTracingInSql) return carrier
+  if (isRefused(session.connection)) return undefined
+  const { rows } = await db.executeSql(HAS_TRACING, [session.host.config.databaseSchema ?? 'millpond'])
+  if (rows.length === 0) noteRefusal(session.connection)
+  else session.hasTracingInSql = true
+  return session.hasTracingInSql ? carrier : undefined
 }
 
 /** Refuses `db` on a call whose result only the server can compute. */

@@ -16,6 +16,7 @@ const PROBE_PREFIX = '__millpond__probe-'
 /** `$1` is the application's schema, `$2` the server's, and `$3` the environment. Catalogs need no privileges. */
 const INSPECT = `
   select json_build_object(
+    'database', current_database(),
     'exists', exists (select from pg_namespace where nspname = $1::text),
     'hasServer', exists (select from pg_proc p join pg_namespace n on n.oid = p.pronamespace
       where n.nspname = $2::text and p.proname = 'job_queue_uid'),
@@ -32,6 +33,8 @@ const INSPECT = `
 
 /** What a schema holds under the names of the views. */
 export interface Contents {
+  /** The name of the schema's database. */
+  database: string
   /** Whether the schema exists. */
   exists: boolean
   /** Whether the database has the schema of a Millpond server, which may be another server's. */
@@ -71,19 +74,16 @@ export class Views {
 
   async inspect(): Promise<Contents> {
     const result = await this.#select(INSPECT, [this.schema, this.#serverSchema, this.#environment])
-    const { exists, hasServer, relations } = JSON.parse(result!) as Pick<Contents, 'exists' | 'hasServer'> & {
+    const { relations, ...found } = JSON.parse(result!) as Pick<Contents, 'database' | 'exists' | 'hasServer'> & {
       relations: Record<string, string | undefined>
     }
     const named = (...kinds: string[]): string[] => VIEWS.filter((name) => kinds.includes(relations[name] ?? ''))
     const own = named('view')
     return {
-      ...{
-        exists,
-        hasServer,
-        own,
-        foreign: named('foreign view'),
-        taken: named('table', 'other')
-      },
+      ...found,
+      own,
+      foreign: named('foreign view'),
+      taken: named('table', 'other'),
       hasTables: relations.job === 'table' && relations.version === 'table',
       complete: own.length === VIEWS.length
     }

@@ -2,6 +2,7 @@
 
 import assert from 'node:assert/strict'
 import { after, before, test } from 'node:test'
+import { Millpond } from 'millpond'
 import { PgBoss } from 'millpond/pg-boss'
 
 import { query, startPostgres } from '../support/postgres.mjs'
@@ -101,6 +102,20 @@ test('skipped jobs are reported with the reason, and imported once that is resol
   assert.equal((await runImport(...args)).code, 0)
   assert.deepEqual([await fetchIds(boss, 'q'), await fetchIds(boss, 'fifo')], [[ids.child], [ids.behind]])
   assert.equal((await boss.getJobById('stately', ids.second)).state, 'created')
+})
+
+test('jobs keep their trace context, without baggage that exceeds the limits', async (t) => {
+  const schema = uniqueSchema()
+  const traceparent = '00-0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331-01'
+  const ids = await onReference('installation', 'writeTraced', postgres.url, schema, {
+    traceparent,
+    baggage: 'x'.repeat(8192)
+  })
+  assert.equal((await runImport('--database-url', postgres.url, '--schema', schema, '--url', start.url)).code, 0)
+  const environment = `orgs/default/projects/default/envs/${schema}`
+  const millpond = await Millpond.connect({ url: start.url, environment })
+  t.after(() => millpond.close())
+  for (const id of ids) assert.deepEqual((await millpond.jobQueue('q').getJob(id)).traceContext, { traceparent })
 })
 
 /** Returns a daily rule whose first occurrence has just passed, so that only a look-back can send a job today. */

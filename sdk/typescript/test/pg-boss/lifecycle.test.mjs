@@ -88,7 +88,7 @@ test('options for missing features emit warnings', async (t) => {
   t.after(() => boss.stop())
   const options = []
   await boss.on('warning', ({ data }) => options.push(data.option)).start()
-  assert.deepEqual(options, ['openTelemetry', 'registerInstance'])
+  assert.deepEqual(options, ['registerInstance'])
 })
 
 test("features that need pg-boss's tables or clock are refused by name", async (t) => {

@@ -102,12 +102,17 @@ export interface InstanceOptions {
   instanceHeartbeatSeconds?: number
 }
 
-/** Not supported: the adapter records no spans or metrics. */
+/** The providers are typed as `object`, so that these types do not need `@opentelemetry/api`. */
 export interface OpenTelemetryOptions {
+  /** With `false`, there are no spans or metrics, and no trace context is stored. Default `true`. */
   enabled?: boolean
+  /** Stores the sender's trace context and baggage with each job, for its handler to continue. Default `false`. */
   propagateContext?: boolean
+  /** The `TextMapPropagator` that writes and reads that context. Default: the global one. */
   propagator?: object
+  /** A `TracerProvider`. Default: the global one. */
   tracerProvider?: object
+  /** A `MeterProvider`. Default: the global one. */
   meterProvider?: object
 }
 

@@ -46,6 +46,20 @@ const RULES: Rule[] = [
   ['openTelemetry', orNull(isObject), 'openTelemetry must be an object']
 ]
 
+const methodsRule = (option: string, ...methods: string[]): Rule => [
+  option,
+  (value) => methods.every((method) => typeof (value as Record<string, unknown> | null)?.[method] === 'function'),
+  `${option} must implement ${methods.map((method) => `${method}()`).join(' and ')}`
+]
+
+const TELEMETRY_RULES: Rule[] = [
+  booleanRule('enabled'),
+  booleanRule('propagateContext'),
+  methodsRule('tracerProvider', 'getTracer'),
+  methodsRule('meterProvider', 'getMeter'),
+  methodsRule('propagator', 'inject', 'extract')
+]
+
 const FORBIDDEN_IN_QUOTES: [RegExp, string][] = [
   [/"/, 'double quotes'],
   [/'/, 'single quotes'],
@@ -60,6 +74,7 @@ export function checkConfig(value: unknown): Config {
   assert(isText(value) || isObject(value), `${PREFIX}string or config object is required to connect to postgres`)
   const options: ConstructorOptions = isText(value) ? { connectionString: value } : value
   check(options, RULES, PREFIX)
+  check(options.openTelemetry ?? {}, TELEMETRY_RULES, `${PREFIX}openTelemetry.`)
   if (options.cronWorkerIntervalSeconds !== undefined) {
     deprecate('PGBOSS_DEP_CRON_WORKER_INTERVAL', 'cronWorkerIntervalSeconds is deprecated and does nothing.')
   }
@@ -99,7 +114,6 @@ export function checkSchema(schema: unknown): void {
 export function unsupportedOptions(config: Config, attached: boolean): string[] {
   const requested = {
     migrate: attached && config.migrate === false,
-    openTelemetry: isObject(config.openTelemetry) && config.openTelemetry.enabled !== false,
     registerInstance: config.registerInstance === true,
     instanceName: config.instanceName !== undefined
   }

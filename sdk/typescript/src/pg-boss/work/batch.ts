@@ -132,7 +132,8 @@ export class Batch implements Task<Held> {
     }
     try {
       for (const lease of leases) lease.committing = true
-      const completed = new Set(await commit(this.#work.session, await transaction, success.output as object))
+      const run = async () => commit(this.#work.session, await transaction, success.output as object)
+      const completed = new Set(await (this.attempt.trace?.complete(leases, run) ?? run()))
       for (const lease of leases) lease.stored = completed.has(lease.job.id)
       return leases.map(() => ({ verb: 'none' }))
     } catch (error) {
@@ -153,7 +154,7 @@ export class Batch implements Task<Held> {
       const stored = toOutput(output)
       const completed = status === 'completed'
       this.#results.set(lease, completed ? { state: 'completed', output } : { state: 'failed', output: stored })
-      return { verb: VERBS.get(status)!, output: stored }
+      return { verb: VERBS.get(status)!, output: stored, reason: output }
     })
   }
 
@@ -224,12 +225,13 @@ function toHeld(fetched: wire.FetchedJob): Held {
     retryCount: fetched.retry_count,
     expireInMs: parseFloat(fetched.expire_in) * 1000,
     heartbeatMs: fetched.heartbeat === undefined ? undefined : parseFloat(fetched.heartbeat) * 1000,
+    traceContext: fetched.trace_context,
     startTime: startTime === undefined ? undefined : new Date(startTime)
   }
 }
 
 function failure(reason: unknown): Settlement {
-  return { verb: 'fail', output: toFailureOutput(reason) }
+  return { verb: 'fail', output: toFailureOutput(reason), reason }
 }
 
 /** As in pg-boss, a batch has the timeout of its longest job, and a stop fails the jobs that it interrupts. */
@@ -237,6 +239,7 @@ function rulesOf({ session, name, options }: Work, timeoutSeconds: number): Rule
   return {
     session,
     queue: queueId(name),
+    destination: name,
     signals: 'job',
     heartbeatIntervalMs: options.heartbeatRefreshSeconds ? options.heartbeatRefreshSeconds * 1000 : undefined,
     failure,

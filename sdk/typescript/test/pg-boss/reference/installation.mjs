@@ -9,6 +9,20 @@ async function withBoss({ PgBoss }, connectionString, schema, body) {
   }
 }
 
+/** Writes a single job and a flow of two, each with this trace context. */
+export async function writeTraced({ PgBoss }, connectionString, schema, traceContext) {
+  const propagator = { inject: (_, carrier) => Object.assign(carrier, traceContext), extract: (context) => context }
+  const openTelemetry = { propagateContext: true, propagator }
+  const boss = await new PgBoss({ connectionString, schema, supervise: false, openTelemetry }).start()
+  try {
+    await boss.createQueue('q')
+    const flow = await boss.flow([{ ref: 'a', name: 'q' }, { ref: 'b', name: 'q', dependsOn: ['a'] }])
+    return [await boss.send('q'), ...Object.values(flow)]
+  } finally {
+    await boss.stop()
+  }
+}
+
 /** Writes an installation that can be imported completely. Returns the IDs and what pg-boss reports about it. */
 export function writeClean(library, url, schema) {
   return withBoss(library, url, schema, async (boss) => {

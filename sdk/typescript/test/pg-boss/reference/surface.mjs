@@ -19,7 +19,10 @@ const INVALID_CONFIGS = [
   ),
   ...['clockMonitor', 'cronMonitor', 'cronWorker', 'bam', 'flow'].map((pass) => ({ [`${pass}IntervalSeconds`]: 0 })),
   ...[0, 366].flatMap((days) => [{ queueStatRetentionDays: days }, { warningRetentionDays: days }]),
-  ...[{ backend: 'mysql' }, { warningQueueSize: 0 }, { instanceName: '' }, { reindex: 1 }, { openTelemetry: 1 }]
+  ...[{ backend: 'mysql' }, { warningQueueSize: 0 }, { instanceName: '' }, { reindex: 1 }, { openTelemetry: 1 }],
+  ...['enabled', 'propagateContext', 'propagator', 'tracerProvider', 'meterProvider'].flatMap((option) =>
+    [null, {}].map((value) => ({ openTelemetry: { [option]: value } }))
+  )
 ]
 
 const INVALID_SETTINGS = [
