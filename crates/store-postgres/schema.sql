@@ -1087,7 +1087,7 @@ CREATE OR REPLACE FUNCTION millpond.job_fields()
 AS $function$
     select array['dead_letter', 'debounce', 'delay', 'delete_after', 'expire_in', 'group', 'heartbeat', 'id', 'priority', 'retention',
                  'retry_backoff', 'retry_delay', 'retry_delay_max', 'retry_limit', 'singleton_key', 'start_at', 'throttle',
-                 'on_complete', 'rerun_lost', 'retry_factor_permille', 'dedup_key', 'dedup_window']
+                 'on_complete', 'rerun_lost', 'retry_factor_permille', 'dedup_key', 'dedup_window', 'trace_context']
 $function$;
 
 CREATE OR REPLACE FUNCTION millpond.job_group(given jsonb)
@@ -1269,6 +1269,37 @@ begin
     return given;
 end $function$;
 
+CREATE OR REPLACE FUNCTION millpond.job_trace_context(context jsonb)
+ RETURNS jsonb
+ LANGUAGE plpgsql
+ IMMUTABLE
+AS $function$
+declare
+    entry pg_catalog.record;
+    entries integer := 0;
+    bytes bigint := 0;
+begin
+    if jsonb_typeof(context) <> 'object' then
+        raise exception using errcode = '22023', message = format(
+            'option trace_context is %s: it has to be a JSON object', left(context::text, 100));
+    end if;
+    for entry in select e.key, e.value from jsonb_each(context) e loop
+        perform job_text(to_jsonb(entry.key), 'a key of option trace_context', 64);
+        if jsonb_typeof(entry.value) <> 'string' then
+            raise exception using errcode = '22023', message = format(
+                'option trace_context.%s is %s: it has to be a string', entry.key, left(entry.value::text, 100));
+        end if;
+        entries := entries + 1;
+        bytes := bytes + octet_length(entry.key)
+            + coalesce(octet_length(job_text(nullif(entry.value, '""'), 'option trace_context.' || entry.key, 8192)), 0);
+    end loop;
+    if entries > 16 or bytes > 8192 then
+        raise exception using errcode = '22023', message = format(
+            'option trace_context has %s entries of %s bytes: at most 16 entries of 8192 bytes', entries, bytes);
+    end if;
+    return nullif(context, '{}');
+end $function$;
+
 CREATE OR REPLACE FUNCTION millpond.lock_job(target integer, id uuid)
  RETURNS void
  LANGUAGE plpgsql
@@ -1322,6 +1353,7 @@ begin
             'throttle', throttle,
             'dedup_key', case when job ? 'dedup_key' then job_text(job -> 'dedup_key', 'option dedup_key', 1024) end,
             'dedup_window', case when job ? 'dedup_window' then job_millis(job, 'dedup_window', 1, 3155760000) end,
+            'trace_context', case when job -> 'trace_context' <> 'null' then job_trace_context(job -> 'trace_context') end,
             'debounce', option_boolean(job, 'debounce'),
             'group', case when job -> 'group' <> 'null' then job_group(job -> 'group') end))
             || jsonb_build_object('options', job_options(job));
@@ -1649,7 +1681,8 @@ begin
         'group_id', job #> '{group,id}', 'group_tier', job #> '{group,tier}', 'start_after', at(start_at), 'created_on', at(sent_at),
         'keep_until', at(start_at + (settings ->> 'retention')::bigint), 'dead_letter', replace(settings ->> 'dead_letter', '~', '/'),
         'policy', stored -> 'policy', 'heartbeat_seconds', pg_boss_seconds(settings ->> 'heartbeat'),
-        'blocked', parents > 0, 'blocking', coalesce(job -> 'blocking', 'false'), 'pending_dependencies', parents);
+        'blocked', parents > 0, 'blocking', coalesce(job -> 'blocking', 'false'), 'pending_dependencies', parents,
+        'trace_context', job -> 'trace_context');
 end $function$;
 
 CREATE OR REPLACE FUNCTION millpond.pg_boss_start(job jsonb)
@@ -2036,6 +2069,8 @@ declare
     given pg_catalog.jsonb;
     queue pg_catalog.text;
     job pg_catalog.jsonb;
+    parents pg_catalog.jsonb;
+    choice pg_catalog.text;
     flow pg_catalog.jsonb[] := '{}';
     dependencies bigint;
     twice pg_catalog.text;
@@ -2052,14 +2087,23 @@ begin
     end if;
     begin
         for given in select jsonb_array_elements(jobs) loop
-            perform check_job_fields(given, array['depends_on', 'queue', 'ref']);
+            perform check_job_fields(given, array['depends_on', 'on_parent_failure', 'queue', 'ref']);
             queue := job_text(given -> 'queue', 'queue', 255);
             if queue is null then
                 raise exception using errcode = '22023', message = 'queue is required';
             end if;
-            job := new_job(given - array['depends_on', 'queue', 'ref'], new_job_id());
+            job := new_job(given - array['depends_on', 'on_parent_failure', 'queue', 'ref'], new_job_id());
             perform check_job_fits(target, queue, (job_queue(target, queue, 'queue')).policy, job);
-            flow := array_append(flow, jsonb_build_object('queue', queue, 'job', job, 'parents', flow_parents(given -> 'depends_on', positions)));
+            parents := flow_parents(given -> 'depends_on', positions);
+            choice := coalesce(given ->> 'on_parent_failure', 'block');
+            if choice not in ('block', 'cancel', 'run') then
+                raise exception using errcode = '22023', message = format(
+                    'on_parent_failure is %s: it has to be block, cancel or run', left((given -> 'on_parent_failure')::text, 100));
+            elsif choice <> 'block' and parents = '[]' then
+                raise exception using errcode = '22023', message = 'on_parent_failure requires depends_on';
+            end if;
+            flow := array_append(flow, jsonb_build_object(
+                'queue', queue, 'job', job, 'parents', parents, 'ref', given ->> 'ref', 'on_parent_failure', choice));
         end loop;
     exception when invalid_parameter_value or undefined_object then
         raise exception using errcode = sqlstate, message = format('jobs[%s]: %s', cardinality(flow), sqlerrm);
@@ -2473,7 +2517,7 @@ create view millpond.jobs with (security_barrier=true) as
     j.retention, j.delete_after, j.dead_letter, j.created_at, j.start_at, j.keep_until, j.started_at,
     j.finished_at, j.lease_until, j.lease_generation, j.pending_dependencies, j.blocking,
     j.source_queue, j.source_id, j.root_id, j.retry_factor_permille, j.on_complete, j.rerun_lost,
-    j.dedup_key, j.dedup_until, j.progress
+    j.dedup_key, j.dedup_until, j.progress, j.flow_id, j.ref, j.on_parent_failure, j.trace_context
    FROM millpond.allowed_queues q
      CROSS JOIN LATERAL ( SELECT m.job_id AS id, m.sequence
            FROM millpond.message m
@@ -2548,7 +2592,14 @@ create view millpond.jobs with (security_barrier=true) as
             millpond.at((r.stored #>> '{dedup,until}'::text[])::bigint) AS dedup_until,
             ( SELECT millpond.embedded_json(millpond.record_json(o.value) #>> '{job,1,report,progress}'::text[]) AS embedded_json
                    FROM millpond.record o
-                  WHERE r.stored ? 'report_bytes'::text AND o.environment = q.environment AND o.key = millpond.job_key(q.number, 'report'::text, lpad(to_hex(d.entered), 12, '0'::text))) AS progress
+                  WHERE r.stored ? 'report_bytes'::text AND o.environment = q.environment AND o.key = millpond.job_key(q.number, 'report'::text, lpad(to_hex(d.entered), 12, '0'::text))) AS progress,
+            (r.stored #>> '{flow,id}'::text[])::uuid AS flow_id,
+            r.stored #>> '{flow,ref}'::text[] AS ref,
+                CASE
+                    WHEN r.stored ? 'flow'::text THEN COALESCE(r.stored #>> '{flow,on_parent_failure}'::text[], 'block'::text)
+                    ELSE NULL::text
+                END AS on_parent_failure,
+            (r.stored ->> 'trace_context'::text)::jsonb AS trace_context
            FROM ( SELECT t.environment, t.sequence, t.queue, t.state, t.priority_descending,
                     t.retried, t.order_at, t.due_at, t.leased_at, t.lease_generation,
                     t.delivery_count, t.failure_count, t.lost_lease_count, t.expires_at, t.nonce,
@@ -2811,7 +2862,7 @@ create view millpond.pg_boss_job as
     ( SELECT millpond.payload_jsonb(millpond.embedded_json(millpond.record_json(o.value) #>> '{job,1,text}'::text[])::text) AS payload_jsonb
            FROM millpond.record o
           WHERE r.source_id IS NOT NULL AND o.environment = i.environment AND o.key = millpond.job_key(i.number, 'source'::text, e.place)) AS source_output,
-    r.source_root_id, NULL::jsonb AS trace_context, NULL::boolean AS upsert_by_key
+    r.source_root_id, r.trace_context, NULL::boolean AS upsert_by_key
    FROM millpond.allowed_pg_boss_ids i
      LEFT JOIN LATERAL ( SELECT t.environment, t.queue, t.id, t.deleted, t.cancelled, t.priority,
             t.start_at
@@ -2873,7 +2924,8 @@ create view millpond.pg_boss_job as
             (s.stored #>> '{source,id}'::text[])::uuid AS source_id,
             millpond.at((s.stored #>> '{source,created_at}'::text[])::bigint) AS source_created_on,
             (s.stored #>> '{source,retry_count}'::text[])::integer AS source_retry_count,
-            (s.stored ->> 'root'::text)::uuid AS source_root_id
+            (s.stored ->> 'root'::text)::uuid AS source_root_id,
+            (s.stored ->> 'trace_context'::text)::jsonb AS trace_context
            FROM ( SELECT t.stored,
                     '{"expire_in": 900000, "retention": 1209600000, "retry_delay": 0, "retry_limit": 2, "delete_after": 604800000, "retry_backoff": false}'::jsonb || COALESCE(t.stored -> 'settings'::text, '{}'::jsonb) AS settings
                    FROM ( SELECT millpond.record_json(e.job) AS stored
@@ -2971,7 +3023,7 @@ comment on function millpond.send_batch(text,jsonb[],jsonb) is 'Sends messages t
 queue: name of a queue, or topics/NAME. data: JSON, at most 256 KiB each. options: environment (full name; the default one otherwise), delay and time_to_live (seconds, or an interval), visible_at (a time), priority, idempotency_key (1 to 255 bytes, for a single message), partition (of a topic), and the CloudEvents attributes id, source, subject, type.
 Answers the message ids. What cannot be known here is decided when the message is taken in and is never silent: it keeps its id and is found as cancelled, with the reason. Quotas do not refuse what is committed.';
 comment on function millpond.send_bytes(text,bytea,jsonb) is 'Sends one message of any bytes, as send does. Option content_type says what they are: application/octet-stream unless another is given.';
-comment on function millpond.send_flow(jsonb,jsonb) is 'Sends jobs that depend on each other when this transaction commits, and returns their IDs by ref. Each job also has ref, queue and, optionally, depends_on. If one is refused, all are stored as cancelled. options: environment.';
+comment on function millpond.send_flow(jsonb,jsonb) is 'Sends jobs that depend on each other when this transaction commits, and returns their IDs by ref. Each job also has ref, queue and, optionally, depends_on and on_parent_failure. If one is refused, all are stored as cancelled. options: environment.';
 comment on function millpond.send_job(text,jsonb,jsonb) is 'Sends a job when this transaction commits, and returns its ID. options: environment, and the fields of a job. A job that the queue''s policy refuses is stored as cancelled.';
 comment on function millpond.send_jobs(text,jsonb,jsonb) is 'Sends a JSON array of up to 1,000 jobs when this transaction commits, and returns their IDs in order. options: environment.';
 comment on function millpond.touch_job(text,uuid,jsonb) is 'Records a heartbeat of an active job when this transaction commits. Its result and options are those of complete_job.';

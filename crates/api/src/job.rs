@@ -18,6 +18,8 @@ pub const LIMIT_MAX: u32 = 100_000;
 pub const POLICIES: &[&str] = &["standard", "short", "singleton", "stately", "exclusive", "key_strict_fifo"];
 /// The names of the states.
 pub const STATES: &[&str] = &["created", "retry", "active", "completed", "cancelled", "failed"];
+/// The choices of `on_parent_failure`.
+pub const PARENT_FAILURES: &[&str] = &["block", "cancel", "run"];
 
 const DAY: u64 = 86_400;
 const CENTURY: u64 = 36_525 * DAY;
@@ -83,6 +85,11 @@ const EDITABLE: &[Field] = &[
     optional("delay", Duration(0, CENTURY), "How long from now the job may start."),
     clearable("group", GROUP, "The concurrency key."),
     optional("singleton_key", KEY, "The key to which the queue's policy and `throttle` apply."),
+    optional(
+        "trace_context",
+        Map(&Text(0, 8 << 10), 16),
+        "The sender's trace context, such as `traceparent`; at most 8 KiB.",
+    ),
 ];
 
 const AT_SEND: &[Field] = &[
@@ -265,7 +272,7 @@ pub const UPDATE: Shape = Object(&[&[
     optional(
         "job",
         Object(&[EDITABLE, OPTIONS]),
-        "The changes. `singleton_key` applies only to an upsert by ID.",
+        "The changes. `singleton_key` applies only to an upsert by ID, and `trace_context` only to a new job.",
     ),
 ]]);
 
@@ -299,9 +306,14 @@ pub const REDRIVE: Shape = Object(&[&[
 ]]);
 
 const IN_FLOW: &[Field] = &[
-    required("ref", NAME, "Names the job within this request."),
+    required("ref", NAME, "Names the job within its flow."),
     required("queue", QueueId, "Its queue."),
     optional("depends_on", List(&NAME, 0, JOBS_MAX), "The `ref` of each job that must complete first."),
+    optional(
+        "on_parent_failure",
+        Word(PARENT_FAILURES),
+        "The effect of a parent that fails, is cancelled or is deleted. Default: `block`.",
+    ),
 ];
 
 /// `jobs:flow`.
@@ -348,7 +360,11 @@ pub const SCHEDULE: Shape = Object(&[&[
         "Allows one job in each window of this length. Default: 0s.",
     ),
     optional("look_back", Duration(0, 60), "Also sends an occurrence that was this recently. Default: 0s."),
-    optional("job", JOB, "The job to send, without `id` and with at most 256 KiB of data."),
+    optional(
+        "job",
+        JOB,
+        "The job to send, without `id` or `trace_context`, and with at most 256 KiB of data.",
+    ),
     ANNOTATIONS,
 ]]);
 

@@ -30,6 +30,7 @@
 //!
 //! To process jobs continuously, use a [`JobWorker`].
 
+mod flows;
 mod input;
 mod job;
 mod limits;
@@ -47,8 +48,9 @@ pub mod worker;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
+pub use self::flows::{Flow, FlowJob, FlowMember, JobReference, OnParentFailure, ParentOutput, SentFlow};
 pub use self::input::{JobGroup, JobOptions, NewJob};
-pub use self::job::{Job, JobReference, JobSettings, JobSource, JobState};
+pub use self::job::{Job, JobSettings, JobSource, JobState};
 pub use self::limits::{Hold, RateLimit};
 pub use self::queues::{
     DeleteJobQueue, JobQueue, JobQueueSpec, JobQueueStatus, JobQueueUpdate, JobSubscription, NewJobQueue,
@@ -58,7 +60,7 @@ pub use self::report::{JobReport, LogLine};
 pub use self::roster::{HeldJob, WorkerQueue, WorkerState, WorkerStatus};
 pub use self::schedules::{Missed, NewSchedule, Occurrence, OccurrenceOutcome, Schedule, SkipReason};
 pub use self::search::{JobPage, JobQuery, JobRedrive, JobsRedriven, RedriveDestination};
-pub use self::send::{FlowJob, Refusal, RefusalReason, SentJob};
+pub use self::send::{Refusal, RefusalReason, SentJob};
 pub use self::update::{JobChanges, JobUpdate, JobsUpdated, Matching};
 pub use self::work::{FetchOptions, GroupLimit, JobFilters, JobTarget};
 pub use self::worker::{ActiveJob, Cancellation, JobFailure, JobTally, JobWorker, JobWorkerEvent};

@@ -19,8 +19,9 @@ pub use millpond_rules::job::limits;
 pub use millpond_rules::job::{
     Fetch, Find, FlowJob, GroupLimit, JobAction, JobCounts, JobGroup, JobId, JobOptions, JobQueueChange,
     JobQueueRow, JobQueueView, JobSettings, JobState, JobStep, JobTarget, JobWhy, Matching, NewJob,
-    NewSchedule, Occurrence, OccurrenceOutcome, Policy, RateLimit, Redrive, Redriven, Refusal, RefusalReason,
-    Relation, ScheduleRow, Selection, SentJob, SettleJobs, Source, Span, StartTime, Supervise, UpdateJobs,
+    NewSchedule, Occurrence, OccurrenceOutcome, OnParentFailure, Policy, RateLimit, Redrive, Redriven,
+    Refusal, RefusalReason, Relation, ScheduleRow, Selection, SentJob, SettleJobs, Source, Span, StartTime,
+    Supervise, UpdateJobs,
 };
 
 /// The samples of a queue.
@@ -309,7 +310,7 @@ impl From<JobCommand> for inner::Command {
             JobCommand::Purge(a, b) => inner::JobCommand::Purge(a, b),
             JobCommand::PutSchedule(a, b) => inner::JobCommand::PutSchedule(a, b),
             JobCommand::Redrive(a, b) => inner::JobCommand::Redrive(a, b),
-            JobCommand::Related(a, b, c) => inner::JobCommand::Related(a, b, c),
+            JobCommand::Related(a, b, c) => inner::JobCommand::Related(a, b, c, None),
             JobCommand::Samples(a, b, c, d) => inner::JobCommand::Samples(a, b, c, d),
             JobCommand::Send(a, b) => inner::JobCommand::Send(a, b),
             JobCommand::Settle(a, b) => inner::JobCommand::Settle(a, b),
@@ -346,7 +347,9 @@ impl From<inner::JobOutcome> for JobOutcome {
             inner::JobOutcome::Queue(own) => Self::Queue(own),
             inner::JobOutcome::Queues(own) => Self::Queues(own),
             inner::JobOutcome::Redriven(own) => Self::Redriven(own),
-            inner::JobOutcome::Related(own) => Self::Related(own),
+            inner::JobOutcome::Members(jobs, _) => {
+                Self::Related(jobs.into_iter().map(|job| (job.queue, job.row.id)).collect())
+            }
             inner::JobOutcome::Samples(own) => Self::Samples(own),
             inner::JobOutcome::Schedules(own) => Self::Schedules(own),
             inner::JobOutcome::Sent(own) => Self::Sent(own),

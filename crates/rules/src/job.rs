@@ -48,11 +48,12 @@ pub mod worker;
 
 pub use command::{
     ExternalJob, Fetch, Find, FlowJob, GroupLimit, JobAction, JobCommand, JobQueueChange, JobStep, JobTarget,
-    Matching, NewJob, Redrive, Relation, Selection, SettleJobs, StartTime, Supervise, UpdateJobs,
+    Matching, NewJob, OutputPage, Redrive, Relation, Selection, SettleJobs, StartTime, Supervise, UpdateJobs,
 };
 pub use dedup::Dedup;
 pub use edit::{EditAction, JobEdit, SkippedEdit};
 pub use entry::{JobEntry, JobKey, JobRange, JobRef, JobValue};
+pub use flow::{FlowMember, FlowPlace, OnParentFailure};
 pub use id::JobId;
 pub use index::{IndexBounds, IndexKey, JobIndex};
 pub use millpond_recurrence::Kind as ScheduleKind;

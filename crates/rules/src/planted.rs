@@ -144,6 +144,8 @@ mod faults {
         EditIgnoresStart,
         /// A fetch ignores its limit on a group's active jobs.
         GroupLimitIgnored,
+        /// A child that runs despite a failed parent counts that parent each time it ends.
+        ParentCountedTwice,
         /// A restart empties the windows of rate limits.
         RateWindowForgotten,
         /// A job that waits for a retry no longer holds its FIFO key.
@@ -205,10 +207,11 @@ mod faults {
             [Self::EventIdentityLost, Self::FanOutForgotten, Self::FanOutProgressLost];
 
         /// The faults that appear only in the simulation of jobs. They are not in [`Self::ALL`].
-        pub const JOBS: [Self; 8] = [
+        pub const JOBS: [Self; 9] = [
             Self::ChildNotBlocked,
             Self::DedupFreedAtStart,
             Self::EditIgnoresStart,
+            Self::ParentCountedTwice,
             Self::GroupLimitIgnored,
             Self::RateWindowForgotten,
             Self::RetryFreesKey,

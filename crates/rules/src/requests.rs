@@ -15,9 +15,9 @@ use crate::id::{MessageId, Sequence, UploadId};
 use crate::job::statistics::Sample;
 use crate::job::worker::{Cancellation, Watch, WorkerCommand, WorkerId, WorkerOutcome, WorkerView};
 use crate::job::{
-    Fetch, Find, FlowJob, JobCommand, JobId, JobOutcome, JobQueueChange, JobQueueView, JobStep, JobView,
-    NewJob, NewReport, NewSchedule, Policy, Redrive, Redriven, Relation, ScheduleRow, SentJob, SettleJobs,
-    Span, StartTime, Supervise, UpdateJobs,
+    Fetch, Find, FlowJob, FlowMember, JobCommand, JobId, JobOutcome, JobQueueChange, JobQueueView, JobStep,
+    JobView, NewJob, NewReport, NewSchedule, OutputPage, Policy, Redrive, Redriven, Relation, ScheduleRow,
+    SentJob, SettleJobs, Span, StartTime, Supervise, UpdateJobs,
 };
 use crate::outcome::Outcome;
 use crate::queue::{
@@ -141,6 +141,7 @@ requests! { [Job]
         JobCommand::Fetch(queue, fetch), JobOutcome::Fetched(jobs) => jobs;
     find_jobs(queue: Box<str>, find: Find) -> (Vec<JobView>, Option<Sequence>) =
         JobCommand::Find(queue, find), JobOutcome::Found(jobs, next) => (jobs, next);
+    get_flow(flow: JobId) -> Vec<FlowMember> = JobCommand::GetFlow(flow), JobOutcome::Members(jobs, _) => jobs;
     get_job_queue(name: Box<str>) -> JobQueueView = JobCommand::GetQueue(name), JobOutcome::Queue(view) => *view;
     hold_job_queue(name: Box<str>, until: Option<StartTime>) -> JobQueueView =
         JobCommand::Hold(name, until), JobOutcome::Queue(view) => *view;
@@ -158,8 +159,8 @@ requests! { [Job]
         JobCommand::PutSchedule(queue, Box::new(schedule)), JobOutcome::Schedules(mut rows) => rows.pop()?;
     redrive_jobs(queue: Box<str>, redrive: Redrive) -> Vec<Redriven> =
         JobCommand::Redrive(queue, redrive), JobOutcome::Redriven(results) => results;
-    related_jobs(queue: Box<str>, job: JobId, relation: Relation) -> Vec<(Box<str>, JobId)> =
-        JobCommand::Related(queue, job, relation), JobOutcome::Related(jobs) => jobs;
+    related_jobs(queue: Box<str>, job: JobId, relation: Relation, page: Option<OutputPage>) -> (Vec<FlowMember>, bool) =
+        JobCommand::Related(queue, job, relation, page), JobOutcome::Members(jobs, has_more) => (jobs, has_more);
     report_job(queue: Box<str>, report: NewReport) -> Vec<JobId> =
         JobCommand::Report(queue, Box::new(report)), JobOutcome::Affected(ids, _) => ids;
     samples(queue: Box<str>, from: Timestamp, to: Timestamp, limit: usize) -> Vec<Arc<Sample>> =

@@ -193,7 +193,7 @@ select i.environment_name as environment, i.id, i.name, d.priority,
        r.source_name, r.source_id, r.source_created_on, r.source_retry_count,
        (select payload_jsonb(embedded_json(record_json(o.value) #>> '{job,1,text}')::text) from record o
             where r.source_id is not null and o.environment = i.environment and o.key = job_key(i.number, 'source', e.place)) as source_output,
-       r.source_root_id, null::jsonb as trace_context, null::boolean as upsert_by_key
+       r.source_root_id, r.trace_context, null::boolean as upsert_by_key
 from allowed_pg_boss_ids i
 left join lateral (select t.* from allowed_job_edits t where (select ids from allowed_edited_ids) ? i.id::text
     and t.environment = i.environment and t.queue = i.queue and t.id between i.id::text and i.id::text offset 0) n on true
@@ -226,7 +226,7 @@ cross join lateral (
            coalesce((s.stored ->> 'pending_parents')::integer, 0) as pending_dependencies, coalesce((s.stored ->> 'blocking')::boolean, false) as blocking,
            replace(s.stored #>> '{source,queue}', '~', '/') as source_name, (s.stored #>> '{source,id}')::uuid as source_id,
            at((s.stored #>> '{source,created_at}')::bigint) as source_created_on, (s.stored #>> '{source,retry_count}')::integer as source_retry_count,
-           (s.stored ->> 'root')::uuid as source_root_id
+           (s.stored ->> 'root')::uuid as source_root_id, (s.stored ->> 'trace_context')::jsonb as trace_context
     from (select t.stored, '{"retry_limit": 2, "retry_delay": 0, "retry_backoff": false, "expire_in": 900000, "retention": 1209600000, "delete_after": 604800000}'
             || coalesce(t.stored -> 'settings', '{}') as settings
         from (select record_json(e.job) as stored offset 0) t offset 0) s

@@ -1,4 +1,4 @@
--- Deduplication keys and retry delays in the job functions, and every job option in the views.
+-- Deduplication keys, retry delays, trace contexts and flows in the job functions, and every job option in the views.
 
 -- Readers lock these views in any order. An attempt ends before PostgreSQL would abort one of them for a deadlock.
 do $$
@@ -23,8 +23,38 @@ create or replace function job_fields() returns text[]
 language sql immutable as $$
     select array['dead_letter', 'debounce', 'delay', 'delete_after', 'expire_in', 'group', 'heartbeat', 'id', 'priority', 'retention',
                  'retry_backoff', 'retry_delay', 'retry_delay_max', 'retry_limit', 'singleton_key', 'start_at', 'throttle',
-                 'on_complete', 'rerun_lost', 'retry_factor_permille', 'dedup_key', 'dedup_window']
+                 'on_complete', 'rerun_lost', 'retry_factor_permille', 'dedup_key', 'dedup_window', 'trace_context']
 $$;
+
+create function job_trace_context(context jsonb) returns jsonb
+language plpgsql immutable as $$
+declare
+    entry pg_catalog.record;
+    entries integer := 0;
+    bytes bigint := 0;
+begin
+    if jsonb_typeof(context) <> 'object' then
+        raise exception using errcode = '22023', message = format(
+            'option trace_context is %s: it has to be a JSON object', left(context::text, 100));
+    end if;
+    for entry in select e.key, e.value from jsonb_each(context) e loop
+        perform job_text(to_jsonb(entry.key), 'a key of option trace_context', 64);
+        if jsonb_typeof(entry.value) <> 'string' then
+            raise exception using errcode = '22023', message = format(
+                'option trace_context.%s is %s: it has to be a string', entry.key, left(entry.value::text, 100));
+        end if;
+        entries := entries + 1;
+        bytes := bytes + octet_length(entry.key)
+            + coalesce(octet_length(job_text(nullif(entry.value, '""'), 'option trace_context.' || entry.key, 8192)), 0);
+    end loop;
+    if entries > 16 or bytes > 8192 then
+        raise exception using errcode = '22023', message = format(
+            'option trace_context has %s entries of %s bytes: at most 16 entries of 8192 bytes', entries, bytes);
+    end if;
+    return nullif(context, '{}');
+end $$;
+revoke all on function job_trace_context from public;
+select revoke_defaults('function job_trace_context');
 
 create or replace function new_job(job jsonb, default_id uuid) returns jsonb
 language plpgsql volatile as $$
@@ -51,12 +81,74 @@ begin
             'throttle', throttle,
             'dedup_key', case when job ? 'dedup_key' then job_text(job -> 'dedup_key', 'option dedup_key', 1024) end,
             'dedup_window', case when job ? 'dedup_window' then job_millis(job, 'dedup_window', 1, 3155760000) end,
+            'trace_context', case when job -> 'trace_context' <> 'null' then job_trace_context(job -> 'trace_context') end,
             'debounce', option_boolean(job, 'debounce'),
             'group', case when job -> 'group' <> 'null' then job_group(job -> 'group') end))
             || jsonb_build_object('options', job_options(job));
     end if;
     return made || jsonb_build_object('id', coalesce((job ->> 'id')::uuid, default_id), 'data', job_payload(job -> 'data', 'data', 4194304));
 end $$;
+
+create or replace function send_flow(jobs jsonb, options jsonb default '{}') returns jsonb
+language plpgsql volatile security definer set search_path = @schema@, pg_temp set enable_seqscan = off set jit = off as $$
+declare
+    target integer;
+    positions pg_catalog.jsonb;
+    given pg_catalog.jsonb;
+    queue pg_catalog.text;
+    job pg_catalog.jsonb;
+    parents pg_catalog.jsonb;
+    choice pg_catalog.text;
+    flow pg_catalog.jsonb[] := '{}';
+    dependencies bigint;
+    twice pg_catalog.text;
+    in_cycle integer;
+begin
+    perform check_options(options, array['environment']);
+    target := environment_number(options ->> 'environment');
+    perform check_job_count(jobs, 1);
+    positions := flow_positions(jobs);
+    select sum(jsonb_array_length(j -> 'depends_on')) into dependencies from jsonb_array_elements(jobs) j
+        where jsonb_typeof(j -> 'depends_on') = 'array';
+    if dependencies > 10000 then
+        raise exception using errcode = '22023', message = format('depends_on has %s refs in total: at most 10000', dependencies);
+    end if;
+    begin
+        for given in select jsonb_array_elements(jobs) loop
+            perform check_job_fields(given, array['depends_on', 'on_parent_failure', 'queue', 'ref']);
+            queue := job_text(given -> 'queue', 'queue', 255);
+            if queue is null then
+                raise exception using errcode = '22023', message = 'queue is required';
+            end if;
+            job := new_job(given - array['depends_on', 'on_parent_failure', 'queue', 'ref'], new_job_id());
+            perform check_job_fits(target, queue, (job_queue(target, queue, 'queue')).policy, job);
+            parents := flow_parents(given -> 'depends_on', positions);
+            choice := coalesce(given ->> 'on_parent_failure', 'block');
+            if choice not in ('block', 'cancel', 'run') then
+                raise exception using errcode = '22023', message = format(
+                    'on_parent_failure is %s: it has to be block, cancel or run', left((given -> 'on_parent_failure')::text, 100));
+            elsif choice <> 'block' and parents = '[]' then
+                raise exception using errcode = '22023', message = 'on_parent_failure requires depends_on';
+            end if;
+            flow := array_append(flow, jsonb_build_object(
+                'queue', queue, 'job', job, 'parents', parents, 'ref', given ->> 'ref', 'on_parent_failure', choice));
+        end loop;
+    exception when invalid_parameter_value or undefined_object then
+        raise exception using errcode = sqlstate, message = format('jobs[%s]: %s', cardinality(flow), sqlerrm);
+    end;
+    select f #>> '{job,id}' into twice from unnest(flow) f group by f ->> 'queue', f #>> '{job,id}' having count(*) > 1 limit 1;
+    if twice is not null then
+        raise exception using errcode = '22023', message = format('id %s is used twice in one queue', twice);
+    end if;
+    in_cycle := flow_cycle(flow);
+    if in_cycle is not null then
+        raise exception using errcode = '22023', message = format('depends_on has a cycle through ref %L', jobs -> in_cycle ->> 'ref');
+    end if;
+    perform put_job_command(target, jsonb_build_object('flow', flow), cardinality(flow));
+    return (select jsonb_object_agg(p.key, flow[p.value::integer + 1] #> '{job,id}') from jsonb_each(positions) p);
+end $$;
+comment on function send_flow(jsonb, jsonb) is
+'Sends jobs that depend on each other when this transaction commits, and returns their IDs by ref. Each job also has ref, queue and, optionally, depends_on and on_parent_failure. If one is refused, all are stored as cancelled. options: environment.';
 
 create or replace function settle_job(queue text, id uuid, action text, output jsonb, options jsonb) returns boolean
 language plpgsql volatile as $$
@@ -208,7 +300,10 @@ cross join lateral (
            r.stored #>> '{dedup,key}' as dedup_key, at((r.stored #>> '{dedup,until}')::bigint) as dedup_until,
            (select embedded_json(record_json(o.value) #>> '{job,1,report,progress}') from record o
                 where r.stored ? 'report_bytes' and o.environment = q.environment
-                    and o.key = job_key(q.number, 'report', lpad(to_hex(d.entered), 12, '0'))) as progress
+                    and o.key = job_key(q.number, 'report', lpad(to_hex(d.entered), 12, '0'))) as progress,
+           (r.stored #>> '{flow,id}')::uuid as flow_id, r.stored #>> '{flow,ref}' as ref,
+           case when r.stored ? 'flow' then coalesce(r.stored #>> '{flow,on_parent_failure}', 'block') end as on_parent_failure,
+           (r.stored ->> 'trace_context')::jsonb as trace_context
     from (select t.* from delivery t
         where t.environment = q.environment and t.sequence = i.sequence offset 0) d
     cross join lateral (select t.stored, '{"retry_limit": 2, "retry_delay": 0, "retry_backoff": false, "expire_in": 900000, "retention": 1209600000, "delete_after": 604800000}'

@@ -14,6 +14,7 @@ mod full_disk;
 mod history;
 mod ledger;
 mod liveness;
+mod parent_failures;
 pub(crate) mod pools;
 mod rates;
 mod requests;

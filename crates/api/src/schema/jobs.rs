@@ -4,25 +4,29 @@ use serde_json::{Value, json};
 
 use super::queues::next_page_token;
 use super::{about, answer, answer_with, boolean, component, count, time, uuid, words};
-use crate::job::{BODIES, POLICIES, STATES};
+use crate::job::{BODIES, PARENT_FAILURES, POLICIES, STATES};
 
 type Fields = Vec<(&'static str, Value)>;
 
 pub(super) fn all() -> Vec<(&'static str, Value)> {
     let page = |field, of| answer(vec![(field, array(of)), ("next_page_token", next_page_token())]);
     let ids = || ("ids", array(uuid()));
-    let reference = answer(vec![("queue", string()), ("id", uuid())]);
+    let reference = member(Vec::new(), vec![("output", json!({}))]);
     let destinations =
         array(answer(vec![("queue", string()), ("count", number()), ("conflict_count", number())]));
     let redriven = each(&["redriven_count", "unroutable_count", "conflict_count"], number);
     let responses = vec![
         ("BlockedKeyList", page("keys", string())),
         ("Job", job()),
-        ("JobFlow", answer(vec![("ids", map(uuid()))])),
+        ("JobFlow", answer(vec![("flow_id", uuid()), ("ids", map(uuid()))])),
+        ("JobFlowStatus", flow()),
         ("JobList", page("jobs", component("Job"))),
         ("JobQueue", job_queue()),
         ("JobQueueList", page("job_queues", component("JobQueue"))),
-        ("JobReferences", answer(vec![("jobs", array(reference))])),
+        (
+            "JobReferences",
+            answer_with(vec![("jobs", array(reference))], vec![("next_page_token", next_page_token())]),
+        ),
         ("JobSchedule", schedule()),
         ("JobScheduleList", page("schedules", component("JobSchedule"))),
         ("JobsAffected", answer(vec![ids()])),
@@ -89,6 +93,21 @@ fn settings() -> Fields {
     [others, each(&texts, string)].concat()
 }
 
+/// Returns the schema of a job in a flow, with further fields.
+fn member(always: Fields, sometimes: Fields) -> Value {
+    let own = vec![("queue", string()), ("id", uuid()), ("state", words(STATES.iter().copied()))];
+    answer_with([own, always].concat(), [vec![("ref", string())], sometimes].concat())
+}
+
+fn flow() -> Value {
+    let fields = vec![
+        ("blocked", about(boolean(), "Whether it waits for a parent.")),
+        ("depends_on", about(array(string()), "The `ref` of each stored parent.")),
+        ("on_parent_failure", words(PARENT_FAILURES.iter().copied())),
+    ];
+    answer(vec![("id", uuid()), ("jobs", array(member(fields, Vec::new())))])
+}
+
 fn report() -> Fields {
     let line = answer(vec![("time", time()), ("attempt", number()), ("text", string())]);
     vec![
@@ -118,6 +137,10 @@ fn job() -> Value {
         ("blocked", about(boolean(), "Whether it waits for a parent.")),
         ("blocking", about(boolean(), "Whether children wait for it.")),
         ("pending_dependencies", number()),
+        ("flow_id", uuid()),
+        ("ref", about(string(), "Its name in its flow.")),
+        ("on_parent_failure", about(words(PARENT_FAILURES.iter().copied()), "Absent if it is `block`.")),
+        ("trace_context", about(map(string()), "Its sender's trace context.")),
         ("output", about(json!({}), "The result, or the last error.")),
         (
             "source",

@@ -115,6 +115,9 @@ pub struct NewJob {
     /// The concurrency key.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub group: Option<JobGroup>,
+    /// The sender's trace context, such as a W3C `traceparent`: at most 16 entries and 8 KiB.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub trace_context: BTreeMap<String, String>,
     /// Overrides of the queue's options.
     #[serde(flatten)]
     pub options: JobOptions,

@@ -1,11 +1,12 @@
 //! A stored job.
 
+use std::collections::BTreeMap;
 use std::time::{Duration, SystemTime};
 
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 
-use super::{JobGroup, JobTarget, LogLine, Policy};
+use super::{JobGroup, JobTarget, LogLine, OnParentFailure, Policy};
 use crate::diagnosis::Attempt;
 use crate::wire;
 use crate::words::words;
@@ -138,8 +139,20 @@ pub struct Job {
     pub blocked: bool,
     /// Whether other jobs of a flow wait for it.
     pub blocking: bool,
-    /// The number of parents that have not completed.
+    /// The number of parents that it still waits for.
     pub pending_dependencies: u32,
+    /// The ID of its flow.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub flow_id: Option<String>,
+    /// Its name in its flow.
+    #[serde(rename = "ref", skip_serializing_if = "Option::is_none")]
+    pub reference: Option<String>,
+    /// The effect of a parent that does not complete, unless it blocks the job.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub on_parent_failure: Option<OnParentFailure>,
+    /// Its sender's trace context.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub trace_context: BTreeMap<String, String>,
     /// The result or error of the latest attempt.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub output: Option<Box<RawValue>>,
@@ -187,14 +200,4 @@ pub struct JobSource {
     /// The error of its last attempt.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub output: Option<Box<RawValue>>,
-}
-
-/// A parent or child of a job in a flow.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
-pub struct JobReference {
-    /// Its queue.
-    pub queue: String,
-    /// Its ID.
-    pub id: String,
 }

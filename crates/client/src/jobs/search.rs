@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::json;
 use serde_json::value::RawValue;
 
-use super::{Job, JobReference, JobState, Jobs};
+use super::{Job, JobState, Jobs};
 use crate::call::{BULK_RESPONSE_TIMEOUT, Call, encode};
 use crate::diagnosis::MessageDiagnosis;
 use crate::error::Error;
@@ -101,17 +101,12 @@ pub struct RedriveDestination {
 }
 
 #[derive(Deserialize)]
-struct Related {
-    jobs: Vec<JobReference>,
-}
-
-#[derive(Deserialize)]
 struct Purged {
     deleted_count: u64,
 }
 
 impl Jobs {
-    /// Returns a job.
+    /// Returns a job by its UUID or its message ID.
     ///
     /// # Errors
     /// `job_not_found`.
@@ -135,16 +130,6 @@ impl Jobs {
         self.client.fetch(self.verb(queue, "find", query)).await
     }
 
-    /// Returns the jobs that a job of a flow depends on.
-    pub async fn parents(&self, queue: &str, id: &str) -> Result<Vec<JobReference>, Error> {
-        self.related(queue, id, "parents").await
-    }
-
-    /// Returns the jobs that depend on a job of a flow.
-    pub async fn children(&self, queue: &str, id: &str) -> Result<Vec<JobReference>, Error> {
-        self.related(queue, id, "children").await
-    }
-
     /// Deletes all jobs in these states and returns their number. An interrupted purge may be partial.
     pub async fn purge(&self, queue: &str, states: &[JobState]) -> Result<u64, Error> {
         let call = self.verb(queue, "purge", &json!({ "states": states })).within(BULK_RESPONSE_TIMEOUT);
@@ -154,11 +139,6 @@ impl Jobs {
     /// Replaces the queued jobs of a dead-letter queue with new jobs. An interrupted redrive may be partial.
     pub async fn redrive(&self, queue: &str, redrive: &JobRedrive) -> Result<JobsRedriven, Error> {
         self.at_most_once(self.verb(queue, "redrive", redrive).within(BULK_RESPONSE_TIMEOUT)).await
-    }
-
-    async fn related(&self, queue: &str, id: &str, relation: &str) -> Result<Vec<JobReference>, Error> {
-        let call = Call::get(&format!("{}/{relation}", self.job_path(queue, id)));
-        Ok(self.client.fetch::<Related>(call).await?.jobs)
     }
 
     pub(super) fn job_path(&self, queue: &str, id: &str) -> String {

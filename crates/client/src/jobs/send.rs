@@ -1,14 +1,12 @@
-//! Creates jobs: in one queue, in every subscribed queue, or as a flow.
+//! Creates jobs: in one queue, or in every subscribed queue.
 
-use std::collections::BTreeMap;
 use std::fmt;
 
-use serde::de::IgnoredAny;
 use serde::{Deserialize, Serialize};
 
 use super::{AfterUnknown, Jobs, NewJob};
 use crate::call::Call;
-use crate::error::{Effect, Error, ErrorCode};
+use crate::error::{Effect, Error};
 use crate::words::words;
 
 words! {
@@ -66,32 +64,9 @@ pub struct SentJob {
     pub refusal: Option<Refusal>,
 }
 
-/// A job in a flow.
-#[derive(Clone, Debug, Serialize)]
-#[non_exhaustive]
-pub struct FlowJob {
-    /// Names the job within its flow.
-    #[serde(rename = "ref")]
-    pub reference: String,
-    /// The ID of its queue.
-    pub queue: String,
-    /// The `reference` of each job that must complete first.
-    pub depends_on: Vec<String>,
-    /// The job.
-    #[serde(flatten)]
-    pub job: NewJob,
-}
-
-impl FlowJob {
-    /// Creates a job without parents.
-    pub fn new(reference: impl Into<String>, queue: impl Into<String>, job: NewJob) -> Self {
-        Self { reference: reference.into(), queue: queue.into(), depends_on: Vec::new(), job }
-    }
-}
-
 #[derive(Serialize)]
-struct Batch<'a, T> {
-    jobs: &'a [T],
+pub(super) struct Batch<'a, T> {
+    pub(super) jobs: &'a [T],
 }
 
 #[derive(Serialize)]
@@ -186,40 +161,5 @@ impl Jobs {
             }
         }
         Ok(results)
-    }
-
-    /// Atomically sends up to 1,000 jobs that depend on each other, and returns their IDs by reference.
-    ///
-    /// # Errors
-    /// `job_conflict`, which names the existing job, if any job is refused; none is stored.
-    pub async fn flow(&self, jobs: &[FlowJob]) -> Result<BTreeMap<String, String>, Error> {
-        self.client.bounded(self.create_flow(jobs)).await
-    }
-
-    async fn create_flow(&self, jobs: &[FlowJob]) -> Result<BTreeMap<String, String>, Error> {
-        let mut sent = jobs.to_vec();
-        let mut ids = BTreeMap::new();
-        for own in &mut sent {
-            ids.insert(own.reference.clone(), own.job.id.get_or_insert_with(super::new_job_id).clone());
-        }
-        let call = self.environment_verb("flow", &Batch { jobs: &sent });
-        let attempted = self.attempt::<IgnoredAny>(call, AfterUnknown::Retry).await;
-        let is_conflict =
-            attempted.result.as_ref().err().and_then(Error::code) == Some(&ErrorCode::JobConflict);
-        // The retry may have conflicted with the first attempt. Flows are atomic, so any one job shows whether
-        // it did. A generated ID is the best evidence, because no other request can have used it.
-        if is_conflict
-            && attempted.unknown.is_some()
-            && let Some(witness) = jobs.iter().min_by_key(|own| own.job.id.is_some())
-        {
-            match self.get(&witness.queue, &ids[&witness.reference]).await {
-                Ok(_) => return Ok(ids),
-                Err(error) if error.code() == Some(&ErrorCode::JobNotFound) => {
-                    return attempted.result.map(|_| ids);
-                }
-                Err(_) => {}
-            }
-        }
-        attempted.finish().map(|_| ids)
     }
 }

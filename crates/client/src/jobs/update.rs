@@ -1,5 +1,6 @@
 //! Updates queued jobs.
 
+use std::collections::BTreeMap;
 use std::time::{Duration, SystemTime};
 
 use serde::{Deserialize, Serialize};
@@ -44,6 +45,9 @@ pub struct JobChanges {
     /// The key of the job that an upsert by ID creates. An existing job's key cannot change.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub singleton_key: Option<String>,
+    /// The trace context of the job that an upsert creates. An existing job keeps its own.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub trace_context: BTreeMap<String, String>,
     /// The options to change.
     #[serde(flatten)]
     pub options: JobOptions,

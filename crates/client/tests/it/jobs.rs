@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use millpond_client::jobs::{
     DeleteJobQueue, FetchOptions, FlowJob, Job, JobChanges, JobGroup, JobQuery, JobQueueUpdate, JobRedrive,
-    JobState, JobTarget, JobUpdate, Jobs, NewJob, NewJobQueue, NewSchedule, Policy, RefusalReason, Supervise,
+    JobState, JobTarget, JobUpdate, Jobs, NewJob, NewJobQueue, NewSchedule, OnParentFailure, Policy, RefusalReason, Supervise,
     new_job_id,
 };
 use millpond_client::statistics::StatisticsQuery;
@@ -130,6 +130,21 @@ async fn a_failed_job_blocks_its_key_and_its_dead_letter_is_redriven() {
     assert_eq!(jobs.update_queue(QUEUE, &update).await.unwrap().spec.settings.dead_letter, None);
     jobs.delete_queue("dead", DeleteJobQueue::default()).await.unwrap();
     assert_eq!(jobs.list_queues().await.unwrap().len(), 1);
+}
+
+#[tokio::test]
+async fn a_child_runs_after_a_cancelled_parent_with_its_trace_context() {
+    let (_server, jobs) = server(Policy::Standard).await;
+    let mut child = FlowJob::new("child", QUEUE, NewJob::default());
+    (child.depends_on, child.on_parent_failure) = (vec!["parent".to_owned()], Some(OnParentFailure::Run));
+    child.job.trace_context.insert("traceparent".to_owned(), "00-aa-bb-01".to_owned());
+    let sent = jobs.send_flow(&[FlowJob::new("parent", QUEUE, NewJob::default()), child.clone()]).await.unwrap();
+    jobs.cancel(QUEUE, &[JobTarget::new(&sent.ids["parent"])]).await.unwrap();
+    let job = fetch(&jobs).await;
+    assert_eq!((&job.flow_id, &job.trace_context), (&sent.flow_id, &child.job.trace_context));
+    let parent = jobs.parent_outputs(QUEUE, &job.message_id).await.unwrap().remove(0);
+    assert_eq!((parent.reference.as_deref(), parent.state), (Some("parent"), JobState::Cancelled));
+    assert_eq!(jobs.get_flow(&sent.flow_id.unwrap()).await.unwrap().jobs[1].depends_on, ["parent"]);
 }
 
 #[tokio::test]

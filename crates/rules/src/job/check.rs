@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use crate::job::limits::{
     COPIED_BYTES_MAX, DATA_BYTES_MAX, JOBS_MAX, KEY_BYTES_MAX, LEASE_MAX, NAME_BYTES_MAX, RETRY_LIMIT_MAX,
-    SPAN_MAX,
+    SPAN_MAX, TRACE_BYTES_MAX, TRACE_ENTRIES_MAX, TRACE_KEY_BYTES_MAX,
 };
 use crate::job::{
     JobAction, JobGroup, JobKey, JobOptions, JobQueueRow, JobTarget, NewJob, Policy, Span, StartTime,
@@ -76,6 +76,23 @@ pub(super) fn check_queue_name(name: &str) -> Result<(), Rejection> {
 pub(super) fn check_annotations(annotations: &BTreeMap<String, String>) -> Result<(), Rejection> {
     let bytes = annotations.iter().map(|(key, value)| key.len() + value.len()).sum();
     check_range("annotations", bytes, 0, ANNOTATIONS_BYTES_MAX)
+}
+
+fn check_trace_context(context: &BTreeMap<String, String>) -> Result<(), Rejection> {
+    const FIELD: &str = "trace_context";
+    let bytes: usize = context.iter().map(|(key, value)| key.len() + value.len()).sum();
+    if context.len() > TRACE_ENTRIES_MAX || bytes > TRACE_BYTES_MAX {
+        let limit = format!("at most {TRACE_ENTRIES_MAX} entries of {TRACE_BYTES_MAX} bytes");
+        return Err(Rejection::out_of_range(
+            FIELD,
+            format!("{} entries of {bytes} bytes", context.len()),
+            limit,
+        ));
+    }
+    context.iter().try_for_each(|(key, value)| {
+        check_text(FIELD, Some(key), TRACE_KEY_BYTES_MAX)?;
+        check_text(FIELD, Some(&**value).filter(|value| !value.is_empty()), TRACE_BYTES_MAX)
+    })
 }
 
 pub(super) fn check_group(group: Option<&JobGroup>) -> Result<(), Rejection> {
@@ -156,6 +173,7 @@ impl Core {
             ));
         }
         check_group(job.group.as_ref())?;
+        check_trace_context(&job.trace_context)?;
         check_start(job.start, self.environment.stamp)?;
         self.check_job_options(
             self.queues.get(&queue.queue).map_or("", |queue| &queue.row.name),

@@ -4,8 +4,10 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use super::{JobEdit, JobGroup, JobId, JobOptions, JobState, NewReport, Policy, RateLimit, Span};
-use crate::id::{LeaseGeneration, Sequence};
+use super::{
+    JobEdit, JobGroup, JobId, JobOptions, JobState, NewReport, OnParentFailure, Policy, RateLimit, Span,
+};
+use crate::id::{LeaseGeneration, MessageId, Sequence};
 use crate::job::NewSchedule;
 use crate::job::worker::Worker;
 use crate::time::Timestamp;
@@ -28,6 +30,8 @@ pub enum JobCommand {
     Find(Box<str>, Find),
     /// Creates jobs that depend on each other. If any is refused, none is created.
     Flow(Vec<FlowJob>),
+    /// Lists the stored jobs of the flow with this ID, in creation order.
+    GetFlow(JobId),
     /// Reads a job queue.
     GetQueue(Box<str>),
     /// Starts no job before this time or that of an earlier hold. `None` ends the hold.
@@ -46,8 +50,8 @@ pub enum JobCommand {
     PutSchedule(Box<str>, Box<NewSchedule>),
     /// Replaces queued dead letters with new jobs in another queue.
     Redrive(Box<str>, Redrive),
-    /// Lists a job's parents or children.
-    Related(Box<str>, JobId, Relation),
+    /// Lists a job's parents or children, or a page of them with their outputs.
+    Related(Box<str>, JobId, Relation, Option<OutputPage>),
     /// Stores the progress and log lines of an active job.
     Report(Box<str>, Box<NewReport>),
     /// Reads up to this many samples of any queue or group between two inclusive times, newest first.
@@ -159,6 +163,9 @@ pub struct NewJob {
     pub group: Option<JobGroup>,
     /// Overrides of the queue's settings.
     pub options: JobOptions,
+    /// The sender's trace context, such as a W3C `traceparent`; at most 16 entries and 8 KiB.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub trace_context: BTreeMap<String, String>,
 }
 
 /// One job of a flow.
@@ -172,6 +179,18 @@ pub struct FlowJob {
     pub job: NewJob,
     /// The positions in the flow of the jobs that must complete first.
     pub parents: Vec<usize>,
+    /// Its name in the flow; at most 255 bytes.
+    #[serde(rename = "ref")]
+    pub name: Option<Box<str>>,
+    /// The effect of a parent that does not complete.
+    pub on_parent_failure: OnParentFailure,
+}
+
+/// A page of [`JobCommand::Related`] with outputs, which ends at 16 MiB.
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+pub struct OutputPage {
+    /// The queue and ID of the previous page's last job.
+    pub after: Option<(Box<str>, JobId)>,
 }
 
 /// A side of a dependency.
@@ -343,6 +362,8 @@ pub struct UpdateJobs {
     pub group: Option<Option<JobGroup>>,
     /// The new settings.
     pub options: JobOptions,
+    /// The trace context of the job that an upsert sends. An existing job keeps its own.
+    pub trace_context: BTreeMap<String, String>,
 }
 
 /// The jobs that a [`Find`] examines.
@@ -356,6 +377,8 @@ pub enum Selection {
     Ids(Vec<JobId>),
     /// The jobs with this singleton key.
     Key(Box<str>),
+    /// The job whose message has this ID.
+    Message(MessageId),
     /// The jobs whose deliveries have these values of `entered`, in ascending order.
     Orders(Vec<Sequence>),
 }

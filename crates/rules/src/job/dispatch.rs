@@ -40,6 +40,7 @@ impl Core {
             }
             JobCommand::Find(queue, find) => self.transact(stamp, |own| own.find(queue, find)),
             JobCommand::Flow(jobs) => self.transact(stamp, |own| own.send_flow(jobs)),
+            JobCommand::GetFlow(flow) => self.transact(stamp, |own| own.flow_members(*flow)),
             JobCommand::GetQueue(name) => self.get_job_queue(name, stamp),
             JobCommand::Hold(name, until) => self.hold_job_queue(name, *until, stamp),
             JobCommand::ListQueues(after, limit) => self.list_job_queues(after.as_deref(), *limit, stamp),
@@ -52,8 +53,8 @@ impl Core {
             JobCommand::PutSchedule(..) if self.space_exhausted => Err(Rejection::StorageFull.into()),
             JobCommand::PutSchedule(queue, spec) => self.put_schedule(queue, spec, stamp),
             JobCommand::Redrive(queue, redrive) => self.transact(stamp, |own| own.redrive(queue, redrive)),
-            JobCommand::Related(queue, job, relation) => {
-                self.transact(stamp, |own| own.related(queue, *job, *relation))
+            JobCommand::Related(queue, job, relation, page) => {
+                self.transact(stamp, |own| own.related(queue, *job, *relation, page.as_ref()))
             }
             JobCommand::Report(queue, report) => self.transact(stamp, |own| own.report(queue, report)),
             JobCommand::Samples(name, from, to, limit) => {

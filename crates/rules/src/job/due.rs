@@ -69,7 +69,8 @@ impl Core {
         let (prefix, most) = (JobKey::queue(queue), self.step_jobs());
         let deleted = self.maintain(stamp, |own| {
             let page = own.scan(Included(&prefix), &prefix.end(), most)?;
-            page.iter().for_each(|(key, _)| own.put(key.clone(), None));
+            let keys = page.iter().flat_map(|(key, _)| [Some(key.clone()), key.flow_mirror(queue)]);
+            keys.flatten().for_each(|key| own.put(key, None));
             Ok(page.len())
         })?;
         if deleted < most {
@@ -89,6 +90,10 @@ impl Transaction<'_> {
         }
         if job.delivery.expires_at <= self.now {
             return self.expire(sequence);
+        }
+        // A parent that failed earlier in this step may have cancelled it.
+        if !job.state().is_queued() {
+            return Ok(());
         }
         let mut due = job.clone();
         due.enqueue(self.now);

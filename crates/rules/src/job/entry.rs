@@ -11,6 +11,7 @@
 //! | `queued`, `started` | key, order | reference | jobs with a singleton key |
 //! | `output`, `source` | order | text | jobs with an output, and dead letters |
 //! | `parent`, `child` | ID, other queue, other ID | edge | each side of a dependency |
+//! | `flow` | flow, order | reference | jobs of a flow; also under [`QueueNumber::NONE`], to list a flow across queues |
 //! | `active`, `blocked` | group; none | count | a group's active jobs; the queue's blocked jobs |
 //! | `dedup` | key, end of the window, order | reference | jobs that hold or held a deduplication key |
 //! | `report` | order | report | jobs with progress or a log |
@@ -111,6 +112,16 @@ impl JobKey {
 
     pub(crate) fn edge(own: (QueueNumber, JobId), relation: Relation, other: (QueueNumber, JobId)) -> Self {
         Self(format!("{}{:08x}/{}", Self::edges(own.0, own.1, relation).0, other.0.0, other.1).into())
+    }
+
+    /// Returns the prefix of a flow's jobs.
+    pub(crate) fn flow(queue: QueueNumber, flow: JobId) -> Self {
+        Self::new(queue, "flow", format_args!("{flow}/"))
+    }
+
+    /// Returns the copy of a queue's `flow` entry that is under [`QueueNumber::NONE`], or `None` for other kinds.
+    pub(crate) fn flow_mirror(&self, queue: QueueNumber) -> Option<Self> {
+        Some(Self::new(QueueNumber::NONE, "flow", self.0.strip_prefix(&*Self::new(queue, "flow", "").0)?))
     }
 
     /// Returns the bound before the deleted schedules whose last occurrence was in the minute of `at`. It is never a key.

@@ -13,6 +13,7 @@ use crate::job::{
     JobView, Policy, Selection,
 };
 use crate::outcome::Rejection;
+use crate::queue::DeliveryRow;
 
 impl Job {
     /// Returns the size of its payload, outputs and report.
@@ -49,6 +50,8 @@ impl Transaction<'_> {
     pub(crate) fn purge(&mut self, name: &str, find: &Find) -> Step<JobOutcome> {
         let (jobs, next) = self.page(name, find, u64::MAX)?;
         let deleted = self.each(jobs, |own, job| {
+            // Deleting a parent may have changed it since the page was read.
+            let Some(job) = own.load(&job.queue, job.reference())? else { return Ok(None) };
             Ok(own.transition(&job, JobAction::Delete, None)?.then_some(job.row.id))
         })?;
         Ok(JobOutcome::Affected(deleted.into_iter().flatten().collect(), next))
@@ -105,6 +108,11 @@ impl Transaction<'_> {
                     own.refs(&JobKey::named(number, kind, key), find.after, limit)
                 })?;
                 found.into_iter().flatten().collect()
+            }
+            Selection::Message(id) => {
+                let row =
+                    self.delivery(id.sequence)?.filter(|row| row.queue == number && row.message_id() == *id);
+                row.iter().map(DeliveryRow::job_ref).collect()
             }
             Selection::Orders(orders) => {
                 let found = self.each(orders, |own, order| own.get_ref(&IndexKey::order(number, *order)))?;

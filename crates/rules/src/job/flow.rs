@@ -1,18 +1,23 @@
 //! Flows: jobs that wait for other jobs to complete.
 //!
-//! A parent releases its children in the commit that completes it. A parent that fails, is cancelled or is deleted
-//! leaves them blocked, and only then does their retention run. A redriven job's replacement takes its place.
+//! A parent releases its children in the commit that completes it. By default, a parent that fails, is cancelled or
+//! is deleted leaves them blocked, and only then does their retention run. A redriven job's replacement takes its place.
+
+mod failure;
+mod members;
 
 use std::collections::BTreeSet;
 use std::ops::Bound::Included;
 use std::sync::Arc;
 
-use super::check::check_count;
+pub use self::failure::OnParentFailure;
+pub use self::members::{FlowMember, FlowPlace};
+use super::check::{check_bytes, check_count};
 use super::transaction::{Job, Payload, Transaction};
 use crate::apply::{Step, Stop};
 use crate::evidence::Blocker;
 use crate::id::QueueNumber;
-use crate::job::limits::DEPENDENCIES_MAX;
+use crate::job::limits::{DEPENDENCIES_MAX, NAME_BYTES_MAX};
 use crate::job::{
     FlowJob, JobId, JobKey, JobOutcome, JobQueueRow, JobState, JobValue, Refusal, Relation, SentJob,
 };
@@ -48,6 +53,15 @@ impl Core {
         }
         let queue_of = |flow: &FlowJob| {
             let queue = self.job_queue(&flow.queue)?;
+            check_bytes("ref", flow.name.as_deref(), NAME_BYTES_MAX)?;
+            if flow.parents.is_empty() && flow.on_parent_failure != OnParentFailure::Block {
+                let value = flow.on_parent_failure.word();
+                return Err(Rejection::out_of_range(
+                    "on_parent_failure",
+                    value,
+                    "block for a job without depends_on",
+                ));
+            }
             self.check_new_job(queue, &flow.job).map(|()| queue)
         };
         jobs.iter().map(queue_of).collect()
@@ -74,6 +88,7 @@ impl Transaction<'_> {
             queue: flow.queue.clone(),
             id: job.row.id,
             refusal: None,
+            flow: job.row.flow.as_ref().map(|flow| flow.id),
         };
         Ok(JobOutcome::Sent(jobs.iter().zip(&drafted).map(sent).collect()))
     }
@@ -82,10 +97,16 @@ impl Transaction<'_> {
     pub(super) fn admit_flow(&mut self, jobs: &[FlowJob]) -> Step<Vec<Drafted>> {
         let queues = self.core.check_flow(jobs)?;
         let parents: BTreeSet<usize> = jobs.iter().flat_map(|job| job.parents.iter().copied()).collect();
+        let id = JobId::generate(self.stamp, self.allocate_sequence());
         let drafted = self.each(jobs.iter().zip(queues).enumerate(), |own, (position, (flow, queue))| {
             let (mut job, payload) = own.draft(queue, &flow.job);
             let row = job.edit();
             row.pending_parents = flow.parents.iter().collect::<BTreeSet<_>>().len() as u32;
+            row.flow = Some(Box::new(FlowPlace {
+                id,
+                name: flow.name.clone(),
+                on_parent_failure: flow.on_parent_failure,
+            }));
             row.blocking = parents.contains(&position);
             row.in_flow = row.blocking || row.pending_parents > 0;
             job.enqueue(own.now);
@@ -141,6 +162,7 @@ impl Transaction<'_> {
 
     /// Prepares a draft to take the place of `job`, if that is in a flow.
     pub(super) fn inherit_flow(&mut self, job: &Job, heir: &mut Job) -> Step<()> {
+        (heir.edit().flow, heir.edit().ended_before) = (job.row.flow.clone(), job.row.ended_before);
         if job.row.in_flow {
             let blocking = !self.edges(job.node(), Relation::Children)?.is_empty();
             let row = heir.edit();
@@ -162,9 +184,11 @@ impl Transaction<'_> {
         let heir = if job.row.blocking { self.dead_letter_of(job)? } else { None };
         if let Some(heir) = &heir {
             let mut holder = heir.clone();
-            holder.edit().in_flow = true;
+            let row = holder.edit();
+            (row.in_flow, row.flow, row.ended_before) = (true, job.row.flow.clone(), job.row.ended_before);
             self.replace(heir, &holder)?;
         } else if job.row.blocking {
+            self.end_as_parent(job)?;
             self.orphan_children(job)?;
         }
         self.relink(job, Relation::Children, heir.as_ref()).and(parents)
@@ -213,7 +237,7 @@ impl Transaction<'_> {
 
     fn open_parents(&mut self, job: &Job) -> Step<Vec<Job>> {
         let mut parents = self.relatives(job, Relation::Parents)?;
-        parents.retain(|parent| parent.state() != JobState::Completed);
+        parents.retain(|parent| parent.state() != JobState::Completed && job.counts(parent));
         Ok(parents)
     }
 
@@ -230,22 +254,16 @@ impl Transaction<'_> {
 
     pub(super) fn release_children(&mut self, parent: &Job) -> Step<()> {
         let children = self.relatives(parent, Relation::Children)?;
-        let release = |own: &mut Self, child: Job| {
-            let mut next = child.clone();
-            next.edit().pending_parents = child.row.pending_parents.saturating_sub(1);
-            if next.row.pending_parents == 0 && next.state().is_queued() {
-                own.start(&mut next, child.row.start_at.max(own.now));
-            }
-            own.replace(&child, &next)
-        };
-        self.each(children, release).map(drop)
+        self.each(children.iter().filter(|child| child.counts(parent)), Self::count_down).map(drop)
     }
 
-    pub(super) fn related(&mut self, name: &str, id: JobId, relation: Relation) -> Step<JobOutcome> {
-        let edges = self.edges((self.core.job_queue(name)?.queue, id), relation)?;
-        let existing = edges.into_iter().filter(|(queue, _)| self.core.jobs.is_job_queue(*queue));
-        let mut related: Vec<_> = existing.map(|(queue, id)| (self.core.name_of(queue), id)).collect();
-        related.sort_unstable();
-        Ok(JobOutcome::Related(related))
+    /// Stops a child from waiting for one of its parents, and releases it if that was the last.
+    fn count_down(&mut self, child: &Job) -> Step<()> {
+        let mut next = child.clone();
+        next.edit().pending_parents = child.row.pending_parents.saturating_sub(1);
+        if next.row.pending_parents == 0 && next.state().is_queued() {
+            self.start(&mut next, child.row.start_at.max(self.now));
+        }
+        self.replace(child, &next)
     }
 }

@@ -24,6 +24,12 @@ pub const PAGE_BYTES: u64 = 16 << 20;
 pub const NAME_BYTES_MAX: usize = 255;
 /// The longest singleton key.
 pub const KEY_BYTES_MAX: usize = 1_024;
+/// The most entries in a trace context.
+pub const TRACE_ENTRIES_MAX: usize = 16;
+/// The longest key of a trace context.
+pub const TRACE_KEY_BYTES_MAX: usize = 64;
+/// The most bytes in the keys and values of a trace context.
+pub const TRACE_BYTES_MAX: usize = 8 << 10;
 /// The most retries.
 pub const RETRY_LIMIT_MAX: u32 = i32::MAX.cast_unsigned();
 /// The longest expiry or heartbeat interval.

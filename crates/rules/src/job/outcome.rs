@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::statistics::Sample;
-use super::{JobId, JobQueueRow, JobReport, JobRow, JobState, Policy, RateLimit, ScheduleRow};
+use super::{FlowMember, JobId, JobQueueRow, JobReport, JobRow, JobState, Policy, RateLimit, ScheduleRow};
 use crate::id::Sequence;
 use crate::queue::{DeliveryRow, LeaseRef, MessageContent, QueueView};
 use crate::time::Timestamp;
@@ -24,14 +24,14 @@ pub enum JobOutcome {
     Found(Vec<JobView>, Option<Sequence>),
     /// Singleton keys, sorted.
     Keys(Vec<Box<str>>),
+    /// Jobs of a flow, and whether another page follows.
+    Members(Vec<FlowMember>, bool),
     /// A job queue.
     Queue(Box<JobQueueView>),
     /// Job queues, sorted by name.
     Queues(Vec<JobQueueView>),
     /// The result for each queued job of a redrive, in request order.
     Redriven(Vec<Redriven>),
-    /// Queue names and job IDs, sorted.
-    Related(Vec<(Box<str>, JobId)>),
     /// Samples, newest first.
     Samples(Vec<Arc<Sample>>),
     /// Schedules, sorted by queue and key.
@@ -96,6 +96,8 @@ pub struct SentJob {
     pub id: JobId,
     /// Why it was not created.
     pub refusal: Option<Refusal>,
+    /// The ID of its flow.
+    pub flow: Option<JobId>,
 }
 
 /// A conflict with another job.

@@ -71,6 +71,7 @@ impl Transaction<'_> {
                 let mut redriven = failed.clone();
                 let row = redriven.edit();
                 (row.in_flow, row.blocking, row.pending_parents) = (false, false, 0);
+                row.flow = None;
                 row.successor =
                     Some(Box::new(Successor { queue: name.clone(), id: copy.row.id, redriven: true }));
                 self.replace(failed, &redriven)?;

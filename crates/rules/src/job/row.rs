@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::{Deserialize, Serialize};
 
 use super::settings::SparseSettings;
-use super::{Dedup, JobGroup, JobId, JobSettings, Policy, RateLimit, Span};
+use super::{Dedup, FlowPlace, JobGroup, JobId, JobSettings, Policy, RateLimit, Span};
 use crate::id::{QueueNumber, Sequence};
 use crate::queue::{DeliveryRow, DeliveryState};
 use crate::time::Timestamp;
@@ -106,12 +106,18 @@ pub struct JobRow {
     /// Whether it has parents or children.
     #[serde(skip_serializing_if = "is_default")]
     pub in_flow: bool,
-    /// The number of parents that have not completed.
+    /// Its flow. Version 0.2 did not record this.
+    #[serde(skip_serializing_if = "is_default")]
+    pub flow: Option<Box<FlowPlace>>,
+    /// The number of parents that it still waits for.
     #[serde(skip_serializing_if = "is_default")]
     pub pending_parents: u32,
     /// Whether children are waiting for it.
     #[serde(skip_serializing_if = "is_default")]
     pub blocking: bool,
+    /// Whether it has failed or was cancelled while `blocking`. The children that run anyway then no longer count it.
+    #[serde(skip_serializing_if = "is_default")]
+    pub ended_before: bool,
     /// The size of its output, which is a separate row; 0 if it has none.
     #[serde(skip_serializing_if = "is_default")]
     pub output_bytes: u64,
@@ -133,6 +139,10 @@ pub struct JobRow {
     /// The key of the schedule that sent it.
     #[serde(skip_serializing_if = "is_default")]
     pub schedule: Option<Box<str>>,
+    /// Its sender's trace context, as a JSON object. It is stored as text because the SQL views search the row for field
+    /// names, which a client's keys must not match.
+    #[serde(skip_serializing_if = "is_default")]
+    pub trace_context: Option<Box<str>>,
 }
 
 impl JobRow {

@@ -10,6 +10,7 @@ use std::sync::Arc;
 
 use super::transaction::{Job, Tally, Transaction};
 use crate::apply::Step;
+use crate::id::QueueNumber;
 use crate::job::{JobKey, JobRef, JobState, JobValue, Policy, Refusal, RefusalReason};
 use crate::planted;
 use crate::queue::{DeliveryRow, DeliveryState};
@@ -91,6 +92,11 @@ impl Job {
         if self.row.key.is_some() || self.is_fifo() {
             let kind = if state.is_queued() { "queued" } else { "started" };
             entries.push((JobKey::named(queue, kind, self.key()).at(order), None));
+        }
+        // A dead letter only keeps the place for a redrive.
+        if let Some(flow) = self.row.flow.as_ref().filter(|_| self.row.source.is_none()) {
+            entries
+                .extend([queue, QueueNumber::NONE].map(|own| (JobKey::flow(own, flow.id).at(order), None)));
         }
         if self.is_due() {
             entries.extend(self.lane().map(|lane| (lane.at(order), None)));

@@ -84,7 +84,7 @@ impl Transaction<'_> {
         let sent = self.each(jobs, |own, (queue, new)| {
             let (job, payload) = own.draft(queue, new);
             let refusal = own.admit_or_debounce(&job, &payload, new)?;
-            Ok(SentJob { queue: own.core.name_of(queue.queue), id: job.row.id, refusal })
+            Ok(SentJob { queue: own.core.name_of(queue.queue), id: job.row.id, refusal, flow: None })
         })?;
         self.check_quotas()?;
         Ok(JobOutcome::Sent(sent))
@@ -139,6 +139,8 @@ impl Transaction<'_> {
         row.id = new.id.unwrap_or(row.id);
         (row.key, row.group) = (new.key.clone(), new.group.clone());
         row.settings = new.options.over(&queue.settings);
+        row.trace_context =
+            (!new.trace_context.is_empty()).then(|| serde_json::json!(new.trace_context).to_string().into());
         row.throttled_at = new.throttle.map(|window| now.floor(window.duration()));
         let until = new.dedup_window.map(|window| self.core.jump.end(now, window.duration()));
         row.dedup = new.dedup_key.clone().map(|key| Box::new(Dedup { key, until }));
@@ -147,7 +149,7 @@ impl Transaction<'_> {
         (job, payload)
     }
 
-    /// Builds a job with the payload, priority, key and group of `source`, and the settings of `queue`.
+    /// Builds a job with the payload, priority, key, group and trace context of `source`, and the settings of `queue`.
     pub(super) fn draft_copy(&mut self, queue: &Arc<JobQueueRow>, source: &Job) -> (Job, Payload) {
         let mut job = self.fresh(queue);
         let DeliveryRow { sequence, priority, chunks, size_bytes, .. } = source.delivery;
@@ -155,6 +157,7 @@ impl Transaction<'_> {
             (priority, chunks, size_bytes);
         let row = job.edit();
         (row.key, row.group, row.root) = (source.row.key.clone(), source.row.group.clone(), source.row.root);
+        row.trace_context.clone_from(&source.row.trace_context);
         (job, self.writes.messages.get(&sequence).cloned().unwrap_or(Payload::CopyOf(sequence)))
     }
 

@@ -141,6 +141,9 @@ impl Transaction<'_> {
     }
 
     pub(super) fn finish_as(&self, job: &mut Job, state: DeliveryState, reason: Option<DeadReason>) {
+        if job.row.blocking {
+            job.edit().ended_before = true;
+        }
         let (keep, delivery) = (job.row.settings.delete_after, &mut job.delivery);
         (delivery.state, delivery.due_at) = (state, self.now);
         delivery.expires_at = if keep == Span::ZERO {
@@ -164,9 +167,17 @@ impl Transaction<'_> {
     }
 
     pub(crate) fn cancel(&mut self, job: &Job) -> Step<()> {
+        self.cancel_alone(job, None).and(self.end_as_parent(job))
+    }
+
+    /// Cancels a job without changing its children. An `output` replaces its own.
+    pub(super) fn cancel_alone(&mut self, job: &Job, output: Option<&str>) -> Step<()> {
         let mut next = job.clone();
+        if output.is_some() {
+            self.set_output(&mut next, output);
+        }
         self.finish_as(&mut next, DeliveryState::Cancelled, Some(DeadReason::Cancelled));
-        self.replace(job, &next).and(self.notify_end(&next, None))
+        self.replace(job, &next).and(self.notify_end(&next, output))
     }
 
     fn complete(&mut self, job: &Job, output: Option<&str>) -> Step<()> {
@@ -216,7 +227,7 @@ impl Transaction<'_> {
             }
             self.record_attempt(job, output)?;
             self.tally_finished(&next);
-            self.notify_end(&next, output)?;
+            self.notify_end(&next, output).and(self.end_as_parent(job))?;
         }
         self.set_output(&mut job.clone(), output);
         Ok(true)

@@ -19,6 +19,9 @@ impl Transaction<'_> {
         check_bytes("data", update.data.as_ref().and_then(Option::as_deref), DATA_BYTES_MAX)?;
         check_group(update.group.as_ref().and_then(Option::as_ref))?;
         check_start(update.start, self.now)?;
+        if !update.upsert && !update.trace_context.is_empty() {
+            return Err(Rejection::out_of_range("trace_context", "set", "none unless upsert is set").into());
+        }
         self.core.check_job_options(name, &update.options)?;
         let jobs = self.matching(queue, update)?;
         if jobs.is_empty() && update.upsert {
@@ -30,6 +33,7 @@ impl Transaction<'_> {
                 key: update.key.clone(),
                 group: update.group.clone().flatten(),
                 options: update.options.clone(),
+                trace_context: update.trace_context.clone(),
                 ..NewJob::default()
             };
             return self.send(name, &[job]);

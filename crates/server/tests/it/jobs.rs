@@ -11,6 +11,7 @@ mod flows;
 mod full_disk;
 mod order;
 mod outages;
+mod parent_failures;
 mod plain_calls;
 mod policies;
 mod pools;
@@ -23,6 +24,7 @@ mod retries;
 mod schedules;
 mod search;
 mod statistics;
+mod trace_context;
 mod workers;
 
 use std::sync::Arc;

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use millpond_rules::job::{
     Fetch, Find, FlowJob, GroupLimit, JobGroup, JobId, JobOptions, JobState, Matching, NewJob, NewSchedule,
-    Selection, Span, StartTime, UpdateJobs,
+    OnParentFailure, Selection, Span, StartTime, UpdateJobs,
 };
 use millpond_rules::queue::{DataKind, MessageContent, NewMessage};
 use millpond_rules::time::Timestamp;
@@ -114,6 +114,7 @@ impl Workload {
         job.dedup_window = self.maybe(400, |own| own.span(60)).filter(|_| job.dedup_key.is_some());
         job.group = self.maybe(400, Self::group);
         job.options = self.options(100);
+        job.trace_context.extend(self.maybe(200, |own| ("traceparent".to_owned(), own.text("trace").into())));
         job
     }
 
@@ -134,6 +135,10 @@ impl Workload {
                 flow.job.options.dead_letter = Some(Some(other));
             }
             flow.parents = (0..position).filter(|_| self.random.chance(600)).collect();
+            if !flow.parents.is_empty() {
+                flow.on_parent_failure =
+                    self.maybe(700, |own| own.one_of(&OnParentFailure::ALL)).unwrap_or_default();
+            }
             flow
         };
         (0..3).map(draw).collect()

@@ -85,6 +85,9 @@ impl Expected {
             demand!(matches!(report, Some(JobValue::Report(_))), "{job:?} has the report {report:?}");
             self.0.extend(report.map(|report| (ordered(job, "report/"), report.clone())));
         }
+        if let Some(flow) = job.row.flow.as_ref().filter(|_| job.row.source.is_none()) {
+            self.index(ordered(job, format_args!("flow/{}/", flow.id)), job)?;
+        }
         if job.row.key.is_some() || job.policy == Policy::KeyStrictFifo {
             let kind = if state.is_queued() { "queued" } else { "started" };
             self.index(ordered(job, format_args!("{kind}/{}\u{1}", job.key())), job)?;
@@ -141,7 +144,11 @@ pub(super) fn check(stored: &Stored) -> Verdict {
     let ids: BTreeSet<_> = stored.jobs.values().map(|job| (job.delivery.queue, job.row.id)).collect();
     demand!(ids.len() == stored.jobs.len(), "two jobs of a queue share an ID: {:?}", stored.jobs);
     crate::invariants::check_histories(&stored.dump)?;
-    for (key, value) in stored.entries.iter().filter(|(_, value)| !matches!(value, JobValue::History(_))) {
+    let mirrors = check_flow_mirrors(stored)?;
+    for (key, value) in &stored.entries {
+        if matches!(value, JobValue::History(_)) || key.starts_with(&mirrors) {
+            continue;
+        }
         let queue = QueueNumber(u32::from_str_radix(&key[..8], 16).unwrap_or(u32::MAX));
         let kind = key.split('/').nth(1).unwrap_or_default();
         if stored.name_of(queue).is_none() {
@@ -161,6 +168,21 @@ pub(super) fn check(stored: &Stored) -> Verdict {
     let orphan = stored.schedules.values().find(|row| !stored.queues.contains_key(&*row.queue));
     demand!(orphan.is_none(), "a schedule has no queue: {orphan:?}");
     Ok(())
+}
+
+/// Checks that the flows' entries outside any queue are exactly those within the queues. Returns their prefix.
+fn check_flow_mirrors(stored: &Stored) -> Result<String, Breach> {
+    let prefix = format!("{:08x}/flow/", QueueNumber::NONE.0);
+    let entries = |is_mirror: bool| -> BTreeMap<_, _> {
+        let of_flows = stored.entries.iter().filter(|(key, _)| key[8..].starts_with("/flow/"));
+        of_flows
+            .filter(|(key, _)| key.starts_with(&prefix) == is_mirror)
+            .map(|(key, job)| (&key[8..], job))
+            .collect()
+    };
+    let (mirrors, originals) = (entries(true), entries(false));
+    demand!(mirrors == originals, "flows list {mirrors:?}, but queues have {originals:?}");
+    Ok(prefix)
 }
 
 /// Checks that an edge belongs to a job, and has its reverse unless the other queue was deleted.

@@ -60,12 +60,15 @@ impl Commit<'_> {
             self.check_outcomes(schedule)?;
         }
         self.check_succession(coverage)?;
+        self.check_parent_failures(coverage)?;
         self.check_sql_completions()?;
         self.check_totals()
     }
 
     fn check_change(&self, old: &Job, new: &Job) -> Verdict {
-        let identity = |job: &Job| (job.row.id, job.row.key.clone(), job.delivery.sent_at);
+        let identity = |job: &Job| {
+            (job.row.id, job.row.key.clone(), job.delivery.sent_at, job.row.trace_context.clone())
+        };
         demand!(identity(old) == identity(new), "{old:?} became another job: {new:?}");
         let is_updated = self.causes.has_update();
         demand!(old.content == new.content || is_updated, "the payload of {old:?} changed to {new:?}");
@@ -73,7 +76,9 @@ impl Commit<'_> {
             (from, to) if from == to => true,
             (JobState::Completed, _) => false,
             (_, JobState::Completed) => self.causes.settles(new, &COMPLETIONS),
-            (_, JobState::Cancelled) => self.causes.settles(new, &[JobAction::Cancel]),
+            (_, JobState::Cancelled) => {
+                self.causes.settles(new, &[JobAction::Cancel]) || self.parent_cancels(old)
+            }
             (JobState::Cancelled, _) => self.causes.settlements(old).any(|(own, _)| own == JobAction::Resume),
             (JobState::Failed, _) => self.causes.settlements(old).any(|(own, _)| own == JobAction::Retry),
             _ => true,
@@ -112,6 +117,7 @@ impl Commit<'_> {
         let is_copy = |copy: &Job| {
             copy.row.source.as_ref().is_some_and(|source| source.id == job.row.id)
                 && *copy.queue == *target
+                && copy.row.trace_context == job.row.trace_context
                 && !self.before.jobs.contains_key(&copy.order())
         };
         let is_updated = self.causes.has_update();

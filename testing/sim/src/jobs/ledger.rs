@@ -6,7 +6,8 @@ use std::sync::Arc;
 use millpond_rules::external::ExternalCommand;
 use millpond_rules::id::{CommitSequence, LeaseGeneration, QueueNumber, Sequence};
 use millpond_rules::job::{
-    ExternalJob, Fetch, FlowJob, JobAction, JobId, JobState, JobView, NewJob, RefusalReason, SentJob,
+    ExternalJob, Fetch, FlowJob, JobAction, JobId, JobState, JobView, NewJob, OnParentFailure, RefusalReason,
+    SentJob,
 };
 use millpond_rules::queue::{LeaseRef, MessageContent};
 use millpond_rules::time::Timestamp;
@@ -35,6 +36,8 @@ pub(super) struct Ledger {
     occurrences: BTreeMap<(QueueNumber, Box<str>), (Timestamp, JobId)>,
     /// The jobs that completed, or were deleted by a commit that may have completed them first.
     completed: BTreeSet<JobId>,
+    /// The jobs that may have failed for good, been cancelled or been deleted, and those that took their place.
+    ended: BTreeSet<JobId>,
     /// The leases that were returned by a fetch.
     fetched: BTreeSet<LeaseKey>,
     /// The leases that reached a worker.
@@ -79,6 +82,9 @@ impl Ledger {
             if new.is_none() && causes.settles(old, &COMPLETIONS) {
                 self.completed.insert(old.row.id);
             }
+            if commit.may_have_failed(old) {
+                self.ended.insert(old.row.id);
+            }
             if let Some(new) = new.filter(|new| new.lease() != old.lease()) {
                 self.check_lease_end(old, new, commit, coverage)?;
             }
@@ -113,6 +119,9 @@ impl Ledger {
         for heir in &linked {
             let has_left = |id: &JobId| !linked.contains(id) && !self.completed.contains(id);
             if let Some(position) = parents.iter().position(has_left).filter(|_| !parents.contains(heir)) {
+                if self.ended.contains(&parents[position]) {
+                    self.ended.insert(*heir);
+                }
                 parents[position] = *heir;
             }
         }
@@ -135,6 +144,8 @@ impl Ledger {
         }
         if job.state() == JobState::Completed {
             self.completed.insert(job.row.id);
+        } else if job.is_unsuccessful() {
+            self.ended.insert(job.row.id);
         }
         if let Some(lease) = job.lease() {
             let first =
@@ -148,7 +159,10 @@ impl Ledger {
         let Some(parents) = self.parents.get(&job.row.id) else { return Ok(()) };
         if job.is_ready() || job.lease().is_some() {
             // A SQL flow that was refused is stored without dependencies, and its jobs can be resumed.
-            let waits = job.row.in_flow && !parents.iter().all(|parent| self.completed.contains(parent));
+            let runs_anyway = job.on_parent_failure() == OnParentFailure::Run;
+            let is_done =
+                |parent| self.completed.contains(parent) || runs_anyway && self.ended.contains(parent);
+            let waits = job.row.in_flow && !parents.iter().all(is_done);
             demand!(!waits, "a job can start before its parents {parents:?}: {job:?}");
         } else if job.row.pending_parents > 0 && job.delivery.expires_at > commit.after.now() {
             let is_completed = |id: &JobId| {

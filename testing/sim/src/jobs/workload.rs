@@ -246,7 +246,18 @@ impl Workload {
             1 => JobCommand::GetQueue(queue),
             2 => JobCommand::ListQueues(None, 10),
             3 => JobCommand::ListSchedules(None, None, 10),
-            4 => JobCommand::Related(queue, ids[0], self.one_of(&[Relation::Children, Relation::Parents])),
+            4 => match stored.find(&queue, ids[0]).and_then(|job| job.row.flow.as_ref()) {
+                Some(flow) if self.random.chance(500) => JobCommand::GetFlow(flow.id),
+                _ => {
+                    let page = self.maybe(500, |_| Default::default());
+                    JobCommand::Related(
+                        queue,
+                        ids[0],
+                        self.one_of(&[Relation::Children, Relation::Parents]),
+                        page,
+                    )
+                }
+            },
             5 | 6 => {
                 let time =
                     |value: &JobValue| if let JobValue::Sample(own) = value { Some(own.at) } else { None };

@@ -6,11 +6,13 @@ use crate::driven::{assert_replays, assert_seeds_pass};
 
 const SEEDS_BY_DEFAULT: u64 = 12;
 
-pub(crate) const EVENTS: [&str; 30] = [
+pub(crate) const EVENTS: [&str; 32] = [
     "SQL edits applied",
     "SQL edits skipped",
     "SQL settlements",
     "abandoned fetches",
+    "cancelled children",
+    "children of failed parents",
     "clock faults",
     "crashes",
     "dead letters",

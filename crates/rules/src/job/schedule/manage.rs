@@ -130,6 +130,13 @@ impl Core {
         if let Some(id) = spec.job.id {
             return Err(Rejection::out_of_range("job.id", id, "none: each occurrence gets a new ID"));
         }
+        if !spec.job.trace_context.is_empty() {
+            return Err(Rejection::out_of_range(
+                "job.trace_context",
+                "set",
+                "none: each occurrence starts a trace",
+            ));
+        }
         check_annotations(&spec.annotations)
     }
 

@@ -3,16 +3,17 @@
 use std::borrow::Cow;
 
 use base64::Engine as _;
+use millpond_api::vercel::TRACE_HEADERS;
 use millpond_api::{duration, time};
 use millpond_rules::job::statistics::Sample;
 use millpond_rules::job::{
     JobOptions, JobQueueView, JobSettings, JobState, JobView, LogLine, NewJob, Occurrence, OccurrenceOutcome,
-    RateLimit, Refusal, ScheduleKind, ScheduleRow, SentJob, SkipReason, Span, StartTime,
+    OnParentFailure, RateLimit, Refusal, ScheduleKind, ScheduleRow, SentJob, SkipReason, Span, StartTime,
 };
 use millpond_rules::queue::{Data, DataKind};
 use millpond_rules::time::Timestamp;
 use serde::Serialize;
-use serde_json::{Value, json};
+use serde_json::{Map, Value, json};
 
 use super::why::job_why;
 use crate::http::extract::Environment;
@@ -96,6 +97,18 @@ pub(crate) fn data_of(job: &JobView) -> Cow<'_, str> {
     }
 }
 
+/// Returns a job's trace context as JSON. A plain message that became a job has it in its CloudEvents extensions.
+fn trace_context_of(job: &JobView) -> Option<Cow<'_, str>> {
+    if let Some(own) = &job.row.trace_context {
+        return Some(Cow::from(&**own));
+    }
+    let attributes = &job.content.as_deref()?.attributes;
+    let mut context: Map<String, Value> =
+        serde_json::from_str(attributes.contains("\"traceparent\"").then_some(attributes)?).ok()?;
+    context.retain(|name, value| TRACE_HEADERS.contains(&&**name) && value.is_string());
+    (!context.is_empty()).then(|| Value::from(context).to_string().into())
+}
+
 fn lease_settings(object: Object, settings: &JobSettings) -> Object {
     object.put("expire_in", span(settings.expire_in)).some("heartbeat", settings.heartbeat.map(span))
 }
@@ -128,6 +141,7 @@ pub(crate) fn job_object(queue: &str, job: &JobView, metadata: bool) -> Object {
         .put("priority", delivery.priority)
         .put("retry_count", job.retry_count())
         .some("group", row.group.as_ref().map(|group| json!(group)))
+        .some_raw("trace_context", trace_context_of(job).as_deref())
         .some("lease_generation", (state == JobState::Active).then(|| delivery.lease_generation.to_string()));
     let object = lease_settings(object, &row.settings);
     if !metadata {
@@ -141,6 +155,7 @@ pub(crate) fn job_object(queue: &str, job: &JobView, metadata: bool) -> Object {
             .some_raw("output", job.source_output.as_deref())
             .end()
     });
+    let flow = row.flow.as_deref();
     let beat = job
         .started_at()
         .filter(|_| !state.is_queued())
@@ -162,6 +177,12 @@ pub(crate) fn job_object(queue: &str, job: &JobView, metadata: bool) -> Object {
         .put("blocked", row.pending_parents > 0)
         .put("blocking", row.blocking)
         .put("pending_dependencies", row.pending_parents)
+        .some("flow_id", flow.map(|flow| flow.id))
+        .some("ref", flow.and_then(|flow| flow.name.as_deref()))
+        .some(
+            "on_parent_failure",
+            flow.map(|flow| flow.on_parent_failure).filter(|own| *own != OnParentFailure::Block),
+        )
         .some_raw("output", job.output.as_deref())
         .some_raw("source", source.as_deref())
         .some("root_id", row.root.map(|id| id.to_string()))

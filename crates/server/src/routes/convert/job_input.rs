@@ -7,7 +7,8 @@ use millpond_api::shape::Parsed;
 use millpond_rules::id::LeaseGeneration;
 use millpond_rules::job::{
     Fetch, FlowJob, GroupLimit, JobAction, JobGroup, JobId, JobOptions, JobQueueChange, JobState, JobStep,
-    JobTarget, Matching, NewJob, NewReport, NewSchedule, RateLimit, SettleJobs, Span, StartTime, UpdateJobs,
+    JobTarget, Matching, NewJob, NewReport, NewSchedule, OnParentFailure, RateLimit, SettleJobs, Span,
+    StartTime, UpdateJobs,
 };
 use millpond_rules::time::Timestamp;
 
@@ -27,7 +28,7 @@ pub(crate) fn states(list: &Parsed<'_>) -> Vec<JobState> {
     JobState::ALL.into_iter().filter(|state| list.items().is_empty() || is_listed(state)).collect()
 }
 
-fn annotations(map: &Parsed<'_>) -> Option<BTreeMap<String, String>> {
+fn strings(map: &Parsed<'_>) -> Option<BTreeMap<String, String>> {
     let member =
         |(name, value): &(String, Parsed<'_>)| (name.clone(), value.text().unwrap_or_default().to_owned());
     map.members().map(|members| members.iter().map(member).collect())
@@ -54,7 +55,7 @@ pub(crate) fn queue_change(body: &Parsed<'_>) -> JobQueueChange {
     let mut change = JobQueueChange::default();
     change.options = options(body);
     change.warning_size = body.get("warning_size").number();
-    change.annotations = annotations(body.get("annotations"));
+    change.annotations = strings(body.get("annotations"));
     change.concurrency_max = body.get("concurrency_max").change(Parsed::number);
     change.rate_limit = body.get("rate_limit").change(rate_limit);
     change.group_rate_limit = body.get("group_rate_limit").change(rate_limit);
@@ -116,6 +117,7 @@ pub(crate) fn new_job(body: &Parsed<'_>) -> Result<NewJob, ApiError> {
     job.dedup_window = span(body.get("dedup_window"));
     job.group = group(body.get("group"));
     job.options = options(body);
+    job.trace_context = strings(body.get("trace_context")).unwrap_or_default();
     Ok(job)
 }
 
@@ -139,6 +141,10 @@ pub(crate) fn flow(jobs: &[Parsed<'_>]) -> Result<Vec<FlowJob>, ApiError> {
         let mut flow = FlowJob::default();
         flow.queue = body.get("queue").boxed().unwrap_or_default();
         flow.job = new_job(body)?;
+        flow.name = body.get("ref").boxed();
+        let is_chosen =
+            |choice: &OnParentFailure| body.get("on_parent_failure").text() == Some(choice.word());
+        flow.on_parent_failure = OnParentFailure::ALL.into_iter().find(is_chosen).unwrap_or_default();
         flow.parents = body
             .get("depends_on")
             .items()
@@ -271,6 +277,7 @@ pub(crate) fn update(body: &Parsed<'_>) -> Result<UpdateJobs, ApiError> {
     update.start = start(job, "start_at")?;
     update.group = job.get("group").change(group);
     update.options = options(job);
+    update.trace_context = strings(job.get("trace_context")).unwrap_or_default();
     Ok(update)
 }
 
@@ -284,6 +291,6 @@ pub(crate) fn schedule(body: &Parsed<'_>) -> Result<NewSchedule, ApiError> {
     schedule.min_interval = span(body.get("min_interval")).unwrap_or_default();
     schedule.look_back = span(body.get("look_back")).unwrap_or_default();
     schedule.job = new_job(body.get("job"))?;
-    schedule.annotations = annotations(body.get("annotations")).unwrap_or_default();
+    schedule.annotations = strings(body.get("annotations")).unwrap_or_default();
     Ok(schedule)
 }

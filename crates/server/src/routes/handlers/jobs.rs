@@ -1,6 +1,7 @@
 //! The job API. Each handler converts a request to one of the core's commands, except that searches and bulk
 //! changes page through several.
 
+pub(crate) mod flows;
 pub(crate) mod queues;
 pub(crate) mod schedules;
 pub(crate) mod search;

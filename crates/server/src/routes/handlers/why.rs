@@ -48,7 +48,11 @@ pub(crate) async fn of_job(
     _: Body,
 ) -> Result<Response, ApiError> {
     Query::of(&parts.uri, &[])?;
-    let (queue, id) = (queue_of(target)?, id_of(target)?);
+    let queue = queue_of(target)?;
+    if let Ok(message) = target.raw("job").parse() {
+        return explain(app, &target.environment, MessageRef { queue, message }).await;
+    }
+    let id = id_of(app, target).await?;
     match lookup(app, &target.environment, &queue, id).await? {
         Some(job) => {
             explain(app, &target.environment, MessageRef { queue, message: job.delivery.message_id() }).await

@@ -10,7 +10,7 @@ use super::Mount::Environment;
 use super::parameters::or_empty;
 use super::{DELETE, GET, Handler, Operation, PATCH, POST};
 use crate::access::Permission::{self, Consumes, Deploys, Manages, Reads, Sends};
-use crate::routes::handlers::jobs::{queues, schedules, search, send, work, workers};
+use crate::routes::handlers::jobs::{flows, queues, schedules, search, send, work, workers};
 use crate::routes::handlers::statistics;
 
 const JOBS: &str = "jobs";
@@ -22,7 +22,8 @@ const QUEUE_ERRORS: &[ErrorCode] = &[QueueNotFound, UnsuitedResource];
 const SEND_ERRORS: &[ErrorCode] = &[ByteLimit, DurabilityLost, MessageLimit, MissingField, StorageFull];
 
 pub(super) fn all() -> Vec<Operation> {
-    let sections = [job_queues, sending, working, watching, controlling, searching, scheduling, history];
+    let sections =
+        [job_queues, sending, working, watching, controlling, searching, flow_listings, scheduling, history];
     sections.into_iter().flat_map(|section| section()).map(Operation::uses_engine).collect()
 }
 
@@ -221,20 +222,35 @@ fn searching() -> Vec<Operation> {
             )
             .returns("Job")
             .codes(&[JobNotFound]),
-        read(
+    ]
+}
+
+fn flow_listings() -> Vec<Operation> {
+    let related = |path, label, handler| {
+        read(path, label, handler)
+            .query("include_outputs", boolean(), "Adds each job's output, and ends the page at 16 MiB.")
+            .query("page_token", json!({ "type": "string" }), "The `next_page_token` of the previous page.")
+            .returns("JobReferences")
+            .codes(&[JobNotFound, PageTokenInvalid])
+    };
+    vec![
+        Operation::new(GET, Environment, "jobFlows/{flow}", "get_flow", Reads, handler!(flows::get))
+            .named(JOBS, "jobFlows.get", "List the jobs of a flow")
+            .description("The jobs that are still stored, in creation order.")
+            .returns("JobFlowStatus")
+            .codes(&[JobNotFound]),
+        related(
             "jobQueues/{job_queue}/jobs/{job}/parents",
             "list_job_parents",
-            handler!(search::related::<true>),
+            handler!(flows::related::<true>),
         )
-        .named(JOBS, "jobs.parents", "List the jobs that a job waits for")
-        .returns("JobReferences"),
-        read(
+        .named(JOBS, "jobs.parents", "List the jobs that a job waits for"),
+        related(
             "jobQueues/{job_queue}/jobs/{job}/children",
             "list_job_children",
-            handler!(search::related::<false>),
+            handler!(flows::related::<false>),
         )
-        .named(JOBS, "jobs.children", "List the jobs that wait for a job")
-        .returns("JobReferences"),
+        .named(JOBS, "jobs.children", "List the jobs that wait for a job"),
     ]
 }
 

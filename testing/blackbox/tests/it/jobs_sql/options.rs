@@ -1,6 +1,6 @@
 //! The options of jobs and job queues in the functions and views.
 
-use serde_json::json;
+use serde_json::{Value, json};
 
 use super::{World, assert_fields};
 
@@ -69,4 +69,40 @@ fn a_job_is_deduplicated_reported_on_and_retried_later() {
     let columns = "state, dedup_key, dedup_until - created_at, progress, start_at > now() + '1 day'";
     let row = world.sql.value(&format!("select ({columns}) from millpond.jobs where id = '{id}'"));
     assert_eq!(row, "(retry,k,01:00:00,40,t)");
+}
+
+#[test]
+fn a_flow_keeps_its_refs_choices_and_trace_contexts() {
+    let mut world = World::new();
+    // The view of pg-boss searches a job's row for this field name.
+    let context = json!({"traceparent": "00-aa-bb-01", "retrying": ""});
+    let flow = |choice: &str, context: &Value| {
+        let child = json!({"ref": "b", "queue": "q", "depends_on": ["a"], "on_parent_failure": choice, "trace_context": context});
+        format!("select millpond.send_flow('{}') ->> 'a'", json!([{"ref": "a", "queue": "q"}, child]))
+    };
+    for (choice, context, error) in [
+        ("skip", &context, "on_parent_failure is \"skip\": it has to be block, cancel or run"),
+        ("run", &json!({"a": 1}), "option trace_context.a is 1: it has to be a string"),
+        (
+            "run",
+            &json!({"a": "x".repeat(8_192)}),
+            "option trace_context has 1 entries of 8193 bytes: at most 16 entries of 8192 bytes",
+        ),
+    ] {
+        assert_eq!(world.sql.error(&flow(choice, context)), format!("22023 jobs[1]: {error}"));
+    }
+    let parent = world.sql.value(&flow("run", &context));
+    world.sql.run(&format!("select millpond.cancel_job('q', '{parent}')"));
+    world.applied();
+    let has_context = format!("trace_context = '{context}'");
+    let row = format!(
+        "select (ref, on_parent_failure, pending_dependencies) from millpond.jobs where {has_context}"
+    );
+    assert_eq!(world.sql.value(&row), "(b,run,0)");
+    assert_eq!(world.sql.value("select count(distinct flow_id) from millpond.jobs"), "1");
+    assert_eq!(
+        world.sql.value(&format!("select state from millpond.pg_boss_job where {has_context}")),
+        "created"
+    );
+    assert_eq!(world.fetch("q")["trace_context"], context);
 }

@@ -5,6 +5,7 @@ pub(crate) mod listings;
 mod pages;
 
 use std::collections::BTreeMap;
+use std::fmt::Display;
 use std::time::Duration;
 
 use axum::body::Body;
@@ -14,7 +15,7 @@ use millpond_api::limits::PAGE_SIZE_DEFAULT;
 use millpond_api::shape::parse_uuid;
 use millpond_api::{ErrorCode, duration, job as request, page};
 use millpond_rules::job::limits::{JOBS_MAX, PAGE_BYTES};
-use millpond_rules::job::{Find, JobId, JobState, JobView, Redrive, Redriven, Relation, Selection};
+use millpond_rules::job::{Find, JobId, JobState, JobView, Redrive, Redriven, Selection};
 use millpond_rules::limits::WAIT_MAX;
 use millpond_rules::requests;
 use millpond_rules::time::Timestamp;
@@ -35,8 +36,15 @@ use pages::{Cursor, Filter, Pages, Start};
 /// The most pages that one search examines before it returns what it has.
 const SEARCHED_PAGES_MAX: usize = 20;
 
-pub(in crate::routes::handlers) fn id_of(target: &Target<'_>) -> Result<JobId, ApiError> {
-    Ok(JobId(parse_uuid(target.raw("job")).map_err(|fault| fault.at("job", target.raw("job")))?))
+/// Returns the ID of the job in the path, which may name it by its message ID instead.
+pub(in crate::routes::handlers) async fn id_of(app: &App, target: &Target<'_>) -> Result<JobId, ApiError> {
+    let text = target.raw("job");
+    let Ok(message) = text.parse() else {
+        return Ok(JobId(parse_uuid(text).map_err(|fault| fault.at("job", text))?));
+    };
+    let queue = queue_of(target)?;
+    let found = select(app, &target.environment, &queue, Selection::Message(message)).await?;
+    found.map(|job| job.row.id).ok_or_else(|| missing(&queue, text))
 }
 
 pub(in crate::routes::handlers) async fn lookup(
@@ -45,15 +53,26 @@ pub(in crate::routes::handlers) async fn lookup(
     queue: &str,
     id: JobId,
 ) -> Result<Option<JobView>, ApiError> {
+    select(app, environment, queue, Selection::Ids(vec![id])).await
+}
+
+async fn select(
+    app: &App,
+    environment: &Environment,
+    queue: &str,
+    selection: Selection,
+) -> Result<Option<JobView>, ApiError> {
     let mut find = Find::default();
-    find.selection = Selection::Ids(vec![id]);
+    find.selection = selection;
     Ok(app.submit(environment, requests::find_jobs(queue.into(), find)).await?.outcome.0.pop())
 }
 
+fn missing(queue: &str, id: impl Display) -> ApiError {
+    ApiError::new(ErrorCode::JobNotFound, format!("job {id} does not exist in queue {queue}"))
+}
+
 async fn one(app: &App, target: &Target<'_>, queue: &str, id: JobId) -> Result<JobView, ApiError> {
-    let missing =
-        || ApiError::new(ErrorCode::JobNotFound, format!("job {id} does not exist in queue {queue}"));
-    lookup(app, &target.environment, queue, id).await?.ok_or_else(missing)
+    lookup(app, &target.environment, queue, id).await?.ok_or_else(|| missing(queue, id))
 }
 
 pub(crate) async fn get(
@@ -62,7 +81,8 @@ pub(crate) async fn get(
     parts: &Parts,
     _: Body,
 ) -> Result<Response, ApiError> {
-    let (query, queue, id) = (Query::of(&parts.uri, &["wait"])?, queue_of(target)?, id_of(target)?);
+    let (query, queue, id) =
+        (Query::of(&parts.uri, &["wait"])?, queue_of(target)?, id_of(app, target).await?);
     if let Some(text) = query.text("wait") {
         let wait = duration::parse_within(text, Duration::ZERO..=WAIT_MAX)
             .map_err(|fault| fault.at("wait", text))?;
@@ -79,21 +99,6 @@ pub(crate) async fn get(
     let attempts: Vec<_> = trails.iter().flat_map(|trail| &trail.attempts).map(evidence::attempt).collect();
     let object = job::with_logs(job::job_object(&queue, &found, true), &found);
     Ok(json(if attempts.is_empty() { object } else { object.list("attempts", attempts) }.end()))
-}
-
-/// Lists a job's parents, or its children.
-pub(crate) async fn related<const PARENTS: bool>(
-    app: &App,
-    target: &Target<'_>,
-    parts: &Parts,
-    _: Body,
-) -> Result<Response, ApiError> {
-    Query::of(&parts.uri, &[])?;
-    let relation = if PARENTS { Relation::Parents } else { Relation::Children };
-    let jobs =
-        submit(app, target, requests::related_jobs(queue_of(target)?, id_of(target)?, relation)).await?;
-    let jobs: Vec<_> = jobs.iter().map(|(queue, id)| json!({ "queue": queue, "id": id })).collect();
-    Ok(json(json!({ "jobs": jobs }).to_string()))
 }
 
 pub(crate) async fn find(

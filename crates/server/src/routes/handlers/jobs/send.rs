@@ -63,7 +63,7 @@ pub(crate) async fn flow(
     let sent = submit(app, target, requests::send_flow(job_input::flow(jobs)?)).await?;
     let names = jobs.iter().filter_map(|job| job.get("ref").text()).map(str::to_owned);
     let ids: Map<_, _> = names.zip(sent.iter().map(|job| Value::from(job.id.to_string()))).collect();
-    Ok(json(Object::default().put("ids", ids).end()))
+    Ok(json(Object::default().some("flow_id", sent.first().and_then(|job| job.flow)).put("ids", ids).end()))
 }
 
 pub(crate) async fn update(

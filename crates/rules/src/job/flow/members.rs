@@ -1,0 +1,103 @@
+//! Lists the jobs of a flow, and a job's parents or children.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use serde::{Deserialize, Serialize};
+
+use super::OnParentFailure;
+use crate::apply::Step;
+use crate::id::QueueNumber;
+use crate::job::limits::PAGE_BYTES;
+use crate::job::row::is_default;
+use crate::job::transaction::{Job, Transaction};
+use crate::job::{JobId, JobKey, JobOutcome, JobRow, JobState, OutputPage, Relation};
+
+/// A job's place in its flow.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct FlowPlace {
+    /// The flow's ID.
+    pub id: JobId,
+    /// The job's name in the flow.
+    #[serde(default, rename = "ref", skip_serializing_if = "is_default")]
+    pub name: Option<Box<str>>,
+    /// The effect of a parent that does not complete.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub on_parent_failure: OnParentFailure,
+}
+
+/// A job of a flow, without its payload.
+#[derive(Clone, PartialEq, Eq, Debug)]
+#[non_exhaustive]
+pub struct FlowMember {
+    /// Its queue.
+    pub queue: Box<str>,
+    /// Its row.
+    pub row: Arc<JobRow>,
+    /// Its state.
+    pub state: JobState,
+    /// The positions of its parents in the list of a whole flow.
+    pub parents: Vec<usize>,
+    /// Its result or last error, if outputs were requested.
+    pub output: Option<Arc<str>>,
+}
+
+impl Transaction<'_> {
+    /// Returns the stored jobs of a flow in creation order.
+    pub(super) fn jobs_of_flow(&mut self, flow: JobId) -> Step<Vec<Job>> {
+        let found = self.refs(&JobKey::flow(QueueNumber::NONE, flow), None, usize::MAX)?;
+        let rows = self.each(found, |own, job| own.delivery(job.delivery))?;
+        Ok(rows.into_iter().filter_map(|row| self.job_of(row?)).collect())
+    }
+
+    fn member(&self, job: &Job) -> FlowMember {
+        let (queue, row) = (self.core.name_of(job.queue.queue), Arc::clone(&job.row));
+        FlowMember { queue, row, state: job.state(), parents: Vec::new(), output: None }
+    }
+
+    pub(in crate::job) fn flow_members(&mut self, flow: JobId) -> Step<JobOutcome> {
+        let mut jobs = self.jobs_of_flow(flow)?;
+        jobs.retain(|job| !self.has_expired(job));
+        let positions: BTreeMap<_, _> = jobs.iter().map(Job::node).zip(0..).collect();
+        let members = self.each(&jobs, |own, job| {
+            let edges = own.edges(job.node(), Relation::Parents)?;
+            let mut parents: Vec<_> = edges.iter().filter_map(|node| positions.get(node).copied()).collect();
+            parents.sort_unstable();
+            Ok(FlowMember { parents, ..own.member(job) })
+        })?;
+        Ok(JobOutcome::Members(members, false))
+    }
+
+    /// Returns a job's parents or children, sorted by queue and ID.
+    pub(in crate::job) fn related(
+        &mut self,
+        name: &str,
+        id: JobId,
+        relation: Relation,
+        page: Option<&OutputPage>,
+    ) -> Step<JobOutcome> {
+        let Some(job) = self.load_stored(self.core.job_queue(name)?, id)? else {
+            return Ok(JobOutcome::Members(Vec::new(), false));
+        };
+        let core = self.core;
+        let position = |job: &Job| (core.name_of(job.queue.queue), job.row.id);
+        let mut jobs = self.relatives(&job, relation)?;
+        jobs.sort_by_cached_key(position);
+        let Some(page) = page else {
+            return Ok(JobOutcome::Members(jobs.iter().map(|job| self.member(job)).collect(), false));
+        };
+        jobs.retain(|job| Some(position(job)) > page.after);
+        let mut bytes = 0;
+        let fitting = jobs.iter().take_while(|job| {
+            bytes += job.row.output_bytes;
+            bytes <= PAGE_BYTES
+        });
+        let members = self.each(fitting, |own, job| {
+            let output = if job.row.output_bytes > 0 { own.text(&job.entry("output"))? } else { None };
+            Ok(FlowMember { output, ..own.member(job) })
+        })?;
+        let has_more = members.len() < jobs.len();
+        Ok(JobOutcome::Members(members, has_more))
+    }
+}

@@ -1,0 +1,84 @@
+//! Lists the jobs of a flow, and a job's parents or children.
+
+use axum::body::Body;
+use axum::http::request::Parts;
+use axum::response::Response;
+use millpond_api::shape::parse_uuid;
+use millpond_api::{ErrorCode, page};
+use millpond_rules::job::{FlowMember, JobId, OutputPage, Relation};
+use millpond_rules::requests;
+
+use super::search::id_of;
+use super::{queue_of, submit};
+use crate::app::App;
+use crate::error::ApiError;
+use crate::http::extract::{Query, Target};
+use crate::routes::convert::job::Object;
+use crate::routes::handlers::json;
+
+fn name_of(job: &FlowMember) -> Option<&str> {
+    job.row.flow.as_ref()?.name.as_deref()
+}
+
+fn member(job: &FlowMember) -> Object {
+    Object::default()
+        .some("ref", name_of(job))
+        .put("queue", &job.queue)
+        .put("id", job.row.id)
+        .put("state", job.state.word())
+        .some_raw("output", job.output.as_deref())
+}
+
+pub(crate) async fn get(
+    app: &App,
+    target: &Target<'_>,
+    parts: &Parts,
+    _: Body,
+) -> Result<Response, ApiError> {
+    Query::of(&parts.uri, &[])?;
+    let text = target.raw("flow");
+    let id = JobId(parse_uuid(text).map_err(|fault| fault.at("flow", text))?);
+    let jobs = submit(app, target, requests::get_flow(id)).await?;
+    if jobs.is_empty() {
+        return Err(ApiError::new(ErrorCode::JobNotFound, format!("no stored job belongs to flow {id}")));
+    }
+    let render = |job: &FlowMember| {
+        let parents: Vec<_> =
+            job.parents.iter().filter_map(|position| name_of(jobs.get(*position)?)).collect();
+        member(job)
+            .put("blocked", job.row.pending_parents > 0)
+            .put("depends_on", parents)
+            .some("on_parent_failure", job.row.flow.as_ref().map(|flow| flow.on_parent_failure))
+            .end()
+    };
+    Ok(json(Object::default().put("id", id).list("jobs", jobs.iter().map(render)).end()))
+}
+
+/// Lists a job's parents, or its children.
+pub(crate) async fn related<const PARENTS: bool>(
+    app: &App,
+    target: &Target<'_>,
+    parts: &Parts,
+    _: Body,
+) -> Result<Response, ApiError> {
+    let query = Query::of(&parts.uri, &["include_outputs", "page_token"])?;
+    let (queue, id) = (queue_of(target)?, id_of(app, target).await?);
+    let (relation, name) =
+        if PARENTS { (Relation::Parents, "parents") } else { (Relation::Children, "children") };
+    let scope = [name, &id.to_string()];
+    let has_outputs = query.flag("include_outputs")?;
+    let after = query.text("page_token").filter(|token| !token.is_empty()).map(|token| {
+        let position = page::read_token(&scope, token)?;
+        let after = position
+            .split_once('/')
+            .and_then(|(queue, id)| Some((queue.into(), JobId(parse_uuid(id).ok()?))));
+        after.filter(|_| has_outputs).ok_or_else(|| page::refuse(token))
+    });
+    let page = OutputPage { after: after.transpose()? };
+    let request = requests::related_jobs(queue, id, relation, has_outputs.then_some(page));
+    let (jobs, has_more) = submit(app, target, request).await?;
+    let last = jobs.last().filter(|_| has_more);
+    let token = last.map(|job| page::token(&scope, &format!("{}/{}", job.queue, job.row.id)));
+    let object = Object::default().list("jobs", jobs.iter().map(|job| member(job).end()));
+    Ok(json(object.some("next_page_token", has_outputs.then(|| token.unwrap_or_default())).end()))
+}
