@@ -41,11 +41,12 @@ use crate::commands::work::Work;
 use crate::commands::workers::Workers;
 use crate::dashboard::Dashboard;
 use crate::demo::Demo;
+use crate::given::Given;
 use crate::serve::Serve;
 
 /// A durable queue server and its command-line client
 #[derive(Debug, Parser)]
-#[command(name = "millpond", version, disable_help_subcommand = true)]
+#[command(name = "millpond", version)]
 pub(crate) struct Arguments {
     #[command(subcommand)]
     pub(crate) command: Command,
@@ -74,7 +75,7 @@ pub(crate) enum Command {
     Config(ConfigCommand),
     /// Serve the dashboard, API and metrics of an application's attached server on loopback
     Dashboard(Dashboard),
-    /// List dead letters, group them by error, and retry or delete them
+    /// List dead letters or failed jobs, group them by error, and retry or delete them
     #[command(subcommand)]
     Dead(DeadCommand),
     /// Run a temporary server with a sample workload, to try the dashboard
@@ -114,12 +115,12 @@ pub(crate) enum Command {
     Key(KeyCommand),
     /// Lease messages from a queue or consumer group
     Lease(Lease),
-    /// Show or delete a single message
+    /// Show or delete a single message or job
     #[command(subcommand)]
     Message(MessageCommand),
     /// Report leased messages as failed, so that they are retried
     Nack(Nack),
-    /// List messages without leasing them
+    /// List messages or jobs without leasing them
     Peek(Peek),
     /// Publish an event to a topic and its subscriptions
     Publish(Publish),
@@ -132,8 +133,8 @@ pub(crate) enum Command {
     /// Manage schedules, which send recurring jobs
     #[command(subcommand)]
     Schedule(ScheduleCommand),
-    /// Send messages to a queue or topic
-    Send(Send),
+    /// Send messages or jobs to a queue, or messages to a topic
+    Send(Box<Given<Send>>),
     /// Run the server on SQLite or PostgreSQL
     Serve(Serve),
     /// List the servers that share a PostgreSQL schema
@@ -154,8 +155,8 @@ pub(crate) enum Command {
     Trigger(TriggerCommand),
     /// Explain why a queue or consumer group is not delivering, or what became of a message
     Why(Why),
-    /// Run a shell command for each message
-    Work(Work),
+    /// Run a command for each message or job
+    Work(Given<Work>),
     /// List the workers of job queues and the jobs that they hold
     Workers(Workers),
 }

@@ -19,6 +19,7 @@ pub(crate) mod import;
 pub(crate) mod job;
 pub(crate) mod job_queue;
 pub(crate) mod key;
+mod kind;
 pub(crate) mod lease;
 pub(crate) mod message;
 mod moved;
@@ -53,7 +54,7 @@ use crate::exit::{Exit, Failure, Outcome};
 use crate::output::Format;
 
 /// Options shared by the commands that call a server.
-#[derive(Debug, Args)]
+#[derive(Clone, Debug, Args)]
 pub(crate) struct Common {
     #[command(flatten)]
     connection: Connection,
@@ -96,12 +97,14 @@ async fn retry<T>(
 
 /// Runs a command, or stops it at SIGINT.
 pub(crate) fn run(command: impl Future<Output = Outcome>) -> Outcome {
-    run_to_end(async {
-        tokio::select! {
-            outcome = command => outcome,
-            Ok(()) = tokio::signal::ctrl_c() => Err(Failure::interrupted("stopped")),
-        }
-    })
+    run_to_end(until_interrupted(command))
+}
+
+async fn until_interrupted(command: impl Future<Output = Outcome>) -> Outcome {
+    tokio::select! {
+        outcome = command => outcome,
+        Ok(()) = tokio::signal::ctrl_c() => Err(Failure::interrupted("stopped")),
+    }
 }
 
 /// Runs a command that handles signals itself.

@@ -19,10 +19,15 @@ impl Confirm {
         self.yes
     }
 
+    /// Returns whether there will be a prompt.
+    pub(crate) fn will_ask(self) -> bool {
+        !self.yes && io::stdin().is_terminal() && io::stderr().is_terminal()
+    }
+
     /// Fails early if a prompt is needed and there is no terminal, to avoid needless requests. `what`
     /// completes "cannot".
     pub(crate) fn check(self, what: &str) -> Outcome<()> {
-        if self.yes || (io::stdin().is_terminal() && io::stderr().is_terminal()) {
+        if self.yes || self.will_ask() {
             return Ok(());
         }
         let why = "there is no terminal for a confirmation prompt";

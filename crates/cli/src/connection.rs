@@ -10,7 +10,7 @@ use crate::exit::{Failure, Outcome};
 /// The default server URL.
 pub(crate) const DEFAULT_URL: &str = "http://127.0.0.1:8400";
 
-#[derive(Debug, Args)]
+#[derive(Clone, Debug, Args)]
 #[command(next_help_heading = "Connection")]
 pub(crate) struct Connection {
     /// Server URL (http://, https:// or unix:PATH); its access key is read from MILLPOND_API_KEY
@@ -45,7 +45,7 @@ impl Connection {
 }
 
 /// Apart from [`Connection`], because `config print` gets this option from `serve`.
-#[derive(Debug, Default, Args)]
+#[derive(Clone, Debug, Default, Args)]
 #[command(next_help_heading = "Connection")]
 pub(crate) struct Trust {
     /// PEM file of private certificate authorities to trust

@@ -34,6 +34,7 @@ millpond dead list mail --since 2h
 millpond dead list --topic orders --group billing
 millpond dead errors mail
 millpond dead retry mail --error ERROR_ID
+millpond dead retry reports --job JOB
 millpond dead delete mail --error ERROR_ID
 millpond demo
 millpond demo --listen 127.0.0.1:8401
@@ -62,6 +63,8 @@ millpond job send reports '{"month": "2026-10"}' --priority 5 --singleton-key 20
 millpond job send reports --file months.jsonl --set retry_limit=5
 millpond job send reports '{"month": "2026-10"}' --dedup-key 2026-10 --wait
 millpond job list reports --state failed
+millpond job list --flow FLOW_ID
+millpond job parents reports JOB
 millpond job show reports JOB
 millpond job update reports JOB --priority 10
 millpond job fetch reports --max 10 --wait 20s
@@ -78,11 +81,14 @@ millpond job redrive reports-dead --from reports
 millpond job publish month.closed '{"month": "2026-10"}'
 millpond job flow flow.jsonl
 millpond job work reports --concurrency 8 -- ./build-report --pdf
+millpond job work reports --exec './build-report --pdf'
 millpond job-queue create reports --policy stately --set retry_limit=5 --set heartbeat=30s
 millpond job-queue list
 millpond job-queue show reports
 millpond job-queue update reports --set expire_in=1h --unset heartbeat
 millpond job-queue update reports --rate-limit 5/1s --concurrency-max none
+millpond job-queue pause reports
+millpond job-queue resume reports
 millpond job-queue hold reports --delay 10m
 millpond job-queue subscribe reports month.closed
 millpond job-queue unsubscribe reports month.closed
@@ -102,6 +108,7 @@ millpond peek --topic orders --group billing
 millpond publish '{"order": 7}' --type order.paid --source /checkout --id order-7
 millpond queue
 millpond queue create mail --set max_deliveries=5 --set backoff.initial=1s
+millpond queue create reports --policy standard --set retry_limit=5 --rate-limit 5/1s
 millpond queue list --filter 'paused = true'
 millpond queue show mail
 millpond queue peek jobs --limit 10
@@ -123,6 +130,7 @@ millpond schedule resume reports --key weekly
 millpond schedule remove reports --key weekly
 millpond send mail '{"to": "ada@example.com"}' --delay 5m
 millpond send mail --file customers.jsonl --idempotency-key welcome-1
+millpond send reports '{"month": "2026-10"}' --dedup-key 2026-10 --wait
 millpond send --topic orders '{"order": 7}'
 millpond serve --data-dir ./data
 millpond serve --listen 0.0.0.0:8400 --admin-key-file admin.key --tls-cert cert.pem --tls-key key.pem
@@ -153,6 +161,7 @@ millpond why mail
 millpond why mail msg_…
 millpond why --topic orders --group billing
 millpond work mail --exec ./send-mail --concurrency 8
+millpond work reports -- ./build-report --pdf
 millpond work --topic orders --group billing --exec ./invoice --drain
 millpond workers reports
 "#;

@@ -41,6 +41,8 @@ pub(crate) struct Failure {
     why: String,
     details: Vec<String>,
     advice: Option<String>,
+    /// Whether the server returned `unsuited_resource`.
+    is_unsuited: bool,
 }
 
 /// A command's result.
@@ -48,7 +50,14 @@ pub(crate) type Outcome<T = Exit> = Result<T, Failure>;
 
 impl Failure {
     pub(crate) fn new(exit: Exit, what: impl Into<String>, why: impl Into<String>) -> Self {
-        Self { exit, what: what.into(), why: why.into(), details: Vec::new(), advice: None }
+        Self {
+            exit,
+            what: what.into(),
+            why: why.into(),
+            details: Vec::new(),
+            advice: None,
+            is_unsuited: false,
+        }
     }
 
     /// Creates a usage error.
@@ -64,7 +73,12 @@ impl Failure {
             Error::Refused(_) => Exit::Refused,
             _ => Exit::Unreachable,
         };
-        Self { advice: advice(error), ..Self::new(exit, format!("cannot {what}"), error.to_string()) }
+        let is_unsuited = error.code() == Some(&ErrorCode::UnsuitedResource);
+        Self {
+            advice: advice(error),
+            is_unsuited,
+            ..Self::new(exit, format!("cannot {what}"), error.to_string())
+        }
     }
 
     /// Creates the silent failure for a closed stdout. A reader may stop early, so the exit code is 0.
@@ -80,6 +94,11 @@ impl Failure {
     /// Returns whether this is a usage error.
     pub(crate) fn is_usage(&self) -> bool {
         self.exit == Exit::WrongUsage
+    }
+
+    /// Returns whether the request was refused for the kind of `queue`, and not of another queue that it names.
+    pub(crate) fn is_wrong_kind(&self, queue: &str) -> bool {
+        self.is_unsuited && self.why.split(' ').next() == queue.rsplit('/').next()
     }
 
     /// Creates the failure for SIGINT.

@@ -12,6 +12,8 @@ mod demo;
 mod descriptors;
 mod examples;
 mod exit;
+mod given;
+mod help;
 mod log;
 mod name_service;
 mod output;
@@ -46,7 +48,7 @@ static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 fn main() -> ExitCode {
     name_service::use_built_in_sources();
-    let matches = examples::add_to(Arguments::command()).get_matches();
+    let matches = help::group_commands(examples::add_to(Arguments::command())).get_matches();
     let arguments = Arguments::from_arg_matches(&matches).unwrap_or_else(|error| error.exit());
     unused_options::warn(&matches);
     let outcome = match arguments.command {

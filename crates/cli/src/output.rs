@@ -128,11 +128,34 @@ pub(crate) fn fields(pairs: &[(&str, String)]) -> String {
     lines.map(|(name, value)| format!("{name:width$}  {}", safe(value))).collect::<Vec<_>>().join("\n")
 }
 
-/// Returns the names and values of a struct's JSON members, for [`fields`].
-pub(crate) fn members<T: Serialize>(value: &T) -> Vec<(String, String)> {
+/// Returns the names and values of policies or job options for [`fields`], with durations as `--set` accepts them.
+pub(crate) fn settings<T: Serialize>(value: &T) -> Vec<(String, String)> {
     let value = serde_json::to_value(value).expect("a struct can be written as JSON");
-    let text = |value: &serde_json::Value| value.as_str().map_or_else(|| value.to_string(), str::to_owned);
-    value.as_object().into_iter().flatten().map(|(name, value)| (name.clone(), text(value))).collect()
+    // A queue's ID can look like a duration.
+    let names_queue = |name: &str| matches!(name, "dead_letter" | "dead_letter_queue" | "on_complete");
+    let text = |name: &str, value: &serde_json::Value| match value.as_str() {
+        Some(text) if names_queue(name) => text.to_owned(),
+        Some(text) => crate::value::duration(text).map_or_else(|_| text.to_owned(), duration),
+        None => value.to_string(),
+    };
+    value.as_object().into_iter().flatten().map(|(name, value)| (name.clone(), text(name, value))).collect()
+}
+
+/// Formats a duration exactly, in days, hours, minutes and seconds: `14d`, `1h 30m`, `1.5s`.
+pub(crate) fn duration(length: Duration) -> String {
+    let seconds = length.as_secs();
+    if seconds < 60 {
+        return format!("{}s", length.as_secs_f64());
+    }
+    let units = [
+        (seconds / 86_400, "d"),
+        (seconds / 3_600 % 24, "h"),
+        (seconds / 60 % 60, "m"),
+        (seconds % 60, "s"),
+        (length.subsec_millis().into(), "ms"),
+    ];
+    let parts = units.iter().filter(|(count, _)| *count > 0).map(|(count, unit)| format!("{count}{unit}"));
+    parts.collect::<Vec<_>>().join(" ")
 }
 
 /// Formats a count with its noun: `1 message`, `2 messages`.
@@ -231,6 +254,21 @@ mod tests {
         let mut table = Table::new(&["QUEUE"]);
         table.row(["\u{9b}2J".to_owned()]);
         assert_eq!(table.render(), "QUEUE\n 2J");
+    }
+
+    #[test]
+    fn settings_show_durations_in_a_form_that_parses() {
+        for (api, shown) in [
+            ("1209600s", "14d"),
+            ("5400s", "1h 30m"),
+            ("0s", "0s"),
+            ("1.5s", "1.5s"),
+            ("60.250s", "1m 250ms"),
+        ] {
+            let found = settings(&serde_json::json!({ "dead_letter": api, "retention": api }));
+            assert_eq!([found[0].1.as_str(), found[1].1.as_str()], [api, shown]);
+            assert_eq!(crate::value::duration(shown), crate::value::duration(api));
+        }
     }
 
     #[test]

@@ -3,6 +3,7 @@
 use std::time::SystemTime;
 
 use clap::{Args, ValueEnum};
+use millpond_client::jobs::JobState;
 use millpond_client::{Client, PurgeTarget, Selection};
 use serde_json::json;
 
@@ -15,11 +16,11 @@ use crate::{progress, value};
 
 #[derive(Clone, Copy, Debug, ValueEnum)]
 enum Target {
-    /// Ready and delayed messages
+    /// Ready and delayed messages, or queued jobs
     Waiting,
-    /// Dead-lettered messages
+    /// Dead letters, or failed jobs
     DeadLetters,
-    /// Waiting messages and dead letters
+    /// Both
     All,
 }
 
@@ -40,10 +41,19 @@ pub(super) struct PurgeOptions {
     target: Target,
 
     #[command(flatten)]
-    confirm: Confirm,
+    pub(super) confirm: Confirm,
 }
 
 impl PurgeOptions {
+    /// Returns the states of the jobs that the target selects.
+    pub(super) fn job_states(&self) -> &'static [JobState] {
+        match self.target {
+            Target::Waiting => &[JobState::Created, JobState::Retry],
+            Target::DeadLetters => &[JobState::Failed],
+            Target::All => &[JobState::Created, JobState::Retry, JobState::Failed],
+        }
+    }
+
     pub(super) async fn run(&self, reader: &Reader, common: &Common) -> Outcome {
         let what = format!("purge {}", reader.titled());
         self.confirm.check(&what)?;
@@ -87,9 +97,9 @@ pub(super) async fn ask_about(
 /// Which dead letters are meant; all of them unless something is given.
 #[derive(Debug, Args)]
 pub(super) struct Which {
-    /// Only this message; can be repeated, up to 100 times
+    /// Only this message, or the job with this UUID; can be repeated, up to 100 times
     #[arg(long = "message", value_name = "MESSAGE_ID")]
-    messages: Vec<String>,
+    pub(super) messages: Vec<String>,
 
     /// Only messages dead-lettered at or after this time: a timestamp (2026-10-07T12:30:00Z) or an age (2h)
     #[arg(long, value_name = "TIME", value_parser = value::moment)]
@@ -128,10 +138,10 @@ impl Which {
 #[derive(Debug, Args)]
 pub(super) struct ReplayOptions {
     #[command(flatten)]
-    which: Which,
+    pub(super) which: Which,
 
     #[command(flatten)]
-    confirm: Confirm,
+    pub(super) confirm: Confirm,
 }
 
 impl ReplayOptions {

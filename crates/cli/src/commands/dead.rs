@@ -1,5 +1,6 @@
 //! `millpond dead`: the dead letters of a queue or consumer group.
 
+mod chosen;
 mod failures;
 
 use std::time::SystemTime;
@@ -8,7 +9,7 @@ use clap::{Args, Subcommand};
 use millpond_client::{Client, DeadLetterQuery};
 
 use super::reader::{Reader, ReaderArguments};
-use super::{Common, peek, why};
+use super::{Common, kind, peek, why};
 use crate::exit::{Exit, Failure, Outcome};
 use crate::output::notice;
 use crate::value;
@@ -18,13 +19,13 @@ const PAGE: usize = 100;
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum DeadCommand {
-    /// Delete all dead letters or failed jobs, or those with one error
+    /// Delete all dead letters or failed jobs, or those with one error or the given IDs
     Delete(failures::Change),
     /// Group dead letters or failed jobs by their last error
     Errors(failures::Errors),
-    /// List dead letters with their last errors, oldest first
+    /// List dead letters or failed jobs with their last errors, oldest first
     List(List),
-    /// Retry all dead letters or failed jobs, or those with one error
+    /// Retry all dead letters or failed jobs, or those with one error or the given IDs
     Retry(failures::Change),
 }
 
@@ -75,11 +76,13 @@ impl List {
             more = !page.next_page_token.is_empty();
             query.page_token = page.next_page_token;
         }
-        peek::show_list(&messages, self.common.format.json)?;
+        let job_queue = kind::for_text(&client, &reader, &self.common).await;
+        let noun = noun(job_queue.is_some());
+        peek::show_list(&client, &messages, job_queue.as_ref(), self.common.format.json).await?;
         if more {
-            notice("more dead letters exist; raise --max COUNT to list them");
+            notice(&format!("more {noun}s exist; raise --max COUNT to list them"));
         } else if messages.is_empty() && !self.common.format.json {
-            report_none(&client, &reader).await;
+            report_none(&client, &reader, noun).await;
             if client.diagnose(reader.source()).await.is_ok_and(|found| why::is_dead_letter_queue(&found)) {
                 let words = reader.words();
                 notice(&format!(
@@ -91,9 +94,14 @@ impl List {
     }
 }
 
+/// Returns the word for one failure in a queue of this kind.
+fn noun(holds_jobs: bool) -> &'static str {
+    if holds_jobs { "failed job" } else { "dead letter" }
+}
+
 /// Reports that there are no dead letters, and where they go instead.
-async fn report_none(client: &Client, reader: &Reader) {
-    notice(&format!("no dead letters in {}", reader.called()));
+async fn report_none(client: &Client, reader: &Reader, noun: &str) {
+    notice(&format!("no {noun}s in {}", reader.called()));
     if let Some(id) = reader.dead_letter_queue(client).await {
         notice(&format!(
             "its failed messages move to the queue {id}: list them with `millpond peek {id}` or `millpond dead errors {id}`"

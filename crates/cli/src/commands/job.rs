@@ -1,17 +1,20 @@
 //! `millpond job`: sends, inspects and processes jobs.
 
-mod bulk;
+pub(super) mod bulk;
 mod change;
-mod fetch;
+pub(super) mod fetch;
 mod flow;
+pub(super) mod id;
 pub(super) mod input;
+mod list;
 pub(super) mod options;
 mod report;
-mod send;
+pub(super) mod send;
 mod show;
+pub(super) mod state;
 mod update;
 mod wait;
-mod work;
+pub(super) mod work;
 
 use clap::Subcommand;
 use millpond_client::{Error, ErrorCode};
@@ -32,8 +35,10 @@ pub(crate) enum JobCommand {
     Fetch(fetch::Fetch),
     /// Atomically send jobs that depend on each other
     Flow(flow::Flow),
-    /// List jobs without fetching them
-    List(show::List),
+    /// List the jobs of a queue or flow without fetching them
+    List(list::List),
+    /// List the parents of a job in a flow, with their outputs
+    Parents(flow::Parents),
     /// Send a job to every queue that is subscribed to an event
     Publish(send::Publish),
     /// Delete all jobs in some states
@@ -69,6 +74,7 @@ impl JobCommand {
             JobCommand::Fetch(command) => run(command.run()),
             JobCommand::Flow(command) => run(command.run()),
             JobCommand::List(command) => run(command.run()),
+            JobCommand::Parents(command) => run(command.run()),
             JobCommand::Publish(command) => run(command.run()),
             JobCommand::Purge(command) => run(command.run()),
             JobCommand::Redrive(command) => run(command.run()),

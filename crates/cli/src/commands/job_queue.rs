@@ -1,23 +1,23 @@
 //! `millpond job-queue`: job queue management.
 
+mod configure;
 mod hold;
 mod limits;
 
 use clap::{Args, Subcommand};
 use millpond_client::ErrorCode;
-use millpond_client::jobs::{DeleteJobQueue, JobQueue, JobQueueStatus, JobQueueUpdate, NewJobQueue, Policy};
+use millpond_client::jobs::{DeleteJobQueue, JobQueue, JobQueueStatus};
 use serde_json::json;
 
-use self::limits::Limits;
-use super::job::failed;
-use super::job::options::{Options, word};
+pub(super) use self::configure::{Create, Update};
+pub(super) use self::limits::Limits;
+use super::job::{failed, state};
 use super::queue::DeleteFlags;
 use super::reader::Reader;
 use super::{Common, why};
 use crate::confirm::Confirm;
 use crate::exit::{Exit, Failure, Outcome};
-use crate::output::{Table, count_of, fields, members, safe, when};
-use crate::value;
+use crate::output::{Table, count_of, duration, fields, safe, settings, when};
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum JobQueueCommand {
@@ -31,6 +31,10 @@ pub(crate) enum JobQueueCommand {
     Hold(hold::Hold),
     /// List the job queues of an environment, with their counts
     List(List),
+    /// Pause delivery; sends and active jobs continue
+    Pause(Named),
+    /// Resume delivery
+    Resume(Named),
     /// Show a job queue's options, counts and delivery status
     Show(Named),
     /// Subscribe a job queue to the jobs published for an event
@@ -49,98 +53,13 @@ impl JobQueueCommand {
             JobQueueCommand::Delete(command) => command.run().await,
             JobQueueCommand::Hold(command) => command.run().await,
             JobQueueCommand::List(command) => command.run().await,
+            JobQueueCommand::Pause(queue) => queue.set_paused(true).await,
+            JobQueueCommand::Resume(queue) => queue.set_paused(false).await,
             JobQueueCommand::Show(queue) => queue.show().await,
             JobQueueCommand::Subscribe(subscription) => subscription.subscribe().await,
             JobQueueCommand::Unsubscribe(subscription) => subscription.unsubscribe().await,
             JobQueueCommand::Update(command) => command.run().await,
         }
-    }
-}
-
-#[derive(Debug, Args)]
-pub(crate) struct Create {
-    /// Queue ID: 1 to 255 characters from A-Z, a-z, 0-9, _, ., ~ and -
-    queue: String,
-
-    /// Restriction on jobs that share a singleton key; cannot be changed later [default: standard]
-    #[arg(long, value_name = "POLICY", value_parser = word::<Policy>(Policy::NAMES))]
-    policy: Option<Policy>,
-
-    #[command(flatten)]
-    options: Options,
-
-    #[command(flatten)]
-    limits: Limits,
-
-    /// Backlog above which the queue warns [default: 10000]
-    #[arg(long, value_name = "COUNT")]
-    warning_size: Option<u32>,
-
-    /// Metadata for tools; can be repeated
-    #[arg(long = "annotation", value_name = "KEY=VALUE", value_parser = value::pair)]
-    annotations: Vec<(String, String)>,
-
-    #[command(flatten)]
-    common: Common,
-}
-
-impl Create {
-    async fn run(&self) -> Outcome {
-        let mut new = NewJobQueue::default();
-        (new.policy, new.options, new.warning_size) =
-            (self.policy.clone(), self.options.build(), self.warning_size);
-        new.rate_limit = self.limits.rate_limit.flatten();
-        new.group_rate_limit = self.limits.group_rate_limit.flatten();
-        new.concurrency_max = self.limits.concurrency_max.flatten();
-        new.annotations.extend(self.annotations.iter().cloned());
-        let queue = self.common.client()?.jobs().create_queue(&self.queue, &new).await;
-        let queue = queue.map_err(|error| failed(&format!("create job queue {}", self.queue), &error))?;
-        self.common.format.show(&queue, || format!("created job queue {}", queue.id))?;
-        Ok(Exit::Done)
-    }
-}
-
-#[derive(Debug, Args)]
-pub(crate) struct Update {
-    /// ID or full name of the job queue
-    queue: String,
-
-    #[command(flatten)]
-    options: Options,
-
-    #[command(flatten)]
-    limits: Limits,
-
-    /// Metadata for tools, which replaces all existing annotations; can be repeated
-    #[arg(long = "annotation", value_name = "KEY=VALUE", value_parser = value::pair)]
-    annotations: Vec<(String, String)>,
-
-    /// Backlog above which the queue warns; 0 means 10000
-    #[arg(long, value_name = "COUNT")]
-    warning_size: Option<u32>,
-
-    #[command(flatten)]
-    common: Common,
-}
-
-impl Update {
-    async fn run(&self) -> Outcome {
-        let what = format!("update job queue {}", self.queue);
-        let mut update = JobQueueUpdate::default();
-        (update.options, update.warning_size) = (self.options.build(), self.warning_size);
-        update.rate_limit = self.limits.rate_limit;
-        update.group_rate_limit = self.limits.group_rate_limit;
-        update.concurrency_max = self.limits.concurrency_max;
-        update.annotations =
-            (!self.annotations.is_empty()).then(|| self.annotations.iter().cloned().collect());
-        if update == JobQueueUpdate::default() {
-            let failure = Failure::usage(format!("cannot {what}"), "no change was specified");
-            return Err(failure.advise("add an option such as --set retry_limit=5"));
-        }
-        let queue = self.common.client()?.jobs().update_queue(&self.queue, &update).await;
-        let queue = queue.map_err(|error| failed(&what, &error))?;
-        self.common.format.show(&queue, || format!("updated job queue {}", queue.id))?;
-        Ok(Exit::Done)
     }
 }
 
@@ -207,23 +126,29 @@ impl List {
     async fn run(&self) -> Outcome {
         let queues = self.common.client()?.jobs().list_queues().await;
         let queues = queues.map_err(|error| failed("list job queues", &error))?;
-        let mut table =
-            Table::new(&["QUEUE", "POLICY", "READY", "DEFERRED", "BLOCKED", "ACTIVE", "FAILED", "WHY"]);
-        for JobQueue { id, spec, status, .. } in &queues {
-            table.row([
-                id.clone(),
-                spec.policy.to_string(),
-                status.ready_count.to_string(),
-                status.deferred_count.to_string(),
-                status.blocked_count.to_string(),
-                status.active_count.to_string(),
-                status.failed_count.to_string(),
-                status.why.reason.replace('_', " "),
-            ]);
-        }
+        let table = table(&queues, "POLICY", |queue| queue.spec.policy.to_string());
         let empty = "no job queues; create one with `millpond job-queue create QUEUE`";
         self.common.format.list(&queues, &table, empty)
     }
+}
+
+/// Returns the counts of job queues, after a second column with this `heading`.
+pub(super) fn table(queues: &[JobQueue], heading: &str, cell: impl Fn(&JobQueue) -> String) -> Table {
+    let mut table =
+        Table::new(&["QUEUE", heading, "READY", "DEFERRED", "BLOCKED", "ACTIVE", "FAILED", "WHY"]);
+    for queue @ JobQueue { id, status, .. } in queues {
+        table.row([
+            id.clone(),
+            cell(queue),
+            status.ready_count.to_string(),
+            status.deferred_count.to_string(),
+            status.blocked_count.to_string(),
+            status.active_count.to_string(),
+            status.failed_count.to_string(),
+            state::reason(&status.why.reason),
+        ]);
+    }
+    table
 }
 
 #[derive(Debug, Args)]
@@ -243,7 +168,23 @@ impl Named {
         if !self.common.format.json {
             why::mention_losses(&client, &Reader::Queue(self.queue.clone()), &mut queue.status.why).await;
         }
-        self.common.format.show(&queue, || describe(&queue))?;
+        self.common.format.show(&queue, || describe(&queue, &[]))?;
+        Ok(Exit::Done)
+    }
+
+    async fn set_paused(&self, paused: bool) -> Outcome {
+        let client = self.common.client()?;
+        let verb = if paused { "pause" } else { "resume" };
+        let failed = |error| failed(&format!("{verb} job queue {}", self.queue), &error);
+        // The request that pauses takes a plain queue too, and returns no job counts.
+        client.jobs().get_queue(&self.queue).await.map_err(failed)?;
+        let changed = match paused {
+            true => client.pause_queue(&self.queue).await,
+            false => client.resume_queue(&self.queue).await,
+        };
+        changed.map_err(failed)?;
+        let queue = client.jobs().get_queue(&self.queue).await.map_err(failed)?;
+        self.common.format.show(&queue, || pause_summary(&queue, paused))?;
         Ok(Exit::Done)
     }
 
@@ -257,6 +198,16 @@ impl Named {
     }
 }
 
+/// Describes a job queue that has been paused or resumed.
+pub(super) fn pause_summary(JobQueue { id, status, .. }: &JobQueue, paused: bool) -> String {
+    match paused {
+        true => {
+            format!("paused job queue {id}; {} can still finish", count_of(status.active_count, "active job"))
+        }
+        false => format!("resumed job queue {id}; {} ready", count_of(status.ready_count, "job")),
+    }
+}
+
 /// Returns the number of jobs in each state, as a phrase.
 pub(super) fn counts(status: &JobQueueStatus) -> String {
     let JobQueueStatus { ready_count, deferred_count, blocked_count, active_count, .. } = status;
@@ -267,11 +218,13 @@ pub(super) fn counts(status: &JobQueueStatus) -> String {
     )
 }
 
-fn describe(queue: &JobQueue) -> String {
+/// Returns the text of `show`, with `more` fields at the end.
+pub(super) fn describe(queue: &JobQueue, more: &[(&str, String)]) -> String {
     let status = &queue.status;
     let warning = if status.backlog_warning { "the backlog exceeds warning_size" } else { "" };
     let mut pairs = vec![
         ("name", queue.name.clone()),
+        ("kind", "job".to_owned()),
         ("created", when(queue.create_time)),
         ("updated", when(queue.update_time)),
         ("jobs", counts(status)),
@@ -284,9 +237,14 @@ fn describe(queue: &JobQueue) -> String {
     // Rates are shown as their flags accept them, instead of as JSON.
     let mut spec = queue.spec.clone();
     let rates = [("rate_limit", spec.rate_limit.take()), ("group_rate_limit", spec.group_rate_limit.take())];
-    pairs.extend(rates.into_iter().filter_map(|(name, rate)| Some((name, rate?.to_string()))));
-    let spec = members(&spec);
+    pairs.extend(
+        rates.into_iter().filter_map(|(name, rate)| {
+            rate.map(|rate| (name, format!("{}/{}", rate.max, duration(rate.per))))
+        }),
+    );
+    let spec = settings(&spec);
     pairs.extend(spec.iter().map(|(name, value)| (name.as_str(), value.clone())));
+    pairs.extend_from_slice(more);
     fields(&pairs)
 }
 

@@ -1,19 +1,21 @@
-//! `millpond message`: shows or deletes a message by ID.
+//! `millpond message`: shows or deletes a message by ID. In a job queue, the job's UUID works too.
 
 use clap::{Args, Subcommand};
 use millpond_client::Data;
 use millpond_client::inspect::MessageDetail;
+use millpond_client::jobs::{Job, JobState};
 use serde_json::json;
 
+use super::job::{self, id::is_uuid, state};
 use super::reader::{GroupArguments, Reader};
-use super::{Common, attempts};
+use super::{Common, attempts, kind};
 use crate::confirm::Confirm;
 use crate::exit::{Exit, Failure, Outcome};
 use crate::output::{DAMAGED_TYPE, fields, print_bytes, safe, when};
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum MessageCommand {
-    /// Delete a message that is not leased, or a group's dead letter
+    /// Delete a message that is not leased, a job that is not active, or a group's dead letter
     Delete(Delete),
     /// Show a message's state, attributes, payload and failed attempts
     Show(Show),
@@ -34,7 +36,7 @@ struct Address {
     #[arg(required_unless_present = "topic")]
     queue: Option<String>,
 
-    /// Message ID
+    /// Message ID, or a job's UUID
     #[arg(required_unless_present = "topic")]
     message: Option<String>,
 
@@ -72,6 +74,18 @@ impl Show {
         let (reader, id) = self.address.read()?;
         let client = self.common.client()?;
         let failed = |error| Failure::call(&format!("show message {id}"), &error);
+        let job = match &reader {
+            Reader::Queue(queue) if is_uuid(id) => {
+                let job = client.jobs().get(queue, id).await;
+                Some(job.map_err(|error| job::failed(&format!("show job {id}"), &error))?)
+            }
+            // Only the text differs for a job, so a failed lookup is left to the next request to report.
+            Reader::Queue(queue) if !self.data && !self.common.format.json => {
+                client.jobs().get(queue, id).await.ok()
+            }
+            _ => None,
+        };
+        let id = job.as_ref().map_or(id, |job| &job.message_id);
         let detail = client.inspect_message(reader.source(), id).await.map_err(failed)?;
         let message = &detail.message;
         if self.data {
@@ -90,12 +104,14 @@ impl Show {
             }
             return Ok(Exit::Done);
         }
-        self.common.format.show(&detail, || attempts::append(describe(&detail), &detail.attempts))?;
+        self.common
+            .format
+            .show(&detail, || attempts::append(describe(&detail, job.as_ref()), &detail.attempts))?;
         Ok(Exit::Done)
     }
 }
 
-fn describe(MessageDetail { message, group, .. }: &MessageDetail) -> String {
+fn describe(MessageDetail { message, group, .. }: &MessageDetail, job: Option<&Job>) -> String {
     let event = &message.event;
     let time = |time: Option<std::time::SystemTime>| time.map(when).unwrap_or_default();
     let text = |text: &Option<String>| safe(text.as_deref().unwrap_or_default());
@@ -110,9 +126,10 @@ fn describe(MessageDetail { message, group, .. }: &MessageDetail) -> String {
     };
     fields(&[
         ("message", message.message_id.clone()),
+        ("job", job.map(|job| job.id.clone()).unwrap_or_default()),
         ("queue", message.queue.clone()),
         ("group", text(group)),
-        ("state", message.state.as_str().to_owned()),
+        ("state", job.map_or(message.state.as_str(), state::name).to_owned()),
         ("deliveries", message.delivery_count.to_string()),
         ("failures", message.failure_count.to_string()),
         ("lost leases", message.lost_lease_count.to_string()),
@@ -120,8 +137,8 @@ fn describe(MessageDetail { message, group, .. }: &MessageDetail) -> String {
         ("sent", when(message.send_time)),
         ("visible", time(message.visible_time)),
         ("leased until", time(message.lease_expire_time)),
-        ("dead-lettered", time(message.dead_letter_time)),
-        ("dead reason", text(&message.dead_letter_reason)),
+        (if job.is_some() { "failed" } else { "dead-lettered" }, time(message.dead_letter_time)),
+        (if job.is_some() { "reason" } else { "dead reason" }, text(&message.dead_letter_reason)),
         ("source queue", text(&message.dead_letter_queue)),
         ("finished", time(message.finish_time)),
         ("expires", time(message.expire_time)),
@@ -152,8 +169,39 @@ pub(crate) struct Delete {
 impl Delete {
     async fn run(&self) -> Outcome {
         let (reader, id) = self.address.read()?;
+        self.confirm.check(&format!("delete message {id}"))?;
+        let on_plain = async || self.delete_message(&reader, id).await;
+        let Reader::Queue(queue) = &reader else { return on_plain().await };
+        // A prompt comes before the request, so it needs the kind first.
+        let holds_jobs = is_uuid(id)
+            || (self.confirm.will_ask() && kind::job_queue(&self.common.client()?, &reader).await.is_some());
+        kind::either(queue, holds_jobs, on_plain, async || self.delete_job(queue, id).await).await
+    }
+
+    async fn delete_job(&self, queue: &str, id: &str) -> Outcome {
+        let (jobs, what) = (self.common.client()?.jobs(), format!("delete job {id}"));
+        let failed = |error| job::failed(&what, &error);
+        let refused = |why| Failure::new(Exit::Refused, format!("cannot {what}"), why);
+        let mut job = jobs.get(queue, id).await.map_err(failed)?;
+        if job.state != JobState::Active && !self.confirm.is_given() {
+            self.confirm.ask(&what, &format!("Delete job {id}, which is {}?", state::name(&job))).await?;
+            // A worker may have fetched it while the prompt was open.
+            job = jobs.get(queue, id).await.map_err(failed)?;
+        }
+        if job.state == JobState::Active {
+            let advice = format!("wait for its worker, or run `millpond job delete {queue} {id}`");
+            return Err(refused("it is active").advise(advice));
+        }
+        if jobs.delete(queue, &[job.target()]).await.map_err(failed)?.is_empty() {
+            return Err(refused("it no longer exists"));
+        }
+        let answer = json!({ "message_id": job.message_id, "deleted": true });
+        self.common.format.show(&answer, || format!("deleted job {id}"))?;
+        Ok(Exit::Done)
+    }
+
+    async fn delete_message(&self, reader: &Reader, id: &str) -> Outcome {
         let what = format!("delete message {id}");
-        self.confirm.check(&what)?;
         let client = self.common.client()?;
         let failed = |error| Failure::call(&what, &error);
         if !self.confirm.is_given() {

@@ -1,11 +1,13 @@
 //! `millpond peek`: lists messages without leasing them.
 
 use clap::{Args, ValueEnum};
-use millpond_client::MessageState;
 use millpond_client::inspect::{MessageDetail, PeekQuery};
+use millpond_client::jobs::JobQueue;
+use millpond_client::{Client, Message, MessageState};
 
+use super::job::state;
 use super::reader::ReaderArguments;
-use super::{Common, attempts};
+use super::{Common, attempts, kind};
 use crate::exit::{Exit, Failure, Outcome};
 use crate::output::{Table, abbreviated, data_line, notice, print, print_json, safe, when};
 
@@ -13,11 +15,14 @@ use crate::output::{Table, abbreviated, data_line, notice, print, print_json, sa
 enum State {
     /// Available for delivery
     Ready,
-    /// Scheduled for later delivery
+    /// Scheduled for later delivery; in a job queue, deferred or blocked
+    #[value(alias = "deferred")]
     Delayed,
-    /// Held by a worker
+    /// Held by a worker; in a job queue, active
+    #[value(alias = "active")]
     Leased,
-    /// Dead-lettered
+    /// Dead-lettered; in a job queue, failed
+    #[value(alias = "failed")]
     Dead,
     /// Acknowledged and still retained
     Completed,
@@ -60,16 +65,37 @@ impl Peek {
         let page = client.peek_page(reader.source(), &PeekQuery::new(state, self.max)).await;
         let messages =
             page.map_err(|error| Failure::call(&format!("peek at {}", reader.called()), &error))?.messages;
-        show_list(&messages, self.common.format.json)?;
+        let job_queue = kind::for_text(&client, &reader, &self.common).await;
+        show_list(&client, &messages, job_queue.as_ref(), self.common.format.json).await?;
         if messages.is_empty() && !self.common.format.json {
-            notice(&format!("no {} messages in {}", state.as_str(), reader.called()));
+            notice(&match job_queue {
+                Some(_) => format!("no {} jobs in {}", state::of_message(state), reader.called()),
+                None => format!("no {} messages in {}", state.as_str(), reader.called()),
+            });
         }
         Ok(Exit::Done)
     }
 }
 
+/// Returns the name of a message's state, or of its job's if it is in `job_queue`.
+async fn state_name(client: &Client, message: &Message, job_queue: Option<&JobQueue>) -> String {
+    let Some(queue) = job_queue else { return message.state.as_str().to_owned() };
+    if message.state == MessageState::Delayed
+        && queue.status.blocked_count > 0
+        && let Ok(job) = client.jobs().get(&queue.name, &message.message_id).await
+    {
+        return state::name(&job).to_owned();
+    }
+    state::of_message(message.state).to_owned()
+}
+
 /// Prints one message per line.
-pub(super) fn show_list(messages: &[MessageDetail], json: bool) -> Outcome<()> {
+pub(super) async fn show_list(
+    client: &Client,
+    messages: &[MessageDetail],
+    job_queue: Option<&JobQueue>,
+    json: bool,
+) -> Outcome<()> {
     if json {
         return messages.iter().try_for_each(print_json);
     }
@@ -85,7 +111,7 @@ pub(super) fn show_list(messages: &[MessageDetail], json: bool) -> Outcome<()> {
         let since = message.dead_letter_time.or(message.finish_time).unwrap_or(message.send_time);
         table.row([
             message.message_id.clone(),
-            message.state.as_str().to_owned(),
+            state_name(client, message, job_queue).await,
             message.delivery_count.to_string(),
             message.failure_count.to_string(),
             when(since),

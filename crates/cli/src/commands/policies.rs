@@ -18,7 +18,7 @@ pub(crate) struct CreateOptions {
     /// Set a policy, such as max_deliveries=5 (see docs/reference/queues.md and docs/reference/topics.md);
     /// can be repeated
     #[arg(long = "set", value_name = "FIELD=VALUE", value_parser = value::assignment)]
-    set: Vec<Assignment>,
+    pub(super) set: Vec<Assignment>,
 
     /// Set a label, which list filters can match; can be repeated
     #[arg(long = "label", value_name = "KEY=VALUE", value_parser = value::pair)]
@@ -26,7 +26,7 @@ pub(crate) struct CreateOptions {
 
     /// Set an annotation (metadata for tools); can be repeated
     #[arg(long = "annotation", value_name = "KEY=VALUE", value_parser = value::pair)]
-    annotations: Vec<(String, String)>,
+    pub(super) annotations: Vec<(String, String)>,
 
     /// Human-readable name
     #[arg(long, value_name = "TEXT")]
@@ -101,6 +101,11 @@ impl UpdateOptions {
         Ok(())
     }
 
+    /// Returns the values of `--set` and `--unset`.
+    pub(super) fn assignments(&self) -> impl Iterator<Item = &Assignment> {
+        self.set.iter().chain(&self.unset)
+    }
+
     /// Returns whether the update is conditional on an etag that the user gave.
     pub(crate) fn has_etag(&self) -> bool {
         self.etag.is_some()
@@ -120,7 +125,7 @@ impl UpdateOptions {
         let mut mask: Vec<String> = Vec::new();
         let mut spec = Map::new();
         let current = serde_json::to_value(current).expect("a spec can be written as JSON");
-        for assignment in self.set.iter().chain(&self.unset) {
+        for assignment in self.assignments() {
             let (field, path) = (assignment.field(), format!("spec.{}", assignment.field()));
             if !mask.contains(&path) {
                 mask.push(path);

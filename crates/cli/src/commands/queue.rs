@@ -2,6 +2,8 @@
 
 mod bulk;
 mod create;
+mod job_flags;
+pub(super) mod jobs;
 mod overview;
 mod show;
 mod update;
@@ -11,6 +13,7 @@ use clap::{Args, Subcommand};
 use super::Common;
 use super::peek::Peek;
 use crate::exit::Outcome;
+use crate::given::Given;
 
 /// The page size for listing queues, topics or groups.
 pub(super) const PAGE: u32 = 1_000;
@@ -41,28 +44,28 @@ pub(crate) struct Queue {
 enum QueueCommand {
     /// List the recent batches of the app's queues
     Batches(overview::Batches),
-    /// Create a queue
-    Create(create::Create),
+    /// Create a plain queue, or with a job-only flag such as --policy a job queue
+    Create(Given<create::Create>),
     /// Delete a queue and all its messages
     Delete(bulk::Delete),
-    /// List the queues of an environment, with their counts
+    /// List the queues of an environment, with their kinds and counts
     List(show::List),
     /// Pause delivery
     Pause(show::Pause),
     /// List messages without leasing them
     Peek(Peek),
-    /// Remove waiting messages, dead letters or both; leased messages are kept
+    /// Remove waiting messages or jobs, dead letters or failed jobs, or both; those in flight are kept
     Purge(bulk::Purge),
     /// Move dead letters to another queue, or back to their source queues
     Redrive(bulk::Redrive),
-    /// Retry dead letters in the same queue
+    /// Retry dead letters or failed jobs in the same queue
     Replay(bulk::Replay),
     /// Resume delivery
     Resume(show::Resume),
     /// Show a queue's policies, counts and delivery status
     Show(show::Show),
-    /// Change a queue's policies or labels
-    Update(update::Update),
+    /// Change a queue's policies, job options, limits or labels
+    Update(Given<update::Update>),
 }
 
 impl Queue {

@@ -1,10 +1,11 @@
-//! `millpond send`: one event, or a file of them in batches.
+//! `millpond send`: one event, or a file of them in batches. With a job-only flag it is `job send`.
 
 mod batches;
 mod input;
 
 use std::fs::File;
 use std::io::{self, Read as _};
+use std::path::Path;
 use std::time::Duration;
 
 use clap::Args;
@@ -13,8 +14,10 @@ use serde_json::json;
 use serde_json::value::RawValue;
 
 use self::input::Input;
-use super::Common;
+use super::job::send::{JobFlags, Source};
+use super::{Common, kind, until_interrupted};
 use crate::exit::{Exit, Failure, Outcome};
+use crate::given::Given;
 use crate::output::{print, print_json};
 use crate::records::{Layout, without_position};
 use crate::value;
@@ -22,7 +25,27 @@ use crate::value;
 /// The maximum size of an event in JSON. A larger one is sent alone, with its payload as the request body.
 const EVENT_BYTES: usize = 256 << 10;
 
+/// The flags of a job that messages have too.
+const SHARED: [&str; 2] = ["--delay", "--priority"];
+/// The flags that the job API does not have.
+const MESSAGE_API_ONLY: [&str; 10] = [
+    "--topic",
+    "--partition",
+    "--data-file",
+    "--content-type",
+    "--events",
+    "--type",
+    "--source",
+    "--subject",
+    "--ttl",
+    "--idempotency-key",
+];
+
 #[derive(Debug, Args)]
+#[command(
+    mut_arg("delay", |flag| flag.help_heading(None).help("Delay before delivery, such as 30s or 5m [default: the delay of the queue or topic]")),
+    mut_arg("priority", |flag| flag.help_heading(None).help("Delivery priority, highest first; queues only")),
+)]
 pub(crate) struct Send {
     /// ID or full name of the queue; omit with --topic
     #[arg(required_unless_present = "topic", allow_hyphen_values = true)]
@@ -74,14 +97,6 @@ pub(crate) struct Send {
     #[arg(long, value_name = "TEXT")]
     subject: Option<String>,
 
-    /// Delay before delivery, such as 30s or 5m [default: the delay of the queue or topic]
-    #[arg(long, value_name = "DURATION", value_parser = value::duration)]
-    delay: Option<Duration>,
-
-    /// Delivery priority, highest first; queues only
-    #[arg(long, value_name = "NUMBER", allow_negative_numbers = true)]
-    priority: Option<i32>,
-
     /// Time to live [default: the retention of the queue or topic]
     #[arg(long, value_name = "DURATION", value_parser = value::duration)]
     ttl: Option<Duration>,
@@ -91,11 +106,32 @@ pub(crate) struct Send {
     idempotency_key: Option<String>,
 
     #[command(flatten)]
+    job: JobFlags,
+
+    #[command(flatten)]
     common: Common,
 }
 
-impl Send {
+impl Given<Send> {
     pub(crate) async fn run(&self) -> Outcome {
+        let send = &self.arguments;
+        let Some(flag) = self.any_in::<JobFlags>(&SHARED) else { return send.send_messages().await };
+        kind::refuse_beside(flag, self.any_of(&MESSAGE_API_ONLY))?;
+        let queue = send.queue.as_deref().unwrap_or_default();
+        let source = match (send.file.as_deref(), send.data.as_deref()) {
+            (Some(file), _) | (None, Some(file @ "-")) => Source::File(Path::new(file)),
+            (None, data) => Source::Argument(data),
+        };
+        kind::naming(
+            flag,
+            queue,
+            until_interrupted(send.job.send(queue, source, send.split, &send.common)).await,
+        )
+    }
+}
+
+impl Send {
+    async fn send_messages(&self) -> Outcome {
         let data = self.given_data()?;
         let client = self.common.client()?;
         let key = self.idempotency_key.clone().unwrap_or_else(new_idempotency_key);
@@ -224,7 +260,8 @@ impl Send {
         let is_resumable =
             self.idempotency_key.is_some() || self.file.as_ref().is_some_and(|file| file != "-");
         let idempotency_key = is_resumable.then_some(key);
-        SendOptions { delay: self.delay, priority: self.priority, ttl: self.ttl, idempotency_key }
+        let (delay, priority) = self.job.template.delay_and_priority();
+        SendOptions { delay, priority, ttl: self.ttl, idempotency_key }
     }
 
     fn report(&self, ids: &[String]) -> Outcome<()> {

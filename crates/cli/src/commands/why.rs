@@ -15,6 +15,7 @@ use millpond_client::{Client, DeadLetterQuery, Error, Why as Reason};
 use serde::Serialize;
 
 pub(super) use self::advice::{job_sentence, sentence};
+use super::job::id::is_uuid;
 use super::reader::{GroupArguments, Reader};
 use super::{Common, attempts, subscription};
 use crate::exit::{Exit, Failure, Outcome};
@@ -133,8 +134,7 @@ impl Why {
 
     async fn explain_message(&self, client: &Client, reader: &Reader, id: &str) -> Outcome {
         let found = match reader {
-            // A job's UUID has hyphens, and a message ID has none.
-            Reader::Queue(queue) if id.contains('-') => client.jobs().diagnose(queue, id).await,
+            Reader::Queue(queue) if is_uuid(id) => client.jobs().diagnose(queue, id).await,
             _ => client.diagnose_message(reader.source(), id).await,
         };
         let found =

@@ -1,10 +1,12 @@
-//! `millpond work`: runs a shell command for each message and acks or nacks by its exit code.
+//! `millpond work`: runs a command for each message and acks or nacks by its exit code. On a job queue it is
+//! `job work`.
 //!
 //! Each command has its own process group, so Ctrl-C reaches only the worker, which stops leasing and waits
 //! for running commands. A second signal terminates them; a third exits without releasing the leases.
 
 pub(super) mod child;
 mod preflight;
+pub(super) mod program;
 pub(super) mod report;
 pub(super) mod session;
 pub(super) mod stderr;
@@ -16,11 +18,14 @@ use clap::Args;
 use millpond_client::{Client, Delivery, Error, ErrorCode, Nack, Tally, Worker};
 
 use self::child::Runner;
+use self::program::Program;
 use self::report::{Report, Subject};
 use self::session::{Session, Stops};
-use super::Common;
+use super::job::fetch::Filters;
 use super::reader::{GroupArguments, Reader};
-use crate::exit::{Exit, Failure, Outcome};
+use super::{Common, job, kind};
+use crate::exit::{Failure, Outcome};
+use crate::given::Given;
 use crate::value;
 
 /// With `--drain`, the worker exits once the server has been unavailable for this long.
@@ -30,6 +35,9 @@ pub(super) const GIVE_UP: Duration = Duration::from_secs(60);
 const FAULT_DELAY: Duration = Duration::from_secs(30);
 
 #[derive(Debug, Args)]
+#[command(
+    override_usage = "millpond work [OPTIONS] [QUEUE] --exec <COMMAND>\n       millpond work [OPTIONS] [QUEUE] -- <COMMAND>..."
+)]
 pub(crate) struct Work {
     /// ID or full name of the queue
     #[arg(required_unless_present = "topic", conflicts_with = "topic")]
@@ -42,39 +50,68 @@ pub(crate) struct Work {
     #[arg(long, value_name = "PARTITION", requires = "topic")]
     partition: Option<String>,
 
-    /// Command to run with sh -c. It receives the payload on stdin and attributes in environment variables
-    /// such as MILLPOND_MESSAGE_ID (see docs/reference/cli.md). Exit code 0 acks the message; any other nacks
-    /// it with the end of stderr as its error, and 126 or 127 (cannot be run) also stops the worker
-    #[arg(long, value_name = "COMMAND", value_parser = value::not_blank)]
-    exec: String,
+    #[command(flatten)]
+    program: Program,
 
     /// Maximum number of commands running at once, 1 to 1000
     #[arg(long, default_value_t = 1, value_name = "COUNT", value_parser = clap::value_parser!(u16).range(1..=1_000))]
     concurrency: u16,
 
     /// Lease duration, extended automatically while the command runs [default: the visibility timeout of the
-    /// queue or group]
+    /// queue or group]; not for job queues
     #[arg(long, value_name = "DURATION", value_parser = value::duration)]
     visibility_timeout: Option<Duration>,
 
-    /// Exit when the queue or group has no ready, delayed or leased messages
+    /// Exit when the queue or group has no ready, delayed or leased messages, or no queued or active jobs
     #[arg(long)]
     drain: bool,
+
+    #[command(flatten, next_help_heading = "Job queues only")]
+    filters: Filters,
 
     #[command(flatten)]
     common: Common,
 }
 
-impl Work {
+impl Given<Work> {
     pub(crate) async fn run(&self) -> Outcome {
-        let client = self.common.client()?;
-        let reader = self.group.reader(self.queue.as_deref(), self.partition.as_deref());
-        preflight::check(&self.exec).map_err(|why| {
-            Failure::new(Exit::Unreachable, format!("cannot work on {}", reader.called()), why)
-                .advise("fix the problem and restart the worker; no messages were leased")
-        })?;
-        let session = Session::start(&reader, Subject::Message, self.common.format.json, self.concurrency)?;
-        let tally = self.work(client, &reader, &session.stops, &session.report).await;
+        let work = &self.arguments;
+        let (job_flag, plain_flag) =
+            (self.any_in::<Filters>(&[]), self.any_of(&["--topic", "--visibility-timeout"]));
+        job_flag.map_or(Ok(()), |flag| kind::refuse_beside(flag, plain_flag))?;
+        let client = work.common.client()?;
+        let reader = work.group.reader(work.queue.as_deref(), work.partition.as_deref());
+        work.program.check(&reader.called())?;
+        let on_plain = async || work.on_messages(client, &reader).await;
+        let Reader::Queue(queue) = &reader else { return on_plain().await };
+        let on_jobs = async || match plain_flag {
+            Some(flag) => Err(kind::plain_only(flag, queue).advise(format!(
+                "a job's lease follows its options: `millpond queue update {queue} --set expire_in=DURATION`"
+            ))),
+            None => work.for_jobs(queue).run_checked().await,
+        };
+        match job_flag {
+            Some(flag) => kind::naming(flag, queue, on_jobs().await),
+            None => kind::either(queue, false, on_plain, on_jobs).await,
+        }
+    }
+}
+
+impl Work {
+    fn for_jobs(&self, queue: &str) -> job::work::Work {
+        job::work::Work {
+            queue: queue.to_owned(),
+            program: self.program.clone(),
+            concurrency: self.concurrency,
+            drain: self.drain,
+            filters: self.filters.clone(),
+            common: self.common.clone(),
+        }
+    }
+
+    async fn on_messages(&self, client: Client, reader: &Reader) -> Outcome {
+        let session = Session::start(reader, Subject::Message, self.common.format.json, self.concurrency)?;
+        let tally = self.work(client, reader, &session.stops, &session.report).await;
         let told = tally.as_ref().ok().map(|Tally { acked, nacked, lost, .. }| {
             format!("{}: {acked} done, {nacked} failed, {lost} lost", reader.called())
         });
@@ -98,7 +135,7 @@ impl Work {
             }
         }
         let runner = Arc::new(Runner {
-            command: self.exec.clone(),
+            command: self.program.words(),
             reader: reader.clone(),
             environment: self.common.environment(),
             keep_stdout: self.common.format.json,

@@ -39,6 +39,24 @@ fn create_key(server: &Server, scopes: &str) -> [String; 2] {
 }
 
 #[test]
+fn the_general_commands_need_no_read_scope_to_find_the_kind_of_a_queue() {
+    let directory = tempfile::tempdir().expect("a directory");
+    let server = start(&mut serve(directory.path()));
+    server.run(&["queue", "create", "plain"]).done();
+    server.run(&["job-queue", "create", "jobs"]).done();
+    let [[_, producer], [_, writer]] =
+        ["events:publish", "events:write"].map(|scope| create_key(&server, scope));
+    run_with(&server, &producer, &["send", "jobs", "1", "--dedup-key", "k"]).done();
+    for (queue, removed) in [("plain", "removed 1 message\n"), ("jobs", "removed 2 jobs\n")] {
+        assert!(run_with(&server, &producer, &["send", queue, "1"]).done().starts_with("msg_"));
+        for words in [&["queue", "pause", queue][..], &["dead", "retry", queue, "--yes"]] {
+            run_with(&server, &writer, words).done();
+        }
+        assert_eq!(run_with(&server, &writer, &["queue", "purge", queue, "--yes"]).done(), removed);
+    }
+}
+
+#[test]
 fn a_producer_and_a_worker_use_their_own_keys_over_tls() {
     let directory = tempfile::tempdir().expect("a directory");
     let request = "req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -keyout key.pem -out cert.pem -subj /CN=test \

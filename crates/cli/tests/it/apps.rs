@@ -162,7 +162,7 @@ fn commands_reach_an_attached_server_through_its_socket() {
     let call = |arguments: &[&str]| Ran::of(run(millpond().args(arguments).args(["--url", &url])));
     call(&["queue", "create", "mail"]).done();
     call(&["send", "mail", "1"]).done();
-    assert!(row(&call(&["queue"]).done(), "mail").starts_with("mail 1 0 0 0"));
+    assert!(row(&call(&["queue"]).done(), "mail").starts_with("mail plain 1 0 0 0"));
     // Waiting closes stdin, which stops the server.
     assert!(child.wait().expect("it exits").success());
     assert!(call(&["queue"]).failed(3).contains(&format!("cannot reach {url}: ")));

@@ -16,6 +16,7 @@ fn commands() -> Vec<(String, String)> {
     while let Some(words) = open.pop() {
         let help = Ran::of(run(millpond().args(&words).arg("--help"))).done();
         let below: Vec<String> = match help.split_once("\nCommands:\n") {
+            None if words.is_empty() => grouped(&help),
             None => Vec::new(),
             Some((_, rest)) => {
                 let lines = rest.lines().take_while(|line| !line.is_empty());
@@ -34,6 +35,28 @@ fn commands() -> Vec<(String, String)> {
     }
     found.sort();
     found
+}
+
+/// Returns the commands of the main help, which lists them under several headings.
+fn grouped(help: &str) -> Vec<String> {
+    let (groups, _) = help.split_once("\nOptions:\n").expect("options follow the commands");
+    let rows = groups.lines().filter_map(|line| line.strip_prefix("  ")?.split(' ').next());
+    rows.map(str::to_owned).collect()
+}
+
+#[test]
+fn the_main_help_groups_commands_by_task() {
+    let help = Ran::of(run(millpond().arg("--help"))).done();
+    assert!(help.contains("\nGet started:\n  serve ") && help.contains("\nRun jobs:\n  job "), "{help}");
+}
+
+#[test]
+fn the_help_command_prints_the_same_as_the_flag() {
+    for words in [&[][..], &["send"], &["queue"], &["job", "send"]] {
+        let by_flag = Ran::of(run(millpond().args(words).arg("--help"))).done();
+        assert_eq!(Ran::of(run(millpond().arg("help").args(words))).done(), by_flag);
+    }
+    assert_eq!(Ran::of(run(millpond().args(["help", "nothing"]))).code, Some(2));
 }
 
 #[test]

@@ -109,7 +109,8 @@ fn fill_in(server: &Server, line: &str) -> String {
     if line.contains("< leased") {
         return line.to_owned();
     }
-    if line.starts_with("millpond job") || line.starts_with("millpond schedule") {
+    if line.starts_with("millpond job") || line.starts_with("millpond schedule") || line.contains(" reports ")
+    {
         return fill_in_job(server, line);
     }
     if line.starts_with("millpond alert set") {
@@ -175,6 +176,13 @@ fn fill_in_job(server: &Server, line: &str) -> String {
     server.run(&["job-queue", "create", "reports-dead"]);
     server.run(&["job-queue", "create", "ledger", "--policy", "key_strict_fifo"]);
     server.run(&["schedule", "set", "reports", "0 0 29 2 *", "--key", "weekly"]).done();
+    if line.contains("FLOW_ID") {
+        let sent = server.feed(&["job", "flow", "-", "--json"], r#"{"ref": "a", "queue": "reports"}"#).done();
+        return line.replace(
+            "FLOW_ID",
+            crate::schema::check("job-flow", &sent)[0]["flow_id"].as_str().expect("an ID"),
+        );
+    }
     let sent = server.run(&["job", "send", "reports"]).done();
     let id = sent.trim_end();
     if line.contains('@') {
@@ -186,7 +194,7 @@ fn fill_in_job(server: &Server, line: &str) -> String {
     }
     if line.contains("job resume") {
         server.run(&["job", "cancel", "reports", id]).done();
-    } else if line.contains("job retry") {
+    } else if line.contains("job retry") || line.contains("dead retry") {
         server.run(&["job", "fail", "reports", id, "--terminal"]).done();
     }
     line.replace("JOB", id)

@@ -50,7 +50,7 @@ fn every_command_reads_what_windows_tools_save() {
     let lease = server.run(&["lease", "q", "--json"]).done();
     assert_eq!(run(&["ack", "q", "-"], &powershell(&lease)), "acked 1 message\n");
     let flow = json!([{ "ref": "a", "queue": QUEUE }, { "ref": "b", "queue": QUEUE, "depends_on": ["a"] }]);
-    assert_eq!(run(&["job", "flow", "FILE"], &powershell(&format!("{flow:#}"))).lines().count(), 3);
+    assert_eq!(run(&["job", "flow", "FILE"], &powershell(&format!("{flow:#}"))).matches(QUEUE).count(), 2);
 }
 
 #[test]

@@ -33,9 +33,9 @@ fn queues_are_listed_filtered_and_ordered() {
     server.run(&["send", "mail", "1"]).done();
     let table = server.run(&["queue", "list"]).done();
     let rows: Vec<Vec<&str>> = table.lines().map(|line| line.split_whitespace().collect()).collect();
-    assert_eq!(rows[0], ["QUEUE", "READY", "DELAYED", "LEASED", "DEAD", "WHY"]);
-    assert_eq!(rows[1], ["audit", "0", "0", "0", "0", "empty"]);
-    assert_eq!(rows[2][..5], ["mail", "1", "0", "0", "0"]);
+    assert_eq!(rows[0], ["QUEUE", "KIND", "READY", "DELAYED", "LEASED", "DEAD", "WHY"]);
+    assert_eq!(rows[1], ["audit", "plain", "0", "0", "0", "0", "empty"]);
+    assert_eq!(rows[2][..6], ["mail", "plain", "1", "0", "0", "0"]);
     let names = |arguments: &[&str]| -> Vec<String> {
         let queues = server.json("queue-list", arguments);
         queues

@@ -2,9 +2,12 @@
 
 use clap::Args;
 use millpond_client::failures::{FailureGroup, FailureQuery, FailureSelection, Failures};
+use serde_json::json;
 
+use super::{chosen, noun};
+use crate::commands::job::id::is_uuid;
 use crate::commands::reader::{Reader, ReaderArguments};
-use crate::commands::{Common, attempts};
+use crate::commands::{Common, attempts, kind};
 use crate::confirm::Confirm;
 use crate::exit::{Exit, Failure, Outcome};
 use crate::output::{Table, ago, count_of, fields, safe, when};
@@ -38,15 +41,19 @@ impl Errors {
         let what = format!("list the errors of {}", reader.called());
         let found = client.list_failures(reader.source(), &query(self.max, self.error.as_deref())).await;
         let found = found.map_err(|error| Failure::call(&what, &error))?;
+        let holds_jobs = kind::for_text(&client, &reader, &self.common).await.is_some();
+        let coverage = coverage(&found, holds_jobs);
         match (&self.error, found.groups.first()) {
-            (Some(id), None) => return Err(no_such_error(&what, id, &reader).detail([coverage(&found)])),
+            (Some(id), None) => {
+                return Err(no_such_error(&what, id, &reader, noun(holds_jobs)).detail([coverage]));
+            }
             (Some(_), Some(group)) => {
-                self.common.format.show(&found, || format!("{}\n{}", describe(group), coverage(&found)))?;
+                self.common.format.show(&found, || format!("{}\n{coverage}", describe(group)))?;
             }
             (None, None) if found.complete && !self.common.format.json => {
-                super::report_none(&client, &reader).await
+                super::report_none(&client, &reader, noun(holds_jobs)).await
             }
-            (None, _) => self.common.format.show(&found, || summarize(&found))?,
+            (None, _) => self.common.format.show(&found, || summarize(&found, &coverage))?,
         }
         Ok(Exit::Done)
     }
@@ -58,22 +65,18 @@ fn query(limit: u32, error_id: Option<&str>) -> FailureQuery {
     query
 }
 
-fn no_such_error(what: &str, id: &str, reader: &Reader) -> Failure {
-    Failure::new(
-        Exit::Refused,
-        format!("cannot {what}"),
-        format!("no dead letter with the error {id} was found"),
-    )
-    .advise(format!("list the error IDs with `millpond dead errors {}`", reader.words()))
+fn no_such_error(what: &str, id: &str, reader: &Reader, noun: &str) -> Failure {
+    Failure::new(Exit::Refused, format!("cannot {what}"), format!("no {noun} with the error {id} was found"))
+        .advise(format!("list the error IDs with `millpond dead errors {}`", reader.words()))
 }
 
-fn summarize(found: &Failures) -> String {
+fn summarize(found: &Failures, coverage: &str) -> String {
     let mut table = Table::new(&["ERROR ID", "COUNT", "LAST", "ERROR"]);
     for group in &found.groups {
         let error = group.error.as_deref().unwrap_or(NO_ERROR).to_owned();
         table.row([group.error_id.clone(), group.count.to_string(), ago(group.last_time), error]);
     }
-    let mut text = format!("{}\n{}", table.render(), coverage(found));
+    let mut text = format!("{}\n{coverage}", table.render());
     if found.group_count > found.groups.len() as u64 {
         text += &format!("\nthese are the largest {} of {} groups", found.groups.len(), found.group_count);
     }
@@ -81,10 +84,10 @@ fn summarize(found: &Failures) -> String {
 }
 
 /// Describes how many of the dead letters the listing covers.
-fn coverage(found: &Failures) -> String {
-    let examined = count_of(found.examined_count, "message");
+fn coverage(found: &Failures, holds_jobs: bool) -> String {
+    let examined = count_of(found.examined_count, if holds_jobs { "job" } else { "message" });
     match found.complete {
-        true => format!("examined {examined}, which covers all dead letters"),
+        true => format!("examined {examined}, which covers all {}s", noun(holds_jobs)),
         false => {
             format!("examined only the oldest {examined}; --max COUNT raises that to at most {EXAMINED_MAX}")
         }
@@ -117,6 +120,16 @@ pub(super) enum Action {
     Retry,
 }
 
+impl Action {
+    /// Returns the verb for errors, the prompt, the spinner and the result.
+    fn words(self) -> [&'static str; 4] {
+        match self {
+            Action::Delete => ["delete", "Delete", "deleting", "deleted"],
+            Action::Retry => ["retry", "Retry", "retrying", "retried"],
+        }
+    }
+}
+
 #[derive(Debug, Args)]
 pub(crate) struct Change {
     #[command(flatten)]
@@ -125,6 +138,10 @@ pub(crate) struct Change {
     /// Only those with this error, as listed by `dead errors` [default: all]
     #[arg(long, value_name = "ERROR_ID", value_parser = value::not_blank)]
     error: Option<String>,
+
+    /// Only this message or job, by its msg_… ID or UUID; can be repeated
+    #[arg(long = "message", visible_alias = "job", value_name = "ID", conflicts_with = "error", value_parser = value::not_blank)]
+    ids: Vec<String>,
 
     #[command(flatten)]
     confirm: Confirm,
@@ -135,14 +152,16 @@ pub(crate) struct Change {
 
 impl Change {
     pub(super) async fn run(&self, action: Action) -> Outcome {
-        let (verb, asking, doing, done) = match action {
-            Action::Delete => ("delete", "Delete", "deleting", "deleted"),
-            Action::Retry => ("retry", "Retry", "retrying", "retried"),
-        };
+        let [verb, asking, doing, done] = action.words();
         let reader = self.source.reader();
         let what = format!("{verb} dead letters of {}", reader.titled());
         self.confirm.check(&what)?;
+        if !self.ids.is_empty() {
+            return self.change_chosen(action, &reader).await;
+        }
         let client = self.common.client()?;
+        let is_worded = !self.common.format.json || !self.confirm.is_given();
+        let noun = noun(is_worded && kind::job_queue(&client, &reader).await.is_some());
         let failed = |error| Failure::call(&what, &error);
         let mut which = FailureSelection::default();
         which.error_id.clone_from(&self.error);
@@ -152,7 +171,9 @@ impl Change {
             // Those that fail while the prompt is open were not counted, so they are left alone.
             which.end_time = Some(found.time);
             if !(found.complete && found.groups.is_empty()) {
-                self.confirm.ask(&what, &format!("{asking} {}?", self.selected(&found, &reader))).await?;
+                self.confirm
+                    .ask(&what, &format!("{asking} {}?", self.selected(&found, &reader, noun)))
+                    .await?;
             }
         }
         let spinner = progress::spinner().with_message(doing);
@@ -163,9 +184,9 @@ impl Change {
         spinner.finish_and_clear();
         let result = result.map_err(failed)?;
         if let (Some(id), 0, 0) = (&self.error, result.affected_count, result.skipped_count) {
-            return Err(no_such_error(&what, id, &reader));
+            return Err(no_such_error(&what, id, &reader, noun));
         }
-        let mut done = format!("{done} {}", count_of(result.affected_count, "dead letter"));
+        let mut done = format!("{done} {}", count_of(result.affected_count, noun));
         if (result.affected_count, result.skipped_count) == (0, 0)
             && let Some(id) = reader.dead_letter_queue(&client).await
         {
@@ -178,8 +199,39 @@ impl Change {
         Ok(Exit::Done)
     }
 
+    /// Changes the failures that `--message` names, and fails if any was skipped.
+    async fn change_chosen(&self, action: Action, reader: &Reader) -> Outcome {
+        let [verb, asking, _, done] = action.words();
+        let client = self.common.client()?;
+        let holds_jobs =
+            self.ids.iter().any(|id| is_uuid(id)) || kind::job_queue(&client, reader).await.is_some();
+        let noun = noun(holds_jobs);
+        let what = format!("{verb} {noun}s of {}", reader.titled());
+        if !self.confirm.is_given() {
+            let count = count_of(self.ids.len() as u64, noun);
+            self.confirm.ask(&what, &format!("{asking} {count} of {}?", reader.titled())).await?;
+        }
+        let mut skipped = Vec::new();
+        for id in &self.ids {
+            let changed = match reader {
+                Reader::Queue(queue) if holds_jobs => chosen::change_job(&client, queue, id, action).await,
+                _ => chosen::change_message(&client, reader, id, action).await,
+            };
+            if !changed.map_err(|error| Failure::call(&format!("{verb} {id}"), &error))? {
+                skipped.push(id.clone());
+            }
+        }
+        let count = (self.ids.len() - skipped.len()) as u64;
+        let result = json!({ "affected_count": count, "skipped_count": skipped.len() });
+        self.common.format.show(&result, || format!("{done} {}", count_of(count, noun)))?;
+        let Some(first) = skipped.first() else { return Ok(Exit::Done) };
+        let advice = format!("check its state with `millpond why {} {first}`", reader.words());
+        let why = format!("these are not {noun}s, or cannot run again");
+        Err(Failure::new(Exit::Refused, format!("cannot {what}"), why).detail(skipped).advise(advice))
+    }
+
     /// Describes what the command would affect, for the prompt.
-    fn selected(&self, found: &Failures, reader: &Reader) -> String {
+    fn selected(&self, found: &Failures, reader: &Reader, noun: &str) -> String {
         let listed: u64 = found.groups.iter().map(|group| group.count).sum();
         let is_exact =
             found.complete && (self.error.is_some() || found.group_count == found.groups.len() as u64);
@@ -190,11 +242,6 @@ impl Change {
             let summary = found.groups.first().and_then(|group| group.error.as_ref());
             format!(" with the error \"{}\"", safe(summary.unwrap_or(id)))
         });
-        format!(
-            "{bound}{} of {}{}",
-            count_of(count, "dead letter"),
-            reader.titled(),
-            error.unwrap_or_default()
-        )
+        format!("{bound}{} of {}{}", count_of(count, noun), reader.titled(), error.unwrap_or_default())
     }
 }

@@ -8,7 +8,7 @@ use serde_json::json;
 use serde_json::value::RawValue;
 
 use super::options::word;
-use super::{failed, input};
+use super::{failed, id, input};
 use crate::commands::Common;
 use crate::confirm::Confirm;
 use crate::exit::{Exit, Outcome};
@@ -34,25 +34,45 @@ pub(crate) struct Purge {
 
 impl Purge {
     pub(super) async fn run(&self) -> Outcome {
-        let what = format!("purge job queue {}", self.queue);
-        self.confirm.check(&what)?;
-        let jobs = self.common.client()?.jobs();
-        let failed = |error| failed(&what, &error);
-        if !self.confirm.is_given() {
-            let queue = jobs.get_queue(&self.queue).await.map_err(failed)?;
-            let states = self.states.iter().map(JobState::as_str).collect::<Vec<_>>().join(" or ");
-            let counts = crate::commands::job_queue::counts(&queue.status);
-            let question = format!("Delete every job of {} in state {states} (it has {counts})?", queue.id);
-            self.confirm.ask(&what, &question).await?;
-        }
-        let count = spinning("purging", jobs.purge(&self.queue, &self.states)).await.map_err(failed)?;
+        let count = purge(&self.queue, &self.states, self.confirm, &self.common).await?;
         let result = json!({ "deleted_count": count });
         self.common.format.show(&result, || format!("deleted {}", count_of(count, "job")))?;
         Ok(Exit::Done)
     }
 }
 
-async fn spinning<T>(doing: &'static str, call: impl Future<Output = T>) -> T {
+/// Deletes the jobs in `states` once that is confirmed, and returns their number.
+pub(crate) async fn purge(
+    queue: &str,
+    states: &[JobState],
+    confirm: Confirm,
+    common: &Common,
+) -> Outcome<u64> {
+    let what = format!("purge job queue {queue}");
+    confirm.check(&what)?;
+    let jobs = common.client()?.jobs();
+    let failed = |error| failed(&what, &error);
+    if !confirm.is_given() {
+        let queue = jobs.get_queue(queue).await.map_err(failed)?;
+        let states = states.iter().map(JobState::as_str).collect::<Vec<_>>().join(" or ");
+        let states = states.replace("created or retry", "ready, deferred or blocked");
+        let counts = crate::commands::job_queue::counts(&queue.status);
+        let question = format!("Delete every job of {} in state {states} (it has {counts})?", queue.id);
+        confirm.ask(&what, &question).await?;
+    }
+    spinning("purging", jobs.purge(queue, states)).await.map_err(failed)
+}
+
+/// Describes the jobs that a redrive did not move.
+pub(crate) fn leftovers(refused: u64, unroutable: u64) -> impl Iterator<Item = String> {
+    let kinds = [
+        (refused, "refused by a policy, which fail in place"),
+        (unroutable, "without a source queue (use --to QUEUE)"),
+    ];
+    kinds.into_iter().filter(|(count, _)| *count > 0).map(|(count, why)| format!("{count} {why}"))
+}
+
+pub(crate) async fn spinning<T>(doing: &'static str, call: impl Future<Output = T>) -> T {
     let spinner = progress::spinner().with_message(doing);
     let result = call.await;
     spinner.finish_and_clear();
@@ -103,8 +123,13 @@ impl Redrive {
     pub(super) async fn run(&self) -> Outcome {
         let what = format!("redrive jobs of {}", self.queue);
         let jobs = self.common.client()?.jobs();
+        let mut ids = Vec::new();
+        for job in &self.jobs {
+            ids.push(id::uuid(&jobs, &self.queue, job).await.map_err(|error| failed(&what, &error))?);
+        }
         let redrive = async |validate_only| {
-            let result = spinning("redriving", jobs.redrive(&self.queue, &self.request(validate_only))).await;
+            let result =
+                spinning("redriving", jobs.redrive(&self.queue, &self.request(&ids, validate_only))).await;
             result.map_err(|error| failed(&what, &error))
         };
         if !self.validate_only && !self.confirm.is_given() {
@@ -118,12 +143,12 @@ impl Redrive {
         Ok(Exit::Done)
     }
 
-    fn request(&self, validate_only: bool) -> JobRedrive {
+    fn request(&self, ids: &[String], validate_only: bool) -> JobRedrive {
         let mut request = JobRedrive::default();
         (request.destination, request.source_queue) = (self.to.clone(), self.from.clone());
         (request.data, request.created_before) = (self.contains.clone(), self.until);
         (request.limit, request.validate_only) = (Some(self.max), validate_only);
-        request.ids = (!self.jobs.is_empty()).then(|| self.jobs.clone());
+        request.ids = (!ids.is_empty()).then(|| ids.to_vec());
         request
     }
 
@@ -131,12 +156,7 @@ impl Redrive {
         let mut parts = vec![format!("{verb} {}", count_of(result.redriven_count, "job"))];
         let reached = result.destinations.iter().filter(|destination| destination.count > 0);
         parts.extend(reached.map(|destination| format!("{} to {}", destination.count, destination.queue)));
-        if result.conflict_count > 0 {
-            parts.push(format!("{} refused by a policy, which fail in place", result.conflict_count));
-        }
-        if result.unroutable_count > 0 {
-            parts.push(format!("{} without a source queue (use --to QUEUE)", result.unroutable_count));
-        }
+        parts.extend(leftovers(result.conflict_count, result.unroutable_count));
         if result.redriven_count + result.conflict_count >= u64::from(self.max) {
             parts.push("--max was reached, so more may remain".to_owned());
         }

@@ -8,7 +8,7 @@ use millpond_client::Error;
 use millpond_client::jobs::{JobTarget, Jobs};
 use serde_json::json;
 
-use super::{failed, input};
+use super::{failed, id, input};
 use crate::commands::Common;
 use crate::confirm::Confirm;
 use crate::exit::{Exit, Failure, Outcome};
@@ -20,7 +20,7 @@ pub(crate) struct Targets {
     /// ID or full name of the job queue
     queue: String,
 
-    /// Up to 1000 job IDs; ID@GENERATION, as `job fetch` prints it, applies only to that attempt
+    /// Up to 1000 job IDs, each a UUID or msg_…; ID@GENERATION, as `job fetch` prints it, applies only to that attempt
     #[arg(required = true, value_name = "JOB", value_parser = target)]
     jobs: Vec<JobTarget>,
 
@@ -30,8 +30,9 @@ pub(crate) struct Targets {
 
 pub(super) fn target(text: &str) -> Result<JobTarget, String> {
     let (id, generation) = text.split_once('@').map_or((text, None), |(id, number)| (id, Some(number)));
-    // The server returns IDs in lower case.
-    let mut target = JobTarget::new(id.to_ascii_lowercase());
+    // The server returns UUIDs in lower case.
+    let mut target =
+        JobTarget::new(if id::is_message_id(id) { id.to_owned() } else { id.to_ascii_lowercase() });
     let generation = generation.map(str::parse).transpose();
     target.lease_generation =
         generation.map_err(|_| format!("{text} is not a job, expected ID[@GENERATION]"))?;
@@ -49,21 +50,17 @@ struct Wording {
 impl Targets {
     pub(super) async fn cancel(&self) -> Outcome {
         let wording = Wording { verb: "cancel", done: "cancelled", states: "queued or active" };
-        self.report(&wording, self.api()?.cancel(&self.queue, &self.jobs).await)
+        self.change(&wording, self.jobs.clone(), async |api, jobs| api.cancel(&self.queue, jobs).await).await
     }
 
     pub(super) async fn resume(&self) -> Outcome {
         let wording = Wording { verb: "resume", done: "resumed", states: "cancelled" };
-        self.report(&wording, self.api()?.resume(&self.queue, &self.jobs).await)
+        self.change(&wording, self.jobs.clone(), async |api, jobs| api.resume(&self.queue, jobs).await).await
     }
 
     pub(super) async fn retry(&self) -> Outcome {
         let wording = Wording { verb: "retry", done: "retried", states: "failed and not yet redriven" };
-        self.report(&wording, self.api()?.retry(&self.queue, &self.jobs).await)
-    }
-
-    fn api(&self) -> Outcome<Jobs> {
-        Ok(self.common.client()?.jobs())
+        self.change(&wording, self.jobs.clone(), async |api, jobs| api.retry(&self.queue, jobs).await).await
     }
 
     async fn with_output(&self, output: Option<&str>) -> Outcome<Vec<JobTarget>> {
@@ -72,13 +69,30 @@ impl Targets {
         Ok(jobs)
     }
 
-    /// Prints the result, and fails if any job was skipped.
-    fn report(&self, wording: &Wording, result: Result<Vec<String>, Error>) -> Outcome {
+    /// Calls the API with the jobs' UUIDs, prints the result, and fails if any job was skipped.
+    async fn change(
+        &self,
+        wording: &Wording,
+        given: Vec<JobTarget>,
+        call: impl AsyncFnOnce(&Jobs, &[JobTarget]) -> Result<Vec<String>, Error>,
+    ) -> Outcome {
         let Wording { verb, done, states } = wording;
-        let ids = result.map_err(|error| failed(&format!("{verb} jobs of {}", self.queue), &error))?;
+        let api = self.common.client()?.jobs();
+        let failed = |error| failed(&format!("{verb} jobs of {}", self.queue), &error);
+        let (mut jobs, mut gone) = (Vec::new(), Vec::new());
+        for mut job in given {
+            match id::stored_uuid(&api, &self.queue, &job.id).await.map_err(failed)? {
+                Some(uuid) => {
+                    job.id = uuid;
+                    jobs.push(job);
+                }
+                None => gone.push(job.id),
+            }
+        }
+        let ids = if jobs.is_empty() { Vec::new() } else { call(&api, &jobs).await.map_err(failed)? };
         let changed: HashSet<&String> = ids.iter().collect();
         let skipped: Vec<&String> =
-            self.jobs.iter().map(|job| &job.id).filter(|id| !changed.contains(id)).collect();
+            jobs.iter().map(|job| &job.id).filter(|id| !changed.contains(id)).chain(&gone).collect();
         let result = json!({ "ids": ids, "skipped_ids": skipped });
         self.common.format.show(&result, || format!("{done} {}", count_of(ids.len() as u64, "job")))?;
         let Some(first) = skipped.first() else { return Ok(Exit::Done) };
@@ -105,13 +119,14 @@ pub(crate) struct Complete {
 
 impl Complete {
     pub(super) async fn run(&self) -> Outcome {
-        let (api, queue) = (self.targets.api()?, &self.targets.queue);
+        let queue = &self.targets.queue;
         let jobs = self.targets.with_output(self.output.as_deref()).await?;
-        let (result, states) = match self.include_queued {
-            true => (api.complete_queued(queue, &jobs).await, "queued or active"),
-            false => (api.complete(queue, &jobs).await, "active"),
+        let states = if self.include_queued { "queued or active" } else { "active" };
+        let call = async |api: &Jobs, jobs: &[JobTarget]| match self.include_queued {
+            true => api.complete_queued(queue, jobs).await,
+            false => api.complete(queue, jobs).await,
         };
-        self.targets.report(&Wording { verb: "complete", done: "completed", states }, result)
+        self.targets.change(&Wording { verb: "complete", done: "completed", states }, jobs, call).await
     }
 }
 
@@ -135,14 +150,16 @@ pub(crate) struct Fail {
 
 impl Fail {
     pub(super) async fn run(&self) -> Outcome {
-        let (api, queue) = (self.targets.api()?, &self.targets.queue);
+        let queue = &self.targets.queue;
         let mut jobs = self.targets.with_output(self.output.as_deref()).await?;
         jobs.iter_mut().for_each(|job| job.delay = self.delay);
-        let result = match self.terminal {
-            true => api.fail_terminally(queue, &jobs).await,
-            false => api.fail(queue, &jobs).await,
+        let call = async |api: &Jobs, jobs: &[JobTarget]| match self.terminal {
+            true => api.fail_terminally(queue, jobs).await,
+            false => api.fail(queue, jobs).await,
         };
-        self.targets.report(&Wording { verb: "fail", done: "failed", states: "queued or active" }, result)
+        self.targets
+            .change(&Wording { verb: "fail", done: "failed", states: "queued or active" }, jobs, call)
+            .await
     }
 }
 
@@ -160,8 +177,10 @@ impl Release {
     pub(super) async fn run(&self) -> Outcome {
         let mut jobs = self.targets.jobs.clone();
         jobs.iter_mut().for_each(|job| job.delay = self.delay);
-        let result = self.targets.api()?.release(&self.targets.queue, &jobs).await;
-        self.targets.report(&Wording { verb: "release", done: "released", states: "active" }, result)
+        let wording = Wording { verb: "release", done: "released", states: "active" };
+        self.targets
+            .change(&wording, jobs, async |api, jobs| api.release(&self.targets.queue, jobs).await)
+            .await
     }
 }
 
@@ -179,12 +198,11 @@ impl Delete {
         let Targets { queue, jobs, .. } = &self.targets;
         let what = format!("delete jobs of {queue}");
         self.confirm.check(&what)?;
-        let api = self.targets.api()?;
         if !self.confirm.is_given() {
             let question = format!("Delete {} from job queue {queue}?", count_of(jobs.len() as u64, "job"));
             self.confirm.ask(&what, &question).await?;
         }
         let wording = Wording { verb: "delete", done: "deleted", states: "in this queue" };
-        self.targets.report(&wording, api.delete(queue, jobs).await)
+        self.targets.change(&wording, jobs.clone(), async |api, jobs| api.delete(queue, jobs).await).await
     }
 }

@@ -10,8 +10,8 @@ use crate::commands::Common;
 use crate::exit::Outcome;
 use crate::value;
 
-#[derive(Debug, Args)]
-pub(super) struct Filters {
+#[derive(Clone, Debug, Args)]
+pub(crate) struct Filters {
     /// Only jobs with at least this priority
     #[arg(long, value_name = "NUMBER", allow_negative_numbers = true)]
     min_priority: Option<i32>,

@@ -1,23 +1,22 @@
-//! `millpond job flow`: sends jobs that depend on each other.
+//! `millpond job flow`, which sends jobs that depend on each other, and `job parents`, which reads their outputs.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 
 use clap::Args;
-use millpond_client::jobs::FlowJob;
+use millpond_client::jobs::{FlowJob, JobState, OnParentFailure};
 use serde::Deserialize;
-use serde_json::json;
 use serde_json::value::RawValue;
 
-use super::{failed, input};
+use super::{failed, input, state};
 use crate::commands::Common;
 use crate::exit::{Exit, Outcome};
-use crate::output::Table;
+use crate::output::{Table, safe};
 use crate::records::Layout;
 
 #[derive(Debug, Args)]
 pub(crate) struct Flow {
-    /// File of jobs, as JSON Lines or an array, each with ref, queue, depends_on and the fields of a job; - is stdin
+    /// File of jobs, as JSON Lines or an array, each with ref, queue, depends_on, on_parent_failure and the fields of a job; - is stdin
     file: PathBuf,
 
     #[command(flatten)]
@@ -32,18 +31,20 @@ struct Place {
     queue: String,
     #[serde(default)]
     depends_on: Vec<String>,
+    on_parent_failure: Option<OnParentFailure>,
 }
 
 impl Flow {
     pub(super) async fn run(&self) -> Outcome {
         let jobs = self.common.client()?.jobs();
         let flow = input::records(&self.file, Layout::SplitJson, parse).await?;
-        let ids = jobs.flow(&flow).await.map_err(|error| failed("send the flow", &error))?;
+        let sent = jobs.send_flow(&flow).await.map_err(|error| failed("send the flow", &error))?;
         let mut table = Table::new(&["REF", "QUEUE", "JOB"]);
         for job in &flow {
-            table.row([job.reference.clone(), job.queue.clone(), ids[&job.reference].clone()]);
+            table.row([job.reference.clone(), job.queue.clone(), sent.ids[&job.reference].clone()]);
         }
-        self.common.format.show(&json!({ "ids": ids }), || table.render())?;
+        let heading = sent.flow_id.as_ref().map(|id| format!("sent flow {}\n", safe(id))).unwrap_or_default();
+        self.common.format.show(&sent, || heading + &table.render())?;
         Ok(Exit::Done)
     }
 }
@@ -52,9 +53,47 @@ impl Flow {
 fn parse(line: &str) -> Result<FlowJob, serde_json::Error> {
     let place: Place = serde_json::from_str(line)?;
     let mut fields: BTreeMap<String, &RawValue> = serde_json::from_str(line)?;
-    fields.retain(|name, _| !["ref", "queue", "depends_on"].contains(&name.as_str()));
+    fields.retain(|name, _| !["ref", "queue", "depends_on", "on_parent_failure"].contains(&name.as_str()));
     let job = serde_json::from_str(&serde_json::to_string(&fields)?)?;
     let mut job = FlowJob::new(place.reference, place.queue, job);
-    job.depends_on = place.depends_on;
+    (job.depends_on, job.on_parent_failure) = (place.depends_on, place.on_parent_failure);
     Ok(job)
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct Parents {
+    /// ID or full name of the job queue
+    #[arg(env = "MILLPOND_QUEUE")]
+    queue: String,
+
+    /// ID of the job: its UUID or msg_… [default: the one that `job work` is running]
+    #[arg(value_name = "JOB", env = "MILLPOND_JOB_ID")]
+    id: String,
+
+    #[command(flatten)]
+    common: Common,
+}
+
+impl Parents {
+    pub(super) async fn run(&self) -> Outcome {
+        let jobs = self.common.client()?.jobs();
+        let parents = jobs.parent_outputs(&self.queue, &self.id).await;
+        let parents =
+            parents.map_err(|error| failed(&format!("list the parents of job {}", self.id), &error))?;
+        let mut table = Table::new(&["REF", "QUEUE", "JOB", "STATE", "OUTPUT"]);
+        for parent in &parents {
+            // Only the job itself tells whether it is ready, deferred or blocked.
+            let needs_job =
+                !self.common.format.json && matches!(parent.state, JobState::Created | JobState::Retry);
+            let job = if needs_job { jobs.get(&parent.queue, &parent.id).await.ok() } else { None };
+            table.row([
+                parent.reference.clone().unwrap_or_default(),
+                parent.queue.clone(),
+                parent.id.clone(),
+                job.as_ref().map_or(parent.state.as_str(), state::name).to_owned(),
+                parent.output.as_deref().map_or("", RawValue::get).to_owned(),
+            ]);
+        }
+        self.common.format.list(&parents, &table, &format!("job {} has no stored parents", self.id))
+    }
 }

@@ -17,7 +17,7 @@ const INPUT_MIB_MAX: u64 = 256;
 pub(crate) struct Payload {
     /// Payload, sent as JSON if it parses and as a JSON string otherwise; - reads it from stdin
     #[arg(allow_negative_numbers = true)]
-    data: Option<String>,
+    pub(super) data: Option<String>,
 }
 
 impl Payload {
@@ -55,9 +55,18 @@ pub(super) async fn records<T>(
     layout: Layout,
     parse: impl Fn(&str) -> Result<T, serde_json::Error>,
 ) -> Outcome<Vec<T>> {
-    let text = read(path).await?;
+    split(&read(path).await?, &name(path), layout, parse)
+}
+
+/// Parses each record of a text, which errors call `name`.
+pub(super) fn split<T>(
+    text: &str,
+    name: &str,
+    layout: Layout,
+    parse: impl Fn(&str) -> Result<T, serde_json::Error>,
+) -> Outcome<Vec<T>> {
     let invalid = |position: String, why: String| {
-        Failure::usage(format!("cannot read {position} of {}", name(path)), why)
+        Failure::usage(format!("cannot read {position} of {name}"), why)
             .advise("nothing was sent; correct it, then run it again")
     };
     let parsed = Records::new(text.as_bytes(), layout).map(|record| {

@@ -1,5 +1,6 @@
 //! Flags that describe a job or its options, shared by the job, job queue and schedule commands.
 
+use std::collections::BTreeMap;
 use std::time::{Duration, SystemTime};
 
 use clap::Args;
@@ -9,6 +10,21 @@ use serde_json::value::RawValue;
 
 use crate::value;
 
+/// The fields that `--set` accepts.
+pub(crate) const FIELDS: [&str; 12] = [
+    "dead_letter",
+    "delete_after",
+    "expire_in",
+    "heartbeat",
+    "on_complete",
+    "rerun_lost",
+    "retention",
+    "retry_backoff",
+    "retry_delay",
+    "retry_delay_max",
+    "retry_factor_permille",
+    "retry_limit",
+];
 const CLEARABLE: [&str; 5] =
     ["retry_factor_permille", "retry_delay_max", "heartbeat", "dead_letter", "on_complete"];
 
@@ -20,7 +36,7 @@ where
     PossibleValuesParser::new(names.iter().copied()).map(T::from)
 }
 
-#[derive(Debug, Args)]
+#[derive(Debug, Default, Args)]
 pub(crate) struct Options {
     /// Set an option: retry_limit, retry_delay, retry_backoff, retry_factor_permille, retry_delay_max, expire_in,
     /// retention, delete_after, heartbeat, rerun_lost, dead_letter or on_complete; can be repeated
@@ -35,6 +51,17 @@ pub(crate) struct Options {
 impl Options {
     pub(crate) fn is_empty(&self) -> bool {
         self.set.is_empty() && self.unset.is_empty()
+    }
+
+    /// Adds a `--set`, or without `text` an `--unset`, that another command's parser has read.
+    pub(crate) fn add(&mut self, field: &str, text: Option<&str>) -> Result<(), String> {
+        match text {
+            _ if !FIELDS.contains(&field) => return Err(format!("expected one of {}", FIELDS.join(", "))),
+            Some(text) => self.set.push(assignment(&format!("{field}={text}"))?),
+            None if CLEARABLE.contains(&field) => self.unset.push(field.to_owned()),
+            None => return Err(format!("only {} can be cleared; set it instead", CLEARABLE.join(", "))),
+        }
+        Ok(())
     }
 
     pub(crate) fn build(&self) -> JobOptions {
@@ -122,7 +149,20 @@ impl Editable {
     }
 }
 
-/// Everything about a new job except its ID and payload.
+#[derive(Debug, Args)]
+pub(super) struct Trace {
+    /// Entry of a new job's trace context, such as traceparent=00-…; can be repeated, up to 16 times
+    #[arg(long, value_name = "KEY=VALUE", value_parser = value::pair)]
+    trace_context: Vec<(String, String)>,
+}
+
+impl Trace {
+    pub(super) fn context(&self) -> BTreeMap<String, String> {
+        self.trace_context.iter().cloned().collect()
+    }
+}
+
+/// Everything about a new job except its ID, payload and trace context.
 #[derive(Debug, Args)]
 #[command(next_help_heading = "Job")]
 pub(crate) struct Template {
@@ -151,6 +191,10 @@ pub(crate) struct Template {
 }
 
 impl Template {
+    pub(crate) fn delay_and_priority(&self) -> (Option<Duration>, Option<i32>) {
+        (self.editable.delay, self.editable.priority)
+    }
+
     pub(crate) fn job(&self, data: Option<Box<RawValue>>) -> NewJob {
         let (mut job, editable) = (NewJob::default(), &self.editable);
         (job.data, job.priority, job.group) = (data, editable.priority, editable.group());
@@ -160,5 +204,20 @@ impl Template {
             (self.singleton_key.clone(), self.throttle, self.debounce);
         (job.dedup_key, job.dedup_window) = (self.dedup_key.clone(), self.dedup_window);
         job
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_list_of_fields_has_every_option() {
+        let declared = format!("{:?}", JobOptions::default());
+        assert_eq!(declared.matches(": ").count(), FIELDS.len(), "{declared}");
+        for field in FIELDS {
+            let error = set(&mut JobOptions::default(), field, "1").err().unwrap_or_default();
+            assert!(!error.contains("is not a job option"), "{field}");
+        }
     }
 }

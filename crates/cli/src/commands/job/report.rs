@@ -4,7 +4,7 @@ use clap::Args;
 use millpond_client::jobs::JobReport;
 use serde_json::json;
 
-use super::{change, failed, input};
+use super::{change, failed, id, input};
 use crate::commands::Common;
 use crate::exit::{Exit, Failure, Outcome};
 use crate::output::print_json;
@@ -42,7 +42,9 @@ impl Report {
             return Err(usage("--progress is null, expected any other value"));
         }
         let what = format!("report on job {}", report.id);
-        let stored = self.common.client()?.jobs().report(&self.queue, &report).await;
+        let jobs = self.common.client()?.jobs();
+        report.id = id::uuid(&jobs, &self.queue, &report.id).await.map_err(|error| failed(&what, &error))?;
+        let stored = jobs.report(&self.queue, &report).await;
         if !stored.map_err(|error| failed(&what, &error))? {
             let failure =
                 Failure::new(Exit::Refused, format!("cannot {what}"), "it is not active under this lease");

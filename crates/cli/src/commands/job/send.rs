@@ -1,13 +1,13 @@
 //! `millpond job send` and `publish`.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use clap::Args;
 use millpond_client::jobs::{NewJob, SentJob};
 use serde_json::value::RawValue;
 
-use super::options::Template;
+use super::options::{Template, Trace};
 use super::{failed, input, wait};
 use crate::commands::Common;
 use crate::exit::{Exit, Failure, Outcome};
@@ -38,6 +38,53 @@ pub(crate) struct Send {
     #[arg(long, requires = "file", conflicts_with_all = ["data", "id"])]
     split: bool,
 
+    #[command(flatten)]
+    job: JobFlags,
+
+    #[command(flatten)]
+    common: Common,
+}
+
+impl Send {
+    pub(super) async fn run(&self) -> Outcome {
+        let input = match &self.file {
+            Some(path) => Source::File(path),
+            None => Source::Argument(self.payload.data.as_deref()),
+        };
+        self.job.send(&self.queue, input, self.split, &self.common).await
+    }
+}
+
+/// The origin of the payloads.
+#[derive(Clone, Copy)]
+pub(crate) enum Source<'a> {
+    /// The DATA argument; `-` is one payload on stdin.
+    Argument(Option<&'a str>),
+    /// A file of payloads; `-` is stdin.
+    File(&'a Path),
+}
+
+impl Source<'_> {
+    async fn read(self, split: bool) -> Outcome<Vec<Option<Box<RawValue>>>> {
+        let layout = if split { Layout::SplitJson } else { Layout::Json };
+        let parse = |text: &str| serde_json::from_str(text).map(Some);
+        match self {
+            Source::File(path) => input::records(path, layout, parse).await,
+            Source::Argument(Some(text)) if split => input::split(text, "the payload", layout, parse),
+            Source::Argument(data) => Ok(vec![input::payload(data).await?]),
+        }
+    }
+}
+
+/// The flags that `job send` and `send` share.
+#[derive(Debug, Args)]
+pub(crate) struct JobFlags {
+    #[command(flatten)]
+    pub(crate) template: Template,
+
+    #[command(flatten)]
+    trace: Trace,
+
     /// Job ID, a UUID; sending it again stores nothing [default: generated]
     #[arg(long, value_name = "UUID")]
     id: Option<String>,
@@ -49,33 +96,35 @@ pub(crate) struct Send {
     /// Stop waiting after this long, without cancelling the job [default: no limit]
     #[arg(long, value_name = "DURATION", value_parser = value::duration, requires = "wait", conflicts_with_all = ["file", "split"])]
     wait_timeout: Option<Duration>,
-
-    #[command(flatten)]
-    template: Template,
-
-    #[command(flatten)]
-    common: Common,
 }
 
-impl Send {
-    pub(super) async fn run(&self) -> Outcome {
-        let (jobs, what) = (self.common.client()?.jobs(), format!("send to job queue {}", self.queue));
-        let layout = if self.split { Layout::SplitJson } else { Layout::Json };
-        let payloads = match &self.file {
-            Some(path) => input::records(path, layout, |text| serde_json::from_str(text).map(Some)).await?,
-            None => vec![self.payload.read().await?],
-        };
+impl JobFlags {
+    pub(crate) async fn send(
+        &self,
+        queue: &str,
+        source: Source<'_>,
+        split: bool,
+        common: &Common,
+    ) -> Outcome {
+        let (jobs, what) = (common.client()?.jobs(), format!("send to job queue {queue}"));
+        let payloads = source.read(split).await?;
+        let for_one = [("--id", self.id.is_some()), ("--wait", self.wait)];
+        if let Some((flag, _)) = for_one.iter().find(|(_, is_given)| *is_given && payloads.len() != 1) {
+            let why = format!("{flag} needs one payload, but the input has {}", payloads.len());
+            return Err(Failure::usage(format!("cannot {what}"), why));
+        }
         let (mut rest, mut results) = (payloads.as_slice(), Vec::new());
         while !rest.is_empty() {
             let (batch, later) = rest.split_at(batch_size(rest));
             let mut batch: Vec<NewJob> = batch.iter().map(|data| self.template.job(data.clone())).collect();
+            batch.iter_mut().for_each(|job| job.trace_context = self.trace.context());
             batch[0].id.clone_from(&self.id);
             let done = results.len();
-            let sent = jobs.send_into(&self.queue, &batch, &mut results).await;
+            let sent = jobs.send_into(queue, &batch, &mut results).await;
             if let Some(job) = results.first().filter(|job| self.wait && job.created) {
-                return wait::result(&jobs, &self.queue, job, self.wait_timeout, self.common.format).await;
+                return wait::result(&jobs, queue, job, self.wait_timeout, common.format).await;
             }
-            show(self.common.format, &results[done..], |job| job.id.clone())?;
+            show(common.format, &results[done..], |job| job.id.clone())?;
             sent.map_err(|error| {
                 let progress =
                     format!("the first {} of the input were sent", count_of(results.len() as u64, "job"));
@@ -83,7 +132,7 @@ impl Send {
             })?;
             rest = later;
         }
-        if let (Some(path), Layout::Json, [Some(only)]) = (&self.file, layout, payloads.as_slice())
+        if let (Source::File(path), false, [Some(only)]) = (source, split, payloads.as_slice())
             && only.get().starts_with('[')
         {
             suggest_split(&input::name(path), "job");
@@ -147,6 +196,9 @@ pub(crate) struct Publish {
     template: Template,
 
     #[command(flatten)]
+    trace: Trace,
+
+    #[command(flatten)]
     common: Common,
 }
 
@@ -154,7 +206,7 @@ impl Publish {
     pub(super) async fn run(&self) -> Outcome {
         let (jobs, what) = (self.common.client()?.jobs(), format!("publish {}", self.event));
         let mut job = self.template.job(self.payload.read().await?);
-        job.id.clone_from(&self.id);
+        (job.id, job.trace_context) = (self.id.clone(), self.trace.context());
         let results = jobs.publish(&self.event, &job).await.map_err(|error| failed(&what, &error))?;
         show(self.common.format, &results, |job| format!("{} {}", job.queue, job.id))?;
         if results.is_empty() && !self.common.format.json {

@@ -1,26 +1,20 @@
-//! `millpond job show` and `list`.
+//! `millpond job show`, and the table of jobs that other commands print.
 
 use clap::Args;
-use millpond_client::jobs::{Job, JobQuery, JobReference, JobState};
+use millpond_client::jobs::{Job, JobReference};
 use serde_json::value::RawValue;
 
-use super::options::word;
-use super::{failed, input};
+use super::{failed, state};
 use crate::commands::{Common, attempts};
 use crate::exit::{Exit, Outcome};
-use crate::output::{
-    Table, abbreviated, count_of, fields, members, notice, print, print_bytes, print_json, when,
-};
-
-/// The maximum number of jobs in a page.
-const PAGE: u32 = 1_000;
+use crate::output::{Table, abbreviated, count_of, fields, print, print_bytes, print_json, settings, when};
 
 #[derive(Debug, Args)]
 pub(crate) struct Show {
     /// ID or full name of the job queue
     queue: String,
 
-    /// ID of the job
+    /// ID of the job: its UUID or msg_…
     id: String,
 
     /// Write only the payload, exactly as it was sent
@@ -41,8 +35,8 @@ impl Show {
         } else if self.common.format.json {
             print_json(&job)?;
         } else {
-            let parents = jobs.parents(&self.queue, &self.id).await.map_err(failed)?;
-            let children = jobs.children(&self.queue, &self.id).await.map_err(failed)?;
+            let parents = jobs.parents(&self.queue, &job.id).await.map_err(failed)?;
+            let children = jobs.children(&self.queue, &job.id).await.map_err(failed)?;
             print(&describe(&job, &parents, &children))?;
         }
         Ok(Exit::Done)
@@ -58,11 +52,13 @@ fn describe(job: &Job, parents: &[JobReference], children: &[JobReference]) -> S
         Some(tier) => format!("{} (tier {tier})", group.id),
         None => group.id.clone(),
     });
+    let trace: Vec<_> = job.trace_context.iter().map(|(key, value)| format!("{key}={value}")).collect();
     let source = job.source.as_ref();
     let mut pairs = vec![
         ("id", job.id.clone()),
+        ("message id", job.message_id.clone()),
         ("queue", job.queue.clone()),
-        ("state", state(job)),
+        ("state", state::name(job).to_owned()),
         ("lease", job.lease_generation.map(|_| lease(job)).unwrap_or_default()),
         ("progress", json(job.progress.as_deref())),
         ("priority", job.priority.to_string()),
@@ -75,12 +71,16 @@ fn describe(job: &Job, parents: &[JobReference], children: &[JobReference]) -> S
         ("start at", when(job.start_at)),
         ("started", job.start_time.map(when).unwrap_or_default()),
         ("finished", job.finish_time.map(when).unwrap_or_default()),
+        ("flow", job.flow_id.clone().unwrap_or_default()),
+        ("ref", job.reference.clone().unwrap_or_default()),
+        ("on parent failure", job.on_parent_failure.as_ref().map(ToString::to_string).unwrap_or_default()),
         ("parents", list(parents)),
         ("children", list(children)),
         ("source", source.map(|source| format!("{} in {}", source.id, source.queue)).unwrap_or_default()),
         ("source output", json(source.and_then(|source| source.output.as_deref()))),
+        ("trace context", trace.join(", ")),
     ];
-    let settings = members(&job.settings);
+    let settings = settings(&job.settings);
     pairs.extend(settings.iter().map(|(name, value)| (name.as_str(), value.clone())));
     pairs.extend([("data", json(Some(&job.data))), ("output", json(job.output.as_deref()))]);
     attempts::append(fields(&pairs), &job.attempts) + &logs(job)
@@ -101,10 +101,6 @@ fn logs(job: &Job) -> String {
     text
 }
 
-fn state(job: &Job) -> String {
-    if job.blocked { format!("{} (blocked)", job.state) } else { job.state.to_string() }
-}
-
 /// Returns the job as the commands that change its state accept it: fenced, if it is active.
 pub(super) fn lease(job: &Job) -> String {
     job.lease_generation.map_or_else(|| job.id.clone(), |generation| format!("{}@{generation}", job.id))
@@ -116,7 +112,7 @@ pub(super) fn table(jobs: &[Job], name: impl Fn(&Job) -> String) -> Table {
     for job in jobs {
         table.row([
             name(job),
-            state(job),
+            state::name(job).to_owned(),
             job.priority.to_string(),
             job.retry_count.to_string(),
             abbreviated(job.singleton_key.as_deref().unwrap_or_default()),
@@ -125,58 +121,4 @@ pub(super) fn table(jobs: &[Job], name: impl Fn(&Job) -> String) -> Table {
         ]);
     }
     table
-}
-
-#[derive(Debug, Args)]
-pub(crate) struct List {
-    /// ID or full name of the job queue
-    queue: String,
-
-    /// Only jobs in this state; can be repeated or comma-separated [default: all]
-    #[arg(long = "state", value_name = "STATE", value_delimiter = ',', value_parser = word::<JobState>(JobState::NAMES))]
-    states: Vec<JobState>,
-
-    /// Only jobs with this key
-    #[arg(long, value_name = "KEY")]
-    singleton_key: Option<String>,
-
-    /// Only jobs whose payload contains this JSON, such as '{"customer": 7}'
-    #[arg(long, value_name = "JSON", value_parser = input::json)]
-    contains: Option<Box<RawValue>>,
-
-    /// Only jobs created after this one
-    #[arg(long, value_name = "JOB")]
-    after: Option<String>,
-
-    /// Maximum number of jobs to list
-    #[arg(long, default_value_t = 100, value_name = "COUNT", value_parser = clap::value_parser!(u32).range(1..))]
-    max: u32,
-
-    #[command(flatten)]
-    common: Common,
-}
-
-impl List {
-    pub(super) async fn run(&self) -> Outcome {
-        let jobs = self.common.client()?.jobs();
-        let mut query = JobQuery::default();
-        (query.states, query.singleton_key) = (self.states.clone(), self.singleton_key.clone());
-        (query.data, query.after) = (self.contains.clone(), self.after.clone());
-        let (mut found, mut left, mut more) = (Vec::new(), self.max, true);
-        while more && left > 0 {
-            query.page_size = Some(left.min(PAGE));
-            let page = jobs.find(&self.queue, &query).await;
-            let page = page.map_err(|error| failed(&format!("list jobs of {}", self.queue), &error))?;
-            left = left.saturating_sub(u32::try_from(page.jobs.len()).unwrap_or(u32::MAX));
-            more = !page.next_page_token.is_empty();
-            query.page_token = page.next_page_token;
-            found.extend(page.jobs);
-        }
-        let empty = format!("no matching jobs in {}", self.queue);
-        self.common.format.list(&found, &table(&found, |job| job.id.clone()), &empty)?;
-        if let (true, Some(last)) = (more, found.last()) {
-            notice(&format!("more jobs may exist; raise --max COUNT, or continue with --after {}", last.id));
-        }
-        Ok(Exit::Done)
-    }
 }

@@ -3,18 +3,20 @@
 use clap::Args;
 use millpond_client::jobs::{JobChanges, JobUpdate, Matching};
 
-use super::options::{Editable, word};
-use super::{failed, input};
+use super::options::{Editable, Trace, word};
+use super::{failed, id, input};
 use crate::commands::Common;
 use crate::exit::{Exit, Failure, Outcome};
 use crate::output::{count_of, print_json};
 
 #[derive(Debug, Args)]
+// An existing job keeps its trace context.
+#[command(mut_arg("trace_context", |flag| flag.requires("upsert")))]
 pub(crate) struct Update {
     /// ID or full name of the job queue
     queue: String,
 
-    /// ID of the job
+    /// ID of the job: its UUID or msg_…
     #[arg(required_unless_present = "singleton_key")]
     id: Option<String>,
 
@@ -42,6 +44,9 @@ pub(crate) struct Update {
     editable: Editable,
 
     #[command(flatten)]
+    trace: Trace,
+
+    #[command(flatten)]
     common: Common,
 }
 
@@ -53,7 +58,11 @@ impl Update {
             return Err(failure.advise("add an option such as --data or --priority"));
         }
         let jobs = self.common.client()?.jobs();
-        let updated = jobs.update(&self.queue, &self.request().await?).await;
+        let id = match &self.id {
+            Some(id) => Some(id::uuid(&jobs, &self.queue, id).await.map_err(|error| failed(&what, &error))?),
+            None => None,
+        };
+        let updated = jobs.update(&self.queue, &self.request(id).await?).await;
         let updated = updated.map_err(|error| failed(&what, &error))?;
         if updated.ids.is_empty() {
             if self.common.format.json {
@@ -71,13 +80,14 @@ impl Update {
         Ok(Exit::Done)
     }
 
-    async fn request(&self) -> Outcome<JobUpdate> {
+    async fn request(&self, id: Option<String>) -> Outcome<JobUpdate> {
         let (mut changes, editable) = (JobChanges::default(), &self.editable);
         changes.data = input::payload(self.data.as_deref()).await?;
         (changes.priority, changes.options) = (editable.priority, editable.options.build());
         (changes.delay, changes.start_at) = (editable.delay, editable.start_at);
+        changes.trace_context = self.trace.context();
         changes.group = if self.no_group { Some(None) } else { editable.group().map(Some) };
-        let mut update = match &self.id {
+        let mut update = match id {
             Some(id) => {
                 changes.singleton_key.clone_from(&self.singleton_key);
                 JobUpdate::by_id(id, changes)

@@ -3,7 +3,6 @@
 mod capture;
 mod runner;
 
-use std::ffi::OsString;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -17,6 +16,7 @@ use super::fetch::Filters;
 use crate::commands::Common;
 use crate::commands::reader::Reader;
 use crate::commands::work::GIVE_UP;
+use crate::commands::work::program::Program;
 use crate::commands::work::report::Subject;
 use crate::commands::work::session::Session;
 use crate::exit::Outcome;
@@ -25,32 +25,39 @@ use crate::exit::Outcome;
 const CLEANUP: Duration = Duration::from_secs(9);
 
 #[derive(Debug, Args)]
+#[command(
+    override_usage = "millpond job work [OPTIONS] <QUEUE> --exec <COMMAND>\n       millpond job work [OPTIONS] <QUEUE> -- <COMMAND>..."
+)]
 pub(crate) struct Work {
     /// ID or full name of the job queue
-    queue: String,
+    pub(crate) queue: String,
 
-    /// Program and arguments, run without a shell. It receives the payload on stdin. Exit code 0 completes the
-    /// job with stdout as its output; any other fails it
-    #[arg(last = true, required = true, value_name = "COMMAND")]
-    command: Vec<OsString>,
+    #[command(flatten)]
+    pub(crate) program: Program,
 
     /// Maximum number of commands running at once, 1 to 1000
     #[arg(long, default_value_t = 1, value_name = "COUNT", value_parser = clap::value_parser!(u16).range(1..=1_000))]
-    concurrency: u16,
+    pub(crate) concurrency: u16,
 
     /// Exit when the queue has no queued or active jobs
     #[arg(long)]
-    drain: bool,
+    pub(crate) drain: bool,
 
     #[command(flatten)]
-    filters: Filters,
+    pub(crate) filters: Filters,
 
     #[command(flatten)]
-    common: Common,
+    pub(crate) common: Common,
 }
 
 impl Work {
     pub(super) async fn run(&self) -> Outcome {
+        self.program.check(&self.queue)?;
+        self.run_checked().await
+    }
+
+    /// Runs the worker, once the caller has checked its command.
+    pub(crate) async fn run_checked(&self) -> Outcome {
         let client = self.common.client()?;
         let reader = Reader::Queue(self.queue.clone());
         let session = Session::start(&reader, Subject::Job, self.common.format.json, self.concurrency)?;

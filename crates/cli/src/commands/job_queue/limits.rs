@@ -8,8 +8,8 @@ use crate::value;
 /// A limit, or `None` for the word `none`. Without the alias, clap would take the flag's value to be optional.
 type Limit<T> = Option<T>;
 
-#[derive(Debug, Args)]
-pub(super) struct Limits {
+#[derive(Clone, Debug, Args)]
+pub(crate) struct Limits {
     /// Maximum job starts in any window, across all workers, such as 5/1s; none clears it
     #[arg(long, value_name = "COUNT/DURATION", value_parser = rate)]
     pub(super) rate_limit: Option<Limit<RateLimit>>,
@@ -21,6 +21,20 @@ pub(super) struct Limits {
     /// Maximum number of active jobs, across all workers; none clears it
     #[arg(long, value_name = "COUNT", value_parser = count)]
     pub(super) concurrency_max: Option<Limit<u32>>,
+
+    /// Backlog above which the queue warns; 0 means the default of 10000
+    #[arg(long, value_name = "COUNT")]
+    pub(super) warning_size: Option<u32>,
+}
+
+impl Limits {
+    /// Applies `--set concurrency_max=TEXT`, or without `text` its `--unset`.
+    pub(crate) fn set_concurrency_max(&mut self, text: Option<&str>) -> Result<(), String> {
+        if self.concurrency_max.replace(count(text.unwrap_or("none"))?).is_some() {
+            return Err("the limit is given twice".to_owned());
+        }
+        Ok(())
+    }
 }
 
 fn rate(text: &str) -> Result<Limit<RateLimit>, &'static str> {

@@ -4,14 +4,31 @@ use clap::Args;
 use millpond_client::{DeleteQueue, ErrorCode, Queue};
 use serde_json::json;
 
-use super::DeleteFlags;
-use crate::commands::Common;
+use super::{DeleteFlags, jobs};
 use crate::commands::bulk::{PurgeOptions, ReplayOptions, Which, ask_about};
+use crate::commands::job::id::is_uuid;
 use crate::commands::reader::{Counts, Reader};
+use crate::commands::{Common, kind};
 use crate::confirm::Confirm;
 use crate::exit::{Exit, Failure, Outcome};
 use crate::output::count_of;
 use crate::{progress, value};
+
+/// Runs a bulk operation through the API of the queue's kind. `ids` are the selected messages or jobs.
+async fn either(
+    queue: &str,
+    (ids, confirm, common): (&[String], Confirm, &Common),
+    on_plain: impl AsyncFnOnce() -> Outcome,
+    on_jobs: impl AsyncFnOnce() -> Outcome,
+) -> Outcome {
+    if let Some(id) = ids.iter().find(|id| is_uuid(id)) {
+        return kind::naming(&format!("the job ID {id}"), queue, on_jobs().await);
+    }
+    // A prompt comes before the request, so it needs the kind first.
+    let holds_jobs = confirm.will_ask()
+        && kind::job_queue(&common.client()?, &Reader::Queue(queue.to_owned())).await.is_some();
+    kind::either(queue, holds_jobs, on_plain, on_jobs).await
+}
 
 #[derive(Debug, Args)]
 pub(crate) struct Delete {
@@ -44,7 +61,12 @@ impl Delete {
             match client.get_queue(&self.queue).await {
                 Ok(Queue { status, .. }) => {
                     self.confirm.check(&what)?;
-                    let held = count_of(status.unfinished_count() + status.dead_letter_count, "message");
+                    let held = match kind::job_queue(&client, &Reader::Queue(self.queue.clone())).await {
+                        Some(queue) => {
+                            format!("{} and its schedules", count_of(queue.status.total_count, "job"))
+                        }
+                        None => count_of(status.unfinished_count() + status.dead_letter_count, "message"),
+                    };
                     self.confirm.ask(&what, &format!("Delete queue {} with {held}?", self.queue)).await?;
                 }
                 // There is nothing to delete, so no confirmation is needed.
@@ -85,7 +107,10 @@ pub(crate) struct Purge {
 
 impl Purge {
     pub(super) async fn run(&self) -> Outcome {
-        self.options.run(&Reader::Queue(self.queue.clone()), &self.common).await
+        let Self { queue, options, common } = self;
+        let on_plain = async || options.run(&Reader::Queue(queue.clone()), common).await;
+        let on_jobs = async || jobs::purge(queue, options.job_states(), options.confirm, common).await;
+        either(queue, (&[], options.confirm, common), on_plain, on_jobs).await
     }
 }
 
@@ -103,7 +128,10 @@ pub(crate) struct Replay {
 
 impl Replay {
     pub(super) async fn run(&self) -> Outcome {
-        self.options.run(&Reader::Queue(self.queue.clone()), &self.common).await
+        let Self { queue, options, common } = self;
+        let on_plain = async || options.run(&Reader::Queue(queue.clone()), common).await;
+        let on_jobs = async || jobs::replay(queue, &options.which.selection(), options.confirm, common).await;
+        either(queue, (&options.which.messages, options.confirm, common), on_plain, on_jobs).await
     }
 }
 
@@ -128,6 +156,14 @@ pub(crate) struct Redrive {
 
 impl Redrive {
     pub(super) async fn run(&self) -> Outcome {
+        let Self { queue, to, which, confirm, common } = self;
+        let on_jobs =
+            async || jobs::redrive(queue, to.as_deref(), &which.selection(), *confirm, common).await;
+        either(queue, (&which.messages, *confirm, common), async || self.redrive_messages().await, on_jobs)
+            .await
+    }
+
+    async fn redrive_messages(&self) -> Outcome {
         let what = format!("redrive dead letters of queue {}", self.queue);
         self.confirm.check(&what)?;
         let client = self.common.client()?;

@@ -16,12 +16,13 @@ pub(super) async fn run(common: &Common) -> Outcome {
     let app = why::unless_refused(client.app().get().await);
     let app = app.map_err(|error| Failure::call("list queues", &error))?;
     let Some(app) = app.filter(|app| app.version.is_some()) else { return show::list(common, "", "").await };
-    let mut others = show::all(&client, "", "").await?;
+    let (mut others, job_queues) = show::all(&client, "", "").await?;
     others.retain(|other| app.queues.iter().all(|own| own.queue != other.id()));
     let queues: Vec<_> = app.queues.into_iter().chain(others.iter().map(undeclared)).collect();
     let mut table = Table::new(&["QUEUE", "READY", "DELAYED", "IN FLIGHT", "DEAD", "LAST BATCH", "WHY"]);
-    queues.iter().for_each(|queue| table.row(row(queue)));
-    common.format.list(&queues, &table, "no queues; create one with `millpond queue create QUEUE`")
+    let plain = queues.iter().filter(|queue| job_queues.iter().all(|own| own.id != queue.queue));
+    plain.for_each(|queue| table.row(row(queue)));
+    show::print_list(common, &queues, &table, &job_queues)
 }
 
 /// Returns a queue in the form of an app's, so that every line of the output has the same fields.

@@ -3,13 +3,15 @@
 use std::collections::HashMap;
 
 use clap::Args;
+use millpond_client::jobs::JobQueue;
 use millpond_client::{Client, Queue, QueueQuery};
+use serde::Serialize;
 
 use super::PAGE;
 use crate::commands::reader::Reader;
-use crate::commands::{Common, why};
+use crate::commands::{Common, job_queue, kind, why};
 use crate::exit::{Exit, Failure, Outcome};
-use crate::output::{Table, count_of, fields, members, safe, when};
+use crate::output::{Table, count_of, fields, print, safe, settings, when};
 
 #[derive(Debug, Args)]
 pub(crate) struct List {
@@ -32,14 +34,36 @@ impl List {
 }
 
 pub(super) async fn list(common: &Common, filter: &str, order_by: &str) -> Outcome {
-    let queues = all(&common.client()?, filter, order_by).await?;
-    let mut table = Table::new(&["QUEUE", "READY", "DELAYED", "LEASED", "DEAD", "WHY"]);
-    queues.iter().for_each(|queue| table.row(row(queue)));
-    common.format.list(&queues, &table, "no queues; create one with `millpond queue create QUEUE`")
+    let (queues, job_queues) = all(&common.client()?, filter, order_by).await?;
+    let mut table = Table::new(&["QUEUE", "KIND", "READY", "DELAYED", "LEASED", "DEAD", "WHY"]);
+    let plain = queues.iter().filter(|queue| job_queues.iter().all(|own| own.uid != queue.uid));
+    plain.for_each(|queue| table.row(row(queue)));
+    print_list(common, &queues, &table, &job_queues)
 }
 
-/// Returns the queues of every page.
-pub(super) async fn all(client: &Client, filter: &str, order_by: &str) -> Outcome<Vec<Queue>> {
+/// Prints `queues` as JSON, or as a table for each kind, because the kinds have different states.
+pub(super) fn print_list<T: Serialize>(
+    common: &Common,
+    queues: &[T],
+    plain: &Table,
+    job_queues: &[JobQueue],
+) -> Outcome {
+    if common.format.json || job_queues.is_empty() {
+        return common.format.list(queues, plain, "no queues; create one with `millpond queue create QUEUE`");
+    }
+    if queues.len() > job_queues.len() {
+        print(&format!("{}\n", plain.render()))?;
+    }
+    print(&job_queue::table(job_queues, "KIND", |_| "job".to_owned()).render())?;
+    Ok(Exit::Done)
+}
+
+/// Returns the queues of every page, and the job queues among them.
+pub(super) async fn all(
+    client: &Client,
+    filter: &str,
+    order_by: &str,
+) -> Outcome<(Vec<Queue>, Vec<JobQueue>)> {
     let mut query = QueueQuery {
         page_size: Some(PAGE),
         filter: filter.to_owned(),
@@ -49,27 +73,31 @@ pub(super) async fn all(client: &Client, filter: &str, order_by: &str) -> Outcom
     let failed = |error| Failure::call("list queues", &error);
     // Only the job API reports the keys, groups and flows that hold jobs back.
     let job_queues = why::unless_refused(client.jobs().list_queues().await).map_err(failed)?;
-    let mut reasons: HashMap<_, _> =
-        job_queues.into_iter().flatten().map(|queue| (queue.uid, queue.status.why)).collect();
-    let mut queues = Vec::new();
+    let mut by_uid: HashMap<_, _> =
+        job_queues.into_iter().flatten().map(|queue| (queue.uid.clone(), queue)).collect();
+    let (mut queues, mut job_queues) = (Vec::new(), Vec::new());
     loop {
         let page = client.list_queues(&query).await.map_err(failed)?;
         for mut queue in page.queues {
-            queue.status.why = reasons.remove(&queue.uid).or(queue.status.why.take());
+            if let Some(job_queue) = by_uid.remove(&queue.uid) {
+                queue.status.why = Some(job_queue.status.why.clone());
+                job_queues.push(job_queue);
+            }
             queues.push(queue);
         }
         if page.next_page_token.is_empty() {
-            return Ok(queues);
+            return Ok((queues, job_queues));
         }
         query.page_token = page.next_page_token;
     }
 }
 
-fn row(queue: &Queue) -> [String; 6] {
+fn row(queue: &Queue) -> [String; 7] {
     let status = &queue.status;
     let why = status.why.as_ref().map(|why| why.reason.replace('_', " "));
     [
         queue.id().to_owned(),
+        "plain".to_owned(),
         status.ready_count.to_string(),
         status.delayed_count.to_string(),
         status.leased_count.to_string(),
@@ -99,18 +127,35 @@ impl Show {
         if let (false, Some(known)) = (self.common.format.json, &mut queue.status.why) {
             why::mention_losses(&client, &Reader::Queue(self.queue.clone()), known).await;
         }
-        self.common.format.show(&queue, || describe(&queue, job_queue.is_some()))?;
+        self.common.format.show(&queue, || match job_queue {
+            Some(job_queue) => describe_job_queue(&queue, job_queue),
+            None => describe(&queue),
+        })?;
         Ok(Exit::Done)
     }
 }
 
-fn describe(queue: &Queue, holds_jobs: bool) -> String {
+fn labels(queue: &Queue) -> String {
+    queue.meta.labels.iter().map(|(key, value)| format!("{key}={value}")).collect::<Vec<_>>().join(", ")
+}
+
+/// Returns the text of `job-queue show`, and the fields that only the message API has.
+fn describe_job_queue(queue: &Queue, mut job_queue: JobQueue) -> String {
+    if let Some(why) = &queue.status.why {
+        job_queue.status.why = why.clone();
+    }
+    let more = [
+        ("leased_max", queue.spec.leased_max.map(|limit| limit.to_string()).unwrap_or_default()),
+        ("display name", queue.meta.display_name.clone().unwrap_or_default()),
+        ("labels", labels(queue)),
+        ("etag", queue.meta.etag.clone()),
+    ];
+    job_queue::describe(&job_queue, &more)
+}
+
+fn describe(queue: &Queue) -> String {
     let (meta, status) = (&queue.meta, &queue.status);
-    let labels: Vec<String> = meta.labels.iter().map(|(key, value)| format!("{key}={value}")).collect();
-    let why = status.why.as_ref().map(|known| match holds_jobs {
-        true => why::job_sentence(queue.id(), known),
-        false => why::sentence(&Reader::Queue(queue.id().to_owned()), known),
-    });
+    let why = status.why.as_ref().map(|known| why::sentence(&Reader::Queue(queue.id().to_owned()), known));
     let counts = format!(
         "{} ready, {} delayed, {} leased, {} dead, {} finished",
         status.ready_count,
@@ -121,8 +166,9 @@ fn describe(queue: &Queue, holds_jobs: bool) -> String {
     );
     let mut pairs = vec![
         ("name", queue.name.clone()),
+        ("kind", "plain".to_owned()),
         ("display name", safe(meta.display_name.as_deref().unwrap_or_default())),
-        ("labels", labels.join(", ")),
+        ("labels", labels(queue)),
         ("created", when(meta.create_time)),
         ("updated", when(meta.update_time)),
         ("etag", meta.etag.clone()),
@@ -130,14 +176,15 @@ fn describe(queue: &Queue, holds_jobs: bool) -> String {
         ("paused", if status.paused { "yes" } else { "no" }.to_owned()),
         ("why", why.unwrap_or_default()),
     ];
-    let mut spec = members(&queue.spec);
-    if holds_jobs {
-        // The other policies do not apply to jobs.
-        spec.retain(|(name, _)| name == "concurrency_max" || name == "leased_max");
-        spec.push(("job options".to_owned(), format!("see `millpond job-queue show {}`", queue.id())));
-    }
+    let spec = settings(&queue.spec);
     pairs.extend(spec.iter().map(|(name, value)| (name.as_str(), value.clone())));
     fields(&pairs)
+}
+
+/// Returns the text for a queue that has been paused or resumed, if it is a job queue.
+async fn job_summary(client: &Client, queue: &Queue, common: &Common) -> Option<String> {
+    let job_queue = kind::for_text(client, &Reader::Queue(queue.name.clone()), common).await?;
+    Some(job_queue::pause_summary(&job_queue, queue.status.paused))
 }
 
 #[derive(Debug, Args)]
@@ -151,11 +198,15 @@ pub(crate) struct Pause {
 
 impl Pause {
     pub(super) async fn run(&self) -> Outcome {
-        let queue = self.common.client()?.pause_queue(&self.queue).await;
+        let client = self.common.client()?;
+        let queue = client.pause_queue(&self.queue).await;
         let queue = queue.map_err(|error| Failure::call(&format!("pause queue {}", self.queue), &error))?;
+        let for_jobs = job_summary(&client, &queue, &self.common).await;
         self.common.format.show(&queue, || {
             let leased = count_of(queue.status.leased_count, "message");
-            format!("paused queue {}; {leased} in flight can still be acknowledged", queue.id())
+            for_jobs.unwrap_or_else(|| {
+                format!("paused queue {}; {leased} in flight can still be acknowledged", queue.id())
+            })
         })?;
         Ok(Exit::Done)
     }
@@ -172,11 +223,13 @@ pub(crate) struct Resume {
 
 impl Resume {
     pub(super) async fn run(&self) -> Outcome {
-        let queue = self.common.client()?.resume_queue(&self.queue).await;
+        let client = self.common.client()?;
+        let queue = client.resume_queue(&self.queue).await;
         let queue = queue.map_err(|error| Failure::call(&format!("resume queue {}", self.queue), &error))?;
+        let for_jobs = job_summary(&client, &queue, &self.common).await;
         self.common.format.show(&queue, || {
             let ready = count_of(queue.status.ready_count, "message");
-            format!("resumed queue {}; {ready} ready", queue.id())
+            for_jobs.unwrap_or_else(|| format!("resumed queue {}; {ready} ready", queue.id()))
         })?;
         Ok(Exit::Done)
     }

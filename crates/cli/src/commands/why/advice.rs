@@ -101,7 +101,7 @@ pub(super) fn advice_on_job_queue(queue: &str, reason: &str) -> String {
             "inspect them with `millpond dead errors {queue}` or {}, fix the cause, then run `millpond job retry {queue} JOB` or `millpond dead retry {queue}`",
             list("failed")
         ),
-        "all_delayed" => format!("wait, or inspect them with {}", list("created,retry")),
+        "all_delayed" => format!("wait, or inspect them with {}", list("deferred")),
         "all_leased" | "keys_busy" => {
             format!("wait for the workers, or list their jobs with {}", list("active"))
         }

@@ -31,7 +31,8 @@ pub(crate) const WORKER_STOPPED: &str = "the worker was stopped";
 
 /// The command and the settings with which it runs.
 pub(super) struct Runner {
-    pub(super) command: String,
+    /// The program and its arguments.
+    pub(super) command: Vec<OsString>,
     pub(super) reader: Reader,
     /// The connection settings for nested `millpond` commands.
     pub(super) environment: Vec<(&'static str, String)>,
@@ -122,7 +123,7 @@ impl Runner {
         };
         let started = data.and_then(|data| {
             let child = self.command_for(&delivery.message).and_then(|mut command| command.spawn());
-            Ok((child.map_err(|error| Ended::not_spawned("sh", &error))?, data))
+            Ok((child.map_err(|error| Ended::not_spawned(&self.command[0].to_string_lossy(), &error))?, data))
         });
         match started {
             Ok((child, data)) => stderr::supervise(child, &data, stop).await,
@@ -131,8 +132,9 @@ impl Runner {
     }
 
     fn command_for(&self, message: &LeasedMessage) -> std::io::Result<Command> {
-        let mut command = command(OsStr::new("sh"), &self.environment);
-        command.arg("-c").arg(&self.command).envs(variables(&self.reader, message));
+        let mut command = command(&self.command[0], &self.environment);
+        command.args(&self.command[1..]).envs(variables(&self.reader, message));
+        continue_trace(&mut command, |name| message.event.extensions.get(name).map(ToString::to_string));
         if self.keep_stdout {
             command.stdout(Stdio::from(std::io::stderr().as_fd().try_clone_to_owned()?));
         }
@@ -178,6 +180,14 @@ pub(crate) fn command(program: &OsStr, environment: &[(&'static str, String)]) -
     command.env_remove(crate::access_arguments::ADMIN_KEY).envs(environment.iter().cloned());
     command.stdin(Stdio::piped()).stderr(Stdio::piped()).process_group(0).kill_on_drop(true);
     command
+}
+
+/// Sets the variables from which OpenTelemetry SDKs read a W3C trace context. Without a `traceparent`, the command
+/// inherits the worker's.
+pub(crate) fn continue_trace(command: &mut Command, context: impl Fn(&str) -> Option<String>) {
+    let Some(parent) = context("traceparent") else { return };
+    command.env("TRACEPARENT", parent).env_remove("TRACESTATE");
+    command.envs(context("tracestate").map(|state| ("TRACESTATE", state)));
 }
 
 /// Writes `data` to the child's stdin and waits for it to exit. Terminates it if `stop` returns a reason.
@@ -274,7 +284,7 @@ fn is_of_message(kind: ErrorKind) -> bool {
 
 const EXTENSION: &str = "MILLPOND_EXTENSION_";
 const JOB: &str = "MILLPOND_JOB_";
-/// Variables that every message has and no job has.
+/// Variables that every message has.
 const REQUIRED: [&str; 6] = [
     "MILLPOND_MESSAGE_ID",
     "MILLPOND_DELIVERY_COUNT",

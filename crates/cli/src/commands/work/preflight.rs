@@ -1,4 +1,4 @@
-//! Finds mistakes in `--exec` before the first lease.
+//! Finds mistakes in a worker's command before the first lease.
 //!
 //! A delivery counts towards `max_deliveries` even if the command never starts, so a mistake that is found only
 //! afterwards can dead-letter the messages in flight.
@@ -24,6 +24,22 @@ pub(super) fn check(script: &str) -> Result<(), String> {
         let is_found = shell(&["-c", r#"command -v -- "$1""#, "sh", program])?.status.success();
         return if is_found { Ok(()) } else { Err(format!("{program} cannot be run: it is not in PATH")) };
     }
+    check_file(program)
+}
+
+/// Checks that a program can be run without a shell, which rules out the shell's built-in commands.
+pub(super) fn check_without_shell(program: &str) -> Result<(), String> {
+    if program.contains('/') {
+        return check_file(program);
+    }
+    // Without PATH, the C library has a default of its own.
+    let Some(path) = std::env::var_os("PATH") else { return Ok(()) };
+    let mut candidates = std::env::split_paths(&path).map(|directory| directory.join(program));
+    let is_found = candidates.any(|file| file.is_file() && access(&file, Access::EXEC_OK).is_ok());
+    if is_found { Ok(()) } else { Err(format!("{program} cannot be run: it is not in PATH")) }
+}
+
+fn check_file(program: &str) -> Result<(), String> {
     if Path::new(program).is_dir() {
         return Err(format!("{program} cannot be run: it is a directory"));
     }

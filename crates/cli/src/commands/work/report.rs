@@ -7,7 +7,7 @@ use std::collections::HashMap;
 use std::sync::{Arc, Mutex, PoisonError};
 
 use indicatif::ProgressBar;
-use millpond_client::{CancellationToken, WorkerEvent};
+use millpond_client::{CancellationToken, ErrorCode, WorkerEvent};
 use serde::Serialize;
 use tokio::sync::mpsc::{self, OwnedPermit};
 use tokio::sync::oneshot;
@@ -140,6 +140,8 @@ impl Report {
                 let (called, resume) = (self.reader.called(), self.reader.command("resume"));
                 self.say(&format!("{called} is paused; resume delivery with `{resume}`"));
             }
+            // This refusal stops the worker, which then either reports it or continues as a job worker.
+            WorkerEvent::Trouble { error } if error.code() == Some(&ErrorCode::UnsuitedResource) => {}
             WorkerEvent::Trouble { error } => self.say(&error.to_string()),
             _ => {}
         }

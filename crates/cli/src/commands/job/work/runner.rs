@@ -48,7 +48,7 @@ impl Runner {
     pub(super) fn new(work: &Work, session: &Session) -> Self {
         Self {
             queue: work.queue.clone(),
-            command: work.command.clone(),
+            command: work.program.words(),
             environment: work.common.environment(),
             kill: session.stops.kill.clone(),
             report: Arc::clone(&session.report),
@@ -90,6 +90,7 @@ impl Runner {
         let program = &self.command[0];
         let mut command = child::command(program, &self.environment);
         command.args(&self.command[1..]).envs(self.variables(job));
+        child::continue_trace(&mut command, |name| job.trace_context.get(name).cloned());
         let (ended, captured) = match capture::spawn(&mut command) {
             Ok(child) => capture::run(child, job.data.get().as_bytes(), stop).await,
             Err(error) => (Ended::not_spawned(&program.to_string_lossy(), &error), Captured::default()),
@@ -101,11 +102,16 @@ impl Runner {
         let variables = [
             ("MILLPOND_QUEUE", Some(self.queue.clone())),
             ("MILLPOND_JOB_ID", Some(job.id.clone())),
+            ("MILLPOND_MESSAGE_ID", Some(job.message_id.clone())),
             ("MILLPOND_LEASE_GENERATION", job.lease_generation.map(|number| number.to_string())),
             ("MILLPOND_JOB_RETRY_COUNT", Some(job.retry_count.to_string())),
             ("MILLPOND_JOB_RETRY_LIMIT", Some(job.settings.retry_limit.to_string())),
             ("MILLPOND_JOB_SINGLETON_KEY", job.singleton_key.clone()),
             ("MILLPOND_JOB_GROUP", job.group.as_ref().map(|group| group.id.clone())),
+            ("MILLPOND_JOB_FLOW_ID", job.flow_id.clone()),
+            ("MILLPOND_JOB_REF", job.reference.clone()),
+            ("MILLPOND_EXTENSION_TRACEPARENT", job.trace_context.get("traceparent").cloned()),
+            ("MILLPOND_EXTENSION_TRACESTATE", job.trace_context.get("tracestate").cloned()),
         ];
         variables.into_iter().filter_map(|(name, value)| Some((name, value?)))
     }

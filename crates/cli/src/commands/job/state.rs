@@ -1,0 +1,41 @@
+//! The names of a job's states in text. Every command uses those of a job queue's counts; JSON keeps the API's.
+
+use std::time::SystemTime;
+
+use millpond_client::MessageState;
+use millpond_client::jobs::{Job, JobState};
+
+/// The names into which the API's `created` and `retry` are divided.
+pub(super) const QUEUED: [&str; 3] = ["ready", "deferred", "blocked"];
+
+/// Returns the name of a job's state.
+pub(crate) fn name(job: &Job) -> &str {
+    // Comparing with `create_time` too keeps a new job ready when this machine's clock is behind the server's.
+    let is_deferred = job.start_at > job.create_time.max(SystemTime::now());
+    match &job.state {
+        JobState::Created | JobState::Retry if job.blocked => "blocked",
+        JobState::Created | JobState::Retry if is_deferred => "deferred",
+        JobState::Created | JobState::Retry => "ready",
+        state => state.as_str(),
+    }
+}
+
+/// Returns the name for a job that the message API shows in `state`. That API shows a blocked job as delayed too.
+pub(crate) fn of_message(state: MessageState) -> &'static str {
+    match state {
+        MessageState::Dead => "failed",
+        MessageState::Delayed => "deferred",
+        MessageState::Leased => "active",
+        state => state.as_str(),
+    }
+}
+
+/// Returns the reason of a job queue's `why` for a table.
+pub(crate) fn reason(reason: &str) -> String {
+    match reason {
+        "all_dead" => "all failed".to_owned(),
+        "all_delayed" => "all deferred".to_owned(),
+        "all_leased" => "all active".to_owned(),
+        reason => reason.replace('_', " "),
+    }
+}

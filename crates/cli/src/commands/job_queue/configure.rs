@@ -1,0 +1,90 @@
+//! `millpond job-queue create` and `update`.
+
+use clap::Args;
+use millpond_client::jobs::{JobQueueUpdate, NewJobQueue, Policy};
+
+use super::Limits;
+use crate::commands::Common;
+use crate::commands::job::failed;
+use crate::commands::job::options::{Options, word};
+use crate::exit::{Exit, Failure, Outcome};
+use crate::value;
+
+#[derive(Debug, Args)]
+pub(crate) struct Create {
+    /// Queue ID: 1 to 255 characters from A-Z, a-z, 0-9, _, ., ~ and -
+    pub(crate) queue: String,
+
+    /// Restriction on jobs that share a singleton key; cannot be changed later [default: standard]
+    #[arg(long, value_name = "POLICY", value_parser = word::<Policy>(Policy::NAMES))]
+    pub(crate) policy: Option<Policy>,
+
+    #[command(flatten)]
+    pub(crate) options: Options,
+
+    #[command(flatten)]
+    pub(crate) limits: Limits,
+
+    /// Metadata for tools; can be repeated
+    #[arg(long = "annotation", value_name = "KEY=VALUE", value_parser = value::pair)]
+    pub(crate) annotations: Vec<(String, String)>,
+
+    #[command(flatten)]
+    pub(crate) common: Common,
+}
+
+impl Create {
+    pub(crate) async fn run(&self) -> Outcome {
+        let mut new = NewJobQueue::default();
+        (new.policy, new.options, new.warning_size) =
+            (self.policy.clone(), self.options.build(), self.limits.warning_size);
+        new.rate_limit = self.limits.rate_limit.flatten();
+        new.group_rate_limit = self.limits.group_rate_limit.flatten();
+        new.concurrency_max = self.limits.concurrency_max.flatten();
+        new.annotations.extend(self.annotations.iter().cloned());
+        let queue = self.common.client()?.jobs().create_queue(&self.queue, &new).await;
+        let queue = queue.map_err(|error| failed(&format!("create job queue {}", self.queue), &error))?;
+        self.common.format.show(&queue, || format!("created job queue {}", queue.id))?;
+        Ok(Exit::Done)
+    }
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct Update {
+    /// ID or full name of the job queue
+    pub(crate) queue: String,
+
+    #[command(flatten)]
+    pub(crate) options: Options,
+
+    #[command(flatten)]
+    pub(crate) limits: Limits,
+
+    /// Metadata for tools, which replaces all existing annotations; can be repeated
+    #[arg(long = "annotation", value_name = "KEY=VALUE", value_parser = value::pair)]
+    pub(crate) annotations: Vec<(String, String)>,
+
+    #[command(flatten)]
+    pub(crate) common: Common,
+}
+
+impl Update {
+    pub(crate) async fn run(&self) -> Outcome {
+        let what = format!("update job queue {}", self.queue);
+        let mut update = JobQueueUpdate::default();
+        (update.options, update.warning_size) = (self.options.build(), self.limits.warning_size);
+        update.rate_limit = self.limits.rate_limit;
+        update.group_rate_limit = self.limits.group_rate_limit;
+        update.concurrency_max = self.limits.concurrency_max;
+        update.annotations =
+            (!self.annotations.is_empty()).then(|| self.annotations.iter().cloned().collect());
+        if update == JobQueueUpdate::default() {
+            let failure = Failure::usage(format!("cannot {what}"), "no change was specified");
+            return Err(failure.advise("add an option such as --set retry_limit=5"));
+        }
+        let queue = self.common.client()?.jobs().update_queue(&self.queue, &update).await;
+        let queue = queue.map_err(|error| failed(&what, &error))?;
+        self.common.format.show(&queue, || format!("updated job queue {}", queue.id))?;
+        Ok(Exit::Done)
+    }
+}
