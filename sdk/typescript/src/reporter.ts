@@ -86,13 +86,11 @@ export class Reporter {
 
   log(line: string): void {
     if (typeof line !== 'string') return this.#warn(invalidField('line', line, 'a string'))
-    // A long line stays over the limit, so that the server marks it as truncated. The copy replaces lone surrogates,
-    // and does not keep the original in memory as a slice would.
-    const text = Buffer.from(line.slice(0, LINE_BYTES_MAX + 1)).toString()
+    const text = truncated(line)
     this.#lines.push(text)
-    this.#bytes += storedBytes(text)
+    this.#bytes += Buffer.byteLength(text)
     while (this.#lines.length > LOG_LINES_MAX || this.#bytes > LOG_BYTES_MAX) {
-      this.#bytes -= storedBytes(this.#lines.shift() as string)
+      this.#bytes -= Buffer.byteLength(this.#lines.shift() as string)
       this.#droppedCount += 1
     }
     this.#sending ??= this.#run()
@@ -168,6 +166,11 @@ export class Reporter {
   }
 }
 
-function storedBytes(line: string): number {
-  return Math.min(Buffer.byteLength(line), LINE_BYTES_MAX)
+/** Returns a copy without lone surrogates, which does not keep a long line in memory as a slice would. */
+function truncated(line: string): string {
+  const bytes = Buffer.byteLength(line)
+  if (bytes <= LINE_BYTES_MAX) return Buffer.from(line).toString()
+  const note = `… (truncated from ${bytes} bytes)`
+  const kept = Buffer.alloc(LINE_BYTES_MAX - Buffer.byteLength(note))
+  return kept.toString('utf8', 0, kept.write(line)) + note
 }

@@ -9,6 +9,15 @@ import { isOutage, RETRY_MS, TRY_TIMEOUT_MS } from './retry.js'
 import type { ResultOptions, StoredError } from './types.js'
 import { LONG_POLL_MS, type Job } from './wire.js'
 
+/** The most long polls of one client. Each holds a socket, so further callers poll over the shared connections. */
+const LONG_POLLS_MAX = 256
+const POLL_INTERVAL_MS = 1000
+const longPolls = new WeakMap<Connection, number>()
+
+function countLongPoll(connection: Connection, change: number): void {
+  longPolls.set(connection, (longPolls.get(connection) ?? 0) + change)
+}
+
 export async function waitForResult<Output>(
   connection: Connection,
   queue: string,
@@ -22,28 +31,32 @@ export async function waitForResult<Output>(
   const path = `${jobQueuePath(queue)}/jobs/${segment('id', id)}`
   for (;;) {
     const sentAt = now()
-    const waitMs = Math.min(Math.max(end - sentAt, 0), LONG_POLL_MS)
-    const query = { wait: duration('waitMs', waitMs) }
+    const isLong = (longPolls.get(connection) ?? 0) < LONG_POLLS_MAX
+    const waitMs = isLong ? Math.min(Math.max(end - sentAt, 0), LONG_POLL_MS) : 0
+    const longPoll = isLong && { query: { wait: duration('waitMs', waitMs) }, signal }
     const deadline = Math.min(connection.deadline() + waitMs, end + TRY_TIMEOUT_MS)
     let job: Job | undefined
     let cause: MillpondError | undefined
+    countLongPoll(connection, Number(isLong))
     try {
-      job = await connection.request<Job>('GET', path, { query, deadline, signal, retry: false })
+      job = await connection.request<Job>('GET', path, { ...longPoll, deadline, retry: false })
     } catch (error) {
       if (!isOutage(error)) throw error
       cause = error
+    } finally {
+      countLongPoll(connection, -Number(isLong))
     }
     signal.throwIfAborted()
     if (job?.state === 'completed') return job.output as Output
     if (job?.state === 'failed') throw jobFailed(job)
-    if (job?.state === 'cancelled')
-      throw new MillpondError('job_cancelled', `job ${id} was cancelled`, { value: id })
+    if (job?.state === 'cancelled') throw jobCancelled(job)
     if (now() >= end) {
       const message = `no result of job ${id} within ${timeoutMs} ms: ${cause?.message ?? `its state is ${job?.state}`}`
       throw new MillpondError('result_timeout', message, { value: id, retryable: true, ...(cause && { cause }) })
     }
-    // A server that is shutting down returns at once.
-    await sleep(Math.min(sentAt + Math.max(cause?.retryAfterMs ?? 0, RETRY_MS), end) - now(), signal)
+    // A server that is shutting down or short of connections returns at once.
+    const intervalMs = Math.max(cause?.retryAfterMs ?? 0, job ? POLL_INTERVAL_MS : RETRY_MS)
+    await sleep(Math.min(sentAt + intervalMs, end) - now(), signal)
   }
 }
 
@@ -51,4 +64,11 @@ function jobFailed({ id, output }: Job): MillpondError {
   const reason = (output as StoredError | null | undefined)?.message ?? output
   const message = `job ${id} failed${typeof reason === 'string' ? `: ${reason}` : ''}`
   return new MillpondError('job_failed', message, { value: id, cause: output })
+}
+
+function jobCancelled({ id, output }: Job): MillpondError {
+  // Any other output is the error of an earlier attempt.
+  const isByParent = (output as { reason?: unknown } | null | undefined)?.reason === 'parent_failed'
+  const message = `job ${id} was cancelled${isByParent ? ' because a parent did not complete' : ''}`
+  return new MillpondError('job_cancelled', message, { value: id, ...(isByParent && { cause: output }) })
 }

@@ -73,7 +73,7 @@ describe('progress and logs', () => {
       for (const line of ['x'.repeat(2 ** 21), undefined, '\ud800', '', 'a\0b']) log(line)
     })
     assert.deepEqual([job.progress, job.logs.length, errors], [0, 4, ['report_dropped']])
-    assert.match(texts(job)[0], /truncated/)
+    assert.match(texts(job)[0], /^x+… \(truncated from 2097152 bytes\)$/)
   })
 
   for (const status of [404, 503]) {

@@ -3,6 +3,7 @@ import { describe, test } from 'node:test'
 import { Millpond, newJobId } from 'millpond'
 
 import { useClient } from './support/client.mjs'
+import { startServer } from './support/server.mjs'
 import { eventually } from './support/wait.mjs'
 
 describe('result', { timeout: 120_000 }, () => {
@@ -28,6 +29,34 @@ describe('result', { timeout: 120_000 }, () => {
     await eventually('all wait', () => proxy.requests.filter(({ isPending }) => isPending).length === 70)
     await proxied.complete(await proxied.fetch(), { output: 7 })
     assert.deepEqual(await Promise.all(results), Array(70).fill(7))
+  })
+
+  test('more callers than the server has connections do not lock out a worker', async (t) => {
+    const server = await startServer({ args: ['--max-connections', '200'] })
+    const [callers, workers] = await Promise.all([1, 2].map(() => Millpond.connect({ url: server.url })))
+    t.after(() => Promise.all([callers.close(), workers.close()]).then(() => server.stop()))
+    const queue = callers.jobQueue('crowded')
+    await queue.create()
+    const sent = await queue.sendAll(Array.from({ length: 400 }, (_, data) => ({ data })))
+    const results = Promise.all(sent.map(({ id }) => queue.result(id)))
+    const isCrowded = async () => {
+      const response = await fetch(`${server.url}/v1/jobQueues/crowded/jobs/${sent[0].id}?wait=0s`)
+      await response.text()
+      return response.ok && response.headers.get('connection') === 'close'
+    }
+    await eventually('the callers are waiting', () => isCrowded().catch(() => false))
+    await workers.jobQueue('crowded').work(({ data }) => data, { concurrency: 20, onError() {} })
+    assert.deepEqual(await results, [...sent.keys()])
+  })
+
+  test('says when a parent caused a cancellation', async () => {
+    const queue = await newQueue()
+    const { a, b } = await fixture.millpond.flow([
+      { ref: 'a', queue: queue.name },
+      { ref: 'b', queue: queue.name, dependsOn: ['a'], onParentFailure: 'cancel' }
+    ])
+    await queue.cancelJobs(a)
+    await assert.rejects(queue.result(b), (error) => error.code === 'job_cancelled' && error.cause.parent.id === a)
   })
 
   test('rejects with a code for each other outcome', async () => {

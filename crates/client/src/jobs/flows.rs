@@ -45,7 +45,13 @@ pub struct FlowJob {
 impl FlowJob {
     /// Creates a job without parents.
     pub fn new(reference: impl Into<String>, queue: impl Into<String>, job: NewJob) -> Self {
-        Self { reference: reference.into(), queue: queue.into(), depends_on: Vec::new(), on_parent_failure: None, job }
+        Self {
+            reference: reference.into(),
+            queue: queue.into(),
+            depends_on: Vec::new(),
+            on_parent_failure: None,
+            job,
+        }
     }
 }
 
@@ -170,7 +176,9 @@ impl Jobs {
     /// # Errors
     /// `job_not_found` if none of them is stored.
     pub async fn get_flow(&self, id: &str) -> Result<Flow, Error> {
-        self.client.fetch(Call::get(&format!("{}/{}", self.client.collection_path("jobFlows"), encode(id)))).await
+        self.client
+            .fetch(Call::get(&format!("{}/{}", self.client.collection_path("jobFlows"), encode(id))))
+            .await
     }
 
     /// Returns the jobs that a job of a flow depends on.

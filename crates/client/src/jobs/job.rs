@@ -184,7 +184,7 @@ impl Job {
     }
 }
 
-/// The failed job of which a dead letter is a copy.
+/// The job of which a dead letter or a notification is a copy.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct JobSource {
@@ -195,6 +195,9 @@ pub struct JobSource {
     /// When it was sent.
     #[serde(with = "wire::time")]
     pub create_time: SystemTime,
+    /// Its final state, in a notification. A dead letter has none.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub state: Option<JobState>,
     /// The number of retries it used.
     pub retry_count: u32,
     /// The error of its last attempt.

@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use millpond_client::jobs::{
     DeleteJobQueue, FetchOptions, FlowJob, Job, JobChanges, JobGroup, JobQuery, JobQueueUpdate, JobRedrive,
-    JobState, JobTarget, JobUpdate, Jobs, NewJob, NewJobQueue, NewSchedule, OnParentFailure, Policy, RefusalReason, Supervise,
-    new_job_id,
+    JobState, JobTarget, JobUpdate, Jobs, NewJob, NewJobQueue, NewSchedule, OnParentFailure, Policy,
+    RefusalReason, Supervise, new_job_id,
 };
 use millpond_client::statistics::StatisticsQuery;
 use millpond_client::{Error, ErrorCode};
@@ -138,7 +138,8 @@ async fn a_child_runs_after_a_cancelled_parent_with_its_trace_context() {
     let mut child = FlowJob::new("child", QUEUE, NewJob::default());
     (child.depends_on, child.on_parent_failure) = (vec!["parent".to_owned()], Some(OnParentFailure::Run));
     child.job.trace_context.insert("traceparent".to_owned(), "00-aa-bb-01".to_owned());
-    let sent = jobs.send_flow(&[FlowJob::new("parent", QUEUE, NewJob::default()), child.clone()]).await.unwrap();
+    let sent =
+        jobs.send_flow(&[FlowJob::new("parent", QUEUE, NewJob::default()), child.clone()]).await.unwrap();
     jobs.cancel(QUEUE, &[JobTarget::new(&sent.ids["parent"])]).await.unwrap();
     let job = fetch(&jobs).await;
     assert_eq!((&job.flow_id, &job.trace_context), (&sent.flow_id, &child.job.trace_context));

@@ -1,7 +1,7 @@
 //! The commands that read evidence or act on failures, and their results.
 
 use super::{Attempt, LastFailure, Loss, LostMessage};
-use crate::job::{JobId, JobQueueView, JobState, Successor};
+use crate::job::{JobId, JobQueueView, JobState, RateLimit, Successor};
 use crate::queue::{DeliveryRow, MessageRef, QueueView};
 use crate::time::Timestamp;
 
@@ -60,16 +60,18 @@ pub struct Trail {
     pub is_copy: bool,
     /// The job that replaces it, if it is a failed job whose dead letter was redriven.
     pub redriven_as: Option<Box<Successor>>,
-    /// What it waits for, if it is a blocked job. Only [`EvidenceCommand::Locate`] sets it.
+    /// What it waits for, if it is a blocked or rate-limited job. Only [`EvidenceCommand::Locate`] sets it.
     pub blocker: Option<Box<Blocker>>,
 }
 
-/// The parent that keeps a job blocked.
+/// What keeps one job from starting.
 #[derive(Clone, PartialEq, Eq, Debug)]
 #[non_exhaustive]
 pub enum Blocker {
     /// A parent was deleted before it completed.
     Gone,
+    /// This group, which is the job's, has reached its rate limit.
+    GroupRate(Box<str>, RateLimit),
     /// The queue, ID and state of a parent that has not completed.
     Parent(Box<str>, JobId, JobState),
 }

@@ -2,7 +2,7 @@
 
 use crate::apply::{Step, Stop};
 use crate::change::RowKey;
-use crate::evidence::{EvidenceCommand, EvidenceOutcome, Resolution, Trail, Whereabouts};
+use crate::evidence::{Blocker, EvidenceCommand, EvidenceOutcome, Resolution, Trail, Whereabouts};
 use crate::id::QueueNumber;
 use crate::job::check::check_count;
 use crate::job::dead_letters::Origin;
@@ -117,8 +117,14 @@ impl Transaction<'_> {
 
     fn trail_with_blocker(&mut self, row: &DeliveryRow) -> Step<Trail> {
         let trail = self.trail(row)?;
-        let blocked = self.current_job(row)?.filter(Job::is_blocked);
-        Ok(Trail { blocker: blocked.map(|job| self.blocker(&job).map(Box::new)).transpose()?, ..trail })
+        let blocker = match self.current_job(row)? {
+            Some(job) if job.is_blocked() => Some(self.blocker(&job)?),
+            Some(job) if job.delivery.state == DeliveryState::Ready => {
+                self.limited_group(&job)?.map(|(group, limit)| Blocker::GroupRate(group, limit))
+            }
+            _ => None,
+        };
+        Ok(Trail { blocker: blocker.map(Box::new), ..trail })
     }
 
     fn resolve(&mut self, row: &DeliveryRow, resolution: Resolution) -> Step<bool> {

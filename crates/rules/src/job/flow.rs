@@ -177,11 +177,13 @@ impl Transaction<'_> {
         self.each(sides, |own, relation| own.relink(job, relation, Some(heir))).map(drop)
     }
 
-    /// Removes the dependencies of a job that is being deleted. A failed job leaves its children to its dead letter,
-    /// which holds them for a redrive but does not release them itself.
+    /// Removes the dependencies of a job that is being deleted. A failed job leaves its place to its dead letter,
+    /// which holds it for a redrive but does not release any child itself.
     pub(super) fn leave_flow(&mut self, job: &Job) -> Step<()> {
-        let parents = self.relink(job, Relation::Parents, None);
-        let heir = if job.row.blocking { self.dead_letter_of(job)? } else { None };
+        let heir = self.dead_letter_of(job)?;
+        // A dead letter waits for no parent, so it takes them only if none is left to count down.
+        let parents =
+            self.relink(job, Relation::Parents, heir.as_ref().filter(|_| job.row.pending_parents == 0));
         if let Some(heir) = &heir {
             let mut holder = heir.clone();
             let row = holder.edit();

@@ -152,15 +152,18 @@ impl Transaction<'_> {
         queue.rate_limit.map_or(Ok(u64::MAX), |limit| self.room(queue, limit, WHOLE_QUEUE))
     }
 
-    /// If the job's group has reached its limit, parks the job's lane and returns the reason.
-    pub(super) fn enforce_group_rate(&mut self, job: &Job) -> Step<Option<JobWhy>> {
+    /// Returns the job's group and its limit, if it has reached that.
+    pub(crate) fn limited_group(&mut self, job: &Job) -> Step<Option<(Box<str>, RateLimit)>> {
         let Some((limit, group)) = job.queue.group_rate_limit.zip(job.row.group.as_ref()) else {
             return Ok(None);
         };
-        if self.room(&job.queue, limit, &group.id)? > 0 {
-            return Ok(None);
-        }
-        self.park(job, &group.id).map(|()| Some(JobWhy::GroupRateLimited(group.id.clone(), limit)))
+        Ok((self.room(&job.queue, limit, &group.id)? == 0).then(|| (group.id.clone(), limit)))
+    }
+
+    /// If the job's group has reached its limit, parks the job's lane and returns the reason.
+    pub(super) fn enforce_group_rate(&mut self, job: &Job) -> Step<Option<JobWhy>> {
+        let Some((group, limit)) = self.limited_group(job)? else { return Ok(None) };
+        self.park(job, &group).map(|()| Some(JobWhy::GroupRateLimited(group, limit)))
     }
 
     /// Requests the entries that the limit on a job's group would read.

@@ -203,7 +203,7 @@ impl Transaction<'_> {
         if job.row.report_bytes > 0 {
             self.put(job.entry("report"), None);
         }
-        let unlinked = if job.row.in_flow { self.leave_flow(job) } else { Ok(()) };
+        let unlinked = if job.row.in_flow || job.row.flow.is_some() { self.leave_flow(job) } else { Ok(()) };
         self.save(Some(job), None).and(unlinked)
     }
 

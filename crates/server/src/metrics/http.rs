@@ -103,6 +103,12 @@ impl HttpMetrics {
         self.connections_max.store(u64::try_from(most).unwrap_or(u64::MAX), Ordering::Relaxed);
     }
 
+    /// Returns whether over three quarters of the allowed connections are open.
+    pub(crate) fn is_crowded(&self) -> bool {
+        let most = self.connections_max.load(Ordering::Relaxed);
+        most > 0 && self.connections.load(Ordering::Relaxed).unsigned_abs() > most - most / 4
+    }
+
     pub(crate) fn connection_began(&self) {
         self.connections.fetch_add(1, Ordering::Relaxed);
         self.connections_accepted.fetch_add(1, Ordering::Relaxed);

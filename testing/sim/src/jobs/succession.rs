@@ -1,7 +1,7 @@
 //! Checks the rules that tie one job's fate to another's: retention in flows, redrives, and the retry of a job that
 //! has a dead letter.
 
-use millpond_rules::job::{JobAction, JobState};
+use millpond_rules::job::{JobAction, JobState, OnParentFailure};
 
 use super::history::Commit;
 use super::stored::{Job, Stored};
@@ -52,7 +52,9 @@ impl Commit<'_> {
         }
         let can_complete = |parent: &Job| {
             let is_kept = parent.lease().is_some() || parent.row.pending_parents > 0;
+            let is_awaited = job.on_parent_failure() != OnParentFailure::Run || !parent.row.ended_before;
             self.after.jobs.get(&parent.order()) == Some(parent)
+                && is_awaited
                 && parent.state() <= JobState::Active
                 && (is_kept || parent.delivery.expires_at > now)
         };

@@ -17,7 +17,8 @@ pub(super) async fn change_job(
 ) -> Result<bool, Error> {
     let jobs = client.jobs();
     let Some(job) = unless_gone(jobs.get(queue, id).await)? else { return Ok(false) };
-    let is_copy = job.source.is_some() && matches!(job.state, JobState::Created | JobState::Retry);
+    let is_copy = job.source.as_ref().is_some_and(|source| source.state.is_none())
+        && matches!(job.state, JobState::Created | JobState::Retry);
     match action {
         _ if job.state != JobState::Failed && !is_copy => Ok(false),
         Action::Delete => Ok(!jobs.delete(queue, &[job.target()]).await?.is_empty()),

@@ -38,7 +38,9 @@ pub(super) async fn result(
         JobState::Failed => {
             failure(Exit::CommandFailed, "it failed").detail(job.output.map(|error| error.to_string()))
         }
-        JobState::Cancelled => failure(Exit::CommandFailed, "it was cancelled"),
+        JobState::Cancelled => {
+            failure(Exit::CommandFailed, "it was cancelled").detail(job.output.map(|cause| cause.to_string()))
+        }
         _ => failure(Exit::Refused, "the wait timed out, and the job may still run"),
     };
     Err(failure.advise(format!("inspect it with `millpond job show {queue} {id}`")))

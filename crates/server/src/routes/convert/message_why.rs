@@ -10,6 +10,7 @@ use super::evidence::{attempt, describe_loss, why};
 use super::job::{Object, at};
 use super::message::reason_of;
 use super::name::called;
+use super::why::reached;
 
 /// A located message.
 pub(crate) struct Located {
@@ -81,18 +82,28 @@ impl Located {
     fn waiting(&self, row: &DeliveryRow, trail: &Trail) -> (&'static str, String) {
         let due = at(row.due_at);
         if let Some(blocker) = trail.blocker.as_deref() {
-            let Blocker::Parent(queue, id, state) = blocker else {
-                let cause = "cannot run because a parent was deleted before it completed";
-                return ("blocked", format!("{cause}; its retention ends at {due}"));
+            return match blocker {
+                Blocker::Parent(queue, id, state) => {
+                    let state = state.word();
+                    (
+                        "blocked",
+                        format!("waits for its parent {id} in queue {queue}, which is in state {state}"),
+                    )
+                }
+                Blocker::GroupRate(group, limit) => {
+                    ("ready", format!("has been ready since {due}, but its group {group} {}", reached(limit)))
+                }
+                _ => {
+                    let cause = "cannot run because a parent was deleted before it completed";
+                    ("blocked", format!("{cause}; its retention ends at {due}"))
+                }
             };
-            let state = state.word();
-            return (
-                "blocked",
-                format!("waits for its parent {id} in queue {queue}, which is in state {state}"),
-            );
         }
         match (row.state, row.delivery_count) {
-            (DeliveryState::Delayed, 0) => ("delayed", format!("is delayed until {due}")),
+            (DeliveryState::Delayed, 0) => (
+                "delayed",
+                format!("is {} until {due}", if trail.job.is_some() { "deferred" } else { "delayed" }),
+            ),
             (DeliveryState::Delayed, count) => {
                 ("retrying", format!("is retried at {due}, as attempt {}", count + 1))
             }

@@ -12,22 +12,46 @@ use super::job::at;
 
 const DAY: u64 = 86_400;
 
+/// The words for a queue's contents and their states.
+struct Terms {
+    item: &'static str,
+    delayed: &'static str,
+    leased: &'static str,
+}
+
+const MESSAGES: Terms = Terms { item: "message", delayed: "delayed", leased: "leased" };
+const JOBS: Terms = Terms { item: "job", delayed: "deferred", leased: "active" };
+
+impl Terms {
+    /// Formats a count, as in `1 message is` or `2 messages are`.
+    fn count(&self, count: u64) -> String {
+        if count == 1 { format!("1 {} is", self.item) } else { format!("{count} {}s are", self.item) }
+    }
+}
+
 /// Returns the `why` of a queue's status, with its sentence in `detail`.
 pub(crate) fn why_of(view: &QueueView) -> Why {
+    explain(view, &MESSAGES)
+}
+
+fn explain(view: &QueueView, terms: &Terms) -> Why {
     let counts = &view.counters;
+    let numbered = |count, state| format!("{} {state}", terms.count(count));
     let ready = numbered(counts.ready, "ready");
     match &view.why {
         CoreWhy::Paused { since } => {
             because("paused", format!("paused since {}", at(*since))).since(Some(*since))
         }
         CoreWhy::ConcurrencyFull { limit, until } => {
-            let detail =
-                format!("{ready}, but concurrency_max is reached: {}", numbered((*limit).into(), "leased"));
+            let detail = format!(
+                "{ready}, but concurrency_max is reached: {}",
+                numbered((*limit).into(), terms.leased)
+            );
             because("concurrency_full", detail).until(*until, "the first lease expires")
         }
         CoreWhy::LeasedLimit { limit } => {
             let detail =
-                format!("{ready}, but leased_max is reached: {}", numbered((*limit).into(), "leased"));
+                format!("{ready}, but leased_max is reached: {}", numbered((*limit).into(), terms.leased));
             because("leased_limit", detail)
         }
         CoreWhy::NoConsumer { since: None } => {
@@ -57,15 +81,16 @@ pub(crate) fn why_of(view: &QueueView) -> Why {
         }
         CoreWhy::Delivering => because("delivering", format!("{ready} and being delivered")),
         CoreWhy::AllDelayed { until } => {
-            because("all_delayed", format!("{} and none is ready", numbered(counts.delayed, "delayed")))
+            because("all_delayed", format!("{} and none is ready", numbered(counts.delayed, terms.delayed)))
                 .until(*until, "the first is due")
         }
         CoreWhy::AllLeased { until } => {
-            because("all_leased", format!("{} and none is ready", numbered(counts.leased, "leased")))
+            because("all_leased", format!("{} and none is ready", numbered(counts.leased, terms.leased)))
                 .until(*until, "the first lease expires")
         }
         CoreWhy::HeldByTransactions { since } => {
-            because("held_by_transactions", held(counts.leased, *since)).since(Some(*since))
+            because("held_by_transactions", held(&numbered(counts.leased, terms.leased), *since))
+                .since(Some(*since))
         }
         CoreWhy::AllDead => {
             let dead = numbered(counts.dead, "dead-lettered");
@@ -83,7 +108,7 @@ pub(crate) fn why_of(view: &QueueView) -> Why {
 
 /// Returns the `why` of a job queue, whose keys, groups and flows can also block jobs.
 pub(crate) fn job_why(view: &JobQueueView) -> Why {
-    let jobs = |count: u64| if count == 1 { "1 job is".to_owned() } else { format!("{count} jobs are") };
+    let jobs = |count| JOBS.count(count);
     let (ready, failed) = (jobs(view.counts.ready), jobs(view.queue.counters.dead));
     match (&view.why, &view.queue.why) {
         (Some(JobWhy::FilteredOut), _) => because(
@@ -138,11 +163,11 @@ pub(crate) fn job_why(view: &JobQueueView) -> Why {
         }
         (_, CoreWhy::AllDead) => because("all_dead", format!("{failed} out of retries and none is ready")),
         (_, CoreWhy::Empty) => because("empty", "no job is queued or active".to_owned()),
-        _ => why_of(&view.queue),
+        _ => explain(&view.queue, &JOBS),
     }
 }
 
-fn reached(limit: &RateLimit) -> String {
+pub(super) fn reached(limit: &RateLimit) -> String {
     format!("has reached its rate limit of {} per {}", limit.max, show(limit.per.duration()))
 }
 
@@ -151,17 +176,11 @@ fn because(reason: &str, detail: String) -> Why {
 }
 
 /// Describes leases that open transactions hold.
-fn held(leased: u64, since: Timestamp) -> String {
+fn held(leased: &str, since: Timestamp) -> String {
     format!(
-        "{}, some held past lease expiry by open SQL transactions; the first lease expired at {}",
-        numbered(leased, "leased"),
+        "{leased}, some held past lease expiry by open SQL transactions; the first lease expired at {}",
         at(since)
     )
-}
-
-/// Formats a count, as in `1 message is ready` or `2 messages are ready`.
-fn numbered(count: u64, how: &str) -> String {
-    if count == 1 { format!("1 message is {how}") } else { format!("{count} messages are {how}") }
 }
 
 fn attempt_limit(view: &QueueView) -> String {

@@ -149,3 +149,23 @@ async fn a_choice_must_be_known_and_needs_a_parent() {
         );
     }
 }
+
+#[tokio::test]
+async fn a_dead_letter_keeps_the_place_of_a_deleted_child() {
+    let jobs = Jobs::with(json!({})).await;
+    jobs.create("dead", json!({})).await;
+    let child =
+        json!({ "ref": "b", "queue": "q", "depends_on": ["a"], "retry_limit": 0, "dead_letter": "dead" });
+    let flow = jobs.flow([job("a", &[], "block"), child]).await;
+    jobs.fetch().await;
+    jobs.call("complete", json!({ "jobs": [{ "id": flow["ids"]["a"] }], "output": 7 })).await.ok();
+    assert!(jobs.settle("fail", &flow["ids"]["b"]).await && jobs.settle("delete", &flow["ids"]["b"]).await);
+    jobs.call_on("dead", "redrive", json!({})).await.ok();
+    let heir = jobs.members(&flow).await.ok()["jobs"][1].take();
+    assert_eq!(
+        (&heir["ref"], &heir["depends_on"], &heir["blocked"]),
+        (&json!("b"), &json!(["a"]), &json!(false))
+    );
+    let parents = format!("/v1/jobQueues/q/jobs/{}/parents?include_outputs=true", text(&heir["id"]));
+    assert_eq!(field(&jobs.server.get(&parents).await.ok()["jobs"], "output"), json!([7]));
+}

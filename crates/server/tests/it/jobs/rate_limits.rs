@@ -117,3 +117,15 @@ async fn invalid_limits_and_holds_are_refused_by_name() {
         assert_refused(&jobs.call("hold", hold).await, field);
     }
 }
+
+#[tokio::test]
+async fn a_job_explains_the_limit_of_its_own_group() {
+    let jobs = Jobs::with(json!({ "group_rate_limit": { "max": 1, "per": "60s" } })).await;
+    send_all(&jobs, Some("a"), 0..1).await;
+    jobs.fetch().await;
+    for (group, is_limited) in [("a", true), ("b", false)] {
+        let id = jobs.send(json!({ "group": { "id": group } })).await;
+        let why = jobs.lookup(&json!(format!("{}:why", id.as_str().expect("an ID")))).await.ok();
+        assert_eq!(why.to_string().contains("its group a has reached its rate limit"), is_limited, "{why}");
+    }
+}

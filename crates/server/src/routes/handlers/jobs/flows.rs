@@ -46,7 +46,7 @@ pub(crate) async fn get(
         let parents: Vec<_> =
             job.parents.iter().filter_map(|position| name_of(jobs.get(*position)?)).collect();
         member(job)
-            .put("blocked", job.row.pending_parents > 0)
+            .put("blocked", job.state.is_queued() && job.row.pending_parents > 0)
             .put("depends_on", parents)
             .some("on_parent_failure", job.row.flow.as_ref().map(|flow| flow.on_parent_failure))
             .end()

@@ -9,8 +9,11 @@ use std::fmt::Display;
 use std::time::Duration;
 
 use axum::body::Body;
+use axum::http::HeaderValue;
+use axum::http::header::CONNECTION;
 use axum::http::request::Parts;
 use axum::response::Response;
+use millpond_api::input_error::Fault;
 use millpond_api::limits::PAGE_SIZE_DEFAULT;
 use millpond_api::shape::parse_uuid;
 use millpond_api::{ErrorCode, duration, job as request, page};
@@ -40,7 +43,9 @@ const SEARCHED_PAGES_MAX: usize = 20;
 pub(in crate::routes::handlers) async fn id_of(app: &App, target: &Target<'_>) -> Result<JobId, ApiError> {
     let text = target.raw("job");
     let Ok(message) = text.parse() else {
-        return Ok(JobId(parse_uuid(text).map_err(|fault| fault.at("job", text))?));
+        return Ok(JobId(
+            parse_uuid(text).map_err(|_| Fault::new("a UUID or a message ID").at("job", text))?,
+        ));
     };
     let queue = queue_of(target)?;
     let found = select(app, &target.environment, &queue, Selection::Message(message)).await?;
@@ -83,9 +88,13 @@ pub(crate) async fn get(
 ) -> Result<Response, ApiError> {
     let (query, queue, id) =
         (Query::of(&parts.uri, &["wait"])?, queue_of(target)?, id_of(app, target).await?);
-    if let Some(text) = query.text("wait") {
-        let wait = duration::parse_within(text, Duration::ZERO..=WAIT_MAX)
-            .map_err(|fault| fault.at("wait", text))?;
+    let parse = |text| {
+        duration::parse_within(text, Duration::ZERO..=WAIT_MAX).map_err(|fault| fault.at("wait", text))
+    };
+    let wait = query.text("wait").map(parse).transpose()?;
+    // Each wait holds a connection. Callers must poll rather than lock out the workers that they wait for.
+    let must_poll = wait.is_some() && app.observer.http.is_crowded();
+    if let Some(wait) = wait.filter(|_| !must_poll) {
         let mut shutdown = app.shutdown.clone();
         Phases::may_wait(wait);
         tokio::select! {
@@ -98,7 +107,12 @@ pub(crate) async fn get(
     let trails = trails_of(app, &target.environment, vec![found.delivery.clone()]).await?;
     let attempts: Vec<_> = trails.iter().flat_map(|trail| &trail.attempts).map(evidence::attempt).collect();
     let object = job::with_logs(job::job_object(&queue, &found, true), &found);
-    Ok(json(if attempts.is_empty() { object } else { object.list("attempts", attempts) }.end()))
+    let mut response =
+        json(if attempts.is_empty() { object } else { object.list("attempts", attempts) }.end());
+    if must_poll {
+        response.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
+    }
+    Ok(response)
 }
 
 pub(crate) async fn find(
