@@ -51,7 +51,7 @@ export async function waitForResult<Output>(
     if (job?.state === 'failed') throw jobFailed(job)
     if (job?.state === 'cancelled') throw jobCancelled(job)
     if (now() >= end) {
-      const message = `no result of job ${id} within ${timeoutMs} ms: ${cause?.message ?? `its state is ${job?.state}`}`
+      const message = `no result of job ${id} within ${timeoutMs} ms: ${cause?.message ?? stateOf(job)}`
       throw new MillpondError('result_timeout', message, { value: id, retryable: true, ...(cause && { cause }) })
     }
     // A server that is shutting down or short of connections returns at once.
@@ -71,4 +71,8 @@ function jobCancelled({ id, output }: Job): MillpondError {
   const isByParent = (output as { reason?: unknown } | null | undefined)?.reason === 'parent_failed'
   const message = `job ${id} was cancelled${isByParent ? ' because a parent did not complete' : ''}`
   return new MillpondError('job_cancelled', message, { value: id, ...(isByParent && { cause: output }) })
+}
+
+function stateOf(job: Job | undefined): string {
+  return job?.blocked ? 'it waits for a parent in its flow' : `its state is ${job?.state}`
 }

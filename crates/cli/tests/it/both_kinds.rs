@@ -173,8 +173,21 @@ fn queue_redrive_and_dead_retry_return_the_copies_in_a_dead_letter_queue() {
         server.run(&["queue", "redrive", "dead", "--message", copy(0), "--yes"]).done(),
         "moved 0 jobs\n"
     );
-    let rest = server.run(&["queue", "redrive", "dead", "--yes"]).done();
-    assert_eq!(rest, "moved 1 job; 1 without a source queue (use --to QUEUE)\n");
+    // The job that was sent to it is not a dead letter.
+    assert_eq!(server.run(&["queue", "redrive", "dead", "--to", QUEUE, "--yes"]).done(), "moved 1 job\n");
+    assert_eq!(server.json("job-list", &["dead"]).len(), 1);
+}
+
+#[test]
+fn a_notification_is_not_a_dead_letter() {
+    let (_directory, server) = server(&[]);
+    server.run(&["job-queue", "create", "done"]).done();
+    let id = send(&server, &["--set", "on_complete=done"]);
+    server.run(&["job", "cancel", QUEUE, &id]).done();
+    let notification = server.json_one("job-list", &["done"]);
+    server.run(&["dead", "retry", "done", "--job", notification["id"].as_str().unwrap(), "--yes"]);
+    assert_eq!(server.run(&["queue", "redrive", "done", "--yes"]).done(), "moved 0 jobs\n");
+    assert_eq!(states(&server), ["cancelled"]);
 }
 
 #[test]

@@ -70,9 +70,11 @@ fn a_deduplication_window_outlasts_its_job() {
     server.json_one("job-complete", &[QUEUE, &fetch(&server, &[])]);
     let job = show(&server, &id);
     assert!(job["dedup_key"] == "k" && job["dedup_until"].is_string(), "{job}");
-    let refused = server.run(&["job", "send", QUEUE, "--dedup-key=k", "--wait", "--json"]);
+    let refused = server.run(&["job", "send", QUEUE, "--dedup-key=k", "--json"]);
     assert_eq!(schema::check("job-send", &refused.stdout)[0]["reason"], "duplicate_key");
     assert!(refused.failed(1).contains(&id));
+    let awaited = server.run(&["job", "send", QUEUE, "--dedup-key=k", "--wait", "--json"]).done();
+    assert_eq!(schema::check("job-send", &awaited)[0]["job"]["id"], id);
 }
 
 /// Runs `job send --wait`, and ends its job with the command `end`.

@@ -5,7 +5,7 @@ use millpond_client::{Client, Error, MessageState, Selection};
 
 use super::failures::Action;
 use crate::commands::job::id::unless_gone;
-use crate::commands::queue::jobs::retry_around_conflicts;
+use crate::commands::queue::jobs::{is_dead_letter, retry_around_conflicts};
 use crate::commands::reader::Reader;
 
 /// Retries or deletes a failed job, or its copy in a dead-letter queue. Returns whether it did.
@@ -17,8 +17,7 @@ pub(super) async fn change_job(
 ) -> Result<bool, Error> {
     let jobs = client.jobs();
     let Some(job) = unless_gone(jobs.get(queue, id).await)? else { return Ok(false) };
-    let is_copy = job.source.as_ref().is_some_and(|source| source.state.is_none())
-        && matches!(job.state, JobState::Created | JobState::Retry);
+    let is_copy = is_dead_letter(&job);
     match action {
         _ if job.state != JobState::Failed && !is_copy => Ok(false),
         Action::Delete => Ok(!jobs.delete(queue, &[job.target()]).await?.is_empty()),

@@ -121,7 +121,7 @@ impl JobFlags {
             batch[0].id.clone_from(&self.id);
             let done = results.len();
             let sent = jobs.send_into(queue, &batch, &mut results).await;
-            if let Some(job) = results.first().filter(|job| self.wait && job.created) {
+            if let Some(job) = results.first().filter(|job| self.wait && wait::awaited_id(job).is_some()) {
                 return wait::result(&jobs, queue, job, self.wait_timeout, common.format).await;
             }
             show(common.format, &results[done..], |job| job.id.clone())?;

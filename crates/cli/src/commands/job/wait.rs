@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use millpond_client::jobs::{Job, JobState, Jobs, SentJob};
+use millpond_client::jobs::{Job, JobState, Jobs, RefusalReason, SentJob};
 use serde::Serialize;
 
 use super::failed;
@@ -16,6 +16,14 @@ struct Awaited<'a> {
     job: &'a Job,
 }
 
+/// Returns the job whose result a send stands for: its own, or the one that holds its deduplication key.
+pub(super) fn awaited_id(sent: &SentJob) -> Option<&str> {
+    match &sent.refusal {
+        None => Some(&sent.id),
+        Some(refusal) => (refusal.reason == RefusalReason::DuplicateKey).then_some(&refusal.existing_id),
+    }
+}
+
 /// Waits for a job that has been sent, prints its result, and fails unless it completed.
 pub(super) async fn result(
     jobs: &Jobs,
@@ -24,7 +32,7 @@ pub(super) async fn result(
     timeout: Option<Duration>,
     format: Format,
 ) -> Outcome {
-    let id = &sent.id;
+    let id = awaited_id(sent).unwrap_or(&sent.id);
     let job = jobs.wait(queue, id, timeout).await;
     let job = job.map_err(|error| failed(&format!("wait for job {id}, which was sent"), &error))?;
     let printed = match &job.output {

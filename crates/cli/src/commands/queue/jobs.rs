@@ -11,10 +11,10 @@ use crate::confirm::Confirm;
 use crate::exit::{Exit, Outcome};
 use crate::output::{count_of, notice};
 
-/// The maximum number of jobs that one request finds or retries.
+/// The maximum number of jobs that one request finds, retries or redrives.
 const PAGE: u32 = 1_000;
-/// The maximum number of jobs that one request redrives.
-const REDRIVE_MAX: u32 = 100_000;
+/// The maximum number of jobs that one run redrives.
+const REDRIVE_MAX: usize = 100_000;
 
 pub(super) async fn purge(queue: &str, states: &[JobState], confirm: Confirm, common: &Common) -> Outcome {
     let count = bulk::purge(queue, states, confirm, common).await?;
@@ -99,7 +99,31 @@ async fn selected_ids(jobs: &Jobs, queue: &str, which: &Selection) -> Result<Opt
     id::stored_uuids(jobs, queue, ids).await.map(Some)
 }
 
-/// Moves the selected jobs of a dead-letter queue to their source queues, or to `to`.
+/// Returns whether a job waits in a dead-letter queue as the copy of a failed job.
+pub(crate) fn is_dead_letter(job: &Job) -> bool {
+    matches!(job.state, JobState::Created | JobState::Retry)
+        && job.source.as_ref().is_some_and(|source| source.state.is_none())
+}
+
+/// Returns the IDs of the selected dead letters. The job API would also move a queue's ordinary jobs.
+async fn dead_letters(jobs: &Jobs, queue: &str, which: &Selection) -> Result<Vec<String>, Error> {
+    let mut query = JobQuery::default();
+    (query.states, query.page_size) = (vec![JobState::Created, JobState::Retry], Some(PAGE));
+    query.ids = selected_ids(jobs, queue, which).await?;
+    let is_wanted = |job: &Job| is_dead_letter(job) && which.end_time.is_none_or(|end| job.create_time < end);
+    let mut ids = Vec::new();
+    let mut more = query.ids.as_ref().is_none_or(|ids| !ids.is_empty());
+    while more && ids.len() < REDRIVE_MAX {
+        let page = jobs.find(queue, &query).await?;
+        ids.extend(page.jobs.into_iter().filter(is_wanted).map(|job| job.id));
+        more = !page.next_page_token.is_empty();
+        query.page_token = page.next_page_token;
+    }
+    ids.truncate(REDRIVE_MAX);
+    Ok(ids)
+}
+
+/// Moves the selected dead letters of a job queue to their source queues, or to `to`.
 pub(super) async fn redrive(
     queue: &str,
     to: Option<&str>,
@@ -114,25 +138,25 @@ pub(super) async fn redrive(
     confirm.check(&what)?;
     let jobs = common.client()?.jobs();
     let failed = |error| failed(&what, &error);
-    let mut request = JobRedrive::default();
-    (request.created_before, request.limit) = (which.end_time, Some(REDRIVE_MAX));
-    request.destination = to.map(str::to_owned);
-    request.ids = selected_ids(&jobs, queue, which).await.map_err(failed)?;
-    let has_jobs = request.ids.as_ref().is_none_or(|ids| !ids.is_empty());
-    if has_jobs && !confirm.is_given() {
-        let mut preview = request.clone();
-        preview.validate_only = true;
-        let count = jobs.redrive(queue, &preview).await.map_err(failed)?.redriven_count;
-        let (count, to) = (count_of(count, "queued job"), to.unwrap_or("their source queues"));
+    let ids = spinning("searching", dead_letters(&jobs, queue, which)).await.map_err(failed)?;
+    if ids.is_empty() {
+        notice(&format!(
+            "{queue} has no such dead letter; `millpond queue replay {queue}` retries its failed jobs"
+        ));
+    } else if !confirm.is_given() {
+        let (count, to) = (count_of(ids.len() as u64, "dead letter"), to.unwrap_or("their source queues"));
         confirm.ask(&what, &format!("Move {count} of {queue} to {to}?")).await?;
     }
     let (mut moved, mut refused, mut unroutable) = (0, 0, 0);
-    if has_jobs {
+    for page in ids.chunks(PAGE as usize) {
+        let mut request = JobRedrive::default();
+        (request.ids, request.destination) = (Some(page.to_vec()), to.map(str::to_owned));
         let result = spinning("redriving", jobs.redrive(queue, &request)).await.map_err(failed)?;
-        (moved, refused, unroutable) =
-            (result.redriven_count, result.conflict_count, result.unroutable_count);
+        moved += result.redriven_count;
+        refused += result.conflict_count;
+        unroutable += result.unroutable_count;
     }
-    if moved + refused >= u64::from(REDRIVE_MAX) {
+    if ids.len() == REDRIVE_MAX {
         notice(&format!("one run moves at most {REDRIVE_MAX} jobs; run it again for the rest"));
     }
     let skipped = refused + unroutable;

@@ -213,7 +213,9 @@ pub(super) fn on_message(reader: &Reader, found: &MessageDiagnosis, can_replay: 
             format!("fix the cause, then run `{} --message {id}`", reader.command("replay"))
         }
         (MessageReason::Cancelled, true, _) => {
-            format!("to run it after all, use `millpond job resume {words} {id}`")
+            format!(
+                "to run it after all, use `millpond job resume {words} {id}`; in a flow, also run any parent that `millpond job show {words} {id}` lists as failed or cancelled"
+            )
         }
         (MessageReason::Blocked, true, _) => {
             format!("see its key and parents with `millpond job show {words} {id}`")
