@@ -39,11 +39,14 @@ const DEPLOYMENT_BYTES_MAX: usize = 250;
 const DEPLOYMENT: &str = "1 to 250 of A-Z, a-z, 0-9, _ and -";
 /// The maximum lease duration of a push, as in Vercel's protocol.
 const LEASE_SECONDS_MAX: u32 = 3_600;
+/// The command cannot see the app's environment, so it always says this.
+const OPEN_ROUTES: &str = "anyone who can reach these routes can call them, unless the app verifies signatures: run it \
+    with the preload or the ASGI middleware, and set MILLPOND_SIGNING_SECRET to the output of `millpond signing-secret show`";
 
 #[derive(Debug, Args)]
 pub(crate) struct Deploy {
     /// Project directory, containing vercel.json, vercel.toml or pyproject.toml
-    #[arg(value_name = "DIR")]
+    #[arg(value_name = "DIR", default_value = ".")]
     directory: PathBuf,
 
     /// Base URL of the app, or SERVICE=URL for one service in vercel.json; required, and can be repeated
@@ -130,7 +133,12 @@ impl Deploy {
             self.confirm.ask(what, &format!("Register {count} for deployment {}?", plan.deployment)).await?;
         }
         client.deployments().deploy(&plan.deployment, &triggers, false).await.map_err(failed)?;
-        let shown = || format!("{}\nregistered as the current deployment", show::table(plan, Some(&current)));
+        let shown = || {
+            format!(
+                "{}\n{OPEN_ROUTES}\nregistered as the current deployment",
+                show::table(plan, Some(&current))
+            )
+        };
         self.common.format.show(&show::object(plan, Some(&current), true), shown)?;
         Ok(Exit::Done)
     }

@@ -68,10 +68,16 @@ impl Peek {
         let job_queue = kind::for_text(&client, &reader, &self.common).await;
         show_list(&client, &messages, job_queue.as_ref(), self.common.format.json).await?;
         if messages.is_empty() && !self.common.format.json {
-            notice(&match job_queue {
-                Some(_) => format!("no {} jobs in {}", state::of_message(state), reader.called()),
-                None => format!("no {} messages in {}", state.as_str(), reader.called()),
-            });
+            let items = if job_queue.is_some() { "jobs" } else { "messages" };
+            let name = |state| if job_queue.is_some() { state::of_message(state) } else { state.as_str() };
+            let mut text = format!("no {} {items} in {}", name(state), reader.called());
+            if state == MessageState::Ready
+                && reader.counts(&client).await.is_ok_and(|counts| counts.waiting > 0)
+            {
+                let delayed = name(MessageState::Delayed);
+                text += &format!("; some are {delayed}: list them with --state {delayed}");
+            }
+            notice(&text);
         }
         Ok(Exit::Done)
     }

@@ -103,7 +103,8 @@ impl Why {
         if why.reason == "no_consumer" && is_dead_letter_queue(diagnosis) {
             advice = advice::on_dead_letter_queue(reader, &advice);
         }
-        let on_evidence = advice::on_evidence(reader, diagnosis);
+        let on_evidence =
+            advice::on_evidence(reader, diagnosis, app.as_ref().is_some_and(|own| own.consumer.is_some()));
         let is_superseded = matches!(why.reason.as_str(), "empty" | "delivering") && !on_evidence.is_empty();
         if is_superseded {
             advice.clear();

@@ -90,6 +90,24 @@ fn a_failed_batch_is_diagnosed_redriven_and_purged() {
 }
 
 #[test]
+fn dropped_and_delayed_messages_get_advice_that_works() {
+    let (_directory, server) = server();
+    let consumer = json!({"queue": "jobs", "max_batch_size": 1, "max_retries": 0});
+    let app = json!({"name": "crawler", "bundle": "export default {}", "consumers": [consumer]});
+    let version = post(&server, "/v1/app:deploy", &app)["version"].take();
+    server.run(&["send", "jobs", "1"]).done();
+    let batch = post(&server, "/v1/app/queues/jobs:lease", &json!({"version": version}))["batch"].take();
+    let settle = json!({"lease_generation": batch["lease_generation"], "outcome": "failed"});
+    post(&server, &format!("/v1/app/queues/jobs/batches/{}:settle", batch["batch"]), &settle);
+    let why = server.run(&["why", "jobs"]).done();
+    assert!(why.contains("deadLetterQueue") && !why.contains("set at_limit"), "{why}");
+
+    assert_eq!(server.run(&["queue", "peek", "jobs"]).stderr, "no ready messages in jobs\n");
+    server.run(&["send", "jobs", "2", "--delay", "1h"]).done();
+    assert!(server.run(&["queue", "peek", "jobs"]).stderr.ends_with("list them with --state delayed\n"));
+}
+
+#[test]
 fn versions_are_listed_and_rolled_back_and_the_cap_is_set() {
     let (directory, server) = server();
     assert!(server.run(&["app", "show"]).done().contains("`npx millpond deploy DIR`"));

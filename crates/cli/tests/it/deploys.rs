@@ -8,7 +8,7 @@ use std::process::Command;
 
 use serde_json::{Value, json};
 
-use crate::process::{Ran, millpond, run};
+use crate::process::{Ran, Server, millpond, run};
 use crate::schema;
 
 const APP: [&str; 2] = ["--app", "http://127.0.0.1:3000"];
@@ -109,6 +109,18 @@ fn skipped_declarations_are_reported() {
         ran.stderr,
         "functions[\"pages/api/[id].ts\"].experimentalTriggers[1] is skipped: cron is not a queue trigger \
          type\npages/api/[id].ts is a dynamic route: messages are pushed to /api/%5Bid%5D\n"
+    );
+}
+
+#[test]
+fn the_current_directory_is_deployed_with_a_warning_about_open_routes() {
+    let (shop, data) = (shop(), tempfile::tempdir().expect("a directory"));
+    let server = Server::start(data.path());
+    let mut command = server.command(&["deploy", "--yes"]);
+    let printed = Ran::of(run(command.args(APP).args(DEPLOYMENT).current_dir(shop.path()))).done();
+    assert!(
+        printed.contains("/api/queue/orders") && printed.contains("set MILLPOND_SIGNING_SECRET"),
+        "{printed}"
     );
 }
 

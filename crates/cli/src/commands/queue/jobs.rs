@@ -140,9 +140,9 @@ pub(super) async fn redrive(
     let failed = |error| failed(&what, &error);
     let ids = spinning("searching", dead_letters(&jobs, queue, which)).await.map_err(failed)?;
     if ids.is_empty() {
-        notice(&format!(
-            "{queue} has no such dead letter; `millpond queue replay {queue}` retries its failed jobs"
-        ));
+        if jobs.get_queue(queue).await.is_ok_and(|own| own.status.failed_count > 0) {
+            notice(&format!("to retry the failed jobs of {queue}, use `millpond queue replay {queue}`"));
+        }
     } else if !confirm.is_given() {
         let (count, to) = (count_of(ids.len() as u64, "dead letter"), to.unwrap_or("their source queues"));
         confirm.ask(&what, &format!("Move {count} of {queue} to {to}?")).await?;

@@ -160,8 +160,9 @@ pub(super) fn on_damage(reader: &Reader) -> String {
     )
 }
 
-/// Returns what to do about each loss and about a run of failures.
-pub(super) fn on_evidence(reader: &Reader, diagnosis: &Diagnosis) -> Vec<String> {
+/// Returns what to do about each loss and about a run of failures. A deploy resets the settings of an app's queue, so
+/// with `is_of_app` the advice names the app's configuration.
+pub(super) fn on_evidence(reader: &Reader, diagnosis: &Diagnosis, is_of_app: bool) -> Vec<String> {
     let is_empty = diagnosis.why.reason == "empty";
     let on_losses = diagnosis.losses.iter().filter_map(|loss| match (&loss.kind, &loss.queue) {
         (LossKind::Moved, Some(queue)) => Some(format!(
@@ -169,6 +170,10 @@ pub(super) fn on_evidence(reader: &Reader, diagnosis: &Diagnosis) -> Vec<String>
         )),
         (LossKind::Expired, _) => Some(
             "expired messages cannot be recovered: send them again, and add workers or raise the retention or TTL"
+                .to_owned(),
+        ),
+        (LossKind::Dropped, _) if is_of_app => Some(
+            "dropped messages were not kept: send them again, and deploy the app with a deadLetterQueue (dead_letter_queue in Wrangler's format) to keep later ones"
                 .to_owned(),
         ),
         (LossKind::Dropped, _) => Some(
