@@ -26,7 +26,7 @@ Commands of the npm package:
 const NOT_CLIENTS = ['bench', 'completions', 'config', 'help', 'restore', 'serve']
 /** The flags with a value of both forms of `deploy`, so that no value is mistaken for the directory. */
 const DEPLOY_FLAGS =
-  'app ca-file dead-letter-queue deployment environment lease python server subscriber-path url'
+  'app ca-file dead-letter-queue deployment env environment lease python server subscriber-path url'
 
 async function runCli(args: string[]): Promise<number> {
   const child = spawn(binaryPath(), args, { stdio: 'inherit' })
@@ -69,8 +69,8 @@ async function deploy(args: string[]): Promise<number> {
   const options = Object.fromEntries(
     DEPLOY_FLAGS.split(' ').map((name) => [name, { type: 'string' as const }])
   )
-  const [directory] = parseArgs({ args, options, strict: false }).positionals
-  if (directory === undefined || configFiles(directory).length === 0) {
+  const [directory = '.'] = parseArgs({ args, options, strict: false }).positionals
+  if (configFiles(directory).length === 0) {
     const code = await vercel()
     console.error(
       `\nTo deploy a Workers-style app, name a directory that has one of ${CONFIG_FILES.join(', ')}.`

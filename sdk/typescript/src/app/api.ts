@@ -136,64 +136,64 @@ export interface Settlement {
 
 export class AppApi {
   readonly watchers: Watchers
-  readonly #connection: Connection
+  readonly connection: Connection
 
   constructor(connection: Connection) {
-    this.#connection = connection
+    this.connection = connection
     this.watchers = new Watchers(connection)
   }
 
   /** Returns the current version and the state of its queues. */
   get(options?: Pick<RequestOptions, 'signal' | 'retry'>): Promise<App> {
-    return this.#connection.request('GET', '/app', options)
+    return this.connection.request('GET', '/app', options)
   }
 
   /** Stores a version and makes it current. Deploying the current version again returns it. */
   deploy(deployment: Deployment): Promise<Version> {
-    return this.#connection.request('POST', '/app:deploy', { body: deployment, idempotent: true })
+    return this.connection.request('POST', '/app:deploy', { body: deployment, idempotent: true })
   }
 
   rollback(version: number): Promise<Version> {
-    return this.#connection.request('POST', '/app:rollback', { body: { version }, idempotent: true })
+    return this.connection.request('POST', '/app:rollback', { body: { version }, idempotent: true })
   }
 
   /** Returns the stored versions, newest first. */
   async versions(): Promise<Version[]> {
-    return (await this.#connection.request<{ versions: Version[] }>('GET', '/app/versions')).versions
+    return (await this.connection.request<{ versions: Version[] }>('GET', '/app/versions')).versions
   }
 
   version(version: number, signal?: AbortSignal): Promise<VersionWithCode> {
-    return this.#connection.request('GET', `/app/versions/${version}`, { signal })
+    return this.connection.request('GET', `/app/versions/${version}`, { signal })
   }
 
   /** Sends messages in one commit and returns their IDs. `messages` is the JSON text of the request's array. */
   async send(queue: string, messages: string): Promise<string[]> {
     const request = { json: `{"messages":${messages}}`, idempotencyKey: retryKey() }
     const path = `${queuePath(queue)}:send`
-    return (await this.#connection.request<{ message_ids: string[] }>('POST', path, request)).message_ids
+    return (await this.connection.request<{ message_ids: string[] }>('POST', path, request)).message_ids
   }
 
   /** Leases a batch. It waits up to `wait` for one, unless `version` is not the current one. */
   async lease(queue: string, version: number, wait: string, signal?: AbortSignal): Promise<LeaseResponse> {
     const sentAt = now()
     const waitMs = parseFloat(wait) * 1000
-    const deadline = this.#connection.deadline() + waitMs
+    const deadline = this.connection.deadline() + waitMs
     const request = { body: { version, wait }, raw: true, signal, deadline, retry: false }
-    const body = await this.#connection.request<Buffer>('POST', `${queuePath(queue)}:lease`, request)
+    const body = await this.connection.request<Buffer>('POST', `${queuePath(queue)}:lease`, request)
     const text = body.toString()
     const waitedUntil = Math.min(sentAt + waitMs, now())
     return { ...(JSON.parse(text) as LeaseResponse), text, sentAt, waitedUntil }
   }
 
   download(dataUrl: string, signal?: AbortSignal): Promise<Buffer> {
-    return this.#connection.download(dataUrl, signal)
+    return this.connection.download(dataUrl, signal)
   }
 
   /** Tries once. It is safe to repeat. */
   settle(batch: LeasedBatch['batch'], settlement: Settlement): Promise<Batch> {
     const path = `${queuePath(batch.queue)}/batches/${batch.batch}:settle`
     const body = { lease_generation: batch.lease_generation, ...settlement }
-    return this.#connection.request('POST', path, { body, retry: false, deadline: now() + TRY_TIMEOUT_MS })
+    return this.connection.request('POST', path, { body, retry: false, deadline: now() + TRY_TIMEOUT_MS })
   }
 }
 

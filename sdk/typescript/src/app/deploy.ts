@@ -1,4 +1,4 @@
-/** `millpond deploy DIR` for a project with a runlot.json or a Wrangler file. */
+/** `millpond deploy` for a project with a runlot.json or a Wrangler file. */
 
 import { createInterface } from 'node:readline'
 import { parseArgs } from 'node:util'
@@ -16,22 +16,25 @@ import {
   UsageError
 } from './command.js'
 import type { Project } from './config/index.js'
+import { syncSchedules } from './schedules.js'
+import { findDevVars, readSecrets } from './secrets.js'
 import { trialLoad } from './trial-load.js'
 
 export const HELP = `Deploy a Workers-style app: bundle its code and register its queues
 
-Usage: millpond deploy [OPTIONS] <DIR>
+Usage: millpond deploy [OPTIONS] [DIR]
 
 Arguments:
-  <DIR>  Project directory, containing runlot.json, wrangler.jsonc, wrangler.json or wrangler.toml
+  [DIR]  Project directory, containing runlot.json, wrangler.jsonc, wrangler.json or wrangler.toml [default: .]
 
 Options:
-      --dry-run  Validate, bundle and print the queues without contacting the server
-      --no-load  Do not check that the code loads, if it can load only on the host
-      --replace  Replace a deployed app that has another name
-  -y, --yes      Skip the confirmation prompt
-      --json     Print one JSON object
-  -h, --help     Print help
+      --env <NAME>  Section of the config file to deploy, as in [env.NAME] [default: the top level]
+      --dry-run     Validate, bundle and print the queues without contacting the server
+      --no-load     Do not check that the code loads, if it can load only on the host
+      --replace     Replace a deployed app that has another name
+  -y, --yes         Skip the confirmation prompt
+      --json        Print one JSON object
+  -h, --help        Print help
 
 ${CONNECTION_HELP}
 
@@ -40,6 +43,7 @@ Examples:
 
 const OPTIONS = {
   ...connectionOptions,
+  env: { type: 'string' },
   'dry-run': { type: 'boolean' },
   'no-load': { type: 'boolean' },
   replace: { type: 'boolean' },
@@ -53,13 +57,11 @@ type Values = ReturnType<typeof parseArgs<{ options: typeof OPTIONS }>>['values'
 export async function main(args: string[]): Promise<number> {
   try {
     const { values, positionals } = parseArgs({ args, options: OPTIONS, allowPositionals: true })
-    const [directory] = positionals
-    if (directory === undefined || positionals.length > 1) {
-      throw new UsageError(`got ${positionals.length} directories, expected one`)
-    }
-    const built = await build(directory)
-    printWarnings(built)
-    if (!values['no-load']) await checkLoads(built, directory)
+    const [directory = '.'] = positionals
+    if (positionals.length > 1) throw new UsageError(`got ${positionals.length} directories, expected one`)
+    const built = await build(directory, values.env)
+    printWarnings(built.warnings)
+    if (!values['no-load']) addWarnings(built, await checkLoads(built, directory))
     if (!values['dry-run']) return await register(built, values)
     console.log(values.json ? toJson(built, null, null) : summary(built.project, []))
     return EXIT.done
@@ -69,9 +71,11 @@ export async function main(args: string[]): Promise<number> {
 }
 
 /** Hosts switch to a version at once, so one that cannot load would take the app down. */
-async function checkLoads(built: Build, directory: string): Promise<void> {
+async function checkLoads(built: Build, directory: string): Promise<string[]> {
+  // Code can need a secret to load. A deploy does not depend on the file otherwise.
+  const { values } = await readSecrets(findDevVars(directory, built.project.env)).catch(() => ({ values: {} }))
   try {
-    await trialLoad(built, directory, new AbortController().signal)
+    return await trialLoad(built, directory, values, new AbortController().signal)
   } catch (error) {
     throw new UsageError(`${messageOf(error)}; if it can load only on the host, add --no-load`)
   }
@@ -100,6 +104,7 @@ async function register(built: Build, values: Values): Promise<number> {
       if (!(await confirm(printable(question)))) throw new Error('it was not confirmed')
     }
     const version = await deploy(api, built, { replace: values.replace })
+    addWarnings(built, await schedule(api, project, version))
     console.log(values.json ? toJson(built, version.version, removed) : outcome(version, current))
     return EXIT.done
   } finally {
@@ -119,6 +124,13 @@ export async function deploy(
   } catch (error) {
     throw error instanceof MillpondError ? inTermsOf(project, error) : error
   }
+}
+
+/** Returns warnings instead of failing, because the version is already current and its hosts repeat this. */
+export async function schedule(api: AppApi, { crons }: Project, version: Version): Promise<string[]> {
+  return syncSchedules(api, { ...version, crons }).catch((error: unknown) =>
+    crons.length > 0 ? [`the cron triggers are not scheduled until a host runs: ${messageOf(error)}`] : []
+  )
 }
 
 function inTermsOf(project: Project, error: MillpondError): Error {
@@ -149,7 +161,12 @@ export function nameConflict({ file, name }: Project, current: Version): string 
   return `${file}: name is ${JSON.stringify(name)}, but the deployed app is ${JSON.stringify(current.name)}`
 }
 
-export function printWarnings({ warnings }: Build): void {
+function addWarnings(built: Build, warnings: string[]): void {
+  printWarnings(warnings)
+  built.warnings.push(...warnings)
+}
+
+export function printWarnings(warnings: string[]): void {
   for (const warning of warnings) console.error(`millpond: warning: ${printable(warning)}`)
 }
 
@@ -159,12 +176,13 @@ export function removedConsumers(project: Project, current: Version | undefined)
   return (current?.consumers ?? []).map(({ queue }) => queue).filter((queue) => !kept.has(queue))
 }
 
-export function summary({ producers, consumers }: Project, removed: string[]): string {
+export function summary({ producers, consumers, crons }: Project, removed: string[]): string {
   const list = (items: string[]) => printable(items.join(', ')) || 'none'
   const lines = [
     `Queue producers: ${list(producers.map(({ binding, queue }) => `env.${binding} → ${queue}`))}`,
     `Queue consumers: ${list(consumers.map(({ queue }) => queue))}`
   ]
+  if (crons.length > 0) lines.push(`Cron triggers: ${list(crons.map((cron) => JSON.stringify(cron)))}`)
   if (removed.length > 0) lines.push(`Removed consumers: ${list(removed)} (their messages stay)`)
   return lines.join('\n')
 }
@@ -181,7 +199,7 @@ function toJson(
   version: number | null,
   removed: string[] | null
 ): string {
-  const { name, producers, consumers } = project
+  const { name, producers, consumers, crons } = project
   const bundle_bytes = Buffer.byteLength(bundle)
   return JSON.stringify({
     name,
@@ -189,6 +207,7 @@ function toJson(
     bundle_bytes,
     producers,
     consumers,
+    crons: crons.length > 0 ? crons : undefined,
     removed_consumers: removed,
     warnings
   })

@@ -12,10 +12,11 @@ import { AppApi } from './api.js'
 import { watch, type Build } from './bundle.js'
 import { EXIT, report, stopOnSignal, UsageError } from './command.js'
 import { CONFIG_FILES, configFiles } from './config/files.js'
-import { deploy, nameConflict, outcome, printWarnings, removedConsumers, summary } from './deploy.js'
+import { deploy, nameConflict, outcome, printWarnings, removedConsumers, schedule, summary } from './deploy.js'
 import { openDevSocket } from './dev-socket.js'
 import { DEFAULT_LISTEN, startHost, type Host } from './host/host.js'
 import { parseAddress } from './host/http/server.js'
+import { findDevVars, readSecrets } from './secrets.js'
 import { trialLoad } from './trial-load.js'
 
 const HELP = `Run a Workers-style app or a convex/ folder locally with its queues, and reload it on every save
@@ -29,6 +30,8 @@ Arguments:
 
 Options:
       --listen <HOST:PORT>      Address of an app's fetch handler [default: ${DEFAULT_LISTEN}]
+      --env <NAME>              Section of an app's config file to run, as in [env.NAME] [default: the top level]
+      --trust-proxy             Take the scheme, host and client address of a request from X-Forwarded-* headers
       --data-dir <DIR>          SQLite data directory [default: DIR/.millpond/data]
       --database-url <URL>      Store the data in this PostgreSQL database, which is also that of ctx.sql
       --database-schema <NAME>  Its schema [default: millpond]
@@ -36,6 +39,8 @@ Options:
 
 const OPTIONS = {
   listen: { type: 'string' },
+  env: { type: 'string' },
+  'trust-proxy': { type: 'boolean' },
   'data-dir': { type: 'string' },
   'database-url': { type: 'string' },
   'database-schema': { type: 'string' },
@@ -47,6 +52,8 @@ interface Settings {
   /** Whether the project is a `convex/` folder instead of a Workers-style app. */
   functions: boolean
   listen: string
+  env: string | undefined
+  trustProxy: boolean | undefined
   /** Undefined for the project's own data directory. */
   store: { dataDir?: string; database?: string; databaseSchema?: string } | undefined
 }
@@ -78,7 +85,7 @@ function parse(args: string[]): Settings | undefined {
   }
   if (dataDir && database) throw new UsageError('--data-dir and --database-url are both set: pass only one')
   if (databaseSchema && !database) throw new UsageError('--database-schema needs --database-url')
-  const { listen = DEFAULT_LISTEN } = values
+  const { listen = DEFAULT_LISTEN, env, 'trust-proxy': trustProxy } = values
   parseAddress(listen)
   const project = selectFunctions(directory)
   if (project === undefined && configFiles(directory).length === 0) {
@@ -87,8 +94,11 @@ function parse(args: string[]): Settings | undefined {
   if (project !== undefined && values.listen) {
     throw new UsageError('--listen does not apply to a convex/ folder, which serves no HTTP')
   }
+  if (project !== undefined && (env ?? trustProxy)) {
+    throw new UsageError(`--${env ? 'env' : 'trust-proxy'} does not apply to a convex/ folder`)
+  }
   const store = (dataDir ?? database) ? { dataDir, database, databaseSchema } : undefined
-  return { directory: project ?? directory, functions: project !== undefined, listen, store }
+  return { directory: project ?? directory, functions: project !== undefined, listen, env, trustProxy, store }
 }
 
 async function run(settings: Settings, cleanups: (() => unknown)[]): Promise<void> {
@@ -115,7 +125,7 @@ async function run(settings: Settings, cleanups: (() => unknown)[]): Promise<voi
   const reloader = new Reloader(connection, settings)
   cleanups.push(() => reloader.stop())
   const stopped = stopOnSignal(reloader)
-  cleanups.push(await watch(settings.directory, (result) => reloader.reload(result)))
+  cleanups.push(await watch(settings.directory, (result) => reloader.reload(result), settings.env))
   await Promise.race([stopped, reloader.failed])
 }
 
@@ -156,10 +166,13 @@ class Reloader {
   }
 
   async #apply(result: Build | UsageError): Promise<void> {
-    let deployed: { name: string; lines: string }
+    const { directory, listen, env, trustProxy } = this.#settings
+    let deployed: { name: string; lines: string; secrets: Record<string, string> }
     try {
       if (result instanceof UsageError) throw result
-      deployed = { name: result.project.name, lines: await this.#deploy(result) }
+      const { values: secrets, warnings } = await readSecrets(findDevVars(directory, env))
+      printWarnings(warnings)
+      deployed = { name: result.project.name, lines: await this.#deploy(result, secrets), secrets }
     } catch (error) {
       if (this.#stopping.signal.aborted) return
       report('deploy', error)
@@ -168,24 +181,24 @@ class Reloader {
       )
       return
     }
+    const { secrets } = deployed
     if (this.#running?.name === deployed.name) {
       // The host also finds the version at its next poll.
-      await this.#running.host.refresh().catch((error) => report('reload', error))
+      await this.#running.host.refresh(secrets).catch((error) => report('reload', error))
       console.log(deployed.lines)
       return
     }
     // A host runs only the app whose name it started with.
     await this.#running?.host.stop()
-    const { directory, listen } = this.#settings
-    const host = await startHost({ connection: this.#connection, directory, listen })
+    const host = await startHost({ connection: this.#connection, directory, listen, env, secrets, trustProxy })
     this.#running = { host, name: deployed.name }
     console.log(`${deployed.lines}\nlistening on ${host.url}`)
   }
 
   /** Returns the lines to print once the version runs. */
-  async #deploy(built: Build): Promise<string> {
-    printWarnings(built)
-    await trialLoad(built, this.#settings.directory, this.#stopping.signal)
+  async #deploy(built: Build, secrets: Record<string, string>): Promise<string> {
+    printWarnings(built.warnings)
+    printWarnings(await trialLoad(built, this.#settings.directory, secrets, this.#stopping.signal))
     const { project } = built
     const api = new AppApi(this.#connection)
     const { version: current } = await api.get()
@@ -195,6 +208,7 @@ class Reloader {
       throw new Error(`${nameConflict(project, current)}; use another --data-dir or --database-schema`)
     }
     const version = await deploy(api, built, { replace })
+    printWarnings(await schedule(api, project, version))
     return `${summary(project, removedConsumers(project, current))}\n${outcome(version, current)}`
   }
 }

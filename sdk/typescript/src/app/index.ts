@@ -54,11 +54,24 @@ export interface ExecutionContext {
   passThroughOnException(): void
 }
 
+/** One occurrence of a cron trigger. */
+export interface ScheduledController {
+  readonly type: 'scheduled'
+  /** The trigger, as the config file has it. */
+  readonly cron: string
+  /** The time of the occurrence, in milliseconds since the epoch. */
+  readonly scheduledTime: number
+  /** Does nothing, because a run that fails is never retried. */
+  noRetry(): void
+}
+
 /** The default export of an app. */
 export interface ExportedHandler<Env = unknown, Body = unknown> {
   fetch?(request: Request, env: Env, ctx: ExecutionContext): Response | Promise<Response>
   /** Returning acks the messages that are not decided, and throwing retries them. */
   queue?(batch: MessageBatch<Body>, env: Env, ctx: ExecutionContext): void | Promise<void>
+  /** Runs on one host for each occurrence of a trigger in `triggers.crons`. */
+  scheduled?(controller: ScheduledController, env: Env, ctx: ExecutionContext): void | Promise<void>
 }
 
 /** A send that would exceed the daily operation cap. Retrying fails until 00:00 UTC. */

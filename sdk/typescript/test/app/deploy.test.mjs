@@ -59,8 +59,8 @@ describe('bundles', () => {
         /src\/index.ts:2:25: Could not resolve "absent"$/
       ],
       [
-        { 'src/index.ts': "export { env as default } from 'cloudflare:workers'" },
-        /src\/index.ts:1:32: cannot import "cloudflare:workers": the app runs on Node/
+        { 'src/index.ts': "export { env as default } from 'cloudflare:sockets'" },
+        /src\/index.ts:1:32: cannot import "cloudflare:sockets": the app runs on Node/
       ],
       [
         { 'src/index.ts': 'export const a = 1' },

@@ -9,11 +9,16 @@ import { messageOf } from '../../errors.js'
 import { UsageError } from '../command.js'
 
 export async function parseFile(file: string): Promise<unknown> {
+  const text = await readText(file)
+  return extname(file) === '.toml' ? parseToml(file, text) : parseJson(file, text)
+}
+
+/** Returns the text of a file, with `\n` for every kind of line ending. */
+export async function readText(file: string): Promise<string> {
   const bytes = await readFile(file).catch((error: unknown) => {
     throw new UsageError(`${file} cannot be read: ${messageOf(error)}`)
   })
-  const text = decode(file, bytes).replace(/\r\n?/g, '\n')
-  return extname(file) === '.toml' ? parseToml(file, text) : parseJson(file, text)
+  return decode(file, bytes).replace(/\r\n?/g, '\n')
 }
 
 /** Decodes UTF-8, or the UTF-16 that Windows tools write, and drops the byte-order mark. */

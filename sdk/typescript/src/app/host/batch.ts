@@ -25,6 +25,8 @@ export interface BatchContext {
   api: AppApi
   pool: Pool<RuntimeMethods>
   log: Log
+  /** Removes the values of the app's secrets. */
+  redact: (text: string) => string
   /** Aborts when a stopping host no longer waits for handlers. */
   abandoned: AbortSignal
 }
@@ -91,10 +93,10 @@ export class BatchRun {
 
   /** Logs the ending unless it is a plain success, and reports it to the server with the handler's decisions. */
   async settle({ outcome, reason }: Ending): Promise<void> {
-    const { log } = this.#context
+    const { log, redact } = this.#context
     const { batch, messages } = this.#lease
     const name = `batch ${batch.batch} of ${batch.queue}`
-    reason &&= oneLine(redactText(reason).slice(0, REASON_MAX))
+    reason &&= oneLine(redactText(redact(reason)).slice(0, REASON_MAX))
     if (reason !== undefined) log(`${name}: ${outcome}: ${reason}`)
     const lists = this.#decisions.lists(messages)
     const logLoss = () => log(`lost the lease of ${name}, so its messages will be delivered again`)

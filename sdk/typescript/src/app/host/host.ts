@@ -1,13 +1,14 @@
-/** Runs the deployed version of an app: serves its `fetch` handler and feeds its `queue` handler. */
+/** Runs the deployed version of an app: serves its `fetch` handler and calls its other handlers. */
 
 import type { IncomingMessage, Server, ServerResponse } from 'node:http'
 import type { Writable } from 'node:stream'
 import { setTimeout as sleep } from 'node:timers/promises'
+import { isDeepStrictEqual } from 'node:util'
 
 import type { Connection } from '../../connection.js'
 import { messageOf, MillpondError } from '../../errors.js'
 import { AppApi, type Version, type VersionWithCode } from '../api.js'
-import { loadProject } from '../config/index.js'
+import { loadProject, type Project } from '../config/index.js'
 import { listen, parseAddress, respondWithText } from './http/server.js'
 import { Instance, type InstanceContext } from './instance.js'
 import { createLog } from './log.js'
@@ -21,6 +22,12 @@ export interface HostOptions {
   connection: Connection
   /** The project directory. Its name must be that of the deployed app; its code is not used. */
   directory: string
+  /** The `env` section of the config file that supplies the name. Default: the top level. */
+  env?: string
+  /** Values for `env`, which override `vars`. Default: none. */
+  secrets?: Record<string, string>
+  /** Whether to trust the `X-Forwarded-*` headers of requests. Default: false. */
+  trustProxy?: boolean
   /** `HOST:PORT` of the `fetch` handler. Port 0 selects a free port. Default: `127.0.0.1:8787`. */
   listen?: string
   /** Receive the handlers' output. The host logs to `stderr`. Default: those of the process. */
@@ -31,22 +38,25 @@ export interface HostOptions {
 export interface Host {
   /** The address of the `fetch` handler, such as `http://127.0.0.1:8787`. */
   readonly url: string
-  /** Switches to the current version now, instead of at the next poll, and waits until its code has loaded. */
-  refresh(): Promise<void>
+  /**
+   * Switches to the current version now, instead of at the next poll, and waits until its code has loaded. It also
+   * loads the code again if `secrets` have changed.
+   */
+  refresh(secrets?: Record<string, string>): Promise<void>
   /** Stops leasing and lets work in flight finish for 5 s. A second call ends that wait. */
   stop(): Promise<void>
 }
 
 export async function startHost(options: HostOptions): Promise<Host> {
   const address = parseAddress(options.listen ?? DEFAULT_LISTEN)
-  const { name } = await loadProject(options.directory)
+  const project = await loadProject(options.directory, options.env)
   const api = new AppApi(options.connection)
-  const version = ownVersion((await api.get()).version, name, options.directory)
+  const version = ownVersion((await api.get()).version, project, options.directory)
   const code = await api.version(version.version)
 
   // Nothing is leased until the address is known to be free.
   const { server, url } = await listen(address, (request, response) => host.serve(request, response))
-  const host: RunningHost = new RunningHost(options, api, name, server, url)
+  const host: RunningHost = new RunningHost(options, api, project, server, url)
   host.start(code)
   return host
 }
@@ -54,17 +64,20 @@ export async function startHost(options: HostOptions): Promise<Host> {
 /** The deployed app is not the one in the host's directory. */
 class NotDeployed extends Error {}
 
-function ownVersion(version: Version | undefined, name: string, directory: string): Version {
+function ownVersion(version: Version | undefined, project: Project, directory: string): Version {
+  const { name, env, envNames } = project
   if (version?.name === name) return version
-  const deploy = `npx millpond deploy ${directory}`
+  const deploy = `npx millpond deploy ${directory}${env === undefined ? '' : ` --env ${env}`}`
   if (!version) throw new NotDeployed(`nothing is deployed; run \`${deploy}\``)
   const names = `the deployed app is ${JSON.stringify(version.name)}, not ${JSON.stringify(name)}`
+  const [section] = [...envNames].find(([, other]) => other === version.name) ?? []
+  if (section !== undefined) throw new NotDeployed(`${names}; to run it, pass --env ${section}`)
   throw new NotDeployed(`${names}; select another --environment, or run \`${deploy} --replace\``)
 }
 
 class RunningHost implements Host {
   readonly url: string
-  readonly #name: string
+  readonly #project: Project
   readonly #server: Server
   readonly #context: InstanceContext
   readonly #stopping = new AbortController()
@@ -72,22 +85,25 @@ class RunningHost implements Host {
   readonly #retiring = new Map<Instance, Promise<void>>()
   /** Undefined while another app is deployed, and once the host stops. */
   #current: Instance | undefined
+  #secrets: Record<string, string>
   #lastSync: Promise<unknown> = Promise.resolve()
   #stopped: Promise<void> | undefined
   /** The failure that was last logged, until a poll succeeds. */
   #failure: string | undefined
 
-  constructor(options: HostOptions, api: AppApi, name: string, server: Server, url: string) {
-    const { directory, stdout = process.stdout, stderr = process.stderr } = options
+  constructor(options: HostOptions, api: AppApi, project: Project, server: Server, url: string) {
+    const { directory, stdout = process.stdout, stderr = process.stderr, trustProxy = false } = options
     this.url = url
-    this.#name = name
+    this.#project = project
+    this.#secrets = options.secrets ?? {}
     this.#server = server
     const onOutdated = () => void this.#check()
-    this.#context = { api, directory, output: { stdout, stderr }, log: createLog(stderr), onOutdated }
+    const log = createLog(stderr)
+    this.#context = { api, directory, output: { stdout, stderr }, log, trustProxy, onOutdated }
   }
 
   start(code: VersionWithCode): void {
-    this.#current = new Instance(this.#context, code)
+    this.#current = new Instance(this.#context, code, this.#secrets)
     void this.#poll()
   }
 
@@ -97,7 +113,8 @@ class RunningHost implements Host {
     respondWithText(response, 503, 'Service Unavailable')
   }
 
-  async refresh(): Promise<void> {
+  async refresh(secrets = this.#secrets): Promise<void> {
+    this.#secrets = secrets
     await this.#sync()
     await this.#current?.ready
   }
@@ -162,13 +179,14 @@ class RunningHost implements Host {
     const { api, directory, log } = this.#context
     const { signal } = this.#stopping
     const deployed = (await api.get({ signal, retry: false })).version
-    if (deployed?.name !== this.#name) this.#replace(undefined)
-    const { version, digest } = ownVersion(deployed, this.#name, directory)
+    if (deployed?.name !== this.#project.name) this.#replace(undefined)
+    const { version, digest } = ownVersion(deployed, this.#project, directory)
     // A server with new or restored data can have other code under the same number.
-    if (version === this.#current?.version.version && digest === this.#current.version.digest) return
+    const isSame = version === this.#current?.version.version && digest === this.#current.version.digest
+    if (isSame && isDeepStrictEqual(this.#current?.secrets, this.#secrets)) return
     const code = await api.version(version, signal)
     signal.throwIfAborted()
-    this.#replace(new Instance(this.#context, code))
-    log(`switched to version ${version}`)
+    this.#replace(new Instance(this.#context, code, this.#secrets))
+    log(isSame ? 'reloaded the secrets' : `switched to version ${version}`)
   }
 }

@@ -5,7 +5,10 @@ import type { IncomingMessage, ServerResponse } from 'node:http'
 
 import { messageOf, MillpondError } from '../../errors.js'
 import type { AppApi, Version, VersionWithCode } from '../api.js'
+import { readManifest } from '../manifest.js'
+import { Redactor } from '../secrets.js'
 import { consume, type ConsumerContext } from './consumer.js'
+import { runCrons } from './crons.js'
 import type { RequestHead } from './http/body.js'
 import { forward } from './http/server.js'
 import type { Log } from './log.js'
@@ -21,11 +24,13 @@ export interface InstanceContext {
   directory: string
   output: Output
   log: Log
+  trustProxy: boolean
   onOutdated: () => void
 }
 
 export class Instance {
   readonly version: Pick<Version, 'version' | 'digest'>
+  readonly secrets: Record<string, string>
   /** Resolves when the code has loaded, or has failed to load and the reason is logged. */
   readonly ready: Promise<void>
   readonly #context: InstanceContext
@@ -37,14 +42,25 @@ export class Instance {
   /** Serves all requests and no batches, so that a queue handler that hangs does not affect them. */
   #fetchThread: Thread<RuntimeMethods>
 
-  constructor(context: InstanceContext, code: VersionWithCode) {
+  constructor(host: InstanceContext, code: VersionWithCode, secrets: Record<string, string>) {
     const { version, digest, vars = {}, producers, consumers } = code
     this.version = { version, digest }
-    this.#context = context
-    const settings: RuntimeSettings = { vars, producers }
-    const methods: HostMethods = { send: ({ queue, messages }) => this.#send(queue, messages) }
+    this.secrets = secrets
+    const redactor = new Redactor(secrets)
+    const context = (this.#context = { ...host, log: (message: string) => host.log(redactor.text(message)) })
+    const manifest = readManifest(code.bundle)
+    for (const name of manifest.secrets) {
+      if (!(name in secrets || name in vars || name in process.env))
+        host.log(`the required secret ${name} is not set`)
+    }
+    const settings: RuntimeSettings = { vars, producers, secrets, manifest }
+    const methods: HostMethods = {
+      send: ({ queue, messages }) => this.#send(queue, messages),
+      secretRead: (value) => redactor.add(value)
+    }
     const bundle = withSourceRoot(code.bundle, context.directory)
-    this.#threadOptions = { runtime: RUNTIME, settings, methods, bundle, output: context.output }
+    const { output } = context
+    this.#threadOptions = { runtime: RUNTIME, settings, methods, bundle, output, filterErrors: redactor.bytes }
     this.#fetchThread = this.#startFetchThread()
     this.ready = this.#fetchThread.loaded.catch((error: unknown) => {
       if (!this.#retired.signal.aborted) context.log(`version ${version}: ${messageOf(error)}`)
@@ -54,8 +70,9 @@ export class Instance {
     setMaxListeners(0, retired, abandoned)
     const pool = new Pool(() => this.#startThread())
     const track = (work: Promise<unknown>) => this.#track(work)
-    const shared: ConsumerContext = { ...context, version, pool, retired, abandoned, track }
+    const shared: ConsumerContext = { ...context, version, pool, retired, abandoned, track, redact: redactor.text }
     for (const consumer of consumers) track(consume(shared, consumer))
+    track(runCrons(shared, { version, digest, crons: manifest.crons }))
   }
 
   serve(request: IncomingMessage, response: ServerResponse): void {
@@ -68,7 +85,7 @@ export class Instance {
     // The query is left out because it can contain secrets.
     const log = (error: unknown) =>
       this.#context.log(`${request.method} ${request.url?.split('?')[0]} failed: ${messageOf(error)}`)
-    this.#track(forward(request, response, run, log))
+    this.#track(forward(request, response, run, log, this.#context.trustProxy))
   }
 
   /** Stops leasing, waits for the work in flight, and ends the threads. */

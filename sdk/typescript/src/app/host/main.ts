@@ -14,9 +14,11 @@ import {
   stopOnSignal,
   UsageError
 } from '../command.js'
-import { loadProject } from '../config/index.js'
+import { loadProject, type Project } from '../config/index.js'
+import { findDevVars, readSecrets } from '../secrets.js'
 import { DEFAULT_LISTEN, startHost } from './host.js'
 import { parseAddress } from './http/server.js'
+import { createLog } from './log.js'
 
 const HELP = `Run the deployed version of a Workers-style app, or the functions of a convex/ folder
 
@@ -31,16 +33,26 @@ Arguments:
   [DIR]  Project directory, containing the deployed app's config file, or else convex/ [default: .]
 
 Options:
-      --listen <HOST:PORT>  Address of an app's fetch handler [default: ${DEFAULT_LISTEN}]
-  -h, --help                Print help
+      --listen <HOST:PORT>   Address of an app's fetch handler [default: ${DEFAULT_LISTEN}]
+      --env <NAME>           Section of the config file that the app was deployed with, as in [env.NAME]
+      --secrets-file <FILE>  File of NAME=VALUE lines for an app's env, which also has the host's environment
+      --trust-proxy          Take the scheme, host and client address of a request from X-Forwarded-* headers
+  -h, --help                 Print help
 
 ${DATABASE_HELP}
 
 ${CONNECTION_HELP}`
 
+const APP_OPTIONS = {
+  env: { type: 'string' },
+  'secrets-file': { type: 'string' },
+  'trust-proxy': { type: 'boolean' }
+} as const
+
 const OPTIONS = {
   ...connectionOptions,
   ...databaseOptions,
+  ...APP_OPTIONS,
   listen: { type: 'string' },
   help: { type: 'boolean', short: 'h' }
 } as const
@@ -61,19 +73,21 @@ export async function main(args: string[]): Promise<number> {
       if (values.listen !== undefined) {
         throw new UsageError('--listen does not apply to a convex/ folder, which serves no HTTP')
       }
+      const appFlag = Object.keys(APP_OPTIONS).find((name) => name in values)
+      if (appFlag) throw new UsageError(`--${appFlag} does not apply to a convex/ folder`)
       // Imported here so that the host of an app does not load esbuild.
       await (await import('../../convex/host.js')).hostFunctions(project, values)
       return EXIT.done
     }
     // Usage errors are reported even if the server is down.
-    const { listen = DEFAULT_LISTEN } = values
+    const { listen = DEFAULT_LISTEN, env, 'trust-proxy': trustProxy } = values
     parseAddress(listen)
     const flag = Object.keys(databaseOptions).find((name) => name in values)
     if (flag) throw new UsageError(`--${flag} applies only to a convex/ folder`)
-    await loadProject(directory)
+    const secrets = await loadSecrets(await loadProject(directory, env), directory, values['secrets-file'])
 
     connection = await connect(values)
-    const host = await startHost({ connection, directory, listen })
+    const host = await startHost({ connection, directory, listen, env, secrets, trustProxy })
     const stopped = stopOnSignal(host)
     console.log(`listening on ${host.url}`)
     await stopped
@@ -83,4 +97,19 @@ export async function main(args: string[]): Promise<number> {
   } finally {
     await connection?.close()
   }
+}
+
+/** `.dev.vars` is not used by default, because its values can turn off checks that production needs. */
+async function loadSecrets(project: Project, directory: string, file: string | undefined) {
+  const log = createLog(process.stderr)
+  const { values, warnings } = await readSecrets(file)
+  for (const warning of warnings) log(`warning: ${warning}`)
+  const devVars = file === undefined ? findDevVars(directory, project.env) : undefined
+  const local = await readSecrets(devVars).catch(() => ({ values: {} }))
+  const unset = Object.keys(local.values).filter((name) => !(name in process.env || name in project.vars))
+  if (unset.length > 0) {
+    const advice = `set them in the environment, or pass --secrets-file ${devVars}`
+    log(`warning: only dev reads ${devVars}, so these secrets are not set: ${unset.join(', ')}; ${advice}`)
+  }
+  return values
 }

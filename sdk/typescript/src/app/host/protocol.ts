@@ -2,11 +2,20 @@
 
 import type { ErrorDetails } from '../../errors.js'
 import type { Producer, Settlement } from '../api.js'
+import type { Manifest } from '../manifest.js'
 import type { RequestHead } from './http/body.js'
 
 export interface RuntimeSettings {
   vars: Record<string, unknown>
   producers: Producer[]
+  /** The values of `.dev.vars` or `--secrets-file`. */
+  secrets: Record<string, string>
+  manifest: Manifest
+}
+
+export interface Occurrence {
+  cron: string
+  scheduledTime: number
 }
 
 export interface BatchInput {
@@ -24,6 +33,10 @@ export interface RuntimeMethods {
   /** Resolves when the response has ended and the `waitUntil` promises have settled. */
   fetch(head: RequestHead): Promise<void>
   queue(input: BatchInput): Promise<Ending>
+  /** Resolves with the reason if the run failed. */
+  scheduled(occurrence: Occurrence): Promise<string | undefined>
+  /** Returns the names of the handlers that the app has. */
+  handlers(): string[]
 }
 
 export type SendResult = { ids: string[] } | { error: { code: string; message: string } & ErrorDetails }
@@ -31,4 +44,6 @@ export type SendResult = { ids: string[] } | { error: { code: string; message: s
 export interface HostMethods {
   /** `messages` is the JSON text of the request's array. */
   send(request: { queue: string; messages: string }): Promise<SendResult>
+  /** Reports a value of the host's environment that the app has read from `env`, so that it is redacted. */
+  secretRead(value: string): void
 }

@@ -21,6 +21,8 @@ const HOP_BY_HOP = new Set(['connection', 'keep-alive', 'transfer-encoding', 'up
 /** The methods that `Request` does not allow. */
 const FORBIDDEN_METHODS = new Set(['TRACE', 'TRACK'])
 const FLUSH_HEADERS_MS = 10
+/** Longer than the 60 to 90 s of common proxies, which would otherwise send requests on closing connections. */
+const IDLE_TIMEOUT_MS = 120_000
 
 export interface Address {
   host: string
@@ -38,7 +40,7 @@ export async function listen(
   { host, port }: Address,
   handle: (request: IncomingMessage, response: ServerResponse) => void
 ): Promise<{ server: Server; url: string }> {
-  const server = createServer(handle)
+  const server = createServer({ keepAliveTimeout: IDLE_TIMEOUT_MS }, handle)
   try {
     await once(server.listen(port, host), 'listening')
   } catch (cause) {
@@ -63,10 +65,11 @@ export async function forward(
   request: IncomingMessage,
   response: ServerResponse,
   run: (head: RequestHead) => Promise<void>,
-  onError: (error: unknown) => void
+  onError: (error: unknown) => void,
+  trustProxy: boolean
 ): Promise<void> {
   const { method = 'GET', rawHeaders } = request
-  const url = absoluteUrl(request)
+  const url = absoluteUrl(request, trustProxy)
   if (url === undefined) return respondWithText(response, 400, 'Invalid URL or Host header')
   if (FORBIDDEN_METHODS.has(method)) return respondWithText(response, 405, 'Method Not Allowed')
 
@@ -93,9 +96,14 @@ export async function forward(
     void chunks.return?.().then(() => request.resume())
   })
 
-  const headers = rawHeaders.flatMap((name, index): [string, string][] =>
+  let headers = rawHeaders.flatMap((name, index): [string, string][] =>
     index % 2 === 0 ? [[name, rawHeaders[index + 1] as string]] : []
   )
+  if (trustProxy) {
+    // Workers read the client's address from this header, so a client must not be able to set it.
+    const client = forwarded(request, 'for') ?? request.socket.remoteAddress ?? ''
+    headers = [...headers.filter(([name]) => !/^cf-connecting-ip$/i.test(name)), ['cf-connecting-ip', client]]
+  }
   const sendsBody = 'transfer-encoding' in request.headers || Number(request.headers['content-length']) > 0
   const hasBody = sendsBody && method !== 'GET' && method !== 'HEAD'
   await run({ port: port2, method, url, headers, hasBody }).catch((error: unknown) => {
@@ -105,9 +113,17 @@ export async function forward(
   await ended
 }
 
-function absoluteUrl({ url = '', headers: { host = 'localhost' } }: IncomingMessage): string | undefined {
+/** Returns the last value of an `X-Forwarded-*` header. The proxy wrote it, and a client can write earlier ones. */
+function forwarded({ headers }: IncomingMessage, name: 'for' | 'host' | 'proto'): string | undefined {
+  return headers[`x-forwarded-${name}`]?.toString().split(',').at(-1)?.trim() || undefined
+}
+
+function absoluteUrl(request: IncomingMessage, trustProxy: boolean): string | undefined {
+  const { url = '' } = request
+  const host = (trustProxy ? forwarded(request, 'host') : undefined) ?? request.headers.host ?? 'localhost'
+  const scheme = trustProxy && /^https$/i.test(forwarded(request, 'proto') ?? '') ? 'https' : 'http'
   // Concatenated, because resolving `//a/b` against the origin would replace the host.
-  const text = url.startsWith('/') ? `http://${host}${url}` : url
+  const text = url.startsWith('/') ? `${scheme}://${host}${url}` : url
   const valid = /^[\w.:[\]-]+$/.test(host) && /^https?:\/\/[^/@]+(\/|$)/.test(text) && URL.canParse(text)
   return valid ? text : undefined
 }

@@ -1,8 +1,22 @@
 /** The `ctx` argument of the handlers. */
 
+import { AsyncLocalStorage } from 'node:async_hooks'
+
 import type { ExecutionContext } from '../../index.js'
 
-/** `settled` waits for the promises passed to `waitUntil`, including those that are passed while it waits. */
+/** Set only for an app that imports `waitUntil`, because tracking the context slows every promise. */
+let current: AsyncLocalStorage<ExecutionContext> | undefined
+
+/** Returns the `waitUntil` of `cloudflare:workers`, which extends the handler call that it is used in. */
+export function createWaitUntil(): ExecutionContext['waitUntil'] {
+  const storage = (current ??= new AsyncLocalStorage())
+  return (promise) => storage.getStore()?.waitUntil(promise)
+}
+
+/**
+ * `enter` calls a handler in the context. `settled` waits for the promises passed to `waitUntil`, including those
+ * that are passed while it waits.
+ */
 export function createContext(onRejection: (error: unknown) => void) {
   const pending: Promise<unknown>[] = []
   const ctx: ExecutionContext = {
@@ -12,5 +26,6 @@ export function createContext(onRejection: (error: unknown) => void) {
   async function settled(): Promise<void> {
     while (pending.length > 0) await Promise.all(pending.splice(0))
   }
-  return { ctx, settled }
+  const enter = <Result>(handler: () => Result): Result => (current ? current.run(ctx, handler) : handler())
+  return { ctx, settled, enter }
 }

@@ -9,11 +9,11 @@ import { createContext } from './context.js'
 const WAIT_UNTIL_TIMEOUT_MS = 30_000
 
 export async function runFetch(app: ExportedHandler, env: object, head: RequestHead): Promise<void> {
-  const { ctx, settled } = createContext((error) => console.error('millpond: waitUntil failed:', error))
+  const { ctx, settled, enter } = createContext((error) => console.error('millpond: waitUntil failed:', error))
   await handle(head, (request) => {
     if (typeof app.fetch !== 'function')
       return new Response('The app has no fetch handler\n', { status: 404 })
-    const response = Promise.resolve(app.fetch(request, env, ctx))
+    const response = Promise.resolve(enter(() => app.fetch?.(request, env, ctx)))
     // The handler can outlive a client that disconnects. `handle` logs its errors.
     ctx.waitUntil(response.catch(() => {}))
     return response

@@ -4,27 +4,30 @@ import type { ExportedHandler } from '../../index.js'
 import { trackDecodedBodies } from '../http/handle.js'
 import type { HostMethods, RuntimeMethods, RuntimeSettings } from '../protocol.js'
 import { serve, settings } from '../thread/inside.js'
-import { createBinding } from './binding.js'
+import { HANDLERS, handlersOf, provideWorkersModule } from './entrypoint.js'
+import { createEnv } from './env.js'
 import { runFetch } from './fetch.js'
+import { installGlobals } from './globals.js'
 import { runQueue } from './queue.js'
+import { runScheduled } from './scheduled.js'
 
 let app: ExportedHandler = {}
 
 const methods: RuntimeMethods = {
   fetch: (head) => runFetch(app, env, head),
-  queue: (input) => runQueue(app, env, input)
+  queue: (input) => runQueue(app, env, input),
+  scheduled: (occurrence) => runScheduled(app, env, occurrence),
+  handlers: () => HANDLERS.filter((name) => typeof app[name] === 'function')
 }
 const host = serve<HostMethods>(methods, (exports) => {
-  if (typeof exports.default !== 'object' || exports.default === null)
-    throw new Error('its default export is not an object with fetch or queue')
-  app = exports.default
+  app = handlersOf(exports.default, env)
 })
 
-const { vars, producers } = settings as RuntimeSettings
-const bindings = producers.map((producer) => [
-  producer.binding,
-  createBinding(producer, (request) => host.call('send', request))
-])
-const env: object = { ...vars, ...(Object.fromEntries(bindings) as object) }
+const env = createEnv(settings as RuntimeSettings, {
+  send: (request) => host.call('send', request),
+  secretRead: (value) => host.notify('secretRead', value)
+})
 
+provideWorkersModule(env)
+installGlobals()
 trackDecodedBodies()

@@ -52,9 +52,9 @@ export async function runQueue(app: ExportedHandler, env: object, input: BatchIn
     retryAll: (options) => decisions.retryAll(retryDelay(options))
   }
   let failure: string | undefined
-  const { ctx, settled } = createContext((error) => (failure ??= `waitUntil: ${describeError(error)}`))
+  const { ctx, settled, enter } = createContext((error) => (failure ??= `waitUntil: ${describeError(error)}`))
   try {
-    await app.queue(batch, env, ctx)
+    await enter(() => app.queue?.(batch, env, ctx))
   } catch (error) {
     failure = describeError(error)
   }

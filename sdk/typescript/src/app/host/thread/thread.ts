@@ -28,6 +28,8 @@ export interface ThreadOptions {
   /** The functions that the runtime can call. */
   methods: object
   output: Output
+  /** Rewrites what the thread writes to stderr. */
+  filterErrors?: (data: Uint8Array) => Uint8Array
 }
 
 export interface ThreadData {
@@ -59,11 +61,11 @@ export class Thread<Remote extends Methods<Remote>> {
   #resolveEnded: ((reason: string) => void) | undefined
   #watchdog: NodeJS.Timeout | undefined
 
-  constructor({ runtime, settings, bundle, methods, output }: ThreadOptions) {
+  constructor({ runtime, settings, bundle, methods, output, filterErrors }: ThreadOptions) {
     const { port1, port2 } = new MessageChannel()
     const unwritten = new Int32Array(new SharedArrayBuffer(4))
     const write: Console['write'] = ({ stream, data }) => {
-      output[stream].write(data, () => {
+      output[stream].write(stream === 'stderr' && filterErrors ? filterErrors(data) : data, () => {
         Atomics.sub(unwritten, 0, 1)
         Atomics.notify(unwritten, 0)
       })

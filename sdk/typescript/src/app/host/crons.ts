@@ -1,0 +1,108 @@
+/** Runs the `scheduled` handler. The server sends one job per occurrence, so one host runs it, and only once. */
+
+import { setTimeout as sleep } from 'node:timers/promises'
+
+import { SnoozeError } from '../../delays.js'
+import { messageOf, MillpondError } from '../../errors.js'
+import { JobQueue } from '../../job-queue.js'
+import { STOP_MARGIN_MS } from '../../retry.js'
+import { nativeTracing, Session } from '../../session.js'
+import type { ActiveJob } from '../../types.js'
+import type { Worker } from '../../worker.js'
+import { CRON_QUEUE, CRON_TIMEOUT_MS, isSameVersion, syncSchedules } from '../schedules.js'
+import type { CronJob, Triggers } from '../schedules.js'
+import type { ConsumerContext } from './consumer.js'
+
+const MINUTE_MS = 60_000
+const RETRY_MS = 1000
+/** Restores a schedule that was deleted by hand, or by a deploy that was interrupted. */
+const SYNC_INTERVAL_MS = 60_000
+/** Each run in flight has a thread. */
+const RUNS_MAX = 16
+
+/** Resolves once the version is retired and its runs have ended. */
+export async function runCrons(context: ConsumerContext, triggers: Triggers): Promise<void> {
+  const { api, retired, abandoned, log } = context
+  const hasCrons = triggers.crons.length > 0
+  let worker: Worker | undefined
+  let logged = new Set<string>()
+  while (!retired.aborted) {
+    let problems: string[]
+    let pauseMs = SYNC_INTERVAL_MS
+    try {
+      if (worker && !isSameVersion((await api.get({ signal: retired })).version, triggers)) problems = []
+      else problems = await syncSchedules(api, triggers, retired)
+      if (!hasCrons) return
+      worker ??= await startWorker(context, triggers)
+    } catch (error) {
+      // The host's poll reports outages.
+      const isOutage = error instanceof MillpondError && error.retryable
+      if (!hasCrons && !isOutage) return
+      problems = isOutage || retired.aborted ? [] : [`cannot schedule the cron triggers: ${messageOf(error)}`]
+      if (isOutage) pauseMs = RETRY_MS
+    }
+    for (const problem of problems) if (!logged.has(problem)) log(problem)
+    logged = new Set(problems)
+    await sleep(pauseMs, undefined, { signal: retired }).catch(() => {})
+  }
+  // Abandoning ends the threads. The margin lets their runs be stored as failed, so that no host repeats them.
+  const hurry = () => void worker?.stop({ timeoutMs: STOP_MARGIN_MS })
+  if (abandoned.aborted) hurry()
+  abandoned.addEventListener('abort', hurry)
+  await worker?.stop({ timeoutMs: CRON_TIMEOUT_MS })
+}
+
+/** Resolves with nothing if the version is retired first, because a start waits for a server that is down. */
+function startWorker(context: ConsumerContext, triggers: Triggers): Promise<Worker | undefined> {
+  const { api, retired, log } = context
+  const session = new Session(api.connection, nativeTracing(api.connection, false))
+  const onError = (error: unknown) => {
+    if (!(error instanceof MillpondError && error.retryable)) log(`cron triggers: ${messageOf(error)}`)
+  }
+  retired.throwIfAborted()
+  const starting = new JobQueue<CronJob | null>(session, CRON_QUEUE).work(
+    (job, { signal }) => run(context, triggers, job, signal),
+    { concurrency: RUNS_MAX, onError }
+  )
+  return new Promise((resolve, reject) => {
+    const giveUp = () => {
+      resolve(undefined)
+      starting.then((worker) => worker.stop()).catch(() => {})
+    }
+    retired.addEventListener('abort', giveUp)
+    void starting.then(resolve, reject).finally(() => retired.removeEventListener('abort', giveUp))
+  })
+}
+
+async function run(
+  { api, pool, retired, log, redact }: ConsumerContext,
+  triggers: Triggers,
+  job: ActiveJob<CronJob | null>,
+  signal: AbortSignal
+): Promise<{ skipped: string } | undefined> {
+  const cron = job.data?.cron ?? ''
+  if (retired.aborted) throw new SnoozeError({ delayMs: RETRY_MS })
+  if (!triggers.crons.includes(cron)) {
+    // The trigger can belong to a version that this host is about to switch to.
+    if (!isSameVersion((await api.get()).version, triggers)) throw new SnoozeError({ delayMs: RETRY_MS })
+    return { skipped: 'the current version does not have this trigger' }
+  }
+  const thread = pool.take()
+  const end = () => thread.end(messageOf(signal.reason))
+  signal.addEventListener('abort', end)
+  let failure: string | undefined
+  try {
+    await thread.loaded
+    // Occurrences are on the minute, and the server sends no job that is more than a minute late.
+    const scheduledTime = Math.floor(job.createTime.getTime() / MINUTE_MS) * MINUTE_MS
+    failure = await thread.call('scheduled', { cron, scheduledTime })
+  } catch (error) {
+    failure = messageOf(error)
+  } finally {
+    signal.removeEventListener('abort', end)
+    pool.put(thread)
+  }
+  if (failure === undefined) return undefined
+  log(`cron trigger ${JSON.stringify(cron)} failed: ${failure}`)
+  throw new Error(redact(failure))
+}

@@ -1,0 +1,83 @@
+/** Keeps the server's schedules equal to the cron triggers of the current version. */
+
+import { hasCode, messageOf, MillpondError } from '../errors.js'
+import type { AppApi, Version } from './api.js'
+import { toExpression } from './config/crons.js'
+import { readManifest } from './manifest.js'
+
+/** The job queue of the occurrences. An app's own queues cannot have a dot in their names. */
+export const CRON_QUEUE = 'app.crons'
+/** The run time of a `scheduled` handler, as on Cloudflare. */
+export const CRON_TIMEOUT_MS = 900_000
+const PATH = `/jobQueues/${CRON_QUEUE}`
+/** The policy allows one waiting job per trigger, so that hosts do not replay every occurrence after an outage. */
+const QUEUE_OPTIONS = { policy: 'short', retry_limit: 0, expire_in: `${CRON_TIMEOUT_MS / 1000}s`, retention: '86400s' }
+
+export interface CronJob {
+  cron: string
+}
+
+export interface Triggers extends Pick<Version, 'version' | 'digest'> {
+  crons: string[]
+}
+
+/**
+ * Creates and deletes schedules to match a version, and returns a warning for each trigger that the server refuses.
+ * Deploys and hosts can do this concurrently: one that has written for an outdated version repeats it for the
+ * current one. For an app that has no triggers and had none, it only reads.
+ */
+export async function syncSchedules(api: AppApi, triggers: Triggers, signal?: AbortSignal): Promise<string[]> {
+  for (;;) {
+    const warnings: string[] = []
+    if (!(await apply(api, triggers.crons, warnings, signal))) return warnings
+    const { version: current } = await api.get({ signal })
+    if (!current || isSameVersion(current, triggers)) return warnings
+    triggers = { ...current, crons: readManifest((await api.version(current.version, signal)).bundle).crons }
+  }
+}
+
+export function isSameVersion(a: Omit<Triggers, 'crons'> | undefined, b: Omit<Triggers, 'crons'>): boolean {
+  return a?.version === b.version && a.digest === b.digest
+}
+
+/** Returns whether anything had to change. */
+async function apply(api: AppApi, crons: string[], warnings: string[], signal?: AbortSignal): Promise<boolean> {
+  const post = (path: string, body: object, query?: Record<string, string>) =>
+    api.connection.request('POST', path, { body, query, idempotent: true, signal })
+  const stored = await storedKeys(api, signal)
+  const added = crons.filter((cron) => !stored.includes(cron))
+  const removed = stored.filter((key) => !crons.includes(key))
+  for (const key of removed) await post(`${PATH}:unschedule`, { key })
+  if (added.length > 0) {
+    await post('/jobQueues', QUEUE_OPTIONS, { queue_id: CRON_QUEUE }).catch((error: unknown) => {
+      if (!hasCode(error, 'queue_already_exists')) throw error
+    })
+  }
+  for (const cron of added) {
+    const job = { data: { cron } satisfies CronJob, singleton_key: cron }
+    await post(`${PATH}:schedule`, { key: cron, expression: toExpression(cron), job }).catch((error: unknown) => {
+      if (!(error instanceof MillpondError) || error.field === undefined) throw error
+      warnings.push(`the cron trigger ${JSON.stringify(cron)} will not run: ${messageOf(error)}`)
+    })
+  }
+  return added.length + removed.length > 0
+}
+
+async function storedKeys({ connection }: AppApi, signal?: AbortSignal): Promise<string[]> {
+  const keys: string[] = []
+  let token: string | undefined
+  try {
+    do {
+      const page = await connection.request<{ schedules: { key: string }[]; next_page_token?: string }>(
+        'GET',
+        '/jobSchedules',
+        { query: { queue: CRON_QUEUE, page_token: token }, signal }
+      )
+      keys.push(...page.schedules.map(({ key }) => key))
+      token = page.next_page_token
+    } while (token)
+  } catch (error) {
+    if (!hasCode(error, 'queue_not_found')) throw error
+  }
+  return keys
+}
