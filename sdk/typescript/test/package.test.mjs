@@ -9,6 +9,7 @@ import { before, describe, test } from 'node:test'
 import { build } from 'esbuild'
 
 import { exerciseCrawler } from './app/example-crawler.mjs'
+import { exerciseHono } from './app/example-hono.mjs'
 import { exerciseEmails } from './convex/example-emails.mjs'
 import { env, offlineProject, platformArchive, platformPackage, run, sdkArchive, version } from './support/archives.mjs'
 import { startMock } from './support/mock.mjs'
@@ -180,6 +181,9 @@ describe('the packed SDK', () => {
 
   test('deploys, drains, redrives and rolls back the crawler, whose host is killed mid-batch', (t) =>
     exerciseCrawler(t, project, env))
+
+  test('runs a Hono app with a class, a secret and a cron trigger under dev and host', (t) =>
+    exerciseHono(t, project, env))
 
   test('runs the emails example, whose types check with the declarations that dev writes', async (t) => {
     await exerciseEmails(t, project, env)
