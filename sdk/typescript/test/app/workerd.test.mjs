@@ -100,6 +100,7 @@ async function inHost(t, cases) {
   const mock = await startMock(t, ({ url, body }) => {
     if (url === '/v1/app') return { version }
     if (url === '/v1/app/versions/1') return { ...version, bundle: BUNDLE }
+    if (url.startsWith('/v1/jobSchedules')) return { schedules: [] }
     if (url.endsWith(':watch')) {
       if (body.queues.length === 0) return { ready: [] }
       return body.queues[0].max_jobs > 0 && leased < cases.length ? { ready: [0] } : undefined
