@@ -1,6 +1,6 @@
 /** Builds the modules of a `convex/` folder, with the project's own `convex` package, into one ES module. */
 
-import { readdirSync, statSync } from 'node:fs'
+import { readdirSync, readFileSync, statSync } from 'node:fs'
 import { dirname, join, relative } from 'node:path'
 import { fileURLToPath } from 'node:url'
 import type * as esbuild from 'esbuild'
@@ -8,6 +8,7 @@ import type * as esbuild from 'esbuild'
 import { buildFailed, buildOnce, buildOnChange, ENTRY, locate, type OnBuild } from '../app/bundler.js'
 import { withSourceRoot } from '../app/host/thread/source-map.js'
 import { FOLDER, hasFunctions } from './project.js'
+import { componentWarning } from './unsupported.js'
 
 /** The stand-ins for NotusBase's modules and for generated code. */
 const SUPPLIED = fileURLToPath(new URL('./modules', import.meta.url))
@@ -64,9 +65,14 @@ function functionsPlugin(directory: string, root: string, onBuild: OnBuild<Build
       plugin.onResolve({ filter: /^convex\// }, ({ path, importer, pluginData }) =>
         pluginData !== NESTED && dirname(importer) === SUPPLIED ? find(path, root) : undefined
       )
-      plugin.onResolve({ filter: GENERATED }, async ({ path, resolveDir, pluginData }) => {
-        if (pluginData === NESTED || (await find(path, resolveDir)).errors.length === 0) return undefined
-        return { path: join(SUPPLIED, `${GENERATED.exec(path)?.[1]}.js`) }
+      plugin.onResolve({ filter: GENERATED }, async ({ path, importer, resolveDir, pluginData }) => {
+        if (pluginData === NESTED) return undefined
+        const name = GENERATED.exec(path)?.[1]
+        const text = name === 'api' && componentWarning(readFileSync(importer, 'utf8'))
+        const warnings = text ? [{ text }] : []
+        // Without a path in the result, esbuild resolves the project's own file.
+        if ((await find(path, resolveDir)).errors.length === 0) return { warnings }
+        return { path: join(SUPPLIED, `${name}.js`), warnings }
       })
       plugin.onEnd(({ errors, warnings, outputFiles }) => {
         const describe = (message: esbuild.Message) => locate(directory, message)

@@ -3,6 +3,7 @@
 import { messageOf } from '../errors.js'
 import type { PoolFunction } from '../workpool/index.js'
 import { NonRetryableError } from '../workpool/queue.js'
+import { contextWarnings, explainFailure, type Handler } from './unsupported.js'
 import { mismatch, type Validator } from './validate.js'
 import { unsupported, type Convex } from './values.js'
 
@@ -19,12 +20,19 @@ export interface Bundle extends Convex {
 
 /** What Convex's function builders return. */
 interface Registered {
-  _handler(ctx: unknown, args: unknown): unknown
+  _handler: (ctx: unknown, args: unknown) => unknown
   exportArgs(): string
   exportReturns(): string
 }
 
-export function register(bundle: Bundle): { functions: Record<string, PoolFunction>; warnings: string[] } {
+export interface Project {
+  functions: Record<string, PoolFunction>
+  warnings: string[]
+}
+
+/** `hasDatabase` says whether `ctx.sql` is available. */
+export function register(bundle: Bundle, hasDatabase = false): Project {
+  const handlers: Handler[] = []
   const functions: Record<string, PoolFunction> = {}
   const warnings: string[] = []
   if (bundle.version !== TESTED_VERSION) {
@@ -36,13 +44,16 @@ export function register(bundle: Bundle): { functions: Record<string, PoolFuncti
       const feature = marked(value, UNSUPPORTED)
       if (feature) warnings.push(`${name} does not run: ${feature} are not supported`)
       const kind = marked(value, KINDS)
+      if (!kind) continue
       try {
-        if (kind) functions[name] = { kind, handler: validated(name, value as Registered, bundle) }
+        functions[name] = { kind, handler: validated(name, value as Registered, bundle) }
+        handlers.push({ name, kind, source: String((value as Registered)._handler) })
       } catch (cause) {
         throw new Error(`${name}: ${messageOf(cause)}`, { cause })
       }
     }
   }
+  warnings.push(...contextWarnings(handlers, hasDatabase))
   return { functions, warnings }
 }
 
@@ -67,7 +78,12 @@ function validated(name: string, registered: Registered, convex: Convex): PoolFu
   return async (ctx, values: unknown) => {
     const badArgument = args && mismatch(args, values, 'args')
     if (badArgument) throw new TypeError(`invalid arguments for ${name}: ${badArgument}`)
-    const result = (await registered._handler(ctx, values)) ?? null
+    let result: unknown
+    try {
+      result = (await registered._handler(ctx, values)) ?? null
+    } catch (error) {
+      throw explainFailure(error)
+    }
     const badResult =
       unsupported(convex, result, 'result') ?? (returns && mismatch(returns, result, 'result'))
     if (badResult) throw new NonRetryableError(`invalid result from ${name}: ${badResult}`)

@@ -24,7 +24,7 @@ let values: ReturnType<typeof convexValues>
 const methods: RuntimeMethods = {
   async open() {
     const { server, database } = settings as Settings
-    const { functions, warnings } = register(bundle)
+    const { functions, warnings } = register(bundle, database.databaseUrl !== undefined)
     values = convexValues(bundle)
     pool = await Workpool.connect({ connection: await connect(server), ...database, functions, values })
     return { names: Object.keys(functions), warnings }

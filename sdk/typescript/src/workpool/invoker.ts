@@ -1,8 +1,9 @@
 /** Calls functions by name: builds their `ctx`, and runs mutations and queries in transactions. */
 
 import { sleep } from '../clock.js'
+import { withAbsent } from './absent.js'
 import type { ActionCtx, FunctionKind, FunctionReference, MutationCtx, PoolFunction } from './functions.js'
-import { RUNTIME } from './queue.js'
+import { NonRetryableError, RUNTIME } from './queue.js'
 import { MutationRuntime, queryRuntime, type ActionRuntime } from './runtime.js'
 import { Scope } from './scope.js'
 import { Transaction, type Completion, type Interruption, type Stores } from './transaction.js'
@@ -12,14 +13,6 @@ import { deserialize, functionName, serialize } from './values.js'
 const RERUNS_MAX = 100
 const RERUN_DELAY_MAX_MS = 500
 const KINDS = { query: 'a query', mutation: 'a mutation', action: 'an action' }
-
-/** The prototype of every `ctx`. It explains the parts of Convex's `ctx` that do not exist here. */
-const ABSENT = Object.create(Object.prototype, {
-  db: absent('db', 'there is no document database; on PostgreSQL, use ctx.sql'),
-  scheduler: absent('scheduler', "enqueue a task with Queue's runAfter or runAt option"),
-  auth: absent('auth', "pass the user's identity as an argument"),
-  storage: absent('storage', 'keep files in your own store and pass their keys')
-}) as object
 
 /** A task's mutation did not commit, or may not have, and must run again without using an attempt. */
 export class Interrupted extends Error {
@@ -86,7 +79,7 @@ export class Invoker {
     const run = (kind: FunctionKind) => async (fn: FunctionReference, args?: unknown) =>
       this.invoke(this.prepare(fn, args, signal, kind))
     const refuseSql = () => {
-      throw new Error('an action has no ctx.sql; call ctx.runQuery or ctx.runMutation')
+      throw new NonRetryableError('an action has no ctx.sql; call ctx.runQuery or ctx.runMutation')
     }
     return withAbsent({
       [RUNTIME]: this.#runtime,
@@ -119,7 +112,8 @@ export class Invoker {
   /** Nested calls share the transaction, so a function never waits for a second connection. */
   #enter(scope: Scope, { fn, args, signal }: Call): unknown {
     const run = (kind: FunctionKind) => async (reference: FunctionReference, nestedArgs?: unknown) => {
-      if (kind !== 'query' && kind !== fn.kind) throw new Error(`${KINDS[fn.kind]} cannot run ${KINDS[kind]}`)
+      if (kind !== 'query' && kind !== fn.kind)
+        throw new NonRetryableError(`${KINDS[fn.kind]} cannot run ${KINDS[kind]}`)
       const call = this.prepare(reference, nestedArgs, signal, kind)
       return scope.nest(kind === 'query', (nested) => this.#enter(nested, call))
     }
@@ -133,17 +127,5 @@ export class Invoker {
       runAction: run('action')
     })
     return fn.handler(ctx, args())
-  }
-}
-
-function withAbsent<Ctx extends object>(members: Ctx): Ctx {
-  return Object.assign(Object.create(ABSENT) as object, members)
-}
-
-function absent(name: string, remedy: string): PropertyDescriptor {
-  return {
-    get() {
-      throw new Error(`ctx.${name} is not available in Millpond: ${remedy}`)
-    }
   }
 }

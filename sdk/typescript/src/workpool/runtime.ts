@@ -6,7 +6,7 @@ import type { Session } from '../session.js'
 import type { CommitStep } from '../wire.js'
 import type { PoolSettings } from './options.js'
 import { unlessMissing, type Pools } from './pools.js'
-import type { NewTasks, Runtime, TaskStatus } from './queue.js'
+import { NonRetryableError, type NewTasks, type Runtime, type TaskStatus } from './queue.js'
 import type { Scope } from './scope.js'
 import { statusOf, taskJobs } from './task.js'
 import type { Values } from './values.js'
@@ -133,7 +133,7 @@ export class MutationRuntime implements Runtime {
 
 export function queryRuntime(runtime: Runtime): Runtime {
   const refuse = (verb: string) => () => {
-    throw new Error(`a query cannot ${verb}; use a mutation or an action`)
+    throw new NonRetryableError(`a query cannot ${verb}; use a mutation or an action`)
   }
   return {
     status: (pool, id) => runtime.status(pool, id),

@@ -1,6 +1,7 @@
 /** One function's part of a transaction. A nested function gets a scope of its own, with a savepoint. */
 
 import type { Sql } from './functions.js'
+import { NonRetryableError } from './queue.js'
 import type { Transaction } from './transaction.js'
 
 /** Catches the mistake of committing by hand, which would separate the writes from the task's completion. */
@@ -72,7 +73,9 @@ export class Scope {
   async #query<Row>(text: string, params?: unknown[]): Promise<Row[]> {
     if (typeof text !== 'string') throw new TypeError('ctx.sql.query takes a statement as a string')
     if (TRANSACTION_CONTROL.test(text))
-      throw new Error('ctx.sql cannot begin or end a transaction: return to commit, or throw to roll back')
+      throw new NonRetryableError(
+        'ctx.sql cannot begin or end a transaction: return to commit, or throw to roll back'
+      )
     await this.#enter()
     return this.transaction.query(text, params)
   }

@@ -13,6 +13,7 @@ import { BYTES_PER_REQUEST, STEPS_PER_COMMIT, type CommitStep } from '../wire.js
 import type { Database } from './database.js'
 import type { PoolSettings } from './options.js'
 import type { Pools } from './pools.js'
+import { NonRetryableError } from './queue.js'
 
 const CONFLICT = /^(40001|40P01)$/
 const TRANSACTION_ABORTED = '25P02'
@@ -161,7 +162,7 @@ export class Transaction {
   #begin(): Promise<PoolTransaction> {
     const { database } = this.#stores
     if (!database)
-      throw new Error(
+      throw new NonRetryableError(
         'ctx.sql needs PostgreSQL: run the server on it, and pass its URL as databaseUrl or --database-url'
       )
     this.#checkOpen()
