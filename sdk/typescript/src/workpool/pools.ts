@@ -68,7 +68,10 @@ export class Pools {
     const path = `/queues/${segment('queue', name)}`
     const current = await unlessMissing(
       connection.request<{ uid: string; spec: { concurrency_max?: number } }>('GET', path)
-    )
+    ).catch((error: unknown) => {
+      // Until the job queue exists, this route checks its name against the stricter rules of a plain queue.
+      if (!hasCode(error, 'invalid_field') || error.field !== 'queue') throw error
+    })
     let known = this.#known.get(name)
     if (!known || known.uid !== current?.uid || known.sweepMs !== sweepMs) {
       known = { uid: await this.#ensure(name, sweepMs), sweepMs }
