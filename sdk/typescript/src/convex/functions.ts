@@ -3,13 +3,14 @@
 import { messageOf } from '../errors.js'
 import type { PoolFunction } from '../workpool/index.js'
 import { NonRetryableError } from '../workpool/queue.js'
+import { cronWarning, type Cron, type CronSchedule } from './crons.js'
 import { contextWarnings, explainFailure, type Handler } from './unsupported.js'
 import { mismatch, type Validator } from './validate.js'
-import { unsupported, type Convex } from './values.js'
+import { fullName, unsupported, type Convex } from './values.js'
 
 const TESTED_VERSION = '1.51.0'
 const KINDS = { isQuery: 'query', isMutation: 'mutation', isAction: 'action' } as const
-const UNSUPPORTED = { isCrons: 'cron jobs', isRouter: 'HTTP routes', isHttp: 'HTTP actions' }
+const UNSUPPORTED = { isRouter: 'HTTP routes', isHttp: 'HTTP actions' }
 
 /** The exports of a bundle. */
 export interface Bundle extends Convex {
@@ -25,8 +26,14 @@ interface Registered {
   exportReturns(): string
 }
 
+/** What `cronJobs()` returns. */
+interface Crons {
+  crons: Record<string, { name: string; args: [unknown]; schedule: CronSchedule }>
+}
+
 export interface Project {
   functions: Record<string, PoolFunction>
+  crons: Cron[]
   warnings: string[]
 }
 
@@ -54,7 +61,27 @@ export function register(bundle: Bundle, hasDatabase = false): Project {
     }
   }
   warnings.push(...contextWarnings(handlers, hasDatabase))
-  return { functions, warnings }
+  return { functions, crons: declaredCrons(bundle, functions, warnings), warnings }
+}
+
+/** Returns the cron jobs that can run, and adds a warning for each of the others. */
+function declaredCrons({ modules }: Bundle, functions: Project['functions'], warnings: string[]): Cron[] {
+  const isCrons = (value: unknown): value is Crons => marked(value, { isCrons: true }) === true
+  const declared = modules.find(([path]) => path === 'crons')?.[1].default
+  for (const [path, exports] of modules) {
+    for (const [key, value] of Object.entries(exports)) {
+      if (isCrons(value) && value !== declared)
+        warnings.push(`${path}:${key} does not run: cron jobs must be the default export of convex/crons.ts`)
+    }
+  }
+  if (!isCrons(declared)) return []
+  return Object.entries(declared.crons).flatMap(([identifier, { name, args, schedule }]) => {
+    const fn = fullName(name)
+    const kind = functions[fn]?.kind
+    if (kind === 'mutation' || kind === 'action') return [{ identifier, schedule, kind, fn, args: args[0] }]
+    warnings.push(cronWarning(identifier, `the function ${fn} ${kind ? 'is a query' : 'does not exist'}`))
+    return []
+  })
 }
 
 /** Returns the meaning of the first marker that is set on an export. */

@@ -2,7 +2,9 @@
 
 import { connect } from '../app/command.js'
 import { serve, settings } from '../app/host/thread/inside.js'
+import { persist } from '../retry.js'
 import { Workpool } from '../workpool/index.js'
+import { CronSchedules, type Cron } from './crons.js'
 import { register, type Bundle } from './functions.js'
 import type { Settings } from './settings.js'
 import { convexValues } from './values.js'
@@ -12,6 +14,8 @@ export interface RuntimeMethods {
   open(): Promise<{ names: string[]; warnings: string[] }>
   /** Starts working tasks. */
   start(): void
+  /** Updates the server's schedules, through an outage of any length. */
+  syncCrons(): Promise<{ count: number; warnings: string[] }>
   /** The arguments and the result are in Convex's JSON form. */
   run(call: { name: string; args: unknown }): Promise<unknown>
   stop(graceMs: number): Promise<void>
@@ -19,19 +23,33 @@ export interface RuntimeMethods {
 
 let bundle: Bundle
 let pool: Workpool
+let crons: Cron[]
+let schedules: CronSchedules
+const stopping = new AbortController()
 let values: ReturnType<typeof convexValues>
 
 const methods: RuntimeMethods = {
   async open() {
     const { server, database } = settings as Settings
-    const { functions, warnings } = register(bundle, database.databaseUrl !== undefined)
+    const { functions, warnings, ...project } = register(bundle, database.databaseUrl !== undefined)
+    const connection = await connect(server)
+    crons = project.crons
+    schedules = new CronSchedules(connection)
     values = convexValues(bundle)
-    pool = await Workpool.connect({ connection: await connect(server), ...database, functions, values })
+    pool = await Workpool.connect({ connection, ...database, functions, values })
     return { names: Object.keys(functions), warnings }
   },
   start: () => pool.start(),
+  async syncCrons() {
+    const sync = () => schedules.sync(crons, stopping.signal)
+    const warnings = await persist(sync, () => {})
+    return { count: crons.length - warnings.length, warnings }
+  },
   run: async ({ name, args }) => values.encode(await pool.run(name, values.decode(args))),
-  stop: (graceMs) => pool.stop({ graceMs })
+  stop(graceMs) {
+    stopping.abort()
+    return pool.stop({ graceMs })
+  }
 }
 
 serve(methods, (exports) => void (bundle = exports as unknown as Bundle))

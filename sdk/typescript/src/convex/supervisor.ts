@@ -20,6 +20,8 @@ export class Supervisor {
   readonly #threads = new Set<FunctionThread>()
   /** The threads that have started working tasks. */
   readonly #working = new WeakSet<FunctionThread>()
+  /** The builds whose cron jobs are set. A restart must not set them again, over those of a newer host. */
+  readonly #synced = new WeakSet<Build>()
   /** Aborted when the current code is replaced or stopped. */
   #current: AbortController | undefined
   #stopped: Promise<void> | undefined
@@ -79,7 +81,7 @@ export class Supervisor {
   }
 
   async #supervise(first: FunctionThread, build: Build, signal: AbortSignal): Promise<void> {
-    let ended = this.#work(first)
+    let ended = this.#work(first, build, signal)
     for (let pause = RESTART_PAUSE_MS.first; ; pause = Math.min(pause * 2, RESTART_PAUSE_MS.last)) {
       const started = performance.now()
       const reason = await ended
@@ -87,15 +89,27 @@ export class Supervisor {
       if (performance.now() - started > RESTART_PAUSE_MS.last) pause = RESTART_PAUSE_MS.first
       log(`restarting the functions in ${pause} ms: ${reason}`)
       if (!(await sleep(pause, true, { signal }).catch(() => false))) return
-      ended = this.#open(build).then(({ thread }) => this.#work(thread), messageOf)
+      ended = this.#open(build).then(({ thread }) => this.#work(thread, build, signal), messageOf)
     }
   }
 
   /** Resolves with the reason once the thread has ended. */
-  #work(thread: FunctionThread): Promise<string> {
+  #work(thread: FunctionThread, build: Build, signal: AbortSignal): Promise<string> {
     this.#working.add(thread)
     thread.watch()
     thread.call('start', undefined).catch((error: unknown) => thread.end(messageOf(error)))
+    if (!this.#synced.has(build) && !signal.aborted) void this.#syncCrons(thread, build, signal)
     return thread.ended
+  }
+
+  async #syncCrons(thread: FunctionThread, build: Build, signal: AbortSignal): Promise<void> {
+    try {
+      const { count, warnings } = await thread.call('syncCrons', undefined)
+      this.#synced.add(build)
+      for (const warning of warnings) log(`warning: ${warning}`)
+      if (count > 0) console.log(`scheduled ${count} cron job${count === 1 ? '' : 's'}`)
+    } catch (error) {
+      if (!signal.aborted) log(`cannot update the cron jobs: ${messageOf(error)}`)
+    }
   }
 }

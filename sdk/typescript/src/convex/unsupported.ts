@@ -62,6 +62,7 @@ export function contextWarnings(handlers: Handler[], hasDatabase: boolean): stri
   const users = new Map<string, string[]>()
   for (const { name, kind, source } of handlers) {
     const remedies: Record<string, string> = { ...REMEDIES }
+    if (kind === 'query') remedies.scheduler = 'a query cannot schedule; use a mutation or an action'
     if (kind === 'action') remedies.sql = 'an action has none; call ctx.runQuery or ctx.runMutation'
     else if (!hasDatabase) remedies.sql = 'it needs a server on PostgreSQL, and --database-url'
     const used = membersUsed(source)
@@ -80,5 +81,7 @@ function membersUsed(source: string): Set<string> {
   const ctx = (bare ?? named)?.replaceAll('$', '\\$')
   const use = new RegExp(`(?<![\\w$.])${ctx}\\??\\.(\\w+)|\\{([^{}]*)\\}\\s*=\\s*${ctx}(?![\\w$.])`, 'g')
   const lists = ctx ? [...code.matchAll(use)].map(([, member, members]) => member ?? members) : [pattern]
-  return new Set(lists.flatMap((list) => list?.split(',').map((key) => key.replace(/[:=][^]*/, '').trim()) ?? []))
+  return new Set(
+    lists.flatMap((list) => list?.split(',').map((key) => key.replace(/[:=][^]*/, '').trim()) ?? [])
+  )
 }

@@ -5,7 +5,6 @@ import { NonRetryableError } from './queue.js'
 /** The alternative to each member. */
 export const ABSENT_MEMBERS = {
   db: 'there is no document database; on PostgreSQL, use ctx.sql',
-  scheduler: "enqueue a task with Queue's runAfter or runAt option",
   auth: "pass the user's identity as an argument",
   storage: 'keep files in your own store and pass their keys'
 }

@@ -11,6 +11,16 @@ export interface Sql {
   query<Row = Record<string, unknown>>(text: string, params?: unknown[]): Promise<Row[]>
 }
 
+/** Schedules mutations and actions. In a mutation, the calls take effect only if it commits. */
+export interface Scheduler {
+  /** Schedules a function after a delay of up to five years, and returns its ID. */
+  runAfter(delayMs: number, fn: FunctionReference, args?: object): Promise<string>
+  /** Schedules a function at a time within five years of now, and returns its ID. A past time means now. */
+  runAt(timestamp: number | Date, fn: FunctionReference, args?: object): Promise<string>
+  /** Cancels a scheduled function. Throws if it has completed. */
+  cancel(id: string): Promise<void>
+}
+
 interface BaseCtx {
   /** Aborts when the task times out or loses its lease, or when a stop's grace period ends. */
   signal: AbortSignal
@@ -23,11 +33,13 @@ export interface QueryCtx extends BaseCtx {
 }
 
 export interface MutationCtx extends QueryCtx {
+  scheduler: Scheduler
   /** Shares this mutation's transaction. If it throws, only its own changes are undone. */
   runMutation(fn: FunctionReference, args?: unknown): Promise<unknown>
 }
 
 export interface ActionCtx extends BaseCtx {
+  scheduler: Scheduler
   runMutation(fn: FunctionReference, args?: unknown): Promise<unknown>
   runAction(fn: FunctionReference, args?: unknown): Promise<unknown>
 }

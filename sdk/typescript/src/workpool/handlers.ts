@@ -8,6 +8,7 @@ import { SQL_RENEWALS_MAX, type Lease, type Settlement } from '../lease.js'
 import type { ActiveJob } from '../types.js'
 import { Interrupted, type Call, type Invoker } from './invoker.js'
 import type { OnCompleteArgs } from './queue.js'
+import { SCHEDULER_POOL } from './scheduler.js'
 import { errorOf, forLog, resultOf, storedError, taskOf, type TaskData } from './task.js'
 import { deserialize, resultOutput, type Values } from './values.js'
 
@@ -28,7 +29,9 @@ export class Handlers {
     try {
       const task = taskOf(lease.job)
       const fn = this.#invoker.find(task.function, task.kind)
-      const call = { fn, args: () => deserialize(this.#values, task.args), signal }
+      const origin =
+        lease.job.queue === SCHEDULER_POOL.name ? { id: lease.job.id, kind: task.kind } : undefined
+      const call = { fn, args: () => deserialize(this.#values, task.args), signal, origin }
       const output = (result: unknown) => this.#output(result)
       if (task.kind === 'action')
         return { verb: 'complete', output: output(await this.#invoker.invoke(call)) }

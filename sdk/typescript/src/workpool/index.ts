@@ -6,6 +6,7 @@ export type {
   MutationCtx,
   PoolFunction,
   QueryCtx,
+  Scheduler,
   Sql
 } from './functions.js'
 export type { EnqueueOptions, QueueOptions, RetryOptions } from './options.js'

@@ -3,8 +3,15 @@
 import { sleep } from '../clock.js'
 import { withAbsent } from './absent.js'
 import type { ActionCtx, FunctionKind, FunctionReference, MutationCtx, PoolFunction } from './functions.js'
-import { NonRetryableError, RUNTIME } from './queue.js'
+import { NonRetryableError, RUNTIME, type TaskKind } from './queue.js'
 import { MutationRuntime, queryRuntime, type ActionRuntime } from './runtime.js'
+import {
+  actionSchedulerRuntime,
+  createScheduler,
+  dropIfCanceled,
+  interruptCanceled,
+  type Origin
+} from './scheduler.js'
 import { Scope } from './scope.js'
 import { Transaction, type Completion, type Interruption, type Stores } from './transaction.js'
 import { deserialize, functionName, serialize } from './values.js'
@@ -26,6 +33,7 @@ export interface Call {
   /** Returns a new copy for each run. */
   args: () => unknown
   signal: AbortSignal
+  origin?: Origin
   /** Returns the step that completes the mutation's task. */
   completion?: (result: unknown) => Completion
 }
@@ -58,7 +66,8 @@ export class Invoker {
   }
 
   async invoke(call: Call): Promise<unknown> {
-    if (call.fn.kind === 'action') return call.fn.handler(this.actionCtx(call.signal), call.args())
+    if (call.fn.kind === 'action')
+      return call.fn.handler(this.actionCtx(call.signal, call.origin), call.args())
     for (let reruns = 0; ; reruns++) {
       const transaction = new Transaction(this.#stores, call.fn.kind === 'query')
       try {
@@ -75,20 +84,29 @@ export class Invoker {
     }
   }
 
-  actionCtx(signal: AbortSignal): ActionCtx {
+  actionCtx(signal: AbortSignal, origin?: Origin): ActionCtx {
     const run = (kind: FunctionKind) => async (fn: FunctionReference, args?: unknown) =>
-      this.invoke(this.prepare(fn, args, signal, kind))
+      this.invoke({ ...this.prepare(fn, args, signal, kind), origin })
+    const runtime = actionSchedulerRuntime(this.#runtime, this.#stores.pools, origin)
     const refuseSql = () => {
       throw new NonRetryableError('an action has no ctx.sql; call ctx.runQuery or ctx.runMutation')
     }
     return withAbsent({
       [RUNTIME]: this.#runtime,
       signal,
+      scheduler: createScheduler({ runtime, origin, kindOf: this.#taskKind }),
       sql: Object.assign(refuseSql, { query: refuseSql }),
       runQuery: run('query'),
       runMutation: run('mutation'),
       runAction: run('action')
     })
+  }
+
+  readonly #taskKind = (reference: FunctionReference): TaskKind => {
+    const name = functionName(this.#runtime.values, 'fn', reference)
+    const { kind } = this.find(name)
+    if (kind !== 'query') return kind
+    throw new NonRetryableError(`the function ${name} is a query, expected a mutation or an action`)
   }
 
   async #transact(transaction: Transaction, call: Call): Promise<unknown> {
@@ -101,7 +119,11 @@ export class Invoker {
       const result = await new Scope(transaction, call.fn.kind === 'query').run((scope) =>
         this.#enter(scope, call)
       )
+      const { pools } = this.#stores
+      if (call.origin?.kind === 'action')
+        await transaction.watch(() => dropIfCanceled(pools, call.origin, transaction.steps))
       await transaction.commit(signal, call.completion?.(result))
+      await interruptCanceled(pools, transaction.steps)
       return result
     } finally {
       signal.removeEventListener('abort', abort)
@@ -110,17 +132,19 @@ export class Invoker {
   }
 
   /** Nested calls share the transaction, so a function never waits for a second connection. */
-  #enter(scope: Scope, { fn, args, signal }: Call): unknown {
+  #enter(scope: Scope, { fn, args, signal, origin }: Call): unknown {
     const run = (kind: FunctionKind) => async (reference: FunctionReference, nestedArgs?: unknown) => {
       if (kind !== 'query' && kind !== fn.kind)
         throw new NonRetryableError(`${KINDS[fn.kind]} cannot run ${KINDS[kind]}`)
-      const call = this.prepare(reference, nestedArgs, signal, kind)
+      const call = { ...this.prepare(reference, nestedArgs, signal, kind), origin }
       return scope.nest(kind === 'query', (nested) => this.#enter(nested, call))
     }
-    const runtime = new MutationRuntime(this.#runtime, scope)
+    const writable = new MutationRuntime(this.#runtime, scope)
+    const runtime = fn.kind === 'query' ? queryRuntime(writable) : writable
     const ctx: MutationCtx = withAbsent({
-      [RUNTIME]: fn.kind === 'query' ? queryRuntime(runtime) : runtime,
+      [RUNTIME]: runtime,
       signal,
+      scheduler: createScheduler({ runtime, origin, kindOf: this.#taskKind }),
       sql: scope.sql,
       runQuery: run('query'),
       runMutation: run('mutation'),

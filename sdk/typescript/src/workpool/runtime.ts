@@ -8,10 +8,8 @@ import type { PoolSettings } from './options.js'
 import { unlessMissing, type Pools } from './pools.js'
 import { NonRetryableError, type NewTasks, type Runtime, type TaskStatus } from './queue.js'
 import type { Scope } from './scope.js'
-import { statusOf, taskJobs } from './task.js'
+import { statusOf, taskJobs, UUID } from './task.js'
 import type { Values } from './values.js'
-
-const UUID = /^[\da-f]{8}(-[\da-f]{4}){3}-[\da-f]{12}$/
 
 export class ActionRuntime implements Runtime {
   readonly values: Values

@@ -11,6 +11,7 @@ import { NON_RETRYABLE } from './queue.js'
 import type { NewTasks, TaskKind, TaskResult, TaskState, TaskStatus } from './queue.js'
 import { functionName, returnValueOf, serializeLimited, type Values } from './values.js'
 
+export const UUID = /^[\da-f]{8}(-[\da-f]{4}){3}-[\da-f]{12}$/
 /** Fits into a job's output even if every character needs a six-byte escape. */
 const MESSAGE_LENGTH_MAX = 160_000
 const STACK_LENGTH_MAX = 8000

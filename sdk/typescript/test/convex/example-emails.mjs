@@ -4,9 +4,30 @@ import assert from 'node:assert/strict'
 import { cpSync } from 'node:fs'
 import { join, resolve } from 'node:path'
 
-import { startCommand } from '../support/project.mjs'
+import { startCommand, writeProject } from '../support/project.mjs'
 import { eventually } from '../support/wait.mjs'
 import { linkConvex, resultOf, runWithDev } from './support.mjs'
+
+/** Modules that are added to the running example. package.test.mjs also checks their types. */
+const LATER = `import { v } from 'convex/values'
+  import { Queue } from 'notusbase-modules/queue'
+  import { internal } from './_generated/api'
+  import { internalMutation, mutation } from './_generated/server'
+  export const say = internalMutation({ args: { text: v.string() }, handler: (_, { text }) => console.log(text) })
+  export const read = internalMutation({ args: {}, handler: (ctx) => ctx.db.query('users').collect() })
+  export const plan = mutation({
+    args: {},
+    handler: async (ctx) => {
+      await ctx.scheduler.cancel(await ctx.scheduler.runAt(new Date(), internal.later.say, { text: 'never' }))
+      await ctx.scheduler.runAfter(0, internal.later.say, { text: 'the scheduled function ran' })
+      await new Queue('reads', { retry: true }).enqueueMutation(ctx, internal.later.read)
+    }
+  })`
+const CRONS = `import { cronJobs } from 'convex/server'
+  import { internal } from './_generated/api'
+  const crons = cronJobs()
+  crons.interval('greet', { hours: 24 }, internal.later.say, { text: 'the cron job ran' })
+  export default crons`
 
 /** `project` has the archives installed, and `env` does not name the binary of the checkout. */
 export async function exerciseEmails(t, project, env) {
@@ -31,5 +52,15 @@ export async function exerciseEmails(t, project, env) {
   ).catch((error) => assert.fail(`${error.message}\n${dev.output.stdout}${dev.output.stderr}`))
   const { state, attempts } = await run('welcome:status', { id: ids[1] })
   assert.deepEqual({ state, attempts }, { state: 'success', attempts: 3 })
+
+  writeProject({ 'convex/later.ts': LATER }, cwd)
+  await dev.until(/hosting 7 functions/)
+  await dev.until(/later:read will fail on using ctx.db/)
+  await run('later:plan')
+  await dev.until(/the scheduled function ran/)
+  await dev.until(/\(later:read\) failed for good after 1 attempts: ctx.db is not available/)
+  writeProject({ 'convex/crons.ts': CRONS }, cwd)
+  await dev.until(/the cron job ran/)
+  assert.doesNotMatch(dev.output.stdout, /never/)
   assert.equal((await dev.stop()).code, 0)
 }

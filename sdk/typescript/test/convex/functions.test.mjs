@@ -73,12 +73,13 @@ test('values round-trip through JSON, and an unsupported one is not quoted', () 
 })
 
 test('an untested version of convex and exports that cannot run cause warnings', () => {
-  const modules = [['crons', { default: cronJobs(), helper: null }]]
+  const modules = [['crons', { default: cronJobs(), other: cronJobs(), helper: null }]]
   assert.deepEqual(register({ ...convex, version: '1.60.0', modules }), {
     functions: {},
+    crons: [],
     warnings: [
       'convex 1.60.0 is untested; Millpond uses internals of convex 1.51.0',
-      'crons:default does not run: cron jobs are not supported'
+      'crons:other does not run: cron jobs must be the default export of convex/crons.ts'
     ]
   })
 })

@@ -86,6 +86,14 @@ export function inputTests(store) {
     assert.equal((await counts('plain')).readyCount, 1)
   })
 
+  test('the first use creates a pool whose name a plain queue cannot have', async (t) => {
+    const { ctx, counts } = await setUp(t, store)
+    for (const name of ['sendEmails', 'send_emails.v2', 'x'.repeat(250)]) {
+      await new Queue(name).enqueueAction(ctx, 'f')
+      assert.equal((await counts(name)).queuedCount, 1)
+    }
+  })
+
   test('ctx explains what it lacks', async (t) => {
     const queue = new Queue('q')
     const { workpool, ctx } = await setUp(t, store, {
@@ -94,7 +102,6 @@ export function inputTests(store) {
       read: query((ctx) => ctx.sql`select 1`)
     })
     assert.throws(() => ctx.db, /no document database/)
-    assert.throws(() => ctx.scheduler, /runAfter/)
     assert.throws(() => ctx.sql`select 1`, /an action has no ctx.sql/)
     await assert.rejects(workpool.run('enqueue'), /a query cannot enqueue/)
     await assert.rejects(workpool.run('write'), /a query cannot run a mutation/)

@@ -7,6 +7,7 @@ import { startServer } from '../support/server.mjs'
 import { crashTests } from './crashes.mjs'
 import { inputTests } from './input.mjs'
 import { mutationTests, sqliteTests } from './mutations.mjs'
+import { schedulerTests } from './scheduler.mjs'
 import { sqlTests } from './sql.mjs'
 import { taskTests } from './tasks.mjs'
 
@@ -36,5 +37,7 @@ describe('mutations on PostgreSQL', { concurrency: 4 }, () => {
   mutationTests(postgres)
   sqlTests(postgres)
 })
+describe('scheduler on SQLite', { concurrency: 4 }, () => schedulerTests(sqlite))
+describe('scheduler on PostgreSQL', { concurrency: 4 }, () => schedulerTests(postgres))
 describe('crashes on SQLite', { concurrency: 2 }, () => crashTests(sqlite))
 describe('crashes on PostgreSQL', { concurrency: 2 }, () => crashTests(postgres))
