@@ -5,6 +5,7 @@ import { after, before, describe, test } from 'node:test'
 import { Webhook, WebhookVerificationError } from 'standardwebhooks'
 import { app } from './apps.mjs'
 import { Millpond } from './millpond.mjs'
+import './private-consumers.mjs'
 
 const millpond = new Millpond()
 before(() => millpond.start())

@@ -5,6 +5,7 @@ import re
 import unittest
 
 from harness import WITHIN_SECONDS, Millpond, Recorder
+from private_consumers import PrivateConsumers  # noqa: F401 (unittest runs imported cases)
 from standardwebhooks import Webhook, WebhookVerificationError
 
 
