@@ -1,6 +1,6 @@
 """ASGI middleware that verifies Millpond's push signatures: `app = VerifyPushes(app)`.
 
-With PUSH_SECRET set, a queue callback reaches the app only if it has a valid signature. The file needs only the
+With MILLPOND_SIGNING_SECRET set, a queue callback reaches the app only if it has a valid signature. The file needs only the
 standard library, so that it can be copied into an app.
 """
 
@@ -27,11 +27,11 @@ TOLERANCE_SECONDS = 5 * 60
 # A push has at most 256 KiB. This is the limit of the Node preload.
 BODY_BYTES_MAX = 1024 * 1024
 
-UNSIGNED = 401, "the push signature is missing or does not match PUSH_SECRET"
+UNSIGNED = 401, "the push signature is missing or does not match MILLPOND_SIGNING_SECRET"
 STALE = 401, f"the push timestamp is more than {TOLERANCE_SECONDS} s from the app's clock"
 TOO_LARGE = 413, f"the body exceeds {BODY_BYTES_MAX} bytes"
 INCOMPLETE = 400, "the body is incomplete"
-MISCONFIGURED = 500, "PUSH_SECRET is invalid: set it to the output of `millpond signing-secret show`"
+MISCONFIGURED = 500, "MILLPOND_SIGNING_SECRET is invalid: set it to the output of `millpond signing-secret show`"
 
 
 class VerifyPushes:
@@ -39,11 +39,11 @@ class VerifyPushes:
 
     def __init__(self, app: App) -> None:
         self.app = app
-        self._initial_secrets = os.environ.get("PUSH_SECRET")
+        self._initial_secrets = os.environ.get("MILLPOND_SIGNING_SECRET")
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
         # Read for each request, because the app may load a .env file after it creates the middleware.
-        secrets = os.environ.get("PUSH_SECRET", self._initial_secrets)
+        secrets = os.environ.get("MILLPOND_SIGNING_SECRET", self._initial_secrets)
         if secrets is None or not _is_callback(scope):
             await self.app(scope, receive, send)
             return

@@ -3,7 +3,7 @@
 // What is asked of https://<region>.vercel-queue.com goes to MILLPOND_VERCEL_URL instead, in which {region} stands for
 // the region. What the client wants from Vercel's environment before it sends anything is supplied when it is missing.
 //
-// With PUSH_SECRET set, a queue callback reaches the app only if it has a valid signature.
+// With MILLPOND_SIGNING_SECRET set, a queue callback reaches the app only if it has a valid signature.
 
 import { AsyncResource } from 'node:async_hooks'
 import { createHmac, timingSafeEqual } from 'node:crypto'
@@ -47,12 +47,12 @@ const BODY_BYTES_MAX = 1024 * 1024
 const REQUEST_EVENTS = new Set(['request', 'checkContinue', 'checkExpectation'])
 const SOCKET_EVENTS = new Set(['upgrade', 'connect'])
 
-const UNSIGNED = [401, 'the push signature is missing or does not match PUSH_SECRET']
+const UNSIGNED = [401, 'the push signature is missing or does not match MILLPOND_SIGNING_SECRET']
 const STALE = [401, `the push timestamp is more than ${TOLERANCE_SECONDS} s from the app's clock`]
 const TOO_LARGE = [413, `the body exceeds ${BODY_BYTES_MAX} bytes`]
-const MISCONFIGURED = [500, 'PUSH_SECRET is invalid: set it to the output of `millpond signing-secret show`']
+const MISCONFIGURED = [500, 'MILLPOND_SIGNING_SECRET is invalid: set it to the output of `millpond signing-secret show`']
 
-const initialSecret = env.PUSH_SECRET
+const initialSecret = env.MILLPOND_SIGNING_SECRET
 const admitted = new WeakSet()
 const ownEmit = Object.hasOwn(Server.prototype, 'emit') ? Server.prototype.emit : undefined
 
@@ -62,7 +62,7 @@ Server.prototype.emit = function emit (event, ...values) {
   if (!REQUEST_EVENTS.has(event) && !SOCKET_EVENTS.has(event)) return proceed()
   const [request, response] = values
   // Read for each request, because frameworks load .env files after the preload has run.
-  const secrets = process.env.PUSH_SECRET ?? initialSecret
+  const secrets = process.env.MILLPOND_SIGNING_SECRET ?? initialSecret
   const mode = secrets === undefined || admitted.has(request) ? undefined : callbackMode(request)
   if (mode === undefined) return proceed()
   if (SOCKET_EVENTS.has(event)) {

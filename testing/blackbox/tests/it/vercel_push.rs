@@ -24,7 +24,7 @@ fn both_node_client_versions_settle_pushes_and_receive_redrives() {
 #[test]
 fn node_client_deployments_receive_their_own_messages() {
     let text = node_tests(&["deployments.test.mjs"]);
-    assert!(passed(&text) >= 9, "every test ran: {text}");
+    assert!(passed(&text) >= 19, "every test ran: {text}");
 }
 
 #[test]
@@ -59,7 +59,7 @@ fn the_client_for_python_works_with_keys_over_tls() {
 
 #[test]
 fn signatures_verify_in_python() {
-    assert!(python_tests("signatures_test") >= 2, "every test ran");
+    assert!(python_tests("signatures_test") >= 9, "every test ran");
 }
 
 #[test]

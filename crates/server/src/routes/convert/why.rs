@@ -37,21 +37,17 @@ pub(crate) fn why_of(view: &QueueView) -> Why {
 fn explain(view: &QueueView, terms: &Terms) -> Why {
     let counts = &view.counters;
     let numbered = |count, state| format!("{} {state}", terms.count(count));
-    let ready = numbered(counts.ready, "ready");
+    let (ready, leased) = (numbered(counts.ready, "ready"), |count| numbered(count, terms.leased));
     match &view.why {
         CoreWhy::Paused { since } => {
             because("paused", format!("paused since {}", at(*since))).since(Some(*since))
         }
         CoreWhy::ConcurrencyFull { limit, until } => {
-            let detail = format!(
-                "{ready}, but concurrency_max is reached: {}",
-                numbered((*limit).into(), terms.leased)
-            );
+            let detail = format!("{ready}, but concurrency_max is reached: {}", leased((*limit).into()));
             because("concurrency_full", detail).until(*until, "the first lease expires")
         }
         CoreWhy::LeasedLimit { limit } => {
-            let detail =
-                format!("{ready}, but leased_max is reached: {}", numbered((*limit).into(), terms.leased));
+            let detail = format!("{ready}, but leased_max is reached: {}", leased((*limit).into()));
             because("leased_limit", detail)
         }
         CoreWhy::NoConsumer { since: None } => {
@@ -85,12 +81,11 @@ fn explain(view: &QueueView, terms: &Terms) -> Why {
                 .until(*until, "the first is due")
         }
         CoreWhy::AllLeased { until } => {
-            because("all_leased", format!("{} and none is ready", numbered(counts.leased, terms.leased)))
+            because("all_leased", format!("{} and none is ready", leased(counts.leased)))
                 .until(*until, "the first lease expires")
         }
         CoreWhy::HeldByTransactions { since } => {
-            because("held_by_transactions", held(&numbered(counts.leased, terms.leased), *since))
-                .since(Some(*since))
+            because("held_by_transactions", held(&leased(counts.leased), *since)).since(Some(*since))
         }
         CoreWhy::AllDead => {
             let dead = numbered(counts.dead, "dead-lettered");

@@ -9,7 +9,7 @@ import * as newer from 'vercel-queue-0.11'
 import { entrances } from './apps.mjs'
 
 // As a framework does when it loads a .env file.
-if (process.env.LATE_SECRET) process.env.PUSH_SECRET = process.env.LATE_SECRET
+if (process.env.LATE_SECRET) process.env.MILLPOND_SIGNING_SECRET = process.env.LATE_SECRET
 
 const handled = []
 const routes = new Map()

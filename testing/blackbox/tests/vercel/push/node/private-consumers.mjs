@@ -102,7 +102,7 @@ describe('private consumers', () => {
   }
 
   test('run inline and header-only pushes in every kind of handler', async (t) => {
-    const app = await start(t, { PUSH_SECRET: await secret('show') })
+    const app = await start(t, { MILLPOND_SIGNING_SECRET: await secret('show') })
     const payloads = ['žluťoučký kůň 🐎', 'x'.repeat(256 * 1024 - 2), 'y'.repeat(300 * 1024)]
     for (const route of ROUTES) {
       for (const payload of payloads) assert.equal((await push(app.url + route, payload)).succeeded, 1)
@@ -112,7 +112,7 @@ describe('private consumers', () => {
 
   test('reject unsigned, forged and late pushes', async (t) => {
     const own = await secret('show')
-    const app = await start(t, { PUSH_SECRET: own })
+    const app = await start(t, { MILLPOND_SIGNING_SECRET: own })
     const cases = {
       unsigned: UNSIGNED,
       'another secret': signed(OTHER_SECRET),
@@ -138,7 +138,7 @@ describe('private consumers', () => {
   })
 
   test('reject unsigned structured callbacks, however they are encoded', async (t) => {
-    const app = await start(t, { PUSH_SECRET: await secret('show') })
+    const app = await start(t, { MILLPOND_SIGNING_SECRET: await secret('show') })
     const body = await structuredCallback()
     const cases = [
       [STRUCTURED, body],
@@ -158,7 +158,7 @@ describe('private consumers', () => {
   })
 
   test('leave other requests alone', async (t) => {
-    const app = await start(t, { PUSH_SECRET: await secret('show') })
+    const app = await start(t, { MILLPOND_SIGNING_SECRET: await secret('show') })
     const event = JSON.stringify({ type: 'com.example.paid', source: '/shop', id: '1' })
     const cases = [
       [{}, 'x'.repeat(2 * 1024 * 1024)],
@@ -174,7 +174,7 @@ describe('private consumers', () => {
 
   test('receive a signed body unchanged, up to a size limit', async (t) => {
     const own = await secret('show')
-    const app = await start(t, { PUSH_SECRET: own })
+    const app = await start(t, { MILLPOND_SIGNING_SECRET: own })
     const echoed = { status: 200, text: BODY }
     assert.deepEqual(await post(app.url, signed(own), [...BODY]), echoed)
     assert.deepEqual(await post(app.url, { ...signed(own), expect: '100-continue' }), echoed)
@@ -187,7 +187,7 @@ describe('private consumers', () => {
 
   test('are verified over HTTP/2', async (t) => {
     const own = await secret('show')
-    const app = await start(t, { PUSH_SECRET: own })
+    const app = await start(t, { MILLPOND_SIGNING_SECRET: own })
     const session = connect(app.http2Url).on('error', () => {})
     t.after(() => session.destroy())
     const open = (headers) => session.request({ ':method': 'POST', ...headers })
@@ -216,10 +216,10 @@ describe('private consumers', () => {
   })
 
   test('reject every push if the secret is empty or malformed', async (t) => {
-    for (const PUSH_SECRET of ['', 'whsec_', `${await secret('show')}!`]) {
-      const app = await start(t, { PUSH_SECRET })
+    for (const MILLPOND_SIGNING_SECRET of ['', 'whsec_', `${await secret('show')}!`]) {
+      const app = await start(t, { MILLPOND_SIGNING_SECRET })
       const { error } = await push(`${app.url}/newer/web`, 1)
-      assert.match(error, /^HTTP 500.*PUSH_SECRET is invalid/)
+      assert.match(error, /^HTTP 500.*MILLPOND_SIGNING_SECRET is invalid/)
       assert.doesNotMatch(error, /whsec_/)
       assert.deepEqual(await app.handled(), [])
     }
@@ -229,7 +229,7 @@ describe('private consumers', () => {
     const previous = await secret('show')
     const current = await secret('rotate', '--yes')
     const apps = []
-    for (const PUSH_SECRET of [previous, current, `${OTHER_SECRET}, ${current}\n`]) apps.push(await start(t, { PUSH_SECRET }))
+    for (const MILLPOND_SIGNING_SECRET of [previous, current, `${OTHER_SECRET}, ${current}\n`]) apps.push(await start(t, { MILLPOND_SIGNING_SECRET }))
     const successes = () => Promise.all(apps.map(async ({ url }) => (await push(`${url}/newer/web`, 1)).succeeded))
     assert.deepEqual(await successes(), [1, 1, 1])
     await secret('rotate', '--yes')

@@ -75,14 +75,14 @@ class PrivateConsumers(unittest.TestCase):
         return pushes | {"succeeded": int(pushes["succeeded"])}
 
     def test_inline_and_header_only_pushes_run(self) -> None:
-        app = self.start(PUSH_SECRET=self.secret)
+        app = self.start(MILLPOND_SIGNING_SECRET=self.secret)
         self.assertEqual(self.push(app, "žluťoučký kůň 🐎")["succeeded"], 1)
         for size in (256 * 1024 - 2, 300 * 1024):
             self.assertEqual(self.push(app, "x" * size)["succeeded"], 1)
         self.assertEqual(payloads(app, 3), ["žluťoučký kůň 🐎", "x" * (256 * 1024 - 2), "x" * (300 * 1024)])
 
     def test_unsigned_forged_and_late_pushes_are_rejected(self) -> None:
-        app = self.start(PUSH_SECRET=self.secret)
+        app = self.start(MILLPOND_SIGNING_SECRET=self.secret)
         late = signed(self.secret, age_seconds=301)
         cases = {
             "unsigned": UNSIGNED,
@@ -107,13 +107,13 @@ class PrivateConsumers(unittest.TestCase):
         self.assertEqual(payloads(app, 1), ["first"])
 
     def test_the_sdk_rejects_structured_callbacks(self) -> None:
-        app = self.start(PUSH_SECRET=self.secret)
+        app = self.start(MILLPOND_SIGNING_SECRET=self.secret)
         data = '{"queueName": "payloads-1", "consumerGroup": "only_Dpayloads", "messageId": "m1"}'
         body = f'{{"type": "com.vercel.queue.v1beta", "source": "/topic", "id": "m1", "data": {data}}}'
         self.assertEqual(post(app, {"content-type": "application/cloudevents+json"}, body)[0], 400)
 
     def test_only_callbacks_are_verified_and_limited_in_size(self) -> None:
-        app = self.start(PUSH_SECRET=self.secret)
+        app = self.start(MILLPOND_SIGNING_SECRET=self.secret)
         largest = "x" * (1024 * 1024)
         for headers in ({}, {"ce-type": "com.example.paid"}, {"webhook-signature": "v1,another-sender"}):
             self.assertEqual(post(app, headers, largest + "x", "/echo"), (200, largest + "x"))
@@ -127,13 +127,13 @@ class PrivateConsumers(unittest.TestCase):
 
     def test_an_empty_or_malformed_secret_rejects_every_push(self) -> None:
         for secret in ("", self.secret + "!"):
-            error = self.push(self.start(PUSH_SECRET=secret), 1)["last_error"]
-            self.assertRegex(error, "^HTTP 500.*PUSH_SECRET is invalid")
+            error = self.push(self.start(MILLPOND_SIGNING_SECRET=secret), 1)["last_error"]
+            self.assertRegex(error, "^HTTP 500.*MILLPOND_SIGNING_SECRET is invalid")
             self.assertNotIn("whsec_", error)
 
     def test_either_secret_works_during_a_rotation_and_only_the_new_one_after_it(self) -> None:
         current = self.millpond.command("signing-secret", "rotate", "--yes").strip()
-        apps = [self.start(PUSH_SECRET=secrets) for secrets in (self.secret, f"{OTHER_SECRET}, {current}\n")]
+        apps = [self.start(MILLPOND_SIGNING_SECRET=secrets) for secrets in (self.secret, f"{OTHER_SECRET}, {current}\n")]
         self.assertEqual([self.push(app, 1)["succeeded"] for app in apps], [1, 1])
         self.millpond.command("signing-secret", "rotate", "--yes")
         self.assertEqual([self.push(app, 2)["succeeded"] for app in apps], [0, 1])
