@@ -48,6 +48,9 @@ export async function readSecrets(file: string | undefined): Promise<SecretsFile
   return { values, warnings }
 }
 
+/** Usual values of variables such as `NODE_ENV`. Redacting them would garble host names and paths. */
+const SETTINGS = ['development', 'localhost', 'preview', 'production', 'staging']
+
 /** Replaces the values of secrets. It learns those of the host's environment as the app reads them. */
 export class Redactor {
   /** Longest first, because one secret can contain another. */
@@ -58,7 +61,7 @@ export class Redactor {
   }
 
   add(value: string): void {
-    if (value.length < REDACTED_LENGTH_MIN) return
+    if (value.length < REDACTED_LENGTH_MIN || SETTINGS.includes(value)) return
     // `console.error` indents the lines of a stack trace, so each line of a key is replaced on its own too.
     const lines = value.split('\n').filter((line) => line.length >= REDACTED_LENGTH_MIN)
     const forms = [value, JSON.stringify(value).slice(1, -1), encodeURIComponent(value), ...lines]

@@ -12,6 +12,10 @@ import { SCHEDULER_POOL } from './scheduler.js'
 import { errorOf, forLog, resultOf, storedError, taskOf, type TaskData } from './task.js'
 import { deserialize, resultOutput, type Values } from './values.js'
 
+/** How long after it was scheduled a function may be unknown only because this process runs older code. */
+const DEPLOY_MS = 600_000
+const UNKNOWN_FUNCTION_DELAY_MS = 1000
+
 export class Handlers {
   readonly #invoker: Invoker
   readonly #values: Values
@@ -28,9 +32,12 @@ export class Handlers {
     setMaxListeners(0, signal)
     try {
       const task = taskOf(lease.job)
+      const { id, queue, createTime, startTime = createTime } = lease.job
+      const origin = queue === SCHEDULER_POOL.name ? { id, kind: task.kind } : undefined
+      // A scheduled function has no retries, so during a rolling deploy it is left to a process that has it.
+      if (origin && !this.#invoker.has(task.function) && startTime.getTime() - createTime.getTime() < DEPLOY_MS)
+        return { verb: 'release', delayMs: UNKNOWN_FUNCTION_DELAY_MS }
       const fn = this.#invoker.find(task.function, task.kind)
-      const origin =
-        lease.job.queue === SCHEDULER_POOL.name ? { id: lease.job.id, kind: task.kind } : undefined
       const call = { fn, args: () => deserialize(this.#values, task.args), signal, origin }
       const output = (result: unknown) => this.#output(result)
       if (task.kind === 'action')

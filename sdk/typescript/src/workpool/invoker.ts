@@ -49,6 +49,10 @@ export class Invoker {
     this.#runtime = runtime
   }
 
+  has(name: string): boolean {
+    return this.#functions.has(name)
+  }
+
   find(name: string, kind?: FunctionKind): PoolFunction {
     const fn = this.#functions.get(name)
     if (!fn) throw new Error(`the function ${name} does not exist; it may have been renamed or removed`)

@@ -76,6 +76,7 @@ test('secrets are in no version, log or response, even if a handler throws them'
   const { stdout, stderr } = await host.stop()
   const responses = await Promise.all(['app', 'app/versions/1', `jobQueues/app.crons/jobs/${id}`].map(project.api))
   assert.match(responses[2], redacted)
-  assert.equal(stderr.split(redacted).length - 1, 3)
+  // The batch may have been retried meanwhile.
+  assert.ok(stderr.split(redacted).length - 1 >= 3, stderr)
   assert.doesNotMatch([deployed.stdout, deployed.stderr, stdout, stderr, ...responses].join(), /hunter2/)
 })

@@ -15,7 +15,8 @@ test('deploy names each missing binding, and using one throws an error that name
     kv_namespaces: [{ binding: 'KV', id: '1' }, { binding: 'CACHE', id: '2' }, { binding: 'SPARE', id: '3' }],
     d1_databases: [{ binding: 'DB' }],
     durable_objects: { bindings: [{ name: 'ROOMS', class_name: 'Room' }] },
-    ai: { binding: 'AI' }
+    ai: { binding: 'AI' },
+    r2_buckets: [{ binding: 'FILES' }]
   }
   const code = `import { DurableObject } from 'cloudflare:workers'
     export class Room extends DurableObject {}
@@ -23,6 +24,8 @@ test('deploy names each missing binding, and using one throws an error that name
     export default { async fetch(_, env) {
       if (env.SPARE) await env.SPARE.get('a')
       await env.CACHE?.get('a')
+      const files = env.FILES
+      if (files) await files.get('a')
       const uses = [() => env.KV.get('a'), () => env.DB.prepare(''), () => env.ROOMS.get(), () => env.AI.run()]
       return Response.json(uses.map(attempt))
     } }`
@@ -30,7 +33,7 @@ test('deploy names each missing binding, and using one throws an error that name
   const { stderr } = await project.deploy()
   const named = (effect) =>
     [...stderr.matchAll(new RegExp(`env\\.(\\w+) will not work.*${effect}`, 'g'))].map((m) => m[1])
-  assert.deepEqual([named('throws'), named('undefined')], [['KV', 'DB', 'ROOMS', 'AI'], ['CACHE', 'SPARE']])
+  assert.deepEqual([named('throws'), named('undefined')], [['KV', 'DB', 'ROOMS', 'AI'], ['CACHE', 'SPARE', 'FILES']])
   assert.deepEqual(await (await project.start('host')).json(), [
     'env.KV.get is not available: Millpond does not provide kv_namespaces bindings',
     'env.DB.prepare is not available: Millpond does not provide d1_databases bindings',

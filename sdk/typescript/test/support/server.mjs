@@ -19,6 +19,8 @@ export const dynamicBinary = join(target, 'debug/millpond')
 for (const name of Object.keys(process.env)) {
   if (/^(MILLPOND_(?!TEST_)|PG)/.test(name)) delete process.env[name]
 }
+// In a terminal, `node --test` sets this, and child processes would then colour what tests compare.
+delete process.env.FORCE_COLOR
 process.env.MILLPOND_BINARY = binary
 process.env.MILLPOND_LOG = 'error'
 

@@ -157,6 +157,18 @@ export function schedulerTests(store) {
     assert.match((await queue.getJob(id)).output.message, /ScheduledFunctionCancelingItself/)
   })
 
+  test('a process without a newly scheduled function leaves it to another', async (t) => {
+    const { workpool, ctx, queue } = await setUpScheduler(t)
+    const { data } = await queue.getJob(await ctx.scheduler.runAfter(HOUR_MS, 'noop'))
+    const { id } = await queue.send({ ...data, function: 'newer' }, { retryLimit: 0 })
+    workpool.start()
+    await eventually('it is deferred', async () => {
+      const job = await queue.getJob(id)
+      assert.notEqual(job.state, 'failed')
+      return job.state === 'created' && job.startAt > job.createTime
+    })
+  })
+
   test('invalid calls are refused', async (t) => {
     const { workpool, ctx } = await setUpScheduler(t, {
       read: query((ctx) => ctx.scheduler.runAfter(0, 'noop'))

@@ -24,13 +24,13 @@ fn both_node_client_versions_settle_pushes_and_receive_redrives() {
 #[test]
 fn node_client_deployments_receive_their_own_messages() {
     let text = node_tests(&["deployments.test.mjs"]);
-    assert!(passed(&text) >= 19, "every test ran: {text}");
+    assert!(passed(&text) >= 9, "every test ran: {text}");
 }
 
 #[test]
 fn pushes_resume_after_either_side_is_killed_and_their_signatures_verify() {
     let text = node_tests(&["restarts.test.mjs", "signatures.test.mjs"]);
-    assert!(passed(&text) >= 9, "every test ran: {text}");
+    assert!(passed(&text) >= 19, "every test ran: {text}");
 }
 
 #[test]

@@ -27,7 +27,9 @@ export function isOptional(bundle: string, binding: string): boolean {
   const tests = [
     String.raw`\b${name}(?:"\])? ?(?:\?|&&|\|\||[!=]=)`,
     String.raw`(?:if \(|!|typeof |&& |Boolean\()(?:[\w$]+\??\.)*${name}(?![\w$.[(])`,
-    String.raw`"${name}" in `
+    String.raw`"${name}" in `,
+    // An alias that is tested soon after, as in `const cache = env.CACHE; if (cache)`.
+    String.raw`([\w$]+) = (?:[\w$]+\.)+${name};[^]{0,400}?(?:(?:if \(|!)\1(?![\w$.[(])|(?<![\w$.])\1 ?(?:\?|&&))`
   ]
   return new RegExp(tests.join('|')).test(bundle)
 }
