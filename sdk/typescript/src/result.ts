@@ -12,11 +12,10 @@ import { LONG_POLL_MS, type Job } from './wire.js'
 /** The most long polls of one client. Each holds a socket, so further callers poll over the shared connections. */
 const LONG_POLLS_MAX = 256
 const POLL_INTERVAL_MS = 1000
-const longPolls = new WeakMap<Connection, number>()
+/** The time between two of those polls, so that they cannot crowd out the client's sends and heartbeats. */
+const POLL_SPACING_MS = 1
 
-function countLongPoll(connection: Connection, change: number): void {
-  longPolls.set(connection, (longPolls.get(connection) ?? 0) + change)
-}
+const pollers = new WeakMap<Connection, { longPolls: number; nextPollAt: number }>()
 
 export async function waitForResult<Output>(
   connection: Connection,
@@ -29,22 +28,29 @@ export async function waitForResult<Output>(
   const { timeoutMs, signal = new AbortController().signal } = options
   const end = timeoutMs === undefined ? Infinity : now() + checkInteger('timeoutMs', timeoutMs, 0, TIMER_MAX_MS)
   const path = `${jobQueuePath(queue)}/jobs/${segment('id', id)}`
+  const poller = pollers.get(connection) ?? { longPolls: 0, nextPollAt: 0 }
+  pollers.set(connection, poller)
   for (;;) {
+    if (poller.longPolls >= LONG_POLLS_MAX) {
+      poller.nextPollAt = Math.max(poller.nextPollAt, now()) + POLL_SPACING_MS
+      await sleep(Math.min(poller.nextPollAt, end) - now(), signal)
+      signal.throwIfAborted()
+    }
     const sentAt = now()
-    const isLong = (longPolls.get(connection) ?? 0) < LONG_POLLS_MAX
+    const isLong = poller.longPolls < LONG_POLLS_MAX
     const waitMs = isLong ? Math.min(Math.max(end - sentAt, 0), LONG_POLL_MS) : 0
     const longPoll = isLong && { query: { wait: duration('waitMs', waitMs) }, signal }
     const deadline = Math.min(connection.deadline() + waitMs, end + TRY_TIMEOUT_MS)
     let job: Job | undefined
     let cause: MillpondError | undefined
-    countLongPoll(connection, Number(isLong))
+    if (isLong) poller.longPolls += 1
     try {
       job = await connection.request<Job>('GET', path, { ...longPoll, deadline, retry: false })
     } catch (error) {
       if (!isOutage(error)) throw error
       cause = error
     } finally {
-      countLongPoll(connection, -Number(isLong))
+      if (isLong) poller.longPolls -= 1
     }
     signal.throwIfAborted()
     if (job?.state === 'completed') return job.output as Output
