@@ -62,7 +62,9 @@ test('secrets are in no version, log or response, even if a handler throws them'
       queue(_, env) { throw leak(env) },
       scheduled(_, env) { throw leak(env) }
     }`
-  const config = { queues: QUEUES, triggers: { crons: ['0 0 29 2 *'] } }
+  // A retry of the batch would log the error again.
+  const queues = { ...QUEUES, consumers: [{ ...QUEUES.consumers[0], retry_delay: 3600 }] }
+  const config = { queues, triggers: { crons: ['0 0 29 2 *'] } }
   const project = await create(t, config, code, { '.dev.vars': 'FILED=hunter2-filed' })
   const deployed = await project.deploy()
   const host = await project.start('host', ['--secrets-file', '.dev.vars'], { EXPORTED: 'hunter2-exported' })
@@ -76,7 +78,6 @@ test('secrets are in no version, log or response, even if a handler throws them'
   const { stdout, stderr } = await host.stop()
   const responses = await Promise.all(['app', 'app/versions/1', `jobQueues/app.crons/jobs/${id}`].map(project.api))
   assert.match(responses[2], redacted)
-  // The batch may have been retried meanwhile.
-  assert.ok(stderr.split(redacted).length - 1 >= 3, stderr)
+  assert.equal(stderr.split(redacted).length - 1, 3)
   assert.doesNotMatch([deployed.stdout, deployed.stderr, stdout, stderr, ...responses].join(), /hunter2/)
 })
