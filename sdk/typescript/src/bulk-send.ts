@@ -33,13 +33,23 @@ export async function sendInPages<Job extends Item>(jobs: Job[], limits: Limits,
       results.push(...(await sending))
     } catch (error) {
       await ended
-      if (!isRefusedByProxy(error) || own.length === 1) throw error
+      if (!isRefusedByProxy(error) || own.length === 1) throw partlySent(error, results.length)
       limits = { ...limits, bytes: Buffer.byteLength(bodyOf('jobs', own)) / 2 }
       page = pageAt(results.length)
       early = undefined
     }
   }
   return results
+}
+
+/** Turns the error of a request into that of the whole call, whose first `sentCount` jobs were sent. */
+function partlySent(error: unknown, sentCount: number): unknown {
+  if (sentCount === 0 || !(error instanceof MillpondError)) return error
+  const field = error.field?.replace(/(?<=^jobs\[)\d+/, (index) => String(sentCount + Number(index)))
+  const reason = error.message.replace(error.field ?? '', () => field ?? '')
+  const rest = error.effect === 'none' ? 'the rest were not' : 'later ones may have been'
+  const message = `${reason}; the first ${sentCount} jobs were sent, and ${rest}`
+  return new MillpondError(error.code, message, { ...error, field, sentCount, effect: 'unknown', cause: error })
 }
 
 /** Returns the result of a second try, whose error must show that the first may have been stored. */

@@ -1,6 +1,6 @@
 /** The error type of every failed call. */
 
-/** What a failed call stored: nothing, or possibly all of it. */
+/** What a failed call stored: nothing, or possibly some or all of it. */
 export type Effect = 'none' | 'unknown'
 
 export interface ErrorDetails {
@@ -11,6 +11,7 @@ export interface ErrorDetails {
   retryable?: boolean
   effect?: Effect
   retryAfterMs?: number
+  sentCount?: number
   cause?: unknown
 }
 
@@ -34,6 +35,8 @@ export class MillpondError extends Error {
   readonly effect: Effect
   /** The delay that the server requested before a retry. */
   readonly retryAfterMs: number | undefined
+  /** If `sendAll` failed after its first request: the number of leading jobs that were sent. */
+  readonly sentCount: number | undefined
 
   constructor(code: string, message: string, details: ErrorDetails = {}) {
     super(message, 'cause' in details ? { cause: details.cause } : undefined)
@@ -45,6 +48,7 @@ export class MillpondError extends Error {
     this.retryable = details.retryable ?? false
     this.effect = details.effect ?? 'none'
     this.retryAfterMs = details.retryAfterMs
+    this.sentCount = details.sentCount
   }
 }
 

@@ -56,8 +56,20 @@ test('pages keep their order through lost responses, refusals and a kill', async
 
 test('no page is stored after an invalid one', async (t) => {
   const { proxied, stored } = await setUp(t)
-  await assert.rejects(proxied.sendAll(jobs(3500).with(1500, { retryLimit: -1 })), { code: 'invalid_field' })
+  await assert.rejects(proxied.sendAll(jobs(3500).with(1500, { retryLimit: -1 })), {
+    code: 'invalid_field',
+    field: 'jobs[1500].retryLimit',
+    message: /jobs\[1500\]\.retryLimit.*; the first 1000 jobs were sent, and the rest were not$/,
+    effect: 'unknown',
+    sentCount: 1000
+  })
   assert.deepEqual(await stored(), numbers(1000))
+})
+
+test('an invalid first page has no effect', async (t) => {
+  const { proxied, stored } = await setUp(t)
+  await assert.rejects(proxied.sendAll(jobs(2500).with(5, { retryLimit: -1 })), { effect: 'none', sentCount: undefined })
+  assert.deepEqual(await stored(), [])
 })
 
 test("no page overlaps one with a caller's ID, which can exist already", async (t) => {
