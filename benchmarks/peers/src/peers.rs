@@ -101,7 +101,7 @@ impl Peer {
             Self::Redis => "`XADD`, `XREADGROUP`, `XACK` + `XDEL`; redis-rs, a connection for each caller",
             Self::MillpondClient => "one `Client`; a `Worker` for single messages",
             Self::MillpondJobs | Self::MillpondJobsPostgresql => {
-                "`send` or `sendAll`, `work` or `workBatches`; a job counts when its handler runs"
+                "`send` or `sendAll`, `work` or `workBatches`; a job counts when its completion is stored"
             }
             Self::RedisMultiplexed => "as above on one multiplexed connection, except for blocking reads",
             Self::Bullmq => "its Node library in one process; four workers share the concurrency",
