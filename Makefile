@@ -1,4 +1,4 @@
-# Millpond. `make run` needs Rust and a C compiler, and Node to pack the npm archives. `make test` needs Python too.
+# Millpond. `make run` needs Rust and a C compiler, and Node and Python to pack the SDKs.
 
 LISTEN ?= 127.0.0.1:8400
 DATA_DIR ?= ./data
@@ -15,10 +15,11 @@ run:
 	@scripts/first-minute $(LISTEN)
 	@exec $(BINARY) serve --listen $(LISTEN) --data-dir $(DATA_DIR)
 
-dist/SHA256SUMS: $(BINARY) $(shell find sdk/typescript/src sdk/typescript/scripts sdk/typescript/package.json 2> /dev/null)
+dist/SHA256SUMS: $(BINARY) $(shell find sdk/typescript/src sdk/typescript/scripts sdk/typescript/package.json \
+	sdk/python/src sdk/python/binary sdk/python/pyproject.toml -type f ! -name '*.pyc' 2> /dev/null)
 	@scripts/dist
 
-# Writes the release archive, the npm archives and their checksums to dist/, or to dist/TARGET/. Needs Node.
+# Writes the release archive, the npm archives, the wheels and their checksums to dist/, or to dist/TARGET/.
 dist:
 	@scripts/dist $(TARGET)
 

@@ -1,0 +1,55 @@
+"""Typed tasks, job queues, plain queues and topics on a Millpond server."""
+
+from ._app import Millpond
+from ._context import JobContext, current_job
+from ._errors import (
+    JobCancelledError,
+    JobFailedError,
+    MillpondError,
+    ResultTimeoutError,
+    RetryAfterError,
+    SnoozeError,
+    TerminalError,
+    UnknownTaskError,
+)
+from ._flow import Flow
+from ._handle import JobHandle
+from ._job_queue import JobQueue
+from ._options import Duration, JobOptions, JobQueueOptions, QueueOptions
+from ._queues import ConsumerGroup, Queue, Topic
+from ._records import Attempt, Job, JobQueueInfo, JobState, Message
+from ._send import PreparedJob
+from ._task import Task
+from ._version import __version__
+
+__all__ = [
+    "Attempt",
+    "ConsumerGroup",
+    "Duration",
+    "Flow",
+    "Job",
+    "JobCancelledError",
+    "JobContext",
+    "JobFailedError",
+    "JobHandle",
+    "JobOptions",
+    "JobQueue",
+    "JobQueueInfo",
+    "JobQueueOptions",
+    "JobState",
+    "Message",
+    "Millpond",
+    "MillpondError",
+    "PreparedJob",
+    "Queue",
+    "QueueOptions",
+    "ResultTimeoutError",
+    "RetryAfterError",
+    "SnoozeError",
+    "Task",
+    "TerminalError",
+    "Topic",
+    "UnknownTaskError",
+    "__version__",
+    "current_job",
+]

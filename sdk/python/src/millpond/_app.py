@@ -1,0 +1,227 @@
+"""The application: a client, and the tasks that its workers run."""
+
+import asyncio
+import inspect
+import os
+from collections.abc import AsyncGenerator, AsyncIterator, Callable, Coroutine, Iterable, Mapping, Sequence
+from contextlib import asynccontextmanager
+from typing import Any, ParamSpec, Protocol, Self, TypeVar, Unpack, cast, overload
+
+from ._client import DEFAULT_SCHEMA, Client, select_server
+from ._connection import REQUEST_TIMEOUT, Connection
+from ._errors import MillpondError, invalid_field, seconds
+from ._flow import Flow
+from ._handle import JobHandle
+from ._job_queue import JobQueue
+from ._names import check_id, check_name
+from ._operation import Operation, arun, both, run
+from ._options import Duration, GroupLimit, JobOptions, JobQueueOptions, ScheduleOptions, given, to_wire
+from ._queues import Queue, Topic
+from ._records import Job, JobQueueInfo, Wire, read_job_queue
+from ._registry import Registry
+from ._send import PreparedJob, Sender
+from ._task import Task
+
+P = ParamSpec("P")
+R = TypeVar("R")
+AnyTask = TypeVar("AnyTask", bound=Task[..., Any, Any])
+Handler = TypeVar("Handler", bound=Callable[[Job], object])
+Lifespan = TypeVar("Lifespan", bound=Callable[[], AsyncIterator[None]])
+
+
+class _TaskDecorator(Protocol):
+    @overload
+    def __call__(self, function: Callable[P, Coroutine[Any, Any, R]], /) -> Task[P, R, Coroutine[Any, Any, R]]: ...
+    @overload
+    def __call__(self, function: Callable[P, R], /) -> Task[P, R, R]: ...
+
+
+class Millpond:
+    """An application. It connects on first use, and can be shared by threads, event loops and forked processes.
+
+    It uses `url` or MILLPOND_URL, or else an attached server on `data_dir` (SQLite) or `database` (PostgreSQL), or
+    else http://127.0.0.1:8400. Each method that sends a request has an async form, whose name starts with `a`.
+    """
+
+    def __init__(
+        self,
+        *,
+        url: str | None = None,
+        data_dir: str | os.PathLike[str] | None = None,
+        database: str | Mapping[str, object] | None = None,
+        database_schema: str | None = None,
+        api_key: str | None = None,
+        environment: str | None = None,
+        request_timeout: Duration = REQUEST_TIMEOUT,
+        tracing: bool = True,
+    ) -> None:
+        schema = DEFAULT_SCHEMA if database_schema is None else database_schema
+        server = select_server(url, data_dir, database, schema)
+        on_sqlite = data_dir is not None and not isinstance(server, str)
+        if on_sqlite and database_schema is not None:
+            raise invalid_field("database_schema", database_schema, "database or url instead of data_dir")
+        if not (timeout := seconds("request_timeout", request_timeout)):
+            raise invalid_field("request_timeout", request_timeout, "more than 0 seconds")
+        connection = Connection(
+            server,
+            api_key=(os.environ.get("MILLPOND_API_KEY") or None) if api_key is None else api_key,
+            environment=environment,
+            schema=None if on_sqlite else schema,
+            timeout=timeout,
+        )
+        self._client = Client(connection, tracing)
+        self._registry = Registry(self._client)
+
+    @overload
+    def task(self, function: Callable[P, Coroutine[Any, Any, R]], /) -> Task[P, R, Coroutine[Any, Any, R]]: ...
+    @overload
+    def task(self, function: Callable[P, R], /) -> Task[P, R, R]: ...
+    @overload
+    def task(
+        self, /, *, name: str | None = None, queue: str = "default", **options: Unpack[JobOptions]
+    ) -> _TaskDecorator: ...
+    def task(
+        self, function: Any = None, /, *, name: str | None = None, queue: str = "default", **options: Unpack[JobOptions]
+    ) -> Any:
+        """Registers a `def` or `async def` under `name`, by default `module.function`.
+
+        An attempt may take 15 minutes, unless `expire_in` says otherwise.
+        """
+        fields = to_wire(options, JobOptions)
+
+        def register(function: Callable[..., Any]) -> Task[..., Any, Any]:
+            task: Task[..., Any, Any] = Task(self._client, function, name, queue, fields)
+            self._registry.add_task(task)
+            return task
+
+        return register if function is None else register(function)
+
+    def periodic(
+        self,
+        expression: str,
+        *,
+        args: Sequence[object] = (),
+        kwargs: Mapping[str, object] | None = None,
+        **options: Unpack[ScheduleOptions],
+    ) -> Callable[[AnyTask], AnyTask]:
+        """Runs a task on a cron or RRULE schedule, which workers set when they start. Put it above `@app.task`."""
+        fields = to_wire(options, ScheduleOptions) | given(expression=expression)
+
+        def register(task: AnyTask) -> AnyTask:
+            if not isinstance(task, Task):
+                raise invalid_field("the periodic task", task, "a task: put @app.periodic above @app.task")
+            self._registry.add_schedule(task.prepare(*args, **kwargs or {}), fields)
+            return task
+
+        return register
+
+    def handler(self, queue: str) -> Callable[[Handler], Handler]:
+        """Registers a function that takes every `Job` of a queue, such as one that a Node program sends to."""
+        check_name("queue", queue)
+
+        def register(function: Handler) -> Handler:
+            self._registry.add_handler(queue, function)
+            return function
+
+        return register
+
+    def lifespan(self, function: Lifespan) -> Lifespan:
+        """Registers an async generator that each worker process runs up to its `yield` first, and to its end last."""
+        if not inspect.isasyncgenfunction(cast(object, function)):
+            raise invalid_field("the lifespan", function, "an async def that yields once")
+        self._registry.lifespans.append(asynccontextmanager(cast(Callable[[], AsyncGenerator[None, None]], function)))
+        return function
+
+    def declare_queue(
+        self, name: str, *, group_limit: int | GroupLimit | None = None, **options: Unpack[JobQueueOptions]
+    ) -> JobQueue:
+        """Sets the options with which a job queue is created, and which workers apply when they start.
+
+        `group_limit` is the most active jobs of one group, across all workers.
+        """
+        queue = self.job_queue(name)
+        self._client.queue_options.setdefault(name, {}).update(to_wire(options, JobQueueOptions))
+        self._registry.fetch_options.setdefault(name, {}).update(given(group_limit=group_limit))
+        return queue
+
+    def job_queue(self, name: str) -> JobQueue:
+        return JobQueue(self._client, name)
+
+    def queue(self, name: str) -> Queue:
+        """Returns a plain queue. Tasks are in job queues."""
+        return Queue(self._client, name)
+
+    def topic(self, name: str) -> Topic:
+        return Topic(self._client, name)
+
+    def flow(self) -> Flow:
+        return Flow(self._client)
+
+    def enqueue_all(
+        self, jobs: Iterable[PreparedJob[R]], *, connection: object = None, request_timeout: Duration | None = None
+    ) -> list[JobHandle[R]]:
+        """Sends any number of jobs in order. Each request is atomic, and an error has the `sent_count` before it."""
+        return run(Sender(self._client, connection, request_timeout).send(jobs))
+
+    async def aenqueue_all(
+        self, jobs: Iterable[PreparedJob[R]], *, connection: object = None, request_timeout: Duration | None = None
+    ) -> list[JobHandle[R]]:
+        return await arun(Sender(self._client, connection, request_timeout).send(jobs))
+
+    def _publish(
+        self, event: str, data: object = None, **options: Unpack[JobOptions]
+    ) -> Operation[list[JobHandle[Any]]]:
+        """Sends a job to every job queue that subscribes to the event."""
+        job = to_wire(options, JobOptions) | given(data=data)
+        return Sender(self._client).publish(event, job)
+
+    def _job_queues(self) -> Operation[list[JobQueueInfo]]:
+        return list(map(read_job_queue, (yield from self._client.connection.pages("/jobQueues", "job_queues"))))
+
+    def _schedules(self, queue: str | None = None) -> Operation[list[Wire]]:
+        return self._client.connection.pages("/jobSchedules", "schedules", **given(queue=queue))
+
+    def _workers(self, queue: str | None = None) -> Operation[list[Wire]]:
+        return self._client.connection.pages("/workers", "workers", **given(queue=queue))
+
+    def _get_flow(self, flow_id: str) -> Operation[list[Wire]]:
+        """Returns the stored jobs of a flow, each with its `ref`, `state` and `depends_on`."""
+        return self._client.connection.pages(f"/jobFlows/{check_id(flow_id)}", "jobs")
+
+    def _ensure_environment(self) -> Operation[None]:
+        """Creates the environment unless it exists, which needs the admin scope."""
+        server = self._client.connection
+        try:
+            yield from server.request("GET", "/queues", query={"page_size": 1})
+        except MillpondError as error:
+            if error.code != "environment_not_found" or not server.environment:
+                raise
+            parent, _, name = server.environment.rpartition("/")
+            yield from server.request("POST", f"/v1/{parent}", query={"env_id": name}, idempotent=True)
+
+    publish, apublish = both(_publish)
+    job_queues, ajob_queues = both(_job_queues)
+    schedules, aschedules = both(_schedules)
+    workers, aworkers = both(_workers)
+    get_flow, aget_flow = both(_get_flow)
+    ensure_environment, aensure_environment = both(_ensure_environment)
+
+    def close(self) -> None:
+        """Closes idle connections, and stops the attached server if it started here. A later call connects again."""
+        self._client.own.close()
+
+    async def aclose(self) -> None:
+        await self._client.own.transport.aclose()
+        await asyncio.to_thread(self.close)
+
+    def __enter__(self) -> Self:
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self.close()
+
+    async def __aenter__(self) -> Self:
+        return self
+
+    async def __aexit__(self, *_: object) -> None:
+        await self.aclose()

@@ -1,0 +1,181 @@
+"""Starts `millpond serve --attached` whenever a request finds no server on the socket.
+
+The servers of a host elect one of them with a file lock, and each exits when its stdin closes. A start does not wait:
+the request's retries poll it. So it needs no thread, which a fork would lose, and every call keeps its deadline.
+"""
+
+import atexit
+import json
+import logging
+import os
+import re
+import socket
+import subprocess
+import threading
+from contextlib import suppress
+from pathlib import Path
+
+from .._clock import now
+from .._errors import MillpondError
+from .host import attach_failed, check_host, find_binary
+
+logger = logging.getLogger("millpond")
+
+_POLL_INTERVAL = 0.02
+_RESTART_INTERVAL = 1.0
+# A server that takes longer still exits by itself.
+_STOP_WAIT = 5.0
+# The variables of a separate server, which conflict with an attached one.
+_NOT_INHERITED = re.compile(
+    "MILLPOND_(LISTEN|DATA_DIR|(DIRECT_)?DATABASE_|ADMIN_KEY|TLS_|OIDC_|ALLOW_HOST|ADVERTISE|REQUIRE_SYNC|MAX_CLIENT_"
+    "|UNAUTHENTICATED_)"
+)
+# How the server reports a store that another process holds, or a database that is down.
+_TEMPORARY = re.compile("another (server|process)|error connecting|timed out|the database system is|connection closed")
+
+_lock = threading.RLock()
+_launched: set["AttachedServer"] = set()
+
+
+class AttachedServer:
+    def __init__(self, path: Path, settings: dict[str, str], not_inherited: re.Pattern[str] = _NOT_INHERITED) -> None:
+        self.url = f"unix:{path}"
+        self.settings = settings
+        self._path = path
+        self._not_inherited = not_inherited
+        self._process: subprocess.Popen[bytes] | None = None
+        self._exiting: list[subprocess.Popen[bytes]] = []
+        self._pid = os.getpid()
+        self._output: bytes | None = None
+        """What a starting server has written. None once it has reported its status."""
+        self._failure: str | None = None
+        self._launch_at = 0.0
+        self._checked = False
+        self._has_responded = False
+
+    def check_host(self) -> None:
+        if not self._checked:
+            check_host(self._path)
+            self._checked = True
+
+    def confirm(self) -> None:
+        """Notes that a server has responded, and reaps one that lost the election."""
+        self._has_responded, self._failure = True, None
+        if self._output is not None or self._exiting:
+            with _lock:
+                self._poll()
+
+    def start(self) -> MillpondError:
+        """Launches a server unless one is starting. Returns the error for the request that could not connect."""
+        self._checked = False
+        self.check_host()
+        with _lock:
+            self._poll()
+            if self._output is None and now() >= self._launch_at and not self._is_listening():
+                self._launch()
+            if failure := self._failure:
+                # While a new server starts, the previous one's failure is not final.
+                temporary = self._has_responded or self._output is not None or bool(_TEMPORARY.search(failure))
+                return attach_failed(failure, retryable=temporary)
+        message = f"the attached server does not listen on {self._path} yet"
+        return MillpondError("unreachable", message, retryable=True, retry_after=_POLL_INTERVAL)
+
+    def stop(self) -> None:
+        """Stops the server if this process runs it. Whoever needs it next starts another."""
+        with _lock:
+            self._poll()
+            self._release()
+            self._launch_at = 0
+            _launched.discard(self)
+            exiting = list(self._exiting)
+        for process in exiting:
+            with suppress(subprocess.TimeoutExpired):
+                process.wait(_STOP_WAIT)
+
+    def _is_listening(self) -> bool:
+        with socket.socket(socket.AF_UNIX) as probe:
+            probe.setblocking(False)
+            try:
+                probe.connect(str(self._path))
+            except OSError as error:
+                # A full backlog belongs to a running server.
+                return isinstance(error, BlockingIOError)
+            return True
+
+    def _launch(self) -> None:
+        if self._process and self._process.poll():
+            logger.warning("the attached server ended with status %d and is restarting", self._process.returncode)
+        # The previous server still runs if only its socket file was deleted.
+        self._release()
+        try:
+            if directory := self.settings.get("data_dir"):
+                os.makedirs(directory, 0o700, exist_ok=True)
+            # In its own session, Ctrl-Z or a group kill does not stop the server that other processes use.
+            process = subprocess.Popen(
+                [find_binary(), "serve", "--attached"],
+                env={name: value for name, value in os.environ.items() if not self._not_inherited.match(name)},
+                stdin=subprocess.PIPE,
+                stdout=subprocess.PIPE,
+                bufsize=0,
+                start_new_session=True,
+            )
+        except OSError as error:
+            raise attach_failed(str(error), retryable=self._has_responded) from None
+        assert process.stdin and process.stdout
+        self._process, self._output, self._launch_at = process, b"", now() + _RESTART_INTERVAL
+        _launched.add(self)
+        os.set_blocking(process.stdout.fileno(), False)
+        with suppress(BrokenPipeError):
+            process.stdin.write(json.dumps({"socket": str(self._path), **self.settings}).encode() + b"\n")
+
+    def _poll(self) -> None:
+        if self._pid != os.getpid():
+            # A forked process must not keep its parent's server alive.
+            self._pid = os.getpid()
+            self._release()
+            for process in self._exiting:
+                process.returncode = 0
+        self._exiting = [process for process in self._exiting if process.poll() is None]
+        if self._output is None:
+            return
+        assert self._process and self._process.stdout
+        try:
+            chunk = os.read(self._process.stdout.fileno(), 1 << 16)
+        except BlockingIOError:
+            return
+        self._output += chunk
+        if line := re.search(rb'^\{".*\n', self._output, re.MULTILINE):
+            status = json.loads(line[0])
+        elif chunk:
+            return
+        else:
+            status = {"status": "failed", "message": f"{self._process.args!r} exited before it listened"}
+        self._output, self._failure = None, status.get("message")
+        if status["status"] != "listening":
+            self._release()
+        if self._failure:
+            self._launch_at = now() + _RESTART_INTERVAL
+
+    def _release(self) -> None:
+        process, self._process, self._output = self._process, None, None
+        if process:
+            assert process.stdin and process.stdout
+            process.stdin.close()
+            process.stdout.close()
+            self._exiting.append(process)
+
+
+@atexit.register
+def _stop_all() -> None:
+    for server in list(_launched):
+        server.stop()
+
+
+def _after_fork() -> None:
+    global _lock
+    _lock = threading.RLock()
+    _stop_all()
+
+
+if hasattr(os, "register_at_fork"):
+    os.register_at_fork(after_in_child=_after_fork)

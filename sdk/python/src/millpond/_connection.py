@@ -1,0 +1,190 @@
+"""Requests to one server. A request is repeated only if that cannot apply it twice."""
+
+import json
+import random
+import re
+from collections.abc import Mapping
+from typing import Any
+from urllib.parse import urlencode, urlsplit
+
+from ._attached import AttachedServer
+from ._clock import now
+from ._errors import MillpondError, invalid_field
+from ._json import encode
+from ._operation import Operation, Sleep
+from ._records import Wire
+from ._transport import Exchange, Transport
+
+REQUEST_TIMEOUT = 30.0
+LONG_POLL = 20.0
+TRY_TIMEOUT = 5.0
+"""How long one try of a worker waits. It is half of the time that a restarted server allows without a heartbeat."""
+RETRY_INTERVAL = 0.25
+"""Below a third of the shortest heartbeat, which is all the time that a restarted server has to allow."""
+JOBS_PER_REQUEST = 1000
+PROBE_INTERVAL = 60.0
+"""How long a server that lacks a feature is not asked for it again."""
+
+_RETRY_DELAY_MIN = 0.02
+_RETRY_DELAY_MAX = 0.5
+_ENVIRONMENT = re.compile(r"orgs/[\w-]+/projects/[\w-]+/envs/[\w-]+", re.ASCII)
+# Quota errors are retryable too, but the caller should see them.
+_TRANSIENT = {
+    *("unreachable", "connection_lost", "unexpected_response", "attach_failed", "durability_lost", "outcome_unknown"),
+    *("rate_limited", "request_timeout", "server_overloaded", "shutting_down", "storage_unavailable"),
+}
+
+
+def is_transient(error: MillpondError) -> bool:
+    """Returns whether a failure usually passes within seconds."""
+    return error.retryable and error.code in _TRANSIENT
+
+
+def is_outage(error: MillpondError) -> bool:
+    """Returns whether a request that is safe to repeat may succeed later, which includes a proxy's error pages."""
+    return error.retryable or (error.status or 0) >= 500 or error.status in (408, 429)
+
+
+class Connection:
+    def __init__(
+        self,
+        server: str | AttachedServer,
+        *,
+        api_key: str | None = None,
+        environment: str | None = None,
+        schema: str | None = None,
+        timeout: float = REQUEST_TIMEOUT,
+    ) -> None:
+        if environment is not None and not _ENVIRONMENT.fullmatch(environment):
+            raise invalid_field("environment", environment, "orgs/ORG/projects/PROJECT/envs/ENV")
+        if api_key is not None and not re.fullmatch("[!-~]+", api_key):
+            raise MillpondError("invalid_field", "api_key must be printable ASCII without spaces", field="api_key")
+        self.environment = environment
+        self.schema = schema
+        """The schema of the SQL functions, or None if the server is known to use SQLite."""
+        self.timeout = timeout
+        self.attached = server if isinstance(server, AttachedServer) else None
+        self.transport, self._base = _parse(server.url if isinstance(server, AttachedServer) else server)
+        self.sql_queues: dict[str, Wire] = {}
+        """The job queues that SQL sends have read."""
+        self.untraced_until = 0.0
+        self.awaited_results: set[object] = set()
+        self._prefix = f"/v1/{environment}" if environment else "/v1"
+        self._headers = {"content-type": "application/json"}
+        if api_key:
+            self._headers["authorization"] = f"Bearer {api_key}"
+
+    def request(
+        self,
+        method: str,
+        path: str,
+        body: object = None,
+        *,
+        query: Mapping[str, object] | None = None,
+        idempotent: bool = False,
+        idempotency_key: str | None = None,
+        deadline: float | None = None,
+        wait: float = 0,
+        retry: bool = True,
+        download_for: Wire | None = None,
+    ) -> Operation[Any]:
+        """Returns the response's JSON, or its bytes for the lease in `download_for`.
+
+        `path` is below the environment, unless it starts with `/v1/`.
+        """
+        path = self._base + (path if path.startswith("/v1/") else self._prefix + path)
+        if query:
+            path += f"?{urlencode(query)}"
+        headers = self._headers | {"idempotency-key": idempotency_key} if idempotency_key else self._headers
+        if download_for:
+            headers = headers | {"millpond-lease-generation": download_for["lease_generation"]}
+        content = body if body is None or isinstance(body, bytes) else encode(body)
+        idempotent = idempotent or method == "GET" or idempotency_key is not None
+        deadline = (now() + self.timeout if deadline is None else deadline) + wait
+        uncertain, delay = False, _RETRY_DELAY_MIN
+        while True:
+            exchange = Exchange(self.transport, method, path, headers, content, max(deadline - now(), 0.001), wait > 0)
+            try:
+                status, response = yield from self._exchange(exchange)
+                return response if download_for and status < 300 else _decode(status, response)
+            except MillpondError as error:
+                # An earlier try may have been applied even if this one was not.
+                if uncertain := uncertain or error.effect == "unknown":
+                    error.effect = "unknown"
+                if not (retry and is_transient(error) and (idempotent or not uncertain)):
+                    raise
+                pause = error.retry_after if error.retry_after and error.status in (None, 429) else delay
+                yield Sleep(min(pause * random.uniform(1, 1.5), deadline - now()))
+                if now() >= deadline:
+                    raise
+            delay = min(delay * 2, _RETRY_DELAY_MAX)
+
+    def pages(self, path: str, field: str, **query: object) -> Operation[list[Any]]:
+        """Returns the items of every page of a list."""
+        items: list[Any] = []
+        while True:
+            page = yield from self.request("GET", path, query=query)
+            items += page[field]
+            if not page.get("next_page_token"):
+                return items
+            query["page_token"] = page["next_page_token"]
+
+    def close(self) -> None:
+        self.transport.close()
+        if self.attached:
+            self.attached.stop()
+
+    def _exchange(self, exchange: Exchange) -> Operation[Any]:
+        if not self.attached:
+            return (yield exchange)
+        self.attached.check_host()
+        try:
+            response = yield exchange
+        except MillpondError as error:
+            if error.code != "unreachable":
+                raise
+            raise self.attached.start() from None
+        self.attached.confirm()
+        return response
+
+
+def _parse(url: str) -> tuple[Transport, str]:
+    if url.startswith("unix:") and url != "unix:":
+        return Transport("http://localhost", url.removeprefix("unix:")), ""
+    try:
+        parts = urlsplit(url.strip())
+        plain = not ("@" in parts.netloc or parts.query or parts.fragment)
+        if parts.scheme in ("http", "https") and parts.hostname and parts.port != 0 and plain:
+            return Transport(f"{parts.scheme}://{parts.netloc}"), parts.path.rstrip("/")
+    except ValueError:
+        pass
+    # The value is left out because a connection string passed by mistake contains a password.
+    message = "url must be an http:// or https:// address without credentials or a query, or unix:PATH"
+    raise MillpondError("invalid_field", message, field="url")
+
+
+def _decode(status: int, content: bytes) -> Any:
+    try:
+        body = {} if status == 204 else json.loads(content)
+    except ValueError:
+        body = None
+    if isinstance(body, dict) and status < 300:
+        return body
+    if isinstance(body, dict) and isinstance(body.get("code"), str) and "effect" in body:
+        raise MillpondError(
+            body["code"],
+            body.get("detail", body["code"]),
+            status=status,
+            field=body.get("field"),
+            value=body.get("value"),
+            limit=body.get("limit"),
+            retryable=body.get("retryable", False),
+            effect="none" if body["effect"] == "none" else "unknown",
+            retry_after=body.get("retry_after_ms", 0) / 1000 or None,
+        )
+    if status == 413:
+        message = "a proxy refused the request as too large (status 413); let it accept bodies of 16 MiB"
+        raise MillpondError("unexpected_response", message, status=status)
+    message = f"the response is not from a Millpond server: status {status}, {content[:200]!r}"
+    # A proxy returns 502 to 504 while the server behind it restarts.
+    raise MillpondError("unexpected_response", message, status=status, retryable=502 <= status <= 504, effect="unknown")

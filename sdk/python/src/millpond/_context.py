@@ -1,0 +1,56 @@
+"""What a running task knows about its job."""
+
+from collections.abc import Callable
+from contextvars import ContextVar
+from typing import Any
+
+from ._client import Client
+from ._errors import invalid_field
+from ._json import copy_json, encode, valid_text
+from ._operation import Operation, both
+from ._records import Wire
+
+_PROGRESS_BYTES_MAX = 4096
+# One more than the server's limit in bytes, so that it still marks the line as truncated.
+_LINE_LENGTH_MAX = 4097
+
+running: ContextVar["JobContext"] = ContextVar("millpond_job")
+
+
+class JobContext:
+    def __init__(self, client: Client, job: Wire, report: Callable[[str, object], None]) -> None:
+        self.id: str = job["id"]
+        self.queue: str = job["queue"]
+        self.retry_count: int = job["retry_count"]
+        """0 in the first attempt."""
+        self.cancelled = False
+        """Whether the task should end: the job was cancelled, timed out or lost its lease, or the worker must stop."""
+        self._client = client
+        self._report = report
+
+    def progress(self, value: object) -> None:
+        """Sets the job's progress to a JSON value of up to 4 KiB. It does not wait for the server."""
+        value = copy_json("progress", value)
+        if value is None or len(encode(value)) > _PROGRESS_BYTES_MAX:
+            raise invalid_field("progress", value, f"JSON of at most {_PROGRESS_BYTES_MAX} bytes, other than None")
+        self._report("progress", value)
+
+    def log(self, line: str) -> None:
+        """Appends a line to the job's log. It does not wait for the server."""
+        self._report("log", valid_text(str(line)[:_LINE_LENGTH_MAX]))
+
+    def _parent_outputs(self) -> Operation[dict[str, Any]]:
+        """Returns the outputs of the job's completed parents, by their `ref` in the flow."""
+        path = f"/jobQueues/{self.queue}/jobs/{self.id}/parents"
+        parents = yield from self._client.connection.pages(path, "jobs", include_outputs="true")
+        return {job.get("ref", job["id"]): job.get("output") for job in parents if job["state"] == "completed"}
+
+    parent_outputs, aparent_outputs = both(_parent_outputs)
+
+
+def current_job() -> JobContext:
+    """Returns the job that the calling task runs."""
+    try:
+        return running.get()
+    except LookupError:
+        raise RuntimeError("current_job() works only in a task that a worker or a test server runs") from None

@@ -1,0 +1,98 @@
+"""The errors of failed calls, and those that a task raises to choose what happens next."""
+
+import reprlib
+from datetime import timedelta
+from typing import Any, Literal
+
+
+class MillpondError(Exception):
+    """A call that the server refused, that got no response, or whose arguments the SDK rejected."""
+
+    def __init__(
+        self,
+        code: str,
+        message: str,
+        *,
+        status: int | None = None,
+        field: str | None = None,
+        value: str | None = None,
+        limit: str | None = None,
+        retryable: bool = False,
+        effect: Literal["none", "unknown"] = "none",
+        retry_after: float | None = None,
+    ) -> None:
+        super().__init__(code, message)
+        self.code = code
+        self.message = message
+        self.status = status
+        self.field = field
+        self.value = value
+        self.limit = limit
+        self.retryable = retryable
+        self.effect = effect
+        """What the call stored: nothing, or possibly some or all of it."""
+        self.retry_after = retry_after
+        """The seconds to wait before a retry."""
+        self.sent_count = 0
+        """After `enqueue_all`: the number of leading jobs that were sent."""
+
+    def __str__(self) -> str:
+        return self.message
+
+
+class JobFailedError(MillpondError):
+    """The awaited job failed for good."""
+
+    output: Any = None
+    """The stored error, normally with `name`, `message` and `stack`."""
+
+
+class JobCancelledError(MillpondError):
+    """The awaited job was cancelled."""
+
+
+class ResultTimeoutError(MillpondError):
+    """The awaited job did not finish in time. It is not affected."""
+
+
+class TerminalError(Exception):
+    """Fails the job without its remaining retries."""
+
+
+class RetryAfterError(Exception):
+    """Fails the attempt. If a retry is left, it runs after `delay`."""
+
+    def __init__(self, message: str, *, delay: float | timedelta) -> None:
+        super().__init__(message)
+        self.delay = seconds("delay", delay)
+
+
+class SnoozeError(Exception):
+    """Runs the job again after `delay`, without using an attempt. `hold_queue` also holds its queue that long."""
+
+    def __init__(self, delay: float | timedelta, *, hold_queue: bool = False) -> None:
+        super().__init__(delay)
+        self.delay = seconds("delay", delay)
+        self.hold_queue = hold_queue
+
+
+class UnknownTaskError(Exception):
+    """A job names a task that this worker does not have. It is retried, because a newer worker may have it."""
+
+
+_repr = reprlib.Repr()
+_repr.maxstring = _repr.maxother = 100
+_SECONDS_MAX = 100 * 365 * 86400
+
+
+def invalid_field(field: str, value: object, expected: str) -> MillpondError:
+    shown = _repr.repr(value)
+    return MillpondError("invalid_field", f"{field} is {shown}, expected {expected}", field=field, value=shown)
+
+
+def seconds(field: str, value: object) -> float:
+    """Validates a duration and returns it in seconds."""
+    number = value.total_seconds() if isinstance(value, timedelta) else value
+    if isinstance(number, bool) or not isinstance(number, int | float) or not 0 <= number <= _SECONDS_MAX:
+        raise invalid_field(field, value, "seconds or a timedelta, from 0 to 100 years")
+    return number

@@ -1,0 +1,64 @@
+"""Jobs that depend on each other."""
+
+from collections.abc import Iterable
+from typing import Any, Literal, TypeVar
+
+from ._client import Client
+from ._errors import MillpondError, invalid_field
+from ._handle import JobHandle
+from ._operation import Operation, both
+from ._options import given
+from ._records import Wire
+from ._send import PreparedJob, Sender, with_id
+
+R = TypeVar("R")
+
+
+class Flow:
+    """Up to 1,000 jobs, which are sent all or none."""
+
+    def __init__(self, client: Client) -> None:
+        self._client = client
+        self._jobs: dict[str, Wire] = {}
+        self._refs: dict[JobHandle[Any], str] = {}
+        self._generated_ids: list[str] = []
+        self._sent = False
+
+    def add(
+        self,
+        ref: str,
+        job: PreparedJob[R],
+        *,
+        depends_on: Iterable[JobHandle[Any]] = (),
+        on_parent_failure: Literal["block", "cancel", "run"] | None = None,
+    ) -> JobHandle[R]:
+        """Adds a job that runs once `depends_on` have completed. Its children find its output under `ref`."""
+        if self._sent:
+            raise MillpondError("invalid_state", "this flow has been enqueued, so it cannot grow")
+        if not isinstance(ref, str) or ref in self._jobs:
+            raise invalid_field("ref", ref, "a name that is unique in the flow")
+        try:
+            parents = [self._refs[parent] for parent in depends_on]
+        except (KeyError, TypeError):
+            raise invalid_field("depends_on", depends_on, "a list of handles from this flow's add()") from None
+        fields = with_id(job) | given(ref=ref, queue=job.queue, depends_on=parents, on_parent_failure=on_parent_failure)
+        handle: JobHandle[R] = JobHandle(self._client, job.queue, fields["id"])
+        self._jobs[ref], self._refs[handle] = fields, ref
+        if job.fields.get("id") is None:
+            self._generated_ids.append(handle.id)
+        return handle
+
+    def _enqueue(self, *, connection: object = None) -> Operation[None]:
+        """Sends the jobs, in the transaction of `connection` if it is given. It is safe to repeat after an error."""
+        if not self._jobs:
+            return
+        self._sent = True
+        try:
+            yield from Sender(self._client, connection).send_flow(list(self._jobs.values()))
+        except MillpondError as error:
+            # Only an earlier try can have stored a generated ID, and it then stored the whole flow.
+            repeated = "duplicate_id" in error.message and any(id in error.message for id in self._generated_ids)
+            if error.code != "job_conflict" or not repeated:
+                raise
+
+    enqueue, aenqueue = both(_enqueue)

@@ -1,0 +1,142 @@
+"""A reference to one job, and waiting for its result."""
+
+import math
+from contextvars import ContextVar
+from dataclasses import dataclass, field
+from typing import Any, Generic, Literal, TypeVar, cast
+
+from ._client import Client
+from ._clock import now
+from ._connection import LONG_POLL, RETRY_INTERVAL, TRY_TIMEOUT, is_outage
+from ._errors import JobCancelledError, JobFailedError, MillpondError, ResultTimeoutError, seconds
+from ._operation import Operation, Sleep, arun, both, run
+from ._options import Duration, duration
+from ._records import Job, Wire, read_job
+
+R_co = TypeVar("R_co", covariant=True)
+
+# Each long poll holds a socket, so further callers poll.
+_LONG_POLLS_MAX = 256
+_POLL_INTERVAL = 1.0
+_POLLS_PER_SECOND_MAX = 500
+
+worker_is_importing = ContextVar("worker_is_importing", default=False)
+
+
+@dataclass(frozen=True)
+class JobHandle(Generic[R_co]):
+    _client: Client = field(repr=False, compare=False)
+    queue: str
+    id: str
+    """If the job was refused, this is the ID of the job that it conflicts with."""
+    created: bool | None = field(default=None, compare=False)
+    """Whether the send created a job. None if that is not known, as in a transaction."""
+    reason: Literal["duplicate_id", "duplicate_key", "policy", "throttled"] | None = field(default=None, compare=False)
+
+    def result(self, timeout: Duration | None = None) -> R_co:
+        """Waits for the job's output, through its retries and through outages.
+
+        Raises `JobFailedError`, `JobCancelledError` or `ResultTimeoutError`.
+        """
+        return cast(R_co, run(self._result(timeout)))
+
+    async def aresult(self, timeout: Duration | None = None) -> R_co:
+        return cast(R_co, await arun(self._result(timeout)))
+
+    def _get(self: "JobHandle[Any]") -> Operation[Job]:
+        """Returns the job with its state, progress, logs and failed attempts."""
+        return read_job((yield from self._client.connection.request("GET", self._path)))
+
+    def _why(self: "JobHandle[Any]") -> Operation[str]:
+        """Explains what the job waits for, or what became of it."""
+        return str((yield from self._client.connection.request("GET", f"{self._path}:why"))["sentence"])
+
+    def _cancel(self: "JobHandle[Any]") -> Operation[bool]:
+        """Cancels the job if it is queued or active, and returns whether it was."""
+        return self._change("cancel")
+
+    def _retry(self: "JobHandle[Any]") -> Operation[bool]:
+        """Runs the job once more if it has failed for good, and returns whether it had."""
+        return self._change("retry")
+
+    get, aget = both(_get)
+    why, awhy = both(_why)
+    cancel, acancel = both(_cancel)
+    retry, aretry = both(_retry)
+
+    @property
+    def _path(self) -> str:
+        return f"/jobQueues/{self.queue}/jobs/{self.id}"
+
+    def _change(self, verb: str) -> Operation[bool]:
+        body = {"jobs": [{"id": self.id}]}
+        return bool(
+            (yield from self._client.connection.request("POST", f"/jobQueues/{self.queue}:{verb}", body))["ids"]
+        )
+
+    def _result(self, timeout: Duration | None) -> Operation[Any]:
+        if worker_is_importing.get():
+            raise RuntimeError('a worker is importing this module: call result() under `if __name__ == "__main__":`')
+        allowed = math.inf if timeout is None else seconds("timeout", timeout)
+        end = now() + allowed
+        server = self._client.connection
+        server.awaited_results.add(caller := object())
+        try:
+            while True:
+                sent_at, callers = now(), len(server.awaited_results)
+                wait = min(max(end - sent_at, 0), LONG_POLL) if callers <= _LONG_POLLS_MAX else 0
+                try:
+                    job = yield from self._poll(wait, end)
+                except MillpondError as error:
+                    if not is_outage(error):
+                        raise
+                    reason, interval = str(error), RETRY_INTERVAL
+                else:
+                    if job["state"] in ("completed", "failed", "cancelled"):
+                        return _output(job)
+                    reason, interval = _describe(job), max(_POLL_INTERVAL, callers / _POLLS_PER_SECOND_MAX)
+                if now() >= end:
+                    message = f"no result of job {self.id} within {allowed:g} s: {reason}"
+                    raise ResultTimeoutError("result_timeout", message, value=self.id, retryable=True)
+                # A server that is shutting down or short of connections returns at once.
+                yield Sleep(min(sent_at + interval, end) - now())
+        finally:
+            server.awaited_results.discard(caller)
+
+    def _poll(self, wait: float, end: float) -> Operation[Any]:
+        server = self._client.connection
+        if wait == 0:
+            # The last check is retried, because an attached server may have to start first.
+            return server.request("GET", self._path, deadline=min(now() + server.timeout, end + TRY_TIMEOUT))
+        query = {"wait": duration(wait)}
+        return server.request("GET", self._path, query=query, deadline=now() + TRY_TIMEOUT, wait=wait, retry=False)
+
+
+def _output(job: Wire) -> Any:
+    output = job.get("output")
+    if job["state"] == "completed":
+        return output
+    details = output if isinstance(output, dict) else {}
+    if job["state"] == "cancelled":
+        reason = f" ({details['reason']})" if "reason" in details else ""
+        raise JobCancelledError("job_cancelled", f"job {job['id']} was cancelled{reason}", value=job["id"])
+    error = JobFailedError("job_failed", f"job {job['id']} failed: {_summary(output)}", value=job["id"])
+    error.output = output
+    if isinstance(details.get("stack"), str):
+        error.add_note(f"\nIn the worker:\n{details['stack']}")
+    raise error
+
+
+def _summary(output: object) -> str:
+    if isinstance(output, dict) and "message" in output:
+        return ": ".join(str(output[name]) for name in ("name", "message") if output.get(name))
+    return str(output)
+
+
+def _describe(job: Wire) -> str:
+    if job.get("blocked"):
+        return "it waits for a parent in its flow"
+    if job["state"] == "created":
+        return "it has not started; why() gives the reason, such as that no worker is running"
+    failure = f", and an attempt failed with {_summary(job['output'])}" if job.get("output") else ""
+    return f"its state is {job['state']}{failure}"

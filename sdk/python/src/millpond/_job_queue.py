@@ -1,0 +1,250 @@
+"""The calls on one job queue, for payloads of any shape."""
+
+from collections.abc import Iterable, Sequence
+from datetime import datetime
+from typing import Any, TypeAlias, Unpack
+from uuid import UUID
+
+from . import _tracing
+from ._client import Client, linked_queues
+from ._errors import invalid_field, seconds
+from ._handle import JobHandle
+from ._json import copy_json
+from ._names import check_id, check_name, retry_key
+from ._operation import Operation, both
+from ._options import (
+    Duration,
+    FetchOptions,
+    JobOptions,
+    JobQueueOptions,
+    JobUpdate,
+    RedriveOptions,
+    ScheduleOptions,
+    given,
+    to_wire,
+)
+from ._records import Job, JobQueueInfo, JobState, Wire, read_job, read_job_queue
+from ._send import PreparedJob, Sender, check_prepared
+from ._stored_error import stored_error
+
+Target: TypeAlias = Job | JobHandle[Any] | str | UUID
+Targets: TypeAlias = Target | Iterable[Target]
+"""One job or up to 1,000. A fetched job fences the call, which then has no effect once that attempt has ended."""
+
+_PAGE_SIZE_MAX = 1000
+
+
+class JobQueue:
+    """A handle to a job queue. Calls that change jobs return the IDs of those that they affected."""
+
+    def __init__(self, client: Client, name: str) -> None:
+        self.name = check_name("queue", name)
+        self._client = client
+        self._path = f"/jobQueues/{name}"
+
+    def job(self, id: str | UUID) -> JobHandle[Any]:
+        return JobHandle(self._client, self.name, check_id(id))
+
+    def prepare(self, data: object = None, **options: Unpack[JobOptions]) -> PreparedJob[Any]:
+        """Returns a job without sending it, for `enqueue_all`, a flow or a schedule."""
+        return PreparedJob(self.name, to_wire(options, JobOptions) | {"data": copy_json("data", data)})
+
+    def _ensure(self, **options: Unpack[JobQueueOptions]) -> Operation[JobQueueInfo]:
+        """Creates the queue, or changes these options of the existing one."""
+        wanted = self._client.queue_options.get(self.name, {}) | to_wire(options, JobQueueOptions)
+        return read_job_queue((yield from self._client.ensure_queue(self.name, wanted)))
+
+    def _get(self) -> Operation[JobQueueInfo]:
+        """Returns the queue's options and exact counts."""
+        return read_job_queue((yield from self._client.connection.request("GET", self._path)))
+
+    def _delete(self) -> Operation[None]:
+        """Deletes the queue with its jobs and schedules."""
+        yield from self._client.connection.request("DELETE", self._path)
+
+    def _pause(self) -> Operation[None]:
+        yield from self._client.connection.request(
+            "POST", f"/queues/{self.name}:pause", {}, idempotency_key=retry_key()
+        )
+
+    def _resume(self) -> Operation[None]:
+        yield from self._client.connection.request(
+            "POST", f"/queues/{self.name}:resume", {}, idempotency_key=retry_key()
+        )
+
+    def _hold(self, delay: Duration | None = None, *, until: datetime | None = None) -> Operation[None]:
+        """Starts no job for up to 14 days. It never shortens an earlier hold."""
+        yield from self._post("hold", given(delay=delay, until=until), idempotent=True)
+
+    def _clear_hold(self) -> Operation[None]:
+        yield from self._post("hold", {"clear": True}, idempotent=True)
+
+    def _send(
+        self,
+        data: object = None,
+        *,
+        connection: object = None,
+        request_timeout: Duration | None = None,
+        **options: Unpack[JobOptions],
+    ) -> Operation[JobHandle[Any]]:
+        """Sends a JSON payload, and creates the queue if it is missing."""
+        return (yield from Sender(self._client, connection, request_timeout).send([self.prepare(data, **options)]))[0]
+
+    def _fetch(self, max_jobs: int = 1, *, wait: Duration = 0, **options: Unpack[FetchOptions]) -> Operation[list[Job]]:
+        """Leases jobs, waiting up to 20 s for the first. The caller sends their heartbeats with `touch`."""
+        body = to_wire(options, FetchOptions) | given(max_jobs=max_jobs, wait=wait, include_metadata=True)
+        jobs: list[Wire] = []
+        with _tracing.span(self._client, "receive", self.name, jobs):
+            jobs += (yield from self._post("fetch", body, idempotent=True, wait=seconds("wait", wait)))["jobs"]
+        return [read_job(job) for job in jobs]
+
+    def _complete(self, jobs: Targets, output: object = None) -> Operation[list[str]]:
+        return self._change("complete", jobs, output=output)
+
+    def _fail(
+        self, jobs: Targets, error: object = None, *, terminal: bool = False, delay: Duration | None = None
+    ) -> Operation[list[str]]:
+        """Fails attempts with an exception or a JSON value. `terminal` skips the retries, and `delay` times the next."""
+        output = stored_error(error) if isinstance(error, BaseException) else error
+        return self._change("fail", jobs, output=output, terminal=terminal, delay=delay)
+
+    def _touch(self, jobs: Targets) -> Operation[list[str]]:
+        """Sends a heartbeat."""
+        return self._change("touch", jobs)
+
+    def _release(self, jobs: Targets, *, delay: Duration | None = None) -> Operation[list[str]]:
+        """Returns active jobs to the queue without using an attempt."""
+        return self._change("release", jobs, delay=delay)
+
+    def _report(self, job: Job, *, progress: object = None, logs: Sequence[str] = ()) -> Operation[bool]:
+        """Stores progress and logs of a fetched job. Returns false if its attempt has ended."""
+        body = _address(job) | given(progress=progress, logs=logs)
+        return bool((yield from self._post("report", body, idempotent=not logs))["ids"])
+
+    def _cancel_jobs(self, jobs: Targets, *, finish_active: bool = False) -> Operation[list[str]]:
+        return self._change("cancel", jobs, finish_active=finish_active)
+
+    def _resume_jobs(self, jobs: Targets) -> Operation[list[str]]:
+        """Queues cancelled jobs again."""
+        return self._change("resume", jobs)
+
+    def _retry_jobs(self, jobs: Targets) -> Operation[list[str]]:
+        """Gives failed jobs one more attempt."""
+        return self._change("retry", jobs)
+
+    def _delete_jobs(self, jobs: Targets) -> Operation[list[str]]:
+        return self._change("delete", jobs)
+
+    def _update_jobs(
+        self,
+        id: str | UUID | None = None,
+        *,
+        singleton_key: str | None = None,
+        upsert: bool = False,
+        **changes: Unpack[JobUpdate],
+    ) -> Operation[list[str]]:
+        """Changes a queued job, selected by ID or key. With `upsert`, sends one if none matches."""
+        body = given(id=id, singleton_key=singleton_key, upsert=upsert) | {"job": to_wire(changes, JobUpdate)}
+        return list((yield from self._post("update", body))["ids"])
+
+    def _find_jobs(
+        self,
+        *,
+        states: Sequence[JobState] | None = None,
+        singleton_key: str | None = None,
+        data: object = None,
+        limit: int | None = None,
+    ) -> Operation[list[Job]]:
+        """Returns jobs in creation order. `data` selects the payloads that contain it."""
+        body = given(states=states, singleton_key=singleton_key, data=data)
+        jobs: list[Job] = []
+        while True:
+            body["page_size"] = _PAGE_SIZE_MAX if limit is None else min(limit - len(jobs), _PAGE_SIZE_MAX)
+            if body["page_size"] == 0:
+                return jobs
+            page = yield from self._post("find", body, idempotent=True)
+            jobs += map(read_job, page["jobs"])
+            if not page["next_page_token"]:
+                return jobs
+            body["page_token"] = page["next_page_token"]
+
+    def _purge(self, states: Sequence[JobState]) -> Operation[int]:
+        """Deletes the jobs in these states, and returns their number."""
+        return int((yield from self._post("purge", given(states=states)))["deleted_count"])
+
+    def _redrive(self, **options: Unpack[RedriveOptions]) -> Operation[int]:
+        """Moves this queue's dead letters back, and returns their number."""
+        return int((yield from self._post("redrive", to_wire(options, RedriveOptions)))["redriven_count"])
+
+    def _subscribe(self, event: str) -> Operation[None]:
+        """Receives the jobs that are published under this name."""
+        yield from self._client.create_queues([self.name])
+        yield from self._post("subscribe", given(event=event), idempotent=True)
+
+    def _unsubscribe(self, event: str) -> Operation[None]:
+        yield from self._post("unsubscribe", given(event=event), idempotent=True)
+
+    def _schedule(self, expression: str, job: PreparedJob[Any], **options: Unpack[ScheduleOptions]) -> Operation[None]:
+        """Creates or replaces a cron or RRULE schedule. Unlike a periodic task, it stays until it is unscheduled."""
+        check_prepared(job)
+        if job.queue != self.name:
+            raise invalid_field("job.queue", job.queue, repr(self.name))
+        body = to_wire(options, ScheduleOptions) | given(expression=expression) | {"job": job.fields}
+        yield from self._client.create_queues([self.name, *linked_queues(job.fields)])
+        yield from self._post("schedule", body, idempotent=True)
+
+    def _unschedule(self, key: str = "") -> Operation[None]:
+        yield from self._post("unschedule", given(key=key), idempotent=True)
+
+    def _pause_schedule(self, key: str = "") -> Operation[None]:
+        yield from self._post("pauseSchedule", given(key=key), idempotent=True)
+
+    def _resume_schedule(self, key: str = "") -> Operation[None]:
+        yield from self._post("resumeSchedule", given(key=key), idempotent=True)
+
+    ensure, aensure = both(_ensure)
+    get, aget = both(_get)
+    delete, adelete = both(_delete)
+    pause, apause = both(_pause)
+    resume, aresume = both(_resume)
+    hold, ahold = both(_hold)
+    clear_hold, aclear_hold = both(_clear_hold)
+    send, asend = both(_send)
+    fetch, afetch = both(_fetch)
+    complete, acomplete = both(_complete)
+    fail, afail = both(_fail)
+    touch, atouch = both(_touch)
+    release, arelease = both(_release)
+    report, areport = both(_report)
+    cancel_jobs, acancel_jobs = both(_cancel_jobs)
+    resume_jobs, aresume_jobs = both(_resume_jobs)
+    retry_jobs, aretry_jobs = both(_retry_jobs)
+    delete_jobs, adelete_jobs = both(_delete_jobs)
+    update_jobs, aupdate_jobs = both(_update_jobs)
+    find_jobs, afind_jobs = both(_find_jobs)
+    purge, apurge = both(_purge)
+    redrive, aredrive = both(_redrive)
+    subscribe, asubscribe = both(_subscribe)
+    unsubscribe, aunsubscribe = both(_unsubscribe)
+    schedule, aschedule = both(_schedule)
+    unschedule, aunschedule = both(_unschedule)
+    pause_schedule, apause_schedule = both(_pause_schedule)
+    resume_schedule, aresume_schedule = both(_resume_schedule)
+
+    def _change(self, verb: str, jobs: Targets, **fields: object) -> Operation[list[str]]:
+        targets = [jobs] if isinstance(jobs, str) or not isinstance(jobs, Iterable) else jobs
+        addresses = [_address(job) for job in targets]
+        if not addresses:
+            return []
+        fenced = all("lease_generation" in address for address in addresses)
+        with _tracing.span(self._client, verb, self.name, addresses):
+            return list((yield from self._post(verb, given(**fields) | {"jobs": addresses}, idempotent=fenced))["ids"])
+
+    def _post(self, verb: str, body: Wire, *, idempotent: bool = False, wait: float = 0) -> Operation[Any]:
+        return self._client.connection.request("POST", f"{self._path}:{verb}", body, idempotent=idempotent, wait=wait)
+
+
+def _address(job: Target) -> Wire:
+    if isinstance(job, Job):
+        return given(id=job.id, lease_generation=job.raw.get("lease_generation"))
+    return {"id": job.id if isinstance(job, JobHandle) else check_id(job)}

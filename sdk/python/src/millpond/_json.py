@@ -1,0 +1,54 @@
+"""JSON values. `json.dumps` alone would turn keys into strings silently, and not say where a bad value is."""
+
+import json
+import math
+import re
+
+from ._errors import MillpondError, invalid_field
+
+# The server allows 60 levels, of which a task's payload uses two.
+_DEPTH_MAX = 58
+_INTEGER_BITS_MAX = 1023
+_SURROGATE = re.compile("[\ud800-\udfff]")
+_encoder = json.JSONEncoder(ensure_ascii=False, allow_nan=False, separators=(",", ":"))
+
+
+def encode(value: object) -> bytes:
+    return _encoder.encode(value).encode()
+
+
+def valid_text(text: str) -> str:
+    """Replaces lone surrogates, which the server refuses."""
+    return _SURROGATE.sub("\ufffd", text)
+
+
+def copy_json(field: str, value: object) -> object:
+    """Returns a deep copy of a JSON value, so that later changes do not reach the job. An error names the bad part."""
+    return _copy(value, [field])
+
+
+def _copy(value: object, path: list[object]) -> object:
+    if value is None:
+        return None
+    if isinstance(value, str):
+        if not value.isascii() and _SURROGATE.search(value):
+            raise _invalid(path, value, "text without lone surrogates")
+        return value
+    if isinstance(value, int | float):
+        if value.bit_length() > _INTEGER_BITS_MAX if isinstance(value, int) else not math.isfinite(value):
+            raise _invalid(path, value, "a finite number in the range of a 64-bit float")
+        return value
+    if not isinstance(value, dict | list | tuple):
+        raise _invalid(path, value, f"JSON (None, bool, int, float, str, list or dict), not {type(value).__name__}")
+    if len(path) > _DEPTH_MAX:
+        raise _invalid(path[:1], value, f"at most {_DEPTH_MAX} levels of nesting, and no cycle")
+    if not isinstance(value, dict):
+        return [_copy(item, [*path, index]) for index, item in enumerate(value)]
+    for key in value:
+        if not isinstance(key, str):
+            raise _invalid(path, value, f"JSON, whose keys are str, not {type(key).__name__}")
+    return {_copy(key, path): _copy(item, [*path, key]) for key, item in value.items()}
+
+
+def _invalid(path: list[object], value: object, expected: str) -> MillpondError:
+    return invalid_field(str(path[0]) + "".join(f"[{key!r}]" for key in path[1:]), value, expected)

@@ -1,0 +1,77 @@
+"""Each call is written once, as a generator that yields its I/O. It is then run blocking or on an event loop."""
+
+import asyncio
+import functools
+import time
+from collections.abc import Callable, Coroutine, Generator
+from dataclasses import dataclass
+from typing import Any, ParamSpec, Protocol, TypeAlias, TypeVar, cast
+
+P = ParamSpec("P")
+T = TypeVar("T")
+
+
+class Effect(Protocol):
+    def run(self) -> object: ...
+
+    async def arun(self) -> object: ...
+
+
+Operation: TypeAlias = Generator[Effect, Any, T]
+
+
+@dataclass(slots=True)
+class Sleep:
+    seconds: float
+
+    def run(self) -> None:
+        time.sleep(max(self.seconds, 0))
+
+    async def arun(self) -> None:
+        await asyncio.sleep(self.seconds)
+
+
+def run(operation: Operation[T]) -> T:
+    try:
+        effect = next(operation)
+        while True:
+            try:
+                result = effect.run()
+            except BaseException as error:  # noqa: BLE001 - raised again inside the operation
+                effect = operation.throw(error)
+            else:
+                effect = operation.send(result)
+    except StopIteration as end:
+        return cast(T, end.value)
+
+
+async def arun(operation: Operation[T]) -> T:
+    try:
+        effect = next(operation)
+        while True:
+            try:
+                result = await effect.arun()
+            except BaseException as error:  # noqa: BLE001 - raised again inside the operation
+                effect = operation.throw(error)
+            else:
+                effect = operation.send(result)
+    except StopIteration as end:
+        return cast(T, end.value)
+
+
+def both(operation: Callable[P, Operation[T]]) -> tuple[Callable[P, T], Callable[P, Coroutine[Any, Any, T]]]:
+    """Returns the methods `name` and `aname` for the operation `_name`."""
+    # Python's errors for wrong arguments show this name.
+    operation.__qualname__ = operation.__qualname__.replace("._", ".")
+
+    @functools.wraps(operation)
+    def blocking(*args: P.args, **kwargs: P.kwargs) -> T:
+        return run(operation(*args, **kwargs))
+
+    @functools.wraps(operation)
+    async def awaitable(*args: P.args, **kwargs: P.kwargs) -> T:
+        return await arun(operation(*args, **kwargs))
+
+    blocking.__name__ = operation.__name__.lstrip("_")
+    awaitable.__name__ = f"a{blocking.__name__}"
+    return blocking, awaitable

@@ -1,0 +1,226 @@
+"""The options of calls, and their conversion for the HTTP API, whose names they share. The server checks ranges."""
+
+from collections.abc import Mapping
+from datetime import UTC, datetime, timedelta
+from typing import Any, Literal, NotRequired, TypeAlias, TypedDict
+from uuid import UUID
+
+from ._errors import MillpondError, invalid_field, seconds
+from ._json import copy_json
+
+Duration: TypeAlias = float | timedelta
+"""Seconds, or a timedelta."""
+
+
+class Group(TypedDict):
+    id: str
+    tier: NotRequired[str]
+
+
+class GroupLimit(TypedDict):
+    default: int
+    tiers: NotRequired[Mapping[str, int]]
+
+
+class RateLimit(TypedDict):
+    max: int
+    per: Duration
+
+
+class JobSettings(TypedDict, total=False):
+    """What a job copies from its queue unless it overrides it. The defaults are those of queues that the SDK creates."""
+
+    retry_limit: int
+    """Retries after the first attempt. Default: 3."""
+    retry_delay: Duration
+    """The delay before the first retry. Default: 1 s."""
+    retry_backoff: bool
+    """Doubles the delay with each retry, with jitter. Default: true."""
+    retry_factor_permille: int | None
+    """Another growth factor, from 1,000 to 1,000,000."""
+    retry_delay_max: Duration | None
+    """Caps the backoff. Default: 1 hour."""
+    expire_in: Duration
+    """The timeout of an attempt, from 1 s to 14 days. Default: 15 minutes."""
+    heartbeat: Duration | None
+    """How soon a dead worker's attempt fails, from 1 s to 14 days. Default: 30 s."""
+    rerun_lost: bool
+    """Runs the job again after a missed heartbeat, without using an attempt. Default: false."""
+    retention: Duration
+    """How long the job may wait before it is deleted. Default: 14 days."""
+    delete_after: Duration
+    """How long the finished job and its result are kept; 0 is forever. Default: 7 days."""
+    dead_letter: str | None
+    """The job queue that receives a copy if the job fails for good."""
+    on_complete: str | None
+    """The job queue that receives a copy when the job ends."""
+
+
+class JobChanges(JobSettings, total=False):
+    priority: int
+    """A 32-bit integer. Higher runs first. Default: 0."""
+    delay: Duration | None
+    start_at: datetime | None
+    """Instead of `delay`. It needs a time zone."""
+    group: str | Group | None
+    """The key of group limits and group rate limits, such as a tenant."""
+
+
+class JobUpdate(JobChanges, total=False):
+    data: Any
+
+
+class JobOptions(JobChanges, total=False):
+    id: str | UUID | None
+    """A UUID that is unique in the queue. Default: a new UUIDv7."""
+    singleton_key: str | None
+    """The key to which the queue's policy and `throttle` apply."""
+    throttle: Duration
+    """Allows one job per key in each window of this length."""
+    debounce: bool
+    """Defers a throttled job to the next window."""
+    dedup_key: str | None
+    """Refuses the job while an unfinished one in the queue has this key."""
+    dedup_window: Duration
+    """Holds `dedup_key` this long after the send instead."""
+    trace_context: dict[str, str]
+    """Stored in place of the current trace context."""
+
+
+class JobQueueOptions(JobSettings, total=False):
+    policy: Literal["standard", "short", "singleton", "stately", "exclusive", "key_strict_fifo"]
+    """Limits the jobs that share a `singleton_key`. It cannot change. Default: `standard`."""
+    rate_limit: RateLimit | None
+    """The most jobs that start in any window, across all workers."""
+    group_rate_limit: RateLimit | None
+    """The same for each group."""
+    concurrency_max: int | None
+    """The most active jobs, across all workers."""
+    warning_size: int
+    """The backlog above which the queue has a warning. Default: 10,000."""
+    annotations: dict[str, str]
+
+
+class ScheduleOptions(TypedDict, total=False):
+    key: str
+    """Tells the schedules of a queue apart."""
+    time_zone: str
+    """An IANA name. Default: UTC."""
+    missed: Literal["skip", "once"]
+    """Whether the occurrences that an outage missed send one job. Default: `skip`."""
+    every_occurrence: bool
+    min_interval: Duration
+    look_back: Duration
+
+
+class FetchOptions(TypedDict, total=False):
+    min_priority: int
+    max_priority: int
+    group_limit: int | GroupLimit
+    ignore_groups: list[str]
+    ignore_start_at: bool
+
+
+class RedriveOptions(TypedDict, total=False):
+    source_queue: str
+    destination: str
+    ids: list[str]
+    data: Any
+    created_before: datetime
+    limit: int
+    validate_only: bool
+
+
+class Backoff(TypedDict, total=False):
+    initial: Duration
+    factor: float
+    max: Duration
+    jitter_min: float
+    jitter_max: float
+
+
+class ConsumerOptions(TypedDict, total=False):
+    visibility_timeout: Duration
+    """The default length of a lease, from 1 s to 12 hours."""
+    max_deliveries: int
+    backoff: Backoff
+    dead_letter_queue: str
+    concurrency_max: int
+
+
+class TopicOptions(TypedDict, total=False):
+    retention: Duration
+    """The lifetime of a message."""
+    delay: Duration
+    """The default delay of a send, up to 12 hours."""
+
+
+class QueueOptions(ConsumerOptions, TopicOptions):
+    """The settings of a plain queue."""
+
+
+class MessageOptions(TypedDict, total=False):
+    id: str
+    """This and the next four are CloudEvents attributes. Default: the idempotency key, or a new UUID."""
+    source: str
+    type: str
+    subject: str
+    extensions: dict[str, str | int | bool]
+    delay: Duration
+    ttl: Duration
+    """Shortens the message's lifetime."""
+    idempotency_key: str
+    """Makes a repeat of the same call return the first one's message ID."""
+
+
+_DURATIONS = {
+    *("retry_delay", "retry_delay_max", "expire_in", "heartbeat", "retention", "delete_after", "delay", "throttle"),
+    *("dedup_window", "min_interval", "look_back", "visibility_timeout", "ttl", "wait", "rate_limit.per"),
+    *("group_rate_limit.per", "backoff.initial", "backoff.max"),
+}
+_TIMES = {"start_at", "created_before", "until"}
+_NESTED = {"rate_limit", "group_rate_limit", "backoff"}
+
+
+def duration(value: float) -> str:
+    return f"{value:.3f}s"
+
+
+def parse_duration(text: str) -> float:
+    return float(text.removesuffix("s"))
+
+
+def to_wire(options: Mapping[str, object], declared: type) -> dict[str, Any]:
+    """Converts the options that a TypedDict declares, and refuses others."""
+    known = declared.__annotations__
+    for name in options:
+        if name not in known:
+            hint = "the timeout of a job is expire_in; " if name.startswith("time") and "expire_in" in known else ""
+            message = f"{name} is not an option; {hint}known options: {', '.join(sorted(known))}"
+            raise MillpondError("unknown_field", message, field=name)
+    return {name: _convert(name, value) for name, value in options.items()}
+
+
+def given(**fields: object) -> dict[str, Any]:
+    """Converts the fields that are not None."""
+    return {name: _convert(name, value) for name, value in fields.items() if value is not None}
+
+
+def _convert(name: str, value: object) -> object:
+    if value is None:
+        return None
+    if name in _DURATIONS:
+        return duration(seconds(name, value))
+    if name in _TIMES:
+        if not isinstance(value, datetime) or value.utcoffset() is None:
+            raise invalid_field(name, value, "a datetime with a time zone")
+        return value.astimezone(UTC).isoformat(timespec="milliseconds")
+    if name in _NESTED and isinstance(value, Mapping):
+        return {key: _convert(f"{name}.{key}", item) for key, item in value.items()}
+    if name == "id" and isinstance(value, UUID):
+        return str(value)
+    if name == "group" and isinstance(value, str):
+        value = {"id": value}
+    if name == "group_limit" and isinstance(value, int):
+        value = {"default": value}
+    return copy_json(name, value)

@@ -1,0 +1,181 @@
+"""Sends jobs, over HTTP or in a transaction. Every job has its ID before it is sent, so a retry cannot duplicate it."""
+
+import re
+import warnings
+from collections import deque
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from dataclasses import dataclass
+from typing import Any, Generic, TypeVar
+
+from . import _tracing
+from ._client import Client, linked_queues
+from ._clock import now
+from ._connection import JOBS_PER_REQUEST, PROBE_INTERVAL
+from ._errors import MillpondError, invalid_field, seconds
+from ._handle import JobHandle
+from ._json import encode
+from ._names import check_id, new_id
+from ._operation import Operation
+from ._options import Duration
+from ._records import Wire
+from ._sql import send_in_transaction
+
+R = TypeVar("R")
+R_co = TypeVar("R_co", covariant=True)
+
+# Half of the server's limit, which leaves 8 KiB for the trace context of each job.
+_REQUEST_BYTES_MAX = 8 << 20
+
+
+@dataclass(frozen=True, slots=True)
+class PreparedJob(Generic[R_co]):
+    """A job that is not sent yet, for `enqueue_all`, a flow or a schedule."""
+
+    queue: str
+    fields: Wire
+
+
+def check_prepared(job: object) -> None:
+    if not isinstance(job, PreparedJob):
+        raise invalid_field("job", job, "the result of prepare()")
+
+
+def with_id(job: PreparedJob[Any]) -> Wire:
+    check_prepared(job)
+    own = job.fields.get("id")
+    return job.fields | {"id": new_id() if own is None else check_id(own)}
+
+
+@dataclass(slots=True)
+class Sender:
+    """One call that sends jobs."""
+
+    client: Client
+    connection: object = None
+    timeout: Duration | None = None
+
+    def __post_init__(self) -> None:
+        if self.connection is not None and Client.test_server and Client.test_server.schema is None:
+            message = "the test server uses SQLite, so this job is sent at once and a rollback does not undo it"
+            warnings.warn(f"{message}; override the millpond_database fixture to test transactions", stacklevel=1)
+            self.connection = None
+
+    def send(self, jobs: Iterable[PreparedJob[R]]) -> Operation[list[JobHandle[R]]]:
+        prepared = list(jobs)
+        fields = [with_id(job) for job in prepared]
+        handles: list[JobHandle[R]] = []
+        sizes = deque(_request_sizes(prepared, fields))
+        while sizes:
+            start, size = len(handles), sizes.popleft()
+            try:
+                handles += yield from self._send(prepared[start : start + size], fields[start : start + size])
+            except MillpondError as error:
+                if error.status == 413 and size > 1:
+                    sizes.extendleft([size - size // 2, size // 2])
+                    continue
+                _locate(error, start if len(prepared) > 1 else None)
+                raise
+        return handles
+
+    def send_flow(self, jobs: list[Wire]) -> Operation[None]:
+        queues = list(dict.fromkeys(job["queue"] for job in jobs))
+        with _tracing.span(self.client, "flow", queues[0] if len(queues) == 1 else None, jobs) as carrier:
+            queues += [name for job in jobs for name in linked_queues(job)]
+            if self.connection is None:
+                yield from self._post("/jobs:flow", lambda traced: {"jobs": traced}, jobs, carrier, queues)
+            else:
+                content = encode(_traced(jobs, carrier))
+                yield from send_in_transaction(
+                    self.client, self.connection, "send_flow", queues, content, self._deadline()
+                )
+
+    def publish(self, event: str, job: Wire) -> Operation[list[JobHandle[Any]]]:
+        with _tracing.span(self.client, "publish", event, [job]) as carrier:
+            response = yield from self._post(
+                "/jobs:publish", lambda traced: {"event": event, "job": traced[0]}, [job], carrier, linked_queues(job)
+            )
+        return [self._handle(result, generated=False) for result in response["results"]]
+
+    def _send(self, prepared: Sequence[PreparedJob[R]], jobs: list[Wire]) -> Operation[list[JobHandle[R]]]:
+        queue = prepared[0].queue
+        queues = [queue, *(name for job in jobs for name in linked_queues(job))]
+        with _tracing.span(self.client, "send", queue, jobs) as carrier:
+            if self.connection is not None:
+                content = encode(_traced(jobs, carrier))
+                yield from send_in_transaction(
+                    self.client, self.connection, "send_jobs", queues, content, self._deadline()
+                )
+                return [JobHandle(self.client, queue, job["id"]) for job in jobs]
+            path = f"/jobQueues/{queue}:send"
+            response = yield from self._post(path, lambda traced: {"jobs": traced}, jobs, carrier, queues)
+        results = zip(prepared, response["results"], strict=True)
+        return [self._handle(result, generated=job.fields.get("id") is None) for job, result in results]
+
+    def _post(
+        self,
+        path: str,
+        body: Callable[[list[Wire]], Wire],
+        jobs: list[Wire],
+        carrier: _tracing.Carrier,
+        queues: list[str],
+    ) -> Operation[Any]:
+        """Sends a request, and again after creating a missing queue, or without a context for an older server."""
+        server, deadline = self.client.connection, self._deadline()
+        while True:
+            carrier = carrier if now() >= server.untraced_until else {}
+            content = body(_traced(jobs, carrier))
+            try:
+                return (yield from server.request("POST", path, content, idempotent="id" in jobs[0], deadline=deadline))
+            except MillpondError as error:
+                field = (error.field or "").rpartition(".")[2]
+                if carrier and error.code == "unknown_field" and field == "trace_context":
+                    server.untraced_until = now() + PROBE_INTERVAL
+                    continue
+                if not queues or not (error.code == "queue_not_found" or field in ("dead_letter", "on_complete")):
+                    raise
+            yield from self.client.create_queues(queues, deadline)
+            queues = []
+
+    def _handle(self, result: Wire, *, generated: bool) -> JobHandle[Any]:
+        # Only an earlier try of this call can have stored a generated ID.
+        if result["created"] or (generated and result["reason"] == "duplicate_id"):
+            return JobHandle(self.client, result["queue"], result["id"], True)
+        return JobHandle(
+            self.client, result["queue"], result.get("existing_id") or result["id"], False, result["reason"]
+        )
+
+    def _deadline(self) -> float:
+        return now() + (self.client.own.timeout if self.timeout is None else seconds("request_timeout", self.timeout))
+
+
+def _traced(jobs: list[Wire], carrier: _tracing.Carrier) -> list[Wire]:
+    return [{"trace_context": carrier} | job for job in jobs] if carrier else jobs
+
+
+def _request_sizes(prepared: Sequence[PreparedJob[Any]], fields: list[Wire]) -> Iterator[int]:
+    """Divides jobs into runs for one queue that fit a request."""
+    count = size = 0
+    for index, job in enumerate(prepared):
+        length = len(encode(fields[index])) if len(prepared) > 1 else 0
+        full = count == JOBS_PER_REQUEST or size + length > _REQUEST_BYTES_MAX
+        if count and (full or job.queue != prepared[index - 1].queue):
+            yield count
+            count = size = 0
+        count, size = count + 1, size + length
+    if count:
+        yield count
+
+
+def _locate(error: MillpondError, sent_count: int | None) -> None:
+    """Replaces a job's index in its request with that in the call, or removes it for a single job."""
+
+    def renumber(text: str) -> str:
+        return re.sub(
+            r"^jobs\[(\d+)\]\.",
+            lambda found: "" if sent_count is None else f"jobs[{int(found[1]) + sent_count}].",
+            text,
+        )
+
+    error.message, error.field = renumber(error.message), error.field and renumber(error.field)
+    if sent_count:
+        error.sent_count, error.effect = sent_count, "unknown"

@@ -1,0 +1,141 @@
+"""A function that workers run as a job."""
+
+import copy
+import functools
+import inspect
+import sys
+from collections.abc import Callable
+from pathlib import Path
+from typing import Any, Generic, ParamSpec, Self, TypeVar, Unpack
+from uuid import UUID
+
+from ._client import Client
+from ._errors import MillpondError, invalid_field
+from ._handle import JobHandle
+from ._json import copy_json
+from ._names import check_id, check_name
+from ._operation import arun, run
+from ._options import Duration, JobOptions, to_wire
+from ._records import Wire
+from ._send import PreparedJob, Sender
+
+P = ParamSpec("P")
+R = TypeVar("R")
+"""The job's result."""
+C = TypeVar("C")
+"""What a direct call returns: the result, or a coroutine."""
+
+_UNCHANGED: Any = object()
+
+
+def default_name(function: Callable[..., object]) -> str:
+    """Returns `module.function`. A script gets the name under which a worker imports it."""
+    module = function.__module__
+    if module in ("__main__", "__mp_main__"):
+        main = sys.modules[module]
+        if main.__spec__:
+            module = main.__spec__.name
+        elif file := getattr(main, "__file__", None):
+            path = Path(file).absolute()
+            module = path.stem
+            while (path := path.parent).name and (path / "__init__.py").exists():
+                module = f"{path.name}.{module}"
+    return f"{module}.{function.__qualname__}"
+
+
+def argument_names(signature: inspect.Signature, count: int) -> list[str]:
+    """Returns the names of the first `count` positional arguments."""
+    parameters = signature.parameters.values()
+    names = [each.name for each in parameters if each.kind <= each.POSITIONAL_OR_KEYWORD][:count]
+    rest = next((each.name for each in parameters if each.kind == each.VAR_POSITIONAL), "args")
+    return names + [f"{rest}[{index}]" for index in range(count - len(names))]
+
+
+def task_payload(name: str, names: list[str], args: tuple[object, ...], kwargs: dict[str, object]) -> Wire:
+    try:
+        return {
+            "task": name,
+            "args": [copy_json(field, value) for field, value in zip(names, args, strict=True)],
+            "kwargs": {field: copy_json(field, value) for field, value in kwargs.items()},
+        }
+    except MillpondError as error:
+        error.message = f"{name}: the argument {error}"
+        raise error.with_traceback(None) from None
+
+
+class Task(Generic[P, R, C]):
+    """A registered function. Calling it runs it in place, and `enqueue` sends it to a worker."""
+
+    def __init__(self, client: Client, function: Callable[P, C], name: str | None, queue: str, options: Wire) -> None:
+        if not callable(function) or inspect.isgeneratorfunction(function) or inspect.isasyncgenfunction(function):
+            raise invalid_field("the task", function, "a function that is not a generator")
+        if name is not None and not (isinstance(name, str) and name):
+            raise invalid_field("name", name, "a string that is not empty")
+        functools.update_wrapper(self, function, updated=())
+        self.function = function
+        self.name = name or default_name(function)
+        self.queue = check_name("queue", queue)
+        self._client = client
+        self._options = options
+        self._signature = inspect.signature(function)
+        # A decorator can supply arguments itself, so only its own signature says which calls are valid.
+        self._accepted = inspect.signature(function, follow_wrapped=False)
+        self._connection: object = None
+        self._request_timeout: Duration | None = None
+
+    def __call__(self, /, *args: P.args, **kwargs: P.kwargs) -> C:
+        return self.function(*args, **kwargs)
+
+    def __repr__(self) -> str:
+        return f"<Task {self.name} in {self.queue}>"
+
+    def using(
+        self,
+        *,
+        queue: str | None = None,
+        connection: object = _UNCHANGED,
+        request_timeout: Duration | None = None,
+        **options: Unpack[JobOptions],
+    ) -> Self:
+        """Returns a copy with other options. With `connection`, jobs are sent in that connection's transaction."""
+        task = copy.copy(self)
+        task._options = self._options | to_wire(options, JobOptions)
+        for name, alternative in (("delay", "start_at"), ("start_at", "delay")):
+            if name in options and alternative not in options:
+                task._options.pop(alternative, None)
+        if queue is not None:
+            task.queue = check_name("queue", queue)
+        if connection is not _UNCHANGED:
+            task._connection = connection
+        if request_timeout is not None:
+            task._request_timeout = request_timeout
+        return task
+
+    def enqueue(self, /, *args: P.args, **kwargs: P.kwargs) -> JobHandle[R]:
+        """Stores a job that calls the function with these arguments, which must be JSON."""
+        return run(self._sender().send([self._prepare(args, kwargs)]))[0]
+
+    async def aenqueue(self, /, *args: P.args, **kwargs: P.kwargs) -> JobHandle[R]:
+        return (await arun(self._sender().send([self._prepare(args, kwargs)])))[0]
+
+    def prepare(self, /, *args: P.args, **kwargs: P.kwargs) -> PreparedJob[R]:
+        """Returns the job without sending it, for `enqueue_all` or a flow."""
+        if self._connection is not None or self._request_timeout is not None:
+            message = "a prepared job has no connection or request_timeout: pass them to the call that sends it"
+            raise MillpondError("invalid_field", message, field="connection")
+        return self._prepare(args, kwargs)
+
+    def job(self, id: str | UUID) -> JobHandle[R]:
+        """Returns the handle of a job in this task's queue."""
+        return JobHandle(self._client, self.queue, check_id(id))
+
+    def _sender(self) -> Sender:
+        return Sender(self._client, self._connection, self._request_timeout)
+
+    def _prepare(self, args: tuple[object, ...], kwargs: dict[str, object]) -> PreparedJob[R]:
+        try:
+            self._accepted.bind(*args, **kwargs)
+        except TypeError as error:
+            raise TypeError(f"{self.name}: {error}") from None
+        payload = task_payload(self.name, argument_names(self._signature, len(args)), args, kwargs)
+        return PreparedJob(self.queue, self._options | {"data": payload})

@@ -1,0 +1,95 @@
+"""OpenTelemetry spans. The API is imported only after the application has imported it."""
+
+import sys
+from collections.abc import Iterator, Sequence
+from contextlib import AbstractContextManager, contextmanager, nullcontext
+from typing import TypeAlias
+from urllib.parse import urlsplit
+
+from ._client import Client
+from ._errors import MillpondError, SnoozeError
+from ._records import Wire
+from ._stored_error import stored_error
+from ._version import __version__
+
+Carrier: TypeAlias = dict[str, str]
+
+_ENTRIES_MAX = 16
+_BYTES_MAX = 8192
+_KEY_BYTES_MAX = 64
+_TYPES = {"send": "send", "flow": "send", "publish": "send", "receive": "receive", "process": "process"}
+
+
+def span(client: Client, operation: str, queue: str | None, jobs: Sequence[Wire]) -> AbstractContextManager[Carrier]:
+    """Traces an operation on jobs. A send gets the context to store, and a fetch may add to `jobs` meanwhile."""
+    trace = sys.modules.get("opentelemetry.trace")
+    if not (client.tracing and trace) or isinstance(trace.get_tracer_provider(), trace.ProxyTracerProvider):
+        return nullcontext({})
+    return _span(client, operation, queue, jobs)
+
+
+@contextmanager
+def _span(client: Client, operation: str, queue: str | None, jobs: Sequence[Wire]) -> Iterator[Carrier]:
+    from opentelemetry import context, propagate, trace
+
+    category = _TYPES.get(operation, "settle")
+    attributes = _server_attributes(client) | {
+        "messaging.operation.name": operation,
+        "messaging.operation.type": category,
+    }
+    if queue:
+        attributes["messaging.destination.name"] = queue
+    kind, parent = trace.SpanKind.CLIENT, context.get_current()
+    if category == "process":
+        kind, parent = trace.SpanKind.CONSUMER, propagate.extract(jobs[0].get("trace_context", {}))
+        attributes["millpond.job.retry_count"] = jobs[0]["retry_count"]
+    elif category == "send" and not all("trace_context" in job for job in jobs):
+        kind = trace.SpanKind.PRODUCER
+    name = f"{operation} {queue}" if queue else operation
+    current = trace.get_tracer("millpond", __version__).start_span(name, parent, kind, attributes)
+    token = context.attach(trace.set_span_in_context(current, parent))
+    try:
+        carrier: Carrier = {}
+        if category == "send":
+            propagate.inject(carrier)
+        yield _bounded(carrier)
+    except SnoozeError:
+        raise
+    except BaseException as error:
+        stored = stored_error(error)
+        current.set_attribute("error.type", error.code if isinstance(error, MillpondError) else stored["name"])
+        current.set_status(trace.StatusCode.ERROR, stored["message"])
+        fields = {"exception.type": "name", "exception.message": "message", "exception.stacktrace": "stack"}
+        current.add_event("exception", {name: stored[field] for name, field in fields.items()})
+        raise
+    finally:
+        context.detach(token)
+        if len(jobs) == 1 and jobs[0].get("id"):
+            current.set_attribute("messaging.message.id", jobs[0]["id"])
+        else:
+            current.set_attribute("messaging.batch.message_count", len(jobs))
+        for job in jobs:
+            if job.get("trace_context"):
+                current.add_link(trace.get_current_span(propagate.extract(job["trace_context"])).get_span_context())
+        current.end()
+
+
+def _server_attributes(client: Client) -> dict[str, str | int]:
+    transport = client.connection.transport
+    url = urlsplit(transport.origin)
+    attributes: dict[str, str | int] = {"messaging.system": "millpond"}
+    attributes["server.address"] = transport.socket_path or url.hostname or ""
+    if not transport.socket_path:
+        attributes["server.port"] = url.port or (443 if url.scheme == "https" else 80)
+    return attributes
+
+
+def _bounded(carrier: Carrier) -> Carrier:
+    """Drops baggage, and then the largest entries, until the server accepts the context."""
+    kept: Carrier = {}
+    size = 0
+    for key in sorted(carrier, key=lambda key: (key != "traceparent", key == "baggage", len(carrier[key]))):
+        size += len(key.encode()) + len(carrier[key].encode())
+        if size <= _BYTES_MAX and len(kept) < _ENTRIES_MAX and len(key.encode()) <= _KEY_BYTES_MAX:
+            kept[key] = carrier[key]
+    return kept

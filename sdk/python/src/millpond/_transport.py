@@ -1,0 +1,165 @@
+"""HTTP over TCP or a Unix socket: urllib3 for blocking calls, aiohttp on event loops. Nothing here retries."""
+
+import asyncio
+import os
+import socket
+import ssl
+from collections.abc import AsyncGenerator
+from dataclasses import dataclass
+from typing import TYPE_CHECKING, Any
+
+import urllib3
+from urllib3.connection import HTTPConnection
+
+from ._errors import MillpondError
+
+if TYPE_CHECKING:
+    import aiohttp
+
+_IDLE_CONNECTIONS_MAX = 256
+_ASYNC_CONNECTIONS_MAX = 128
+# The sessions of a parent process. Finalizing one would change the epoll set that the parent still uses.
+_inherited: list[object] = []
+
+
+class _UnixConnection(HTTPConnection):
+    def __init__(self, *args: Any, socket_path: str, **kwargs: Any) -> None:
+        super().__init__(*args, **kwargs)
+        self._socket_path = socket_path
+
+    def connect(self) -> None:
+        stream = socket.socket(socket.AF_UNIX)
+        try:
+            stream.settimeout(urllib3.Timeout.resolve_default_timeout(self.timeout))
+            stream.connect(self._socket_path)
+        except OSError as error:
+            stream.close()
+            raise urllib3.exceptions.NewConnectionError(self, str(error)) from error
+        self.sock = stream
+
+
+class _UnixPool(urllib3.HTTPConnectionPool):
+    ConnectionCls = _UnixConnection
+
+
+class Transport:
+    """The connections to one server. Threads share them, but event loops and forked processes get their own."""
+
+    def __init__(self, origin: str, socket_path: str | None = None) -> None:
+        self.origin = origin
+        self.socket_path = socket_path
+        self._pid = os.getpid()
+        self._pool: urllib3.HTTPConnectionPool | None = None
+        self._sessions: dict[
+            tuple[asyncio.AbstractEventLoop, bool], tuple[aiohttp.ClientSession, AsyncGenerator[None, None]]
+        ] = {}
+
+    def pool(self) -> urllib3.HTTPConnectionPool:
+        self._leave_parent()
+        if self._pool is None:
+            if self.socket_path:
+                self._pool = _UnixPool("localhost", maxsize=_IDLE_CONNECTIONS_MAX, socket_path=self.socket_path)
+            else:
+                self._pool = urllib3.connection_from_url(self.origin, maxsize=_IDLE_CONNECTIONS_MAX)
+        return self._pool
+
+    async def session(self, long_poll: bool) -> "aiohttp.ClientSession":
+        """Returns a session of the running loop. Long polls have their own, so that they delay no other call."""
+        # Importing it takes longer than the rest of the SDK, and many programs make no async call.
+        import aiohttp
+
+        self._leave_parent()
+        key = (asyncio.get_running_loop(), long_poll)
+        if key not in self._sessions:
+            limit = 0 if long_poll else _ASYNC_CONNECTIONS_MAX
+            path = self.socket_path
+            connector = aiohttp.UnixConnector(path, limit=limit) if path else aiohttp.TCPConnector(limit=limit)
+            session = aiohttp.ClientSession(
+                connector=connector, cookie_jar=aiohttp.DummyCookieJar(), timeout=aiohttp.ClientTimeout()
+            )
+
+            async def close_with_loop() -> AsyncGenerator[None, None]:
+                # A loop finalizes its async generators when it shuts down, so applications need not close the client.
+                try:
+                    yield
+                finally:
+                    self._sessions.pop(key, None)
+                    await session.close()
+
+            self._sessions[key] = (session, closer := close_with_loop())
+            await anext(closer)
+        return self._sessions[key][0]
+
+    def close(self) -> None:
+        self._leave_parent()
+        pool, self._pool = self._pool, None
+        if pool:
+            pool.close()
+
+    async def aclose(self) -> None:
+        self.close()
+        for (loop, _), (_, closer) in list(self._sessions.items()):
+            if loop is asyncio.get_running_loop():
+                await closer.aclose()
+
+    def _leave_parent(self) -> None:
+        # uWSGI forks without running Python's fork hooks.
+        if self._pid != os.getpid():
+            _inherited.append((self._sessions, self._pool))
+            self._pool, self._sessions, self._pid = None, {}, os.getpid()
+
+
+@dataclass(slots=True)
+class Exchange:
+    """One request. Its result is the response's status and body."""
+
+    transport: Transport
+    method: str
+    path: str
+    headers: dict[str, str]
+    body: bytes | None
+    timeout: float
+    long_poll: bool
+
+    def run(self) -> tuple[int, bytes]:
+        try:
+            response = self.transport.pool().urlopen(
+                self.method,
+                self.path,
+                self.body,
+                self.headers,
+                retries=False,
+                redirect=False,
+                timeout=urllib3.Timeout(total=self.timeout),
+            )
+        except urllib3.exceptions.ConnectTimeoutError as error:
+            raise self._failure(error.__cause__ or error, sent=False) from None
+        except urllib3.exceptions.HTTPError as error:
+            raise self._failure(error.__context__ or error, sent=True) from None
+        return response.status, response.data
+
+    async def arun(self) -> tuple[int, bytes]:
+        import aiohttp
+
+        session = await self.transport.session(self.long_poll)
+        url = self.transport.origin + self.path
+        try:
+            async with (
+                asyncio.timeout(self.timeout),
+                session.request(self.method, url, data=self.body, headers=self.headers, allow_redirects=False) as reply,
+            ):
+                return reply.status, await reply.read()
+        except aiohttp.ClientConnectorError as error:
+            raise self._failure(error.__cause__ or error, sent=False) from None
+        except (aiohttp.ClientError, OSError) as error:
+            raise self._failure(error, sent=True) from None
+
+    def _failure(self, error: BaseException, *, sent: bool) -> MillpondError:
+        server = self.transport.socket_path or self.transport.origin
+        reason = str(error) or "timed out"
+        untrusted = isinstance(error, ssl.SSLCertVerificationError)
+        if untrusted or not sent:
+            return MillpondError("unreachable", f"cannot connect to {server}: {reason}", retryable=not untrusted)
+        return MillpondError(
+            "connection_lost", f"no response from {server}: {reason}", retryable=True, effect="unknown"
+        )

@@ -1,0 +1,141 @@
+"""Fetches jobs for free slots, taking the queues in turn, and sends completions in the same requests.
+
+Every fetch has a new number. One whose outcome is unknown is abandoned, so that its jobs use no attempt.
+"""
+
+import functools
+from collections.abc import Callable
+from contextlib import suppress
+
+from .._clock import now
+from .._connection import JOBS_PER_REQUEST, RETRY_INTERVAL, TRY_TIMEOUT, is_outage
+from .._errors import MillpondError
+from .._operation import arun
+from .._options import duration
+from .._records import Wire
+from .._registry import Registry
+from .leases import GRACE, Lease, Leases, lease_length, take_batch
+from .link import Link
+from .pool import Pool
+from .settings import logger
+from .setup import set_schedules
+from .watcher import Source, Watcher
+
+_TIMEOUT_MAX = 30.0
+# A fetch may take this many times as long as the previous one, so that a large response gets through a slow link.
+_LATENCY_FACTOR = 3
+
+
+class Fetcher:
+    def __init__(
+        self, registry: Registry, link: Link, leases: Leases, pool: Pool, watcher: Watcher, wake: Callable[[], None]
+    ) -> None:
+        self.sources: list[Source] = []
+        self.fetched_count = 0
+        self._registry = registry
+        self._link = link
+        self._leases = leases
+        self._pool = pool
+        self._watcher = watcher
+        self._wake = wake
+        self._reserved = 0
+        self._number = 0
+        self._abandoned: list[int] = []
+
+    @property
+    def is_idle(self) -> bool:
+        return not self._reserved and not self._abandoned
+
+    def advance(self) -> None:
+        """Starts the requests that the current state calls for."""
+        if not self.sources:
+            return
+        free = self._pool.free - self._reserved
+        idle = [source for source in self.sources if not source.is_fetching]
+        completions = self._leases.completions
+        # Decided before a busy queue takes the free slots, or the other queues would never be watched.
+        wanted = {source for source in idle if free > 0 and not source.is_ready and not completions[source.name]}
+        self._watcher.cover(self.sources, wanted, free)
+        for source in idle:
+            completed = completions[source.name]
+            if free > 0 and (source.is_ready or completed) and now() >= source.retry_at:
+                count = min(free, JOBS_PER_REQUEST)
+                free -= count
+                self._reserved += count
+                source.is_fetching, source.is_ready = True, False
+                self.sources.remove(source)
+                self.sources.append(source)
+                self._link.spawn(self._fetch(source, count, take_batch(completed)))
+            if completed:
+                self._leases.send("complete", list(completed))
+                completed.clear()
+
+    async def _fetch(self, source: Source, count: int, completed: list[Lease]) -> None:
+        body: Wire = source.filters | {"max_jobs": count, "grace": duration(GRACE)}
+        if completed:
+            body["complete"] = [lease.entry for lease in completed]
+        if source.name in self._registry.handlers:
+            body["include_metadata"] = True
+        timeout = TRY_TIMEOUT
+        if self._link.has_watches:
+            self._number += 1
+            body |= {"worker": self._link.worker, "fetch_number": self._number}
+            # A lost response must be noticed before its leases expire.
+            timeout = min(timeout, source.shortest_lease / 2)
+        sent_at = now()
+        try:
+            response = await self._link.post(
+                f"/jobQueues/{source.name}:fetch", body, max(timeout, source.least_timeout)
+            )
+        except MillpondError as error:
+            source.least_timeout = min(2 * (now() - sent_at), _TIMEOUT_MAX)
+            for lease in completed:
+                lease.uncertain = error.effect == "unknown"
+            if completed:
+                self._leases.send("complete", completed)
+            await self._on_failure(source, error, body.get("fetch_number"), bool(completed))
+        else:
+            jobs = response["jobs"]
+            self.fetched_count += len(jobs)
+            source.is_ready |= len(jobs) == count
+            source.least_timeout = min(_LATENCY_FACTOR * (now() - sent_at), _TIMEOUT_MAX)
+            source.shortest_lease = min([source.shortest_lease, *map(lease_length, jobs)])
+            self._leases.finish(completed, response.get("completed_ids", []))
+            self._pool.start(self._leases.add(jobs, sent_at))
+        self._reserved -= count
+        source.is_fetching = False
+        self._wake()
+
+    async def _on_failure(
+        self, source: Source, error: MillpondError, number: int | None, had_completions: bool
+    ) -> None:
+        source.is_ready, source.retry_at = True, now() + RETRY_INTERVAL
+        # Abandoning is a write, which a full disk must be spared.
+        leased_nothing = error.effect == "none" and ((error.status or 0) < 500 or error.code == "storage_full")
+        if number is not None and not leased_nothing:
+            if not self._abandoned:
+                self._link.spawn(self._report_abandoned())
+            self._abandoned.append(number)
+        if error.code == "unknown_field" and error.field in ("worker", "fetch_number"):
+            self._link.fall_back_to_polling()
+        elif error.code == "queue_not_found":
+            await self._recreate(source)
+        elif not is_outage(error) and not had_completions:
+            logger.error("cannot fetch from %s: %s", source.name, error)
+            source.retry_at = now() + TRY_TIMEOUT
+
+    async def _recreate(self, source: Source) -> None:
+        try:
+            await arun(self._registry.client.create_queues([source.name]))
+            await arun(set_schedules(self._registry, [each.name for each in self.sources]))
+        except MillpondError as error:
+            logger.error("the queue %s was deleted: %s", source.name, error)
+            source.retry_at = now() + TRY_TIMEOUT
+
+    async def _report_abandoned(self) -> None:
+        while numbers := self._abandoned[:JOBS_PER_REQUEST]:
+            body = {"worker_id": self._link.worker["id"], "fetch_numbers": numbers}
+            # If the server refuses, the leases expire.
+            with suppress(MillpondError):
+                await self._link.persist(functools.partial(self._link.post, "/workers:abandon", body))
+            del self._abandoned[: len(numbers)]

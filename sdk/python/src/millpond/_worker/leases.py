@@ -1,0 +1,219 @@
+"""The jobs that a worker holds. Only the server can say that a lease has ended, because it extends them after an
+outage. So heartbeats and settlements are repeated until it responds.
+"""
+
+import asyncio
+import itertools
+import math
+from collections import defaultdict, deque
+from collections.abc import Callable
+
+from .._clock import now
+from .._connection import JOBS_PER_REQUEST, RETRY_INTERVAL, TRY_TIMEOUT, is_outage
+from .._errors import MillpondError
+from .._execution import Settlement, describe, settle_request
+from .._options import parse_duration
+from .._records import Wire
+from .link import Link
+from .reporter import Reporter
+from .settings import logger
+
+GRACE = 20.0
+"""How long a lease outlasts its job's timeout, so that the task is stopped before its retry can start."""
+
+_TOUCH_TIMEOUT_MIN = 1.0
+# Below the default limit of nginx.
+_BATCH_BYTES_MAX = 512 << 10
+_EARLY_CANCELLATIONS_MAX = 10_000
+
+
+def lease_length(options: Wire) -> float:
+    return min(parse_duration(options["expire_in"]) + GRACE, parse_duration(options.get("heartbeat", "inf")))
+
+
+def failure(name: str, message: str, *, terminal: bool = False) -> Settlement:
+    return Settlement("terminal" if terminal else "fail", {"output": {"name": name, "message": message}})
+
+
+def _key(job: Wire) -> tuple[str, str, str]:
+    return job["queue"], job["id"], job["lease_generation"]
+
+
+class Lease:
+    def __init__(self, job: Wire, fetched_at: float) -> None:
+        self.job = job
+        self.queue: str = job["queue"]
+        self.fence = {"id": job["id"], "lease_generation": job["lease_generation"]}
+        self.timeout = parse_duration(job["expire_in"])
+        self.heartbeat = parse_duration(job.get("heartbeat", "inf"))
+        self.certain_until = fetched_at + lease_length(job)
+        self.touch_at = fetched_at + self.heartbeat / 3
+        self.is_open = True
+        """False once it is lost or its settlement has begun."""
+        self.on_lost: Callable[[], None] | None = None
+        self.reporter: Reporter | None = None
+        self.entry: Wire = {}
+        """Its part of the settlement's request, with about `size` bytes."""
+        self.size = 0
+        self.uncertain = False
+        """Whether an earlier try may have stored the settlement."""
+
+
+def take_batch(waiting: deque[Lease]) -> list[Lease]:
+    batch: list[Lease] = []
+    size = 0
+    while waiting and len(batch) < JOBS_PER_REQUEST and (not batch or size + waiting[0].size <= _BATCH_BYTES_MAX):
+        size += waiting[0].size
+        batch.append(waiting.popleft())
+    return batch
+
+
+class Leases:
+    def __init__(self, link: Link, wake: Callable[[], None]) -> None:
+        self.held: dict[tuple[str, str, str], Lease] = {}
+        self.completions: defaultdict[str, deque[Lease]] = defaultdict(deque)
+        """By queue, those that can go with its next fetch."""
+        self._link = link
+        self._wake = wake
+        self._waiting: dict[tuple[str, str], deque[Lease]] = {}
+        self._cancelled_early: dict[tuple[str, str, str], bool] = {}
+
+    def add(self, jobs: list[Wire], fetched_at: float) -> list[Lease]:
+        leases = {_key(job): Lease(job, fetched_at) for job in jobs if not self._cancelled_early.pop(_key(job), False)}
+        self.held |= leases
+        return list(leases.values())
+
+    def cancel(self, job: Wire) -> None:
+        if lease := self.held.get(_key(job)):
+            logger.info("%s was cancelled", describe(lease.job))
+            self._lose(lease)
+            return
+        # A cancellation can arrive before the response to its fetch.
+        self._cancelled_early[_key(job)] = True
+        if len(self._cancelled_early) > _EARLY_CANCELLATIONS_MAX:
+            del self._cancelled_early[next(iter(self._cancelled_early))]
+
+    def report(self, lease: Lease, kind: str, value: object) -> None:
+        if lease.is_open:
+            lease.reporter = lease.reporter or Reporter(self._link, lease.queue, lease.fence)
+            lease.reporter.add(kind, value)
+
+    def settle(self, lease: Lease, settlement: Settlement, size: int = 0) -> None:
+        if not lease.is_open:
+            return
+        lease.is_open, lease.on_lost, lease.entry, lease.size = False, None, lease.fence | settlement.fields, size
+        if lease.reporter or settlement.hold_queue:
+            self._link.spawn(self._prepare_and_send(lease, settlement))
+        elif settlement.verb == "complete":
+            self.completions[lease.queue].append(lease)
+            self._wake()
+        else:
+            self.send(settlement.verb, [lease])
+
+    def send(self, verb: str, leases: list[Lease]) -> None:
+        """Sends the settlements of one queue. Those that arrive during a request share the next."""
+        key = (leases[0].queue, verb)
+        if key not in self._waiting:
+            self._waiting[key] = deque()
+            self._link.spawn(self._send_waiting(*key))
+        self._waiting[key] += leases
+
+    def finish(self, leases: list[Lease], stored_ids: list[str]) -> None:
+        stored = set(stored_ids)
+        for lease in leases:
+            if not self.held.pop(_key(lease.job), None) or lease.job["id"] in stored:
+                continue
+            if lease.uncertain:
+                logger.info(
+                    "%s was settled by a request whose response was lost, or had lost its lease", describe(lease.job)
+                )
+            else:
+                _warn_of_loss(lease)
+
+    def send_heartbeats(self) -> None:
+        due: defaultdict[str, list[Lease]] = defaultdict(list)
+        moment = now()
+        for lease in self.held.values():
+            if lease.touch_at <= moment:
+                lease.touch_at = math.inf
+                due[lease.queue].append(lease)
+        for leases in map(iter, due.values()):
+            while batch := list(itertools.islice(leases, JOBS_PER_REQUEST)):
+                self._link.spawn(self._touch(batch))
+
+    async def _touch(self, leases: list[Lease]) -> None:
+        sent_at = now()
+        timeout = min(max(min(lease.heartbeat for lease in leases) / 3, _TOUCH_TIMEOUT_MIN), TRY_TIMEOUT)
+        path, body = settle_request(leases[0].queue, "touch", [lease.fence for lease in leases])
+        try:
+            touched = set((await self._link.post(path, body, timeout))["ids"])
+        except MillpondError as error:
+            if error.code not in ("queue_not_found", "environment_not_found"):
+                self._link.note_outage(error)
+                for lease in leases:
+                    lease.touch_at = sent_at + RETRY_INTERVAL
+                return
+            touched = set()
+        for lease in leases:
+            if lease.job["id"] in touched:
+                lease.touch_at = sent_at + lease.heartbeat / 3
+            # A heartbeat that crosses the settlement says nothing about the lease.
+            elif lease.is_open:
+                _warn_of_loss(lease)
+                self._lose(lease)
+
+    def _lose(self, lease: Lease) -> None:
+        lease.is_open = False
+        del self.held[_key(lease.job)]
+        if lease.on_lost:
+            lease.on_lost()
+
+    async def _prepare_and_send(self, lease: Lease, settlement: Settlement) -> None:
+        if settlement.hold_queue:
+            try:
+                await self._link.persist(lambda: self._link.post(f"/jobQueues/{lease.queue}:hold", settlement.fields))
+            except MillpondError as error:
+                logger.error("cannot hold the queue %s: %s", lease.queue, error)
+        if lease.reporter:
+            await lease.reporter.flush()
+        self.send(settlement.verb, [lease])
+
+    async def _send_waiting(self, queue: str, verb: str) -> None:
+        while batch := take_batch(self._waiting[queue, verb]):
+            await self._store(verb, batch)
+        del self._waiting[queue, verb]
+
+    async def _store(self, verb: str, leases: list[Lease]) -> None:
+        path, body = settle_request(leases[0].queue, verb, [lease.entry for lease in leases])
+        while True:
+            try:
+                return self.finish(leases, (await self._link.post(path, body))["ids"])
+            except MillpondError as error:
+                # During a deploy, a proxy can return any status for a server that it does not know yet.
+                if not is_outage(error) and (error.code != "unexpected_response" or error.status != 404):
+                    return await self._on_refusal(verb, leases, error)
+                for lease in leases:
+                    lease.uncertain |= error.effect == "unknown"
+            await asyncio.sleep(RETRY_INTERVAL)
+
+    async def _on_refusal(self, verb: str, leases: list[Lease], error: MillpondError) -> None:
+        """One job's output must not keep the others from being settled, or leave its own job active."""
+        invalid = error.status in (400, 413)
+        for lease in leases:
+            if invalid and len(leases) > 1:
+                await self._store(verb, [lease])
+                continue
+            logger.error("cannot settle %s: %s", describe(lease.job), error)
+            if invalid and lease.size:
+                message = f"the task ran, but its outcome cannot be stored: {error}"
+                substitute = failure("OutputRefused", message, terminal=verb in ("complete", "terminal"))
+                lease.entry, lease.size = lease.fence | substitute.fields, 0
+                await self._store(substitute.verb, [lease])
+            else:
+                self.held.pop(_key(lease.job), None)
+
+
+def _warn_of_loss(lease: Lease) -> None:
+    logger.warning(
+        "lost the lease of %s: it expired, or was cancelled, deleted or settled elsewhere", describe(lease.job)
+    )

@@ -1,0 +1,97 @@
+"""The supervisor's requests, which go on through an outage of any length."""
+
+import asyncio
+import os
+import socket
+import uuid
+from collections.abc import Callable, Coroutine
+from typing import Any, TypeVar
+
+from .._clock import now
+from .._connection import PROBE_INTERVAL, RETRY_INTERVAL, TRY_TIMEOUT, Connection, is_outage
+from .._errors import MillpondError
+from .._json import encode
+from .._operation import arun
+from .settings import logger
+
+T = TypeVar("T")
+
+_HOST_LENGTH_MAX = 63
+_BYTES_PER_SECOND_MIN = 100_000
+# A takeover by another server is not worth a warning.
+_WARN_AFTER = 2.0
+_WARNING_INTERVAL = 30.0
+
+
+class Link:
+    def __init__(self, server: Connection) -> None:
+        host = socket.gethostname()[:_HOST_LENGTH_MAX] or "unknown"
+        self.worker = {"id": str(uuid.uuid4()), "host": host, "process_id": os.getpid()}
+        self.crash: BaseException | None = None
+        """An unexpected error, which ends the supervisor: it must not go on without fetches or heartbeats."""
+        self._server = server
+        self._tasks: set[asyncio.Task[None]] = set()
+        self._warn_at: float | None = None
+        self._has_warned = False
+        self._polls_until = 0.0
+
+    @property
+    def has_watches(self) -> bool:
+        """Whether the server is assumed to have watches and numbered fetches."""
+        return now() >= self._polls_until
+
+    def fall_back_to_polling(self) -> None:
+        self._polls_until = now() + PROBE_INTERVAL
+
+    def spawn(self, work: Coroutine[Any, Any, None]) -> None:
+        task = asyncio.create_task(work)
+        self._tasks.add(task)
+        task.add_done_callback(self._on_done)
+
+    async def post(self, path: str, body: object, timeout: float = TRY_TIMEOUT, *, wait: float = 0) -> Any:
+        """Makes one try."""
+        content = encode(body)
+        deadline = now() + timeout + len(content) // _BYTES_PER_SECOND_MIN
+        try:
+            response = await arun(
+                self._server.request("POST", path, content, deadline=deadline, wait=wait, retry=False)
+            )
+        except MillpondError as error:
+            if is_outage(error):
+                self.note_outage(error)
+            raise
+        # A watch can succeed while the database is down.
+        if not wait:
+            if self._has_warned:
+                logger.warning("the server responds again")
+            self._warn_at, self._has_warned = None, False
+        return response
+
+    async def persist(self, request: Callable[[], Coroutine[Any, Any, T]]) -> T:
+        """Repeats a request until it succeeds or fails for good."""
+        while True:
+            try:
+                return await request()
+            except MillpondError as error:
+                if not is_outage(error):
+                    raise
+                self.note_outage(error)
+            await asyncio.sleep(RETRY_INTERVAL)
+
+    def note_outage(self, error: MillpondError) -> None:
+        if self._warn_at is None:
+            self._warn_at = now() + _WARN_AFTER
+        elif now() >= self._warn_at:
+            logger.warning("%s; still trying", error)
+            self._warn_at, self._has_warned = now() + _WARNING_INTERVAL, True
+
+    async def close(self) -> None:
+        while self._tasks:
+            for task in self._tasks:
+                task.cancel()
+            await asyncio.wait(self._tasks)
+
+    def _on_done(self, task: asyncio.Task[None]) -> None:
+        self._tasks.discard(task)
+        if not task.cancelled():
+            self.crash = self.crash or task.exception()

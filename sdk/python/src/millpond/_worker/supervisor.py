@@ -1,0 +1,139 @@
+"""A worker from its start to its stop."""
+
+import asyncio
+import math
+import signal
+from typing import Any
+
+from .._clock import now
+from .._execution import describe
+from .._names import check_name
+from .._operation import arun
+from .._registry import Registry
+from .fetcher import Fetcher
+from .leases import Leases
+from .link import Link
+from .pool import Pool
+from .process import CANCEL_WAIT
+from .settings import Settings, StartError, logger
+from .setup import set_up
+from .watcher import Watcher
+
+_CHECK_INTERVAL = 0.05
+# How long a stop waits for the server to take back the jobs of interrupted tasks.
+_STOP_MARGIN = 2.0
+_QUEUES_MAX = 1000
+
+
+class Supervisor:
+    def __init__(self, registry: Registry, settings: Settings) -> None:
+        self._queues = [check_name("--queues", name) for name in dict.fromkeys(settings.queues)] or registry.queues
+        if not registry.queues:
+            raise StartError(f"{settings.target[0]} has no tasks: import the modules that define them in its module")
+        if len(self._queues) > _QUEUES_MAX:
+            raise StartError(
+                f"the worker has {len(self._queues)} queues, limit {_QUEUES_MAX}: select some with --queues"
+            )
+        self._registry = registry
+        self._settings = settings
+        self._link = Link(registry.client.connection)
+        self._leases = Leases(self._link, self._wake)
+        self._pool = Pool(settings, self._leases, self._wake)
+        self._watcher = Watcher(self._link, self._leases, settings.processes * settings.concurrency, self._wake)
+        self._fetcher = Fetcher(registry, self._link, self._leases, self._pool, self._watcher, self._wake)
+        self._is_awake = False
+        self._is_running = True
+        self._interrupt_at: float | None = None
+        self._give_up_at = math.inf
+        self._drained_count = -1
+
+    async def run(self) -> None:
+        loop = asyncio.get_running_loop()
+        loop.set_exception_handler(self._on_crash)
+        for number in (signal.SIGTERM, signal.SIGINT):
+            loop.add_signal_handler(number, self._stop)
+        self._link.spawn(self._start())
+        try:
+            while not self._has_stopped():
+                if self._link.crash:
+                    raise self._link.crash
+                await self._pool.check()
+                self._leases.send_heartbeats()
+                if self._settings.drain and self._interrupt_at is None:
+                    self._stop_if_drained()
+                self._wake()
+                await asyncio.sleep(_CHECK_INTERVAL)
+        finally:
+            self._is_running = False
+            for process in self._pool.processes:
+                process.kill()
+            await self._link.close()
+        for lease in self._leases.held.values():
+            logger.warning(
+                "the server has not confirmed the settlement of %s, so its lease may expire", describe(lease.job)
+            )
+        await self._watcher.leave()
+        logger.info("stopped")
+
+    async def _start(self) -> None:
+        link, server = self._link, self._registry.client.connection
+        # Single tries first, so that a server which is down is reported at once.
+        await link.persist(lambda: arun(server.request("GET", "/jobQueues", query={"page_size": 1}, retry=False)))
+        self._fetcher.sources = await link.persist(lambda: arun(set_up(self._registry, self._queues)))
+        slots = f"--processes {self._settings.processes} --concurrency {self._settings.concurrency}"
+        logger.info("working %s with %s", ", ".join(self._queues), slots)
+
+    def _wake(self) -> None:
+        """Advances once this turn of the loop has read all messages, so that they share requests."""
+        if not self._is_awake:
+            self._is_awake = True
+            asyncio.get_running_loop().call_soon(self._advance)
+
+    def _advance(self) -> None:
+        self._is_awake = False
+        if self._is_running:
+            self._fetcher.advance()
+
+    def _on_crash(self, loop: asyncio.AbstractEventLoop, context: dict[str, Any]) -> None:
+        if "handle" in context and "exception" in context:
+            self._link.crash = context["exception"]
+        else:
+            loop.default_exception_handler(context)
+
+    def _stop(self) -> None:
+        if self._interrupt_at is not None:
+            self._interrupt_at = now()
+            return
+        timeout = self._settings.shutdown_timeout
+        self._interrupt_at = now() + timeout
+        self._pool.stop()
+        self._watcher.renew()
+        if count := len(self._leases.held):
+            logger.info(
+                "stopping: waiting up to %g s for running tasks (%d); signal again to interrupt them", timeout, count
+            )
+
+    def _stop_if_drained(self) -> None:
+        fetcher = self._fetcher
+        if (
+            not fetcher.sources
+            or self._leases.held
+            or not fetcher.is_idle
+            or any(each.is_ready for each in fetcher.sources)
+        ):
+            return
+        if self._drained_count == fetcher.fetched_count:
+            return self._stop()
+        # The last tasks may have enqueued jobs, or released those of a flow.
+        self._drained_count = fetcher.fetched_count
+        for source in fetcher.sources:
+            source.is_ready = True
+
+    def _has_stopped(self) -> bool:
+        if self._interrupt_at is None:
+            return False
+        if now() >= self._interrupt_at and self._give_up_at == math.inf:
+            self._give_up_at = now() + CANCEL_WAIT + _STOP_MARGIN
+            for process in self._pool.processes:
+                process.interrupt()
+        return now() >= self._give_up_at or not (self._pool.processes or self._leases.held or not self._fetcher.is_idle)

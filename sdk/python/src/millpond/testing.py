@@ -1,0 +1,153 @@
+"""A real, temporary server for tests. pytest gets it as the fixture `millpond_server`."""
+
+import asyncio
+import re
+import shutil
+import tempfile
+from collections.abc import Mapping
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Any, Self
+
+from ._app import Millpond
+from ._attached import AttachedServer, on_database
+from ._client import DEFAULT_SCHEMA, Client
+from ._clock import now
+from ._connection import Connection
+from ._errors import MillpondError, seconds
+from ._execution import Execution, settle_request
+from ._names import new_id
+from ._operation import Operation, both
+from ._options import Duration
+from ._records import Job, Wire, read_job
+from ._registry import Registry, registries
+from ._task import Task
+
+__all__ = ["TestServer"]
+
+_NOT_INHERITED = re.compile("MILLPOND_(?!LOG)")
+_LINES_MAX = 1000
+
+
+class TestServer:
+    """An empty server that every `Millpond` of this process uses inside the `with` block, whatever its settings.
+
+    It runs on SQLite, or in a new environment of `database`.
+    """
+
+    __test__ = False
+
+    def __init__(self, database: str | Mapping[str, object] | None = None) -> None:
+        store = None if database is None else on_database(database, DEFAULT_SCHEMA).settings
+        # TMPDIR can be too long for the path of a socket.
+        self._directory = Path(tempfile.mkdtemp(prefix="millpond-test-", dir="/tmp"))
+        settings = store or {"data_dir": str(self._directory / "data")}
+        server = AttachedServer(self._directory / "server.sock", settings, _NOT_INHERITED)
+        self.url = server.url
+        """The address for other processes."""
+        self.environment = f"orgs/test/projects/test/envs/t{new_id()}" if store else None
+        self._connection = Connection(server, environment=self.environment, schema=DEFAULT_SCHEMA if store else None)
+        self._inspector = Millpond(url=self.url, tracing=False)
+        self._previous: Connection | None = None
+
+    def __enter__(self) -> Self:
+        self._previous, Client.test_server = Client.test_server, self._connection
+        try:
+            self._inspector.ensure_environment()
+        except BaseException:
+            self.__exit__()
+            raise
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        Client.test_server = self._previous
+        self._connection.close()
+        shutil.rmtree(self._directory, ignore_errors=True)
+
+    def enqueued(self, task: Task[..., Any, Any] | None = None, *, queue: str | None = None) -> list[Job]:
+        """Returns the waiting jobs in creation order, including retries and deferred or blocked jobs."""
+        jobs: list[Job] = []
+        for info in self._inspector.job_queues():
+            if queue in (None, info.name):
+                data = task and {"task": getattr(task, "module_path", task.name)}
+                jobs += self._inspector.job_queue(info.name).find_jobs(states=["created", "retry"], data=data)
+        return sorted(jobs, key=lambda job: job.create_time)
+
+    def run_deferred(self) -> None:
+        """Makes delayed jobs, snoozed jobs and pending retries ready, and ends holds."""
+        for job in self.enqueued():
+            self._inspector.job_queue(job.queue).update_jobs(job.id, delay=0)
+        for info in self._inspector.job_queues():
+            self._inspector.job_queue(info.name).clear_hold()
+
+    def _drain(self, *, raise_errors: bool = True, timeout: Duration = 30) -> Operation[list[Job]]:
+        """Runs ready jobs in this thread until none is left, and returns them as they were after each attempt.
+
+        A task's exception is stored, and then raised here unless `raise_errors` is false.
+        """
+        deadline = now() + seconds("timeout", timeout)
+        done: list[Job] = []
+        while found := (yield from self._next_job()):
+            done.append((yield from self._work(*found, raise_errors)))
+            if now() >= deadline and (yield from self._ready_queues()):
+                raise MillpondError("drain_timeout", f"jobs are still ready after {timeout} s and {len(done)} attempts")
+        return done
+
+    drain, adrain = both(_drain)
+
+    def _ready_queues(self) -> Operation[list[str]]:
+        return [info.name for info in (yield from self._inspector._job_queues()) if info.ready_count]
+
+    def _next_job(self) -> Operation[tuple[Registry, Wire] | None]:
+        newest_first = [*registries.values()][::-1]
+        for queue in (yield from self._ready_queues()):
+            owners = [registry for registry in newest_first if queue in registry.queues]
+            # `using(queue=...)` can put a task in any queue, but the jobs of other programs must stay.
+            first = yield from self._inspector.job_queue(queue)._find_jobs(states=["created", "retry"], limit=1)
+            if not (owners := owners or [each for job in first for each in newest_first if _knows(each, job.raw)]):
+                continue
+            fetched = yield from self._connection.request(
+                "POST", f"/jobQueues/{queue}:fetch", {"include_metadata": True}
+            )
+            for job in fetched["jobs"]:
+                return next((registry for registry in newest_first if _knows(registry, job)), owners[0]), job
+        return None
+
+    def _work(self, registry: Registry, job: Wire, raise_errors: bool) -> Operation[Job]:
+        reports: dict[str, list[object]] = {"progress": [], "log": []}
+        execution = Execution(registry, job, lambda kind, value: reports[kind].append(value))
+        yield _Run(execution)
+        path, settlement, request = f"/jobQueues/{job['queue']}", execution.settlement, self._connection.request
+        if any(reports.values()):
+            body = {"id": job["id"], "lease_generation": job["lease_generation"], "logs": reports["log"][-_LINES_MAX:]}
+            if reports["progress"]:
+                body["progress"] = reports["progress"][-1]
+            yield from request("POST", f"{path}:report", body)
+        if settlement.hold_queue:
+            yield from request("POST", f"{path}:hold", settlement.fields)
+        # Not fenced: there are no heartbeats here, so the lease ends while a task sits in a debugger.
+        target, body = settle_request(job["queue"], settlement.verb, [{"id": job["id"]} | settlement.fields])
+        yield from request("POST", target, body | {"include_queued": True} if settlement.verb == "complete" else body)
+        if execution.error and (raise_errors or not isinstance(execution.error, Exception | SystemExit)):
+            raise execution.error
+        return read_job((yield from request("GET", f"{path}/jobs/{job['id']}")))
+
+
+def _knows(registry: Registry, job: Wire) -> bool:
+    return isinstance(job["data"], dict) and str(job["data"].get("task")) in registry.tasks
+
+
+@dataclass
+class _Run:
+    execution: Execution
+
+    def run(self) -> None:
+        if self.execution.is_async and asyncio._get_running_loop():
+            raise RuntimeError("drain() cannot run an async task inside an event loop: use `await adrain()`")
+        self.execution.run()
+
+    async def arun(self) -> None:
+        if self.execution.is_async:
+            await self.execution.arun()
+        else:
+            await asyncio.to_thread(self.execution.run, asyncio.get_running_loop())

@@ -1,0 +1,176 @@
+"""Real servers, a proxy that injects faults, and waiting."""
+
+import glob
+import http.client
+import http.server
+import json
+import os
+import pwd
+import shutil
+import signal
+import socket
+import subprocess
+import tempfile
+import threading
+import time
+import urllib.request
+from contextlib import suppress
+from pathlib import Path
+
+import psycopg
+
+ROOT = Path(__file__).parents[3]
+BINARY = os.environ.get("MILLPOND_BINARY") or str(ROOT / "target/release/millpond")
+# It only detects a hang.
+WAIT = 120
+
+
+def eventually(check):
+    deadline = time.monotonic() + WAIT
+    while not (value := check()):
+        assert time.monotonic() < deadline, "the condition was never met"
+        time.sleep(0.05)
+    return value
+
+
+def free_port():
+    with socket.socket() as probe:
+        probe.bind(("127.0.0.1", 0))
+        return probe.getsockname()[1]
+
+
+def listens(port):
+    with socket.socket() as probe:
+        return probe.connect_ex(("127.0.0.1", port)) == 0
+
+
+def is_running(pid):
+    with suppress(OSError):
+        return Path(f"/proc/{pid}/stat").read_text().rpartition(") ")[2][0] != "Z"
+    return False
+
+
+def request(url, body=None):
+    data = None if body is None else json.dumps(body).encode()
+    with urllib.request.urlopen(
+        urllib.request.Request(url, data, {"content-type": "application/json"}), timeout=WAIT
+    ) as reply:
+        return json.load(reply)
+
+
+class Server:
+    def __init__(self, *arguments):
+        self.port = free_port()
+        self.url = f"http://127.0.0.1:{self.port}"
+        self.command = [BINARY, "serve", "--listen", f"127.0.0.1:{self.port}", "--log", "off", *arguments]
+        self.start()
+
+    def start(self):
+        self.process = subprocess.Popen(self.command, stdout=subprocess.DEVNULL)
+        eventually(lambda: listens(self.port))
+
+    def kill(self):
+        self.process.kill()
+        self.process.wait()
+
+
+class Postgres:
+    def __init__(self, fsync="off"):
+        self.directory = tempfile.mkdtemp()
+        self.port = free_port()
+        self.fsync = fsync
+        self.count = 0
+        self.account = {"cwd": self.directory, "stdout": subprocess.DEVNULL, "stderr": subprocess.DEVNULL}
+        if os.getuid() == 0:
+            user = pwd.getpwnam("nobody")
+            os.chown(self.directory, user.pw_uid, user.pw_gid)
+            self.account |= {"user": user.pw_uid, "group": user.pw_gid}
+        options = ["-D", "data", "-U", "postgres", "-A", "trust", "-E", "UTF8", "--locale", "C", "--no-sync"]
+        subprocess.run([self.program("initdb"), *options], check=True, **self.account)
+        self.start()
+
+    @staticmethod
+    def program(name):
+        directory = os.environ.get("MILLPOND_TEST_POSTGRES_BIN") or max(
+            glob.glob("/usr/lib/postgresql/*/bin"), default=""
+        )
+        return os.path.join(directory, name)
+
+    def url(self, name="postgres"):
+        return f"postgresql://postgres@127.0.0.1:{self.port}/{name}"
+
+    def start(self):
+        options = ["-D", "data", "-p", str(self.port), "-h", "127.0.0.1", "-k", "", "-c", f"fsync={self.fsync}"]
+        self.process = subprocess.Popen([self.program("postgres"), *options], **self.account)
+
+        def accepts():
+            with suppress(psycopg.OperationalError), psycopg.connect(self.url()):
+                return True
+
+        eventually(accepts)
+
+    def create_database(self):
+        self.count += 1
+        with psycopg.connect(self.url(), autocommit=True) as connection:
+            connection.execute(f"create database test_{self.count}")
+        return self.url(f"test_{self.count}")
+
+    def stop(self):
+        self.process.send_signal(signal.SIGQUIT)
+        self.process.wait()
+
+    def remove(self):
+        self.stop()
+        shutil.rmtree(self.directory)
+
+
+class Proxy(http.server.ThreadingHTTPServer):
+    """`before(path, body)` can return a response. If `after(path, response)` is true, the response is lost."""
+
+    request_queue_size = 128
+
+    def __init__(self, server):
+        super().__init__(("127.0.0.1", 0), Forwarder)
+        self.url = f"http://127.0.0.1:{self.server_port}/prefix"
+        self.target = server.port
+        self.paths = []
+        self.before = self.after = lambda *_: None
+        threading.Thread(target=self.serve_forever, args=[0.02], daemon=True).start()
+
+    def lose_once(self, suffix, containing=b""):
+        lost = []
+
+        def after(path, response):
+            if not lost and path.endswith(suffix) and containing in response:
+                lost.append(path)
+                return True
+
+        self.after = after
+        return lost
+
+
+class Forwarder(http.server.BaseHTTPRequestHandler):
+    def forward(self):
+        proxy, path = self.server, self.path.removeprefix("/prefix")
+        body = self.rfile.read(int(self.headers.get("content-length", 0)))
+        proxy.paths.append(path)
+        with suppress(OSError):
+            if not (response := proxy.before(path, body)):
+                upstream = http.client.HTTPConnection("127.0.0.1", proxy.target)
+                upstream.request(self.command, path, body, dict(self.headers))
+                reply = upstream.getresponse()
+                response = reply.status, reply.read()
+                upstream.close()
+                if proxy.after(path, response[1]):
+                    return
+            self.send_response_only(response[0])
+            self.send_header("content-length", str(len(response[1])))
+            self.end_headers()
+            self.wfile.write(response[1])
+
+    do_GET = do_POST = do_PATCH = do_DELETE = forward
+
+
+def unknown_field(field):
+    """Returns the response of a server that is older than the field."""
+    return 400, json.dumps({"code": "unknown_field", "field": field, "effect": "none"}).encode()

@@ -1,0 +1,62 @@
+import asyncio
+from pathlib import Path
+
+import psycopg
+import pytest
+
+from millpond import MillpondError
+
+
+@pytest.fixture
+def tasks(millpond_server, load_tasks):
+    return load_tasks(data_dir="production")
+
+
+def test_drain_runs_jobs_here_and_not_on_the_applications_store(millpond_server, tasks):
+    Path("a.open").touch()
+    total, echo = tasks.add.enqueue(1, 2), tasks.echo.using(queue="elsewhere").enqueue("x")
+    reported = tasks.report.enqueue("a", 1)
+    tasks.chain.enqueue(2)
+    tasks.app.job_queue("foreign").send(1)
+    assert [job.data["args"] for job in millpond_server.enqueued(tasks.add)] == [[1, 2]]
+    assert [job.state for job in millpond_server.drain()] == ["completed"] * 6
+    assert (total.result(0), echo.result(0), reported.get().logs) == (3, "x", ["line 0"])
+    assert [job.queue for job in millpond_server.enqueued()] == ["foreign"]
+    assert not Path("production").exists()
+
+
+def test_errors_are_raised_and_retries_wait(millpond_server, tasks):
+    handle = tasks.end.using(retry_delay=1000).enqueue("flaky")
+    with pytest.raises(ConnectionError):
+        millpond_server.drain()
+    tasks.end.enqueue("terminal")
+    assert [job.state for job in millpond_server.drain(raise_errors=False)] == ["failed"]
+    millpond_server.run_deferred()
+    tasks.echo.enqueue(1)
+    assert len(asyncio.run(millpond_server.adrain())) == 2
+    assert handle.result(0) == "flaky"
+
+
+def test_an_endless_drain_times_out(millpond_server, tasks):
+    tasks.chain.enqueue(10**9)
+    with pytest.raises(MillpondError, match="still ready"):
+        millpond_server.drain(timeout=0.2)
+
+
+def test_sqlite_warns_that_it_ignores_a_transaction(millpond_server, tasks):
+    with pytest.warns(UserWarning, match="millpond_database"):
+        tasks.pid.using(connection=object()).enqueue()
+    assert len(millpond_server.enqueued(queue="default")) == 1
+
+
+class TestOnPostgres:
+    @pytest.fixture
+    def millpond_database(self, database):
+        return database
+
+    def test_a_rollback_is_real(self, millpond_server, tasks, database):
+        with psycopg.connect(database) as connection:
+            tasks.echo.using(connection=connection).enqueue(1)
+            connection.rollback()
+            tasks.echo.using(connection=connection).enqueue(2)
+        assert [job.output for job in millpond_server.drain()] == [2]

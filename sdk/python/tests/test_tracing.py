@@ -1,0 +1,68 @@
+import asyncio
+import json
+from pathlib import Path
+
+import pytest
+from opentelemetry import baggage, context, trace
+from opentelemetry.sdk.trace import TracerProvider
+from opentelemetry.sdk.trace.export import SimpleSpanProcessor
+from opentelemetry.sdk.trace.export.in_memory_span_exporter import InMemorySpanExporter
+from support import WAIT, unknown_field
+
+from millpond import Millpond
+
+EXPORT = """
+from opentelemetry import trace
+from opentelemetry.sdk.trace import TracerProvider
+from opentelemetry.sdk.trace.export import BatchSpanProcessor, ConsoleSpanExporter
+trace.set_tracer_provider(provider := TracerProvider())
+exporter = ConsoleSpanExporter(out=open("spans", "a"), formatter=lambda span: span.to_json(None) + "\\n")
+provider.add_span_processor(BatchSpanProcessor(exporter))
+"""
+
+
+@pytest.fixture
+def spans(monkeypatch):
+    provider, exporter = TracerProvider(), InMemorySpanExporter()
+    provider.add_span_processor(SimpleSpanProcessor(exporter))
+    monkeypatch.setattr(trace, "_TRACER_PROVIDER", provider)
+    return exporter.get_finished_spans
+
+
+def test_every_attempt_continues_the_senders_trace(tasks, worker, spans):
+    Path("tasks.py").write_text(Path("tasks.py").read_text() + EXPORT)
+    handle = asyncio.run(tasks.end.using(retry_delay=0, retry_backoff=False).aenqueue("flaky"))
+    assert worker("--drain").wait(WAIT) == 0
+    [send] = spans()
+    assert (send.name, send.kind.name, send.attributes["messaging.message.id"]) == (
+        "send default",
+        "PRODUCER",
+        handle.id,
+    )
+    attempts = [json.loads(line) for line in Path("spans").read_text().splitlines()]
+    assert [(each["name"], int(each["parent_id"], 16)) for each in attempts] == [
+        ("process default", send.context.span_id)
+    ] * 2
+    assert [each["attributes"].get("error.type") for each in attempts] == ["ConnectionError", None]
+
+
+def test_a_fetch_links_to_the_senders(app, spans):
+    queue = app.job_queue("q")
+    queue.send()
+    queue.complete(queue.fetch())
+    send, receive, complete = spans()
+    assert [link.context.span_id for link in receive.links] == [send.context.span_id]
+    assert (receive.name, complete.attributes["messaging.operation.type"]) == ("receive q", "settle")
+
+
+def test_what_is_stored(app, proxy, spans):
+    def stored(app, **options):
+        return app.job_queue("q").send(**options).get().raw.get("trace_context", {})
+
+    assert stored(app, trace_context={"own": "1"}) == {"own": "1"}
+    assert stored(Millpond(url=proxy.url, tracing=False)) == {}
+    token = context.attach(baggage.set_baggage("a", "x" * 4085, baggage.set_baggage("b", "x" * 4085)))
+    assert list(stored(app)) == ["traceparent"]
+    context.detach(token)
+    proxy.before = lambda _, body: b"trace_context" in body and unknown_field("jobs[0].trace_context")
+    assert stored(Millpond(url=proxy.url)) == {}

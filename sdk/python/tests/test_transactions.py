@@ -1,0 +1,95 @@
+import asyncio
+from contextlib import closing
+
+import psycopg
+import psycopg2
+import pytest
+import sqlalchemy
+from sqlalchemy.ext.asyncio import AsyncSession, create_async_engine
+from sqlalchemy.orm import Session
+from support import WAIT, eventually
+
+from millpond import JobCancelledError, Millpond, MillpondError
+
+TEXT = "it's 100%s :queue \\u0000 é"
+
+
+def engine(url, create=sqlalchemy.create_engine, driver="psycopg"):
+    return create(url.replace("://", f"+{driver}://"), poolclass=sqlalchemy.NullPool)
+
+
+def stored(tasks):
+    return [job.data["args"] for job in tasks.app.job_queue("other").find_jobs()]
+
+
+@pytest.fixture
+def tasks(database, load_tasks):
+    return load_tasks(database=database)
+
+
+@pytest.mark.parametrize(
+    "connect",
+    [psycopg.connect, psycopg2.connect, lambda url: engine(url).connect(), lambda url: Session(engine(url))],
+    ids=["psycopg", "psycopg2", "sqlalchemy", "session"],
+)
+def test_a_rollback_enqueues_nothing(tasks, database, connect):
+    with closing(connect(database)) as connection:
+        task = tasks.echo.using(connection=connection, delay=600.5, group="g", dead_letter="dead")
+        task.enqueue("undone")
+        connection.rollback()
+        handle = task.enqueue(TEXT)
+        assert stored(tasks) == []
+        connection.commit()
+    assert handle.get().raw["group"] == {"id": "g"}
+    assert stored(tasks) == [[TEXT]]
+
+
+@pytest.mark.parametrize("driver", [None, "psycopg", "asyncpg"])
+def test_an_async_rollback_enqueues_nothing(tasks, database, driver):
+    async def main():
+        opened = AsyncSession(engine(database, create_async_engine, driver)) if driver else None
+        async with opened or await psycopg.AsyncConnection.connect(database) as connection:
+            task = tasks.echo.using(connection=connection)
+            await task.aenqueue("undone")
+            await connection.rollback()
+            await task.aenqueue(TEXT)
+            with pytest.raises(MillpondError, match="async form"):
+                task.enqueue(1)
+            await connection.commit()
+
+    asyncio.run(main())
+    assert eventually(lambda: stored(tasks)) == [[TEXT]]
+
+
+def test_flows_and_batches_run_after_the_commit(tasks, database, worker):
+    worker()
+    with psycopg.connect(database) as connection:
+        flow = tasks.app.flow()
+        child = flow.add("child", tasks.gather.prepare(), depends_on=[flow.add("parent", tasks.echo.prepare(1))])
+        flow.enqueue(connection=connection)
+        job = tasks.add.using(dedup_key="k", dedup_window=3600).prepare(1, 2)
+        first, second = tasks.app.enqueue_all([job, job], connection=connection)
+    assert (child.result(WAIT), first.result(WAIT)) == ({"parent": 1}, 3)
+    with pytest.raises(JobCancelledError, match="duplicate_key"):
+        second.result(WAIT)
+
+
+def test_a_deleted_queue_is_created_again_in_its_schema_and_environment(database):
+    environment = "orgs/acme/projects/shop/envs/prod"
+    with Millpond(database=database, database_schema="jobs", environment=environment) as app:
+        app.ensure_environment()
+        for number in (1, 2):
+            with psycopg.connect(database) as connection:
+                handle = app.job_queue("q").send(number, connection=connection)
+            assert handle.get().data == number
+            app.job_queue("q").delete()
+
+
+def test_jobs_are_never_written_where_the_server_does_not_read_them(app, tasks, database, postgres):
+    tasks.app.job_queue("other").ensure()
+    for client, url in [(app, database), (app, postgres.url()), (Millpond(data_dir="data"), database)]:
+        with psycopg.connect(url) as connection, pytest.raises(MillpondError, match="database of the Millpond server"):
+            client.job_queue("other").send(connection=connection)
+    with pytest.raises(MillpondError, match="connection is a Engine"):
+        tasks.echo.using(connection=engine(database)).enqueue(1)
+    assert stored(tasks) == []

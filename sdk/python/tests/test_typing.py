@@ -1,0 +1,39 @@
+import subprocess
+import sys
+from pathlib import Path
+
+# Strict mypy reports an ignore that is not needed, so each one asserts an error.
+PROGRAM = """
+from typing import assert_type
+from millpond import Job, JobHandle, Millpond
+
+app = Millpond()
+
+@app.task
+def add(a: int, b: int) -> int:
+    return a + b
+
+@app.periodic("0 * * * *")
+@app.task(queue="q", retry_limit=1)
+async def greet(name: str = "") -> str:
+    return name
+
+async def main() -> None:
+    assert_type(add(1, 2), int)
+    assert_type(await greet(), str)
+    assert_type(add.using(delay=1).enqueue(1, b=2).result(), int)
+    assert_type(await (await greet.aenqueue("a")).aresult(), str)
+    assert_type(app.enqueue_all([add.prepare(1, 2)]), list[JobHandle[int]])
+    assert_type(app.flow().add("a", greet.prepare()).get(), Job)
+    assert_type(await app.job_queue("q").afetch(2, min_priority=1), list[Job])
+    add.enqueue("1", 2)  # type: ignore[arg-type]
+    add.using(dely=1)  # type: ignore[call-arg]
+    app.job_queue("q").send(1, priority="high")  # type: ignore[arg-type]
+"""
+
+
+def test_arguments_options_and_results_are_typed():
+    Path("program.py").write_text(PROGRAM)
+    command = [sys.executable, "-m", "mypy", "--strict", "--cache-dir", f"{sys.prefix}/mypy-cache", "program.py"]
+    checked = subprocess.run(command, capture_output=True, text=True, check=False)
+    assert checked.returncode == 0, checked.stdout
