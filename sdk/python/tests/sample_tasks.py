@@ -3,6 +3,7 @@
 import asyncio
 import ctypes
 import functools
+import multiprocessing
 import os
 import subprocess
 import sys
@@ -92,6 +93,33 @@ def run_command(name):
     command.wait()
 
 
+class Unreadable(RetryAfterError):
+    def __init__(self, message):
+        pass
+
+    def __getattr__(self, name):
+        raise KeyError(name)
+
+
+@app.task
+@decorated
+async def wrapped_sleep(_, name):
+    await sleep(name)
+
+
+@app.task
+async def wait_on_loop(name, in_thread=False):
+    await asyncio.to_thread(wait, name) if in_thread else wait(name)
+
+
+@app.task
+async def exit_in_subtask():
+    async def leave():
+        sys.exit(3)
+
+    await asyncio.gather(leave())
+
+
 @app.task
 def end(how):
     match how:
@@ -105,6 +133,12 @@ def end(how):
             raise SnoozeError(7200, hold_queue=True)
         case "exit":
             sys.exit(3)
+        case "unreadable":
+            raise Unreadable("odd")
+        case "fork":
+            (process := multiprocessing.get_context("fork").Process(target=int)).start()
+            process.join()
+            return process.exitcode
         case "set":
             return {"tags": {1}}
         case "huge":

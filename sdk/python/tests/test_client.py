@@ -1,5 +1,7 @@
 import asyncio
+import gc
 import json
+import os
 import pickle
 import signal
 import urllib.request
@@ -8,8 +10,9 @@ from concurrent.futures import ThreadPoolExecutor
 from datetime import UTC, date, datetime, timedelta
 
 import pytest
+from fastapi.encoders import jsonable_encoder
 from freezegun import freeze_time
-from support import ROOT, WAIT, Server
+from support import ROOT, WAIT, Server, unknown_field
 
 from millpond import JobOptions, JobQueueOptions, Millpond, MillpondError, ResultTimeoutError
 
@@ -31,7 +34,7 @@ def test_arguments_that_are_not_json_are_named_and_nothing_is_stored(app):
         ([0], {"named": float("nan")}, "named"),
         ([{1: 2}], {}, "first"),
         (["\ud800"], {}, "first"),
-        ([10**400], {}, "first"),
+        ([10**5000], {}, "first"),
         ([CYCLE], {}, "first"),
     ]:
         with pytest.raises(MillpondError) as caught:
@@ -48,6 +51,7 @@ def test_invalid_options_and_declarations_are_refused(app):
     task = app.task(function)
     for call, expected in [
         (lambda: task.using(timeout=5), "the timeout of a job is expire_in"),
+        (lambda: task.using(expire_in=None), "expire_in is None"),
         (lambda: task.using(delay=-1), "delay is -1"),
         (lambda: task.using(start_at=datetime.now(UTC).replace(tzinfo=None)), "with a time zone"),
         (lambda: task.using(queue="a/b"), "queue is 'a/b'"),
@@ -110,6 +114,7 @@ def test_the_life_of_a_job_without_a_worker(app):
     queue.fail(job, KeyError("k"), terminal=True)
     assert (handle.get().output["name"], handle.get().logs, handle.retry()) == ("KeyError", ["a"], True)
     queue.fail(queue.fetch(), terminal=True)
+    assert [job.source["id"] for job in app.job_queue("dead").find_jobs()] == [handle.id]
     assert app.job_queue("dead").redrive() == 1
     [id] = queue.complete(queue.fetch(), False)
     assert queue.job(id).result(0) is False
@@ -259,3 +264,29 @@ def test_the_options_are_those_of_the_api():
         *schemas["JobSendInput"]["properties"]["jobs"]["items"]["properties"]
     }
     assert {*JobQueueOptions.__annotations__} == {*schemas["JobQueueInput"]["properties"]}
+
+
+def test_a_serialized_handle_has_no_credentials():
+    handle = Millpond(api_key="hunter2").job_queue("q").job(uuid.uuid4())
+    assert jsonable_encoder(handle) == vars(handle) == {"queue": "q", "id": handle.id, "created": None, "reason": None}
+    with pytest.raises(TypeError, match="keep its id"):
+        pickle.dumps(handle)
+
+
+def test_loops_that_are_closed_by_hand_leak_no_sockets(app):
+    before = len(os.listdir("/proc/self/fd"))
+    for _ in range(30):
+        loop = asyncio.new_event_loop()
+        loop.run_until_complete(app.job_queue("q").asend())
+        loop.close()
+    asyncio.run(app.ajob_queues())
+    gc.collect()
+    assert len(os.listdir("/proc/self/fd")) <= before
+
+
+def test_a_result_is_polled_on_a_server_that_cannot_wait(proxy):
+    proxy.before = lambda path, _: "wait=" in path and unknown_field("wait")
+    queue = Millpond(url=proxy.url).job_queue("q")
+    handle = queue.send()
+    queue.complete(queue.fetch(), 7)
+    assert handle.result(WAIT) == 7

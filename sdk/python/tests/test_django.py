@@ -10,8 +10,10 @@ from support import WAIT
 
 API = "django.tasks" if django.VERSION >= (6,) else "django_tasks"
 TASKS = f"""
+import asyncio
 from django.db import connection
-from {API} import default_task_backend, signals, task
+from {API} import signals, task
+from millpond.django import get_backend
 
 @task
 def add(a, b):
@@ -30,11 +32,15 @@ def flaky(context):
     assert context.attempt == 2
     return len(context.task_result.errors)
 
+@task(expire_in=1)
+async def hang():
+    await asyncio.Event().wait()
+
 @task
 def query(text):
     connection.cursor().execute(text)
 
-default_task_backend.periodic("0 0 29 2 *", echo, args=[1])
+get_backend().periodic("0 0 29 2 *", echo, args=[1])
 
 def record(task_result, **_):
     print(task_result.task.name, task_result.status, file=open("signals", "a"))
@@ -102,7 +108,7 @@ def run(spawn):
 def test_results_errors_and_signals(run):
     script = """
         tomorrow = datetime.datetime.now(datetime.UTC).replace(microsecond=0) + datetime.timedelta(days=1)
-        results = [add.enqueue(1, b=2), asyncio.run(echo.aenqueue((1,))), flaky.enqueue(), fail.enqueue()]
+        results = [add.enqueue(1, b=2), asyncio.run(echo.aenqueue((1,))), flaky.enqueue(), fail.enqueue(), hang.enqueue()]
         later = echo.using(run_after=tomorrow, priority=-3, dedup_key="k").enqueue(1)
         assert echo.using(dedup_key="k").enqueue(2).id == later.id
         drain()
@@ -110,6 +116,7 @@ def test_results_errors_and_signals(run):
             result.refresh()
         assert [(each.return_value, each.attempts) for each in results[:3]] == [(3, 1), ([1], 1), (1, 2)]
         assert [(each["queue"], each["key"]) for each in backend.app.schedules()] == [("slow", "shop.tasks.echo")]
+        assert "expire_in" in results[4].errors[0].traceback and results[4].errors[0].exception_class
         failed = results[3]
         assert (failed.status, failed.attempts, failed.errors[0].exception_class) == ("FAILED", 1, KeyError)
         assert failed.enqueued_at <= failed.started_at <= failed.finished_at and "tasks.py" in failed.errors[0].traceback
@@ -122,6 +129,7 @@ def test_results_errors_and_signals(run):
     run(script, data_dir="data")
     signals = [line.split() for line in Path("signals").read_text().splitlines()]
     assert [status for name, status in signals if name == "add"] == ["READY", "RUNNING", "SUCCESSFUL"]
+    assert [status for name, status in signals if name == "hang"] == ["READY", "RUNNING"]
     assert [status for name, status in signals if name == "fail"] == ["READY", "RUNNING", "FAILED"]
 
 
@@ -155,8 +163,8 @@ def test_another_store_can_wait_for_the_commit(run):
     run(ROLLBACK, data_dir="data", enqueue_on_commit=True)
 
 
-def test_djangos_tests_use_and_drop_their_own_database(run, on_postgres):
-    tests = """
+def test_djangos_tests_use_and_drop_their_own_database(run, on_postgres, database):
+    tests = f"""
         from django.test import TestCase
         from millpond.testing import TestServer
         from shop.tasks import add
@@ -166,7 +174,7 @@ def test_djangos_tests_use_and_drop_their_own_database(run, on_postgres):
                 add.enqueue(1, 2)
 
             def test_drain(self):
-                with TestServer() as server:
+                with TestServer({database!r}) as server:
                     add.enqueue(3, 4)
                     self.assertEqual(len(server.enqueued(add)), 1)
                     self.assertEqual([job.output for job in server.drain()], [7])

@@ -90,6 +90,8 @@ def test_jobs_are_never_written_where_the_server_does_not_read_them(app, tasks, 
     for client, url in [(app, database), (app, postgres.url()), (Millpond(data_dir="data"), database)]:
         with psycopg.connect(url) as connection, pytest.raises(MillpondError, match="database of the Millpond server"):
             client.job_queue("other").send(connection=connection)
-    with pytest.raises(MillpondError, match="connection is a Engine"):
+    with pytest.raises(MillpondError, match="connection is a sqlalchemy.engine.base.Engine"):
         tasks.echo.using(connection=engine(database)).enqueue(1)
     assert stored(tasks) == []
+    with pytest.raises(MillpondError, match="not to sqlite"):
+        tasks.echo.using(connection=Session(sqlalchemy.create_engine("sqlite://"))).enqueue(1)

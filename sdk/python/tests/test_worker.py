@@ -71,6 +71,9 @@ def test_bad_endings_fail_only_their_job(tasks, worker):
     worker()
     once = tasks.end.using(retry_limit=0)
     assert failure(once.enqueue("exit"))["name"] == "SystemExit"
+    assert failure(tasks.exit_in_subtask.using(retry_limit=0).enqueue())["name"] == "SystemExit"
+    assert failure(once.enqueue("unreadable"))["name"] == "UnreadableError"
+    assert once.enqueue("fork").result(WAIT) == 0
     assert "its result['tags'] is {1}" in failure(tasks.end.enqueue("set"))["message"]
     assert "2000002 bytes, limit 1048576" in failure(tasks.end.enqueue("huge"))["message"]
     error = failure(once.enqueue("huge error"))
@@ -169,7 +172,7 @@ def test_periodic_tasks_follow_the_code(tasks, worker):
 
 def test_a_task_that_holds_the_gil_keeps_its_heartbeat_and_no_other_job(tasks, worker, proxy):
     worker(STORE=proxy.url)
-    blocker = tasks.hold_gil.using(heartbeat=6).enqueue("a")
+    blocker = tasks.hold_gil.using(heartbeat=12).enqueue("a")
     blocked = started("a")
     other = tasks.pid.using(retry_limit=0).enqueue()
     eventually(lambda: any(path.endswith(":release") for path in proxy.paths))
@@ -187,8 +190,8 @@ def test_a_timeout_kills_a_function_with_its_commands_and_spares_the_attempts_of
     error = failure(tasks.run_command.using(expire_in=1, retry_limit=0).enqueue("b"))
     assert error == {"name": "TaskTimeout", "message": "the task did not finish within its expire_in of 1 s"}
     assert not is_running(first)
-    eventually(lambda: not is_running(started("b")))
-    assert started("a", 2) != first
+    eventually(lambda: not any(map(is_running, runs("b"))))
+    assert started("a", 2) not in (first, tasks.pid.enqueue().result(WAIT))
     finish("a")
     assert ran_once(bystander)
 
@@ -199,11 +202,29 @@ def test_a_timeout_cancels_a_coroutine(tasks, worker):
     assert runs("a-end") == runs("a")
 
 
+def test_a_timeout_ends_the_thread_that_a_coroutine_awaits(tasks, worker):
+    worker()
+    assert failure(tasks.wait_on_loop.using(expire_in=1, retry_limit=0).enqueue("a", True))["name"] == "TaskTimeout"
+    assert not any(map(is_running, runs("a")))
+
+
+def test_a_job_behind_a_blocked_loop_runs_elsewhere_and_only_there(tasks, worker):
+    finish("b")
+    blocker, behind = tasks.app.enqueue_all(tasks.wait_on_loop.prepare(name) for name in "ab")
+    worker()
+    started("a")
+    worker()
+    assert ran_once(behind)
+    finish("a")
+    assert ran_once(blocker) and len(runs("b")) == 1
+
+
 def test_a_cancellation_reaches_the_task_without_a_heartbeat(tasks, worker):
     worker()
     handles = {
         "a": tasks.sleep.using(heartbeat=None).enqueue("a"),
         "b": tasks.wait.using(heartbeat=None).enqueue("b", True),
+        "c": tasks.wrapped_sleep.using(heartbeat=None).enqueue("c"),
     }
     for name, handle in handles.items():
         started(name)
@@ -224,10 +245,12 @@ def test_a_killed_process_is_replaced_and_its_job_retried(tasks, worker):
 
 def test_a_killed_supervisor_takes_its_processes_along(tasks, worker):
     first = worker()
-    handle = tasks.hold_gil.using(heartbeat=3, retry_limit=0).enqueue("a")
+    tasks.run_command.enqueue("b")
+    command = started("b")
+    handle = tasks.hold_gil.using(heartbeat=10, retry_limit=0).enqueue("a")
     child = started("a")
     first.kill()
-    eventually(lambda: not is_running(child))
+    eventually(lambda: not is_running(child) and not is_running(command))
     failure(handle)
     assert handle.get().attempts[0].worker.endswith(f":{first.pid}")
 
@@ -248,14 +271,14 @@ def test_sigterm_drains_even_if_every_process_gets_it(tasks, worker):
 @pytest.mark.parametrize("timeout", ["0.2", "1000"])
 def test_the_timeout_or_a_second_signal_releases_running_jobs(tasks, worker, timeout):
     process = worker("--shutdown-timeout", timeout)
-    handles = [tasks.wait.enqueue("a"), tasks.sleep.enqueue("b")]
-    started("a"), started("b")
+    handles = [tasks.wait.enqueue("a"), tasks.sleep.enqueue("b"), tasks.wait.enqueue("c", True)]
+    started("a"), started("b"), started("c")
     process.terminate()
     if timeout == "1000":
         eventually(lambda: "stopping" in process.output())
         process.send_signal(signal.SIGINT)
     assert process.wait(WAIT) == 0
-    assert [(job.state, job.attempts) for job in (handle.get() for handle in handles)] == [("created", [])] * 2
+    assert [(job.state, job.attempts) for job in (handle.get() for handle in handles)] == [("created", [])] * 3
 
 
 def test_a_stop_ends_while_the_server_is_frozen(tasks, worker, server):
@@ -270,10 +293,10 @@ def test_a_stop_ends_while_the_server_is_frozen(tasks, worker, server):
 
 def test_an_outage_longer_than_the_heartbeat_costs_no_attempt(tasks, worker, server):
     process = worker()
-    handles = [tasks.wait.using(heartbeat=5).enqueue(name) for name in "ab"]
+    handles = [tasks.wait.using(heartbeat=10).enqueue(name) for name in "ab"]
     started("a"), started("b")
     server.kill()
-    expired = datetime.now(UTC) + timedelta(seconds=6)
+    expired = datetime.now(UTC) + timedelta(seconds=11)
     finish("a")
     eventually(lambda: datetime.now(UTC) > expired and "still trying" in process.output())
     server.start()
@@ -316,7 +339,7 @@ def test_no_task_starts_on_a_lease_that_ended_in_transit(tasks, worker, proxy):
 
 def test_a_frozen_worker_takes_no_job_and_reports_its_lost_lease(tasks, worker):
     process = worker()
-    handle = tasks.sleep.using(heartbeat=3, retry_limit=0).enqueue("a")
+    handle = tasks.sleep.using(heartbeat=10, retry_limit=0).enqueue("a")
     started("a")
     process.send_signal(signal.SIGSTOP)
     failure(handle)

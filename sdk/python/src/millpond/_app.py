@@ -128,7 +128,7 @@ class Millpond:
     def lifespan(self, function: Lifespan) -> Lifespan:
         """Registers an async generator that each worker process runs up to its `yield` first, and to its end last."""
         if not inspect.isasyncgenfunction(cast(object, function)):
-            raise invalid_field("the lifespan", function, "an async def that yields once")
+            raise invalid_field("the lifespan", function, "an async def that yields once, without @asynccontextmanager")
         self._registry.lifespans.append(asynccontextmanager(cast(Callable[[], AsyncGenerator[None, None]], function)))
         return function
 

@@ -1,6 +1,8 @@
 """What a running task knows about its job."""
 
-from collections.abc import Callable
+import asyncio
+from collections.abc import Awaitable, Callable
+from contextlib import suppress
 from contextvars import ContextVar
 from typing import Any
 
@@ -23,10 +25,17 @@ class JobContext:
         self.queue: str = job["queue"]
         self.retry_count: int = job["retry_count"]
         """0 in the first attempt."""
-        self.cancelled = False
-        """Whether the task should end: the job was cancelled, timed out or lost its lease, or the worker must stop."""
         self._client = client
         self._report = report
+        self._is_cancelled = False
+        self._has_noticed = False
+        self._coroutine: asyncio.Task[Any] | None = None
+
+    @property
+    def cancelled(self) -> bool:
+        """Whether the task should end: the job was cancelled, timed out or lost its lease, or the worker must stop."""
+        self._has_noticed = self._is_cancelled
+        return self._has_noticed
 
     def progress(self, value: object) -> None:
         """Sets the job's progress to a JSON value of up to 4 KiB. It does not wait for the server."""
@@ -46,6 +55,26 @@ class JobContext:
         return {job.get("ref", job["id"]): job.get("output") for job in parents if job["state"] == "completed"}
 
     parent_outputs, aparent_outputs = both(_parent_outputs)
+
+    def _cancel(self) -> None:
+        self._is_cancelled = True
+        if coroutine := self._coroutine:
+            self._has_noticed = True
+            # The loop of another thread may have closed meanwhile.
+            with suppress(RuntimeError):
+                coroutine.get_loop().call_soon_threadsafe(coroutine.cancel)
+
+
+async def cancellable(awaitable: Awaitable[object]) -> object:
+    """Awaits the current job's coroutine, on any loop, so that cancelling the job cancels it."""
+    context = running.get()
+    context._coroutine = asyncio.current_task()
+    if context._is_cancelled:
+        context._cancel()
+    try:
+        return await awaitable
+    finally:
+        context._coroutine = None
 
 
 def current_job() -> JobContext:

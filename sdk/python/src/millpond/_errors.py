@@ -66,6 +66,9 @@ class RetryAfterError(Exception):
         super().__init__(message)
         self.delay = seconds("delay", delay)
 
+    def __reduce__(self) -> tuple[Any, ...]:
+        return type(self).__new__, (type(self), *self.args), vars(self)
+
 
 class SnoozeError(Exception):
     """Runs the job again after `delay`, without using an attempt. `hold_queue` also holds its queue that long."""
@@ -86,7 +89,10 @@ _SECONDS_MAX = 100 * 365 * 86400
 
 
 def invalid_field(field: str, value: object, expected: str) -> MillpondError:
-    shown = _repr.repr(value)
+    try:
+        shown = _repr.repr(value)
+    except ValueError:
+        shown = "too large to show"
     return MillpondError("invalid_field", f"{field} is {shown}, expected {expected}", field=field, value=shown)
 
 

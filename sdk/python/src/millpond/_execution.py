@@ -3,13 +3,13 @@
 import asyncio
 import inspect
 import logging
-from collections.abc import Awaitable, Callable, Iterator
+from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from typing import Literal, NamedTuple
 
 from . import _tracing
 from ._clock import now
-from ._context import JobContext, running
+from ._context import JobContext, cancellable, running
 from ._errors import MillpondError, RetryAfterError, SnoozeError, TerminalError, UnknownTaskError
 from ._json import copy_json, encode
 from ._options import duration
@@ -27,6 +27,13 @@ class Settlement(NamedTuple):
     fields: Wire
     """The job's `output` and `delay`."""
     hold_queue: bool = False
+
+
+RELEASE = Settlement("release", {})
+
+
+def failure(name: str, message: str, *, terminal: bool = False) -> Settlement:
+    return Settlement("terminal" if terminal else "fail", {"output": {"name": name, "message": message}})
 
 
 def settle_request(queue: str, verb: str, jobs: list[Wire]) -> tuple[str, Wire]:
@@ -56,7 +63,7 @@ def check_output(output: object) -> object:
 class Execution:
     def __init__(self, registry: Registry, job: Wire, report: Callable[[str, object], None]) -> None:
         self.context = JobContext(registry.client, job, report)
-        self.settlement = Settlement("release", {})
+        self.settlement = RELEASE
         self.error: BaseException | None = None
         self._client = registry.client
         self._job = job
@@ -73,21 +80,27 @@ class Execution:
         with self._attempt():
             output = self._call()
             if inspect.isawaitable(output):
-                waiting = _wait(output)
+                waiting = cancellable(output)
                 output = asyncio.run_coroutine_threadsafe(waiting, loop).result() if loop else asyncio.run(waiting)
             self._complete(output)
 
     async def arun(self) -> None:
         with self._attempt():
             output = self._call()
-            self._complete(await output if inspect.isawaitable(output) else output)
+            self._complete(await cancellable(output) if inspect.isawaitable(output) else output)
 
     def _complete(self, output: object) -> None:
-        self.settlement = Settlement("complete", {} if output is None else {"output": check_output(output)})
+        if self.context._has_noticed:
+            # It may have returned early because it was asked to.
+            self.settlement = RELEASE
+        else:
+            self.settlement = Settlement("complete", {} if output is None else {"output": check_output(output)})
 
     @contextmanager
     def _attempt(self) -> Iterator[None]:
         job, started = self._job, now()
+        # A release would run the job again without limit.
+        self.settlement = failure("UnreadableError", "the task raised an exception that cannot be stored")
         token = running.set(self.context)
         try:
             with _tracing.span(self._client, "process", job["queue"], [job]):
@@ -102,14 +115,10 @@ class Execution:
                 fields["delay"] = duration(error.delay)
             self.settlement = Settlement("terminal" if isinstance(error, TerminalError) else "fail", fields)
             self.error = error
-            if not self.context.cancelled:
+            if not self.context._is_cancelled:
                 logger.exception("%s failed in attempt %d", describe(job), job["retry_count"] + 1)
         else:
-            if logger.isEnabledFor(logging.INFO) and not self.context.cancelled:
+            if logger.isEnabledFor(logging.INFO) and not self.context._is_cancelled:
                 logger.info("%s returned after %.3f s", describe(job), now() - started)
         finally:
             running.reset(token)
-
-
-async def _wait(awaitable: Awaitable[object]) -> object:
-    return await awaitable

@@ -1,8 +1,10 @@
 """A reference to one job, and waiting for its result."""
 
+import asyncio
 import math
+import warnings
 from contextvars import ContextVar
-from dataclasses import dataclass, field
+from dataclasses import InitVar, dataclass, field
 from typing import Any, Generic, Literal, TypeVar, cast
 
 from ._client import Client
@@ -23,9 +25,22 @@ _POLLS_PER_SECOND_MAX = 500
 worker_is_importing = ContextVar("worker_is_importing", default=False)
 
 
+class _Connected:
+    """Keeps the client, which has credentials, out of the fields that serializers read."""
+
+    __slots__ = ("_client",)
+    _client: Client
+
+    def __post_init__(self, client: Client) -> None:
+        object.__setattr__(self, "_client", client)
+
+    def __reduce__(self) -> str:
+        raise TypeError("a JobHandle cannot be pickled or copied: keep its id, and call task.job(id)")
+
+
 @dataclass(frozen=True)
-class JobHandle(Generic[R_co]):
-    _client: Client = field(repr=False, compare=False)
+class JobHandle(_Connected, Generic[R_co]):
+    client: InitVar[Client]
     queue: str
     id: str
     """If the job was refused, this is the ID of the job that it conflicts with."""
@@ -38,6 +53,8 @@ class JobHandle(Generic[R_co]):
 
         Raises `JobFailedError`, `JobCancelledError` or `ResultTimeoutError`.
         """
+        if timeout != 0 and asyncio._get_running_loop():
+            warnings.warn("result() blocks the event loop: use `await aresult()`", RuntimeWarning, stacklevel=2)
         return cast(R_co, run(self._result(timeout)))
 
     async def aresult(self, timeout: Duration | None = None) -> R_co:
@@ -81,14 +98,18 @@ class JobHandle(Generic[R_co]):
         end = now() + allowed
         server = self._client.connection
         server.awaited_results.add(caller := object())
+        longest_wait = LONG_POLL
         try:
             while True:
                 sent_at, callers = now(), len(server.awaited_results)
-                wait = min(max(end - sent_at, 0), LONG_POLL) if callers <= _LONG_POLLS_MAX else 0
+                wait = min(max(end - sent_at, 0), longest_wait) if callers <= _LONG_POLLS_MAX else 0
                 try:
                     job = yield from self._poll(wait, end)
                 except MillpondError as error:
-                    if not is_outage(error):
+                    if wait and error.field == "wait":
+                        # An older server.
+                        longest_wait = 0
+                    elif not is_outage(error):
                         raise
                     reason, interval = str(error), RETRY_INTERVAL
                 else:

@@ -207,7 +207,8 @@ def given(**fields: object) -> dict[str, Any]:
 
 
 def _convert(name: str, value: object) -> object:
-    if value is None:
+    # The server would take None for its default, but a reader for "no timeout".
+    if value is None and name != "expire_in":
         return None
     if name in _DURATIONS:
         return duration(seconds(name, value))
@@ -219,7 +220,9 @@ def _convert(name: str, value: object) -> object:
         return {key: _convert(f"{name}.{key}", item) for key, item in value.items()}
     if name == "id" and isinstance(value, UUID):
         return str(value)
-    if name == "group" and isinstance(value, str):
+    if name == "group" and not isinstance(value, dict):
+        if not isinstance(value, str):
+            raise invalid_field(name, value, "a string, or a dict with id and tier")
         value = {"id": value}
     if name == "group_limit" and isinstance(value, int):
         value = {"default": value}

@@ -35,6 +35,8 @@ class Job:
     output: Any
     """The result, or the error of the last attempt."""
     progress: Any
+    source: Wire | None
+    """For a dead letter or a notification: the original job's `queue`, `id` and `output`."""
     flow_id: str | None
     create_time: datetime
     start_at: datetime
@@ -83,6 +85,7 @@ def read_job(job: Wire) -> Job:
         **{name: job[name] for name in ("id", "queue", "state", "data", "priority", "retry_count", "retry_limit")},
         output=job.get("output"),
         progress=job.get("progress"),
+        source=job.get("source"),
         flow_id=job.get("flow_id"),
         create_time=time(job["create_time"]),
         start_at=time(job["start_at"]),

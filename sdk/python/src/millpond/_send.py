@@ -55,7 +55,12 @@ class Sender:
     timeout: Duration | None = None
 
     def __post_init__(self) -> None:
-        if self.connection is not None and Client.test_server and Client.test_server.schema is None:
+        if self.connection is None or not Client.test_server:
+            return
+        if any(block._from_testcase for block in getattr(self.connection, "atomic_blocks", ())):
+            # Django's TestCase never commits, so the server would never see the job.
+            self.connection = None
+        elif Client.test_server.schema is None:
             message = "the test server uses SQLite, so this job is sent at once and a rollback does not undo it"
             warnings.warn(f"{message}; override the millpond_database fixture to test transactions", stacklevel=1)
             self.connection = None

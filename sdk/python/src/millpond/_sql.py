@@ -101,12 +101,13 @@ class _Statement:
     def _is_sqlalchemy(self, *, awaited: bool) -> bool:
         """Also checks that the connection suits the call."""
         connection = self.connection
-        kind = type(connection).__qualname__
+        kind = f"{type(connection).__module__}.{type(connection).__qualname__}"
         packages = {base.__module__.partition(".")[0] for base in connection.__class__.__mro__}
         if not packages & {"psycopg", "psycopg2", "sqlalchemy", "django"} or not hasattr(connection, "commit"):
             raise _invalid(f"is a {kind}, expected a psycopg, SQLAlchemy or Django connection, or a SQLAlchemy session")
         if inspect.iscoroutinefunction(connection.commit) != awaited:
             raise _invalid(f"is a {kind}, so use the {'blocking' if awaited else 'async'} form of this call")
-        if "django" in packages and connection.vendor != "postgresql":
-            raise _invalid(f"{_OTHER_DATABASE}, not to {connection.vendor}. {_REMEDY}")
+        dialect = getattr(getattr(connection, "bind", connection), "dialect", None)
+        if (vendor := dialect.name if dialect else getattr(connection, "vendor", "postgresql")) != "postgresql":
+            raise _invalid(f"{_OTHER_DATABASE}, not to {vendor}. {_REMEDY}")
         return "sqlalchemy" in packages

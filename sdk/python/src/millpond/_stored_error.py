@@ -1,13 +1,14 @@
 """The output of a failed attempt. Everyone who can read jobs sees it, so it is stored without credentials."""
 
 import re
+import reprlib
 import traceback
 
 from ._json import valid_text
 
 _SECRET = (
     "(?:authorization|cookie|passw(?:or)?d|passphrase|secret|token|signature|credentials?"
-    "|(?:api|access|private|secret)[-_]?key)"
+    r"|\b(?:auth|pass|pwd)|(?:api|access|private|secret)[-_]?key)"
 )
 # Each pattern keeps its first group. Repetitions are bounded or end the match, so that long texts take linear time.
 _PATTERNS = [
@@ -16,8 +17,9 @@ _PATTERNS = [
         r"(://[^\s:/@]{0,256}:)[^\s/]{1,1024}(?=@)",
         r"(\bBearer )[\w.~+/=-]{16,}",
         r"""((?:authorization|cookie|api-key|-token): )[^\r\n'"]+""",
-        rf"""({_SECRET}(?:['"]?: ?|['"], |=)b?")[^"\n]+""",
-        rf"""({_SECRET}(?:['"]?: ?|['"], |=)b?')[^'\n]+""",
+        rf"""({_SECRET}(?:['"]?: ?|['"], | ?= ?)b?")[^"\n]+""",
+        rf"""({_SECRET}(?:['"]?: ?|['"], | ?= ?)b?')[^'\n]+""",
+        r"""(\bauth(?:['"]: ?|=)\()[^)\n]+""",
         rf"""({_SECRET}=)[^\s&'"]+""",
     )
 ]
@@ -37,12 +39,16 @@ def stored_error(error: BaseException) -> dict[str, str]:
     frames = error.__traceback__
     while frames and frames.tb_frame.f_globals.get("__name__", "").startswith("millpond."):
         frames = frames.tb_next
-    report = traceback.TracebackException(kind, error, frames)
+    try:
+        report = traceback.TracebackException(kind, error, frames)
+        message, parts = str(report), list(report.format())
+    except Exception:  # noqa: BLE001 - an exception's own attributes can raise anything
+        message, parts = reprlib.repr(error.args), traceback.format_tb(frames)
     # Each part is cut first, so that a huge message does not displace the frames. The last frames matter most.
-    stack = "".join(redact(part[:_LENGTH_MAX])[: _LENGTH_MAX // 4] for part in report.format())
+    stack = "".join(redact(part[:_LENGTH_MAX])[: _LENGTH_MAX // 4] for part in parts)
     return {
         "name": f"{module}.{kind.__qualname__}".removeprefix("builtins."),
-        "message": redact(str(report)[: 2 * _LENGTH_MAX])[:_LENGTH_MAX],
+        "message": redact(message[: 2 * _LENGTH_MAX])[:_LENGTH_MAX],
         "stack": stack[-_LENGTH_MAX:],
     }
 

@@ -1,6 +1,5 @@
 """A function that workers run as a job."""
 
-import copy
 import functools
 import inspect
 import sys
@@ -68,7 +67,9 @@ class Task(Generic[P, R, C]):
 
     def __init__(self, client: Client, function: Callable[P, C], name: str | None, queue: str, options: Wire) -> None:
         if not callable(function) or inspect.isgeneratorfunction(function) or inspect.isasyncgenfunction(function):
-            raise invalid_field("the task", function, "a function that is not a generator")
+            raise invalid_field(
+                "the task", function, "a function that is not a generator; options such as name are keywords"
+            )
         if name is not None and not (isinstance(name, str) and name):
             raise invalid_field("name", name, "a string that is not empty")
         functools.update_wrapper(self, function, updated=())
@@ -89,6 +90,10 @@ class Task(Generic[P, R, C]):
     def __repr__(self) -> str:
         return f"<Task {self.name} in {self.queue}>"
 
+    def __reduce__(self) -> str:
+        """Pickles by name, as a function does, for process pools."""
+        return self.function.__qualname__
+
     def using(
         self,
         *,
@@ -98,7 +103,8 @@ class Task(Generic[P, R, C]):
         **options: Unpack[JobOptions],
     ) -> Self:
         """Returns a copy with other options. With `connection`, jobs are sent in that connection's transaction."""
-        task = copy.copy(self)
+        task = object.__new__(type(self))
+        vars(task).update(vars(self))
         task._options = self._options | to_wire(options, JobOptions)
         for name, alternative in (("delay", "start_at"), ("start_at", "delay")):
             if name in options and alternative not in options:

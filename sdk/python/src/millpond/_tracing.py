@@ -1,8 +1,9 @@
 """OpenTelemetry spans. The API is imported only after the application has imported it."""
 
 import sys
-from collections.abc import Iterator, Sequence
-from contextlib import AbstractContextManager, contextmanager, nullcontext
+from collections.abc import Generator, Sequence
+from contextlib import AbstractContextManager, nullcontext, suppress
+from dataclasses import dataclass
 from typing import TypeAlias
 from urllib.parse import urlsplit
 
@@ -25,11 +26,26 @@ def span(client: Client, operation: str, queue: str | None, jobs: Sequence[Wire]
     trace = sys.modules.get("opentelemetry.trace")
     if not (client.tracing and trace) or isinstance(trace.get_tracer_provider(), trace.ProxyTracerProvider):
         return nullcontext({})
-    return _span(client, operation, queue, jobs)
+    return _Scope(_span(client, operation, queue, jobs))
 
 
-@contextmanager
-def _span(client: Client, operation: str, queue: str | None, jobs: Sequence[Wire]) -> Iterator[Carrier]:
+@dataclass
+class _Scope(AbstractContextManager[Carrier]):
+    """Unlike `contextmanager`, it assigns nothing to a passing exception, which can be a frozen dataclass."""
+
+    steps: Generator[Carrier, BaseException | None, None]
+
+    def __enter__(self) -> Carrier:
+        return next(self.steps)
+
+    def __exit__(self, kind: type[BaseException] | None, error: BaseException | None, frames: object) -> None:
+        with suppress(StopIteration):
+            self.steps.send(error)
+
+
+def _span(
+    client: Client, operation: str, queue: str | None, jobs: Sequence[Wire]
+) -> Generator[Carrier, BaseException | None, None]:
     from opentelemetry import context, propagate, trace
 
     category = _TYPES.get(operation, "settle")
@@ -52,16 +68,14 @@ def _span(client: Client, operation: str, queue: str | None, jobs: Sequence[Wire
         carrier: Carrier = {}
         if category == "send":
             propagate.inject(carrier)
-        yield _bounded(carrier)
-    except SnoozeError:
-        raise
-    except BaseException as error:
+        error = yield _bounded(carrier)
+        if error is None or isinstance(error, SnoozeError):
+            return
         stored = stored_error(error)
         current.set_attribute("error.type", error.code if isinstance(error, MillpondError) else stored["name"])
         current.set_status(trace.StatusCode.ERROR, stored["message"])
         fields = {"exception.type": "name", "exception.message": "message", "exception.stacktrace": "stack"}
         current.add_event("exception", {name: stored[field] for name, field in fields.items()})
-        raise
     finally:
         context.detach(token)
         if len(jobs) == 1 and jobs[0].get("id"):

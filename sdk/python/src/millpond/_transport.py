@@ -88,6 +88,10 @@ class Transport:
 
             self._sessions[key] = (session, closer := close_with_loop())
             await anext(closer)
+            # A loop that the application closes by hand does not finalize them.
+            for stale in [each for each in list(self._sessions) if each[0].is_closed()]:
+                if entry := self._sessions.pop(stale, None):
+                    await entry[0].close()
         return self._sessions[key][0]
 
     def close(self) -> None:

@@ -48,7 +48,7 @@ def add_arguments(parser: ArgumentParser) -> None:
         metavar="N",
         help="replace a process after this many tasks, to bound a memory leak (default: never)",
     )
-    add("--drain", action="store_true", help="exit once no job is ready and none is running")
+    add("--drain", action="store_true", help="exit once no job can start and none is running")
     add(
         "--log-level",
         type=str.lower,

@@ -11,7 +11,7 @@ from collections.abc import Callable
 from .._clock import now
 from .._connection import JOBS_PER_REQUEST, RETRY_INTERVAL, TRY_TIMEOUT, is_outage
 from .._errors import MillpondError
-from .._execution import Settlement, describe, settle_request
+from .._execution import Settlement, describe, failure, settle_request
 from .._options import parse_duration
 from .._records import Wire
 from .link import Link
@@ -31,10 +31,6 @@ def lease_length(options: Wire) -> float:
     return min(parse_duration(options["expire_in"]) + GRACE, parse_duration(options.get("heartbeat", "inf")))
 
 
-def failure(name: str, message: str, *, terminal: bool = False) -> Settlement:
-    return Settlement("terminal" if terminal else "fail", {"output": {"name": name, "message": message}})
-
-
 def _key(job: Wire) -> tuple[str, str, str]:
     return job["queue"], job["id"], job["lease_generation"]
 
@@ -46,6 +42,7 @@ class Lease:
         self.fence = {"id": job["id"], "lease_generation": job["lease_generation"]}
         self.timeout = parse_duration(job["expire_in"])
         self.heartbeat = parse_duration(job.get("heartbeat", "inf"))
+        self.expires_at = fetched_at + self.timeout + GRACE
         self.certain_until = fetched_at + lease_length(job)
         self.touch_at = fetched_at + self.heartbeat / 3
         self.is_open = True
@@ -157,6 +154,7 @@ class Leases:
         for lease in leases:
             if lease.job["id"] in touched:
                 lease.touch_at = sent_at + lease.heartbeat / 3
+                lease.certain_until = min(sent_at + lease.heartbeat, lease.expires_at)
             # A heartbeat that crosses the settlement says nothing about the lease.
             elif lease.is_open:
                 _warn_of_loss(lease)

@@ -1,4 +1,4 @@
-"""Splits the stream between the supervisor and a process into messages."""
+"""Splits the stream from a process into messages."""
 
 
 class Lines:

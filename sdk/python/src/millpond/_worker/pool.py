@@ -1,20 +1,28 @@
 """Keeps the configured number of processes running, and divides jobs among them."""
 
+from collections import OrderedDict
 from collections.abc import Callable
 
 from .._clock import now
+from .._execution import RELEASE
 from .leases import Lease, Leases
-from .process import RELEASE, Process
+from .link import Link
+from .process import Process
 from .settings import Settings, StartError, logger
 
 _RESTART_DELAY = 2.0
+_RESERVED_PROCESSES_MAX = 8
+_SUSPECTS_MAX = 10_000
 
 
 class Pool:
-    def __init__(self, settings: Settings, leases: Leases, wake: Callable[[], None]) -> None:
+    def __init__(self, settings: Settings, link: Link, leases: Leases, wake: Callable[[], None]) -> None:
         self.processes: list[Process] = []
         self._settings = settings
+        self._link = link
         self._leases = leases
+        self._suspects: OrderedDict[str, None] = OrderedDict()
+        """The jobs that died with a process. They run alone next, so that one cannot keep taking the others along."""
         self._wake = wake
         self._checked_at = now()
         self._start_at = 0.0
@@ -32,6 +40,8 @@ class Pool:
         free = {process: process.free for process in self.processes}
         shares: dict[Process, list[Lease]] = {}
         for lease in leases:
+            if lease.job["id"] in self._suspects and self._run_alone(lease):
+                continue
             process = max(free, key=free.__getitem__, default=None)
             # A process can end, or the worker stop, during a fetch.
             if process is None or not free[process] or now() >= lease.certain_until:
@@ -47,24 +57,40 @@ class Pool:
         for process in self.processes:
             process.is_retired = True
 
-    async def check(self) -> None:
+    def check(self) -> None:
         # The time of the previous check, because a supervisor that was frozen has unread messages.
         read_until, self._checked_at = self._checked_at, now()
         self._has_started |= any(process.is_ready for process in self.processes)
         for process in [process for process in self.processes if not process.check(read_until)]:
             self.processes.remove(process)
+            self._suspects |= dict.fromkeys(slot.lease.job["id"] for slot in process.slots.values() if slot.has_started)
+            while len(self._suspects) > _SUSPECTS_MAX:
+                self._suspects.popitem(last=False)
             if not process.is_ready and not self._is_stopping:
                 if not self._has_started:
                     raise StartError("a worker process ended before it could run tasks")
                 self._start_at = now() + _RESTART_DELAY
-        while not self._is_stopping and now() >= self._start_at and self._count() < self._settings.processes:
-            try:
-                self.processes.append(process := Process(self._settings, self._leases, self._wake))
-            except OSError as error:
-                logger.error("cannot start a process: %s", error)
-                self._start_at = now() + _RESTART_DELAY
-            else:
-                await process.connect()
+        serving = sum(not (each.is_reserved or (each.is_retired and each.is_ready)) for each in self.processes)
+        for _ in range(self._settings.processes - serving):
+            self._add_process()
 
-    def _count(self) -> int:
-        return sum(not (process.is_retired and process.is_ready) for process in self.processes)
+    def _run_alone(self, lease: Lease) -> bool:
+        del self._suspects[lease.job["id"]]
+        has_room = sum(process.is_reserved for process in self.processes) < _RESERVED_PROCESSES_MAX
+        if self._settings.concurrency == 1 or not has_room or not (process := self._add_process()):
+            return False
+        process.reserve(lease)
+        return True
+
+    def _add_process(self) -> Process | None:
+        if self._is_stopping or now() < self._start_at:
+            return None
+        try:
+            process = Process(self._settings, self._leases, self._wake)
+        except OSError as error:
+            logger.error("cannot start a process: %s", error)
+            self._start_at = now() + _RESTART_DELAY
+            return None
+        self.processes.append(process)
+        self._link.spawn(process.connect())
+        return process

@@ -34,11 +34,13 @@ class Supervisor:
             raise StartError(
                 f"the worker has {len(self._queues)} queues, limit {_QUEUES_MAX}: select some with --queues"
             )
+        for name in sorted({*self._queues} - {*registry.queues, *registry.client.queue_options}):
+            logger.warning("the application does not declare the queue %s; it has %s", name, ", ".join(registry.queues))
         self._registry = registry
         self._settings = settings
         self._link = Link(registry.client.connection)
         self._leases = Leases(self._link, self._wake)
-        self._pool = Pool(settings, self._leases, self._wake)
+        self._pool = Pool(settings, self._link, self._leases, self._wake)
         self._watcher = Watcher(self._link, self._leases, settings.processes * settings.concurrency, self._wake)
         self._fetcher = Fetcher(registry, self._link, self._leases, self._pool, self._watcher, self._wake)
         self._is_awake = False
@@ -52,12 +54,15 @@ class Supervisor:
         loop.set_exception_handler(self._on_crash)
         for number in (signal.SIGTERM, signal.SIGINT):
             loop.add_signal_handler(number, self._stop)
+        # Under nohup it stays ignored.
+        if signal.getsignal(signal.SIGHUP) is signal.SIG_DFL:
+            loop.add_signal_handler(signal.SIGHUP, self._stop)
         self._link.spawn(self._start())
         try:
             while not self._has_stopped():
                 if self._link.crash:
                     raise self._link.crash
-                await self._pool.check()
+                self._pool.check()
                 self._leases.send_heartbeats()
                 if self._settings.drain and self._interrupt_at is None:
                     self._stop_if_drained()
@@ -123,6 +128,7 @@ class Supervisor:
         ):
             return
         if self._drained_count == fetcher.fetched_count:
+            logger.info("no job can start now; any that wait for a time, a retry or a limit stay queued")
             return self._stop()
         # The last tasks may have enqueued jobs, or released those of a flow.
         self._drained_count = fetcher.fetched_count

@@ -8,9 +8,11 @@ import inspect
 import os
 import threading
 from collections.abc import Mapping, Sequence
+from contextlib import suppress
 from typing import Any, ParamSpec, TypeVar, Unpack, cast
 
 import django
+from asgiref.sync import async_to_sync
 from django.apps import apps
 from django.conf import settings
 from django.core.exceptions import ImproperlyConfigured
@@ -19,6 +21,7 @@ from django.utils import timezone
 from django.utils.module_loading import autodiscover_modules
 
 from .._app import Millpond
+from .._context import cancellable, current_job
 from .._errors import MillpondError, SnoozeError, TerminalError, UnknownTaskError
 from .._execution import check_output
 from .._names import new_id
@@ -208,13 +211,16 @@ class MillpondBackend(BaseTaskBackend):
 
     def _run(self, job: Job) -> object:
         if job.retry_count:
-            job = dataclasses.replace(job, attempts=self.app.job_queue(job.queue).job(job.id).get().attempts)
+            # The earlier errors are not worth an attempt.
+            with suppress(MillpondError):
+                job = dataclasses.replace(job, attempts=self.app.job_queue(job.queue).job(job.id).get().attempts)
         result = task_result(job, self.alias)
         task = result.task
         signals.task_started.send(type(self), task_result=result)
         try:
             context = [TaskContext(task_result=result)] if task.takes_context else []
-            value = check_output(_normalize(task.call(*context, *result.args, **result.kwargs)))
+            value = task.func(*context, *result.args, **result.kwargs)
+            value = check_output(_normalize(async_to_sync(cancellable)(value) if inspect.isawaitable(value) else value))
         except SnoozeError:
             raise
         except BaseException as error:
@@ -224,11 +230,16 @@ class MillpondBackend(BaseTaskBackend):
                 update(result, status=TaskResultStatus.FAILED, finished_at=timezone.now())
             else:
                 update(result, status=TaskResultStatus.READY)
-            signals.task_finished.send_robust(type(self), task_result=result)
+            self._announce_end(result)
             raise
         update(result, _return_value=value, status=TaskResultStatus.SUCCESSFUL, finished_at=timezone.now())
-        signals.task_finished.send_robust(type(self), task_result=result)
+        self._announce_end(result)
         return value
+
+    def _announce_end(self, result: TaskResult[..., Any]) -> None:
+        # The outcome of an interrupted attempt is not stored.
+        if not current_job().cancelled:
+            signals.task_finished.send_robust(type(self), task_result=result)
 
 
 def _normalize(value: object) -> object:
@@ -265,12 +276,18 @@ def _close_with_test_database(app: Millpond, creation: Any) -> None:
     creation.destroy_test_db = close_and_destroy
 
 
+def get_backend(alias: str = "default") -> MillpondBackend:
+    """Returns a backend of the TASKS setting, with the type that has `app` and `periodic`."""
+    backend = task_backends[alias] if alias in task_backends.settings else None
+    if not isinstance(backend, MillpondBackend):
+        raise ImproperlyConfigured(f"the BACKEND of TASKS[{alias!r}] must be millpond.django.MillpondBackend")
+    return backend
+
+
 def worker_app(alias: str) -> Millpond:
     """Returns what the worker's processes run."""
     if not apps.ready:
         django.setup()
-    backend = task_backends[alias] if alias in task_backends.settings else None
-    if not isinstance(backend, MillpondBackend):
-        raise ImproperlyConfigured(f"the BACKEND of TASKS[{alias!r}] must be millpond.django.MillpondBackend")
+    backend = get_backend(alias)
     backend.import_tasks()
     return backend.app
