@@ -153,7 +153,7 @@ def _parse(url: str) -> tuple[Transport, str]:
         return Transport("http://localhost", url.removeprefix("unix:")), ""
     try:
         parts = urlsplit(url.strip())
-        plain = not ("@" in parts.netloc or parts.query or parts.fragment)
+        plain = re.fullmatch("[!-~]+", url.strip()) and not ("@" in parts.netloc or parts.query or parts.fragment)
         if parts.scheme in ("http", "https") and parts.hostname and parts.port != 0 and plain:
             return Transport(f"{parts.scheme}://{parts.netloc}"), parts.path.rstrip("/")
     except ValueError:

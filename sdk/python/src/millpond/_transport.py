@@ -1,45 +1,22 @@
-"""HTTP over TCP or a Unix socket: urllib3 for blocking calls, aiohttp on event loops. Nothing here retries."""
+"""HTTP over TCP or a Unix socket, blocking or with aiohttp. Nothing here retries."""
 
 import asyncio
 import os
-import socket
 import ssl
 from collections.abc import AsyncGenerator
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING
 
-import urllib3
-from urllib3.connection import HTTPConnection
-
+from ._blocking_http import Pool
+from ._clock import now
 from ._errors import MillpondError
 
 if TYPE_CHECKING:
     import aiohttp
 
-_IDLE_CONNECTIONS_MAX = 256
 _ASYNC_CONNECTIONS_MAX = 128
 # The sessions of a parent process. Finalizing one would change the epoll set that the parent still uses.
 _inherited: list[object] = []
-
-
-class _UnixConnection(HTTPConnection):
-    def __init__(self, *args: Any, socket_path: str, **kwargs: Any) -> None:
-        super().__init__(*args, **kwargs)
-        self._socket_path = socket_path
-
-    def connect(self) -> None:
-        stream = socket.socket(socket.AF_UNIX)
-        try:
-            stream.settimeout(urllib3.Timeout.resolve_default_timeout(self.timeout))
-            stream.connect(self._socket_path)
-        except OSError as error:
-            stream.close()
-            raise urllib3.exceptions.NewConnectionError(self, str(error)) from error
-        self.sock = stream
-
-
-class _UnixPool(urllib3.HTTPConnectionPool):
-    ConnectionCls = _UnixConnection
 
 
 class Transport:
@@ -49,19 +26,15 @@ class Transport:
         self.origin = origin
         self.socket_path = socket_path
         self._pid = os.getpid()
-        self._pool: urllib3.HTTPConnectionPool | None = None
+        self._pool: Pool | None = None
         self._sessions: dict[
             tuple[asyncio.AbstractEventLoop, bool], tuple[aiohttp.ClientSession, AsyncGenerator[None, None]]
         ] = {}
 
-    def pool(self) -> urllib3.HTTPConnectionPool:
+    def pool(self) -> Pool:
         self._leave_parent()
-        if self._pool is None:
-            if self.socket_path:
-                self._pool = _UnixPool("localhost", maxsize=_IDLE_CONNECTIONS_MAX, socket_path=self.socket_path)
-            else:
-                self._pool = urllib3.connection_from_url(self.origin, maxsize=_IDLE_CONNECTIONS_MAX)
-        return self._pool
+        pool = self._pool = self._pool or Pool(self.origin, self.socket_path)
+        return pool
 
     async def session(self, long_poll: bool) -> "aiohttp.ClientSession":
         """Returns a session of the running loop. Long polls have their own, so that they delay no other call."""
@@ -109,7 +82,7 @@ class Transport:
     def _leave_parent(self) -> None:
         # uWSGI forks without running Python's fork hooks.
         if self._pid != os.getpid():
-            _inherited.append((self._sessions, self._pool))
+            _inherited.append(self._sessions)
             self._pool, self._sessions, self._pid = None, {}, os.getpid()
 
 
@@ -126,21 +99,12 @@ class Exchange:
     long_poll: bool
 
     def run(self) -> tuple[int, bytes]:
+        pool, deadline, stream = self.transport.pool(), now() + self.timeout, None
         try:
-            response = self.transport.pool().urlopen(
-                self.method,
-                self.path,
-                self.body,
-                self.headers,
-                retries=False,
-                redirect=False,
-                timeout=urllib3.Timeout(total=self.timeout),
-            )
-        except urllib3.exceptions.ConnectTimeoutError as error:
-            raise self._failure(error.__cause__ or error, sent=False) from None
-        except urllib3.exceptions.HTTPError as error:
-            raise self._failure(error.__context__ or error, sent=True) from None
-        return response.status, response.data
+            stream = pool.connect(deadline)
+            return pool.request(stream, f"{self.method} {self.path}", self.headers, self.body or b"", deadline)
+        except OSError as error:
+            raise self._failure(error, sent=stream is not None) from None
 
     async def arun(self) -> tuple[int, bytes]:
         import aiohttp
@@ -162,7 +126,7 @@ class Exchange:
         server = self.transport.socket_path or self.transport.origin
         reason = str(error) or "timed out"
         untrusted = isinstance(error, ssl.SSLCertVerificationError)
-        if untrusted or not sent:
+        if not sent:
             return MillpondError("unreachable", f"cannot connect to {server}: {reason}", retryable=not untrusted)
         return MillpondError(
             "connection_lost", f"no response from {server}: {reason}", retryable=True, effect="unknown"

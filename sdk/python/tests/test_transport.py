@@ -1,0 +1,73 @@
+import asyncio
+import socket
+import subprocess
+import sys
+import threading
+
+import pytest
+from support import WAIT, Server
+
+from millpond import Millpond, MillpondError
+
+BODY = b'{"workers":[1]}'
+
+
+@pytest.mark.parametrize(
+    ("response", "expected"),
+    [
+        (b"HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n1\r\n{\r\ne\r\n" + BODY[1:] + b"\r\n0\r\n\r\n", [1]),
+        (b"HTTP/1.1 100 Continue\r\n\r\nHTTP/1.1 200 OK\r\nContent-Length: 15\r\n\r\n" + BODY, [1]),
+        (b"HTTP/1.0 200 OK\r\n\r\n" + BODY, [1]),
+        (b"HTTP/1.1 200 OK\r\nContent-Length: 16\r\n\r\n" + BODY, "connection_lost"),
+        (b"-ERR unknown command\r\n", "connection_lost"),
+        (b"HTTP/1.1 302 Found\r\nLocation: /login\r\nContent-Length: 0\r\n\r\n", "unexpected_response"),
+    ],
+)
+def test_the_responses_of_proxies(response, expected):
+    def serve():
+        with listener.accept()[0] as stream:
+            stream.recv(4096)
+            stream.sendall(response)
+
+    with socket.create_server(("127.0.0.1", 0)) as listener:
+        threading.Thread(target=serve).start()
+        app = Millpond(url=f"http://127.0.0.1:{listener.getsockname()[1]}")
+        if expected == [1]:
+            assert app.workers() == expected
+        else:
+            assert pytest.raises(MillpondError, app.publish, "event").value.code == expected
+
+
+def test_a_connection_that_the_server_closed_is_not_used(app, server):
+    app.workers()
+    server.kill()
+    server.start()
+    assert app.publish("never retried") == []
+
+
+def test_a_body_that_the_server_refuses_early(app):
+    queue = app.job_queue("q")
+    for send in (queue.send, lambda data: asyncio.run(queue.asend(data))):
+        assert pytest.raises(MillpondError, send, "x" * 20_000_000).value.code == "payload_too_large"
+        assert send("x" * 4_000_000).get().data == "x" * 4_000_000
+
+
+def test_tls_checks_the_authority_and_the_name(request, spawn):
+    options = (
+        "req -x509 -newkey rsa:2048 -nodes -keyout key -out cert -subj /CN=test -addext subjectAltName=IP:127.0.0.1"
+    )
+    subprocess.run(["openssl", *options.split()], check=True, capture_output=True)
+    server = Server("--data-dir", "data", "--tls-cert", "cert", "--tls-key", "key")
+    request.addfinalizer(server.kill)
+    for call in ("app.workers() + app.workers()", "asyncio.run(app.aworkers())"):
+        source = f"import asyncio, millpond; app = millpond.Millpond(request_timeout=3600); print({call})"
+        for host, authority, expected in [
+            ("127.0.0.1", "cert", "[]\n"),
+            ("127.0.0.1", "none", "verify failed"),
+            ("localhost", "cert", "mismatch"),
+        ]:
+            client = spawn(
+                sys.executable, "-c", source, MILLPOND_URL=f"https://{host}:{server.port}", SSL_CERT_FILE=authority
+            )
+            client.wait(WAIT)
+            assert expected in client.output()
