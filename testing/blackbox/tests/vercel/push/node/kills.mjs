@@ -60,6 +60,12 @@ class Journal {
     }
   }
 
+  /** A kill can cut a write short. The app acts only after a line is written, so the rest stands for nothing. */
+  dropPartialLine () {
+    this.read()
+    this.#rest = Buffer.alloc(0)
+  }
+
   #take (line) {
     this.lines.push(line)
     if (line.what === 'begin') this.begun += 1
@@ -98,6 +104,7 @@ async function killTarget (server) {
   target.ends.set(target.generation, Number(process.hrtime.bigint() / 1_000n))
   target.child.kill('SIGKILL')
   await ended
+  journal.dropPartialLine()
   await startTarget(server)
 }
 
