@@ -247,8 +247,10 @@ impl World {
             waiting: &waiting,
         };
         let command = scene.generate(kind);
+        // With none of those waiting, the ID is random, and can be that of an upload.
+        let is_upload = |one: &Submitted| matches!(one.command, Command::BeginUpload(_));
         if let Command::CancelWait(waiter) = &command
-            && waiting.contains(&waiter.0)
+            && (waiting.contains(&waiter.0) || self.tickets.get(&waiter.0).is_some_and(is_upload))
         {
             self.abandoned.insert(waiter.0);
         }

@@ -102,6 +102,22 @@ impl Auditor {
         Ok(())
     }
 
+    /// Returns the newest known group with the dead letter's name, since a deleted one dead-letters nothing.
+    fn group_of_copy(&self, row: &DeliveryRow) -> Option<QueueNumber> {
+        let name = &row.dead_letter.as_ref()?.queue;
+        self.queues.values().filter(|queue| queue.name == *name).map(|queue| queue.number).max()
+    }
+
+    /// Corrects the group of a copy that was recorded before the response that created its group again.
+    fn correct_group(&mut self, sequence: Sequence) {
+        let Some(copy) = self.copies.get(&sequence) else { return };
+        let received = |group: &QueueNumber| self.progress.contains_key(&(*group, copy.source));
+        let newer = self.group_of_copy(&copy.row).filter(|newest| received(newest) && !received(&copy.group));
+        if let (Some(group), Some(copy)) = (newer, self.copies.get_mut(&sequence)) {
+            copy.group = group;
+        }
+    }
+
     fn admit_copy(
         &mut self,
         row: &DeliveryRow,
@@ -110,10 +126,7 @@ impl Auditor {
         index: u64,
     ) -> Verdict {
         let id = row.message_id();
-        let group = row.dead_letter.as_ref().map(|dead| dead.queue.clone()).unwrap_or_default();
-        // Take the newest group with this name, since a deleted one dead-letters nothing.
-        let group = self.queues.values().filter(|queue| queue.name == group).map(|queue| queue.number).max();
-        let Some(group) = group else {
+        let Some(group) = self.group_of_copy(row) else {
             return Err(Breach(format!("{id} is a dead letter of {:?}", row.dead_letter)));
         };
         let Some(sent) = self.messages.get(&source) else { return Ok(()) };
@@ -170,6 +183,7 @@ impl Auditor {
         let made = self.copies.iter().filter(|(_, copy)| copy.created_by == Some(commit));
         let made: Vec<Sequence> = made.map(|(sequence, _)| *sequence).collect();
         for sequence in &made {
+            self.correct_group(*sequence);
             self.check_given_up(*sequence, &Doubt::about(&[], self), now)?;
             self.copy_stays(*sequence, index);
         }

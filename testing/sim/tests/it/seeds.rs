@@ -69,6 +69,16 @@ fn a_seed_replays_the_same_run() {
     assert_eq!(first, lines(7));
 }
 
+/// One copies from a group before its creation is acknowledged, and the other cancels a waiting upload.
+#[test]
+fn seeds_with_rare_interleavings_pass() {
+    for seed in [17_371, 19_664] {
+        if let Err(failure) = run(seed, Trace::default()) {
+            panic!("{failure}");
+        }
+    }
+}
+
 #[test]
 fn queues_and_topics_keep_their_guarantees_under_faults() {
     if let Some(seed) = number("SIM_SEED") {
