@@ -271,7 +271,10 @@ impl Core {
         if group.was_acked(delivery, generation, now) {
             return WhyStale::Acked;
         }
-        let row = self.rows.live(delivery).filter(|row| row.message_id() == message);
+        // A purged delivery gets the same response before and after it is swept.
+        let is_kept =
+            |row: &DeliveryRow| self.queues.get(&row.queue).is_some_and(|queue| !queue.is_gone(row));
+        let row = self.rows.live(delivery).filter(|row| row.message_id() == message && is_kept(row));
         let own =
             row.filter(|row| self.is_cursor_of(row.queue, number) && self.matches_partition(row, settlement));
         match own {

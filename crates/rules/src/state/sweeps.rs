@@ -329,7 +329,13 @@ impl Core {
             }
             QueueSweepKind::Void => {
                 let any_left = self.sweeps.owed.iter().any(|owed| owed.kind == QueueSweepKind::Void);
-                if !any_left && !self.sweeps.void_left {
+                // A rescheduled delivery is delayed, so no sweep ends it, but its holder could still settle it.
+                let mut cursors =
+                    self.queues.iter().filter(|(number, _)| self.reader_of(**number) != **number);
+                if !any_left
+                    && !self.sweeps.void_left
+                    && cursors.all(|(_, cursor)| cursor.counters.delayed == 0)
+                {
                     self.environment.leases_void_below = crate::id::LeaseGeneration::default();
                     self.batch.environment_touched = true;
                 }

@@ -283,6 +283,8 @@ impl Auditor {
         let elsewhere =
             message.grants.range(..grant.generation).rev().find(|(_, other)| other.queue != number);
         let elsewhere = elsewhere.map_or(message.floor, |(generation, _)| message.floor.max(*generation));
+        // Those from before it was last found stored in another queue belong to an earlier stay.
+        let elsewhere = elsewhere.max(message.base.generation);
         message.base = super::message::Base { generation: elsewhere, ..super::message::Base::default() };
         Ok(())
     }

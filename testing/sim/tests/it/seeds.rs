@@ -69,14 +69,19 @@ fn a_seed_replays_the_same_run() {
     assert_eq!(first, lines(7));
 }
 
-/// One copies from a group before its creation is acknowledged, and the other cancels a waiting upload.
 #[test]
 fn seeds_with_rare_interleavings_pass() {
-    for seed in [17_371, 19_664] {
-        if let Err(failure) = run(seed, Trace::default()) {
-            panic!("{failure}");
-        }
-    }
+    let seeds = [
+        (7_032, "a message returns to a dead-letter queue after an unacknowledged redrive"),
+        (11_815, "a rescheduled lease is extended after a restore"),
+        (17_371, "a group dead-letters a message before its creation is acknowledged"),
+        (18_125, "a purged delivery is settled before it is swept"),
+        (19_664, "a waiting upload is cancelled"),
+    ];
+    let failure =
+        |(seed, case)| run(seed, Trace::default()).err().map(|failure| format!("{case}: {failure}"));
+    let failures: Vec<_> = seeds.into_iter().filter_map(failure).collect();
+    assert!(failures.is_empty(), "{failures:#?}");
 }
 
 #[test]
