@@ -57,8 +57,8 @@ class Flow:
             yield from Sender(self._client, connection).send_flow(list(self._jobs.values()))
         except MillpondError as error:
             # Only an earlier try can have stored a generated ID, and it then stored the whole flow.
-            repeated = "duplicate_id" in error.message and any(id in error.message for id in self._generated_ids)
-            if error.code != "job_conflict" or not repeated:
+            is_retry = "duplicate_id" in error.message and any(id in error.message for id in self._generated_ids)
+            if error.code != "job_conflict" or not is_retry:
                 raise
 
     enqueue, aenqueue = both(_enqueue)
