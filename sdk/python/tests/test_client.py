@@ -147,6 +147,29 @@ def test_enqueue_all_keeps_the_order_and_says_how_far_it_got(proxy):
     assert len(queue.find_jobs(limit=1001)) == 1001
 
 
+def test_find_jobs_filters_and_keeps_its_order_across_pages(app, monkeypatch):
+    monkeypatch.setattr("millpond._job_queue._PAGE_SIZE_MAX", 1)
+    queue = app.job_queue("q")
+    app.enqueue_all([queue.prepare("first"), queue.prepare("second"), queue.prepare("later", delay=3600)])
+
+    def find(**filters):
+        return [job.data for job in queue.find_jobs(**filters)]
+
+    assert find(order="newest", limit=2) == ["later", "second"]
+    assert find(text="SECO") == ["second"]
+    assert [find(states=[state]) for state in ("ready", "deferred", "blocked")] == [["first", "second"], ["later"], []]
+    queue.complete(queue.fetch(2))
+    first, _, later = queue.find_jobs()
+    assert first.worker is None
+    assert find(order="last_finished") == ["second", "first"]
+    assert find(created_after=first.create_time, created_before=later.start_at) == ["first", "second", "later"]
+    assert find(created_after=later.start_at) == find(created_before=first.create_time) == []
+    assert find(finished_after=first.finish_time) == ["first", "second"]
+    assert find(finished_before=first.finish_time) == []
+    with pytest.raises(MillpondError, match=r"^finished_after"):
+        find(finished_after=first.finish_time.replace(tzinfo=None))
+
+
 def test_a_lost_response_duplicates_nothing(proxy):
     app = Millpond(url=proxy.url)
     queue = app.job_queue("q")

@@ -249,6 +249,7 @@ def test_a_killed_supervisor_takes_its_processes_along(tasks, worker):
     command = started("b")
     handle = tasks.hold_gil.using(heartbeat=10, retry_limit=0).enqueue("a")
     child = started("a")
+    assert handle.get().worker.endswith(f":{first.pid}")
     first.kill()
     eventually(lambda: not is_running(child) and not is_running(command))
     failure(handle)

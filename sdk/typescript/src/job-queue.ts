@@ -249,7 +249,7 @@ export class JobQueue<Data = unknown, Output = unknown> {
     return waitForResult(this.#connection, this.name, id, options)
   }
 
-  /** Yields matching jobs in the order they were created. */
+  /** Yields matching jobs, by default in the order they were created. */
   findJobs({ after, ...filter }: T.FindOptions = {}): AsyncGenerator<T.Job<Data, Output>, void, undefined> {
     return pages('jobs', (pageToken) =>
       this.#post('find', { ...filter, ...(pageToken ? { pageToken } : { after }) }, { idempotent: true })

@@ -109,6 +109,8 @@ export interface Job<Data = unknown, Output = unknown> extends StoredJobOptions 
   retryCount: number
   /** Identifies the attempt while the job is active. */
   leaseGeneration?: string
+  /** The name of the worker that holds an active job, if it identified itself. */
+  worker?: string
   group?: Group
   singletonKey?: string
   throttleTime?: Date
@@ -344,13 +346,31 @@ export interface FetchOptions extends JobFilter {
   signal?: AbortSignal
 }
 
+/** A job's state, or what a `created` or `retry` job waits for: a worker, its start time or a parent. */
+export type JobStateFilter = JobState | 'ready' | 'deferred' | 'blocked'
+
+/** `oldest` and `newest` go by creation. `last_finished` lists only finished jobs, the latest to finish first. */
+export type JobOrder = 'oldest' | 'newest' | 'last_finished'
+
 export interface FindOptions {
   ids?: string[]
   singletonKey?: string
-  states?: JobState[]
+  states?: JobStateFilter[]
   /** Matches jobs whose data contains this value, like PostgreSQL's `@>`. */
   data?: unknown
-  /** Start after the job with this ID. */
+  /** A case-insensitive substring of the JSON text of the data or output, or of a key or the group ID. */
+  text?: string
+  /** Only jobs created at or after this time. */
+  createdAfter?: Date
+  /** Only jobs created before this time. */
+  createdBefore?: Date
+  /** Only jobs that finished at or after this time. */
+  finishedAfter?: Date
+  /** Only jobs that finished before this time. */
+  finishedBefore?: Date
+  /** Default: `oldest`. */
+  order?: JobOrder
+  /** Only jobs that follow the job with this ID in the order. With `last_finished`, it must have finished. */
   after?: string
   /** Jobs per request, up to 1,000. Default: 50. */
   pageSize?: number
@@ -433,6 +453,8 @@ export interface FlowMember extends JobAddress {
   state: JobState
   /** Whether the job waits for its parents. */
   blocked: boolean
+  /** When a queued job may start, if that is in the future. */
+  startAt?: Date
   /** The refs of its parents. */
   dependsOn: string[]
   onParentFailure: ParentFailure

@@ -108,6 +108,39 @@ describe('the native client', () => {
     )
   })
 
+  test('findJobs filters by text, time and state, and keeps its order across pages', async () => {
+    const queue = await newQueue()
+    const find = async (filter) => (await collect(queue.findJobs({ pageSize: 1, ...filter }))).map(({ id }) => id)
+    const job = (ref, options) => ({ ref, queue: queue.name, data: ref, ...options })
+    const { first, second, later, child } = await fixture.millpond.flow([
+      job('first'),
+      job('second'),
+      job('later', { delayMs: 3_600_000 }),
+      job('child', { dependsOn: ['later'] })
+    ])
+    assert.deepEqual(await find({ order: 'newest', after: child }), [later, second, first])
+    assert.deepEqual(await find({ text: 'SECO' }), [second])
+    assert.deepEqual(await find({ states: ['ready'] }), [first, second])
+    assert.deepEqual(await find({ states: ['deferred'] }), [later])
+    assert.deepEqual(await find({ states: ['blocked'] }), [child])
+    const { createTime, startAt, flowId } = await queue.getJob(later)
+    assert.deepEqual((await fixture.millpond.getFlow(flowId)).jobs[2].startAt, startAt)
+    assert.deepEqual(await find({ createdAfter: createTime, after: first }), [second, later, child])
+    assert.deepEqual([await find({ createdAfter: startAt }), await find({ createdBefore: createTime })], [[], []])
+
+    const worker = await queue.work(async ({ id }) => (await queue.getJob(id)).worker, { concurrency: 1 })
+    const name = await queue.result(second)
+    assert.deepEqual((await collect(fixture.millpond.workers(queue.name))).map((own) => own.name), [name])
+    await worker.stop()
+    const { finishTime } = await queue.getJob(first)
+    assert.deepEqual(await find({ order: 'last_finished' }), [second, first])
+    assert.deepEqual(await find({ order: 'last_finished', after: second }), [first])
+    assert.deepEqual(await find({ finishedAfter: finishTime }), [first, second])
+    assert.deepEqual(await find({ finishedBefore: finishTime }), [])
+    await assert.rejects(find({ order: 'last_finished', after: later }), { field: 'after' })
+    await assert.rejects(find({ createdAfter: startAt, createdBefore: createTime }), { field: 'createdBefore' })
+  })
+
   test('bulk sends, finds and settlements page', async () => {
     const queue = await newQueue()
     const ids = (await queue.sendAll(Array.from({ length: 1100 }, (_, n) => ({ data: { n } })))).map(

@@ -17,7 +17,7 @@ from ._handle import JobHandle
 from ._job_queue import JobQueue
 from ._options import Duration, JobOptions, JobQueueOptions, QueueOptions
 from ._queues import ConsumerGroup, Queue, Topic
-from ._records import Attempt, Job, JobQueueInfo, JobState, Message
+from ._records import Attempt, Job, JobOrder, JobQueueInfo, JobState, JobStateFilter, Message
 from ._send import PreparedJob
 from ._task import Task
 from ._version import __version__
@@ -33,10 +33,12 @@ __all__ = [
     "JobFailedError",
     "JobHandle",
     "JobOptions",
+    "JobOrder",
     "JobQueue",
     "JobQueueInfo",
     "JobQueueOptions",
     "JobState",
+    "JobStateFilter",
     "Message",
     "Millpond",
     "MillpondError",

@@ -23,7 +23,7 @@ from ._options import (
     given,
     to_wire,
 )
-from ._records import Job, JobQueueInfo, JobState, Wire, read_job, read_job_queue
+from ._records import Job, JobOrder, JobQueueInfo, JobState, JobStateFilter, Wire, read_job, read_job_queue
 from ._send import PreparedJob, Sender, check_prepared
 from ._stored_error import stored_error
 
@@ -150,13 +150,25 @@ class JobQueue:
     def _find_jobs(
         self,
         *,
-        states: Sequence[JobState] | None = None,
+        states: Sequence[JobStateFilter] | None = None,
         singleton_key: str | None = None,
         data: object = None,
+        text: str | None = None,
+        created_after: datetime | None = None,
+        created_before: datetime | None = None,
+        finished_after: datetime | None = None,
+        finished_before: datetime | None = None,
+        order: JobOrder | None = None,
         limit: int | None = None,
     ) -> Operation[list[Job]]:
-        """Returns jobs in creation order. `data` selects the payloads that contain it."""
-        body = given(states=states, singleton_key=singleton_key, data=data)
+        """Returns the jobs that match every filter, by default in creation order.
+
+        `data` selects the payloads that contain it. `text` is a case-insensitive substring of the JSON text of the
+        payload or output, or of a key or the group ID. A period includes its start and excludes its end.
+        """
+        body = given(states=states, singleton_key=singleton_key, data=data, text=text, order=order)
+        body |= given(created_after=created_after, created_before=created_before)
+        body |= given(finished_after=finished_after, finished_before=finished_before)
         jobs: list[Job] = []
         while True:
             body["page_size"] = _PAGE_SIZE_MAX if limit is None else min(limit - len(jobs), _PAGE_SIZE_MAX)

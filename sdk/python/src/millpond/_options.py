@@ -178,7 +178,7 @@ _DURATIONS = {
     *("dedup_window", "min_interval", "look_back", "visibility_timeout", "ttl", "wait", "rate_limit.per"),
     *("group_rate_limit.per", "backoff.initial", "backoff.max"),
 }
-_TIMES = {"start_at", "created_before", "until"}
+_TIMES = {"start_at", "created_after", "created_before", "finished_after", "finished_before", "until"}
 _NESTED = {"rate_limit", "group_rate_limit", "backoff"}
 
 

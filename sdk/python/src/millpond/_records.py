@@ -5,6 +5,10 @@ from datetime import datetime
 from typing import Any, Literal, TypeAlias
 
 JobState: TypeAlias = Literal["created", "retry", "active", "completed", "cancelled", "failed"]
+JobStateFilter: TypeAlias = JobState | Literal["ready", "deferred", "blocked"]
+"""A job's state, or what a `created` or `retry` job waits for: a worker, its start time or a parent."""
+JobOrder: TypeAlias = Literal["oldest", "newest", "last_finished"]
+"""`oldest` and `newest` go by creation. `last_finished` lists only finished jobs, the latest to finish first."""
 Wire: TypeAlias = dict[str, Any]
 """An object of the HTTP API."""
 
@@ -35,6 +39,8 @@ class Job:
     output: Any
     """The result, or the error of the last attempt."""
     progress: Any
+    worker: str | None
+    """The name of the worker that holds an active job, if it identified itself."""
     source: Wire | None
     """For a dead letter or a notification: the original job's `queue`, `id` and `output`."""
     flow_id: str | None
@@ -85,6 +91,7 @@ def read_job(job: Wire) -> Job:
         **{name: job[name] for name in ("id", "queue", "state", "data", "priority", "retry_count", "retry_limit")},
         output=job.get("output"),
         progress=job.get("progress"),
+        worker=job.get("worker"),
         source=job.get("source"),
         flow_id=job.get("flow_id"),
         create_time=time(job["create_time"]),
