@@ -11,7 +11,7 @@ use crate::{boxed, each};
 
 pub use millpond_rules::evidence::{
     Attempt, AttemptOutcome, Attention, Health, LastFailure, Loss, LossKind, LostMessage, Overview,
-    OverviewKind, OverviewQuery, OverviewTotals, Resolution, Trail,
+    OverviewKind, OverviewQuery, OverviewTotals, Rates, Resolution, Trail,
 };
 
 /// The errors that accompany a command's nacks, by the sequence of each delivery.
@@ -78,6 +78,9 @@ impl From<EvidenceCommand> for inner::EvidenceCommand {
 impl From<inner::EvidenceOutcome> for EvidenceOutcome {
     fn from(own: inner::EvidenceOutcome) -> Self {
         match own {
+            inner::EvidenceOutcome::Features(_) | inner::EvidenceOutcome::Holder(_) => {
+                unreachable!("the embedding API has no such command")
+            }
             inner::EvidenceOutcome::Health(own) => Self::Health(own),
             inner::EvidenceOutcome::Located(whereabouts, health) => {
                 Self::Located(boxed(*whereabouts), health)

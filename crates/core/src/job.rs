@@ -352,6 +352,7 @@ impl From<inner::JobOutcome> for JobOutcome {
             }
             inner::JobOutcome::Samples(own) => Self::Samples(own),
             inner::JobOutcome::Schedules(own) => Self::Schedules(own),
+            inner::JobOutcome::Searched(_) => unreachable!("the embedding API has no such command"),
             inner::JobOutcome::Sent(own) => Self::Sent(own),
         }
     }

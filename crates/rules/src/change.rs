@@ -2,7 +2,7 @@
 
 use crate::external::ExternalId;
 use crate::id::{CommitSequence, LeaseGeneration, LogNumber, QueueNumber, Sequence};
-use crate::job::{IndexKey, JobEntry, JobRange};
+use crate::job::{IndexKey, JobEntry, JobRange, JobScan};
 use crate::queue::{
     ChunkRow, CountersRow, DeliveryRow, DeliveryState, DueKey, MessageRow, QueueRow, ReadyKey, UploadRow,
 };
@@ -186,6 +186,8 @@ pub enum RowKey {
     Jobs(JobRange),
     /// The deliveries of the first jobs in a range of an index.
     JobIndex(JobRange<IndexKey>),
+    /// The deliveries of the first jobs of several queues.
+    JobScan(Box<JobScan>),
 }
 
 /// The key of a lease.
@@ -235,6 +237,8 @@ pub struct Rows {
     pub jobs: Vec<(JobRange, Vec<JobEntry>)>,
     /// The deliveries in each range of a job index, in key order.
     pub indexed: Vec<(JobRange<IndexKey>, Vec<DeliveryRow>)>,
+    /// The deliveries of each scan of jobs, in its order.
+    pub scanned: Vec<(JobScan, Vec<DeliveryRow>)>,
 }
 
 /// An ordered scan. `after` is exclusive; results ascend.

@@ -4,10 +4,12 @@
 
 mod command;
 pub(crate) mod dispatch;
+mod features;
 pub(crate) mod health;
 pub(crate) mod histories;
 pub(crate) mod job_history;
 pub(crate) mod losses;
+mod urgency;
 
 use std::time::Duration;
 
@@ -18,7 +20,7 @@ use crate::time::Timestamp;
 
 pub use command::{
     Attention, Blocker, EvidenceCommand, EvidenceOutcome, Health, Overview, OverviewKind, OverviewQuery,
-    OverviewTotals, Resolution, Trail, Whereabouts,
+    OverviewTotals, Rates, Resolution, Trail, Whereabouts,
 };
 
 /// The most attempts in a history.
@@ -90,6 +92,12 @@ impl Attempt {
 /// Returns at most the first `bytes` of a text, ending at a character boundary.
 pub(crate) fn truncated(text: &str, bytes: usize) -> &str {
     (0..=bytes.min(text.len())).rev().find_map(|end| text.get(..end)).unwrap_or_default()
+}
+
+/// Returns the first line of the error that a job's output describes.
+#[must_use]
+pub fn error_summary(output: &str) -> String {
+    first_line(&job_history::error_in(output)).to_owned()
 }
 
 fn first_line(error: &str) -> &str {

@@ -32,7 +32,9 @@ pub(crate) mod redrive;
 mod report;
 mod row;
 mod save;
+mod scan;
 pub(crate) mod schedule;
+mod search;
 pub(crate) mod send;
 pub(crate) mod serve;
 mod settings;
@@ -63,5 +65,7 @@ pub use outcome::{
 pub use rate::RateLimit;
 pub use report::{JobReport, LogLine, NewReport};
 pub use row::{EventTimes, JobQueueRow, JobRow, JobState, Source, Successor};
+pub use scan::{JobOrder, JobScan, ScanSource};
 pub use schedule::{NewSchedule, Occurrence, OccurrenceOutcome, ScheduleRow, SkipReason, Skipped};
+pub use search::{Search, Searched, StateCounts, StateFilter};
 pub use settings::{JobGroup, JobOptions, JobSettings, Policy, Span};

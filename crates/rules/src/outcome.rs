@@ -104,7 +104,11 @@ impl Outcome {
     /// Returns the jobs that it holds.
     #[must_use]
     pub fn jobs(&self) -> &[JobView] {
-        if let Self::Job(JobOutcome::Fetched(jobs) | JobOutcome::Found(jobs, _)) = self { jobs } else { &[] }
+        match self {
+            Self::Job(JobOutcome::Fetched(jobs) | JobOutcome::Found(jobs, _)) => jobs,
+            Self::Job(JobOutcome::Searched(page)) => &page.jobs,
+            _ => &[],
+        }
     }
 
     /// Returns the messages of the batch that it grants.

@@ -17,7 +17,7 @@ use crate::job::worker::{Cancellation, Watch, WorkerCommand, WorkerId, WorkerOut
 use crate::job::{
     Fetch, Find, FlowJob, FlowMember, JobCommand, JobId, JobOutcome, JobQueueChange, JobQueueView, JobStep,
     JobView, NewJob, NewReport, NewSchedule, OutputPage, Policy, Redrive, Redriven, Relation, ScheduleRow,
-    SentJob, SettleJobs, Span, StartTime, Supervise, UpdateJobs,
+    Search, Searched, SentJob, SettleJobs, Span, StartTime, Supervise, UpdateJobs,
 };
 use crate::outcome::Outcome;
 use crate::queue::{
@@ -143,6 +143,7 @@ requests! { [Job]
         JobCommand::Fetch(queue, fetch), JobOutcome::Fetched(jobs) => jobs;
     find_jobs(queue: Box<str>, find: Find) -> (Vec<JobView>, Option<Sequence>) =
         JobCommand::Find(queue, find), JobOutcome::Found(jobs, next) => (jobs, next);
+    search_jobs(search: Search) -> Searched = JobCommand::Search(Box::new(search)), JobOutcome::Searched(page) => *page;
     get_flow(flow: JobId) -> Vec<FlowMember> = JobCommand::GetFlow(flow), JobOutcome::Members(jobs, _) => jobs;
     get_job_queue(name: Box<str>) -> JobQueueView = JobCommand::GetQueue(name), JobOutcome::Queue(view) => *view;
     hold_job_queue(name: Box<str>, until: Option<StartTime>) -> JobQueueView =
@@ -224,7 +225,9 @@ requests! { [Alert]
 }
 
 requests! { [Evidence]
+    features() -> Vec<&'static str> = EvidenceCommand::Features, EvidenceOutcome::Features(names) => names;
     health(queue: Box<str>) -> Health = EvidenceCommand::Health(queue), EvidenceOutcome::Health(health) => *health;
+    holder(message: MessageId) -> Option<Box<str>> = EvidenceCommand::Holder(message), EvidenceOutcome::Holder(name) => name;
     locate(message: MessageRef) -> (Whereabouts, Health) =
         EvidenceCommand::Locate(message), EvidenceOutcome::Located(whereabouts, health) => (*whereabouts, *health);
     overview(query: OverviewQuery) -> Overview = EvidenceCommand::Overview(query), EvidenceOutcome::Overview(page) => page;

@@ -28,6 +28,7 @@ mod error;
 mod external;
 mod factory;
 mod job_ranges;
+mod job_scans;
 mod keyed;
 mod lineage;
 mod member;

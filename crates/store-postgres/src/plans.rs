@@ -6,7 +6,7 @@ use millpond_test_postgres::Cluster;
 
 use crate::session::preparation;
 use crate::write::{chunks, dedup, messages, one_row, queues};
-use crate::{external, job_ranges, reader, scan, sweep, watcher, write};
+use crate::{external, job_ranges, job_scans, reader, scan, sweep, watcher, write};
 
 /// Statements that scan an index over a whole environment, but read no more rows than they return.
 const WALKS: &[&str] = &[scan::EXPIRY, scan::UPLOADS];
@@ -68,6 +68,31 @@ const STATEMENTS: &[&str] = &[
     watcher::NEW,
     watcher::WAITING,
 ];
+
+/// The statements that merge queues, and so have to sort, with the index from which each takes its candidates.
+const MERGES: &[(&str, &str)] = &[
+    (job_scans::BY_ID, "message_job_id"),
+    (job_scans::LAST_FINISHED, "delivery_due"),
+    (job_scans::NEWEST, "message_job_order"),
+    (job_scans::NOT_READY, "delivery_due"),
+    (job_scans::OLDEST, "message_job_order"),
+    (job_scans::READY, "delivery_ready"),
+];
+
+/// Returns the scans of a merge that seek neither a queue in its index nor one delivery.
+fn merge_faults(plan: &str, index: &str) -> Vec<String> {
+    let is_bad = |(scan, condition): &(&str, &str)| {
+        let seeks = |index, key| scan.contains(&format!("using {index} ")) && condition.contains(key);
+        (scan.contains(" on delivery") || scan.contains(" on message"))
+            && !seeks(index, "queue = n")
+            && !seeks("delivery_pkey", "(sequence = ")
+    };
+    plan.lines()
+        .zip(plan.lines().skip(1).chain([""]))
+        .filter(is_bad)
+        .map(|(scan, _)| scan.to_owned())
+        .collect()
+}
 
 /// Counts a statement's parameters.
 fn parameters(statement: &str) -> usize {
@@ -170,7 +195,7 @@ fn check(cluster: &Cluster, database: &str, state: &str) {
     let indexes = indexes(cluster, database);
     let mut bad = Vec::new();
     let forms = one_row::FORMS.iter().map(|(_, form)| &**form);
-    for statement in STATEMENTS.iter().copied().chain(forms) {
+    for statement in STATEMENTS.iter().copied().chain(forms).chain(MERGES.iter().map(|(merge, _)| *merge)) {
         let nothing = vec!["null"; parameters(statement)].join(", ");
         let asked = format!(
             "{}; prepare asked as {statement}; explain (costs off) execute asked({nothing})",
@@ -180,7 +205,10 @@ fn check(cluster: &Cluster, database: &str, state: &str) {
         let plan: Vec<_> = rows.into_iter().filter_map(|row| row.into_iter().next().flatten()).collect();
         let plan = plan.join("\n");
         assert!(plan.contains("Scan") || plan.contains("Result"), "{statement}\n{plan}");
-        let found = faults(statement, &plan, &indexes);
+        let found = match MERGES.iter().find(|(merge, _)| *merge == statement) {
+            Some((_, index)) => merge_faults(&plan, index),
+            None => faults(statement, &plan, &indexes),
+        };
         if !found.is_empty() {
             bad.push(format!("{state}: {statement}\n{plan}\n{found:?}\n"));
         }

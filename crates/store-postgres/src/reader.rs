@@ -190,7 +190,7 @@ fn in_request_order(
             RowKey::Dedup(key) => rows.dedup.push((key.clone(), dedup.get(key).cloned())),
             RowKey::Progress(key) => rows.progress.push((*key, progress.get(&Some(*key)).cloned())),
             RowKey::Claim(lease) => rows.claims.extend(claims.get(lease).map(|claim| (*lease, *claim))),
-            RowKey::Jobs(_) | RowKey::JobIndex(_) => {}
+            RowKey::Jobs(_) | RowKey::JobIndex(_) | RowKey::JobScan(_) => {}
         }
     }
     Ok(())
@@ -212,12 +212,15 @@ impl StoreReader for PostgresReader {
                     messages.push(key.message.0.cast_signed());
                 }
                 RowKey::Claim(lease) => leases.push(*lease),
-                RowKey::Jobs(_) | RowKey::JobIndex(_) => {}
+                RowKey::Jobs(_) | RowKey::JobIndex(_) | RowKey::JobScan(_) => {}
             }
         }
         let mut rows = Rows::default();
         let (environment, ranges) = (self.environment, JobRanges::among(keys, &mut rows));
-        let mut queries: Vec<Query<'_>> = Vec::new();
+        let scans =
+            || keys.iter().filter_map(|key| if let RowKey::JobScan(scan) = key { Some(scan) } else { None });
+        let walks: Vec<_> = scans().map(|scan| crate::job_scans::walk(environment, scan)).collect();
+        let mut queries: Vec<Query<'_>> = walks.iter().map(Walk::query).collect();
         if !sequences.is_empty() {
             queries.push((DELIVERIES, vec![&environment, &sequences]));
         }
@@ -237,6 +240,12 @@ impl StoreReader for PostgresReader {
                 .map_or(&[][..], |(_, rows)| rows)
         };
         rows.snapshot = snapshot;
+        for (scan, found) in scans().zip(&results) {
+            rows.scanned.push((
+                *scan.clone(),
+                scan.select(found.iter().map(row::delivery).collect::<Result<_, _>>()?),
+            ));
+        }
         job_ranges::add_results(found, &mut rows)?;
         let mut claims = HashMap::new();
         if !leases.is_empty() {
@@ -283,8 +292,7 @@ impl StoreReader for PostgresReader {
 
     fn scan(&mut self, scan: &Scan) -> Result<Page, StoreError> {
         let walk = Walk::of(self.environment, scan);
-        let values = walk.values.iter().map(|value| &**value as &(dyn ToSql + Sync)).collect();
-        let (snapshot, results) = self.ask(&[(walk.sql, values)], "scanning")?;
+        let (snapshot, results) = self.ask(&[walk.query()], "scanning")?;
         let rows: Vec<Row> = results.into_iter().flatten().collect();
         Ok(Page { snapshot, ..page(scan, &rows)? })
     }

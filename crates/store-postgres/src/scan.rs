@@ -8,6 +8,7 @@ use millpond_store::persisted::state_code;
 use tokio_postgres::Row;
 use tokio_postgres::types::ToSql;
 
+use crate::reader::Query;
 use crate::row::{self, dedup_columns, delivery_columns};
 
 type Value = Box<dyn ToSql + Sync + Send>;
@@ -64,6 +65,10 @@ pub(crate) struct Walk {
 }
 
 impl Walk {
+    pub(crate) fn query(&self) -> Query<'_> {
+        (self.sql, self.values.iter().map(|value| &**value as &(dyn ToSql + Sync)).collect())
+    }
+
     pub(crate) fn of(environment: i32, scan: &Scan) -> Self {
         let due = |key: &DueKey| -> [Value; 2] {
             [Box::new(key.due_at.as_millis()), Box::new(key.sequence.0.cast_signed())]

@@ -28,6 +28,7 @@ mod copying;
 mod directory;
 mod error;
 mod factory;
+mod job_scans;
 mod lineage;
 mod migrate;
 #[cfg(feature = "power-cut")]

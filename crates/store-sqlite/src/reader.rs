@@ -78,6 +78,9 @@ impl StoreReader for SqliteReader {
                     RowKey::JobIndex(range) => {
                         rows.indexed.push((range.clone(), scan::jobs(connection, range)?))
                     }
+                    RowKey::JobScan(scan) => {
+                        rows.scanned.push((*scan.clone(), crate::job_scans::read(connection, scan)?))
+                    }
                     // Only the owner writes to SQLite, so every claim is free.
                     RowKey::Claim(key) => rows.claims.push((*key, Claim::Free)),
                 }

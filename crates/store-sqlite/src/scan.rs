@@ -193,12 +193,12 @@ fn signed(sequence: Sequence) -> i64 {
 }
 
 #[cfg(test)]
-mod tests {
+pub(crate) mod tests {
     use super::*;
     use crate::migrate::Schema;
     use crate::reader::progress_sql;
 
-    fn plan(sql: &str) -> String {
+    pub(crate) fn plan(sql: &str) -> String {
         let connection = Connection::open_in_memory().expect("memory opens");
         Schema::Environment.migrate(&connection, None).expect("the schema is valid");
         let mut statement = connection.prepare(&format!("explain query plan {sql}")).expect("it is valid");

@@ -140,7 +140,8 @@ rules! { OWNER_RULES false:
         a_plain_message_can_become_a_job,
         the_attributes_of_a_job_survive_in_its_copies,
         a_job_with_a_copied_or_replaced_message_is_indexed,
-        ranges_of_job_indexes_follow_key_order_and_limits;
+        ranges_of_job_indexes_follow_key_order_and_limits,
+        scans_of_jobs_merge_their_queues;
     triggers:
         triggers_are_loaded_in_id_order,
         triggers_are_removed_then_written,

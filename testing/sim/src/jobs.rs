@@ -18,6 +18,7 @@ mod parent_failures;
 pub(crate) mod pools;
 mod rates;
 mod requests;
+mod searches;
 mod sql;
 mod statistics;
 mod stored;
@@ -27,6 +28,7 @@ mod workload;
 
 use std::collections::BTreeMap;
 
+use millpond_rules::job::JobAction;
 use millpond_rules::{Command, Outcome};
 use millpond_runtime::environment::{Action, Ticket};
 
@@ -100,6 +102,12 @@ impl Simulation for World {
         self.workload.check_group_limits(&after)?;
         self.ledger.committed(&commit, &mut self.driver.coverage)?;
         self.transactions.iter().try_for_each(|open| open.check(&after))?;
+        // One commit can cancel a job and resume it, which may leave its row as it was.
+        let resumed: Vec<_> =
+            after.jobs.values().filter(|job| causes.settles(job, &[JobAction::Resume])).collect();
+        for call in self.calls.values_mut() {
+            call.unchanged.retain(|job| after.jobs.get(&job.order()) == Some(job) && !resumed.contains(&job));
+        }
         self.stored = after;
         Ok(())
     }

@@ -1,6 +1,9 @@
 //! The commands that read evidence or act on failures, and their results.
 
+use std::time::Duration;
+
 use super::{Attempt, LastFailure, Loss, LostMessage};
+use crate::id::MessageId;
 use crate::job::{JobId, JobQueueView, JobState, RateLimit, Successor};
 use crate::queue::{DeliveryRow, MessageRef, QueueView};
 use crate::time::Timestamp;
@@ -8,8 +11,12 @@ use crate::time::Timestamp;
 /// A request about evidence. Names are those of queues, job queues or groups.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum EvidenceCommand {
+    /// Lists the features that the environment uses.
+    Features,
     /// Reads the health of a queue.
     Health(Box<str>),
+    /// Finds the queue or topic that holds a message.
+    Holder(MessageId),
     /// Finds a message's current location or outcome.
     Locate(MessageRef),
     /// Reads the health of a page of queues, those that need attention first.
@@ -33,8 +40,12 @@ pub enum Resolution {
 /// The result of an [`EvidenceCommand`].
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum EvidenceOutcome {
+    /// The names of features.
+    Features(Vec<&'static str>),
     /// The health of a queue.
     Health(Box<Health>),
+    /// The name of a queue or topic, if the message is stored.
+    Holder(Option<Box<str>>),
     /// What became of a message, and the health of the queue that holds it or else of the one that was named.
     Located(Box<Whereabouts>, Box<Health>),
     /// A page of queues.
@@ -122,8 +133,28 @@ pub struct Health {
     pub losses: Vec<Loss>,
     /// Its latest failure, if that is recent.
     pub last_failure: Option<LastFailure>,
-    /// Its backlog in recent samples, oldest first. Only an overview has it.
+    /// Its backlog in recent samples, oldest first. Only an overview has this and the following fields.
     pub trend: Vec<u64>,
+    /// The reasons why its work is stuck or failing now.
+    pub urgent: Vec<Attention>,
+    /// What it has finished lately.
+    pub rates: Rates,
+    /// How long the oldest ready message has waited. Groups do not track this.
+    pub ready_oldest: Option<Duration>,
+}
+
+/// The work that a queue has finished in about the last five minutes.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+#[non_exhaustive]
+pub struct Rates {
+    /// The time that the counts cover.
+    pub period: Duration,
+    /// The messages that completed.
+    pub completed: u64,
+    /// The messages that ran out of attempts.
+    pub failed: u64,
+    /// The unsuccessful attempts, including those that are retried.
+    pub failed_attempts: u64,
 }
 
 /// A kind of row in an overview.
@@ -148,6 +179,12 @@ pub struct OverviewQuery {
     pub kind: Option<OverviewKind>,
     /// Only those that need attention.
     pub attention_only: bool,
+    /// Only those whose work is stuck or failing now.
+    pub urgent_only: bool,
+    /// Sorts by what is urgent now, instead of by what needs attention.
+    pub urgent_first: bool,
+    /// Omits the queues that only serve work pools, unless they are urgent.
+    pub exclude_internal: bool,
     /// The number of matches to skip.
     pub offset: usize,
     /// The most to return. Range: 1 to 1,000.
@@ -162,6 +199,8 @@ pub struct OverviewTotals {
     pub queues: u64,
     /// Those that need attention.
     pub attention: u64,
+    /// Those whose work is stuck or failing now.
+    pub urgent: u64,
     /// Ready messages.
     pub ready: u64,
     /// Delayed messages.

@@ -3,7 +3,7 @@
 use crate::apply::{Step, Stop};
 use crate::change::RowKey;
 use crate::evidence::{Blocker, EvidenceCommand, EvidenceOutcome, Resolution, Trail, Whereabouts};
-use crate::id::QueueNumber;
+use crate::id::{MessageId, QueueNumber};
 use crate::job::check::check_count;
 use crate::job::dead_letters::Origin;
 use crate::job::transaction::{Job, Transaction};
@@ -20,8 +20,13 @@ impl Core {
         stamp: &Stamp,
     ) -> Step<EvidenceOutcome> {
         Ok(match command {
+            EvidenceCommand::Features => EvidenceOutcome::Features(self.features()),
             EvidenceCommand::Health(name) => {
                 EvidenceOutcome::Health(self.health(self.existing_reader(name)?, stamp)?)
+            }
+            EvidenceCommand::Holder(message) => {
+                self.demand_messages(&[*message])?;
+                EvidenceOutcome::Holder(self.holder_of(*message, stamp))
             }
             EvidenceCommand::Locate(wanted) => {
                 let (reader, whereabouts) = self.find_whereabouts(wanted, stamp)?;
@@ -36,6 +41,12 @@ impl Core {
                 EvidenceOutcome::Trails(self.transact(stamp, |own| own.each(rows, Transaction::trail))?)
             }
         })
+    }
+
+    fn holder_of(&self, message: MessageId, stamp: &Stamp) -> Option<Box<str>> {
+        let home = self.queues.get(&self.rows.live(message.sequence)?.queue)?;
+        let holder = if let Role::Partition { topic } = home.row.role { topic } else { home.number() };
+        self.shown(holder, message, stamp.now).map(|_| self.name_of(holder))
     }
 
     /// Returns what became of a message, and the queue that holds it or else the one that was named.

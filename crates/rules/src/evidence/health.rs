@@ -1,16 +1,13 @@
 //! Judges whether queues and groups need attention, and ranks them for an overview.
 
-use std::ops::Bound::Included;
-
+use super::urgency::Findings;
 use crate::apply::Step;
 use crate::evidence::{
     Attention, Health, LOSS_REPORTED_FOR, LastFailure, LossKind, Overview, OverviewKind, OverviewQuery,
-    RECENT,
+    RECENT, Rates,
 };
 use crate::id::QueueNumber;
 use crate::job::check::check_count;
-use crate::job::transaction::Transaction;
-use crate::job::{JobKey, JobValue};
 use crate::outcome::Rejection;
 use crate::queue::state::QueueState;
 use crate::queue::{CountersRow, Role, Why};
@@ -22,10 +19,8 @@ const EXAMINED_MAX: usize = 50_000;
 /// The most work that an overview spends on counting groups, each of which visits all its topic's partitions. It
 /// covers about 6,000 groups without partitions, or 160 with 500 each.
 const GROUPS_COST_MAX: usize = 420_000;
-/// The number of samples in a trend.
-const TREND_SAMPLES: usize = 30;
 /// The number of consecutive failures at which a queue counts as failing.
-const FAILING_FROM: u64 = 3;
+pub(super) const FAILING_FROM: u64 = 3;
 
 impl Core {
     pub(crate) fn health(&mut self, reader: QueueNumber, stamp: &Stamp) -> Step<Box<Health>> {
@@ -35,16 +30,33 @@ impl Core {
 
     pub(crate) fn overview(&mut self, query: &OverviewQuery, stamp: &Stamp) -> Step<Overview> {
         check_count("page_size", query.limit)?;
-        let (ranked, mut overview) = self.rank(query, stamp);
+        let findings = self.transact(stamp, |own| own.findings())?;
+        let (ranked, mut overview) = self.rank(query, &findings, stamp);
         let page: Vec<_> = ranked.into_iter().skip(query.offset).take(query.limit).collect();
-        let trends = self.transact(stamp, |own| own.each(&page, |own, queue| own.trend(*queue)))?;
+        let is_queue =
+            |number: &QueueNumber| self.queues.get(number).is_some_and(|own| own.group().is_none());
+        let queues: Vec<_> = page.iter().copied().filter(is_queue).collect();
+        self.await_ready_heads(&queues)?;
+        let samples = self.transact(stamp, |own| own.each(&page, |own, queue| own.recent_samples(*queue)))?;
         overview.items = self.healths(&page, stamp)?;
-        overview.items.iter_mut().zip(trends).for_each(|(item, trend)| item.trend = trend);
+        for (item, samples) in overview.items.iter_mut().zip(samples) {
+            let Some(queue) = self.queues.get(&item.view.queue.number) else { continue };
+            item.trend = samples.iter().rev().map(|sample| sample.gauges.queued).collect();
+            item.urgent =
+                self.urgency(queue, &item.view.counters, &item.attention, &findings, stamp).collect();
+            item.rates = self.rates(queue, &samples, stamp);
+            item.ready_oldest = queue.group().is_none().then(|| self.ready_oldest(queue.number(), stamp));
+        }
         Ok(overview)
     }
 
     /// Returns the matching queues and groups in the order of an overview, and the overview without its items.
-    fn rank(&self, query: &OverviewQuery, stamp: &Stamp) -> (Vec<QueueNumber>, Overview) {
+    fn rank(
+        &self,
+        query: &OverviewQuery,
+        findings: &Findings,
+        stamp: &Stamp,
+    ) -> (Vec<QueueNumber>, Overview) {
         let (search, mut budget) = (query.search.to_ascii_lowercase(), GROUPS_COST_MAX);
         let (mut overview, mut ranked) = (Overview::default(), Vec::new());
         for queue in self.readers().take(EXAMINED_MAX) {
@@ -59,16 +71,27 @@ impl Core {
                 continue;
             }
             let (counters, totals) = (self.counters_of(queue), &mut overview.totals);
-            let urgent = self.attention(queue, &counters, stamp).next();
+            let attention: Vec<_> = self.attention(queue, &counters, stamp).collect();
+            let urgent = self.urgency(queue, &counters, &attention, findings, stamp).next();
+            if query.exclude_internal && urgent.is_none() && self.is_internal(&queue.row.name) {
+                continue;
+            }
             totals.queues += 1;
-            totals.attention += u64::from(urgent.is_some());
+            totals.attention += u64::from(!attention.is_empty());
+            totals.urgent += u64::from(urgent.is_some());
             totals.ready += counters.ready;
             totals.delayed += counters.delayed;
             totals.leased += counters.leased;
             totals.dead += counters.dead;
-            if urgent.is_some() || !query.attention_only {
-                let is_idle = counters.ready + counters.delayed + counters.leased == 0;
-                ranked.push(((urgent.is_none(), urgent, is_idle), queue.number()));
+            if (!attention.is_empty() || !query.attention_only) && (urgent.is_some() || !query.urgent_only) {
+                let reason = if query.urgent_first { urgent } else { attention.first().copied() };
+                // A queue that keeps up is often empty for a moment, and would jump up and down a live page.
+                let is_idle = if query.urgent_first {
+                    counters.total_sent + counters.total_delivered + counters.ready == 0
+                } else {
+                    counters.ready + counters.delayed + counters.leased == 0
+                };
+                ranked.push(((reason.is_none(), reason, is_idle), queue.number()));
             }
         }
         ranked.sort_by_key(|(rank, _)| *rank);
@@ -108,6 +131,9 @@ impl Core {
                     .recent_failure(queue, stamp)
                     .map(|(last, in_a_row)| LastFailure { in_a_row, ..last.clone() }),
                 trend: Vec::new(),
+                urgent: Vec::new(),
+                rates: Rates::default(),
+                ready_oldest: None,
                 view,
             })
         };
@@ -149,15 +175,5 @@ impl Core {
             (Attention::Paused, queue.row.paused_at.is_some()),
         ];
         reasons.into_iter().filter_map(|(reason, applies)| applies.then_some(reason))
-    }
-}
-
-impl Transaction<'_> {
-    fn trend(&mut self, queue: QueueNumber) -> Step<Vec<u64>> {
-        let prefix = JobKey::new(queue, "sample", "");
-        let samples = self.scan(Included(&prefix), &prefix.end(), TREND_SAMPLES)?;
-        let depth =
-            |value| if let JobValue::Sample(sample) = value { Some(sample.gauges.queued) } else { None };
-        Ok(samples.into_iter().rev().filter_map(|(_, value)| depth(value)).collect())
     }
 }

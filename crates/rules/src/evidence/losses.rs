@@ -80,6 +80,7 @@ impl Core {
             in_a_row: before.map_or(0, |last| last.in_a_row) + 1,
             acked,
         });
+        self.count_failed_attempt(reader, attempt.ended_at);
     }
 
     /// Counts messages that left a queue or group unfinished. `messages` names any number of them.

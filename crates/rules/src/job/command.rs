@@ -5,7 +5,8 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 
 use super::{
-    JobEdit, JobGroup, JobId, JobOptions, JobState, NewReport, OnParentFailure, Policy, RateLimit, Span,
+    JobEdit, JobGroup, JobId, JobOptions, JobState, NewReport, OnParentFailure, Policy, RateLimit, Search,
+    Span,
 };
 use crate::id::{LeaseGeneration, MessageId, Sequence};
 use crate::job::NewSchedule;
@@ -56,6 +57,8 @@ pub enum JobCommand {
     Report(Box<str>, Box<NewReport>),
     /// Reads up to this many samples of any queue or group between two inclusive times, newest first.
     Samples(Box<str>, Timestamp, Timestamp, usize),
+    /// Reads a page of the jobs of one queue or all, in any order.
+    Search(Box<Search>),
     /// Sends jobs. One that is refused does not affect the others.
     Send(Box<str>, Vec<NewJob>),
     /// As [`JobCommand::Send`] if the queue has the job with this ID, and otherwise returns no results. It keeps the

@@ -60,6 +60,7 @@ impl Core {
             JobCommand::Samples(name, from, to, limit) => {
                 self.transact(stamp, |own| own.samples(name, *from, *to, *limit))
             }
+            JobCommand::Search(search) => self.search(id, search, stamp),
             JobCommand::Send(queue, jobs) => self.transact(stamp, |own| own.send(queue, jobs)),
             JobCommand::SendAfter(queue, jobs, after) => {
                 self.transact(stamp, |own| own.send_after(queue, jobs, *after))

@@ -8,6 +8,7 @@ use super::transaction::{Job, Transaction};
 use crate::apply::Step;
 use crate::id::{QueueNumber, Sequence};
 use crate::job::limits::{JOBS_MAX, KEY_BYTES_MAX, PAGE_BYTES};
+use crate::job::worker::Worker;
 use crate::job::{
     Find, IndexKey, JobAction, JobIndex, JobKey, JobOutcome, JobQueueRow, JobRef, JobState, JobValue,
     JobView, Policy, Selection,
@@ -32,6 +33,7 @@ impl Transaction<'_> {
         let report = if outputs { self.report_of(&job)? } else { None };
         let Job { queue, row, delivery } = job;
         Ok(JobView {
+            worker: self.core.jobs.holders.worker_of(delivery.sequence).map(Worker::name),
             row,
             delivery,
             policy: queue.policy,

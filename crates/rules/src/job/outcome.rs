@@ -4,7 +4,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::statistics::Sample;
-use super::{FlowMember, JobId, JobQueueRow, JobReport, JobRow, JobState, Policy, RateLimit, ScheduleRow};
+use super::{
+    FlowMember, JobId, JobQueueRow, JobReport, JobRow, JobState, Policy, RateLimit, ScheduleRow, Searched,
+};
 use crate::id::Sequence;
 use crate::queue::{DeliveryRow, LeaseRef, MessageContent, QueueView};
 use crate::time::Timestamp;
@@ -36,6 +38,8 @@ pub enum JobOutcome {
     Samples(Vec<Arc<Sample>>),
     /// Schedules, sorted by queue and key.
     Schedules(Vec<Arc<ScheduleRow>>),
+    /// A page of a search.
+    Searched(Box<Searched>),
     /// The result for each job of a send, flow, publish or inserting upsert, in order.
     Sent(Vec<SentJob>),
 }
@@ -58,6 +62,8 @@ pub struct JobView {
     pub source_output: Option<Arc<str>>,
     /// Its progress and log, which are read along with the outputs.
     pub report: Option<Arc<JobReport>>,
+    /// The name of the worker that holds it, if that identified itself. A fetch omits it.
+    pub worker: Option<Box<str>>,
 }
 
 impl JobView {

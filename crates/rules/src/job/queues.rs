@@ -244,7 +244,7 @@ impl Core {
     }
 
     /// Returns the longest wait among the ready messages at the head of a queue.
-    pub(super) fn ready_oldest(&self, queue: QueueNumber, stamp: &Stamp) -> Duration {
+    pub(crate) fn ready_oldest(&self, queue: QueueNumber, stamp: &Stamp) -> Duration {
         let head = self.queues.get(&queue).into_iter().flat_map(|queue| queue.ready.iter());
         let since = head.filter_map(|key| self.rows.live(key.sequence)).map(|row| row.due_at).min();
         since.map_or(Duration::ZERO, |since| stamp.now.since(since))
@@ -279,7 +279,7 @@ impl Transaction<'_> {
     }
 
     /// Returns a blocked FIFO key that has jobs waiting, or else whether every due job waits for its key.
-    fn why_keys_wait(&mut self, queue: QueueNumber) -> Step<Option<JobWhy>> {
+    pub(crate) fn why_keys_wait(&mut self, queue: QueueNumber) -> Step<Option<JobWhy>> {
         let ready = IndexKey::start(queue, JobIndex::Ready);
         let (failed, fetchable) =
             (self.keys_of_class(queue, "failed", None, 100), self.first(Included(&ready), &ready.end(), 1));

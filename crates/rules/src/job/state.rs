@@ -6,6 +6,7 @@ use std::sync::Arc;
 use crate::command::WaiterId;
 use crate::id::{QueueNumber, Sequence};
 use crate::job::range_cache::RangeCache;
+use crate::job::search::Searching;
 use crate::job::statistics::state::Statistics;
 use crate::job::wait::Waiters;
 use crate::job::worker::WorkerId;
@@ -34,6 +35,7 @@ pub(crate) struct Jobs {
     pub(crate) holders: Holders,
     pub(crate) cancellations: Cancellations,
     pub(crate) waiters: Waiters,
+    pub(crate) searches: BTreeMap<WaiterId, Searching>,
     /// When the environment opened, or last resumed after a stall.
     pub(crate) resumed_at: Timestamp,
     /// Why each queue's last fetch found nothing although jobs were ready.

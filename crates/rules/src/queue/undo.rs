@@ -67,7 +67,7 @@ impl Core {
             RowKey::Delivery(sequence) => self.rows.get(*sequence).is_none(),
             RowKey::Progress(key) => self.rows.progress(key).is_none(),
             RowKey::Claim(key) => !self.claims.knows(*key),
-            RowKey::Jobs(_) | RowKey::JobIndex(_) => true,
+            RowKey::Jobs(_) | RowKey::JobIndex(_) | RowKey::JobScan(_) => true,
         }
     }
 }

@@ -137,6 +137,9 @@ impl Core {
             let found = found.into_iter().map(|entry| (entry.key, entry.value)).collect();
             self.jobs.entries.absorb(&range, found, self.rows.settled);
         }
+        for (scan, found) in rows.scanned {
+            self.absorb_scanned(&scan, found);
+        }
         for (range, found) in rows.indexed {
             let mut entries = Vec::with_capacity(found.len());
             for row in found {

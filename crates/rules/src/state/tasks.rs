@@ -6,6 +6,7 @@ use std::sync::Arc;
 use crate::change::RowKey;
 use crate::command::{Command, WaiterId};
 use crate::id::QueueNumber;
+use crate::job::JobCommand;
 use crate::outcome::Outcome;
 use crate::time::Timestamp;
 
@@ -60,8 +61,9 @@ pub(crate) struct Tasks {
     watching: Vec<Task>,
     /// Tasks whose rows have arrived.
     resumed: Vec<Task>,
-    /// This batch's reads, without and with claims. Claims can take a commit longer, and must not delay the others.
-    wanted: [Read; 2],
+    /// This batch's reads: plain, with claims and with searches. Claims can take a commit longer and searches visit every
+    /// queue, so neither may delay the others.
+    wanted: [Read; 3],
     /// The tasks that wait for each read in flight.
     reading: BTreeMap<u64, Vec<Task>>,
     next_read: u64,
@@ -173,8 +175,13 @@ impl Tasks {
     }
 
     pub(crate) fn wait_for(&mut self, task: Task, rows: Vec<RowKey>) {
-        let [plain, claiming] = &mut self.wanted;
-        let read = if rows.iter().any(|key| matches!(key, RowKey::Claim(_))) { claiming } else { plain };
+        let [plain, claiming, searching] = &mut self.wanted;
+        let command = if let Task::Call(id) = task { self.calls.get(&id) } else { None };
+        let read = match command.map(|(command, _)| &**command) {
+            Some(Command::Job(JobCommand::Search(_))) => searching,
+            _ if rows.iter().any(|key| matches!(key, RowKey::Claim(_))) => claiming,
+            _ => plain,
+        };
         read.rows.extend(rows);
         read.tasks.push(task);
     }

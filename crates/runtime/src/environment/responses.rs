@@ -68,6 +68,10 @@ fn attach(outcome: &mut Outcome, contents: Vec<Option<Arc<MessageContent>>>) -> 
             leased.take_if(|batch| batch.messages.iter().any(|own| own.content.is_none()));
             return Vec::new();
         }
+        Outcome::Job(JobOutcome::Searched(page)) => {
+            page.jobs.iter_mut().for_each(|job| job.content = next().cloned());
+            return Vec::new();
+        }
         Outcome::Job(outcome) => {
             if let JobOutcome::Fetched(jobs) | JobOutcome::Found(jobs, _) = outcome {
                 jobs.iter_mut().for_each(|job| job.content = next().cloned());

@@ -2,9 +2,12 @@
 
 use std::sync::Arc;
 
+use millpond_rules::command::WaiterId;
 use millpond_rules::id::{QueueNumber, Sequence};
-use millpond_rules::job::{IndexKey, JobId, JobIndex, JobRange, JobSettings, Span};
-use millpond_rules::queue::{DataKind, DeliveryRow, DeliveryState, MessageContent, MessageRow};
+use millpond_rules::job::{
+    IndexKey, JobId, JobIndex, JobOrder, JobRange, JobScan, JobSettings, ScanSource, Span,
+};
+use millpond_rules::queue::{DataKind, DeliveryRow, DeliveryState, DueKey, MessageContent, MessageRow};
 use millpond_rules::{ChangeSet, DeliveryChange, MessageCopy, RowKey};
 use millpond_store::persisted::JobColumns;
 
@@ -196,5 +199,51 @@ pub(super) fn ranges_of_job_indexes_follow_key_order_and_limits(place: &mut dyn 
             within.map(|(_, row)| (*row).clone()).take(range.limit).collect::<Vec<_>>(),
             "{range:?}"
         );
+    }
+}
+
+pub(super) fn scans_of_jobs_merge_their_queues(place: &mut dyn Place) {
+    use DeliveryState::{Completed, Leased, Ready};
+    // Finish times tie within a queue and across queues, and neither they nor the order follow the sequence.
+    let row = |number: u32| DeliveryRow {
+        queue: QueueNumber(1 + number % 5),
+        state: [Ready, Completed, Completed, Leased][number as usize % 4],
+        entered: Sequence((100 + number * 7 % 61).into()),
+        due_at: at((number % 3).into()),
+        listed: false,
+        ..job(number.into(), (number / 5).into(), None)
+    };
+    let (rows, factory): (Vec<_>, _) = ((1..=60).map(row).collect(), place.factory());
+    Owner::open_named(&*factory, "orgs/o/projects/p/envs/other").commit(|changes| insert(changes, &row(65)));
+    let mut owner = Owner::open(&*factory);
+    owner.commit(|changes| rows.iter().for_each(|row| insert(changes, row)));
+
+    let sources =
+        [ScanSource::Id(JobId(3)), ScanSource::State(Completed), ScanSource::State(Ready), ScanSource::All];
+    let (call, queues): (_, Arc<[_]>) = (WaiterId(1), [1, 2, 4, 5, 9].map(QueueNumber).into());
+    let orders = DueKey::default()..DueKey { sequence: Sequence(1_000), ..DueKey::default() };
+    let [from, until] = [1, 9].map(|time| DueKey { due_at: at(time), ..DueKey::default() });
+    let mut scans = Vec::new();
+    for (order, sources, whole) in [
+        (JobOrder::Oldest, &sources[..], orders.clone()),
+        (JobOrder::Newest, &sources[..], orders),
+        (JobOrder::LastFinished, &sources[..2], from..until),
+    ] {
+        let later = rows.iter().step_by(7).map(|row| order.after(whole.clone(), order.position(row)));
+        for range in later.chain([whole.clone()]) {
+            let (from, until) = (range.start, range.end);
+            let scan =
+                |source, limit| JobScan { call, source, queues: queues.clone(), order, from, until, limit };
+            scans.extend(
+                sources.iter().flat_map(|source| [1, 3, 4, 9, 100].map(|limit| scan(*source, limit))),
+            );
+        }
+    }
+    let keys: Vec<_> = scans.iter().cloned().map(Box::new).map(RowKey::JobScan).collect();
+    let scanned = owner.reader.read(&keys).expect("scans are read").scanned;
+    assert_eq!(scanned.len(), scans.len());
+    assert_eq!(scanned.iter().map(|(_, found)| found.len()).max(), Some(48));
+    for (scan, result) in scans.into_iter().zip(scanned) {
+        assert_eq!(result, (scan.clone(), scan.select(rows.clone())));
     }
 }

@@ -50,7 +50,7 @@ impl Workload {
         self.one_of(&QUEUES).into()
     }
 
-    fn key(&mut self) -> Box<str> {
+    pub(super) fn key(&mut self) -> Box<str> {
         self.one_of(&KEYS).into()
     }
 

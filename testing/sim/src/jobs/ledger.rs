@@ -276,6 +276,11 @@ impl Ledger {
                     "a page is out of order: {jobs:?}"
                 );
             }
+            JobOutcome::Searched(page) => {
+                let Command::Job(JobCommand::Search(search)) = &call.request else { return Ok(()) };
+                note("jobs found by searches", page.jobs.len());
+                super::searches::check(search, page, &call.unchanged)?;
+            }
             JobOutcome::Samples(samples) => note("samples read", samples.len()),
             _ => {}
         }

@@ -17,6 +17,8 @@ pub(super) struct Call {
     pub(super) since: CommitSequence,
     /// The targets whose lease had already ended by then.
     pub(super) stale: BTreeSet<JobId>,
+    /// For a search, the jobs that have not changed since then.
+    pub(super) unchanged: Vec<Job>,
     pub(super) abandoned: bool,
 }
 
@@ -33,7 +35,9 @@ impl Call {
             };
             stale.extend(settle.jobs.iter().filter(is_stale).map(|target| target.id));
         }
-        Self { request, since: stored.dump.commit, stale, abandoned: false }
+        let is_search = matches!(request, Command::Job(JobCommand::Search(_)));
+        let unchanged = stored.jobs.values().take_while(|_| is_search).cloned().collect();
+        Self { request, since: stored.dump.commit, stale, unchanged, abandoned: false }
     }
 
     pub(super) fn fetch(&self) -> Option<(&str, &Fetch)> {

@@ -127,7 +127,7 @@ impl Workload {
         {
             return Command::Job(command);
         }
-        Command::Job(match self.random.below(105) {
+        Command::Job(match self.random.below(108) {
             0..15 => JobCommand::Send(queue, self.jobs(now)),
             15..17 => {
                 let known = self.pick_ids(stored, &queue, |_| true).pop().filter(|_| self.random.chance(800));
@@ -146,6 +146,10 @@ impl Workload {
             84..88 => self.read(stored, queue, now),
             88..94 => self.administer(stored, queue, now),
             94..99 => self.control(stored, queue),
+            99..102 => {
+                let ids = self.pick_ids(stored, &queue, |_| true);
+                JobCommand::Search(Box::new(self.search(stored, queue, ids)))
+            }
             _ => return self.plain(stored, queue),
         })
     }

@@ -6,7 +6,7 @@ use crate::driven::{assert_replays, assert_seeds_pass};
 
 const SEEDS_BY_DEFAULT: u64 = 12;
 
-pub(crate) const EVENTS: [&str; 33] = [
+pub(crate) const EVENTS: [&str; 34] = [
     "SQL edits applied",
     "SQL edits skipped",
     "SQL settlements",
@@ -24,6 +24,7 @@ pub(crate) const EVENTS: [&str; 33] = [
     "failed commits",
     "groups at their rate",
     "idle checks",
+    "jobs found by searches",
     "kept children",
     "key_strict_fifo",
     "queues at their rate",

@@ -30,6 +30,14 @@ struct Due {
 }
 
 impl ScheduleRow {
+    /// Returns up to `count` of its next occurrences. Each can take a few milliseconds to compute.
+    #[must_use]
+    pub fn upcoming(&self, count: usize) -> Vec<Timestamp> {
+        let Ok(recurrence) = self.spec.recurrence() else { return Vec::new() };
+        let next = |at: &Timestamp| self.next_after(&recurrence, Some(*at), at.as_millis());
+        std::iter::successors(self.next_at, next).take(count).collect()
+    }
+
     /// Returns the first occurrence after `after` that is outside the window of the occurrence `last`.
     pub(super) fn next_after(
         &self,

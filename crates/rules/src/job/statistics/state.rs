@@ -1,6 +1,6 @@
 //! Statistics that accumulate between samples. A crash loses the histograms of the current interval.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use crate::id::QueueNumber;
 use crate::job::Span;
@@ -26,6 +26,8 @@ pub(crate) struct Statistics {
     pub(crate) sampling: BTreeSet<QueueNumber>,
     /// The wait and run times since each queue's last sample.
     pub(crate) latencies: NumberMap<QueueNumber, (Bins, Bins)>,
+    /// Each queue's recent unsuccessful attempts, by the start of their interval. A restart forgets them.
+    pub(crate) failed_attempts: NumberMap<QueueNumber, BTreeMap<Timestamp, u64>>,
     /// The totals when the environment was opened, from which the first sample of a plain queue or group counts.
     /// These can be older than statistics. A job queue cannot, so its first sample counts from its creation.
     pub(crate) opened_with: NumberMap<QueueNumber, Throughput>,
@@ -45,6 +47,7 @@ impl Statistics {
 
     pub(crate) fn forget(&mut self, queue: QueueNumber) {
         self.latencies.remove(&queue);
+        self.failed_attempts.remove(&queue);
         self.opened_with.remove(&queue);
     }
 }

@@ -138,7 +138,7 @@ impl Core {
     }
 
     /// Returns the missing worker that holds the most jobs, or else the one that was seen last.
-    fn missing_worker(
+    pub(crate) fn missing_worker(
         &self,
         workers: impl Iterator<Item = (WorkerId, u64)>,
         now: Timestamp,

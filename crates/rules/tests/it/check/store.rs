@@ -155,6 +155,7 @@ impl Store {
                 RowKey::Dedup(key) => rows.dedup.push((key.clone(), self.dedup.get(key).cloned())),
                 RowKey::Jobs(range) => rows.jobs.push((range.clone(), Vec::new())),
                 RowKey::JobIndex(range) => rows.indexed.push((range.clone(), Vec::new())),
+                RowKey::JobScan(scan) => rows.scanned.push((*scan.clone(), Vec::new())),
                 RowKey::Claim(key) => {
                     rows.claims.push((*key, self.claims.get(key).copied().unwrap_or(Claim::Free)));
                 }

@@ -36,6 +36,10 @@ impl Environment {
                     let found = self.delivery_page(found.map(|(_, sequence)| *sequence), range.limit);
                     rows.indexed.push((range.clone(), found.deliveries));
                 }
+                RowKey::JobScan(scan) => {
+                    let found = self.deliveries.values().filter(|row| scan.covers(row)).cloned().collect();
+                    rows.scanned.push((*scan.clone(), scan.select(found)));
+                }
                 RowKey::Claim(key) => {
                     let is_leased = self.deliveries.get(&key.delivery).is_some_and(|row| {
                         row.state == DeliveryState::Leased && row.lease_generation == key.generation

@@ -1,0 +1,30 @@
+//! Recognizes the features that an environment uses, and the queues that only serve one of them.
+
+use crate::job::JobQueueRow;
+use crate::state::Core;
+
+fn is_pool(row: &JobQueueRow) -> bool {
+    row.annotations.contains_key("workpool")
+}
+
+impl Core {
+    /// Returns the names of the features that have at least one resource.
+    pub(super) fn features(&self) -> Vec<&'static str> {
+        let has_jobs = !self.jobs.queues.is_empty();
+        let features = [
+            ("jobs", has_jobs),
+            ("pools", self.jobs.queues.values().any(|row| is_pool(row))),
+            ("schedules", !self.jobs.schedules.is_empty()),
+            ("subscriptions", self.subscriptions.len() > 0),
+            ("topics", !self.topics.is_empty()),
+            ("triggers", !self.triggers.is_empty()),
+        ];
+        features.into_iter().filter_map(|(name, is_used)| is_used.then_some(name)).collect()
+    }
+
+    /// Returns whether a queue holds the failure records of work pools, or the notifications of one.
+    pub(super) fn is_internal(&self, name: &str) -> bool {
+        let pool = name.strip_suffix("~done").and_then(|pool| self.jobs.queues.get(&self.number_of(pool)?));
+        name == "workpool~failures" || pool.is_some_and(|row| is_pool(row))
+    }
+}

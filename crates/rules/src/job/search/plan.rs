@@ -1,0 +1,103 @@
+//! Chooses the indexes that a search reads, from the exact counts of each queue.
+
+use std::collections::BTreeMap;
+use std::ops::Range;
+
+use super::Search;
+use crate::apply::Step;
+use crate::command::WaiterId;
+use crate::id::QueueNumber;
+use crate::job::transaction::Transaction;
+use crate::job::{JobKey, JobOrder, JobScan, ScanSource};
+use crate::queue::DeliveryState::{self, Cancelled, Completed, Dead, Delayed, Leased, Ready};
+use crate::queue::{DeliveryRow, DueKey};
+use crate::state::Core;
+
+const STATES: [DeliveryState; 6] = [Delayed, Ready, Leased, Completed, Dead, Cancelled];
+/// The most jobs that are read by state and sorted. Queues with more are read in creation order and filtered.
+const SORTED_MAX: u64 = 20_000;
+/// The most jobs of a singleton key that are read by that key. A more common one is found by filtering.
+const KEYED_MAX: usize = 5_000;
+/// The most entries that looking up a key can read in all queues together.
+const KEY_ENTRIES_MAX: usize = 200_000;
+
+impl Core {
+    pub(super) fn plan_scans(
+        &self,
+        call: WaiterId,
+        search: &Search,
+        queues: &[QueueNumber],
+        range: &Range<DueKey>,
+    ) -> Vec<JobScan> {
+        let states: Vec<_> = STATES.into_iter().filter(|state| search.allows(*state)).collect();
+        let mut counted: Vec<(u64, _)> = queues
+            .iter()
+            .filter_map(|number| self.queues.get(number))
+            .map(|queue| (states.iter().map(|state| queue.count(*state)).sum(), queue))
+            .filter(|(wanted, _)| *wanted > 0 && !range.is_empty())
+            .collect();
+        counted.sort_by_key(|(wanted, _)| *wanted);
+        let (mut sources, mut sorted) = (BTreeMap::<_, Vec<_>>::new(), 0);
+        for (wanted, queue) in counted {
+            let mut read = |source| sources.entry(source).or_default().push(queue.number());
+            if !search.ids.is_empty() {
+                search.ids.iter().copied().map(ScanSource::Id).for_each(read);
+            } else if search.order == JobOrder::LastFinished {
+                states
+                    .iter()
+                    .copied()
+                    .filter(|state| queue.count(*state) > 0)
+                    .map(ScanSource::State)
+                    .for_each(read);
+            } else if wanted < queue.counters.messages() && sorted + wanted <= SORTED_MAX {
+                sorted += wanted;
+                // A state that is empty now is read too, because a job can enter it before the read.
+                states.iter().copied().map(ScanSource::State).for_each(read);
+            } else {
+                read(ScanSource::All);
+            }
+        }
+        let scan = |(source, mut queues): (_, Vec<_>)| {
+            queues.sort_unstable();
+            queues.dedup();
+            // One more shows that the page is not the last.
+            let (order, limit) = (search.order, search.examined_max + 1);
+            JobScan { call, source, queues: queues.into(), order, from: range.start, until: range.end, limit }
+        };
+        sources.into_iter().map(scan).collect()
+    }
+}
+
+impl Transaction<'_> {
+    /// Returns the jobs that a search names by ID or key, or `None` if it needs scans.
+    pub(super) fn named_jobs(
+        &mut self,
+        search: &Search,
+        queues: &[QueueNumber],
+    ) -> Step<Option<Vec<DeliveryRow>>> {
+        let found: Vec<_> = match (queues, search.ids.is_empty(), &search.key) {
+            ([queue], false, _) => {
+                self.each(&search.ids, |own, id| own.find_id(*queue, *id))?.into_iter().flatten().collect()
+            }
+            (_, true, Some(key)) => {
+                let mut prefixes = Vec::new();
+                for queue in queues.iter().filter_map(|number| self.core.queues.get(number)) {
+                    for (kind, states) in [("queued", &STATES[..2]), ("started", &STATES[2..])] {
+                        if states.iter().any(|state| search.allows(*state) && queue.count(*state) > 0) {
+                            prefixes.push(JobKey::named(queue.number(), kind, key));
+                        }
+                    }
+                }
+                let limit = (KEY_ENTRIES_MAX / prefixes.len().max(1)).clamp(2, KEYED_MAX);
+                let found = self.each(&prefixes, |own, prefix| own.refs(prefix, None, limit))?;
+                if found.iter().any(|jobs| jobs.len() == limit) || found.iter().flatten().count() > KEYED_MAX
+                {
+                    return Ok(None);
+                }
+                found.concat()
+            }
+            _ => return Ok(None),
+        };
+        Ok(Some(self.each(found, |own, job| own.delivery(job.delivery))?.into_iter().flatten().collect()))
+    }
+}
