@@ -287,16 +287,47 @@ const CONTAINED: Field =
     optional("data", OUTPUT, "Only jobs whose payload contains this JSON, as with PostgreSQL's `@>`.");
 const IDS: Field = optional("ids", List(&Uuid, 1, JOBS_MAX), "Only these jobs.");
 
-/// `:find`.
-pub const FIND: Shape = Object(&[&[
-    IDS,
+const SEARCHED_STATES: &[&str] =
+    &["created", "retry", "active", "completed", "cancelled", "failed", "ready", "deferred", "blocked"];
+
+const FINDING: &[Field] = &[
     optional("singleton_key", KEY, "Only jobs with this key."),
-    optional("states", STATE_LIST, "Only jobs in these states."),
+    optional(
+        "states",
+        List(&Word(SEARCHED_STATES), 1, SEARCHED_STATES.len()),
+        "Only jobs in these states. `ready`, `deferred` and `blocked` divide the queued ones.",
+    ),
     CONTAINED,
+    optional("text", KEY, "Only jobs with this text in their payload, output, keys or group, in any case."),
+    optional("created_after", Time, "Only jobs created at or after this time."),
+    optional("created_before", Time, "Only jobs created before this time."),
+    optional("finished_after", Time, "Only jobs that finished at or after this time."),
+    optional("finished_before", Time, "Only jobs that finished before this time."),
+    optional(
+        "order",
+        Word(&["oldest", "newest", "last_finished"]),
+        "Which jobs come first. `last_finished` lists only finished jobs. Default: `oldest`.",
+    ),
+    optional("include_counts", Boolean, "Also counts all jobs of the searched queues by state."),
     optional("page_size", PAGE, "Default: 50."),
     optional("page_token", Text(0, PAGE_TOKEN_BYTES_MAX), "The `next_page_token` of the previous page."),
-    optional("after", Uuid, "Only jobs created after this one. `page_token` takes precedence."),
-]]);
+];
+
+/// `:find`.
+pub const FIND: Shape = Object(&[
+    &[IDS],
+    FINDING,
+    &[optional("after", Uuid, "Only jobs that follow this one in the order. `page_token` takes precedence.")],
+]);
+
+/// `jobs:find`.
+pub const FIND_ALL: Shape = Object(&[
+    &[
+        optional("queue", QueueId, "Only this job queue. Default: all."),
+        optional("ids", List(&Uuid, 1, 10), "Only these jobs."),
+    ],
+    FINDING,
+]);
 
 /// `:purge`.
 pub const PURGE: Shape = Object(&[&[required("states", STATE_LIST, "Deletes the jobs in these states.")]]);
@@ -390,12 +421,13 @@ pub const SUPERVISE: Shape = Object(&[&[
 ]]);
 
 /// Every body, by the name of its OpenAPI component.
-pub const BODIES: [(&str, Shape); 22] = [
+pub const BODIES: [(&str, Shape); 23] = [
     ("JobCancelInput", CANCEL),
     ("JobCommitInput", COMMIT),
     ("JobCompleteInput", COMPLETE),
     ("JobFailInput", FAIL),
     ("JobFetchInput", FETCH),
+    ("JobFindAllInput", FIND_ALL),
     ("JobFindInput", FIND),
     ("JobFlowInput", FLOW),
     ("JobHoldInput", HOLD),

@@ -1,6 +1,6 @@
 //! Attempts, explanations, groups of failures and the overview.
 
-use serde_json::Value;
+use serde_json::{Value, json};
 
 use super::jobs::{array, each, number, string};
 use super::{about, answer, answer_with, boolean, component, time, uuid, words};
@@ -29,6 +29,8 @@ pub(super) fn all() -> Vec<(&'static str, Value)> {
         ("Attempt", attempt()),
         ("FailureList", failures()),
         ("FailuresResolved", answer(each(&["affected_count", "skipped_count"], number))),
+        ("Features", answer(vec![("features", array(string()))])),
+        ("MessageLocation", answer(vec![("path", about(string(), "`queues/{queue}` or `topics/{topic}`."))])),
         ("MessageWhy", message_why()),
         ("Overview", overview()),
         ("QueueWhy", queue_why()),
@@ -108,18 +110,31 @@ fn failures() -> Value {
 }
 
 fn overview() -> Value {
+    let real = || json!({ "type": "number" });
     let item = vec![
         ("kind", words(["group", "job_queue", "queue"])),
         ("paused", boolean()),
         ("attention", array(words(["stalled", "failing", "dead_letters", "lost", "paused"]))),
+        (
+            "urgent",
+            about(
+                array(words(["stalled", "failing", "lost", "paused"])),
+                "Why its work is stuck or failing now.",
+            ),
+        ),
+        ("completed_per_minute", about(real(), "The mean over about five minutes.")),
+        ("failed_per_minute", about(real(), "The same, of work that ran out of attempts.")),
+        ("failed_attempts_per_minute", about(real(), "The same, of all unsuccessful attempts.")),
         ("why", component("Why")),
         notes(),
         ("trend", about(array(number()), "The backlog in up to 30 samples, followed by the current one.")),
     ];
     let item = [item, each(&["id", "path"], string), each(&COUNTS, number)].concat();
-    let totals = answer([each(&["queue_count", "attention_count"], number), each(&COUNTS, number)].concat());
+    let totals = answer(
+        [each(&["queue_count", "attention_count", "urgent_count"], number), each(&COUNTS, number)].concat(),
+    );
     let page = vec![
-        ("items", array(answer_with(item, each(&["topic"], string)))),
+        ("items", array(answer_with(item, vec![("topic", string()), ("ready_oldest_seconds", real())]))),
         ("complete", about(boolean(), "Whether every queue and group was examined.")),
         ("totals", about(totals, "Sums over all that match `search` and `kind`.")),
     ];

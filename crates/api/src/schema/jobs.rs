@@ -20,7 +20,7 @@ pub(super) fn all() -> Vec<(&'static str, Value)> {
         ("Job", job()),
         ("JobFlow", answer(vec![("flow_id", uuid()), ("ids", map(uuid()))])),
         ("JobFlowStatus", flow()),
-        ("JobList", page("jobs", component("Job"))),
+        ("JobList", job_list()),
         ("JobQueue", job_queue()),
         ("JobQueueList", page("job_queues", component("JobQueue"))),
         (
@@ -99,13 +99,39 @@ fn member(always: Fields, sometimes: Fields) -> Value {
     answer_with([own, always].concat(), [vec![("ref", string())], sometimes].concat())
 }
 
+fn job_list() -> Value {
+    let counts = answer_with(
+        each(&["queued", "ready", "active", "completed", "cancelled", "failed", "total"], number),
+        each(&["deferred", "blocked"], number),
+    );
+    answer_with(
+        vec![("jobs", array(component("Job"))), ("next_page_token", next_page_token())],
+        vec![
+            ("examined_count", about(number(), "The jobs that were compared with the filters.")),
+            (
+                "counts",
+                about(counts, "`deferred` and `blocked` are absent if over 1,000 queues have such jobs."),
+            ),
+        ],
+    )
+}
+
 fn flow() -> Value {
     let fields = vec![
         ("blocked", about(boolean(), "Whether it waits for a parent.")),
         ("depends_on", about(array(string()), "The `ref` of each stored parent.")),
         ("on_parent_failure", words(PARENT_FAILURES.iter().copied())),
     ];
-    answer(vec![("id", uuid()), ("jobs", array(member(fields, Vec::new())))])
+    answer(vec![
+        ("id", uuid()),
+        (
+            "jobs",
+            array(member(
+                fields,
+                vec![("start_at", about(time(), "When it may start, if that is in the future."))],
+            )),
+        ),
+    ])
 }
 
 fn report() -> Fields {
@@ -137,6 +163,8 @@ fn job() -> Value {
         ("blocked", about(boolean(), "Whether it waits for a parent.")),
         ("blocking", about(boolean(), "Whether children wait for it.")),
         ("pending_dependencies", number()),
+        ("worker", about(string(), "The worker that holds an active job, if it identified itself.")),
+        ("error", about(string(), "The first line of its last error, in a list that has `examined_count`.")),
         ("flow_id", uuid()),
         ("ref", about(string(), "Its name in its flow.")),
         ("on_parent_failure", about(words(PARENT_FAILURES.iter().copied()), "Absent if it is `block`.")),
@@ -258,6 +286,7 @@ fn schedule() -> Value {
     let texts = each(&["queue", "key", "expression", "time_zone", "min_interval"], string);
     let last = vec![
         ("last_time", about(time(), "The last occurrence that sent a job.")),
+        ("upcoming", about(array(time()), "Its next occurrences, if a list asks for them.")),
         ("last_job_id", uuid()),
         ("last_skip_reason", reason()),
     ];

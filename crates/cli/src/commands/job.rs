@@ -35,7 +35,7 @@ pub(crate) enum JobCommand {
     Fetch(fetch::Fetch),
     /// Atomically send jobs that depend on each other
     Flow(flow::Flow),
-    /// List the jobs of a queue or flow without fetching them
+    /// List the jobs of a queue, a flow or all queues without fetching them
     List(list::List),
     /// List the parents of a job in a flow, with their outputs
     Parents(flow::Parents),

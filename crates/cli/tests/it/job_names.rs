@@ -134,3 +134,24 @@ fn durations_are_shown_in_units() {
     }
     assert_eq!(after(&server.run(&["job-queue", "show", QUEUE]).done(), "rate_limit"), "100/1h");
 }
+
+#[test]
+fn a_list_without_a_queue_covers_all_and_takes_an_order_and_times() {
+    let (_directory, server) = server(&[]);
+    let first = send(&server, &[]);
+    server.run(&["job-queue", "create", "other"]).done();
+    server.run(&["job", "send", "other", r#""Needle""#]).done();
+    server.run(&["job", "cancel", QUEUE, &first]).done();
+    for (flags, queues) in [
+        ("--created-after 1h", &[QUEUE, "other"][..]),
+        ("--order newest", &["other", QUEUE]),
+        ("--text needle", &["other"]),
+        ("--finished-after 1h", &[QUEUE]),
+        ("--finished-before 1h", &[]),
+        ("--created-before 1h", &[]),
+    ] {
+        let found = server.json("job-list", &flags.split(' ').collect::<Vec<_>>());
+        assert_eq!(found.iter().map(|job| job["queue"].clone()).collect::<Vec<_>>(), queues, "{flags}");
+    }
+    assert!(server.run(&["job", "list"]).done().starts_with("QUEUE"));
+}

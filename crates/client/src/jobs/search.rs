@@ -11,6 +11,19 @@ use crate::call::{BULK_RESPONSE_TIMEOUT, Call, encode};
 use crate::diagnosis::MessageDiagnosis;
 use crate::error::Error;
 use crate::wire;
+use crate::words::words;
+
+words! {
+    /// The jobs that a search returns first.
+    JobOrder {
+        /// Creation order.
+        Oldest "oldest",
+        /// Reverse creation order.
+        Newest "newest",
+        /// Finished jobs only, the latest to finish first.
+        LastFinished "last_finished",
+    }
+}
 
 /// The filters and page of a search. A job must match every filter that is set.
 #[derive(Clone, Debug, Default, Serialize)]
@@ -28,7 +41,25 @@ pub struct JobQuery {
     /// Only jobs whose payload contains this JSON, as with PostgreSQL's `@>`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub data: Option<Box<RawValue>>,
-    /// Only jobs created after the job with this ID.
+    /// Only jobs with this text in their payload, output, keys or group, in any case.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub text: Option<String>,
+    /// Only jobs created at or after this time.
+    #[serde(with = "wire::optional_time", skip_serializing_if = "Option::is_none")]
+    pub created_after: Option<SystemTime>,
+    /// Only jobs created before this time.
+    #[serde(with = "wire::optional_time", skip_serializing_if = "Option::is_none")]
+    pub created_before: Option<SystemTime>,
+    /// Only jobs that finished at or after this time.
+    #[serde(with = "wire::optional_time", skip_serializing_if = "Option::is_none")]
+    pub finished_after: Option<SystemTime>,
+    /// Only jobs that finished before this time.
+    #[serde(with = "wire::optional_time", skip_serializing_if = "Option::is_none")]
+    pub finished_before: Option<SystemTime>,
+    /// The order. Default: oldest first.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub order: Option<JobOrder>,
+    /// Only jobs that follow the job with this ID in the order.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub after: Option<String>,
     /// The maximum number of jobs, 1 to 1,000. Default: 50.
@@ -42,7 +73,7 @@ pub struct JobQuery {
 #[derive(Clone, Debug, Deserialize)]
 #[non_exhaustive]
 pub struct JobPage {
-    /// The jobs, in creation order.
+    /// The jobs, in the query's order.
     pub jobs: Vec<Job>,
     /// The token for the next page; empty on the last page.
     pub next_page_token: String,
@@ -128,6 +159,14 @@ impl Jobs {
     /// `page_token_invalid`; `job_not_found` if the job named by `after` no longer exists.
     pub async fn find(&self, queue: &str, query: &JobQuery) -> Result<JobPage, Error> {
         self.client.fetch(self.verb(queue, "find", query)).await
+    }
+
+    /// As [`Jobs::find`], in every job queue. The query can have up to 10 `ids`, and no `after`.
+    ///
+    /// # Errors
+    /// `page_token_invalid`.
+    pub async fn find_all(&self, query: &JobQuery) -> Result<JobPage, Error> {
+        self.client.fetch(self.environment_verb("find", query)).await
     }
 
     /// Deletes all jobs in these states and returns their number. An interrupted purge may be partial.

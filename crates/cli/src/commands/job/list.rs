@@ -1,16 +1,17 @@
 //! `millpond job list`.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::time::SystemTime;
 
 use clap::Args;
 use millpond_client::Error;
-use millpond_client::jobs::{Job, JobQuery, JobState, Jobs};
+use millpond_client::jobs::{Job, JobOrder, JobQuery, JobState, Jobs};
 use serde_json::value::RawValue;
 
 use super::{failed, id, input, show, state};
 use crate::commands::Common;
 use crate::exit::{Exit, Outcome};
-use crate::output::{Table, abbreviated, notice};
+use crate::output::{Table, abbreviated, notice, when};
 use crate::value;
 
 /// The maximum number of jobs in a page.
@@ -18,12 +19,11 @@ const PAGE: usize = 1_000;
 
 #[derive(Debug, Args)]
 pub(crate) struct List {
-    /// ID or full name of the job queue; optional with --flow
-    #[arg(required_unless_present = "flow")]
+    /// ID or full name of the job queue [default: all]
     queue: Option<String>,
 
     /// Only the jobs of this flow, as `job flow` prints it, with their refs and parents
-    #[arg(long, value_name = "FLOW_ID", conflicts_with = "after", value_parser = value::not_blank)]
+    #[arg(long, value_name = "FLOW_ID", conflicts_with_all = ["after", "order"], value_parser = value::not_blank)]
     flow: Option<String>,
 
     /// Only jobs in this state; can be repeated or comma-separated [default: all]
@@ -38,8 +38,32 @@ pub(crate) struct List {
     #[arg(long, value_name = "JSON", value_parser = input::json)]
     contains: Option<Box<RawValue>>,
 
-    /// Only jobs created after this one
-    #[arg(long, value_name = "JOB")]
+    /// Only jobs with this text in their payload, output, keys or group, in any case
+    #[arg(long, value_name = "TEXT")]
+    text: Option<String>,
+
+    /// Only jobs created at or after this time, or this long ago, such as 2h
+    #[arg(long, value_name = "TIME", value_parser = value::moment)]
+    created_after: Option<SystemTime>,
+
+    /// Only jobs created before this time, or this long ago, such as 2h
+    #[arg(long, value_name = "TIME", value_parser = value::moment)]
+    created_before: Option<SystemTime>,
+
+    /// Only jobs that finished at or after this time, or this long ago, such as 2h
+    #[arg(long, value_name = "TIME", value_parser = value::moment)]
+    finished_after: Option<SystemTime>,
+
+    /// Only jobs that finished before this time, or this long ago, such as 2h
+    #[arg(long, value_name = "TIME", value_parser = value::moment)]
+    finished_before: Option<SystemTime>,
+
+    /// Which jobs come first; last_finished lists only finished jobs [default: oldest, or last_finished with a finish time]
+    #[arg(long, value_parser = JobOrder::NAMES.to_vec())]
+    order: Option<String>,
+
+    /// Only jobs that follow this one in the order
+    #[arg(long, value_name = "JOB", requires = "queue")]
     after: Option<String>,
 
     /// Maximum number of jobs to list
@@ -56,17 +80,38 @@ impl List {
         if let Some(flow) = &self.flow {
             return self.list_flow(&jobs, flow).await;
         }
-        let queue = self.queue.as_deref().unwrap_or_default();
+        let Some(queue) = self.queue.as_deref() else { return self.list_all(&jobs).await };
         let failed = |error| failed(&format!("list jobs of {queue}"), &error);
         let mut query = self.query();
         if let Some(after) = &self.after {
             query.after = Some(id::uuid(&jobs, queue, after).await.map_err(failed)?);
         }
-        let (found, more) = self.find(&jobs, queue, query).await.map_err(failed)?;
+        let (found, more) = self.find(&jobs, Some(queue), query).await.map_err(failed)?;
         let empty = format!("no matching jobs in {queue}");
         self.common.format.list(&found, &show::table(&found, |job| job.id.clone()), &empty)?;
         if let (true, Some(last)) = (more, found.last()) {
             notice(&format!("more jobs may exist; raise --max COUNT, or continue with --after {}", last.id));
+        }
+        Ok(Exit::Done)
+    }
+
+    async fn list_all(&self, jobs: &Jobs) -> Outcome {
+        let (found, more) =
+            self.find(jobs, None, self.query()).await.map_err(|error| failed("list jobs", &error))?;
+        let mut table = Table::new(&["QUEUE", "JOB", "STATE", "CREATED", "FINISHED", "DATA"]);
+        for job in &found {
+            table.row([
+                job.queue.clone(),
+                job.id.clone(),
+                state::name(job).to_owned(),
+                when(job.create_time),
+                job.finish_time.map(when).unwrap_or_default(),
+                abbreviated(job.data.get()),
+            ]);
+        }
+        self.common.format.list(&found, &table, "no matching jobs")?;
+        if more {
+            notice("more jobs may exist; raise --max COUNT");
         }
         Ok(Exit::Done)
     }
@@ -87,7 +132,7 @@ impl List {
         for (queue, ids) in by_queue {
             let mut query = self.query();
             query.ids = Some(ids);
-            let (found, has_more) = self.find(jobs, queue, query).await.map_err(failed)?;
+            let (found, has_more) = self.find(jobs, Some(queue), query).await.map_err(failed)?;
             stored.extend(found.into_iter().map(|job| ((queue, job.id.clone()), job)));
             more |= has_more;
         }
@@ -118,38 +163,35 @@ impl List {
     fn query(&self) -> JobQuery {
         let mut query = JobQuery::default();
         (query.singleton_key, query.data) = (self.singleton_key.clone(), self.contains.clone());
-        let is_wanted = |name: &str| {
-            self.states
-                .iter()
-                .any(|own| own == name || (self.divides_queued() && matches!(name, "created" | "retry")))
-        };
-        let states = JobState::NAMES.iter().filter(|name| is_wanted(name));
-        query.states = states.map(|name| JobState::from((*name).to_owned())).collect();
+        (query.text, query.order) = (self.text.clone(), self.order.clone().map(JobOrder::from));
+        (query.created_after, query.created_before) = (self.created_after, self.created_before);
+        (query.finished_after, query.finished_before) = (self.finished_after, self.finished_before);
+        // Only this order has an index by finish time.
+        if self.finished_after.or(self.finished_before).is_some() {
+            query.order.get_or_insert(JobOrder::LastFinished);
+        }
+        query.states = BTreeSet::from_iter(self.states.clone()).into_iter().map(JobState::from).collect();
         query
     }
 
-    /// Returns whether a state is wanted that the server cannot filter by.
-    fn divides_queued(&self) -> bool {
-        self.states.iter().any(|name| state::QUEUED.contains(&name.as_str()))
-    }
-
     /// Returns up to `--max` jobs, and whether more may exist.
-    async fn find(&self, jobs: &Jobs, queue: &str, mut query: JobQuery) -> Result<(Vec<Job>, bool), Error> {
-        let is_wanted = |job: &Job| {
-            !self.divides_queued()
-                || self.states.iter().any(|own| own == state::name(job) || own == job.state.as_str())
-        };
+    async fn find(
+        &self,
+        jobs: &Jobs,
+        queue: Option<&str>,
+        mut query: JobQuery,
+    ) -> Result<(Vec<Job>, bool), Error> {
         let (max, mut found, mut more) = (self.max as usize, Vec::new(), true);
         while more && found.len() < max {
-            let size = if self.divides_queued() { PAGE } else { PAGE.min(max - found.len()) };
-            query.page_size = u32::try_from(size).ok();
-            let page = jobs.find(queue, &query).await?;
+            query.page_size = u32::try_from(PAGE.min(max - found.len())).ok();
+            let page = match queue {
+                Some(queue) => jobs.find(queue, &query).await?,
+                None => jobs.find_all(&query).await?,
+            };
             more = !page.next_page_token.is_empty();
             query.page_token = page.next_page_token;
-            found.extend(page.jobs.into_iter().filter(is_wanted));
+            found.extend(page.jobs);
         }
-        more |= found.len() > max;
-        found.truncate(max);
         Ok((found, more))
     }
 }

@@ -113,6 +113,7 @@ fn overview_item(health: &Health) -> String {
         Some((_, id)) => ("group", id, name.to_owned()),
         None => (if health.jobs.is_some() { "job_queue" } else { "queue" }, name, format!("queues/{name}")),
     };
+    let per_minute = |count: u64| count as f64 * 60.0 / health.rates.period.as_secs_f64();
     let object = Object::default().put("kind", kind).put("id", id).put("path", path);
     counts(
         object.some("topic", group.map(|(topic, _)| topic)),
@@ -120,6 +121,11 @@ fn overview_item(health: &Health) -> String {
     )
     .put("paused", health.view.queue.paused_at.is_some())
     .put("attention", json!(health.attention))
+    .put("urgent", &health.urgent)
+    .put("completed_per_minute", per_minute(health.rates.completed))
+    .put("failed_per_minute", per_minute(health.rates.failed))
+    .put("failed_attempts_per_minute", per_minute(health.rates.failed_attempts))
+    .some("ready_oldest_seconds", health.ready_oldest.map(|age| age.as_secs_f64()))
     .put("why", json!(why(health)))
     .put("notes", notes(health))
     .put("trend", [&health.trend[..], &[own.ready + own.delayed]].concat())
@@ -128,7 +134,10 @@ fn overview_item(health: &Health) -> String {
 
 pub(crate) fn overview(overview: &Overview) -> String {
     let sums = overview.totals;
-    let totals = Object::default().put("queue_count", sums.queues).put("attention_count", sums.attention);
+    let totals = Object::default()
+        .put("queue_count", sums.queues)
+        .put("attention_count", sums.attention)
+        .put("urgent_count", sums.urgent);
     Object::default()
         .list("items", overview.items.iter().map(overview_item))
         .put("matched_count", overview.matched)

@@ -172,6 +172,7 @@ pub(crate) fn job_object(queue: &str, job: &JobView, metadata: bool) -> Object {
         .put("start_at", at(row.start_at))
         .put("keep_until", at(row.keep_until))
         .some("start_time", job.started_at().map(at))
+        .some("worker", job.worker.as_deref())
         .some("heartbeat_time", beat.map(at))
         .some("finish_time", (state > JobState::Active).then(|| at(delivery.due_at)))
         .put("blocked", row.pending_parents > 0)
@@ -279,7 +280,7 @@ pub(crate) fn sample(sample: &Sample, has_age: bool, percents: &[f64]) -> String
         .end()
 }
 
-pub(crate) fn schedule(row: &ScheduleRow) -> String {
+pub(crate) fn schedule(row: &ScheduleRow) -> Object {
     let spec = &row.spec;
     Object::default()
         .put("queue", &*row.queue)
@@ -303,7 +304,6 @@ pub(crate) fn schedule(row: &ScheduleRow) -> String {
         .put("paused", row.paused_at.is_some())
         .some("pause_time", row.paused_at.map(at))
         .put("recent", row.recent.iter().map(occurrence).collect::<Value>())
-        .end()
 }
 
 fn occurrence(own: &Occurrence) -> Value {

@@ -84,11 +84,12 @@ impl Located {
         if let Some(blocker) = trail.blocker.as_deref() {
             return match blocker {
                 Blocker::Parent(queue, id, state) => {
-                    let state = state.word();
-                    (
-                        "blocked",
-                        format!("waits for its parent {id} in queue {queue}, which is in state {state}"),
-                    )
+                    let state = if state.is_queued() {
+                        "queued".to_owned()
+                    } else {
+                        format!("in state {}", state.word())
+                    };
+                    ("blocked", format!("waits for its parent {id} in queue {queue}, which is {state}"))
                 }
                 Blocker::GroupRate(group, limit) => {
                     ("ready", format!("has been ready since {due}, but its group {group} {}", reached(limit)))

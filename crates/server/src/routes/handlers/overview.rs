@@ -1,4 +1,4 @@
-//! The overview of an environment's queues and groups.
+//! The overview of an environment's queues and groups, and the features that it uses.
 
 use axum::body::Body;
 use axum::http::request::Parts;
@@ -22,7 +22,10 @@ pub(crate) async fn get(
     parts: &Parts,
     _: Body,
 ) -> Result<Response, ApiError> {
-    let query = Query::of(&parts.uri, &["attention", "kind", "offset", "page_size", "search"])?;
+    let query = Query::of(
+        &parts.uri,
+        &["attention", "exclude_internal", "kind", "offset", "page_size", "search", "urgent", "urgent_first"],
+    )?;
     let kind = |text: &str| match text {
         "group" => Ok(OverviewKind::Group),
         "job_queue" => Ok(OverviewKind::JobQueue),
@@ -36,7 +39,21 @@ pub(crate) async fn get(
     wanted.search = query.text("search").unwrap_or_default().into();
     wanted.kind = parameter(&query, "kind", kind)?;
     wanted.attention_only = query.flag("attention")?;
+    wanted.urgent_only = query.flag("urgent")?;
+    wanted.urgent_first = query.flag("urgent_first")?;
+    wanted.exclude_internal = query.flag("exclude_internal")?;
     wanted.offset = parameter(&query, "offset", offset)?.unwrap_or(0) as usize;
     wanted.limit = page::read_size(query.text("page_size"), PAGE_SIZE_MAX)? as usize;
     Ok(json(evidence::overview(&app.submit(&target.environment, requests::overview(wanted)).await?.outcome)))
+}
+
+pub(crate) async fn features(
+    app: &App,
+    target: &Target<'_>,
+    parts: &Parts,
+    _: Body,
+) -> Result<Response, ApiError> {
+    Query::of(&parts.uri, &[])?;
+    let features = app.submit(&target.environment, requests::features()).await?.outcome;
+    Ok(json(serde_json::json!({ "features": features }).to_string()))
 }

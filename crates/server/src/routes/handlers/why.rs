@@ -1,8 +1,9 @@
-//! `:why` for a queue or group, a message and a job.
+//! `:why` for a queue or group, a message and a job, and `:locate` for a message.
 
 use axum::body::Body;
 use axum::http::request::Parts;
 use axum::response::Response;
+use millpond_api::ErrorCode;
 use millpond_rules::evidence::Health;
 use millpond_rules::queue::MessageRef;
 use millpond_rules::requests;
@@ -59,6 +60,22 @@ pub(crate) async fn of_job(
         }
         None => Ok(json(job_gone(id))),
     }
+}
+
+pub(crate) async fn locate(
+    app: &App,
+    target: &Target<'_>,
+    parts: &Parts,
+    _: Body,
+) -> Result<Response, ApiError> {
+    Query::of(&parts.uri, &[])?;
+    let missing =
+        || ApiError::new(ErrorCode::MessageNotFound, "no queue or topic holds a message with this id");
+    let message = target.raw("message").parse().map_err(|_| missing())?;
+    let name =
+        app.submit(&target.environment, requests::holder(message)).await?.outcome.ok_or_else(missing)?;
+    let path = if name.contains('/') { name.into() } else { format!("queues/{name}") };
+    Ok(json(serde_json::json!({ "path": path }).to_string()))
 }
 
 async fn explain(app: &App, environment: &Environment, wanted: MessageRef) -> Result<Response, ApiError> {

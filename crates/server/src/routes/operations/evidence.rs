@@ -16,7 +16,7 @@ const OF_QUEUE: &[ErrorCode] = &[QueueNotFound];
 const OF_GROUP: &[ErrorCode] = &[GroupNotFound];
 
 pub(super) fn all() -> Vec<Operation> {
-    [messages(), of_queues(), of_groups(), vec![overview()]]
+    [messages(), of_queues(), of_groups(), vec![overview(), features()]]
         .into_iter()
         .flatten()
         .map(Operation::uses_engine)
@@ -40,6 +40,17 @@ fn messages() -> Vec<Operation> {
         )
         .named("messages", "groups.messages.why", "Explain what became of a message in a group")
         .codes(&[GroupNotFound, MessageNotFound]),
+        Operation::new(
+            GET,
+            Environment,
+            "messages/{message}:locate",
+            "locate_message",
+            Reads,
+            handler!(why::locate),
+        )
+        .named("messages", "messages.locate", "Find the queue or topic that holds a message")
+        .returns("MessageLocation")
+        .codes(&[MessageNotFound]),
         explain("jobQueues/{job_queue}/jobs/{job}:why", "why_job", handler!(why::of_job))
             .named("jobs", "jobs.why", "Explain what became of a job")
             .codes(&[QueueNotFound, UnsuitedResource]),
@@ -124,7 +135,17 @@ fn overview() -> Operation {
         .query("search", json!({ "type": "string" }), "Only names that contain this, in any case.")
         .query("kind", words(["group", "job_queue", "queue", ""]), "Only this kind.")
         .query("attention", boolean(), "Only those that need attention.")
+        .query("urgent", boolean(), "Only those whose work is stuck or failing now.")
+        .query("urgent_first", boolean(), "Sorts by `urgent` instead of `attention`.")
+        .query("exclude_internal", boolean(), "Omits the queues that only serve work pools, unless urgent.")
         .query("offset", or_empty(integer(0..=u32::MAX)), "The number of matches to skip.")
         .query("page_size", json!({ "type": "integer", "minimum": 0 }), "Default 50, at most 100.")
         .returns("Overview")
+}
+
+fn features() -> Operation {
+    Operation::new(GET, Environment, "features", "list_features", Reads, handler!(overview::features))
+        .named("queues", "features.list", "List the features that the environment uses")
+        .description("Any of `jobs`, `pools`, `schedules`, `subscriptions`, `topics` and `triggers`.")
+        .returns("Features")
 }

@@ -210,10 +210,16 @@ fn searching() -> Vec<Operation> {
     vec![
         on_queue("jobQueues/{job_queue}:find", "find_jobs", Reads, handler!(search::find))
             .named(JOBS, "jobQueues.find", "Find jobs")
-            .description("In creation order. A short page is not necessarily the last.")
+            .description("In creation order by default. A short page is not necessarily the last.")
             .optional_body("JobFindInput")
             .returns("JobList")
             .codes(&[JobNotFound, PageTokenInvalid]),
+        on_queue("jobs:find", "find_all_jobs", Reads, handler!(search::sorted::in_environment))
+            .named(JOBS, "jobs.find", "Find jobs in every job queue")
+            .description("Examines up to 10,000 jobs, so a short page is not necessarily the last.")
+            .optional_body("JobFindAllInput")
+            .returns("JobList")
+            .codes(&[PageTokenInvalid]),
         read("jobQueues/{job_queue}/jobs/{job}", "get_job", handler!(search::get))
             .named(JOBS, "jobs.get", "Get a job")
             .query(
@@ -288,6 +294,7 @@ fn scheduling() -> Vec<Operation> {
             .named(QUEUES, "jobSchedules.list", "List schedules")
             .description("Sorted by queue, then by key.")
             .query("queue", text(0..=255), "Only the schedules of this queue.")
+            .query("upcoming", or_empty(integer(1..=10_u32)), "Adds this many next occurrences of each.")
             .paged("1,000")
             .returns("JobScheduleList"),
     ]

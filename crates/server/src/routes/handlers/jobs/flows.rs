@@ -13,7 +13,7 @@ use super::{queue_of, submit};
 use crate::app::App;
 use crate::error::ApiError;
 use crate::http::extract::{Query, Target};
-use crate::routes::convert::job::Object;
+use crate::routes::convert::job::{Object, at};
 use crate::routes::handlers::json;
 
 fn name_of(job: &FlowMember) -> Option<&str> {
@@ -47,6 +47,10 @@ pub(crate) async fn get(
             job.parents.iter().filter_map(|position| name_of(jobs.get(*position)?)).collect();
         member(job)
             .put("blocked", job.state.is_queued() && job.row.pending_parents > 0)
+            .some(
+                "start_at",
+                (job.state.is_queued() && job.row.start_at > app.engine.now()).then(|| at(job.row.start_at)),
+            )
             .put("depends_on", parents)
             .some("on_parent_failure", job.row.flow.as_ref().map(|flow| flow.on_parent_failure))
             .end()

@@ -1,11 +1,14 @@
 //! Sets, pauses, removes and lists schedules.
 
+use std::sync::Arc;
+
 use axum::body::Body;
 use axum::http::request::Parts;
 use axum::response::Response;
-use millpond_api::job as request;
 use millpond_api::limits::PAGE_TOKEN_BYTES_MAX;
 use millpond_api::name::check_job_queue_id;
+use millpond_api::{Fault, job as request};
+use millpond_rules::job::ScheduleRow;
 use millpond_rules::requests;
 
 use super::{cut_page, paging, queue_of, read, submit};
@@ -15,6 +18,7 @@ use crate::http::extract::{Query, Target};
 use crate::routes::convert::job::{self, Object};
 use crate::routes::convert::job_input;
 use crate::routes::handlers::json;
+use crate::routes::handlers::statistics::parameter;
 
 /// The size at which a page of schedules ends.
 const PAGE_BYTES: usize = 4 << 20;
@@ -27,7 +31,10 @@ pub(crate) async fn put(
 ) -> Result<Response, ApiError> {
     let body = read(app, parts, body).await?;
     let schedule = job_input::schedule(&request::SCHEDULE.parse(&body)?)?;
-    Ok(json(job::schedule(&*submit(app, target, requests::put_schedule(queue_of(target)?, schedule)).await?)))
+    Ok(json(
+        job::schedule(&*submit(app, target, requests::put_schedule(queue_of(target)?, schedule)).await?)
+            .end(),
+    ))
 }
 
 /// Pauses a schedule, or resumes it.
@@ -40,7 +47,7 @@ pub(crate) async fn pause<const PAUSED: bool>(
     let body = read(app, parts, body).await?;
     let key = request::UNSCHEDULE.parse(&body)?.get("key").boxed().unwrap_or_default();
     let row = submit(app, target, requests::pause_schedule(queue_of(target)?, key, PAUSED)).await?;
-    Ok(json(job::schedule(&row)))
+    Ok(json(job::schedule(&row).end()))
 }
 
 pub(crate) async fn delete(
@@ -61,19 +68,31 @@ pub(crate) async fn list(
     parts: &Parts,
     _: Body,
 ) -> Result<Response, ApiError> {
-    let query = Query::of(&parts.uri, &["page_size", "page_token", "queue"])?;
+    let query = Query::of(&parts.uri, &["page_size", "page_token", "queue", "upcoming"])?;
+    let count = |text: &str| {
+        text.parse()
+            .ok()
+            .filter(|count| (1..=10).contains(count))
+            .ok_or_else(|| Fault::new("an integer from 1 to 10"))
+    };
+    let upcoming = parameter(&query, "upcoming", count)?;
     let ((after, size), queue) = (paging(&query, PAGE_TOKEN_BYTES_MAX)?, query.text("queue"));
     queue.map_or(Ok(()), |name| check_job_queue_id(name).map_err(|fault| fault.at("queue", name)))?;
-    let mut rows =
-        submit(app, target, requests::list_schedules(queue.map(Into::into), after, size + 1)).await?;
+    let rows = submit(app, target, requests::list_schedules(queue.map(Into::into), after, size + 1)).await?;
+    let rendering = tokio::task::spawn_blocking(move || render_page(rows, size, upcoming));
+    Ok(json(rendering.await.map_err(|error| ApiError::internal(error.to_string()))?))
+}
+
+fn render_page(mut rows: Vec<Arc<ScheduleRow>>, size: usize, upcoming: Option<usize>) -> String {
     let (mut schedules, mut bytes) = (Vec::new(), 0);
     for row in rows.iter().take(size) {
-        schedules.push(job::schedule(row));
+        let times = upcoming.map(|count| row.upcoming(count).into_iter().map(job::at).collect::<Vec<_>>());
+        schedules.push(job::schedule(row).some("upcoming", times).end());
         bytes += schedules.last().map_or(0, String::len);
         if bytes >= PAGE_BYTES {
             break;
         }
     }
     let token = cut_page(&mut rows, schedules.len(), |row| row.id());
-    Ok(json(Object::default().list("schedules", schedules).put("next_page_token", token).end()))
+    Object::default().list("schedules", schedules).put("next_page_token", token).end()
 }

@@ -3,6 +3,7 @@
 mod containment;
 pub(crate) mod listings;
 mod pages;
+pub(crate) mod sorted;
 
 use std::collections::BTreeMap;
 use std::fmt::Display;
@@ -123,6 +124,9 @@ pub(crate) async fn find(
 ) -> Result<Response, ApiError> {
     let (queue, body) = (queue_of(target)?, read(app, parts, body).await?);
     let body = request::FIND.parse(&body)?;
+    if sorted::is_needed(&body) {
+        return sorted::find(app, target, Some(queue), job_input::job_id(body.get("after")), &body).await;
+    }
     let mut filter = Filter::new(&body)?;
     filter.key = body.get("singleton_key").boxed();
     let size = body.get("page_size").number().unwrap_or(PAGE_SIZE_DEFAULT as usize);

@@ -20,7 +20,7 @@ use crate::routes::convert::job_input::job_id;
 use crate::routes::handlers::jobs::submit;
 
 /// Limits the pages whose payloads are being read and compared. Each takes a thread and up to 20 MiB.
-static COMPARING: Semaphore = Semaphore::const_new(4);
+pub(super) static COMPARING: Semaphore = Semaphore::const_new(4);
 
 #[derive(Default)]
 pub(super) struct Filter {
