@@ -1,5 +1,5 @@
-// Live refresh, the theme toggle and keyboard shortcuts. Every page works without this script.
-/* global document, location, history, matchMedia, getSelection, DOMParser, Element, HTMLElement */
+// Live refresh, the time zone, selecting all jobs, the theme toggle and keyboard shortcuts. Every page works without this script.
+/* global document, location, history, matchMedia, getSelection, DOMParser, Element, HTMLElement, HTMLInputElement */
 
 const root = document.documentElement
 const REFRESH_TIMEOUT_MS = 30_000
@@ -59,7 +59,8 @@ async function refresh(page) {
   const response = await fetch(location.href, { signal: AbortSignal.timeout(REFRESH_TIMEOUT_MS) })
   const fresh = new DOMParser().parseFromString(await response.text(), 'text/html').getElementById('page')
   if (!response.ok || response.redirected || !fresh) throw new Error(`HTTP ${response.status}`)
-  if (getSelection()?.isCollapsed === false) return
+  // Selected rows must not move or leave the page.
+  if (getSelection()?.isCollapsed === false || page.querySelector('.selection :checked')) return
   const focused = document.activeElement
   morph(page, fresh)
   // Moving a row blurs it.
@@ -69,7 +70,16 @@ async function refresh(page) {
   }
 }
 
+/** Tells the server the browser's time zone. Returns whether this page was rendered in another. */
+function shareZone() {
+  const zone = Intl.DateTimeFormat().resolvedOptions().timeZone
+  if (zone === root.dataset.zone) return false
+  document.cookie = `millpond_zone=${zone}; path=${root.dataset.home}; max-age=31536000; samesite=lax`
+  return true
+}
+
 function startRefreshing() {
+  const hasOtherZone = shareZone()
   const [page, toggle, stale] = ['page', 'live', 'stale'].map(id => document.getElementById(id))
   if (!page || !toggle || !stale) return
   const interval = Number(page.dataset.refresh) * 1000
@@ -84,7 +94,7 @@ function startRefreshing() {
     }
     setTimeout(tick, interval)
   }
-  if (interval) setTimeout(tick, interval)
+  if (interval) setTimeout(tick, hasOtherZone ? 0 : interval)
 }
 
 /** @param {number} step */
@@ -125,6 +135,11 @@ document.addEventListener('keydown', event => {
 document.addEventListener('click', ({ target }) => {
   if (!(target instanceof Element)) return
   if (!target.closest('.menu')) find('.menu[open]')?.removeAttribute('open')
+  if (target.id === 'select-all' && target instanceof HTMLInputElement) {
+    for (const box of document.getElementsByName('jobs')) {
+      if (box instanceof HTMLInputElement) box.checked = target.checked
+    }
+  }
   if (target.id === 'theme') {
     const isDark = root.dataset.theme ? root.dataset.theme === 'dark' : matchMedia('(prefers-color-scheme: dark)').matches
     root.dataset.theme = preference(() => localStorage, 'theme', isDark ? 'light' : 'dark') ?? ''

@@ -1,10 +1,13 @@
-//! Shows an action's form or confirmation, and performs it as one API request.
+//! Shows an action's form or confirmation, and performs it through the API.
 //!
 //! Hiding an action from a key without its scopes is a courtesy. The API enforces them.
 
+mod derive;
+mod edits;
 mod field;
 mod messages;
 mod resources;
+mod selection;
 mod target;
 
 use axum::http::{Method, StatusCode};
@@ -14,12 +17,12 @@ use serde_json::{Value, json};
 
 use crate::api::with_query;
 use crate::error::{Error, Result};
-use crate::format::{counted, now};
+use crate::format::counted;
 use crate::json::{count, items, text};
 use crate::render::page;
 use crate::resource::id;
-use crate::session::local;
 use crate::visit::{Parameters, Visit};
+pub(crate) use edits::EDITED_BYTES_MAX;
 use field::{Field, fill};
 use target::{count_failures, fit, resource_of};
 
@@ -41,6 +44,10 @@ struct Action {
     request: &'static str,
     body: &'static str,
     fields: &'static [Field],
+    /// The API path of what it edits.
+    edits: Option<&'static str>,
+    /// The action that it performs on each selected job, instead of a request of its own.
+    repeats: Option<&'static str>,
     /// The [kinds](crate::resource::Resource::kind) that its `resource` field accepts.
     kinds: &'static [&'static str],
     /// The action to use instead in a queue that holds no moved dead letters.
@@ -66,6 +73,8 @@ const ACTION: Action = Action {
     request: "",
     body: "{}",
     fields: &[],
+    edits: None,
+    repeats: None,
     kinds: &[],
     in_ordinary_queue: None,
     affects: Affects::Uncounted,
@@ -80,11 +89,12 @@ enum Affects {
     /// One of the [resource's counts](crate::resource::Resource::summary). `$name` selects it by a field.
     Stored(&'static str),
     Failures,
+    Selection,
     Triggers,
 }
 
 fn all() -> impl Iterator<Item = &'static Action> {
-    messages::ACTIONS.iter().chain(resources::ACTIONS)
+    messages::ACTIONS.iter().chain(resources::ACTIONS).chain(edits::ACTIONS).chain(selection::ACTIONS)
 }
 
 fn find(name: &str) -> Result<&'static Action> {
@@ -120,7 +130,9 @@ pub(crate) async fn ask(visit: &Visit, name: &str) -> Result<Response> {
         ));
     }
     let mut values = visit.query.clone();
-    let action = fit(visit, action, &mut values).await?;
+    values.retain(|name| name != "env");
+    let action = fit(visit, action, &values).await?;
+    edits::prefill(visit, action, &mut values).await?;
     form(visit, action, values, None).await
 }
 
@@ -141,20 +153,25 @@ async fn form(
             json!({ "count": summary["counts"].get(state).ok_or_else(unknown)? })
         }
         Affects::Failures => count_failures(visit, &mut values).await?,
+        Affects::Selection => json!({ "count": selection::selected(&values)?.len() }),
         Affects::Triggers => {
             let deployment = visit.api.get(&format!("deployments/{}", id("id", values.get("id"))?)).await?;
             json!({ "count": items(&deployment["triggers"]).len() })
         }
     };
-    let back = local(values.get("back"));
+    let back = visit.viewer.local(values.get("back"));
     let data =
         json!({ "action": action, "form": values, "affected": affected, "back": back, "error": error });
-    page(Some(visit), "action", data)
+    page(visit, "action", data)
 }
 
 pub(crate) async fn perform(visit: &Visit, name: &str, mut values: Parameters) -> Result<Response> {
-    let action = fit(visit, find(name)?, &mut values).await?;
-    let result = match call(visit, action, &mut values).await {
+    let action = fit(visit, find(name)?, &values).await?;
+    let result = match action.repeats {
+        Some(single) => selection::repeat(visit, find(single)?, &values).await,
+        None => call(visit, action, &mut values).await,
+    };
+    let result = match result {
         Ok(result) => result,
         Err(error)
             if error.status() != StatusCode::FORBIDDEN && action.fields.iter().any(Field::is_input) =>
@@ -165,9 +182,9 @@ pub(crate) async fn perform(visit: &Visit, name: &str, mut values: Parameters) -
     };
     // A secret must not enter a URL, so this is the one result that does not redirect.
     if result["secret"].is_string() {
-        return page(Some(visit), "key_created", result);
+        return page(visit, "key_created", result);
     }
-    let next = match (action.next, local(values.get("back"))) {
+    let next = match (action.next, visit.viewer.local(values.get("back"))) {
         (Some(next), _) => visit.url(&fill(next, action.fields, &values, Field::segment)?),
         (None, back) => back.map_or_else(|| visit.url(""), str::to_owned),
     };
@@ -184,11 +201,7 @@ pub(crate) async fn perform(visit: &Visit, name: &str, mut values: Parameters) -
 }
 
 async fn call(visit: &Visit, action: &Action, values: &mut Parameters) -> Result<Value> {
-    match action.name {
-        "send" => values.set("event_id", format!("dashboard-{}", now())),
-        "run-schedule" => values.set("job", scheduled_job(visit, values).await?),
-        _ => {}
-    }
+    derive::derive(visit, action, values).await?;
     let (method, path) = action.request.split_once(' ').expect("a test checks every request");
     let method = Method::try_from(method).map_err(Error::internal)?;
     let path = fill(path, action.fields, values, Field::segment)?;
@@ -208,25 +221,6 @@ async fn call(visit: &Visit, action: &Action, values: &mut Parameters) -> Result
     Ok(result)
 }
 
-/// Returns the JSON of the job that a schedule sends.
-async fn scheduled_job(visit: &Visit, values: &Parameters) -> Result<String> {
-    let (queue, key) = (id("queue", values.get("queue"))?, values.get("key"));
-    let mut token = String::new();
-    // An environment has at most 10,000 schedules.
-    loop {
-        let path =
-            with_query("jobSchedules", &[("queue", queue), ("page_size", "100"), ("page_token", &token)]);
-        let page = visit.api.payloads(&path, None).await?;
-        if let Some(schedule) = items(&page["schedules"]).iter().find(|schedule| schedule["key"] == key) {
-            return Ok(text(&schedule["job"]).to_owned());
-        }
-        text(&page["next_page_token"]).clone_into(&mut token);
-        if token.is_empty() {
-            return Err(Error::not_found(format!("queue {queue} has no schedule with the key {key:?}")));
-        }
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -234,17 +228,23 @@ mod tests {
     #[test]
     fn every_action_is_a_valid_request_that_uses_all_its_fields() {
         for action in all() {
+            let action = action.repeats.map_or(action, |single| find(single).expect(action.name));
             let mut values = Parameters::default();
             let templates = [action.request, action.body].concat();
             assert_eq!(templates.contains("$resource"), !action.kinds.is_empty(), "{}", action.name);
             for field in action.fields {
                 values.set(field.name, if field.name == "resource" { "queues/a" } else { "1" });
-                let selects_job = (action.name, field.name) == ("run-schedule", "key");
-                let is_used = selects_job || templates.contains(&format!("${}", field.name));
+                let selects_job = (action.name, field.name) == ("run-schedule", "key")
+                    || (action.name, field.name) == ("copy-job", "id");
+                let is_edited = action.edits.is_some() && field.is_input();
+                let is_used = selects_job || is_edited || templates.contains(&format!("${}", field.name));
                 assert!(is_used, "{}: {}", action.name, field.name);
             }
             let request = fill(action.request, action.fields, &values, Field::segment).expect(action.name);
-            assert!(request.starts_with("POST ") || request.starts_with("DELETE "), "{request}");
+            assert!(
+                ["POST ", "PATCH ", "DELETE "].iter().any(|method| request.starts_with(method)),
+                "{request}"
+            );
             let body = fill(action.body, action.fields, &values, Field::json).expect(action.name);
             assert!(serde_json::from_str::<Value>(&body).is_ok(), "{body}");
             assert!(

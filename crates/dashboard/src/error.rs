@@ -35,6 +35,11 @@ impl Error {
         Self::new(StatusCode::INTERNAL_SERVER_ERROR, detail)
     }
 
+    /// Adds what had been done before the error.
+    pub(crate) fn after(self, done: &str) -> Self {
+        Self { detail: format!("{done}, and then stopped: {}", self.detail), ..self }
+    }
+
     pub(crate) fn status(&self) -> StatusCode {
         StatusCode::from_u16(self.status).unwrap_or(StatusCode::INTERNAL_SERVER_ERROR)
     }

@@ -1,9 +1,11 @@
-//! The template filters that format counts, sizes, durations and times. Times are in UTC.
+//! The template filters that format counts, sizes, durations and times.
 
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use millpond_api::{duration, time};
-use minijinja::{Environment, Value};
+use minijinja::{Environment, State, Value};
+
+use crate::zone::Zone;
 
 pub(crate) fn add_filters(templates: &mut Environment<'_>) {
     let count = |value: Value| value.to_string().parse::<u64>().unwrap_or_default();
@@ -15,11 +17,17 @@ pub(crate) fn add_filters(templates: &mut Environment<'_>) {
     templates.add_filter("relative", |text: &str| {
         time::parse(text).map_or(String::new(), |at| relative(at, now()))
     });
-    templates.add_filter("elapsed", |start: &str, end: &str| match (time::parse(start), time::parse(end)) {
-        (Ok(start), Ok(end)) => seconds((end - start).max(0) as f64 / 1e3),
-        _ => String::new(),
+    templates.add_filter("elapsed", |start: &str, end: Option<&str>| {
+        match (time::parse(start), end.map_or(Ok(now()), time::parse)) {
+            (Ok(start), Ok(end)) => seconds((end - start).max(0) as f64 / 1e3),
+            _ => String::new(),
+        }
     });
-    templates.add_filter("readable_times", |text: String| readable_times(&text, now()));
+    templates.add_filter("readable_times", |state: &State, text: String| {
+        let zone = Zone::named(state.lookup("zone").unwrap_or_default().as_str().unwrap_or_default());
+        readable_times(&text, now(), &zone)
+    });
+    templates.add_filter("compact", compact);
     templates.add_filter("sentence", |text: String| sentence(&text));
 }
 
@@ -60,7 +68,7 @@ pub(crate) fn seconds(seconds: f64) -> String {
 }
 
 /// Writes one of the API's durations without rounding, in the largest unit that divides it. Other text is unchanged.
-fn readable_duration(text: &str) -> String {
+pub(crate) fn readable_duration(text: &str) -> String {
     let Some(parsed) = duration::parse(text).ok().filter(|_| text.ends_with('s')) else {
         return text.to_owned();
     };
@@ -80,8 +88,8 @@ fn relative(at: i64, now: i64) -> String {
 }
 
 /// Shortens the RFC 3339 times and the retention in one of the API's sentences, omitting today's date.
-fn readable_times(text: &str, now: i64) -> String {
-    let today = time::render(now);
+fn readable_times(text: &str, now: i64, zone: &Zone) -> String {
+    let today = zone.format(now, "%F");
     let mut previous = String::new();
     let shorten = |word: &str| {
         let stamp = word.trim_end_matches(['.', ',', ';', ':', ')']);
@@ -89,9 +97,8 @@ fn readable_times(text: &str, now: i64) -> String {
             return readable_duration(stamp) + &word[stamp.len()..];
         }
         let Ok(at) = time::parse(stamp) else { return word.to_owned() };
-        let at = time::render(at);
-        let start = if at[..10] == today[..10] { 11 } else { 0 };
-        format!("{} UTC{}", at[start..19].replace('T', " "), &word[stamp.len()..])
+        let pattern = if zone.format(at, "%F") == today { "%T %Z" } else { "%F %T %Z" };
+        zone.format(at, pattern) + &word[stamp.len()..]
     };
     text.split(' ').map(shorten).collect::<Vec<_>>().join(" ")
 }
@@ -118,9 +125,17 @@ mod tests {
     #[test]
     fn times_are_relative_or_short() {
         assert_eq!([0, 200_000, 7_400_000].map(|at| relative(at, 200_000)), ["3 min ago", "now", "in 2 h"]);
-        assert_eq!(readable_times("retained for 21600s.", 0), "retained for 6 h.");
+        assert_eq!(readable_times("retained for 21600s.", 0, &Zone::default()), "retained for 6 h.");
         assert_eq!(
-            readable_times("between 1970-01-01T23:00:00Z and 1970-01-02T00:00:01.500Z.", 86_400_000),
+            readable_times("1970-01-01T23:00:00Z", 86_400_000, &Zone::named("Asia/Tokyo")),
+            "08:00:00 JST"
+        );
+        assert_eq!(
+            readable_times(
+                "between 1970-01-01T23:00:00Z and 1970-01-02T00:00:01.500Z.",
+                86_400_000,
+                &Zone::named("unknown")
+            ),
             "between 1970-01-01 23:00:00 UTC and 00:00:01 UTC."
         );
     }

@@ -9,7 +9,7 @@ use serde_json::Value;
 use serde_json::value::RawValue;
 
 /// The fields that hold a user's JSON. `job` is the template of a schedule.
-const PAYLOAD_FIELDS: [&str; 3] = ["data", "job", "output"];
+const PAYLOAD_FIELDS: [&str; 4] = ["data", "job", "output", "progress"];
 /// Deeper levels are not indented further, which bounds the output's size.
 const INDENT_MAX: usize = 32;
 

@@ -9,6 +9,8 @@ mod api;
 mod chart;
 mod error;
 mod format;
+mod graph;
+mod job;
 mod json;
 mod pages;
 mod payload;
@@ -16,7 +18,9 @@ mod render;
 mod resource;
 mod session;
 mod site;
+mod viewer;
 mod visit;
+mod zone;
 
 use axum::Router;
 use axum::routing::any;

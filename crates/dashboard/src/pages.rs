@@ -4,8 +4,12 @@
 
 mod activity;
 mod failures;
+mod flow;
+mod job;
+mod jobs;
 mod message;
 mod messages;
+mod search;
 
 use axum::response::{IntoResponse, Redirect, Response};
 use futures_util::future::try_join_all;
@@ -13,7 +17,8 @@ use serde_json::{Value, json};
 
 use crate::api::with_query;
 use crate::error::{Error, Result, optional};
-use crate::json::{items, text};
+use crate::json::{items, text, with_payloads};
+use crate::payload::Payload;
 use crate::render::page;
 use crate::resource::{Resource, id};
 use crate::visit::Visit;
@@ -24,15 +29,22 @@ const POOLS_PAGE_SIZE: usize = 20;
 
 pub(crate) async fn route(visit: &Visit, segments: &[&str]) -> Result<Response> {
     if visit.needs_environment() && !matches!(segments, ["environments" | "keys" | "servers"]) {
-        return Ok(Redirect::to("/ui/environments").into_response());
+        return Ok(Redirect::to(&visit.viewer.path("environments")).into_response());
     }
     let api = &visit.api;
     let (template, data) = match *segments {
         [] => ("overview", overview(visit).await?),
         ["failures"] => ("failures_all", failures::of_environment(visit).await?),
+        ["jobs"] => ("jobs", jobs::load(visit, visit.query.get("queue").trim()).await?),
+        ["flows", flow] => ("flow", flow::load(visit, flow).await?),
+        ["search"] => return search::serve(visit).await,
+        ["workers"] => (
+            "workers",
+            api.get(&with_query(&paged(visit, "workers"), &[("queue", visit.query.get("queue"))])).await?,
+        ),
         ["topics"] => ("topics", api.get(&paged(visit, "topics")).await?),
         ["subscriptions"] => ("subscriptions", api.get(&paged(visit, "subscriptions")).await?),
-        ["schedules"] => ("schedules", api.payloads(&paged(visit, "jobSchedules"), None).await?),
+        ["schedules"] => ("schedules", schedules(visit).await?),
         ["keys"] => ("keys", api.get(&paged(visit, "/v1/keys")).await?),
         ["servers"] => {
             let name = api.base.strip_prefix("/v1/").unwrap_or_default();
@@ -56,7 +68,7 @@ pub(crate) async fn route(visit: &Visit, segments: &[&str]) -> Result<Response> 
         }
         _ => return of_resource(visit, segments).await,
     };
-    page(Some(visit), template, data)
+    page(visit, template, data)
 }
 
 async fn of_resource(visit: &Visit, segments: &[&str]) -> Result<Response> {
@@ -74,9 +86,19 @@ async fn of_resource(visit: &Visit, segments: &[&str]) -> Result<Response> {
             ("topic", visit.api.get(&paged(visit, &format!("topics/{topic}/groups"))).await?)
         }
         (_, []) => ("activity", activity::load(visit, &summary).await?),
+        (Resource::Queue(queue), ["jobs" | "messages"]) if summary["kind"] == "job_queue" => {
+            ("queue_jobs", jobs::load(visit, queue).await?)
+        }
         (_, ["messages"]) => ("messages", messages::load(visit, &summary).await?),
-        (_, ["messages", message]) => ("message", message::load(visit, resource, message).await?),
-        (Resource::Queue(queue), ["jobs", job]) => ("message", message::load_job(visit, queue, job).await?),
+        (_, ["messages", message]) => {
+            let data = message::load(visit, resource, message).await?;
+            if let Some(job) = data["why"]["job_id"].as_str() {
+                let page = format!("queues/{}/jobs/{job}", text(&data["why"]["queue"]));
+                return Ok(Redirect::to(&visit.url(&page)).into_response());
+            }
+            ("message", data)
+        }
+        (Resource::Queue(queue), ["jobs", job]) => ("job", job::load(visit, queue, job).await?),
         (Resource::Queue(_) | Resource::Group(..), ["failures"]) => {
             ("failures", failures::of_resource(visit, resource).await?)
         }
@@ -84,7 +106,7 @@ async fn of_resource(visit: &Visit, segments: &[&str]) -> Result<Response> {
         _ => return Err(Error::not_found(format!("there is nothing at {:?}", segments.join("/")))),
     };
     data["resource"] = summary;
-    page(Some(visit), template, data)
+    page(visit, template, data)
 }
 
 fn paged(visit: &Visit, path: &str) -> String {
@@ -92,9 +114,23 @@ fn paged(visit: &Visit, path: &str) -> String {
 }
 
 async fn overview(visit: &Visit) -> Result<Value> {
-    let filters = ["search", "kind", "attention", "offset"].map(|name| (name, visit.query.get(name).trim()));
-    let mut data = visit.api.get(&with_query(&format!("overview?page_size={PAGE_SIZE}"), &filters)).await?;
+    let [search, kind, urgent, offset] =
+        ["search", "kind", "attention", "offset"].map(|name| visit.query.get(name).trim());
+    let path =
+        format!("overview?page_size={PAGE_SIZE}&urgent_first=true&exclude_internal={}", search.is_empty());
+    let filters = [("search", search), ("kind", kind), ("urgent", urgent), ("offset", offset)];
+    let mut data = visit.api.get(&with_query(&path, &filters)).await?;
     data["page_size"] = PAGE_SIZE.into();
+    Ok(data)
+}
+
+async fn schedules(visit: &Visit) -> Result<Value> {
+    let mut data = visit.api.payloads(&paged(visit, "jobSchedules?upcoming=3"), None).await?;
+    for schedule in data["schedules"].as_array_mut().into_iter().flatten() {
+        let job =
+            serde_json::from_str(text(&schedule["job"])).and_then(with_payloads).map_err(Error::internal)?;
+        schedule["payload"] = json!(Payload::of_json(&job["data"]).map(|payload| payload.show()));
+    }
     Ok(data)
 }
 

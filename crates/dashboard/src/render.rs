@@ -7,11 +7,13 @@ use std::sync::LazyLock;
 use axum::response::{Html, IntoResponse, Response};
 use minijinja::value::Rest;
 use minijinja::{AutoEscape, Environment, State, UndefinedBehavior, Value, context};
+use serde::Serialize;
 use serde_json::json;
 
 use crate::api::with_query;
 use crate::error::{Error, Result};
-use crate::visit::{Visit, page_url};
+use crate::viewer::page_url;
+use crate::visit::Visit;
 use crate::{chart, format};
 
 macro_rules! templates {
@@ -30,24 +32,28 @@ static TEMPLATES: LazyLock<Environment<'static>> = LazyLock::new(|| {
     format::add_filters(&mut templates);
     for (name, source) in templates![
         "action" "activity" "deployments" "environments" "error" "failure_groups" "failures" "failures_all"
-        "key_created" "keys" "layout" "message" "messages" "overview" "pools" "resource" "schedules" "settings"
-        "servers" "sign_in" "subscriptions" "topic" "topics" "trigger" "ui"
+        "flow" "job" "job_list" "job_ui" "jobs" "key_created" "keys" "layout" "message" "messages" "overview"
+        "pools" "queue_jobs" "resource" "schedules" "search" "servers" "settings" "sign_in" "subscriptions"
+        "topic" "topics" "trigger" "ui" "workers"
     ] {
         templates.add_template(name, source).expect("a test parses every template");
     }
     templates
 });
 
-/// Renders a template with `data` and, for a signed-in user, the [shared variables](Visit::context).
-pub(crate) fn page(visit: Option<&Visit>, template: &str, data: serde_json::Value) -> Result<Response> {
-    let shared = visit.map_or_else(|| json!({}), Visit::context);
+/// Renders a template with `data` and a signed-in user's [shared variables](Visit::context).
+pub(crate) fn page(visit: &Visit, template: &str, data: serde_json::Value) -> Result<Response> {
+    page_with(visit.context(), template, data)
+}
+
+pub(crate) fn page_with(shared: impl Serialize, template: &str, data: serde_json::Value) -> Result<Response> {
     let variables = context! { ..Value::from_serialize(data), ..Value::from_serialize(shared) };
     let html = TEMPLATES.get_template(template).and_then(|template| template.render(variables));
     Ok(Html(html.map_err(|error| Error::internal(format!("{error:#}")))?).into_response())
 }
 
-pub(crate) fn error(visit: Option<&Visit>, error: &Error) -> Response {
-    (error.status(), page(visit, "error", json!({ "error": error })).map_err(|_| ())).into_response()
+pub(crate) fn error(shared: impl Serialize, error: &Error) -> Response {
+    (error.status(), page_with(shared, "error", json!({ "error": error })).map_err(|_| ())).into_response()
 }
 
 /// The template function `url(page, {name: value}…)`: a page in the selected environment. Later maps override
@@ -61,8 +67,9 @@ fn url(state: &State, page: &str, maps: Rest<Value>) -> std::result::Result<Stri
         }
     }
     let parameters: Vec<_> = parameters.iter().map(|(name, value)| (name.as_str(), value.as_str())).collect();
-    let environment = state.lookup("env").unwrap_or_default();
-    Ok(with_query(&page_url(page, environment.as_str().unwrap_or_default()), &parameters))
+    let [prefix, environment] =
+        ["prefix", "env"].map(|name| state.lookup(name).unwrap_or_default().to_string());
+    Ok(with_query(&page_url(&prefix, page, &environment), &parameters))
 }
 
 #[cfg(test)]

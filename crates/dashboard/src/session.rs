@@ -12,6 +12,7 @@ use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 
 use crate::error::{Error, Result};
+use crate::viewer::Viewer;
 use crate::visit::Parameters;
 
 /// The longest key whose cookie fits in the 4,096 bytes that browsers store.
@@ -28,13 +29,15 @@ fn cookie_name(headers: &HeaderMap) -> String {
     port.map_or_else(|| "millpond_key".to_owned(), |port| format!("millpond_key_{port}"))
 }
 
-/// Returns the key that the user signed in with.
-pub(crate) fn key(headers: &HeaderMap) -> Option<String> {
-    let prefix = cookie_name(headers) + "=";
+pub(crate) fn cookie_value<'a>(headers: &'a HeaderMap, name: &str) -> Option<&'a str> {
     let mut cookies =
         headers.get_all(COOKIE).iter().flat_map(|line| line.as_bytes().split(|byte| *byte == b';'));
-    let encoded = cookies.find_map(|cookie| cookie.trim_ascii().strip_prefix(prefix.as_bytes()))?;
-    String::from_utf8(URL_SAFE_NO_PAD.decode(encoded).ok()?).ok()
+    cookies.find_map(|cookie| str::from_utf8(cookie).ok()?.trim().strip_prefix(name)?.strip_prefix('='))
+}
+
+/// Returns the key that the user signed in with.
+pub(crate) fn key(headers: &HeaderMap) -> Option<String> {
+    String::from_utf8(URL_SAFE_NO_PAD.decode(cookie_value(headers, &cookie_name(headers))?).ok()?).ok()
 }
 
 /// Returns the `Set-Cookie` value that stores `key` until the browser closes, or with `None` removes it.
@@ -42,10 +45,12 @@ pub(crate) fn cookie(headers: &HeaderMap, key: Option<&str>) -> Result<HeaderVal
     if let Some(length) = key.map(str::len).filter(|length| *length > KEY_BYTES_MAX) {
         return Err(Error::invalid(format!("key has {length} bytes, expected at most {KEY_BYTES_MAX}")));
     }
+    // Other applications behind the same proxy must not receive the key.
+    let path = Viewer::of(headers)?.path("");
     // `Origin` has the scheme that the browser uses, also behind a proxy that terminates TLS.
     let is_https = header(headers, ORIGIN).is_some_and(|origin| origin.starts_with("https://"));
     HeaderValue::try_from(format!(
-        "{}={}; Path=/; HttpOnly; SameSite=Lax{}{}",
+        "{}={}; Path={path}; HttpOnly; SameSite=Lax{}{}",
         cookie_name(headers),
         URL_SAFE_NO_PAD.encode(key.unwrap_or_default()),
         if is_https { "; Secure" } else { "" },
@@ -66,13 +71,6 @@ pub(crate) fn check_same_origin(headers: &HeaderMap) -> Result<()> {
     };
     let detail = "this form was not submitted from the dashboard, so nothing was changed";
     if is_own { Ok(()) } else { Err(Error::new(StatusCode::FORBIDDEN, detail)) }
-}
-
-/// Returns `target` if it is a page of the dashboard, so that a redirect cannot leave it.
-pub(crate) fn local(target: &str) -> Option<&str> {
-    let is_page = target == "/" || target.starts_with("/?") || target.starts_with("/ui/");
-    let is_plain = target.bytes().all(|byte| byte.is_ascii_graphic() && !b"\\#".contains(&byte));
-    (is_page && is_plain).then_some(target)
 }
 
 pub(crate) async fn read_form(body: Body, bytes_max: usize) -> Result<Parameters> {
@@ -123,16 +121,5 @@ mod tests {
         let sent = format!("millpond_key_1=eA; {}", plain.split(';').next().expect("a pair"));
         assert_eq!(key(&headers(&[("cookie", &sent)])).as_deref(), Some("a;b\"c"));
         assert!(cookie(&headers(&[]), Some(&"k".repeat(KEY_BYTES_MAX + 1))).is_err());
-    }
-
-    #[test]
-    fn redirects_stay_in_the_dashboard() {
-        for target in ["/", "/?env=a/b/c", "/ui/queues/mail?state=dead"] {
-            assert_eq!(local(target), Some(target));
-        }
-        for target in ["", "//other.test", "/\\other.test", "https://other.test/ui/", "/ui/\r\nx", "/v1/keys"]
-        {
-            assert_eq!(local(target), None, "{target}");
-        }
     }
 }

@@ -13,7 +13,8 @@ use tower::ServiceExt as _;
 
 use crate::api::{Api, with_query};
 use crate::error::{Error, Result};
-use crate::render::{self, page};
+use crate::render::{self, page_with};
+use crate::viewer::Viewer;
 use crate::visit::{Parameters, Visit, grants};
 use crate::{actions, pages, session};
 
@@ -46,21 +47,29 @@ pub(crate) async fn serve(State(router): State<Router>, request: Request) -> Res
         return router.oneshot(request).await.into_response();
     }
     let (parts, body) = request.into_parts();
-    let mut response = route(router, &parts, body).await.unwrap_or_else(|error| {
-        if error.status() != StatusCode::UNAUTHORIZED {
-            return render::error(None, &error);
+    let mut response = match Viewer::of(&parts.headers) {
+        Ok(viewer) => {
+            route(router, &viewer, &parts, body).await.unwrap_or_else(|error| refuse(&viewer, &parts, &error))
         }
-        let next = parts.uri.path_and_query().filter(|_| parts.method != Method::POST);
-        let next = next.map_or("", |next| next.as_str());
-        Redirect::to(&with_query("/ui/sign-in", &[("next", next)])).into_response()
-    });
+        Err(error) => render::error(Viewer::default(), &error),
+    };
     for (name, value) in HEADERS {
         response.headers_mut().insert(name, HeaderValue::from_static(value));
     }
     response
 }
 
-async fn route(router: Router, parts: &Parts, body: Body) -> Result<Response> {
+/// Shows an error, or asks the user to sign in.
+fn refuse(viewer: &Viewer, parts: &Parts, error: &Error) -> Response {
+    if error.status() != StatusCode::UNAUTHORIZED {
+        return render::error(viewer, error);
+    }
+    let next = parts.uri.path_and_query().filter(|_| parts.method != Method::POST);
+    let next = next.map(|next| format!("{}{next}", viewer.prefix)).unwrap_or_default();
+    Redirect::to(&with_query(&viewer.path("sign-in"), &[("next", &next)])).into_response()
+}
+
+async fn route(router: Router, viewer: &Viewer, parts: &Parts, body: Body) -> Result<Response> {
     let is_post = parts.method == Method::POST;
     if is_post {
         session::check_same_origin(&parts.headers)?;
@@ -76,18 +85,18 @@ async fn route(router: Router, parts: &Parts, body: Body) -> Result<Response> {
             Ok(([(CONTENT_TYPE, *content_type)], *text).into_response())
         }
         (false, ["sign-in"]) => {
-            page(None, "sign_in", json!({ "next": Parameters::of(&parts.uri).get("next") }))
+            page_with(viewer, "sign_in", json!({ "next": Parameters::of(&parts.uri).get("next") }))
         }
-        (true, ["sign-in"]) => sign_in(router, parts, body).await,
+        (true, ["sign-in"]) => sign_in(router, viewer, parts, body).await,
         (true, ["sign-out"]) => {
             let cookie = session::cookie(&parts.headers, None)?;
-            Ok(([(SET_COOKIE, cookie)], Redirect::to("/")).into_response())
+            Ok(([(SET_COOKIE, cookie)], Redirect::to(&viewer.path(""))).into_response())
         }
         _ => {
             let api = Api::new(router, &parts.headers, session::key(&parts.headers).as_deref());
-            let mut visit = Visit::begin(api, &parts.uri).await?;
+            let mut visit = Visit::begin(api, viewer.clone(), &parts.uri).await?;
             let response = signed_in(&mut visit, &segments, is_post.then_some(body)).await;
-            Ok(response.unwrap_or_else(|error| render::error(Some(&visit), &error)))
+            Ok(response.unwrap_or_else(|error| render::error(visit.context(), &error)))
         }
     }
 }
@@ -95,6 +104,7 @@ async fn route(router: Router, parts: &Parts, body: Body) -> Result<Response> {
 /// `form` is the body of a `POST`.
 async fn signed_in(visit: &mut Visit, segments: &[&str], form: Option<Body>) -> Result<Response> {
     visit.follow_url()?;
+    visit.load_features().await;
     match (segments, form) {
         (["actions", name], None) => actions::ask(visit, name).await,
         (["actions", name], Some(body)) => {
@@ -105,16 +115,17 @@ async fn signed_in(visit: &mut Visit, segments: &[&str], form: Option<Body>) -> 
     }
 }
 
-async fn sign_in(router: Router, parts: &Parts, body: Body) -> Result<Response> {
+async fn sign_in(router: Router, viewer: &Viewer, parts: &Parts, body: Body) -> Result<Response> {
     let form = session::read_form(body, SIGN_IN_BYTES_MAX).await?;
     let (key, next) = (form.get("key").trim(), form.get("next"));
     let checked = check_key(&Api::new(router, &parts.headers, Some(key)), key).await;
     match checked.and_then(|()| session::cookie(&parts.headers, Some(key))) {
         Ok(cookie) => {
-            Ok(([(SET_COOKIE, cookie)], Redirect::to(session::local(next).unwrap_or("/"))).into_response())
+            Ok(([(SET_COOKIE, cookie)], Redirect::to(viewer.local(next).unwrap_or(&viewer.path(""))))
+                .into_response())
         }
         Err(error) => {
-            let form = page(None, "sign_in", json!({ "next": next, "error": error }))?;
+            let form = page_with(viewer, "sign_in", json!({ "next": next, "error": error }))?;
             Ok((error.status(), form).into_response())
         }
     }

@@ -1,6 +1,7 @@
 //! One authenticated request: its credential, environment and query, and the context that every page gets.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use axum::http::Uri;
 use millpond_api::name::EnvironmentName;
@@ -11,6 +12,10 @@ use crate::actions;
 use crate::api::{Api, with_query};
 use crate::error::{Error, Result};
 use crate::json::{items, text};
+use crate::viewer::{Viewer, page_url};
+
+/// How long the navigation waits for the environment, so that the Servers page opens while that is unavailable.
+const FEATURES_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The query parameters that report an action's result. Links to the current page omit them.
 pub(crate) const NOTICE_PARAMETERS: [&str; 3] = ["done", "count", "skipped"];
@@ -45,6 +50,10 @@ impl Parameters {
         self.0.retain(|name, _| keep(name));
     }
 
+    pub(crate) fn names(&self) -> impl Iterator<Item = &str> {
+        self.0.keys().map(String::as_str)
+    }
+
     pub(crate) fn set(&mut self, name: &str, value: impl Into<String>) {
         self.0.insert(name.to_owned(), value.into());
     }
@@ -56,16 +65,20 @@ pub(crate) struct Visit {
     /// `ORG/PROJECT/ENV`.
     pub(crate) environment: String,
     pub(crate) query: Parameters,
+    pub(crate) viewer: Viewer,
+    /// The features that the environment uses, or null if they are unknown.
+    features: Value,
     path: String,
 }
 
 impl Visit {
     /// Authenticates the user, and selects the credential's own environment.
-    pub(crate) async fn begin(api: Api, uri: &Uri) -> Result<Self> {
+    pub(crate) async fn begin(api: Api, viewer: Viewer, uri: &Uri) -> Result<Self> {
         let credential = api.get("/v1/credential").await?;
         let own = text(&credential["environment"]).to_owned();
-        let (query, path) = (Parameters::of(uri), uri.path().to_owned());
-        let mut visit = Self { api, credential, environment: String::new(), query, path };
+        let (query, path) = (Parameters::of(uri), viewer.prefix.clone() + uri.path());
+        let mut visit =
+            Self { api, credential, environment: String::new(), query, viewer, features: Value::Null, path };
         visit.select(&environment_name(&own)?);
         Ok(visit)
     }
@@ -77,6 +90,14 @@ impl Visit {
             name => self.select(&environment_name(name)?),
         }
         Ok(())
+    }
+
+    pub(crate) async fn load_features(&mut self) {
+        if !self.needs_environment()
+            && let Ok(Ok(mut listed)) = tokio::time::timeout(FEATURES_TIMEOUT, self.api.get("features")).await
+        {
+            self.features = listed["features"].take();
+        }
     }
 
     fn select(&mut self, name: &EnvironmentName) {
@@ -97,7 +118,7 @@ impl Visit {
 
     /// Returns the URL of a page in the selected environment.
     pub(crate) fn url(&self, page: &str) -> String {
-        page_url(page, &self.environment)
+        page_url(&self.viewer.prefix, page, &self.environment)
     }
 
     /// Returns the variables that the layout and the shared macros use.
@@ -108,6 +129,9 @@ impl Visit {
             "credential": self.credential,
             "env": self.environment,
             "needs_environment": self.needs_environment(),
+            "prefix": self.viewer.prefix,
+            "zone": self.viewer.zone,
+            "features": self.features,
             "query": self.query,
             "here": with_query(&self.path, &kept),
             "is_admin": self.has_scope("admin"),
@@ -119,11 +143,6 @@ impl Visit {
 
 pub(crate) fn grants(credential: &Value, scope: &str) -> bool {
     items(&credential["scopes"]).iter().any(|own| own == scope || own == "admin")
-}
-
-pub(crate) fn page_url(page: &str, environment: &str) -> String {
-    let path = if page.is_empty() { "/".to_owned() } else { format!("/ui/{page}") };
-    with_query(&path, &[("env", environment)])
 }
 
 /// Parses `ORG/PROJECT/ENV` or a full name.

@@ -16,6 +16,9 @@ pub(super) enum Kind {
     Text,
     Number,
     Json,
+    Duration,
+    /// `COUNT/DURATION`.
+    Rate,
     /// Strings separated by commas.
     List,
     /// One of `options`.
@@ -35,7 +38,7 @@ pub(super) enum Kind {
 #[derive(Clone, Copy, Serialize)]
 pub(super) struct Field {
     pub(super) name: &'static str,
-    kind: Kind,
+    pub(super) kind: Kind,
     /// Empty for a field that the user neither sees nor edits.
     label: &'static str,
     hint: &'static str,
@@ -43,6 +46,8 @@ pub(super) struct Field {
     /// Whether the user enters it. Otherwise it comes from the link or button that starts the action.
     is_input: bool,
     is_required: bool,
+    /// Whether the server computes it, so that no form has it.
+    pub(super) is_derived: bool,
 }
 
 pub(super) const RESOURCE: Field = Field::given("resource", "Resource").of(Kind::Resource);
@@ -55,8 +60,21 @@ impl Field {
         Self { is_input: false, ..Self::input(name, label, "") }
     }
 
+    pub(super) const fn derived(name: &'static str) -> Self {
+        Self { is_derived: true, ..Self::given(name, "") }
+    }
+
     pub(super) const fn input(name: &'static str, label: &'static str, hint: &'static str) -> Self {
-        Self { name, kind: Kind::Text, label, hint, options: &[], is_input: true, is_required: false }
+        Self {
+            name,
+            kind: Kind::Text,
+            label,
+            hint,
+            options: &[],
+            is_input: true,
+            is_required: false,
+            is_derived: false,
+        }
     }
 
     pub(super) const fn of(self, kind: Kind) -> Self {
@@ -102,6 +120,7 @@ impl Field {
             _ if value.is_empty() && self.is_required => {
                 return Err(Error::invalid(format!("{name} is required")));
             }
+            Kind::Flag => self.is_checked(value)?.into(),
             _ if value.is_empty() => Value::Null,
             Kind::Json => {
                 let raw = serde_json::from_str::<&RawValue>(value);
@@ -116,10 +135,18 @@ impl Field {
             Kind::List | Kind::Checkboxes => {
                 value.split(',').map(str::trim).filter(|item| !item.is_empty()).collect()
             }
-            Kind::Flag => self.is_checked(value)?.into(),
+            Kind::Rate => {
+                let rate = value
+                    .split_once('/')
+                    .and_then(|(max, per)| Some((max.trim().parse::<i64>().ok()?, per.trim())));
+                let invalid = || {
+                    Error::invalid(format!("{name} is {value:?}, expected COUNT/DURATION, such as 100/1m"))
+                };
+                rate.map(|(max, per)| serde_json::json!({ "max": max, "per": per })).ok_or_else(invalid)?
+            }
             Kind::Parent => full_parent(value).into(),
             Kind::JobState => job_states(value),
-            Kind::Text | Kind::Name | Kind::Select | Kind::Resource => value.into(),
+            Kind::Text | Kind::Duration | Kind::Name | Kind::Select | Kind::Resource => value.into(),
         };
         Ok(encoded.to_string())
     }

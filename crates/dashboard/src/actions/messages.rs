@@ -80,7 +80,7 @@ pub(super) const ACTIONS: &[Action] = &[
         body: r#"{"delay":$delay,"events":[{"id":$event_id,"source":"/dashboard","type":$type,"data":$data}]}"#,
         fields: &[
             RESOURCE,
-            Field::given("event_id", ""),
+            Field::derived("event_id"),
             PAYLOAD,
             Field::input("type", "Event type", "Subscriptions route by it.").required(),
             DELAY,
@@ -181,6 +181,17 @@ pub(super) const ACTIONS: &[Action] = &[
         body: r#"{"id":$id,"job":{"delay":"0s"}}"#,
         done: "Rescheduled",
         ..ON_JOB
+    },
+    Action {
+        name: "copy-job",
+        title: "Run job again",
+        explanation: "This sends a new job with the same payload, priority, key and group, and the queue's settings.",
+        scopes: &["events:read", "events:publish"],
+        request: "POST jobQueues/$queue:send",
+        body: r#"{"jobs":[$job]}"#,
+        fields: &[QUEUE, Field::given("id", "Job"), Field::derived("job").of(Kind::Json)],
+        done: "Sent the job again",
+        ..ACTION
     },
     Action {
         name: "delete-job",

@@ -222,8 +222,26 @@ pub(super) const ACTIONS: &[Action] = &[
         scopes: &["events:read", "events:publish"],
         request: "POST jobQueues/$queue:send",
         body: r#"{"jobs":[$job]}"#,
-        fields: &[QUEUE, SCHEDULE_KEY, Field::given("job", "").of(Kind::Json)],
+        fields: &[QUEUE, SCHEDULE_KEY, Field::derived("job").of(Kind::Json)],
         done: "Sent the schedule's job",
+        ..ACTION
+    },
+    Action {
+        name: "pause-schedule",
+        title: "Pause schedule",
+        request: "POST jobQueues/$queue:pauseSchedule",
+        body: r#"{"key":$key}"#,
+        fields: &[QUEUE, SCHEDULE_KEY],
+        done: "Paused the schedule",
+        ..ACTION
+    },
+    Action {
+        name: "resume-schedule",
+        title: "Resume schedule",
+        request: "POST jobQueues/$queue:resumeSchedule",
+        body: r#"{"key":$key}"#,
+        fields: &[QUEUE, SCHEDULE_KEY],
+        done: "Resumed the schedule",
         ..ACTION
     },
     Action {

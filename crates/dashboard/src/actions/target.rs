@@ -3,6 +3,7 @@
 use serde_json::{Value, json};
 
 use super::Action;
+use super::edits::ORIGINAL;
 use crate::api::with_query;
 use crate::error::{Error, Result};
 use crate::json::{count, items, text};
@@ -17,9 +18,21 @@ const COUNTED_FAILURES_MAX: &str = "10000";
 pub(super) async fn fit(
     visit: &Visit,
     action: &'static Action,
-    values: &mut Parameters,
+    values: &Parameters,
 ) -> Result<&'static Action> {
-    values.retain(|name| name == "back" || action.fields.iter().any(|field| field.name == name));
+    let accepted: Vec<_> =
+        action.fields.iter().filter(|field| !field.is_derived).map(|field| field.name).collect();
+    let is_read = |name: &str| {
+        let edited = name.strip_prefix(ORIGINAL).filter(|_| action.edits.is_some());
+        name == "back" || accepted.contains(&edited.unwrap_or(name))
+    };
+    if let Some(name) = values.names().find(|name| !is_read(name)) {
+        return Err(Error::invalid(format!(
+            "{} has no field {name:?}, only {}",
+            action.name,
+            accepted.join(", ")
+        )));
+    }
     if !action.kinds.is_empty() {
         let path = values.get("resource");
         if !action.kinds.contains(&Resource::parse(path)?.kind()) {

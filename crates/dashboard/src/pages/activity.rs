@@ -12,6 +12,7 @@ use crate::error::{Error, Result};
 use crate::format::now;
 use crate::json::{self, count, items, text};
 use crate::visit::Visit;
+use crate::zone::Zone;
 
 const MINUTE: i64 = 60_000;
 /// Each range's name, its length in minutes, and the minutes per point.
@@ -45,9 +46,11 @@ pub(super) async fn load(visit: &Visit, resource: &Value) -> Result<Value> {
         buckets: items(&buckets["samples"]),
         recent: items(&recent["samples"]),
     };
-    let labels = history.labels();
+    let labels = history.labels(&visit.viewer.zone);
+    let lately = history.recent.iter().filter(|sample| json::time(&sample["time"]) > Some(now - 5 * MINUTE));
     let mut data = json!({
         "why": api.get(&format!("{path}:why")).await?,
+        "completed_lately": lately.map(|sample| count(&sample["completed_delta"])).sum::<u64>(),
         "range": range,
         "ranges": RANGES.map(|(name, ..)| name),
         "charts": history.charts(&labels, resource),
@@ -73,9 +76,9 @@ struct History<'a> {
 }
 
 impl History<'_> {
-    fn labels(&self) -> Vec<String> {
-        let start = if self.width > 60 * MINUTE { 5 } else { 11 };
-        self.times.iter().map(|at| time::render(*at)[start..16].replace('T', " ")).collect()
+    fn labels(&self, zone: &Zone) -> Vec<String> {
+        let pattern = if self.width > 60 * MINUTE { "%m-%d %R" } else { "%R" };
+        self.times.iter().map(|at| zone.format(*at, pattern)).collect()
     }
 
     /// Returns each point's time and bucket, or `None` before the resource existed. The point just before that is

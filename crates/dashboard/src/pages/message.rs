@@ -1,21 +1,17 @@
-//! One message or job, and the download of its payload.
+//! One message, and the downloads of payloads.
 
 use axum::body::Body;
 use axum::http::header::{CONTENT_DISPOSITION, CONTENT_TYPE, RANGE};
 use axum::http::{HeaderValue, Method};
 use axum::response::{IntoResponse, Response};
-use futures_util::future::try_join_all;
 use serde_json::{Value, json};
 
 use crate::api::read;
 use crate::error::{Error, Result, optional};
-use crate::json::{items, text};
+use crate::json::text;
 use crate::payload::{Payload, SHOWN_BYTES_MAX};
 use crate::resource::{Resource, id};
 use crate::visit::Visit;
-
-/// The most parents, and the most children, that a job's page lists with their states.
-const RELATIVES_MAX: usize = 20;
 
 /// Loads a message's page. A removed message still has one, which shows what its `why` knows.
 pub(super) async fn load(visit: &Visit, resource: Resource<'_>, message: &str) -> Result<Value> {
@@ -40,41 +36,6 @@ pub(super) async fn load(visit: &Visit, resource: Resource<'_>, message: &str) -
     };
     let payload = payload.map(|payload| payload.show());
     Ok(json!({ "id": message, "item": item, "why": why, "payload": payload, "is_locked": is_locked }))
-}
-
-pub(super) async fn load_job(visit: &Visit, queue: &str, job: &str) -> Result<Value> {
-    let path = format!("jobQueues/{queue}/jobs/{}", id("job", job)?);
-    let item = optional(visit.api.payloads(&path, None).await)?.unwrap_or_default();
-    let show = |field| Payload::of_json(field).map(|payload| payload.show());
-    let mut data = json!({
-        "id": job,
-        "is_job": true,
-        "why": visit.api.get(&format!("{path}:why")).await?,
-        "payload": show(&item["data"]),
-        "output": show(&item["output"]),
-        "source_output": show(&item["source"]["output"]),
-        "item": item,
-    });
-    for relation in ["parents", "children"] {
-        if !item.is_null() {
-            data[relation] = relatives(visit, &format!("{path}/{relation}")).await?;
-        }
-    }
-    Ok(data)
-}
-
-async fn relatives(visit: &Visit, path: &str) -> Result<Value> {
-    let listed = optional(visit.api.get(path).await)?.unwrap_or_default();
-    let mut requests = Vec::new();
-    for job in items(&listed["jobs"]).iter().take(RELATIVES_MAX) {
-        // Unlike the job itself, its `why` has no payload, which can be megabytes.
-        let path = format!("jobQueues/{}/jobs/{}:why", text(&job["queue"]), text(&job["id"]));
-        requests.push(async move {
-            let why = optional(visit.api.get(&path).await)?.unwrap_or_else(|| json!({ "reason": "gone" }));
-            Ok::<_, Error>(json!({ "queue": job["queue"], "id": job["id"], "reason": why["reason"] }))
-        });
-    }
-    Ok(json!({ "jobs": try_join_all(requests).await?, "total": items(&listed["jobs"]).len() }))
 }
 
 pub(super) async fn download(visit: &Visit, resource: Resource<'_>, message: &str) -> Result<Response> {

@@ -1,0 +1,156 @@
+//! The actions that edit settings or a job. Their forms start with the current values.
+//!
+//! Only the fields that the user changes are sent, so a form that was left open does not undo another change.
+
+use serde_json::Value;
+
+use super::field::{Field, Kind, PAYLOAD, QUEUE, RESOURCE, fill};
+use super::{ACTION, Action};
+use crate::error::Result;
+use crate::format::readable_duration;
+use crate::json::text;
+use crate::visit::{Parameters, Visit};
+
+/// The largest payload that can be edited. A form holds it twice, percent-encoded.
+pub(crate) const EDITED_BYTES_MAX: usize = 128 << 10;
+/// Starts the name of the hidden field that holds an input's original value.
+pub(super) const ORIGINAL: &str = "was_";
+
+const CHANGES: Field = Field::derived("changes").of(Kind::Json);
+const CONCURRENCY: Field =
+    Field::input("concurrency_max", "Concurrency limit", "The most that run at once, across all workers.")
+        .of(Kind::Number);
+const ATTEMPTS: Field =
+    Field::input("max_deliveries", "Attempt limit", "Empty restores the default.").of(Kind::Number);
+const LEASE: Field = duration("visibility_timeout", "Lease duration", "1s to 12h.");
+const DELAY: Field = duration("delay", "Delay", "Of each new message: 0s to 12h.");
+const DEAD_LETTER_QUEUE: Field = Field::input("dead_letter_queue", "Dead-letter queue", "An existing queue.");
+const RETRY_LIMIT: Field = Field::input("retry_limit", "Retry limit", "Retries after the first attempt.")
+    .of(Kind::Number)
+    .required();
+
+const fn duration(name: &'static str, label: &'static str, hint: &'static str) -> Field {
+    Field::input(name, label, hint).of(Kind::Duration).required()
+}
+
+const SETTINGS: Action = Action {
+    title: "Save settings",
+    edits: Some("$resource"),
+    request: "PATCH $resource",
+    body: r#"{"spec":$changes}"#,
+    done: "Saved the settings",
+    ..ACTION
+};
+
+pub(super) const ACTIONS: &[Action] = &[
+    Action {
+        name: "edit-job-queue",
+        explanation: "The first three limits apply at once. The other settings apply to new jobs.",
+        edits: Some("jobQueues/$queue"),
+        request: "PATCH jobQueues/$queue",
+        body: "$changes",
+        fields: &[
+            QUEUE,
+            CHANGES,
+            Field::input("rate_limit", "Rate limit", "The most starts in any window, such as 100/1m.")
+                .of(Kind::Rate),
+            Field::input("group_rate_limit", "Group rate limit", "The same, for each group.").of(Kind::Rate),
+            CONCURRENCY,
+            RETRY_LIMIT,
+            duration("retry_delay", "Retry delay", "Such as 30s or 5m."),
+            Field::input("retry_backoff", "Exponential backoff", "Doubles the delay with each retry.")
+                .of(Kind::Flag),
+            Field::input("retry_delay_max", "Longest retry delay", "With backoff.").of(Kind::Duration),
+            duration("expire_in", "Attempt timeout", "1s to 14d."),
+            Field::input("heartbeat", "Heartbeat", "The longest time between a worker's heartbeats.")
+                .of(Kind::Duration),
+            duration("retention", "Retention", "How long a job may wait."),
+            duration("delete_after", "Keep finished jobs for", "0s keeps them until they are deleted."),
+            Field::input("dead_letter", "Dead-letter queue", "An existing job queue."),
+        ],
+        ..SETTINGS
+    },
+    Action {
+        name: "edit-queue",
+        fields: &[
+            RESOURCE,
+            CHANGES,
+            ATTEMPTS,
+            LEASE,
+            CONCURRENCY,
+            DELAY,
+            duration("retention", "Retention", "60s to 14d."),
+            duration("finished_retention", "Keep acked messages for", "0s to 14d."),
+            DEAD_LETTER_QUEUE,
+        ],
+        kinds: &["queue"],
+        ..SETTINGS
+    },
+    Action {
+        name: "edit-group",
+        fields: &[RESOURCE, CHANGES, ATTEMPTS, LEASE, CONCURRENCY, DEAD_LETTER_QUEUE],
+        kinds: &["group"],
+        ..SETTINGS
+    },
+    Action {
+        name: "edit-topic",
+        fields: &[RESOURCE, CHANGES, DELAY, duration("retention", "Retention", "60s to 30d.")],
+        kinds: &["topic"],
+        ..SETTINGS
+    },
+    Action {
+        name: "edit-job",
+        title: "Save job",
+        explanation: "A job that has started by then is not changed.",
+        edits: Some("jobQueues/$queue/jobs/$id"),
+        request: "POST jobQueues/$queue:update",
+        body: r#"{"id":$id,"job":$changes}"#,
+        fields: &[
+            QUEUE,
+            Field::given("id", "Job"),
+            CHANGES,
+            PAYLOAD,
+            Field::input("priority", "Priority", "Higher runs first.").of(Kind::Number).required(),
+            RETRY_LIMIT,
+            Field::input("delay", "Delay", "From now, such as 5m. Empty keeps its start time."),
+        ],
+        noun: "job",
+        done: "Changed",
+        ..ACTION
+    },
+];
+
+/// Fills in the inputs of an edit, and their original values.
+pub(super) async fn prefill(visit: &Visit, action: &Action, values: &mut Parameters) -> Result<()> {
+    let Some(path) = action.edits else { return Ok(()) };
+    let current = visit.api.payloads(&fill(path, action.fields, values, Field::segment)?, None).await?;
+    let current = current.get("spec").unwrap_or(&current);
+    let short = |value: &Value| readable_duration(text(value)).replace(" min", "m").replace(' ', "");
+    for field in action.fields.iter().filter(|field| field.is_input()) {
+        let shown = match (&current[field.name], field.kind) {
+            (Value::Null | Value::Bool(false), _) => String::new(),
+            (_, Kind::Flag) => "1".to_owned(),
+            (value, Kind::Duration) => short(value),
+            (value, Kind::Rate) => format!("{}/{}", value["max"], short(&value["per"])),
+            // The API returns the full name of a dead-letter queue.
+            (Value::String(name), Kind::Text) => name.rsplit('/').next().unwrap_or_default().to_owned(),
+            (Value::String(value), _) => value.clone(),
+            (value, _) => value.to_string(),
+        };
+        values.set(&format!("{ORIGINAL}{}", field.name), &shown);
+        values.set(field.name, shown);
+    }
+    Ok(())
+}
+
+/// Returns a JSON object of the inputs that differ from their original values.
+pub(super) fn changes(action: &Action, values: &Parameters) -> Result<String> {
+    let mut members = Vec::new();
+    for field in action.fields.iter().filter(|field| field.is_input()) {
+        let value = values.get(field.name).trim();
+        if value != values.get(&format!("{ORIGINAL}{}", field.name)).trim() {
+            members.push(format!("\"{}\":{}", field.name, field.json(value)?));
+        }
+    }
+    Ok(format!("{{{}}}", members.join(",")))
+}
