@@ -5,8 +5,10 @@
 
 mod api;
 mod clock;
+mod encoder;
 mod endpoint;
 mod faults;
+mod process;
 mod shop;
 mod stream;
 mod workload;

@@ -83,6 +83,7 @@ pub(super) fn jobs() -> Requests {
         ("jobQueues?queue_id=reports", queue(json!({ "retry_delay": "10s" }))),
         ("jobQueues/reports:schedule", schedule("sales", "*/5 * * * *")),
         ("jobQueues/reports:schedule", schedule("inventory", "30 2 * * *")),
+        ("jobQueues?queue_id=videos", queue(json!({}))),
         ("jobQueues?queue_id=imports", queue(json!({ "retry_limit": 1 }))),
         ("jobQueues?queue_id=ledger", queue(json!({ "policy": "key_strict_fifo" }))),
         ("jobQueues?queue_id=workpool~failures", queue(json!({}))),
@@ -92,6 +93,10 @@ pub(super) fn jobs() -> Requests {
 }
 
 pub(super) fn producers() -> Vec<Producer> {
+    message_producers().into_iter().chain(job_producers()).collect()
+}
+
+fn message_producers() -> Vec<Producer> {
     let signup = |n| json!({ "user": 5_000 + n, "email": address(n), "plan": "starter" });
     vec![
         Producer::new(
@@ -142,6 +147,17 @@ pub(super) fn producers() -> Vec<Producer> {
             20.0,
             |n| json!({ "json": { "path": format!("/products/{}", n % 40) } }),
         ),
+    ]
+}
+
+fn job_producers() -> Vec<Producer> {
+    vec![
+        Producer::new("jobQueues/videos:send", List("jobs"), 0.6, |n| {
+            let parent = format!("00-{:032x}-{:016x}-01", fastrand::u128(1..), fastrand::u64(1..));
+            let data =
+                json!({ "video": format!("product-{}.mov", n % 40), "frames": 4_000 + n * 911 % 2_000 });
+            json!({ "data": data, "trace_context": { "traceparent": parent } })
+        }),
         Producer::new(
             "jobQueues/reports:send",
             List("jobs"),

@@ -4,9 +4,12 @@ use serde_json::{Value, json};
 
 use super::api::Api;
 use super::faults::{Fault, Faults};
+use super::process::Process;
 
 /// The maximum number of messages in one request.
 const BATCH_MAX: u64 = 100;
+/// The most jobs that a worker runs at once.
+const JOB_SLOTS: u64 = 20;
 
 /// Converts a rate into whole messages, carrying the fraction over.
 #[derive(Default)]
@@ -100,6 +103,7 @@ pub(super) struct Worker {
     faults: Faults,
     credit: Credit,
     running: Vec<Running>,
+    process: Process,
 }
 
 impl Worker {
@@ -111,24 +115,30 @@ impl Worker {
             faults: Faults::new(faults),
             credit: Credit::default(),
             running: Vec::new(),
+            process: Process::new(),
         }
     }
 
     /// Leases as much as it can process in this many minutes.
     pub(super) async fn lease(&mut self, api: &Api, minutes: f64) -> anyhow::Result<()> {
         let most = self.credit.take(self.per_minute * minutes);
-        let (path, body, field) = match self.source {
+        let lease =
+            async |path: String, body, field: &str| anyhow::Ok(api.post(&path, body).await?[field].take());
+        let leased = match self.source {
+            Source::Jobs(queue) => self.process.fetch(api, queue, JOB_SLOTS, most.min(JOB_SLOTS)).await?,
             _ if most == 0 => return Ok(()),
             Source::Queue(queue) => {
-                (format!("queues/{queue}:lease"), json!({ "max_messages": most }), "messages")
+                lease(format!("queues/{queue}:lease"), json!({ "max_messages": most }), "messages").await?
             }
             Source::Group(topic, group) => {
-                (format!("topics/{topic}:lease"), json!({ "group": group, "max_messages": most }), "messages")
+                let body = json!({ "group": group, "max_messages": most });
+                lease(format!("topics/{topic}:lease"), body, "messages").await?
             }
-            Source::Jobs(queue) => (format!("jobQueues/{queue}:fetch"), json!({ "max_jobs": most }), "jobs"),
-            Source::App(queue) => (format!("app/queues/{queue}:lease"), json!({ "version": 1 }), "batch"),
+            Source::App(queue) => {
+                lease(format!("app/queues/{queue}:lease"), json!({ "version": 1 }), "batch").await?
+            }
         };
-        let items = match api.post(&path, body).await?[field].take() {
+        let items = match leased {
             Value::Array(items) => items,
             Value::Null => Vec::new(),
             batch => vec![batch],

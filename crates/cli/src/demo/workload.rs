@@ -11,6 +11,7 @@ use serde_json::json;
 
 use super::api::Api;
 use super::clock::DemoClock;
+use super::encoder::Encoder;
 use super::stream::{Producer, Worker};
 use super::{endpoint, shop};
 use crate::serve::Listening;
@@ -27,6 +28,7 @@ pub(super) struct Workload<'a> {
     clock: &'a DemoClock,
     producers: Vec<Producer>,
     workers: Vec<Worker>,
+    encoder: Encoder,
     /// The time that the rounds have covered.
     minutes: f64,
     /// Seeded, so that every demo has nearly the same history.
@@ -48,6 +50,7 @@ impl<'a> Workload<'a> {
             clock,
             producers: shop::producers(),
             workers: shop::workers(),
+            encoder: Encoder::new(),
             minutes: 0.0,
             random: fastrand::Rng::with_seed(1),
         })
@@ -87,6 +90,7 @@ impl<'a> Workload<'a> {
         results.extend(join_all(sends).await);
         clock.pass(engine, before_lease).await;
         results.extend(join_all(workers.iter_mut().map(|worker| worker.lease(api, minutes))).await);
+        results.push(self.encoder.work(api, minutes).await);
         for (step, pause) in steps.into_iter().enumerate() {
             clock.pass(engine, pause).await;
             results.extend(join_all(workers.iter_mut().map(|worker| worker.finish(api, step))).await);

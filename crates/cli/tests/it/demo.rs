@@ -41,6 +41,9 @@ fn assert_every_feature_has_work(server: &Server) {
     assert_ne!(get(server, "jobQueues/imports")["status"]["blocked_count"], 0);
     assert_eq!(server.json("job-queue-blocked-keys", &["ledger"]).len(), 1);
     assert_eq!(server.json("schedule-list", &[]).len(), 2);
+    assert_eq!(length(&get(server, "workers")["workers"]), 6);
+    let video = server.json("job-list", &["videos", "--order", "last_finished"]).remove(0);
+    assert_eq!(video["progress"]["done"], video["data"]["frames"]);
     assert!(length(&get(server, "app/batches")["batches"]) >= 10);
     assert!(length(&get(server, "queues/receipts/statistics")["samples"]) >= 10);
     eventually("the old deployment fails and the current one acks", || {
