@@ -7,13 +7,13 @@ import { promisify } from 'node:util'
 
 import { binary, startServer } from '../../sdk/typescript/test/support/server.mjs'
 import { median, rounds, spread } from './measure.mjs'
+import { RENDERS, clientOf, each } from './pages.mjs'
 
 const QUEUES = Number(process.env.QUEUES ?? 10_000)
 const MESSAGES = Number(process.env.MESSAGES ?? 10_000_000)
 const SECONDS_PER_RUN = Number(process.env.SECONDS_PER_RUN ?? 10)
 const BATCH_SIZE = 100
 const REFRESH_MS = 5_000
-const RENDERS = 11
 /** The first queue holds half of the messages, and the others share the rest. */
 const LARGE = 'q0'
 /** Each of these queues has a batch of dead letters, and the first has `LARGE_DEAD_BATCHES`. */
@@ -22,21 +22,7 @@ const LARGE_DEAD_BATCHES = 1_000
 
 const server = await startServer({ args: ['--max-queues', String(QUEUES + 100)] })
 
-async function post(path, body) {
-  const init = { method: 'POST', headers: { 'content-type': 'application/json' }, body: JSON.stringify(body) }
-  const response = await fetch(`${server.url}/v1/${path}`, init)
-  if (!response.ok) throw new Error(`${path}: ${await response.text()}`)
-  return response.json()
-}
-
-/** Calls `work` with each number below `count`, eight at a time. */
-async function each(count, work) {
-  let next = 0
-  const worker = async () => {
-    while (next < count) await work(next++)
-  }
-  await Promise.all(Array.from({ length: 8 }, worker))
-}
+const { post, render, printTimes } = clientOf(server)
 
 async function fill() {
   const event = (id) => ({ id: String(id), source: '/bench', type: 'bench', data: { text: 'x'.repeat(100) } })
@@ -50,15 +36,6 @@ async function fill() {
     if (messages.length) await post(`queues/${queue}:nack`, { leases: messages.map((own) => own.lease), error })
   })
   return (await post(`queues/${LARGE}:peek`, { state: 'dead' })).messages[0].message_id
-}
-
-/** Returns the milliseconds that a page takes. */
-async function render(path) {
-  const began = performance.now()
-  const response = await fetch(server.url + path)
-  await response.text()
-  if (!response.ok) throw new Error(`${path} returned ${response.status}`)
-  return performance.now() - began
 }
 
 function serverCpuMs() {
@@ -93,12 +70,7 @@ const pages = {
   'messages, searched in vain': `${queue}/messages?search=nothing`,
   message: `${queue}/messages/${message}`
 }
-console.log(`${QUEUES} queues, ${MESSAGES} messages. Milliseconds per page: first; median (range) of ${RENDERS} more`)
-for (const [name, path] of Object.entries(pages)) {
-  const times = []
-  for (let count = 0; count <= RENDERS; count++) times.push(await render(path))
-  console.log(`${name}: ${times[0].toFixed(0)}; ${spread(times.slice(1))}`)
-}
+await printTimes(`${QUEUES} queues, ${MESSAGES} messages`, pages)
 
 const open = Object.values(pages).slice(0, 5)
 const cpuBefore = serverCpuMs()
