@@ -5,11 +5,12 @@ import { once } from 'node:events'
 import { createServer, get } from 'node:http'
 import { test } from 'node:test'
 
-import { ADMIN_KEY, click, counts, failingQueue, listen, open, shows, signIn, startServer } from './harness.mjs'
+import { ACTIONS, ADMIN_KEY, click, counts, failingQueue, jobIn, listen, open, shows, signIn, startJob, startServer } from './harness.mjs'
 
 const [keyed, keyless] = await Promise.all([startServer(ADMIN_KEY), startServer()])
 for (const server of [keyed, keyless]) await failingQueue(server, 'mail', ['Mailbox full'])
 const DELETE = '/ui/actions/delete-failures'
+const CONTROLS = '[href*="/actions/"], [action*="/actions/"], [formaction], [type=checkbox]'
 const form = { resource: 'queues/mail' }
 
 test('signing in returns to the page, with a cookie that only the dashboard accepts', async t => {
@@ -51,7 +52,7 @@ test('a read-only key is offered no action, and can perform none', async t => {
   await signIn(page, secret)
   for (const path of ['/', '/ui/failures', '/ui/queues/mail/failures', '/ui/schedules', '/ui/environments']) {
     assert.equal((await page.goto(path)).status(), 200)
-    assert.equal(await page.locator('[href*="/actions/"], [action*="/actions/"]').count(), 0, path)
+    assert.equal(await page.locator(CONTROLS).count(), 0, path)
   }
   for (const action of ['delete-failures', 'retry-failures', 'pause', 'delete-queue']) {
     const response = await page.request.post(`/ui/actions/${action}`, { form, headers: { origin: keyed.url } })
@@ -60,6 +61,61 @@ test('a read-only key is offered no action, and can perform none', async t => {
   }
   assert.equal((await page.goto('/ui/keys')).status(), 403)
   assert.deepEqual(await counts(keyed, 'queues/mail'), [0, 1])
+})
+
+test('a read-only key sees jobs, flows, workers and settings, and cannot change them', async t => {
+  const [{ api }, queue, ids] = [keyed, 'reports', {}]
+  await api('jobQueues?queue_id=reports', {})
+  for (const state of ['completed', 'failed', 'cancelled', 'deferred']) ids[state] = await jobIn(keyed, queue, state)
+  const flow = await api('jobs:flow', { jobs: [{ queue, ref: 'active' }, { queue, ref: 'blocked', depends_on: ['active'] }] })
+  await startJob(keyed, queue, 'web')
+  Object.assign(ids, flow.ids, { ready: await jobIn(keyed, queue, 'ready') })
+  for (const key of ['on', 'off']) await api('jobQueues/reports:schedule', { key, expression: '0 0 29 2 *' })
+  await api('jobQueues/reports:pauseSchedule', { key: 'off' })
+  await api('topics?topic_id=orders', {})
+  await api('topics/orders/groups?group_id=billing', {})
+  const resources = { queue: 'queues/mail', topic: 'topics/orders', group: 'topics/orders/groups/billing' }
+  const stored = () => Promise.all([
+    api('jobQueues/reports:find', {}),
+    api('jobSchedules'),
+    ...['jobQueues/reports', ...Object.values(resources)].map(async path => (await api(path)).spec)
+  ])
+  const before = await stored()
+
+  const page = await open(t, keyed)
+  await signIn(page, (await api('keys', { scopes: ['events:read'] })).secret)
+  for (const [path, text] of [
+    ...Object.entries(ids).flatMap(([state, id]) => [[`jobs?state=${state}`, id], [`queues/reports/jobs/${id}`, 'Timeline']]),
+    ...['queues/reports', ...Object.values(resources)].map(path => [`${path}/settings`, 'Identity']),
+    ...['jobs', 'queues/reports/jobs', 'workers'].map(path => [path, ids.active]),
+    ...[`flows/${flow.flow_id}`, 'search?q=reports', 'schedules'].map(path => [path, queue])
+  ]) {
+    assert.equal((await page.goto(`/ui/${path}`)).status(), 200, path)
+    await shows(page, text)
+    assert.equal(await page.locator(CONTROLS).count(), 0, path)
+  }
+  for (const action of ACTIONS) assert.equal((await page.request.get(`/ui/actions/${action}`)).status(), 403, action)
+  const selected = state => ({ jobs: `${queue}/${ids[state]}` })
+  for (const [action, form] of Object.entries({
+    'retry-jobs': selected('failed'),
+    'resume-jobs': selected('cancelled'),
+    'run-jobs': selected('deferred'),
+    'cancel-jobs': selected('ready'),
+    'delete-jobs': selected('ready'),
+    'copy-job': { queue, id: ids.completed },
+    'edit-job': { queue, id: ids.ready, priority: 9 },
+    'edit-job-queue': { queue, rate_limit: '1/1m' },
+    'edit-queue': { resource: resources.queue, max_deliveries: 9 },
+    'edit-group': { resource: resources.group, max_deliveries: 9 },
+    'edit-topic': { resource: resources.topic, delay: '9s' },
+    'pause-schedule': { queue, key: 'on' },
+    'resume-schedule': { queue, key: 'off' }
+  })) {
+    const response = await page.request.post(`/ui/actions/${action}`, { form, headers: { origin: keyed.url } })
+    assert.equal(response.status(), 403, action)
+    assert.match(await response.text(), /credential_scope/)
+  }
+  assert.deepEqual(await stored(), before)
 })
 
 for (const [name, server] of Object.entries({ keyed, keyless })) {

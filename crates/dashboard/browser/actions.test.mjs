@@ -4,29 +4,10 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 
-import { click, counts, eventually, failingQueue, open, send, shows, startServer } from './harness.mjs'
+import { click, counts, failingQueue, navigate, open, openLive, refreshUntil, send, shows, startServer } from './harness.mjs'
 
 const server = await startServer()
 const { api } = server
-
-/** Opens a page with a controlled clock. */
-async function openLive(t, path) {
-  const page = await open(t, server)
-  await page.clock.install()
-  await page.goto(path)
-  return page
-}
-
-/** Moves the clock only between requests, so that a slow one does not reach the script's timeout. */
-function refreshUntil(page, what, check) {
-  const inFlight = new Set()
-  page.on('request', request => inFlight.add(request))
-  for (const event of ['requestfinished', 'requestfailed']) page.on(event, request => inFlight.delete(request))
-  return eventually(what, async () => {
-    if (!inFlight.size) await page.clock.fastForward(5000)
-    return check()
-  })
-}
 
 /** Follows a link to a form, fills in its fields by name, and submits it. */
 async function submit(page, link, fields = {}) {
@@ -39,7 +20,7 @@ async function submit(page, link, fields = {}) {
 test('from the overview to an error, whose group is retried and drains', async t => {
   const timeouts = [1001, 1002, 1003].map(order => `Timeout for order ${order}\n    at charge (pay.js:12)`)
   await failingQueue(server, 'payments', [...timeouts, 'Card declined'])
-  const page = await openLive(t, '/')
+  const page = await openLive(t, server, '/')
   await click(page, '4 failures in payments')
   await Promise.all([page.waitForEvent('load'), page.getByRole('link', { name: 'Timeout for order' }).click()])
   await shows(page, 'at charge (pay.js:12)')
@@ -57,10 +38,13 @@ test('from the overview to an error, whose group is retried and drains', async t
 
 test('a refresh keeps focus, typed text, an open menu and a selection', async t => {
   await api('queues?queue_id=live', {})
-  const page = await openLive(t, '/ui/queues/live/messages')
+  const page = await openLive(t, server, '/ui/queues/live/messages')
   const rows = page.locator('tbody tr')
   await page.getByText('More', { exact: true }).click()
-  await page.keyboard.type('/half a wor')
+  await page.keyboard.press('/')
+  assert.equal(await page.locator('input[type=search]:focus').count(), 1)
+  // The search box in the header is outside the part that refreshes.
+  await page.getByLabel('Search messages').pressSequentially('half a wor')
   await send(server, 'queues/live', [1])
   await refreshUntil(page, 'the message appears', () => rows.count())
   assert.equal(await page.locator('input:focus').inputValue(), 'half a wor')
@@ -171,7 +155,7 @@ test('jobs and schedules are sent, run, cancelled, resumed, retried and deleted'
   await submit(page, 'Delete…')
   await shows(page, 'Deleted 1 job.')
 
-  await click(page, 'Schedules')
+  await navigate(page, 'Schedules')
   await submit(page, 'Create schedule', { queue: 'reports', expression: '0 0 29 2 *', data: '{"full": true}' })
   await click(page, 'Run now')
   assert.deepEqual((await jobs()).map(job => job.data), [{ full: true }])
@@ -181,7 +165,9 @@ test('jobs and schedules are sent, run, cancelled, resumed, retried and deleted'
   await page.goto('/ui/queues/reports')
   await submit(page, 'More > Redrive queued jobs…', { destination: 'later' })
   await shows(page, 'Redrove 1 job.')
-  await page.goto('/ui/actions/purge-jobs?queue=later&state=queued&resource=queues/reports')
+  const purge = '/ui/actions/purge-jobs?queue=later&state=queued'
+  assert.equal((await page.goto(`${purge}&resource=queues/reports`)).status(), 400)
+  await page.goto(purge)
   await shows(page, 'This affects 1 job.')
   await page.goto('/ui/queues/later')
   await submit(page, 'More > Purge queued jobs…')
@@ -198,10 +184,10 @@ test('topics, groups, subscriptions and deployments are managed', async t => {
   await submit(page, 'Stop…')
   assert.deepEqual((await api('deployments')).deployments, [])
 
-  await click(page, 'Topics')
+  await navigate(page, 'Topics')
   await submit(page, 'Create topic', { id: 'orders' })
   await submit(page, 'Create group', { id: 'billing' })
-  await click(page, 'Subscriptions')
+  await navigate(page, 'Subscriptions')
   await submit(page, 'Create subscription', { id: 'paid', topic: 'orders', queue: 'receipts', types: 'paid, sent' })
   await page.goto('/ui/topics/orders')
   await submit(page, 'Send message', { type: 'sent' })
@@ -210,7 +196,7 @@ test('topics, groups, subscriptions and deployments are managed', async t => {
   await submit(page, 'More > Purge waiting messages…')
   await shows(page, 'Purged 1 message.')
   await submit(page, 'More > Delete group…')
-  await click(page, 'Subscriptions')
+  await navigate(page, 'Subscriptions')
   await submit(page, 'Delete…')
   await page.goto('/ui/topics/orders')
   await submit(page, 'More > Purge messages…')
@@ -235,6 +221,27 @@ test('an action refuses another kind of resource', async () => {
     }
   }
   await api('topics/kept')
+})
+
+test('a field that the action does not read is a 400, and changes nothing', async () => {
+  await api('jobQueues?queue_id=strict', {})
+  await api('jobQueues/strict:send', { jobs: [{}] })
+  const stored = async () => [(await api('jobQueues/strict:find', {})).jobs, (await api('jobQueues/strict')).spec]
+  const before = await stored()
+  const [queue, [[{ id }]]] = ['strict', before]
+  for (const [action, fields, unknown] of [
+    ['send-job', { queue, data: '1' }, 'priorty'],
+    ['send-job', { queue, data: '1' }, 'was_data'],
+    ['copy-job', { queue, id }, 'job'],
+    ['cancel-jobs', { jobs: `${queue}/${id}` }, 'state'],
+    ['edit-job-queue', { queue, retry_limit: '9' }, 'changes'],
+    ['edit-job-queue', { queue, retry_limit: '9' }, 'was_policy']
+  ]) {
+    for (const method of ['GET', 'POST']) {
+      assert.match(await act(method, action, { ...fields, [unknown]: '{}' }), RegExp(`^400 .*has no field &quot;${unknown}&`, 's'))
+    }
+  }
+  assert.deepEqual(await stored(), before)
 })
 
 test('deleting what is in use needs force', async () => {

@@ -2,8 +2,9 @@
 
 import assert from 'node:assert/strict'
 import { spawn } from 'node:child_process'
+import { randomUUID } from 'node:crypto'
 import { once } from 'node:events'
-import { existsSync, mkdtempSync, rmSync } from 'node:fs'
+import { existsSync, mkdtempSync, readFileSync, readdirSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { delimiter, join, resolve } from 'node:path'
 import { createInterface } from 'node:readline'
@@ -18,6 +19,13 @@ export const ADMIN_KEY = 'an-admin-key-for-the-tests'
 const DEADLINE_MS = 60_000
 const ROOT = fileURLToPath(new URL('../../..', import.meta.url))
 const BINARY = process.env.MILLPOND_BINARY ?? resolve(ROOT, process.env.CARGO_TARGET_DIR ?? 'target', 'release/millpond')
+
+const ACTION_TABLES = join(ROOT, 'crates/dashboard/src/actions')
+/** The name of every action in the dashboard's source. */
+export const ACTIONS = readdirSync(ACTION_TABLES, { recursive: true })
+  .filter(file => file.endsWith('.rs'))
+  .flatMap(file => [...readFileSync(join(ACTION_TABLES, file), 'utf8').matchAll(/\bname: "([^"]+)"/g)])
+  .map(([, name]) => name)
 
 const cleanups = []
 after(async () => {
@@ -59,6 +67,16 @@ export async function startServer(key) {
   return { url, api }
 }
 
+/** Creates an environment. Its `api` is like a server's, and `at` returns the address of one of its pages. */
+export async function environment(server, name) {
+  await server.api(`orgs/acme/projects/shop/envs?env_id=${name}`, {})
+  return {
+    url: server.url,
+    api: (path, body) => server.api(`orgs/acme/projects/shop/envs/${name}/${path}`, body),
+    at: path => `${path}${path.includes('?') ? '&' : '?'}env=acme/shop/${name}`
+  }
+}
+
 /** Starts an HTTP server on another loopback port, and returns the port. */
 export async function listen(server) {
   await once(server.listen(0, '127.0.0.1'), 'listening')
@@ -87,7 +105,7 @@ function browser() {
 /** Opens a page in a new profile. The test fails if a script throws or the Content-Security-Policy is violated. */
 export async function open(t, server, options = {}) {
   const viewport = { width: 1280, height: 800 }
-  const context = await (await browser()).newContext({ baseURL: server.url, viewport, ...options })
+  const context = await (await browser()).newContext({ baseURL: server.url, viewport, timezoneId: 'UTC', ...options })
   context.setDefaultTimeout(DEADLINE_MS)
   const page = await context.newPage()
   const problems = []
@@ -100,11 +118,45 @@ export async function open(t, server, options = {}) {
   return page
 }
 
+/** Opens a page with a controlled clock. */
+export async function openLive(t, server, path) {
+  const page = await open(t, server)
+  await page.clock.install()
+  await page.goto(path)
+  return page
+}
+
+/** Moves the clock only between requests, so that a slow one does not reach the script's timeout. */
+export function refreshUntil(page, what, check) {
+  const inFlight = new Set()
+  page.on('request', request => inFlight.add(request))
+  for (const event of ['requestfinished', 'requestfailed']) page.on(event, request => inFlight.delete(request))
+  return eventually(what, async () => {
+    if (!inFlight.size) await page.clock.fastForward(5000)
+    return check()
+  })
+}
+
 /** Clicks the button or link with exactly this name, and waits for the page that it leads to. */
 export async function click(page, name, within = page) {
   const named = role => within.getByRole(role, { name, exact: true })
   await Promise.all([page.waitForEvent('load'), named('button').or(named('link')).click()])
 }
+
+/** Follows a link in the main navigation, which is under "More features" if its feature is unused. */
+export async function navigate(page, name) {
+  const navigation = page.getByRole('navigation', { name: 'Main' })
+  if (await navigation.locator('details a', { hasText: name }).count()) await navigation.getByText('More features').click()
+  await click(page, name, navigation)
+}
+
+/** Returns the text of each match, with its whitespace collapsed. */
+export async function texts(locator) {
+  return (await locator.allTextContents()).map(text => text.replace(/\s+/g, ' ').trim())
+}
+
+/** Returns the IDs of the jobs in a page's tables. */
+export const listedJobs = within => texts(within.locator('table.jobs .main .id'))
 
 export async function signIn(page, key, path = '/') {
   await page.goto(path)
@@ -141,4 +193,32 @@ export async function failingQueue(server, queue, errors, spec = {}) {
 export async function counts({ api }, path) {
   const { status } = await api(path)
   return [status.ready_count, status.dead_letter_count].map(Number)
+}
+
+/** Sends jobs, and returns their IDs. */
+export async function sendJobs({ api }, queue, jobs) {
+  return (await api(`jobQueues/${queue}:send`, { jobs })).results.map(result => result.id)
+}
+
+/** Sends a job to a queue without ready jobs, brings it to a state, and returns its ID. */
+export async function jobIn(server, queue, state, { output, ...job } = {}) {
+  const [id] = await sendJobs(server, queue, [{ retry_limit: 0, ...(state === 'deferred' && { delay: '1h' }), ...job }])
+  if (['active', 'completed', 'failed'].includes(state)) {
+    assert.equal((await server.api(`jobQueues/${queue}:fetch`, { wait: '20s' })).jobs[0].id, id)
+  }
+  const verb = { completed: 'complete', failed: 'fail', cancelled: 'cancel' }[state]
+  if (verb) await server.api(`jobQueues/${queue}:${verb}`, { jobs: [{ id }], ...(verb !== 'cancel' && { output }) })
+  return id
+}
+
+/** Fetches a job as the new worker `HOST:7`. `report` sends progress and logs, and `watch` announces its slots. */
+export async function startJob({ api }, queue, host) {
+  const worker = { id: randomUUID(), host, process_id: 7 }
+  const [{ id, lease_generation }] = (await api(`jobQueues/${queue}:fetch`, { worker, fetch_number: 1 })).jobs
+  let number = 0
+  return {
+    id,
+    report: body => api(`jobQueues/${queue}:report`, { id, lease_generation, number: ++number, ...body }),
+    watch: slots => api('workers:watch', { worker, number: ++number, queues: [{ queue, slots, max_jobs: 1 }] })
+  }
 }

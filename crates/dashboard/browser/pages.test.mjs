@@ -9,7 +9,7 @@ import { test } from 'node:test'
 
 import axeCore from 'axe-core'
 
-import { ADMIN_KEY, click, eventually, failingQueue, listen, open, send, shows, signIn, startServer } from './harness.mjs'
+import { ADMIN_KEY, click, eventually, failingQueue, jobIn, listen, open, send, shows, signIn, startJob, startServer } from './harness.mjs'
 
 const MARKUP = `"'></pre></textarea><img class=injected src=x onerror=alert(1)><script>alert(2)</script>`
 const LARGE_INTEGER = '18446744073709551617'
@@ -18,7 +18,8 @@ const server = await startServer(ADMIN_KEY)
 const { api } = server
 
 async function fillQueues() {
-  const [dead] = await failingQueue(server, 'mail', [`${MARKUP}\n    at send (mail.js:7)`, 'HTTP 503', 'HTTP 503'])
+  // The overview shows the last error of a failing queue.
+  const [, , dead] = await failingQueue(server, 'mail', ['HTTP 503', 'HTTP 503', `${MARKUP}\n    at send (mail.js:7)`])
   await api('queues?queue_id=inbox', { meta: { display_name: MARKUP, labels: { team: 'post' }, annotations: { note: MARKUP } } })
   const [moved] = await failingQueue(server, 'billing', [MARKUP], { dead_letter_queue: 'inbox' })
   const text = JSON.stringify(MARKUP)
@@ -39,11 +40,32 @@ async function fillJobs() {
   const { ids } = await api('jobs:flow', { jobs: [{ ...job, ref: 'parent' }, { ...job, ref: 'child', depends_on: ['parent'] }] })
   await api('jobQueues/reports:fetch', {})
   await api('jobQueues/reports:fail', { jobs: [{ id: ids.parent }], output: { message: MARKUP } })
-  await api('jobQueues/reports:schedule', { key: MARKUP, expression: '0 0 1 1 *', job: { singleton_key: 'a' } })
+  await api('jobQueues/reports:schedule', { key: MARKUP, expression: '0 0 1 1 *', job: { singleton_key: 'a', data: MARKUP } })
   await api('jobQueues?queue_id=emails~done', {})
   await api('jobQueues?queue_id=emails', { annotations: { workpool: '1' } })
   await api('jobs:supervise', { sample: true })
   return ids.parent
+}
+
+/** Creates a job in each state, a flow whose root has failed, and a flow that is too large to draw. */
+async function fillStates() {
+  const [queue, ids] = ['videos', {}]
+  await api('jobQueues?queue_id=videos', { retry_limit: 0 })
+  const job = { data: MARKUP, singleton_key: MARKUP, group: { id: MARKUP }, trace_context: { traceparent: `00-${MARKUP}-0-01` } }
+  ids.completed = await jobIn(server, queue, 'completed', { ...job, output: MARKUP })
+  for (const state of ['cancelled', 'deferred']) ids[state] = await jobIn(server, queue, state, job)
+  const root = { ...job, queue, ref: MARKUP }
+  const flow = await api('jobs:flow', { jobs: [root, { ...root, ref: 'child', depends_on: [MARKUP] }] })
+  ids.failed = (await startJob(server, queue, MARKUP)).id
+  await api('jobQueues/videos:fail', { jobs: [{ id: ids.failed }], output: { message: MARKUP, stack: `${MARKUP}\n    at a.js:1` } })
+  for (const progress of [{ percent: 40 }, MARKUP]) {
+    ids.active = await jobIn(server, queue, 'ready', job)
+    await (await startJob(server, queue, MARKUP)).report({ progress, logs: [MARKUP, 'x'.repeat(300)] })
+  }
+  await api('jobQueues?queue_id=frames', {})
+  const children = Array.from({ length: 100 }, (_, index) => ({ queue: 'frames', ref: `${index}`, depends_on: [MARKUP] }))
+  const large = await api('jobs:flow', { jobs: [root, ...children] })
+  return { jobs: { ...ids, blocked: flow.ids.child, ready: large.ids[MARKUP] }, flow, large }
 }
 
 async function fillTopics() {
@@ -66,6 +88,7 @@ async function fillApp() {
 }
 
 const [messages, event] = await Promise.all([fillQueues(), fillTopics(), fillApp()])
+const { jobs, flow, large } = await fillStates()
 const job = await fillJobs()
 await api('keys', { scopes: ['events:read'], display_name: MARKUP })
 await api('orgs/acme/projects/shop/envs?env_id=empty', {})
@@ -86,8 +109,19 @@ const PAGES = [
   ['message', `/ui/queues/inbox/messages/${messages.json}`, `"id": ${LARGE_INTEGER},`],
   ['message-moved', `/ui/queues/inbox/messages/${messages.moved}`, 'Dead-letter origin'],
   ['job-queue', '/ui/queues/reports?range=7d', 'Blocked keys'],
-  ['jobs', '/ui/queues/reports/messages?state=failed', MARKUP],
-  ['job', `/ui/queues/reports/jobs/${job}`, 'Children in its flow'],
+  ['queue-jobs', '/ui/queues/reports/jobs?state=failed', MARKUP],
+  ['jobs', `/ui/jobs?key=${markup}&search=injected`, 'none remain'],
+  ...Object.entries(jobs).map(([state, id]) => [`jobs-${state}`, `/ui/jobs?queue=videos&state=${state}`, id]),
+  ['job-active', `/ui/queues/videos/jobs/${jobs.active}`, `#1 ${MARKUP}`],
+  ['job-failed', `/ui/queues/videos/jobs/${jobs.failed}`, `on ${MARKUP}:7`],
+  ['job-blocked', `/ui/queues/videos/jobs/${jobs.blocked}`, `Open ${MARKUP}, which failed`],
+  ['job-in-large-flow', `/ui/queues/videos/jobs/${jobs.ready}`, 'Children in its flow'],
+  ['flow', `/ui/flows/${flow.flow_id}`, MARKUP],
+  ['flow-large', `/ui/flows/${large.flow_id}`, 'too many jobs or dependencies to draw'],
+  ['workers', '/ui/workers', MARKUP],
+  ['search', `/ui/search?q=${markup}`, 'Jobs with this singleton key'],
+  ['form-edit', '/ui/actions/edit-job-queue?queue=videos', 'Rate limit'],
+  ['confirmation-of-selection', `/ui/actions/delete-jobs?jobs=videos/${jobs.failed}&jobs=reports/${job}`, 'This affects 2 jobs.'],
   ['topics', '/ui/topics', 'orders'],
   ['topic', '/ui/topics/orders', 'mailer'],
   ['group', '/ui/topics/orders/groups/mailer', 'HTTP 500'],
@@ -112,6 +146,12 @@ const VARIANTS = [
   [`/ui/queues/inbox/messages/${messages.large}`, 'Only the first 32 KiB are shown.'],
   [`/ui/queues/inbox/messages/${messages.binary}`, '0040  40 41 42'],
   ['/ui/queues/billing/failures', 'failures in inbox'],
+  ['/ui/queues/reports/messages?state=failed', MARKUP],
+  [`/ui/queues/reports/jobs/${job}`, 'Open the flow'],
+  [`/ui/queues/videos/jobs/${jobs.completed}`, `Trace ID\n${MARKUP}`],
+  [`/ui/queues/frames/jobs/${large.ids[0]}`, MARKUP],
+  [`/ui/actions/edit-job?queue=videos&id=${jobs.ready}`, 'Edit job'],
+  [`/ui/jobs?queue=${markup}&search=${markup}`, 'Filter'],
   ['/ui/queues/reports/settings', 'key_strict_fifo'],
   ['/ui/queues/reports/failures', 'class=injected'],
   ['/ui/topics/orders/messages', event],
@@ -122,7 +162,7 @@ const VARIANTS = [
   ['/ui/topics/orders/groups/mailer/settings', 'at_limit'],
   ['/ui/queues/missing', 'queue_not_found'],
   ['/?env=acme/shop/missing', 'environment_not_found'],
-  ...['failures', 'topics', 'subscriptions', 'deployments', 'schedules', 'pools'].map(page => [`/ui/${page}?env=acme/shop/empty`, 'No '])
+  ...['jobs', 'workers', 'failures', 'topics', 'subscriptions', 'deployments', 'schedules', 'pools'].map(page => [`/ui/${page}?env=acme/shop/empty`, 'No '])
 ]
 
 async function checkText(page, text) {

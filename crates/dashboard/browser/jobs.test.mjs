@@ -1,0 +1,224 @@
+// The Jobs page, a job's page, flows and workers. `forms.test.mjs` has the actions on selected jobs.
+
+import assert from 'node:assert/strict'
+import { test } from 'node:test'
+
+import {
+  click, environment, eventually, jobIn, listedJobs, navigate, open, openLive, refreshUntil, sendJobs, shows, startJob, startServer, texts
+} from './harness.mjs'
+
+const server = await startServer()
+
+async function withQueues(name) {
+  const env = await environment(server, name)
+  for (const queue of ['reports', 'videos']) await env.api(`jobQueues?queue_id=${queue}`, { retry_limit: 0 })
+  return env
+}
+
+function follow(page, link) {
+  return Promise.all([page.waitForEvent('load'), link.click()])
+}
+
+const selectState = (page, state) => follow(page, page.locator('.segments a', { hasText: state }))
+
+/** Returns the first row of a table, by column. */
+async function firstRow(within) {
+  const cells = await texts(within.locator('tbody tr:first-child td'))
+  return Object.fromEntries((await texts(within.locator('th'))).map((column, index) => [column, cells[index]]))
+}
+
+test('jobs are listed newest first across queues, and paging keeps the filters', async t => {
+  const [env, page] = [await withQueues('paging'), await open(t, server)]
+  const oldest = await sendJobs(env, 'videos', [{}])
+  const reports = (await sendJobs(env, 'reports', Array(52).fill({}))).reverse()
+  const newest = await sendJobs(env, 'videos', [{}])
+  const checkPages = async expected => {
+    assert.deepEqual(await listedJobs(page), expected.slice(0, 50))
+    await click(page, 'Older jobs')
+    assert.deepEqual(await listedJobs(page), expected.slice(50))
+    assert.deepEqual(await texts(page.locator('.pager a')), ['First page'])
+  }
+  await page.goto(env.at('/'))
+  await navigate(page, 'Jobs')
+  await checkPages([...newest, ...reports, ...oldest])
+  await page.locator('[name=queue]').fill('reprots')
+  await click(page, 'Filter')
+  assert.match(await page.getByRole('alert').innerText(), /reprots/)
+  await page.locator('[name=queue]').fill('reports')
+  await click(page, 'Filter')
+  await selectState(page, 'Ready 52')
+  await checkPages(reports)
+})
+
+test('each state lists only its jobs, with its own columns', async t => {
+  const [env, page, queue, ids] = [await withQueues('states'), await open(t, server), 'videos', {}]
+  for (const state of ['completed', 'failed', 'cancelled', 'deferred']) {
+    ids[state] = await jobIn(env, queue, state, { data: state, output: { message: 'Disk full' } })
+  }
+  const flow = await env.api('jobs:flow', { jobs: [{ queue, ref: 'active' }, { queue, ref: 'blocked', depends_on: ['active'] }] })
+  await (await startJob(env, queue, 'web')).report({ progress: { done: 1, total: 4 } })
+  Object.assign(ids, flow.ids, { ready: await jobIn(env, 'reports', 'ready', { priority: 4 }) })
+  const [past, Duration, Attempts] = [/^now$| ago$/, /^[\d.]+ (ms|s|min)$/, /^1 of 1$/]
+  await page.goto(env.at('/ui/jobs'))
+  for (const [state, columns] of Object.entries({
+    ready: { Priority: /^4$/, Attempts: /^0 of 1$/, 'Ready since': past },
+    deferred: { Payload: /deferred/, 'Next attempt': /^in \d+ (min|h)$/ },
+    blocked: { 'Waits for': /^1 parent$/, Created: past },
+    active: { Progress: /^25%$/, Worker: /^web:7$/, Duration },
+    completed: { Attempts, Duration, Finished: past },
+    failed: { Error: /^Disk full/, Attempts, Duration, Finished: past },
+    cancelled: { Created: past, Finished: past }
+  })) {
+    await selectState(page, `${state} 1`)
+    assert.deepEqual(await listedJobs(page), [ids[state]], state)
+    const row = await firstRow(page)
+    for (const [column, pattern] of Object.entries(columns)) assert.match(`${row[column]}`, pattern)
+  }
+})
+
+test('finished jobs are ordered and filtered by their finish time', async t => {
+  const [env, page] = [await withQueues('finished'), await open(t, server)]
+  const slow = await jobIn(env, 'videos', 'active')
+  const fast = await jobIn(env, 'reports', 'completed')
+  const between = new Date(Date.parse((await env.api(`jobQueues/reports/jobs/${fast}`)).finish_time) + 1)
+  await eventually('the clock has advanced', () => Date.now() > between.getTime() + 10)
+  await env.api('jobQueues/videos:complete', { jobs: [{ id: slow }] })
+  const time = between.toISOString().slice(0, -1)
+  for (const [query, expected] of [
+    ['state=completed', [slow, fast]],
+    [`state=completed&from=${time}`, [slow]],
+    [`state=completed&to=${time}`, [fast]],
+    [`to=${time}`, [fast, slow]],
+    ['last=1ms', []]
+  ]) {
+    await page.goto(env.at(`/ui/jobs?${query}`))
+    assert.deepEqual(await listedJobs(page), expected, query)
+  }
+  await page.locator('[name=last]').selectOption('Last hour')
+  await click(page, 'Filter')
+  assert.deepEqual([await page.locator('[name=last]').inputValue(), await listedJobs(page)], ['1h', [fast, slow]])
+})
+
+test("times and time filters use the viewer's zone", async t => {
+  const [env, page] = [await withQueues('zone'), await open(t, server, { timezoneId: 'Asia/Tokyo' })]
+  const year = new Date().getUTCFullYear() + 1
+  const [id] = await sendJobs(env, 'reports', [{ start_at: `${year}-01-02T20:00:00Z` }])
+  await page.goto(env.at(`/ui/queues/reports/jobs/${id}`))
+  await page.getByText(`From ${year}-01-03 05:00:00 JST`).waitFor()
+
+  const inTokyo = hours => new Date(Date.now() + (9 + hours) * 3_600_000).toISOString().slice(0, 16)
+  await navigate(page, 'Jobs')
+  for (const [from, to, expected] of [[-1, 1, [id]], [1, 2, []], [-10, -8, []]]) {
+    await page.getByLabel('From').fill(inTokyo(from))
+    await page.getByLabel('Until').fill(inTokyo(to))
+    await click(page, 'Filter')
+    await shows(page, 'Clear filters')
+    assert.deepEqual(await listedJobs(page), expected)
+  }
+})
+
+test('a checked job suspends refreshes, and an action skips jobs in other states', async t => {
+  const env = await withQueues('selection')
+  const failed = await jobIn(env, 'reports', 'failed')
+  const page = await openLive(t, server, env.at('/ui/jobs'))
+  await page.getByLabel(`Select job ${failed}`).check()
+  await jobIn(env, 'videos', 'completed')
+  let refreshes = 0
+  page.on('request', request => (refreshes += request.resourceType() === 'fetch'))
+  await refreshUntil(page, 'a whole refresh has passed', () => refreshes >= 2)
+  assert.deepEqual(await listedJobs(page), [failed])
+  await page.getByLabel(`Select job ${failed}`).uncheck()
+  await refreshUntil(page, 'the new job appears', async () => (await listedJobs(page)).length === 2)
+  await page.getByLabel('Select all 2').check()
+  await click(page, 'Retry')
+  await shows(page, 'Retried 1 job, and skipped 1 job.')
+  assert.deepEqual(await texts(page.locator('[data-label=State]')), ['Completed', 'Ready'])
+})
+
+test('Enter on a checkbox performs no action', async t => {
+  const env = await withQueues('enter')
+  const id = await jobIn(env, 'reports', 'ready')
+  const page = await openLive(t, server, env.at('/ui/jobs?state=ready'))
+  const requests = []
+  page.on('request', request => requests.push(request))
+  await page.getByLabel(`Select job ${id}`).check()
+  await page.getByLabel(`Select job ${id}`).press('Enter')
+  await navigate(page, 'Overview')
+  assert.deepEqual(requests.filter(request => request.method() === 'POST').map(request => request.url()), [])
+  assert.equal((await env.api(`jobQueues/reports/jobs/${id}`)).state, 'created')
+})
+
+test('a blocked grandchild leads to its failed root, whose retry unblocks the flow', async t => {
+  const [env, page] = [await withQueues('flow'), await open(t, server)]
+  const { ids } = await env.api('jobs:flow', {
+    jobs: [
+      { queue: 'videos', ref: 'download' },
+      { queue: 'videos', ref: 'encode', depends_on: ['download'] },
+      { queue: 'reports', ref: 'publish', depends_on: ['encode'] }
+    ]
+  })
+  const finishRoot = async verb => {
+    await env.api('jobQueues/videos:fetch', { wait: '20s' })
+    await env.api(`jobQueues/videos:${verb}`, { jobs: [{ id: ids.download }] })
+  }
+  const nodes = async () => (await texts(page.locator('.graph a title'))).sort()
+  await finishRoot('fail')
+  await page.goto(env.at('/ui/jobs?state=blocked'))
+  await follow(page, page.getByRole('link', { name: 'publish' }))
+  await click(page, 'Open download, which failed')
+  assert.equal(await page.locator('h1').innerText(), ids.download)
+
+  await click(page, 'Open the flow')
+  await shows(page, 'The flow is blocked by 1 job')
+  assert.deepEqual(await nodes(), ['download: Failed · videos', 'encode: Blocked · videos', 'publish: Blocked · reports'])
+  assert.equal(await page.locator('.graph .edge').count(), 2)
+  for (const ref of ['publish', 'download']) {
+    await follow(page, page.locator('.graph a', { hasText: ref }))
+    assert.equal(await page.locator('h1').innerText(), ids[ref])
+  }
+  await click(page, 'Retry')
+  await finishRoot('complete')
+  assert.equal((await env.api('jobQueues/videos:fetch', { wait: '20s' })).jobs[0].id, ids.encode)
+  await click(page, 'Open the flow')
+  assert.deepEqual(await nodes(), ['download: Completed · videos', 'encode: Active · videos', 'publish: Blocked · reports'])
+  assert.equal(await page.getByText('The flow is blocked').count(), 0)
+})
+
+test("a running job's progress, logs and failure appear without a reload", async t => {
+  const [env, trace] = [await withQueues('progress'), '4bf92f3577b34da6a3ce929d0e0e4736']
+  await sendJobs(env, 'videos', [{ trace_context: { traceparent: `00-${trace}-00f067aa0ba902b7-01` } }])
+  const { id, report } = await startJob(env, 'videos', 'web')
+  const page = await openLive(t, server, env.at(`/ui/queues/videos/jobs/${id}`))
+  let loads = 0
+  page.on('load', () => loads++)
+  for (const text of [`Trace ID\n${trace}`, 'running for', 'on web:7']) await shows(page, text)
+  for (const percent of [25, 75]) {
+    await report({ progress: { percent }, logs: [`frame ${percent}`] })
+    await refreshUntil(page, `the job is at ${percent}%`, () => page.getByText(`${percent}%`, { exact: true }).count())
+    assert.equal(await page.locator('progress').evaluate(bar => bar.value), percent)
+  }
+  assert.deepEqual((await texts(page.locator('.logs li'))).map(line => line.split('#1 ')[1]), ['frame 25', 'frame 75'])
+
+  const output = { name: 'Error', message: 'Disk full', stack: 'Error: Disk full\n    at encode (video.js:12)' }
+  await env.api('jobQueues/videos:fail', { jobs: [{ id }], output })
+  await refreshUntil(page, 'the failure appears', () => page.locator('.timeline pre').count())
+  assert.equal((await page.locator('main').innerText()).match(/video\.js:12/g).length, 1)
+  assert.equal(loads, 0)
+})
+
+test('workers are listed with their queues, slots and running jobs', async t => {
+  const [env, page] = [await withQueues('workers'), await open(t, server)]
+  for (const queue of ['reports', 'videos']) await sendJobs(env, queue, [{}])
+  await startJob(env, 'reports', 'batch')
+  const { id, watch } = await startJob(env, 'videos', 'web')
+  await page.goto(env.at('/'))
+  await watch(4)
+  await navigate(page, 'Workers')
+  assert.deepEqual(await texts(page.locator('main h2')), ['batch:7', 'web:7'])
+  const { 'Running, longest first': running, ...row } = await firstRow(page.locator('section', { hasText: 'web:7' }))
+  assert.deepEqual(row, { Queue: 'videos', Slots: '4', Active: '1' })
+  assert.match(running, RegExp(`^${id} for [\\d.]+ (ms|s|min)$`))
+  await click(page, id)
+  await click(page, 'web:7')
+  assert.deepEqual(await texts(page.locator('main h2')), ['web:7'])
+})
