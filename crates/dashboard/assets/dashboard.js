@@ -3,6 +3,7 @@
 
 const root = document.documentElement
 const REFRESH_TIMEOUT_MS = 30_000
+const RECOVERY_INTERVAL_MS = 5_000
 
 /**
  * Reads a preference, after writing `value` if there is one. Browsers can deny access to storage.
@@ -97,6 +98,18 @@ function startRefreshing() {
   if (interval) setTimeout(tick, hasOtherZone ? 0 : interval)
 }
 
+/** Reloads a page that failed during an outage. The result of a form is never reloaded, which would submit it again. */
+function awaitRecovery() {
+  const notice = document.getElementById('unavailable')
+  if (!notice || /\/ui\/(actions\/|sign-)/.test(location.pathname)) return
+  notice.hidden = false
+  setTimeout(async () => {
+    const response = await fetch(location.href, { signal: AbortSignal.timeout(REFRESH_TIMEOUT_MS) }).catch(() => {})
+    if (response && response.status < 500) location.reload()
+    else awaitRecovery()
+  }, RECOVERY_INTERVAL_MS)
+}
+
 /** @param {number} step */
 function focusRow(step) {
   const rows = [...document.querySelectorAll('tbody tr, .rows > li')].filter(row => row.querySelector('a'))
@@ -147,6 +160,7 @@ document.addEventListener('click', ({ target }) => {
 })
 
 document.addEventListener('DOMContentLoaded', startRefreshing)
+document.addEventListener('DOMContentLoaded', awaitRecovery)
 
 // This runs before the first paint, so the page never flashes in the other theme.
 root.dataset.theme = preference(() => localStorage, 'theme') ?? ''

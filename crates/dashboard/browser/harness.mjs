@@ -41,9 +41,10 @@ export async function eventually(what, check) {
 }
 
 /** Starts a server, which is keyless without `key`. `api` is a GET, or with a body a POST, and throws on errors. */
-export async function startServer(key) {
+export async function startServer(key, databaseUrl) {
   const directory = mkdtempSync(join(tmpdir(), 'millpond-dashboard-'))
-  const child = spawn(BINARY, ['serve', '--listen', '127.0.0.1:0', '--data-dir', directory], {
+  const store = databaseUrl ? ['--database-url', databaseUrl] : ['--data-dir', directory]
+  const child = spawn(BINARY, ['serve', '--listen', '127.0.0.1:0', ...store], {
     env: { PATH: process.env.PATH, MILLPOND_LOG: 'error,millpond_audit=off', ...(key && { MILLPOND_ADMIN_KEY: key }) },
     stdio: ['ignore', 'pipe', 'inherit']
   })

@@ -106,6 +106,7 @@ test("times and time filters use the viewer's zone", async t => {
   await page.goto(env.at(`/ui/queues/reports/jobs/${id}`))
   await page.getByText(`From ${year}-01-03 05:00:00 JST`).waitFor()
 
+  const colleague = await open(t, server)
   const inTokyo = hours => new Date(Date.now() + (9 + hours) * 3_600_000).toISOString().slice(0, 16)
   await navigate(page, 'Jobs')
   for (const [from, to, expected] of [[-1, 1, [id]], [1, 2, []], [-10, -8, []]]) {
@@ -114,7 +115,23 @@ test("times and time filters use the viewer's zone", async t => {
     await click(page, 'Filter')
     await shows(page, 'Clear filters')
     assert.deepEqual(await listedJobs(page), expected)
+    await colleague.goto(page.url())
+    await shows(colleague, 'From and Until are in Asia/Tokyo.')
+    assert.deepEqual(await listedJobs(colleague), expected)
   }
+})
+
+test('an ID in the text filter leads to its job, which warns that its worker is missing', async t => {
+  const [env, page] = [await withQueues('missing'), await open(t, server)]
+  await sendJobs(env, 'reports', [{}])
+  const { id, watch } = await startJob(env, 'reports', 'gone')
+  await watch(1)
+  await eventually('the worker is missing', async () => (await env.api('workers')).workers[0].state === 'missing')
+  await page.goto(env.at(`/ui/jobs?search=${id}`))
+  await click(page, 'Open the job with this ID')
+  await shows(page, 'Its worker, gone:7, is missing.')
+  await page.goto(env.at('/ui/jobs?state=active'))
+  assert.deepEqual(await texts(page.locator('[data-label=Worker]')), ['gone:7 Missing'])
 })
 
 test('a checked job suspends refreshes, and an action skips jobs in other states', async t => {

@@ -2,8 +2,10 @@
 
 use serde_json::{Value, json};
 
+use crate::api::{Api, with_query};
+use crate::error::Result;
 use crate::format::now;
-use crate::json::{text, time};
+use crate::json::{items, text, time};
 use crate::payload::Payload;
 
 /// Returns the name of a job's state, as in a queue's counts. The API's `created` and `retry` are divided by what the job
@@ -41,6 +43,14 @@ pub(crate) fn describe(job: &mut Value) {
 pub(crate) fn described(mut list: Value) -> Value {
     list["jobs"].as_array_mut().into_iter().flatten().for_each(describe);
     list
+}
+
+/// Returns the IDs of the active jobs whose workers are missing, in one queue or with an empty name in all.
+pub(crate) async fn abandoned(api: &Api, queue: &str) -> Result<Value> {
+    let listed = api.get(&with_query("workers?page_size=1000", &[("queue", queue)])).await?;
+    let missing = items(&listed["workers"]).iter().filter(|worker| worker["state"] == "missing");
+    let jobs = missing.flat_map(|worker| items(&worker["queues"])).flat_map(|queue| items(&queue["jobs"]));
+    Ok(jobs.map(|job| job["id"].clone()).collect())
 }
 
 #[cfg(test)]

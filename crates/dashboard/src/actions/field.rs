@@ -126,7 +126,8 @@ impl Field {
                 let raw = serde_json::from_str::<&RawValue>(value);
                 let raw =
                     raw.map_err(|error| Error::invalid(format!("{name} is not valid JSON: {error}")))?;
-                return Ok(raw.get().to_owned());
+                // Browsers submit each line break as CRLF.
+                return Ok(raw.get().replace("\r\n", "\n"));
             }
             Kind::Number => {
                 let invalid = |_| Error::invalid(format!("{name} is {value:?}, expected an integer"));

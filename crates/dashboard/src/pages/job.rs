@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 use super::flow::Flow;
 use crate::actions::EDITED_BYTES_MAX;
 use crate::error::{Result, optional};
-use crate::job::describe;
+use crate::job::{abandoned, describe};
 use crate::json::{items, text};
 use crate::payload::Payload;
 use crate::resource::id;
@@ -36,6 +36,9 @@ pub(super) async fn load(visit: &Visit, queue: &str, job: &str) -> Result<Value>
             None => Payload::of_json(output),
         };
         data[name] = json!(shown.map(|payload| payload.show()));
+    }
+    if item["worker"].is_string() {
+        data["abandoned"] = abandoned(&visit.api, queue).await?;
     }
     let flow = match item["flow_id"].as_str() {
         Some(flow) => optional(Flow::load(visit, flow).await)?,

@@ -6,9 +6,10 @@ use serde_json::{Value, json};
 use super::PAGE_SIZE;
 use crate::error::{Error, Result};
 use crate::format::now;
-use crate::job::described;
+use crate::job::{abandoned, described};
 use crate::resource::job_states;
 use crate::visit::Visit;
+use crate::zone::Zone;
 
 /// An empty `queue` selects all.
 pub(super) async fn load(visit: &Visit, queue: &str) -> Result<Value> {
@@ -19,22 +20,31 @@ pub(super) async fn load(visit: &Visit, queue: &str) -> Result<Value> {
     } else {
         ("newest", "created_after", "created_before")
     };
+    // A shared link names the zone in which its times were entered.
+    let zone =
+        given("from").or(given("to")).and(given("zone")).map_or(visit.viewer.zone.clone(), Zone::named);
     let local_time = |name| {
         let invalid =
             |text| Error::invalid(format!("{name} is {text:?}, expected a time such as 2026-10-07T12:30"));
-        given(name).map(|text| visit.viewer.zone.parse(text).ok_or_else(|| invalid(text))).transpose()
+        given(name).map(|text| zone.parse(text).ok_or_else(|| invalid(text))).transpose()
     };
     let last = given("last")
         .map(|text| duration::parse(text).map_err(|fault| fault.at("last", text)))
         .transpose()?;
     let recently = last.map(|last| (now() - i64::try_from(last.as_millis()).unwrap_or(i64::MAX)).max(0));
+    let (from, until) = (local_time("from")?.max(recently), local_time("to")?);
+    let mut data = json!({ "is_finished": is_finished, "filter_zone": zone });
+    if until.is_some() && until < from {
+        data["error"] = json!(Error::invalid("Until is before the start of the selected period."));
+        return Ok(data);
+    }
     let body = json!({
         "queue": (!queue.is_empty()).then_some(queue),
         "states": given("state").map(job_states),
         "singleton_key": given("key").map(|_| visit.query.get("key")),
         "text": given("search"),
-        after: local_time("from")?.max(recently).map(time::render),
-        before: local_time("to")?.map(time::render),
+        after: from.map(time::render),
+        before: until.map(time::render),
         "order": order,
         "include_counts": true,
         "page_size": PAGE_SIZE,
@@ -43,8 +53,13 @@ pub(super) async fn load(visit: &Visit, queue: &str) -> Result<Value> {
     match visit.api.payloads("jobs:find", Some(body)).await {
         // A mistyped filter is shown in its form, where it can be corrected.
         Err(error) if matches!(&*error.code, "queue_not_found" | "unsuited_resource" | "invalid_field") => {
-            Ok(json!({ "error": error, "is_finished": is_finished }))
+            data["error"] = json!(error);
+            return Ok(data);
         }
-        found => Ok(json!({ "found": described(found?), "is_finished": is_finished })),
+        found => data["found"] = described(found?),
     }
+    if given("state") == Some("active") {
+        data["abandoned"] = abandoned(&visit.api, queue).await?;
+    }
+    Ok(data)
 }

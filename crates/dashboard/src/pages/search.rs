@@ -20,6 +20,9 @@ const MESSAGE_PAGES_MAX: usize = 10;
 
 pub(super) async fn serve(visit: &Visit) -> Result<Response> {
     let wanted = visit.query.get("q").trim();
+    // An ID that is copied from JSON often comes with its quotes.
+    let bare = wanted.trim_matches(['"', '\'', ',']);
+    let wanted = if bare.starts_with("msg_") || parse_uuid(bare).is_ok() { bare } else { wanted };
     let open = |page: &str| Ok(Redirect::to(&visit.url(page)).into_response());
     let mut data = json!({ "wanted": wanted });
     if wanted.is_empty() {
