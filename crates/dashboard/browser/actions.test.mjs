@@ -233,7 +233,7 @@ test('a field that the action does not read is a 400, and changes nothing', asyn
     ['send-job', { queue, data: '1' }, 'priorty'],
     ['send-job', { queue, data: '1' }, 'was_data'],
     ['copy-job', { queue, id }, 'job'],
-    ['cancel-jobs', { jobs: `${queue}/${id}` }, 'state'],
+    ['cancel-jobs', { jobs: `${queue}/${id}` }, 'queue'],
     ['edit-job-queue', { queue, retry_limit: '9' }, 'changes'],
     ['edit-job-queue', { queue, retry_limit: '9' }, 'was_policy']
   ]) {
