@@ -46,8 +46,10 @@ export async function startServer(key, databaseUrl) {
   const store = databaseUrl ? ['--database-url', databaseUrl] : ['--data-dir', directory]
   const child = spawn(BINARY, ['serve', '--listen', '127.0.0.1:0', ...store], {
     env: { PATH: process.env.PATH, MILLPOND_LOG: 'error,millpond_audit=off', ...(key && { MILLPOND_ADMIN_KEY: key }) },
-    stdio: ['ignore', 'pipe', 'inherit']
+    stdio: ['ignore', 'pipe', 'pipe']
   })
+  // If set-up fails, the server outlives this process. The test runner would wait for ever on an inherited stderr.
+  child.stderr.pipe(process.stderr)
   const exited = once(child, 'exit')
   cleanups.push(async () => {
     child.kill()
