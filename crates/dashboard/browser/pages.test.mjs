@@ -87,7 +87,9 @@ async function fillApp() {
   await api(`app/queues/images/batches/${batch.batch}:settle`, { lease_generation: batch.lease_generation, outcome: 'failed', reason: MARKUP })
 }
 
-const [messages, event] = await Promise.all([fillQueues(), fillTopics(), fillApp()])
+// A subscription needs one of the queues.
+const messages = await fillQueues()
+const [event] = await Promise.all([fillTopics(), fillApp()])
 const { jobs, flow, large } = await fillStates()
 const job = await fillJobs()
 await api('keys', { scopes: ['events:read'], display_name: MARKUP })
