@@ -17,6 +17,7 @@ mod redrive;
 mod repeated_leases;
 mod seeds;
 mod server;
+mod slow_reads;
 mod transactions;
 mod warm;
 mod workers;

@@ -23,6 +23,7 @@ pub(super) struct Server {
     reader: Box<dyn StoreReader>,
     /// The number of commits in flight that are written before a content read is served.
     commits_before_read: usize,
+    read_time: Duration,
     commits: VecDeque<ChangeSet>,
     content_reads: Vec<(ReadId, Vec<Sequence>)>,
     read_messages: BTreeSet<Sequence>,
@@ -43,8 +44,19 @@ pub(super) fn for_each_read_order(test: impl Fn(&mut Server)) {
 
 impl Server {
     pub(super) fn new(commits_before_read: usize) -> Self {
+        Self { commits_before_read, ..Self::with(EnvironmentSettings::default()) }
+    }
+
+    /// Returns a server that caches no rows either, and whose clock advances with each read of them.
+    pub(super) fn uncached(read_time: Duration) -> Self {
+        let mut settings = EnvironmentSettings::default();
+        settings.core.cached_rows = 0;
+        Self { read_time, ..Self::with(settings) }
+    }
+
+    fn with(settings: EnvironmentSettings) -> Self {
         let mut settings =
-            EnvironmentSettings { contents_bytes: 0, pipeline_depth: PIPELINE_DEPTH, ..Default::default() };
+            EnvironmentSettings { contents_bytes: 0, pipeline_depth: PIPELINE_DEPTH, ..settings };
         let core = &mut settings.core;
         (core.inline_bytes, core.chunk_bytes, core.due_per_batch) = (CHUNK_BYTES / 2, CHUNK_BYTES, 1);
         let (mut store, opened) = MemoryDisk::new().open("copies").expect("open");
@@ -56,7 +68,8 @@ impl Server {
             environment,
             reader: store.reader().expect("reader"),
             store,
-            commits_before_read,
+            commits_before_read: 0,
+            read_time: Duration::ZERO,
             commits: VecDeque::new(),
             content_reads: Vec::new(),
             read_messages: BTreeSet::new(),
@@ -161,6 +174,7 @@ impl Server {
                 Action::Contents(id, messages) => self.content_reads.push((id, messages)),
                 Action::Rows(id, keys) => {
                     self.row_reads += 1;
+                    self.now = self.now.plus(self.read_time);
                     environment.rows_read(id, reader.read(&keys).expect("rows"));
                 }
                 Action::Scan(id, scan) => environment.page_read(id, reader.scan(&scan).expect("page")),

@@ -8,7 +8,7 @@ use crate::apply::{Step, Stop};
 use crate::command::WaiterId;
 use crate::id::QueueNumber;
 use crate::job::check::{check_count, check_span};
-use crate::job::limits::{SAMPLE_RETENTION_MAX, SAMPLE_RETENTION_MIN};
+use crate::job::limits::{SAMPLE_INTERVAL, SAMPLE_RETENTION_MAX, SAMPLE_RETENTION_MIN};
 use crate::job::statistics::{Gauges, Sample, Throughput};
 use crate::job::transaction::Transaction;
 use crate::job::{JobCounts, JobKey, JobOutcome, JobValue, Supervise};
@@ -120,10 +120,10 @@ impl Transaction<'_> {
         Ok(self.first(Included(&prefix), &prefix.end(), 1)?.and_then(|(_, value)| sample_of(value)))
     }
 
-    /// Returns the key of the newest sample that has outlived the retention.
-    fn first_outdated(&self, queue: QueueNumber) -> JobKey {
+    /// Returns the key of the newest sample that has outlived the retention at a time.
+    fn first_outdated(&self, queue: QueueNumber, at: Timestamp) -> JobKey {
         let retention = self.core.jobs.statistics.retention().0.cast_signed();
-        JobKey::sample(queue, Timestamp::from_millis(self.now.as_millis() - retention))
+        JobKey::sample(queue, Timestamp::from_millis(at.as_millis() - retention))
     }
 
     /// Writes a sample, unless the queue is deleted or was sampled in this millisecond. Returns whether it did.
@@ -138,8 +138,9 @@ impl Transaction<'_> {
             Ok(0)
         };
         let last = self.last_sample(number);
+        // With the exact time, the range would grow during each read, and the next attempt would miss again.
         let outdated = self.scan(
-            Included(&self.first_outdated(number)),
+            Included(&self.first_outdated(number, self.now.floor(SAMPLE_INTERVAL))),
             &JobKey::new(number, "sample", "").end(),
             PRUNED_MAX,
         );
@@ -191,7 +192,7 @@ impl Transaction<'_> {
     ) -> Step<JobOutcome> {
         let queue = self.core.existing(name)?;
         check_count("limit", limit)?;
-        let until = self.first_outdated(queue).min(JobKey::sample(queue, from)).end();
+        let until = self.first_outdated(queue, self.now).min(JobKey::sample(queue, from)).end();
         let found = self.scan(Included(&JobKey::sample(queue, to)), &until, limit)?;
         Ok(JobOutcome::Samples(found.into_iter().filter_map(|(_, value)| sample_of(value)).collect()))
     }
