@@ -1,7 +1,8 @@
 //! Reads the first jobs of several queues, with one statement for each scan.
 //!
-//! A merge first reads the head of every queue. Only the queues with the best heads can contribute, and if there are
-//! as many of them as the limit, none contributes a job beyond the last of those heads.
+//! A merge first reads the head of every queue, since only the `limit` best can contribute. Reading `limit` jobs from
+//! each of those would be quadratic. It therefore samples `limit / rank` jobs from each, and then reads only up to the
+//! edge, which is the job at the limit in that sample.
 
 use millpond_rules::job::{JobOrder, JobScan, ScanSource};
 use millpond_rules::queue::DeliveryState;
@@ -29,7 +30,11 @@ macro_rules! by_creation {
              cross join lateral (select t.job_order from message t where t.environment = $1 and t.job_queue = n.queue \
              and t.job_order between $4 and $5 order by t.job_order ", $direction, " limit 1) h \
              order by h.job_order ", $direction, " limit $3), \
-             edge as (select job_order from heads order by job_order ", $direction, " offset $3 - 1) \
+             ranked as (select queue, row_number() over (order by job_order ", $direction, ") rank from heads), \
+             edge as (select s.job_order from ranked n cross join lateral (select t.job_order from message t \
+             where t.environment = $1 and t.job_queue = n.queue and t.job_order between $4 and $5 \
+             order by t.job_order ", $direction, " limit $3 / n.rank) s \
+             order by s.job_order ", $direction, " offset $3 - 1 limit 1) \
              select m.sequence from heads n cross join lateral (select t.sequence, t.job_order from message t \
              where t.environment = $1 and t.job_queue = n.queue and t.job_order between ", $first, " and ", $last,
             " order by t.job_order ", $direction, " limit $3) m order by m.job_order ", $direction, " limit $3"
@@ -60,7 +65,11 @@ pub(crate) const LAST_FINISHED: &str = deliveries!(
      (select t.due_at, t.sequence from delivery t where t.environment = $1 and t.queue = n.queue \
      and t.state = $7::bigint and t.state <> 1 and t.due_at >= $4 and (t.due_at, t.sequence) < ($5, $6) \
      order by t.due_at desc, t.sequence desc limit 1) h order by h.due_at desc, h.sequence desc limit $3), \
-     edge as (select due_at from heads order by due_at desc offset $3 - 1) \
+     ranked as (select queue, row_number() over (order by due_at desc) rank from heads), \
+     edge as (select s.due_at from ranked n cross join lateral (select t.due_at from delivery t \
+     where t.environment = $1 and t.queue = n.queue and t.state = $7 and t.state <> 1 \
+     and t.due_at >= $4 and (t.due_at, t.sequence) < ($5, $6) \
+     order by t.due_at desc, t.sequence desc limit $3 / n.rank) s order by s.due_at desc offset $3 - 1 limit 1) \
      select m.sequence from heads n cross join lateral (select t.due_at, t.sequence from delivery t \
      where t.environment = $1 and t.queue = n.queue and t.state = $7 and t.state <> 1 \
      and t.due_at >= coalesce((table edge), $4) and (t.due_at, t.sequence) < ($5, $6) \
