@@ -71,7 +71,9 @@ fn describe(value: &Value) -> Option<String> {
     let Some(message) = value.as_str().or_else(|| text("message")) else {
         return ["error", "value"].into_iter().find_map(|name| describe(value.get(name)?));
     };
-    let heading = text("name").map_or_else(|| message.to_owned(), |name| format!("{name}: {message}"));
+    let message =
+        python_exception(message).map_or_else(|| message.to_owned(), |line| format!("{line}\n{message}"));
+    let heading = text("name").map(|name| format!("{name}: {message}")).unwrap_or(message);
     Some(match text("stack") {
         Some(stack) if stack.starts_with(&heading) => stack.to_owned(),
         Some(stack) => format!("{heading}\n{stack}"),
@@ -79,9 +81,28 @@ fn describe(value: &Value) -> Option<String> {
     })
 }
 
+/// Returns the line that names the last exception of a Python traceback, whose first line is always the same.
+fn python_exception(message: &str) -> Option<&str> {
+    let frames = message.trim_start().strip_prefix("Traceback (most recent call last):")?;
+    let last = frames.rsplit("\nTraceback (most recent call last):").next()?;
+    last.lines().find(|line| line.starts_with(|first: char| !first.is_whitespace()))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_python_traceback_is_headed_by_its_last_exception() {
+        let frames = "Traceback (most recent call last):\n  File \"a.py\", line 1\n    f()\n";
+        let first = format!("{frames}KeyError: 'to'\n");
+        let chained = format!("{first}\nDuring handling, another occurred:\n\n{frames}OSError: no\nroute\n");
+        for (traceback, heading) in [(&*first, "KeyError: 'to'\n"), (&chained, "OSError: no\n"), (frames, "")]
+        {
+            let output = serde_json::json!({ "error": traceback }).to_string();
+            assert_eq!(error_in(&output), format!("{heading}{traceback}"));
+        }
+    }
 
     #[test]
     fn an_output_is_described_by_its_message_or_else_shown_as_json() {
