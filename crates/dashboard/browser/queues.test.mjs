@@ -120,3 +120,14 @@ test('editing a job keeps a payload that changed while the form was open', async
     assert.deepEqual(await env.api(`jobQueues/q/jobs/${id}`), { ...before, priority: 4 })
   }
 })
+
+test('an edit of a job that has since started says so, and keeps the input', async t => {
+  const [env, page] = [await environment(server, 'late'), await open(t, server)]
+  await env.api('jobQueues?queue_id=q', {})
+  await page.goto(env.at(`/ui/actions/edit-job?queue=q&id=${await jobIn(env, 'q', 'ready')}`))
+  await env.api('jobQueues/q:fetch', { wait: '20s' })
+  await page.getByLabel('Priority').fill('4')
+  await click(page, 'Save job')
+  await shows(page, 'the job is no longer queued')
+  assert.equal(await page.getByLabel('Priority').inputValue(), '4')
+})

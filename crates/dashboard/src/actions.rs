@@ -218,6 +218,12 @@ async fn call(visit: &Visit, action: &Action, values: &mut Parameters) -> Result
         let detail = format!("the queue refused the job ({reason}) because of job {existing}");
         return Err(Error::new(StatusCode::CONFLICT, detail));
     }
+    if action.edits.is_some() && result["updated_count"] == 0 {
+        return Err(Error::new(
+            StatusCode::CONFLICT,
+            "nothing was changed, because the job is no longer queued",
+        ));
+    }
     Ok(result)
 }
 
