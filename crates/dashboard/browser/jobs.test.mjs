@@ -180,6 +180,11 @@ test('a blocked grandchild leads to its failed root, whose retry unblocks the fl
   }
   const nodes = async () => (await texts(page.locator('.graph a title'))).sort()
   await finishRoot('fail')
+  await page.goto(env.at('/?attention=true'))
+  await shows(page, 'blocks a flow')
+  await click(page, 'failed job')
+  assert.equal(await page.locator('h1').innerText(), ids.download)
+
   await page.goto(env.at('/ui/jobs?state=blocked'))
   await follow(page, page.getByRole('link', { name: 'publish' }))
   await click(page, 'Open download, which failed')

@@ -80,7 +80,7 @@ impl Core {
                 Ok(self.dispatch_app(id, command, stamp)?.map_or(Outcome::Waiting, Outcome::App))
             }
             Command::Event(command) => self.dispatch_event(command, stamp),
-            Command::Evidence(command) => self.dispatch_evidence(command, stamp).map(Outcome::Evidence),
+            Command::Evidence(command) => self.dispatch_evidence(id, command, stamp).map(Outcome::Evidence),
             Command::Job(command) => {
                 Ok(self.dispatch_job(id, command, stamp)?.map_or(Outcome::Waiting, Outcome::Job))
             }

@@ -101,12 +101,12 @@ pub enum Outcome {
 }
 
 impl Outcome {
-    /// Returns the jobs that it holds.
+    /// Returns the jobs whose payloads it includes.
     #[must_use]
     pub fn jobs(&self) -> &[JobView] {
         match self {
             Self::Job(JobOutcome::Fetched(jobs) | JobOutcome::Found(jobs, _)) => jobs,
-            Self::Job(JobOutcome::Searched(page)) => &page.jobs,
+            Self::Job(JobOutcome::Searched(page)) if page.contents => &page.jobs,
             _ => &[],
         }
     }

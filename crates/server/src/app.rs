@@ -25,7 +25,6 @@ use crate::peers::Peers;
 use crate::peers::front::Front;
 use crate::pushes::Pushes;
 use crate::request::Observer;
-use crate::routes::handlers::jobs::search::listings::Listings;
 use crate::routes::vercel::Regions;
 use crate::runtime_cache::RuntimeCache;
 use crate::shutdown::ShutdownWatch;
@@ -42,7 +41,6 @@ pub struct App {
     pub(crate) engine: Engine,
     pub(crate) hosts: AllowedHosts,
     pub(crate) default_environment: Arc<Environment>,
-    pub(crate) listings: Listings,
     pub(crate) metrics: Metrics,
     pub(crate) observer: Arc<Observer>,
     /// `None` if push delivery is disabled.
@@ -80,7 +78,6 @@ impl App {
             engine,
             hosts,
             default_environment: Arc::new(Environment::new(default_environment)),
-            listings: Listings::default(),
             metrics,
             observer,
             pushes: None,

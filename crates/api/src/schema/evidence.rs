@@ -129,12 +129,17 @@ fn overview() -> Value {
         notes(),
         ("trend", about(array(number()), "The backlog in up to 30 samples, followed by the current one.")),
     ];
+    let optional = vec![
+        ("topic", string()),
+        ("ready_oldest_seconds", real()),
+        ("blocking_job_id", about(string(), "One of its failed jobs that blocks a flow.")),
+    ];
     let item = [item, each(&["id", "path"], string), each(&COUNTS, number)].concat();
     let totals = answer(
         [each(&["queue_count", "attention_count", "urgent_count"], number), each(&COUNTS, number)].concat(),
     );
     let page = vec![
-        ("items", array(answer_with(item, vec![("topic", string()), ("ready_oldest_seconds", real())]))),
+        ("items", array(answer_with(item, optional))),
         ("complete", about(boolean(), "Whether every queue and group was examined.")),
         ("totals", about(totals, "Sums over all that match `search` and `kind`.")),
     ];

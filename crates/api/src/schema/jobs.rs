@@ -164,7 +164,7 @@ fn job() -> Value {
         ("blocking", about(boolean(), "Whether children wait for it.")),
         ("pending_dependencies", number()),
         ("worker", about(string(), "The worker that holds an active job, if it identified itself.")),
-        ("error", about(string(), "The first line of its last error, in a list that has `examined_count`.")),
+        ("error", about(string(), "The first line of its last error, in the results of a search.")),
         ("flow_id", uuid()),
         ("ref", about(string(), "Its name in its flow.")),
         ("on_parent_failure", about(words(PARENT_FAILURES.iter().copied()), "Absent if it is `block`.")),

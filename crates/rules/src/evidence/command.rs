@@ -137,6 +137,8 @@ pub struct Health {
     pub trend: Vec<u64>,
     /// The reasons why its work is stuck or failing now.
     pub urgent: Vec<Attention>,
+    /// One of its failed jobs that blocks a flow.
+    pub blocking_job: Option<JobId>,
     /// What it has finished lately.
     pub rates: Rates,
     /// How long the oldest ready message has waited. Groups do not track this.

@@ -2,6 +2,7 @@
 
 use crate::apply::{Step, Stop};
 use crate::change::RowKey;
+use crate::command::WaiterId;
 use crate::evidence::{Blocker, EvidenceCommand, EvidenceOutcome, Resolution, Trail, Whereabouts};
 use crate::id::{MessageId, QueueNumber};
 use crate::job::check::check_count;
@@ -16,6 +17,7 @@ use crate::state::Core;
 impl Core {
     pub(crate) fn dispatch_evidence(
         &mut self,
+        call: WaiterId,
         command: &EvidenceCommand,
         stamp: &Stamp,
     ) -> Step<EvidenceOutcome> {
@@ -32,7 +34,12 @@ impl Core {
                 let (reader, whereabouts) = self.find_whereabouts(wanted, stamp)?;
                 EvidenceOutcome::Located(Box::new(whereabouts), self.health(reader, stamp)?)
             }
-            EvidenceCommand::Overview(query) => EvidenceOutcome::Overview(self.overview(query, stamp)?),
+            EvidenceCommand::Overview(query) => {
+                EvidenceOutcome::Overview(self.with_search(call, |core, searching| {
+                    let blocking = core.blocking_jobs(call, searching, stamp)?;
+                    core.overview(query, &blocking, stamp)
+                })?)
+            }
             EvidenceCommand::Resolve(rows, resolution) => {
                 EvidenceOutcome::Resolved(self.resolve(rows, *resolution, stamp)?)
             }

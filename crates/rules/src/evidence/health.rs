@@ -1,5 +1,7 @@
 //! Judges whether queues and groups need attention, and ranks them for an overview.
 
+use std::collections::BTreeMap;
+
 use super::urgency::Findings;
 use crate::apply::Step;
 use crate::evidence::{
@@ -7,6 +9,7 @@ use crate::evidence::{
     RECENT, Rates,
 };
 use crate::id::QueueNumber;
+use crate::job::JobId;
 use crate::job::check::check_count;
 use crate::outcome::Rejection;
 use crate::queue::state::QueueState;
@@ -28,9 +31,16 @@ impl Core {
         Ok(Box::new(health.ok_or_else(|| Rejection::QueueNotFound { name: self.name_of(reader) })?))
     }
 
-    pub(crate) fn overview(&mut self, query: &OverviewQuery, stamp: &Stamp) -> Step<Overview> {
+    /// `blocking` has the queues in which a failed job blocks a flow.
+    pub(super) fn overview(
+        &mut self,
+        query: &OverviewQuery,
+        blocking: &BTreeMap<QueueNumber, JobId>,
+        stamp: &Stamp,
+    ) -> Step<Overview> {
         check_count("page_size", query.limit)?;
-        let findings = self.transact(stamp, |own| own.findings())?;
+        let mut findings = self.transact(stamp, |own| own.findings())?;
+        findings.extend(blocking.keys().map(|queue| (*queue, Attention::Stalled)));
         let (ranked, mut overview) = self.rank(query, &findings, stamp);
         let page: Vec<_> = ranked.into_iter().skip(query.offset).take(query.limit).collect();
         let is_queue =
@@ -44,6 +54,7 @@ impl Core {
             item.trend = samples.iter().rev().map(|sample| sample.gauges.queued).collect();
             item.urgent =
                 self.urgency(queue, &item.view.counters, &item.attention, &findings, stamp).collect();
+            item.blocking_job = blocking.get(&queue.number()).copied();
             item.rates = self.rates(queue, &samples, stamp);
             item.ready_oldest = queue.group().is_none().then(|| self.ready_oldest(queue.number(), stamp));
         }
@@ -132,6 +143,7 @@ impl Core {
                     .map(|(last, in_a_row)| LastFailure { in_a_row, ..last.clone() }),
                 trend: Vec::new(),
                 urgent: Vec::new(),
+                blocking_job: None,
                 rates: Rates::default(),
                 ready_oldest: None,
                 view,

@@ -26,6 +26,9 @@ use crate::queue::create::check_range;
 use crate::state::Core;
 use crate::time::Timestamp;
 
+/// The most children that are read to see whether a failed job blocks any.
+const CHILDREN_CHECKED: usize = 10;
+
 /// A job of a flow as it was drafted, and the conflict that kept it from being stored.
 pub(super) type Drafted = (Job, Payload, Option<Refusal>);
 
@@ -132,14 +135,34 @@ impl Transaction<'_> {
     }
 
     fn edges(&mut self, own: (QueueNumber, JobId), relation: Relation) -> Step<Vec<(QueueNumber, JobId)>> {
+        self.first_edges(own, relation, usize::MAX)
+    }
+
+    fn first_edges(
+        &mut self,
+        own: (QueueNumber, JobId),
+        relation: Relation,
+        limit: usize,
+    ) -> Step<Vec<(QueueNumber, JobId)>> {
         let prefix = JobKey::edges(own.0, own.1, relation);
         let other = |(_, value)| if let JobValue::Edge(queue, id) = value { Some((queue, id)) } else { None };
-        Ok(self.scan(Included(&prefix), &prefix.end(), usize::MAX)?.into_iter().filter_map(other).collect())
+        Ok(self.scan(Included(&prefix), &prefix.end(), limit)?.into_iter().filter_map(other).collect())
     }
 
     /// Returns the parents or children that are stored.
     fn relatives(&mut self, job: &Job, relation: Relation) -> Step<Vec<Job>> {
         let edges = self.edges(job.node(), relation)?;
+        self.stored(edges)
+    }
+
+    /// Returns whether one of the first children of a job that has not completed waits for it.
+    pub(super) fn blocks_a_child(&mut self, job: &Job) -> Step<bool> {
+        let limit = if job.row.blocking { CHILDREN_CHECKED } else { 0 };
+        let edges = self.first_edges(job.node(), Relation::Children, limit)?;
+        Ok(self.stored(edges)?.iter().any(|child| child.is_blocked() && child.counts(job)))
+    }
+
+    fn stored(&mut self, edges: Vec<(QueueNumber, JobId)>) -> Step<Vec<Job>> {
         let load = |own: &mut Self, (queue, id)| {
             own.core.jobs.queues.get(&queue).map_or(Ok(None), |queue| own.load_stored(queue, id))
         };

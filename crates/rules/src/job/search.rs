@@ -3,6 +3,7 @@
 //! A search first collects candidates with [scans](JobScan), and then filters their current rows. It returns every job
 //! that matches for as long as it runs.
 
+mod blocking;
 mod bounds;
 mod plan;
 
@@ -89,13 +90,28 @@ pub struct Search {
     pub examined_max: usize,
     /// Whether to return [`Searched::counts`].
     pub counts: bool,
+    /// Whether to return payloads, outputs and reports, and to end the page at 16 MiB of them. Default: true.
+    pub contents: bool,
 }
 
 impl Default for Search {
     fn default() -> Self {
         let (queue, ids, key, states, created, finished, order, after, counts) = Default::default();
         let (limit, examined_max) = (JOBS_MAX, JOBS_MAX);
-        Self { queue, ids, key, states, created, finished, order, after, limit, examined_max, counts }
+        Self {
+            queue,
+            ids,
+            key,
+            states,
+            created,
+            finished,
+            order,
+            after,
+            limit,
+            examined_max,
+            counts,
+            contents: true,
+        }
     }
 }
 
@@ -109,7 +125,8 @@ impl Search {
             0,
             if self.queue.is_some() { JOBS_MAX } else { IDS_ACROSS_QUEUES_MAX },
         )?;
-        check_text("singleton_key", self.key.as_deref(), KEY_BYTES_MAX)
+        // Beside IDs, the key is only compared, and never names an entry.
+        check_text("singleton_key", self.key.as_deref().filter(|_| self.ids.is_empty()), KEY_BYTES_MAX)
     }
 
     /// Returns whether only finished jobs can match.
@@ -139,6 +156,8 @@ pub struct Searched {
     pub at: Timestamp,
     /// The matching jobs.
     pub jobs: Vec<JobView>,
+    /// Whether they come with their payloads.
+    pub contents: bool,
     /// The names of their queues.
     pub queues: BTreeMap<QueueNumber, Box<str>>,
     /// The position after which the search continues, unless it has ended.
@@ -189,13 +208,24 @@ impl Searching {
 
 impl Core {
     pub(super) fn search(&mut self, call: WaiterId, search: &Search, stamp: &Stamp) -> Step<JobOutcome> {
+        let page =
+            self.with_search(call, |core, searching| core.continue_search(call, search, searching, stamp));
+        page.map(|page| JobOutcome::Searched(Box::new(page)))
+    }
+
+    /// Runs a call that scans, and keeps its candidates while it waits for reads.
+    pub(crate) fn with_search<T>(
+        &mut self,
+        call: WaiterId,
+        work: impl FnOnce(&mut Self, &mut Searching) -> Step<T>,
+    ) -> Step<T> {
         let new = || Searching { end: self.environment.next_sequence, ..Searching::default() };
         let mut searching = self.jobs.searches.remove(&call).unwrap_or_else(new);
-        let result = self.continue_search(call, search, &mut searching, stamp);
-        if matches!(result, Err(Stop::Needs(_))) {
+        let result = work(self, &mut searching);
+        if matches!(result, Err(ref stop) if !matches!(stop, Stop::Rejected(_))) {
             self.jobs.searches.insert(call, searching);
         }
-        result.map(|page| JobOutcome::Searched(Box::new(page)))
+        result
     }
 
     fn continue_search(
@@ -212,7 +242,7 @@ impl Core {
         };
         if !searching.is_planned {
             let range = self.rehearse(stamp, |own| own.range_of(search, searching.end))?;
-            let named = self.rehearse(stamp, |own| own.named_jobs(search, &queues))?;
+            let named = self.rehearse(stamp, |own| own.named_jobs(search, &queues, range.start.sequence))?;
             searching.is_planned = true;
             for row in named.iter().flatten().filter(|row| range.contains(&search.order.position(row))) {
                 searching.add(search.order, row);
@@ -226,7 +256,7 @@ impl Core {
         self.rehearse(stamp, |own| {
             let counts = search.counts.then(|| own.count_states(&queues)).transpose();
             let page = own.filter_candidates(search, searching)?;
-            Ok(Searched { counts: counts?, ..page })
+            Ok(Searched { counts: counts?, contents: search.contents, ..page })
         })
     }
 
@@ -264,7 +294,7 @@ impl Transaction<'_> {
                 break;
             }
             if let Some(job) = job.filter(|job| search.matches(job)) {
-                if jobs.len() == search.limit || bytes >= PAGE_BYTES {
+                if jobs.len() == search.limit || search.contents && bytes >= PAGE_BYTES {
                     has_more = true;
                     break;
                 }
@@ -274,7 +304,7 @@ impl Transaction<'_> {
             }
             (page.next, page.examined) = (Some(position), page.examined + 1);
         }
-        let jobs = self.each(jobs, |own, job| own.view(job, true))?;
+        let jobs = self.each(jobs, |own, job| own.view(job, search.contents))?;
         Ok(Searched { at: self.now, jobs, next: page.next.filter(|_| has_more), ..page })
     }
 

@@ -178,7 +178,8 @@ impl Tasks {
         let [plain, claiming, searching] = &mut self.wanted;
         let command = if let Task::Call(id) = task { self.calls.get(&id) } else { None };
         let read = match command.map(|(command, _)| &**command) {
-            Some(Command::Job(JobCommand::Search(_))) => searching,
+            Some(Command::Job(JobCommand::Search(search))) if search.queue.is_none() => searching,
+            _ if rows.iter().any(|key| matches!(key, RowKey::JobScan(_))) => searching,
             _ if rows.iter().any(|key| matches!(key, RowKey::Claim(_))) => claiming,
             _ => plain,
         };

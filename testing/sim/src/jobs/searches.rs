@@ -34,6 +34,7 @@ impl Workload {
             limit: self.one_of(&[1, 3, 1_000]),
             examined_max: self.one_of(&[1, 5, 1_000]),
             counts: self.random.chance(300),
+            contents: self.random.chance(800),
         }
     }
 }

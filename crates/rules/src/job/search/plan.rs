@@ -6,9 +6,9 @@ use std::ops::Range;
 use super::Search;
 use crate::apply::Step;
 use crate::command::WaiterId;
-use crate::id::QueueNumber;
+use crate::id::{QueueNumber, Sequence};
 use crate::job::transaction::Transaction;
-use crate::job::{JobKey, JobOrder, JobScan, ScanSource};
+use crate::job::{JobKey, JobOrder, JobRef, JobScan, ScanSource};
 use crate::queue::DeliveryState::{self, Cancelled, Completed, Dead, Delayed, Leased, Ready};
 use crate::queue::{DeliveryRow, DueKey};
 use crate::state::Core;
@@ -36,6 +36,9 @@ impl Core {
             .map(|queue| (states.iter().map(|state| queue.count(*state)).sum(), queue))
             .filter(|(wanted, _)| *wanted > 0 && !range.is_empty())
             .collect();
+        // A program that lists most of a queue would otherwise sort it all again for each page.
+        let is_listing = queues.len() == 1 && search.order == JobOrder::Oldest;
+        let is_dense = |wanted: u64, all: u64| wanted >= if is_listing { all / 2 } else { all };
         counted.sort_by_key(|(wanted, _)| *wanted);
         let (mut sources, mut sorted) = (BTreeMap::<_, Vec<_>>::new(), 0);
         for (wanted, queue) in counted {
@@ -49,7 +52,7 @@ impl Core {
                     .filter(|state| queue.count(*state) > 0)
                     .map(ScanSource::State)
                     .for_each(read);
-            } else if wanted < queue.counters.messages() && sorted + wanted <= SORTED_MAX {
+            } else if !is_dense(wanted, queue.counters.messages()) && sorted + wanted <= SORTED_MAX {
                 sorted += wanted;
                 // A state that is empty now is read too, because a job can enter it before the read.
                 states.iter().copied().map(ScanSource::State).for_each(read);
@@ -69,35 +72,50 @@ impl Core {
 }
 
 impl Transaction<'_> {
-    /// Returns the jobs that a search names by ID or key, or `None` if it needs scans.
+    /// Returns the jobs that a search names by ID or key, or `None` if it needs scans. It starts at `first`.
     pub(super) fn named_jobs(
         &mut self,
         search: &Search,
         queues: &[QueueNumber],
+        first: Sequence,
     ) -> Step<Option<Vec<DeliveryRow>>> {
         let found: Vec<_> = match (queues, search.ids.is_empty(), &search.key) {
             ([queue], false, _) => {
                 self.each(&search.ids, |own, id| own.find_id(*queue, *id))?.into_iter().flatten().collect()
             }
             (_, true, Some(key)) => {
-                let mut prefixes = Vec::new();
-                for queue in queues.iter().filter_map(|number| self.core.queues.get(number)) {
-                    for (kind, states) in [("queued", &STATES[..2]), ("started", &STATES[2..])] {
-                        if states.iter().any(|state| search.allows(*state) && queue.count(*state) > 0) {
-                            prefixes.push(JobKey::named(queue.number(), kind, key));
-                        }
-                    }
-                }
-                let limit = (KEY_ENTRIES_MAX / prefixes.len().max(1)).clamp(2, KEYED_MAX);
-                let found = self.each(&prefixes, |own, prefix| own.refs(prefix, None, limit))?;
-                if found.iter().any(|jobs| jobs.len() == limit) || found.iter().flatten().count() > KEYED_MAX
-                {
-                    return Ok(None);
-                }
-                found.concat()
+                let Some(found) = self.keyed_jobs(search, key, queues, first)? else { return Ok(None) };
+                found
             }
             _ => return Ok(None),
         };
         Ok(Some(self.each(found, |own, job| own.delivery(job.delivery))?.into_iter().flatten().collect()))
+    }
+
+    /// Returns the jobs with a key that a page can examine, or `None` if that would read too many.
+    fn keyed_jobs(
+        &mut self,
+        search: &Search,
+        key: &str,
+        queues: &[QueueNumber],
+        first: Sequence,
+    ) -> Step<Option<Vec<JobRef>>> {
+        let mut prefixes = Vec::new();
+        for queue in queues.iter().filter_map(|number| self.core.queues.get(number)) {
+            for (kind, states) in [("queued", &STATES[..2]), ("started", &STATES[2..])] {
+                if states.iter().any(|state| search.allows(*state) && queue.count(*state) > 0) {
+                    prefixes.push(JobKey::named(queue.number(), kind, key));
+                }
+            }
+        }
+        // Entries can be read only forwards, so any other order needs them all.
+        if search.order == JobOrder::Oldest && queues.len() == 1 {
+            let (after, limit) = (first.0.checked_sub(1).map(Sequence), search.examined_max + 1);
+            return Ok(Some(self.each(&prefixes, |own, prefix| own.refs(prefix, after, limit))?.concat()));
+        }
+        let limit = (KEY_ENTRIES_MAX / prefixes.len().max(1)).clamp(2, KEYED_MAX);
+        let found = self.each(&prefixes, |own, prefix| own.refs(prefix, None, limit))?;
+        let is_whole = found.iter().all(|jobs| jobs.len() < limit);
+        Ok(Some(found.concat()).filter(|jobs| is_whole && jobs.len() <= KEYED_MAX))
     }
 }

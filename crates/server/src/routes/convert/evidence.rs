@@ -122,6 +122,7 @@ fn overview_item(health: &Health) -> String {
     .put("paused", health.view.queue.paused_at.is_some())
     .put("attention", json!(health.attention))
     .put("urgent", &health.urgent)
+    .some("blocking_job_id", health.blocking_job.map(|id| id.to_string()))
     .put("completed_per_minute", per_minute(health.rates.completed))
     .put("failed_per_minute", per_minute(health.rates.failed))
     .put("failed_attempts_per_minute", per_minute(health.rates.failed_attempts))

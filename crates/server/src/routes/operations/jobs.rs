@@ -208,13 +208,13 @@ fn controlling() -> Vec<Operation> {
 
 fn searching() -> Vec<Operation> {
     vec![
-        on_queue("jobQueues/{job_queue}:find", "find_jobs", Reads, handler!(search::find))
+        on_queue("jobQueues/{job_queue}:find", "find_jobs", Reads, handler!(search::find::in_queue))
             .named(JOBS, "jobQueues.find", "Find jobs")
             .description("In creation order by default. A short page is not necessarily the last.")
             .optional_body("JobFindInput")
             .returns("JobList")
             .codes(&[JobNotFound, PageTokenInvalid]),
-        on_queue("jobs:find", "find_all_jobs", Reads, handler!(search::sorted::in_environment))
+        on_queue("jobs:find", "find_all_jobs", Reads, handler!(search::find::in_environment))
             .named(JOBS, "jobs.find", "Find jobs in every job queue")
             .description("Examines up to 10,000 jobs, so a short page is not necessarily the last.")
             .optional_body("JobFindAllInput")

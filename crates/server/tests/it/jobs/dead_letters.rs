@@ -180,3 +180,15 @@ async fn a_flow_that_is_redriven_to_another_queue_keeps_its_order() {
         jobs.call_on("dead", "complete", json!({ "jobs": [{ "id": fetched[0]["id"] }] })).await.ok();
     }
 }
+
+#[tokio::test]
+async fn a_redrive_copies_large_payloads_in_several_commits() {
+    let jobs = Jobs::with(json!({})).await;
+    jobs.create("r", json!({})).await;
+    for _ in 0..34 {
+        jobs.send(json!({ "data": "x".repeat(1 << 20) })).await;
+    }
+    let before = jobs.server.engine.stats().commits;
+    assert_eq!(jobs.call("redrive", json!({ "destination": "r" })).await.ok()["redriven_count"], 34);
+    assert!(jobs.server.engine.stats().commits >= before + 3);
+}

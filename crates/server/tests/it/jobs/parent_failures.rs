@@ -169,3 +169,28 @@ async fn a_dead_letter_keeps_the_place_of_a_deleted_child() {
     let parents = format!("/v1/jobQueues/q/jobs/{}/parents?include_outputs=true", text(&heir["id"]));
     assert_eq!(field(&jobs.server.get(&parents).await.ok()["jobs"], "output"), json!([7]));
 }
+
+#[tokio::test]
+async fn a_failed_job_is_urgent_for_as_long_as_a_child_waits_for_it() {
+    let urgent = async |jobs: &Jobs| {
+        let items = jobs.server.get("/v1/overview").await.ok()["items"].take();
+        json!([items[0]["urgent"], items[0]["blocking_job_id"]])
+    };
+    for (verb, target) in [("retry", "parent"), ("cancel", "child")] {
+        let jobs = Jobs::with(json!({ "retry_limit": 0 })).await;
+        let mut ids = Value::Null;
+        for choice in ["cancel", "run", "block"] {
+            assert_eq!(urgent(&jobs).await, json!([[], null]), "before {choice}");
+            // The child stays blocked by its other parent, whatever it makes of the failure.
+            let parents = ["parent", "other"].map(|name| job(name, &[], "block"));
+            ids = jobs.flow([&parents[..], &[job("child", &["parent", "other"], choice)]].concat()).await["ids"].take();
+            jobs.fetch().await;
+            assert!(jobs.settle("fail", &ids["parent"]).await);
+        }
+        let jobs = jobs.restart(0).await;
+        jobs.pass(400).await;
+        assert_eq!(urgent(&jobs).await, json!([["stalled"], ids["parent"]]));
+        assert!(jobs.settle(verb, &ids[target]).await);
+        assert_eq!(urgent(&jobs).await, json!([[], null]), "after {verb}");
+    }
+}

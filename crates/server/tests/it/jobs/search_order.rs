@@ -140,3 +140,36 @@ async fn text_is_found_although_its_json_escapes_it() {
     jobs.send(json!({ "data": data })).await;
     assert_eq!(jobs.search_all(json!({ "text": "c:\\mÜller" })).await, json!([data]));
 }
+
+#[tokio::test]
+async fn a_common_key_is_paged_without_examining_other_jobs() {
+    let jobs = Jobs::with(json!({})).await;
+    for (key, batches) in [("other", 1), ("common", 6)] {
+        for _ in 0..batches {
+            let batch: Vec<_> =
+                (0..1_000).map(|data| json!({ "singleton_key": key, "data": data })).collect();
+            jobs.call("send", json!({ "jobs": batch })).await.ok();
+        }
+    }
+    let mut filter = json!({ "singleton_key": "common", "page_size": 2 });
+    for expected in [[0, 1], [2, 3]] {
+        let page = jobs.call("find", filter.clone()).await.ok();
+        assert_eq!(json!([field(&page["jobs"], "data"), page["examined_count"]]), json!([expected, 2]));
+        filter["page_token"] = page["next_page_token"].clone();
+    }
+}
+
+#[tokio::test]
+async fn a_page_token_of_an_older_server_continues_its_search() {
+    use millpond_api::page::{read_token, token};
+
+    let (jobs, scope) = (Jobs::with(json!({})).await, ["jobs", "q"]);
+    jobs.call("send", json!({ "jobs": [{ "data": 1 }, { "data": 2 }] })).await.ok();
+    let first = jobs.call("find", json!({ "page_size": 1 })).await.ok();
+    let position = read_token(&scope, first["next_page_token"].as_str().expect("a token")).expect("valid");
+    let (sequence, _) = position.split_once(' ').expect("a sequence and a time");
+    for older in [sequence.to_owned(), format!("{sequence} {}", u64::MAX)] {
+        let rest = jobs.call("find", json!({ "page_token": token(&scope, &older) })).await.ok();
+        assert_eq!(field(&rest["jobs"], "data"), json!([2]));
+    }
+}

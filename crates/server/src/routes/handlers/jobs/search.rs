@@ -1,9 +1,8 @@
 //! Reads jobs, and purges or redrives those that match a filter.
 
 mod containment;
-pub(crate) mod listings;
+pub(crate) mod find;
 mod pages;
-pub(crate) mod sorted;
 
 use std::collections::BTreeMap;
 use std::fmt::Display;
@@ -15,11 +14,12 @@ use axum::http::header::CONNECTION;
 use axum::http::request::Parts;
 use axum::response::Response;
 use millpond_api::input_error::Fault;
-use millpond_api::limits::PAGE_SIZE_DEFAULT;
 use millpond_api::shape::parse_uuid;
-use millpond_api::{ErrorCode, duration, job as request, page};
-use millpond_rules::job::limits::{JOBS_MAX, PAGE_BYTES};
-use millpond_rules::job::{Find, JobId, JobState, JobView, Redrive, Redriven, Selection};
+use millpond_api::{ErrorCode, duration, job as request};
+use millpond_rules::job::limits::JOBS_MAX;
+use millpond_rules::job::{
+    Find, JobId, JobState, JobView, Redrive, Redriven, Search, Selection, StateFilter,
+};
 use millpond_rules::limits::WAIT_MAX;
 use millpond_rules::requests;
 use millpond_rules::time::Timestamp;
@@ -34,11 +34,7 @@ use crate::routes::convert::job::{self, Object};
 use crate::routes::convert::{evidence, job_input};
 use crate::routes::handlers::json;
 use crate::routes::handlers::messages::trails_of;
-use listings::Subject;
-use pages::{Cursor, Filter, Pages, Start};
-
-/// The most pages that one search examines before it returns what it has.
-const SEARCHED_PAGES_MAX: usize = 20;
+use pages::{Filter, Pages};
 
 /// Returns the ID of the job in the path, which may name it by its message ID instead.
 pub(in crate::routes::handlers) async fn id_of(app: &App, target: &Target<'_>) -> Result<JobId, ApiError> {
@@ -116,45 +112,10 @@ pub(crate) async fn get(
     Ok(response)
 }
 
-pub(crate) async fn find(
-    app: &App,
-    target: &Target<'_>,
-    parts: &Parts,
-    body: Body,
-) -> Result<Response, ApiError> {
-    let (queue, body) = (queue_of(target)?, read(app, parts, body).await?);
-    let body = request::FIND.parse(&body)?;
-    if sorted::is_needed(&body) {
-        return sorted::find(app, target, Some(queue), job_input::job_id(body.get("after")), &body).await;
-    }
-    let mut filter = Filter::new(&body)?;
-    filter.key = body.get("singleton_key").boxed();
-    let size = body.get("page_size").number().unwrap_or(PAGE_SIZE_DEFAULT as usize);
-    let scope = ["jobs", &*queue];
-    let start = match (
-        body.get("page_token").text().filter(|token| !token.is_empty()),
-        job_input::job_id(body.get("after")),
-    ) {
-        (Some(token), _) => {
-            Start::Token(Cursor::parse(&page::read_token(&scope, token)?).ok_or_else(|| page::refuse(token))?)
-        }
-        (None, Some(id)) => Start::After(one(app, target, &queue, id).await?.delivery.entered, size),
-        (None, None) => Start::First,
-    };
-    let subject = Subject { app, target, queue: &queue, states: job_input::states(body.get("states")) };
-    let mut pages = Pages::open(subject, filter, start).await?;
-    let (mut jobs, mut bytes) = (Vec::new(), 0);
-    for _ in 0..SEARCHED_PAGES_MAX {
-        if jobs.len() == size || bytes >= PAGE_BYTES {
-            break;
-        }
-        let Some(found) = pages.next(size - jobs.len()).await? else { break };
-        jobs.extend(
-            found.iter().map(|own| job::job(&queue, own, true)).inspect(|text| bytes += text.len() as u64),
-        );
-    }
-    let token = pages.into_cursor().map(|cursor| page::token(&scope, &cursor.to_string()));
-    Ok(json(Object::default().list("jobs", jobs).put("next_page_token", token.unwrap_or_default()).end()))
+/// Returns a search for the jobs of a queue in some states, without their payloads.
+fn in_states(queue: &str, states: &[JobState]) -> Search {
+    let states = states.iter().copied().map(StateFilter::Is).collect();
+    Search { queue: Some(queue.into()), states, contents: false, ..Search::default() }
 }
 
 pub(crate) async fn purge(
@@ -164,12 +125,17 @@ pub(crate) async fn purge(
     body: Body,
 ) -> Result<Response, ApiError> {
     let (queue, body) = (queue_of(target)?, read(app, parts, body).await?);
-    let states = job_input::states(request::PURGE.parse(&body)?.get("states"));
-    let subject = Subject { app, target, queue: &queue, states };
-    let mut pages = Pages::open(subject, Filter::default(), Start::First).await?;
+    let mut find = Find::default();
+    find.states = job_input::states(request::PURGE.parse(&body)?.get("states"));
+    let mut pages = Pages::new(app, target, in_states(&queue, &find.states), Filter::default());
     let mut deleted = 0;
-    while let Some(count) = pages.purge().await? {
-        deleted += count;
+    while let Some(page) = pages.next(JOBS_MAX).await? {
+        if page.jobs.is_empty() {
+            continue;
+        }
+        // The purge checks the states again, because a job can have changed since the search.
+        find.selection = Selection::Orders(page.jobs.iter().map(|job| job.delivery.entered).collect());
+        deleted += submit(app, target, requests::purge_jobs(queue.clone(), find.clone())).await?.0.len();
     }
     Ok(json(json!({ "deleted_count": deleted }).to_string()))
 }
@@ -182,24 +148,32 @@ pub(crate) async fn redrive(
 ) -> Result<Response, ApiError> {
     let (queue, body) = (queue_of(target)?, read(app, parts, body).await?);
     let body = request::REDRIVE.parse(&body)?;
-    let mut filter = Filter::new(&body)?;
-    filter.source_queue = body.get("source_queue").boxed();
-    filter.created_before = body.get("created_before").number().map(Timestamp::from_millis);
+    let filter = Filter {
+        data: body.get("data").text().map(containment::parse).transpose()?,
+        text: None,
+        source_queue: body.get("source_queue").boxed(),
+        created_before: body.get("created_before").number().map(Timestamp::from_millis),
+    };
+    let search = Search {
+        ids: body.get("ids").items().iter().filter_map(job_input::job_id).collect(),
+        // This limits the bytes of a page, whose payloads are copied in one commit.
+        contents: true,
+        ..in_states(&queue, &[JobState::Created, JobState::Retry])
+    };
     let limit = body.get("limit").number().unwrap_or(JOBS_MAX);
     let mut redrive = Redrive::default();
     (redrive.destination, redrive.validate_only) =
         (body.get("destination").boxed(), body.get("validate_only").flag());
     // A redriven job that fails again comes back at the end of this queue, and must not be redriven twice.
     let began = app.engine.now();
-    let subject = Subject { app, target, queue: &queue, states: vec![JobState::Created, JobState::Retry] };
-    let mut pages = Pages::open(subject, filter, Start::First).await?;
+    let mut pages = Pages::new(app, target, search, filter);
     let (mut destinations, mut moved, mut conflicts, mut unroutable) =
         (BTreeMap::<_, (usize, usize)>::new(), 0, 0, 0);
     while moved + conflicts < limit
-        && let Some(jobs) = pages.next((limit - moved - conflicts).min(JOBS_MAX)).await?
+        && let Some(page) = pages.next((limit - moved - conflicts).min(JOBS_MAX)).await?
     {
         let is_old = |job: &&JobView| moved == 0 || job.delivery.sent_at <= began;
-        redrive.ids = jobs.iter().filter(is_old).map(|job| job.row.id).collect();
+        redrive.ids = page.jobs.iter().filter(is_old).map(|job| job.row.id).collect();
         if redrive.ids.is_empty() {
             continue;
         }

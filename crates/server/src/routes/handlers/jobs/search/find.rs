@@ -1,7 +1,6 @@
-//! Searches by time, text or what a job waits for, in any order, in one queue or all.
+//! Searches the jobs of one queue or all.
 
 use std::ops::Range;
-use std::sync::Arc;
 
 use axum::body::Body;
 use axum::http::request::Parts;
@@ -11,36 +10,25 @@ use millpond_api::shape::Parsed;
 use millpond_api::{job as request, page};
 use millpond_rules::evidence::error_summary;
 use millpond_rules::id::Sequence;
-use millpond_rules::job::limits::{JOBS_MAX, PAGE_BYTES};
-use millpond_rules::job::{JobId, JobOrder, JobState, JobView, Search, Searched, StateCounts, StateFilter};
+use millpond_rules::job::limits::PAGE_BYTES;
+use millpond_rules::job::{JobId, JobOrder, JobState, JobView, Search, StateCounts, StateFilter};
 use millpond_rules::queue::DueKey;
-use millpond_rules::requests;
 use millpond_rules::time::Timestamp;
-use serde_json::Value;
 
-use super::containment::{self, Containment};
-use super::one;
-use super::pages::COMPARING;
+use super::pages::{Filter, Pages};
+use super::{containment, one};
 use crate::app::App;
 use crate::error::ApiError;
 use crate::http::extract::Target;
-use crate::routes::convert::job::{Object, at, data_of, job_object};
+use crate::routes::convert::job::{Object, at, job_object};
 use crate::routes::convert::job_input::job_id;
-use crate::routes::handlers::jobs::{read, submit};
+use crate::routes::handlers::jobs::{queue_of, read};
 use crate::routes::handlers::json;
 
-/// The most commands for one response. Each examines up to 1,000 jobs.
-const COMMANDS_MAX: usize = 10;
-
-/// Returns whether a `:find` asks for more than creation order and the stored states.
-pub(super) fn is_needed(body: &Parsed<'_>) -> bool {
-    let times = ["created_after", "created_before", "finished_after", "finished_before"];
-    order(body) != JobOrder::Oldest
-        || body.get("text").text().is_some()
-        || body.get("include_counts").flag()
-        || times.iter().any(|field| body.get(field).number::<i64>().is_some())
-        || states(body).any(|(_, state)| !matches!(state, StateFilter::Is(_)))
-}
+/// The most commands for one response of `:find`. Each examines up to 1,000 jobs.
+const QUEUE_COMMANDS_MAX: usize = 20;
+/// The same for `jobs:find`, each of whose commands can visit every queue.
+const ENVIRONMENT_COMMANDS_MAX: usize = 10;
 
 fn order(body: &Parsed<'_>) -> JobOrder {
     match body.get("order").text() {
@@ -98,52 +86,15 @@ fn search_of(queue: Option<Box<str>>, body: &Parsed<'_>) -> Result<Search, ApiEr
     }
 }
 
-/// The filters on a job's content, which the core does not read.
-struct Content {
-    data: Option<Value>,
-    /// In lower case.
-    text: Option<String>,
-}
-
-impl Content {
-    /// Keeps the first `limit` jobs that match, and ends the page after the last if it is not yet through.
-    fn filter(&self, mut page: Searched, order: JobOrder, limit: usize) -> Result<Searched, ApiError> {
-        let (mut containment, mut rest) =
-            (Containment::default(), std::mem::take(&mut page.jobs).into_iter());
-        let matches = |job: &JobView| {
-            self.text.as_ref().is_none_or(|text| mentions(job, text))
-                && self.data.as_ref().is_none_or(|wanted| containment.test(&data_of(job), wanted))
-        };
-        page.jobs = rest.by_ref().filter(matches).take(limit).collect();
-        if rest.len() > 0 {
-            page.examined -= rest.len();
-            page.next = page.jobs.last().map(|last| order.position(&last.delivery));
-        }
-        containment.finish().map(|()| page)
-    }
-}
-
-fn mentions(job: &JobView, text: &str) -> bool {
-    let (row, data) = (&job.row, data_of(job));
-    let keys =
-        [row.key.as_deref(), row.dedup.as_ref().map(|own| &*own.key), row.group.as_ref().map(|own| &*own.id)];
-    let has_text = |own: &str| own.to_lowercase().contains(text);
-    let is_in_json =
-        |json: &str| has_text(json) || json.contains('\\') && strings(json).any(|own| has_text(&own));
-    keys.into_iter().flatten().any(has_text)
-        || is_in_json(&data)
-        || job.output.as_deref().is_some_and(is_in_json)
-}
-
-/// Iterates over the decoded strings of a JSON text, without building its tree.
-fn strings(mut json: &str) -> impl Iterator<Item = String> {
-    std::iter::from_fn(move || {
-        json = &json[json.find('"')?..];
-        let mut values = serde_json::Deserializer::from_str(json).into_iter();
-        let string = values.next()?.ok()?;
-        json = &json[values.byte_offset()..];
-        Some(string)
-    })
+pub(crate) async fn in_queue(
+    app: &App,
+    target: &Target<'_>,
+    parts: &Parts,
+    body: Body,
+) -> Result<Response, ApiError> {
+    let (queue, body) = (queue_of(target)?, read(app, parts, body).await?);
+    let body = request::FIND.parse(&body)?;
+    find(app, target, Some(queue), job_id(body.get("after")), &body, QUEUE_COMMANDS_MAX).await
 }
 
 pub(crate) async fn in_environment(
@@ -154,42 +105,41 @@ pub(crate) async fn in_environment(
 ) -> Result<Response, ApiError> {
     let body = read(app, parts, body).await?;
     let body = request::FIND_ALL.parse(&body)?;
-    find(app, target, body.get("queue").boxed(), None, &body).await
+    find(app, target, body.get("queue").boxed(), None, &body, ENVIRONMENT_COMMANDS_MAX).await
 }
 
-pub(super) async fn find(
+async fn find(
     app: &App,
     target: &Target<'_>,
     queue: Option<Box<str>>,
     after: Option<JobId>,
     body: &Parsed<'_>,
+    commands_max: usize,
 ) -> Result<Response, ApiError> {
-    let scope =
-        ["search", queue.as_deref().unwrap_or_default(), body.get("order").text().unwrap_or("oldest")];
+    let list = body.get("order").text().filter(|order| *order != "oldest").unwrap_or("jobs");
+    let scope = [list, queue.as_deref().unwrap_or_default()];
     let mut search = search_of(queue.clone(), body)?;
     search.after = start(app, target, &search, &scope, after, body).await?;
     let data = body.get("data").text().map(containment::parse).transpose()?;
     let text = body.get("text").text().map(str::to_lowercase);
-    let content = (data.is_some() || text.is_some()).then(|| Arc::new(Content { data, text }));
+    let mut pages = Pages::new(app, target, search, Filter { data, text, ..Filter::default() });
     let size = body.get("page_size").number().unwrap_or(PAGE_SIZE_DEFAULT as usize);
     let (mut jobs, mut bytes, mut examined, mut counts) = (Vec::new(), 0, 0, None);
-    for round in 0..COMMANDS_MAX {
-        // The first candidates usually match, except for a few that change state during the read.
-        search.examined_max = if round == 0 && content.is_none() { JOBS_MAX.min(2 * size) } else { JOBS_MAX };
-        let page = next_page(app, target, search.clone(), content.clone(), size - jobs.len()).await?;
+    for _ in 0..commands_max {
+        let Some(page) = pages.next(size - jobs.len()).await? else { break };
         for job in &page.jobs {
             let rendered = render(page.queues.get(&job.delivery.queue).map_or("", |name| name), job);
             bytes += rendered.len() as u64;
             jobs.push(rendered);
         }
         (examined, counts) = (examined + page.examined, counts.or(page.counts));
-        (search.after, search.counts) = (page.next, false);
-        if page.next.is_none() || jobs.len() == size || bytes >= PAGE_BYTES {
+        if jobs.len() == size || bytes >= PAGE_BYTES {
             break;
         }
     }
-    let token =
-        search.after.map(|own| page::token(&scope, &format!("{} {}", own.due_at.as_millis(), own.sequence)));
+    let token = pages
+        .into_position()
+        .map(|own| page::token(&scope, &format!("{} {}", own.sequence, own.due_at.as_millis())));
     let object = Object::default().list("jobs", jobs).put("next_page_token", token.unwrap_or_default());
     Ok(json(
         object.put("examined_count", examined).some_raw("counts", counts.map(render_counts).as_deref()).end(),
@@ -206,11 +156,7 @@ async fn start(
     body: &Parsed<'_>,
 ) -> Result<Option<DueKey>, ApiError> {
     if let Some(token) = body.get("page_token").text().filter(|token| !token.is_empty()) {
-        let position = page::read_token(scope, token)?.split_once(' ').and_then(|(time, sequence)| {
-            let due_at = Timestamp::from_millis(time.parse().ok()?);
-            Some(DueKey { due_at, sequence: Sequence(sequence.parse().ok()?) })
-                .filter(|own| own.sequence < Sequence::LAST)
-        });
+        let position = parse_position(&page::read_token(scope, token)?, search.order);
         return Ok(Some(position.ok_or_else(|| page::refuse(token))?));
     }
     let Some((queue, id)) = search.queue.as_ref().zip(after) else { return Ok(None) };
@@ -225,23 +171,12 @@ async fn start(
     Ok(Some(search.order.position(&job.delivery)))
 }
 
-async fn next_page(
-    app: &App,
-    target: &Target<'_>,
-    search: Search,
-    content: Option<Arc<Content>>,
-    limit: usize,
-) -> Result<Searched, ApiError> {
-    let Some(content) = content else {
-        return submit(app, target, requests::search_jobs(Search { limit, ..search })).await;
-    };
-    let (permit, order) = (COMPARING.acquire().await, search.order);
-    let page = submit(app, target, requests::search_jobs(search)).await?;
-    let comparing = tokio::task::spawn_blocking(move || {
-        let _permit = permit;
-        content.filter(page, order, limit)
-    });
-    comparing.await.map_err(|error| ApiError::internal(error.to_string()))?
+/// Parses a sequence and a time. Creation order ignores the time, which a token from an older server does not have.
+fn parse_position(text: &str, order: JobOrder) -> Option<DueKey> {
+    let mut parts = text.split(' ');
+    let sequence = Sequence(parts.next()?.parse().ok()?);
+    let time = if order == JobOrder::LastFinished { parts.next()?.parse().ok()? } else { 0 };
+    (sequence < Sequence::LAST).then(|| DueKey { due_at: Timestamp::from_millis(time), sequence })
 }
 
 fn render(queue: &str, job: &JobView) -> String {

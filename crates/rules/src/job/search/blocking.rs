@@ -1,0 +1,71 @@
+//! Finds failed jobs that keep their flows from continuing. No index has them, so it examines the latest failures.
+
+use std::collections::BTreeMap;
+use std::ops::Bound::Included;
+use std::sync::Arc;
+
+use super::Searching;
+use crate::apply::{Step, Stop};
+use crate::change::RowKey;
+use crate::command::WaiterId;
+use crate::id::QueueNumber;
+use crate::job::transaction::Transaction;
+use crate::job::{JobId, JobKey, JobOrder, JobScan, JobState, ScanSource};
+use crate::queue::{DeliveryState, DueKey};
+use crate::stamp::Stamp;
+use crate::state::Core;
+use crate::time::Timestamp;
+
+/// The most queues with failed jobs that are checked for flows.
+const QUEUES_MAX: usize = 1_000;
+/// The most failed jobs that are examined, in all queues with flows together.
+const FAILURES_MAX: usize = 200;
+
+impl Core {
+    /// Returns, by queue, the latest failed job for which a child still waits.
+    pub(crate) fn blocking_jobs(
+        &self,
+        call: WaiterId,
+        searching: &mut Searching,
+        stamp: &Stamp,
+    ) -> Step<BTreeMap<QueueNumber, JobId>> {
+        if !searching.is_planned {
+            let queues = self.rehearse(stamp, |own| own.failing_queues_with_flows())?;
+            searching.is_planned = true;
+            if !queues.is_empty() {
+                return Err(Stop::Needs(vec![RowKey::JobScan(Box::new(JobScan {
+                    call,
+                    source: ScanSource::State(DeliveryState::Dead),
+                    queues,
+                    order: JobOrder::LastFinished,
+                    from: DueKey::default(),
+                    until: DueKey { due_at: Timestamp::NEVER, ..DueKey::default() },
+                    limit: FAILURES_MAX,
+                }))]));
+            }
+        }
+        let found = self.rehearse(stamp, |own| {
+            own.each(searching.candidates.values().take(FAILURES_MAX), |own, (_, queue, job)| {
+                let Some(job) = own.current(*queue, *job)? else { return Ok(None) };
+                let has_failed = job.state() == JobState::Failed && !own.has_expired(&job);
+                Ok((has_failed && own.blocks_a_child(&job)?).then_some((*queue, job.row.id)))
+            })
+        })?;
+        let mut latest = BTreeMap::new();
+        latest.extend(found.into_iter().flatten().rev());
+        Ok(latest)
+    }
+}
+
+impl Transaction<'_> {
+    fn failing_queues_with_flows(&mut self) -> Step<Arc<[QueueNumber]>> {
+        let core = self.core;
+        let has_failed = |number: &&_| core.queues.get(*number).is_some_and(|queue| queue.counters.dead > 0);
+        let found =
+            self.each(core.jobs.queues.keys().filter(has_failed).take(QUEUES_MAX), |own, queue| {
+                let children = JobKey::new(*queue, "child", "");
+                Ok(own.first(Included(&children), &children.end(), 1)?.map(|_| *queue))
+            })?;
+        Ok(found.into_iter().flatten().collect())
+    }
+}
