@@ -30,7 +30,7 @@ macro_rules! by_creation {
              cross join lateral (select t.job_order from message t where t.environment = $1 and t.job_queue = n.queue \
              and t.job_order between $4 and $5 order by t.job_order ", $direction, " limit 1) h \
              order by h.job_order ", $direction, " limit $3), \
-             ranked as (select queue, row_number() over (order by job_order ", $direction, ") rank from heads), \
+             ranked as (select queue, row_number() over (order by job_order ", $direction, ") rank from heads n), \
              edge as (select s.job_order from ranked n cross join lateral (select t.job_order from message t \
              where t.environment = $1 and t.job_queue = n.queue and t.job_order between $4 and $5 \
              order by t.job_order ", $direction, " limit $3 / n.rank) s \
@@ -65,7 +65,7 @@ pub(crate) const LAST_FINISHED: &str = deliveries!(
      (select t.due_at, t.sequence from delivery t where t.environment = $1 and t.queue = n.queue \
      and t.state = $7::bigint and t.state <> 1 and t.due_at >= $4 and (t.due_at, t.sequence) < ($5, $6) \
      order by t.due_at desc, t.sequence desc limit 1) h order by h.due_at desc, h.sequence desc limit $3), \
-     ranked as (select queue, row_number() over (order by due_at desc) rank from heads), \
+     ranked as (select queue, row_number() over (order by due_at desc) rank from heads n), \
      edge as (select s.due_at from ranked n cross join lateral (select t.due_at from delivery t \
      where t.environment = $1 and t.queue = n.queue and t.state = $7 and t.state <> 1 \
      and t.due_at >= $4 and (t.due_at, t.sequence) < ($5, $6) \
