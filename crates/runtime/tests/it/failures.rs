@@ -248,7 +248,7 @@ async fn commands_wait_for_an_unavailable_store_and_finish_when_it_reopens() {
     assert_eq!(world.lease("mail", 0).await.len(), 1);
 }
 
-/// Polls a request until it waits for its response. Its commit is then with the writer.
+/// Polls a request until it waits for its response. The engine has then accepted it, but may not have applied it.
 async fn begin(call: &mut (impl Future + Unpin)) {
     tokio::select! {
         biased;
@@ -259,6 +259,12 @@ async fn begin(call: &mut (impl Future + Unpin)) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn commits_after_a_lost_commit_are_never_written() {
+    eventually_async("a send is applied behind a lost commit", async || send_behind_a_lost_commit().await)
+        .await;
+}
+
+/// Returns whether the second send was applied before the loss was known. If not, it runs after the environment reopens.
+async fn send_behind_a_lost_commit() -> bool {
     let (world, faults) = world().await;
     faults.unknown_lost.store(1, Ordering::SeqCst);
     let held = faults.gate.lock().await;
@@ -267,10 +273,16 @@ async fn commits_after_a_lost_commit_are_never_written() {
     let mut second = Box::pin(world.engine.submit(ENVIRONMENT, send("mail", "second")));
     begin(&mut second).await;
     drop(held);
-    for refused in [first.await, second.await] {
-        assert!(matches!(refused, Err(EngineError::Unavailable(_))), "{refused:?}");
+    let (first, second) = (first.await, second.await);
+    assert!(matches!(first, Err(EngineError::Unavailable(_))), "{first:?}");
+    match &second {
+        Err(EngineError::Unavailable(_)) => {}
+        // It has the sequence of the lost message, so it was not built on that commit.
+        Ok(Answer { outcome: Outcome::Sent(sent), .. }) => assert_eq!(sent.ids[0].sequence, Sequence(1)),
+        other => panic!("{other:?}"),
     }
-    assert_eq!(world.view("mail").await.counters.ready, 0);
+    assert_eq!(world.view("mail").await.counters.ready, u64::from(second.is_ok()));
+    second.is_err()
 }
 
 #[tokio::test(flavor = "multi_thread")]
