@@ -136,6 +136,8 @@ mod faults {
         StallUnnoticed,
         /// No other worker is woken if the first does not fetch.
         WakeNotPassedOn,
+        /// An overview reports a failed parent although no child waits for it.
+        BlockerWithoutChild,
         /// A job with unfinished parents can be fetched.
         ChildNotBlocked,
         /// A job gives up its deduplication key when it starts.
@@ -207,7 +209,8 @@ mod faults {
             [Self::EventIdentityLost, Self::FanOutForgotten, Self::FanOutProgressLost];
 
         /// The faults that appear only in the simulation of jobs. They are not in [`Self::ALL`].
-        pub const JOBS: [Self; 9] = [
+        pub const JOBS: [Self; 10] = [
+            Self::BlockerWithoutChild,
             Self::ChildNotBlocked,
             Self::DedupFreedAtStart,
             Self::EditIgnoresStart,

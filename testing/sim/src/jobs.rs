@@ -7,6 +7,7 @@
 //!
 //! It runs on the memory store, or without SQL commands on SQLite with power cuts.
 
+mod blocked_flows;
 mod commands;
 mod edits;
 mod entries;
@@ -28,6 +29,7 @@ mod workload;
 
 use std::collections::BTreeMap;
 
+use millpond_rules::evidence::EvidenceOutcome;
 use millpond_rules::job::JobAction;
 use millpond_rules::{Command, Outcome};
 use millpond_runtime::environment::{Action, Ticket};
@@ -178,6 +180,10 @@ impl World {
         let call = self.driver.end_call(&mut self.calls, ticket, outcome)?;
         if !call.request.is_task() {
             return self.ledger.plain_response(&call, outcome);
+        }
+        if let Outcome::Evidence(EvidenceOutcome::Overview(overview)) = outcome {
+            let now = self.driver.now();
+            return blocked_flows::check(&call, overview, &self.stored, now, &mut self.driver.coverage);
         }
         self.ledger.response(&call, outcome, &mut self.driver.coverage)?;
         let leases = outcome.leases();

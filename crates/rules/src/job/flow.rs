@@ -22,6 +22,7 @@ use crate::job::{
     FlowJob, JobId, JobKey, JobOutcome, JobQueueRow, JobState, JobValue, Refusal, Relation, SentJob,
 };
 use crate::outcome::Rejection;
+use crate::planted;
 use crate::queue::create::check_range;
 use crate::state::Core;
 use crate::time::Timestamp;
@@ -157,9 +158,11 @@ impl Transaction<'_> {
 
     /// Returns whether one of the first children of a job that has not completed waits for it.
     pub(super) fn blocks_a_child(&mut self, job: &Job) -> Step<bool> {
-        let limit = if job.row.blocking { CHILDREN_CHECKED } else { 0 };
+        // A dead letter that holds the place of a deleted parent has children, but is not `blocking`.
+        let limit = if job.row.in_flow { CHILDREN_CHECKED } else { 0 };
         let edges = self.first_edges(job.node(), Relation::Children, limit)?;
-        Ok(self.stored(edges)?.iter().any(|child| child.is_blocked() && child.counts(job)))
+        let waits = |child: &Job| child.is_blocked() && child.counts(job) || planted!(BlockerWithoutChild);
+        Ok(self.stored(edges)?.iter().any(waits))
     }
 
     fn stored(&mut self, edges: Vec<(QueueNumber, JobId)>) -> Step<Vec<Job>> {

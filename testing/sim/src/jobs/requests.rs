@@ -17,7 +17,7 @@ pub(super) struct Call {
     pub(super) since: CommitSequence,
     /// The targets whose lease had already ended by then.
     pub(super) stale: BTreeSet<JobId>,
-    /// For a search, the jobs that have not changed since then.
+    /// For a search or an overview, the jobs that have not changed since then.
     pub(super) unchanged: Vec<Job>,
     pub(super) abandoned: bool,
 }
@@ -35,7 +35,7 @@ impl Call {
             };
             stale.extend(settle.jobs.iter().filter(is_stale).map(|target| target.id));
         }
-        let is_search = matches!(request, Command::Job(JobCommand::Search(_)));
+        let is_search = matches!(request, Command::Job(JobCommand::Search(_)) | Command::Evidence(_));
         let unchanged = stored.jobs.values().take_while(|_| is_search).cloned().collect();
         Self { request, since: stored.dump.commit, stale, unchanged, abandoned: false }
     }

@@ -13,6 +13,7 @@ use millpond_rules::time::Timestamp;
 use millpond_rules::topic::Reading;
 use millpond_rules::{Command, JobCommand};
 
+use super::blocked_flows::{overview, waiting_children};
 use super::commands::{EVENTS, FIRST_FRESH_ID, GROUPS, SCHEDULES};
 use super::stored::{Job, Stored};
 use crate::auditor::{Verdict, demand};
@@ -126,6 +127,11 @@ impl Workload {
             && let Some(command) = self.pursue_failure(stored)
         {
             return Command::Job(command);
+        }
+        // Nor does a flow stay blocked for long.
+        let has_blocked_flow = stored.jobs.values().any(|job| waiting_children(stored, job).next().is_some());
+        if self.random.chance(if has_blocked_flow { 100 } else { 20 }) {
+            return overview();
         }
         Command::Job(match self.random.below(108) {
             0..15 => JobCommand::Send(queue, self.jobs(now)),

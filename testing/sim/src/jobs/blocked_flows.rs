@@ -1,0 +1,56 @@
+//! Checks that an overview names a failed job where one blocks a flow, and only there.
+
+use millpond_rules::Command;
+use millpond_rules::evidence::{Attention, EvidenceCommand, Overview, OverviewQuery};
+use millpond_rules::job::{JobState, OnParentFailure};
+use millpond_rules::time::Timestamp;
+
+use super::requests::Call;
+use super::stored::{Job, Stored};
+use crate::auditor::{Verdict, demand};
+use crate::driver::EventCounts;
+
+pub(super) fn overview() -> Command {
+    let mut query = OverviewQuery::default();
+    query.limit = 100;
+    Command::Evidence(EvidenceCommand::Overview(query))
+}
+
+/// Iterates over the children that wait for a failed job.
+pub(super) fn waiting_children<'a>(stored: &'a Stored, parent: &'a Job) -> impl Iterator<Item = &'a Job> {
+    stored.related(parent, "child").filter(|child| {
+        let runs_anyway = child.on_parent_failure() == OnParentFailure::Run && parent.row.ended_before;
+        let is_blocked = child.state().is_queued() && child.row.pending_parents > 0;
+        parent.state() == JobState::Failed && is_blocked && !runs_anyway
+    })
+}
+
+/// `stored` and `now` are those of the response. A job that changed during the call may or may not be named.
+pub(super) fn check(
+    call: &Call,
+    overview: &Overview,
+    stored: &Stored,
+    now: Timestamp,
+    coverage: &mut EventCounts,
+) -> Verdict {
+    let is_exact = call.since == stored.dump.commit;
+    for item in &overview.items {
+        let mut unchanged = call.unchanged.iter().filter(|job| job.delivery.queue == item.view.queue.number);
+        let Some(id) = item.blocking_job else {
+            let blocks = |job: &&Job| waiting_children(stored, job).any(|own| call.unchanged.contains(own));
+            let missed = unchanged.filter(|job| job.delivery.expires_at > now).find(blocks);
+            demand!(missed.is_none(), "an overview missed the flow that is blocked by {missed:?}");
+            continue;
+        };
+        *coverage.entry("blocked flows reported").or_default() += 1;
+        demand!(item.urgent.contains(&Attention::Stalled), "a blocked flow is not urgent: {item:?}");
+        let job = unchanged.find(|job| job.row.id == id);
+        let is_right = if is_exact {
+            job.is_some_and(|job| waiting_children(stored, job).next().is_some())
+        } else {
+            job.is_none_or(|job| job.state() == JobState::Failed)
+        };
+        demand!(is_right, "an overview says that job {id} blocks a flow: {job:?}");
+    }
+    Ok(())
+}
