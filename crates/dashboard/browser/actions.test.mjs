@@ -272,6 +272,7 @@ test('the copy of a failed job is listed once and retried by a redrive', async (
   const [{ id }] = (await api('jobQueues/copied:fetch', { wait: '20s' })).jobs
   await api('jobQueues/copied:fail', { jobs: [{ id }] })
   assert.match(await act('GET', 'retry-failures', { resource: 'queues/copied' }), /removes its copy/)
+  assert.match(await act('GET', 'delete-failures', { resource: 'queues/copied' }), /may never run\. Their copies in .*copies.* are kept/s)
   const sections = async () => (await (await fetch(`${server.url}/ui/failures`)).text()).match(/data-key="queues\W.*?copie\w"/g)
   assert.match((await sections()).join(), /^[^,]*copied"$/)
   const [{ error_id, messages }] = (await api('queues/copies/failures')).groups
@@ -281,6 +282,8 @@ test('the copy of a failed job is listed once and retried by a redrive', async (
   assert.equal(await sections(), null)
   assert.match(await act('POST', 'retry-job', { queue: 'copied', id }), /Retried 0 jobs\./)
   assert.match(await (await fetch(`${server.url}/ui/queues/copied/jobs/${id}`)).text(), /Open the redriven job/)
+  assert.match(await (await fetch(`${server.url}/ui/queues/copied/failures`)).text(), /No failures are left to retry.*>1 failed job</s)
+  assert.match(await (await fetch(`${server.url}/ui/queues/copied/jobs?state=failed`)).text(), /Redriven as a new job/)
 })
 
 test('"Run now" sends the job of its own schedule, and skipped occurrences are shown', async t => {

@@ -97,6 +97,12 @@ test('finished jobs are ordered and filtered by their finish time', async t => {
   await page.locator('[name=last]').selectOption('Last hour')
   await click(page, 'Filter')
   assert.deepEqual([await page.locator('[name=last]').inputValue(), await listedJobs(page)], ['1h', [fast, slow]])
+
+  await page.goto(env.at('/ui/jobs?last=1ms&from=2020-01-01T00:00'))
+  await shows(page, 'Two time filters are set')
+  assert.deepEqual(await listedJobs(page), [])
+  await click(page, 'Use only From and Until')
+  assert.deepEqual([await page.getByLabel('From').inputValue(), await listedJobs(page)], ['2020-01-01T00:00', [fast, slow]])
 })
 
 test("times and time filters use the viewer's zone", async t => {

@@ -196,6 +196,7 @@ pub(super) const ACTIONS: &[Action] = &[
     Action {
         name: "delete-job",
         title: "Delete job",
+        explanation: "Jobs of its flow that wait for it may never run. A copy in a dead-letter queue is kept.",
         is_destructive: true,
         request: "POST jobQueues/$queue:delete",
         done: "Deleted",

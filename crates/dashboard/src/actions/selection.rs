@@ -53,6 +53,7 @@ pub(super) const ACTIONS: &[Action] = &[
     Action {
         name: "delete-jobs",
         title: "Delete jobs",
+        explanation: "Jobs of their flows that wait for them may never run. Copies in a dead-letter queue are kept.",
         is_destructive: true,
         repeats: Some("delete-job"),
         done: "Deleted",
