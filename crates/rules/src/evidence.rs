@@ -9,6 +9,7 @@ pub(crate) mod health;
 pub(crate) mod histories;
 pub(crate) mod job_history;
 pub(crate) mod losses;
+mod traceback;
 mod urgency;
 
 use std::time::Duration;
@@ -22,6 +23,7 @@ pub use command::{
     Attention, Blocker, EvidenceCommand, EvidenceOutcome, Health, Overview, OverviewKind, OverviewQuery,
     OverviewTotals, Rates, Resolution, Trail, Whereabouts,
 };
+pub use traceback::{python_exception, with_summary};
 
 /// The most attempts in a history.
 pub const ATTEMPTS_KEPT: usize = 10;

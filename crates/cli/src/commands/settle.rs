@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use clap::Args;
 use millpond_client::{Client, ERROR_BYTES_MAX, Error, Lease, Source};
+use millpond_rules::evidence::with_summary;
 use serde::Deserialize;
 use serde_json::json;
 
@@ -74,8 +75,10 @@ impl Ack {
 
 impl Nack {
     pub(crate) async fn run(&self) -> Outcome {
+        // The server would not see the exception of a traceback that is cut.
+        let error = self.error.as_deref().map(with_summary);
         // The error is often a command's output, whose length must not decide whether the nack happens.
-        match self.error.as_deref().map(|error| error.trim().len()) {
+        match error.as_deref().map(|error| error.trim().len()) {
             Some(0) => notice("warning: --error is empty, so no error is recorded"),
             Some(bytes) if bytes > ERROR_BYTES_MAX => {
                 notice(&format!(
@@ -85,9 +88,7 @@ impl Nack {
             _ => {}
         }
         let nack = async |client: &Client, source: &Source, leases: &[Lease]| {
-            client
-                .nack_with_error(source, leases, self.delay, self.error.as_deref().unwrap_or_default())
-                .await
+            client.nack_with_error(source, leases, self.delay, error.as_deref().unwrap_or_default()).await
         };
         self.leases.settle("nack", "nacked", nack).await
     }

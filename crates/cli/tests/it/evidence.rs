@@ -122,6 +122,9 @@ fn a_nack_records_its_error_as_text_and_survives_a_long_one() {
     let (warning, why) = nack(&"x".repeat(3_000));
     assert!(warning.contains("--error has 3000 bytes; only the first 2048"), "{warning}");
     assert!(why.contains(&format!(" {}\n", "x".repeat(2_048))), "{why}");
+    let frames = "  File \"a.py\"\n".repeat(200);
+    let (_, why) = nack(&format!("Traceback (most recent call last):\n{frames}IndexError: deep"));
+    assert!(why.contains("\n    IndexError: deep\n    Traceback"), "{why}");
 }
 
 #[test]

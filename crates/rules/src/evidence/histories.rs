@@ -9,7 +9,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::change::RowKey;
-use crate::evidence::{Attempt, AttemptOutcome, ERROR_BYTES_MAX, extended, truncated};
+use crate::evidence::{Attempt, AttemptOutcome, ERROR_BYTES_MAX, extended, truncated, with_summary};
 use crate::id::Sequence;
 use crate::job::range_cache::RangeKey as _;
 use crate::job::worker::Worker;
@@ -85,7 +85,7 @@ impl Core {
         if !self.jobs.statistics.enabled {
             return;
         }
-        let attempt = self.attempt(row, outcome, error, at);
+        let attempt = self.attempt(row, outcome, error.map(with_summary).as_deref(), at);
         self.note_failure(row.queue, row.message_id(), &attempt);
         // The remaining space is for settlements, which free more.
         if self.space_low {

@@ -4,7 +4,7 @@
 use serde_json::Value;
 
 use crate::apply::Step;
-use crate::evidence::{Attempt, AttemptOutcome, extended};
+use crate::evidence::{Attempt, AttemptOutcome, extended, with_summary};
 use crate::job::due::{DAMAGED, HEARTBEAT_MISSED, TIMED_OUT};
 use crate::job::transaction::{Job, Tally, Transaction};
 use crate::job::{JobKey, JobValue};
@@ -68,12 +68,13 @@ pub(crate) fn error_in(output: &str) -> String {
 
 fn describe(value: &Value) -> Option<String> {
     let text = |name| value.get(name).and_then(Value::as_str).filter(|text| !text.is_empty());
-    let Some(message) = value.as_str().or_else(|| text("message")) else {
-        return ["error", "value"].into_iter().find_map(|name| describe(value.get(name)?));
+    let heading = match (text("name"), value.as_str().or_else(|| text("message")).map(with_summary)) {
+        (Some(name), Some(message)) => format!("{name}: {message}"),
+        (None, Some(message)) => message.into_owned(),
+        // Only the stack distinguishes an exception without a message from other data that has a name.
+        (Some(name), None) if text("stack").is_some() => name.to_owned(),
+        (_, None) => return ["error", "value"].into_iter().find_map(|name| describe(value.get(name)?)),
     };
-    let message =
-        python_exception(message).map_or_else(|| message.to_owned(), |line| format!("{line}\n{message}"));
-    let heading = text("name").map(|name| format!("{name}: {message}")).unwrap_or(message);
     Some(match text("stack") {
         Some(stack) if stack.starts_with(&heading) => stack.to_owned(),
         Some(stack) => format!("{heading}\n{stack}"),
@@ -81,28 +82,9 @@ fn describe(value: &Value) -> Option<String> {
     })
 }
 
-/// Returns the line that names the last exception of a Python traceback, whose first line is always the same.
-fn python_exception(message: &str) -> Option<&str> {
-    let frames = message.trim_start().strip_prefix("Traceback (most recent call last):")?;
-    let last = frames.rsplit("\nTraceback (most recent call last):").next()?;
-    last.lines().find(|line| line.starts_with(|first: char| !first.is_whitespace()))
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn a_python_traceback_is_headed_by_its_last_exception() {
-        let frames = "Traceback (most recent call last):\n  File \"a.py\", line 1\n    f()\n";
-        let first = format!("{frames}KeyError: 'to'\n");
-        let chained = format!("{first}\nDuring handling, another occurred:\n\n{frames}OSError: no\nroute\n");
-        for (traceback, heading) in [(&*first, "KeyError: 'to'\n"), (&chained, "OSError: no\n"), (frames, "")]
-        {
-            let output = serde_json::json!({ "error": traceback }).to_string();
-            assert_eq!(error_in(&output), format!("{heading}{traceback}"));
-        }
-    }
 
     #[test]
     fn an_output_is_described_by_its_message_or_else_shown_as_json() {
@@ -110,6 +92,12 @@ mod tests {
             (r#""no route""#, "no route"),
             (r#"{"name":"TypeError","message":"x","stack":"TypeError: x\n at f"}"#, "TypeError: x\n at f"),
             (r#"{"error":{"message":"x","stack":"at f"}}"#, "x\nat f"),
+            (r#"{"name":"AssertionError","message":"","stack":"at f"}"#, "AssertionError\nat f"),
+            (r#"{"name":"ada"}"#, r#"{"name":"ada"}"#),
+            (
+                r#"{"error":"Traceback (most recent call last):\n  File \"a.py\"\nOSError"}"#,
+                "OSError\nTraceback (most recent call last):\n  File \"a.py\"\nOSError",
+            ),
             (TIMED_OUT, "job timed out"),
             (r#"{"code":9007199254740993}"#, r#"{"code":9007199254740993}"#),
         ] {

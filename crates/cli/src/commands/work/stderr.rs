@@ -9,6 +9,7 @@ use std::process::{Command, Stdio};
 use std::time::Duration;
 
 use millpond_client::{CancellationToken, ERROR_BYTES_MAX};
+use millpond_rules::evidence::python_exception;
 use tokio::io::{AsyncRead, AsyncReadExt as _};
 use tokio::process::{Child, ChildStderr};
 
@@ -23,7 +24,7 @@ const LAST_WRITE: Duration = Duration::from_secs(1);
 /// How often a `cat` that copies for a background process is checked for having exited.
 const REAP_EVERY: Duration = Duration::from_secs(1);
 /// The beginnings of lines that runtimes and build tools print after the actual error.
-const TRAILERS: [&str; 8] = [
+const TRAILERS: &[&str] = &[
     "note: ",
     "stack backtrace:",
     "Node.js v",
@@ -33,6 +34,9 @@ const TRAILERS: [&str; 8] = [
     "Stack trace:",
     "Execution halted",
 ];
+/// The beginnings of lines that continue the error of a PostgreSQL client or SQLAlchemy.
+const CONTINUATIONS: &[&str] =
+    &["DETAIL: ", "HINT: ", "CONTEXT: ", "LINE ", "[SQL: ", "[parameters: ", "(Background on this error"];
 
 /// The end of a command's stderr.
 #[derive(Default)]
@@ -184,11 +188,14 @@ fn most_telling(text: &str) -> Option<&str> {
     let is_telling = |line: &&str| {
         !line.starts_with(char::is_whitespace)
             && line.contains(char::is_alphabetic)
-            && !TRAILERS.iter().any(|trailer| line.starts_with(trailer))
+            && !TRAILERS.iter().chain(CONTINUATIONS).any(|start| line.starts_with(start))
     };
     // Go does not indent the function names in its stack traces.
     let go_panic = text.lines().rfind(|line| line.starts_with("panic: "));
-    go_panic.or_else(|| text.lines().rfind(is_telling)).or_else(|| text.lines().next_back())
+    // Every line of a Python exception group is indented. An earlier traceback may be that of a handled error.
+    let ends_with_group = text.ends_with("+------------------------------------");
+    let exception = go_panic.or_else(|| python_exception(text).filter(|_| ends_with_group));
+    exception.or_else(|| text.lines().rfind(is_telling)).or_else(|| text.lines().next_back())
 }
 
 #[cfg(test)]
@@ -218,6 +225,12 @@ mod tests {
                 "panic: nil map\n\ngoroutine 1 [running]:\nmain.main()\n\ta.go:3\nexit status 2\n",
                 "panic: nil map",
             ),
+            ("    f()\n  File \"a.py\"\nOSError: refused\nHINT: start it\n", "OSError: refused"),
+            (
+                "  |   File \"a.py\"\n  | ExceptionGroup: tasks\n  +-+--- 1 ---\n    +------------------------------------\n",
+                "ExceptionGroup: tasks",
+            ),
+            ("  File \"a.py\"\nKeyError: 'handled'\ndisk full\n", "disk full"),
             ("10%\r50%\r\u{1b}[1;31mfailed\u{1b}[0m\r\n", "failed"),
             ("  one\n  two\n", "two"),
         ] {

@@ -43,6 +43,20 @@ async fn one_error_is_retried_and_the_rest_deleted_in_a_queue_and_a_group() {
 }
 
 #[tokio::test]
+async fn python_tracebacks_are_grouped_by_their_exceptions() {
+    let scene = Scene::new().await;
+    scene.queue("q", json!({ "max_deliveries": 1 })).await;
+    scene.send(&["1", "2", "3"]).await;
+    let traceback = |exception| format!("Traceback (most recent call last):\n  File \"a.py\"\n{exception}");
+    for exception in ["KeyError: 'to'", "OSError: no route", "KeyError: 'to'"] {
+        scene.fail(Q, &traceback(exception)).await;
+    }
+    let groups = &scene.read(&format!("{Q}/failures")).await["groups"];
+    assert_eq!(each(groups, "error"), json!(["KeyError: 'to'", "OSError: no route"]));
+    assert_eq!(groups[1]["last_error"], format!("OSError: no route\n{}", traceback("OSError: no route")));
+}
+
+#[tokio::test]
 async fn a_dead_letter_queue_returns_failures_to_their_sources_and_spares_other_messages() {
     let scene = Scene::new().await;
     let spec = json!({ "max_deliveries": 1, "dead_letter_queue": "q" });
