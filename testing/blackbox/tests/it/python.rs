@@ -37,45 +37,21 @@ pub(crate) fn since(minor: u32) -> PathBuf {
 
 /// Like [`install_from`], with a specific interpreter.
 pub(crate) fn install_by(interpreter: &Path, requirements: &Path, name: &str) -> PathBuf {
-    let wanted = fs::read_to_string(requirements).expect("the requirements can be read");
-    let environment = binary::target().join(name);
     // Tests that share an environment may run in separate processes.
-    let lock = File::create(environment.with_extension("lock")).expect("the lock can be made");
-    lock.lock().expect("it can be locked");
-    let (python, installed) = (environment.join("bin/python"), environment.join("installed.txt"));
-    if python.exists() && fs::read_to_string(&installed).is_ok_and(|installed| installed == wanted) {
-        return python;
-    }
-    if environment.exists() {
-        fs::remove_dir_all(&environment).expect("the old environment can be removed");
-    }
-    let mut pip = if run(Command::new(interpreter).args(["-m", "venv"]).arg(&environment)).is_ok() {
-        let mut pip = Command::new(&python);
-        pip.args(["-m", "pip"]);
-        pip
-    } else {
-        // Some distributions ship Python without `ensurepip`. An external pip can also install into the
-        // environment.
-        let bare =
-            run(Command::new(interpreter).args(["-m", "venv", "--clear", "--without-pip"]).arg(&environment));
-        bare.expect("Python is missing: these tests need version 3.11 or later");
-        let mut pip = Command::new(interpreter);
-        pip.args(["-m", "pip", "--python"]).arg(&python);
-        pip
-    };
-    // The file lists every dependency. Resolving them again could select a version newer than the pinned one,
-    // which pip would reject.
-    pip.args(["install", "--quiet", "--no-deps", "--require-hashes", "--only-binary", ":all:", "-r"]);
-    pip.arg(requirements);
-    run(&mut pip).expect("the packages can be installed, by pip or after installing python3-venv");
-    fs::write(installed, wanted).expect("the environment can be written");
-    python
+    let lock = File::open(requirements).expect("the requirements exist");
+    lock.lock().expect("they can be locked");
+    let mut script = Command::new(concat!(env!("CARGO_MANIFEST_DIR"), "/../../scripts/python-env"));
+    script.arg(name).arg(requirements).arg(interpreter).env("CARGO_TARGET_DIR", binary::target());
+    // The tests run Python with `-B`, so otherwise each process would compile its imports again.
+    script.env("UV_COMPILE_BYTECODE", "1");
+    let environment = run(&mut script).expect("the packages can be installed");
+    Path::new(environment.trim_end()).join("bin/python")
 }
 
-fn run(command: &mut Command) -> Result<(), String> {
+fn run(command: &mut Command) -> Result<String, String> {
     let output = command.output().map_err(|error| format!("{command:?}: {error}"))?;
     match output.status.success() {
-        true => Ok(()),
+        true => Ok(String::from_utf8_lossy(&output.stdout).into_owned()),
         false => Err(format!("{command:?}: {}", String::from_utf8_lossy(&output.stderr))),
     }
 }

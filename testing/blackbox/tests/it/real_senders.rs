@@ -80,10 +80,7 @@ pub(crate) fn install_for_node(project: &Path) {
     // Tests in other processes share the project.
     let lock = fs::File::open(project.join("package.json")).expect("the project exists");
     lock.lock().expect("it can be locked");
-    let stamp = |path: &str| fs::metadata(project.join(path)).and_then(|found| found.modified()).ok();
-    if stamp("node_modules/.package-lock.json") >= stamp("package-lock.json") {
-        return;
-    }
-    let status = Command::new("npm").current_dir(project).args(["ci", "--ignore-scripts"]).status();
+    let script = concat!(env!("CARGO_MANIFEST_DIR"), "/../../scripts/node-modules");
+    let status = Command::new(script).arg(project).status();
     assert!(status.is_ok_and(|status| status.success()), "npm ci failed in {}", project.display());
 }
