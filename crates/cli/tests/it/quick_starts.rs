@@ -70,10 +70,15 @@ fn assert_documented_output(page: &str, shown: &str) {
     }
 }
 
-fn follow(name: &str) {
-    let (page, directory) = (guide(name), checkout());
+fn follow(page: &str) {
+    let directory = checkout();
     let server = Server::start(&directory.path().join("data"));
-    assert_documented_output(&page, &run_page(directory.path(), &server, &page));
+    assert_documented_output(page, &run_page(directory.path(), &server, page));
+}
+
+fn follow_plain_queue_section(heading: &str) {
+    let page = guide("use-a-plain-queue");
+    follow(page.split("\n## ").find(|section| section.starts_with(heading)).expect("the section exists"));
 }
 
 /// Follows a page whose first block ends by starting the server. Returns the output of the other blocks.
@@ -127,32 +132,32 @@ impl Drop for Endpoint {
 
 #[test]
 fn the_worker_guide_works() {
-    follow("run-workers");
+    follow_plain_queue_section("Run a worker");
 }
 
 #[test]
 fn the_diagnosis_guide_works() {
-    follow("diagnose-a-stuck-queue");
+    follow(&guide("diagnose-a-stuck-queue"));
 }
 
 #[test]
 fn the_backoff_guide_works() {
-    follow("retry-with-backoff");
+    follow_plain_queue_section("Retry with backoff");
 }
 
 #[test]
 fn the_dead_letter_guide_works() {
-    follow("replay-dead-letters");
+    follow_plain_queue_section("Replay dead letters");
 }
 
 #[test]
 fn the_topic_guide_works() {
-    follow("fan-out-with-topics");
+    follow(&guide("fan-out-with-topics"));
 }
 
 #[test]
 fn the_subscription_guide_works() {
-    follow("route-events-to-queues");
+    follow(&guide("route-events-to-queues"));
 }
 
 /// Follows a page with a handler, and calls `then` while that still runs.

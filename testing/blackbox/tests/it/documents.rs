@@ -18,11 +18,14 @@ const STRICT_CURL: &str = "#!/bin/sh\nexec CURL --fail-with-body --show-error --
 
 /// The placeholder for a group's lease. It is replaced by the most recent lease.
 const GROUP_LEASE: &str = r#"{"message_id": "msg_…", "lease_generation": "…", "delivery": "…"}"#;
+/// The placeholder for a job's lease. It is replaced by that of the most recently fetched job.
+const JOB_LEASE: &str = r#""'$ID'", "lease_generation": "…""#;
 
 #[test]
 fn s24_the_documented_commands_work() {
     let mut shell = Shell::new();
     for (document, commands_min) in [
+        ("docs/guides/use-a-plain-queue.md", 8),
         ("docs/guides/use-the-http-api.md", 8),
         ("docs/reference/events.md", 5),
         ("docs/reference/http.md", 4),
@@ -59,7 +62,8 @@ fn s24_the_commands_that_make_run_prints_work() {
 
 #[test]
 fn the_sylphx_page_lists_exactly_the_numbered_tests() {
-    let page = fs::read_to_string(root().join("docs/compatibility/sylphx.md")).expect("the page can be read");
+    let page = fs::read_to_string(root().join("testing/blackbox/tests/it/sylphx/README.md"))
+        .expect("the page can be read");
     let is_numbered = |name: &str| {
         let number = name.strip_prefix('s').and_then(|rest| rest.split_once('_')).map(|(number, _)| number);
         number.is_some_and(|number| number.len() == 2 && number.bytes().all(|byte| byte.is_ascii_digit()))
@@ -104,7 +108,7 @@ struct Shell {
     client: Client,
     /// Assignments that later lines build on.
     variables: String,
-    /// The most recent lease.
+    /// The most recent lease, or fetched job.
     lease: Value,
 }
 
@@ -145,8 +149,11 @@ impl Shell {
         let error = String::from_utf8_lossy(&output.stderr);
         assert!(output.status.success(), "{document}: {filled}\n{answer}\n{error}");
         let answer: Value = serde_json::from_str(&answer).unwrap_or_default();
-        if let Some(lease) = answer.pointer("/messages/0/lease") {
+        if let Some(lease) = answer.pointer("/messages/0/lease").or_else(|| answer.pointer("/jobs/0")) {
             self.lease = lease.clone();
+        }
+        if line.contains(JOB_LEASE) {
+            assert_eq!(answer["ids"].get(0), Some(&self.lease["id"]), "{document}: {filled}");
         }
         if let Some(stale) = answer.get("stale_leases") {
             assert_eq!(*stale, Value::Array(Vec::new()), "{document}: {filled}");
@@ -156,6 +163,9 @@ impl Shell {
     /// Replaces a message placeholder with a real message: a leased one if the line names a lease, otherwise
     /// a ready one.
     fn fill_in(&mut self, line: &str) -> String {
+        if line.contains(JOB_LEASE) {
+            return line.replace("\"…\"", &self.lease["lease_generation"].to_string());
+        }
         if !line.contains("msg_…") {
             return line.to_owned();
         }
