@@ -1,0 +1,89 @@
+// Runs the job recipes of docs/guides against one server. A page's `ts` blocks are one program, which must print the
+// comments that follow its `console.log` calls. Its `sh` blocks run afterwards.
+
+import assert from 'node:assert/strict'
+import { execFile } from 'node:child_process'
+import { readFileSync } from 'node:fs'
+import { join } from 'node:path'
+import { after, before, test } from 'node:test'
+import { format, promisify } from 'node:util'
+import { transform } from 'esbuild'
+
+import { Millpond } from '../dist/index.js'
+import { blocks } from './support/page.mjs'
+import { repository, startServer } from './support/server.mjs'
+
+const sdk = new URL('../dist/index.js', import.meta.url)
+/** Only detects a hang. */
+const timeout = 120_000
+
+let server, client
+before(async () => {
+  server = await startServer()
+  process.env.MILLPOND_URL = server.url
+  client = await Millpond.connect()
+})
+after(async () => {
+  await client.close()
+  await server.stop()
+})
+
+/** Tests a page. `check` asserts what the page does not print, while its workers still run. */
+function follow(name, check) {
+  test(name, { timeout }, async (t) => {
+    const page = readFileSync(join(repository, `docs/guides/${name}.md`), 'utf8')
+    const source = blocks(page, 'ts').join('').replace("'millpond'", JSON.stringify(sdk))
+    const { code } = await transform(source, { loader: 'ts' })
+    const log = t.mock.method(console, 'log', () => {})
+    const connect = t.mock.method(Millpond, 'connect')
+    t.after(async () => (await connect.mock.calls[0]?.result)?.close())
+
+    await import(`data:text/javascript,${encodeURIComponent(code)}`)
+    assert.deepEqual(
+      log.mock.calls.map((call) => format(...call.arguments)),
+      [...source.matchAll(/console\.log\(.* \/\/ (.*)/g)].map(([, shown]) => shown)
+    )
+    await check?.()
+    if (page.includes('```sh\n')) {
+      const script = `millpond() { "$MILLPOND_BINARY" "$@"; }\n${blocks(page, 'sh').join('')}`
+      await promisify(execFile)('sh', ['-euc', script], { timeout })
+    }
+  })
+}
+
+async function payloads(jobs) {
+  const found = []
+  for await (const job of await jobs) found.push(job.data)
+  return found
+}
+
+follow('run-jobs')
+follow('retry-with-backoff')
+follow('run-a-flow')
+
+follow('run-workers', async () => {
+  const videos = client.jobQueue('videos')
+  const { id } = await videos.send({ file: 'cat.mp4' })
+  assert.equal(await videos.result(id), 'encoded cat.mp4')
+})
+
+follow('replay-dead-letters', async () => {
+  const invoices = client.jobQueue('invoices')
+  assert.deepEqual(await payloads(invoices.findJobs()), [{ invoice: 7 }, { invoice: 7 }])
+  // The redriven job fails too, which gives the page's commands something to retry.
+  for await (const { id } of invoices.findJobs()) await assert.rejects(invoices.result(id), { code: 'job_failed' })
+})
+
+follow('prevent-duplicate-jobs', async () => {
+  assert.deepEqual(await payloads(client.jobQueue('syncs').findJobs()), [{ account: 7 }, { revision: 2 }])
+})
+
+follow('schedule-jobs', async () => {
+  assert.deepEqual(await payloads(client.jobQueue('cleanups').findJobs({ states: ['deferred'] })), [{ days: 7 }])
+  const { value: schedule } = await client.schedules('cleanups').next()
+  assert.equal(schedule.timeZone, 'Europe/Berlin')
+})
+
+follow('run-jobs-in-order', async () => {
+  assert.deepEqual(await payloads(client.jobQueue('orders').fetch({ maxJobs: 2 })), ['charge'])
+})
