@@ -19,6 +19,19 @@ import { startPostgres } from './support/postgres.mjs'
 import { binary, repository, temporaryDirectory } from './support/server.mjs'
 
 const sdk = resolve(import.meta.dirname, '..')
+const TYPE_CHECKED_GUIDES = [
+  'limit-the-rate',
+  'prevent-duplicate-jobs',
+  'replay-dead-letters',
+  'report-progress',
+  'retry-with-backoff',
+  'run-a-flow',
+  'run-jobs',
+  'run-jobs-in-order',
+  'run-workers',
+  'schedule-jobs',
+  'switch-from-bullmq'
+]
 
 /** Returns a copy of the example, after `npm install` with these arguments. */
 async function install(...args) {
@@ -162,7 +175,7 @@ describe('the packed SDK', () => {
       for (const job of await server.enqueued<{ month: string }>('reports')) await reports.send(job.data)`
     writeFileSync(join(project, 'reference.ts'), examplesOf('reference/typescript') + rest)
     cpSync(join(repository, 'examples/crawler/src'), join(project, 'crawler-src'), { recursive: true })
-    const guides = ['limit-the-rate', 'report-progress', 'switch-from-bullmq'].map((name) => {
+    const guides = TYPE_CHECKED_GUIDES.map((name) => {
       writeFileSync(join(project, `${name}.ts`), examplesOf(`guides/${name}`))
       return `${name}.ts`
     })
@@ -205,13 +218,16 @@ describe('the packed SDK', () => {
     assert.equal(stderr, '')
   }
 
-  test('works every job on PostgreSQL while the process that runs the server is killed', async (t) => {
-    const postgres = await startPostgres()
-    t.after(() => postgres.stop())
-    await assertDemoSurvives(postgres.url)
-  })
+  // These mostly wait, so they run together.
+  describe('in the takeover demo', { concurrency: true }, () => {
+    test('works every job on PostgreSQL while the process that runs the server is killed', async (t) => {
+      const postgres = await startPostgres()
+      t.after(() => postgres.stop())
+      await assertDemoSurvives(postgres.url)
+    })
 
-  test('works every job on SQLite while the process that runs the server is killed', async () => {
-    await assertDemoSurvives(temporaryDirectory())
+    test('works every job on SQLite while the process that runs the server is killed', async () => {
+      await assertDemoSurvives(temporaryDirectory())
+    })
   })
 })

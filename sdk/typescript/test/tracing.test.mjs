@@ -227,7 +227,7 @@ describe('the OpenTelemetry API as an optional dependency', () => {
     for (const name of ['main.mjs', 'main.mts']) writeFileSync(join(project, name), source)
     await bundle({ entryPoints: [join(project, 'main.mjs')], outfile: join(project, 'bundle.cjs') })
     for (const name of ['main.mjs', 'bundle.cjs']) assert.equal((await run(project, name)).stdout, 'function object\n')
-    const options = '--noEmit --strict --module nodenext --target esnext --types node'.split(' ')
+    const options = '--noEmit --strict --skipDefaultLibCheck --module nodenext --target esnext --types node'.split(' ')
     await run(project, join(sdk, 'node_modules/typescript/bin/tsc'), ...options, 'main.mts')
   })
 

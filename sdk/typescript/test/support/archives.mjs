@@ -2,7 +2,8 @@
 
 import assert from 'node:assert/strict'
 import { execFile } from 'node:child_process'
-import { existsSync, readdirSync, readFileSync, writeFileSync } from 'node:fs'
+import { existsSync, readdirSync, readFileSync } from 'node:fs'
+import { writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import { promisify } from 'node:util'
 
@@ -37,16 +38,17 @@ export const env = {
 export const run = (cwd, command, ...args) => promisify(execFile)(command, args, { cwd, env })
 
 /**
- * Returns a project in which `npm install ARCHIVES` and `npx tsx` work offline with `env`: the SDK's third-party
- * dependencies and tsx are links to the checkout's copies.
+ * Returns a project in which `npm install ARCHIVES` and then `npx tsx` work offline with `env`: it declares the SDK's
+ * third-party dependencies and tsx as links to the checkout's copies.
  */
 export async function offlineProject(project = temporaryDirectory()) {
-  if (!existsSync(join(project, 'package.json'))) writeFileSync(join(project, 'package.json'), '{}')
+  const file = join(project, 'package.json')
+  const own = existsSync(file) ? JSON.parse(readFileSync(file, 'utf8')) : {}
   // The archive contains esbuild's library, and needs only its binary.
   const names = Object.keys(manifest.dependencies).filter((name) => name !== 'esbuild')
   names.push(`@esbuild/${process.platform}-${process.arch}`, 'tsx')
-  const links = names.map((name) => join(sdk, 'node_modules', name))
-  await run(project, 'npm', 'install', ...links)
+  const links = Object.fromEntries(names.map((name) => [name, `file:${join(sdk, 'node_modules', name)}`]))
+  await writeFile(file, JSON.stringify({ ...own, dependencies: { ...own.dependencies, ...links } }))
   return project
 }
 

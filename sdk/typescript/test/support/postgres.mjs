@@ -1,18 +1,23 @@
 // A throwaway PostgreSQL cluster on a loopback port.
 
 import { execFile, spawn } from 'node:child_process'
+import { createHash, randomUUID } from 'node:crypto'
 import { once } from 'node:events'
-import { chownSync, existsSync, readdirSync, readFileSync, writeFileSync } from 'node:fs'
+import { chownSync, existsSync, mkdirSync, readdirSync, readFileSync, writeFileSync } from 'node:fs'
+import { rename, rm } from 'node:fs/promises'
 import { createServer } from 'node:net'
 import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { promisify } from 'node:util'
 import pg from 'pg'
 
-import { temporaryDirectory } from './server.mjs'
+import { target, temporaryDirectory } from './server.mjs'
 import { eventually } from './wait.mjs'
 
+const run = promisify(execFile)
+
 const DEBIAN = '/usr/lib/postgresql'
+const INITDB_OPTIONS = ['-U', 'postgres', '-A', 'trust', '-E', 'UTF8', '--locale', 'C', '--no-sync']
 /** The time zone of sessions that go through `startPooler`, which tells them from direct ones. */
 export const POOLER_TIME_ZONE = 'Etc/GMT-3'
 
@@ -64,6 +69,25 @@ export async function dropSchema(url) {
   }
 }
 
+let clusters = 0
+
+/** Creates a data directory. A process's first one is a copy of a template, which costs much less than `initdb`. */
+async function initialize(data, account) {
+  const initdb = (...args) => run(program('initdb'), args, account)
+  // Copies share a system identifier, by which the SDK and the server tell clusters apart.
+  if (++clusters > 1) return initdb('-D', data, ...INITDB_OPTIONS)
+  const key = [(await initdb('--version')).stdout, INITDB_OPTIONS, process.getuid(), account.uid].join()
+  const template = join(target, `postgres-template-${createHash('sha256').update(key).digest('hex').slice(0, 16)}`)
+  if (existsSync(template)) return run('cp', ['-a', template, data])
+
+  await initdb('-D', data, ...INITDB_OPTIONS)
+  const partial = `${template}.${randomUUID()}`
+  mkdirSync(target, { recursive: true })
+  await run('cp', ['-a', data, partial])
+  // The rename fails if another test file has saved its template in the meantime.
+  await rename(partial, template).catch(() => rm(partial, { recursive: true }))
+}
+
 /**
  * Starts a cluster with further `settings` as in postgresql.conf. Returns `{ url, port, createDatabase(), stop() }`
  * and `restart`; `createDatabase` returns the URL of a new, empty database.
@@ -71,8 +95,7 @@ export async function dropSchema(url) {
 export async function startPostgres(settings = {}) {
   const account = unprivileged()
   const data = join(account.cwd, 'data')
-  const initdb = ['-D', data, '-U', 'postgres', '-A', 'trust', '-E', 'UTF8', '--locale', 'C', '--no-sync']
-  await promisify(execFile)(program('initdb'), initdb, account)
+  await initialize(data, account)
 
   const port = await freePort()
   const all = {

@@ -9,7 +9,7 @@ import { join, resolve } from 'node:path'
 import { createInterface } from 'node:readline'
 
 export const repository = resolve(import.meta.dirname, '../../../..')
-const target = resolve(repository, process.env.CARGO_TARGET_DIR ?? 'target')
+export const target = resolve(repository, process.env.CARGO_TARGET_DIR ?? 'target')
 
 export const binary = process.env.MILLPOND_BINARY ?? join(target, 'release/millpond')
 /** The debug build, for `clockAhead`: the release binary is static, and ignores `LD_PRELOAD`. */

@@ -3,11 +3,12 @@ import { setTimeout as sleep } from 'node:timers/promises'
 /** Polls until `condition` returns a truthy value, and returns it. The deadline only detects a hang. */
 export async function eventually(what, condition, timeoutMs = 60_000) {
   const deadline = performance.now() + timeoutMs
-  for (;;) {
+  for (let polls = 0; ; polls++) {
     const value = await condition()
     if (value) return value
     if (performance.now() > deadline) throw new Error(`timed out waiting until ${what}`)
-    await sleep(20)
+    // A long wait polls less often, because a check can cost a request or a database connection.
+    await sleep(polls < 25 ? 20 : 100)
   }
 }
 

@@ -1,0 +1,30 @@
+// @ts-check
+// Runs test files in the order given, each once. `node --test` sorts them, so a long file could start last and run alone.
+// If JUNIT_REPORT is set, also writes JUnit XML to that path.
+
+import { createWriteStream, mkdirSync } from 'node:fs'
+import { dirname } from 'node:path'
+import { PassThrough } from 'node:stream'
+import { pipeline } from 'node:stream/promises'
+import { run } from 'node:test'
+import { junit, spec } from 'node:test/reporters'
+
+const [slots, ...files] = process.argv.slice(2)
+if (files.length === 0) {
+  console.error('usage: node run.mjs CONCURRENCY FILE...')
+  process.exit(2)
+}
+
+// Every Node process would parse these certificates as it starts, and the tests connect only to loopback.
+delete process.env.NODE_EXTRA_CA_CERTS
+
+const events = run({ files: [...new Set(files)], concurrency: Number(slots) })
+events.on('test:fail', () => (process.exitCode = 1))
+events.pipe(new spec()).pipe(process.stdout)
+
+const report = process.env.JUNIT_REPORT
+if (report) {
+  mkdirSync(dirname(report), { recursive: true })
+  const copy = events.pipe(new PassThrough({ objectMode: true }))
+  await pipeline(copy.compose(junit), createWriteStream(report))
+}
