@@ -97,8 +97,11 @@ const DISABLED_FEATURES = [
 let launched
 function browser() {
   if (!launched) {
-    const executablePath = process.env.PATH.split(delimiter).map(path => join(path, 'chromium')).find(existsSync)
-    assert.ok(executablePath, 'chromium is not on PATH: see CONTRIBUTING.md')
+    // The headless shell has the same engine, and uses less CPU time because it has no browser interface.
+    const executablePath = ['chromium-headless-shell', 'chromium']
+      .flatMap(name => process.env.PATH.split(delimiter).map(path => join(path, name)))
+      .find(existsSync)
+    assert.ok(executablePath, 'neither chromium-headless-shell nor chromium is on PATH: see CONTRIBUTING.md')
     launched = chromium.launch({ executablePath, args: ['--disable-gpu', `--disable-features=${DISABLED_FEATURES}`] })
     cleanups.push(async () => (await launched).close())
   }
