@@ -15,6 +15,11 @@ from support import BINARY, Postgres, Proxy, Server
 from millpond import Millpond
 
 
+def pytest_collection_modifyitems(items):
+    """Runs the worker's tests first, so that other tests use the CPU while those wait for leases to expire."""
+    items.sort(key=lambda item: item.path.name != "test_worker.py")
+
+
 @pytest.fixture(autouse=True)
 def isolated(monkeypatch, tmp_path):
     for name in list(os.environ):
@@ -22,6 +27,8 @@ def isolated(monkeypatch, tmp_path):
             monkeypatch.delenv(name)
     monkeypatch.chdir(tmp_path)
     monkeypatch.setenv("MILLPOND_BINARY", BINARY)
+    # Otherwise every process that imports aiohttp parses the system's certificates.
+    monkeypatch.setenv("SSL_CERT_FILE", os.devnull)
     with tempfile.TemporaryDirectory(dir="/tmp", ignore_cleanup_errors=True) as sockets:
         monkeypatch.setenv("MILLPOND_SOCKET_DIR", sockets)
         yield

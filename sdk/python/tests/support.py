@@ -34,8 +34,9 @@ def eventually(check):
 
 
 def free_port():
-    with socket.socket() as probe:
-        probe.bind(("127.0.0.1", 0))
+    """Leaves the port in TIME_WAIT: a server can listen on it, but Linux does not choose it for another test."""
+    with socket.create_server(("127.0.0.1", 0)) as probe, socket.create_connection(probe.getsockname()):
+        probe.accept()[0].close()
         return probe.getsockname()[1]
 
 
