@@ -9,7 +9,7 @@ RUN groupadd --gid 10001 millpond \
     && useradd --uid 10001 --gid millpond --home-dir /var/lib/millpond --shell /usr/sbin/nologin millpond \
     && install -d -o millpond -g millpond -m 0700 /var/lib/millpond
 COPY --from=build /src/target/release/millpond /usr/local/bin/millpond
-COPY LICENSE /usr/share/doc/millpond/LICENSE
+COPY LICENSE THIRD-PARTY-NOTICES.txt /usr/share/doc/millpond/
 
 # On this address the server needs MILLPOND_ADMIN_KEY or MILLPOND_ADMIN_KEY_FILE.
 ENV MILLPOND_LISTEN=0.0.0.0:8400 MILLPOND_DATA_DIR=/var/lib/millpond
