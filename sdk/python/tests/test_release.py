@@ -68,6 +68,12 @@ def test_the_readme_needs_only_the_declared_dependencies(python, spawn):
     assert run(python.with_name("millpond"), "--version") == f"millpond {importlib.metadata.version('millpond')}\n"
 
 
+def test_the_wheel_of_the_binary_carries_the_licence_notices(installed):
+    [licenses] = installed.parents[1].glob("lib/*/site-packages/millpond_bin-*.dist-info/licenses")
+    for name in ["LICENSE", "THIRD-PARTY-NOTICES.txt"]:
+        assert (licenses / name).read_bytes() == (ROOT / name).read_bytes()
+
+
 def test_the_tutorial(python):
     for name, text in zip(["tasks.py", "test_tasks.py"], blocks("docs/guides/get-started-with-python.md"), strict=True):
         Path(name).write_text(text)

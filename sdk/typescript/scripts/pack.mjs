@@ -1,17 +1,22 @@
-// Packs npm archives: the built SDK, the adapter under the name pg-boss, and a millpond binary for Linux if one is given.
+// Packs npm archives: the built SDK, the adapter under the name pg-boss, and a millpond binary if one is given.
 
 import { execFileSync } from 'node:child_process'
-import { chmodSync, cpSync, mkdirSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
+import { chmodSync, cpSync, mkdirSync, mkdtempSync, readdirSync, readFileSync, rmSync, utimesSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join, resolve } from 'node:path'
 
-if (![5, 7].includes(process.argv.length)) {
-  console.error('usage: node scripts/pack.mjs VERSION LICENSE_FILE OUTPUT_DIRECTORY [ARCH LINUX_BINARY]')
+const PLATFORMS = ['linux-x64', 'linux-arm64', 'darwin-x64', 'darwin-arm64']
+/** The time that `npm pack` gives every file. Packing the same files again must keep the checksum in users' lockfiles. */
+const MODIFIED = new Date('1985-10-26T08:15:00Z')
+
+if (![4, 6].includes(process.argv.length)) {
+  console.error('usage: node scripts/pack.mjs VERSION OUTPUT_DIRECTORY [PLATFORM BINARY]')
   process.exit(2)
 }
-const [version, licenseFile, directory, arch, binary] = process.argv.slice(2)
+const [version, directory, platform, binary] = process.argv.slice(2)
 const output = resolve(directory)
 const sdk = resolve(import.meta.dirname, '..')
+const repository = resolve(sdk, '../..')
 const readManifest = (folder) => JSON.parse(readFileSync(join(folder, 'package.json'), 'utf8'))
 const manifest = readManifest(sdk)
 
@@ -22,21 +27,26 @@ if (manifest.version !== version) {
 
 const json = (value) => `${JSON.stringify(value, null, 2)}\n`
 
-/** Writes an archive with this package.json. `copies` maps names in the archive to paths, and `texts` to contents. */
+/**
+ * Writes an archive with this package.json. `copies` maps names in the archive to paths, and `texts` to contents.
+ * `npm pack` is not used, because it always compresses at gzip's slowest level.
+ */
 function pack(packageJson, copies, texts = {}) {
-  const stage = mkdtempSync(join(tmpdir(), 'millpond-pack-'))
+  const parent = mkdtempSync(join(tmpdir(), 'millpond-pack-'))
+  const stage = join(parent, 'package')
   try {
-    for (const [name, path] of Object.entries({ LICENSE: licenseFile, ...copies })) {
+    for (const [name, path] of Object.entries({ LICENSE: join(repository, 'LICENSE'), ...copies })) {
       cpSync(path, join(stage, name), { recursive: true, dereference: true })
     }
     for (const [name, text] of Object.entries({ 'package.json': json(packageJson), ...texts })) {
       writeFileSync(join(stage, name), text)
     }
     if (packageJson.bin) chmodSync(join(stage, packageJson.bin.millpond), 0o755)
-    const args = ['pack', '--offline', '--loglevel=error', '--pack-destination', output]
-    execFileSync('npm', args, { cwd: stage, stdio: 'inherit' })
+    for (const name of readdirSync(parent, { recursive: true })) utimesSync(join(parent, name), MODIFIED, MODIFIED)
+    const archive = join(output, `${packageJson.name}-${packageJson.version}.tgz`)
+    execFileSync(join(repository, 'scripts/tarball'), [stage, archive], { stdio: 'inherit' })
   } finally {
-    rmSync(stage, { recursive: true })
+    rmSync(parent, { recursive: true })
   }
 }
 
@@ -53,12 +63,20 @@ function optionalPeers(names, { peerDependencies, peerDependenciesMeta } = {}) {
 }
 
 function packBinary() {
-  const description = `The Millpond server and CLI for Linux on ${arch}`
-  const platform = { os: ['linux'], cpu: [arch], preferUnplugged: true }
+  const [os, cpu] = platform.split('-')
+  const description = `The Millpond server and CLI for ${platform}`
+  const { license } = manifest
   pack(
-    { name: `millpond-linux-${arch}`, version, description, license: manifest.license, ...platform },
-    { millpond: binary }
+    { name: `millpond-${platform}`, version, description, license, os: [os], cpu: [cpu], preferUnplugged: true },
+    { millpond: binary, 'THIRD-PARTY-NOTICES.txt': join(repository, 'THIRD-PARTY-NOTICES.txt') }
   )
+}
+
+/** Returns the compiler's output for the current sources. `dist` can also hold that of deleted ones. */
+function builtFiles() {
+  return readdirSync(join(sdk, 'src'), { recursive: true })
+    .filter((name) => name.endsWith('.ts') && !name.endsWith('.d.ts'))
+    .flatMap((name) => ['.js', '.d.ts'].map((extension) => join('dist', name.replace(/\.ts$/, extension))))
 }
 
 /**
@@ -68,7 +86,7 @@ function packBinary() {
 function packSdk() {
   const inside = 'node_modules/esbuild'
   const esbuild = readManifest(join(sdk, inside))
-  const library = [esbuild.main, 'LICENSE.md'].map((name) => [join(inside, name), join(sdk, inside, name)])
+  const files = ['README.md', ...builtFiles(), join(inside, esbuild.main), join(inside, 'LICENSE.md')]
   const { name, license, main } = esbuild
   pack(
     {
@@ -79,9 +97,9 @@ function packSdk() {
       bundleDependencies: ['esbuild'],
       optionalDependencies: esbuild.optionalDependencies,
       // Every platform is listed, so that one copy of the archive serves them all.
-      ...optionalPeers(['millpond-linux-x64', 'millpond-linux-arm64'], manifest)
+      ...optionalPeers(PLATFORMS.map((each) => `millpond-${each}`), manifest)
     },
-    { dist: join(sdk, 'dist'), 'README.md': join(sdk, 'README.md'), ...Object.fromEntries(library) },
+    Object.fromEntries(files.map((file) => [file, join(sdk, file)])),
     { [join(inside, 'package.json')]: json({ name, version: esbuild.version, license, main }) }
   )
 }

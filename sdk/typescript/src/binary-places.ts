@@ -82,7 +82,11 @@ function nameForTracers(): void {
   // Turbopack, which takes a relative path in a package as relative to the module.
   existsSync('../../millpond-linux-x64/millpond')
   existsSync('../../millpond-linux-arm64/millpond')
+  existsSync('../../millpond-darwin-x64/millpond')
+  existsSync('../../millpond-darwin-arm64/millpond')
   // @vercel/nft, in Nitro and in Next.js with webpack.
   existsSync(join(dirname(fileURLToPath(import.meta.url)), '../../millpond-linux-x64/millpond'))
   existsSync(join(dirname(fileURLToPath(import.meta.url)), '../../millpond-linux-arm64/millpond'))
+  existsSync(join(dirname(fileURLToPath(import.meta.url)), '../../millpond-darwin-x64/millpond'))
+  existsSync(join(dirname(fileURLToPath(import.meta.url)), '../../millpond-darwin-arm64/millpond'))
 }

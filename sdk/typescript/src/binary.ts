@@ -14,8 +14,8 @@ import { VERSION } from './version.js'
  */
 const PROBING = 'MILLPOND_PROBING_PATH'
 const PROBE_TIMEOUT_MS = 30_000
-/** Platforms whose archives are tested. */
-const PACKAGED = ['linux-x64', 'linux-arm64']
+/** Platforms for which `make dist` packs the binary. */
+const PACKAGED = ['linux-x64', 'linux-arm64', 'darwin-x64', 'darwin-arm64']
 
 let lastFound: { path: string | undefined; program: string } | undefined
 
