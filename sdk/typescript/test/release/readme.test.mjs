@@ -29,9 +29,10 @@ test('the archive has the version of the SDK, and a short README', async () => {
 
 test('the TypeScript example sends and works a job', async (t) => {
   const cwd = await offlineProject()
-  const [install, start] = blocks(readme, 'sh')[1].trimEnd().split('\n')
+  const install = blocks(readme, 'sh')[1].trimEnd().split('\n')
+  const start = install.pop()
   writeFileSync(join(cwd, 'hello.mts'), blocks(readme, 'ts')[0].replace('http://127.0.0.1:8400', server.url))
-  await run(cwd, 'sh', '-euc', install.replace('/path/to/millpond/dist', '"$0"'), dist)
+  await run(cwd, 'sh', '-euc', install.join('\n').replaceAll('/path/to/millpond/dist', '"$0"'), dist)
 
   const example = startCommand(['-c', start], { runner: [], program: 'sh', cwd, env, detached: true })
   // As Ctrl-C does, this signals the whole process group.
