@@ -1,4 +1,4 @@
-// The exports and commands of 0.2.0 still exist, and the work pool tasks that it stored still run.
+// The exports and commands of each release still exist, and the work pool tasks that it stored still run.
 
 import assert from 'node:assert/strict'
 import { readFileSync } from 'node:fs'
@@ -11,13 +11,14 @@ import { listCommands, listExports } from '../../../testing/compat/fixtures/reco
 import { repository, startServer } from './support/server.mjs'
 import { eventually } from './support/wait.mjs'
 
-const fixture = (name) => readFileSync(join(repository, 'testing/compat/fixtures/4facaf1', name), 'utf8')
+const RELEASES = ['4facaf1', 'db819ce7']
+const fixture = (commit, name) => readFileSync(join(repository, 'testing/compat/fixtures', commit, name), 'utf8')
 
 test('every released export, member, command and flag still exists', async () => {
   const sdk = join(repository, 'sdk/typescript')
   const current = new Map([...(await listExports(sdk)), ...listCommands(sdk)])
   const lost = []
-  for (const line of fixture('sdk.txt').trim().split('\n')) {
+  for (const line of RELEASES.flatMap((commit) => fixture(commit, 'sdk.txt').trim().split('\n'))) {
     const [, name, members] = /^(.*?):(.*)$/.exec(line)
     if (!current.has(name)) lost.push(name)
     for (const member of members.match(/\S+/g) ?? []) {
@@ -27,7 +28,7 @@ test('every released export, member, command and flag still exists', async () =>
   assert.deepEqual(lost, [])
 })
 
-/** A program that compiles with the release. */
+/** A program that compiles with 0.2.0. */
 const MOCKS = `import { action, mutation, type ActionCtx, type MutationCtx } from 'millpond/workpool'
   declare const sql: MutationCtx['sql']
   const run = async () => null
@@ -54,8 +55,12 @@ test('a typed mock of ctx needs no scheduler, and a handler always has one', () 
   assert.equal(ts.formatDiagnostics(ts.getPreEmitDiagnostics(ts.createProgram([file], options, host)), host), '')
 })
 
+for (const commit of RELEASES) {
+  test(`a task that ${commit} enqueued runs and notifies`, (t) => runStoredTask(t, commit))
+}
+
 // The fixture's own data would expire on a real clock, so its queues and its task are sent to a new server.
-test('a task that the release enqueued runs and notifies', async (t) => {
+async function runStoredTask(t, commit) {
   const server = await startServer()
   let workpool
   t.after(async () => {
@@ -67,7 +72,7 @@ test('a task that the release enqueued runs and notifies', async (t) => {
     const response = await fetch(server.url + path, { method: 'POST', headers, body: JSON.stringify(body) })
     assert.equal(response.status, 200, await response.text())
   }
-  const { calls } = JSON.parse(fixture('sqlite.json'))
+  const { calls } = JSON.parse(fixture(commit, 'sqlite.json'))
   for (const name of ['workpool~failures', 'pool~done', 'pool']) {
     const { spec } = calls.find(({ path }) => path === `/v1/jobQueues/${name}`).response
     await post(`/v1/jobQueues?queue_id=${name}`, spec)
@@ -100,4 +105,4 @@ test('a task that the release enqueued runs and notifies', async (t) => {
   await eventually('onComplete has run', () => reports.length > 0)
   const result = { kind: 'success', returnValue: 42 }
   assert.deepEqual(reports, [{ workId: pending.id, context: { order: 7 }, result }])
-})
+}

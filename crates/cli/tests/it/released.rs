@@ -1,6 +1,6 @@
-//! Commands, flags and environment variables of released versions still exist.
+//! Commands, flags, environment variables and exit codes of released versions still exist.
 
-use crate::process::{Ran, millpond, run};
+use crate::process::{Ran, Server, millpond, run};
 
 #[test]
 fn every_flag_of_0_1_is_still_there() {
@@ -12,9 +12,29 @@ fn every_flag_of_0_2_is_still_there() {
     assert_declared("4facaf1");
 }
 
+#[test]
+fn every_flag_of_0_3_is_still_there() {
+    assert_declared("db819ce7");
+}
+
+#[test]
+fn commands_exit_with_the_codes_of_0_3() {
+    let directory = tempfile::tempdir().unwrap();
+    let server = Server::start(directory.path());
+    for line in fixture("db819ce7", "exit-codes.txt").lines() {
+        let words: Vec<_> = line.split(' ').collect();
+        let ran = server.run(&words[1..]);
+        assert_eq!(ran.code, Some(words[0].parse().unwrap()), "{line}: {ran:?}");
+    }
+}
+
+fn fixture(commit: &str, name: &str) -> String {
+    let path = format!("{}/../../testing/compat/fixtures/{commit}/{name}", env!("CARGO_MANIFEST_DIR"));
+    std::fs::read_to_string(path).unwrap()
+}
+
 fn assert_declared(commit: &str) {
-    let path = format!("{}/../../testing/compat/fixtures/{commit}/commands.txt", env!("CARGO_MANIFEST_DIR"));
-    for line in std::fs::read_to_string(path).unwrap().lines() {
+    for line in fixture(commit, "commands.txt").lines() {
         let (command, names) = line.split_once(':').unwrap();
         let help = Ran::of(run(millpond().args(command.split_whitespace()).arg("-h"))).done();
         // Only declarations count, not mentions in descriptions or examples.

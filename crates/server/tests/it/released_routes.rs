@@ -24,11 +24,20 @@ async fn every_route_of_0_1_is_still_routed() {
 
 #[tokio::test]
 async fn every_route_of_0_2_is_still_routed() {
-    let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../../testing/compat/fixtures/4facaf1/routes.json");
+    assert_recorded("4facaf1", 279).await;
+}
+
+#[tokio::test]
+async fn every_route_of_0_3_is_still_routed() {
+    assert_recorded("db819ce7", 311).await;
+}
+
+async fn assert_recorded(commit: &str, count: usize) {
+    let path = format!("{}/../../testing/compat/fixtures/{commit}/routes.json", env!("CARGO_MANIFEST_DIR"));
     let released: Value = std::fs::read_to_string(path).expect("the fixture exists").parse().expect("JSON");
     let operations = released["operations"].as_array().expect("a list");
     let routes: Vec<_> = operations.iter().flat_map(|operation| strings(&operation["routes"])).collect();
-    assert_eq!(routes.len(), 279);
+    assert_eq!(routes.len(), count);
     assert_routed(&routes).await;
 }
 

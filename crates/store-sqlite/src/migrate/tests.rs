@@ -94,8 +94,14 @@ fn released_steps_are_unchanged() {
         (5, "f4530e8227d081b91bb4e4723edbf86031111ce15c10022699015a2310794477"),
         (6, "5bca1c65c2012373a9d96da1ffe2c3aed84624bdbc6b653ce961b8de544ead4e"),
         (7, "60d6417e9003be2abb39fcd65ea1842c0ce9e2f891eb4615aa6d317f4fd5ac44"),
+        (8, "192edd26774cbaa518da293fb65ea668c93bfaf451e40788c56ec60f0cdef65f"),
+        (9, "db2d67d01c497d05236997d9f3dbbe46dbcc7e774c09f2552c86b02b34589230"),
     ];
-    let checksum = |step: &Step| format!("{:x}", Sha256::digest([step.catalogue, step.environment].concat()));
+    let checksum = |step: &Step| {
+        let pages = step.pages.as_ref().map(|pages| pages.keys.to_owned() + &pages.statements.concat());
+        let sql = [step.catalogue, step.environment, &pages.unwrap_or_default()].concat();
+        format!("{:x}", Sha256::digest(sql))
+    };
     let steps: Vec<_> = (FIRST_LAYOUT..).zip(STEPS.iter().map(checksum)).take(released.len()).collect();
     assert_eq!(steps, released.map(|(layout, checksum)| (layout, checksum.to_owned())));
 }
@@ -212,13 +218,13 @@ fn jobs_move_into_their_deliveries_unchanged() {
 #[cfg(feature = "power-cut")]
 #[test]
 fn a_power_cut_at_any_write_of_a_migration_loses_nothing() {
-    assert_survives_power_cuts(&Released::unpack(), FIRST_LAYOUT, 1);
+    assert_survives_power_cuts(&Released::unpack(), FIRST_LAYOUT, millpond_test_wait::short_or_full(3, 1));
 }
 
 #[cfg(feature = "power-cut")]
 #[test]
 fn a_power_cut_while_jobs_move_loses_nothing() {
-    assert_survives_power_cuts(&Released::of("4facaf1"), 7, 3);
+    assert_survives_power_cuts(&Released::of("4facaf1"), 7, millpond_test_wait::short_or_full(11, 3));
 }
 
 /// Cuts the power at every `stride`th disk operation of a migration from `layout`.

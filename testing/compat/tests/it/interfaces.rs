@@ -1,4 +1,4 @@
-//! The HTTP API, the `--json` output and the SQL objects of 0.2.0 have lost nothing.
+//! The HTTP API, the `--json` output and the SQL objects of each release since 0.2.0 have lost nothing.
 //!
 //! The first two are compared as schemas. The tests of the server and the CLI check real responses and output against
 //! the current schemas.
@@ -104,8 +104,12 @@ impl Routes {
 
 #[test]
 fn released_routes_keep_their_fields_and_error_codes() {
+    Release::WITH_SCHEMAS.iter().copied().for_each(assert_routes);
+}
+
+fn assert_routes(release: Release) {
     let routes =
-        Routes { released: Release::V0_2.json("routes.json"), current: millpond_server::openapi::document() };
+        Routes { released: release.json("routes.json"), current: millpond_server::openapi::document() };
     let [old, new] = [&routes.released, &routes.current["components"]].map(|all| &all["schemas"]["Problem"]);
     let mut breaks = routes.schema(old, new, Direction::Output, "Problem");
     for old in routes.released["operations"].as_array().unwrap() {
@@ -123,11 +127,15 @@ fn released_routes_keep_their_fields_and_error_codes() {
 
 #[test]
 fn released_commands_keep_their_json_output() {
+    Release::WITH_SCHEMAS.iter().copied().for_each(assert_outputs);
+}
+
+fn assert_outputs(release: Release) {
     let read = |name: &str| -> Value {
         let path = repository(&format!("docs/schemas/{name}.json"));
         std::fs::read_to_string(&path).unwrap_or_else(|error| panic!("{path}: {error}")).parse().unwrap()
     };
-    let released = Release::V0_2.json("outputs.json");
+    let released = release.json("outputs.json");
     let shared = read("definitions")["$defs"].take();
     let mut breaks = Vec::new();
     for (command, old) in entries(&released["commands"]) {
@@ -147,7 +155,7 @@ fn first_column(cluster: &Cluster, sql: &str) -> Vec<String> {
 pub(crate) fn assert_sql_objects(cluster: &Cluster) {
     let current = first_column(cluster, include_str!("../../fixtures/record/sql-objects.sql"));
     let current: BTreeSet<_> = current.iter().map(|line| line.trim_end_matches(" [shortened]")).collect();
-    let released = Release::V0_2.text("sql.txt");
+    let released: String = Release::WITH_SCHEMAS.iter().map(|release| release.text("sql.txt")).collect();
     let lost = released.lines().filter(|line| !current.contains(line));
     assert_none(&lost.map(|line| format!("{line} is gone")).collect::<Vec<_>>());
 }
@@ -155,7 +163,12 @@ pub(crate) fn assert_sql_objects(cluster: &Cluster) {
 /// Checks that the views show the rows of a migrated dump as the release did, to a role that was granted access then.
 pub(crate) fn assert_view_rows(cluster: &Cluster, release: Release) {
     let sql = concat!("set role app;", include_str!("../../fixtures/record/view-rows.sql"));
-    let current: Vec<Value> = first_column(cluster, sql).iter().map(|row| row.parse().unwrap()).collect();
+    let mut rows = first_column(cluster, sql);
+    if release >= Release::V0_3 {
+        let sql = concat!("set role app;", include_str!("../../fixtures/record/pg-boss-rows.sql"));
+        rows.extend(first_column(cluster, sql));
+    }
+    let current: Vec<Value> = rows.iter().map(|row| row.parse().unwrap()).collect();
     let released = release.text("view-rows.jsonl");
     let is_shown = |row: &Value| current.iter().any(|now| compare(now, row, &[]).is_ok());
     let lost = released.lines().filter(|row| !is_shown(&row.parse().unwrap()));

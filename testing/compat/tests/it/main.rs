@@ -1,5 +1,5 @@
 //! Programs and data of released versions keep working. The scripts in `fixtures` record a release. Released flags, the
-//! router and the npm package are checked in the tests of the CLI, the server and the SDK.
+//! router and the SDKs are checked in the tests of the CLI, the server and each SDK.
 
 mod contents;
 mod interfaces;
@@ -26,6 +26,16 @@ mod released {
         mod embedding_traits;
         mod embedding_types;
     }
+
+    /// Only what is new or has grown since 0.2.0.
+    mod v0_3 {
+        mod client_functions;
+        mod client_traits;
+        mod client_types;
+        mod embedding_functions;
+        mod embedding_traits;
+        mod embedding_types;
+    }
 }
 
 /// A release, whose fixtures are in a directory named after its commit.
@@ -33,15 +43,19 @@ mod released {
 enum Release {
     V0_1,
     V0_2,
+    V0_3,
 }
 
 impl Release {
-    const ALL: [Self; 2] = [Self::V0_1, Self::V0_2];
+    const ALL: [Self; 3] = [Self::V0_1, Self::V0_2, Self::V0_3];
+    /// The releases whose schemas and SQL objects are recorded.
+    const WITH_SCHEMAS: &[Self] = Self::ALL.split_at(1).1;
 
     fn path(self, name: &str) -> String {
         let commit = match self {
             Self::V0_1 => "09e60e5",
             Self::V0_2 => "4facaf1",
+            Self::V0_3 => "db819ce7",
         };
         format!("{}/fixtures/{commit}/{name}", env!("CARGO_MANIFEST_DIR"))
     }

@@ -39,6 +39,7 @@ macro_rules! test_release {
 
 test_release!(v0_1, crate::Release::V0_1);
 test_release!(v0_2, crate::Release::V0_2);
+test_release!(v0_3, crate::Release::V0_3);
 
 fn unpack(release: Release) -> TempDir {
     let root = tempfile::tempdir().unwrap();
@@ -110,6 +111,9 @@ fn a_postgresql_dump_opens_whole(release: Release) {
     if release >= Release::V0_2 {
         interfaces::assert_view_rows(&cluster, release);
         work::assert_intake_applies(&server);
+    }
+    if release >= Release::V0_3 {
+        work::assert_sql_writes_apply(&server, &cluster);
     }
     assert_work_continues(&server, Opening::Restart);
 }

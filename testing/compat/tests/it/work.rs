@@ -1,14 +1,17 @@
-//! Continues the work that 0.2.0 left in its fixtures. Reads alone would not notice a lost index, lock or timer.
+//! Continues the work that a release left in its fixtures. Reads alone would not notice a lost index, lock or timer.
 
+mod controls;
 mod jobs;
 mod timers;
 
 use millpond_test_wait::eventually;
 use serde_json::{Value, json};
 
+use crate::Release;
 use crate::contents::{Opening, assert_contains};
 use crate::server::Server;
 
+pub(crate) use controls::assert_sql_writes_apply;
 pub(crate) use jobs::assert_intake_applies;
 
 pub(crate) fn assert_continues(server: &Server, opening: Opening) {
@@ -16,6 +19,10 @@ pub(crate) fn assert_continues(server: &Server, opening: Opening) {
     events_are_deduplicated_and_routed(server);
     dead_letters_replay(server);
     batches_continue(server, opening);
+    if server.release >= Release::V0_3 {
+        controls::assert_continue(server, opening);
+        a_shared_app_continues(server);
+    }
     alerts_are_raised_once(server);
     if opening.keeps_keys() {
         keys_authenticate(server);
@@ -69,7 +76,20 @@ fn batches_continue(server: &Server, opening: Opening) {
 
     assert_eq!(server.get("app")["operations"]["daily_max"], 5_000);
     let deployed = server.post("app:deploy", &json!({"name": "crawler", "bundle": "export default {}"}));
-    assert_contains(&deployed, &json!({"version": 4, "previous_version": 2}));
+    // The shared app has two of the numbers.
+    let next = if server.release >= Release::V0_3 { 6 } else { 4 };
+    assert_contains(&deployed, &json!({"version": next, "previous_version": 2}));
+}
+
+fn a_shared_app_continues(server: &Server) {
+    let leased = server.post("app/queues/letters:lease", &json!({"version": 4}));
+    assert_contains(&leased["messages"], &json!([{"text": "dear Ada"}]));
+    let rival = json!({"name": "rival", "bundle": "export default {}", "consumers": [{"queue": "letters"}]});
+    let (status, refusal) = server.call_as("admin_key", "POST", "/v1/apps:deploy", &[], &rival.to_string());
+    assert!(status != 200 && refusal.contains("mailer"), "{refusal}");
+    server.post("apps:rollback", &json!({"version": 5}));
+    let apps = json!([{"name": "crawler", "version": 6}, {"name": "mailer", "version": 5, "shared": true}]);
+    assert_contains(&server.get("apps")["apps"], &apps);
 }
 
 /// The release has already raised the day's alert for `crowded`.

@@ -49,7 +49,7 @@ impl Queue<'_> {
 
     /// Asserts that a job is refused because of the one with this name.
     #[track_caller]
-    fn assert_refuses(&self, job: &Value, reason: &str, existing: &str) {
+    pub(super) fn assert_refuses(&self, job: &Value, reason: &str, existing: &str) {
         let refusal = json!({"created": false, "reason": reason, "existing_id": self.job(existing)["id"]});
         assert_contains(&self.post("send", &json!({"jobs": [job]}))["results"][0], &refusal);
     }
@@ -170,7 +170,7 @@ fn parents_release_their_children(server: &Server) {
 
 fn failures_and_publishes_are_routed(server: &Server, opening: Opening) {
     let [fragile, graveyard, notices] = ["fragile", "graveyard", "notices"].map(|name| Queue(server, name));
-    // The release did not link a failed job to its dead letter. In either order, only the first of these has an effect.
+    // 0.2.0 did not link a failed job to its dead letter. In either order, only the first of these has an effect.
     let failed = json!({"jobs": [{"id": fragile.job("broken")["id"]}]});
     let retries = || fragile.post("retry", &failed)["ids"] != json!([]);
     let redrives = || graveyard.post("redrive", &json!({}))["redriven_count"] == 1;

@@ -4,7 +4,8 @@ use millpond_test_wait::eventually;
 use serde_json::{Value, json};
 
 use super::jobs::Queue;
-use super::status_as;
+use super::{controls, status_as};
+use crate::Release;
 use crate::contents::{Opening, assert_contains};
 use crate::server::Server;
 
@@ -13,12 +14,15 @@ const DAY: u64 = 24 * HOUR;
 
 pub(super) fn assert_fire(server: &Server, opening: Opening) {
     deadlines_pass(server, opening);
+    if server.release >= Release::V0_3 {
+        controls::windows_end(server);
+    }
     schedules_fire(server);
     samples_keep_their_retention(server);
 }
 
 /// Moves the clock, and waits until the job queues have done what is due.
-fn advance_to(server: &Server, seconds: u64) {
+pub(super) fn advance_to(server: &Server, seconds: u64) {
     server.advance_to(seconds);
     server.post("jobs:supervise", &json!({}));
 }
@@ -49,7 +53,7 @@ fn deadlines_pass(server: &Server, opening: Opening) {
 fn schedules_fire(server: &Server) {
     let [cron, rule] = ["cron", "rule"].map(|name| Queue(server, name));
     cron.assert_fetches(&[]);
-    // Both cron schedules are an hour late, so only the one that catches up sends a job.
+    // The cron schedules are an hour late, so only the one that catches up and is not paused sends a job.
     advance_to(server, 3 * HOUR);
     cron.await_job("catch-up", &json!({"priority": 4, "retry_limit": 6}));
     cron.assert_fetches(&["catch-up"]);
