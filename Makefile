@@ -4,16 +4,25 @@ LISTEN ?= 127.0.0.1:8400
 DATA_DIR ?= ./data
 # The Rust target of `make dist`; by default, this machine's.
 TARGET =
+# The parts of `make test` to run; by default, all.
+PARTS =
 BINARY = $(or $(CARGO_TARGET_DIR),target)/release/millpond
 
-.PHONY: run dist check test soak bench bench-peers bench-postgres
+.PHONY: run run-server run-packing dist check test soak bench bench-peers bench-postgres
 
-# Builds, packs the archives if they are out of date, prints a quick start, and serves.
+# Builds, prints a quick start, and serves. Meanwhile packs the archives if they are out of date.
 run:
 	@scripts/build > /dev/null
-	@$(MAKE) --silent dist/SHA256SUMS || echo "Not all archives were written. The server and the CLI work without them."
 	@scripts/first-minute $(LISTEN)
+	@$(MAKE) --no-print-directory --jobs 2 run-server run-packing
+
+run-server:
 	@exec $(BINARY) serve --listen $(LISTEN) --data-dir $(DATA_DIR)
+
+# Without MAKEFLAGS, because Cargo would look for the job server of `run`.
+run-packing:
+	@MAKEFLAGS= CARGO_TERM_QUIET=true $(MAKE) --silent dist/SHA256SUMS > /dev/null && scripts/install-commands || \
+		echo "Not all archives were written. The server and the CLI work without them."
 
 dist/SHA256SUMS: $(BINARY) $(shell find sdk/typescript/src sdk/typescript/scripts sdk/typescript/package.json \
 	sdk/python/src sdk/python/binary sdk/python/pyproject.toml -type f ! -name '*.pyc' 2> /dev/null)
@@ -23,13 +32,13 @@ dist/SHA256SUMS: $(BINARY) $(shell find sdk/typescript/src sdk/typescript/script
 dist:
 	@scripts/dist $(TARGET)
 
-# Lints and all tests except those of the real binary and the SDK.
+# The lints, and the Rust tests except the black-box ones. Needs no release build.
 check:
-	@scripts/parts check
+	@scripts/parts checks rust-debug doctests
 
 # Builds the archives and runs every bounded test; what CI runs. Prints the time of each part at its end.
 test:
-	@scripts/parts test
+	@scripts/parts $(PARTS)
 
 # The long runs: more seeds, repeats on PostgreSQL, hundreds of kills, fuzzers. Writes its report to target/soak.md.
 soak:

@@ -48,6 +48,7 @@ pub(crate) mod work;
 pub(crate) mod workers;
 
 use clap::Args;
+use futures_util::future::LocalBoxFuture;
 use millpond_client::{Client, Error, ErrorCode};
 
 use crate::connection::{Connection, Trust};
@@ -98,10 +99,10 @@ async fn retry<T>(
 
 /// Runs a command, or stops it at SIGINT.
 pub(crate) fn run(command: impl Future<Output = Outcome>) -> Outcome {
-    run_to_end(until_interrupted(command))
+    run_to_end(until_interrupted(Box::pin(command)))
 }
 
-async fn until_interrupted(command: impl Future<Output = Outcome>) -> Outcome {
+async fn until_interrupted(command: LocalBoxFuture<'_, Outcome>) -> Outcome {
     tokio::select! {
         outcome = command => outcome,
         Ok(()) = tokio::signal::ctrl_c() => Err(Failure::interrupted("stopped")),
@@ -110,6 +111,11 @@ async fn until_interrupted(command: impl Future<Output = Outcome>) -> Outcome {
 
 /// Runs a command that handles signals itself.
 pub(crate) fn run_to_end(command: impl Future<Output = Outcome>) -> Outcome {
+    block_on(Box::pin(command))
+}
+
+/// Takes a boxed future, so that the scheduler is compiled once and not for each command.
+fn block_on(command: LocalBoxFuture<'_, Outcome>) -> Outcome {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
     let runtime = runtime.map_err(|error| Failure::new(Exit::Refused, "cannot start", error.to_string()))?;
     let outcome = runtime.block_on(command);

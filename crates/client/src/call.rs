@@ -8,7 +8,6 @@ use hyper::header::{CONTENT_TYPE, HeaderName, HeaderValue};
 use hyper::{Method, Request};
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use serde::Serialize;
-use serde::de::DeserializeOwned;
 
 use crate::error::Error;
 use crate::retry::{RETRY_AFTER_MAX, Retries, RetryPolicy};
@@ -151,16 +150,6 @@ impl Call {
     pub(crate) fn within(mut self, most: Duration) -> Self {
         self.response_timeout = most;
         self
-    }
-
-    /// Sends the request and parses the response.
-    pub(crate) async fn send<T: DeserializeOwned>(
-        &self,
-        transport: &Transport,
-        retries: Retries,
-    ) -> Result<T, Error> {
-        let reply = self.reply(transport, retries).await?;
-        serde_json::from_slice(&reply.body).map_err(|error| transport.malformed_response(&error))
     }
 
     /// Sends the request, and retries it after a retryable error.

@@ -1,6 +1,7 @@
 //! The client and its configuration: server URL, access key, environment and retry policy.
 
 use std::path::PathBuf;
+use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -15,6 +16,10 @@ use crate::jobs::worker::Presences;
 use crate::retry::{Retries, RetryPolicy};
 use crate::security::Security;
 use crate::transport::{Reply, Transport};
+
+/// A request in flight. It is boxed, so that retries and timeouts are compiled here once, and not again for each method
+/// in each crate that calls it.
+type PendingReply<'a> = Pin<Box<dyn Future<Output = Result<Reply, Error>> + Send + Sync + 'a>>;
 
 /// A client for one Millpond server. Requires a Tokio runtime. Clones are cheap and share a connection pool.
 /// Concurrent sends and acks for the same queue share requests, so use one client for the whole program.
@@ -238,7 +243,7 @@ impl Client {
 
     /// Sends a request and parses its JSON response.
     pub(crate) async fn fetch<T: DeserializeOwned>(&self, call: Call) -> Result<T, Error> {
-        self.bounded(call.send(&self.shared.transport, self.retries())).await
+        self.parse(&self.reply(call).await?)
     }
 
     /// Returns the items under `field` from every page of a list.
@@ -271,12 +276,20 @@ impl Client {
 
     /// Like [`Client::fetch`], without retries, for callers that do their own.
     pub(crate) async fn fetch_once<T: DeserializeOwned>(&self, call: Call) -> Result<T, Error> {
-        self.bounded(call.send(&self.shared.transport, Retries::new(RetryPolicy::never(), None))).await
+        self.parse(&self.exchange(call, Retries::new(RetryPolicy::never(), None)).await?)
     }
 
     /// Sends a request whose response is not JSON.
-    pub(crate) async fn reply(&self, call: Call) -> Result<Reply, Error> {
-        self.bounded(call.reply(&self.shared.transport, self.retries())).await
+    pub(crate) fn reply(&self, call: Call) -> PendingReply<'_> {
+        self.exchange(call, self.retries())
+    }
+
+    fn exchange(&self, call: Call, retries: Retries) -> PendingReply<'_> {
+        Box::pin(async move { self.bounded(call.reply(&self.shared.transport, retries)).await })
+    }
+
+    fn parse<T: DeserializeOwned>(&self, reply: &Reply) -> Result<T, Error> {
+        serde_json::from_slice(&reply.body).map_err(|error| self.malformed_response(&error))
     }
 
     /// Returns the timeout of a request that long-polls for `wait`.

@@ -3,6 +3,7 @@
 
 use std::collections::HashMap;
 use std::future::Future;
+use std::pin::{Pin, pin};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -177,15 +178,21 @@ impl Session {
 /// How often a waiting thread checks whether the driver has received a notification.
 const NOTIFICATION_POLL_EVERY: Duration = Duration::from_millis(2);
 
-/// Blocks on this thread or, if it belongs to another runtime, on a new one.
+/// Runs `work` to its end. Its type is erased, so that the scheduler is compiled once and not for each query.
 fn block_on<T: Send>(runtime: &Runtime, work: impl Future<Output = T> + Send) -> T {
+    let mut output = None;
+    block_on_erased(runtime, pin!(async { output = Some(work.await) }));
+    output.expect("the future has completed")
+}
+
+/// Blocks on this thread or, if it belongs to another runtime, on a new one.
+fn block_on_erased(runtime: &Runtime, work: Pin<&mut (dyn Future<Output = ()> + Send)>) {
     if Handle::try_current().is_err() {
         return runtime.block_on(work);
     }
-    std::thread::scope(|scope| match scope.spawn(|| runtime.block_on(work)).join() {
-        Ok(done) => done,
-        Err(panic) => std::panic::resume_unwind(panic),
-    })
+    if let Err(panic) = std::thread::scope(|scope| scope.spawn(|| runtime.block_on(work)).join()) {
+        std::panic::resume_unwind(panic);
+    }
 }
 
 async fn connect(

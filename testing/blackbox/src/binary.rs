@@ -1,7 +1,7 @@
 //! Locates the binaries under test, next to the test's own: `CARGO_BIN_EXE_…` exists only within one package.
 //!
 //! Each test process runs `cargo build` so that it never tests a stale binary, unless `MILLPOND_TEST_BUILT` says that the caller
-//! has just built them, as `scripts/parts` does. `MILLPOND_BINARY` names the binary to test instead of the debug
+//! has just built them, as the test scripts do. `MILLPOND_BINARY` names the binary to test instead of the debug
 //! build; `make test` sets it to the one in the release archive.
 
 use std::path::{Path, PathBuf};

@@ -1,9 +1,9 @@
-//! Crates may depend on each other in one direction only.
+//! Checks the manifests: crates depend on each other in one direction only, and no unit test is turned off.
 
 use super::{Finding, SourceFile};
 
 /// The workspace crates that each crate may list under `[dependencies]`. A new entry is an architectural change.
-const ALLOWED: [(&str, &[&str]); 24] = [
+const ALLOWED: [(&str, &[&str]); 25] = [
     ("api", &[]),
     ("bench", &["client", "rules", "runtime", "load", "store", "store-sqlite"]),
     ("blackbox", &["api", "rules", "store", "store-sqlite", "test-postgres", "test-wait"]),
@@ -31,6 +31,7 @@ const ALLOWED: [(&str, &[&str]); 24] = [
     ("dashboard", &["api"]),
     ("runtime", &["rules", "store"]),
     ("export", &["api", "rules", "store"]),
+    ("features", &[]),
     ("load", &[]),
     ("push", &["api", "rules", "runtime"]),
     ("recurrence", &[]),
@@ -65,12 +66,28 @@ pub(super) fn check(files: &[SourceFile], findings: &mut Vec<Finding>) {
                 )));
             }
         }
+        if has_disabled_tests(file, files) {
+            findings
+                .push(Finding(format!("{path}:1: {name} has unit tests: remove `test = false` from [lib]")));
+        }
         for dependency in our_dependencies(&file.text) {
             if !allowed.contains(&dependency) {
                 findings.push(Finding(format!("{path}:1: {name} may not depend on {dependency}")));
             }
         }
     }
+}
+
+/// Libraries without unit tests turn that target off, which saves compiling them a second time.
+fn has_disabled_tests(manifest: &SourceFile, files: &[SourceFile]) -> bool {
+    let source = manifest.path.with_file_name("src");
+    let has_tests =
+        |file: &SourceFile| ["#[cfg(test)]", "#[test]"].iter().any(|mark| file.text.contains(mark));
+    manifest
+        .text
+        .split("\n[")
+        .any(|section| section.starts_with("lib]") && section.contains("\ntest = false"))
+        && files.iter().any(|file| file.path.starts_with(&source) && has_tests(file))
 }
 
 /// Returns the name of the package, without its prefix, if the file is the manifest of a member of the main workspace.

@@ -125,7 +125,7 @@ impl Given<Send> {
         kind::naming(
             flag,
             queue,
-            until_interrupted(send.job.send(queue, source, send.split, &send.common)).await,
+            until_interrupted(Box::pin(send.job.send(queue, source, send.split, &send.common))).await,
         )
     }
 }

@@ -183,14 +183,13 @@ async fn start_pair(
 
 #[tokio::test]
 async fn every_counted_delivery_belongs_to_a_fully_written_response() {
-    const CLIENTS: u64 = 10_000;
     const AT_ONCE: usize = 256;
     const SEND_EACH: u64 = 8;
     let server = Server::with_queue(json!({ "visibility_timeout": "43200s", "max_deliveries": 5 })).await;
     let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
     let mut tasks = JoinSet::new();
     let mut records = Vec::new();
-    for number in 0..CLIENTS {
+    for number in 0..millpond_test_wait::short_or_full(1_500, 10_000) {
         records.push(start_pair(&server, &listener, number * 3, &mut tasks).await);
         if number.is_multiple_of(SEND_EACH) {
             let events = vec![event("1"); usize::try_from(1 + number / SEND_EACH % 2).expect("small")];

@@ -12,7 +12,7 @@ import { repository, temporaryDirectory } from '../support/server.mjs'
 
 /** Replaces the runners' timeouts of a few seconds, and only detects a hang. */
 const TIMEOUT_MS = 300_000
-/** Installed by `scripts/parts sdk`. */
+/** Installed by `scripts/test-support.sh`. */
 const runners = join(import.meta.dirname, '../support/runners/node_modules')
 const [guide] = blocks(readFileSync(join(repository, 'docs/guides/test-your-jobs.md'), 'utf8'), 'js')
 

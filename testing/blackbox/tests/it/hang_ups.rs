@@ -17,7 +17,6 @@ use millpond_blackbox::server::{Launch, Server};
 use serde_json::json;
 
 const QUEUE: &str = "work";
-const POLLS: u64 = 10_000;
 /// The number of concurrent long polls.
 const WAITING: usize = 300;
 const MAX_DELIVERIES: u64 = 5;
@@ -109,14 +108,15 @@ fn run(how: HangUp) -> Outcome {
         seen: HashMap::new(),
         outcome: Outcome::default(),
     };
-    for number in 0..POLLS {
+    let polls = millpond_test_wait::short_or_full(2_500, 10_000);
+    for number in 0..polls {
         crowd.step(number);
     }
     crowd.drain();
     eprintln!("{how:?}: {:?}", crowd.outcome);
     let counts = crowd.client.counts(QUEUE).expect("counts");
     assert_eq!(counts, Counts::default(), "MILLPOND_SEED={seed}: {:?}", crowd.outcome);
-    assert!(crowd.outcome.hung_up > POLLS / 2 && crowd.outcome.sent > POLLS / 10, "{:?}", crowd.outcome);
+    assert!(crowd.outcome.hung_up > polls / 2 && crowd.outcome.sent > polls / 10, "{:?}", crowd.outcome);
     let outcome = std::mem::take(&mut crowd.outcome);
     drop(crowd);
     server.stop();

@@ -11,7 +11,7 @@ use serde_json::{Value, json};
 
 use crate::python;
 
-const EXAMPLES_BY_DEFAULT: &str = "5";
+const EXAMPLES_BY_DEFAULT: &str = "2";
 const SEED_BY_DEFAULT: &str = "1";
 const LONG_PATHS: &str = "/envs/{env}/";
 

@@ -1,11 +1,12 @@
-//! Runs the CloudEvents SDKs for Node, Python and Rust against the real binary. Each has a sibling directory
-//! that pins its dependencies.
+//! Runs the CloudEvents SDKs for Node, Python and Rust against the real binary. Those for Node and Python have a
+//! sibling directory that pins their dependencies.
+
+mod rust;
 
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output};
 
-use millpond_blackbox::binary;
 use millpond_blackbox::server::Launch;
 
 use crate::python;
@@ -37,17 +38,6 @@ fn events_from_the_python_cloudevents_sdk_round_trip() {
     let text = String::from_utf8_lossy(&output.stderr);
     let ran = text.lines().find_map(|line| line.strip_prefix("Ran ")).and_then(|rest| rest.split(' ').next());
     assert!(matches!(ran.map(str::parse), Some(Ok(133..))), "every test ran: {text}");
-}
-
-#[test]
-fn events_from_the_rust_cloudevents_sdk_round_trip() {
-    let cargo = std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into());
-    let mut tests = Command::new(cargo);
-    tests.args(["test", "--quiet", "--locked", "--manifest-path"]).arg(project("rust").join("Cargo.toml"));
-    tests.arg("--target-dir").arg(binary::target().join("real-senders-rust"));
-    let output = against_a_server(&mut tests);
-    let text = String::from_utf8_lossy(&output.stdout);
-    assert!(text.contains("test result: ok. 4 passed; 0 failed; 0 ignored"), "every test ran: {text}");
 }
 
 fn project(language: &str) -> PathBuf {

@@ -51,11 +51,13 @@ fn the_readme_quick_start_prints_the_documented_output() {
     for made in [&tree.join("scripts"), &tree.join("target/release"), &programs] {
         std::fs::create_dir_all(made).expect("it can be made");
     }
-    for file in ["Makefile", "scripts/first-minute"] {
+    for file in ["Makefile", "scripts/first-minute", "scripts/install-commands"] {
         std::fs::copy(root().join(file), tree.join(file)).expect("it can be copied");
     }
     let link = format!("ln -s '{}' target/release/millpond", binary::millpond().display());
-    for (script, command) in [("build", link.as_str()), ("dist", "mkdir dist && touch dist/SHA256SUMS")] {
+    let pack =
+        "until [ -d dist ]; do sleep 0.05; done; cd dist; touch millpond-linux-x64-0.1.0.tgz SHA256SUMS";
+    for (script, command) in [("build", link.as_str()), ("dist", pack)] {
         let script = tree.join("scripts").join(script);
         std::fs::write(&script, format!("#!/bin/sh\n{command}\n")).expect("it can be written");
         std::fs::set_permissions(script, std::fs::Permissions::from_mode(0o755)).expect("set");
@@ -64,7 +66,6 @@ fn the_readme_quick_start_prints_the_documented_output() {
     let mut server = Terminal::open_with(&tree, &programs, &[("CARGO_TARGET_DIR", "target")]);
     // Uses a free port instead of the default.
     server.line("make run LISTEN=127.0.0.1:0");
-    server.wait_for("/millpond/dist/millpond-*.tgz");
     server.wait_for("listening on ");
     let url = server.wait_for("\r\n").trim().to_owned();
     let mut terminal = Terminal::open_with(&tree, &programs, &[("MILLPOND_URL", &url)]);
@@ -83,6 +84,11 @@ fn the_readme_quick_start_prints_the_documented_output() {
         seen.push(line);
     }
     assert_eq!(next, None, "{seen:#?}");
+    // The server has done all this while the archives were being packed.
+    std::fs::create_dir(tree.join("dist")).expect("it can be created");
+    server.wait_for("/millpond/dist/millpond-0.*.tgz");
+    server.wait_for("npm install --save-optional ");
+    server.wait_for("/millpond/dist/millpond*.whl");
     server.key("C-c");
     server.line("echo 'it has'' ended'");
     server.wait_for("it has ended");

@@ -6,10 +6,23 @@ use millpond_sim::{Trace, run, run_apps, run_fan_out, run_jobs, run_pools, run_t
 /// The number of seeds within which a fault must be detected.
 const SEEDS: u64 = 500;
 
+/// Returns the seed that last detected a rare fault, where the search starts. A stale seed only costs time.
+fn last_known_seed(fault: PlantedFault) -> u64 {
+    match fault {
+        PlantedFault::BlockerWithoutChild | PlantedFault::ParentCountedTwice => 3,
+        PlantedFault::PinIgnored => 29,
+        PlantedFault::ReviveKeepsEntered => 50,
+        PlantedFault::RunMergeOffByOne => 86,
+        PlantedFault::WakeLost => 24,
+        _ => 0,
+    }
+}
+
 fn first_seed_that_fails(fault: PlantedFault) -> Option<(u64, String)> {
     PlantedFault::plant(Some(fault));
     let in_transactions = PlantedFault::TRANSACTIONS.contains(&fault);
-    let found = (0..SEEDS).find_map(|seed| {
+    let first = last_known_seed(fault);
+    let found = (first..SEEDS).chain(0..first).find_map(|seed| {
         if PlantedFault::EVENTS.contains(&fault) {
             run_fan_out(seed).err()
         } else if PlantedFault::JOBS.contains(&fault) {
@@ -61,7 +74,7 @@ fn assert_found(faults: &[PlantedFault]) {
         match first_seed_that_fails(fault) {
             Some((seed, what)) => {
                 let what: String = what.chars().take(110).collect();
-                println!("{fault:?}: found after {} seeds: {what}", seed + 1);
+                println!("{fault:?}: found by seed {seed}: {what}");
             }
             None => missed.push(fault),
         }

@@ -8,6 +8,11 @@ pub const DEADLINE: Duration = Duration::from_secs(120);
 const PAUSE_MIN: Duration = Duration::from_millis(1);
 const PAUSE_MAX: Duration = Duration::from_millis(25);
 
+/// Chooses the size of a long test: `full` if `MILLPOND_SOAK` is set, as in `make soak`, and otherwise `short`.
+pub fn short_or_full<T>(short: T, full: T) -> T {
+    if std::env::var_os("MILLPOND_SOAK").is_some() { full } else { short }
+}
+
 /// The result of one poll: `true` or `Some` ends the wait.
 pub trait Polled {
     /// The value that the wait returns.

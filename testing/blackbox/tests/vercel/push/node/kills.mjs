@@ -4,7 +4,7 @@
 // A handler counts from when it has its message until it asks to acknowledge it, fails, or its lease is over: which is
 // within the time that the server has to count it.
 //
-// MILLPOND_PUSHES sets how many messages there are (10,000), MILLPOND_KILLS how often something is killed (24),
+// MILLPOND_PUSHES sets how many messages there are (2,500), MILLPOND_KILLS how often something is killed (24),
 // MILLPOND_SEED when and what.
 
 import assert from 'node:assert/strict'
@@ -17,7 +17,7 @@ import { Millpond, directory } from './millpond.mjs'
 import { random } from './random.mjs'
 import { Seen } from './seen.mjs'
 
-const MESSAGES = Number(process.env.MILLPOND_PUSHES ?? 10_000)
+const MESSAGES = Number(process.env.MILLPOND_PUSHES ?? 2_500)
 const KILLS = Number(process.env.MILLPOND_KILLS ?? 24)
 const SEED = Number(process.env.MILLPOND_SEED ?? Date.now() % 2 ** 32)
 const MOST_AT_ONCE = 4

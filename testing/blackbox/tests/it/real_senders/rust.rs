@@ -5,8 +5,6 @@
 //! percent-encoding, so in binary mode a `%` followed by hex digits would come back decoded. No test case
 //! contains one.
 
-#![cfg(test)]
-
 use std::collections::BTreeMap;
 
 use base64::Engine as _;
@@ -15,9 +13,11 @@ use cloudevents::binding::reqwest::{RequestBuilderExt as _, RequestSerializer, R
 use cloudevents::event::ExtensionValue;
 use cloudevents::message::StructuredDeserializer as _;
 use cloudevents::{AttributesReader as _, Data, Event, EventBuilder as _, EventBuilderV10};
+use millpond_blackbox::server::{self, Launch};
 use reqwest::{Client, RequestBuilder, Response};
 use serde_json::value::RawValue;
 use serde_json::{Value, json};
+use tempfile::TempDir;
 
 const BATCH: &str = "application/cloudevents-batch+json";
 const STRUCTURED: &str = "application/cloudevents+json";
@@ -85,20 +85,21 @@ fn events() -> Vec<Event> {
     built
 }
 
-/// A client for the server under test.
+/// The server under test, with a client.
 struct Server {
     client: Client,
-    url: String,
+    process: server::Server,
+    _directory: TempDir,
 }
 
 impl Server {
     fn new() -> Self {
-        let url = std::env::var("MILLPOND_URL").expect("MILLPOND_URL says where the server is");
-        Self { client: Client::new(), url }
+        let directory = tempfile::tempdir().expect("a directory can be created");
+        Self { client: Client::new(), process: Launch::of(directory.path()).start(), _directory: directory }
     }
 
     fn post(&self, path: &str) -> RequestBuilder {
-        self.client.post(format!("{}/v1/queues{path}", self.url))
+        self.client.post(format!("http://{}/v1/queues{path}", self.process.address()))
     }
 
     async fn json(&self, path: &str, body: Value) -> Value {
@@ -266,6 +267,7 @@ async fn each_comes_back(mode: Mode) {
         let queue = format!("{mode:?}-{number}").to_lowercase();
         send_and_take_back(&server, &queue, event, mode).await;
     }
+    server.process.stop();
 }
 
 #[tokio::test]
@@ -301,4 +303,5 @@ async fn a_large_batch_returns_ids_in_request_order() {
     }
     let empty = server.lease("many", BATCH, 1).await.into_events().await.expect("the SDK reads it");
     assert!(empty.is_empty());
+    server.process.stop();
 }

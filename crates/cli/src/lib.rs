@@ -1,0 +1,125 @@
+//! The `millpond` command: reads arguments, runs a command, decides the exit code (`exit`, `docs/reference/cli.md`).
+
+mod access_arguments;
+mod arguments;
+mod attached;
+mod bench;
+mod commands;
+mod confirm;
+mod connection;
+mod dashboard;
+mod demo;
+mod descriptors;
+mod examples;
+mod exit;
+mod given;
+mod help;
+mod log;
+mod name_service;
+mod output;
+mod progress;
+mod records;
+mod relaying;
+mod serve;
+mod serve_arguments;
+mod serve_candidate;
+mod serve_shared;
+mod services;
+mod unused_options;
+mod value;
+mod wiring;
+
+use std::io::Write as _;
+use std::process::ExitCode;
+
+use clap::{CommandFactory as _, FromArgMatches as _};
+use millpond_server::SettingsError;
+
+use arguments::{Arguments, Command};
+use commands::offline::database_advice;
+use commands::{npm, run, run_to_end, servers};
+use exit::Exit;
+use serve_arguments::ArgumentError;
+use services::DatabaseFailed;
+
+/// Runs the command that the process's arguments name.
+pub fn main() -> ExitCode {
+    name_service::use_built_in_sources();
+    let matches = help::group_commands(examples::add_to(Arguments::command())).get_matches();
+    let arguments = Arguments::from_arg_matches(&matches).unwrap_or_else(|error| error.exit());
+    unused_options::warn(&matches);
+    let outcome = match arguments.command {
+        Command::Bench(arguments) => return finish(bench::run(&arguments)),
+        Command::Dashboard(command) => return finish(command.run(&matches)),
+        Command::Demo(command) => return finish(command.run()),
+        Command::Serve(command) => return finish(command.run(&matches)),
+        Command::Ack(command) => run(command.run()),
+        Command::Alert(command) => run(command.run()),
+        Command::App(command) => run(command.run()),
+        Command::Backup(command) => run(command.run()),
+        Command::Check(command) => command.run(),
+        Command::Completions(command) => command.run(),
+        Command::Config(command) => command.run(&matches),
+        Command::Dead(command) => run(command.run()),
+        Command::Deploy(command) => run(command.run()),
+        Command::Deployment(command) => run(command.run()),
+        Command::Dev(_) => Err(npm::refer("dev")),
+        Command::Environment(command) => run(command.run()),
+        Command::Event(command) => run(command.run()),
+        Command::Export(command) => command.run(),
+        Command::Extend(command) => run(command.run()),
+        Command::Group(command) => run(command.run()),
+        Command::Host(_) => Err(npm::refer("host")),
+        Command::Import(command) => command.run(),
+        Command::Job(command) => command.run(),
+        Command::JobQueue(command) => run(command.run()),
+        Command::Key(command) => run(command.run()),
+        Command::Lease(command) => run(command.run()),
+        Command::Message(command) => run(command.run()),
+        Command::Nack(command) => run(command.run()),
+        Command::Peek(command) => run(command.run()),
+        Command::Pg(command) => command.run(),
+        Command::Publish(command) => run(command.run()),
+        Command::Queue(command) => run(command.run()),
+        Command::Restore(command) => run(command.run()),
+        Command::Rollback(command) => run(command.run()),
+        Command::Schedule(command) => run(command.run()),
+        Command::Send(command) => run_to_end(command.run()),
+        Command::Servers(common) => run(servers::list(&common)),
+        Command::SigningSecret(command) => run(command.run()),
+        Command::Stats(command) => run(command.run()),
+        Command::Subscription(command) => run(command.run()),
+        Command::Topic(command) => run(command.run()),
+        Command::Trigger(command) => run(command.run()),
+        Command::Why(command) => run(command.run()),
+        Command::Work(command) => run_to_end(command.run()),
+        Command::Workers(command) => run(command.run()),
+    };
+    outcome.unwrap_or_else(|failure| failure.report()).into()
+}
+
+/// Reports the result of a command that is not an API client, and returns its exit code.
+fn finish(done: anyhow::Result<()>) -> ExitCode {
+    let Err(error) = done else { return Exit::Done.into() };
+    if error.is::<attached::Reported>() {
+        return Exit::Refused.into();
+    }
+    // If stderr cannot be written either, only the exit code reports the failure.
+    let _ = writeln!(std::io::stderr(), "millpond: {}", output::safe(&one_line(&error)));
+    if error.is::<DatabaseFailed>() {
+        let _ = writeln!(std::io::stderr(), "  what to do: {}", database_advice(&one_line(&error)));
+    }
+    let is_usage = error.is::<SettingsError>() || error.is::<ArgumentError>();
+    let exit = match error.is::<millpond_load::Interrupted>() {
+        true => Exit::Interrupted,
+        false if is_usage => Exit::WrongUsage,
+        false => Exit::Refused,
+    };
+    exit.into()
+}
+
+/// Formats an error and its causes on one line.
+fn one_line(error: &anyhow::Error) -> String {
+    let text = format!("{error:#}");
+    text.lines().map(str::trim).collect::<Vec<_>>().join(" ")
+}
