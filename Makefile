@@ -34,7 +34,7 @@ dist:
 
 # The lints, and the Rust tests except the black-box ones. Needs no release build.
 check:
-	@scripts/parts checks rust-debug doctests
+	@scripts/parts checks clippy rust-debug doctests
 
 # Builds the archives and runs every bounded test; what CI runs. Prints the time of each part at its end.
 test:

@@ -3,18 +3,22 @@
 target=${CARGO_TARGET_DIR:-target}
 [[ $target == /* ]] || target=$PWD/$target
 
+# Clippy is rustc with more lints. Letting it compile the debug build saves a separate pass over every crate and dependency.
+with_clippy=(--config 'build.rustc-workspace-wrapper="clippy-driver"')
+
 # Every debug build uses one of these two selections, which enable the same features; any other would compile most
 # dependencies again. Our features add only the simulator's faults and file layer, which do nothing until a test turns them on.
-workspace=(--workspace --all-features)
-workspace_features=(--package millpond-features --all-features)
+workspace=(--workspace --all-features "${with_clippy[@]}")
+workspace_features=(--package millpond-features --all-features "${with_clippy[@]}")
 
 has_nextest() {
     cargo nextest --version > /dev/null 2>&1
 }
 
-# Builds every test and binary.
+# Builds every target, and passes its arguments to Cargo. `--all-targets` would add the empty unit-test targets.
 build_tests() {
-    cargo test "${workspace[@]}" --no-run --quiet && export MILLPOND_TEST_BUILT=1
+    cargo build "${workspace[@]}" --lib --bins --examples --tests --bench '*' --keep-going --quiet "$@" &&
+        export MILLPOND_TEST_BUILT=1
 }
 
 # Builds only the debug binaries that tests start.
