@@ -15,7 +15,6 @@ mod exit;
 mod given;
 mod help;
 mod log;
-mod name_service;
 mod output;
 mod progress;
 mod records;
@@ -44,7 +43,6 @@ use services::DatabaseFailed;
 
 /// Runs the command that the process's arguments name.
 pub fn main() -> ExitCode {
-    name_service::use_built_in_sources();
     let matches = help::group_commands(examples::add_to(Arguments::command())).get_matches();
     let arguments = Arguments::from_arg_matches(&matches).unwrap_or_else(|error| error.exit());
     unused_options::warn(&matches);
