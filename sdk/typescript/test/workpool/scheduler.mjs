@@ -116,6 +116,8 @@ export function schedulerTests(store) {
   async function cancelAndDisconnect({ connect, stateOf }, id, t) {
     const proxy = await startProxy(t, store.server.url)
     const cancel = mutation(async (ctx) => {
+      // A mutation runs again after a serialization conflict, and must then reach the server again.
+      proxy.refuse = () => {}
       await note(ctx)
       await ctx.scheduler.cancel(id)
       proxy.refuse = ({ url }) => !url.endsWith('jobs:commit') && 400

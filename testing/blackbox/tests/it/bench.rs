@@ -31,7 +31,8 @@ fn is_empty(directory: &Path) -> bool {
 
 #[test]
 fn every_scenario_runs_on_temporary_servers() {
-    let directory = tempfile::tempdir().expect("a directory can be made");
+    // On a disk, because a flush on tmpfs takes less than the microsecond that the report counts in.
+    let directory = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("a directory can be made");
     let path = directory.path().to_str().expect("utf-8");
     let report =
         report(&bench(&["--own", "--json", "--directory", path, "--backlog", "400", "--rate", "100"]));
