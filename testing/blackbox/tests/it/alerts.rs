@@ -39,7 +39,7 @@ fn all_deliveries(server: &Server, wanted: impl Fn(&Value) -> bool) -> bool {
 fn an_alert_survives_receivers_that_are_down_and_a_killed_server() {
     let project = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests").join("alerts");
     let mut receivers = Command::new(python::install(&project, "alerts"));
-    receivers.arg("-B").arg(project.join("receivers.py")).stdin(Stdio::piped()).stdout(Stdio::piped());
+    receivers.arg(project.join("receivers.py")).stdin(Stdio::piped()).stdout(Stdio::piped());
     let mut receivers = receivers.spawn().expect("Python runs");
     let lines = BufReader::new(receivers.stdout.take().expect("it is piped")).lines();
     let mut lines = lines.map(|line| line.expect("a line").parse::<Value>().expect("JSON"));

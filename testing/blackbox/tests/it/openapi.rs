@@ -42,7 +42,7 @@ fn every_response_is_documented() {
     let examples = std::env::var("MILLPOND_EXAMPLES").unwrap_or_else(|_| EXAMPLES_BY_DEFAULT.to_owned());
     let seed = std::env::var("MILLPOND_SEED").unwrap_or_else(|_| SEED_BY_DEFAULT.to_owned());
     let mut tests = Command::new(python);
-    tests.current_dir(directory.path()).args(["-B", "-m", "schemathesis.cli", "--config-file"]);
+    tests.current_dir(directory.path()).args(["-m", "schemathesis.cli", "--config-file"]);
     tests.arg(project.join("schemathesis.toml")).env("SCHEMATHESIS_HOOKS", project.join("hooks.py"));
     tests
         .args(["run", "--url", &url, "--max-examples", &examples, "--seed", &seed, "--no-color"])

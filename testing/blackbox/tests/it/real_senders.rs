@@ -33,7 +33,7 @@ fn events_from_the_python_cloudevents_sdk_round_trip() {
     let project = project("python");
     let python = python::install(&project, "real-senders-python");
     let mut tests = Command::new(python);
-    tests.current_dir(&project).args(["-B", "-m", "unittest", "real_senders"]);
+    tests.current_dir(&project).args(["-m", "unittest", "real_senders"]);
     let output = against_a_server(&mut tests);
     let text = String::from_utf8_lossy(&output.stderr);
     let ran = text.lines().find_map(|line| line.strip_prefix("Ran ")).and_then(|rest| rest.split(' ').next());

@@ -60,7 +60,7 @@ fn responses_match_vercels_own_server_except_where_documented() {
     let directory = tempfile::tempdir().expect("a directory can be made");
     let server = Launch::of(directory.path()).start();
     let mut comparison = Command::new(&python);
-    comparison.current_dir(&project).args(["-B", "differential.py", &oracle.url]);
+    comparison.current_dir(&project).args(["differential.py", &oracle.url]);
     let output = comparison.arg(format!("http://{}", server.address())).output().expect("it can be run");
     let [out, error] = [&output.stdout, &output.stderr].map(|text| String::from_utf8_lossy(text));
     assert!(output.status.success(), "{out}\n{error}");
@@ -79,7 +79,7 @@ fn python_tests(requirements: &str, environment: &str, module: &str) -> String {
     let project = project("python");
     let python = python::install_from(&project.join(requirements), environment);
     let mut tests = Command::new(python);
-    tests.current_dir(&project).args(["-B", "-m", "unittest", module]).env_remove("ORACLE");
+    tests.current_dir(&project).args(["-m", "unittest", module]).env_remove("ORACLE");
     let output = real_senders::against_a_server(&mut tests);
     String::from_utf8_lossy(&output.stderr).into_owned()
 }
@@ -100,7 +100,7 @@ struct Oracle {
 impl Oracle {
     fn start(python: &Path) -> Self {
         let mut command = Command::new(python);
-        command.args(["-B", "-m", "vercel.queue.devserver"]).stdin(Stdio::null()).stdout(Stdio::piped());
+        command.args(["-m", "vercel.queue.devserver"]).stdin(Stdio::null()).stdout(Stdio::piped());
         let mut child = command.spawn().expect("the package's server can be run");
         let mut line = String::new();
         let mut stdout = BufReader::new(child.stdout.take().expect("stdout is a pipe"));

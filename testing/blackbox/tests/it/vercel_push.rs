@@ -117,7 +117,7 @@ fn python_tests(module: &str) -> u32 {
     let interpreter = python::since(12);
     let python = python::install_by(&interpreter, &project.join("requirements.txt"), "vercel-push");
     let mut tests = Command::new(python);
-    tests.current_dir(&project).args(["-B", "-W", "ignore::ResourceWarning", "-m", "unittest", module]);
+    tests.current_dir(&project).args(["-W", "ignore::ResourceWarning", "-m", "unittest", module]);
     let (_, text) = run(&mut tests);
     assert!(!text.contains("skipped"), "{text}");
     let ran = text.lines().find_map(|line| line.strip_prefix("Ran ")).and_then(|rest| rest.split(' ').next());

@@ -40,7 +40,7 @@ def notes():
 
 class Worker:
     def __init__(self, queue, **environment):
-        command = [sys.executable, "-B", "-m", "celery", "-A", "celery_app", "worker", "--pool=solo", "-Q", queue]
+        command = [sys.executable, "-m", "celery", "-A", "celery_app", "worker", "--pool=solo", "-Q", queue]
         command += ["--without-gossip", "--without-mingle", "--without-heartbeat", "--loglevel=INFO"]
         self.log = tempfile.TemporaryFile("w+")
         environment = os.environ | environment

@@ -38,7 +38,7 @@ def notes(actor):
 class DramatiqTest(unittest.TestCase):
     @classmethod
     def setUpClass(cls):
-        command = [sys.executable, "-B", "-m", "dramatiq", "dramatiq_app", "--processes", "1", "--threads", "2"]
+        command = [sys.executable, "-m", "dramatiq", "dramatiq_app", "--processes", "1", "--threads", "2"]
         cls.log = Path(RESULTS.name) / "log"
         with open(cls.log, "w") as log:
             cls.worker = subprocess.Popen(command, cwd=HERE, stdout=log, stderr=log)

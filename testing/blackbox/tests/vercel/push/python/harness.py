@@ -154,7 +154,7 @@ class App:
 
     def __init__(self, project, module, environment, receiver="receiver", port=0):
         self.project = HERE / project
-        command = [sys.executable, "-B", HERE / f"{receiver}.py", module, str(port)]
+        command = [sys.executable, HERE / f"{receiver}.py", module, str(port)]
         reading, writing = os.pipe()
         environment = ENVIRONMENT | environment | {"NOTES": str(writing)}
         self.log = tempfile.TemporaryFile("w+")
