@@ -1,8 +1,9 @@
 //! Uploads of large request bodies.
 
 use std::convert::Infallible;
+use std::ops::Range;
 use std::pin::Pin;
-use std::sync::Arc;
+use std::sync::{Arc, LazyLock};
 use std::task::{Context, Poll};
 
 use axum::body::Body;
@@ -22,14 +23,18 @@ use tokio::sync::mpsc;
 use crate::harness::{HOME, Reply, Server, refused, strings};
 
 const PATH: &str = "/v1/queues/q:send";
-/// Returns the byte at this offset of the test payload.
-pub(crate) fn byte_at(at: usize) -> u8 {
-    (at % 251) as u8 ^ (at / 65_536) as u8
+
+/// Returns a part of the test payload. Its period is a prime, so a misplaced chunk or frame never matches.
+fn part(range: Range<usize>) -> Vec<u8> {
+    const PERIOD: usize = 65_521;
+    static PATTERN: LazyLock<Vec<u8>> =
+        LazyLock::new(|| (0..PERIOD).map(|at| (at % 251) as u8 ^ (at / 256) as u8).collect());
+    PATTERN.repeat(range.len() / PERIOD + 2)[range.start % PERIOD..][..range.len()].to_vec()
 }
 
 /// Returns a test payload of this length.
 pub(crate) fn data(bytes: usize) -> Vec<u8> {
-    (0..bytes).map(byte_at).collect()
+    part(0..bytes)
 }
 
 /// A body that is generated as it is read, in frames of an odd size, with or without a declared length.
@@ -51,7 +56,7 @@ impl http_body::Body for GeneratedBody {
         if self.at == end {
             return Poll::Ready(None);
         }
-        let frame: Bytes = (self.at..end).map(byte_at).collect();
+        let frame = Bytes::from(part(self.at..end));
         self.at = end;
         Poll::Ready(Some(Ok(Frame::data(frame))))
     }
@@ -144,8 +149,7 @@ async fn a_body_is_limited_to_100_mib() {
     let id = strings(&sent["message_ids"]).remove(0);
     let reply = server.get(&format!("/v1/queues/q/messages/{id}/data")).await;
     assert_eq!(reply.body.len(), BINARY_BODY_BYTES_MAX);
-    let wrong = reply.body.iter().zip(0..).find(|(byte, at)| **byte != byte_at(*at));
-    assert_eq!(wrong, None, "a byte and its place");
+    assert!(reply.body == data(BINARY_BODY_BYTES_MAX), "the payload has changed");
     server.post_nothing("/v1/queues/q:purge").await.ok();
     until_stored(&server, |stored| stored.chunks.is_empty() && stored.uploads.is_empty()).await;
     for told in [true, false] {

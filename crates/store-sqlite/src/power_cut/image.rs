@@ -103,7 +103,8 @@ impl Change {
 fn put(to: &mut Vec<u8>, offset: usize, data: &[u8]) {
     let end = offset + data.len();
     if to.len() < end {
-        to.resize(end, 0);
+        // Without optimisation, `resize` writes one byte at a time.
+        to.append(&mut vec![0; end - to.len()]);
     }
     if let Some(place) = to.get_mut(offset..end) {
         place.copy_from_slice(data);

@@ -43,14 +43,11 @@ fn body_bytes() -> usize {
     mib.unwrap_or(24) << 20
 }
 
-/// Returns the byte at an offset of a numbered payload. Each number gives different content.
-fn byte_at(body: u64, at: usize) -> u8 {
-    let word = (at as u64 / 8).wrapping_add(body << 32).wrapping_mul(0x9e37_79b9_7f4a_7c15);
-    (word >> (8 * (at % 8))) as u8
-}
-
+/// Returns a part of a numbered payload. Each 64 bytes repeat a word that depends on their place and the number.
 fn piece(body: u64, at: usize, length: usize) -> Vec<u8> {
-    (at..at + length).map(|at| byte_at(body, at)).collect()
+    let word = |block: usize| (block as u64).wrapping_add(body << 32).wrapping_mul(0x9e37_79b9_7f4a_7c15);
+    let blocks: Vec<_> = (at / 64..=(at + length) / 64).map(|block| [word(block).to_le_bytes(); 8]).collect();
+    blocks.as_flattened().as_flattened()[at % 64..][..length].to_vec()
 }
 
 /// Sends the request head and the first `bytes` bytes of a numbered payload. The caller can send the rest.

@@ -42,8 +42,6 @@ pub(crate) fn install_by(interpreter: &Path, requirements: &Path, name: &str) ->
     lock.lock().expect("they can be locked");
     let mut script = Command::new(concat!(env!("CARGO_MANIFEST_DIR"), "/../../scripts/python-env"));
     script.arg(name).arg(requirements).arg(interpreter).env("CARGO_TARGET_DIR", binary::target());
-    // The tests run Python with `-B`, so otherwise each process would compile its imports again.
-    script.env("UV_COMPILE_BYTECODE", "1");
     let environment = run(&mut script).expect("the packages can be installed");
     Path::new(environment.trim_end()).join("bin/python")
 }

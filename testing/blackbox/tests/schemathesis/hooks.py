@@ -1,9 +1,13 @@
 """A lease call that may wait for long waits a second: what it answers is the same, and the tests end in time. Headers that
 no call has are not drawn: they are passed over, as HTTP wants it, and not refused."""
 
+import gc
 import re
 
 import schemathesis
+
+# The run keeps most of its objects, so frequent collections find little.
+gc.set_threshold(200_000)
 
 SECONDS = re.compile(r"([0-9]+)s")
 

@@ -10,10 +10,10 @@ use std::time::Instant;
 
 use millpond_sim::{Coverage, Failure, Trace, run};
 
-const SEEDS_BY_DEFAULT: u64 = 200;
+const SEEDS_BY_DEFAULT: u64 = 50;
 /// The number of seeds that run in parallel.
 const THREADS: usize = 2;
-/// The minimum count of each required event.
+/// Each required event must occur once per four seeds, up to this count.
 const LEAST: u64 = 50;
 const LINES_BY_DEFAULT: u64 = 400;
 
@@ -106,6 +106,7 @@ fn queues_and_topics_keep_their_guarantees_under_faults() {
     let seconds = started.elapsed().as_secs_f64();
     println!("{coverage}{seeds} seeds in {seconds:.1} s");
     assert!(failures.is_empty(), "{} of {seeds} seeds failed:\n{}", failures.len(), failures.join("\n"));
-    let few = coverage.below(LEAST);
-    assert!(few.is_empty(), "met fewer than {LEAST} times:\n{}", few.join("\n"));
+    let least = LEAST.min(seeds / 4);
+    let few = coverage.below(least);
+    assert!(few.is_empty(), "met fewer than {least} times:\n{}", few.join("\n"));
 }

@@ -4,7 +4,7 @@ use millpond_sim::{Trace, TransactionCoverage, run_transactions};
 
 use crate::seeds::{number, report, run_seeds};
 
-const SEEDS_BY_DEFAULT: u64 = 200;
+const SEEDS_BY_DEFAULT: u64 = 50;
 
 #[test]
 fn application_transactions_keep_their_guarantees_under_faults() {

@@ -126,5 +126,6 @@ async fn an_early_message_is_settled_while_a_later_one_is_in_transit() {
     assert_eq!(timed.call(Method::DELETE, &path, &[], Body::empty()).await.status, 204);
     let mut rest = vec![0; length - body.len()];
     client.read_exact(&mut rest).await.expect("all of it");
-    assert!(rest.windows(LARGE).any(|window| window == data(LARGE)));
+    let expected = data(LARGE);
+    assert!(rest.windows(LARGE).any(|window| window == expected));
 }
