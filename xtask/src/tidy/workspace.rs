@@ -70,6 +70,10 @@ pub(super) fn check(files: &[SourceFile], findings: &mut Vec<Finding>) {
             findings
                 .push(Finding(format!("{path}:1: {name} has unit tests: remove `test = false` from [lib]")));
         }
+        if has_disabled_assertions(file, name, files) {
+            findings
+                .push(Finding(format!("{path}:1: turn on {name}'s debug assertions in the root Cargo.toml")));
+        }
         for dependency in our_dependencies(&file.text) {
             if !allowed.contains(&dependency) {
                 findings.push(Finding(format!("{path}:1: {name} may not depend on {dependency}")));
@@ -88,6 +92,14 @@ fn has_disabled_tests(manifest: &SourceFile, files: &[SourceFile]) -> bool {
         .split("\n[")
         .any(|section| section.starts_with("lib]") && section.contains("\ntest = false"))
         && files.iter().any(|file| file.path.starts_with(&source) && has_tests(file))
+}
+
+fn has_disabled_assertions(manifest: &SourceFile, name: &str, files: &[SourceFile]) -> bool {
+    let (package, key) = (manifest.path.with_file_name(""), format!("millpond-{name} = "));
+    let root = files.iter().filter(|file| file.path.as_os_str() == "Cargo.toml");
+    let mut settings = root.flat_map(|file| file.text.lines());
+    !settings.any(|line| line.starts_with(&key) && line.contains("debug-assertions = true"))
+        && files.iter().any(|file| file.path.starts_with(&package) && file.text.contains("debug_assert"))
 }
 
 /// Returns the name of the package, without its prefix, if the file is the manifest of a member of the main workspace.
