@@ -98,8 +98,9 @@ fn has_disabled_assertions(manifest: &SourceFile, name: &str, files: &[SourceFil
     let (package, key) = (manifest.path.with_file_name(""), format!("millpond-{name} = "));
     let root = files.iter().filter(|file| file.path.as_os_str() == "Cargo.toml");
     let mut settings = root.flat_map(|file| file.text.lines());
+    let mut sources = files.iter().filter(|file| file.path.extension().is_some_and(|own| own == "rs"));
     !settings.any(|line| line.starts_with(&key) && line.contains("debug-assertions = true"))
-        && files.iter().any(|file| file.path.starts_with(&package) && file.text.contains("debug_assert"))
+        && sources.any(|file| file.path.starts_with(&package) && file.text.contains("debug_assert"))
 }
 
 /// Returns the name of the package, without its prefix, if the file is the manifest of a member of the main workspace.
