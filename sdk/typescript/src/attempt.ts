@@ -94,6 +94,11 @@ export class Attempt<J extends LeasedJob = LeasedJob> {
     return this.#controller(isShared ? undefined : lease).signal
   }
 
+  /** Passes a warning to the worker's listener. */
+  report(warning: MillpondError): void {
+    this.#rules.report(warning)
+  }
+
   /** Aborts a handler that is still running, because a stop's timeout has passed. */
   interrupt(): void {
     const started = this.#state === 'running'

@@ -3,12 +3,16 @@
 import { TerminalError, type Attempt } from './attempt.js'
 import type { Connection } from './connection.js'
 import { RetryAfterError, SnoozeError } from './delays.js'
-import { invalidField } from './errors.js'
+import { invalidField, MillpondError } from './errors.js'
 import type { Lease, Settlement } from './lease.js'
 import { readParentOutputs } from './relatives.js'
 import { storedError } from './stored-error.js'
 import type { ActiveJob } from './types.js'
 import type { Program } from './worker.js'
+
+const REORDERED =
+  'the batch handler reordered its array of jobs, so its results are matched to the new order; ' +
+  'to avoid any doubt, return them in the delivered order and leave the array unchanged'
 
 export interface HandlerContext {
   /** Aborts with a `MillpondError` whose code is `handler_timeout`, `lease_lost` or `worker_stopped`. */
@@ -53,7 +57,7 @@ export type Handler<Data, Output, Context = HandlerContext> = (
 
 /**
  * Returning nothing completes all jobs, and throwing fails all. To settle each job separately, return one result
- * per job, in order, as `Promise.allSettled` does. Give `BatchHandlerContext` as `Context` to use `signalOf`.
+ * per job, in the order of `jobs`, as `Promise.allSettled` does. Give `BatchHandlerContext` as `Context` to use `signalOf`.
  */
 export type BatchHandler<Data, Output, Context = HandlerContext> = (
   jobs: ActiveJob<Data>[],
@@ -82,10 +86,17 @@ export function batchProgram<Data>(
   connection: Connection,
   handler: BatchHandler<Data, unknown, BatchHandlerContext>
 ): Program {
+  let hasWarned = false
   return cancellable(async (leases, attempt) => {
     const jobs = leases.map(({ job }) => job as ActiveJob<Data>)
     try {
-      return settlementsOf(await handler(jobs, batchContextOf(connection, attempt)), leases)
+      const result = await handler(jobs, batchContextOf(connection, attempt))
+      const settlements = settlementsOf(result, leases)
+      const positions = result && positionsAfterReordering(jobs, leases)
+      if (!positions) return settlements
+      if (!hasWarned) attempt.report(new MillpondError('batch_reordered', REORDERED))
+      hasWarned = true
+      return positions.map((position) => settlements[position] as Settlement)
     } catch (reason) {
       return Array<Settlement>(leases.length).fill(rejection(reason))
     }
@@ -138,6 +149,17 @@ const SIGNAL: PropertyDescriptor = {
 function withSignal<C extends HandlerContext>(attempt: Attempt<ActiveJob>, rest: Omit<C, 'signal'>): C {
   Object.defineProperty(rest, SIGNAL_SOURCE, { value: () => attempt.signal() })
   return Object.defineProperty(rest, 'signal', SIGNAL) as C
+}
+
+/**
+ * Returns each lease's position in `jobs`, if the handler has changed their order and nothing else. An array that it has
+ * consumed, as with `shift`, says nothing about the order of the results.
+ */
+function positionsAfterReordering(jobs: ActiveJob[], leases: Lease[]): number[] | undefined {
+  if (jobs.length !== leases.length || leases.every(({ job }, index) => jobs[index]?.id === job.id)) return undefined
+  const byId = new Map(Array.from(jobs, (job, position) => [job?.id, position]))
+  const positions = leases.flatMap(({ job }) => byId.get(job.id) ?? [])
+  return positions.length === leases.length ? positions : undefined
 }
 
 function settlementsOf(result: void | PromiseSettledResult<unknown>[], leases: Lease[]): Settlement[] {

@@ -40,7 +40,7 @@ export interface WorkerOptions extends JobFilter {
   timeoutMs?: number
   /** Stops the worker gracefully when it aborts. */
   signal?: AbortSignal
-  /** Receives lost leases and failed requests and reports, but not errors of the handler. Default: a process warning. */
+  /** Receives lost leases, failed requests and warnings, but not errors of the handler. Default: a process warning. */
   onError?: (error: unknown) => void
 }
 
