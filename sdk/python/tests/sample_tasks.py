@@ -141,6 +141,9 @@ def end(how):
             return process.exitcode
         case "set":
             return {"tags": {1}}
+        case "surrogate":
+            current_job().progress("a\ud83d")
+            return {"b\ud83d": ["c\ud83d"]}
         case "huge":
             return "x" * 2_000_000
         case "huge error":

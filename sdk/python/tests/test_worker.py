@@ -85,6 +85,12 @@ def test_bad_endings_fail_only_their_job(tasks, worker):
     assert len(runs("startup")) == 1
 
 
+def test_lone_surrogates_are_replaced_in_a_result_and_in_progress(tasks, worker):
+    worker()
+    handle = tasks.end.enqueue("surrogate")
+    assert (handle.result(WAIT), handle.get().progress) == ({"b\ufffd": ["c\ufffd"]}, "a\ufffd")
+
+
 def test_a_payload_selects_only_registered_tasks(tasks, worker):
     Path("stranger.py").write_text("open('imported', 'w')\ndef run(): pass")
     worker()

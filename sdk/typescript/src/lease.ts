@@ -12,6 +12,7 @@ import { Reporter } from './reporter.js'
 import { persist, TRY_TIMEOUT_MS } from './retry.js'
 import type { Session } from './session.js'
 import { briefError } from './stored-error.js'
+import { wellFormedJson } from './well-formed.js'
 import type { Job, TraceContext } from './wire.js'
 
 /** Keeps the lease past the job's expiry, so that the handler's timeout error is the one that is stored. */
@@ -179,6 +180,8 @@ export class Lease<J extends LeasedJob = LeasedJob> {
       const invalid = !(error instanceof MillpondError) || error.status === 400 || error.status === 413
       if (!invalid || output === undefined) throw error
       const { refusedOutput } = this.#holder
+      const repaired = refusedOutput ? undefined : withoutLoneSurrogates(output)
+      if (repaired !== undefined) return this.#storeOrShorten(verb, repaired, delayMs)
       if (!refusedOutput) this.#holder.report(error)
       return this.#store(
         verb,
@@ -251,6 +254,17 @@ export class Lease<J extends LeasedJob = LeasedJob> {
 export function leaseLost(id: string): MillpondError {
   const message = `lost the lease of job ${id}: it expired, or was cancelled, deleted or settled elsewhere`
   return new MillpondError('lease_lost', message, { value: id })
+}
+
+/** Returns a repaired copy, or undefined if lone surrogates are not what is wrong with the output. */
+function withoutLoneSurrogates(output: unknown): unknown {
+  try {
+    const json = JSON.stringify(output)
+    const repaired = wellFormedJson(json)
+    return repaired === json ? undefined : JSON.parse(repaired)
+  } catch {
+    return undefined
+  }
 }
 
 function falseIfQueueIsGone(error: unknown): false {

@@ -9,6 +9,7 @@ import { hasCode, invalidField, messageOf, MillpondError } from './errors.js'
 import type { Holder, LeasedJob } from './lease.js'
 import { jobQueuePath } from './paths.js'
 import { isOutage, STOP_MARGIN_MS, TRY_TIMEOUT_MS } from './retry.js'
+import { wellFormedJson } from './well-formed.js'
 import type { SettleResponse } from './wire.js'
 
 const INTERVAL_MS = 500
@@ -74,7 +75,7 @@ export class Reporter {
 
   progress(value: unknown): void {
     try {
-      const json = JSON.stringify(value) ?? 'null'
+      const json = wellFormedJson(JSON.stringify(value) ?? 'null')
       if (json === 'null' || Buffer.byteLength(json) > PROGRESS_BYTES_MAX)
         throw invalidField('progress', value, `JSON other than null, up to ${PROGRESS_BYTES_MAX} bytes`)
       this.#progress = json

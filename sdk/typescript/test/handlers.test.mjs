@@ -3,7 +3,7 @@
 import assert from 'node:assert/strict'
 import { describe, test } from 'node:test'
 
-import { collect, useClient } from './support/client.mjs'
+import { collect, untilState, useClient } from './support/client.mjs'
 
 const fixture = useClient()
 
@@ -28,4 +28,21 @@ describe('the results of a batch', () => {
       assert.deepEqual([outcomes, codes], [['3 is bad', 1, 2, 6, 4, 5], warnings])
     })
   }
+})
+
+test('a lone surrogate becomes U+FFFD in an output, an error and progress', async () => {
+  const queue = await fixture.newQueue({ retryLimit: 0 })
+  const textWith = (half) => `😀 ${half} \\${half} \\ud83d`
+  const [text, stored] = [textWith('😀'.slice(0, 1)), textWith('\ufffd')]
+  const [returned, thrown] = await queue.sendAll([{ data: 'return' }, { data: 'throw' }])
+  const errors = []
+  const handler = ({ data }, { progress }) => {
+    progress({ text })
+    if (data === 'throw') throw new Error('failed', { cause: new Error(text) })
+    return { [text]: [text] }
+  }
+  await queue.work(handler, { concurrency: 2, onError: (error) => errors.push(error) })
+  assert.deepEqual(await queue.result(returned.id), { [stored]: [stored] })
+  const { output, progress } = await untilState(queue, thrown.id, 'failed')
+  assert.deepEqual([output.cause.message, progress, errors], [stored, { text: stored }, []])
 })

@@ -39,7 +39,7 @@ class JobContext:
 
     def progress(self, value: object) -> None:
         """Sets the job's progress to a JSON value of up to 4 KiB. It does not wait for the server."""
-        value = copy_json("progress", value)
+        value = copy_json("progress", value, repair=True)
         if value is None or len(encode(value)) > _PROGRESS_BYTES_MAX:
             raise invalid_field("progress", value, f"JSON of at most {_PROGRESS_BYTES_MAX} bytes, other than None")
         self._report("progress", value)

@@ -52,7 +52,7 @@ def describe(job: Wire) -> str:
 def check_output(output: object) -> object:
     """A result that cannot be stored fails the job for good, because a retry would only repeat the task's effects."""
     try:
-        output = copy_json("its result", output)
+        output = copy_json("its result", output, repair=True)
     except MillpondError as error:
         raise TerminalError(f"the task ran, but {error}") from None
     if (size := len(encode(output))) > _OUTPUT_BYTES_MAX:

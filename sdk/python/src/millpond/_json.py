@@ -22,18 +22,23 @@ def valid_text(text: str) -> str:
     return _SURROGATE.sub("\ufffd", text)
 
 
-def copy_json(field: str, value: object) -> object:
-    """Returns a deep copy of a JSON value, so that later changes do not reach the job. An error names the bad part."""
-    return _copy(value, [field])
+def copy_json(field: str, value: object, *, repair: bool = False) -> object:
+    """Returns a deep copy of a JSON value, so that later changes do not reach the job. An error names the bad part.
+
+    With `repair`, lone surrogates are replaced instead of refused.
+    """
+    return _copy(value, [field], repair)
 
 
-def _copy(value: object, path: list[object]) -> object:
+def _copy(value: object, path: list[object], repair: bool) -> object:
     if value is None:
         return None
     if isinstance(value, str):
-        if not value.isascii() and _SURROGATE.search(value):
+        if value.isascii() or not _SURROGATE.search(value):
+            return value
+        if not repair:
             raise _invalid(path, value, "text without lone surrogates")
-        return value
+        return valid_text(value)
     if isinstance(value, int | float):
         if value.bit_length() > _INTEGER_BITS_MAX if isinstance(value, int) else not math.isfinite(value):
             raise _invalid(path, value, "a finite number in the range of a 64-bit float")
@@ -43,11 +48,11 @@ def _copy(value: object, path: list[object]) -> object:
     if len(path) > _DEPTH_MAX:
         raise _invalid(path[:1], value, f"at most {_DEPTH_MAX} levels of nesting, and no cycle")
     if not isinstance(value, dict):
-        return [_copy(item, [*path, index]) for index, item in enumerate(value)]
+        return [_copy(item, [*path, index], repair) for index, item in enumerate(value)]
     for key in value:
         if not isinstance(key, str):
             raise _invalid(path, value, f"JSON, whose keys are str, not {type(key).__name__}")
-    return {_copy(key, path): _copy(item, [*path, key]) for key, item in value.items()}
+    return {_copy(key, path, repair): _copy(item, [*path, key], repair) for key, item in value.items()}
 
 
 def _invalid(path: list[object], value: object, expected: str) -> MillpondError:
