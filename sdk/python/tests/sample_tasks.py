@@ -8,6 +8,7 @@ import os
 import subprocess
 import sys
 import time
+from datetime import timedelta
 from pathlib import Path
 
 from millpond import Millpond, RetryAfterError, SnoozeError, TerminalError, current_job
@@ -131,6 +132,11 @@ def end(how):
             raise RetryAfterError("busy", delay=7200)
         case "snooze":
             raise SnoozeError(7200, hold_queue=True)
+        case "past" if not Path("snoozed").exists():
+            Path("snoozed").touch()
+            raise SnoozeError(timedelta(seconds=-1), hold_queue=True)
+        case "past" if current_job().retry_count == 0:
+            raise RetryAfterError("busy", delay=-0.3)
         case "exit":
             sys.exit(3)
         case "unreadable":

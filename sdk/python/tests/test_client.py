@@ -52,7 +52,8 @@ def test_invalid_options_and_declarations_are_refused(app):
     for call, expected in [
         (lambda: task.using(timeout=5), "the timeout of a job is expire_in"),
         (lambda: task.using(expire_in=None), "expire_in is None"),
-        (lambda: task.using(delay=-1), "delay is -1"),
+        (lambda: task.using(retry_delay=-1), "retry_delay is -1"),
+        (lambda: task.using(delay=float("-inf")), "delay is -inf"),
         (lambda: task.using(start_at=datetime.now(UTC).replace(tzinfo=None)), "with a time zone"),
         (lambda: task.using(queue="a/b"), "queue is 'a/b'"),
         (lambda: task.using(priority="high").enqueue(1), '^priority is "high"'),

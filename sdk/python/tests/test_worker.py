@@ -67,6 +67,13 @@ def test_a_task_chooses_what_happens_next(tasks, worker):
     assert "held_until" in tasks.app.job_queue("default").get().raw["status"]
 
 
+def test_a_negative_delay_is_zero(tasks, worker):
+    process = worker()
+    handle = tasks.end.using(delay=-1, retry_limit=1, retry_delay=3600).enqueue("past")
+    assert handle.result(WAIT) == "past"
+    assert "cannot hold" not in process.output()
+
+
 def test_bad_endings_fail_only_their_job(tasks, worker):
     worker()
     once = tasks.end.using(retry_limit=0)

@@ -64,11 +64,17 @@ export function toWire<Body = Record<string, unknown>>(options: object, parent?:
   return body as Body
 }
 
-export function duration(name: string, value: unknown): string {
+export function duration(name: string, given: unknown): string {
+  const value = name === 'delayMs' ? zeroIfPast(given) : given
   if (typeof value !== 'number' || !(value >= 0 && value <= Number.MAX_SAFE_INTEGER)) {
     throw invalidField(name, value, 'a number of milliseconds, 0 or more')
   }
   return `${Math.ceil(value) / 1000}s`
+}
+
+/** A delay is often computed as `time - Date.now()`, and that time can have just passed. */
+export function zeroIfPast<T>(delayMs: T): T | 0 {
+  return typeof delayMs === 'number' && Number.isFinite(delayMs) && delayMs < 0 ? 0 : delayMs
 }
 
 /** Refuses the values that `JSON.stringify` would turn into `null` or drop, which the server reads as absent. */

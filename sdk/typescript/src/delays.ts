@@ -3,6 +3,7 @@
  * the server refused would leave the job active until it expires.
  */
 
+import { zeroIfPast } from './convert.js'
 import { invalidField, refuseUnknown } from './errors.js'
 
 const DAY_MS = 86_400_000
@@ -12,7 +13,7 @@ const HOLD_MAX_MS = 14 * DAY_MS
 /** Thrown by a handler, runs the job again after `delayMs` without using an attempt. */
 export class SnoozeError extends Error {
   override readonly name: string = 'SnoozeError'
-  /** 0 to 100 years, or to 14 days with `holdQueue`. */
+  /** Up to 100 years, or 14 days with `holdQueue`. A negative delay is 0. */
   readonly delayMs: number
   /** Whether the whole queue is held for the same time. Default: false. */
   readonly holdQueue: boolean
@@ -30,7 +31,7 @@ export class SnoozeError extends Error {
 /** Thrown by a handler, fails the attempt. If the job has a retry left, `delayMs` replaces its retry delay. */
 export class RetryAfterError extends Error {
   override readonly name: string = 'RetryAfterError'
-  /** 0 to 100 years. */
+  /** Up to 100 years. A negative delay is 0. */
   readonly delayMs: number
 
   constructor(message: string, options: { delayMs: number; cause?: unknown }) {
@@ -40,7 +41,8 @@ export class RetryAfterError extends Error {
   }
 }
 
-function checkDelay(delayMs: number, most: number): number {
+function checkDelay(given: number, most: number): number {
+  const delayMs = zeroIfPast(given)
   if (typeof delayMs === 'number' && delayMs >= 0 && delayMs <= most) return delayMs
   throw invalidField('delayMs', delayMs, `a number of milliseconds from 0 to ${most}`, delayMs < 0 ? 0 : most)
 }

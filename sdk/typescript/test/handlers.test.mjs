@@ -2,6 +2,7 @@
 
 import assert from 'node:assert/strict'
 import { describe, test } from 'node:test'
+import { RetryAfterError, SnoozeError } from 'millpond'
 
 import { collect, untilState, useClient } from './support/client.mjs'
 
@@ -45,4 +46,18 @@ test('a lone surrogate becomes U+FFFD in an output, an error and progress', asyn
   assert.deepEqual(await queue.result(returned.id), { [stored]: [stored] })
   const { output, progress } = await untilState(queue, thrown.id, 'failed')
   assert.deepEqual([output.cause.message, progress, errors], [stored, { text: stored }, []])
+})
+
+test('a negative delay is 0', async () => {
+  const delayMs = -300
+  const queue = await fixture.newQueue({ retryLimit: 2, retryDelayMs: 3_600_000 })
+  const { id } = await queue.send({}, { delayMs })
+  await queue.hold({ delayMs })
+  await queue.release(await queue.fetch(), { delayMs })
+  await queue.fail(await queue.fetch(), { delayMs })
+  const errors = [new SnoozeError({ delayMs, holdQueue: true }), new RetryAfterError('busy', { delayMs })]
+  await queue.work(({ retryCount }) => (errors.length > 0 ? Promise.reject(errors.shift()) : retryCount))
+  assert.equal(await queue.result(id), 2)
+  assert.throws(() => new SnoozeError({ delayMs: -Infinity }), { field: 'delayMs' })
+  await assert.rejects(queue.send({}, { retryDelayMs: -1 }), { field: 'retryDelayMs' })
 })

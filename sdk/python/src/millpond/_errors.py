@@ -1,5 +1,6 @@
 """The errors of failed calls, and those that a task raises to choose what happens next."""
 
+import math
 import reprlib
 from datetime import timedelta
 from typing import Any, Literal
@@ -64,7 +65,7 @@ class RetryAfterError(Exception):
 
     def __init__(self, message: str, *, delay: float | timedelta) -> None:
         super().__init__(message)
-        self.delay = seconds("delay", delay)
+        self.delay = delay_seconds(delay)
 
     def __reduce__(self) -> tuple[Any, ...]:
         return type(self).__new__, (type(self), *self.args), vars(self)
@@ -75,7 +76,7 @@ class SnoozeError(Exception):
 
     def __init__(self, delay: float | timedelta, *, hold_queue: bool = False) -> None:
         super().__init__(delay)
-        self.delay = seconds("delay", delay)
+        self.delay = delay_seconds(delay)
         self.hold_queue = hold_queue
 
 
@@ -102,3 +103,9 @@ def seconds(field: str, value: object) -> float:
     if isinstance(number, bool) or not isinstance(number, int | float) or not 0 <= number <= _SECONDS_MAX:
         raise invalid_field(field, value, "seconds or a timedelta, from 0 to 100 years")
     return number
+
+
+def delay_seconds(value: object) -> float:
+    """A negative delay is 0, because it is often computed from a time that can have just passed."""
+    number = value.total_seconds() if isinstance(value, timedelta) else value
+    return 0 if isinstance(number, int | float) and -math.inf < number < 0 else seconds("delay", value)

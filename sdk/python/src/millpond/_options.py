@@ -5,7 +5,7 @@ from datetime import UTC, datetime, timedelta
 from typing import Any, Literal, NotRequired, TypeAlias, TypedDict
 from uuid import UUID
 
-from ._errors import MillpondError, invalid_field, seconds
+from ._errors import MillpondError, delay_seconds, invalid_field, seconds
 from ._json import copy_json
 
 Duration: TypeAlias = float | timedelta
@@ -174,7 +174,7 @@ class MessageOptions(TypedDict, total=False):
 
 
 _DURATIONS = {
-    *("retry_delay", "retry_delay_max", "expire_in", "heartbeat", "retention", "delete_after", "delay", "throttle"),
+    *("retry_delay", "retry_delay_max", "expire_in", "heartbeat", "retention", "delete_after", "throttle"),
     *("dedup_window", "min_interval", "look_back", "visibility_timeout", "ttl", "wait", "rate_limit.per"),
     *("group_rate_limit.per", "backoff.initial", "backoff.max"),
 }
@@ -210,6 +210,8 @@ def _convert(name: str, value: object) -> object:
     # The server would take None for its default, but a reader for "no timeout".
     if value is None and name != "expire_in":
         return None
+    if name == "delay":
+        return duration(delay_seconds(value))
     if name in _DURATIONS:
         return duration(seconds(name, value))
     if name in _TIMES:
