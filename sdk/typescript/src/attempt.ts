@@ -4,7 +4,7 @@
  */
 
 import { clearTimeout, now, setTimer } from './clock.js'
-import { MillpondError } from './errors.js'
+import { MillpondError, shareBetweenCopies } from './errors.js'
 import { GRACE_MS, Lease, leaseLost, type Holder, type LeasedJob, type Settlement } from './lease.js'
 import { AttemptTrace } from './tracing/attempt-trace.js'
 
@@ -14,6 +14,10 @@ const RELEASE: Settlement = { verb: 'release' }
 
 /** Thrown by a handler, fails the job without using its remaining retries. */
 export class TerminalError extends Error {
+  static {
+    shareBetweenCopies(this, 'TerminalError')
+  }
+
   override readonly name: string = 'TerminalError'
 }
 

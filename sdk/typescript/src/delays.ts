@@ -4,7 +4,7 @@
  */
 
 import { zeroIfPast } from './convert.js'
-import { invalidField, refuseUnknown } from './errors.js'
+import { invalidField, refuseUnknown, shareBetweenCopies } from './errors.js'
 
 const DAY_MS = 86_400_000
 const DELAY_MAX_MS = 36_500 * DAY_MS
@@ -12,6 +12,10 @@ const HOLD_MAX_MS = 14 * DAY_MS
 
 /** Thrown by a handler, runs the job again after `delayMs` without using an attempt. */
 export class SnoozeError extends Error {
+  static {
+    shareBetweenCopies(this, 'SnoozeError')
+  }
+
   override readonly name: string = 'SnoozeError'
   /** Up to 100 years, or 14 days with `holdQueue`. A negative delay is 0. */
   readonly delayMs: number
@@ -30,6 +34,10 @@ export class SnoozeError extends Error {
 
 /** Thrown by a handler, fails the attempt. If the job has a retry left, `delayMs` replaces its retry delay. */
 export class RetryAfterError extends Error {
+  static {
+    shareBetweenCopies(this, 'RetryAfterError')
+  }
+
   override readonly name: string = 'RetryAfterError'
   /** Up to 100 years. A negative delay is 0. */
   readonly delayMs: number

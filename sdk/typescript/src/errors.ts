@@ -17,6 +17,10 @@ export interface ErrorDetails {
 
 /** A call that the server refused, that got no response, or whose arguments the SDK rejected. */
 export class MillpondError extends Error {
+  static {
+    shareBetweenCopies(this, 'MillpondError')
+  }
+
   override readonly name = 'MillpondError'
   /**
    * A server error code such as `queue_not_found`, or one of the SDK's own: `unreachable`, `connection_lost`,
@@ -50,6 +54,21 @@ export class MillpondError extends Error {
     this.retryAfterMs = details.retryAfterMs
     this.sentCount = details.sentCount
   }
+}
+
+/**
+ * @internal Makes `instanceof` accept the instances of the same class in another copy of the SDK, as a monorepo or a
+ * bundle can have. The application's subclasses keep the usual test.
+ */
+export function shareBetweenCopies(type: { prototype: object }, name: string): void {
+  const brand = Symbol.for(`millpond.${name}`)
+  Object.defineProperty(type.prototype, brand, { value: true })
+  Object.defineProperty(type, Symbol.hasInstance, {
+    value(this: unknown, value: unknown): boolean {
+      if (this !== type) return Function.prototype[Symbol.hasInstance].call(this, value)
+      return typeof value === 'object' && value !== null && brand in ((Object.getPrototypeOf(value) ?? {}) as object)
+    }
+  })
 }
 
 /** Returns the error for an invalid argument. `expected` completes "FIELD is VALUE, expected …". */

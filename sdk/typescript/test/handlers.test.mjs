@@ -1,10 +1,13 @@
 // What a handler returns, throws and changes, and what is stored as a result.
 
 import assert from 'node:assert/strict'
+import { cpSync, symlinkSync } from 'node:fs'
+import { join } from 'node:path'
 import { describe, test } from 'node:test'
-import { RetryAfterError, SnoozeError } from 'millpond'
+import { MillpondError, RetryAfterError, SnoozeError, TerminalError } from 'millpond'
 
 import { collect, untilState, useClient } from './support/client.mjs'
+import { repository, temporaryDirectory } from './support/server.mjs'
 
 const fixture = useClient()
 
@@ -60,4 +63,25 @@ test('a negative delay is 0', async () => {
   assert.equal(await queue.result(id), 2)
   assert.throws(() => new SnoozeError({ delayMs: -Infinity }), { field: 'delayMs' })
   await assert.rejects(queue.send({}, { retryDelayMs: -1 }), { field: 'retryDelayMs' })
+})
+
+test('the errors of a second copy of the SDK keep their meaning', async () => {
+  const [sdk, copy] = [join(repository, 'sdk/typescript'), temporaryDirectory()]
+  for (const name of ['dist', 'package.json']) cpSync(join(sdk, name), join(copy, name), { recursive: true })
+  symlinkSync(join(sdk, 'node_modules'), join(copy, 'node_modules'))
+  const second = await import(join(copy, 'dist/index.js'))
+  assert.notEqual(second.TerminalError, TerminalError)
+  class Declined extends second.TerminalError {}
+
+  const queue = await fixture.newQueue({ retryLimit: 5, retryDelayMs: 3_600_000 })
+  const { id } = await queue.send({})
+  const delay = { delayMs: 0 }
+  const errors = [new second.SnoozeError(delay), new second.RetryAfterError('busy', delay), new Declined('no')]
+  await queue.work(() => Promise.reject(errors.shift()))
+  assert.equal((await untilState(queue, id, 'failed')).retryCount, 1)
+
+  assert.ok(new second.MillpondError('closed', '') instanceof MillpondError)
+  const values = [new Declined(), new TerminalError(), new Error(), Object.create(null), null, 'TerminalError']
+  assert.deepEqual(values.map((value) => value instanceof TerminalError), [true, true, false, false, false, false])
+  assert.deepEqual(values.map((value) => value instanceof Declined), [true, false, false, false, false, false])
 })
