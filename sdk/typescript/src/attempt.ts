@@ -3,6 +3,8 @@
  * jobs. The native worker, work pools and the pg-boss adapter differ only in their `Rules` and their `Task`.
  */
 
+import { AsyncResource } from 'node:async_hooks'
+
 import { clearTimeout, now, setTimer } from './clock.js'
 import { MillpondError, shareBetweenCopies } from './errors.js'
 import { GRACE_MS, Lease, leaseLost, type Holder, type LeasedJob, type Settlement } from './lease.js'
@@ -175,7 +177,9 @@ export class Attempt<J extends LeasedJob = LeasedJob> {
     }
     const { session, queue, destination = queue } = this.#rules
     const trace = (this.trace = AttemptTrace.start(session.tracing, destination, leases))
-    const running = trace ? trace.run(() => this.#task.run(leases, this)) : this.#task.run(leases, this)
+    const run = () => this.#task.run(leases, this)
+    // The handlers of one fetch start in one tick, so without a scope they would see each other's `enterWith`.
+    const running = new AsyncResource('MillpondHandler').runInAsyncScope(() => (trace ? trace.run(run) : run()))
     this.running = running.then(
       (settlements) => {
         const byLease = new Map(leases.map((lease, index) => [lease, settlements[index]]))

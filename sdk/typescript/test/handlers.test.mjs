@@ -1,9 +1,11 @@
 // What a handler returns, throws and changes, and what is stored as a result.
 
 import assert from 'node:assert/strict'
+import { AsyncLocalStorage } from 'node:async_hooks'
 import { cpSync, symlinkSync } from 'node:fs'
 import { join } from 'node:path'
 import { describe, test } from 'node:test'
+import { setImmediate } from 'node:timers/promises'
 import { MillpondError, RetryAfterError, SnoozeError, TerminalError } from 'millpond'
 
 import { collect, untilState, useClient } from './support/client.mjs'
@@ -84,4 +86,18 @@ test('the errors of a second copy of the SDK keep their meaning', async () => {
   const values = [new Declined(), new TerminalError(), new Error(), Object.create(null), null, 'TerminalError']
   assert.deepEqual(values.map((value) => value instanceof TerminalError), [true, true, false, false, false, false])
   assert.deepEqual(values.map((value) => value instanceof Declined), [true, false, false, false, false, false])
+})
+
+test('each call starts in the context of `work`, whatever other calls enter', async () => {
+  const queue = await fixture.newQueue()
+  const sent = await queue.sendAll(Array.from({ length: 20 }, (_, data) => ({ data })))
+  const storage = new AsyncLocalStorage()
+  const handler = async ({ data }) => {
+    const first = storage.getStore()
+    storage.enterWith(data)
+    await setImmediate()
+    return [first, storage.getStore()]
+  }
+  await storage.run('worker', () => queue.work(handler, { concurrency: 4 }))
+  assert.deepEqual(await Promise.all(sent.map(({ id }) => queue.result(id))), sent.map((_, data) => ['worker', data]))
 })
