@@ -120,7 +120,7 @@ export class Lease<J extends LeasedJob = LeasedJob> {
     this.state = 'ending'
     this.#uncertain = uncertain
     try {
-      if (this.#reporter) await this.#reporter.flush()
+      if (this.#reporter) await this.#reporter.flush(() => this.renew())
       if (verb === 'none') return
       this.stored = verb !== 'refused' && (await this.#storeOrShorten(verb, output, delayMs))
       if (!this.stored && this.#uncertain) this.stored = await this.#wasStored(verb)

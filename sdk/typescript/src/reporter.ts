@@ -5,7 +5,7 @@
 
 import { endOfTick, now, setTimer, sleep, until } from './clock.js'
 import type { Connection } from './connection.js'
-import { hasCode, invalidField, messageOf, MillpondError } from './errors.js'
+import { invalidField, messageOf, MillpondError } from './errors.js'
 import type { Holder, LeasedJob } from './lease.js'
 import { jobQueuePath } from './paths.js'
 import { isOutage, STOP_MARGIN_MS, TRY_TIMEOUT_MS } from './retry.js'
@@ -13,8 +13,12 @@ import { wellFormedJson } from './well-formed.js'
 import type { SettleResponse } from './wire.js'
 
 const INTERVAL_MS = 500
-/** How long a settlement waits for the last report. It is below the grace that a lease has after its timeout. */
-const FLUSH_MS = 4000
+/**
+ * How long a settlement waits for the last report, before and after a heartbeat has shown that the server is up. Unless
+ * the heartbeat is delayed too, they fit into the grace that a lease has after its timeout.
+ */
+const FLUSH_MS = 3000
+const LAST_TRY_MS = 1000
 /** Half of the shared connections, so that reports cannot hold up heartbeats and settlements. */
 const IN_FLIGHT_MAX = 32
 /** The server's limits. It would drop whatever a larger buffer held. */
@@ -97,13 +101,16 @@ export class Reporter {
     this.#sending ??= this.#run()
   }
 
-  /** Sends the rest of the buffer and closes. It never rejects. */
-  async flush(): Promise<void> {
+  /** Sends the rest of the buffer and closes. `heartbeat` lasts as long as an outage. It never rejects. */
+  async flush(heartbeat: () => Promise<unknown>): Promise<void> {
     this.#flushing.abort()
     const ended = Promise.race([this.#sending, new Promise<void>((resolve) => (this.#endFlush = resolve))])
-    while (!(await until(now() + FLUSH_MS, ended))) {
-      // While the server is down, waiting does not delay the settlement.
-      if (!hasCode(this.#outage, 'unreachable')) break
+    if (!(await until(now() + FLUSH_MS, ended))) {
+      // While a heartbeat cannot be stored, neither could the settlement, so waiting does not delay it.
+      const checkedAt = now()
+      await Promise.race([ended, heartbeat().catch(() => {})])
+      // A server that is recovering is slow.
+      await until(now() + LAST_TRY_MS + Math.min(now() - checkedAt, TRY_TIMEOUT_MS), ended)
     }
     if (this.#sending) this.#warn(this.#outage ?? new Error('the server did not respond in time'))
     this.close()

@@ -83,6 +83,18 @@ describe('progress and logs', () => {
     })
   }
 
+  test('are stored with the result after an outage that outlasts the wait for a report', async (t) => {
+    let heartbeatsLeft = 0
+    const handler = (_, { progress, log }) => {
+      heartbeatsLeft = 8
+      progress('last')
+      log('last')
+    }
+    const refuse = ({ url }) => (url.endsWith(':touch') ? heartbeatsLeft-- : heartbeatsLeft) > 0 && 503
+    const { job, errors } = await run(t, handler, { refuse })
+    assert.deepEqual([job.progress, texts(job), errors], ['last', ['last'], []])
+  })
+
   test('belong to one job of a batch', async () => {
     const queue = await fixture.newQueue()
     const sent = await queue.sendAll(Array(40).fill({}))
