@@ -3,6 +3,7 @@
 import type { Attachment } from './attached/index.js'
 import { now, sleep, TIMER_MAX_MS } from './clock.js'
 import { checkInteger, hasCode, invalidField, messageOf, MillpondError } from './errors.js'
+import { RETRY_MS } from './retry.js'
 import { Transport, type Method, type Request, type Response } from './transport.js'
 import type { Problem } from './wire.js'
 
@@ -12,6 +13,8 @@ export const REQUEST_TIMEOUT_MS = 30_000
 /** The same for calls whose work grows with the size of a queue or a payload. */
 const SLOW_TIMEOUT_MS = 60_000
 const SLOW = /:(purge|redrive|supervise|find|deploy)$/
+/** How long `connect` waits by default for a server that is starting. It is short, because the address may be wrong. */
+const CONNECT_RETRY_MS = 3000
 const RETRY_DELAY_MIN_MS = 20
 const RETRY_DELAY_MAX_MS = 500
 /** Quota errors are retryable too, but the caller should see them. */
@@ -60,8 +63,13 @@ export interface ConnectOptions {
   directDatabaseUrl?: string
   /** PostgreSQL schema of the attached server. Default: `millpond`. */
   databaseSchema?: string
-  /** How long a call may take, including its retries. A long poll's wait is added. Default: 30 s. */
+  /**
+   * How long a call may take, including its retries. A long poll's wait is added. Default: 30 s, except that `connect`
+   * retries for 3 s.
+   */
   requestTimeoutMs?: number
+  /** @internal Whether an unreachable `url` fails `connect` without a retry. */
+  failsFast?: boolean
   /**
    * Called when the attached server crashes or cannot be restarted, and when `MILLPOND_URL` overrides an option.
    * Default: a process warning.
@@ -148,14 +156,30 @@ export async function connect(options: ConnectOptions = {}, ca?: string): Promis
   const base = pathname.replace(/\/+$/, '')
   const transport = new Transport(origin, socketPath ? fixedSocket(socketPath) : undefined, ca)
   try {
-    const request: Request = { method: 'GET', path: `${base}/healthz`, headers: {}, body: undefined }
-    await transport.send(request, now() + (requestTimeoutMs ?? REQUEST_TIMEOUT_MS))
+    await waitForServer(transport, base, options)
   } catch (cause) {
     transport.close()
     const remedy = `start it with \`millpond serve\`${url === undefined ? ', or pass url, database or dataDir' : ''}`
     throw new MillpondError('unreachable', `${messageOf(cause)}; ${remedy}`, { retryable: true, cause })
   }
   return new HttpConnection(transport, base, settings)
+}
+
+/** An application and its server are often started together. */
+async function waitForServer(transport: Transport, base: string, options: ConnectOptions): Promise<void> {
+  const request: Request = { method: 'GET', path: `${base}/healthz`, headers: {}, body: undefined }
+  const deadline = now() + (options.requestTimeoutMs ?? REQUEST_TIMEOUT_MS)
+  const retriesEnd = now() + (options.failsFast ? 0 : (options.requestTimeoutMs ?? CONNECT_RETRY_MS))
+  for (;;) {
+    try {
+      await transport.send(request, deadline)
+      return
+    } catch (error) {
+      const isUntrusted = /CERT|SSL|TLS/.test(((error as Error).cause as NodeJS.ErrnoException | undefined)?.code ?? '')
+      if (isUntrusted || now() + RETRY_MS >= retriesEnd) throw error
+      await sleep(RETRY_MS)
+    }
+  }
 }
 
 /** Connects to a socket that is known to listen, and reads no environment variable. */

@@ -1,5 +1,6 @@
 import assert from 'node:assert/strict'
 import { once } from 'node:events'
+import { createServer } from 'node:http'
 import { test } from 'node:test'
 import { Millpond } from 'millpond'
 import { PgBoss } from 'millpond/pg-boss'
@@ -59,6 +60,22 @@ test('an unreachable url fails the connect and does not fall back to an attached
     code: 'unreachable',
     message: /millpond serve/
   })
+})
+
+test('connect retries for 3 s, or for the request timeout', async (t) => {
+  let tries = 0
+  t.mock.method(performance, 'now', () => tries * 1000)
+  const server = createServer((_, response) => (++tries % 6 === 0 ? response.end() : response.destroy()))
+  await once(server.listen(0, '127.0.0.1'), 'listening')
+  t.after(() => server.close().closeAllConnections())
+  const url = `http://127.0.0.1:${server.address().port}`
+  await assert.rejects(Millpond.connect({ url }), { code: 'unreachable' })
+  assert.equal(tries, 3)
+  await assert.rejects(new PgBoss({ url }).start(), { code: 'unreachable' })
+  assert.equal(tries, 4)
+  tries = 0
+  await (await Millpond.connect({ url, requestTimeoutMs: 60_000 })).close()
+  assert.equal(tries, 6)
 })
 
 test('any call is retried after a failure that stored nothing', async (t) => {

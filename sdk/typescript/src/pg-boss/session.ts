@@ -46,6 +46,8 @@ export class Session extends ClientSession {
     }
     const connection = await connect({
       ...{ url, apiKey, dataDir, database, requestTimeoutMs },
+      // `start` has its own option for retries.
+      failsFast: true,
       directDatabaseUrl: host.config.directDatabaseUrl,
       databaseSchema: database && databaseSchema,
       environment: host.config.environment ?? environmentOf(schema),
