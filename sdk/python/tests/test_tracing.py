@@ -46,6 +46,19 @@ def test_every_attempt_continues_the_senders_trace(tasks, worker, spans):
     assert [each["attributes"].get("error.type") for each in attempts] == ["ConnectionError", None]
 
 
+INSTRUMENT = """
+from opentelemetry.instrumentation.aiohttp_client import AioHttpClientInstrumentor
+AioHttpClientInstrumentor().instrument()
+"""
+
+
+def test_http_instrumentation_records_a_tasks_requests_and_not_the_workers(tasks, worker):
+    Path("tasks.py").write_text(Path("tasks.py").read_text() + EXPORT + INSTRUMENT)
+    tasks.gather.enqueue()
+    assert worker("--drain").wait(WAIT) == 0
+    assert [json.loads(line)["name"] for line in Path("spans").read_text().splitlines()] == ["GET", "process default"]
+
+
 def test_a_fetch_links_to_the_senders(app, spans):
     queue = app.job_queue("q")
     queue.send()

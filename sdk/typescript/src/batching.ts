@@ -135,7 +135,7 @@ export class JobBatcher {
       tryTimeoutMs(json.length)
     )
     const path = `${jobQueuePath(queue)}:${verb === 'terminal' ? 'fail' : verb}`
-    const request = { json, deadline: now() + timeoutMs, retry: false }
+    const request = { json, deadline: now() + timeoutMs, retry: false, untraced: true }
     const settled = new Set((await this.#connection.request<SettleResponse>('POST', path, request)).ids)
     return reports.map(({ id }) => settled.has(id))
   }

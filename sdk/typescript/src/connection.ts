@@ -4,6 +4,7 @@ import type { Attachment } from './attached/index.js'
 import { now, sleep, TIMER_MAX_MS } from './clock.js'
 import { checkInteger, hasCode, invalidField, messageOf, MillpondError } from './errors.js'
 import { RETRY_MS } from './retry.js'
+import { withoutTracing } from './tracing/api.js'
 import { Transport, type Method, type Request, type Response } from './transport.js'
 import type { Problem } from './wire.js'
 
@@ -95,6 +96,8 @@ export interface RequestOptions {
   idempotencyKey?: string
   /** Whether to retry transient failures. Default: true. */
   retry?: boolean
+  /** Hides the request from the application's HTTP instrumentation. A worker's requests would fill a trace for ever. */
+  untraced?: boolean
   /** Resolves with the response body as a `Buffer`, unparsed. */
   raw?: boolean
 }
@@ -304,12 +307,13 @@ class HttpConnection implements Connection {
     const request: Request = { method, path: path + queryString(options.query), headers, body }
 
     const deadline = options.deadline ?? (SLOW.test(path) ? this.#slowDeadline() : this.deadline())
+    const send = () => this.#transport.send(request, deadline, signal)
     let uncertain = false
     for (let delay = RETRY_DELAY_MIN_MS; ; delay = Math.min(delay * 2, RETRY_DELAY_MAX_MS)) {
       signal?.throwIfAborted()
       if (this.#closing) throw closed(uncertain)
       try {
-        const response = await this.#transport.send(request, deadline, signal)
+        const response = await (options.untraced ? withoutTracing(send) : send())
         return (options.raw && response.status < 300 ? response.body : decode(response)) as T
       } catch (error) {
         signal?.throwIfAborted()

@@ -35,6 +35,8 @@ export interface FetchControls {
   signal?: AbortSignal
   /** Default: that of a call that starts now. */
   deadline?: number
+  /** Hides a worker's fetch from the application's HTTP instrumentation. */
+  untraced?: boolean
 }
 
 export class Fetcher {
@@ -67,7 +69,7 @@ export class Fetcher {
   async fetch(
     queue: string,
     request: FetchRequest,
-    { stopping, signal, deadline: end = this.#connection.deadline() }: FetchControls = {}
+    { stopping, signal, untraced, deadline: end = this.#connection.deadline() }: FetchControls = {}
   ): Promise<Fetched> {
     const fields = JSON.stringify(request).slice(1, -1)
     const waitMs = parseFloat(request.wait ?? '0') * 1000
@@ -79,7 +81,7 @@ export class Fetcher {
       const deadline = () => (waitMs > 0 ? last : Math.min(sentAt + timeoutMs(), last))
       const allowedMs = timeoutMs()
       try {
-        return await this.#send(queue, request, fields, waitMs === 0, deadline, signal)
+        return await this.#send(queue, request, fields, waitMs === 0, deadline, { signal, untraced })
       } catch (error) {
         if (!isTransient(error)) throw error
         // The timeout doubles, so that a large response gets through a slow link.
@@ -95,7 +97,7 @@ export class Fetcher {
   completeAndFetch(queue: string, completions: string[], request: FetchRequest): Promise<Fetched> {
     const fields = `"complete":[${completions.join()}],${JSON.stringify(request).slice(1, -1)}`
     const deadline = () => now() + tryTimeoutMs(fields.length, this.#timeoutMs(queue))
-    return this.#send(queue, request, fields, true, deadline)
+    return this.#send(queue, request, fields, true, deadline, { untraced: true })
   }
 
   /** Resolves when the server knows of every abandoned fetch. */
@@ -115,7 +117,7 @@ export class Fetcher {
     fields: string,
     mayNumber: boolean,
     deadline: () => number,
-    signal?: AbortSignal
+    options: Pick<FetchControls, 'signal' | 'untraced'>
   ): Promise<Fetched> {
     const number = mayNumber && this.supported ? ++this.#number : undefined
     const numbering = number === undefined ? '' : `${this.#identity},"fetch_number":${number}`
@@ -125,7 +127,7 @@ export class Fetcher {
       const sending = this.#connection.request<{ jobs: FetchedJob[]; completed_ids?: string[] }>(
         'POST',
         `${jobQueuePath(queue)}:fetch`,
-        { deadline: deadline(), signal, json, retry: false }
+        { ...options, deadline: deadline(), json, retry: false }
       )
       const isUnknown = number !== undefined && !this.#timeouts.knows(queue)
       const response = await (isUnknown ? this.#withLookup(sending, queue, request, sentAt) : sending)
@@ -136,7 +138,7 @@ export class Fetcher {
       if (number === undefined) throw error
       if (hasCode(error, 'unknown_field') && (error.field === 'worker' || error.field === 'fetch_number')) {
         this.markUnsupported()
-        return this.#send(queue, request, fields, false, deadline, signal)
+        return this.#send(queue, request, fields, false, deadline, options)
       }
       if (!isRefusal(error)) this.#abandon(number)
       this.#timeouts.noteFailure(queue, now() - sentAt)
@@ -154,7 +156,7 @@ export class Fetcher {
     let expire!: (error: Error) => void
     const overdue = new Promise<never>((_, reject) => (expire = reject))
     const lookUp = async () => {
-      const options = { deadline: sentAt + TRY_TIMEOUT_MS, retry: false }
+      const options = { deadline: sentAt + TRY_TIMEOUT_MS, retry: false, untraced: true }
       const { spec } = await this.#connection.request<JobQueue>('GET', jobQueuePath(queue), options)
       this.#timeouts.noteLeases(queue, [spec], request)
       const timeoutMs = this.#timeouts.of(queue)
@@ -184,7 +186,7 @@ export class Fetcher {
       const body = { worker_id: this.worker.id, fetch_numbers: numbers }
       try {
         const deadline = now() + TRY_TIMEOUT_MS
-        await this.#connection.request('POST', '/workers:abandon', { body, deadline, retry: false })
+        await this.#connection.request('POST', '/workers:abandon', { body, deadline, retry: false, untraced: true })
       } catch (error) {
         // An older server or a closed client cannot take the report at all. The leases then expire.
         if (isOutage(error)) {

@@ -212,7 +212,7 @@ export class Lease<J extends LeasedJob = LeasedJob> {
     let job: Job
     try {
       job = await this.#persist(() =>
-        this.#holder.session.connection.request<Job>('GET', path, { retry: false })
+        this.#holder.session.connection.request<Job>('GET', path, { retry: false, untraced: true })
       )
     } catch (error) {
       // A finished job can be deleted within a second.

@@ -44,7 +44,7 @@ export class ReportChannel {
     try {
       if (closed.aborted) return false
       const path = `${jobQueuePath(queue)}:report`
-      const request = { body, deadline: now() + TRY_TIMEOUT_MS, retry: false }
+      const request = { body, deadline: now() + TRY_TIMEOUT_MS, retry: false, untraced: true }
       return (await this.#connection.request<SettleResponse>('POST', path, request)).ids.length > 0
     } finally {
       const next = this.#waiting.shift()

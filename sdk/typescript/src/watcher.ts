@@ -208,7 +208,7 @@ class Watcher {
       cancellations_after: queues.some((watch) => watch.onCancelled) ? this.#lastCancellation : undefined
     }
     const deadline = now() + (waitMs > 0 ? waitMs + TRY_TIMEOUT_MS : FAREWELL_MS)
-    return this.#connection.request('POST', '/workers:watch', { body, deadline, signal, retry: false })
+    return this.#connection.request('POST', '/workers:watch', { body, deadline, signal, retry: false, untraced: true })
   }
 
   #onCancelled(cancelled: Cancellation[]): void {

@@ -270,11 +270,8 @@ export class Worker {
     const { signal } = this.#stopping
     const request = { ...this.#request, max_jobs: this.#maxJobs(), wait: longPoll ? LONG_POLL : undefined }
     const release = this.#reserve(request.max_jobs)
-    const fetching = this.#watch.fetcher.fetch(
-      this.#rules.queue,
-      request,
-      longPoll ? { signal } : { stopping: signal }
-    )
+    const controls = longPoll ? { signal } : { stopping: signal }
+    const fetching = this.#watch.fetcher.fetch(this.#rules.queue, request, { ...controls, untraced: true })
     const fetched = await fetching.catch((error: unknown) => {
       release()
       rethrowWithClientField(error)
@@ -312,7 +309,7 @@ export class Worker {
 
   async #hold(delayMs: number): Promise<void> {
     const { session, queue } = this.#rules
-    const request = { body: { delayMs }, idempotent: true }
+    const request = { body: { delayMs }, idempotent: true, untraced: true }
     const holding = call(session.connection, 'POST', `${jobQueuePath(queue)}:hold`, request).catch(
       (error: unknown) => this.#rules.report(error)
     )

@@ -1,10 +1,11 @@
 import assert from 'node:assert/strict'
 import { execFile } from 'node:child_process'
+import { subscribe, unsubscribe } from 'node:diagnostics_channel'
 import { cpSync, mkdirSync, readFileSync, symlinkSync, writeFileSync } from 'node:fs'
 import { join, resolve } from 'node:path'
 import { describe, test } from 'node:test'
 import { promisify } from 'node:util'
-import { propagation, SpanKind, SpanStatusCode } from '@opentelemetry/api'
+import { propagation, SpanKind, SpanStatusCode, trace } from '@opentelemetry/api'
 import { build } from 'esbuild'
 import { Millpond, SnoozeError, TerminalError } from 'millpond'
 
@@ -13,6 +14,7 @@ import { untilState, useClient } from './support/client.mjs'
 import { problem, startMock } from './support/mock.mjs'
 import { repository, temporaryDirectory } from './support/server.mjs'
 import { inSpan, linksOf, pathsOf, registerTelemetry, spanIdOf, traceparentOf } from './support/telemetry.mjs'
+import { eventually } from './support/wait.mjs'
 
 const sdk = resolve(import.meta.dirname, '..')
 const FOREIGN_SPAN = 'b7ad6b7169203331'
@@ -183,6 +185,32 @@ describe('tracing', () => {
     const { id } = await queue.send({}, { traceContext: FOREIGN })
     await queue.work(() => {})
     await untilState(queue, id, 'completed')
+  })
+
+  test("HTTP instrumentation records the application's requests, and none of a worker", async (t) => {
+    const queue = await fixture.newQueue({ heartbeatMs: 3000 })
+    const { proxy, proxied } = await fixture.throughProxy(t, queue)
+    registerTelemetry(t)
+    const recorded = []
+    // The channel and the tracer that OpenTelemetry's undici instrumentation uses.
+    const instrument = ({ request }) => {
+      if (request.origin === proxy.url && trace.getTracer('undici').startSpan('HTTP').isRecording()) recorded.push(request.path)
+    }
+    subscribe('undici:request:create', instrument)
+    t.after(() => unsubscribe('undici:request:create', instrument))
+    const sent = (verb) => eventually(`the worker sends ${verb}`, () => proxy.requests.some(({ url }) => url.endsWith(verb)))
+    let runs = 0
+    const handler = async (_, { progress }) => {
+      if (++runs > 1) return proxied.get()
+      progress(1)
+      await sent(':touch')
+      throw new SnoozeError({ delayMs: 1, holdQueue: true })
+    }
+    await inSpan('start-up', () => proxied.work(handler))
+    await untilState(queue, (await queue.send({})).id, 'completed')
+    await Promise.all([':watch', ':fetch', ':report', ':hold', ':release'].map(sent))
+    await proxied.fetch()
+    assert.deepEqual(recorded, [`/v1/jobQueues/${queue.name}`, `/v1/jobQueues/${queue.name}:fetch`])
   })
 
   test('a server that rejects trace_context gets jobs without it', async (t) => {

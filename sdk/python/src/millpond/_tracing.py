@@ -29,6 +29,13 @@ def span(client: Client, operation: str, queue: str | None, jobs: Sequence[Wire]
     return _Scope(_span(client, operation, queue, jobs))
 
 
+def suppressed() -> AbstractContextManager[object]:
+    """Hides requests from the application's HTTP instrumentation, if it has any."""
+    instrumentation = sys.modules.get("opentelemetry.instrumentation.utils")
+    scope: AbstractContextManager[object] = getattr(instrumentation, "suppress_instrumentation", nullcontext)()
+    return scope
+
+
 @dataclass
 class _Scope(AbstractContextManager[Carrier]):
     """Unlike `contextmanager`, it assigns nothing to a passing exception, which can be a frozen dataclass."""

@@ -72,6 +72,7 @@ export const STATUS_ERROR = 2
 
 const REGISTRY = Symbol.for('opentelemetry.js.api.1')
 const SPAN = Symbol.for('OpenTelemetry Context Key SPAN')
+const SUPPRESS_TRACING = Symbol.for('OpenTelemetry SDK Context Key SUPPRESS_TRACING')
 
 export const SETTER = {
   set(carrier: TraceContext, key: string, value: string): void {
@@ -85,6 +86,7 @@ export const GETTER = {
 }
 
 export const ROOT_CONTEXT = contextOf(new Map())
+const UNTRACED_CONTEXT = ROOT_CONTEXT.setValue(SUPPRESS_TRACING, true)
 
 /** Returns what the application has registered so far. It can register at any time, so do not keep the result. */
 export function registered(): Registry | undefined {
@@ -99,6 +101,11 @@ export function activeContext(): Context {
 export function withContext<T>(context: Context, run: () => T): T {
   const manager = registered()?.context
   return manager ? manager.with(context, run) : run()
+}
+
+/** Calls `run` so that the application's HTTP instrumentation ignores its requests. */
+export function withoutTracing<T>(run: () => T): T {
+  return withContext(UNTRACED_CONTEXT, run)
 }
 
 export function withSpan(context: Context, span: Span): Context {

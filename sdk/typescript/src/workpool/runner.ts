@@ -64,7 +64,7 @@ export class Runner {
   async #discover(): Promise<void> {
     const { signal } = this.#stopping
     const listed = pages<'jobQueues', JobQueueInfo>('jobQueues', (pageToken) =>
-      call(this.#session.connection, 'GET', '/jobQueues', { query: { pageSize: 1000, pageToken }, signal })
+      call(this.#session.connection, 'GET', '/jobQueues', { query: { pageSize: 1000, pageToken }, signal, untraced: true })
     )
     const existing = new Set<string>()
     const roles = new Map<string, Role>()

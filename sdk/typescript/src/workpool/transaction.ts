@@ -88,7 +88,7 @@ export class Transaction {
       const bytes = Buffer.byteLength(json)
       if (steps.length <= STEPS_PER_COMMIT && bytes <= BYTES_PER_REQUEST) {
         const post = (options: RequestOptions) =>
-          connection.request('POST', '/jobs:commit', { json, ...options })
+          connection.request('POST', '/jobs:commit', { json, untraced: !!completion, ...options })
         const tryOnce = () => post({ retry: false, deadline: connection.deadline(tryTimeoutMs(json.length)) })
         // A repeated cancel_all would cancel later tasks, unless the completion's fence stops the repeat.
         if (completion) await this.throughOutage(tryOnce, signal)

@@ -8,6 +8,7 @@ from collections.abc import Callable, Mapping
 from contextlib import suppress
 from typing import Any
 
+from .. import _tracing
 from .._errors import MillpondError
 from .settings import Settings, StartError, load
 from .supervisor import Supervisor
@@ -66,7 +67,9 @@ def run_worker(target: list[str], arguments: Mapping[str, Any]) -> int:
             raise StartError("the worker does not run on Windows")
         registry = load(settings)
         try:
-            asyncio.run(Supervisor(registry, settings).run())
+            # Each poll and heartbeat would start a trace. Tasks run in other processes.
+            with _tracing.suppressed():
+                asyncio.run(Supervisor(registry, settings).run())
         except MillpondError as error:
             raise StartError(error) from error
     except StartError as error:

@@ -186,7 +186,8 @@ export class Batch implements Task<Held> {
     const read = () =>
       session.connection.request<wire.Job>('GET', `${queuePath(name)}/jobs/${fetched.id}`, {
         deadline: now() + TRY_TIMEOUT_MS,
-        retry: false
+        retry: false,
+        untraced: true
       })
     const job = 'retry_limit' in fetched ? fetched : await read().catch(() => undefined)
     if (!job) return true

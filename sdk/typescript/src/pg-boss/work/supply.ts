@@ -164,7 +164,7 @@ export class Supply {
       this.#verified = true
     }
     const request = { ...this.#request, ...this.#currentFilter(), max_jobs: maxJobs, wait }
-    const fetched = await lease(this.#watch.fetcher, name, request, controls)
+    const fetched = await lease(this.#watch.fetcher, name, request, { ...controls, untraced: true })
     this.#watch.announce()
     return fetched
   }
