@@ -8,6 +8,8 @@ import pytest
 from support import WAIT, Server
 
 from millpond import Millpond, MillpondError
+from millpond._connection import Connection
+from millpond._operation import arun, run
 
 BODY = b'{"workers":[1]}'
 
@@ -36,6 +38,47 @@ def test_the_responses_of_proxies(response, expected):
             assert app.workers() == expected
         else:
             assert pytest.raises(MillpondError, app.publish, "event").value.code == expected
+
+
+def respond_once(call, response, retry=False):
+    """Returns the error of a call that gets this response, and the request."""
+    requests = []
+
+    def serve():
+        with listener.accept()[0] as stream:
+            requests.append(stream.recv(4096))
+            stream.sendall(response + b"\r\nContent-Length: 0\r\n\r\n")
+
+    with socket.create_server(("127.0.0.1", 0)) as listener:
+        threading.Thread(target=serve).start()
+        connection = Connection(f"http://127.0.0.1:{listener.getsockname()[1]}", timeout=3600)
+        return pytest.raises(MillpondError, call, connection.request("GET", "/x", retry=retry)).value, requests[0]
+
+
+@pytest.mark.parametrize("call", [run, lambda operation: asyncio.run(arun(operation))])
+def test_the_headers_of_proxies(call):
+    error, request = respond_once(call, b"HTTP/1.1 308 Permanent Redirect\r\nLocation: /moved")
+    assert ("redirected to '/moved'" in str(error), error.effect) == (True, "none")
+    assert b"\r\nuser-agent: millpond-python/" in request.lower()
+
+    def retry_after(value):
+        return respond_once(call, b"HTTP/1.1 429 Too Many Requests\r\nRetry-After: " + value)[0].retry_after
+
+    assert [retry_after(value) for value in (b"7", b"soon", b"Thu, 01 Jan 2015 00:00:00 GMT")] == [7, None, None]
+    assert retry_after(b"Fri, 01 Jan 2100 00:00:00 GMT") > 86400
+    # It exceeds the timeout, so the call does not wait.
+    assert respond_once(call, b"HTTP/1.1 429 Too Many Requests\r\nRetry-After: 7200", retry=True)[0].status == 429
+
+
+def test_any_call_is_retried_after_a_429_and_only_a_safe_one_after_a_522(app, proxy):
+    app.job_queue("q").send()
+    pages = [(429, b"<html>"), (429, b'{"code":"THROTTLED"}'), (522, b"<html>"), (522, b"<html>")]
+    proxy.before = lambda *_: pages and pages.pop(0)
+    proxied = Millpond(url=proxy.url)
+    error = pytest.raises(MillpondError, proxied.publish, "event").value
+    assert (error.status, error.effect) == (522, "unknown")
+    proxied.job_queue("q").send()
+    assert (pages, app.job_queue("q").get().raw["status"]["total_count"]) == ([], 2)
 
 
 def test_a_connection_that_the_server_closed_is_not_used(app, server):

@@ -119,6 +119,25 @@ def test_progress_is_live_and_logs_precede_the_result(tasks, worker):
     assert job.logs == [f"line {line}" for line in range(2000, 3000)]
 
 
+def test_the_last_report_outlasts_an_outage_but_cannot_hold_up_the_result(proxy, load_tasks, worker):
+    tasks = load_tasks(url=proxy.url)
+    process = worker()
+    finish("a")
+    proxy.before = lambda path, _: path.endswith(":report") and (429, b"<html>")
+    tasks.report.enqueue("a", 1).result(WAIT)
+    assert "dropped the progress and logs" in process.output()
+
+    def outage(path, _):
+        is_down = sum(each.endswith(":touch") for each in proxy.paths) < 10
+        return is_down and path.endswith((":report", ":touch", ":complete")) and (522, b"<html>")
+
+    proxy.paths.clear()
+    proxy.before = outage
+    handle = tasks.report.enqueue("a", 1)
+    handle.result(WAIT)
+    assert (handle.get().progress, handle.get().logs) == ({"step": 2}, ["line 0"])
+
+
 def test_a_flow_passes_outputs_and_failures_on(tasks, worker):
     flow = tasks.app.flow()
     parents = [flow.add("sum", tasks.add.prepare(1, 2)), flow.add("text", tasks.echo.prepare("x"))]

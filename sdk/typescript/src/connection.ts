@@ -3,12 +3,15 @@
 import type { Attachment } from './attached/index.js'
 import { now, sleep, TIMER_MAX_MS } from './clock.js'
 import { checkInteger, hasCode, invalidField, messageOf, MillpondError } from './errors.js'
+import { decode } from './response.js'
 import { RETRY_MS } from './retry.js'
 import { withoutTracing } from './tracing/api.js'
-import { Transport, type Method, type Request, type Response } from './transport.js'
-import type { Problem } from './wire.js'
+import { Transport, type Method, type Request } from './transport.js'
+import { VERSION } from './version.js'
 
 const DEFAULT_URL = 'http://127.0.0.1:8400'
+/** Firewalls commonly refuse a request that has no `User-Agent`. */
+const HEADERS = { 'user-agent': `millpond-typescript/${VERSION}` }
 /** The default time for a call, including its retries. */
 export const REQUEST_TIMEOUT_MS = 30_000
 /** The same for calls whose work grows with the size of a queue or a payload. */
@@ -170,7 +173,7 @@ export async function connect(options: ConnectOptions = {}, ca?: string): Promis
 
 /** An application and its server are often started together. */
 async function waitForServer(transport: Transport, base: string, options: ConnectOptions): Promise<void> {
-  const request: Request = { method: 'GET', path: `${base}/healthz`, headers: {}, body: undefined }
+  const request: Request = { method: 'GET', path: `${base}/healthz`, headers: HEADERS, body: undefined }
   const deadline = now() + (options.requestTimeoutMs ?? REQUEST_TIMEOUT_MS)
   const retriesEnd = now() + (options.failsFast ? 0 : (options.requestTimeoutMs ?? CONNECT_RETRY_MS))
   for (;;) {
@@ -257,7 +260,7 @@ class HttpConnection implements Connection {
     this.#base = base
     this.#root = `${base}/v1`
     this.#prefix = environment === undefined ? this.#root : `${this.#root}/${environment}`
-    this.#headers = apiKey === undefined ? {} : { authorization: `Bearer ${apiKey}` }
+    this.#headers = apiKey === undefined ? HEADERS : { ...HEADERS, authorization: `Bearer ${apiKey}` }
     this.#jsonHeaders = { ...this.#headers, 'content-type': 'application/json' }
   }
 
@@ -321,15 +324,25 @@ class HttpConnection implements Connection {
         uncertain ||= error.effect === 'unknown'
         if (this.#closing) throw closed(uncertain)
         if (options.retry !== false && isTransient(error) && (idempotent || !uncertain)) {
-          const pause = error.status === 429 ? (error.retryAfterMs ?? delay) : delay
-          await sleep(Math.min(pause * (1 + Math.random() / 2), deadline - now()), signal)
-          if (now() < deadline) continue
+          const pauseMs = retryPauseMs(error, delay, deadline - now())
+          if (pauseMs !== undefined) await sleep(pauseMs, signal)
+          if (pauseMs !== undefined && now() < deadline) continue
         }
         // An earlier attempt may have been applied even if the last one was not.
         throw uncertain ? Object.assign(error, { effect: 'unknown' }) : error
       }
     }
   }
+}
+
+/** Returns the wait before a retry, or undefined if a proxy's rate limit outlasts the call. */
+function retryPauseMs(error: MillpondError, backoffMs: number, leftMs: number): number | undefined {
+  const jitter = 1 + Math.random() / 2
+  const askedMs = error.status === 429 ? error.retryAfterMs : undefined
+  if (askedMs === undefined || error.code !== 'unexpected_response') return Math.min((askedMs ?? backoffMs) * jitter, leftMs)
+  // A proxy asks for whole seconds, often most of the timeout, so the jitter is added and not multiplied.
+  const pauseMs = askedMs + backoffMs * jitter
+  return pauseMs < leftMs ? pauseMs : undefined
 }
 
 /** Returns the key's UTF-8 bytes as Latin-1 text, which is how headers are written. */
@@ -349,37 +362,4 @@ export function queryString(query: RequestOptions['query']): string {
     value === undefined ? [] : `${name}=${encodeURIComponent(value)}`
   )
   return pairs.length > 0 ? `?${pairs.join('&')}` : ''
-}
-
-/** Returns the body of a successful response, and throws the error of any other. */
-function decode(response: Response): unknown {
-  const { status } = response
-  const text = response.body.toString()
-  let body: unknown
-  try {
-    body = status === 204 ? {} : JSON.parse(text)
-  } catch {
-    body = undefined
-  }
-  if (status < 300 && body !== undefined) return body
-  const problem = body as Partial<Problem> | null | undefined
-  if (typeof problem?.code !== 'string') {
-    if (status === 413) {
-      const message = 'a proxy refused the request as too large (status 413); let it accept bodies of 16 MiB'
-      throw new MillpondError('unexpected_response', message, { status })
-    }
-    const message = `the response is not from a Millpond server: status ${status}, ${JSON.stringify(text.slice(0, 200))}`
-    // A proxy returns 502 to 504 while the server behind it restarts.
-    const retryable = status >= 502 && status <= 504
-    throw new MillpondError('unexpected_response', message, { status, retryable, effect: 'unknown' })
-  }
-  throw new MillpondError(problem.code, problem.detail ?? problem.code, {
-    status,
-    field: problem.field,
-    value: problem.value,
-    limit: problem.limit,
-    retryable: problem.retryable,
-    effect: problem.effect === 'none' ? 'none' : 'unknown',
-    retryAfterMs: problem.retry_after_ms
-  })
 }

@@ -6,12 +6,12 @@
 import { randomUUID } from 'node:crypto'
 import { hostname } from 'node:os'
 
-import { clearTimeout, now, setDeadline, setTimer } from './clock.js'
+import { clearTimeout, now, setDeadline, setTimer, sleep } from './clock.js'
 import { isTransient, type Connection } from './connection.js'
 import { hasCode, MillpondError } from './errors.js'
 import { FetchTimeouts } from './fetch-timeouts.js'
 import { jobQueuePath } from './paths.js'
-import { isOutage, pauseBeforeRetry, RETRY_MS, TRY_TIMEOUT_MS, tryTimeoutMs } from './retry.js'
+import { isOutage, pauseBeforeRetry, proxyDelayMs, RETRY_MS, TRY_TIMEOUT_MS, tryTimeoutMs } from './retry.js'
 import type { FetchedJob, FetchRequest, JobQueue, WorkerIdentity } from './wire.js'
 
 /** How long a server without the worker protocol is not asked again. */
@@ -86,7 +86,8 @@ export class Fetcher {
         if (!isTransient(error)) throw error
         // The timeout doubles, so that a large response gets through a slow link.
         if (now() >= sentAt + allowedMs) leastMs = allowedMs * 2
-        await pauseBeforeRetry(stopping ?? signal)
+        const delayMs = Math.min(proxyDelayMs(error), last - now())
+        await (delayMs > 0 ? sleep(delayMs, stopping ?? signal) : pauseBeforeRetry(stopping ?? signal))
         ;(stopping ?? signal)?.throwIfAborted()
         if (now() >= last) throw error
       }

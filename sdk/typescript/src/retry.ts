@@ -20,6 +20,11 @@ export function pauseBeforeRetry(signal?: AbortSignal): Promise<void> {
   return sleep(RETRY_MS - (now() % RETRY_MS), signal)
 }
 
+/** Returns how long a proxy's rate limit delays a worker's next fetch or watch. It is capped, so that the worker stays listed. */
+export function proxyDelayMs(error: MillpondError): number {
+  return error.code === 'unexpected_response' ? Math.min(error.retryAfterMs ?? 0, TRY_TIMEOUT_MS) : 0
+}
+
 /**
  * Returns whether a request that is safe to repeat may succeed later. Beyond retryable errors, that includes internal
  * errors and a proxy's error pages, because giving up would cost a job its attempt.

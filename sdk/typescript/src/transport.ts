@@ -33,6 +33,8 @@ export interface Request {
 
 export interface Response {
   status: number
+  /** By name in lower case. They are read only from status 300. */
+  headers?: Map<string, string>
   body: Buffer
 }
 
@@ -153,6 +155,7 @@ export class Transport {
     return new Promise((resolve, reject) => {
       const chunks: Buffer[] = []
       let status = 0
+      let headers: Response['headers']
       let expired: Error | undefined
       /** Set once the request is being written. */
       let cancel: ((cause?: Error) => void) | undefined
@@ -167,8 +170,9 @@ export class Transport {
           cancel = abort
           onSend?.(abort)
         },
-        onHeaders(code) {
+        onHeaders(code, raw) {
           status = code
+          if (status >= 300) headers = parseHeaders(raw)
           return true
         },
         onData(chunk) {
@@ -177,7 +181,7 @@ export class Transport {
         },
         onComplete() {
           clearDeadline()
-          resolve({ status, body: Buffer.concat(chunks) })
+          resolve({ status, headers, body: Buffer.concat(chunks) })
         },
         onError: (cause: NodeJS.ErrnoException) => {
           clearDeadline()
@@ -199,6 +203,12 @@ export class Transport {
       cause
     })
   }
+}
+
+/** Takes a list in which each value follows its name. */
+function parseHeaders(raw: readonly (Buffer | string)[] | null): Map<string, string> {
+  const texts = (raw ?? []).map(String)
+  return new Map(texts.flatMap((name, index) => (index % 2 ? [] : [[name.toLowerCase(), texts[index + 1] ?? '']])))
 }
 
 /** Ends a connection attempt that gets no answer, which would otherwise occupy a place in the pool for minutes. */

@@ -9,7 +9,7 @@ import { clearTimeout, endOfTick, now, setImmediate, setTimer, until } from './c
 import { isTransient, type Connection } from './connection.js'
 import { hasCode, MillpondError } from './errors.js'
 import { Fetcher, PROBE_INTERVAL_MS } from './fetcher.js'
-import { RETRY_MS, TRY_TIMEOUT_MS } from './retry.js'
+import { proxyDelayMs, RETRY_MS, TRY_TIMEOUT_MS } from './retry.js'
 import { JOBS_PER_REQUEST, LONG_POLL_MS } from './wire.js'
 import type { Cancellation, WatchFilter, WatchResponse } from './wire.js'
 
@@ -242,7 +242,7 @@ class Watcher {
       this.#outageDeadline = undefined
       for (const watch of this.watches) watch.fail(error)
     }
-    if (!hasCode(error, 'closed')) this.#renewAfter(isTransient(error) ? RETRY_MS : TRY_TIMEOUT_MS)
+    if (!hasCode(error, 'closed')) this.#renewAfter(isTransient(error) ? Math.max(RETRY_MS, proxyDelayMs(error)) : TRY_TIMEOUT_MS)
   }
 
   /** Lets the workers long-poll until the server is asked again. */

@@ -10,7 +10,7 @@ import { connect } from '../dist/connection.js'
 import { newJobId } from '../dist/ids.js'
 import { MessageBatcher } from '../dist/message-batching.js'
 import { problem, startMock } from './support/mock.mjs'
-import { eventually } from './support/wait.mjs'
+import { beforeTimers, eventually } from './support/wait.mjs'
 
 async function connectToMock(t, respond, options) {
   const mock = await startMock(t, respond)
@@ -39,6 +39,7 @@ test('a request carries the key, the environment and an encoded query', async (t
   await connection.request('GET', '/jobQueues', { query: { page_token: 'a&b=c', page_size: undefined } })
   assert.equal(requests[0].url, `/v1/${environment}/jobQueues?page_token=a%26b%3Dc`)
   assert.equal(requests[0].headers.authorization, 'Bearer secret')
+  assert.match(requests[0].headers['user-agent'], /^millpond-typescript\/\d+\.\d+\.\d+/)
 })
 
 test('invalid settings are refused by name, without showing a password', async (t) => {
@@ -106,6 +107,41 @@ for (const [code, fail] of Object.entries({
     assert.equal(requests.length, 3)
   })
 }
+
+test("any call is retried after a proxy's 429, and only an idempotent one after a 522", async (t) => {
+  const pages = [[429, '<html>'], [429, '{"code":"THROTTLED"}'], [522, '<html>'], [522, '<html>']]
+  const { connection, batcher, requests } = await connectToMock(t, (request, response) => {
+    const [status, page] = pages.shift() ?? []
+    return status ? void response.writeHead(status).end(page) : created(request)
+  })
+  await assert.rejects(connection.request('POST', '/jobs:publish', { body: {} }), { status: 522, effect: 'unknown' })
+  assert.equal(requests.length, 3)
+  assert.equal((await batcher.send('q', {})).created, true)
+  assert.deepEqual(requests[4].body, requests[3].body)
+})
+
+test("a proxy's Retry-After is read as seconds or a date", async (t) => {
+  const { connection } = await connectToMock(t, ({ body }, response) => void response.writeHead(429, { 'Retry-After': body }).end())
+  t.mock.method(Date, 'now', () => 0)
+  for (const [body, retryAfterMs] of [['7', 7000], [new Date(9000).toUTCString(), 9000], ['0'], ['soon']]) {
+    const expected = { retryable: true, effect: 'none', retryAfterMs }
+    await assert.rejects(connection.request('POST', '/x', { body, retry: false }), expected)
+  }
+})
+
+test("a call fails without waiting if a proxy's Retry-After exceeds its timeout", async (t) => {
+  const respond = (_, response) => void response.writeHead(429, { 'Retry-After': 7200 }).end()
+  const { batcher, requests } = await connectToMock(t, respond, { requestTimeoutMs: 3_600_000 })
+  const sending = beforeTimers(batcher.send('q', {}), 60_000)
+  await assert.rejects(sending, { status: 429, retryAfterMs: 7_200_000, effect: 'none' })
+  assert.equal(requests.length, 1)
+})
+
+test('a redirect is not followed, and the error names its target', async (t) => {
+  const { batcher, requests } = await connectToMock(t, (_, response) => void response.writeHead(308, { Location: '/moved' }).end())
+  await assert.rejects(batcher.send('q', {}), { status: 308, effect: 'none', message: /redirected to "\/moved"/ })
+  assert.equal(requests.length, 1)
+})
 
 test('retries end after 30 s, and an earlier unknown outcome is not reported as no effect', async (t) => {
   const { connection, requests } = await connectToMock(t, (_, response) =>

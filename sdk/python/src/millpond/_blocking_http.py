@@ -6,6 +6,7 @@ import ssl
 import weakref
 from collections import deque
 from contextlib import suppress
+from typing import NamedTuple
 from urllib.parse import urlsplit
 
 from httptools import HttpParserError, HttpParserUpgrade, HttpResponseParser
@@ -17,17 +18,26 @@ _IDLE_CONNECTIONS_MAX = 256
 _IDLE_SECONDS_MAX = 30
 
 
-class _Response:
+class Response(NamedTuple):
+    status: int
+    body: bytes
+    retry_after: str
+    """This and the next are headers, and empty if they are missing."""
+    location: str
+
+
+class _Reader:
     """The parser's callbacks."""
 
     def __init__(self) -> None:
         self.parser = HttpResponseParser(self)
         self.status = 0
         self.chunks: list[bytes] = []
-        self.has_length = self.keeps_alive = self.is_complete = False
+        self.headers: dict[bytes, bytes] = {}
+        self.keeps_alive = self.is_complete = False
 
     def on_header(self, name: bytes, value: bytes) -> None:
-        self.has_length |= name.lower() in (b"content-length", b"transfer-encoding")
+        self.headers[name.lower()] = value
 
     def on_headers_complete(self) -> None:
         self.status, self.keeps_alive = self.parser.get_status_code(), self.parser.should_keep_alive()
@@ -44,7 +54,7 @@ class _Response:
                 stream.settimeout(_time_left(deadline))
                 if data := stream.recv(1 << 16):
                     self.parser.feed_data(data)
-                elif self.status < 200 or self.has_length:
+                elif self.status < 200 or self.headers.keys() & {b"content-length", b"transfer-encoding"}:
                     raise ConnectionError("the connection was closed")
                 else:
                     return
@@ -90,11 +100,11 @@ class Pool:
 
     def request(
         self, stream: socket.socket, line: str, headers: dict[str, str], body: bytes, deadline: float
-    ) -> tuple[int, bytes]:
+    ) -> Response:
         """Takes the connection back. The method and path in `line`, and the headers, must be printable ASCII."""
         fields = "".join(f"{name}: {value}\r\n" for name, value in headers.items())
         head = f"{line} HTTP/1.1\r\nhost: {self._url.netloc}\r\ncontent-length: {len(body)}\r\n{fields}\r\n"
-        response, is_reusable = _Response(), False
+        response, is_reusable = _Reader(), False
         try:
             stream.settimeout(_time_left(deadline))
             # A server can refuse a large body and close the connection before it has read it.
@@ -107,7 +117,12 @@ class Pool:
                 self._idle.append((stream, now()))
             else:
                 stream.close()
-        return response.status, b"".join(response.chunks)
+        return Response(
+            response.status,
+            b"".join(response.chunks),
+            response.headers.get(b"retry-after", b"").decode("latin-1"),
+            response.headers.get(b"location", b"").decode("latin-1"),
+        )
 
     def close(self) -> None:
         _close_all(self._idle)

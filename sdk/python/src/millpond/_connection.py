@@ -1,6 +1,5 @@
 """Requests to one server. A request is repeated only if that cannot apply it twice."""
 
-import json
 import random
 import re
 from collections.abc import Mapping
@@ -13,7 +12,9 @@ from ._errors import MillpondError, invalid_field
 from ._json import encode
 from ._operation import Operation, Sleep
 from ._records import Wire
+from ._response import decode
 from ._transport import Exchange, Transport
+from ._version import __version__
 
 REQUEST_TIMEOUT = 30.0
 LONG_POLL = 20.0
@@ -45,6 +46,12 @@ def is_outage(error: MillpondError) -> bool:
     return error.retryable or (error.status or 0) >= 500 or error.status in (408, 429)
 
 
+def retry_pause(error: MillpondError) -> float:
+    """Returns the time until a worker's next fetch or watch. A proxy's delay is capped, so the worker stays listed."""
+    asked = error.retry_after if error.code == "unexpected_response" else None
+    return min(max(asked or 0, RETRY_INTERVAL), TRY_TIMEOUT)
+
+
 class Connection:
     def __init__(
         self,
@@ -70,7 +77,8 @@ class Connection:
         self.untraced_until = 0.0
         self.awaited_results: set[object] = set()
         self._prefix = f"/v1/{environment}" if environment else "/v1"
-        self._headers = {"content-type": "application/json"}
+        # Firewalls commonly refuse a request that has no User-Agent.
+        self._headers = {"content-type": "application/json", "user-agent": f"millpond-python/{__version__}"}
         if api_key:
             self._headers["authorization"] = f"Bearer {api_key}"
 
@@ -105,16 +113,23 @@ class Connection:
         while True:
             exchange = Exchange(self.transport, method, path, headers, content, max(deadline - now(), 0.001), wait > 0)
             try:
-                status, response = yield from self._exchange(exchange)
-                return response if download_for and status < 300 else _decode(status, response)
+                response = yield from self._exchange(exchange)
+                return response.body if download_for and response.status < 300 else decode(response)
             except MillpondError as error:
                 # An earlier try may have been applied even if this one was not.
                 if uncertain := uncertain or error.effect == "unknown":
                     error.effect = "unknown"
                 if not (retry and is_transient(error) and (idempotent or not uncertain)):
                     raise
-                pause = error.retry_after if error.retry_after and error.status in (None, 429) else delay
-                yield Sleep(min(pause * random.uniform(1, 1.5), deadline - now()))
+                asked = error.retry_after if error.status in (None, 429) else None
+                if asked and error.code == "unexpected_response":
+                    # A proxy asks for whole seconds, often most of the timeout, so the jitter is only added.
+                    pause = asked + delay * random.uniform(1, 1.5)
+                    if now() + pause >= deadline:
+                        raise
+                else:
+                    pause = (asked or delay) * random.uniform(1, 1.5)
+                yield Sleep(min(pause, deadline - now()))
                 if now() >= deadline:
                     raise
             delay = min(delay * 2, _RETRY_DELAY_MAX)
@@ -161,30 +176,3 @@ def _parse(url: str) -> tuple[Transport, str]:
     # The value is left out because a connection string passed by mistake contains a password.
     message = "url must be an http:// or https:// address without credentials or a query, or unix:PATH"
     raise MillpondError("invalid_field", message, field="url")
-
-
-def _decode(status: int, content: bytes) -> Any:
-    try:
-        body = {} if status == 204 else json.loads(content)
-    except ValueError:
-        body = None
-    if isinstance(body, dict) and status < 300:
-        return body
-    if isinstance(body, dict) and isinstance(body.get("code"), str) and "effect" in body:
-        raise MillpondError(
-            body["code"],
-            body.get("detail", body["code"]),
-            status=status,
-            field=body.get("field"),
-            value=body.get("value"),
-            limit=body.get("limit"),
-            retryable=body.get("retryable", False),
-            effect="none" if body["effect"] == "none" else "unknown",
-            retry_after=body.get("retry_after_ms", 0) / 1000 or None,
-        )
-    if status == 413:
-        message = "a proxy refused the request as too large (status 413); let it accept bodies of 16 MiB"
-        raise MillpondError("unexpected_response", message, status=status)
-    message = f"the response is not from a Millpond server: status {status}, {content[:200]!r}"
-    # A proxy returns 502 to 504 while the server behind it restarts.
-    raise MillpondError("unexpected_response", message, status=status, retryable=502 <= status <= 504, effect="unknown")

@@ -7,7 +7,7 @@ from collections.abc import AsyncGenerator
 from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
-from ._blocking_http import Pool
+from ._blocking_http import Pool, Response
 from ._clock import now
 from ._errors import MillpondError
 
@@ -88,7 +88,7 @@ class Transport:
 
 @dataclass(slots=True)
 class Exchange:
-    """One request. Its result is the response's status and body."""
+    """One request."""
 
     transport: Transport
     method: str
@@ -98,7 +98,7 @@ class Exchange:
     timeout: float
     long_poll: bool
 
-    def run(self) -> tuple[int, bytes]:
+    def run(self) -> Response:
         pool, deadline, stream = self.transport.pool(), now() + self.timeout, None
         try:
             stream = pool.connect(deadline)
@@ -106,7 +106,7 @@ class Exchange:
         except OSError as error:
             raise self._failure(error, sent=stream is not None) from None
 
-    async def arun(self) -> tuple[int, bytes]:
+    async def arun(self) -> Response:
         import aiohttp
 
         session = await self.transport.session(self.long_poll)
@@ -116,7 +116,8 @@ class Exchange:
                 asyncio.timeout(self.timeout),
                 session.request(self.method, url, data=self.body, headers=self.headers, allow_redirects=False) as reply,
             ):
-                return reply.status, await reply.read()
+                retry_after, location = reply.headers.get("retry-after", ""), reply.headers.get("location", "")
+                return Response(reply.status, await reply.read(), retry_after, location)
         except aiohttp.ClientConnectorError as error:
             raise self._failure(error.__cause__ or error, sent=False) from None
         except (aiohttp.ClientError, OSError) as error:

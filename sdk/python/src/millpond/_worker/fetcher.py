@@ -8,7 +8,7 @@ from collections.abc import Callable
 from contextlib import suppress
 
 from .._clock import now
-from .._connection import JOBS_PER_REQUEST, RETRY_INTERVAL, TRY_TIMEOUT, is_outage
+from .._connection import JOBS_PER_REQUEST, TRY_TIMEOUT, is_outage, retry_pause
 from .._errors import MillpondError
 from .._operation import arun
 from .._options import duration
@@ -109,7 +109,7 @@ class Fetcher:
     async def _on_failure(
         self, source: Source, error: MillpondError, number: int | None, had_completions: bool
     ) -> None:
-        source.is_ready, source.retry_at = True, now() + RETRY_INTERVAL
+        source.is_ready, source.retry_at = True, now() + retry_pause(error)
         # Abandoning is a write, which a full disk must be spared.
         leased_nothing = error.effect == "none" and ((error.status or 0) < 500 or error.code == "storage_full")
         if number is not None and not leased_nothing:

@@ -6,7 +6,7 @@ from collections import deque
 from contextlib import suppress
 from typing import Any
 
-from .._connection import is_transient
+from .._connection import is_outage, is_transient
 from .._errors import MillpondError
 from .._records import Wire
 from .link import Link
@@ -14,19 +14,22 @@ from .settings import logger
 
 _INTERVAL = 0.5
 _LINES_MAX = 1000
+# How often the last report may fail while the server accepts a heartbeat.
+_LONE_FAILURES_MAX = 8
 _CHARACTERS_MAX = 64 << 10
 
 
 class Reporter:
     def __init__(self, link: Link, queue: str, fence: Wire) -> None:
         self._link = link
-        self._path = f"/jobQueues/{queue}:report"
+        self._path = f"/jobQueues/{queue}"
         self._fence = fence
         self._fields: Wire = {}
         self._lines: deque[str] = deque()
         self._characters = 0
         self._number = 0
         self._refused = False
+        self._lone_failures = 0
         self._ending = asyncio.Event()
         self._idle = asyncio.Event()
         self._idle.set()
@@ -63,10 +66,22 @@ class Reporter:
 
     async def _send(self, body: Wire) -> None:
         try:
-            await self._link.post(self._path, body)
+            await self._link.post(f"{self._path}:report", body)
         except MillpondError as error:
             # A full store refuses reports but accepts the settlement, which waits for this.
-            if is_transient(error):
+            if is_transient(error) and not await self._delays_settlement():
                 raise
             self._refused = True
             logger.warning("dropped the progress and logs of job %s: %s", body["id"], error)
+
+    async def _delays_settlement(self) -> bool:
+        """Returns whether a report keeps failing although the settlement, which waits for it, could be stored."""
+        if not self._ending.is_set():
+            return False
+        try:
+            await self._link.post(f"{self._path}:touch", {"jobs": [self._fence]})
+        except MillpondError as error:
+            if is_outage(error):
+                return False
+        self._lone_failures += 1
+        return self._lone_failures >= _LONE_FAILURES_MAX

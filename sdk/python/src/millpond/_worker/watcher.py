@@ -5,7 +5,7 @@ from contextlib import suppress
 from dataclasses import dataclass
 
 from .._clock import now
-from .._connection import JOBS_PER_REQUEST, LONG_POLL, RETRY_INTERVAL, TRY_TIMEOUT, is_outage
+from .._connection import JOBS_PER_REQUEST, LONG_POLL, TRY_TIMEOUT, is_outage, retry_pause
 from .._errors import MillpondError
 from .._options import duration
 from .._records import Wire
@@ -88,7 +88,8 @@ class Watcher:
             if error.status in (403, 404, 405):
                 self._link.fall_back_to_polling()
             # The fetches then report the problem, and its end.
-            ready, pause = sources, RETRY_INTERVAL if is_outage(error) or not self._link.has_watches else TRY_TIMEOUT
+            ready = sources
+            pause = retry_pause(error) if is_outage(error) or not self._link.has_watches else TRY_TIMEOUT
         else:
             for job in response.get("cancelled", []):
                 self._last_cancellation = max(self._last_cancellation, job["number"])
