@@ -9,7 +9,7 @@ import { UsageError } from './command.js'
 import { isOptional } from './config/bindings.js'
 import { CONFIG_FILES } from './config/files.js'
 import { loadProject, type Project } from './config/index.js'
-import { withManifest } from './manifest.js'
+import { withManifest, withoutSourceMap } from './manifest.js'
 import { devVarsNames } from './secrets.js'
 import { WORKERS_MODULE } from './workers-module.js'
 
@@ -81,7 +81,8 @@ function finish(directory: string, project: Project, result: esbuild.BuildResult
   const output = outputFiles?.[0]
   if (errors.length > 0 || !output) return buildFailed(errors.map(describe))
   const bindings = Object.entries(project.unsupported)
-  const required = bindings.filter(([name]) => !isOptional(output.text, name))
+  const code = withoutSourceMap(output.text)
+  const required = bindings.filter(([name]) => !isOptional(code, name))
   const missing = bindings.map((binding) => {
     const effect = required.includes(binding) ? 'using it throws' : 'the code tests for it, so it is undefined'
     return `${project.file}: env.${binding[0]} will not work, because ${binding[1]} is not supported; ${effect}`

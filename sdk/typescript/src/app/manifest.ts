@@ -26,6 +26,10 @@ export function withManifest(bundle: string, manifest: Manifest): string {
   return bundle.slice(0, index) + MARKER + encoded + bundle.slice(index)
 }
 
+export function withoutSourceMap(bundle: string): string {
+  return bundle.slice(0, bundle.lastIndexOf(SOURCE_MAP))
+}
+
 export function readManifest(bundle: string): Manifest {
   const empty: Manifest = { crons: [], unsupported: {}, secrets: [] }
   const [start, end] = [bundle.lastIndexOf(MARKER), bundle.lastIndexOf(SOURCE_MAP)]

@@ -37,7 +37,7 @@ export async function readSecrets(file: string | undefined): Promise<SecretsFile
   const warnings = text.split('\n').flatMap((raw, index) => {
     const line = raw.trim()
     const parsed = line === '' || line.startsWith('#') || ASSIGNMENT.test(line)
-    if (parsed || continuations.has(line.replace(/\s*["'`]\s*(#.*)?$/, ''))) return []
+    if (parsed || continuations.has(line.replace(/["'`]\s*(#.*)?$/, '').trimEnd())) return []
     return [`${file}:${index + 1}: this line is ignored, expected NAME=VALUE`]
   })
   for (const [name, value] of Object.entries(values)) {

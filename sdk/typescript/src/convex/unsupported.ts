@@ -30,7 +30,7 @@ const FAILURES: [RegExp, string][] = [
   ]
 ]
 
-const API_IMPORT = /^\s*(?:import|export)\s*(\{[^}]*\}|\*\s*as\s+\w+)\s*from\s*['"][^'"]*_generated\/api\b/gm
+const API_IMPORT = /^[^\S\r\n]*(?:import|export)\s*(\{[^}]*\}|\*\s*as\s+\w+)\s*from\s*['"][^'"]*_generated\/api\b/gm
 const FIRST_PARAMETER = /^(?:async\b\s*)?(?:([\w$]+)\s*=>|[\w$\s]*\(\s*(?:([\w$]+)|\{([^}]*)\}))/
 /** Comments and quoted strings. Template literals can contain code, so they are matched only to be kept. */
 const NOT_CODE = /(`(?:\\[^]|[^\\`])*`)|"(?:\\.|[^\\"\n])*"|'(?:\\.|[^\\'\n])*'|\/\/.*|\/\*[^]*?\*\//g

@@ -22,11 +22,11 @@ const UNITS: [names: RegExp, part: keyof Interval, size: number][] = [
   [/^(c|cent|century|centuries)$/, 'months', 1200]
 ]
 
-const NUMBER = String.raw`[+-]?(?:\d+\.?\d*|\.\d+)`
+const NUMBER = String.raw`[+-]?(?:\d+(?:\.\d*)?|\.\d+)`
 const designated = (letters: string[]): string => letters.map((letter) => `(?:(${NUMBER})${letter})?`).join('')
 const ISO_8601 = new RegExp(`^P(?=.*\\d)${designated(['Y', 'M', 'W', 'D'])}(?:T${designated(['H', 'M', 'S'])})?$`)
 const ISO_8601_UNITS = ['y', 'mon', 'w', 'd', 'h', 'm', 's']
-const ISO_8601_ALTERNATIVE = /^P(\d+)-(\d+)-(\d+)T(\d+):(\d+):(\d+\.?\d*)$/
+const ISO_8601_ALTERNATIVE = /^P(\d+)-(\d+)-(\d+)T(\d+):(\d+):(\d+(?:\.\d*)?)$/
 const ISO_8601_ALTERNATIVE_UNITS = ['y', 'mon', 'd', 'h', 'm', 's']
 
 const CLOCK = /^([+-]?)(\d+):([0-5]?\d)(?::([0-5]?\d))?(\.\d+)?(?=\s|$)/

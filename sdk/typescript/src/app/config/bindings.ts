@@ -22,16 +22,17 @@ export function bindingsOf(section: Table, key: string): string[] {
  * Returns whether bundled code tests for a binding, as in `if (env.CACHE)` or `env.CACHE?.get()`. Such code works
  * without the binding, and would fail if it found a placeholder.
  */
-export function isOptional(bundle: string, binding: string): boolean {
+export function isOptional(code: string, binding: string): boolean {
   const name = binding.replace(/[^\w]/g, (character) => `\\u${character.charCodeAt(0).toString(16).padStart(4, '0')}`)
   const tests = [
     String.raw`\b${name}(?:"\])? ?(?:\?|&&|\|\||[!=]=)`,
     String.raw`(?:if \(|!|typeof |&& |Boolean\()(?:[\w$]+\??\.)*${name}(?![\w$.[(])`,
     String.raw`"${name}" in `,
     // An alias that is tested soon after, as in `const cache = env.CACHE; if (cache)`.
-    String.raw`([\w$]+) = (?:[\w$]+\.)+${name};[^]{0,400}?(?:(?:if \(|!)\1(?![\w$.[(])|(?<![\w$.])\1 ?(?:\?|&&))`
+    // Without the lookbehind, the time is quadratic in the length of a word, such as inlined base64.
+    String.raw`(?<![\w$])([\w$]+) = (?:[\w$]+\.)+${name};[^]{0,400}?(?:(?:if \(|!)\1(?![\w$.[(])|(?<![\w$.])\1 ?(?:\?|&&))`
   ]
-  return new RegExp(tests.join('|')).test(bundle)
+  return new RegExp(tests.join('|')).test(code)
 }
 
 function isObject(value: unknown): value is Record<string, unknown> {
