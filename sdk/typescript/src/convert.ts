@@ -120,15 +120,17 @@ function clientField(key: string, parent?: string): Field {
   return { name, kind: VERBATIM.has(key) ? 'verbatim' : TIME.test(key) ? 'time' : 'other' }
 }
 
-/** Rethrows an error with the client's name for its field, without the part of the path that matches `prefix`. */
+/** The other fields in a message: a list at its end, or those that it expects. Values such as policies keep their form. */
+const OTHER_FIELDS =
+  /(?<=; known fields: | cannot be used together with )[\w, ]+$|(?<=, expected .{0,80})\b(?:dedup_\w+|singleton_key|depends_on)\b/g
+
+/** Rethrows an error with the client's names for its fields, without the part of the path that matches `prefix`. */
 export function rethrowWithClientField(error: unknown, prefix = /^/): never {
   if (!(error instanceof MillpondError) || error.status === undefined || error.field === undefined)
     throw error
   const parent = error.field.split('.').at(-2)
-  const field = error.field.replace(prefix, '').replace(/\w+/g, (key) => clientField(key, parent).name)
-  throw new MillpondError(
-    error.code,
-    error.message.replace(error.field, () => field),
-    { ...error, field }
-  )
+  const rename = (text: string) => text.replace(/\w+/g, (key) => clientField(key, parent).name)
+  const field = rename(error.field.replace(prefix, ''))
+  const message = error.message.replace(error.field, () => field).replace(OTHER_FIELDS, rename)
+  throw new MillpondError(error.code, message, { ...error, field })
 }

@@ -85,6 +85,15 @@ describe('the native client', () => {
     })
   })
 
+  test('an error names other options as the client does', async () => {
+    const queue = await newQueue()
+    await assert.rejects(queue.send({}, { timeout: 5 }), { message: /known fields: [^_]*\bexpireInMs\b[^_]*$/ })
+    await assert.rejects(queue.send({}, { delayMs: 5, startAt: new Date() }), {
+      message: 'delayMs cannot be used together with startAt'
+    })
+    await assert.rejects(queue.send({}, { dedupWindowMs: 5000 }), { message: /^dedupKey .* because dedupWindowMs is set/ })
+  })
+
   test('a name cannot change the path of a request', async () => {
     const queue = await newQueue()
     await assert.rejects(fixture.millpond.jobQueue(`${queue.name}?x=`).get(), { code: 'invalid_field' })

@@ -42,7 +42,7 @@ export function register(bundle: Bundle, hasDatabase = false): Project {
   const handlers: Handler[] = []
   const functions: Record<string, PoolFunction> = {}
   const warnings: string[] = []
-  if (bundle.version !== TESTED_VERSION) {
+  if (minorOf(bundle.version) !== minorOf(TESTED_VERSION)) {
     warnings.push(`convex ${bundle.version} is untested; Millpond uses internals of convex ${TESTED_VERSION}`)
   }
   for (const [path, exports] of bundle.modules) {
@@ -116,4 +116,8 @@ function validated(name: string, registered: Registered, convex: Convex): PoolFu
     if (badResult) throw new NonRetryableError(`invalid result from ${name}: ${badResult}`)
     return result
   }
+}
+
+function minorOf(version: string): string {
+  return version.split('.', 2).join('.')
 }

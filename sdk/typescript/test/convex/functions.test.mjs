@@ -72,6 +72,10 @@ test('values round-trip through JSON, and an unsupported one is not quoted', () 
   assert.deepEqual([anyApi.a.b.c, anyApi.a.default].map(nameOf), ['a/b:c', 'a:default'])
 })
 
+test('a patch release of convex causes no warning', () => {
+  assert.deepEqual(register({ ...convex, version: '1.51.12', modules: [] }).warnings, [])
+})
+
 test('an untested version of convex and exports that cannot run cause warnings', () => {
   const modules = [['crons', { default: cronJobs(), other: cronJobs(), helper: null }]]
   assert.deepEqual(register({ ...convex, version: '1.60.0', modules }), {
