@@ -213,6 +213,19 @@ test('every page is accessible, fits a phone and keeps markup as text', async t 
   await audit(page, 'key-created')
 })
 
+test('a chart fits a phone when its values are wide', async t => {
+  const page = await open(t, server)
+  await signIn(page, ADMIN_KEY)
+  await page.setViewportSize({ width: 360, height: 800 })
+  await page.goto('/ui/queues/reports?range=7d')
+  const overflow = await page.evaluate(() => {
+    // The oldest wait gets this label after a minute.
+    document.querySelector('.chart .y span').textContent = '1.5 min'
+    return document.documentElement.scrollWidth - document.documentElement.clientWidth
+  })
+  assert.equal(overflow, 0)
+})
+
 test('messages of every kind, missing things and empty lists have a page', async t => {
   const page = await open(t, server)
   await signIn(page, ADMIN_KEY)
