@@ -205,11 +205,13 @@ const TARGET: &[Field] = &[
 ];
 
 const OWN_OUTPUT: Field = optional("output", OUTPUT, "This job's output.");
+const OUTPUT_ERROR: Field =
+    optional("output_error", Text(1, 1_024), "Why the job's result could not be stored. Excludes `output`.");
 const OWN_DELAY: Field = optional("delay", Duration(0, CENTURY), "This job's delay.");
 const SHARED_OUTPUT: Field =
     optional("output", OUTPUT, "The output of jobs that have none of their own: any JSON of up to 1 MiB.");
 
-const TARGETS_WITH_OUTPUTS: Shape = List(&Object(&[TARGET, &[OWN_OUTPUT]]), 1, JOBS_MAX);
+const TARGETS_WITH_OUTPUTS: Shape = List(&Object(&[TARGET, &[OWN_OUTPUT, OUTPUT_ERROR]]), 1, JOBS_MAX);
 
 /// `:complete`.
 pub const COMPLETE: Shape = Object(&[&[
@@ -235,7 +237,7 @@ pub const RELEASE: Shape = Object(&[&[
 /// `:report`.
 pub const REPORT: Shape = Object(&[&[
     required("id", Uuid, "The job."),
-    required("lease_generation", Generation, "Skips the job unless it is active under this lease."),
+    required("lease_generation", Generation, "Skips the job unless this is its latest lease."),
     optional("number", Counter, "Increases with each report under a lease, so that a retry adds nothing."),
     optional("progress", Json(4 << 10), "Replaces the progress: any JSON of up to 4 KiB."),
     optional("logs", List(&Text(0, BODY_BYTES_MAX), 0, 1_000), "Lines to append, truncated at 4 KiB."),
@@ -255,7 +257,7 @@ const STEP: Shape = Object(&[&[
     optional("cancel_all", Boolean, "Cancels the queued jobs of a standard queue, in the background."),
     optional(
         "complete",
-        Object(&[TARGET, &[optional("output", OUTPUT, "Its result.")]]),
+        Object(&[TARGET, &[optional("output", OUTPUT, "Its result."), OUTPUT_ERROR]]),
         "Completes an active job. With a fence, the request fails unless the job is in that attempt.",
     ),
 ]]);

@@ -26,6 +26,11 @@ const WATCHED: &[Field] = &[
         "The number of jobs that it would fetch now. With 0 it is not waiting for this queue. Default: 1.",
     ),
     optional("version", Counter, "The version of the app that it runs. Cannot be combined with filters."),
+    optional(
+        "stopping",
+        List(&Uuid, 0, JOBS_MAX),
+        "The jobs whose handlers still run although their leases have ended. No job starts in the place of a cancelled one.",
+    ),
 ];
 
 /// `workers:watch`.
@@ -40,7 +45,7 @@ pub const WATCH: Shape = Object(&[&[
     optional(
         "cancellations_after",
         Generation,
-        "Also waits for the cancellation of a job that the worker holds. Pass the last `number` in `cancelled`, or 0.",
+        "Also waits until another client ends a lease of the worker. Pass the last `number` in `cancelled`, or 0.",
     ),
     required(
         "queues",

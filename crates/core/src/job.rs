@@ -347,8 +347,8 @@ impl From<inner::JobOutcome> for JobOutcome {
             inner::JobOutcome::Queue(own) => Self::Queue(own),
             inner::JobOutcome::Queues(own) => Self::Queues(own),
             inner::JobOutcome::Redriven(own) => Self::Redriven(own),
-            inner::JobOutcome::Members(jobs, _) => {
-                Self::Related(jobs.into_iter().map(|job| (job.queue, job.row.id)).collect())
+            inner::JobOutcome::Members(members) => {
+                Self::Related(members.jobs.into_iter().map(|job| (job.queue, job.row.id)).collect())
             }
             inner::JobOutcome::Samples(own) => Self::Samples(own),
             inner::JobOutcome::Schedules(own) => Self::Schedules(own),

@@ -15,6 +15,7 @@ mod dedup;
 pub(crate) mod dispatch;
 pub(crate) mod due;
 mod edit;
+mod end;
 mod entry;
 pub(crate) mod fetch;
 pub(crate) mod find;
@@ -55,7 +56,7 @@ pub use command::{
 pub use dedup::Dedup;
 pub use edit::{EditAction, JobEdit, SkippedEdit};
 pub use entry::{JobEntry, JobKey, JobRange, JobRef, JobValue};
-pub use flow::{FlowMember, FlowPlace, OnParentFailure};
+pub use flow::{FlowMember, FlowPlace, Members, OnParentFailure};
 pub use id::JobId;
 pub use index::{IndexBounds, IndexKey, JobIndex};
 pub use millpond_recurrence::Kind as ScheduleKind;

@@ -146,6 +146,8 @@ mod faults {
         EditIgnoresStart,
         /// A fetch ignores its limit on a group's active jobs.
         GroupLimitIgnored,
+        /// Clean-up deletes a completed parent although its children have yet to run.
+        ParentCleanedUpEarly,
         /// A child that runs despite a failed parent counts that parent each time it ends.
         ParentCountedTwice,
         /// A restart empties the windows of rate limits.
@@ -209,11 +211,12 @@ mod faults {
             [Self::EventIdentityLost, Self::FanOutForgotten, Self::FanOutProgressLost];
 
         /// The faults that appear only in the simulation of jobs. They are not in [`Self::ALL`].
-        pub const JOBS: [Self; 10] = [
+        pub const JOBS: [Self; 11] = [
             Self::BlockerWithoutChild,
             Self::ChildNotBlocked,
             Self::DedupFreedAtStart,
             Self::EditIgnoresStart,
+            Self::ParentCleanedUpEarly,
             Self::ParentCountedTwice,
             Self::GroupLimitIgnored,
             Self::RateWindowForgotten,

@@ -16,8 +16,8 @@ use crate::job::statistics::Sample;
 use crate::job::worker::{Cancellation, Watch, WorkerCommand, WorkerId, WorkerOutcome, WorkerView};
 use crate::job::{
     Fetch, Find, FlowJob, FlowMember, JobCommand, JobId, JobOutcome, JobQueueChange, JobQueueView, JobStep,
-    JobView, NewJob, NewReport, NewSchedule, OutputPage, Policy, Redrive, Redriven, Relation, ScheduleRow,
-    Search, Searched, SentJob, SettleJobs, Span, StartTime, Supervise, UpdateJobs,
+    JobView, Members, NewJob, NewReport, NewSchedule, OutputPage, Policy, Redrive, Redriven, Relation,
+    ScheduleRow, Search, Searched, SentJob, SettleJobs, Span, StartTime, Supervise, UpdateJobs,
 };
 use crate::outcome::Outcome;
 use crate::queue::{
@@ -144,7 +144,7 @@ requests! { [Job]
     find_jobs(queue: Box<str>, find: Find) -> (Vec<JobView>, Option<Sequence>) =
         JobCommand::Find(queue, find), JobOutcome::Found(jobs, next) => (jobs, next);
     search_jobs(search: Search) -> Searched = JobCommand::Search(Box::new(search)), JobOutcome::Searched(page) => *page;
-    get_flow(flow: JobId) -> Vec<FlowMember> = JobCommand::GetFlow(flow), JobOutcome::Members(jobs, _) => jobs;
+    get_flow(flow: JobId) -> Vec<FlowMember> = JobCommand::GetFlow(flow), JobOutcome::Members(members) => members.jobs;
     get_job_queue(name: Box<str>) -> JobQueueView = JobCommand::GetQueue(name), JobOutcome::Queue(view) => *view;
     hold_job_queue(name: Box<str>, until: Option<StartTime>) -> JobQueueView =
         JobCommand::Hold(name, until), JobOutcome::Queue(view) => *view;
@@ -162,8 +162,8 @@ requests! { [Job]
         JobCommand::PutSchedule(queue, Box::new(schedule)), JobOutcome::Schedules(mut rows) => rows.pop()?;
     redrive_jobs(queue: Box<str>, redrive: Redrive) -> Vec<Redriven> =
         JobCommand::Redrive(queue, redrive), JobOutcome::Redriven(results) => results;
-    related_jobs(queue: Box<str>, job: JobId, relation: Relation, page: Option<OutputPage>) -> (Vec<FlowMember>, bool) =
-        JobCommand::Related(queue, job, relation, page), JobOutcome::Members(jobs, has_more) => (jobs, has_more);
+    related_jobs(queue: Box<str>, job: JobId, relation: Relation, page: Option<OutputPage>) -> Members =
+        JobCommand::Related(queue, job, relation, page), JobOutcome::Members(members) => members;
     report_job(queue: Box<str>, report: NewReport) -> Vec<JobId> =
         JobCommand::Report(queue, Box::new(report)), JobOutcome::Affected(ids, _) => ids;
     samples(queue: Box<str>, from: Timestamp, to: Timestamp, limit: usize) -> Vec<Arc<Sample>> =

@@ -11,7 +11,8 @@ type Fields = Vec<(&'static str, Value)>;
 pub(super) fn all() -> Vec<(&'static str, Value)> {
     let page = |field, of| answer(vec![(field, array(of)), ("next_page_token", next_page_token())]);
     let ids = || ("ids", array(uuid()));
-    let reference = member(Vec::new(), vec![("output", json!({}))]);
+    let reference = member(Vec::new(), vec![("output", json!({})), ("output_error", string())]);
+    let deleted = about(number(), "The parents that completed with an output and have been deleted, if any.");
     let destinations =
         array(answer(vec![("queue", string()), ("count", number()), ("conflict_count", number())]));
     let redriven = each(&["redriven_count", "unroutable_count", "conflict_count"], number);
@@ -25,7 +26,10 @@ pub(super) fn all() -> Vec<(&'static str, Value)> {
         ("JobQueueList", page("job_queues", component("JobQueue"))),
         (
             "JobReferences",
-            answer_with(vec![("jobs", array(reference))], vec![("next_page_token", next_page_token())]),
+            answer_with(
+                vec![("jobs", array(reference))],
+                vec![("next_page_token", next_page_token()), ("deleted_output_count", deleted)],
+            ),
         ),
         ("JobSchedule", schedule()),
         ("JobScheduleList", page("schedules", component("JobSchedule"))),
@@ -170,6 +174,7 @@ fn job() -> Value {
         ("on_parent_failure", about(words(PARENT_FAILURES.iter().copied()), "Absent if it is `block`.")),
         ("trace_context", about(map(string()), "Its sender's trace context.")),
         ("output", about(json!({}), "The result, or the last error.")),
+        ("output_error", about(string(), "Why its result could not be stored.")),
         (
             "source",
             about(
@@ -245,6 +250,7 @@ fn job_queue() -> Value {
         ("why", component("Why")),
     ];
     let sometimes = vec![
+        ("redriven_count", about(number(), "The failed jobs that have been redriven, if there are any.")),
         ("pause_time", about(time(), "When it was paused.")),
         ("held_until", about(time(), "The end of its hold.")),
         ("last_sample", component("Sample")),

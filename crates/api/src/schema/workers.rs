@@ -14,6 +14,7 @@ pub(super) fn all() -> Vec<(&'static str, Value)> {
         ("queue", string()),
         ("id", uuid()),
         ("lease_generation", count()),
+        ("reason", words(["cancelled", "deleted", "failed", "released"])),
     ]);
     let responses = vec![
         ("FetchesAbandoned", answer(vec![("released_count", number())])),

@@ -111,6 +111,10 @@ impl Core {
             Task::Schedules => self.fire_schedules(stamp),
             Task::Serve(queue) if self.awaits_batch(queue) => self.serve_batches(queue, stamp),
             Task::Serve(queue) => self.serve_fetches(queue, stamp),
+            Task::Stopping => {
+                self.free_overdue_places(stamp.now);
+                Ok(())
+            }
             Task::Sweep => self.sweep_job_entries(stamp),
             Task::Undo => self.undo_job_leases(stamp),
             Task::Wake(queue) => self.wake_workers(queue, stamp),

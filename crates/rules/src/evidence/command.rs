@@ -71,11 +71,11 @@ pub struct Trail {
     pub is_copy: bool,
     /// The job that replaces it, if it is a failed job whose dead letter was redriven.
     pub redriven_as: Option<Box<Successor>>,
-    /// What it waits for, if it is a blocked or rate-limited job. Only [`EvidenceCommand::Locate`] sets it.
+    /// What it waits for, if it is a blocked, rate-limited or abandoned job. Only [`EvidenceCommand::Locate`] sets it.
     pub blocker: Option<Box<Blocker>>,
 }
 
-/// What keeps one job from starting.
+/// What keeps one job from running.
 #[derive(Clone, PartialEq, Eq, Debug)]
 #[non_exhaustive]
 pub enum Blocker {
@@ -85,6 +85,8 @@ pub enum Blocker {
     GroupRate(Box<str>, RateLimit),
     /// The queue, ID and state of a parent that has not completed.
     Parent(Box<str>, JobId, JobState),
+    /// The job is active, but the worker with this name was last seen at this time.
+    WorkerMissing(Box<str>, Timestamp),
 }
 
 /// A message's current location or outcome.
@@ -105,7 +107,7 @@ pub enum Whereabouts {
 #[serde(rename_all = "snake_case")]
 #[non_exhaustive]
 pub enum Attention {
-    /// Messages are ready and no consumer is receiving them.
+    /// Messages are ready and no consumer is receiving them, or a job waits for a parent that will not complete.
     Stalled,
     /// Its last attempts have all failed, and it has more to do.
     Failing,

@@ -8,7 +8,7 @@ use crate::id::{MessageId, QueueNumber};
 use crate::job::check::check_count;
 use crate::job::dead_letters::Origin;
 use crate::job::transaction::{Job, Transaction};
-use crate::job::{JobAction, JobState, Redriven};
+use crate::job::{JobAction, JobState, JobWhy, Redriven};
 use crate::queue::move_messages::is_dead_letter;
 use crate::queue::{DeliveryRow, DeliveryState, MessageRef, Role};
 use crate::stamp::Stamp;
@@ -140,7 +140,16 @@ impl Transaction<'_> {
             Some(job) if job.delivery.state == DeliveryState::Ready => {
                 self.limited_group(&job)?.map(|(group, limit)| Blocker::GroupRate(group, limit))
             }
-            _ => None,
+            Some(job) => {
+                let holder = self.core.jobs.holders.worker_of(job.delivery.sequence);
+                match self.core.missing_worker(holder.map(|worker| (worker.id, 1)).into_iter(), self.now) {
+                    Some(JobWhy::WorkerMissing(name, seen_at, _)) => {
+                        Some(Blocker::WorkerMissing(name, seen_at))
+                    }
+                    _ => None,
+                }
+            }
+            None => None,
         };
         Ok(Trail { blocker: blocker.map(Box::new), ..trail })
     }

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use super::urgency::Findings;
+use super::urgency::{Findings, JobFindings};
 use crate::apply::Step;
 use crate::evidence::{
     Attention, Health, LOSS_REPORTED_FOR, LastFailure, LossKind, Overview, OverviewKind, OverviewQuery,
@@ -40,7 +40,7 @@ impl Core {
     ) -> Step<Overview> {
         check_count("page_size", query.limit)?;
         let mut findings = self.transact(stamp, |own| own.findings())?;
-        findings.extend(blocking.keys().map(|queue| (*queue, Attention::Stalled)));
+        findings.urgent.extend(blocking.keys().map(|queue| (*queue, Attention::Stalled)));
         let (ranked, mut overview) = self.rank(query, &findings, stamp);
         let page: Vec<_> = ranked.into_iter().skip(query.offset).take(query.limit).collect();
         let is_queue =
@@ -82,7 +82,8 @@ impl Core {
                 continue;
             }
             let (counters, totals) = (self.counters_of(queue), &mut overview.totals);
-            let attention: Vec<_> = self.attention(queue, &counters, stamp).collect();
+            let jobs = findings.jobs.get(&queue.number()).copied().unwrap_or_default();
+            let attention: Vec<_> = self.attention(queue, &counters, jobs, stamp).collect();
             let urgent = self.urgency(queue, &counters, &attention, findings, stamp).next();
             if query.exclude_internal && urgent.is_none() && self.is_internal(&queue.row.name) {
                 continue;
@@ -130,9 +131,13 @@ impl Core {
         let health = |number: &QueueNumber| {
             let (queue, view) = (self.queues.get(number)?, self.view_of(*number, stamp)?);
             let losses = self.evidence.get(number).into_iter().flat_map(|row| &row.losses);
+            let jobs = jobs.next_if(|own| own.row.queue == *number);
+            let found = jobs
+                .as_ref()
+                .map(|own| JobFindings { is_stuck: own.stuck.is_some(), redriven: own.counts.redriven });
             Some(Health {
-                jobs: jobs.next_if(|own| own.row.queue == *number),
-                attention: self.attention(queue, &view.counters, stamp).collect(),
+                jobs,
+                attention: self.attention(queue, &view.counters, found.unwrap_or_default(), stamp).collect(),
                 receives_dead_letters: self.receives_dead_letters(*number),
                 losses: losses
                     .filter(|loss| stamp.now.since(loss.last_at) < LOSS_REPORTED_FOR)
@@ -164,6 +169,7 @@ impl Core {
         &self,
         queue: &QueueState,
         counters: &CountersRow,
+        jobs: JobFindings,
         stamp: &Stamp,
     ) -> impl Iterator<Item = Attention> {
         let waiting = counters.ready + counters.delayed;
@@ -180,9 +186,9 @@ impl Core {
         let has_lost =
             losses.any(|loss| loss.kind != LossKind::Purged && stamp.now.since(loss.last_at) < RECENT);
         let reasons = [
-            (Attention::Stalled, is_stalled),
+            (Attention::Stalled, is_stalled || jobs.is_stuck),
             (Attention::Failing, is_failing && waiting + counters.leased > 0),
-            (Attention::DeadLetters, counters.dead > 0 || receives_dead_letters && waiting > 0),
+            (Attention::DeadLetters, counters.dead > jobs.redriven || receives_dead_letters && waiting > 0),
             (Attention::Lost, has_lost),
             (Attention::Paused, queue.row.paused_at.is_some()),
         ];

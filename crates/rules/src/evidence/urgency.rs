@@ -1,6 +1,6 @@
 //! Judges whether a queue's work is stuck or failing now, as opposed to having failed earlier.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound::Included;
 use std::sync::Arc;
 use std::time::Duration;
@@ -27,11 +27,27 @@ const ATTEMPTS_INTERVAL: Duration = Duration::from_secs(10);
 const FAILING_PERCENT: u64 = 10;
 /// The most queues whose samples, and whose keys, are read to judge them.
 const SUSPECTS_MAX: usize = 200;
+/// The most job queues that are checked for stuck and for redriven jobs.
+const JOB_QUEUES_MAX: usize = 1_000;
 /// The number of samples in a trend.
 const TREND_SAMPLES: usize = 30;
 
-/// The reasons for attention that only stored data shows.
-pub(super) type Findings = BTreeSet<(QueueNumber, Attention)>;
+/// What only stored data shows.
+#[derive(Debug, Default)]
+pub(super) struct Findings {
+    /// Further reasons why queues are urgent.
+    pub(super) urgent: BTreeSet<(QueueNumber, Attention)>,
+    pub(super) jobs: BTreeMap<QueueNumber, JobFindings>,
+}
+
+/// What decides whether a job queue needs attention, besides its counters.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct JobFindings {
+    /// Whether a job waits for a parent that will not complete by itself.
+    pub(super) is_stuck: bool,
+    /// The failed jobs that a redrive has replaced.
+    pub(super) redriven: u64,
+}
 
 impl Core {
     /// Iterates over the reasons why a queue needs attention now, given those of the last day.
@@ -58,8 +74,9 @@ impl Core {
             (Attention::Lost, is_losing),
             (Attention::Paused, has(Attention::Paused) && counters.ready > 0),
         ];
-        let applies =
-            move |(reason, is_known)| (is_known || findings.contains(&(number, reason))).then_some(reason);
+        let applies = move |(reason, is_known)| {
+            (is_known || findings.urgent.contains(&(number, reason))).then_some(reason)
+        };
         reasons.into_iter().filter_map(applies)
     }
 
@@ -123,7 +140,7 @@ impl Transaction<'_> {
         Ok(samples.into_iter().filter_map(sample).collect())
     }
 
-    /// Finds the queues with a high failure rate or a blocked key.
+    /// Finds the queues with a high failure rate, a blocked key, or stuck or redriven jobs.
     pub(super) fn findings(&mut self) -> Step<Findings> {
         let (core, stamp) = (self.core, self.stamp);
         let failed = core.readers().filter(|queue| core.has_just_failed(queue.number(), stamp));
@@ -138,6 +155,14 @@ impl Transaction<'_> {
             let is_blocked = matches!(own.why_keys_wait(queue.number())?, Some(JobWhy::KeyBlocked(..)));
             Ok(is_blocked.then(|| (queue.number(), Attention::Stalled)))
         });
-        Ok(failing?.into_iter().chain(blocked?).flatten().collect())
+        let job_queues = core.jobs.queues.keys().filter_map(|number| core.queues.get(number));
+        let suspects = job_queues.filter(|queue| queue.counters.dead + queue.counters.delayed > 0);
+        let jobs = self.each(suspects.take(JOB_QUEUES_MAX), |own, queue| {
+            let (number, redriven) = (queue.number(), own.count_redriven(queue.number()));
+            let is_stuck = queue.counters.delayed > 0 && own.first_stuck(number)?.is_some();
+            Ok((number, JobFindings { is_stuck, redriven: redriven? }))
+        });
+        let urgent = failing?.into_iter().chain(blocked?).flatten().collect();
+        Ok(Findings { urgent, jobs: jobs?.into_iter().collect() })
     }
 }

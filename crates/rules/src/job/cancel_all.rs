@@ -6,6 +6,7 @@
 use std::ops::Bound::Included;
 use std::sync::Arc;
 
+use super::end::End;
 use super::transaction::Transaction;
 use crate::apply::{Step, Stop};
 use crate::id::{QueueNumber, Sequence};
@@ -57,8 +58,9 @@ impl Transaction<'_> {
         for index in [JobIndex::Ready, JobIndex::Deferred] {
             loop {
                 let page = self.indexed_before(queue.queue, index, before, most - cancelled)?;
-                let ended = self
-                    .each(page, |own, job| own.load(queue, job)?.map(|job| own.cancel(&job)).transpose())?;
+                let ended = self.each(page, |own, job| {
+                    own.load(queue, job)?.map(|job| own.end(&job, End::Cancelled(None))).transpose()
+                })?;
                 match ended.iter().flatten().count() {
                     0 => break,
                     count => cancelled += count,

@@ -3,8 +3,9 @@
 use std::collections::BTreeMap;
 
 use crate::job::limits::{
-    COPIED_BYTES_MAX, DATA_BYTES_MAX, JOBS_MAX, KEY_BYTES_MAX, LEASE_MAX, NAME_BYTES_MAX, RETRY_LIMIT_MAX,
-    SPAN_MAX, TRACE_BYTES_MAX, TRACE_ENTRIES_MAX, TRACE_KEY_BYTES_MAX,
+    COPIED_BYTES_MAX, DATA_BYTES_MAX, JOBS_MAX, KEY_BYTES_MAX, LEASE_MAX, NAME_BYTES_MAX, OUTPUT_BYTES_MAX,
+    OUTPUT_ERROR_BYTES_MAX, RETRY_LIMIT_MAX, SPAN_MAX, TRACE_BYTES_MAX, TRACE_ENTRIES_MAX,
+    TRACE_KEY_BYTES_MAX,
 };
 use crate::job::{
     JobAction, JobGroup, JobKey, JobOptions, JobQueueRow, JobTarget, NewJob, Policy, Span, StartTime,
@@ -100,8 +101,15 @@ pub(super) fn check_group(group: Option<&JobGroup>) -> Result<(), Rejection> {
     check_text("group.tier", group.and_then(|group| group.tier.as_deref()), NAME_BYTES_MAX)
 }
 
-/// Checks the delay of a job that is settled.
-pub(super) fn check_delay(action: JobAction, target: &JobTarget) -> Result<(), Rejection> {
+/// Checks the output and the delay of a job that is settled.
+pub(super) fn check_target(action: JobAction, target: &JobTarget) -> Result<(), Rejection> {
+    check_bytes("output", target.output.as_deref(), OUTPUT_BYTES_MAX)?;
+    check_bytes("output_error", target.output_error.as_deref(), OUTPUT_ERROR_BYTES_MAX)?;
+    let completes = matches!(action, JobAction::Complete | JobAction::CompleteQueued);
+    if target.output_error.is_some() && (!completes || target.output.is_some()) {
+        let limit = "none, unless the job completes without an output";
+        return Err(Rejection::out_of_range("output_error", "set", limit));
+    }
     if target.delay.is_some() && !matches!(action, JobAction::Fail | JobAction::Release) {
         return Err(Rejection::out_of_range("delay", "set", "none, because the job does not run again"));
     }

@@ -53,7 +53,7 @@ pub enum JobCommand {
     Redrive(Box<str>, Redrive),
     /// Lists a job's parents or children, or a page of them with their outputs.
     Related(Box<str>, JobId, Relation, Option<OutputPage>),
-    /// Stores the progress and log lines of an active job.
+    /// Stores the progress and log lines of a job's latest attempt.
     Report(Box<str>, Box<NewReport>),
     /// Reads up to this many samples of any queue or group between two inclusive times, newest first.
     Samples(Box<str>, Timestamp, Timestamp, usize),
@@ -308,6 +308,8 @@ pub struct JobTarget {
     pub retry_count: Option<u32>,
     /// This job's output, instead of [`SettleJobs::output`].
     pub output: Option<Box<str>>,
+    /// Why a job that completes has no output; 1 to 1,024 bytes.
+    pub output_error: Option<Box<str>>,
     /// When the job runs again after a failure or a release, instead of after its retry delay or at once.
     pub delay: Option<Span>,
 }

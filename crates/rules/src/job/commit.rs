@@ -71,7 +71,10 @@ impl Core {
         let Some(queue) = self.queues.get_mut(&number) else { return };
         let counters = &mut queue.counters;
         match tally {
-            Tally::Cancelled(worker, job, generation) => self.note_cancelled(worker, number, job, generation),
+            Tally::Aborted(worker, job, generation, reason) => {
+                let cancellation = self.note_cancelled(worker, number, job.id, generation, reason);
+                self.keep_place(worker, number, cancellation, job);
+            }
             Tally::CountedUntil(at) => self.tasks.add_at(Task::Rates(number), at),
             Tally::DeadLetter => self.note_dead_letter_queue(number),
             Tally::Delivered => counters.total_delivered += 1,

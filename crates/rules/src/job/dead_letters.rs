@@ -6,6 +6,7 @@
 use std::collections::BTreeMap;
 use std::ops::Bound::Included;
 
+use super::end::End;
 use super::transaction::{Job, MISSED, Transaction};
 use crate::apply::Step;
 use crate::id::QueueNumber;
@@ -74,7 +75,7 @@ impl Transaction<'_> {
     pub(super) fn withdraw_dead_letter(&mut self, job: &Job) -> Step<()> {
         let Some(copy) = self.dead_letter_of(job)? else { return Ok(()) };
         if copy.state().is_queued() {
-            return self.delete(&copy);
+            return self.end(&copy, End::Deleted).map(drop);
         }
         let mut marked = copy.clone();
         if let Some(source) = &mut marked.edit().source {

@@ -2,6 +2,7 @@
 
 use std::ops::Bound::Included;
 
+use super::end::End;
 use super::transaction::{Job, Tally, Transaction};
 use crate::apply::{Step, Stop};
 use crate::change::LeaseKey;
@@ -57,13 +58,14 @@ impl Core {
 
     pub(crate) fn fail_damaged_jobs(&mut self, leases: Vec<LeaseRef>, stamp: &Stamp) -> Step<()> {
         let fail = |own: &mut Transaction<'_>, lease: LeaseRef| match own.job_of_lease(&lease)? {
-            Some(job) => own.fail(&job, Some(DAMAGED), false),
+            Some(job) => own.end(&job, End::Failed(Some(DAMAGED))),
             None => Ok(false),
         };
         self.maintain(stamp, |own| own.each(leases, fail)).map(drop)
     }
 
-    /// Deletes a page of a deleted queue's entries. The core's own sweep deletes its deliveries.
+    /// Deletes a page of a deleted queue's entries, and updates the children in other queues that they name. The core's
+    /// own sweep deletes its deliveries.
     pub(crate) fn sweep_job_entries(&mut self, stamp: &Stamp) -> Step<()> {
         let Some(&queue) = self.jobs.deleted_queues.first() else { return Ok(()) };
         let (prefix, most) = (JobKey::queue(queue), self.step_jobs());
@@ -71,7 +73,7 @@ impl Core {
             let page = own.scan(Included(&prefix), &prefix.end(), most)?;
             let keys = page.iter().flat_map(|(key, _)| [Some(key.clone()), key.flow_mirror(queue)]);
             keys.flatten().for_each(|key| own.put(key, None));
-            Ok(page.len())
+            own.orphan_children_of_queue(queue, &page).map(|()| page.len())
         })?;
         if deleted < most {
             self.jobs.deleted_queues.remove(&queue);
@@ -148,7 +150,7 @@ impl Transaction<'_> {
             self.record_attempt(job, Some(HEARTBEAT_MISSED))?;
             return self.release(&lost);
         }
-        self.fail(job, Some(if timed_out { TIMED_OUT } else { HEARTBEAT_MISSED }), true).map(drop)
+        self.fail(job, Some(if timed_out { TIMED_OUT } else { HEARTBEAT_MISSED })).map(drop)
     }
 
     fn expire(&mut self, sequence: Sequence) -> Step<()> {
@@ -157,13 +159,13 @@ impl Transaction<'_> {
         // A plain message is adopted first, and expires as a job.
         let Some(delivery) = self.delivery(sequence)?.filter(has_expired) else { return Ok(()) };
         let Some(job) = self.job_of(delivery) else { return Ok(()) };
-        if job.is_blocked() && self.keep_for_parents(&job)? {
+        if job.is_blocked() && self.keep_for_parents(&job)? || self.keep_for_children(&job)? {
             return Ok(());
         }
         if job.state().is_queued() {
             self.tally(job.queue.queue, Tally::Expired(job.delivery.message_id()));
         }
-        self.delete(&job)
+        self.end(&job, End::Deleted).map(drop)
     }
 
     /// Returns the job that a lease holds.

@@ -12,7 +12,9 @@
 //! | `output`, `source` | order | text | jobs with an output, and dead letters |
 //! | `parent`, `child` | ID, other queue, other ID | edge | each side of a dependency |
 //! | `flow` | flow, order | reference | jobs of a flow; also under [`QueueNumber::NONE`], to list a flow across queues |
-//! | `active`, `blocked` | group; none | count | a group's active jobs; the queue's blocked jobs |
+//! | `stuck` | order | reference | blocked jobs with a parent that has failed, or was cancelled or deleted |
+//! | `active` | group | count | a group's active jobs |
+//! | `blocked`, `redriven` | none | count | the queue's blocked jobs; its failed jobs that a redrive has replaced |
 //! | `dedup` | key, end of the window, order | reference | jobs that hold or held a deduplication key |
 //! | `report` | order | report | jobs with progress or a log |
 //! | `rate` | group, or none | count | the starts in the window of a rate limit |

@@ -7,6 +7,7 @@ use super::transaction::{Job, Tally, Transaction};
 use crate::apply::Step;
 use crate::id::{LeaseGeneration, Sequence};
 use crate::job::limits::PAGE_BYTES;
+use crate::job::worker::stopping::Place;
 use crate::job::{Fetch, IndexKey, JobIndex, JobKey, JobQueueRow, JobRef, JobState, JobView, JobWhy};
 use crate::planted;
 use crate::queue::state::QueueState;
@@ -43,11 +44,15 @@ pub(crate) type Fetched = (Vec<JobView>, Option<JobWhy>);
 impl Transaction<'_> {
     pub(crate) fn fetch(&mut self, queue: &Arc<JobQueueRow>, fetch: &Fetch) -> Step<Fetched> {
         let open = self.core.queues.get(&queue.queue).filter(|queue| queue.row.paused_at.is_none());
-        let room = open.map_or(0, QueueState::room).min(self.starts_allowed(queue)?);
+        let (free, places) =
+            (open.map_or(0, QueueState::room), || self.core.jobs.places.in_queue(queue.queue));
+        let room = free.saturating_sub(places().count() as u64);
+        let mut why = places().next().filter(|_| room == 0 && free > 0).map(Place::why);
+        let room = room.min(self.starts_allowed(queue)?);
         let most = fetch.max_jobs.min(usize::try_from(room).unwrap_or(usize::MAX));
         let mut walks = vec![Walk::new(queue, JobIndex::Ready, fetch)];
         walks.extend(fetch.ignore_start.then(|| Walk::new(queue, JobIndex::Deferred, fetch)));
-        let (mut leased, mut why, mut bytes, mut seen) = (Vec::new(), None, 0, 0);
+        let (mut leased, mut bytes, mut seen) = (Vec::new(), 0, 0);
         while leased.len() < most && bytes < PAGE_BYTES {
             // The read-ahead grows with the number of jobs skipped, so that a long skip does not take
             // quadratic time.
@@ -113,6 +118,11 @@ impl Transaction<'_> {
         let Some(job) = self.load(queue, candidate)?.filter(|job| !self.has_expired(job)) else {
             return Ok(None);
         };
+        let places = &self.core.jobs.places;
+        if let Some(place) = places.in_queue(queue.queue).find(|place| place.excludes(&job)) {
+            why.get_or_insert_with(|| place.why());
+            return Ok(None);
+        }
         if let Some(group) = &job.row.group {
             if fetch.ignore_groups.contains(&group.id) {
                 return Ok(None);
@@ -125,8 +135,10 @@ impl Transaction<'_> {
                 let limit =
                     group.tier.as_ref().and_then(|tier| limits.tiers.get(tier)).unwrap_or(&limits.default);
                 let active = self.count(&JobKey::new(queue.queue, "active", &group.id))?;
-                if active >= u64::from(*limit) {
-                    why.get_or_insert_with(|| JobWhy::GroupSaturated(group.id.clone(), active));
+                let stopping = || places.in_queue(queue.queue).filter(|place| place.is_in(group));
+                if active + stopping().count() as u64 >= u64::from(*limit) {
+                    let saturated = || JobWhy::GroupSaturated(group.id.clone(), active);
+                    why.get_or_insert_with(|| stopping().next().map_or_else(saturated, Place::why));
                     return Ok(None);
                 }
             }

@@ -2,6 +2,8 @@
 //!
 //! A parent releases its children in the commit that completes it. By default, a parent that fails, is cancelled or
 //! is deleted leaves them blocked, and only then does their retention run. A redriven job's replacement takes its place.
+//!
+//! Invariant: clean-up does not delete a completed parent while a child can still run and read its output.
 
 mod failure;
 mod members;
@@ -9,9 +11,10 @@ mod members;
 use std::collections::BTreeSet;
 use std::ops::Bound::Included;
 use std::sync::Arc;
+use std::time::Duration;
 
 pub use self::failure::OnParentFailure;
-pub use self::members::{FlowMember, FlowPlace};
+pub use self::members::{FlowMember, FlowPlace, Members};
 use super::check::{check_bytes, check_count};
 use super::transaction::{Job, Payload, Transaction};
 use crate::apply::{Step, Stop};
@@ -29,6 +32,9 @@ use crate::time::Timestamp;
 
 /// The most children that are read to see whether a failed job blocks any.
 const CHILDREN_CHECKED: usize = 10;
+/// The bounds on the time between two checks of whether a finished job's children still need it.
+const RECHECK_MIN: Duration = Duration::from_secs(1);
+const RECHECK_MAX: Duration = Duration::from_secs(3600);
 
 /// A job of a flow as it was drafted, and the conflict that kept it from being stored.
 pub(super) type Drafted = (Job, Payload, Option<Refusal>);
@@ -193,19 +199,31 @@ impl Transaction<'_> {
             let blocking = !self.edges(job.node(), Relation::Children)?.is_empty();
             let row = heir.edit();
             (row.in_flow, row.blocking, row.pending_parents) = (true, blocking, job.row.pending_parents);
+            (row.failed_parents, row.parent_outputs) = (job.row.failed_parents, job.row.parent_outputs);
             heir.enqueue(self.now);
         }
         Ok(())
     }
 
-    pub(super) fn move_dependencies(&mut self, job: &Job, heir: &Job) -> Step<()> {
+    /// Gives the dependencies of `job` to the stored job that takes its place.
+    pub(super) fn hand_over_flow(&mut self, job: &Job, heir: &Job) -> Step<()> {
+        // The sweep of a deleted queue will not find the heir.
+        let gone = self.parent_in_deleted_queue(job)?;
         let sides = [Relation::Parents, Relation::Children].into_iter().filter(|_| job.row.in_flow);
-        self.each(sides, |own, relation| own.relink(job, relation, Some(heir))).map(drop)
+        self.each(sides, |own, relation| own.relink(job, relation, Some(heir)))?;
+        // A dead letter is only in a flow in the place of a job that failed.
+        if job.state() == JobState::Failed || job.row.source.is_some() {
+            self.reopen_as_parent(heir)?;
+        }
+        gone.map_or(Ok(()), |parent| self.forget_deleted_queues(heir, parent))
     }
 
     /// Removes the dependencies of a job that is being deleted. A failed job leaves its place to its dead letter,
     /// which holds it for a redrive but does not release any child itself.
     pub(super) fn leave_flow(&mut self, job: &Job) -> Step<()> {
+        if !job.row.in_flow && job.row.flow.is_none() {
+            return Ok(());
+        }
         let heir = self.dead_letter_of(job)?;
         // A dead letter waits for no parent, so it takes them only if none is left to count down.
         let parents =
@@ -214,6 +232,7 @@ impl Transaction<'_> {
             let mut holder = heir.clone();
             let row = holder.edit();
             (row.in_flow, row.flow, row.ended_before) = (true, job.row.flow.clone(), job.row.ended_before);
+            row.parent_outputs = job.row.parent_outputs;
             self.replace(heir, &holder)?;
         } else if job.row.blocking {
             self.end_as_parent(job)?;
@@ -228,11 +247,14 @@ impl Transaction<'_> {
         let has_expired = parent.state() != JobState::Active && parent.delivery.expires_at <= self.now;
         let children = self.relatives(parent, Relation::Children)?.into_iter().filter(Job::is_blocked);
         let orphan = |own: &mut Self, child: Job| {
-            let since = if has_expired { child.delivery.sent_at } else { own.now };
-            let until = child.row.start_at.max(since).plus(child.row.settings.retention.duration());
-            own.keep_blocked(&child, until.max(own.now))
+            own.orphan(&child, if has_expired { child.delivery.sent_at } else { own.now })
         };
         self.each(children, orphan).map(drop)
+    }
+
+    fn orphan(&mut self, child: &Job, since: Timestamp) -> Step<()> {
+        let until = child.row.start_at.max(since).plus(child.row.settings.retention.duration());
+        self.keep_blocked(child, until.max(self.now))
     }
 
     fn keep_blocked(&mut self, job: &Job, until: Timestamp) -> Step<()> {
@@ -250,6 +272,28 @@ impl Transaction<'_> {
         let until = last.map(|at| at.plus(job.row.settings.retention.duration()));
         let Some(until) = until.filter(|until| *until > self.now) else { return Ok(false) };
         self.keep_blocked(job, until).map(|()| true)
+    }
+
+    /// Postpones the clean-up of a finished job whose children need it, by as long as it has been finished. Returns whether
+    /// that keeps the job.
+    pub(super) fn keep_for_children(&mut self, job: &Job) -> Step<bool> {
+        if !job.row.in_flow || job.state() <= JobState::Active || planted!(ParentCleanedUpEarly) {
+            return Ok(false);
+        }
+        // A failed or cancelled child can be queued again. It keeps only a completed parent, because a cancelled chain
+        // would otherwise be cleaned up one job at a time.
+        let needs_it = |child: &Job| match child.state() {
+            JobState::Completed => false,
+            JobState::Cancelled | JobState::Failed => job.state() == JobState::Completed,
+            _ => true,
+        };
+        if !self.relatives(job, Relation::Children)?.iter().any(needs_it) {
+            return Ok(false);
+        }
+        let delay = self.now.since(job.delivery.due_at).clamp(RECHECK_MIN, RECHECK_MAX);
+        let mut kept = job.clone();
+        kept.delivery.expires_at = self.core.jump.keep_until(self.now.plus(delay));
+        self.replace(job, &kept).map(|()| true)
     }
 
     /// Returns the last time at which a parent was queued or active, or its dead letter was.
@@ -280,16 +324,33 @@ impl Transaction<'_> {
         }))
     }
 
-    pub(super) fn release_children(&mut self, parent: &Job) -> Step<()> {
-        let children = self.relatives(parent, Relation::Children)?;
-        self.each(children.iter().filter(|child| child.counts(parent)), Self::count_down).map(drop)
+    /// Returns the first of a queue's jobs that is [stuck](Job::is_stuck).
+    pub(crate) fn first_stuck(&mut self, queue: QueueNumber) -> Step<Option<Job>> {
+        let prefix = JobKey::new(queue, "stuck", "");
+        let first = self.first(Included(&prefix), &prefix.end(), 1)?.and_then(|(_, value)| value.job());
+        let delivery = first.map_or(Ok(None), |job| self.delivery(job.delivery))?;
+        Ok(delivery.and_then(|row| self.job_of(row)).filter(Job::is_stuck))
     }
 
-    /// Stops a child from waiting for one of its parents, and releases it if that was the last.
-    fn count_down(&mut self, child: &Job) -> Step<()> {
-        let mut next = child.clone();
-        next.edit().pending_parents = child.row.pending_parents.saturating_sub(1);
-        if next.row.pending_parents == 0 && next.state().is_queued() {
+    /// `parent` is the job before it completed.
+    pub(super) fn release_children(&mut self, parent: &Job, has_output: bool) -> Step<()> {
+        if !parent.row.blocking {
+            return Ok(());
+        }
+        let outputs = u32::from(has_output || parent.row.output_error.is_some());
+        let children = self.relatives(parent, Relation::Children)?;
+        let release = |own: &mut Self, child: &Job| {
+            let mut next = child.clone();
+            next.edit().parent_outputs += outputs;
+            own.count_down(child, next, child.counts(parent).into())
+        };
+        self.each(&children, release).map(drop)
+    }
+
+    /// Stores `next` in place of a child that has stopped waiting for some parents, and releases it if they were the last.
+    fn count_down(&mut self, child: &Job, mut next: Job, parents: u32) -> Step<()> {
+        next.edit().pending_parents = child.row.pending_parents.saturating_sub(parents);
+        if child.is_blocked() && next.row.pending_parents == 0 {
             self.start(&mut next, child.row.start_at.max(self.now));
         }
         self.replace(child, &next)

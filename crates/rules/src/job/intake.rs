@@ -80,7 +80,7 @@ impl Transaction<'_> {
     /// Applies a message-level SQL function to the job that its lease holds.
     fn take_lease(&mut self, lease: &LeaseRef, action: JobAction, output: Option<&str>) -> Step<bool> {
         let Some(job) = self.job_of_lease(lease)? else { return Ok(false) };
-        self.transition(&job, action, output).map(|_| true)
+        self.transition_by_holder(&job, action, output).map(|_| true)
     }
 
     fn take_job(&mut self, command: &ExternalJob) -> Step<()> {

@@ -18,6 +18,11 @@ pub const DATA_BYTES_MAX: usize = 4 << 20;
 pub const OUTPUT_BYTES_MAX: usize = 1 << 20;
 /// The limit on all copies together, where one command stores the same payload or output for several jobs.
 pub const COPIED_BYTES_MAX: usize = 64 << 20;
+/// The longest explanation of why a job has no output.
+pub const OUTPUT_ERROR_BYTES_MAX: usize = 1_024;
+/// The least time for which a finished job is kept if a caller waits for it, and for which a wait that has timed out
+/// still counts.
+pub const RESULT_KEPT_FOR: Span = Span::seconds(10);
 /// The size of payloads and outputs at which a fetch or a page of jobs ends.
 pub const PAGE_BYTES: u64 = 16 << 20;
 /// The longest queue name, group ID, tier, event name or schedule key.

@@ -5,8 +5,9 @@ use std::time::Duration;
 
 use super::statistics::Sample;
 use super::{
-    FlowMember, JobId, JobQueueRow, JobReport, JobRow, JobState, Policy, RateLimit, ScheduleRow, Searched,
+    JobId, JobQueueRow, JobReport, JobRow, JobState, Members, Policy, RateLimit, ScheduleRow, Searched,
 };
+use crate::evidence::Blocker;
 use crate::id::Sequence;
 use crate::queue::{DeliveryRow, LeaseRef, MessageContent, QueueView};
 use crate::time::Timestamp;
@@ -26,8 +27,8 @@ pub enum JobOutcome {
     Found(Vec<JobView>, Option<Sequence>),
     /// Singleton keys, sorted.
     Keys(Vec<Box<str>>),
-    /// Jobs of a flow, and whether another page follows.
-    Members(Vec<FlowMember>, bool),
+    /// Jobs of a flow.
+    Members(Members),
     /// A job queue.
     Queue(Box<JobQueueView>),
     /// Job queues, sorted by name.
@@ -165,6 +166,8 @@ pub struct JobCounts {
     pub blocked: u64,
     /// Queued jobs that are due, including those that their key or group holds back.
     pub ready: u64,
+    /// Failed jobs that a redrive has replaced.
+    pub redriven: u64,
 }
 
 impl JobCounts {
@@ -193,6 +196,8 @@ pub struct JobQueueView {
     pub ready_oldest: Duration,
     /// A reason why jobs wait that takes precedence over the underlying queue's.
     pub why: Option<JobWhy>,
+    /// The first job that waits for a parent which has failed, or was cancelled or deleted.
+    pub stuck: Option<(JobId, Blocker)>,
     /// The latest sample.
     pub last_sample: Option<Arc<Sample>>,
     /// The end of its hold, while it is held.
@@ -219,10 +224,14 @@ pub enum JobWhy {
     KeysBusy,
     /// The queue has reached the limit on its starts, the oldest of which leaves the window at this time.
     RateLimited(RateLimit, Timestamp),
+    /// The worker with this name still runs the handler of this aborted job, which keeps its place.
+    Stopping(Box<str>, JobId),
     /// This many jobs wait for their parents, and no job is ready.
     WaitingForParents(u64),
     /// The worker with this name was last seen at this time, and holds this many jobs.
     WorkerMissing(Box<str>, Timestamp, u64),
     /// This many workers are connected, and all their slots, of which there are this many, are busy.
     WorkersBusy(u64, u64),
+    /// As [`Self::WorkersBusy`], and in the worker with this name the handler of this job has outlived its lease.
+    WorkersStuck(u64, u64, Box<str>, JobId),
 }

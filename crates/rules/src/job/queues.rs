@@ -7,12 +7,13 @@ use std::time::Duration;
 use super::check::{check_annotations, check_queue_name, check_span, check_text};
 use super::transaction::Transaction;
 use crate::apply::Step;
+use crate::evidence::Blocker;
 use crate::id::QueueNumber;
 use crate::job::limits::{EVENTS_MAX, HOLD_MAX, JOBS_MAX, NAME_BYTES_MAX, WARNING_SIZE_DEFAULT};
 use crate::job::statistics::Sample;
 use crate::job::{
-    EventTimes, IndexKey, JobCounts, JobIndex, JobKey, JobOutcome, JobQueueChange, JobQueueRow, JobQueueView,
-    JobWhy, Policy, Span, StartTime,
+    EventTimes, IndexKey, JobCounts, JobId, JobIndex, JobKey, JobOutcome, JobQueueChange, JobQueueRow,
+    JobQueueView, JobWhy, Policy, Span, StartTime,
 };
 use crate::limits::LEASED_MAX;
 use crate::outcome::Rejection;
@@ -27,6 +28,8 @@ use crate::state::{Core, Task};
 #[derive(Default)]
 struct Status {
     blocked: u64,
+    redriven: u64,
+    stuck: Option<(JobId, Blocker)>,
     active_keys: Vec<Box<str>>,
     why: Option<JobWhy>,
     last_sample: Option<Arc<Sample>>,
@@ -34,7 +37,12 @@ struct Status {
 
 impl JobCounts {
     pub(crate) fn of(counters: &CountersRow, blocked: u64) -> Self {
-        Self { deferred: counters.delayed.saturating_sub(blocked), blocked, ready: counters.ready }
+        Self {
+            deferred: counters.delayed.saturating_sub(blocked),
+            blocked,
+            ready: counters.ready,
+            redriven: 0,
+        }
     }
 }
 
@@ -195,7 +203,8 @@ impl Core {
 
     fn job_queue_view(&self, row: Arc<JobQueueRow>, status: Status, stamp: &Stamp) -> Option<JobQueueView> {
         let queue = self.view_of(row.queue, stamp)?;
-        let counts = JobCounts::of(&queue.counters, status.blocked);
+        let counts =
+            JobCounts { redriven: status.redriven, ..JobCounts::of(&queue.counters, status.blocked) };
         Some(JobQueueView {
             why: self.job_why(&queue, counts, status.why, stamp),
             backlog_warning: counts.queued() > self.warning_size(row.queue),
@@ -205,6 +214,7 @@ impl Core {
             row,
             counts,
             active_keys: status.active_keys,
+            stuck: status.stuck,
             last_sample: status.last_sample,
         })
     }
@@ -223,15 +233,26 @@ impl Core {
             _ if counts.ready == 0 => {
                 by_workers().or((counts.blocked > 0).then_some(JobWhy::WaitingForParents(counts.blocked)))
             }
-            _ => stored.or_else(by_workers).or_else(|| {
-                let still_holds = |why: &&JobWhy| match why {
-                    JobWhy::FilteredOut => queue.why == Why::Delivering,
-                    JobWhy::GroupRateLimited(..) => true,
-                    _ => queue.counters.leased > 0,
-                };
-                self.jobs.held_back.get(&queue.queue.number).filter(still_holds).cloned()
-            }),
+            _ => match stored.or_else(by_workers).or_else(|| self.why_held_back(queue)) {
+                // Waiting does not help if the worker with the key or the slot is gone.
+                why @ Some(JobWhy::KeysBusy | JobWhy::GroupSaturated(..)) => {
+                    self.missing_worker(self.jobs.holders.in_queue(queue.queue.number), stamp.now).or(why)
+                }
+                why => why,
+            },
         }
+    }
+
+    /// Returns why the last fetch skipped jobs, if that still applies.
+    fn why_held_back(&self, queue: &QueueView) -> Option<JobWhy> {
+        let number = queue.queue.number;
+        let still_holds = |why: &&JobWhy| match why {
+            JobWhy::FilteredOut => queue.why == Why::Delivering,
+            JobWhy::GroupRateLimited(..) => true,
+            JobWhy::Stopping(..) => self.jobs.places.in_queue(number).any(|place| place.why() == **why),
+            _ => queue.counters.leased > 0,
+        };
+        self.jobs.held_back.get(&number).filter(still_holds).cloned()
     }
 
     pub(crate) fn warning_size(&self, queue: QueueNumber) -> u64 {
@@ -264,7 +285,7 @@ impl Core {
 impl Transaction<'_> {
     fn status(&mut self, row: &JobQueueRow) -> Step<Status> {
         let blocked = self.count(&JobKey::new(row.queue, "blocked", ""));
-        let last_sample = self.last_sample(row.queue);
+        let (last_sample, redriven) = (self.last_sample(row.queue), self.count_redriven(row.queue));
         let mut status = Status { why: row.cancel_before.map(|_| JobWhy::Cancelling), ..Status::default() };
         match row.policy {
             Policy::Singleton | Policy::Stately => {
@@ -274,8 +295,18 @@ impl Transaction<'_> {
             Policy::KeyStrictFifo => status.why = self.why_keys_wait(row.queue)?,
             _ => {}
         }
-        let why = self.rate_why(row)?.filter(|_| row.cancel_before.is_none()).or(status.why);
-        Ok(Status { why, blocked: blocked?, last_sample: last_sample?, ..status })
+        let why = self.rate_why(row)?.filter(|_| row.cancel_before.is_none()).or(status.why.take());
+        let blocked = blocked?;
+        if let Some(job) = if blocked > 0 { self.first_stuck(row.queue)? } else { None } {
+            status.stuck = Some((job.row.id, self.blocker(&job)?));
+        }
+        Ok(Status { why, blocked, redriven: redriven?, last_sample: last_sample?, ..status })
+    }
+
+    /// Returns the number of a queue's failed jobs that a redrive has replaced.
+    pub(crate) fn count_redriven(&mut self, queue: QueueNumber) -> Step<u64> {
+        let has_failed = self.core.queues.get(&queue).is_some_and(|own| own.counters.dead > 0);
+        if has_failed { self.count(&JobKey::new(queue, "redriven", "")) } else { Ok(0) }
     }
 
     /// Returns a blocked FIFO key that has jobs waiting, or else whether every due job waits for its key.

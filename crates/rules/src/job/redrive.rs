@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use super::check::check_count;
 use super::dead_letters::Origin;
+use super::end::End;
 use super::transaction::{Job, Transaction, Writes};
 use crate::apply::Step;
 use crate::job::{JobKey, JobOutcome, JobQueueRow, Redrive, Redriven, Successor};
@@ -66,17 +67,9 @@ impl Transaction<'_> {
         self.inherit_flow(predecessor, &mut copy)?;
         let name = self.core.name_of(destination.queue);
         let Some(refusal) = self.admit(&copy, &payload)? else {
-            self.move_dependencies(predecessor, &copy)?;
-            if let Some(failed) = failed {
-                let mut redriven = failed.clone();
-                let row = redriven.edit();
-                (row.in_flow, row.blocking, row.pending_parents) = (false, false, 0);
-                row.flow = None;
-                row.successor =
-                    Some(Box::new(Successor { queue: name.clone(), id: copy.row.id, redriven: true }));
-                self.replace(failed, &redriven)?;
-            }
-            return self.delete(job).map(|()| Redriven::Moved(name));
+            self.hand_over_flow(predecessor, &copy)?;
+            failed.map_or(Ok(()), |failed| self.replace_failed(failed, &copy))?;
+            return self.end(job, End::Deleted).map(|_| Redriven::Moved(name));
         };
         self.put(JobKey::history(copy.delivery.sequence), None);
         let output = serde_json::json!({
@@ -86,6 +79,24 @@ impl Transaction<'_> {
             "policy": destination.policy.word(),
             "singletonKey": job.row.key,
         });
-        self.fail(job, Some(&output.to_string()), false).map(|_| Redriven::Conflict(name))
+        self.end(job, End::Failed(Some(&output.to_string()))).map(|_| Redriven::Conflict(name))
+    }
+
+    /// Marks a failed job as redriven. In its own FIFO queue, its heir takes the key, so that no later job overtakes it.
+    fn replace_failed(&mut self, failed: &Job, heir: &Job) -> Step<()> {
+        let mut redriven = failed.clone();
+        let row = redriven.edit();
+        (row.in_flow, row.blocking, row.pending_parents, row.failed_parents) = (false, false, 0, 0);
+        let queue = self.core.name_of(heir.queue.queue);
+        let successor = Successor { queue, id: heir.row.id, redriven: true };
+        (row.flow, row.successor, row.replaced) = (None, Some(Box::new(successor)), true);
+        self.replace(failed, &redriven)?;
+        let takes_key = failed.is_fifo() && failed.queue.queue == heir.queue.queue;
+        let Some(heir) = self.load(&heir.queue, heir.reference())?.filter(|_| takes_key) else {
+            return Ok(());
+        };
+        let mut holder = heir.clone();
+        holder.edit().retrying = true;
+        self.replace(&heir, &holder)
     }
 }

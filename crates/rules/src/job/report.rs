@@ -11,7 +11,7 @@ use crate::apply::Step;
 use crate::evidence::truncated;
 use crate::id::LeaseGeneration;
 use crate::job::limits::{LOG_BYTES_MAX, LOG_LINE_BYTES_MAX, LOG_LINES_MAX, PROGRESS_BYTES_MAX};
-use crate::job::{JobId, JobOutcome, JobTarget, JobValue};
+use crate::job::{JobId, JobOutcome, JobState, JobValue};
 use crate::queue::create::check_range;
 use crate::time::Timestamp;
 
@@ -93,19 +93,32 @@ impl Transaction<'_> {
         let queue = self.core.job_queue(name)?;
         check_bytes("progress", new.progress.as_deref(), PROGRESS_BYTES_MAX)?;
         check_range("logs", new.lines.len(), 0, LOG_LINES_MAX)?;
-        let target = JobTarget { id: new.id, generation: Some(new.generation), ..JobTarget::default() };
-        let Some(job) = self.target(queue, &target)? else {
+        let Some(job) = self.load_id(queue, new.id)?.filter(|job| self.takes_report(job, new.generation))
+        else {
             return Ok(JobOutcome::Affected(Vec::new(), None));
         };
         let mut report = self.report_of(&job)?.unwrap_or_default();
         if new.number.is_none_or(|number| (new.generation, number) > report.last) {
-            Arc::make_mut(&mut report).add(new, job.delivery.delivery_count, self.now);
+            // A release has taken its attempt off the count.
+            let attempt = job.delivery.delivery_count.max(report.lines.back().map_or(1, |line| line.attempt));
+            Arc::make_mut(&mut report).add(new, attempt, self.now);
             let mut next = job.clone();
             next.edit().report_bytes = report.size_bytes() as u32;
             self.put(job.entry("report"), Some(JobValue::Report(report)));
             self.replace(&job, &next)?;
         }
-        Ok(JobOutcome::Affected(vec![new.id], None))
+        // An empty result tells the worker that its lease has ended.
+        Ok(JobOutcome::Affected(Vec::from_iter((job.state() == JobState::Active).then_some(new.id)), None))
+    }
+
+    /// Returns whether a lease is the job's latest. It may have ended, because a worker hears of that too late to have
+    /// sent everything.
+    fn takes_report(&self, job: &Job, generation: LeaseGeneration) -> bool {
+        let oldest = self.core.environment.leases_void_below.max(LeaseGeneration(1));
+        generation == job.delivery.lease_generation
+            && generation >= oldest
+            && job.state() != JobState::Completed
+            && job.row.redriven_as().is_none()
     }
 
     pub(super) fn report_of(&mut self, job: &Job) -> Step<Option<Arc<JobReport>>> {

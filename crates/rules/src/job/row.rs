@@ -112,6 +112,12 @@ pub struct JobRow {
     /// The number of parents that it still waits for.
     #[serde(skip_serializing_if = "is_default")]
     pub pending_parents: u32,
+    /// How many of those have failed, or were cancelled or deleted.
+    #[serde(skip_serializing_if = "is_default")]
+    pub failed_parents: u32,
+    /// The number of its parents that have completed with an output, which shows if one is deleted.
+    #[serde(skip_serializing_if = "is_default")]
+    pub parent_outputs: u32,
     /// Whether children are waiting for it.
     #[serde(skip_serializing_if = "is_default")]
     pub blocking: bool,
@@ -121,6 +127,9 @@ pub struct JobRow {
     /// The size of its output, which is a separate row; 0 if it has none.
     #[serde(skip_serializing_if = "is_default")]
     pub output_bytes: u64,
+    /// Why it has no output, if its worker could not store one.
+    #[serde(skip_serializing_if = "is_default")]
+    pub output_error: Option<Box<str>>,
     /// The job of which it is a dead letter or a notification.
     #[serde(skip_serializing_if = "is_default")]
     pub source: Option<Box<Source>>,
@@ -130,6 +139,9 @@ pub struct JobRow {
     /// The job that continues it, while it is failed.
     #[serde(skip_serializing_if = "is_default")]
     pub successor: Option<Box<Successor>>,
+    /// Whether it has left its FIFO key to a redriven job, and is counted apart. Redrives of version 0.3 did neither.
+    #[serde(skip_serializing_if = "is_default")]
+    pub replaced: bool,
     /// Its deduplication key.
     #[serde(skip_serializing_if = "is_default")]
     pub dedup: Option<Box<Dedup>>,

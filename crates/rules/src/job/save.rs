@@ -8,7 +8,7 @@
 
 use std::sync::Arc;
 
-use super::transaction::{Job, Tally, Transaction};
+use super::transaction::{Job, Transaction};
 use crate::apply::Step;
 use crate::id::QueueNumber;
 use crate::job::{JobKey, JobRef, JobState, JobValue, Policy, Refusal, RefusalReason};
@@ -33,6 +33,11 @@ impl Job {
 
     pub(crate) fn is_blocked(&self) -> bool {
         self.state().is_queued() && self.row.pending_parents > 0
+    }
+
+    /// Returns whether it waits for a parent that will not complete unless someone steps in.
+    pub(crate) fn is_stuck(&self) -> bool {
+        self.is_blocked() && self.row.failed_parents > 0
     }
 
     fn is_due(&self) -> bool {
@@ -70,7 +75,7 @@ impl Job {
             (Policy::Exclusive, Created | Retry | Active) | (Policy::KeyStrictFifo, Retry | Active) => {
                 &["holder"]
             }
-            (Policy::KeyStrictFifo, Failed) => &["holder", "failed"],
+            (Policy::KeyStrictFifo, Failed) if !self.row.replaced => &["holder", "failed"],
             _ => &[],
         }
     }
@@ -98,6 +103,9 @@ impl Job {
             entries
                 .extend([queue, QueueNumber::NONE].map(|own| (JobKey::flow(own, flow.id).at(order), None)));
         }
+        if self.is_stuck() {
+            entries.push((self.entry("stuck"), None));
+        }
         if self.is_due() {
             entries.extend(self.lane().map(|lane| (lane.at(order), None)));
         }
@@ -108,6 +116,9 @@ impl Job {
     fn counted_in(&self) -> Option<JobKey> {
         if self.is_blocked() {
             return Some(JobKey::new(self.queue.queue, "blocked", ""));
+        }
+        if self.row.replaced {
+            return Some(JobKey::new(self.queue.queue, "redriven", ""));
         }
         let group = self.row.group.as_ref().filter(|_| self.state() == JobState::Active)?;
         Some(JobKey::new(self.queue.queue, "active", &group.id))
@@ -157,19 +168,7 @@ impl Transaction<'_> {
             let row = DeliveryRow { job: Some(Arc::clone(&new.row)), listed, ..new.delivery.clone() };
             self.put_delivery(row.sequence, Some(row));
         }
-        old.into_iter().for_each(|old| self.announce_end(old, new));
         Ok(None)
-    }
-
-    /// Passes the end of a job on to the callers that wait for it, and to its schedule.
-    fn announce_end(&mut self, old: &Job, new: Option<&Job>) {
-        let end_of = |job: &Job| Some(job.state()).filter(|state| *state > JobState::Active);
-        if !self.core.jobs.waiters.is_empty() && new.is_none_or(|new| end_of(new).is_some()) {
-            self.tally(old.queue.queue, Tally::Ended(old.row.id));
-        }
-        if let Some(new) = new.filter(|new| new.row.schedule.is_some() && end_of(new) != end_of(old)) {
-            self.tally(new.queue.queue, Tally::Scheduled(Arc::clone(&new.row), end_of(new)));
-        }
     }
 
     /// Requests the entries that saving a change would read.

@@ -61,6 +61,9 @@ pub struct ScheduleRow {
     /// When it was paused. It then has no next occurrence.
     #[serde(default, skip_serializing_if = "is_default")]
     pub paused_at: Option<Timestamp>,
+    /// When it was last resumed. A look-back ends there.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub resumed_at: Option<Timestamp>,
     /// Its last 10 occurrences, newest first. Those that one outage missed appear as one.
     #[serde(default, skip_serializing_if = "is_default")]
     pub recent: Vec<Occurrence>,
@@ -191,6 +194,7 @@ mod tests {
                 last_job: sent.map(|millis| JobId::first_at(at(millis))),
                 skipped: None,
                 paused_at: None,
+                resumed_at: None,
                 recent: Vec::new(),
             };
             let row = ScheduleRow::upgraded(ScheduleRow::upgraded(Arc::new(row)));

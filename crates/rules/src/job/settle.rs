@@ -1,19 +1,20 @@
-//! The transitions of a job after it is created.
+//! The transitions of a job after it is created. Those that end it continue in [`super::end`].
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::check::{check_bytes, check_copies, check_count, check_delay};
-use super::transaction::{Job, Tally, Transaction};
+use super::check::{check_bytes, check_copies, check_count, check_target};
+use super::end::End;
+use super::transaction::{Job, Transaction};
 use crate::apply::{Step, Stop};
 use crate::change::LeaseKey;
 use crate::job::limits::{FACTOR_DELAY_MAX, OUTPUT_BYTES_MAX, RETRY_LIMIT_MAX, SPAN_MAX};
-use crate::job::{JobAction, JobOutcome, JobQueueRow, JobState, JobTarget, JobValue, SettleJobs, Span};
+use crate::job::{JobAction, JobOutcome, JobQueueRow, JobState, JobTarget, Refusal, SettleJobs, Span};
 use crate::limits::RETENTION_MIN;
 use crate::outcome::Rejection;
 use crate::planted;
-use crate::queue::{DeadLetter, DeadReason, DeliveryState, Hold};
+use crate::queue::Hold;
 use crate::stamp::mix;
 use crate::time::Timestamp;
 
@@ -37,19 +38,17 @@ impl Transaction<'_> {
     pub(crate) fn settle(&mut self, name: &str, settle: &SettleJobs) -> Step<JobOutcome> {
         let queue = self.core.job_queue(name)?;
         check_count("jobs", settle.jobs.len())?;
-        let outputs = settle.jobs.iter().map(|job| &job.output).chain([&settle.output]);
-        outputs
-            .map(Option::as_deref)
-            .try_for_each(|output| check_bytes("output", output, OUTPUT_BYTES_MAX))?;
+        check_bytes("output", settle.output.as_deref(), OUTPUT_BYTES_MAX)?;
         check_copies("output", settle.output.as_deref(), settle.jobs.len())?;
-        settle.jobs.iter().try_for_each(|target| check_delay(settle.action, target))?;
+        settle.jobs.iter().try_for_each(|target| check_target(settle.action, target))?;
         let mut settled = BTreeSet::new();
         let affected = self.each(&settle.jobs, |own, target| {
             let Some(job) = own.target(queue, target)?.filter(|_| settled.insert(target.id)) else {
                 return Ok(None);
             };
-            let output = target.output.as_deref().or(settle.output.as_deref());
-            Ok(own.transition_and_defer(&job, settle.action, output, target.delay)?.then_some(target.id))
+            let shared = settle.output.as_deref().filter(|_| target.output_error.is_none());
+            let output = target.output.as_deref().or(shared);
+            Ok(own.settle_target(job, settle.action, target, output)?.then_some(target.id))
         })?;
         Ok(JobOutcome::Affected(affected.into_iter().flatten().collect(), None))
     }
@@ -68,16 +67,24 @@ impl Transaction<'_> {
         Ok(self.load_id(queue, target.id)?.filter(|job| !target.is_fenced() || is_that_attempt(job)))
     }
 
-    /// As [`Self::transition`], and defers the job if it is queued afterwards.
-    pub(super) fn transition_and_defer(
+    /// Applies an action to the job of a target. A fence shows that the request comes from the job's worker, which need
+    /// not hear of its own failure or release.
+    pub(super) fn settle_target(
         &mut self,
-        job: &Job,
+        mut job: Job,
         action: JobAction,
+        target: &JobTarget,
         output: Option<&str>,
-        delay: Option<Span>,
     ) -> Step<bool> {
-        let applied = self.transition(job, action, output)?;
-        if let Some(delay) = delay.filter(|_| applied)
+        if target.output_error.is_some() {
+            job.edit().output_error.clone_from(&target.output_error);
+        }
+        let applied = if target.is_fenced() && !matches!(action, JobAction::Cancel | JobAction::Delete) {
+            self.transition_by_holder(&job, action, output)?
+        } else {
+            self.transition(&job, action, output)?
+        };
+        if let Some(delay) = target.delay.filter(|_| applied)
             && let Some(queued) =
                 self.load(&job.queue, job.reference())?.filter(|own| own.state().is_queued())
         {
@@ -90,8 +97,23 @@ impl Transaction<'_> {
         Ok(applied)
     }
 
-    /// Applies an action. Returns whether the job was in a state that allows it.
+    /// Applies an action, and aborts the handler if that ends its attempt early. Returns whether the job was in a state
+    /// that allows the action.
     pub(crate) fn transition(&mut self, job: &Job, action: JobAction, output: Option<&str>) -> Step<bool> {
+        let applied = self.transition_by_holder(job, action, output)?;
+        if applied {
+            self.abort_handler(job, action);
+        }
+        Ok(applied)
+    }
+
+    /// As [`Self::transition`], for the worker that holds the job.
+    pub(crate) fn transition_by_holder(
+        &mut self,
+        job: &Job,
+        action: JobAction,
+        output: Option<&str>,
+    ) -> Step<bool> {
         let state = job.state();
         let allowed = match action {
             JobAction::Complete | JobAction::Release | JobAction::Touch => state == JobState::Active,
@@ -115,122 +137,30 @@ impl Transaction<'_> {
             JobAction::Stop if state == JobState::Active => {
                 let mut next = job.clone();
                 next.edit().stopping = true;
-                self.replace(job, &next)?;
+                self.replace(job, &next).map(|()| true)
             }
-            JobAction::Cancel | JobAction::Stop => {
-                self.cancel(job)?;
-                self.notify_holder(job);
-            }
-            JobAction::Complete | JobAction::CompleteQueued => self.complete(job, output)?,
-            JobAction::Delete => self.delete(job)?,
-            JobAction::Fail | JobAction::FailTerminal => {
-                return self.fail(job, output, action == JobAction::Fail);
-            }
-            JobAction::Release => self.release(job)?,
-            JobAction::Resume | JobAction::Retry => self.requeue(job)?,
-            JobAction::Touch => self.touch(job)?,
-        }
-        Ok(true)
-    }
-
-    pub(super) fn set_output(&mut self, job: &mut Job, output: Option<&str>) {
-        if output.is_some() || job.row.output_bytes > 0 {
-            job.edit().output_bytes = output.map_or(0, str::len) as u64;
-            self.put(job.entry("output"), output.map(|output| JobValue::Text(output.into())));
+            JobAction::Cancel | JobAction::Stop => self.end(job, End::Cancelled(None)),
+            JobAction::Complete | JobAction::CompleteQueued => self.end(job, End::Completed(output)),
+            JobAction::Delete => self.end(job, End::Deleted),
+            JobAction::Fail => self.fail(job, output),
+            JobAction::FailTerminal => self.end(job, End::Failed(output)),
+            JobAction::Release => self.release(job).map(|()| true),
+            JobAction::Resume | JobAction::Retry => self.requeue(job).map(|()| true),
+            JobAction::Touch => self.touch(job).map(|()| true),
         }
     }
 
-    pub(super) fn finish_as(&self, job: &mut Job, state: DeliveryState, reason: Option<DeadReason>) {
-        if job.row.blocking {
-            job.edit().ended_before = true;
-        }
-        let (keep, delivery) = (job.row.settings.delete_after, &mut job.delivery);
-        (delivery.state, delivery.due_at) = (state, self.now);
-        delivery.expires_at = if keep == Span::ZERO {
-            Timestamp::NEVER
-        } else {
-            self.core.jump.keep_until(self.now.plus(keep.duration()))
-        };
-        // The job must stay for as long as it holds its deduplication key.
-        if let Some(until) = job.row.dedup.as_ref().and_then(|own| own.until)
-            && state != DeliveryState::Cancelled
-        {
-            delivery.expires_at = delivery.expires_at.max(until);
-        }
-        let queue = || self.core.name_of(job.queue.queue);
-        delivery.dead_letter =
-            reason.map(|reason| Box::new(DeadLetter { at: self.now, reason, queue: queue() }));
-    }
-
-    fn tally_finished(&mut self, job: &Job) {
-        self.tally(job.queue.queue, Tally::Finished(Box::new(job.delivery.clone()), job.row.start_at));
-    }
-
-    pub(crate) fn cancel(&mut self, job: &Job) -> Step<()> {
-        self.cancel_alone(job, None).and(self.end_as_parent(job))
-    }
-
-    /// Cancels a job without changing its children. An `output` replaces its own.
-    pub(super) fn cancel_alone(&mut self, job: &Job, output: Option<&str>) -> Step<()> {
-        let mut next = job.clone();
-        if output.is_some() {
-            self.set_output(&mut next, output);
-        }
-        self.finish_as(&mut next, DeliveryState::Cancelled, Some(DeadReason::Cancelled));
-        self.replace(job, &next).and(self.notify_end(&next, output))
-    }
-
-    fn complete(&mut self, job: &Job, output: Option<&str>) -> Step<()> {
-        let mut next = job.clone();
-        if job.row.in_flow {
-            (next.edit().pending_parents, next.edit().blocking) = (0, false);
-        }
-        self.set_output(&mut next, output);
-        self.finish_as(&mut next, DeliveryState::Completed, None);
-        self.replace(job, &next)?;
-        self.tally_finished(&next);
-        let notified = self.notify_end(&next, output);
-        if job.row.blocking { self.release_children(job).and(notified) } else { notified }
-    }
-
-    pub(crate) fn delete(&mut self, job: &Job) -> Step<()> {
-        if job.row.output_bytes > 0 {
-            self.put(job.entry("output"), None);
-        }
-        if job.row.source.as_ref().is_some_and(|source| source.output_bytes > 0) {
-            self.put(job.entry("source"), None);
-        }
-        if job.row.report_bytes > 0 {
-            self.put(job.entry("report"), None);
-        }
-        let unlinked = if job.row.in_flow || job.row.flow.is_some() { self.leave_flow(job) } else { Ok(()) };
-        self.save(Some(job), None).and(unlinked)
-    }
-
-    /// Fails a job. It is retried if it has retries left and its policy allows another job in that state. Returns
-    /// `false` if it cannot even be failed, because another job holds its FIFO key.
-    pub(crate) fn fail(&mut self, job: &Job, output: Option<&str>, may_retry: bool) -> Step<bool> {
-        let mut next = job.clone();
-        next.delivery.failure_count = next.delivery.failure_count.saturating_add(1);
-        next.edit().output_bytes = output.map_or(0, str::len) as u64;
-        let may_retry = may_retry && job.retry_count() < job.row.settings.retry_limit;
+    /// Fails an attempt. The job is retried if it has retries left and its policy allows another job in that state.
+    /// Returns `false` if it cannot even be failed, because another job holds its FIFO key.
+    pub(crate) fn fail(&mut self, job: &Job, error: Option<&str>) -> Step<bool> {
+        let may_retry = job.retry_count() < job.row.settings.retry_limit;
         if may_retry && job.row.stopping {
-            return self.cancel(job).map(|()| true);
+            return self.end(job, End::Cancelled(None));
         }
-        next.delivery.lost_lease_count = 0;
-        if may_retry && self.save(Some(job), Some(&self.retried(&next)))?.is_none() {
-            self.record_attempt(job, output)?;
-        } else {
-            self.finish_as(&mut next, DeliveryState::Dead, Some(DeadReason::AttemptsSpent));
-            if self.save(Some(job), Some(&next))?.is_some() {
-                return Ok(false);
-            }
-            self.record_attempt(job, output)?;
-            self.tally_finished(&next);
-            self.notify_end(&next, output).and(self.end_as_parent(job))?;
+        if may_retry && self.save(Some(job), Some(&self.retried(&job.with_failure(error))))?.is_none() {
+            return self.record_failure(job, error).map(|()| true);
         }
-        self.set_output(&mut job.clone(), output);
-        Ok(true)
+        self.end(job, End::Failed(error))
     }
 
     fn retried(&self, job: &Job) -> Job {
@@ -260,10 +190,10 @@ impl Transaction<'_> {
     }
 
     /// Returns an active job to its queue without using an attempt. If a newer job has taken its place under the
-    /// policy, it waits as a retry, and fails if that place is taken too.
+    /// policy, it waits as a retry. If that place is taken too, the newer job supersedes it.
     pub(super) fn release(&mut self, job: &Job) -> Step<()> {
         if job.row.stopping {
-            return self.cancel(job);
+            return self.end(job, End::Cancelled(None)).map(drop);
         }
         let mut next = job.clone();
         next.delivery.delivery_count = job.retry_count();
@@ -274,14 +204,15 @@ impl Transaction<'_> {
             next.edit().keep_until = self.core.jump.keep_until(next.row.keep_until);
         }
         next.enqueue(self.now);
-        for retrying in [job.row.retrying, true] {
-            next.edit().retrying = retrying;
-            if self.save(Some(job), Some(&next))?.is_none() {
-                return Ok(());
-            }
+        let Some(Refusal { existing, .. }) = self.save(Some(job), Some(&next))? else { return Ok(()) };
+        next.edit().retrying = true;
+        if self.save(Some(job), Some(&next))?.is_none() {
+            return Ok(());
         }
-        let output = r#"{"message":"the job was released, but its key already has a queued job"}"#;
-        self.fail(job, Some(output), false).map(drop)
+        let message = format!("superseded by job {existing}, which has the same key");
+        let reason =
+            serde_json::json!({ "message": message, "reason": "superseded", "existing_id": existing });
+        self.end(job, End::Cancelled(Some(&reason.to_string()))).map(drop)
     }
 
     /// Resumes a cancelled job or retries a failed one.
@@ -291,10 +222,11 @@ impl Transaction<'_> {
         (row.retrying, row.stopping, row.successor) = (has_failed, false, None);
         row.settings.retry_limit = (row.settings.retry_limit + u32::from(has_failed)).min(RETRY_LIMIT_MAX);
         self.start(&mut next, job.row.start_at.max(self.now));
-        match self.save(Some(job), Some(&next))? {
-            Some(refusal) => Err(Stop::Rejected(Rejection::JobConflict(job.row.id, refusal))),
-            None => self.withdraw_dead_letter(job),
+        if let Some(refusal) = self.save(Some(job), Some(&next))? {
+            return Err(Stop::Rejected(Rejection::JobConflict(job.row.id, refusal)));
         }
+        self.announce(job, None);
+        self.reopen_as_parent(job).and(self.withdraw_dead_letter(job))
     }
 
     /// Returns the time from which a heartbeat that is sent now counts.

@@ -13,6 +13,7 @@ use crate::job::worker::WorkerId;
 use crate::job::worker::cancellations::Cancellations;
 use crate::job::worker::holders::Holders;
 use crate::job::worker::roster::{Reservation, Roster};
+use crate::job::worker::stopping::Places;
 use crate::job::{IndexKey, JobId, JobKey, JobQueueRow, JobWhy, ScheduleRow, Skipped, SkippedEdit};
 use crate::queue::{DeliveryRow, DeliveryState, LeaseRef};
 use crate::record::RecordKey;
@@ -34,6 +35,7 @@ pub(crate) struct Jobs {
     pub(crate) roster: Roster,
     pub(crate) holders: Holders,
     pub(crate) cancellations: Cancellations,
+    pub(crate) places: Places,
     pub(crate) waiters: Waiters,
     pub(crate) searches: BTreeMap<WaiterId, Searching>,
     /// When the environment opened, or last resumed after a stall.
@@ -218,7 +220,7 @@ impl Core {
             own.into_iter().for_each(|id| self.write_schedule(id, None));
             self.jobs.held_back.remove(&queue);
             self.jobs.roster.pollers.remove(&queue);
-            self.forget_holders_in(queue);
+            self.abort_holders_in(queue);
             self.wake_job_waiters(queue, JobId(0)..=JobId(u128::MAX));
             self.tasks.cancel_timer(Task::Rates(queue));
         }

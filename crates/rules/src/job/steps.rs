@@ -1,9 +1,9 @@
 //! Applies several sends and settlements atomically, for stores that have no application transactions.
 
-use super::check::{check_bytes, check_delay};
+use super::check::check_target;
 use super::transaction::Transaction;
 use crate::apply::{Step, Stop};
-use crate::job::limits::{OUTPUT_BYTES_MAX, STEPS_MAX};
+use crate::job::limits::STEPS_MAX;
 use crate::job::{JobOutcome, JobStep, RefusalReason};
 use crate::outcome::Rejection;
 use crate::queue::create::check_range;
@@ -32,12 +32,10 @@ impl Transaction<'_> {
                 }
             }
             JobStep::Settle(name, action, target) => {
-                let output = target.output.as_deref();
-                check_bytes("output", output, OUTPUT_BYTES_MAX)?;
-                check_delay(*action, target)?;
+                check_target(*action, target)?;
                 let job = self.target(self.core.job_queue(name)?, target)?;
                 let applied = job.map_or(Ok(false), |job| {
-                    self.transition_and_defer(&job, *action, output, target.delay)
+                    self.settle_target(job, *action, target, target.output.as_deref())
                 })?;
                 if target.is_fenced() && !applied {
                     return Err(Stop::Rejected(Rejection::JobStale(target.id)));

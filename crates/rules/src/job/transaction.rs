@@ -10,7 +10,7 @@ use crate::apply::{Step, Stop};
 use crate::change::{Claim, LeaseKey, RowKey};
 use crate::evidence::Attempt;
 use crate::id::{LeaseGeneration, MessageId, QueueNumber, Sequence};
-use crate::job::worker::WorkerId;
+use crate::job::worker::{AbortReason, WorkerId};
 use crate::job::{
     IndexKey, JobId, JobKey, JobQueueRow, JobRange, JobRef, JobRow, JobState, JobValue, SkippedEdit,
 };
@@ -73,8 +73,8 @@ pub(super) enum Payload {
 /// An event that changes a queue's totals or other state outside the transaction.
 #[derive(Debug)]
 pub(crate) enum Tally {
-    /// A job was cancelled while a worker held this lease.
-    Cancelled(WorkerId, JobId, LeaseGeneration),
+    /// Another client ended this lease of a worker.
+    Aborted(WorkerId, Arc<JobRow>, LeaseGeneration, AbortReason),
     /// A start counts towards a rate limit until this time.
     CountedUntil(Timestamp),
     /// A dead letter arrived.
@@ -368,9 +368,10 @@ impl<'a> Transaction<'a> {
     }
 
     /// Returns whether a job has expired and awaits deletion. Whether a blocked one is deleted depends on its
-    /// parents.
+    /// parents, and whether a finished one of a flow is, on its children.
     pub(crate) fn has_expired(&self, job: &Job) -> bool {
-        job.state() != JobState::Active && !job.is_blocked() && job.delivery.expires_at <= self.now
+        let may_be_kept = job.is_blocked() || job.row.in_flow && job.state() > JobState::Active;
+        job.state() != JobState::Active && !may_be_kept && job.delivery.expires_at <= self.now
     }
 
     /// Returns whether the owner may end a job's lease, which it may not while a SQL transaction is settling it.

@@ -7,21 +7,45 @@ use super::check::check_span;
 use crate::apply::Step;
 use crate::command::WaiterId;
 use crate::id::QueueNumber;
+use crate::job::limits::RESULT_KEPT_FOR;
 use crate::job::{JobId, JobOutcome, JobState, Span};
 use crate::limits::WAIT_MAX;
 use crate::outcome::Rejection;
 use crate::stamp::Stamp;
 use crate::state::{Core, Task};
+use crate::time::Timestamp;
+
+/// The most waits that are remembered after they have timed out.
+const LAPSED_MAX: usize = 100_000;
 
 #[derive(Debug, Default)]
 pub(crate) struct Waiters {
     by_call: BTreeMap<WaiterId, (QueueNumber, JobId)>,
     by_job: BTreeSet<(QueueNumber, JobId, WaiterId)>,
+    /// When a wait for a job last timed out. Its caller is about to wait again.
+    lapsed: BTreeMap<(QueueNumber, JobId), Timestamp>,
+    pruned_at: Timestamp,
 }
 
 impl Waiters {
     pub(super) fn is_empty(&self) -> bool {
         self.by_call.is_empty()
+    }
+
+    /// Returns whether a caller waits for a job, or has just done so.
+    pub(super) fn awaits(&self, queue: QueueNumber, id: JobId, now: Timestamp) -> bool {
+        self.by_job.range((queue, id, WaiterId(0))..=(queue, id, WaiterId(u64::MAX))).next().is_some()
+            || self.lapsed.get(&(queue, id)).is_some_and(|at| now.since(*at) < RESULT_KEPT_FOR.duration())
+    }
+
+    fn note_lapsed(&mut self, queue: QueueNumber, id: JobId, now: Timestamp) {
+        if now.since(self.pruned_at) >= RESULT_KEPT_FOR.duration() {
+            self.pruned_at = now;
+            self.lapsed.retain(|_, at| now.since(*at) < RESULT_KEPT_FOR.duration());
+        }
+        if self.lapsed.len() < LAPSED_MAX {
+            self.lapsed.insert((queue, id), now);
+        }
     }
 }
 
@@ -39,6 +63,9 @@ impl Core {
         check_span("wait", Some(wait), Span::ZERO, WAIT_MAX.into())?;
         let deadline = self.tasks.calls.get(&call).map_or(stamp.now, |(_, at)| *at).plus(wait.duration());
         if deadline <= stamp.now {
+            if let Some(queue) = self.number_of(name) {
+                self.jobs.waiters.note_lapsed(queue, id, stamp.now);
+            }
             return Ok(Some(JobOutcome::Done));
         }
         let job = self.rehearse(stamp, |own| own.load_id(own.core.job_queue(name)?, id))?;

@@ -8,6 +8,7 @@ pub(crate) mod dispatch;
 pub(crate) mod grace;
 pub(crate) mod holders;
 pub(crate) mod roster;
+pub(crate) mod stopping;
 pub(crate) mod watch;
 
 use std::sync::Arc;
@@ -19,7 +20,7 @@ use crate::id::{LeaseGeneration, QueueNumber, Sequence};
 use crate::job::{Fetch, JobId, Span};
 use crate::time::Timestamp;
 
-pub use cancellations::Cancellation;
+pub use cancellations::{AbortReason, Cancellation};
 
 /// The most queues in one watch.
 pub const WATCHED_MAX: usize = 1_000;
@@ -31,6 +32,8 @@ pub const LISTED_JOBS_MAX: usize = 100;
 pub const WAKE_TIMEOUT: Duration = Duration::from_millis(100);
 /// How long after the end of its watch a worker that has not renewed it counts as missing.
 pub const RENEWAL_TIMEOUT: Duration = Duration::from_secs(5);
+/// The longest that the handler of an aborted job keeps other jobs from starting in its place.
+pub const STOPPING_MAX: Duration = Duration::from_secs(30);
 /// How long a missing worker that holds no job is listed.
 pub const MISSING_KEPT_FOR: Duration = Duration::from_secs(15 * 60);
 /// How long an abandoned fetch is refused.
@@ -115,6 +118,8 @@ pub struct WatchedQueue {
     pub fetch: Fetch,
     /// The version that the worker runs, if it leases the batches of an app's queue.
     pub version: Option<u64>,
+    /// The jobs whose handlers still run although their leases have ended; at most 1,000.
+    pub stopping: Vec<JobId>,
 }
 
 /// The result of a [`WorkerCommand`].

@@ -33,6 +33,8 @@ pub(crate) enum Task {
     Schedules,
     /// A queue's waiting fetches.
     Serve(QueueNumber),
+    /// The places that the handlers of aborted jobs keep.
+    Stopping,
     /// The entries of deleted queues.
     Sweep,
     /// Leases that never reached their client.

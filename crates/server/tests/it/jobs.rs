@@ -7,6 +7,7 @@ mod complete_and_fetch;
 mod dead_letters;
 mod dedup;
 mod delays;
+mod endings;
 mod flows;
 mod full_disk;
 mod order;
@@ -117,6 +118,11 @@ impl Jobs {
 
     async fn get(&self, id: &Value) -> Value {
         self.lookup(id).await.ok()
+    }
+
+    async fn parents(&self, id: &Value) -> Value {
+        let id = id.as_str().expect("an ID");
+        self.server.get(&format!("/v1/jobQueues/q/jobs/{id}/parents?include_outputs=true")).await.ok()
     }
 
     async fn all(&self, queue: &str) -> Value {

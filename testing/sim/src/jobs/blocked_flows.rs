@@ -1,4 +1,5 @@
-//! Checks that an overview names a failed job where one blocks a flow, and only there.
+//! Checks that an overview names a failed job where one blocks a flow, and only there, and that a job
+//! which is stuck behind any parent is urgent.
 
 use millpond_rules::Command;
 use millpond_rules::evidence::{Attention, EvidenceCommand, Overview, OverviewQuery};
@@ -35,6 +36,13 @@ pub(super) fn check(
 ) -> Verdict {
     let is_exact = call.since == stored.dump.commit;
     for item in &overview.items {
+        let stuck = call.unchanged.iter().find(|job| {
+            job.delivery.queue == item.view.queue.number
+                && job.state().is_queued()
+                && job.row.pending_parents > 0
+                && job.row.failed_parents > 0
+        });
+        demand!(stuck.is_none() || item.urgent.contains(&Attention::Stalled), "{stuck:?} is not urgent");
         let mut unchanged = call.unchanged.iter().filter(|job| job.delivery.queue == item.view.queue.number);
         let Some(id) = item.blocking_job else {
             let blocks = |job: &&Job| waiting_children(stored, job).any(|own| call.unchanged.contains(own));

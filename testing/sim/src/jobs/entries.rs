@@ -41,7 +41,7 @@ fn classes(job: &Job) -> Vec<String> {
         Policy::Short => state == JobState::Created,
         Policy::Singleton => state == JobState::Active,
         Policy::Stately => state <= JobState::Active,
-        Policy::KeyStrictFifo => state == JobState::Failed,
+        Policy::KeyStrictFifo => state == JobState::Failed && job.holds_key(),
         _ => false,
     };
     let holds = policy == Policy::Exclusive && state <= JobState::Active
@@ -95,10 +95,15 @@ impl Expected {
         if state.is_queued() && job.row.pending_parents > 0 {
             demand!(!job.is_ready(), "a job is ready before its parents have completed: {job:?}");
             self.count(key(job, "blocked/"));
+            if job.row.failed_parents > 0 {
+                self.index(ordered(job, "stuck/"), job)?;
+            }
         } else if job.is_ready() {
             is_listed = self.add_ready(job, stored)?;
         } else if state.is_queued() {
             is_listed = true;
+        } else if job.row.redriven_as().is_some() {
+            self.count(key(job, "redriven/"));
         } else if let Some(group) = job.row.group.as_ref().filter(|_| state == JobState::Active) {
             self.count(key(job, format_args!("active/{}", group.id)));
         }

@@ -4,7 +4,9 @@
 use millpond_rules::JobCommand;
 use millpond_rules::external::ExternalCommand;
 use millpond_rules::job::limits::{MISSED_COUNTED_MAX, SCHEDULE_LATE_MAX};
-use millpond_rules::job::{ExternalJob, JobAction, JobState, OccurrenceOutcome, Policy, ScheduleRow};
+use millpond_rules::job::{
+    ExternalJob, JobAction, JobState, JobValue, OccurrenceOutcome, Policy, ScheduleRow,
+};
 use millpond_rules::queue::DeliveryState;
 use millpond_rules::time::Timestamp;
 
@@ -61,6 +63,7 @@ impl Commit<'_> {
         }
         self.check_succession(coverage)?;
         self.check_parent_failures(coverage)?;
+        self.check_waiting_children(coverage)?;
         self.check_sql_completions()?;
         self.check_totals()
     }
@@ -77,7 +80,9 @@ impl Commit<'_> {
             (JobState::Completed, _) => false,
             (_, JobState::Completed) => self.causes.settles(new, &COMPLETIONS),
             (_, JobState::Cancelled) => {
-                self.causes.settles(new, &[JobAction::Cancel]) || self.parent_cancels(old)
+                self.causes.settles(new, &[JobAction::Cancel])
+                    || self.parent_cancels(old)
+                    || self.is_superseded(new)
             }
             (JobState::Cancelled, _) => self.causes.settlements(old).any(|(own, _)| own == JobAction::Resume),
             (JobState::Failed, _) => self.causes.settlements(old).any(|(own, _)| own == JobAction::Retry),
@@ -85,6 +90,15 @@ impl Commit<'_> {
         };
         demand!(has_cause, "no request allows {old:?} to become {new:?}");
         Ok(())
+    }
+
+    /// Returns whether a job was cancelled because a newer one of its key had taken its place in the queue.
+    fn is_superseded(&self, job: &Job) -> bool {
+        let output =
+            self.after.entries.get(&*format!("{:08x}/output/{:012x}", job.delivery.queue.0, job.order().0));
+        job.policy == Policy::Stately
+            && job.delivery.delivery_count > 0
+            && matches!(output, Some(JobValue::Text(text)) if text.contains("\"superseded\""))
     }
 
     /// Checks that a new lease was requested and overtook no job that waited throughout the commit.

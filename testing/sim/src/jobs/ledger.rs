@@ -38,6 +38,8 @@ pub(super) struct Ledger {
     completed: BTreeSet<JobId>,
     /// The jobs that may have failed for good, been cancelled or been deleted, and those that took their place.
     ended: BTreeSet<JobId>,
+    /// The jobs of which clean-up has deleted a completed parent, by order.
+    bereft: BTreeSet<Sequence>,
     /// The leases that were returned by a fetch.
     fetched: BTreeSet<LeaseKey>,
     /// The leases that reached a worker.
@@ -82,9 +84,16 @@ impl Ledger {
             if new.is_none() && causes.settles(old, &COMPLETIONS) {
                 self.completed.insert(old.row.id);
             }
+            if new.is_none() && old.state() == JobState::Completed {
+                self.note_clean_up(old, commit);
+            }
             if commit.may_have_failed(old) {
                 self.ended.insert(old.row.id);
             }
+            let is_kept =
+                |new: &Job| new.state() == old.state() && new.delivery.expires_at > old.delivery.expires_at;
+            *coverage.entry("kept parents").or_default() +=
+                u64::from(old.state() == JobState::Completed && new.is_some_and(is_kept));
             if let Some(new) = new.filter(|new| new.lease() != old.lease()) {
                 self.check_lease_end(old, new, commit, coverage)?;
             }
@@ -97,6 +106,13 @@ impl Ledger {
         commit.check_edits(|job| self.is_held(job, commit), coverage)?;
         after.jobs.values().for_each(|job| self.note_heirs(job, after));
         after.jobs.values().try_for_each(|job| self.check_parents(job, commit))
+    }
+
+    /// Notes the children of a completed job that has gone without a request.
+    fn note_clean_up(&mut self, parent: &Job, commit: &Commit<'_>) {
+        if !commit.causes.deletes(parent) && commit.after.name_of(parent.delivery.queue).is_some() {
+            self.bereft.extend(commit.before.related(parent, "child").map(Job::order));
+        }
     }
 
     /// Checks that no occurrence is sent again, even by a schedule that was deleted and set again.
@@ -156,6 +172,11 @@ impl Ledger {
     }
 
     fn check_parents(&self, job: &Job, commit: &Commit<'_>) -> Verdict {
+        let can_run = job.state() != JobState::Completed;
+        demand!(
+            !can_run || !self.bereft.contains(&job.order()),
+            "clean-up deleted a completed parent of {job:?}"
+        );
         let Some(parents) = self.parents.get(&job.row.id) else { return Ok(()) };
         if job.is_ready() || job.lease().is_some() {
             // A SQL flow that was refused is stored without dependencies, and its jobs can be resumed.

@@ -102,7 +102,13 @@ impl World {
                 self.driver.clock.pass(Duration::from_secs(30 * 24 * 3600));
                 self.rest()?;
             }
-            let kept = self.stored.jobs.values().find(|job| job.row.settings.delete_after != Span::ZERO);
+            let is_needed = |job: &Job| {
+                let mut children = self.stored.related(job, "child");
+                job.state() == JobState::Completed
+                    && children.any(|child| child.state() != JobState::Completed)
+            };
+            let mut jobs = self.stored.jobs.values();
+            let kept = jobs.find(|job| job.row.settings.delete_after != Span::ZERO && !is_needed(job));
             demand!(kept.is_none(), "a job outlives its retention: {kept:?}");
         }
         self.call(QUEUES.into_iter().chain([PLAIN]).map(|queue| delete_queue(queue, true)))?;

@@ -1,6 +1,7 @@
 //! Checks what becomes of a child when its parent fails for good, is cancelled or is deleted before it completes.
 
 use millpond_rules::job::{JobAction, JobState, OnParentFailure};
+use millpond_rules::record::Record;
 
 use super::history::Commit;
 use super::stored::Job;
@@ -33,7 +34,34 @@ impl Commit<'_> {
         child.on_parent_failure() == OnParentFailure::Cancel
             && child.row.pending_parents > 0
             && (self.causes.has_redrive()
+                || self.has_parent_in_deleted_queue(child)
                 || self.before.related(child, "parent").any(|own| self.may_have_failed(own)))
+    }
+
+    pub(super) fn has_parent_in_deleted_queue(&self, child: &Job) -> bool {
+        self.before.edges(child, "parent").any(|(queue, _)| self.after.name_of(queue).is_none())
+    }
+
+    /// Checks that each blocked job knows which of its parents can still complete, once deleted queues have been swept.
+    pub(super) fn check_waiting_children(&self, coverage: &mut EventCounts) -> Verdict {
+        let is_sweeping = self.after.dump.records.iter().any(|own| matches!(own, Record::DeletedQueue(_)));
+        let is_blocked = |job: &&Job| job.state().is_queued() && job.row.pending_parents > 0;
+        for child in self.after.jobs.values().filter(is_blocked).filter(|_| !is_sweeping) {
+            let runs_anyway = child.on_parent_failure() == OnParentFailure::Run;
+            let can_complete = |parent: &&Job| {
+                parent.state() <= JobState::Active
+                    && parent.row.source.is_none()
+                    && !(runs_anyway && parent.row.ended_before)
+            };
+            let open = self.after.related(child, "parent").filter(can_complete).count() as u32;
+            let (pending, failed) = (child.row.pending_parents, child.row.failed_parents);
+            demand!(
+                pending == open + failed && !(runs_anyway && failed > 0),
+                "{open} parents of {child:?} can complete"
+            );
+            *coverage.entry("stuck children").or_default() += u64::from(failed > 0);
+        }
+        Ok(())
     }
 
     pub(super) fn check_parent_failures(&self, coverage: &mut EventCounts) -> Verdict {

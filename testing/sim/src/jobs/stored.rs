@@ -61,6 +61,7 @@ impl Job {
             Policy::Singleton | Policy::Stately => self.state() == JobState::Active,
             Policy::KeyStrictFifo => {
                 matches!(self.state(), JobState::Retry | JobState::Active | JobState::Failed)
+                    && self.row.redriven_as().is_none()
             }
             _ => false,
         }
@@ -155,11 +156,20 @@ impl Stored {
 
     /// Iterates over the jobs at the other end of a job's edges of one kind, `parent` or `child`.
     pub(super) fn related(&self, job: &Job, kind: &str) -> impl Iterator<Item = &Job> + use<'_> {
+        self.edges(job, kind).filter_map(|(queue, id)| self.find(self.name_of(queue)?, id))
+    }
+
+    /// As [`Self::related`], including jobs of deleted queues.
+    pub(super) fn edges(
+        &self,
+        job: &Job,
+        kind: &str,
+    ) -> impl Iterator<Item = (QueueNumber, JobId)> + use<'_> {
         let prefix: Arc<str> = format!("{:08x}/{kind}/{}/", job.delivery.queue.0, job.row.id).into();
         let edges =
             self.entries.range(Arc::clone(&prefix)..).take_while(move |(key, _)| key.starts_with(&*prefix));
         edges.filter_map(|(_, value)| match value {
-            JobValue::Edge(queue, id) => self.find(self.name_of(*queue)?, *id),
+            JobValue::Edge(queue, id) => Some((*queue, *id)),
             _ => None,
         })
     }

@@ -6,7 +6,7 @@ use crate::driven::{assert_replays, assert_seeds_pass};
 
 const SEEDS_BY_DEFAULT: u64 = 12;
 
-pub(crate) const EVENTS: [&str; 35] = [
+pub(crate) const EVENTS: [&str; 37] = [
     "SQL edits applied",
     "SQL edits skipped",
     "SQL settlements",
@@ -27,6 +27,7 @@ pub(crate) const EVENTS: [&str; 35] = [
     "idle checks",
     "jobs found by searches",
     "kept children",
+    "kept parents",
     "key_strict_fifo",
     "queues at their rate",
     "redriven jobs",
@@ -40,6 +41,7 @@ pub(crate) const EVENTS: [&str; 35] = [
     "stale fences",
     "standard",
     "stately",
+    "stuck children",
     "undone leases",
     "withdrawn dead letters",
 ];

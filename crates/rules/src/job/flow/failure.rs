@@ -2,11 +2,15 @@
 //!
 //! Invariant: a child counts each parent down once, even if that parent is retried and ends again.
 
+use std::collections::BTreeSet;
+
 use serde::{Deserialize, Serialize};
 
 use crate::apply::Step;
-use crate::job::Relation;
+use crate::id::QueueNumber;
+use crate::job::end::End;
 use crate::job::transaction::{Job, Transaction};
+use crate::job::{JobId, JobKey, JobState, JobValue, Relation};
 use crate::planted;
 
 /// The depth of cancellations at which the whole flow is read. Each level would otherwise restart the transaction.
@@ -73,23 +77,106 @@ impl Transaction<'_> {
     /// Returns the children that it cancelled and that have children themselves, as they were before.
     fn apply_choices(&mut self, parent: &Job) -> Step<Vec<Job>> {
         let children = self.relatives(parent, Relation::Children)?;
-        let cancelled = self.each(children, |own, child| match child.on_parent_failure() {
-            OnParentFailure::Cancel if child.is_blocked() => {
-                // A full disk must not prevent the deletion of a parent.
-                let output = (!own.core.space_exhausted).then(|| own.cancellation_by(parent));
-                own.cancel_alone(&child, output.as_deref())?;
-                Ok(child.row.blocking.then_some(child))
+        let cancelled = self.each(children, |own, child| {
+            let choice = child.on_parent_failure();
+            if choice == OnParentFailure::Run {
+                return own.count_down(&child, child.clone(), child.counts(parent).into()).map(|()| None);
             }
-            OnParentFailure::Run if child.counts(parent) => own.count_down(&child).map(|()| None),
-            _ => Ok(None),
+            // A parent that had already finished was counted then.
+            let failed = child.row.failed_parents + u32::from(parent.state() <= JobState::Active);
+            let child = own.with_failed_parents(&child, failed)?;
+            if choice == OnParentFailure::Block || !child.is_blocked() {
+                return Ok(None);
+            }
+            own.end_alone(&child, End::Cancelled(own.cancellation_by(parent.node()).as_deref()))?;
+            Ok(child.row.blocking.then_some(child))
         })?;
         Ok(cancelled.into_iter().flatten().collect())
     }
 
-    fn cancellation_by(&self, parent: &Job) -> String {
-        let (queue, id) = (self.core.name_of(parent.queue.queue), parent.row.id);
-        let message = format!("cancelled because its parent {id} in queue {queue} did not complete");
-        serde_json::json!({ "message": message, "reason": "parent_failed", "parent": { "queue": queue, "id": id } })
-            .to_string()
+    /// Notes in its children that a parent which had failed or was cancelled is queued again.
+    pub(in crate::job) fn reopen_as_parent(&mut self, parent: &Job) -> Step<()> {
+        if !parent.row.blocking {
+            return Ok(());
+        }
+        let children = self.relatives(parent, Relation::Children)?;
+        let reopen = |own: &mut Self, child: Job| {
+            own.with_failed_parents(&child, child.row.failed_parents.saturating_sub(1))
+        };
+        self.each(children, reopen).map(drop)
+    }
+
+    fn with_failed_parents(&mut self, child: &Job, count: u32) -> Step<Job> {
+        let mut next = child.clone();
+        if count != child.row.failed_parents {
+            next.edit().failed_parents = count;
+            self.replace(child, &next)?;
+        }
+        Ok(next)
+    }
+
+    /// Applies the choices of the children that a page of a deleted queue's entries names.
+    pub(in crate::job) fn orphan_children_of_queue(
+        &mut self,
+        queue: QueueNumber,
+        page: &[(JobKey, JobValue)],
+    ) -> Step<()> {
+        let prefix = JobKey::new(queue, "child", "");
+        let child_of = |(key, value): &(JobKey, JobValue)| match value {
+            JobValue::Edge(queue, id) if key.0.starts_with(&*prefix.0) => Some((*queue, *id)),
+            _ => None,
+        };
+        let children: BTreeSet<_> = page.iter().filter_map(child_of).collect();
+        // Each is loaded in its turn, because an earlier one may cancel it.
+        let orphan = |own: &mut Self, child| {
+            let Some(child) = own.stored(vec![child])?.pop() else { return Ok(()) };
+            let parent = own.parent_in_deleted_queue(&child)?;
+            parent.map_or(Ok(()), |parent| own.forget_deleted_queues(&child, parent))
+        };
+        self.each(children, orphan).map(drop)
+    }
+
+    /// Returns such a parent of a job that still waits for any.
+    pub(super) fn parent_in_deleted_queue(&mut self, child: &Job) -> Step<Option<(QueueNumber, JobId)>> {
+        if child.row.pending_parents == 0 {
+            return Ok(None);
+        }
+        let edges = self.edges(child.node(), Relation::Parents)?;
+        Ok(edges.into_iter().find(|(queue, _)| !self.core.jobs.is_job_queue(*queue)))
+    }
+
+    /// Applies a child's choice to its parents in deleted queues, of which `parent` is one. Their rows may be gone, so
+    /// those that had not completed are the ones that it counts beyond its remaining parents.
+    pub(super) fn forget_deleted_queues(&mut self, child: &Job, parent: (QueueNumber, JobId)) -> Step<()> {
+        let open = self.open_parents(child)?;
+        let lost = child.row.pending_parents.saturating_sub(open.len() as u32);
+        if lost == 0 {
+            return Ok(());
+        }
+        let choice = child.on_parent_failure();
+        if choice == OnParentFailure::Run {
+            return self.count_down(child, child.clone(), lost);
+        }
+        let has_failed = |own: &&Job| own.state() > JobState::Active || own.row.source.is_some();
+        let child = self.with_failed_parents(child, lost + open.iter().filter(has_failed).count() as u32)?;
+        match choice {
+            _ if !child.is_blocked() => Ok(()),
+            OnParentFailure::Cancel => {
+                self.end(&child, End::Cancelled(self.cancellation_by(parent).as_deref())).map(drop)
+            }
+            _ => self.orphan(&child, self.now),
+        }
+    }
+
+    /// Returns the output of a child that a parent cancels. A full disk must not prevent the deletion of a parent, so there
+    /// is none then.
+    fn cancellation_by(&self, (queue, id): (QueueNumber, JobId)) -> Option<String> {
+        let name = Some(self.core.name_of(queue)).filter(|name| !name.is_empty());
+        let place =
+            name.as_ref().map_or_else(|| "a deleted queue".to_owned(), |name| format!("queue {name}"));
+        let message = format!("cancelled because its parent {id} in {place} did not complete");
+        let parent = serde_json::json!({ "queue": name, "id": id });
+        let output = serde_json::json!({ "message": message, "reason": "parent_failed", "parent": parent });
+        (!self.core.space_exhausted).then(|| output.to_string())
     }
 }

@@ -43,6 +43,23 @@ pub struct FlowMember {
     pub output: Option<Arc<str>>,
 }
 
+/// Some or all of the jobs of a flow.
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+pub struct Members {
+    /// The jobs.
+    pub jobs: Vec<FlowMember>,
+    /// Whether another page follows.
+    pub has_more: bool,
+    /// In a page of parents with outputs, the number that completed with an output and have been deleted.
+    pub deleted_outputs: u32,
+}
+
+impl Job {
+    fn has_result(&self) -> bool {
+        self.state() == JobState::Completed && (self.row.output_bytes > 0 || self.row.output_error.is_some())
+    }
+}
+
 impl Transaction<'_> {
     /// Returns the stored jobs of a flow in creation order.
     pub(super) fn jobs_of_flow(&mut self, flow: JobId) -> Step<Vec<Job>> {
@@ -66,7 +83,7 @@ impl Transaction<'_> {
             parents.sort_unstable();
             Ok(FlowMember { parents, ..own.member(job) })
         })?;
-        Ok(JobOutcome::Members(members, false))
+        Ok(JobOutcome::Members(Members { jobs: members, ..Members::default() }))
     }
 
     /// Returns a job's parents or children, sorted by queue and ID.
@@ -78,15 +95,19 @@ impl Transaction<'_> {
         page: Option<&OutputPage>,
     ) -> Step<JobOutcome> {
         let Some(job) = self.load_stored(self.core.job_queue(name)?, id)? else {
-            return Ok(JobOutcome::Members(Vec::new(), false));
+            return Ok(JobOutcome::Members(Members::default()));
         };
         let core = self.core;
         let position = |job: &Job| (core.name_of(job.queue.queue), job.row.id);
         let mut jobs = self.relatives(&job, relation)?;
         jobs.sort_by_cached_key(position);
         let Some(page) = page else {
-            return Ok(JobOutcome::Members(jobs.iter().map(|job| self.member(job)).collect(), false));
+            let jobs = jobs.iter().map(|job| self.member(job)).collect();
+            return Ok(JobOutcome::Members(Members { jobs, ..Members::default() }));
         };
+        let expected = if relation == Relation::Parents { job.row.parent_outputs } else { 0 };
+        let deleted_outputs =
+            expected.saturating_sub(jobs.iter().filter(|job| job.has_result()).count() as u32);
         jobs.retain(|job| Some(position(job)) > page.after);
         let mut bytes = 0;
         let fitting = jobs.iter().take_while(|job| {
@@ -98,6 +119,6 @@ impl Transaction<'_> {
             Ok(FlowMember { output, ..own.member(job) })
         })?;
         let has_more = members.len() < jobs.len();
-        Ok(JobOutcome::Members(members, has_more))
+        Ok(JobOutcome::Members(Members { jobs: members, has_more, deleted_outputs }))
     }
 }

@@ -1,6 +1,7 @@
 //! Sets, pauses, deletes and lists schedules.
 //!
-//! Invariant: replacing a schedule, or deleting it and setting it again, does not repeat an occurrence.
+//! Invariant: replacing a schedule, or deleting it and setting it again, does not repeat an occurrence, or send one
+//! for which it was paused.
 
 use std::ops::Bound::{Excluded, Included, Unbounded};
 use std::sync::Arc;
@@ -53,6 +54,7 @@ impl Core {
             last_job: old.and_then(|old| old.last_job),
             skipped: old.and_then(|old| old.skipped),
             paused_at: old.and_then(|old| old.paused_at),
+            resumed_at: old.and_then(|old| old.resumed_at),
             recent: old.map(|old| old.recent.clone()).unwrap_or_default(),
         };
         let bytes = row.size_bytes().saturating_sub(old.map_or(0, ScheduleRow::size_bytes));
@@ -65,7 +67,8 @@ impl Core {
         let same = old
             .filter(|old| (&old.spec.expression, &old.spec.time_zone) == (&spec.expression, &spec.time_zone));
         let pending = same.and_then(|old| old.next_at).map_or(i64::MAX, |next| next.as_millis() - 1);
-        let after = pending.min(now.as_millis() - spec.look_back.0.cast_signed());
+        let resumed = row.resumed_at.unwrap_or_default().as_millis();
+        let after = pending.min(resumed.max(now.as_millis() - spec.look_back.0.cast_signed()));
         row.next_at = row.next_after(&recurrence, handled, after);
         if row.next_at.is_none() && same.is_none() {
             return Err(Rejection::out_of_range(
@@ -93,6 +96,7 @@ impl Core {
         if paused {
             row.paused_at.get_or_insert(stamp.now);
         } else if row.paused_at.take().is_some() {
+            row.resumed_at = Some(stamp.now);
             row.next_at = row.next_after(&row.spec.recurrence()?, row.handled_at(), stamp.now.as_millis());
         }
         Ok(self.store_schedule(row))
@@ -114,6 +118,7 @@ impl Core {
             let mut row =
                 ScheduleRow { last_at: old.last_at.filter(|last| *last <= now), ..ScheduleRow::clone(old) };
             row.next_at = row.next_after(&recurrence, row.last_at, now.as_millis());
+            row.resumed_at = row.resumed_at.min(Some(now));
             if let Some(skipped) = &mut row.skipped {
                 skipped.last_at = skipped.last_at.min(now);
             }
@@ -143,7 +148,8 @@ impl Core {
     pub(crate) fn delete_schedule(&mut self, name: &str, key: &str, stamp: &Stamp) -> Step<JobOutcome> {
         let (queue, id) = (self.job_queue(name)?.queue, ScheduleRow::id_of(name, key));
         let Some(row) = self.jobs.schedules.get(&id) else { return Ok(JobOutcome::Done) };
-        if let Some(at) = row.handled_at().filter(|at| *at >= look_back_limit(stamp.now)) {
+        let paused_until = if row.paused_at.is_some() { Some(stamp.now) } else { row.resumed_at };
+        if let Some(at) = row.handled_at().max(paused_until).filter(|at| *at >= look_back_limit(stamp.now)) {
             self.transact(stamp, |own| own.remember_occurrence(queue, key, at))?;
         }
         self.write_schedule(id, None);

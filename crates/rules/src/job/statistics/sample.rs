@@ -60,6 +60,7 @@ impl Core {
         }
         !is_swept
             || self.tasks.has(Task::Expire)
+            || self.tasks.has(Task::Sweep)
             || self.jobs.next_occurrence().is_some_and(|at| at <= since)
             || queues.iter().any(|queue| self.has_due_jobs(*queue, since))
     }

@@ -1,21 +1,39 @@
-//! The active jobs that were cancelled recently, which watches report to their workers.
+//! The active jobs that other clients have recently taken from their workers, which watches report as cancellations.
 //!
 //! A watch names the last one that its worker has seen, so a lost response loses none. They are kept in memory only.
 
 use std::collections::BTreeMap;
 use std::ops::Bound::{Excluded, Included};
+use std::sync::Arc;
+
+use serde::Serialize;
 
 use crate::id::{LeaseGeneration, QueueNumber};
-use crate::job::JobId;
 use crate::job::limits::JOBS_MAX;
 use crate::job::transaction::{Job, Tally, Transaction};
 use crate::job::worker::{MISSING_KEPT_FOR, WorkerId};
+use crate::job::{JobAction, JobId, JobState};
 use crate::state::Core;
 
 /// The most cancellations that are kept. The oldest are forgotten first.
 const KEPT_MAX: usize = 100_000;
 
-/// A job that was cancelled while a worker held it.
+/// What another client did to a running job.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize)]
+#[serde(rename_all = "snake_case")]
+#[non_exhaustive]
+pub enum AbortReason {
+    /// It cancelled the job.
+    Cancelled,
+    /// It deleted or purged the job, or deleted its queue.
+    Deleted,
+    /// It failed the attempt.
+    Failed,
+    /// It returned the job to its queue.
+    Released,
+}
+
+/// A lease that another client ended while a worker held it.
 #[derive(Clone, PartialEq, Eq, Debug)]
 #[non_exhaustive]
 pub struct Cancellation {
@@ -28,6 +46,8 @@ pub struct Cancellation {
     pub id: JobId,
     /// The lease that ended.
     pub generation: LeaseGeneration,
+    /// How it ended.
+    pub reason: AbortReason,
 }
 
 #[derive(Debug, Default)]
@@ -37,30 +57,40 @@ pub(crate) struct Cancellations {
 }
 
 impl Transaction<'_> {
-    /// Reports the cancellation of a job to the worker that holds it, if one does.
-    pub(crate) fn notify_holder(&mut self, job: &Job) {
-        if let Some(worker) = self.core.jobs.holders.worker_of(job.delivery.sequence) {
-            self.tally(
-                job.queue.queue,
-                Tally::Cancelled(worker.id, job.row.id, job.delivery.lease_generation),
-            );
+    /// Reports an action to the worker that holds the job, if one does and its work is no longer wanted.
+    pub(crate) fn abort_handler(&mut self, job: &Job, action: JobAction) {
+        let reason = match action {
+            JobAction::Cancel => AbortReason::Cancelled,
+            JobAction::Delete => AbortReason::Deleted,
+            JobAction::Fail | JobAction::FailTerminal => AbortReason::Failed,
+            JobAction::Release => AbortReason::Released,
+            // A handler may complete its own job by ID, and then carry on.
+            _ => return,
+        };
+        let holder = self.core.jobs.holders.worker_of(job.delivery.sequence);
+        // An earlier step of this transaction may have ended the lease.
+        if let Some(worker) = holder.filter(|_| job.state() == JobState::Active) {
+            let (row, generation) = (Arc::clone(&job.row), job.delivery.lease_generation);
+            self.tally(job.queue.queue, Tally::Aborted(worker.id, row, generation, reason));
         }
     }
 }
 
 impl Core {
+    /// Returns the number of the cancellation.
     pub(crate) fn note_cancelled(
         &mut self,
         worker: WorkerId,
         queue: QueueNumber,
         id: JobId,
         generation: LeaseGeneration,
-    ) {
+        reason: AbortReason,
+    ) -> u64 {
         let (queue, now) = (self.name_of(queue), self.environment.stamp.as_millis().unsigned_abs() * 1_000);
         let Cancellations { by_worker, by_number } = &mut self.jobs.cancellations;
         let number = by_number.last_key_value().map_or(now, |(last, _)| now.max(last + 1));
         by_number.insert(number, worker);
-        by_worker.insert((worker, number), Cancellation { number, queue, id, generation });
+        by_worker.insert((worker, number), Cancellation { number, queue, id, generation, reason });
         while let Some((&oldest, &holder)) = by_number.first_key_value()
             && (by_number.len() > KEPT_MAX || u128::from(number - oldest) > MISSING_KEPT_FOR.as_micros())
         {
@@ -68,6 +98,7 @@ impl Core {
             by_worker.remove(&(holder, oldest));
         }
         self.interrupt_for_cancellations(worker);
+        number
     }
 
     /// Ends a worker's watch with this batch if it has a cancellation to report.

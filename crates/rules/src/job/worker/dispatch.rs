@@ -122,19 +122,24 @@ impl Core {
     }
 
     fn busy_workers(&self, queue: QueueNumber, now: Timestamp) -> Option<JobWhy> {
-        let (mut workers, mut slots) = (0, 0);
+        let (mut workers, mut slots, mut stuck) = (0, 0, None);
         for member in self.jobs.roster.of_queue(queue, now).filter(|member| now < member.missing_at) {
-            // A worker that polls at intervals is not waiting either, but holds no job.
-            self.jobs.holders.of_worker(member.worker.id).find(|row| row.queue == queue)?;
-            workers += 1;
-            for entry in member.entries.iter().filter(|entry| entry.queue == queue) {
-                if entry.is_waiting {
-                    return None;
-                }
-                slots += u64::from(entry.slots);
+            let entries = || member.entries.iter().filter(|entry| entry.queue == queue);
+            let stopping = entries().find_map(|entry| entry.stopping);
+            // A worker that polls at intervals is not waiting either, but runs no handler.
+            let is_running = stopping.is_some()
+                || self.jobs.holders.of_worker(member.worker.id).any(|row| row.queue == queue);
+            if !is_running || entries().any(|entry| entry.is_waiting) {
+                return None;
             }
+            workers += 1;
+            slots += entries().map(|entry| u64::from(entry.slots)).sum::<u64>();
+            stuck = stuck.or_else(|| Some((member.worker.name(), stopping?)));
         }
-        (workers > 0).then_some(JobWhy::WorkersBusy(workers, slots))
+        match stuck {
+            Some((name, job)) => Some(JobWhy::WorkersStuck(workers, slots, name, job)),
+            None => (workers > 0).then_some(JobWhy::WorkersBusy(workers, slots)),
+        }
     }
 
     /// Returns the missing worker that holds the most jobs, or else the one that was seen last.
@@ -160,7 +165,7 @@ impl Transaction<'_> {
         let Some(job) = self.delivery(delivery)?.and_then(|row| self.job_of(row)) else {
             return Ok(false);
         };
-        let is_released = self.transition(&job, JobAction::Release, None)?;
+        let is_released = self.transition_by_holder(&job, JobAction::Release, None)?;
         if is_released {
             self.tally(job.queue.queue, Tally::Undone);
         }

@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use crate::id::{LeaseGeneration, QueueNumber, Sequence};
 use crate::job::JobView;
 use crate::job::worker::{
-    ABANDONED_KEPT_FOR, ABANDONED_MAX, FetchKey, FetchRow, LEASES_PER_ROW, Worker, WorkerId,
+    ABANDONED_KEPT_FOR, ABANDONED_MAX, AbortReason, FetchKey, FetchRow, LEASES_PER_ROW, Worker, WorkerId,
 };
 use crate::queue::{DeliveryRow, DeliveryState};
 use crate::record::RecordKey;
@@ -162,11 +162,13 @@ impl Core {
         }
     }
 
-    /// Forgets the holders of a deleted queue's jobs.
-    pub(crate) fn forget_holders_in(&mut self, queue: QueueNumber) {
+    /// Aborts the handlers of a deleted queue's jobs, and forgets their holders.
+    pub(crate) fn abort_holders_in(&mut self, queue: QueueNumber) {
         let rows = self.jobs.holders.rows.values().filter(|row| row.queue == queue);
-        let deliveries: Vec<_> = rows.flat_map(|row| &row.leases).map(|(_, delivery, _)| *delivery).collect();
-        for delivery in deliveries {
+        let leases: Vec<_> =
+            rows.flat_map(|row| row.leases.iter().map(|lease| (row.worker.id, *lease))).collect();
+        for (worker, (job, delivery, generation)) in leases {
+            self.note_cancelled(worker, queue, job, generation, AbortReason::Deleted);
             self.batch.records.extend(self.jobs.holders.remove_lease(delivery).map(RecordKey::Fetch));
         }
     }

@@ -7,6 +7,7 @@ use std::sync::Arc;
 
 use crate::command::WaiterId;
 use crate::id::QueueNumber;
+use crate::job::JobId;
 use crate::job::worker::{MISSING_KEPT_FOR, RENEWAL_TIMEOUT, ROSTER_SIZE_MAX, Watch, Worker, WorkerId};
 use crate::time::Timestamp;
 
@@ -18,6 +19,8 @@ pub(crate) struct Entry {
     pub(crate) queue: QueueNumber,
     pub(crate) slots: u32,
     pub(crate) is_waiting: bool,
+    /// The first job whose handler has outlived its lease.
+    pub(crate) stopping: Option<JobId>,
 }
 
 #[derive(Debug)]
@@ -35,6 +38,7 @@ pub(crate) struct Member {
     pub(crate) entries: Vec<Entry>,
     /// When it counts as missing unless it renews its watch.
     pub(crate) missing_at: Timestamp,
+    pub(crate) hears_cancellations: bool,
     size: usize,
     watch: Option<OpenWatch>,
 }
@@ -151,6 +155,7 @@ impl Roster {
             seen_at: now,
             entries,
             missing_at: deadline.plus(RENEWAL_TIMEOUT),
+            hears_cancellations: watch.cancellations_after.is_some(),
             size,
             watch: Some(OpenWatch { call, deadline, ready: BTreeSet::new() }),
         };

@@ -52,9 +52,9 @@ impl Core {
         self.end_watch(id, stamp.now);
         let (mut entries, mut missing) = (Vec::new(), Vec::new());
         for (index, own) in watch.queues.iter().enumerate() {
-            let is_waiting = own.fetch.max_jobs > 0;
+            let (is_waiting, stopping) = (own.fetch.max_jobs > 0, own.stopping.first().copied());
             match self.number_of(&own.queue) {
-                Some(queue) => entries.push(Entry { index, queue, slots: own.slots, is_waiting }),
+                Some(queue) => entries.push(Entry { index, queue, slots: own.slots, is_waiting, stopping }),
                 None => missing.extend(is_waiting.then_some(index)),
             }
         }
@@ -69,6 +69,7 @@ impl Core {
             self.seen(entry.queue, stamp);
             self.recheck_fetches(entry.queue);
         }
+        self.free_stopped_places(watch);
         self.interrupt_for_cancellations(id);
         if watch.queues.is_empty() {
             self.end_watch(id, stamp.now);
@@ -182,5 +183,8 @@ fn check_watch(watch: &Watch) -> Result<(), Rejection> {
     check_text("worker.host", Some(&watch.worker.host), NAME_BYTES_MAX)?;
     check_span("wait", Some(watch.wait), Span::ZERO, WAIT_MAX.into())?;
     check_range("queues", watch.queues.len(), 0, WATCHED_MAX)?;
-    watch.queues.iter().try_for_each(|own| check_fetch(&own.fetch))
+    watch.queues.iter().try_for_each(|own| {
+        check_range("stopping", own.stopping.len(), 0, JOBS_MAX)?;
+        check_fetch(&own.fetch)
+    })
 }

@@ -6,7 +6,7 @@ use millpond_rules::evidence::{Attempt, Health, LastFailure, Loss, LossKind, Ove
 use serde_json::json;
 
 use super::job::{Object, at};
-use super::why::{job_why, why_of};
+use super::why::{failed_count, job_why, waits_for, why_of};
 
 pub(crate) fn attempt(attempt: &Attempt) -> String {
     Object::default()
@@ -61,16 +61,21 @@ fn notes(health: &Health) -> Vec<String> {
     let counts = &health.view.counters;
     let role = (health.receives_dead_letters && counts.ready + counts.delayed > 0)
         .then(|| format!("It is a dead-letter queue, so its {noun}s may have failed elsewhere."));
-    let copies = health
-        .jobs
-        .as_ref()
-        .and_then(|jobs| jobs.row.settings.dead_letter.as_ref())
-        .filter(|_| counts.dead > 0);
+    let jobs = health.jobs.as_ref();
+    let stuck = jobs.and_then(|jobs| jobs.stuck.as_ref());
+    let stuck = stuck.map(|(job, parent)| format!("Job {job} {}.", waits_for(parent)));
+    let copies =
+        jobs.filter(|jobs| failed_count(jobs) > 0).and_then(|jobs| jobs.row.settings.dead_letter.as_ref());
     let copies = copies.map(|queue| {
         format!("Failed jobs are also copied to queue {queue}; either can be retried, but not both.")
     });
     let losses = health.losses.iter().rev().map(|loss| loss_note(loss, noun));
-    role.into_iter().chain(copies).chain(losses).chain(health.last_failure.iter().map(failure_note)).collect()
+    role.into_iter()
+        .chain(stuck)
+        .chain(copies)
+        .chain(losses)
+        .chain(health.last_failure.iter().map(failure_note))
+        .collect()
 }
 
 /// Renders the response of `:why`.

@@ -185,6 +185,7 @@ pub(crate) fn job_object(queue: &str, job: &JobView, metadata: bool) -> Object {
             flow.map(|flow| flow.on_parent_failure).filter(|own| *own != OnParentFailure::Block),
         )
         .some_raw("output", job.output.as_deref())
+        .some("output_error", row.output_error.as_deref())
         .some_raw("source", source.as_deref())
         .some("root_id", row.root.map(|id| id.to_string()))
         .some("redriven_as", row.redriven_as().map(|own| json!({ "queue": own.queue, "id": own.id })))
@@ -231,6 +232,7 @@ pub(crate) fn queue(view: &JobQueueView, environment: &Environment) -> String {
         .put("completed_count", counters.completed)
         .put("cancelled_count", counters.cancelled)
         .put("failed_count", counters.dead)
+        .some("redriven_count", Some(view.counts.redriven).filter(|count| *count > 0))
         .put("total_count", counters.messages())
         .put("ready_oldest_seconds", view.ready_oldest.as_secs_f64())
         .put("paused", queue.paused_at.is_some())

@@ -203,7 +203,7 @@ pub(crate) fn completions(body: &Parsed<'_>, fetch: &Fetch) -> Result<Option<Set
     }
     let mut settle = SettleJobs::default();
     settle.action = JobAction::Complete;
-    settle.jobs = jobs.iter().map(|job| target(job, job.get("output").boxed())).collect();
+    settle.jobs = jobs.iter().map(completion).collect();
     Ok(Some(settle))
 }
 
@@ -212,6 +212,12 @@ fn target(job: &Parsed<'_>, output: Option<Box<str>>) -> JobTarget {
     (target.id, target.output) = (job_id(job.get("id")).unwrap_or_default(), output);
     target.generation = job.get("lease_generation").number().map(LeaseGeneration);
     target.retry_count = job.get("retry_count").number();
+    target
+}
+
+fn completion(job: &Parsed<'_>) -> JobTarget {
+    let mut target = target(job, job.get("output").boxed());
+    target.output_error = job.get("output_error").boxed();
     target
 }
 
@@ -227,9 +233,7 @@ pub(crate) fn step(index: usize, body: &Parsed<'_>) -> Result<JobStep, ApiError>
             Ok(JobStep::Settle(queue, JobAction::Stop, target))
         }
         [None, None, Some(_), None] => Ok(JobStep::CancelAll(queue)),
-        [None, None, None, Some(job)] => {
-            Ok(JobStep::Settle(queue, JobAction::Complete, target(job, job.get("output").boxed())))
-        }
+        [None, None, None, Some(job)] => Ok(JobStep::Settle(queue, JobAction::Complete, completion(job))),
         actions => {
             let (field, count) = (format!("steps[{index}]"), actions.iter().flatten().count());
             let detail =
@@ -245,7 +249,9 @@ pub(crate) fn settle(body: &Parsed<'_>, action: JobAction) -> SettleJobs {
     let output = |object: &Parsed<'_>| if has_outputs { object.get("output").boxed() } else { None };
     let mut settle = SettleJobs::default();
     (settle.action, settle.output) = (action, output(body));
-    settle.jobs = body.get("jobs").items().iter().map(|job| target(job, output(job))).collect();
+    let completes = matches!(action, Complete | CompleteQueued);
+    let target = |job| if completes { completion(job) } else { target(job, output(job)) };
+    settle.jobs = body.get("jobs").items().iter().map(target).collect();
     if matches!(action, Fail | FailTerminal | Release) {
         for (target, job) in settle.jobs.iter_mut().zip(body.get("jobs").items()) {
             target.delay = span(job.get("delay")).or(span(body.get("delay")));

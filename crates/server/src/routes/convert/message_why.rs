@@ -10,7 +10,7 @@ use super::evidence::{attempt, describe_loss, why};
 use super::job::{Object, at};
 use super::message::reason_of;
 use super::name::called;
-use super::why::reached;
+use super::why::{reached, waits_for};
 
 /// A located message.
 pub(crate) struct Located {
@@ -76,28 +76,24 @@ impl Located {
         };
         let noun = if trail.job.is_some() { "job" } else { "message" };
         let error = trail.attempts.last().and_then(Attempt::summary).filter(|_| reason != "damaged");
-        (reason, format!("the {noun} {state}{}", last_error(error)))
+        let worker = match trail.blocker.as_deref() {
+            Some(Blocker::WorkerMissing(name, seen_at)) => {
+                format!("; its worker {name} has not been seen since {}", at(*seen_at))
+            }
+            _ => String::new(),
+        };
+        (reason, format!("the {noun} {state}{}{worker}", last_error(error)))
     }
 
     fn waiting(&self, row: &DeliveryRow, trail: &Trail) -> (&'static str, String) {
         let due = at(row.due_at);
         if let Some(blocker) = trail.blocker.as_deref() {
             return match blocker {
-                Blocker::Parent(queue, id, state) => {
-                    let state = if state.is_queued() {
-                        "queued".to_owned()
-                    } else {
-                        format!("in state {}", state.word())
-                    };
-                    ("blocked", format!("waits for its parent {id} in queue {queue}, which is {state}"))
-                }
+                Blocker::Parent(..) => ("blocked", waits_for(blocker)),
                 Blocker::GroupRate(group, limit) => {
                     ("ready", format!("has been ready since {due}, but its group {group} {}", reached(limit)))
                 }
-                _ => {
-                    let cause = "cannot run because a parent was deleted before it completed";
-                    ("blocked", format!("{cause}; its retention ends at {due}"))
-                }
+                _ => ("blocked", format!("{}; its retention ends at {due}", waits_for(blocker))),
             };
         }
         match (row.state, row.delivery_count) {

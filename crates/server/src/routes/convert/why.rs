@@ -4,7 +4,8 @@
 
 use millpond_api::duration::render as show;
 use millpond_api::queue::Why;
-use millpond_rules::job::{JobQueueView, JobWhy, RateLimit};
+use millpond_rules::evidence::Blocker;
+use millpond_rules::job::{JobId, JobQueueView, JobWhy, RateLimit};
 use millpond_rules::queue::{QueueView, Role, Why as CoreWhy};
 use millpond_rules::time::Timestamp;
 
@@ -108,7 +109,15 @@ fn explain(view: &QueueView, terms: &Terms) -> Why {
 /// Returns the `why` of a job queue, whose keys, groups and flows can also block jobs.
 pub(crate) fn job_why(view: &JobQueueView) -> Why {
     let jobs = |count| JOBS.count(count);
-    let (ready, failed) = (jobs(view.counts.ready), jobs(view.queue.counters.dead));
+    let (ready, failed) = (jobs(view.counts.ready), failed_count(view));
+    let busy = |workers, slots| {
+        let count = |count: u64, noun| format!("{count} {noun}{}", if count == 1 { "" } else { "s" });
+        format!(
+            "{ready} ready, but every slot is busy: {} with {}",
+            count(workers, "worker"),
+            count(slots, "slot")
+        )
+    };
     match (&view.why, &view.queue.why) {
         (Some(JobWhy::FilteredOut), _) => because(
             "filtered_out",
@@ -147,10 +156,12 @@ pub(crate) fn job_why(view: &JobQueueView) -> Why {
                 format!("{} waiting for parents in a flow to complete, and none is ready", jobs(*count));
             because("waiting_for_parents", detail)
         }
-        (Some(JobWhy::WorkersBusy(workers, slots)), _) => {
-            let count = |count: u64, noun| format!("{count} {noun}{}", if count == 1 { "" } else { "s" });
-            let capacity = format!("{} with {}", count(*workers, "worker"), count(*slots, "slot"));
-            because("workers_busy", format!("{ready} ready, but every slot is busy: {capacity}"))
+        (Some(JobWhy::Stopping(name, job)), _) => {
+            because("cancelling", format!("{ready} ready, but {}", outlives(name, job)))
+        }
+        (Some(JobWhy::WorkersBusy(workers, slots)), _) => because("workers_busy", busy(*workers, *slots)),
+        (Some(JobWhy::WorkersStuck(workers, slots, name, job)), _) => {
+            because("workers_busy", format!("{}; {}", busy(*workers, *slots), outlives(name, job)))
         }
         (Some(JobWhy::WorkerMissing(name, seen_at, held)), _) => {
             let gone = format!("worker {name}, which has not been seen since {}", at(*seen_at));
@@ -160,10 +171,30 @@ pub(crate) fn job_why(view: &JobQueueView) -> Why {
             };
             because("worker_missing", detail).since(Some(*seen_at))
         }
-        (_, CoreWhy::AllDead) => because("all_dead", format!("{failed} out of retries and none is ready")),
-        (_, CoreWhy::Empty) => because("empty", "no job is queued or active".to_owned()),
+        (_, CoreWhy::AllDead) if failed > 0 => {
+            because("all_dead", format!("{} out of retries and none is ready", jobs(failed)))
+        }
+        (_, CoreWhy::AllDead | CoreWhy::Empty) => because("empty", "no job is queued or active".to_owned()),
         _ => explain(&view.queue, &JOBS),
     }
+}
+
+/// Returns the number of failed jobs that have not been redriven.
+pub(super) fn failed_count(view: &JobQueueView) -> u64 {
+    view.queue.counters.dead.saturating_sub(view.counts.redriven)
+}
+
+fn outlives(worker: &str, job: &JobId) -> String {
+    format!("worker {worker} still runs the handler of job {job}, whose attempt has ended")
+}
+
+/// Describes the parent that a job waits for, as the end of a sentence about the job.
+pub(super) fn waits_for(parent: &Blocker) -> String {
+    let Blocker::Parent(queue, id, state) = parent else {
+        return "cannot run because a parent was deleted before it completed".to_owned();
+    };
+    let state = if state.is_queued() { "queued".to_owned() } else { format!("in state {}", state.word()) };
+    format!("waits for its parent {id} in queue {queue}, which is {state}")
 }
 
 pub(super) fn reached(limit: &RateLimit) -> String {

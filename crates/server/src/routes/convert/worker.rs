@@ -8,7 +8,7 @@ use millpond_rules::job::{Fetch, Span};
 use serde_json::{Value, json};
 
 use super::job::at;
-use super::job_input::{excluded, selection};
+use super::job_input::{excluded, job_id, selection};
 use crate::error::ApiError;
 
 pub(super) fn identity(body: &Parsed<'_>) -> Option<Worker> {
@@ -33,6 +33,7 @@ fn watched((index, body): (usize, &Parsed<'_>)) -> Result<WatchedQueue, ApiError
     watched.queue = body.get("queue").boxed().unwrap_or_default();
     watched.slots = body.get("slots").number().unwrap_or(1);
     (watched.fetch, watched.version) = (selection(body), body.get("version").number());
+    watched.stopping = body.get("stopping").items().iter().filter_map(job_id).collect();
     let mut unfiltered = Fetch::default();
     unfiltered.max_jobs = watched.fetch.max_jobs;
     if watched.version.is_some() && watched.fetch != unfiltered {
@@ -43,7 +44,7 @@ fn watched((index, body): (usize, &Parsed<'_>)) -> Result<WatchedQueue, ApiError
 
 pub(crate) fn cancellation(own: &Cancellation) -> Value {
     let generation = own.generation.to_string();
-    json!({ "number": own.number, "queue": own.queue, "id": own.id, "lease_generation": generation })
+    json!({ "number": own.number, "queue": own.queue, "id": own.id, "lease_generation": generation, "reason": own.reason })
 }
 
 pub(crate) fn worker(view: &WorkerView) -> Value {

@@ -1,12 +1,9 @@
-//! Cancellations in the responses to a watch.
+//! Cancellations in the responses to a watch, and the places that their handlers keep.
 
 use serde_json::{Value, json};
 
+use super::workers::worker;
 use super::{Jobs, field};
-
-fn worker(number: u32) -> Value {
-    json!({ "id": format!("00000000-0000-4000-8000-{number:012}"), "host": "h", "process_id": number })
-}
 
 async fn watch(jobs: &Jobs, number: u32, after: &Value, wait: &str) -> Value {
     let queues = json!([{ "queue": "q", "max_jobs": 0 }]);
@@ -31,4 +28,59 @@ async fn a_watch_reports_a_cancellation_to_its_holder_until_that_has_seen_it() {
     for (worker, after) in [(1, &cancelled[0]["number"]), (1, &Value::Null), (2, &start)] {
         assert_eq!(watch(&jobs, worker, after, "0s").await, Value::Null);
     }
+}
+
+/// Returns a singleton queue with a queued job, and the ID and cancellation number of the one that worker 1 was running.
+async fn with_aborted(verb: &str) -> (Jobs, Value, Value) {
+    let jobs = Jobs::with(json!({ "policy": "singleton" })).await;
+    let id = jobs.send(json!({ "data": 1 })).await;
+    jobs.send(json!({ "data": 2 })).await;
+    jobs.renew(&json!(0), json!([])).await;
+    jobs.fetch_as(1, 1, 1).await.ok();
+    assert!(jobs.settle(verb, &id).await);
+    let number = jobs.renew(&json!(0), json!([])).await[0]["number"].take();
+    (jobs, id, number)
+}
+
+#[tokio::test]
+async fn a_handler_that_does_not_stop_keeps_its_place_for_30_seconds() {
+    let (jobs, id, number) = with_aborted("cancel").await;
+    for _ in 0..10 {
+        jobs.renew(&number, json!([id])).await;
+        assert_eq!(jobs.fetch().await, json!([]));
+        assert_eq!(jobs.why().await, "cancelling");
+        jobs.pass(3).await;
+    }
+    assert_eq!(jobs.fetch().await, json!([2]));
+}
+
+#[tokio::test]
+async fn a_released_job_waits_for_its_handler_until_the_worker_is_missing() {
+    let (jobs, id, number) = with_aborted("release").await;
+    jobs.renew(&number, json!([id])).await;
+    assert_eq!(jobs.fetch().await, json!([]));
+    jobs.pass(6).await;
+    assert_eq!(jobs.fetch().await, json!([1]));
+}
+
+#[tokio::test]
+async fn a_worker_does_not_hear_of_its_own_failure_or_release() {
+    for verb in ["fail", "release"] {
+        let jobs = Jobs::with(json!({ "policy": "singleton" })).await;
+        let id = jobs.send(json!({ "data": 1 })).await;
+        jobs.renew(&json!(0), json!([])).await;
+        let generation = jobs.fetch_as(1, 1, 1).await.ok()["jobs"][0]["lease_generation"].take();
+        jobs.call(verb, json!({ "jobs": [{ "id": id, "lease_generation": generation }] })).await.ok();
+        assert_eq!(jobs.fetch().await, json!([1]), "{verb}");
+        assert_eq!(jobs.renew(&json!(0), json!([])).await, Value::Null, "{verb}");
+    }
+}
+
+#[tokio::test]
+async fn why_names_a_handler_that_fills_the_last_slot_after_its_lease() {
+    let (jobs, id, number) = with_aborted("cancel").await;
+    jobs.renew(&number, json!([id])).await;
+    let why = jobs.status().await["why"].take();
+    let holder = format!("worker web:1 still runs the handler of job {}", id.as_str().expect("an ID"));
+    assert!(why["reason"] == "workers_busy" && why["detail"].to_string().contains(&holder), "{why}");
 }

@@ -194,3 +194,41 @@ async fn a_failed_job_is_urgent_for_as_long_as_a_child_waits_for_it() {
         assert_eq!(urgent(&jobs).await, json!([[], null]), "after {verb}");
     }
 }
+
+#[tokio::test]
+async fn a_flow_is_urgent_whichever_child_is_blocked_until_its_parent_is_queued_again() {
+    for (verb, revival) in [("cancel", "resume"), ("fail", "retry")] {
+        let jobs = Jobs::with(json!({ "retry_limit": 0 })).await;
+        let mut flow = vec![job("parent", &[], "block")];
+        flow.extend(
+            (0..30).map(|n| job(&n.to_string(), &["parent"], if n < 29 { "cancel" } else { "block" })),
+        );
+        let parent = jobs.flow(flow).await["ids"]["parent"].take();
+        for (verb, urgent) in [(verb, 1), (revival, 0)] {
+            jobs.fetch().await;
+            assert!(jobs.settle(verb, &parent).await);
+            assert_eq!(
+                jobs.server.get("/v1/overview").await.ok()["totals"]["urgent_count"],
+                urgent,
+                "{verb}"
+            );
+        }
+    }
+}
+
+#[tokio::test]
+async fn deleting_a_queue_spares_the_children_of_its_completed_jobs() {
+    let jobs = Jobs::with(json!({})).await;
+    jobs.create("old", json!({})).await;
+    let parents = [json!({ "ref": "done", "queue": "old" }), job("open", &[], "block")];
+    let children = ["cancel", "run"].map(|choice| job(choice, &["done", "open"], choice));
+    let ids = jobs.flow([parents, children].concat()).await["ids"].take();
+    jobs.call_on("old", "complete", json!({ "jobs": [{ "id": ids["done"] }], "include_queued": true }))
+        .await
+        .ok();
+    jobs.server.delete("/v1/jobQueues/old").await.ok();
+    jobs.pass(0).await;
+    assert_eq!(jobs.fetch().await, json!(["open"]));
+    assert!(jobs.settle("complete", &ids["open"]).await);
+    assert_eq!(jobs.fetch().await, json!(["cancel", "run"]));
+}

@@ -158,3 +158,24 @@ async fn a_waiting_fetch_gets_the_next_job_of_a_key_when_the_key_is_free() {
     let (fetched, _) = tokio::join!(jobs.call("fetch", json!({ "wait": "20s" })), free_the_key);
     assert_eq!(field(&fetched.ok()["jobs"], "data"), json!([2]));
 }
+
+#[tokio::test]
+async fn a_stately_job_that_is_released_without_a_place_is_superseded() {
+    let jobs = Jobs::with(json!({ "policy": "stately" })).await;
+    let mut id = jobs.send(json!({})).await;
+    for state in ["retry", "cancelled"] {
+        jobs.fetch().await;
+        let next = jobs.send(json!({})).await;
+        jobs.call("release", json!({ "jobs": [{ "id": id }], "delay": "600s" })).await.ok();
+        let job = jobs.get(&id).await;
+        assert_eq!(job["state"], state);
+        if state == "cancelled" {
+            assert_eq!(
+                json!([job["output"]["reason"], job["output"]["existing_id"]]),
+                json!(["superseded", next])
+            );
+        }
+        id = next;
+    }
+    assert_eq!(jobs.status().await["failed_count"], 0);
+}

@@ -53,3 +53,21 @@ async fn oversized_logs_are_truncated_and_say_so() {
         "progress"
     );
 }
+
+#[tokio::test]
+async fn the_last_report_of_an_attempt_that_another_client_ended_is_stored() {
+    for (verb, is_stored) in [("cancel", true), ("fail", true), ("release", true), ("complete", false)] {
+        let jobs = Jobs::with(json!({})).await;
+        let (id, active) = (jobs.send(json!({})).await, start(&jobs).await);
+        assert!(jobs.settle(verb, &id).await);
+        let reply = report(&jobs, &active, json!({ "progress": 68, "logs": ["last"] })).await.ok();
+        assert_eq!(reply["ids"], json!([]), "{verb}");
+        let job = jobs.get(&id).await;
+        let stored = json!([job["progress"], job["logs"][0]["text"], job["logs"][0]["attempt"]]);
+        assert_eq!(
+            stored,
+            if is_stored { json!([68, "last", 1]) } else { json!([null, null, null]) },
+            "{verb}"
+        );
+    }
+}

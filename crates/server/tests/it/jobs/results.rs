@@ -42,3 +42,44 @@ async fn a_wait_returns_the_unfinished_job_at_its_deadline() {
     }
     assert_refused(&wait(&jobs, &id, "21s").await, "wait");
 }
+
+#[tokio::test]
+async fn a_job_outlasts_its_delete_after_for_a_caller_that_waits_or_polls() {
+    for (timeout, is_kept) in [(Some("20s"), true), (Some("0s"), true), (None, false)] {
+        let jobs = Jobs::with(json!({ "delete_after": "0.001s" })).await;
+        let id = jobs.send(json!({})).await;
+        let caller = async {
+            if let Some(timeout) = timeout {
+                wait(&jobs, &id, timeout).await.ok();
+            }
+        };
+        let work = async {
+            jobs.status().await;
+            jobs.fetch().await;
+            assert!(jobs.settle("complete", &id).await);
+        };
+        tokio::join!(biased; caller, work);
+        for (seconds, is_found) in [(9, is_kept), (1, false)] {
+            jobs.pass(seconds).await;
+            assert_eq!(jobs.lookup(&id).await.status.is_success(), is_found, "{timeout:?}");
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_job_completes_with_the_reason_for_having_no_output() {
+    let jobs = Jobs::with(json!({})).await;
+    let [parent, child] = jobs.chain(json!({})).await;
+    jobs.fetch().await;
+    let mut target = json!({ "id": parent, "output": 1, "output_error": "too large" });
+    assert_refused(&jobs.call("complete", json!({ "jobs": [target] })).await, "output_error");
+    target.as_object_mut().expect("an object").remove("output");
+    jobs.call("complete", json!({ "jobs": [target], "output": "for the others" })).await.ok();
+    let jobs = jobs.restart(0).await;
+    for job in [jobs.get(&parent).await, jobs.parents(&child).await["jobs"][0].take()] {
+        assert_eq!(
+            json!([job["state"], job["output"], job["output_error"]]),
+            json!(["completed", null, "too large"])
+        );
+    }
+}

@@ -1,8 +1,8 @@
-//! Retention never deletes a job that has had no chance to run.
+//! Retention never deletes a job that has had no chance to run, or an output that one needs.
 
 use serde_json::{Value, json};
 
-use super::Jobs;
+use super::{Jobs, field};
 
 impl Jobs {
     /// Sends a chain to `q` in which each job waits for the one before, and returns the IDs.
@@ -107,4 +107,38 @@ async fn a_child_whose_parent_is_gone_says_so() {
     let ids = jobs.server.post("/v1/jobs:flow", flow).await.ok()["ids"].take();
     jobs.server.delete("/v1/jobQueues/other").await.ok();
     assert!(is_orphan(&ids["c"]).await);
+}
+
+#[tokio::test]
+async fn a_parent_is_kept_for_as_long_as_its_child_can_run() {
+    for (ending, revival) in [("cancel", "resume"), ("fail", "retry")] {
+        let jobs = Jobs::with(json!({ "retry_limit": 0 })).await;
+        let [parent, child] = jobs.chain(json!({ "delete_after": "1s" })).await;
+        jobs.fetch().await;
+        jobs.call("complete", json!({ "jobs": [{ "id": parent, "output": 10 }] })).await.ok();
+        for verb in [ending, revival] {
+            jobs.pass(100).await;
+            assert!(jobs.settle(verb, &child).await);
+        }
+        jobs.pass(400).await;
+        assert_eq!(jobs.fetch().await, json!([1]));
+        assert_eq!(field(&jobs.parents(&child).await["jobs"], "output"), json!([10]));
+        assert!(jobs.settle("complete", &child).await);
+        assert_eq!(jobs.count_after(3_600).await, 1);
+    }
+}
+
+#[tokio::test]
+async fn a_child_learns_that_the_output_of_a_parent_was_deleted() {
+    for (output, deleted) in [(json!({ "output": 10 }), json!(1)), (json!({}), Value::Null)] {
+        let jobs = Jobs::with(json!({})).await;
+        let [parent, child] = jobs.chain(json!({})).await;
+        jobs.fetch().await;
+        let mut body = output;
+        body["jobs"] = json!([{ "id": parent }]);
+        jobs.call("complete", body).await.ok();
+        assert_eq!(jobs.parents(&child).await["deleted_output_count"], Value::Null);
+        jobs.call("purge", json!({ "states": ["completed"] })).await.ok();
+        assert_eq!(jobs.parents(&child).await["deleted_output_count"], deleted);
+    }
 }

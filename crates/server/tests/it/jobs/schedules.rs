@@ -178,3 +178,22 @@ async fn a_schedule_keeps_the_outcomes_of_its_last_ten_occurrences() {
     assert_eq!(super::field(&recent, "outcome"), json!(outcomes));
     assert_eq!(recent[0]["skip_reason"], "duplicate_key");
 }
+
+#[tokio::test]
+async fn a_look_back_does_not_reach_into_a_pause() {
+    for verbs in [&["resumeSchedule"][..], &["resumeSchedule", "unschedule"], &["unschedule"]] {
+        let jobs = Jobs::with(json!({})).await;
+        let spec = json!({ "expression": "14 * * * *", "look_back": "60s" });
+        jobs.call("schedule", spec.clone()).await.ok();
+        jobs.call("pauseSchedule", json!({})).await.ok();
+        jobs.pass(45).await;
+        for verb in verbs {
+            jobs.call(verb, json!({})).await.ok();
+        }
+        jobs.call("schedule", spec).await.ok();
+        for (seconds, sent) in [(1, 0), (3_600, 1)] {
+            jobs.pass(seconds).await;
+            assert_eq!(jobs.status().await["total_count"], sent, "{verbs:?}");
+        }
+    }
+}

@@ -256,3 +256,22 @@ async fn bad_worker_input_names_its_field_and_leases_nothing() {
     assert_eq!(reply.refusal(), refused(400, "invalid_field"));
     assert_eq!(jobs.get(&id).await["state"], "created");
 }
+
+#[tokio::test]
+async fn why_names_the_missing_worker_that_holds_a_key_or_a_slot_of_a_group() {
+    for policy in ["key_strict_fifo", "singleton", "standard"] {
+        let jobs = Jobs::with(json!({ "policy": policy })).await;
+        let job = json!({ "singleton_key": "k", "group": { "id": "g" } });
+        let (held, entry) =
+            (jobs.send(job.clone()).await, json!({ "queue": "q", "group_limit": { "default": 1 } }));
+        jobs.send(job).await;
+        jobs.watch(1, 1, json!([entry])).await;
+        jobs.fetch_as(1, 1, 1).await.ok();
+        jobs.pass(6).await;
+        assert_eq!(jobs.watch(2, 1, json!([entry])).await, json!([]));
+        assert_eq!(jobs.why().await, "worker_missing", "{policy}");
+        assert!(jobs.explain(&held).await.contains("; its worker web:1 has not been seen since"));
+        assert!(jobs.settle("release", &held).await);
+        assert_eq!(jobs.watch(2, 2, json!([entry])).await, json!([0]));
+    }
+}

@@ -5,7 +5,7 @@ use axum::http::request::Parts;
 use axum::response::Response;
 use millpond_api::shape::parse_uuid;
 use millpond_api::{ErrorCode, page};
-use millpond_rules::job::{FlowMember, JobId, OutputPage, Relation};
+use millpond_rules::job::{FlowMember, JobId, Members, OutputPage, Relation};
 use millpond_rules::requests;
 
 use super::search::id_of;
@@ -80,9 +80,14 @@ pub(crate) async fn related<const PARENTS: bool>(
     });
     let page = OutputPage { after: after.transpose()? };
     let request = requests::related_jobs(queue, id, relation, has_outputs.then_some(page));
-    let (jobs, has_more) = submit(app, target, request).await?;
+    let Members { jobs, has_more, deleted_outputs } = submit(app, target, request).await?;
     let last = jobs.last().filter(|_| has_more);
     let token = last.map(|job| page::token(&scope, &format!("{}/{}", job.queue, job.row.id)));
-    let object = Object::default().list("jobs", jobs.iter().map(|job| member(job).end()));
+    let object = Object::default()
+        .list(
+            "jobs",
+            jobs.iter().map(|job| member(job).some("output_error", job.row.output_error.as_deref()).end()),
+        )
+        .some("deleted_output_count", Some(deleted_outputs).filter(|count| *count > 0));
     Ok(json(object.some("next_page_token", has_outputs.then(|| token.unwrap_or_default())).end()))
 }

@@ -91,7 +91,7 @@ pub(crate) async fn get(
     let wait = query.text("wait").map(parse).transpose()?;
     // Each wait holds a connection. Callers must poll rather than lock out the workers that they wait for.
     let must_poll = wait.is_some() && app.observer.http.is_crowded();
-    if let Some(wait) = wait.filter(|_| !must_poll) {
+    if let Some(wait) = wait.map(|wait| if must_poll { Duration::ZERO } else { wait }) {
         let mut shutdown = app.shutdown.clone();
         Phases::may_wait(wait);
         tokio::select! {
