@@ -26,8 +26,9 @@ export interface JobContext extends HandlerContext {
   /** Appends a line to the job's log. The server truncates it at 4,096 bytes. */
   readonly log: (line: string) => void
   /**
-   * Reads the outputs of the job's completed parents, by `ref`. A parent that did not complete, or is no longer stored,
-   * has no entry. The type is not checked at run time.
+   * Reads the outputs of the job's completed parents, by `ref`. A parent that did not complete has no entry. Reading the
+   * entry of one whose output could not be stored throws `output_unavailable`, and the call rejects with that code if
+   * a parent's output was deleted. The type is not checked at run time.
    */
   readonly parentOutputs: <Outputs = Record<string, unknown>>() => Promise<Outputs>
 }

@@ -243,7 +243,8 @@ export class JobQueue<Data = unknown, Output = unknown> {
 
   /**
    * Waits until a job is completed, through retries and outages, and returns its output. Rejects with `job_failed`,
-   * whose `cause` is the stored error, or with `job_cancelled`, `job_not_found` or `result_timeout`.
+   * whose `cause` is the stored error, or with `job_cancelled`, `job_not_found`, `output_unavailable` or
+   * `result_timeout`.
    */
   result(id: string, options: T.ResultOptions = {}): Promise<Output> {
     return waitForResult(this.#connection, this.name, id, options)

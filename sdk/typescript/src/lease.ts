@@ -6,6 +6,7 @@
 import type { FencedJob, Verb } from './batching.js'
 import { now } from './clock.js'
 import { duration } from './convert.js'
+import { errorText } from './error-text.js'
 import { hasCode, messageOf, MillpondError } from './errors.js'
 import { jobQueuePath } from './paths.js'
 import { Reporter } from './reporter.js'
@@ -22,6 +23,8 @@ export const SQL_RENEWALS_MAX = 3
 /** How long requests fail before that is reported. */
 const OUTAGE_REPORT_MS = 30_000
 const TOUCH_TIMEOUT_MIN_MS = 1000
+/** The server's limit. */
+const OUTPUT_ERROR_BYTES_MAX = 1024
 
 export interface LeasedJob {
   id: string
@@ -57,7 +60,7 @@ export interface Holder {
   report(error: unknown): void
   /** Tries to send a completion with the next fetch. The result is undefined if it was not sent. */
   completeWithFetch?(job: FencedJob): Promise<boolean | undefined> | undefined
-  /** Returns the output to store in place of a result that the server refused. */
+  /** Returns the output to store in place of a result that the server refused. Default: `output_error` says why. */
   refusedOutput?: (refusal: unknown) => unknown
 }
 
@@ -177,23 +180,30 @@ export class Lease<J extends LeasedJob = LeasedJob> {
     try {
       return await this.#store(verb, output, delayMs)
     } catch (error) {
-      const invalid = !(error instanceof MillpondError) || error.status === 400 || error.status === 413
-      if (!invalid || output === undefined) throw error
+      if (!isUnstorable(error) || output === undefined) throw error
       const { refusedOutput } = this.#holder
       const repaired = refusedOutput ? undefined : withoutLoneSurrogates(output)
       if (repaired !== undefined) return this.#storeOrShorten(verb, repaired, delayMs)
       if (!refusedOutput) this.#holder.report(error)
-      return this.#store(
-        verb,
-        (verb === 'complete' ? undefined : briefError(output)) ?? refusedOutput?.(error),
-        delayMs
-      )
+      if (verb !== 'complete') return this.#store(verb, briefError(output) ?? refusedOutput?.(error), delayMs)
+      return refusedOutput ? this.#store(verb, refusedOutput(error)) : this.#completeWithoutOutput(error)
     }
   }
 
-  async #store(verb: Verb, output: unknown, delayMs?: number): Promise<boolean> {
+  async #completeWithoutOutput(refusal: unknown): Promise<boolean> {
+    try {
+      return await this.#store('complete', undefined, undefined, outputErrorOf(refusal))
+    } catch (error) {
+      // An older server cannot record the reason, and the completion matters more.
+      if (!hasCode(error, 'unknown_field')) throw error
+      return this.#store('complete', undefined)
+    }
+  }
+
+  async #store(verb: Verb, output: unknown, delayMs?: number, outputError?: string): Promise<boolean> {
     const delay = delayMs === undefined ? undefined : duration('delayMs', delayMs)
-    const job = { id: this.job.id, lease_generation: this.job.leaseGeneration, output, delay }
+    const { id, leaseGeneration } = this.job
+    const job = { id, lease_generation: leaseGeneration, output, output_error: outputError, delay }
     const note = (error: unknown): void => {
       this.#uncertain ||= error instanceof MillpondError && error.effect === 'unknown'
     }
@@ -254,6 +264,20 @@ export class Lease<J extends LeasedJob = LeasedJob> {
 export function leaseLost(id: string): MillpondError {
   const message = `lost the lease of job ${id}: it expired, or was cancelled, deleted or settled elsewhere`
   return new MillpondError('lease_lost', message, { value: id })
+}
+
+/** Returns whether a settlement could not be serialized, or was refused for its content. */
+function isUnstorable(error: unknown): boolean {
+  if (!(error instanceof MillpondError)) return true
+  // Serializing the result of `parentOutputs` throws `output_unavailable`.
+  return error.status === 400 || error.status === 413 || error.code === 'output_unavailable'
+}
+
+/** Returns the message of a refusal as one line that the server accepts. */
+function outputErrorOf(refusal: unknown): string {
+  const text = errorText(messageOf(refusal))?.replace(/[\s\p{Cc}]+/gu, ' ') ?? 'the output is not JSON'
+  const kept = Buffer.alloc(OUTPUT_ERROR_BYTES_MAX)
+  return kept.toString('utf8', 0, kept.write(text))
 }
 
 /** Returns a repaired copy, or undefined if lone surrogates are not what is wrong with the output. */

@@ -39,13 +39,14 @@ export async function waitForResult<Output>(
     const sentAt = now()
     const isLong = poller.longPolls < LONG_POLLS_MAX
     const waitMs = isLong ? Math.min(Math.max(end - sentAt, 0), LONG_POLL_MS) : 0
-    const longPoll = isLong && { query: { wait: duration('waitMs', waitMs) }, signal }
+    // Even a wait of 0 makes the server keep the job for the next poll, whatever its `delete_after`.
+    const poll = { query: { wait: duration('waitMs', waitMs) }, signal: isLong ? signal : undefined }
     const deadline = Math.min(connection.deadline() + waitMs, end + TRY_TIMEOUT_MS)
     let job: Job | undefined
     let cause: MillpondError | undefined
     if (isLong) poller.longPolls += 1
     try {
-      job = await connection.request<Job>('GET', path, { ...longPoll, deadline, retry: false })
+      job = await connection.request<Job>('GET', path, { ...poll, deadline, retry: false })
     } catch (error) {
       if (!isOutage(error)) throw error
       cause = error
@@ -53,7 +54,7 @@ export async function waitForResult<Output>(
       if (isLong) poller.longPolls -= 1
     }
     signal.throwIfAborted()
-    if (job?.state === 'completed') return job.output as Output
+    if (job?.state === 'completed') return outputOf(job) as Output
     if (job?.state === 'failed') throw jobFailed(job)
     if (job?.state === 'cancelled') throw jobCancelled(job)
     if (now() >= end) {
@@ -66,6 +67,17 @@ export async function waitForResult<Output>(
   }
 }
 
+function outputOf({ id, output, output_error: outputError }: Job): unknown {
+  if (outputError !== undefined) throw outputNotStored(id, outputError)
+  return output
+}
+
+/** Returns the error for a completed job that has an `output_error`. `subject` names the job in the message. */
+export function outputNotStored(id: string, outputError: string, subject = `job ${id}`): MillpondError {
+  const message = `${subject} completed, but its output could not be stored: ${outputError}`
+  return new MillpondError('output_unavailable', message, { value: id })
+}
+
 function jobFailed({ id, output }: Job): MillpondError {
   const reason = (output as StoredError | null | undefined)?.message ?? output
   const message = `job ${id} failed${typeof reason === 'string' ? `: ${reason}` : ''}`
@@ -73,10 +85,13 @@ function jobFailed({ id, output }: Job): MillpondError {
 }
 
 function jobCancelled({ id, output }: Job): MillpondError {
+  const { reason, existing_id: existingId } = (output ?? {}) as { reason?: unknown; existing_id?: string }
+  const because = (cause: string) =>
+    new MillpondError('job_cancelled', `job ${id} was cancelled because ${cause}`, { value: id, cause: output })
+  if (reason === 'parent_failed') return because('a parent did not complete')
+  if (reason === 'superseded' && existingId) return because(`it was superseded by job ${existingId}`)
   // Any other output is the error of an earlier attempt.
-  const isByParent = (output as { reason?: unknown } | null | undefined)?.reason === 'parent_failed'
-  const message = `job ${id} was cancelled${isByParent ? ' because a parent did not complete' : ''}`
-  return new MillpondError('job_cancelled', message, { value: id, ...(isByParent && { cause: output }) })
+  return new MillpondError('job_cancelled', `job ${id} was cancelled`, { value: id })
 }
 
 function stateOf(job: Job | undefined): string {

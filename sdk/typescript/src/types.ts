@@ -137,6 +137,8 @@ export interface Job<Data = unknown, Output = unknown> extends StoredJobOptions 
   traceContext?: TraceContext
   /** The result of a completed job, or the error of the last failed attempt. */
   output?: Output | StoredError
+  /** Why a completed job has no output: its handler returned one that could not be stored. */
+  outputError?: string
   /** The original of a job in a dead-letter queue, or with its `state` in an `onComplete` queue. */
   source?: {
     queue: string
@@ -244,6 +246,8 @@ export interface Relative extends JobAddress {
   state?: JobState
   /** With `includeOutputs`: the result of a completed job, or the error of its last failed attempt. */
   output?: unknown
+  /** With `includeOutputs`: why the output of a completed job could not be stored. */
+  outputError?: string
 }
 
 export interface RelativesOptions {
@@ -308,6 +312,8 @@ export interface JobQueueInfo {
     completedCount: number
     cancelledCount: number
     failedCount: number
+    /** The failed jobs whose dead letters were redriven. Absent on servers before 0.4.0. */
+    redrivenCount?: number
     totalCount: number
     readyOldestSeconds: number
     paused: boolean

@@ -113,6 +113,7 @@ export interface Job extends FetchedJob, StoredOptions {
   blocking: boolean
   pending_dependencies: number
   output?: unknown
+  output_error?: string
   source?: JobSource
   root_id?: string
   attempts?: FailedAttempt[]
@@ -271,6 +272,8 @@ export interface JobReference {
   lease_generation?: string
   retry_count?: number
   output?: unknown
+  /** For a completion, in place of `output`: why the job has none. */
+  output_error?: string
   delay?: Duration
 }
 

@@ -94,6 +94,15 @@ describe('the native client', () => {
     await assert.rejects(queue.send({}, { dedupWindowMs: 5000 }), { message: /^dedupKey .* because dedupWindowMs is set/ })
   })
 
+  test('a queue counts the failed jobs that were redriven', async () => {
+    const dead = await newQueue()
+    const queue = await newQueue({ retryLimit: 0, deadLetter: dead.name })
+    await queue.send({})
+    await queue.fail(await queue.fetch())
+    await dead.redrive()
+    assert.equal((await queue.get()).status.redrivenCount, 1)
+  })
+
   test('a name cannot change the path of a request', async () => {
     const queue = await newQueue()
     await assert.rejects(fixture.millpond.jobQueue(`${queue.name}?x=`).get(), { code: 'invalid_field' })

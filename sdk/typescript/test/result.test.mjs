@@ -3,6 +3,7 @@ import { describe, test } from 'node:test'
 import { Millpond, newJobId } from 'millpond'
 
 import { useClient } from './support/client.mjs'
+import { startMock } from './support/mock.mjs'
 import { startServer } from './support/server.mjs'
 import { eventually } from './support/wait.mjs'
 
@@ -57,6 +58,28 @@ describe('result', { timeout: 120_000 }, () => {
     ])
     await queue.cancelJobs(a)
     await assert.rejects(queue.result(b), (error) => error.code === 'job_cancelled' && error.cause.parent.id === a)
+  })
+
+  test('names the job that superseded a released one', async () => {
+    const queue = await newQueue({ policy: 'stately' })
+    await queue.send({})
+    const [released] = await queue.fetch()
+    const { id } = await queue.send({})
+    await queue.release(released)
+    await assert.rejects(queue.result(released.id), (error) => {
+      assert.match(error.message, new RegExp(`superseded by job ${id}$`))
+      return error.code === 'job_cancelled' && error.cause.existing_id === id
+    })
+  })
+
+  test('passes `wait` when it polls too, so that the server keeps the job', async (t) => {
+    // The long polls stay open, so the last call has to poll.
+    const { url, requests } = await startMock(t, ({ url }) => (url.includes('/last') ? { state: 'completed' } : undefined))
+    const client = await Millpond.connect({ url })
+    const longPolls = Promise.allSettled(Array.from({ length: 256 }, () => client.jobQueue('q').result('other')))
+    await client.jobQueue('q').result('last')
+    await Promise.all([client.close(), longPolls])
+    assert.equal(requests.find(({ url }) => url.includes('/last')).url, '/v1/jobQueues/q/jobs/last?wait=0s')
   })
 
   test('rejects with a code for each other outcome', async () => {

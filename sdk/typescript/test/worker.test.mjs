@@ -101,20 +101,6 @@ describe('a worker', () => {
     assert.match(jobs[6].output.message, /Promise\.allSettled/)
   })
 
-  test('completes a job without an output that cannot be stored', async () => {
-    const queue = await newQueue()
-    const sent = await queue.sendAll([{ data: 0 }, { data: 1 }, { data: 2 }])
-    const errors = []
-    const outputs = ['x'.repeat(2 << 20), 1n, 'small']
-    const worker = await queue.work(({ data }) => outputs[data], {
-      concurrency: 3,
-      onError: (error) => errors.push(error)
-    })
-    await worker.stop()
-    const jobs = await Promise.all(sent.map(({ id }) => untilState(queue, id, 'completed')))
-    assert.deepEqual([jobs.map((job) => job.output ?? null), errors.length], [[null, null, 'small'], 2])
-  })
-
   test('aborts a handler that times out and stores the error', async () => {
     const queue = await newQueue({ retryLimit: 0 })
     const { id } = await queue.send({})

@@ -10,6 +10,7 @@ import { buffer } from 'node:stream/consumers'
  *   the request back.
  * - `drop({ url, body }, responseBody)` returns true to close the connection instead of responding.
  * - `delay({ url, body }, responseBody)` returns a promise that the response waits for.
+ * - `lacks` names a request field to refuse as unknown, as an older server does.
  *
  * `requests` lists what arrived. One that was forwarded is `isPending` until the server has responded.
  */
@@ -23,6 +24,10 @@ export async function startProxy(t, target) {
     proxy.requests.push(seen)
     const status = await proxy.refuse(seen)
     if (status) return response.writeHead(status).end('<html>')
+    if (proxy.lacks && seen.body.includes(`"${proxy.lacks}":`)) {
+      const problem = { code: 'unknown_field', field: `items[0].${proxy.lacks}`, effect: 'none' }
+      return response.writeHead(400).end(JSON.stringify(problem))
+    }
     seen.isPending = true
     const upstream = request(target + url, { method, headers })
     upstreams.add(upstream.on('error', () => {}).on('close', () => upstreams.delete(upstream)))
