@@ -337,12 +337,10 @@ class HttpConnection implements Connection {
 
 /** Returns the wait before a retry, or undefined if a proxy's rate limit outlasts the call. */
 function retryPauseMs(error: MillpondError, backoffMs: number, leftMs: number): number | undefined {
-  const jitter = 1 + Math.random() / 2
-  const askedMs = error.status === 429 ? error.retryAfterMs : undefined
-  if (askedMs === undefined || error.code !== 'unexpected_response') return Math.min((askedMs ?? backoffMs) * jitter, leftMs)
-  // A proxy asks for whole seconds, often most of the timeout, so the jitter is added and not multiplied.
-  const pauseMs = askedMs + backoffMs * jitter
-  return pauseMs < leftMs ? pauseMs : undefined
+  const pauseMs = (error.status === 429 ? error.retryAfterMs : undefined) ?? backoffMs
+  if (error.code === 'unexpected_response' && error.retryAfterMs && pauseMs >= leftMs) return undefined
+  // The jitter is capped, because a rate limit can ask for most of the timeout.
+  return Math.min(pauseMs + (Math.min(pauseMs, RETRY_DELAY_MAX_MS) * Math.random()) / 2, leftMs)
 }
 
 /** Returns the key's UTF-8 bytes as Latin-1 text, which is how headers are written. */

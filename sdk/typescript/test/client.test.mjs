@@ -92,6 +92,9 @@ describe('the native client', () => {
       message: 'delayMs cannot be used together with startAt'
     })
     await assert.rejects(queue.send({}, { dedupWindowMs: 5000 }), { message: /^dedupKey .* because dedupWindowMs is set/ })
+    await assert.rejects(queue.updateJobs({}, { priority: 1 }), { message: /an id or a singletonKey$/ })
+    const orphan = { ref: 'a', queue: queue.name, onParentFailure: 'run' }
+    await assert.rejects(fixture.millpond.flow([orphan]), { message: /without dependsOn$/ })
   })
 
   test('a queue counts the failed jobs that were redriven', async () => {

@@ -1,6 +1,8 @@
 import assert from 'node:assert/strict'
+import { execFileSync } from 'node:child_process'
 import { once } from 'node:events'
 import { createServer } from 'node:http'
+import { createServer as createTlsServer } from 'node:https'
 import { test } from 'node:test'
 import { Millpond } from 'millpond'
 import { PgBoss } from 'millpond/pg-boss'
@@ -77,6 +79,18 @@ test('connect retries for 3 s, or for the request timeout', async (t) => {
   tries = 0
   await (await Millpond.connect({ url, requestTimeoutMs: 60_000 })).close()
   assert.equal(tries, 6)
+})
+
+test('connect does not retry a certificate that it does not trust', async (t) => {
+  const request = 'req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -subj /CN=test -keyout -'
+  const pem = execFileSync('openssl', request.split(' '), { stdio: 'pipe' })
+  let tries = 0
+  const server = createTlsServer({ key: pem, cert: pem }).on('connection', () => tries++)
+  await once(server.listen(0, '127.0.0.1'), 'listening')
+  t.after(() => server.close().closeAllConnections())
+  const connecting = Millpond.connect({ url: `https://127.0.0.1:${server.address().port}`, requestTimeoutMs: 60_000 })
+  await assert.rejects(connecting, { code: 'unreachable', message: /self.signed certificate/ })
+  assert.equal(tries, 1)
 })
 
 test('any call is retried after a failure that stored nothing', async (t) => {
