@@ -9,6 +9,7 @@ import { clearTimeout, now, setTimer } from './clock.js'
 import { MillpondError, shareBetweenCopies } from './errors.js'
 import { GRACE_MS, Lease, leaseLost, type Holder, type LeasedJob, type Settlement } from './lease.js'
 import { AttemptTrace } from './tracing/attempt-trace.js'
+import type { Cancellation } from './wire.js'
 
 /** Heartbeats per heartbeat interval, so that one late heartbeat does not end the lease. */
 const HEARTBEATS = 3
@@ -34,6 +35,11 @@ export interface Rules<J extends LeasedJob> extends Holder {
   stopped(job: J): Settlement
   /** Holds the queue for a settlement with `holdMs`. It must not reject. */
   hold?(delayMs: number): Promise<void>
+  /**
+   * Receives, possibly more than once, a lease that ends before its handler has ended and sent its last report.
+   * `running` is the handler's promise, if it still runs.
+   */
+  onOutlived?(lease: Lease<J>, running: Promise<void> | undefined): void
   /** The queue's name in spans. Default: `queue`. */
   destination?: string
   /** Default: a third of the shortest heartbeat. */
@@ -115,14 +121,19 @@ export class Attempt<J extends LeasedJob = LeasedJob> {
 
   /**
    * Aborts the signals of cancelled jobs, and that of the call if no other job is left. The attempt goes on, so a
-   * handler that ignores its signal keeps its slot until it returns, times out or has a heartbeat refused.
+   * handler that ignores its signal keeps its slot until it returns, times out or has a heartbeat refused. A handler
+   * that has ended its own job is not aborted.
    */
-  abortCancelled(isCancelled: (lease: Lease<J>) => boolean): void {
-    if (this.#state === 'ended') return
+  abortCancelled(cancellationOf: (job: J) => Cancellation | undefined): void {
     let reason: Error | undefined
-    for (const lease of this.#held().filter(isCancelled))
-      this.#controller(lease).abort((reason = leaseLost(lease.job.id)))
-    if (reason && this.#held().every((lease) => this.#controllers.get(lease)?.signal.aborted))
+    for (const lease of this.leases) {
+      const cancellation = lease.state !== 'ended' && cancellationOf(lease.job)
+      if (!cancellation) continue
+      lease.loss ??= leaseLost(lease.job.id, cancellation.reason ?? 'cancelled')
+      this.#rules.onOutlived?.(lease, this.running)
+      if (this.#state === 'running' && !lease.settledByHandler) this.#controller(lease).abort((reason = lease.loss))
+    }
+    if (reason && this.#held().every((lease) => lease.loss && !lease.settledByHandler))
       this.#controller(undefined).abort(reason)
   }
 
@@ -167,7 +178,7 @@ export class Attempt<J extends LeasedJob = LeasedJob> {
   }
 
   #start(): void {
-    const leases = this.#held()
+    const leases = this.#held().filter((lease) => !lease.loss)
     if (leases.length === 0) return this.#end(() => RELEASE)
     this.#state = 'running'
     this.#scheduleTimeout(now())
@@ -208,7 +219,10 @@ export class Attempt<J extends LeasedJob = LeasedJob> {
       if (!this.#held().some(hasTimeLeft)) return this.#end(() => failure, error)
       for (const lease of due) this.#early.set(lease, this.#failEarly(lease, failure, error))
       this.#scheduleTimeout(startedAt)
-      for (const lease of due) this.#controller(lease).abort(error)
+      for (const lease of due) {
+        this.#rules.onOutlived?.(lease, this.running)
+        this.#controller(lease).abort(error)
+      }
     })
   }
 
@@ -238,8 +252,9 @@ export class Attempt<J extends LeasedJob = LeasedJob> {
   }
 
   #onLost(lease: Lease<J>): void {
+    if (lease.loss) this.#rules.onOutlived?.(lease, this.running)
     if (this.#state !== 'running' || lease.state !== 'ended' || this.#early.has(lease)) return
-    const reason = leaseLost(lease.job.id)
+    const reason = lease.loss ?? leaseLost(lease.job.id)
     this.#controller(lease).abort(reason)
     if (this.#rules.signals === 'call' && this.#held().length === 0) this.#end(() => RELEASE, reason)
   }
@@ -250,6 +265,7 @@ export class Attempt<J extends LeasedJob = LeasedJob> {
     this.#abortReason = abortReason
     clearTimeout(this.#timeout)
     this.#resolve(settlementOf)
+    if (this.running) for (const lease of this.leases) this.#rules.onOutlived?.(lease, this.running)
     if (this.#rules.signals === 'job') for (const controller of this.#controllers.values()) controller.abort()
     else if (abortReason) for (const controller of this.#controllers.values()) controller.abort(abortReason)
   }

@@ -103,6 +103,11 @@ export function hasCode(error: unknown, code: string): error is MillpondError {
   return error instanceof MillpondError && error.code === code
 }
 
+/** Returns whether a request failed because its queue no longer exists. */
+export function isQueueGone(error: unknown): boolean {
+  return hasCode(error, 'queue_not_found') || hasCode(error, 'environment_not_found')
+}
+
 /** Returns the message of any thrown value. */
 export function messageOf(error: unknown): string {
   // A failed connection to a host with several addresses is an AggregateError with an empty message.

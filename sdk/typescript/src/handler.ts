@@ -105,7 +105,7 @@ export function batchProgram<Data>(
 }
 
 function cancellable(run: Program['run']): Program {
-  return { run, abortsOnCancel: (lease) => !lease.settledByHandler }
+  return { run, watchesCancellations: true }
 }
 
 /** @internal */

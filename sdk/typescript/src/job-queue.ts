@@ -13,12 +13,19 @@ import type { Session } from './session.js'
 import { isError, storedError } from './stored-error.js'
 import { postJobs, withCarrier } from './tracing/carrier.js'
 import type * as T from './types.js'
-import { JOBS_PER_REQUEST, type FetchRequest, type JobInput, type SettleVerb } from './wire.js'
+import { JOBS_PER_REQUEST, type Cancellation, type FetchRequest, type JobInput, type SettleVerb } from './wire.js'
 import { Worker, type BatchWorkerOptions, type WorkerOptions } from './worker.js'
 
 /** Declared so that an option which the call does not have is refused instead of ignored. */
 type NoOptions = Record<string, never>
 type Targets = T.JobTarget | readonly T.JobTarget[]
+
+/** The calls that abort a handler, and that the server reports to its worker only if they have no fence. */
+const ABORT_REASONS: Partial<Record<SettleVerb, Cancellation['reason']>> = {
+  delete: 'deleted',
+  fail: 'failed',
+  release: 'released'
+}
 
 /** A handle to a job queue. Creating the handle sends no request. */
 export class JobQueue<Data = unknown, Output = unknown> {
@@ -343,11 +350,24 @@ export class JobQueue<Data = unknown, Output = unknown> {
       const ids: string[] = []
       while (rest.length > 0) {
         const jobs = rest.splice(0, JOBS_PER_REQUEST)
-        ids.push(...(await this.#post<{ ids: string[] }>(verb, { ...options, jobs }, { idempotent })).ids)
+        const response = await this.#post<{ ids: string[] }>(verb, { ...options, jobs }, { idempotent })
+        this.#abortOwnHandlers(verb, jobs, response.ids)
+        ids.push(...response.ids)
       }
       return ids
     }
     return settles && given.length > 0 ? this.#session.tracing.settle(verb, this.name, given, post) : post()
+  }
+
+  /** Aborts the handlers of fenced jobs: one from `getJob` has a fence, although the caller is not its handler. */
+  #abortOwnHandlers(verb: SettleVerb, jobs: { id: string; leaseGeneration?: string }[], affectedIds: string[]): void {
+    const reason = ABORT_REASONS[verb]
+    if (!reason) return
+    const affected = new Set(affectedIds)
+    const ended = jobs.flatMap(({ id, leaseGeneration }) =>
+      leaseGeneration && affected.has(id) ? { queue: this.name, id, lease_generation: leaseGeneration, reason } : []
+    )
+    this.#session.watchers.notify(ended)
   }
 }
 

@@ -7,14 +7,14 @@ import type { FencedJob, Verb } from './batching.js'
 import { now } from './clock.js'
 import { duration } from './convert.js'
 import { errorText } from './error-text.js'
-import { hasCode, messageOf, MillpondError } from './errors.js'
+import { hasCode, isQueueGone, messageOf, MillpondError } from './errors.js'
 import { jobQueuePath } from './paths.js'
 import { Reporter } from './reporter.js'
 import { persist, TRY_TIMEOUT_MS } from './retry.js'
 import type { Session } from './session.js'
 import { briefError } from './stored-error.js'
 import { wellFormedJson } from './well-formed.js'
-import type { Job, TraceContext } from './wire.js'
+import type { Cancellation, Job, TraceContext } from './wire.js'
 
 /** Keeps the lease past the job's expiry, so that the handler's timeout error is the one that is stored. */
 export const GRACE_MS = 5000
@@ -72,6 +72,8 @@ export class Lease<J extends LeasedJob = LeasedJob> {
   stored = false
   /** Why the settlement was not stored, if that was reported. */
   error: unknown
+  /** Set once a cancellation or a refused heartbeat has shown that the server has ended the lease. */
+  loss: MillpondError | undefined
   settledByApplication = false
   /** Whether the application's call passed the job object that the handler received. */
   settledByHandler = false
@@ -82,6 +84,8 @@ export class Lease<J extends LeasedJob = LeasedJob> {
   readonly #holder: Holder
   #renewal: Promise<boolean> | undefined
   #reporter: Reporter | undefined
+  #acceptsReports = true
+  #flushed: Promise<void> | undefined
   #uncertain = false
   #givenUp = false
 
@@ -99,9 +103,15 @@ export class Lease<J extends LeasedJob = LeasedJob> {
     return this.#renewal !== undefined
   }
 
-  /** The buffer of progress and logs, created on first use. It is undefined once the settlement has started. */
+  /** The buffer of progress and logs, created on first use. It is undefined once it has been flushed. */
   get reporter(): Reporter | undefined {
-    return this.state === 'held' ? (this.#reporter ??= new Reporter(this.#holder, this.job)) : undefined
+    return this.#acceptsReports ? (this.#reporter ??= new Reporter(this.#holder, this.job)) : undefined
+  }
+
+  /** Sends the last report, if there is one. A settlement does that itself, unless the lease is lost. */
+  flushReports(): Promise<void> | undefined {
+    this.#acceptsReports = false
+    return (this.#flushed ??= this.#reporter?.flush(() => this.renew()))
   }
 
   /** Shortens the wait for the last report, because a stop's timeout has passed. */
@@ -120,10 +130,12 @@ export class Lease<J extends LeasedJob = LeasedJob> {
     const { verb, output, delayMs, after, uncertain = false } = settlement
     if (after) await after
     if (this.state !== 'held') return
+    if (this.loss) return this.#endAsLost()
     this.state = 'ending'
     this.#uncertain = uncertain
     try {
-      if (this.#reporter) await this.#reporter.flush(() => this.renew())
+      const flushing = this.flushReports()
+      if (flushing) await flushing
       if (verb === 'none') return
       this.stored = verb !== 'refused' && (await this.#storeOrShorten(verb, output, delayMs))
       if (!this.stored && this.#uncertain) this.stored = await this.#wasStored(verb)
@@ -137,6 +149,8 @@ export class Lease<J extends LeasedJob = LeasedJob> {
 
   /** Stops sending requests, because the worker's stop has timed out. */
   giveUp(): void {
+    this.#acceptsReports = false
+    this.#reporter?.close()
     if (this.state === 'ended') return
     this.#givenUp = true
     this.#end()
@@ -151,9 +165,14 @@ export class Lease<J extends LeasedJob = LeasedJob> {
 
   #end(): void {
     this.state = 'ended'
-    this.#reporter?.close()
     const { leases } = this.#holder.session
     if (leases.get(this.job.id) === this) leases.delete(this.job.id)
+  }
+
+  #endAsLost(): void {
+    this.loss ??= leaseLost(this.job.id)
+    this.#end()
+    this.#reportLoss()
   }
 
   async #touch(): Promise<boolean> {
@@ -168,10 +187,7 @@ export class Lease<J extends LeasedJob = LeasedJob> {
     }
     const held = await this.#persist(touch).catch(falseIfQueueIsGone)
     // A heartbeat that crosses the settlement says nothing about the lease.
-    if (!held && this.state === 'held' && !this.committing) {
-      this.#end()
-      this.#reportLoss()
-    }
+    if (!held && this.state === 'held' && !this.committing) this.#endAsLost()
     return held
   }
 
@@ -257,13 +273,13 @@ export class Lease<J extends LeasedJob = LeasedJob> {
 
   #reportLoss(): void {
     if (this.settledByApplication || this.#givenUp) return
-    this.#fail(leaseLost(this.job.id))
+    this.#fail(this.loss ?? leaseLost(this.job.id))
   }
 }
 
-export function leaseLost(id: string): MillpondError {
-  const message = `lost the lease of job ${id}: it expired, or was cancelled, deleted or settled elsewhere`
-  return new MillpondError('lease_lost', message, { value: id })
+export function leaseLost(id: string, reason?: Cancellation['reason']): MillpondError {
+  const cause = reason ? `was ${reason} while it ran` : 'expired, or was cancelled, deleted or settled elsewhere'
+  return new MillpondError('lease_lost', `lost the lease of job ${id}: it ${cause}`, { value: id })
 }
 
 /** Returns whether a settlement could not be serialized, or was refused for its content. */
@@ -275,7 +291,9 @@ function isUnstorable(error: unknown): boolean {
 
 /** Returns the message of a refusal as one line that the server accepts. */
 function outputErrorOf(refusal: unknown): string {
-  const text = errorText(messageOf(refusal))?.replace(/[\s\p{Cc}]+/gu, ' ') ?? 'the output is not JSON'
+  const message = errorText(messageOf(refusal)) ?? 'the output is not JSON'
+  // The job's position in a shared request means nothing to a reader.
+  const text = message.replace(/^jobs\[\d+\]\./, '').replace(/[\s\p{Cc}]+/gu, ' ')
   const kept = Buffer.alloc(OUTPUT_ERROR_BYTES_MAX)
   return kept.toString('utf8', 0, kept.write(text))
 }
@@ -292,6 +310,6 @@ function withoutLoneSurrogates(output: unknown): unknown {
 }
 
 function falseIfQueueIsGone(error: unknown): false {
-  if (hasCode(error, 'queue_not_found') || hasCode(error, 'environment_not_found')) return false
+  if (isQueueGone(error)) return false
   throw error
 }

@@ -1,16 +1,16 @@
 /**
  * Buffers the progress and log lines of one attempt, and sends them in numbered reports, one at a time. A report that
- * cannot be stored is given up, so that it never costs the job its attempt.
+ * cannot be stored is given up, so that it never costs the job its attempt. Reports go on after the lease is lost,
+ * because the server stores them until the job completes or starts again.
  */
 
 import { endOfTick, now, setTimer, sleep, until } from './clock.js'
 import type { Connection } from './connection.js'
-import { invalidField, messageOf, MillpondError } from './errors.js'
+import { invalidField, isQueueGone, messageOf, MillpondError } from './errors.js'
 import type { Holder, LeasedJob } from './lease.js'
 import { jobQueuePath } from './paths.js'
 import { isOutage, STOP_MARGIN_MS, TRY_TIMEOUT_MS } from './retry.js'
 import { wellFormedJson } from './well-formed.js'
-import type { SettleResponse } from './wire.js'
 
 const INTERVAL_MS = 500
 /**
@@ -37,15 +37,15 @@ export class ReportChannel {
     this.#connection = connection
   }
 
-  /** Tries once, unless `closed` aborts before the report's turn. Returns false if the attempt has ended. */
-  async send(queue: string, body: object, closed: AbortSignal): Promise<boolean> {
+  /** Tries once, unless `closed` aborts before the report's turn. */
+  async send(queue: string, body: object, closed: AbortSignal): Promise<void> {
     if (this.#free > 0) this.#free -= 1
     else await new Promise<void>((resolve) => this.#waiting.push(resolve))
     try {
-      if (closed.aborted) return false
+      if (closed.aborted) return
       const path = `${jobQueuePath(queue)}:report`
       const request = { body, deadline: now() + TRY_TIMEOUT_MS, retry: false, untraced: true }
-      return (await this.#connection.request<SettleResponse>('POST', path, request)).ids.length > 0
+      await this.#connection.request('POST', path, request)
     } finally {
       const next = this.#waiting.shift()
       if (next) next()
@@ -150,9 +150,10 @@ export class Reporter {
     this.#bytes = this.#droppedCount = 0
     for (;;) {
       try {
-        if (!(await session.reports.send(queue, body, this.#closed.signal))) this.close()
+        await session.reports.send(queue, body, this.#closed.signal)
         break
       } catch (error) {
+        if (isQueueGone(error)) return this.close()
         if (!isOutage(error)) {
           this.#droppedCount += body.dropped_count + body.logs.length
           this.#warn(error)

@@ -41,11 +41,13 @@ export class Session {
   }
 
   /** Notes that the application ends these jobs itself, so that their workers do not report lost leases. */
-  noteSettled(queue: string, jobs: readonly { id: string }[]): void {
+  noteSettled(queue: string, jobs: readonly { id: string; leaseGeneration?: string }[]): void {
     if (this.leases.size === 0) return
     for (const job of jobs) {
       const lease = this.leases.get(job.id.toLowerCase())
       if (lease?.queue !== queue) continue
+      // The handler of an earlier attempt can still be running.
+      if (job.leaseGeneration !== undefined && job.leaseGeneration !== lease.job.leaseGeneration) continue
       lease.settledByApplication = true
       lease.settledByHandler ||= job === lease.job
     }

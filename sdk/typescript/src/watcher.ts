@@ -15,6 +15,8 @@ import type { Cancellation, WatchFilter, WatchResponse } from './wire.js'
 
 const ENTRIES_MAX = 1000
 const SLOTS_MAX = 1_000_000
+/** The most jobs in an entry's `stopping`. The newest are listed, because the server waits only briefly for each. */
+const STOPPING_MAX = 1000
 /** The delay of a watch that no queue is waiting for. */
 const RENEWAL_DELAY_MS = 100
 /** How long the last worker of a client waits to be taken off the server's list. */
@@ -42,6 +44,11 @@ export class Watchers {
     return new Watch(watcher, queue, Math.min(slots, SLOTS_MAX), filter)
   }
 
+  /** Passes on the end of leases that the server does not report. */
+  notify(cancelled: Cancellation[]): void {
+    for (const watcher of this.#watchers) watcher.notify(cancelled)
+  }
+
   async drain(): Promise<void> {
     await Promise.all(this.#watchers.map(({ fetcher }) => fetcher.drain()))
   }
@@ -53,6 +60,8 @@ export class Watch {
   announced = false
   /** Receives the cancellations of all the client's queues, possibly more than once. Set it before `announce`. */
   onCancelled: ((cancelled: Cancellation[]) => void) | undefined
+  /** Returns the IDs of the jobs whose handlers run although their leases have ended, oldest first. */
+  stopping: (() => string[]) | undefined
   readonly #watcher: Watcher
   readonly #queue: string
   readonly #slots: number
@@ -111,6 +120,11 @@ export class Watch {
     if (this.#waiter) this.#watcher.cover(this)
   }
 
+  /** Tells the server that `stopping` has changed. */
+  refreshStopping(): void {
+    if (this.#watcher.acceptsStopping && this.#watcher.watches.has(this)) this.#watcher.renewShortly()
+  }
+
   /** Ends the wait for good, so that the server stops reserving jobs for a worker that is stopping. */
   withdraw(): void {
     this.wake(false)
@@ -124,7 +138,10 @@ export class Watch {
   }
 
   toJSON(): object {
-    return { ...this.#filter(), queue: this.#queue, slots: this.#slots, max_jobs: this.#waiter?.maxJobs ?? 0 }
+    const ids = this.#watcher.acceptsStopping ? this.stopping?.() : undefined
+    const stopping = ids?.length ? [...new Set(ids)].slice(-STOPPING_MAX) : undefined
+    const maxJobs = this.#waiter?.maxJobs ?? 0
+    return { ...this.#filter(), queue: this.#queue, slots: this.#slots, max_jobs: maxJobs, stopping }
   }
 }
 
@@ -139,6 +156,8 @@ class Watcher {
   #number = 0
   /** The highest number of a cancellation that the workers have received. */
   #lastCancellation = 0
+  /** Until when the server is assumed to predate `stopping`. */
+  #lacksStoppingUntil = -Infinity
   #timer: NodeJS.Timeout | undefined
   #due = false
   /** When the workers are told that the server has been failing. */
@@ -147,6 +166,14 @@ class Watcher {
   constructor(connection: Connection) {
     this.#connection = connection
     this.fetcher = new Fetcher(connection)
+  }
+
+  get acceptsStopping(): boolean {
+    return now() >= this.#lacksStoppingUntil
+  }
+
+  notify(cancelled: Cancellation[]): void {
+    for (const watch of this.watches) watch.onCancelled?.(cancelled)
   }
 
   /** Sends a new watch unless the one in flight has this entry as it is now. */
@@ -174,6 +201,11 @@ class Watcher {
     void endOfTick().then(() => this.#due && this.#renew())
   }
 
+  /** Renews after a delay, so that a burst of changes shares one watch. */
+  renewShortly(): void {
+    if (!this.#timer) this.#renewAfter(RENEWAL_DELAY_MS)
+  }
+
   #renewAfter(delayMs: number): void {
     clearTimeout(this.#timer)
     this.#timer = setTimer(now() + delayMs, () => this.#renew())
@@ -191,7 +223,10 @@ class Watcher {
     if (!this.#cancel) setMaxListeners(0, (this.#cancel = new AbortController()).signal)
     this.#post(watches, LONG_POLL_MS, this.#cancel.signal).then(
       ({ ready, cancelled }) => {
-        if (cancelled) this.#onCancelled(cancelled)
+        if (cancelled) {
+          this.#lastCancellation = Math.max(this.#lastCancellation, cancelled.at(-1)?.number ?? 0)
+          this.notify(cancelled)
+        }
         const woken = ready.flatMap((index) => watches[index] ?? [])
         this.#onResponse(listed, woken)
       },
@@ -200,20 +235,17 @@ class Watcher {
   }
 
   #post(queues: Watch[], waitMs: number, signal?: AbortSignal): Promise<WatchResponse> {
+    // The last watch has no queues, but still acknowledges the cancellations for which the server holds back jobs.
+    const acknowledges = this.#lastCancellation > 0 || queues.some((watch) => watch.onCancelled)
     const body = {
       worker: this.fetcher.worker,
       number: ++this.#number,
       wait: `${waitMs / 1000}s`,
       queues,
-      cancellations_after: queues.some((watch) => watch.onCancelled) ? this.#lastCancellation : undefined
+      cancellations_after: acknowledges ? this.#lastCancellation : undefined
     }
     const deadline = now() + (waitMs > 0 ? waitMs + TRY_TIMEOUT_MS : FAREWELL_MS)
     return this.#connection.request('POST', '/workers:watch', { body, deadline, signal, retry: false, untraced: true })
-  }
-
-  #onCancelled(cancelled: Cancellation[]): void {
-    this.#lastCancellation = Math.max(this.#lastCancellation, cancelled.at(-1)?.number ?? 0)
-    for (const watch of this.watches) watch.onCancelled?.(cancelled)
   }
 
   #onResponse(listed: Map<Watch, string | undefined>, ready: Watch[]): void {
@@ -231,6 +263,10 @@ class Watcher {
 
   #onFailure(error: unknown): void {
     this.#listed = undefined
+    if (hasCode(error, 'unknown_field') && error.field?.endsWith('.stopping')) {
+      this.#lacksStoppingUntil = now() + PROBE_INTERVAL_MS
+      return this.renewSoon()
+    }
     // The next server's numbers may be lower.
     this.#lastCancellation = 0
     if (lacksWatch(error)) {

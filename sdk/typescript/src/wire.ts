@@ -251,17 +251,18 @@ export interface WorkerIdentity {
   process_id: number
 }
 
-/** The notice that a job was cancelled while this worker held it. */
+/** The notice that a call has ended a lease of this worker. */
 export interface Cancellation {
-  number: number
   queue: string
   id: string
   lease_generation: string
+  /** Servers before 0.4.0 omit it, and report only `cancelled`. */
+  reason?: 'cancelled' | 'deleted' | 'failed' | 'released'
 }
 
 export interface WatchResponse {
   ready: number[]
-  cancelled?: Cancellation[]
+  cancelled?: (Cancellation & { number: number })[]
 }
 
 export type SettleVerb = 'complete' | 'fail' | 'touch' | 'cancel' | 'resume' | 'retry' | 'delete' | 'release'

@@ -62,8 +62,8 @@ export interface Program extends Task<ActiveJob> {
   /** Default: the job is released. */
   stopped?(job: ActiveJob): Settlement
   settledBySql?: boolean
-  /** Returns whether the cancellation of a job aborts its signal. Default: the worker does not watch for them. */
-  abortsOnCancel?(lease: Lease): boolean
+  /** Whether cancellations abort handlers, and the server learns which handlers outlive their leases. */
+  watchesCancellations?: boolean
 }
 
 /** A completion that waits for the next fetch. */
@@ -101,6 +101,8 @@ export class Worker {
   #completions: Completion[] | undefined
   /** The cancellations during each fetch in flight. That of one of its jobs can overtake the response. */
   readonly #overtaking = new Set<string[]>()
+  /** The leases that have ended, until their handlers have ended too and sent their last reports. */
+  readonly #outlived = new Set<Lease>()
   /** The holds of the queue that are in flight. */
   readonly #holds = new Set<Promise<unknown>>()
 
@@ -157,7 +159,11 @@ export class Worker {
         )
     }
     this.#watch = session.watchers.add(queue, concurrency, () => filter)
-    if (program.abortsOnCancel) this.#watch.onCancelled = (cancelled) => this.#onCancelled(cancelled)
+    if (program.watchesCancellations) {
+      this.#watch.onCancelled = (cancelled) => this.#onCancelled(cancelled)
+      this.#watch.stopping = () => Array.from(this.#outlived, ({ job }) => job.id)
+      this.#rules.onOutlived = (lease, running) => void this.#listAsStopping(lease, running)
+    }
 
     const stop = () => void this.stop()
     signal?.addEventListener('abort', stop)
@@ -186,6 +192,7 @@ export class Worker {
     for (const attempt of this.#attempts.values()) attempt.interrupt()
     if (await until(now() + STOP_MARGIN_MS, this.stopped)) return
     for (const attempt of this.#attempts.values()) attempt.giveUp()
+    for (const lease of this.#outlived) lease.giveUp()
     void this.#watch.close()
     this.#giveUp()
     await this.stopped
@@ -205,6 +212,7 @@ export class Worker {
     }
     await Promise.all(this.#overlapping)
     await Promise.all(this.#attempts.values().map((attempt) => attempt.settled))
+    await Promise.all(Array.from(this.#outlived, async (lease) => lease.flushReports()))
     // The jobs of an abandoned fetch would otherwise stay active until they expire.
     await this.#watch.fetcher.drain()
     await this.#watch.close()
@@ -321,10 +329,21 @@ export class Worker {
   #onCancelled(cancelled: Cancellation[]): void {
     const own = cancelled.filter(({ queue }) => queue === this.#rules.queue)
     if (own.length === 0) return
-    const keys = new Set(own.map(({ id, lease_generation: leaseGeneration }) => keyOf({ id, leaseGeneration })))
-    for (const during of this.#overtaking) during.push(...keys)
-    const aborts = (lease: Lease) => keys.has(keyOf(lease.job)) && !!this.#program.abortsOnCancel?.(lease)
-    for (const attempt of this.#attempts.values()) attempt.abortCancelled(aborts)
+    const byLease = new Map(own.map((each) => [keyOf({ id: each.id, leaseGeneration: each.lease_generation }), each]))
+    for (const during of this.#overtaking) during.push(...byLease.keys())
+    for (const attempt of this.#attempts.values()) attempt.abortCancelled((job) => byLease.get(keyOf(job)))
+  }
+
+  /** Keeps the server from starting anything in the place of a cancelled job while its handler runs. */
+  async #listAsStopping(lease: Lease, running: Promise<void> | undefined): Promise<void> {
+    if (this.#outlived.has(lease)) return
+    this.#outlived.add(lease)
+    this.#watch.refreshStopping()
+    await running
+    // The server would refuse the report once the job has started again.
+    await lease.flushReports()
+    this.#outlived.delete(lease)
+    this.#watch.refreshStopping()
   }
 
   /** Ends the wait of `#step`. */

@@ -10,10 +10,10 @@ const untilNotified = (proxy) =>
     proxy.requests.some(({ body }) => /"cancellations_after":[1-9]/.test(body))
   )
 
-describe('cancelling a job', () => {
-  const fixture = useClient()
-  const { newQueue, throughProxy } = fixture
+const fixture = useClient()
+const { newQueue, throughProxy } = fixture
 
+describe('cancelling a job', () => {
   test('aborts its handler from any client, with or without a heartbeat, and after a restart', async (t) => {
     const queue = await newQueue()
     const { proxied: other } = await throughProxy(t, queue)
@@ -67,5 +67,135 @@ describe('cancelling a job', () => {
     await queue.cancelJobs(doomed.id)
     await untilState(queue, next.id, 'completed')
     assert.deepEqual(handled, ['next'])
+  })
+})
+
+/** Starts a worker through a proxy. Each of `calls` is a handler's job and context, and runs until its `finish`. */
+async function workByHand(t, queue, options) {
+  const { proxy, proxied } = await throughProxy(t, queue)
+  const [calls, errors] = [[], []]
+  const handler = (job, context) => new Promise((finish) => calls.push({ ...context, job, finish }))
+  const worker = await proxied.work(handler, { onError: ({ code }) => errors.push(code), ...options })
+  const watches = () => proxy.requests.filter(({ url }) => url.endsWith(':watch')).map(({ body }) => JSON.parse(body))
+  const untilStopping = (...ids) =>
+    eventually(`stopping is [${ids}]`, () => `${watches().at(-1)?.queues[0].stopping ?? ''}` === `${ids}`)
+  return { proxy, proxied, worker, calls, errors, watches, untilStopping }
+}
+
+describe('a handler is aborted with the reason', () => {
+  const fenced = (verb) => async (queue, id) => queue[verb](await queue.getJob(id))
+  for (const [call, reason, end, clients = ['another', 'its own']] of [
+    ['cancelJobs', 'cancelled', (queue, id) => queue.cancelJobs(id)],
+    ['deleteJobs', 'deleted', (queue, id) => queue.deleteJobs(id)],
+    ['purge', 'deleted', (queue) => queue.purge(['active'])],
+    ['delete', 'deleted', (queue) => queue.delete()],
+    ['fail', 'failed', (queue, id) => queue.fail(id)],
+    ['release', 'released', (queue, id) => queue.release(id)],
+    ['a fenced deleteJobs', 'deleted', fenced('deleteJobs'), ['its own']],
+    ['a fenced fail', 'failed', fenced('fail'), ['its own']],
+    ['a fenced release', 'released', fenced('release'), ['its own']]
+  ]) {
+    for (const client of clients) {
+      test(`after ${call} by ${client} client`, async (t) => {
+        const queue = await newQueue()
+        const { id } = await queue.send({})
+        const { proxied, calls } = await workByHand(t, queue)
+        await end(client === 'another' ? queue : proxied, id)
+        const { code, message } = await eventually('it is aborted', () => calls[0].signal.reason)
+        assert.deepEqual([code, message], ['lease_lost', `lost the lease of job ${id}: it was ${reason} while it ran`])
+      })
+    }
+  }
+})
+
+describe('a handler that outlives its lease', () => {
+  test('is listed from the acknowledgement until it ends, and keeps its key', async (t) => {
+    const queue = await newQueue({ policy: 'singleton' })
+    const [first, second] = await queue.sendAll([{}, {}])
+    const { calls, watches, untilStopping } = await workByHand(t, queue, { concurrency: 2 })
+    await queue.cancelJobs(first.id)
+    await untilStopping(first.id)
+    assert.deepEqual(watches().find((watch) => watch.cancellations_after > 0).queues[0].stopping, [first.id])
+    assert.deepEqual([await queue.fetch(), calls.length], [[], 1])
+    calls[0].finish()
+    await untilState(queue, second.id, 'active')
+    assert.equal(watches().at(-1).queues[0].stopping, undefined)
+  })
+
+  for (const [cause, options, end] of [
+    ['a timeout', { timeoutMs: 1 }, () => {}],
+    ['a refused heartbeat', {}, (queue, { job }) => queue.complete(job)],
+    ['it has cancelled its own job', {}, (_, { job }, proxied) => proxied.cancelJobs(job)]
+  ]) {
+    test(`is listed after ${cause}`, async (t) => {
+      const queue = await newQueue({ retryLimit: 0, heartbeatMs: cause.includes('heartbeat') ? 3000 : null })
+      const { id } = await queue.send({})
+      const { proxied, calls, untilStopping } = await workByHand(t, queue, options)
+      await end(queue, await eventually('it starts', () => calls[0]), proxied)
+      await untilStopping(id)
+      calls[0].finish()
+      await untilStopping()
+    })
+  }
+
+  test('does not disturb the worker on a server without `stopping`', async (t) => {
+    const queue = await newQueue()
+    const first = await queue.send({})
+    const { proxy, calls, errors, watches } = await workByHand(t, queue, { concurrency: 2 })
+    proxy.lacks = 'stopping'
+    await queue.cancelJobs(first.id)
+    await eventually('a watch omits it', () => watches().some((own) => own.cancellations_after && !own.queues[0].stopping))
+    await untilState(queue, (await queue.send({})).id, 'active')
+    assert.deepEqual([calls[0].signal.aborted, errors], [true, []])
+  })
+
+  for (const heartbeatMs of [null, 3000]) {
+    test(`stores all its reports ${heartbeatMs ? 'after a refused heartbeat' : 'after a cancellation'}`, async (t) => {
+      const queue = await newQueue({ retryLimit: 0, heartbeatMs })
+      const { id } = await queue.send({})
+      const { proxy, worker, calls, errors } = await workByHand(t, queue)
+      const { log, progress, signal, finish } = await eventually('it starts', () => calls[0])
+      const isReport = ({ url }) => url.endsWith(':report')
+      proxy.refuse = (seen) => isReport(seen) && eventually('it is aborted', () => signal.aborted).then(() => {})
+      log('in flight')
+      await eventually('a report is sent', () => proxy.requests.some(isReport))
+      log('buffered')
+      await queue.cancelJobs(id)
+      await eventually('the lease is lost', () => (heartbeatMs ? errors.length > 0 : signal.aborted))
+      log('cleaned up')
+      progress('last')
+      finish()
+      await worker.stop()
+      const job = await queue.getJob(id)
+      assert.deepEqual(errors, ['lease_lost'])
+      assert.deepEqual([job.logs.map(({ text }) => text), job.progress], [['in flight', 'buffered', 'cleaned up'], 'last'])
+    })
+  }
+
+  test('stores its last report before its released job starts again', async (t) => {
+    const queue = await newQueue()
+    const { id } = await queue.send({})
+    const { calls, untilStopping } = await workByHand(t, queue, { concurrency: 2 })
+    await queue.release(id)
+    await untilStopping(id)
+    calls[0].progress('last')
+    calls[0].finish()
+    assert.equal((await eventually('it starts again', () => calls[1])).job.progress, 'last')
+  })
+
+  test('does not affect the next attempt of its job in the same worker', async (t) => {
+    const queue = await newQueue()
+    const { id } = await queue.send({})
+    const { proxied, calls, errors, untilStopping } = await workByHand(t, queue, { concurrency: 2 })
+    await proxied.release(await queue.getJob(id))
+    await eventually('it starts again', () => calls[1])
+    await untilStopping(id)
+    assert.deepEqual(await proxied.fail(calls[0].job), [])
+    calls[0].finish('stale')
+    await untilStopping()
+    assert.deepEqual([calls[1].signal.aborted, (await queue.getJob(id)).state, errors], [false, 'active', []])
+    await queue.cancelJobs(id)
+    calls[1].finish()
+    await eventually('the loss of the second lease is reported', () => errors.includes('lease_lost'))
   })
 })
