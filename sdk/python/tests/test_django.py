@@ -133,6 +133,20 @@ def test_results_errors_and_signals(run):
     assert [status for name, status in signals if name == "fail"] == ["READY", "RUNNING", "FAILED"]
 
 
+def test_a_job_whose_output_was_not_stored_has_no_return_value(run, server):
+    script = """
+        from millpond._operation import run
+        result = add.enqueue(1, 2)
+        body = {"jobs": [{"id": result.id, "output_error": "it is a BigInt"}], "include_queued": True}
+        run(backend.app._client.connection.request("POST", "/jobQueues/default:complete", body))
+        result.refresh()
+        assert (result.status, result.errors[0].exception_class.__name__) == ("FAILED", "MillpondError")
+        assert result.errors[0].traceback.endswith("it is a BigInt")
+        pytest.raises(ValueError, lambda: result.return_value)
+    """
+    run(script, url=server.url)
+
+
 def test_a_payload_imports_nothing(run):
     Path("stranger.py").write_text("open('imported', 'w')")
     script = """

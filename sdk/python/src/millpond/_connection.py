@@ -136,12 +136,15 @@ class Connection:
 
     def pages(self, path: str, field: str, **query: object) -> Operation[list[Any]]:
         """Returns the items of every page of a list."""
-        items: list[Any] = []
+        return [item for page in (yield from self.whole_pages(path, **query)) for item in page[field]]
+
+    def whole_pages(self, path: str, **query: object) -> Operation[list[Wire]]:
+        pages: list[Wire] = []
         while True:
             page = yield from self.request("GET", path, query=query)
-            items += page[field]
+            pages.append(page)
             if not page.get("next_page_token"):
-                return items
+                return pages
             query["page_token"] = page["next_page_token"]
 
     def close(self) -> None:

@@ -1,13 +1,14 @@
 """What a running task knows about its job."""
 
 import asyncio
+from collections import UserDict
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from contextvars import ContextVar
-from typing import Any
+from typing import Any, cast
 
 from ._client import Client
-from ._errors import invalid_field
+from ._errors import MillpondError, invalid_field, output_unavailable
 from ._json import copy_json, encode, valid_text
 from ._operation import Operation, both
 from ._records import Wire
@@ -17,6 +18,16 @@ _PROGRESS_BYTES_MAX = 4096
 _LINE_LENGTH_MAX = 4097
 
 running: ContextVar["JobContext"] = ContextVar("millpond_job")
+
+
+class _IncompleteOutputs(UserDict[str, Any]):
+    """Raises the error that stands in for a missing output. `values()` and `get()` of a `dict` would bypass this."""
+
+    def __getitem__(self, ref: str) -> Any:
+        output = super().__getitem__(ref)
+        if isinstance(output, MillpondError):
+            raise output
+        return output
 
 
 class JobContext:
@@ -49,10 +60,23 @@ class JobContext:
         self._report("log", valid_text(str(line)[:_LINE_LENGTH_MAX]))
 
     def _parent_outputs(self) -> Operation[dict[str, Any]]:
-        """Returns the outputs of the job's completed parents, by their `ref` in the flow."""
+        """Returns the outputs of the job's completed parents, by their `ref` in the flow.
+
+        Raises `output_unavailable` if one was deleted. If a worker could not store one, reading that entry raises it.
+        """
         path = f"/jobQueues/{self.queue}/jobs/{self.id}/parents"
-        parents = yield from self._client.connection.pages(path, "jobs", include_outputs="true")
-        return {job.get("ref", job["id"]): job.get("output") for job in parents if job["state"] == "completed"}
+        pages = yield from self._client.connection.whole_pages(path, include_outputs="true")
+        if count := max(page.get("deleted_output_count", 0) for page in pages):
+            message = f"{count} of the parents of job {self.id} had an output that was deleted"
+            raise MillpondError("output_unavailable", message, value=self.id)
+        parents = {job.get("ref", job["id"]): job for page in pages for job in page["jobs"]}
+        outputs = {ref: job.get("output") for ref, job in parents.items() if job["state"] == "completed"}
+        errors = {
+            ref: output_unavailable(job["id"], job["output_error"])
+            for ref, job in parents.items()
+            if ref in outputs and "output_error" in job
+        }
+        return cast(dict[str, Any], _IncompleteOutputs(outputs | errors)) if errors else outputs
 
     parent_outputs, aparent_outputs = both(_parent_outputs)
 

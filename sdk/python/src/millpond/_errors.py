@@ -97,6 +97,10 @@ def invalid_field(field: str, value: object, expected: str) -> MillpondError:
     return MillpondError("invalid_field", f"{field} is {shown}, expected {expected}", field=field, value=shown)
 
 
+def output_unavailable(id: str, why: str) -> MillpondError:
+    return MillpondError("output_unavailable", f"job {id} completed without its output: {why}", value=id)
+
+
 def seconds(field: str, value: object) -> float:
     """Validates a duration and returns it in seconds."""
     number = value.total_seconds() if isinstance(value, timedelta) else value

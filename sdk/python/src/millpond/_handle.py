@@ -10,7 +10,7 @@ from typing import Any, Generic, Literal, TypeVar, cast
 from ._client import Client
 from ._clock import now
 from ._connection import LONG_POLL, RETRY_INTERVAL, TRY_TIMEOUT, is_outage
-from ._errors import JobCancelledError, JobFailedError, MillpondError, ResultTimeoutError, seconds
+from ._errors import JobCancelledError, JobFailedError, MillpondError, ResultTimeoutError, output_unavailable, seconds
 from ._operation import Operation, Sleep, arun, both, run
 from ._options import Duration, duration
 from ._records import Job, Wire, read_job
@@ -51,7 +51,8 @@ class JobHandle(_Connected, Generic[R_co]):
     def result(self, timeout: Duration | None = None) -> R_co:
         """Waits for the job's output, through its retries and through outages.
 
-        Raises `JobFailedError`, `JobCancelledError` or `ResultTimeoutError`.
+        Raises `JobFailedError`, `JobCancelledError` or `ResultTimeoutError`, or a `MillpondError` with the code
+        `output_unavailable` if the job's worker could not store its output.
         """
         if timeout != 0 and asyncio._get_running_loop():
             warnings.warn("result() blocks the event loop: use `await aresult()`", RuntimeWarning, stacklevel=2)
@@ -136,6 +137,8 @@ class JobHandle(_Connected, Generic[R_co]):
 def _output(job: Wire) -> Any:
     output = job.get("output")
     if job["state"] == "completed":
+        if "output_error" in job:
+            raise output_unavailable(job["id"], job["output_error"])
         return output
     details = output if isinstance(output, dict) else {}
     if job["state"] == "cancelled":

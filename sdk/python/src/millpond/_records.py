@@ -52,6 +52,8 @@ class Job:
     logs: list[str]
     raw: Wire = field(repr=False)
     """Every field of the HTTP API."""
+    output_error: str | None = None
+    """Why a completed job has no output: its worker could not store it."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -111,6 +113,7 @@ def read_job(job: Wire) -> Job:
         ],
         logs=[line["text"] for line in job.get("logs", [])],
         raw=job,
+        output_error=job.get("output_error"),
     )
 
 

@@ -11,7 +11,7 @@ from typing import Any, cast
 from django.conf import settings
 from django.utils import timezone
 
-from .._errors import UnknownTaskError
+from .._errors import UnknownTaskError, output_unavailable
 from .._records import Job
 from .._registry import read_payload
 from ._api import Task, TaskError, TaskResult, TaskResultStatus
@@ -57,10 +57,12 @@ def task_result(job: Job, alias: str) -> TaskResult[..., Any]:
     )
     workers = {attempt.number: attempt.worker for attempt in job.attempts}
     attempts = job.retry_count + 1 if job.start_time and job.state != "created" else 0
+    # Django reads SUCCESSFUL as having a return value, which would be a wrong None.
+    status = "FAILED" if job.output_error else _STATUSES.get(job.state, "FAILED")
     result = TaskResult(
         task=task,
         id=job.id,
-        status=TaskResultStatus(_STATUSES.get(job.state, "FAILED")),
+        status=TaskResultStatus(status),
         enqueued_at=_local(job.create_time),
         started_at=_local(job.attempts[0].start_time if job.attempts else job.start_time),
         last_attempted_at=_local(job.start_time),
@@ -84,6 +86,8 @@ def _errors(job: Job) -> list[TaskError]:
         errors[-1:] = [task_error(str(job.output["name"]), str(job.output["stack"]))]
     if job.state == "cancelled":
         errors.append(task_error("millpond.JobCancelledError", "the job was cancelled"))
+    if job.output_error:
+        errors.append(task_error("millpond.MillpondError", str(output_unavailable(job.id, job.output_error))))
     return errors
 
 
