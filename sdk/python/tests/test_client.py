@@ -14,7 +14,7 @@ from fastapi.encoders import jsonable_encoder
 from freezegun import freeze_time
 from support import ROOT, WAIT, Server, unknown_field
 
-from millpond import JobOptions, JobQueueOptions, Millpond, MillpondError, ResultTimeoutError
+from millpond import JobCancelledError, JobOptions, JobQueueOptions, Millpond, MillpondError, ResultTimeoutError
 
 
 def function(first, *rest, named=None):
@@ -313,4 +313,30 @@ def test_a_result_is_polled_on_a_server_that_cannot_wait(proxy):
     queue = Millpond(url=proxy.url).job_queue("q")
     handle = queue.send()
     queue.complete(queue.fetch(), 7)
-    assert handle.result(WAIT) == 7
+    assert handle.result(WAIT) == handle.result(0) == 7
+
+
+def test_a_caller_that_polls_gets_the_result_of_a_job_that_is_deleted_at_once(proxy):
+    queue = Millpond(url=proxy.url).job_queue("q")
+    handle = queue.send(delete_after=0.001)
+    pytest.raises(ResultTimeoutError, handle.result, 0)
+    assert proxy.paths[-1].endswith("?wait=0.000s")
+    queue.complete(queue.fetch(), 7)
+    assert handle.result(0) == 7
+
+
+def test_a_superseded_job_names_the_other(app):
+    queue = app.declare_queue("q", policy="stately")
+    first = queue.send()
+    running = queue.fetch()
+    second = queue.send()
+    queue.release(running)
+    pytest.raises(JobCancelledError, first.result, 0).match(f"superseded by job {second.id}")
+
+
+def test_the_status_counts_redriven_jobs(app):
+    queue = app.job_queue("q")
+    queue.send(dead_letter="dead")
+    queue.fail(queue.fetch(), terminal=True)
+    assert queue.get().redriven_count == 0
+    assert app.job_queue("dead").redrive() == queue.get().redriven_count == 1

@@ -21,6 +21,8 @@ R_co = TypeVar("R_co", covariant=True)
 _LONG_POLLS_MAX = 256
 _POLL_INTERVAL = 1.0
 _POLLS_PER_SECOND_MAX = 500
+# For 10 s after a poll, the server keeps the result whatever the job's `delete_after`.
+_POLL_INTERVAL_MAX = 8.0
 
 worker_is_importing = ContextVar("worker_is_importing", default=False)
 
@@ -99,24 +101,26 @@ class JobHandle(_Connected, Generic[R_co]):
         end = now() + allowed
         server = self._client.connection
         server.awaited_results.add(caller := object())
-        longest_wait = LONG_POLL
+        can_wait = True
         try:
             while True:
                 sent_at, callers = now(), len(server.awaited_results)
-                wait = min(max(end - sent_at, 0), longest_wait) if callers <= _LONG_POLLS_MAX else 0
+                wait = min(max(end - sent_at, 0), LONG_POLL) if callers <= _LONG_POLLS_MAX else 0
                 try:
-                    job = yield from self._poll(wait, end)
+                    job = yield from self._poll(wait if can_wait else None, end)
                 except MillpondError as error:
-                    if wait and error.field == "wait":
+                    if can_wait and error.field == "wait":
                         # An older server.
-                        longest_wait = 0
-                    elif not is_outage(error):
+                        can_wait = False
+                        continue
+                    if not is_outage(error):
                         raise
                     reason, interval = str(error), RETRY_INTERVAL
                 else:
                     if job["state"] in ("completed", "failed", "cancelled"):
                         return _output(job)
-                    reason, interval = _describe(job), max(_POLL_INTERVAL, callers / _POLLS_PER_SECOND_MAX)
+                    reason = _describe(job)
+                    interval = min(max(_POLL_INTERVAL, callers / _POLLS_PER_SECOND_MAX), _POLL_INTERVAL_MAX)
                 if now() >= end:
                     message = f"no result of job {self.id} within {allowed:g} s: {reason}"
                     raise ResultTimeoutError("result_timeout", message, value=self.id, retryable=True)
@@ -125,12 +129,14 @@ class JobHandle(_Connected, Generic[R_co]):
         finally:
             server.awaited_results.discard(caller)
 
-    def _poll(self, wait: float, end: float) -> Operation[Any]:
+    def _poll(self, wait: float | None, end: float) -> Operation[Any]:
         server = self._client.connection
-        if wait == 0:
+        # Even a wait of 0 makes the server keep the result for the next poll.
+        query = None if wait is None else {"wait": duration(wait)}
+        if not wait:
             # The last check is retried, because an attached server may have to start first.
-            return server.request("GET", self._path, deadline=min(now() + server.timeout, end + TRY_TIMEOUT))
-        query = {"wait": duration(wait)}
+            deadline = min(now() + server.timeout, end + TRY_TIMEOUT)
+            return server.request("GET", self._path, query=query, deadline=deadline)
         return server.request("GET", self._path, query=query, deadline=now() + TRY_TIMEOUT, wait=wait, retry=False)
 
 
@@ -143,6 +149,8 @@ def _output(job: Wire) -> Any:
     details = output if isinstance(output, dict) else {}
     if job["state"] == "cancelled":
         reason = f" ({details['reason']})" if "reason" in details else ""
+        if details.get("reason") == "superseded":
+            reason = f" (superseded by job {details.get('existing_id')})"
         raise JobCancelledError("job_cancelled", f"job {job['id']} was cancelled{reason}", value=job["id"])
     error = JobFailedError("job_failed", f"job {job['id']} failed: {_summary(output)}", value=job["id"])
     error.output = output

@@ -71,6 +71,8 @@ class JobQueueInfo:
     """Why jobs are or are not being delivered."""
     raw: Wire = field(repr=False)
     """Every field of the HTTP API, with the options in `spec`."""
+    redriven_count: int = 0
+    """The failed jobs that were redriven."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -118,6 +120,7 @@ def read_job(job: Wire) -> Job:
 
 
 def read_job_queue(queue: Wire) -> JobQueueInfo:
-    status = queue["status"]
+    # An older server does not count redriven jobs.
+    status = {"redriven_count": 0} | queue["status"]
     counts = {name: status[name] for name in JobQueueInfo.__annotations__ if name.endswith("_count")}
     return JobQueueInfo(name=queue["id"], **counts, paused=status["paused"], why=status["why"]["detail"], raw=queue)
