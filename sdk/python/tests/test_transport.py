@@ -8,7 +8,7 @@ import pytest
 from support import WAIT, Server
 
 from millpond import Millpond, MillpondError
-from millpond._connection import Connection
+from millpond._connection import RETRY_INTERVAL, TRY_TIMEOUT, Connection, retry_pause
 from millpond._operation import arun, run
 
 BODY = b'{"workers":[1]}'
@@ -68,6 +68,14 @@ def test_the_headers_of_proxies(call):
     assert retry_after(b"Fri, 01 Jan 2100 00:00:00 GMT") > 86400
     # It exceeds the timeout, so the call does not wait.
     assert respond_once(call, b"HTTP/1.1 429 Too Many Requests\r\nRetry-After: 7200", retry=True)[0].status == 429
+
+
+def test_a_worker_follows_only_a_proxys_retry_after_and_caps_it():
+    def pause(code, asked):
+        return retry_pause(MillpondError(code, "", status=429, retry_after=asked))
+
+    assert [pause("unexpected_response", asked) for asked in (None, 2, 3600)] == [RETRY_INTERVAL, 2, TRY_TIMEOUT]
+    assert pause("rate_limited", 2) == RETRY_INTERVAL
 
 
 def test_any_call_is_retried_after_a_429_and_only_a_safe_one_after_a_522(app, proxy):

@@ -122,13 +122,11 @@ class Connection:
                 if not (retry and is_transient(error) and (idempotent or not uncertain)):
                     raise
                 asked = error.retry_after if error.status in (None, 429) else None
-                if asked and error.code == "unexpected_response":
-                    # A proxy asks for whole seconds, often most of the timeout, so the jitter is only added.
-                    pause = asked + delay * random.uniform(1, 1.5)
-                    if now() + pause >= deadline:
-                        raise
-                else:
-                    pause = (asked or delay) * random.uniform(1, 1.5)
+                if asked and now() + asked >= deadline:
+                    raise
+                pause = asked or delay
+                # A proxy can ask for most of the timeout, so the jitter is capped.
+                pause += min(pause, _RETRY_DELAY_MAX) * random.uniform(0, 0.5)
                 yield Sleep(min(pause, deadline - now()))
                 if now() >= deadline:
                     raise
