@@ -1,6 +1,7 @@
 """The application of the tests' workers. A task that waits appends its process to NAME.runs, and ends at NAME.open."""
 
 import asyncio
+import contextvars
 import ctypes
 import functools
 import multiprocessing
@@ -174,6 +175,27 @@ def report(name, lines):
 @app.task
 async def gather():
     return await current_job().aparent_outputs()
+
+
+tenant = contextvars.ContextVar("tenant", default=None)
+
+
+@app.task
+def enter(name):
+    inherited = tenant.get()
+    tenant.set(name)
+    return inherited
+
+
+@app.task
+async def aenter(name):
+    return enter(name)
+
+
+@app.task
+@decorated
+async def wrapped_enter(_, name):
+    return enter(name)
 
 
 @app.task

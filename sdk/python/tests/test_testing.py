@@ -37,6 +37,12 @@ def test_errors_are_raised_and_retries_wait(millpond_server, tasks):
     assert handle.result(0) == "flaky"
 
 
+def test_a_context_variable_does_not_outlive_its_job(millpond_server, tasks):
+    for drain in (millpond_server.drain, lambda: asyncio.run(millpond_server.adrain())):
+        tasks.app.enqueue_all(task.prepare("a") for task in [tasks.enter, tasks.aenter, tasks.wrapped_enter] * 2)
+        assert [job.output for job in drain()] == [None] * 6
+
+
 def test_an_endless_drain_times_out(millpond_server, tasks):
     tasks.chain.enqueue(10**9)
     with pytest.raises(MillpondError, match="still ready"):

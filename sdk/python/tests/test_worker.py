@@ -1,4 +1,5 @@
 import asyncio
+import itertools
 import os
 import signal
 import sys
@@ -46,6 +47,8 @@ def test_runs_functions_coroutines_and_handlers(tasks, worker):
     assert asyncio.run(call()) == "é\n" * 100_000
     assert tasks.wrapped.enqueue("given").result(WAIT) == ["injected", "given", 0]
     assert tasks.app.job_queue("raw").send([1]).result(WAIT) == {"got": [1]}
+    for task in [tasks.enter, tasks.aenter, tasks.wrapped_enter] * 2:
+        assert task.enqueue("a").result(WAIT) is None, "a context variable outlived its job"
     assert [each["process_id"] for each in eventually(tasks.app.workers)] == [process.pid]
     process.terminate()
     assert process.wait(WAIT) == 0
@@ -127,9 +130,11 @@ def test_the_last_report_outlasts_an_outage_but_cannot_hold_up_the_result(proxy,
     tasks.report.enqueue("a", 1).result(WAIT)
     assert "dropped the progress and logs" in process.output()
 
+    statuses = itertools.cycle([522, 500])
+
     def outage(path, _):
         is_down = sum(each.endswith(":touch") for each in proxy.paths) < 10
-        return is_down and path.endswith((":report", ":touch", ":complete")) and (522, b"<html>")
+        return is_down and path.endswith((":report", ":touch", ":complete")) and (next(statuses), b"<html>")
 
     proxy.paths.clear()
     proxy.before = outage

@@ -1,6 +1,7 @@
 """A real, temporary server for tests. pytest gets it as the fixture `millpond_server`."""
 
 import asyncio
+import contextvars
 import re
 import shutil
 import tempfile
@@ -139,15 +140,17 @@ def _knows(registry: Registry, job: Wire) -> bool:
 
 @dataclass
 class _Run:
+    """As in a worker, each attempt gets a copy of the context variables."""
+
     execution: Execution
 
     def run(self) -> None:
         if self.execution.is_async and asyncio._get_running_loop():
             raise RuntimeError("drain() cannot run an async task inside an event loop: use `await adrain()`")
-        self.execution.run()
+        contextvars.copy_context().run(self.execution.run)
 
     async def arun(self) -> None:
         if self.execution.is_async:
-            await self.execution.arun()
+            await asyncio.create_task(self.execution.arun())
         else:
             await asyncio.to_thread(self.execution.run, asyncio.get_running_loop())
