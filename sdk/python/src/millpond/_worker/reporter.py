@@ -69,7 +69,8 @@ class Reporter:
             await self._link.post(f"{self._path}:report", body)
         except MillpondError as error:
             # A full store refuses reports but accepts the settlement, which waits for this.
-            if is_transient(error) and not await self._delays_settlement():
+            may_pass = is_outage(error) if error.code == "unexpected_response" else is_transient(error)
+            if may_pass and not await self._delays_settlement():
                 raise
             self._refused = True
             logger.warning("dropped the progress and logs of job %s: %s", body["id"], error)
