@@ -16,7 +16,9 @@ def flow(app, server):
     parents = {ref: flow.add(ref, queue.prepare(ref)) for ref in ends}
     flow.add("child", queue.prepare(), depends_on=list(parents.values()))
     flow.enqueue()
-    request(f"{server.url}/v1/jobQueues/q:complete", {"jobs": [{"id": job.id} | ends[job.data] for job in queue.fetch(3)]})
+    request(
+        f"{server.url}/v1/jobQueues/q:complete", {"jobs": [{"id": job.id} | ends[job.data] for job in queue.fetch(3)]}
+    )
     [child] = queue.fetch()
     return parents, JobContext(app._client, child.raw, print)
 
