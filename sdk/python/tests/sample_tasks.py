@@ -173,6 +173,33 @@ def report(name, lines):
 
 
 @app.task
+def clean_up(name):
+    """Its first run waits to be stopped, and then for NAME.open."""
+    if Path(f"{name}.runs").exists():
+        return "again"
+    current_job().log("before")
+    wait(f"{name}-work", polite=True)
+    wait(name)
+    current_job().log("after")
+    current_job().progress("clean")
+
+
+@app.task
+async def aclean_up(name):
+    if Path(f"{name}.runs").exists():
+        return "again"
+    current_job().log("before")
+    try:
+        await sleep(f"{name}-work")
+    except asyncio.CancelledError as error:
+        Path(f"{name}.cause").write_text(str(error))
+        await asyncio.to_thread(wait, name)
+        current_job().log("after")
+        current_job().progress("clean")
+        raise
+
+
+@app.task
 async def gather():
     return await current_job().aparent_outputs()
 

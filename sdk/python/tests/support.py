@@ -33,6 +33,20 @@ def eventually(check):
     return value
 
 
+def runs(name):
+    """Returns the processes in which a sample task has recorded this name."""
+    path = Path(f"{name}.runs")
+    return [int(pid) for pid in path.read_text().split()] if path.exists() else []
+
+
+def started(name, count=1):
+    return eventually(lambda: runs(name)[count - 1 :])[0]
+
+
+def finish(name):
+    Path(f"{name}.open").write_text("")
+
+
 def free_port():
     """Leaves the port in TIME_WAIT: a server can listen on it, but Linux does not choose it for another test."""
     with socket.create_server(("127.0.0.1", 0)) as probe, socket.create_connection(probe.getsockname()):

@@ -7,22 +7,9 @@ from datetime import UTC, datetime, timedelta
 from pathlib import Path
 
 import pytest
-from support import WAIT, eventually, is_running, unknown_field
+from support import WAIT, eventually, finish, is_running, runs, started, unknown_field
 
 from millpond import JobCancelledError, JobFailedError
-
-
-def runs(name):
-    path = Path(f"{name}.runs")
-    return [int(pid) for pid in path.read_text().split()] if path.exists() else []
-
-
-def started(name, count=1):
-    return eventually(lambda: runs(name)[count - 1 :])[0]
-
-
-def finish(name):
-    Path(f"{name}.open").write_text("")
 
 
 def failure(handle):

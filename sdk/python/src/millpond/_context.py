@@ -39,12 +39,13 @@ class JobContext:
         self._client = client
         self._report = report
         self._is_cancelled = False
+        self._cause = ""
         self._has_noticed = False
         self._coroutine: asyncio.Task[Any] | None = None
 
     @property
     def cancelled(self) -> bool:
-        """Whether the task should end: the job was cancelled, timed out or lost its lease, or the worker must stop."""
+        """Whether the task should end: it timed out, its lease has ended, as by a cancel, or the worker must stop."""
         self._has_noticed = self._is_cancelled
         return self._has_noticed
 
@@ -80,13 +81,13 @@ class JobContext:
 
     parent_outputs, aparent_outputs = both(_parent_outputs)
 
-    def _cancel(self) -> None:
-        self._is_cancelled = True
+    def _cancel(self, cause: str) -> None:
+        self._cause, self._is_cancelled = cause, True
         if coroutine := self._coroutine:
             self._has_noticed = True
             # The loop of another thread may have closed meanwhile.
             with suppress(RuntimeError):
-                coroutine.get_loop().call_soon_threadsafe(coroutine.cancel)
+                coroutine.get_loop().call_soon_threadsafe(coroutine.cancel, cause)
 
 
 async def cancellable(awaitable: Awaitable[object]) -> object:
@@ -94,7 +95,7 @@ async def cancellable(awaitable: Awaitable[object]) -> object:
     context = running.get()
     context._coroutine = asyncio.current_task()
     if context._is_cancelled:
-        context._cancel()
+        context._cancel(context._cause)
     try:
         return await awaitable
     finally:

@@ -9,5 +9,5 @@ It exchanges JSON with each of its processes, which send lines and receive frame
 | process | `["starting", number]` | Sent before it reads the clock, so silence until `start_by` means no start. |
 | process | `["progress" or "log", number, value]` | |
 | process | `["ended", number, verb, fields, hold_queue]` | The slot is free. |
-| supervisor | `["cancel", number]` | The task should end. |
+| supervisor | `["cancel", number, cause]` | The task should end. |
 """

@@ -96,8 +96,8 @@ class Child:
             case ["run", start_by, jobs]:
                 for number, job in jobs:
                     self._dispatch(number, job, start_by)
-            case ["cancel", number] if execution := self._running.get(number):
-                execution.context._cancel()
+            case ["cancel", number, cause] if execution := self._running.get(number):
+                execution.context._cancel(cause)
 
     def _dispatch(self, number: int, job: Wire, start_by: float) -> None:
         execution = Execution(self._registry, job, lambda kind, value: self._send(kind, number, value))

@@ -25,6 +25,13 @@ _TOUCH_TIMEOUT_MIN = 1.0
 # Below the default limit of nginx.
 _BATCH_BYTES_MAX = 512 << 10
 _EARLY_CANCELLATIONS_MAX = 10_000
+_CAUSES = {
+    "cancelled": "was cancelled",
+    "deleted": "was deleted",
+    "failed": "was failed by another client",
+    "released": "was released by another client",
+}
+_LOST = "lost its lease"
 
 
 def lease_length(options: Wire) -> float:
@@ -47,7 +54,8 @@ class Lease:
         self.touch_at = fetched_at + self.heartbeat / 3
         self.is_open = True
         """False once it is lost or its settlement has begun."""
-        self.on_lost: Callable[[], None] | None = None
+        self.on_lost: Callable[[str], None] | None = None
+        """Stops the task, given the cause. It is set only while the task may be running."""
         self.reporter: Reporter | None = None
         self.entry: Wire = {}
         """Its part of the settlement's request, with about `size` bytes."""
@@ -68,6 +76,8 @@ def take_batch(waiting: deque[Lease]) -> list[Lease]:
 class Leases:
     def __init__(self, link: Link, wake: Callable[[], None]) -> None:
         self.held: dict[tuple[str, str, str], Lease] = {}
+        self.stopping: list[Lease] = []
+        """Leases that have ended before their task or their last report. The server starts nothing in their place."""
         self.completions: defaultdict[str, deque[Lease]] = defaultdict(deque)
         """By queue, those that can go with its next fetch."""
         self._link = link
@@ -76,14 +86,21 @@ class Leases:
         self._cancelled_early: dict[tuple[str, str, str], bool] = {}
 
     def add(self, jobs: list[Wire], fetched_at: float) -> list[Lease]:
+        # A job that is delivered again has lost its earlier lease. A heartbeat's response has only IDs, so it could not
+        # tell the two apart.
+        delivered = {(job["queue"], job["id"]) for job in jobs}
+        for earlier in [lease for key, lease in self.held.items() if lease.is_open and key[:2] in delivered]:
+            _warn_of_loss(earlier)
+            self._lose(earlier, _LOST)
         leases = {_key(job): Lease(job, fetched_at) for job in jobs if not self._cancelled_early.pop(_key(job), False)}
         self.held |= leases
         return list(leases.values())
 
     def cancel(self, job: Wire) -> None:
         if lease := self.held.get(_key(job)):
-            logger.info("%s was cancelled", describe(lease.job))
-            self._lose(lease)
+            cause = _CAUSES.get(job.get("reason", "cancelled"), _LOST)
+            logger.info("%s %s", describe(lease.job), cause)
+            self._lose(lease, cause)
             return
         # A cancellation can arrive before the response to its fetch.
         self._cancelled_early[_key(job)] = True
@@ -91,14 +108,18 @@ class Leases:
             del self._cancelled_early[next(iter(self._cancelled_early))]
 
     def report(self, lease: Lease, kind: str, value: object) -> None:
-        if lease.is_open:
-            lease.reporter = lease.reporter or Reporter(self._link, lease.queue, lease.fence)
-            lease.reporter.add(kind, value)
+        """Also applies after the lease has ended, because the server stores reports until the job starts again."""
+        lease.reporter = lease.reporter or Reporter(self._link, lease.queue, lease.fence)
+        lease.reporter.add(kind, value)
 
     def settle(self, lease: Lease, settlement: Settlement, size: int = 0) -> None:
+        """Takes a lease whose task has ended or will not start. A lost lease has only its last report to store."""
+        was_running, lease.on_lost = lease.on_lost is not None, None
         if not lease.is_open:
+            if was_running:
+                self._link.spawn(self._finish_stopping(lease))
             return
-        lease.is_open, lease.on_lost, lease.entry, lease.size = False, None, lease.fence | settlement.fields, size
+        lease.is_open, lease.entry, lease.size = False, lease.fence | settlement.fields, size
         if lease.reporter or settlement.hold_queue:
             self._link.spawn(self._prepare_and_send(lease, settlement))
         elif settlement.verb == "complete":
@@ -158,13 +179,23 @@ class Leases:
             # A heartbeat that crosses the settlement says nothing about the lease.
             elif lease.is_open:
                 _warn_of_loss(lease)
-                self._lose(lease)
+                self._lose(lease, _LOST)
 
-    def _lose(self, lease: Lease) -> None:
+    def _lose(self, lease: Lease, cause: str) -> None:
         lease.is_open = False
         del self.held[_key(lease.job)]
+        self.stopping.append(lease)
         if lease.on_lost:
-            lease.on_lost()
+            lease.on_lost(f"the job {cause}")
+        else:
+            self._link.spawn(self._finish_stopping(lease))
+
+    async def _finish_stopping(self, lease: Lease) -> None:
+        # The server would ignore a report that arrives after the job has started again.
+        if lease.reporter:
+            await lease.reporter.flush()
+        self.stopping.remove(lease)
+        self._wake()
 
     async def _prepare_and_send(self, lease: Lease, settlement: Settlement) -> None:
         if settlement.hold_queue:

@@ -110,7 +110,7 @@ class Process(asyncio.Protocol):
         self._kill_at = min(self._kill_at, now() + CANCEL_WAIT)
         for number, slot in self.slots.items():
             slot.verdict = slot.verdict or RELEASE
-            self._send("cancel", number)
+            self._send("cancel", number, "the worker is stopping")
 
     def kill(self) -> None:
         self.is_retired = True
@@ -188,7 +188,7 @@ class Process(asyncio.Protocol):
             message = f"the task did not finish within its expire_in of {lease.timeout:g} s"
             logger.error("%s: %s", describe(lease.job), message)
             slot.verdict, slot.deadline = failure("TaskTimeout", message), now()
-            self._send("cancel", number)
+            self._send("cancel", number, message)
         return read_until >= slot.deadline + CANCEL_WAIT
 
     def _on_exit(self, status: int) -> None:

@@ -123,6 +123,9 @@ class Supervisor:
         if (
             not fetcher.sources
             or self._leases.held
+            # Until then, the server holds back the jobs that take the place of a cancelled one.
+            or self._leases.stopping
+            or not self._watcher.is_acknowledged
             or not fetcher.is_idle
             or any(each.is_ready for each in fetcher.sources)
         ):
@@ -142,4 +145,5 @@ class Supervisor:
             self._give_up_at = now() + CANCEL_WAIT + _STOP_MARGIN
             for process in self._pool.processes:
                 process.interrupt()
-        return now() >= self._give_up_at or not (self._pool.processes or self._leases.held or not self._fetcher.is_idle)
+        is_busy = self._pool.processes or self._leases.held or self._leases.stopping or not self._fetcher.is_idle
+        return now() >= self._give_up_at or not is_busy

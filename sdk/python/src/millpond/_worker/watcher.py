@@ -3,9 +3,10 @@
 from collections.abc import Callable
 from contextlib import suppress
 from dataclasses import dataclass
+from typing import NamedTuple
 
 from .._clock import now
-from .._connection import JOBS_PER_REQUEST, LONG_POLL, TRY_TIMEOUT, is_outage, retry_pause
+from .._connection import JOBS_PER_REQUEST, LONG_POLL, PROBE_INTERVAL, TRY_TIMEOUT, is_outage, retry_pause
 from .._errors import MillpondError
 from .._options import duration
 from .._records import Wire
@@ -16,6 +17,7 @@ from .link import Link
 _RENEWAL_DELAY = 0.1
 _POLL_INTERVAL = 1.0
 _FAREWELL_TIMEOUT = 0.5
+_STOPPING_MAX = 1000
 
 
 @dataclass(eq=False)
@@ -32,6 +34,14 @@ class Source:
     least_timeout: float = 0
 
 
+class _Acknowledgement(NamedTuple):
+    """The server frees the place of a job whose cancellation this covers, unless it lists the job as stopping."""
+
+    last_cancellation: int
+    stopping: dict[str, set[str]]
+    """Job IDs by queue."""
+
+
 class Watcher:
     def __init__(self, link: Link, leases: Leases, slots: int, wake: Callable[[], None]) -> None:
         self._link = link
@@ -44,19 +54,30 @@ class Watcher:
         self._last_cancellation = 0
         self._renew_at = 0.0
         self._not_before = 0.0
+        self._omits_stopping_until = 0.0
+        self._sent = self._confirmed = _Acknowledgement(0, {})
+
+    @property
+    def is_acknowledged(self) -> bool:
+        """Whether the server knows which of the worker's cancelled tasks have ended."""
+        return not self._link.has_watches or self._confirmed == self._acknowledgement()
 
     def cover(self, sources: list[Source], wanted: set[Source], free: int) -> None:
-        """Sends a watch, unless the one in flight already waits for `wanted`."""
+        """Sends a watch, unless the one in flight already waits for `wanted` and has the current acknowledgement."""
         if now() < self._not_before:
             return
         if not self._link.has_watches:
             self._not_before = now() + _POLL_INTERVAL
             for source in sources:
                 source.is_ready = True
-        elif (wanted or now() >= self._renew_at) if self._covered is None else not wanted <= self._covered:
-            self._covered = wanted
+            return
+        acknowledgement = self._acknowledgement()
+        is_due = (wanted or now() >= self._renew_at) if self._covered is None else not wanted <= self._covered
+        if is_due or acknowledgement != self._sent:
+            self._covered, self._sent = wanted, acknowledgement
             self._number += 1
-            self._link.spawn(self._watch(self._number, list(sources), wanted, min(free, JOBS_PER_REQUEST)))
+            body = self._body(sources, wanted, min(free, JOBS_PER_REQUEST))
+            self._link.spawn(self._watch(body, list(sources), wanted))
 
     def renew(self) -> None:
         self._covered = None
@@ -67,18 +88,30 @@ class Watcher:
             with suppress(MillpondError):
                 await self._link.post("/workers:watch", body, _FAREWELL_TIMEOUT)
 
-    async def _watch(self, number: int, sources: list[Source], wanted: set[Source], free: int) -> None:
-        body = {
+    def _acknowledgement(self) -> _Acknowledgement:
+        stopping: dict[str, set[str]] = {}
+        if now() >= self._omits_stopping_until:
+            for lease in self._leases.stopping:
+                stopping.setdefault(lease.queue, set()).add(lease.job["id"])
+        return _Acknowledgement(self._last_cancellation, stopping)
+
+    def _body(self, sources: list[Source], wanted: set[Source], free: int) -> Wire:
+        queues = []
+        for source in sources:
+            queue: Wire = {"queue": source.name, "slots": self._slots, "max_jobs": free if source in wanted else 0}
+            if ids := self._sent.stopping.get(source.name):
+                queue["stopping"] = sorted(ids)[:_STOPPING_MAX]
+            queues.append(source.filters | queue)
+        return {
             "worker": self._link.worker,
-            "number": number,
-            "wait": duration(LONG_POLL),
-            "cancellations_after": self._last_cancellation,
-            "queues": [
-                source.filters
-                | {"queue": source.name, "slots": self._slots, "max_jobs": free if source in wanted else 0}
-                for source in sources
-            ],
+            "number": self._number,
+            # Only the response shows that a new acknowledgement has arrived, which `--drain` has to know.
+            "wait": duration(LONG_POLL if self._sent == self._confirmed else 0),
+            "cancellations_after": self._sent.last_cancellation,
+            "queues": queues,
         }
+
+    async def _watch(self, body: Wire, sources: list[Source], wanted: set[Source]) -> None:
         try:
             response = await self._link.post("/workers:watch", body, wait=LONG_POLL)
         except MillpondError as error:
@@ -90,6 +123,9 @@ class Watcher:
             # The fetches then report the problem, and its end.
             ready = sources
             pause = retry_pause(error) if is_outage(error) or not self._link.has_watches else TRY_TIMEOUT
+            if error.code == "unknown_field" and (error.field or "").endswith(".stopping"):
+                # An older server, which holds no places.
+                self._omits_stopping_until, pause = now() + PROBE_INTERVAL, 0
         else:
             for job in response.get("cancelled", []):
                 self._last_cancellation = max(self._last_cancellation, job["number"])
@@ -99,6 +135,8 @@ class Watcher:
             pause = 0 if wanted.intersection(ready) else _RENEWAL_DELAY
         for source in ready:
             source.is_ready = True
-        if number == self._number:
+        if body["number"] == self._number:
+            # Also after an error, or a server that refuses watches would keep `--drain` from ending.
+            self._confirmed = self._sent
             self._covered, self._renew_at, self._not_before = None, now() + _RENEWAL_DELAY, now() + pause
         self._wake()

@@ -1,0 +1,122 @@
+"""Tasks that still run after another client has ended their lease."""
+
+import json
+import threading
+from pathlib import Path
+
+import pytest
+from support import WAIT, eventually, finish, runs, started, unknown_field
+
+
+@pytest.fixture
+def watches(proxy):
+    """The bodies of the watches that pass the proxy."""
+    watches = []
+    proxy.before = lambda path, body: path.endswith(":watch") and watches.append(json.loads(body))
+    return watches
+
+
+def stopping(watch):
+    return {id for queue in watch["queues"] for id in queue.get("stopping", [])}
+
+
+def report(handle):
+    job = handle.get()
+    return job.logs, job.progress
+
+
+def test_every_end_of_a_lease_stops_the_task_and_its_last_report_is_stored(tasks, worker, proxy, watches):
+    process = worker(STORE=proxy.url)
+    queue = tasks.app.job_queue("default")
+    ends = {
+        "cancelled": queue.cancel_jobs,
+        "deleted": queue.delete_jobs,
+        "failed by another client": lambda handle: queue.fail(handle, terminal=True),
+        "released by another client": queue.release,
+    }
+    jobs = {
+        f"{kind} {cause}": (cause, task.using(heartbeat=None).enqueue(f"{kind} {cause}"))
+        for kind, task in [("def", tasks.clean_up), ("async", tasks.aclean_up)]
+        for cause in ends
+    }
+    for name, (cause, handle) in jobs.items():
+        started(f"{name}-work")
+        ends[cause](handle)
+    for name, (cause, handle) in jobs.items():
+        started(name)
+        assert (
+            f"{handle.id} (tasks.{'a' * name.startswith('async')}clean_up) in default was {cause}" in process.output()
+        )
+    assert [Path(f"async {cause}.cause").read_text() for cause in ends] == [f"the job was {cause}" for cause in ends]
+    eventually(lambda: stopping(watches[-1]) == {handle.id for _, handle in jobs.values()})
+    assert all(stopping(watch) for watch in watches if watch["cancellations_after"])
+
+    for name in jobs:
+        finish(name)
+    eventually(lambda: not stopping(watches[-1]))
+    for cause, handle in jobs.values():
+        if cause.startswith("released"):
+            assert handle.result(WAIT) == "again"
+        if cause != "deleted":
+            assert report(handle) == (["before", "after"], "clean")
+
+
+def test_a_job_keeps_its_key_until_its_task_has_ended_and_drain_waits_for_the_next(tasks, worker, proxy, watches):
+    queue = tasks.app.declare_queue("single", policy="singleton")
+    first, second = tasks.app.enqueue_all(tasks.clean_up.using(queue="single").prepare("a") for _ in range(2))
+    process = worker("--queues", "single", "--drain", STORE=proxy.url)
+    started("a-work")
+    first.cancel()
+    eventually(lambda: sum(stopping(watch) == {first.id} for watch in watches) > 1)
+    assert queue.fetch() == []
+    started("a"), finish("a")
+    assert process.wait(WAIT) == 0
+    assert second.result(0) == "again"
+
+
+def test_a_job_is_stopping_while_a_report_is_in_flight(tasks, worker, proxy, watches):
+    record, forward = proxy.before, threading.Event()
+    proxy.before = lambda path, body: record(path, body) or (path.endswith(":report") and not forward.wait(WAIT))
+    process = worker("--shutdown-timeout", "1000", STORE=proxy.url)
+    handle = tasks.clean_up.enqueue("a")
+    started("a-work"), finish("a")
+    handle.cancel()
+    started("a-end")
+    process.terminate()
+    started("shutdown")
+    eventually(lambda: stopping(watches[-1]) == {handle.id})
+    forward.set()
+    assert process.wait(WAIT) == 0
+    assert report(handle) == (["before", "after"], "clean")
+
+
+def test_a_job_that_is_delivered_again_stops_only_its_earlier_task(tasks, worker, proxy):
+    # Without watches, the worker does not learn of the release.
+    proxy.before = lambda path, _: path.endswith(":watch") and (404, b"")
+    worker(STORE=proxy.url)
+    handle = tasks.wait.using(heartbeat=None).enqueue("a", True)
+    started("a")
+    tasks.app.job_queue("default").release(handle)
+    started("a", 2), started("a-end")
+    assert (handle.get().state, len(runs("a-end"))) == ("active", 1)
+    finish("a")
+    assert (handle.result(WAIT), len(runs("a"))) == ("a", 2)
+
+
+def test_a_server_that_does_not_know_stopping_still_reports_cancellations(tasks, worker, proxy):
+    refused = []
+
+    def refuse(_, body):
+        if b'"stopping"' in body:
+            refused.append(body)
+            return unknown_field("queues[0].stopping")
+
+    proxy.before = refuse
+    worker(STORE=proxy.url)
+    for name in "ab":
+        handle = tasks.clean_up.using(heartbeat=None).enqueue(name)
+        started(f"{name}-work")
+        handle.cancel()
+        started(name)
+        eventually(lambda: refused)
+    assert len(refused) == 1
