@@ -37,7 +37,7 @@ pub enum Error {
         url: String,
         /// The HTTP status.
         status: u16,
-        /// The start of the body, or the parse error.
+        /// The start of the body, the target of a redirect, or the parse error.
         reason: String,
         /// The `Retry-After` header, if present.
         retry_after: Option<Duration>,
@@ -67,7 +67,8 @@ impl Error {
             Error::InvalidArgument { .. } => false,
             Error::Refused(problem) => problem.retryable,
             Error::Unanswered { .. } | Error::Unreachable { .. } => true,
-            Error::Unexpected { status, .. } => matches!(status, 429 | 502 | 503 | 504),
+            // The statuses from 520 are Cloudflare's for an origin that is down.
+            Error::Unexpected { status, .. } => matches!(status, 429 | 502..=504 | 520..=524),
         }
     }
 
@@ -76,7 +77,9 @@ impl Error {
         match self {
             Error::InvalidArgument { .. } | Error::Unreachable { .. } => false,
             Error::Refused(problem) => problem.effect != Effect::None,
-            Error::Unanswered { .. } | Error::Unexpected { .. } => true,
+            Error::Unanswered { .. } => true,
+            // A proxy redirects or rate-limits a request instead of forwarding it.
+            Error::Unexpected { status, .. } => !matches!(status, 300..=399 | 429),
         }
     }
 

@@ -6,12 +6,13 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use http_body_util::{BodyExt as _, Full};
-use hyper::header::{AUTHORIZATION, HeaderMap, HeaderValue, RETRY_AFTER};
+use hyper::header::{AUTHORIZATION, HeaderMap, HeaderValue, LOCATION, RETRY_AFTER, USER_AGENT};
 use hyper::{Request, StatusCode, Uri};
 use hyper_rustls::HttpsConnector;
 use hyper_util::client::legacy::connect::HttpConnector;
 use hyper_util::client::legacy::{Client, ResponseFuture};
 use hyper_util::rt::{TokioExecutor, TokioTimer};
+use serde_json::Value;
 
 use self::unix::UnixConnector;
 use crate::error::{Error, Problem};
@@ -21,8 +22,10 @@ use crate::security::Security;
 const CONNECT_MAX: Duration = Duration::from_secs(5);
 /// How long an idle connection is kept. It is below the idle timeouts that proxies commonly use.
 const IDLE_MAX: Duration = Duration::from_secs(30);
-/// The number of characters shown of an error page that is not Millpond's.
+/// The number of characters shown of a redirect's target, or of an error page that is not Millpond's.
 const SHOWN_CHARS: usize = 100;
+/// The `User-Agent`. Some firewalls block requests without one.
+const AGENT: &str = concat!("millpond-rust/", env!("CARGO_PKG_VERSION"));
 
 /// Connections to one server.
 #[derive(Clone, Debug)]
@@ -114,6 +117,7 @@ impl Transport {
 
     async fn answer(&self, mut request: Request<Full<Bytes>>) -> Result<Reply, Error> {
         request.headers_mut().extend(self.authorization.clone().map(|value| (AUTHORIZATION, value)));
+        request.headers_mut().insert(USER_AGENT, HeaderValue::from_static(AGENT));
         let response = self.http.request(request).await.map_err(|error| {
             let reason = root_cause(&error);
             if error.is_connect() {
@@ -133,16 +137,21 @@ impl Transport {
     /// Converts an error response, either Millpond's problem details or a proxy's page, to an [`Error`].
     fn refusal(&self, status: StatusCode, headers: &HeaderMap, body: &[u8]) -> Error {
         let retry_after = headers.get(RETRY_AFTER).and_then(|value| parse_retry_after(value.to_str().ok()?));
-        if let Ok(mut problem) = serde_json::from_slice::<Problem>(body) {
-            // Prefer the server's own field: the header has whole seconds and may come from a proxy.
-            let header = retry_after.and_then(|wait| u64::try_from(wait.as_millis()).ok());
-            problem.retry_after_ms = problem.retry_after_ms.or(header);
-            return Error::Refused(Box::new(problem));
+        let reason = match headers.get(LOCATION).filter(|_| status.is_redirection()) {
+            Some(location) => format!("{status} to {:?}", shown(location.as_bytes())),
+            None => format!("{status}: {:?}", shown(body)),
+        };
+        let page = Error::Unexpected { url: self.base.clone(), status: status.as_u16(), reason, retry_after };
+        let Ok(mut problem) = serde_json::from_slice::<Problem>(body) else { return page };
+        // An API gateway's rate limit or outage can have a `status` and a `code` too, but has no `effect`.
+        let has_effect = serde_json::from_slice::<Value>(body).is_ok_and(|json| json.get("effect").is_some());
+        if page.is_retryable() && !has_effect {
+            return page;
         }
-        let text = String::from_utf8_lossy(body);
-        let shown: String = text.trim().chars().take(SHOWN_CHARS).collect();
-        let reason = format!("{status}: {shown:?}");
-        Error::Unexpected { url: self.base.clone(), status: status.as_u16(), reason, retry_after }
+        // Prefer the server's own field: the header has whole seconds and may come from a proxy.
+        let header = retry_after.and_then(|wait| u64::try_from(wait.as_millis()).ok());
+        problem.retry_after_ms = problem.retry_after_ms.or(header);
+        Error::Refused(Box::new(problem))
     }
 
     /// Returns the error for a successful response whose body cannot be parsed.
@@ -158,6 +167,10 @@ impl Transport {
     fn unanswered(&self, reason: String) -> Error {
         Error::Unanswered { url: self.base.clone(), reason }
     }
+}
+
+fn shown(text: &[u8]) -> String {
+    String::from_utf8_lossy(text).trim().chars().take(SHOWN_CHARS).collect()
 }
 
 /// Parses `Retry-After`, which is a number of seconds or a date.

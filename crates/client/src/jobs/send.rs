@@ -129,13 +129,14 @@ impl Jobs {
     /// Returns the error of a send whose first `count` jobs were sent, which must not claim to have had no effect.
     fn partly_sent(&self, error: Error, count: usize) -> Error {
         let note = format!("the send was split for a proxy, and the jobs before index {count} were sent");
+        let may_have_happened = error.may_have_happened();
         match error {
             Error::Refused(mut problem) => {
                 problem.effect = Effect::Unknown;
                 problem.detail = format!("{note}; in the next request, {}", problem.detail);
                 Error::Refused(problem)
             }
-            Error::Unexpected { url, status, reason, retry_after } => {
+            Error::Unexpected { url, status, reason, retry_after } if may_have_happened => {
                 Error::Unexpected { url, status, reason: format!("{note}; then {reason}"), retry_after }
             }
             other => Error::Unanswered {

@@ -1,5 +1,8 @@
 //! Retries: which requests are retried, how often, and that all attempts are identical.
 
+use std::time::Duration;
+
+use millpond_client::jobs::{JobTarget, NewJob};
 use millpond_client::{Client, Error, ErrorCode, Event, LeaseOptions, NewQueue, RetryPolicy, SendOptions};
 
 use crate::server::{Line, Scripted, header};
@@ -108,6 +111,58 @@ async fn a_busy_proxy_is_retried_and_its_error_pages_are_reported() {
     assert!(matches!(&error, Error::Unexpected { status: 404, .. }), "{error:?}");
     assert!(error.to_string().contains("<h1>Not found</h1>"), "{error}");
     assert_eq!(server.requests().await.len(), 1);
+}
+
+fn page(status: u16, headers: &'static str) -> Line {
+    Line::Answer(status, headers, "<html>".to_owned())
+}
+
+#[tokio::test]
+async fn cloudflares_errors_are_retried_only_if_a_repeat_is_safe() {
+    for status in 520..=524 {
+        let server = Scripted::start(vec![page(status, ""), sent(), page(status, "")]).await;
+        send(&server.client).await.expect("it is sent");
+        let error = server.client.jobs().fail("q", &[JobTarget::new("a")]).await.expect_err("not retried");
+        assert!(matches!(error, Error::Unexpected { .. }) && error.may_have_happened(), "{error:?}");
+    }
+}
+
+#[tokio::test]
+async fn any_request_is_retried_after_a_proxys_rate_limit() {
+    let gateway = Line::Answer(429, "", r#"{"status": 429, "code": "TooManyRequests"}"#.to_owned());
+    let done = Line::Answer(200, "", r#"{"ids": ["a"]}"#.to_owned());
+    let lines = vec![page(429, "retry-after: 0\r\n"), gateway, done, page(429, "retry-after: 3600\r\n")];
+    let server = Scripted::start(lines).await;
+    let (jobs, unfenced) = (server.client.jobs(), [JobTarget::new("a")]);
+    assert_eq!(jobs.fail("q", &unfenced).await.expect("it is retried"), ["a"]);
+    let error = jobs.fail("q", &unfenced).await.expect_err("the delay is too long");
+    assert_eq!((error.retry_after(), error.may_have_happened()), (Some(Duration::from_secs(3_600)), false));
+}
+
+#[tokio::test]
+async fn a_split_send_that_is_rate_limited_has_still_had_an_effect() {
+    let first =
+        Line::Answer(200, "", r#"{"results": [{"queue": "q", "id": "a", "created": true}]}"#.to_owned());
+    let server = Scripted::start(vec![page(413, ""), first, page(429, "retry-after: 3600\r\n")]).await;
+    let jobs = [NewJob::default(), NewJob::default()];
+    let error = server.client.jobs().send("q", &jobs).await.expect_err("the second half is refused");
+    assert!(error.may_have_happened() && error.to_string().contains("before index 1"), "{error}");
+}
+
+#[tokio::test]
+async fn a_redirect_names_its_target_and_has_had_no_effect() {
+    let server = Scripted::start(vec![page(308, "location: /moved/v1\r\n")]).await;
+    let error = send(&server.client).await.expect_err("not followed");
+    assert!(error.to_string().ends_with(r#"308 Permanent Redirect to "/moved/v1""#), "{error}");
+    assert!(!error.may_have_happened() && !error.is_retryable());
+}
+
+#[tokio::test]
+async fn requests_name_the_client_and_its_version() {
+    let server = Scripted::start(vec![sent()]).await;
+    send(&server.client).await.expect("it is sent");
+    let expected = concat!("millpond-rust/", env!("CARGO_PKG_VERSION"));
+    assert_eq!(header(&server.requests().await[0], "user-agent"), Some(expected));
 }
 
 #[tokio::test]
