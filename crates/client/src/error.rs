@@ -50,9 +50,23 @@ pub enum Error {
         /// The connection error.
         reason: String,
     },
+    /// A job completed, but its output was not stored or has been deleted.
+    #[error("job {job_id} {reason}")]
+    OutputUnavailable {
+        /// The ID of that job, or of its child if it has been deleted.
+        job_id: String,
+        /// Why there is no output.
+        reason: String,
+    },
 }
 
 impl Error {
+    /// Returns the error for a job that completed with this `output_error`.
+    pub(crate) fn output_not_stored(job_id: &str, output_error: &str) -> Self {
+        let reason = format!("has an output that could not be stored: {output_error}");
+        Error::OutputUnavailable { job_id: job_id.to_owned(), reason }
+    }
+
     /// Returns the error code, if the server sent one.
     pub fn code(&self) -> Option<&ErrorCode> {
         match self {
@@ -64,7 +78,7 @@ impl Error {
     /// Returns whether the same request may succeed if retried.
     pub fn is_retryable(&self) -> bool {
         match self {
-            Error::InvalidArgument { .. } => false,
+            Error::InvalidArgument { .. } | Error::OutputUnavailable { .. } => false,
             Error::Refused(problem) => problem.retryable,
             Error::Unanswered { .. } | Error::Unreachable { .. } => true,
             // The statuses from 520 are Cloudflare's for an origin that is down.
@@ -75,7 +89,9 @@ impl Error {
     /// Returns whether the request may have taken effect despite the error.
     pub fn may_have_happened(&self) -> bool {
         match self {
-            Error::InvalidArgument { .. } | Error::Unreachable { .. } => false,
+            Error::InvalidArgument { .. } | Error::Unreachable { .. } | Error::OutputUnavailable { .. } => {
+                false
+            }
             Error::Refused(problem) => problem.effect != Effect::None,
             Error::Unanswered { .. } => true,
             // A proxy redirects or rate-limits a request instead of forwarding it.

@@ -51,7 +51,29 @@ fn a_large_payload_is_piped_and_an_output_over_the_limit_still_completes() {
     let (_directory, server) = server(&[]);
     let id = server.feed(&["job", "send", QUEUE, "-"], &"x".repeat(2 << 20)).done();
     assert_eq!(results(start(&server, &["--drain"], "cat"), 0)[0]["outcome"], "completed");
-    assert!(show(&server, id.trim_end())["output"].to_string().contains("larger than 1 MiB"));
+    let job = show(&server, id.trim_end());
+    assert_eq!((&job["output"], &job["output_error"]), (&Value::Null, &json!("it is larger than 1 MiB")));
+}
+
+#[test]
+fn a_waiting_sender_fails_if_the_output_cannot_be_stored() {
+    let (_directory, server) = server(&[]);
+    let awaited = std::thread::scope(|scope| {
+        let sender = scope.spawn(|| server.run(&["job", "send", QUEUE, "--wait", "--json"]));
+        eventually("the job is sent", || !server.json("job-list", &[QUEUE]).is_empty());
+        results(start(&server, &["--drain"], "echo 1e999"), 0);
+        sender.join().expect("no panic")
+    });
+    assert_eq!(schema::check("job-send", &awaited.stdout)[0]["job"]["state"], "completed");
+    assert!(awaited.failed(1).contains("its output was not stored"));
+}
+
+#[test]
+fn half_an_emoji_in_the_output_is_replaced() {
+    let (_directory, server) = server(&[]);
+    let id = send(&server, &[]);
+    results(start(&server, &["--drain"], r#"printf %s '{"preview": "hi \ud83d"}'"#), 0);
+    assert_eq!(show(&server, &id)["output"], json!({ "preview": "hi \u{fffd}" }));
 }
 
 #[test]

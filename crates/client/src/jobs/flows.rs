@@ -9,6 +9,7 @@ use super::send::Batch;
 use super::{AfterUnknown, JobState, Jobs, NewJob};
 use crate::call::{Call, encode};
 use crate::error::{Error, ErrorCode};
+use crate::wire;
 use crate::words::words;
 
 words! {
@@ -123,6 +124,9 @@ pub struct ParentOutput {
     /// Its result, or its last error.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub output: Option<Box<RawValue>>,
+    /// Never set in a returned parent, because [`Jobs::parent_outputs`] fails instead.
+    #[serde(skip_serializing)]
+    output_error: Option<String>,
 }
 
 #[derive(Deserialize)]
@@ -130,6 +134,24 @@ struct Related<T> {
     jobs: Vec<T>,
     #[serde(default)]
     next_page_token: String,
+    #[serde(default, with = "wire::number")]
+    deleted_output_count: u64,
+}
+
+impl Related<ParentOutput> {
+    /// Fails if an output is missing, because the child would otherwise compute with incomplete input.
+    fn check_outputs(&self, child_id: &str) -> Result<(), Error> {
+        if self.deleted_output_count > 0 {
+            let reason = format!("lacks the outputs of deleted parents: {}", self.deleted_output_count);
+            return Err(Error::OutputUnavailable { job_id: child_id.to_owned(), reason });
+        }
+        for parent in &self.jobs {
+            if let Some(why) = &parent.output_error {
+                return Err(Error::output_not_stored(&parent.id, why));
+            }
+        }
+        Ok(())
+    }
 }
 
 impl Jobs {
@@ -192,12 +214,17 @@ impl Jobs {
     }
 
     /// Returns a job's stored parents with their outputs.
+    ///
+    /// # Errors
+    /// [`Error::OutputUnavailable`] if a parent's output could not be stored, or was deleted with that parent. The
+    /// others can still be read with [`Jobs::parents`] and [`Jobs::get`].
     pub async fn parent_outputs(&self, queue: &str, id: &str) -> Result<Vec<ParentOutput>, Error> {
         let pages = async {
             let (mut parents, mut token) = (Vec::new(), String::new());
             loop {
                 let call = self.related(queue, id, "parents").query("include_outputs", "true");
-                let page: Related<_> = self.client.fetch(call.query("page_token", &token)).await?;
+                let page: Related<ParentOutput> = self.client.fetch(call.query("page_token", &token)).await?;
+                page.check_outputs(id)?;
                 parents.extend(page.jobs);
                 token = page.next_page_token;
                 if token.is_empty() {

@@ -156,6 +156,9 @@ pub struct Job {
     /// The result or error of the latest attempt.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub output: Option<Box<RawValue>>,
+    /// Why a completed job has no output, if its worker could not store it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub output_error: Option<String>,
     /// For a dead letter, the job that failed.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub source: Option<JobSource>,

@@ -119,6 +119,9 @@ pub struct JobQueueStatus {
     pub cancelled_count: u64,
     /// The number of failed jobs still retained.
     pub failed_count: u64,
+    /// The number of those failed jobs that were redriven, and so need no attention.
+    #[serde(default)]
+    pub redriven_count: u64,
     /// The number of jobs in all states.
     pub total_count: u64,
     /// How long the oldest ready job has waited, in seconds.

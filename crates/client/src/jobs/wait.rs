@@ -20,13 +20,15 @@ impl Jobs {
     /// `timeout`, it returns the job in whichever state it is. The wait continues through outages.
     ///
     /// # Errors
-    /// `job_not_found`, also if the job is deleted meanwhile; the last error of an outage that outlasts `timeout`.
+    /// `job_not_found`, also if the job is deleted meanwhile; the last error of an outage that outlasts `timeout`;
+    /// [`Error::OutputUnavailable`] if the job completed with an [`output_error`](Job::output_error).
     pub async fn wait(&self, queue: &str, id: &str, timeout: Option<Duration>) -> Result<Job, Error> {
         let started_at = Instant::now();
         let left = || timeout.unwrap_or(Duration::MAX).saturating_sub(started_at.elapsed());
         let polls = async {
             loop {
                 let (wait, sent_at) = (left().min(POLL_MAX), Instant::now());
+                // Even a `wait` of 0 makes the server keep the job for this caller, whatever its `delete_after`.
                 let call = Call::get(&self.job_path(queue, id)).query("wait", &wire::render_duration(wait));
                 let pause =
                     match self.client.fetch_once::<Job>(call.within(Client::long_poll_timeout(wait))).await {
@@ -42,6 +44,10 @@ impl Jobs {
                 sleep(pause.min(left())).await;
             }
         };
-        self.client.bounded(polls).await
+        let job = self.client.bounded(polls).await?;
+        if let Some(why) = &job.output_error {
+            return Err(Error::output_not_stored(&job.id, why));
+        }
+        Ok(job)
     }
 }

@@ -101,6 +101,9 @@ pub struct JobTarget {
     /// The result or error to store: any JSON of up to 1 MiB. Only for completing and failing.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub output: Option<Box<RawValue>>,
+    /// In place of `output`, why the result cannot be stored: 1 to 1,024 bytes. Only for completing.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub output_error: Option<String>,
     /// How long until the job may run again, up to 100 years. Only for [`Jobs::release`], and for [`Jobs::fail`],
     /// where it replaces the retry delay.
     #[serde(with = "wire::duration", skip_serializing_if = "Option::is_none")]
@@ -110,7 +113,14 @@ pub struct JobTarget {
 impl JobTarget {
     /// Creates an unfenced target, which applies to whichever attempt is current.
     pub fn new(id: impl Into<String>) -> Self {
-        Self { id: id.into(), lease_generation: None, retry_count: None, output: None, delay: None }
+        Self {
+            id: id.into(),
+            lease_generation: None,
+            retry_count: None,
+            output: None,
+            output_error: None,
+            delay: None,
+        }
     }
 }
 

@@ -43,6 +43,7 @@ mod lease;
 mod presence;
 mod reports;
 mod run;
+mod surrogates;
 mod verdict;
 
 use std::fmt;
@@ -194,8 +195,9 @@ impl JobWorker {
     /// Runs until `stop` is cancelled or, with [`JobWorker::until_empty`], until the queue is empty. It then waits
     /// for the running handlers.
     ///
-    /// A job completes if the handler returns `Ok`, with the value as its output. A note replaces an output that
-    /// cannot be stored, such as one above 1 MiB. A job fails if the handler returns a [`JobFailure`] or panics.
+    /// A job completes if the handler returns `Ok`, with the value as its output. If that cannot be stored, as above
+    /// 1 MiB, the job's [`output_error`](super::Job::output_error) says why. A job fails if the handler returns a
+    /// [`JobFailure`] or panics.
     ///
     /// # Errors
     /// Fails if an option is out of range, on a non-retryable error of a fetch such as `queue_not_found`, or
@@ -283,7 +285,7 @@ pub enum JobWorkerEvent<'a> {
         /// The server's explanation.
         why: &'a Why,
     },
-    /// A request failed and will be retried, or a report or hold was given up.
+    /// A request failed and will be retried, or an output, report or hold was given up.
     Trouble {
         /// The request's error.
         error: &'a Error,

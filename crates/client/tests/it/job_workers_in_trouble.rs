@@ -204,7 +204,8 @@ async fn an_output_that_a_proxy_rejects_changes_neither_the_outcome_nor_the_erro
         (_, large) => Err(JobFailure::new("upstream 502").with("stack", "at main").with("body", large)),
     };
     assert_eq!(counts(worker(&proxy.client).until_empty().run(never(), handler).await), [1, 1, 0, 0]);
-    assert!(output(&get(&server, &completes).await)["message"].to_string().contains("not stored"));
+    let completed = get(&server, &completes).await;
+    assert!(completed.output.is_none() && completed.output_error.unwrap().contains("413"));
     let error = output(&get(&server, &fails).await);
     assert_eq!((&error["message"], &error["stack"]), (&json!("upstream 502"), &json!("at main")));
 }

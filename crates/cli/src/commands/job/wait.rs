@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use millpond_client::Error;
 use millpond_client::jobs::{Job, JobState, Jobs, RefusalReason, SentJob};
 use serde::Serialize;
 
@@ -24,7 +25,7 @@ pub(super) fn awaited_id(sent: &SentJob) -> Option<&str> {
     }
 }
 
-/// Waits for a job that has been sent, prints its result, and fails unless it completed.
+/// Waits for a job that has been sent, prints its result, and fails unless it completed and its output was stored.
 pub(super) async fn result(
     jobs: &Jobs,
     queue: &str,
@@ -33,7 +34,11 @@ pub(super) async fn result(
     format: Format,
 ) -> Outcome {
     let id = awaited_id(sent).unwrap_or(&sent.id);
-    let job = jobs.wait(queue, id, timeout).await;
+    let job = match jobs.wait(queue, id, timeout).await {
+        // `--json` prints the job however it ended.
+        Err(Error::OutputUnavailable { .. }) => jobs.get(queue, id).await,
+        result => result,
+    };
     let job = job.map_err(|error| failed(&format!("wait for job {id}, which was sent"), &error))?;
     let printed = match &job.output {
         _ if format.json => print_json(&Awaited { sent, job: &job }),
@@ -42,7 +47,12 @@ pub(super) async fn result(
     };
     let failure = |exit, why| Failure::new(exit, format!("job {id} has not completed"), why);
     let failure = match job.state {
-        JobState::Completed => return printed.map(|()| Exit::Done),
+        JobState::Completed => match job.output_error {
+            None => return printed.map(|()| Exit::Done),
+            Some(why) => {
+                Failure::new(Exit::Refused, format!("job {id} completed, but its output was not stored"), why)
+            }
+        },
         JobState::Failed => {
             failure(Exit::CommandFailed, "it failed").detail(job.output.map(|error| error.to_string()))
         }

@@ -54,6 +54,9 @@ async fn attempt(lease: &Lease, job: Job, handler: &mut JoinSet<Verdict>) {
         Box::pin(prepare(lease, verdict, &mut reporter)).await;
     }
     let job_id = lease.job_id();
+    if let Some(why) = verdict.as_ref().and_then(|verdict| verdict.output_error.as_deref()) {
+        lease.run.report(JobWorkerEvent::Trouble { error: &Error::output_not_stored(job_id, why) });
+    }
     let stored = match &verdict {
         Some(verdict) if !lease.lost.is_cancelled() => lease.settle(verdict).await,
         _ => Ok(false),

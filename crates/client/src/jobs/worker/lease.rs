@@ -13,7 +13,7 @@ use tokio_util::sync::CancellationToken;
 use super::JobWorkerEvent;
 use super::cancellations::Subscription;
 use super::run::{Run, is_outage};
-use super::verdict::{Action, Verdict};
+use super::verdict::{Action, Verdict, output_note};
 use crate::call::RESPONSE_TIMEOUT;
 use crate::diagnosis::AttemptOutcome;
 use crate::error::{Error, ErrorCode};
@@ -142,8 +142,12 @@ impl Lease {
         verdict: &Verdict,
         last_error: &mut Option<Error>,
     ) -> Result<bool, Error> {
-        let mut target =
-            JobTarget { output: verdict.output.clone(), delay: verdict.delay, ..self.target.clone() };
+        let mut target = JobTarget {
+            output: verdict.output.clone(),
+            output_error: verdict.output_error.clone(),
+            delay: verdict.delay,
+            ..self.target.clone()
+        };
         let (mut has_own_output, mut may_be_stored, mut failing_since) =
             (target.output.is_some(), false, None);
         loop {
@@ -154,8 +158,13 @@ impl Lease {
             };
             // The work is done, so an output that is rejected must not make it run again.
             if !is_outage(&error) && std::mem::take(&mut has_own_output) {
-                target.output = Some(verdict.after_rejection(&error));
+                (target.output, target.output_error) = verdict.substitute(&error.to_string());
                 self.run.report(JobWorkerEvent::Trouble { error: &error });
+                continue;
+            }
+            // Servers before 0.4 reject `output_error`.
+            if let Some(why) = target.output_error.take_if(|_| !is_outage(&error)) {
+                target.output = Some(output_note(&why));
                 continue;
             }
             if !is_outage(&error) || !self.run.retries(*failing_since.get_or_insert(sent_at), &error) {

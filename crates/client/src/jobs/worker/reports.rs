@@ -7,13 +7,14 @@ use std::sync::Mutex;
 use std::time::Duration;
 
 use serde::Serialize;
-use serde_json::value::{RawValue, to_raw_value};
+use serde_json::value::RawValue;
 use tokio::sync::Notify;
 use tokio::time::sleep;
 
 use super::JobWorkerEvent;
 use super::lease::Lease;
 use super::run::is_outage;
+use super::surrogates::to_well_formed_json;
 use crate::combine::lock;
 use crate::jobs::JobReport;
 
@@ -52,7 +53,7 @@ impl Buffer {
 impl Reports {
     pub(super) fn progress<T: Serialize + ?Sized>(&self, progress: &T) {
         let refuse = |why: &str| self.log(&format!("the progress was not stored: {why}"));
-        match to_raw_value(progress) {
+        match to_well_formed_json(progress) {
             Err(error) => refuse(&error.to_string()),
             Ok(json) if json.get() == "null" => refuse("it is null"),
             Ok(json) if json.get().len() > PROGRESS_BYTES_MAX => refuse("it is larger than 4,096 bytes"),

@@ -8,15 +8,20 @@ use serde_json::value::{RawValue, to_raw_value};
 use serde_json::{Map, Value, json};
 
 use super::JobFailure;
-use crate::error::Error;
+use super::surrogates::to_well_formed_json;
 use crate::error_text::ERROR_BYTES_MAX;
 
 /// The largest output that the server stores.
 const OUTPUT_BYTES_MAX: usize = 1 << 20;
+/// The longest `output_error` that the server accepts.
+const OUTPUT_ERROR_BYTES_MAX: usize = 1_024;
 /// The maximum size of one field of an error that is too large.
 const FIELD_BYTES_MAX: usize = 32 << 10;
 /// The fields from which the server builds an attempt's error.
 const ESSENTIAL_FIELDS: [&str; 3] = ["name", "message", "stack"];
+
+const TOO_LARGE: &str = "it is larger than 1 MiB";
+const ELLIPSIS: &str = "…";
 
 /// The request that ends an attempt.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -42,6 +47,8 @@ impl Action {
 pub(super) struct Verdict {
     pub(super) action: Action,
     pub(super) output: Option<Box<RawValue>>,
+    /// Why a completion has no output.
+    pub(super) output_error: Option<String>,
     /// How long until the job may run again, if the handler chose that.
     pub(super) delay: Option<Duration>,
     /// Whether to hold the whole queue for `delay` first.
@@ -55,11 +62,11 @@ pub(super) struct Verdict {
 impl Verdict {
     pub(super) fn of_output<T: Serialize>(value: T) -> Self {
         let mut verdict = Self { action: Action::Complete, ..Self::release("") };
-        verdict.output = match to_raw_value(&value) {
-            Ok(json) if json.get() == "null" => None,
-            Ok(json) if json.get().len() <= OUTPUT_BYTES_MAX => Some(json),
-            Ok(_) => Some(verdict.substitute("it is larger than 1 MiB")),
-            Err(error) => Some(verdict.substitute(&error.to_string())),
+        (verdict.output, verdict.output_error) = match to_well_formed_json(&value) {
+            Ok(json) if json.get() == "null" => (None, None),
+            Ok(json) if json.get().len() <= OUTPUT_BYTES_MAX => (Some(json), None),
+            Ok(_) => verdict.substitute(TOO_LARGE),
+            Err(error) => verdict.substitute(&format!("it is not JSON: {error}")),
         };
         verdict
     }
@@ -72,11 +79,12 @@ impl Verdict {
         let mut error = Map::from_iter([("message".to_owned(), message.as_str().into())]);
         error.extend(fields);
         let essentials = ESSENTIAL_FIELDS.iter().filter_map(|&name| {
-            Some((name.to_owned(), truncated(error.get(name)?.as_str()?, ERROR_BYTES_MAX)))
+            Some((name.to_owned(), Value::from(truncated(error.get(name)?.as_str()?, ERROR_BYTES_MAX))))
         });
         let mut verdict = Self {
             action,
             output: None,
+            output_error: None,
             delay,
             holds_queue,
             reason: message,
@@ -88,7 +96,7 @@ impl Verdict {
             output = raw(&error);
         }
         let fits = output.get().len() <= OUTPUT_BYTES_MAX;
-        verdict.output = Some(if fits { output } else { verdict.substitute("it is larger than 1 MiB") });
+        verdict.output = Some(if fits { output } else { verdict.essential_error(TOO_LARGE) });
         verdict
     }
 
@@ -96,6 +104,7 @@ impl Verdict {
         Self {
             action: Action::Release,
             output: None,
+            output_error: None,
             delay: None,
             holds_queue: false,
             reason: reason.to_owned(),
@@ -103,35 +112,38 @@ impl Verdict {
         }
     }
 
-    /// Returns the small output to store after the server or a proxy has rejected the original one.
-    pub(super) fn after_rejection(&self, error: &Error) -> Box<RawValue> {
-        self.substitute(&error.to_string())
+    /// Returns the `output` and `output_error` to send in place of an output that cannot be stored.
+    pub(super) fn substitute(&self, why: &str) -> (Option<Box<RawValue>>, Option<String>) {
+        match self.action {
+            Action::Complete => (None, Some(truncated(why, OUTPUT_ERROR_BYTES_MAX - ELLIPSIS.len()))),
+            _ => (Some(self.essential_error(why)), None),
+        }
     }
 
-    fn substitute(&self, why: &str) -> Box<RawValue> {
-        let why = truncated(why, ERROR_BYTES_MAX);
-        if self.action == Action::Complete {
-            let why = why.as_str().unwrap_or_default();
-            return raw(&json!({ "message": format!("the output was not stored: {why}") }));
-        }
+    fn essential_error(&self, why: &str) -> Box<RawValue> {
         let mut error = self.essentials.clone();
-        error.insert("rest_not_stored".to_owned(), why);
+        error.insert("rest_not_stored".to_owned(), truncated(why, ERROR_BYTES_MAX).into());
         raw(&error)
     }
 }
 
+/// Returns the output that stands for an `output_error` on a server that lacks that field.
+pub(super) fn output_note(output_error: &str) -> Box<RawValue> {
+    raw(&json!({ "message": format!("the output was not stored: {output_error}") }))
+}
+
 fn shorten(field: &mut Value) {
     if let Value::String(text) = field {
-        *field = truncated(text, FIELD_BYTES_MAX);
+        *text = truncated(text, FIELD_BYTES_MAX);
     } else if let bytes @ FIELD_BYTES_MAX.. = raw(field).get().len() {
         *field = format!("({bytes} bytes were not stored)").into();
     }
 }
 
-fn truncated(text: &str, bytes: usize) -> Value {
+fn truncated(text: &str, bytes: usize) -> String {
     match (0..=bytes).rev().find(|&end| text.is_char_boundary(end)).filter(|&end| end < text.len()) {
-        Some(end) => format!("{}…", &text[..end]).into(),
-        None => text.into(),
+        Some(end) => format!("{}{ELLIPSIS}", &text[..end]),
+        None => text.to_owned(),
     }
 }
 
@@ -172,8 +184,11 @@ mod tests {
         let not_json = std::collections::BTreeMap::from([((1, 2), 3)]);
         for verdict in [Verdict::of_output("x".repeat(OUTPUT_BYTES_MAX)), Verdict::of_output(not_json)] {
             assert_eq!(verdict.action, Action::Complete);
-            assert!(stored(&verdict)["message"].to_string().contains("the output was not stored"));
+            assert!(verdict.output.is_none() && verdict.output_error.is_some());
         }
-        assert!(Verdict::of_output(()).output.is_none());
+        let empty = Verdict::of_output(());
+        assert!(empty.output.is_none() && empty.output_error.is_none());
+        let (_, long) = empty.substitute(&"x".repeat(2 * OUTPUT_ERROR_BYTES_MAX));
+        assert_eq!(long.map(|why| why.len()), Some(OUTPUT_ERROR_BYTES_MAX));
     }
 }

@@ -4,7 +4,6 @@ use std::process::Stdio;
 use std::time::Duration;
 
 use millpond_client::jobs::JobFailure;
-use serde_json::json;
 use serde_json::value::{RawValue, to_raw_value};
 use tokio::process::{Child, Command};
 
@@ -55,13 +54,16 @@ pub(super) async fn run<Stop: Future<Output = &'static str>>(
 }
 
 impl Captured {
-    /// Returns the output of a completed job.
+    /// Returns the output of a completed job. The worker repairs lone surrogates, and replaces an output above the
+    /// limit with an `output_error`.
     pub(super) fn result(&self) -> Option<Box<RawValue>> {
         let text = String::from_utf8_lossy(&self.stdout);
+        if self.stdout.len() > OUTPUT_BYTES_MAX {
+            // Trimming or parsing the captured start could make it fit, and it would pass for the whole output.
+            return Some(to_raw_value(&text).expect("a string is valid JSON"));
+        }
         let text = text.trim_end_matches(['\r', '\n']);
-        let output = (!text.is_empty()).then(|| json_or_text(text))?;
-        let fits = self.stdout.len().max(output.get().len()) <= OUTPUT_BYTES_MAX;
-        Some(if fits { output } else { too_large() })
+        (!text.is_empty()).then(|| json_or_text(text))
     }
 
     /// Returns the failure to store for a command that did not succeed.
@@ -71,18 +73,12 @@ impl Captured {
     }
 }
 
-/// Returns the output that replaces one of which only the start was captured.
-fn too_large() -> Box<RawValue> {
-    let note = json!({ "message": "the command's output was not stored: it is larger than 1 MiB" });
-    to_raw_value(&note).expect("a value is valid JSON")
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
 
     #[test]
-    fn stdout_becomes_json_a_string_or_a_note() {
+    fn stdout_becomes_json_or_a_string_and_a_truncated_one_never_fits() {
         let result = |stdout: &[u8]| {
             Captured { stdout: stdout.to_vec(), ..Captured::default() }
                 .result()
@@ -91,9 +87,9 @@ mod tests {
         assert_eq!(result(b"\n"), None);
         assert_eq!(result(b"{\"n\": 1.50}\n").as_deref(), Some(r#"{"n": 1.50}"#));
         assert_eq!(result(b"a\nb\xff\n").as_deref(), Some("\"a\\nb\u{fffd}\""));
-        // The second fits only until it is escaped.
-        for large in [vec![b'1'; OUTPUT_BYTES_MAX + 1], vec![b'\\'; OUTPUT_BYTES_MAX / 2]] {
-            assert!(result(&large).is_some_and(|note| note.contains("larger than 1 MiB")));
+        for byte in [b'1', b'\n'] {
+            let truncated = vec![byte; OUTPUT_BYTES_MAX + 1];
+            assert!(result(&truncated).is_some_and(|json| json.len() > OUTPUT_BYTES_MAX));
         }
     }
 }
