@@ -1,6 +1,6 @@
 //! The progress and logs of an active job. Every report is fenced by the lease generation.
 
-use std::time::SystemTime;
+use std::time::{Duration, SystemTime};
 
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
@@ -63,9 +63,22 @@ pub struct LogLine {
 
 impl Jobs {
     /// Stores progress and log lines, and returns whether the lease was still held. This is not a heartbeat.
+    ///
+    /// A report whose lease has ended is still stored, unless the job has completed or started again.
     pub async fn report(&self, queue: &str, report: &JobReport) -> Result<bool, Error> {
         let after = if report.number.is_some() { AfterUnknown::Retry } else { AfterUnknown::Stop };
         let affected: Affected = self.attempt(self.verb(queue, "report", report), after).await.finish()?;
         Ok(!affected.ids.is_empty())
+    }
+
+    /// Like [`Jobs::report`], without retries.
+    pub(super) async fn report_once(
+        &self,
+        queue: &str,
+        report: &JobReport,
+        timeout: Duration,
+    ) -> Result<bool, Error> {
+        let call = self.verb(queue, "report", report).within(timeout);
+        Ok(!self.client.fetch_once::<Affected>(call).await?.ids.is_empty())
     }
 }

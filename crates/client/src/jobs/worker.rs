@@ -27,7 +27,8 @@
 //! - If the response to a fetch is lost, the worker has the server return its jobs without using an attempt.
 //! - While a handler runs, the worker sends a heartbeat after each third of the job's `heartbeat`, and at least
 //!   every 10 s.
-//! - The watch reports a cancelled job at once, which [cancels its handler](ActiveJob::cancelled).
+//! - If another client cancels, deletes, fails or releases a job, the watch [cancels its handler](ActiveJob::cancelled)
+//!   at once. The server starts nothing in that job's place until the handler has ended, or for 30 s.
 //! - A handler can store [progress](ActiveJob::progress) and [logs](ActiveJob::log), and choose when its job runs
 //!   again with a [`JobFailure`].
 //! - Heartbeats and results are retried through an outage, until they are stored or the server reports that the
@@ -268,8 +269,8 @@ pub enum JobWorkerEvent<'a> {
     Lost {
         /// The job's ID.
         job_id: &'a str,
-        /// Why the result could not be stored. `None` if the lease had expired, or another client had cancelled or
-        /// settled the job.
+        /// Why the result could not be stored. `None` if the lease had expired, or another client had cancelled,
+        /// deleted or settled the job.
         error: Option<&'a Error>,
     },
     /// A job returned to the queue without using an attempt.

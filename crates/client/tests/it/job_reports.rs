@@ -2,11 +2,13 @@
 
 use std::time::Duration;
 
-use millpond_client::jobs::{ActiveJob, Job};
+use millpond_client::Error;
+use millpond_client::jobs::{ActiveJob, Job, JobTally};
 use millpond_test_wait::eventually_async;
+use tokio::task::JoinHandle;
 
 use crate::job_workers::{Handled, counts, get, never, send, server, worker};
-use crate::proxy::{Proxy, Route};
+use crate::proxy::{Proxy, Route, pass};
 
 /// Completes one job, whose first report takes `route`. Returns the job and the number of report requests.
 async fn complete(route: Route, handler: fn(&ActiveJob)) -> (Job, usize) {
@@ -23,7 +25,7 @@ async fn complete(route: Route, handler: fn(&ActiveJob)) -> (Job, usize) {
     (get(&server, &id).await, proxy.bodies("report").len())
 }
 
-fn lines(job: &Job) -> Vec<&str> {
+pub(crate) fn lines(job: &Job) -> Vec<&str> {
     job.logs.iter().map(|line| line.text.as_str()).collect()
 }
 
@@ -84,4 +86,45 @@ async fn reports_can_be_read_while_the_handler_runs() {
     stop.cancel();
     assert_eq!(counts(running.await.unwrap()), [1, 0, 0, 0]);
     assert_eq!(lines(&get(&server, &id).await), ["first", "last"]);
+}
+
+/// Runs one job, and returns once its handler has ended and its last report has been unacknowledged for 7 s.
+async fn delay_last_report(proxy: &Proxy) -> JoinHandle<Result<JobTally, Error>> {
+    let stop = never();
+    let running = tokio::spawn(worker(&proxy.client).run(stop.clone(), move |active| {
+        stop.cancel();
+        active.progress(&200);
+        std::future::ready(Handled::Ok(()))
+    }));
+    eventually_async("the report is sent", async || !proxy.bodies("report").is_empty()).await;
+    pass(Duration::from_secs(7)).await;
+    running
+}
+
+#[tokio::test]
+async fn the_last_report_waits_out_an_outage_as_the_result_does() {
+    let (server, recovered) = (server(|_| {}).await, never());
+    let is_up = recovered.clone();
+    let route = move |verb: &str, _: &str| match verb {
+        "report" | "touch" | "complete" if !is_up.is_cancelled() => {
+            Route::Problem(503, "storage_unavailable")
+        }
+        _ => Route::Forward,
+    };
+    let (proxy, id) = (Proxy::start(&server, route).await, send(&server, 1).await);
+    let running = delay_last_report(&proxy).await;
+    eventually_async("the worker checks the server", async || !proxy.bodies("touch").is_empty()).await;
+    pass(Duration::from_secs(60)).await;
+    recovered.cancel();
+    assert_eq!(counts(running.await.unwrap()), [1, 0, 0, 0]);
+    assert_eq!(get(&server, &id).await.progress.unwrap().get(), "200");
+}
+
+#[tokio::test]
+async fn the_last_report_is_given_up_if_nothing_else_is_delayed() {
+    let server = server(|_| {}).await;
+    let route = |verb: &str, _: &str| if verb == "report" { Route::Hang } else { Route::Forward };
+    let (proxy, _) = (Proxy::start(&server, route).await, send(&server, 1).await);
+    let running = delay_last_report(&proxy).await;
+    assert_eq!(counts(running.await.unwrap()), [1, 0, 0, 0]);
 }

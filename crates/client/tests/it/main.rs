@@ -4,6 +4,7 @@ mod calls;
 mod combining;
 mod evidence;
 mod job_controls;
+mod job_endings;
 mod job_outputs;
 mod job_reports;
 mod job_workers;

@@ -105,7 +105,8 @@ async fn serve(mut stream: TcpStream, route: Route, upstream: &str, request: &st
     stream.write_all(response.as_bytes()).await
 }
 
-async fn pass(time: Duration) {
+/// Moves the test's clock forward.
+pub(crate) async fn pass(time: Duration) {
     if !time.is_zero() {
         tokio::time::pause();
         tokio::time::advance(time).await;

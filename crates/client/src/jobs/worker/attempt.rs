@@ -7,11 +7,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::task::{JoinError, JoinSet};
-use tokio::time::{Instant, sleep_until, timeout};
+use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 use super::fetcher::GRACE_MIN;
 use super::handler::Signal;
-use super::lease::Lease;
+use super::lease::{Lease, REQUEST_TIMEOUT};
 use super::reports::{Reporter, Reports};
 use super::verdict::{Action, Verdict};
 use super::{ActiveJob, Cancellation, JobFailure, JobWorkerEvent};
@@ -19,9 +19,11 @@ use crate::error::Error;
 use crate::error_text;
 use crate::jobs::{Hold, Job};
 
-/// How long a hold and the last report may delay the result, which must still be stored within the lease's grace.
+/// How long a hold and the last report may delay the result, before and after a heartbeat has shown that the server
+/// is up. The result must still be stored within the lease's grace.
 const PREPARATION_MAX: Duration = Duration::from_secs(5);
-const _: () = assert!(2 * PREPARATION_MAX.as_secs() <= GRACE_MIN.as_secs());
+pub(super) const LAST_TRY: Duration = Duration::from_secs(1);
+const _: () = assert!(PREPARATION_MAX.as_secs() + LAST_TRY.as_secs() < GRACE_MIN.as_secs());
 
 const NOT_STARTED: &str = "the handler was not started because its lease may have ended";
 const STOPPED: &str = "the worker was stopped";
@@ -40,6 +42,11 @@ pub(super) async fn run(lease: Lease, job: Job) {
         () = attempt(&lease, job, &mut handler) => {}
         never = heartbeats => match never {},
     }
+    // A handler that blocks its thread cannot be dropped, so its job is stopping until it yields.
+    handler.try_join_next();
+    if !handler.is_empty() {
+        lease.subscription.end_lease();
+    }
 }
 
 async fn attempt(lease: &Lease, job: Job, handler: &mut JoinSet<Verdict>) {
@@ -50,8 +57,9 @@ async fn attempt(lease: &Lease, job: Job, handler: &mut JoinSet<Verdict>) {
         verdict = execute(lease, job, Arc::clone(&reports), handler) => verdict,
         never = reporter.run() => match never {},
     };
-    if let Some(verdict) = verdict.as_ref().filter(|verdict| verdict.holds_queue || reporter.has_unsent()) {
-        Box::pin(prepare(lease, verdict, &mut reporter)).await;
+    let hold = verdict.as_ref().filter(|verdict| verdict.holds_queue).and_then(|verdict| verdict.delay);
+    if hold.is_some() || reporter.has_unsent() {
+        Box::pin(prepare(lease, hold, &mut reporter)).await;
     }
     let job_id = lease.job_id();
     if let Some(why) = verdict.as_ref().and_then(|verdict| verdict.output_error.as_deref()) {
@@ -72,10 +80,10 @@ async fn attempt(lease: &Lease, job: Job, handler: &mut JoinSet<Verdict>) {
 }
 
 /// Sends the hold and the last report, which must precede the result. Neither can prevent it from being stored.
-async fn prepare(lease: &Lease, verdict: &Verdict, reporter: &mut Reporter<'_>) {
+async fn prepare(lease: &Lease, hold: Option<Duration>, reporter: &mut Reporter<'_>) {
     let (run, jobs) = (&lease.run, &lease.run.worker.jobs);
     let requests = async {
-        if let Some(delay) = verdict.delay.filter(|_| verdict.holds_queue)
+        if let Some(delay) = hold
             && let Err(error) = jobs.hold(&run.worker.queue, Hold::For(delay)).await
         {
             run.report(JobWorkerEvent::Trouble { error: &error });
@@ -86,11 +94,25 @@ async fn prepare(lease: &Lease, verdict: &Verdict, reporter: &mut Reporter<'_>) 
         biased;
         () = requests => return,
         () = run.overdue.cancelled() => {}
-        () = sleep_until(lease.expires_at.min(Instant::now()) + PREPARATION_MAX) => {}
+        () = preparation_timeout(lease) => {}
     }
     let reason = format!("the hold or last report of job {} timed out", lease.job_id());
     let error = Error::Unanswered { url: jobs.client.url().to_owned(), reason };
     run.report(JobWorkerEvent::Trouble { error: &error });
+}
+
+/// Returns when the hold and the last report must be given up.
+async fn preparation_timeout(lease: &Lease) {
+    sleep_until(lease.expires_at.min(Instant::now()) + PREPARATION_MAX).await;
+    // While a heartbeat cannot be stored, neither could the result, so waiting does not delay it.
+    let checked_at = Instant::now();
+    tokio::select! {
+        biased;
+        () = lease.lost.cancelled() => {}
+        () = lease.wait_for_server() => {}
+    }
+    // A request that was sent during an outage may have to time out first.
+    sleep(LAST_TRY + checked_at.elapsed().min(REQUEST_TIMEOUT)).await;
 }
 
 /// Runs the handler and returns what to store, or `None` if the lease was lost.
@@ -111,7 +133,9 @@ async fn execute(
     let deadline = own_deadline.map_or(lease.expires_at, |own| own.min(lease.expires_at));
     let signal = Signal::default();
     let (shared, active) = (Arc::clone(run), ActiveJob { job, signal: signal.clone(), reports });
+    let subscription = Arc::clone(&lease.subscription);
     handler.spawn(async move {
+        let _subscription = subscription;
         // Checked here, because another handler can block the thread before this task gets to run.
         if Instant::now() >= valid_until {
             return Verdict::release(NOT_STARTED);

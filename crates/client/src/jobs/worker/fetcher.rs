@@ -142,7 +142,8 @@ impl<'a> Fetcher<'a> {
         let worker = &self.run.worker;
         let mut options = FetchOptions::from(worker.filters.clone());
         options.max_jobs = u32::try_from(room).ok();
-        options.grace = Some(GRACE_MIN.max(worker.cleanup_timeout + Duration::from_secs(1)));
+        options.grace =
+            Some(GRACE_MIN.max(worker.cleanup_timeout + attempt::LAST_TRY + Duration::from_secs(1)));
         let sent_at = Instant::now();
         let (jobs, leased_at) = match self.fetch_numbered(&options).await? {
             Some(jobs) => (jobs, sent_at),

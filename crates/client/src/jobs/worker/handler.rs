@@ -19,7 +19,8 @@ const HOLD_MAX: Duration = Duration::from_secs(14 * 86_400);
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Cancellation {
-    /// The lease expired, or another client cancelled or settled the job. The handler's result is discarded.
+    /// The lease expired, or another client cancelled, deleted or settled the job. The handler's result is
+    /// discarded, but its progress and logs are stored.
     LeaseLost,
     /// The worker was interrupted, or its stop timed out. The job is released unless the handler returns `Ok`.
     Stopped,
@@ -71,8 +72,8 @@ impl ActiveJob {
 
     /// Appends a line to the job's log, truncated to 4,096 bytes. This never waits and never fails the job.
     ///
-    /// The worker sends new lines twice a second, and tries for up to 5 s to send the rest before it stores the
-    /// result. Beyond 1,000 unsent lines or 64 KiB, it drops the oldest and counts them.
+    /// The worker sends new lines twice a second, and the rest before it stores the result. It waits 6 s for
+    /// that, or throughout an outage. Beyond 1,000 unsent lines or 64 KiB, it drops the oldest and counts them.
     pub fn log(&self, line: impl AsRef<str>) {
         self.reports.log(line.as_ref());
     }

@@ -24,7 +24,7 @@ const HEARTBEAT_MAX: Duration = Duration::from_secs(10);
 /// The maximum delay between the attempts of a heartbeat or settlement.
 const RETRY_MAX: Duration = Duration::from_secs(1);
 /// The timeout of a request with a small body: half of the time that the server allows after an outage.
-const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
+pub(super) const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 /// The slowest upload of an output that the timeout allows for.
 const BYTES_PER_SECOND_MIN: u64 = 40_000;
 
@@ -32,8 +32,8 @@ pub(super) struct Lease {
     pub(super) run: Arc<Run>,
     /// Cancelled once the server has reported that the job is no longer active under this lease.
     pub(super) lost: CancellationToken,
-    /// Lets the watch cancel `lost`.
-    _subscription: Subscription,
+    /// Lets the watch cancel `lost`. The handler's task shares it, because a blocked handler outlasts its attempt.
+    pub(super) subscription: Arc<Subscription>,
     /// When the job's `expire_in` ends.
     pub(super) expires_at: Instant,
     target: JobTarget,
@@ -57,7 +57,7 @@ impl Lease {
         Self {
             run: Arc::clone(run),
             lost: subscription.token.clone(),
-            _subscription: subscription,
+            subscription: Arc::new(subscription),
             expires_at: leased_at + job.settings.expire_in,
             target: job.target(),
             start_time: job.start_time,
@@ -99,7 +99,7 @@ impl Lease {
                 biased;
                 Some(Ok((sent_at, result))) = touches.join_next() => match result {
                     Ok(true) => due = due.max(sent_at + interval),
-                    Ok(false) => return self.lost.cancel(),
+                    Ok(false) => return self.subscription.end_lease(),
                     Err(error) => self.run.report(JobWorkerEvent::Trouble { error: &error }),
                 },
                 () = sleep_until(due) => {
@@ -111,6 +111,19 @@ impl Lease {
                     due = sent_at + self.retry_interval();
                 }
             }
+        }
+    }
+
+    /// Returns once the server has responded to a heartbeat, or the worker has given up on it.
+    pub(super) async fn wait_for_server(&self) {
+        let failing_since = Instant::now();
+        loop {
+            let sent_at = Instant::now();
+            match self.touch(REQUEST_TIMEOUT).await {
+                Err(error) if is_outage(&error) && self.run.retries(failing_since, &error) => {}
+                _ => return,
+            }
+            sleep_until(sent_at + self.retry_interval()).await;
         }
     }
 

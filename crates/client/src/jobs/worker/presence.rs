@@ -35,7 +35,7 @@ const WATCH_TIMEOUT: Duration = Duration::from_secs(24);
 const RENEWAL_DELAY: Duration = Duration::from_millis(250);
 /// The delay before a failed watch is retried.
 const RETRY_DELAY: Duration = Duration::from_secs(1);
-/// How long workers long-poll before they check whether the server has been upgraded.
+/// How long workers do without a feature before they check whether the server has been upgraded.
 const PROBE_INTERVAL: Duration = Duration::from_secs(60);
 /// The timeout of the request that removes a worker from the roster.
 const LEAVE_TIMEOUT: Duration = Duration::from_secs(1);
@@ -66,7 +66,7 @@ struct Presence {
     /// Held by the worker that sends the watches.
     watcher: tokio::sync::Mutex<()>,
     /// Asks that worker for a new watch.
-    changed: Notify,
+    changed: Arc<Notify>,
 }
 
 #[derive(Default)]
@@ -76,6 +76,8 @@ struct State {
     number: u64,
     /// Until when the server counts as too old for watches.
     too_old_until: Option<Instant>,
+    /// Until when watches omit `stopping`, which servers before 0.4 reject.
+    omit_stopping_until: Option<Instant>,
 }
 
 /// One worker's part of the watch.
@@ -87,6 +89,9 @@ struct Entry {
     max_jobs: usize,
     #[serde(flatten)]
     filters: JobFilters,
+    /// The jobs whose attempts still run although their leases have ended.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    stopping: Vec<String>,
     /// Whether a watch that is in flight will return for this worker's jobs.
     #[serde(skip)]
     is_watched: bool,
@@ -119,6 +124,13 @@ struct Watch {
     sent_at: Instant,
     /// For each of its entries that was waiting, the entry's key.
     waiting: Vec<Option<u64>>,
+    has_stopping: bool,
+}
+
+impl Watch {
+    fn was_rejected_for_stopping(&self, error: &Error) -> bool {
+        self.has_stopping && error.code() == Some(&ErrorCode::UnknownField)
+    }
 }
 
 impl State {
@@ -152,27 +164,34 @@ impl Presence {
             host: if host.is_empty() { "unknown".to_owned() } else { host },
             process_id: std::process::id(),
         };
+        let changed = Arc::new(Notify::new());
         Self {
             path,
             identity,
             state: Mutex::default(),
-            cancellations: Cancellations::default(),
+            cancellations: Cancellations::new(Arc::clone(&changed)),
             watcher: Default::default(),
-            changed: Notify::new(),
+            changed,
         }
     }
 
     /// Returns the request for a new watch, which replaces the previous one.
     fn next_watch(&self, state: &mut State) -> (Watch, Call) {
         let number = state.next_number();
-        state.entries.values_mut().for_each(|entry| entry.is_watched = entry.max_jobs > 0);
+        // Read before `stopping`, so that a watch never acknowledges a notice without listing its job.
+        let cancellations_after = self.cancellations.last_number();
+        let sends_stopping = state.omit_stopping_until.is_none_or(|until| until <= Instant::now());
+        for (key, entry) in &mut state.entries {
+            entry.is_watched = entry.max_jobs > 0;
+            entry.stopping = if sends_stopping { self.cancellations.stopping(*key) } else { Vec::new() };
+        }
+        let has_stopping = state.entries.values().any(|entry| !entry.stopping.is_empty());
         let waiting = state.entries.iter().map(|(key, entry)| entry.is_watched.then_some(*key)).collect();
         let queues = state.entries.values().collect();
-        let cancellations_after = self.cancellations.last_number();
         let body =
             WatchBody { worker: &self.identity, number, wait: WATCH_WAIT, queues, cancellations_after };
         let call = Call::harmless(&format!("{}:watch", self.path)).json(&body).within(WATCH_TIMEOUT);
-        (Watch { number, sent_at: Instant::now(), waiting }, call)
+        (Watch { number, sent_at: Instant::now(), waiting, has_stopping }, call)
     }
 
     /// Wakes the workers whose queues are ready, and returns when the next watch is due. A watch that has been
@@ -234,6 +253,7 @@ impl Registration {
             slots: worker.concurrency,
             max_jobs: 0,
             filters: worker.filters.clone(),
+            stopping: Vec::new(),
             is_watched: false,
             wake: Arc::clone(&wake),
             observer: Arc::clone(&worker.observer),
@@ -265,6 +285,10 @@ impl Registration {
                         due = due.or(Some(renewal));
                     }
                     (Ok(ready), false) => _ = self.presence.watched(&watch, ready, false),
+                    (Err(error), true) if watch.was_rejected_for_stopping(&error) => {
+                        self.state().omit_stopping_until = Some(Instant::now() + PROBE_INTERVAL);
+                        due = Some(not_before);
+                    }
                     (Err(error), true) => {
                         self.presence.not_watched(&error);
                         not_before = self.state().too_old_until().unwrap_or(watch.sent_at + RETRY_DELAY);
@@ -317,11 +341,14 @@ impl Registration {
 
     /// Subscribes to the cancellation of a job that has just been fetched.
     pub(super) fn subscribe(&self, job: &Job) -> Subscription {
-        self.presence.cancellations.subscribe(AttemptKey {
-            queue: job.queue.clone(),
-            id: job.id.clone(),
-            lease_generation: job.lease_generation.unwrap_or_default(),
-        })
+        self.presence.cancellations.subscribe(
+            self.key,
+            AttemptKey {
+                queue: job.queue.clone(),
+                id: job.id.clone(),
+                lease_generation: job.lease_generation.unwrap_or_default(),
+            },
+        )
     }
 
     pub(super) fn next_fetch(&self) -> Numbered<'_> {

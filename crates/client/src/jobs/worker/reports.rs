@@ -12,10 +12,11 @@ use tokio::sync::Notify;
 use tokio::time::sleep;
 
 use super::JobWorkerEvent;
-use super::lease::Lease;
+use super::lease::{Lease, REQUEST_TIMEOUT};
 use super::run::is_outage;
 use super::surrogates::to_well_formed_json;
 use crate::combine::lock;
+use crate::error::ErrorCode;
 use crate::jobs::JobReport;
 
 /// How long lines are collected for one report, and the delay before a failed report is retried.
@@ -131,23 +132,28 @@ impl<'a> Reporter<'a> {
         })
     }
 
-    /// Sends the unacknowledged report until the server has accepted or rejected it.
+    /// Sends the unacknowledged report until the server has accepted or rejected it. The server stores it even if
+    /// the lease has ended.
     async fn send(&mut self) {
         let (Some(report), run) = (&self.unacknowledged, &self.lease.run) else { return };
-        while !self.lease.lost.is_cancelled() {
-            match run.worker.jobs.report(&run.worker.queue, report).await {
-                Ok(true) => break,
-                Ok(false) => self.lease.lost.cancel(),
+        loop {
+            match run.worker.jobs.report_once(&run.worker.queue, report, REQUEST_TIMEOUT).await {
+                Ok(true) => {}
+                Ok(false) => self.lease.subscription.end_lease(),
+                Err(error) if error.code() == Some(&ErrorCode::QueueNotFound) => {
+                    self.lease.subscription.end_lease()
+                }
                 Err(error) => {
                     run.report(JobWorkerEvent::Trouble { error: &error });
-                    if !is_outage(&error) {
-                        let lines = report.logs.len() as u64 + u64::from(report.dropped_count.unwrap_or(0));
-                        lock(&self.reports.buffer).dropped += lines;
-                        break;
+                    if is_outage(&error) {
+                        sleep(INTERVAL).await;
+                        continue;
                     }
-                    sleep(INTERVAL).await;
+                    let lines = report.logs.len() as u64 + u64::from(report.dropped_count.unwrap_or(0));
+                    lock(&self.reports.buffer).dropped += lines;
                 }
             }
+            break;
         }
         self.unacknowledged = None;
     }

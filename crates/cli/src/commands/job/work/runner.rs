@@ -22,7 +22,7 @@ const OUTAGE_GAP: Duration = Duration::from_secs(10);
 const OUTAGE_ERRORS_MAX: usize = 10;
 
 const TIMED_OUT: &str = "the job timed out";
-const LOST: &str = "its lease was lost: it expired, or another client cancelled or settled the job";
+const LOST: &str = "its lease was lost: it expired, or another client cancelled, deleted or settled the job";
 
 pub(super) struct Runner {
     queue: String,
