@@ -36,6 +36,7 @@ use millpond_server::SettingsError;
 
 use arguments::{Arguments, Command};
 use commands::offline::database_advice;
+use commands::work::watchdog;
 use commands::{npm, run, run_to_end, servers};
 use exit::Exit;
 use serve_arguments::ArgumentError;
@@ -43,6 +44,9 @@ use services::DatabaseFailed;
 
 /// Runs the command that the process's arguments name.
 pub fn main() -> ExitCode {
+    if std::env::args_os().nth(1).is_some_and(|argument| argument == watchdog::ARGUMENT) {
+        return watchdog::run();
+    }
     let matches = help::group_commands(examples::add_to(Arguments::command())).get_matches();
     let arguments = Arguments::from_arg_matches(&matches).unwrap_or_else(|error| error.exit());
     unused_options::warn(&matches);

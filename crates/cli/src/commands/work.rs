@@ -5,11 +5,13 @@
 //! for running commands. A second signal terminates them; a third exits without releasing the leases.
 
 pub(super) mod child;
+mod groups;
 mod preflight;
 pub(super) mod program;
 pub(super) mod report;
 pub(super) mod session;
 pub(super) mod stderr;
+pub(crate) mod watchdog;
 
 use std::sync::Arc;
 use std::time::Duration;

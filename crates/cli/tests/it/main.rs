@@ -24,6 +24,7 @@ mod jobs;
 mod json;
 mod lists;
 mod mock;
+mod orphans;
 mod process;
 mod quick_starts;
 mod refusals;

@@ -9,16 +9,17 @@ use std::process::{ExitStatus, Stdio};
 use std::time::Duration;
 
 use millpond_client::{CancellationToken, Client, Delivery, ErrorCode, LeasedMessage};
-use rustix::process::{Pid, Signal, kill_process_group, test_kill_process_group};
+use rustix::process::Signal;
 use tokio::io::AsyncWriteExt as _;
 use tokio::process::{Child, Command};
 
+use super::groups::Groups;
 use super::stderr::{self, Tail};
 use crate::commands::reader::Reader;
 
 /// The grace period between SIGTERM and SIGKILL.
 const TERMINATE_GRACE: Duration = Duration::from_secs(5);
-/// How often the process group is checked for remaining processes during that period.
+/// How often the process groups are checked for remaining processes during that period.
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// The delay before a failed payload download is retried.
 const DOWNLOAD_RETRY_DELAY: Duration = Duration::from_secs(1);
@@ -196,7 +197,7 @@ pub(super) async fn supervise(
     data: &[u8],
     stop: impl Future<Output = &'static str>,
 ) -> Ended {
-    let group = Group::of(&child);
+    let mut groups = Groups::of(&child);
     let mut stdin = child.stdin.take();
     let feed = async {
         if let Some(stdin) = &mut stdin {
@@ -210,62 +211,32 @@ pub(super) async fn supervise(
     let status = tokio::select! {
         status = child.wait() => status,
         never = feed => match never {},
-        reason = stop => return ended(child, group, reason).await,
+        reason = stop => return ended(child, groups, reason).await,
     };
-    group.let_go();
+    groups.let_go();
     match status {
         Ok(status) => Ended::of(status),
         Err(error) => Ended::fault(format!("waiting for the command failed: {error}")),
     }
 }
 
-/// A command's process group, killed on drop unless `let_go` was called.
-///
-/// A process that leaves the group (`setsid`) escapes. So does the whole group if the worker receives
-/// SIGKILL, because no destructor runs.
-struct Group(Option<Pid>);
-
-impl Group {
-    fn of(child: &Child) -> Self {
-        Self(child.id().and_then(|id| Pid::from_raw(i32::try_from(id).ok()?)))
-    }
-
-    fn signal(&self, signal: Signal) -> bool {
-        self.0.is_some_and(|group| kill_process_group(group, signal).is_ok())
-    }
-
-    fn is_left(&self) -> bool {
-        self.0.is_some_and(|group| test_kill_process_group(group).is_ok())
-    }
-
-    fn let_go(mut self) {
-        self.0 = None;
-    }
-}
-
-impl Drop for Group {
-    fn drop(&mut self) {
-        self.signal(Signal::KILL);
-    }
-}
-
-/// Terminates the command's process group with SIGTERM, and with SIGKILL after the grace period.
-async fn ended(mut child: Child, group: Group, reason: &str) -> Ended {
-    group.signal(Signal::TERM);
+/// Terminates the command's process groups with SIGTERM, and with SIGKILL after the grace period.
+async fn ended(mut child: Child, mut groups: Groups, reason: &str) -> Ended {
+    groups.signal(Signal::TERM);
     let over = async {
         let status = child.wait().await;
         // The shell may exit long before its children. Its ID is not reused while its group has members, so
         // this still checks the same group.
-        while group.is_left() {
+        while groups.have_processes() {
             tokio::time::sleep(POLL_INTERVAL).await;
         }
         status
     };
     let status = if let Ok(status) = tokio::time::timeout(TERMINATE_GRACE, over).await {
-        group.let_go();
+        groups.let_go();
         status
     } else {
-        drop(group);
+        drop(groups);
         child.wait().await
     };
     let code = status.ok().and_then(|status| status.code());

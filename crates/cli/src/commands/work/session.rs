@@ -1,4 +1,4 @@
-//! The signal handling, output and exit code that `work` and `job work` share.
+//! The signal handling, watchdog, output and exit code that `work` and `job work` share.
 
 use std::sync::Arc;
 use std::task::Poll;
@@ -9,6 +9,7 @@ use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::task::JoinHandle;
 
 use super::report::{Report, Subject};
+use super::watchdog::Watchdog;
 use crate::commands::reader::Reader;
 use crate::exit::{Exit, Failure, Outcome};
 
@@ -31,6 +32,7 @@ pub(crate) struct Session {
     pub(crate) stops: Stops,
     pub(crate) report: Arc<Report>,
     signals: JoinHandle<()>,
+    _watchdog: Option<Watchdog>,
 }
 
 impl Session {
@@ -38,7 +40,10 @@ impl Session {
         let stops = Stops::default();
         let report = Arc::new(Report::new(reader, subject, json, concurrency.into(), stops.drain.clone())?);
         let signals = tokio::spawn(watch_signals(stops.clone(), Arc::clone(&report))?);
-        Ok(Self { stops, report, signals })
+        let watchdog = Watchdog::start().inspect_err(|error| {
+            report.say(&format!("commands will outlive a killed worker: its watchdog cannot start: {error}"));
+        });
+        Ok(Self { stops, report, signals, _watchdog: watchdog.ok() })
     }
 
     /// Flushes the output and the summary, and returns the failure that stopped the worker, if any.
