@@ -10,5 +10,6 @@ static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 fn main() -> std::process::ExitCode {
     name_service::use_built_in_sources();
+    name_service::use_every_address();
     millpond::main()
 }
