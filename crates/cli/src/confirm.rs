@@ -5,6 +5,7 @@ use std::io::{self, IsTerminal as _, Write as _};
 use clap::Args;
 
 use crate::exit::{Exit, Failure, Outcome};
+use crate::output::safe;
 
 #[derive(Clone, Copy, Debug, Args)]
 pub(crate) struct Confirm {
@@ -36,7 +37,7 @@ impl Confirm {
 
     /// Prompts the user, and fails unless the answer is yes.
     pub(crate) async fn ask(self, what: &str, question: &str) -> Outcome<()> {
-        let question = format!("{question} [y/N] ");
+        let question = format!("{} [y/N] ", safe(question));
         let failed =
             |error: io::Error| Failure::new(Exit::Refused, format!("cannot {what}"), error.to_string());
         // On another thread, so that Ctrl-C works meanwhile.

@@ -1,7 +1,7 @@
 //! Output formatting: JSON, tables and text, with control characters made safe for terminals.
 
 use std::fmt::Write as _;
-use std::io::{self, Write as _};
+use std::io::{self, IsTerminal as _, Write as _};
 use std::time::{Duration, SystemTime};
 
 use clap::Args;
@@ -42,18 +42,20 @@ pub(crate) fn notice(text: &str) {
     let _: io::Result<()> = writeln!(io::stderr(), "{}", safe(text));
 }
 
-/// Prints text and a newline.
+/// Prints lines of text and a newline, with control characters made safe for a terminal.
 pub(crate) fn print(text: &str) -> Outcome<()> {
-    let mut stdout = io::stdout().lock();
-    let written = writeln!(stdout, "{text}").and_then(|()| stdout.flush());
-    written.map_err(|error| match error.kind() {
-        io::ErrorKind::BrokenPipe => Failure::unread(),
-        _ => Failure::new(Exit::Refused, "cannot write to stdout", error.to_string()),
-    })
+    write_stdout((safe_lines(text) + "\n").as_bytes())
 }
 
-/// Prints bytes unchanged.
+/// Prints bytes unchanged, unless stdout is a terminal.
 pub(crate) fn print_bytes(bytes: &[u8]) -> Outcome<()> {
+    if io::stdout().is_terminal() {
+        return write_stdout(safe_lines(&String::from_utf8_lossy(bytes)).as_bytes());
+    }
+    write_stdout(bytes)
+}
+
+fn write_stdout(bytes: &[u8]) -> Outcome<()> {
     let mut stdout = io::stdout().lock();
     let written = stdout.write_all(bytes).and_then(|()| stdout.flush());
     written.map_err(|error| match error.kind() {
@@ -64,7 +66,7 @@ pub(crate) fn print_bytes(bytes: &[u8]) -> Outcome<()> {
 
 /// Prints one line of JSON.
 pub(crate) fn print_json<T: Serialize>(value: &T) -> Outcome<()> {
-    print(&json_line(value))
+    write_stdout((json_line(value) + "\n").as_bytes())
 }
 
 /// Serializes a value as one line of JSON. Payloads are raw JSON, so they can contain the sender's line breaks.
@@ -75,9 +77,11 @@ fn json_line<T: Serialize>(value: &T) -> String {
         if !in_string && character.is_ascii_whitespace() {
             continue;
         }
-        if character.is_control() {
+        if is_control(character) {
             // JSON itself escapes only the control characters below U+0020.
-            let _ = write!(line, "\\u{:04x}", u32::from(character));
+            for unit in character.encode_utf16(&mut [0; 2]) {
+                let _ = write!(line, "\\u{unit:04x}");
+            }
             continue;
         }
         line.push(character);
@@ -100,6 +104,15 @@ impl Table {
     /// Adds a row, with control characters made safe for a terminal.
     pub(crate) fn row(&mut self, cells: impl IntoIterator<Item = String>) {
         self.rows.push(cells.into_iter().map(|cell| safe(&cell)).collect());
+    }
+
+    /// Adds a last column with one cell for each row, unless all are empty.
+    pub(crate) fn optional_column(&mut self, name: &str, cells: Vec<String>) {
+        if cells.iter().any(|cell| !cell.is_empty()) {
+            for (row, cell) in self.rows.iter_mut().zip(std::iter::once(name.to_owned()).chain(cells)) {
+                row.push(safe(&cell));
+            }
+        }
     }
 
     pub(crate) fn render(&self) -> String {
@@ -208,9 +221,40 @@ pub(crate) fn abbreviated(text: &str) -> String {
     shown
 }
 
+/// Returns whether a character can control a terminal, or reorder or hide text. Besides the C0 and C1 controls and
+/// the line separators, these are Unicode's invisible characters, except the variation selectors that emoji use.
+fn is_control(character: char) -> bool {
+    character.is_control()
+        || matches!(
+            character,
+            '\u{ad}'
+                | '\u{34f}'
+                | '\u{61c}'
+                | '\u{115f}'..='\u{1160}'
+                | '\u{17b4}'..='\u{17b5}'
+                | '\u{180b}'..='\u{180f}'
+                | '\u{200b}'..='\u{200f}'
+                | '\u{2028}'..='\u{202e}'
+                | '\u{2060}'..='\u{206f}'
+                | '\u{3164}'
+                | '\u{feff}'
+                | '\u{ffa0}'
+                | '\u{fff0}'..='\u{fffb}'
+                | '\u{13430}'..='\u{1343f}'
+                | '\u{1bca0}'..='\u{1bca3}'
+                | '\u{1d173}'..='\u{1d17a}'
+                | '\u{e0000}'..='\u{e0fff}'
+        )
+}
+
 /// Replaces a control character, because a terminal would interpret it and the text is untrusted.
 fn printable(character: char) -> char {
-    if character.is_control() { ' ' } else { character }
+    if is_control(character) { ' ' } else { character }
+}
+
+/// Like [`safe`], but keeps line breaks and tabs.
+fn safe_lines(text: &str) -> String {
+    text.chars().map(|own| if matches!(own, '\n' | '\t') { own } else { printable(own) }).collect()
 }
 
 /// Makes untrusted text safe for a terminal.
@@ -254,6 +298,18 @@ mod tests {
         let mut table = Table::new(&["QUEUE"]);
         table.row(["\u{9b}2J".to_owned()]);
         assert_eq!(table.render(), "QUEUE\n 2J");
+    }
+
+    #[test]
+    fn bidirectional_and_invisible_characters_are_replaced_in_text_and_escaped_in_json() {
+        for hidden in "\u{ad}\u{61c}\u{200b}\u{200f}\u{2028}\u{202e}\u{2066}\u{feff}\u{e0041}".chars() {
+            let text = format!("a{hidden}b");
+            assert_eq!([safe(&text), safe_lines(&text), abbreviated(&text)], ["a b"; 3]);
+            let line = json_line(&text);
+            assert!(line.is_ascii() && serde_json::from_str::<String>(&line).unwrap() == text, "{line}");
+        }
+        let visible = "Zoë\tשלום\n日本 ❤\u{fe0f}";
+        assert_eq!(safe_lines(visible), visible);
     }
 
     #[test]

@@ -6,6 +6,7 @@ use std::time::SystemTime;
 use clap::Args;
 use millpond_client::Error;
 use millpond_client::jobs::{Job, JobOrder, JobQuery, JobState, Jobs};
+use millpond_rules::evidence::error_summary;
 use serde_json::value::RawValue;
 
 use super::{failed, id, input, show, state};
@@ -88,7 +89,7 @@ impl List {
         }
         let (found, more) = self.find(&jobs, Some(queue), query).await.map_err(failed)?;
         let empty = format!("no matching jobs in {queue}");
-        self.common.format.list(&found, &show::table(&found, |job| job.id.clone()), &empty)?;
+        self.print(&found, show::table(&found, |job| job.id.clone()), &empty)?;
         if let (true, Some(last)) = (more, found.last()) {
             notice(&format!("more jobs may exist; raise --max COUNT, or continue with --after {}", last.id));
         }
@@ -109,7 +110,7 @@ impl List {
                 abbreviated(job.data.get()),
             ]);
         }
-        self.common.format.list(&found, &table, "no matching jobs")?;
+        self.print(&found, table, "no matching jobs")?;
         if more {
             notice("more jobs may exist; raise --max COUNT");
         }
@@ -153,11 +154,21 @@ impl List {
             ]);
             found.push(job);
         }
-        self.common.format.list(&found, &table, &format!("no matching jobs in flow {flow}"))?;
+        self.print(&found, table, &format!("no matching jobs in flow {flow}"))?;
         if more {
             notice("more jobs may exist; raise --max COUNT");
         }
         Ok(Exit::Done)
+    }
+
+    /// Prints jobs. Their table gains the error of each that has failed or waits for a retry.
+    fn print(&self, jobs: &[Job], mut table: Table, empty: &str) -> Outcome {
+        let error = |job: &Job| match (&job.state, &job.output) {
+            (JobState::Failed | JobState::Retry, Some(output)) => abbreviated(&error_summary(output.get())),
+            _ => String::new(),
+        };
+        table.optional_column("ERROR", jobs.iter().map(error).collect());
+        self.common.format.list(jobs, &table, empty)
     }
 
     fn query(&self) -> JobQuery {

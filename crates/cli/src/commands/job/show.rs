@@ -83,6 +83,7 @@ fn describe(job: &Job, parents: &[JobReference], children: &[JobReference]) -> S
     let settings = settings(&job.settings);
     pairs.extend(settings.iter().map(|(name, value)| (name.as_str(), value.clone())));
     pairs.extend([("data", json(Some(&job.data))), ("output", json(job.output.as_deref()))]);
+    pairs.push(("output error", job.output_error.clone().unwrap_or_default()));
     attempts::append(fields(&pairs), &job.attempts) + &logs(job)
 }
 
