@@ -1,5 +1,7 @@
 //! Splits input into records, one per message or job: JSON Lines, pretty-printed JSON, or lines of text.
 
+mod array;
+
 use std::fmt;
 use std::io::{self, BufRead, Read as _};
 
@@ -7,8 +9,13 @@ use serde::Deserialize as _;
 use serde_json::error::Category;
 use serde_json::value::RawValue;
 
-/// The maximum size of one record, or of one array that is split. It is held in memory.
-const RECORD_MIB_MAX: u64 = 256;
+use self::array::SplitError;
+use crate::spool::Replay;
+
+/// The maximum size of an array that is split. It bounds the temporary copy of its elements.
+const ARRAY_MIB_MAX: u64 = 256;
+/// The room beyond a record's limit for the characters around it.
+const MARGIN_BYTES: u64 = 1_024;
 
 /// The way in which input is divided into records.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -64,7 +71,7 @@ pub(crate) enum Cause {
     Io(io::Error),
     Json(String),
     NotText,
-    TooLarge,
+    TooLarge { mib_max: u64 },
 }
 
 impl fmt::Display for Cause {
@@ -76,61 +83,91 @@ impl fmt::Display for Cause {
             Self::NotText => {
                 formatter.write_str("it is neither UTF-8 nor UTF-16 with a byte order mark; save it as UTF-8")
             }
-            Self::TooLarge => write!(formatter, "it is larger than {RECORD_MIB_MAX} MiB"),
+            Self::TooLarge { mib_max } => write!(formatter, "it is larger than {mib_max} MiB"),
         }
     }
 }
 
-/// An iterator over the records of UTF-8 input. It never reads beyond the last line of a record.
+/// An iterator over the records of UTF-8 input. It holds one record at a time, and never reads beyond its last line.
 pub(crate) struct Records<R> {
     input: io::Take<R>,
     layout: Layout,
+    record_mib_max: u64,
     /// The number of lines read.
     line: u64,
-    /// The remaining elements of an array that is being split.
-    elements: std::vec::IntoIter<Record>,
+    /// The array that is being split: the position of its latest element, and the remaining ones.
+    array: Option<(Position, Replay)>,
 }
 
 impl<R: BufRead> Records<R> {
-    pub(crate) fn new(input: R, layout: Layout) -> Self {
-        Self { input: input.take(0), layout, line: 0, elements: Vec::new().into_iter() }
+    pub(crate) fn new(input: R, layout: Layout, record_mib_max: u64) -> Self {
+        Self { input: input.take(0), layout, record_mib_max, line: 0, array: None }
     }
 
     fn read(&mut self) -> Result<Option<Record>, Cause> {
         loop {
-            if let Some(element) = self.elements.next() {
-                return Ok(Some(element));
+            if let Some((position, elements)) = &mut self.array
+                && let Some(text) = elements.next()
+            {
+                position.element = Some(position.element.unwrap_or(0) + 1);
+                return Ok(Some(Record { position: *position, text: text.map_err(Cause::Io)? }));
             }
-            self.input.set_limit(RECORD_MIB_MAX << 20);
+            self.array = None;
+            self.input.set_limit(self.record_bytes_max());
             self.line += 1;
-            let Some(line) = self.read_line()? else { return Ok(None) };
-            // Concatenated files may each start with a byte order mark.
-            let line = line.trim_start_matches('\u{feff}');
-            if line.trim().is_empty() {
+            let (position, mut indent) = (Position { line: self.line, element: None }, Vec::new());
+            if self.layout == Layout::SplitJson && self.starts_array(&mut indent).map_err(Cause::Io)? {
+                self.array = Some((position, self.read_array(indent)?));
                 continue;
             }
-            let position = Position { line: self.line, element: None };
+            let Some(line) = self.read_line(indent)? else { return Ok(None) };
+            let mut text = without_marks(line);
+            if text.trim().is_empty() {
+                continue;
+            }
             if self.layout == Layout::Text {
-                return Ok(Some(Record { position, text: line.trim_end_matches(['\r', '\n']).to_owned() }));
+                text.truncate(text.trim_end_matches(['\r', '\n']).len());
+                return Ok(Some(Record { position, text }));
             }
-            let value = self.read_value(line)?;
-            if self.layout == Layout::Json || !value.get().starts_with('[') {
-                return Ok(Some(Record { position, text: value.get().to_owned() }));
-            }
-            let elements: Vec<&RawValue> = serde_json::from_str(value.get()).expect("a validated array");
-            let records = elements.into_iter().zip(1..).map(|(element, number)| Record {
-                position: Position { element: Some(number), ..position },
-                text: element.get().to_owned(),
-            });
-            self.elements = records.collect::<Vec<_>>().into_iter();
+            return Ok(Some(Record { position, text: self.read_value(text)? }));
         }
     }
 
-    fn read_line(&mut self) -> Result<Option<String>, Cause> {
-        let mut bytes = Vec::new();
+    fn record_bytes_max(&self) -> u64 {
+        (self.record_mib_max << 20) + MARGIN_BYTES
+    }
+
+    /// Moves what precedes a line's value to `indent`, and returns whether that value is an array.
+    fn starts_array(&mut self, indent: &mut Vec<u8>) -> io::Result<bool> {
+        loop {
+            let next = self.input.fill_buf()?.first().copied();
+            let Some(byte) = next.filter(|byte| " \t\r\u{feff}".as_bytes().contains(byte)) else {
+                return Ok(next == Some(b'['));
+            };
+            indent.push(byte);
+            self.input.consume(1);
+        }
+    }
+
+    fn read_array(&mut self, indent: Vec<u8>) -> Result<Replay, Cause> {
+        let indent = without_marks(String::from_utf8(indent).map_err(|_| Cause::NotText)?);
+        let element_bytes_max = self.record_bytes_max();
+        self.input.set_limit((ARRAY_MIB_MAX << 20) + MARGIN_BYTES);
+        let split = array::split(indent.as_bytes().chain(&mut self.input), element_bytes_max);
+        let (elements, line_breaks) = split.map_err(|error| match error {
+            SplitError::ElementTooLarge => Cause::TooLarge { mib_max: self.record_mib_max },
+            SplitError::Json(error) => self.invalid(&error, ARRAY_MIB_MAX),
+        })?;
+        self.input.set_limit(element_bytes_max);
+        self.end_value(line_breaks)?;
+        elements.replay().map_err(Cause::Io)
+    }
+
+    /// Reads the rest of the line that starts with `bytes`.
+    fn read_line(&mut self, mut bytes: Vec<u8>) -> Result<Option<String>, Cause> {
         self.input.read_until(b'\n', &mut bytes).map_err(Cause::Io)?;
         if self.input.limit() == 0 {
-            return Err(Cause::TooLarge);
+            return Err(Cause::TooLarge { mib_max: self.record_mib_max });
         }
         // NUL bytes are valid UTF-8, but here they mean UTF-16 without a byte order mark.
         let line = String::from_utf8(bytes).ok().filter(|line| !line.contains('\0')).ok_or(Cause::NotText)?;
@@ -138,32 +175,44 @@ impl<R: BufRead> Records<R> {
     }
 
     /// Parses the value that starts on `line`, and reads further lines if it does not end there.
-    fn read_value(&mut self, line: &str) -> Result<Box<RawValue>, Cause> {
+    fn read_value(&mut self, mut line: String) -> Result<String, Cause> {
         let is_nested = line.trim_start().starts_with(['{', '[']);
-        match serde_json::from_str(line) {
-            Ok(value) => return Ok(value),
+        match serde_json::from_str::<&RawValue>(&line).map(drop) {
+            // The line is trimmed in place, because it can be large.
+            Ok(()) => {
+                line.truncate(line.trim_end().len());
+                line.replace_range(..line.len() - line.trim_start().len(), "");
+                return Ok(line);
+            }
             Err(error) if is_nested && error.is_eof() => {}
-            Err(_) if !is_nested && has_separators(line) => return Err(Cause::Csv),
+            Err(_) if !is_nested && has_separators(&line) => return Err(Cause::Csv),
             Err(_) if line.trim().contains('\r') => {
                 return Err(Cause::Json("lines end in CR alone; save it with LF or CRLF".to_owned()));
             }
-            Err(error) => return Err(self.invalid(&error)),
+            Err(error) => return Err(self.invalid(&error, self.record_mib_max)),
         }
         let mut parser = serde_json::Deserializer::from_reader(line.as_bytes().chain(&mut self.input));
-        let value = Box::<RawValue>::deserialize(&mut parser).map_err(|error| self.invalid(&error))?;
-        self.line += value.get().matches('\n').count() as u64;
-        if self.read_line()?.is_some_and(|rest| !rest.trim().is_empty()) {
-            return Err(Cause::Json("trailing characters after the value".to_owned()));
-        }
-        Ok(value)
+        let value = Box::<RawValue>::deserialize(&mut parser);
+        let value = value.map_err(|error| self.invalid(&error, self.record_mib_max))?;
+        self.end_value(value.get().matches('\n').count() as u64)?;
+        Ok(Box::<str>::from(value).into_string())
     }
 
-    /// Explains an error in the value that starts on the current line.
-    fn invalid(&self, error: &serde_json::Error) -> Cause {
+    /// Reads the rest of the last line of a value.
+    fn end_value(&mut self, line_breaks: u64) -> Result<(), Cause> {
+        self.line += line_breaks;
+        if self.read_line(Vec::new())?.is_some_and(|rest| !rest.trim().is_empty()) {
+            return Err(Cause::Json("trailing characters after the value".to_owned()));
+        }
+        Ok(())
+    }
+
+    /// Explains an error in the value that starts on the current line, and is limited to `mib_max`.
+    fn invalid(&self, error: &serde_json::Error, mib_max: u64) -> Cause {
         let (why, column) = (without_position(error), error.column());
         match (error.classify(), error.line()) {
-            _ if self.input.limit() == 0 => Cause::TooLarge,
-            (Category::Io, _) => Cause::Io(io::Error::other(why)),
+            _ if self.input.limit() == 0 => Cause::TooLarge { mib_max },
+            (Category::Data | Category::Io, _) => Cause::Io(io::Error::other(why)),
             (Category::Eof, _) => Cause::Json("the input ends before the value is complete".to_owned()),
             _ if why == "invalid unicode code point" => Cause::NotText,
             (_, 0 | 1) => Cause::Json(format!("{why} at column {column}")),
@@ -180,6 +229,12 @@ impl<R: BufRead> Iterator for Records<R> {
     fn next(&mut self) -> Option<Self::Item> {
         self.read().map_err(|cause| Unreadable { line: self.line, cause }).transpose()
     }
+}
+
+/// Removes leading byte order marks. Concatenated files may each start with one.
+fn without_marks(mut line: String) -> String {
+    line.replace_range(..line.len() - line.trim_start_matches('\u{feff}').len(), "");
+    line
 }
 
 /// Returns whether a line has several fields. A single JSON value with a trailing comma does not.
@@ -206,7 +261,7 @@ mod tests {
     use super::*;
 
     fn records(input: &str, layout: Layout) -> Vec<String> {
-        let records = Records::new(input.as_bytes(), layout).map(Result::unwrap);
+        let records = Records::new(input.as_bytes(), layout, 1).map(Result::unwrap);
         records.map(|record| format!("{} {}", record.position.id(), record.text)).collect()
     }
 
@@ -233,8 +288,34 @@ mod tests {
             (b"[\n\"Zo\xeb\"]\n", 1, "save it as UTF-8"),
             (b"1\0\n\0", 1, "save it as UTF-8"),
         ] {
-            let error = Records::new(input, Layout::Json).find_map(Result::err).unwrap();
-            assert!(error.line == line && error.cause.to_string().contains(cause), "{error:?}");
+            for layout in [Layout::Json, Layout::SplitJson] {
+                let error = Records::new(input, layout, 1).find_map(Result::err).unwrap();
+                assert!(error.line == line && error.cause.to_string().contains(cause), "{error:?}");
+            }
+        }
+    }
+
+    #[test]
+    fn an_invalid_array_yields_none_of_its_elements() {
+        for (input, cause) in [
+            (" [1, 2, x]", "expected value at column 9"),
+            ("[1,\n2,\nx]", "at line 3 column 1"),
+            ("[1, 2", "ends before the value is complete"),
+            ("[1, 2] 3", "trailing characters"),
+        ] {
+            let error = Records::new(input.as_bytes(), Layout::SplitJson, 1).next().unwrap().unwrap_err();
+            assert!(error.cause.to_string().contains(cause), "{error:?}");
+        }
+    }
+
+    #[test]
+    fn the_size_limit_applies_to_each_element_of_a_split_array() {
+        let text = |kib: usize| format!("\"{}\"", "x".repeat(kib << 10));
+        let array = format!("[{},{}]", text(600), text(600));
+        assert_eq!(records(&array, Layout::SplitJson).len(), 2);
+        for (input, layout) in [(array, Layout::Json), (format!("[1,{}]", text(1_100)), Layout::SplitJson)] {
+            let error = Records::new(input.as_bytes(), layout, 1).next().unwrap().unwrap_err();
+            assert_eq!(error.cause.to_string(), "it is larger than 1 MiB");
         }
     }
 }

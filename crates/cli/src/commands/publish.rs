@@ -6,6 +6,7 @@ use serde_json::value::RawValue;
 
 use super::Common;
 use crate::exit::{Exit, Failure, Outcome};
+use crate::reading;
 
 #[derive(Debug, Args)]
 pub(crate) struct Publish {
@@ -61,9 +62,6 @@ impl Publish {
         if self.data.as_deref() != Some("-") {
             return Ok(self.data.clone());
         }
-        // On a thread of its own, so that Ctrl-C works meanwhile.
-        let read = tokio::task::spawn_blocking(|| millpond_server::text::read(std::io::stdin().lock())).await;
-        let text = read.unwrap_or_else(|error| Err(error.into()));
-        text.map(Some).map_err(|error| Failure::usage("cannot read stdin", error.to_string()))
+        reading::stdin_text().await.map(Some)
     }
 }

@@ -3,8 +3,6 @@
 mod batches;
 mod input;
 
-use std::fs::File;
-use std::io::{self, Read as _};
 use std::path::Path;
 use std::time::Duration;
 
@@ -20,7 +18,7 @@ use crate::exit::{Exit, Failure, Outcome};
 use crate::given::Given;
 use crate::output::{print, print_json};
 use crate::records::{Layout, without_position};
-use crate::value;
+use crate::{reading, value};
 
 /// The maximum size of an event in JSON. A larger one is sent alone, with its payload as the request body.
 const EVENT_BYTES: usize = 256 << 10;
@@ -213,12 +211,7 @@ impl Send {
 
     /// Sends a file's bytes as one message.
     async fn send_content(&self, client: &Client, key: String, file: &str) -> Outcome {
-        let mut data = Vec::new();
-        let read = match file {
-            "-" => io::stdin().lock().read_to_end(&mut data),
-            path => File::open(path).and_then(|mut file| file.read_to_end(&mut data)),
-        };
-        read.map_err(|error| Failure::usage(format!("cannot read {file}"), error.to_string()))?;
+        let data = reading::bytes(Path::new(file), (millpond_server::DATA_BYTES >> 20) as u64).await?;
         let mut event = self.complete(Event::default(), &key);
         event.data_content_type.get_or_insert_with(|| "application/octet-stream".to_owned());
         let sent = client.send_large(self.to(), &event, data.into(), &self.options(key)).await;

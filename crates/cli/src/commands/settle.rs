@@ -1,21 +1,32 @@
 //! `millpond ack`, `nack` and `extend`: operate on leases given as arguments or on stdin.
 
+use std::io::BufRead;
+use std::path::Path;
 use std::time::Duration;
 
 use clap::Args;
 use millpond_client::{Client, ERROR_BYTES_MAX, Error, Lease, Source};
 use millpond_rules::evidence::with_summary;
-use serde::Deserialize;
-use serde_json::json;
+use serde::{Deserialize, Serialize};
 
 use super::Common;
 use super::reader::GroupArguments;
 use crate::exit::{Exit, Failure, Outcome};
 use crate::output::{count_of, notice};
-use crate::value;
+use crate::records::{Layout, Records};
+use crate::{reading, value};
 
 /// The server's limit on the leases in a request.
 const LEASES_PER_CALL: usize = 100;
+/// The maximum number of leases on stdin, which is the most that a queue can have. All are parsed before the first
+/// request.
+const LEASES_MAX: usize = 1_000_000;
+
+#[derive(Serialize)]
+struct Answer<'a> {
+    settled_count: String,
+    stale_leases: &'a [Lease],
+}
 
 #[derive(Debug, Args)]
 struct Leases {
@@ -131,7 +142,7 @@ impl Leases {
         {
             return Err(failure);
         }
-        let answer = json!({ "settled_count": settled.to_string(), "stale_leases": stale });
+        let answer = Answer { settled_count: settled.to_string(), stale_leases: &stale };
         self.common.format.show(&answer, || format!("{done} {}", count_of(settled, "message")))?;
         if let Some(failure) = failure {
             let rest = count_of((leases.len() - told) as u64, "lease");
@@ -159,16 +170,26 @@ impl Leases {
                 leases.push(value::lease(text).map_err(refuse)?);
                 continue;
             }
-            // On another thread, so that Ctrl-C works meanwhile.
-            let read = tokio::task::spawn_blocking(|| millpond_server::text::read(std::io::stdin().lock()));
-            let input = read.await.map_err(std::io::Error::other).and_then(|input| input);
-            let input = input.map_err(|error| refuse(format!("stdin cannot be read: {error}")))?;
-            for line in input.lines().map(str::trim).filter(|line| !line.is_empty()) {
-                leases.push(read_line(line).map_err(refuse)?);
-            }
+            // Only the leases are kept, so the size of the payloads around them needs no limit.
+            let read =
+                reading::records(Path::new("-"), Layout::Text, u64::MAX, |lines| Ok(read_lines(lines)));
+            leases.extend(read.await?.map_err(refuse)?);
         }
         Ok(leases)
     }
+}
+
+fn read_lines(lines: Records<impl BufRead>) -> Result<Vec<Lease>, String> {
+    let mut leases = Vec::new();
+    for line in lines {
+        let line =
+            line.map_err(|error| format!("line {} of stdin cannot be read: {}", error.line, error.cause))?;
+        if leases.len() == LEASES_MAX {
+            return Err(format!("stdin has more than {LEASES_MAX} leases"));
+        }
+        leases.push(read_line(line.text.trim())?);
+    }
+    Ok(leases)
 }
 
 /// Parses a lease in its short form, or a lease or leased message in JSON.

@@ -13,6 +13,7 @@ use crate::commands::Common;
 use crate::confirm::Confirm;
 use crate::exit::{Exit, Failure, Outcome};
 use crate::output::count_of;
+use crate::reading::REQUEST_MIB_MAX;
 use crate::value;
 
 #[derive(Debug, Args)]
@@ -65,6 +66,13 @@ impl Targets {
 
     async fn with_output(&self, output: Option<&str>) -> Outcome<Vec<JobTarget>> {
         let (mut jobs, output) = (self.jobs.clone(), input::payload(output).await?);
+        let bytes = output.as_ref().map_or(0, |json| json.get().len()) * jobs.len();
+        if bytes as u64 > REQUEST_MIB_MAX << 20 {
+            let why = format!("its copies for {} jobs exceed {REQUEST_MIB_MAX} MiB", jobs.len());
+            return Err(
+                Failure::new(Exit::Refused, "cannot store this output", why).advise("pass fewer jobs")
+            );
+        }
         jobs.iter_mut().for_each(|job| job.output.clone_from(&output));
         Ok(jobs)
     }

@@ -1,18 +1,24 @@
 //! `millpond job flow`, which sends jobs that depend on each other, and `job parents`, which reads their outputs.
 
 use std::collections::BTreeMap;
+use std::io::BufRead;
 use std::path::PathBuf;
 
 use clap::Args;
 use millpond_client::jobs::{FlowJob, JobState, OnParentFailure};
+use millpond_rules::job::limits::JOBS_MAX;
 use serde::Deserialize;
 use serde_json::value::RawValue;
 
 use super::{failed, input, state};
 use crate::commands::Common;
-use crate::exit::{Exit, Outcome};
+use crate::exit::{Exit, Failure, Outcome};
 use crate::output::{Table, safe};
-use crate::records::Layout;
+use crate::reading::{self, REQUEST_MIB_MAX};
+use crate::records::{Layout, Records, without_position};
+
+/// The maximum size of the input. A flow is one request, which indentation and UTF-16 can make smaller than its file.
+const INPUT_MIB_MAX: u64 = 4 * REQUEST_MIB_MAX;
 
 #[derive(Debug, Args)]
 pub(crate) struct Flow {
@@ -37,7 +43,9 @@ struct Place {
 impl Flow {
     pub(super) async fn run(&self) -> Outcome {
         let jobs = self.common.client()?.jobs();
-        let flow = input::records(&self.file, Layout::SplitJson, parse).await?;
+        let name = reading::name(&self.file);
+        let consume = move |records| parse_all(records, &name);
+        let flow = reading::records(&self.file, Layout::SplitJson, INPUT_MIB_MAX, consume).await?;
         let sent = jobs.send_flow(&flow).await.map_err(|error| failed("send the flow", &error))?;
         let mut table = Table::new(&["REF", "QUEUE", "JOB"]);
         for job in &flow {
@@ -47,6 +55,20 @@ impl Flow {
         self.common.format.show(&sent, || heading + &table.render())?;
         Ok(Exit::Done)
     }
+}
+
+fn parse_all(records: Records<Box<dyn BufRead>>, name: &str) -> Outcome<Vec<FlowJob>> {
+    let mut flow = Vec::new();
+    for record in input::checked(records, name) {
+        let record = record?;
+        if flow.len() == JOBS_MAX {
+            let why = format!("{name} has more than {JOBS_MAX} jobs");
+            return Err(Failure::new(Exit::Refused, "cannot send the flow", why));
+        }
+        let invalid = |error| input::invalid(&record.position.to_string(), name, without_position(&error));
+        flow.push(parse(&record.text).map_err(invalid)?);
+    }
+    Ok(flow)
 }
 
 /// Parses a job in two passes, because `serde(flatten)` cannot keep a payload verbatim.

@@ -1,10 +1,12 @@
 //! `millpond job send` and `publish`.
 
+use std::io::{self, BufRead};
+use std::iter::Peekable;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use clap::Args;
-use millpond_client::jobs::{NewJob, SentJob};
+use millpond_client::jobs::{NewJob, Refusal, SentJob};
 use serde_json::value::RawValue;
 
 use super::options::{Template, Trace};
@@ -12,9 +14,13 @@ use super::{failed, input, wait};
 use crate::commands::Common;
 use crate::exit::{Exit, Failure, Outcome};
 use crate::output::{Format, count_of, notice};
-use crate::records::{Layout, suggest_split};
+use crate::reading::{self, REQUEST_MIB_MAX};
+use crate::records::{Layout, Records, suggest_split};
+use crate::spool::{Replay, Spool};
 use crate::value;
 
+/// The maximum size of a file. It bounds the temporary copy that is sent once the whole file is known to be valid.
+const INPUT_MIB_MAX: u64 = 256;
 /// The maximum number of jobs in a request.
 const BATCH_JOBS: usize = 1_000;
 /// The maximum payload bytes in a request. The rest of its 16 MiB is left for the other fields.
@@ -64,16 +70,48 @@ pub(crate) enum Source<'a> {
     File(&'a Path),
 }
 
+/// The payload of one job, if it has one.
+type Data = Option<Box<RawValue>>;
+type Payloads = Box<dyn Iterator<Item = io::Result<Data>>>;
+
 impl Source<'_> {
-    async fn read(self, split: bool) -> Outcome<Vec<Option<Box<RawValue>>>> {
-        let layout = if split { Layout::SplitJson } else { Layout::Json };
-        let parse = |text: &str| serde_json::from_str(text).map(Some);
+    fn name(self) -> String {
         match self {
-            Source::File(path) => input::records(path, layout, parse).await,
-            Source::Argument(Some(text)) if split => input::split(text, "the payload", layout, parse),
-            Source::Argument(data) => Ok(vec![input::payload(data).await?]),
+            Source::Argument(_) => "the payload".to_owned(),
+            Source::File(path) => reading::name(path),
         }
     }
+
+    /// Validates the whole input, and returns the number of payloads and an iterator over them.
+    async fn read(self, split: bool) -> Outcome<(usize, Payloads)> {
+        let (layout, name) = (if split { Layout::SplitJson } else { Layout::Json }, self.name());
+        let (count, texts) = match self {
+            Source::File(path) => {
+                reading::records(path, layout, INPUT_MIB_MAX, move |records| set_aside(records, &name))
+                    .await?
+            }
+            Source::Argument(Some(text)) if split => {
+                set_aside(Records::new(text.as_bytes(), layout, REQUEST_MIB_MAX), &name)?
+            }
+            Source::Argument(data) => {
+                let only: Payloads = Box::new(std::iter::once(Ok(input::payload(data).await?)));
+                return Ok((1, only));
+            }
+        };
+        let parse =
+            |text: io::Result<String>| -> io::Result<Data> { Ok(Some(RawValue::from_string(text?)?)) };
+        let payloads: Payloads = Box::new(texts.map(parse));
+        Ok((count, payloads))
+    }
+}
+
+fn set_aside(records: Records<impl BufRead>, name: &str) -> Outcome<(usize, Replay)> {
+    let (mut count, mut spool) = (0, Spool::default());
+    for record in input::checked(records, name) {
+        spool.push(&record?.text).map_err(|error| reading::unreadable(name, &error))?;
+        count += 1;
+    }
+    Ok((count, spool.replay().map_err(|error| reading::unreadable(name, &error))?))
 }
 
 /// The flags that `job send` and `send` share.
@@ -107,48 +145,48 @@ impl JobFlags {
         common: &Common,
     ) -> Outcome {
         let (jobs, what) = (common.client()?.jobs(), format!("send to job queue {queue}"));
-        let payloads = source.read(split).await?;
+        let (count, payloads) = source.read(split).await?;
         let for_one = [("--id", self.id.is_some()), ("--wait", self.wait)];
-        if let Some((flag, _)) = for_one.iter().find(|(_, is_given)| *is_given && payloads.len() != 1) {
-            let why = format!("{flag} needs one payload, but the input has {}", payloads.len());
+        if let Some((flag, _)) = for_one.iter().find(|(_, is_given)| *is_given && count != 1) {
+            let why = format!("{flag} needs one payload, but the input has {count}");
             return Err(Failure::usage(format!("cannot {what}"), why));
         }
-        let (mut rest, mut results) = (payloads.as_slice(), Vec::new());
-        while !rest.is_empty() {
-            let (batch, later) = rest.split_at(batch_size(rest));
-            let mut batch: Vec<NewJob> = batch.iter().map(|data| self.template.job(data.clone())).collect();
+        let (mut payloads, mut tally) = (payloads.peekable(), Tally::default());
+        let is_one_array =
+            count == 1 && matches!(payloads.peek(), Some(Ok(Some(only))) if only.get().starts_with('['));
+        while payloads.peek().is_some() {
+            let batch = next_batch(&mut payloads)
+                .map_err(|error| reading::unreadable(&source.name(), &error).detail(tally.progress()))?;
+            let mut batch: Vec<NewJob> = batch.into_iter().map(|data| self.template.job(data)).collect();
             batch.iter_mut().for_each(|job| job.trace_context = self.trace.context());
             batch[0].id.clone_from(&self.id);
-            let done = results.len();
+            let mut results = Vec::new();
             let sent = jobs.send_into(queue, &batch, &mut results).await;
             if let Some(job) = results.first().filter(|job| self.wait && wait::awaited_id(job).is_some()) {
                 return wait::result(&jobs, queue, job, self.wait_timeout, common.format).await;
             }
-            show(common.format, &results[done..], |job| job.id.clone())?;
-            sent.map_err(|error| {
-                let progress =
-                    format!("the first {} of the input were sent", count_of(results.len() as u64, "job"));
-                failed(&what, &error).detail((!results.is_empty()).then_some(progress))
-            })?;
-            rest = later;
+            show(common.format, &results, |job| job.id.clone())?;
+            tally.add(&results);
+            sent.map_err(|error| failed(&what, &error).detail(tally.progress()))?;
         }
-        if let (Source::File(path), false, [Some(only)]) = (source, split, payloads.as_slice())
-            && only.get().starts_with('[')
-        {
-            suggest_split(&input::name(path), "job");
+        if is_one_array && !split && matches!(source, Source::File(_)) {
+            suggest_split(&source.name(), "job");
         }
-        conclude(&what, &results)
+        tally.conclude(&what)
     }
 }
 
-/// Returns how many of the payloads fit in one request, at least one.
-fn batch_size(payloads: &[Option<Box<RawValue>>]) -> usize {
-    let mut bytes = 0;
-    let fitting = payloads.iter().take(BATCH_JOBS).take_while(|data| {
-        bytes += data.as_ref().map_or(0, |data| data.get().len());
-        bytes <= BATCH_BYTES
-    });
-    fitting.count().max(1)
+/// Takes the payloads that fit in one request, at least one.
+fn next_batch(payloads: &mut Peekable<impl Iterator<Item = io::Result<Data>>>) -> io::Result<Vec<Data>> {
+    let (mut batch, mut bytes) = (Vec::new(), 0);
+    while batch.len() < BATCH_JOBS {
+        if let Some(Ok(Some(data))) = payloads.peek() {
+            bytes += data.get().len();
+        }
+        let Some(data) = payloads.next_if(|_| batch.is_empty() || bytes <= BATCH_BYTES) else { break };
+        batch.push(data?);
+    }
+    Ok(batch)
 }
 
 /// Prints every result as JSON, or a line for each created job. A closed stdout does not stop the send.
@@ -159,25 +197,51 @@ fn show(format: Format, results: &[SentJob], line: impl Fn(&SentJob) -> String) 
         .or_else(|failure| if failure.is_unread() { Ok(()) } else { Err(failure) })
 }
 
-/// Fails if any job was refused, and names the jobs that they conflict with.
-fn conclude(what: &str, results: &[SentJob]) -> Outcome {
-    let numbered = results.iter().zip(1..);
-    let refused: Vec<_> =
-        numbered.filter_map(|(job, number)| Some((&job.queue, job.refusal.as_ref()?, number))).collect();
-    let Some((queue, first, _)) = refused.first() else { return Ok(Exit::Done) };
-    let failure = |why: String| {
-        let advice =
-            format!("inspect the existing job with `millpond job show {queue} {}`", first.existing_id);
-        Failure::new(Exit::Refused, format!("cannot {what}"), why).advise(advice)
-    };
-    if results.len() == 1 {
-        return Err(failure(first.to_string()));
+/// A summary of the results so far, whose size does not depend on their number.
+#[derive(Default)]
+struct Tally {
+    sent_count: u64,
+    refused_count: u64,
+    /// The first refusals, each with its job's number and queue.
+    refusals: Vec<(u64, String, Refusal)>,
+}
+
+impl Tally {
+    fn add(&mut self, results: &[SentJob]) {
+        for job in results {
+            self.sent_count += 1;
+            let Some(refusal) = &job.refusal else { continue };
+            self.refused_count += 1;
+            if self.refusals.len() < REFUSALS_SHOWN {
+                self.refusals.push((self.sent_count, job.queue.clone(), refusal.clone()));
+            }
+        }
     }
-    let details = refused
-        .iter()
-        .take(REFUSALS_SHOWN)
-        .map(|(queue, refusal, number): &(_, _, usize)| format!("job {number}, for {queue}: {refusal}"));
-    Err(failure(format!("{} of {} jobs were refused", refused.len(), results.len())).detail(details))
+
+    /// Returns the detail of an error that follows some results.
+    fn progress(&self) -> Option<String> {
+        (self.sent_count > 0)
+            .then(|| format!("the first {} of the input were sent", count_of(self.sent_count, "job")))
+    }
+
+    /// Fails if any job was refused, and names the jobs that they conflict with.
+    fn conclude(&self, what: &str) -> Outcome {
+        let Some((_, queue, first)) = self.refusals.first() else { return Ok(Exit::Done) };
+        let failure = |why: String| {
+            let advice =
+                format!("inspect the existing job with `millpond job show {queue} {}`", first.existing_id);
+            Failure::new(Exit::Refused, format!("cannot {what}"), why).advise(advice)
+        };
+        if self.sent_count == 1 {
+            return Err(failure(first.to_string()));
+        }
+        let details = self
+            .refusals
+            .iter()
+            .map(|(number, queue, refusal)| format!("job {number}, for {queue}: {refusal}"));
+        Err(failure(format!("{} of {} jobs were refused", self.refused_count, self.sent_count))
+            .detail(details))
+    }
 }
 
 #[derive(Debug, Args)]
@@ -212,7 +276,9 @@ impl Publish {
         if results.is_empty() && !self.common.format.json {
             notice("no job queue is subscribed to this event; add one with `millpond job-queue subscribe`");
         }
-        conclude(&what, &results)
+        let mut tally = Tally::default();
+        tally.add(&results);
+        tally.conclude(&what)
     }
 }
 
@@ -222,9 +288,12 @@ mod tests {
 
     #[test]
     fn a_batch_is_limited_by_count_and_by_size_but_is_never_empty() {
-        let payloads = |count, bytes| vec![Some(input::json_or_text(&"x".repeat(bytes))); count];
-        assert_eq!(batch_size(&payloads(BATCH_JOBS + 1, 1)), BATCH_JOBS);
-        assert_eq!(batch_size(&payloads(3, BATCH_BYTES / 2 - 2)), 2);
-        assert_eq!(batch_size(&payloads(2, BATCH_BYTES)), 1);
+        let first_batch = |count: usize, bytes: usize| {
+            let payloads = vec![Some(input::json_or_text(&"x".repeat(bytes))); count];
+            next_batch(&mut payloads.into_iter().map(Ok).peekable()).unwrap().len()
+        };
+        assert_eq!(first_batch(BATCH_JOBS + 1, 1), BATCH_JOBS);
+        assert_eq!(first_batch(3, BATCH_BYTES / 2 - 2), 2);
+        assert_eq!(first_batch(2, BATCH_BYTES), 1);
     }
 }

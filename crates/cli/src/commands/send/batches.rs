@@ -7,7 +7,7 @@
 
 use std::time::Duration;
 
-use millpond_client::{Client, ErrorCode, Event};
+use millpond_client::{Client, Data, ErrorCode, Event};
 
 use super::input::Input;
 use super::{EVENT_BYTES, Send, send_batch, unreadable};
@@ -94,7 +94,8 @@ impl Sender<'_> {
                     };
                     Failure::usage(format!("cannot send {position} of {}", input.name), why)
                 })?;
-            let size = serde_json::to_string(&event).map_or(0, |json| json.len());
+            drop(text);
+            let size = size_in_batch(&event);
             let full = self.batch.events.len() == BATCH_EVENTS || self.batch.bytes + size > BATCH_BYTES;
             if full || size > EVENT_BYTES {
                 self.flush(input).await?;
@@ -167,6 +168,14 @@ impl Sender<'_> {
             told => told?,
         }
         Ok(())
+    }
+}
+
+/// Returns the size of an event in JSON, or only that of a payload too large for a batch, which saves a copy.
+fn size_in_batch(event: &Event) -> usize {
+    match event.data.as_ref().and_then(Data::bytes) {
+        Some(data) if data.len() > EVENT_BYTES => data.len(),
+        _ => serde_json::to_string(event).map_or(0, |json| json.len()),
     }
 }
 

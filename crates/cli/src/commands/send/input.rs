@@ -5,6 +5,7 @@ use std::io::{self, BufReader, Cursor, Read};
 
 use indicatif::ProgressBar;
 use millpond_server::text;
+use tokio::runtime::Handle;
 use tokio::sync::mpsc;
 
 use crate::exit::{Failure, Outcome};
@@ -13,6 +14,10 @@ use crate::records::{Cause, Layout, Record, Records, Unreadable};
 
 /// The number of records that are read ahead.
 const RECORDS_AHEAD: usize = 1_000;
+/// The size of the records that are read ahead, apart from the last.
+const BYTES_AHEAD: usize = 8 << 20;
+/// The maximum size of a record: the largest payload, with room for its encoding in an event.
+const RECORD_MIB_MAX: u64 = 120;
 
 pub(super) struct Input {
     pub(super) name: String,
@@ -42,14 +47,22 @@ impl Input {
 
     fn new(name: &str, input: impl Read + Send + 'static, progress: ProgressBar, layout: Layout) -> Self {
         let (sender, records) = mpsc::channel(RECORDS_AHEAD);
+        let runtime = Handle::current();
         // The thread is detached, because it may still be waiting for input when the process exits.
         std::thread::spawn(move || match text::reader(BufReader::new(input)) {
             Err(error) => drop(sender.blocking_send(Err(Unreadable { line: 1, cause: Cause::Io(error) }))),
             Ok(input) => {
-                for record in Records::new(input, layout) {
+                let mut bytes_ahead = 0;
+                for record in Records::new(input, layout, RECORD_MIB_MAX) {
                     let is_last = record.is_err();
+                    bytes_ahead += record.as_ref().map_or(0, |own| own.text.len());
                     if sender.blocking_send(record).is_err() || is_last {
                         return;
+                    }
+                    if bytes_ahead > BYTES_AHEAD {
+                        // The whole capacity is available once the channel is empty.
+                        drop(runtime.block_on(sender.reserve_many(RECORDS_AHEAD)));
+                        bytes_ahead = 0;
                     }
                 }
             }
@@ -65,7 +78,7 @@ impl Input {
                 }
                 Cause::Csv => ", or use --content-type text/csv to send each line as text",
                 Cause::NotText => ", or use --data-file to send binary data",
-                Cause::Json(_) | Cause::TooLarge => "",
+                Cause::Json(_) | Cause::TooLarge { .. } => "",
             };
             Failure::usage(
                 format!("cannot send line {line} of {}", self.name),
