@@ -157,7 +157,7 @@ pub(crate) enum Command {
     /// Manage triggers, which push topic messages to a URL
     #[command(subcommand)]
     Trigger(TriggerCommand),
-    /// Explain why a queue or consumer group is not delivering, or what became of a message
+    /// Explain what needs attention, why a queue or group is not delivering, or what became of a message
     Why(Why),
     /// Run a command for each message or job
     Work(Given<Work>),

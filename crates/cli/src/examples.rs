@@ -162,6 +162,7 @@ millpond trigger list
 millpond trigger show mail
 millpond trigger pushes mail
 millpond trigger delete mail
+millpond why
 millpond why mail
 millpond why mail msg_…
 millpond why --topic orders --group billing

@@ -1,35 +1,42 @@
-//! `millpond why`: explains why a queue or group is not delivering, or what became of one message, and suggests
-//! a fix. Advice never says only to send a message, or to do nothing, when work was lost or is failing.
+//! `millpond why`: explains what needs attention, why a queue or group is not delivering, or what became of one
+//! message, and suggests a fix. Advice never says only to send a message, or to do nothing, when work was lost or is
+//! failing.
 
 mod advice;
 mod app;
+mod attention;
+mod missing;
 
-use clap::Args;
 use clap::builder::Resettable;
+use clap::{ArgGroup, Args};
 use millpond_client::app::AppQueue;
 use millpond_client::diagnosis::{
     AttemptOutcome, Diagnosis, LastFailure, Loss, MessageDiagnosis, MessageReason,
 };
 use millpond_client::inspect::MessageDetail;
+use millpond_client::overview::{Attention, OverviewItem};
 use millpond_client::{Client, DeadLetterQuery, Error, Why as Reason};
 use serde::Serialize;
 
 pub(super) use self::advice::{job_sentence, sentence};
 use super::job::id::is_uuid;
+use super::job::state;
 use super::reader::{GroupArguments, Reader};
 use super::{Common, attempts, subscription};
 use crate::exit::{Exit, Failure, Outcome};
-use crate::output::{DAMAGED_TYPE, count_of, safe};
+use crate::output::{DAMAGED_TYPE, count_of, notice, safe};
 
 /// How many dead letters are checked for damage. Their payloads are read too.
 const DAMAGE_SAMPLE: u32 = 20;
 
 #[derive(Debug, Args)]
 // Released scripts may pass --group with a queue, which gets a warning instead of an error.
-#[command(mut_arg("group", |group| group.requires(Resettable::<clap::Id>::Reset)))]
+#[command(
+    group(ArgGroup::new("subject").args(["queue", "topic"]).multiple(true)),
+    mut_arg("group", |group| group.requires(Resettable::<clap::Id>::Reset).requires("subject")),
+)]
 pub(crate) struct Why {
-    /// ID or full name of the queue; omit with --topic
-    #[arg(required_unless_present = "topic")]
+    /// ID or full name of the queue; omit with --topic [default: every queue and group that needs attention]
     queue: Option<String>,
 
     /// ID of one message, or UUID of one job, to explain
@@ -62,6 +69,10 @@ struct Answer<'a> {
     last_failure: Option<&'a LastFailure>,
     #[serde(skip_serializing_if = "Option::is_none")]
     app: Option<&'a AppQueue>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    urgent: Option<&'a [Attention]>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    attention: Option<&'a [Attention]>,
 }
 
 #[derive(Serialize)]
@@ -85,19 +96,47 @@ impl Why {
     pub(crate) async fn run(&self) -> Outcome {
         let (reader, message) = self.group.with_message(self.queue.as_deref(), self.message.as_deref())?;
         let client = self.common.client()?;
+        if self.queue.is_none() && !self.group.is_given() {
+            return self.explain_all(&client).await;
+        }
         if let Some(id) = message {
             return self.explain_message(&client, &reader, id).await;
         }
-        let failed = |error| Failure::call(&format!("diagnose {}", reader.titled()), &error);
-        let mut diagnosis = client.diagnose(reader.source()).await.map_err(failed)?;
-        let context = match job_context(&client, &reader, &mut diagnosis.why).await.map_err(failed)? {
-            Some(context) => context,
-            None => message_context(&client, &reader, &diagnosis).await,
-        };
-        self.explain(&reader, &diagnosis, context)
+        let found = examine(&client, &reader).await;
+        let (diagnosis, context) = found.map_err(|error| cannot_diagnose(&reader, &error))?;
+        self.explain(&reader, &diagnosis, context, None)
     }
 
-    fn explain(&self, reader: &Reader, diagnosis: &Diagnosis, context: Context) -> Outcome {
+    async fn explain_all(&self, client: &Client) -> Outcome {
+        let found = attention::find(client).await;
+        let found = found.map_err(|error| Failure::call("list what needs attention", &error))?;
+        for item in &found.items {
+            let reader = attention::reader(item);
+            match examine(client, &reader).await {
+                Ok((diagnosis, context)) => {
+                    self.explain(&reader, &diagnosis, context, Some(item))?;
+                }
+                // It has been deleted meanwhile.
+                Err(Error::Refused(problem)) if problem.status == 404 => {}
+                Err(error) => return Err(cannot_diagnose(&reader, &error)),
+            }
+        }
+        if !found.is_complete {
+            notice("more may need attention; search for them in the dashboard, or name a queue");
+        } else if found.items.is_empty() && !self.common.format.json {
+            notice("no queue or group needs attention");
+        }
+        Ok(Exit::Done)
+    }
+
+    /// Prints a diagnosis. `listed` is the overview's item, if the user named no queue.
+    fn explain(
+        &self,
+        reader: &Reader,
+        diagnosis: &Diagnosis,
+        context: Context,
+        listed: Option<&OverviewItem>,
+    ) -> Outcome {
         let Context { mut advice, pointers, app } = context;
         let Diagnosis { why, notes, losses, last_failure, .. } = diagnosis;
         if why.reason == "no_consumer" && is_dead_letter_queue(diagnosis) {
@@ -116,7 +155,8 @@ impl Why {
         };
         let rest =
             notes.iter().chain(&on_evidence).chain(&pointers).map(|line| format!("{called}: {}", safe(line)));
-        let text = std::iter::once(first).chain(rest).collect::<Vec<_>>().join("\n");
+        let heading = listed.map(|item| format!("{called}: {}", attention::heading(item)));
+        let text = heading.into_iter().chain([safe(&first)]).chain(rest).collect::<Vec<_>>().join("\n");
         let answer = Answer {
             subject: match reader {
                 Reader::Group { topic, group, .. } => Subject::Group { topic, group },
@@ -128,6 +168,8 @@ impl Why {
             losses,
             last_failure: last_failure.as_ref(),
             app: app.as_ref(),
+            urgent: listed.map(|item| item.urgent.as_slice()),
+            attention: listed.map(|item| item.attention.as_slice()),
         };
         self.common.format.show(&answer, || text)?;
         Ok(Exit::Done)
@@ -152,16 +194,35 @@ impl Why {
     }
 }
 
+async fn examine(client: &Client, reader: &Reader) -> Result<(Diagnosis, Context), Error> {
+    let mut diagnosis = client.diagnose(reader.source()).await?;
+    let context = match job_context(client, reader, &mut diagnosis.why).await? {
+        Some(context) => context,
+        None => message_context(client, reader, &diagnosis).await,
+    };
+    Ok((diagnosis, context))
+}
+
+fn cannot_diagnose(reader: &Reader, error: &Error) -> Failure {
+    Failure::call(&format!("diagnose {}", reader.titled()), error)
+}
+
 /// Returns the context of a job queue, and replaces `why` with the job API's, which accounts for keys, groups and
 /// flows. Returns `None` for anything else.
 async fn job_context(client: &Client, reader: &Reader, why: &mut Reason) -> Result<Option<Context>, Error> {
     let Reader::Queue(queue) = reader else { return Ok(None) };
     let Some(found) = unless_refused(client.jobs().get_queue(queue).await)? else { return Ok(None) };
+    let failed_count = state::retriable_count(&found.status);
     *why = found.status.why;
     let mut context =
         Context { advice: advice::advice_on_job_queue(queue, &why.reason), ..Context::default() };
-    if found.status.failed_count > 0 && why.reason != "all_dead" {
-        let count = count_of(found.status.failed_count, "failed job");
+    if why.reason == "worker_missing"
+        && let Some(advice) = missing::on_queue(client, queue).await
+    {
+        context.advice = advice;
+    }
+    if failed_count > 0 && why.reason != "all_dead" {
+        let count = count_of(failed_count, "failed job");
         context.pointers.push(format!("{count}: `millpond job list {queue} --state failed`"));
     }
     Ok(Some(context))

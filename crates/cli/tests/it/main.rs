@@ -1,8 +1,10 @@
 //! Tests of the binary itself.
 
 mod access;
+mod advice;
 mod alerts;
 mod apps;
+mod attention;
 mod background;
 mod both_kinds;
 mod connecting;
@@ -22,9 +24,11 @@ mod job_transfers;
 mod job_workers;
 mod jobs;
 mod json;
+mod large_inputs;
 mod lists;
 mod mock;
 mod orphans;
+mod names;
 mod process;
 mod quick_starts;
 mod refusals;

@@ -3,7 +3,7 @@
 use std::time::SystemTime;
 
 use millpond_client::MessageState;
-use millpond_client::jobs::{Job, JobState};
+use millpond_client::jobs::{Job, JobQueueStatus, JobState};
 
 /// The names into which the API's `created` and `retry` are divided.
 pub(super) const QUEUED: [&str; 3] = ["ready", "deferred", "blocked"];
@@ -28,6 +28,11 @@ pub(crate) fn of_message(state: MessageState) -> &'static str {
         MessageState::Leased => "active",
         state => state.as_str(),
     }
+}
+
+/// Returns the number of failed jobs that can be retried. A redriven one has been replaced.
+pub(crate) fn retriable_count(status: &JobQueueStatus) -> u64 {
+    status.failed_count.saturating_sub(status.redriven_count)
 }
 
 /// Returns the reason of a job queue's `why` for a table.

@@ -5,7 +5,7 @@ use millpond_client::{Error, ErrorCode, Selection};
 use serde_json::json;
 
 use crate::commands::job::bulk::{self, spinning};
-use crate::commands::job::{failed, id};
+use crate::commands::job::{failed, id, state};
 use crate::commands::{Common, kind};
 use crate::confirm::Confirm;
 use crate::exit::{Exit, Outcome};
@@ -32,7 +32,7 @@ pub(super) async fn replay(queue: &str, which: &Selection, confirm: Confirm, com
     if !confirm.is_given() {
         let count = match &which.message_ids {
             Some(ids) => ids.len() as u64,
-            None => jobs.get_queue(queue).await.map_err(failed)?.status.failed_count,
+            None => state::retriable_count(&jobs.get_queue(queue).await.map_err(failed)?.status),
         };
         let bound = if which.start_time.or(which.end_time).is_some() { "up to " } else { "" };
         confirm.ask(&what, &format!("Retry {bound}{} of {queue}?", count_of(count, "failed job"))).await?;
@@ -140,7 +140,7 @@ pub(super) async fn redrive(
     let failed = |error| failed(&what, &error);
     let ids = spinning("searching", dead_letters(&jobs, queue, which)).await.map_err(failed)?;
     if ids.is_empty() {
-        if jobs.get_queue(queue).await.is_ok_and(|own| own.status.failed_count > 0) {
+        if jobs.get_queue(queue).await.is_ok_and(|own| state::retriable_count(&own.status) > 0) {
             notice(&format!("to retry the failed jobs of {queue}, use `millpond queue replay {queue}`"));
         }
     } else if !confirm.is_given() {

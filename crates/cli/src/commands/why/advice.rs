@@ -3,6 +3,7 @@
 use millpond_client::Why as Reason;
 use millpond_client::diagnosis::{Diagnosis, LossKind, MessageDiagnosis, MessageReason};
 
+use super::missing;
 use crate::commands::reader::Reader;
 use crate::output::safe;
 
@@ -10,6 +11,9 @@ use crate::output::safe;
 const FAILING_IN_A_ROW: u64 = 3;
 /// The job queue in which work pools record their failed tasks.
 const FAILURE_RECORDS: &str = "workpool~failures";
+
+/// The way to find other damaged payloads. `check` does not go through the server.
+const FIND_DAMAGE: &str = "look for more damage in a backup with `millpond check --data-dir DIR`, or in PostgreSQL with its --database-url";
 
 /// Returns the reason and the advice in one sentence.
 pub(crate) fn sentence(reader: &Reader, why: &Reason) -> String {
@@ -107,7 +111,7 @@ pub(super) fn advice_on_job_queue(queue: &str, reason: &str) -> String {
         "all_leased" | "keys_busy" => {
             format!("wait for the workers, or list their jobs with {}", list("active"))
         }
-        "cancelling" => "wait: newer jobs run when it is done".to_owned(),
+        "cancelling" => "wait: jobs start when the cancellation is done; a handler that is still stopping delays them by at most 30 s".to_owned(),
         "concurrency_full" => format!("wait for the workers, or {}", raise("--concurrency-max N")),
         "empty" => format!("send a job with `millpond job send {queue} DATA`"),
         "filtered_out" => {
@@ -127,13 +131,14 @@ pub(super) fn advice_on_job_queue(queue: &str, reason: &str) -> String {
         "no_consumer" => format!("start a worker, such as `millpond job work {queue} -- COMMAND`"),
         "rate_limited" => format!("wait, or {}", raise("--rate-limit COUNT/DURATION")),
         "waiting_for_parents" => format!(
-            "find the parents with `millpond job show {queue} JOB`, then start their workers, or retry or resume them"
+            "list them with {}, find their parents with `millpond job show {queue} JOB`, then start the parents' workers, or retry or resume them",
+            list("blocked")
         ),
         "worker_missing" => format!(
-            "find it with `millpond workers {queue}`, check whether its process is blocked or has exited, and restart it or start another"
+            "find it with `millpond workers {queue}`, and if it has exited, return any jobs that it holds with `millpond job release {queue} JOB` and start another"
         ),
         "workers_busy" => format!(
-            "raise the workers' concurrency or add workers; `millpond workers {queue}` shows what they are running"
+            "raise the workers' concurrency or add workers; `millpond workers {queue}` shows what they are running; a handler that is still stopping keeps its slot, so restart its worker if it hangs"
         ),
         other => advice_on_queue(queue, other),
     }
@@ -157,7 +162,7 @@ pub(super) fn on_dead_letter_queue(reader: &Reader, otherwise: &str) -> String {
 /// Returns the advice for dead letters whose stored payloads are damaged.
 pub(super) fn on_damage(reader: &Reader) -> String {
     format!(
-        "damaged payloads cannot be delivered: send those messages again, delete them with `millpond message delete {} MESSAGE_ID`, and look for more damage with `millpond check`",
+        "damaged payloads cannot be delivered: send those messages again, delete them with `millpond message delete {} MESSAGE_ID`, and {FIND_DAMAGE}",
         reader.words()
     )
 }
@@ -208,6 +213,7 @@ pub(super) fn on_message(reader: &Reader, found: &MessageDiagnosis, can_replay: 
     }
     match (&found.reason, found.job_id.is_some(), &found.queue) {
         (MessageReason::Ready, ..) => format!("if it is not delivered soon, run `millpond why {words}`"),
+        (MessageReason::Leased, true, _) => missing::on_job(&words, id, &found.sentence).unwrap_or_default(),
         (MessageReason::Dead, true, _) => {
             format!("fix the cause, then run `millpond job retry {words} {id}`")
         }
@@ -229,7 +235,7 @@ pub(super) fn on_message(reader: &Reader, found: &MessageDiagnosis, can_replay: 
         }
         (MessageReason::Moved, _, Some(queue)) => format!("follow it with `millpond why {queue} {id}`"),
         (MessageReason::Damaged, ..) => {
-            "send it again, and look for more damage with `millpond check`".to_owned()
+            format!("send it again, and {FIND_DAMAGE}")
         }
         (MessageReason::Dropped | MessageReason::Expired, ..) => {
             "send it again if it is still needed".to_owned()
@@ -240,6 +246,8 @@ pub(super) fn on_message(reader: &Reader, found: &MessageDiagnosis, can_replay: 
 
 #[cfg(test)]
 mod tests {
+    use serde_json::json;
+
     use super::*;
 
     /// Returns the reasons in the table of a documentation page.
@@ -295,6 +303,51 @@ mod tests {
                 !advice.is_empty() && !refused.iter().any(|command| advice.contains(command)),
                 "{reason}"
             );
+        }
+    }
+
+    /// Asserts that advice with a command has a row in the table that the tests of the binary follow.
+    fn assert_followed(kind: &str, reason: &str, advice: &str) {
+        let table = include_str!("../../../tests/it/advice.toml");
+        let has_row = table.contains(&format!("kind = \"{kind}\"\nreason = \"{reason}\"\n"));
+        assert!(has_row || !advice.contains("`millpond "), "advice.toml has no row for {kind} {reason}");
+    }
+
+    #[test]
+    fn every_reason_of_the_server_has_advice_and_a_test_that_follows_it() {
+        let source = include_str!("../../../../server/src/routes/convert/why.rs");
+        let calls = source.split("because(").skip(1);
+        let reasons: Vec<_> =
+            calls.filter_map(|call| call.trim_start().strip_prefix('"')?.split('"').next()).collect();
+        assert!(reasons.len() >= 24, "{reasons:?}");
+        let group = Reader::Group { topic: "t".to_owned(), group: "g".to_owned(), partition: None };
+        for reason in reasons {
+            let all = [
+                ("queue", advice_on_queue("q", reason)),
+                ("group", advice(&group, &why(reason, ""))),
+                ("job_queue", advice_on_job_queue("q", reason)),
+            ];
+            assert!(all.iter().any(|(_, advice)| !advice.is_empty()), "{reason} has no advice");
+            all.iter().for_each(|(kind, advice)| assert_followed(kind, reason, advice));
+        }
+    }
+
+    #[test]
+    fn the_advice_on_every_message_and_loss_has_a_test_that_follows_it() {
+        let queue = Reader::Queue("q".to_owned());
+        for reason in MessageReason::NAMES {
+            for job_id in [None, Some("1")] {
+                let found = json!({ "reason": reason, "sentence": "", "queue": "q", "job_id": job_id });
+                let found = serde_json::from_value(found).unwrap();
+                assert_followed("message", reason, &on_message(&queue, &found, true));
+            }
+        }
+        let time = "2026-10-07T12:30:00Z";
+        for kind in LossKind::NAMES {
+            let loss =
+                json!({ "kind": kind, "count": 1, "first_time": time, "last_time": time, "queue": "d" });
+            let found = serde_json::from_value(json!({ "why": why("empty", ""), "losses": [loss] })).unwrap();
+            assert_followed("loss", kind, &on_evidence(&queue, &found, false).concat());
         }
     }
 

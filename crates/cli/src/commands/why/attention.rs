@@ -1,0 +1,49 @@
+//! `millpond why` without a queue: finds the queues and groups that need attention, the urgent ones first.
+
+use millpond_client::overview::{OverviewItem, OverviewQuery};
+use millpond_client::{Client, Error};
+
+use crate::commands::reader::Reader;
+
+/// The maximum number of queues and groups that are explained, which is the server's largest page.
+const EXPLAINED_MAX: u32 = 100;
+
+pub(super) struct Found {
+    pub(super) items: Vec<OverviewItem>,
+    /// Whether no other queue or group needs attention.
+    pub(super) is_complete: bool,
+}
+
+/// Asks twice, because neither list contains the other: a blocked key is only urgent, and old dead letters are not.
+pub(super) async fn find(client: &Client) -> Result<Found, Error> {
+    let mut found = Found { items: Vec::new(), is_complete: true };
+    for is_urgent in [true, false] {
+        let mut query = OverviewQuery::default();
+        (query.urgent, query.attention, query.page_size) = (is_urgent, !is_urgent, Some(EXPLAINED_MAX));
+        let page = client.overview(&query).await?;
+        found.is_complete &= page.complete && page.matched_count == page.items.len() as u64;
+        for item in page.items {
+            if found.items.iter().all(|listed| listed.path != item.path) {
+                found.items.push(item);
+            }
+        }
+    }
+    found.is_complete &= found.items.len() <= EXPLAINED_MAX as usize;
+    found.items.truncate(EXPLAINED_MAX as usize);
+    Ok(found)
+}
+
+pub(super) fn reader(item: &OverviewItem) -> Reader {
+    match &item.topic {
+        Some(topic) => Reader::Group { topic: topic.clone(), group: item.id.clone(), partition: None },
+        None => Reader::Queue(item.id.clone()),
+    }
+}
+
+/// Returns why an item is listed, as in `urgent: stalled` or `needs attention: dead letters, paused`.
+pub(super) fn heading(item: &OverviewItem) -> String {
+    let (label, reasons) =
+        if item.urgent.is_empty() { ("needs attention", &item.attention) } else { ("urgent", &item.urgent) };
+    let words: Vec<_> = reasons.iter().map(|reason| reason.as_str().replace('_', " ")).collect();
+    format!("{label}: {}", words.join(", "))
+}
