@@ -70,7 +70,7 @@ impl Failure {
         let exit = match error {
             Error::InvalidArgument { .. } => Exit::WrongUsage,
             error if error.is_retryable() => Exit::Unreachable,
-            Error::Refused(_) => Exit::Refused,
+            Error::Refused(_) | Error::OutputUnavailable { .. } => Exit::Refused,
             _ => Exit::Unreachable,
         };
         let is_unsuited = error.code() == Some(&ErrorCode::UnsuitedResource);
