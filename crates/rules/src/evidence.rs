@@ -9,6 +9,7 @@ pub(crate) mod health;
 pub(crate) mod histories;
 pub(crate) mod job_history;
 pub(crate) mod losses;
+mod summary;
 mod traceback;
 mod urgency;
 
@@ -23,7 +24,8 @@ pub use command::{
     Attention, Blocker, EvidenceCommand, EvidenceOutcome, Health, Overview, OverviewKind, OverviewQuery,
     OverviewTotals, Rates, Resolution, Trail, Whereabouts,
 };
-pub use traceback::{python_exception, with_summary};
+pub use summary::with_summary;
+pub use traceback::python_exception;
 
 /// The most attempts in a history.
 pub const ATTEMPTS_KEPT: usize = 10;
@@ -96,7 +98,7 @@ pub(crate) fn truncated(text: &str, bytes: usize) -> &str {
     (0..=bytes.min(text.len())).rev().find_map(|end| text.get(..end)).unwrap_or_default()
 }
 
-/// Returns the first line of the error that a job's output describes.
+/// Returns the summary of the error that a job's output describes.
 #[must_use]
 pub fn error_summary(output: &str) -> String {
     first_line(&job_history::error_in(output)).to_owned()

@@ -1,20 +1,25 @@
-//! Summarizes Python tracebacks, which all begin with the same line and name their exception at the end.
+//! Reads Python tracebacks, which all begin with the same line and name their exception at the end.
 
-use std::borrow::Cow;
-
-use super::first_line;
-
-const HEADERS: [&str; 2] =
-    ["Traceback (most recent call last):", "+ Exception Group Traceback (most recent call last):"];
+const HEADER: &str = "Traceback (most recent call last):";
+const GROUP_HEADER_START: &str = "+ Exception Group ";
 /// The margin of an outermost exception group. Those of its members are wider.
 const GROUP_MARGIN: &str = "  | ";
+/// The starts of the rules above a group's first member, and below each member.
+const MEMBERS_START: &str = "+-+-";
+const MEMBER_END: &str = "+---";
+/// The starts of the lines below an exception that was only being handled, and below one that is a cause.
+const AFTER_CONTEXT: &str = "\nDuring handling of the above exception";
+const AFTER_CAUSE: &str = "The above exception was the direct cause";
 
-/// Returns an error whose first line summarizes it, by putting the exception before a Python traceback.
-#[must_use]
-pub fn with_summary(error: &str) -> Cow<'_, str> {
-    let is_traceback = HEADERS.iter().any(|header| error.trim_start().starts_with(header));
-    let exception = is_traceback.then(|| python_exception(error)).flatten();
-    exception.map_or(error.into(), |line| format!("{}\n{error}", first_line(line)).into())
+/// Returns the start of a line that ends with the header of a traceback.
+pub(super) fn before_header(line: &str) -> Option<&str> {
+    line.strip_suffix(HEADER).map(|start| start.trim_end_matches(GROUP_HEADER_START))
+}
+
+/// Removes the end of an exception group's message, whose plural would separate related failures.
+pub(super) fn without_member_count(line: &str) -> &str {
+    let counted = line.strip_suffix(" sub-exception)").or_else(|| line.strip_suffix(" sub-exceptions)"));
+    counted.and_then(|start| start.rsplit_once(" (")).map_or(line, |(message, _)| message)
 }
 
 /// Returns the line that names the last Python exception in a text, which may lack the start of the traceback.
@@ -32,42 +37,26 @@ pub fn python_exception(text: &str) -> Option<&str> {
     exception.filter(|_| !is_in_frames)
 }
 
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::evidence::SUMMARY_BYTES_MAX;
-
-    const FRAMES: &str = "Traceback (most recent call last):\n  File \"a.py\", line 1\n    f()\n";
-    const GROUP: &str = r#"  + Exception Group Traceback (most recent call last):
-  |   File "a.py", line 4, in <module>
-  | ExceptionGroup: tasks (1 sub-exception)
-  +-+---------------- 1 ----------------
-    | Traceback (most recent call last):
-    |   File "a.py", line 2, in f
-    | TypeError: t
-    +------------------------------------
-"#;
-
-    #[test]
-    fn a_traceback_is_headed_by_its_last_exception() {
-        let first = format!("{FRAMES}KeyError: 'to'\n");
-        let chained = format!("{first}\nDuring handling, another occurred:\n\n{FRAMES}OSError: no\nroute\n");
-        let long = "x".repeat(1_000);
-        for (traceback, heading) in [
-            (&*format!("{FRAMES}{long}"), &long[..SUMMARY_BYTES_MAX]),
-            (&*first, "KeyError: 'to'"),
-            (&chained, "OSError: no"),
-            (GROUP, "ExceptionGroup: tasks (1 sub-exception)"),
-        ] {
-            assert_eq!(with_summary(traceback), format!("{heading}\n{traceback}"));
+/// Returns the line that names the innermost cause of a traceback or an exception group, following `raise … from`
+/// and each group's first member.
+pub(super) fn python_cause(error: &str) -> Option<&str> {
+    // Below any other first line, a traceback may be that of a handled error.
+    let first = error.trim_start().lines().next()?.trim_end();
+    if before_header(first).is_none() && without_member_count(first) == first {
+        return None;
+    }
+    let (mut exception, mut is_in_frames) = (None, false);
+    for line in error.rsplit(AFTER_CONTEXT).next()?.lines() {
+        let rule = line.trim_start();
+        let line = rule.strip_prefix("| ").unwrap_or(line);
+        if line.starts_with(AFTER_CAUSE) || rule.starts_with(MEMBER_END) {
+            return exception;
+        }
+        if line.ends_with(HEADER) || rule.starts_with(MEMBERS_START) {
+            (exception, is_in_frames) = (None, true);
+        } else if is_in_frames && line.starts_with(|first: char| !first.is_whitespace()) {
+            (exception, is_in_frames) = (Some(line), false);
         }
     }
-
-    #[test]
-    fn an_error_that_has_a_summary_or_no_exception_is_unchanged() {
-        let cut = format!("{FRAMES}KeyError: 'to'\n\n{FRAMES}");
-        for error in [&format!("exit code 1\n{FRAMES}KeyError: 'to'"), &*cut, "no route"] {
-            assert_eq!(with_summary(error), error);
-        }
-    }
+    None
 }

@@ -57,6 +57,37 @@ async fn python_tracebacks_are_grouped_by_their_exceptions() {
 }
 
 #[tokio::test]
+async fn jobs_and_messages_are_grouped_alike_by_code_and_innermost_cause() {
+    let scene = Scene::new().await;
+    scene.queue("q", json!({ "max_deliveries": 1 })).await;
+    scene.post("/v1/jobQueues?queue_id=j", json!({ "retry_limit": 0 })).await.ok();
+    scene.send(&["1", "2", "3", "4"]).await;
+    for (message, code) in [
+        ("connect ECONNREFUSED 10.0.0.7:80", "ECONNREFUSED"),
+        ("connect ECONNREFUSED 10.0.0.12:8080", "ECONNREFUSED"),
+        ("stream 1 closed", "ERR_HTTP2_STREAM_ERROR"),
+        ("stream 2 closed", "ERR_HTTP2_SESSION_ERROR"),
+    ] {
+        let text = format!("TypeError: fetch failed\n    at f\nCaused by: Error: {message}\nCode: {code}");
+        scene.fail(Q, &text).await;
+        scene.post("/v1/jobQueues/j:send", json!({ "jobs": [{}] })).await.ok();
+        let cause = json!({ "name": "Error", "message": message, "code": code });
+        scene.fail_job(json!({ "name": "TypeError", "message": "fetch failed", "cause": cause })).await;
+        scene.pass(1);
+    }
+    let expected = [
+        "connect ECONNREFUSED #:#",
+        "stream # closed [code ERR_HTTP2_SESSION_ERROR]",
+        "stream # closed [code ERR_HTTP2_STREAM_ERROR]",
+    ]
+    .map(|cause| format!("TypeError: fetch failed (caused by Error: {cause})"));
+    for queue in [Q, "/v1/queues/j"] {
+        let groups = &scene.read(&format!("{queue}/failures")).await["groups"];
+        assert_eq!((each(groups, "error"), each(groups, "count")), (json!(expected), json!([2, 1, 1])));
+    }
+}
+
+#[tokio::test]
 async fn a_dead_letter_queue_returns_failures_to_their_sources_and_spares_other_messages() {
     let scene = Scene::new().await;
     let spec = json!({ "max_deliveries": 1, "dead_letter_queue": "q" });

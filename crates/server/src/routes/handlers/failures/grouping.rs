@@ -18,8 +18,8 @@ const LISTED_ALONE: usize = 100;
 /// The endings of words after which a short number names the kind of error.
 const CODE_WORDS: [&str; 6] = ["code", "errno", "error", "http", "signal", "status"];
 
-/// Replaces each word that contains a digit with `#`, unless it is a status code. A word includes `-`, `_`, `.` and
-/// `@` between its characters, so a UUID or a decimal is one word. Mail addresses are masked too.
+/// Replaces each word that contains a digit with `#`, unless it is a status code or an error's code. A word includes
+/// `-`, `_`, `.` and `@` between its characters, so a UUID or a decimal is one word. Mail addresses are masked too.
 fn mask(summary: &str) -> String {
     let is_inner = |own: char| matches!(own, '-' | '_' | '.' | '@');
     let (mut masked, mut rest, mut previous) = (String::new(), summary, "");
@@ -27,8 +27,9 @@ fn mask(summary: &str) -> String {
         let (gap, tail) = rest.split_at(start);
         let end = tail.find(|own: char| !own.is_alphanumeric() && !is_inner(own)).unwrap_or(tail.len());
         let word = tail[..end].trim_end_matches(is_inner);
-        let is_code =
-            word.len() <= 5 && CODE_WORDS.iter().any(|known| previous.to_ascii_lowercase().ends_with(known));
+        let is_code = masked.ends_with(" [code")
+            || word.len() <= 5
+                && CODE_WORDS.iter().any(|known| previous.to_ascii_lowercase().ends_with(known));
         let varies = word.contains(|own: char| own.is_ascii_digit() || own == '@');
         masked.extend([gap, if varies && !is_code && previous != "trigger" { "#" } else { word }]);
         (rest, previous) = (&tail[word.len()..], word);
@@ -116,6 +117,10 @@ mod tests {
             ("HTTP 503 from trigger v2-mail: busy", "HTTP 503 from trigger v2-mail: busy"),
             ("exit code 2: error 123456", "exit code 2: error #"),
             ("SMTPError: 451 4.7.1", "SMTPError: 451 #"),
+            (
+                "stream 7 closed [code ERR_HTTP2_STREAM_ERROR]",
+                "stream # closed [code ERR_HTTP2_STREAM_ERROR]",
+            ),
             ("größe 7 €", "größe # €"),
         ] {
             assert_eq!(mask(summary), masked);
