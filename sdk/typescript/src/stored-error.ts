@@ -18,8 +18,10 @@ const SECRET_TEXTS = [
   new RegExp(String.raw`(${SECRET}"?: ?")[^"]+`, 'gi'),
   new RegExp(String.raw`(${SECRET}'?: ')[^']+`, 'gi')
 ]
-/** In characters. The three fields of a brief error stay far below the limits of the server and of proxies. */
+/** In characters. The few texts of a brief error stay far below the limits of the server and of proxies. */
 const BRIEF_LENGTH_MAX = 16_000
+/** Ends a chain of causes that is cyclic or endless. */
+const CAUSES_MAX = 32
 
 /** Returns a thrown object as JSON, and any other value as a `message`. */
 export function storedError(thrown: unknown): object {
@@ -35,21 +37,50 @@ export function storedError(thrown: unknown): object {
   }
 }
 
-/** Returns only the start of an error's name, message and stack, or undefined if it has no message. */
+/** Returns only the start of an error's name, message, stack, code and innermost cause, or undefined if it has no message. */
 export function briefError(error: unknown): object | undefined {
-  const read = (field: string): string | undefined => {
-    try {
-      const text = (error as Record<string, unknown>)[field]
-      if (typeof text !== 'string') return undefined
-      return redactText(text)
-        .slice(0, BRIEF_LENGTH_MAX)
-        .replace(/\p{Surrogate}/gu, '\ufffd')
-    } catch {
-      return undefined
-    }
+  const read = (from: unknown, field: string): string | undefined => {
+    const text = fieldOf(from, field)
+    if (typeof text !== 'string') return undefined
+    return redactText(text)
+      .slice(0, BRIEF_LENGTH_MAX)
+      .replace(/\p{Surrogate}/gu, '\ufffd')
   }
-  const message = read('message')
-  return message === undefined ? undefined : { name: read('name'), message, stack: read('stack') }
+  const heading = (from: unknown): object | undefined => {
+    const message = read(from, 'message')
+    return message === undefined ? undefined : { name: read(from, 'name'), message, code: codeOf(from) }
+  }
+  const own = heading(error)
+  return own && { ...own, stack: read(error, 'stack'), cause: heading(causesOf(error).at(-1)) }
+}
+
+/** Returns an error's `code` if it is one short word or a number. */
+export function codeOf(error: unknown): string | number | undefined {
+  const code = fieldOf(error, 'code')
+  return typeof code === 'number' || (typeof code === 'string' && /^[\w.-]{1,40}$/.test(code)) ? code : undefined
+}
+
+/** Returns an error's causes, the outermost first. That of an `AggregateError` is its first error. */
+export function causesOf(error: unknown): unknown[] {
+  const chain = [error]
+  while (chain.length <= CAUSES_MAX) {
+    const last = chain.at(-1)
+    // Some validators list their findings in `errors`. Those have no name.
+    const first = fieldOf(fieldOf(last, 'errors'), '0')
+    const cause = fieldOf(last, 'cause') ?? (fieldOf(first, 'name') ? first : undefined)
+    if (cause === undefined || chain.includes(cause)) break
+    chain.push(cause)
+  }
+  return chain.slice(1)
+}
+
+/** Returns undefined if a getter or a proxy throws. */
+function fieldOf(value: unknown, field: string): unknown {
+  try {
+    return (value as Record<string, unknown> | undefined)?.[field]
+  } catch {
+    return undefined
+  }
 }
 
 /** Replaces the passwords of URLs, and the credentials in headers, queries, forms and JSON. */

@@ -1,8 +1,10 @@
 """The output of a failed attempt. Everyone who can read jobs sees it, so it is stored without credentials."""
 
+import inspect
 import re
 import reprlib
 import traceback
+from typing import Any
 
 from ._json import valid_text
 
@@ -25,6 +27,11 @@ _PATTERNS = [
 ]
 # In characters, so that an error stays far below the limits of the server and of proxies.
 _LENGTH_MAX = 16_000
+_CAUSE_LENGTH_MAX = 1_000
+_CAUSES_KEPT = 3
+# Room for the summary that the server puts first, which would otherwise displace the causes.
+_SUMMARY_BYTES = 201
+_CAUSE_BYTES_MAX = 300
 
 
 def redact(text: str) -> str:
@@ -33,27 +40,68 @@ def redact(text: str) -> str:
     return valid_text(text)
 
 
-def stored_error(error: BaseException) -> dict[str, str]:
-    kind = type(error)
-    module = "millpond" if kind.__module__ == "millpond._errors" else kind.__module__
+def stored_error(error: BaseException) -> dict[str, Any]:
     frames = error.__traceback__
     while frames and frames.tb_frame.f_globals.get("__name__", "").startswith("millpond."):
         frames = frames.tb_next
     try:
-        report = traceback.TracebackException(kind, error, frames)
-        message, parts = str(report), list(report.format())
+        parts = list(traceback.TracebackException(type(error), error, frames).format())
     except Exception:  # noqa: BLE001 - an exception's own attributes can raise anything
-        message, parts = reprlib.repr(error.args), traceback.format_tb(frames)
+        parts = traceback.format_tb(frames)
     # Each part is cut first, so that a huge message does not displace the frames. The last frames matter most.
     stack = "".join(redact(part[:_LENGTH_MAX])[: _LENGTH_MAX // 4] for part in parts)
-    return {
-        "name": f"{module}.{kind.__qualname__}".removeprefix("builtins."),
-        "message": redact(message[: 2 * _LENGTH_MAX])[:_LENGTH_MAX],
-        "stack": stack[-_LENGTH_MAX:],
-    }
+    stored = innermost = _heading(error, _LENGTH_MAX)
+    stored["stack"] = stack[-_LENGTH_MAX:]
+    for cause in _causes(error)[-_CAUSES_KEPT:]:
+        innermost["cause"] = _heading(cause, _CAUSE_LENGTH_MAX)
+        innermost = innermost["cause"]
+    return stored
 
 
 def error_text(error: BaseException | str, size: int) -> str:
-    """Describes an error in at most `size` bytes."""
-    text = redact(error) if isinstance(error, str) else "{name}: {message}\n{stack}".format_map(stored_error(error))
-    return text.strip().encode()[:size].decode(errors="ignore")
+    """Describes an error in at most `size` bytes. Its stack is cut before its code and causes."""
+    if isinstance(error, str):
+        return _start(redact(error).strip(), size)
+    stored = cause = stored_error(error)
+    ending = _code_line(stored)
+    while "cause" in cause:
+        cause = cause["cause"]
+        ending += _start("\nCaused by: {name}: {message}".format_map(cause), _CAUSE_BYTES_MAX) + _code_line(cause)
+    body = "{name}: {message}\n{stack}".format_map(stored).strip()
+    return _start(body, size - _SUMMARY_BYTES - len(ending.encode())) + ending
+
+
+def _heading(error: BaseException, length: int) -> dict[str, Any]:
+    kind = type(error)
+    module = "millpond" if kind.__module__ == "millpond._errors" else kind.__module__
+    try:
+        message = str(error)
+    except Exception:  # noqa: BLE001 - an exception's own attributes can raise anything
+        message = reprlib.repr(error.args)
+    heading: dict[str, Any] = {
+        "name": f"{module}.{kind.__qualname__}".removeprefix("builtins."),
+        "message": redact(message[: 2 * length])[:length],
+    }
+    # A property is not called, because it may raise or warn.
+    code = inspect.getattr_static(error, "code", None)
+    if type(code) in (str, int) and re.fullmatch(r"[\w.-]{1,40}", str(code), re.ASCII):
+        heading["code"] = code
+    return heading
+
+
+def _causes(error: BaseException) -> list[BaseException]:
+    """Follows `raise ... from` and each group's first exception. An exception that was only being handled is no cause."""
+    chain = {id(error): error}
+    while True:
+        cause = error.exceptions[0] if isinstance(error, BaseExceptionGroup) else error.__cause__
+        if cause is None or id(cause) in chain:
+            return list(chain.values())[1:]
+        chain[id(cause)] = error = cause
+
+
+def _code_line(stored: dict[str, Any]) -> str:
+    return f"\nCode: {stored['code']}" if "code" in stored else ""
+
+
+def _start(text: str, size: int) -> str:
+    return text.encode()[:size].decode(errors="ignore")
