@@ -110,6 +110,12 @@ function awaitRecovery() {
   }, RECOVERY_INTERVAL_MS)
 }
 
+/** Gives the page that shows a refused action its own address, so that a refresh or a reload does not repeat the action. */
+function leaveRefusedAction() {
+  const address = document.getElementById('refusal')?.dataset.address
+  if (address) history.replaceState(null, '', address)
+}
+
 /** @param {number} step */
 function focusRow(step) {
   const rows = [...document.querySelectorAll('tbody tr, .rows > li')].filter(row => row.querySelector('a'))
@@ -159,6 +165,7 @@ document.addEventListener('click', ({ target }) => {
   }
 })
 
+document.addEventListener('DOMContentLoaded', leaveRefusedAction)
 document.addEventListener('DOMContentLoaded', startRefreshing)
 document.addEventListener('DOMContentLoaded', awaitRecovery)
 

@@ -100,6 +100,7 @@ test('a read-only key sees jobs, flows, workers and settings, and cannot change 
     'retry-jobs': selected('failed'),
     'resume-jobs': selected('cancelled'),
     'run-jobs': selected('deferred'),
+    'release-jobs': selected('active'),
     'cancel-jobs': selected('ready'),
     'delete-jobs': selected('ready'),
     'copy-job': { queue, id: ids.completed },

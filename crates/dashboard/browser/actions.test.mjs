@@ -280,7 +280,7 @@ test('the copy of a failed job is listed once and retried by a redrive', async (
   assert.deepEqual(page.match(/data-key="re\w+-job"/g), ['data-key="return-job"'])
   assert.match(await act('POST', 'return-job', { queue: 'copies', id: messages[0].job_id }), /Returned 1 job\./)
   assert.equal(await sections(), null)
-  assert.match(await act('POST', 'retry-job', { queue: 'copied', id }), /Retried 0 jobs\./)
+  assert.match(await act('POST', 'retry-job', { queue: 'copied', id }), /^409 .*its state no longer allows this/s)
   assert.match(await (await fetch(`${server.url}/ui/queues/copied/jobs/${id}`)).text(), /Open the redriven job/)
   assert.match(await (await fetch(`${server.url}/ui/queues/copied/failures`)).text(), /No failures are left to retry.*>1 failed job</s)
   assert.match(await (await fetch(`${server.url}/ui/queues/copied/jobs?state=failed`)).text(), /Redriven as a new job/)

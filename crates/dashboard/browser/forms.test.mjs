@@ -229,6 +229,7 @@ const JOBS = {
   ...onJobs('retry', 'failed', 'ready', 'Retry'),
   ...onJobs('resume', 'cancelled', 'ready', 'Resume'),
   ...onJobs('run', 'deferred', 'ready', 'Run now'),
+  ...onJobs('release', 'active', 'ready', 'Release'),
   ...onJobs('cancel', 'ready', 'cancelled', 'Cancel job', 'Cancel'),
   ...onJobs('delete', 'completed', 'deleted', 'Delete…'),
   async 'send-job'(c) {

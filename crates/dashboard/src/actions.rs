@@ -190,11 +190,20 @@ pub(crate) async fn perform(visit: &Visit, name: &str, mut values: Parameters) -
     };
     let reported = RESULT_COUNTS.iter().find_map(|field| result.get(field)).map(count);
     let changed = reported.or(result["ids"].as_array().map(|ids| ids.len() as u64));
-    let changed = changed.map(|count| count.to_string()).unwrap_or_default();
     let skipped: u64 = ["skipped_count", "conflict_count", "unroutable_count"]
         .map(|field| count(&result[field]))
         .iter()
         .sum();
+    // The API skips an item that it cannot change, and still succeeds.
+    if matches!(action.affects, Affects::One) && changed == Some(0) {
+        let reason = if skipped == 0 {
+            "is gone, or its state no longer allows this"
+        } else {
+            "conflicts with another, or has no queue to return to"
+        };
+        return Err(Error::new(StatusCode::CONFLICT, format!("the {} {reason}", action.noun)));
+    }
+    let changed = changed.map(|count| count.to_string()).unwrap_or_default();
     let skipped = if skipped == 0 { String::new() } else { skipped.to_string() };
     let query = [("done", action.name), ("count", &changed), ("skipped", &skipped)];
     Ok(Redirect::to(&with_query(&next, &query)).into_response())
@@ -210,13 +219,11 @@ async fn call(visit: &Visit, action: &Action, values: &mut Parameters) -> Result
     } else {
         fill(action.body, action.fields, values, Field::json)?
     };
-    let result = visit.api.call(method, &path, body).await?;
+    let result = visit.api.call(method, &path, body).await.map_err(Error::explained)?;
     // The job API reports a refused job in a successful response.
     let sent = &result["results"][0];
     if sent["created"] == false {
-        let (reason, existing) = (text(&sent["reason"]), text(&sent["existing_id"]));
-        let detail = format!("the queue refused the job ({reason}) because of job {existing}");
-        return Err(Error::new(StatusCode::CONFLICT, detail));
+        return Err(Error::conflict(text(&sent["reason"]), text(&sent["existing_id"])));
     }
     if action.edits.is_some() && result["updated_count"] == 0 {
         return Err(Error::new(

@@ -15,12 +15,20 @@ pub(crate) struct Error {
     detail: String,
     /// The API's error code. Empty for the dashboard's own errors.
     pub(crate) code: String,
+    /// The ID of the job that is in the way of an action.
+    other_job: Option<String>,
 }
 
 impl Error {
     pub(crate) fn new(status: StatusCode, detail: impl Display) -> Self {
         let title = status.canonical_reason().unwrap_or("error").to_owned();
-        Self { status: status.as_u16(), title, detail: detail.to_string(), code: String::new() }
+        Self {
+            status: status.as_u16(),
+            title,
+            detail: detail.to_string(),
+            code: String::new(),
+            other_job: None,
+        }
     }
 
     pub(crate) fn invalid(detail: impl Display) -> Self {
@@ -33,6 +41,26 @@ impl Error {
 
     pub(crate) fn internal(detail: impl Display) -> Self {
         Self::new(StatusCode::INTERNAL_SERVER_ERROR, detail)
+    }
+
+    /// Describes the refusal of a job because of the job `other`. `reason` is the API's word for it.
+    pub(crate) fn conflict(reason: &str, other: &str) -> Self {
+        let detail = match reason {
+            "duplicate_id" => format!("job {other} already exists"),
+            "duplicate_key" => format!("job {other} holds the same deduplication key"),
+            "throttled" => format!("job {other} was already sent in this throttle window"),
+            _ => format!("the queue's policy does not allow this job alongside job {other}"),
+        };
+        Self { other_job: Some(other.to_owned()), ..Self::new(StatusCode::CONFLICT, detail) }
+    }
+
+    /// Rewords a `job_conflict`, whose detail is the only field that has the other job and the reason.
+    pub(crate) fn explained(self) -> Self {
+        let rest = self.detail.split_once(" conflicts with job ").filter(|_| self.code == "job_conflict");
+        match rest.and_then(|(_, rest)| rest.strip_suffix(')')?.split_once(" (")) {
+            Some((other, reason)) => Self { code: self.code.clone(), ..Self::conflict(reason, other) },
+            None => self,
+        }
     }
 
     /// Adds what had been done before the error.

@@ -97,6 +97,9 @@ impl<'a> Resource<'a> {
                 counts[state] = jobs["status"][format!("{state}_count")].clone();
             }
         }
+        // A redriven job stays failed, but needs no attention.
+        let redriven = jobs.as_ref().map_or(0, |jobs| count(&jobs["status"]["redriven_count"]));
+        counts["unresolved"] = dead.saturating_sub(redriven).into();
         let (topic, id) = match self {
             Self::Queue(id) | Self::Topic(id) => (None, id),
             Self::Group(topic, group) => (Some(topic), group),

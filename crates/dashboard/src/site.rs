@@ -5,10 +5,10 @@ use axum::body::Body;
 use axum::extract::{Request, State};
 use axum::http::header::{CONTENT_TYPE, SET_COOKIE};
 use axum::http::request::Parts;
-use axum::http::{HeaderValue, Method, StatusCode};
+use axum::http::{HeaderValue, Method, StatusCode, Uri};
 use axum::response::{IntoResponse, Redirect, Response};
 use millpond_api::vercel::path::VercelPath;
-use serde_json::json;
+use serde_json::{Value, json};
 use tower::ServiceExt as _;
 
 use crate::api::{Api, with_query};
@@ -76,8 +76,7 @@ async fn route(router: Router, viewer: &Viewer, parts: &Parts, body: Body) -> Re
     } else if !matches!(parts.method, Method::GET | Method::HEAD) {
         return Err(Error::new(StatusCode::METHOD_NOT_ALLOWED, "the dashboard accepts GET and POST"));
     }
-    let path = parts.uri.path().strip_prefix("/ui/").unwrap_or_default();
-    let segments: Vec<_> = path.split_terminator('/').collect();
+    let segments = segments_of(parts.uri.path());
     match (is_post, &segments[..]) {
         (false, ["assets", name]) => {
             let asset = ASSETS.iter().find(|(own, ..)| own == name);
@@ -108,11 +107,36 @@ async fn signed_in(visit: &mut Visit, segments: &[&str], form: Option<Body>) -> 
     match (segments, form) {
         (["actions", name], None) => actions::ask(visit, name).await,
         (["actions", name], Some(body)) => {
-            actions::perform(visit, name, session::read_form(body, ACTION_BYTES_MAX).await?).await
+            let values = session::read_form(body, ACTION_BYTES_MAX).await?;
+            let back = visit.viewer.local(values.get("back")).and_then(|back| back.parse::<Uri>().ok());
+            let result = actions::perform(visit, name, values).await;
+            match (result, back) {
+                (Err(error), Some(back)) => show_refusal(visit, &back, error).await,
+                (result, _) => result,
+            }
         }
         (_, None) => pages::route(visit, segments).await,
         (_, Some(_)) => Err(Error::new(StatusCode::METHOD_NOT_ALLOWED, "this page accepts only GET")),
     }
+}
+
+/// Shows an action's error on the page that the user came from, or on its own if that page is unavailable too.
+///
+/// A redirect would have to carry the error in its URL, where any link could forge one.
+async fn show_refusal(visit: &mut Visit, back: &Uri, error: Error) -> Result<Response> {
+    if error.status() == StatusCode::SERVICE_UNAVAILABLE || visit.return_to(back).is_err() {
+        return Err(error);
+    }
+    visit.refusal = json!(error);
+    let segments = segments_of(back.path().strip_prefix(visit.viewer.prefix.as_str()).unwrap_or_default());
+    let shown = Box::pin(pages::route(visit, &segments)).await.ok().filter(|page| page.status().is_success());
+    visit.refusal = Value::Null;
+    let status = error.status();
+    shown.map(|page| (status, page).into_response()).ok_or(error)
+}
+
+fn segments_of(path: &str) -> Vec<&str> {
+    path.strip_prefix("/ui/").unwrap_or_default().split_terminator('/').collect()
 }
 
 async fn sign_in(router: Router, viewer: &Viewer, parts: &Parts, body: Body) -> Result<Response> {

@@ -66,6 +66,8 @@ pub(crate) struct Visit {
     pub(crate) environment: String,
     pub(crate) query: Parameters,
     pub(crate) viewer: Viewer,
+    /// The error of the action after which this page is shown, or null.
+    pub(crate) refusal: Value,
     /// The features that the environment uses, or null if they are unknown.
     features: Value,
     path: String,
@@ -77,8 +79,16 @@ impl Visit {
         let credential = api.get("/v1/credential").await?;
         let own = text(&credential["environment"]).to_owned();
         let (query, path) = (Parameters::of(uri), viewer.prefix.clone() + uri.path());
-        let mut visit =
-            Self { api, credential, environment: String::new(), query, viewer, features: Value::Null, path };
+        let mut visit = Self {
+            api,
+            credential,
+            environment: String::new(),
+            query,
+            viewer,
+            refusal: Value::Null,
+            features: Value::Null,
+            path,
+        };
         visit.select(&environment_name(&own)?);
         Ok(visit)
     }
@@ -90,6 +100,12 @@ impl Visit {
             name => self.select(&environment_name(name)?),
         }
         Ok(())
+    }
+
+    /// Continues as a request for another page, whose path includes the prefix.
+    pub(crate) fn return_to(&mut self, page: &Uri) -> Result<()> {
+        (self.query, self.path) = (Parameters::of(page), page.path().to_owned());
+        self.follow_url()
     }
 
     pub(crate) async fn load_features(&mut self) {
@@ -137,6 +153,7 @@ impl Visit {
             "is_admin": self.has_scope("admin"),
             "allowed": actions::allowed(self),
             "notice": actions::notice(&self.query),
+            "refusal": self.refusal,
         })
     }
 }

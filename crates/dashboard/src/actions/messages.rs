@@ -167,6 +167,15 @@ pub(super) const ACTIONS: &[Action] = &[
         ..ON_JOB
     },
     Action {
+        name: "release-job",
+        title: "Release job",
+        explanation: "It returns to the queue without using an attempt, and its handler is aborted.",
+        // Without a fence, the server reports the release to the job's worker.
+        request: "POST jobQueues/$queue:release",
+        done: "Released",
+        ..ON_JOB
+    },
+    Action {
         name: "return-job",
         title: "Return job to its source",
         request: "POST jobQueues/$queue:redrive",

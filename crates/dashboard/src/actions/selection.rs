@@ -44,6 +44,13 @@ pub(super) const ACTIONS: &[Action] = &[
         ..ON_JOBS
     },
     Action {
+        name: "release-jobs",
+        title: "Release jobs",
+        repeats: Some("release-job"),
+        done: "Released",
+        ..ON_JOBS
+    },
+    Action {
         name: "cancel-jobs",
         title: "Cancel jobs",
         repeats: Some("cancel-job"),

@@ -10,6 +10,7 @@ use crate::api::with_query;
 use crate::chart::{Chart, Series, Unit};
 use crate::error::{Error, Result};
 use crate::format::now;
+use crate::job::abandoned;
 use crate::json::{self, count, items, text};
 use crate::visit::Visit;
 use crate::zone::Zone;
@@ -56,6 +57,9 @@ pub(super) async fn load(visit: &Visit, resource: &Value) -> Result<Value> {
         "charts": history.charts(&labels, resource),
         "x_labels": (0..=3).map(|third| &labels[third * (labels.len() - 1) / 3]).collect::<Vec<_>>(),
     });
+    if count(&resource["counts"]["active"]) > 0 {
+        data["abandoned"] = abandoned(api, id).await?;
+    }
     if resource["jobs"]["spec"]["policy"] == "key_strict_fifo" {
         data["blocked"] = api.get(&format!("jobQueues/{id}/blockedKeys?page_size=50")).await?;
     } else if resource["kind"] == "queue" {
