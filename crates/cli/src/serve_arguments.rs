@@ -59,6 +59,10 @@ pub(crate) struct ServeArguments {
     #[arg(long, env = "MILLPOND_ASSUME_RESTART")]
     assume_restart: bool,
 
+    /// Start from the database's clock even if this machine's differs by over an hour; messages can expire
+    #[arg(long, env = "MILLPOND_TRUST_DATABASE_CLOCK")]
+    trust_database_clock: bool,
+
     #[command(flatten)]
     pub(crate) logging: LogArguments,
 
@@ -270,6 +274,7 @@ impl ServeArguments {
             allow_hosts: self.allow_host,
             default_environment: self.default_environment,
             assume_restart: self.assume_restart,
+            trust_database_clock: self.trust_database_clock,
             max_connections: self.max_connections,
             clients: ClientLimits {
                 connections: self.max_client_connections,

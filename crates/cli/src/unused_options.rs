@@ -57,6 +57,7 @@ fn unused(command: &[&str], options: &Options<'_>) -> Vec<String> {
         ("server_pid", options.is_given("own"), "with --own"),
         ("directory", command == ["bench"] && options.is_given("server"), "with --server"),
         ("database_schema", !has_database, "without --database-url"),
+        ("trust_database_clock", !has_database, "without --database-url"),
         ("backup_dir", has_database, "with a PostgreSQL database"),
         ("backup_keep", has_database, "with a PostgreSQL database"),
         ("server", is_offline, "with --data-dir"),

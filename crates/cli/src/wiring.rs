@@ -34,8 +34,12 @@ impl Opened {
         Self { factory: Arc::new(factory), clock: Arc::new(SystemClock::default()), location, is_removed }
     }
 
-    fn of_database(factory: PostgresFactory, location: String) -> Self {
-        let clock = DatabaseClock { own: SystemClock::default(), factory: factory.clone() };
+    fn of_database(factory: PostgresFactory, location: String, is_clock_trusted: bool) -> Self {
+        let clock = DatabaseClock {
+            own: SystemClock::default(),
+            factory: factory.clone(),
+            is_trusted: is_clock_trusted,
+        };
         let watched = factory.clone();
         let is_removed = Arc::new(move || watched.is_dropped());
         Self { factory: Arc::new(factory), clock: Arc::new(clock), location, is_removed }
@@ -47,6 +51,7 @@ impl Opened {
 pub(crate) struct SharedDatabase {
     pub(crate) member: Arc<Member>,
     pub(crate) location: String,
+    is_clock_trusted: bool,
 }
 
 impl SharedDatabase {
@@ -55,12 +60,17 @@ impl SharedDatabase {
         if settings.sharing.require_sync > 0 {
             member.check_replication_is_visible()?;
         }
-        Ok(Self { member: Arc::new(member), location: location(database)? })
+        Ok(Self {
+            member: Arc::new(member),
+            location: location(database)?,
+            is_clock_trusted: settings.trust_database_clock,
+        })
     }
 
     /// Opens the store as the server at `url`, or returns `None` if other processes have to stop first.
     pub(crate) fn join(&self, url: &str) -> Result<Option<Opened>, StoreError> {
-        Ok(self.member.join(url)?.map(|factory| Opened::of_database(factory, self.location.clone())))
+        let opened = |factory| Opened::of_database(factory, self.location.clone(), self.is_clock_trusted);
+        Ok(self.member.join(url)?.map(opened))
     }
 
     /// Gives up the ownership lease, if this server has it.
@@ -76,18 +86,23 @@ impl SharedDatabase {
 pub(crate) struct RelayedDatabase {
     pub(crate) candidate: Arc<Candidate>,
     pub(crate) location: String,
+    is_clock_trusted: bool,
 }
 
 impl RelayedDatabase {
     pub(crate) fn new(database: &Database, settings: &Settings, role: Role) -> Result<Self, StoreError> {
         let candidate =
             Candidate::new(&address(database)?, postgres_settings(database, settings.assume_restart), role)?;
-        Ok(Self { candidate: Arc::new(candidate), location: location(database)? })
+        Ok(Self {
+            candidate: Arc::new(candidate),
+            location: location(database)?,
+            is_clock_trusted: settings.trust_database_clock,
+        })
     }
 
     /// Acquires the ownership lease and opens the store. Blocks.
     pub(crate) fn take(&self) -> Result<Opened, StoreError> {
-        Ok(Opened::of_database(self.candidate.take()?, self.location.clone()))
+        Ok(Opened::of_database(self.candidate.take()?, self.location.clone(), self.is_clock_trusted))
     }
 
     /// Gives up the ownership lease, if this server has it.
@@ -113,7 +128,7 @@ pub(crate) fn open_store(settings: &Settings) -> Result<Opened, StoreError> {
 }
 
 pub(crate) fn database_store(database: &Database) -> Result<Opened, StoreError> {
-    Ok(Opened::of_database(open_database(database)?, location(database)?))
+    Ok(Opened::of_database(open_database(database)?, location(database)?, false))
 }
 
 /// Watches a file that the store keeps open, so that no new file can get its inode.
@@ -146,6 +161,8 @@ fn address(database: &Database) -> Result<String, StoreError> {
 struct DatabaseClock {
     own: SystemClock,
     factory: PostgresFactory,
+    /// Whether the local wall clock has no say.
+    is_trusted: bool,
 }
 
 impl Clock for DatabaseClock {
@@ -154,8 +171,11 @@ impl Clock for DatabaseClock {
     }
 
     fn read(&self) -> Reading {
-        let own = self.own.read();
-        Reading { wall_millis: own.wall_millis.saturating_add(self.factory.clock_offset_millis()), ..own }
+        Reading { wall_millis: self.factory.clock_millis(), ..self.own.read() }
+    }
+
+    fn reference_millis(&self) -> Option<i64> {
+        (!self.is_trusted).then(|| self.own.read().wall_millis)
     }
 }
 

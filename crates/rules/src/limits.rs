@@ -24,6 +24,8 @@ pub const MOVE_MESSAGES_MAX: usize = 1_000;
 pub const SETTLEMENTS_MAX: usize = 100;
 /// The maximum delay of a send or nack.
 pub const DELAY_MAX: Duration = Duration::from_secs(7 * 24 * 3600);
+/// The most by which two clocks can differ before one of them counts as wrong.
+pub const CLOCK_SKEW_MAX: Duration = Duration::from_secs(3600);
 /// The highest configurable attempt limit.
 pub const ATTEMPTS_MAX: u32 = 100;
 /// The minimum retention.

@@ -7,8 +7,8 @@
 //! stall indefinitely or go backwards.
 //!
 //! While a jump is pending, [`ClockJump`] keeps it from shortening the durations that start. An environment that opens
-//! meanwhile waits too, but the engine has to trust the wall clock when it starts: if it is days ahead then, messages
-//! expire early.
+//! meanwhile waits too. When the engine starts, only [`Clock::reference_millis`] can show that the wall clock is wrong:
+//! without it, a clock that is days ahead then expires messages early.
 
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
@@ -38,6 +38,13 @@ pub trait Clock: Send + Sync {
     /// gives the leases of jobs a grace period. Default: `false`.
     fn is_real_time(&self) -> bool {
         false
+    }
+
+    /// Returns the time of an independent wall clock, in Unix milliseconds. Until the two have agreed to within an hour,
+    /// an environment opens only if its last commit is within an hour of [`Clock::read`]. Later jumps that the reference
+    /// contradicts are for the clock itself to ignore. Default: `None`.
+    fn reference_millis(&self) -> Option<i64> {
+        None
     }
 }
 

@@ -5,6 +5,7 @@
 
 mod backup;
 mod catalogue;
+mod clock_check;
 mod conditions;
 mod counters;
 mod open;
@@ -31,6 +32,8 @@ use crate::environment::{PushNotice, command_bytes};
 use crate::{Answer, EngineError, EngineSettings};
 pub use backup::BackupProgress;
 use catalogue::Catalogue;
+use clock_check::ClockCheck;
+pub use clock_check::{CLOCKS_DISAGREE, agrees_with_reference};
 use counters::Counters;
 pub use counters::{EngineMetrics, EngineStats, ExternalRefused, Failures};
 pub(crate) use open::finished;
@@ -57,6 +60,7 @@ pub(crate) struct Shared {
     pub(crate) factory: Arc<dyn StoreFactory>,
     pub(crate) clock: Arc<dyn Clock>,
     trusted_clock: Mutex<TrustedClock>,
+    clock_check: Mutex<ClockCheck>,
     pub(crate) counters: Counters,
     pub(crate) closed: ClosedSurveys,
     pub(crate) catalogue: Catalogue,
@@ -84,6 +88,7 @@ impl Shared {
             catalogue: Catalogue::start(&factory),
             factory,
             trusted_clock: Mutex::new(TrustedClock::new(clock.read())),
+            clock_check: Mutex::new(ClockCheck::new(&*clock)),
             clock,
             counters: Counters::default(),
             closed: ClosedSurveys::default(),

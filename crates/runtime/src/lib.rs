@@ -38,7 +38,8 @@ use clock::{Clock, SystemClock};
 pub use commit::{CommitFailure, commit};
 use driver::Shared;
 pub use driver::{
-    BackupProgress, Conditions, EngineMetrics, EngineStats, ExternalRefused, Failures, Survey, SurveyPage,
+    BackupProgress, CLOCKS_DISAGREE, Conditions, EngineMetrics, EngineStats, ExternalRefused, Failures,
+    Survey, SurveyPage, agrees_with_reference,
 };
 pub use environment::PushNotice;
 pub use error::EngineError;

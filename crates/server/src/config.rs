@@ -71,6 +71,8 @@ pub struct RawSettings {
     pub default_environment: String,
     /// Whether to treat this start as a restart even if the store looks like a restored copy.
     pub assume_restart: bool,
+    /// Whether to start from the database's clock even if this machine's contradicts it.
+    pub trust_database_clock: bool,
     /// The maximum number of open connections.
     pub max_connections: usize,
     /// Limits per client address.
@@ -171,6 +173,7 @@ impl Default for RawSettings {
             allow_hosts: Vec::new(),
             default_environment: DEFAULT_ENVIRONMENT.to_owned(),
             assume_restart: false,
+            trust_database_clock: false,
             max_connections: CONNECTIONS,
             clients: ClientLimits::default(),
             metrics_queues: METRICS_QUEUES,
@@ -229,6 +232,8 @@ pub struct Settings {
     pub default_environment: EnvironmentName,
     /// Whether to treat this start as a restart even if the store looks like a restored copy.
     pub assume_restart: bool,
+    /// Whether to start from the database's clock even if this machine's contradicts it.
+    pub trust_database_clock: bool,
     /// The maximum number of open connections: 1 to [`CONNECTIONS_MAX`].
     pub max_connections: usize,
     /// Limits per client address.
@@ -344,6 +349,7 @@ impl RawSettings {
             allow_hosts,
             default_environment,
             assume_restart: self.assume_restart,
+            trust_database_clock: self.trust_database_clock,
             max_connections: check_range("max-connections", self.max_connections, 1, CONNECTIONS_MAX)?,
             clients: self.clients.check()?,
             metrics_queues: check_range("metrics-queues", self.metrics_queues, 0, METRICS_QUEUES_MAX)?,

@@ -10,7 +10,7 @@ use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
 use millpond_api::{ErrorCode, InputError, Problem};
 use millpond_rules::time::Timestamp;
-use millpond_runtime::EngineError;
+use millpond_runtime::{CLOCKS_DISAGREE, EngineError};
 
 /// The retry delay suggested to clients when the server is overloaded.
 const RETRY_OVERLOADED_MS: u64 = 250;
@@ -253,7 +253,12 @@ impl From<EngineError> for ApiError {
             EngineError::ShuttingDown => Self::new(ErrorCode::ShuttingDown, "the server is shutting down")
                 .retry_after_ms(RETRY_UNAVAILABLE_MS),
             EngineError::Unavailable(cause) => {
-                Self::new(ErrorCode::StorageUnavailable, "storage is unavailable; nothing was changed")
+                let detail = if cause.starts_with(CLOCKS_DISAGREE) {
+                    CLOCKS_DISAGREE
+                } else {
+                    "storage is unavailable; nothing was changed"
+                };
+                Self::new(ErrorCode::StorageUnavailable, detail)
                     .retry_after_ms(RETRY_UNAVAILABLE_MS)
                     .because(cause)
             }

@@ -129,11 +129,18 @@ impl PostgresFactory {
         &self.shared
     }
 
-    /// Returns how far the database's clock is ahead of the local one, in milliseconds; negative if it is
-    /// behind. Measured once a second.
+    /// Returns the database's time in Unix milliseconds, from a measurement once a second. A jump that the local clock
+    /// contradicts by over an hour is ignored.
+    #[must_use]
+    pub fn clock_millis(&self) -> i64 {
+        self.shared.presence.clock.now_millis()
+    }
+
+    /// Returns how far [`PostgresFactory::clock_millis`] is ahead of the local clock, in milliseconds; negative if it is
+    /// behind.
     #[must_use]
     pub fn clock_offset_millis(&self) -> i64 {
-        self.shared.presence.clock_offset_millis()
+        self.shared.presence.clock.offset_millis()
     }
 
     /// Returns whether the schema has been dropped, which is noticed within about a second. The factory then serves

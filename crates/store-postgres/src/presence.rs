@@ -35,7 +35,7 @@ use crate::lineage::Identity;
 use crate::pool::Pool;
 use crate::presence::acquire::Acquisition;
 pub(crate) use crate::presence::acquire::Busy;
-use crate::presence::clock::{CLOCK_SAMPLES_FIRST, ClockSamples};
+use crate::presence::clock::{CLOCK_SAMPLES_FIRST, DatabaseClock};
 use crate::presence::memory::Memory;
 pub(crate) use crate::presence::rows::{ServerRow, has_ended};
 use crate::row::get;
@@ -76,8 +76,7 @@ pub(crate) struct Presence {
     had_recent_server: AtomicBool,
     /// The schema was found missing, and the lease has not been held since.
     is_dropped: AtomicBool,
-    /// How far the database's clock is ahead of this machine's, in milliseconds.
-    clock_offset: AtomicI64,
+    pub(crate) clock: DatabaseClock,
     /// The database that has the row, and the row's last renewal in microseconds by the database's clock.
     renewed: Mutex<(Identity, i64)>,
     pub(crate) memory: Memory,
@@ -101,7 +100,7 @@ impl Presence {
             hold: AtomicU64::new(0),
             had_recent_server: AtomicBool::new(false),
             is_dropped: AtomicBool::new(false),
-            clock_offset: AtomicI64::new(0),
+            clock: DatabaseClock::new(),
             renewed: Mutex::default(),
             memory: Memory::default(),
             watched: Mutex::default(),
@@ -126,10 +125,8 @@ impl Presence {
         if !lock(&presence.renewed).0.has_control_data() {
             tracing::warn!("{NO_CONTROL_DATA}");
         }
-        let mut clock = ClockSamples::default();
         for _ in 0..CLOCK_SAMPLES_FIRST {
-            let offset = pool.with(|session| clock.add(session))?;
-            presence.clock_offset.store(offset, Ordering::Relaxed);
+            pool.with(|session| presence.clock.sample(session))?;
         }
         Ok(Ok(Arc::new(presence)))
     }
@@ -180,11 +177,6 @@ impl Presence {
         lock(&self.renewed).0 == *identity
     }
 
-    /// Returns how far the database's clock is ahead of this machine's, in milliseconds.
-    pub(crate) fn clock_offset_millis(&self) -> i64 {
-        self.clock_offset.load(Ordering::Relaxed)
-    }
-
     /// Returns the ID of this server's row.
     pub(crate) fn id(&self) -> &str {
         &self.id
@@ -193,7 +185,6 @@ impl Presence {
     fn run(&self, pool: &Pool) {
         let _renewing = lock(&self.renewing);
         let mut session: Option<Session> = None;
-        let mut clock = ClockSamples::default();
         let (mut wait, mut outage) = (RENEW_EVERY, Outage::default());
         loop {
             let ended = self.ended.lock().unwrap_or_else(PoisonError::into_inner);
@@ -202,12 +193,8 @@ impl Presence {
                 break;
             }
             let result = self.connected(session.take(), pool).and_then(|(connected, found)| {
-                if found.is_some() {
-                    // A new connection may have reached another machine, with another clock.
-                    clock = ClockSamples::default();
-                }
                 self.renew_once(&connected, pool, found)?;
-                self.clock_offset.store(clock.add(&connected)?, Ordering::Relaxed);
+                self.clock.sample(&connected)?;
                 Ok(connected)
             });
             match result {

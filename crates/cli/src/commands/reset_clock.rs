@@ -70,6 +70,11 @@ impl ResetClock {
                 .advise("choose one of the environments above"));
         }
         let now = Timestamp::from_millis(store.clock.read().wall_millis);
+        if !millpond_runtime::agrees_with_reference(&*store.clock, now.as_millis()) {
+            let why = "the clocks of the database and this machine differ by over an hour";
+            return Err(Failure::new(Exit::Refused, format!("cannot {what}"), why)
+                .advise("correct the wrong clock, or run this on a machine whose clock is right"));
+        }
         millpond_runtime::reset_clock(&*store.factory, &self.name, now).map_err(failed)
     }
 }

@@ -110,7 +110,10 @@ impl Core {
         row.chunks = u32::from(send.content.content.data.held().len() > self.settings.inline_bytes);
         // The delay counts from the send, but the lifetime from now, so that a message cannot expire in the intake.
         let delay = send.content.delay.unwrap_or(queue.row.spec.delay);
-        let visible_at = send.visible_at.unwrap_or_else(|| message.sent_at.plus(delay));
+        // A send time far in the future is from a wrong clock, and the message would expire while it waits.
+        let now = self.jump.start(stamp.now, delay);
+        let start = if message.sent_at.since(now) > limits::CLOCK_SKEW_MAX { now } else { message.sent_at };
+        let visible_at = send.visible_at.unwrap_or_else(|| start.plus(delay));
         let waits = visible_at > stamp.now && (send.visible_at.is_some() || !delay.is_zero());
         row.due_at = if waits { visible_at } else { stamp.now };
         row.state = if waits { DeliveryState::Delayed } else { DeliveryState::Ready };

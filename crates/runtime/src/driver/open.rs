@@ -17,7 +17,7 @@ use crate::commit::CommitFailure;
 use crate::driver::slot::{Failed, Failure, OpenEnvironment, Phase, Slot, State};
 use crate::driver::{Shared, lock, unavailable};
 use crate::environment::{Doubt, Environment, Leftovers, PushNotice};
-use crate::{EngineError, LOG_TARGET};
+use crate::{CLOCKS_DISAGREE, EngineError, LOG_TARGET};
 
 /// The initial backoff before reopening a store. It doubles up to `REOPEN_WAIT_MAX`.
 const REOPEN_WAIT_MIN: Duration = Duration::from_millis(50);
@@ -37,7 +37,7 @@ impl Slot {
         let with_records = |(mut store, opened): (Box<dyn Store>, Opened)| {
             Ok((store.records()?, store.last_retry_key()?, store, opened))
         };
-        match shared.factory.open(&self.name).and_then(finished).and_then(with_records) {
+        match self.open_store(shared).and_then(with_records) {
             Ok((records, last_retry_key, mut store, opened)) => {
                 let restored = opened.lineage == Lineage::Restored;
                 if restored {
@@ -96,6 +96,12 @@ impl Slot {
             }
         }
         true
+    }
+
+    fn open_store(&self, shared: &Shared) -> Result<(Box<dyn Store>, Opened), StoreError> {
+        let (store, opened) = shared.factory.open(&self.name).and_then(finished)?;
+        lock(&shared.clock_check).admit(&*shared.clock, &self.name, opened.environment.stamp)?;
+        Ok((store, opened))
     }
 
     fn note_failure(&self, shared: &Shared, state: &mut State, before: Option<Failed>, error: &StoreError) {
@@ -182,11 +188,15 @@ impl Slot {
         self.queue();
     }
 
-    /// Fails the pending requests if the store is corrupt or has been unavailable for `unavailable_wait`.
+    /// Fails the pending requests if an operator has to act, or the store has been unavailable for `unavailable_wait`.
     pub(super) fn give_up_waiting(self: &Arc<Self>, shared: &Shared, state: &mut State) {
         let Phase::Failed(failed) = &mut state.phase else { return };
         let waited = shared.clock.read().monotonic.saturating_sub(failed.since);
-        let may_heal = !matches!(failed.error, EngineError::Corrupt(_));
+        let may_heal = match &failed.error {
+            EngineError::Corrupt(_) => false,
+            EngineError::Unavailable(cause) => !cause.starts_with(CLOCKS_DISAGREE),
+            _ => true,
+        };
         if failed.attempts == 0 || (may_heal && waited < shared.settings.unavailable_wait) {
             return;
         }

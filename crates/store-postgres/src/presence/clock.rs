@@ -1,50 +1,196 @@
-//! Measures clock skew between the database and this machine. SQL functions use the database's clock, so skew
-//! shifts their times relative to the server's. It is reported in the log, not by `why`.
+//! Follows the database's clock. Between samples it advances with the monotonic clock, so a jump of this machine's wall
+//! clock does not move it.
+//!
+//! Invariant: a jump that this machine's wall clock contradicts by over [`CLOCK_SKEW_MAX`] is not followed. The time
+//! goes on from before the jump until either clock has been corrected.
 
 use std::collections::VecDeque;
+use std::sync::Mutex;
+use std::sync::atomic::{AtomicI64, Ordering};
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
-use millpond_store::StoreError;
+use millpond_rules::limits::CLOCK_SKEW_MAX;
+use millpond_store::{Outage, StoreError};
 
+use super::lock;
 use crate::row::get;
 use crate::session::Session;
 
-/// The number of samples taken before the first offset is reported.
+/// The number of samples taken before the clock is first read.
 pub(super) const CLOCK_SAMPLES_FIRST: usize = 3;
 /// The number of samples kept: one minute's worth.
 const CLOCK_SAMPLES: usize = 60;
 /// Skew above this is logged.
-const SKEW_MILLIS_MAX: u64 = 5_000;
+const SKEW_WARNING: Duration = Duration::from_secs(5);
+/// The error of two samples from rounding to milliseconds.
+const ROUNDING: Duration = Duration::from_millis(2);
 
-/// Samples of the database's clock. Each can be off by half its round trip, so the one with the shortest is used.
-#[derive(Debug, Default)]
-pub(super) struct ClockSamples {
-    /// Round-trip times and offsets, oldest first.
-    samples: VecDeque<(Duration, i64)>,
-    /// Whether the skew exceeded the limit at the last sample.
-    is_skewed: bool,
+/// An estimate of the database's clock.
+#[derive(Debug)]
+pub(crate) struct DatabaseClock {
+    begun: Instant,
+    /// The database's time at `begun`, in Unix milliseconds.
+    origin: AtomicI64,
+    samples: Mutex<Samples>,
 }
 
-impl ClockSamples {
-    /// Takes a sample, and returns how far the database's clock is ahead, in milliseconds.
-    pub(super) fn add(&mut self, session: &Session) -> Result<i64, StoreError> {
-        let begun = Instant::now();
-        let wall = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
+impl DatabaseClock {
+    pub(super) fn new() -> Self {
+        Self { begun: Instant::now(), origin: AtomicI64::new(host_millis()), samples: Mutex::default() }
+    }
+
+    /// Returns the time in Unix milliseconds.
+    pub(crate) fn now_millis(&self) -> i64 {
+        self.origin.load(Ordering::Relaxed).saturating_add(millis(self.begun.elapsed()))
+    }
+
+    /// Returns how far the time is ahead of this machine's wall clock, in milliseconds.
+    pub(crate) fn offset_millis(&self) -> i64 {
+        self.now_millis().saturating_sub(host_millis())
+    }
+
+    /// Reads the database's clock, and updates the estimate.
+    pub(super) fn sample(&self, session: &Session) -> Result<(), StoreError> {
+        let (sent, host) = (self.begun.elapsed(), host_millis());
         let sql = "select (extract(epoch from clock_timestamp()) * 1000)::bigint";
         let rows = session.query(sql, &[], "reading the database's clock")?;
-        let round_trip = begun.elapsed();
-        let own = i64::try_from((wall + round_trip / 2).as_millis()).unwrap_or(i64::MAX);
-        let database: i64 = rows.first().map_or(Ok(own), |row| get(row, 0))?;
-        self.samples.push_back((round_trip, database.saturating_sub(own)));
-        if self.samples.len() > CLOCK_SAMPLES {
-            self.samples.pop_front();
+        let round_trip = self.begun.elapsed().saturating_sub(sent);
+        let database: i64 = rows.first().map_or(Ok(host), |row| get(row, 0))?;
+        let sample = Sample {
+            round_trip,
+            origin: database.saturating_sub(millis(sent + round_trip / 2)),
+            skew: database.saturating_sub(host).saturating_sub(millis(round_trip / 2)),
+        };
+        let origin = lock(&self.samples).add(sample, sent);
+        self.origin.store(origin, Ordering::Relaxed);
+        Ok(())
+    }
+}
+
+/// One reading of the database's clock, which can be off by half its round trip.
+#[derive(Clone, Copy, Debug)]
+struct Sample {
+    round_trip: Duration,
+    /// The [`DatabaseClock::origin`] that it implies.
+    origin: i64,
+    /// How far the database's clock is ahead of this machine's, in milliseconds.
+    skew: i64,
+}
+
+impl Sample {
+    fn jump_since(&self, earlier: &Self) -> Duration {
+        Duration::from_millis(self.origin.abs_diff(earlier.origin))
+    }
+
+    fn skew_size(&self) -> Duration {
+        Duration::from_millis(self.skew.unsigned_abs())
+    }
+
+    /// A jump that brings the clocks together is a correction, and one that both make is a sleep of this machine.
+    fn is_contradicted_since(&self, earlier: &Self) -> bool {
+        self.jump_since(earlier) > CLOCK_SKEW_MAX && self.skew_size() > earlier.skew_size() + CLOCK_SKEW_MAX
+    }
+}
+
+#[derive(Debug, Default)]
+struct Samples {
+    /// The samples since the last jump that was followed, oldest first.
+    followed: VecDeque<Sample>,
+    /// Whether the skew was worth a warning at the last of them.
+    is_skewed: bool,
+    contradicted: Outage,
+}
+
+impl Samples {
+    /// Adds a sample that was taken at `now`, and returns the origin by the one with the shortest round trip.
+    fn add(&mut self, sample: Sample, now: Duration) -> i64 {
+        if self.followed.back().is_some_and(|last| sample.is_contradicted_since(last)) {
+            if let Some(lasted) = self.contradicted.failed(now) {
+                tracing::error!(database_ahead_ms = sample.skew, ?lasted, "{JUMP_IGNORED}");
+            }
+        } else {
+            if let Some(lasted) = self.contradicted.over(now) {
+                tracing::warn!(?lasted, "following the database's clock again");
+            }
+            self.follow(sample);
         }
-        let (error, offset) = self.samples.iter().min().copied().unwrap_or_default();
-        let is_skewed = u128::from(offset.unsigned_abs()) > u128::from(SKEW_MILLIS_MAX) + error.as_millis();
+        self.followed.iter().min_by_key(|sample| sample.round_trip).unwrap_or(&sample).origin
+    }
+
+    fn follow(&mut self, sample: Sample) {
+        self.followed
+            .retain(|kept| sample.jump_since(kept) <= kept.round_trip + sample.round_trip + ROUNDING);
+        self.followed.push_back(sample);
+        if self.followed.len() > CLOCK_SAMPLES {
+            self.followed.pop_front();
+        }
+        let is_skewed = sample.skew_size() > SKEW_WARNING + sample.round_trip;
         if is_skewed && !self.is_skewed {
-            tracing::warn!(database_ahead_ms = offset, "clock skew detected; using the database's clock");
+            tracing::warn!(
+                database_ahead_ms = sample.skew,
+                "clock skew detected between this machine and the database"
+            );
         }
         self.is_skewed = is_skewed;
-        Ok(offset)
+    }
+}
+
+const JUMP_IGNORED: &str = "ignoring a jump of the database's clock that this machine's clock contradicts; correct the \
+     wrong clock or, if the database's is right, restart the server with MILLPOND_TRUST_DATABASE_CLOCK=true";
+
+fn host_millis() -> i64 {
+    millis(SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default())
+}
+
+fn millis(duration: Duration) -> i64 {
+    i64::try_from(duration.as_millis()).unwrap_or(i64::MAX)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const DAY: i64 = 86_400_000;
+
+    /// Takes how many days the database's clock and this machine's are ahead at each sample. Returns how many the
+    /// estimate is. Each round trip is longer than the last, so a new sample never wins by its precision.
+    fn estimates(clocks: &[(i64, i64)]) -> Vec<i64> {
+        let mut samples = Samples::default();
+        let add = |(&(database, host), number): (&(i64, i64), u64)| {
+            let round_trip = Duration::from_millis(number);
+            let sample = Sample { round_trip, origin: database * DAY, skew: (database - host) * DAY };
+            samples.add(sample, Duration::from_secs(60 * number)) / DAY
+        };
+        clocks.iter().zip(1..).map(add).collect()
+    }
+
+    #[test]
+    fn a_jump_of_one_clock_is_ignored_in_either_direction() {
+        for jumped in [(15, 0), (-15, 0), (0, 15), (0, -15)] {
+            assert_eq!(estimates(&[(0, 0), jumped, jumped, jumped, (0, 0)]), [0; 5], "{jumped:?}");
+        }
+    }
+
+    #[test]
+    fn a_jump_is_followed_once_both_clocks_have_made_it() {
+        assert_eq!(estimates(&[(0, 0), (15, 0), (15, 15)]), [0, 0, 15]);
+        assert_eq!(estimates(&[(0, 0), (0, 15), (15, 15)]), [0, 0, 15]);
+        assert_eq!(estimates(&[(0, -3), (2, -1)]), [0, 2], "a sleep under constant skew");
+    }
+
+    #[test]
+    fn a_correction_is_followed_at_once() {
+        assert_eq!(estimates(&[(15, 0), (0, 0)]), [15, 0]);
+        assert_eq!(estimates(&[(-15, 0), (0, 0)]), [-15, 0]);
+    }
+
+    #[test]
+    fn the_sample_with_the_shortest_round_trip_is_used() {
+        let mut samples = Samples::default();
+        let origins = [(40, 15), (2, 1), (90, -40)].map(|(round_trip, origin)| {
+            let sample = Sample { round_trip: Duration::from_millis(round_trip), origin, skew: origin };
+            samples.add(sample, Duration::ZERO)
+        });
+        assert_eq!(origins, [15, 1, 1]);
     }
 }
