@@ -160,6 +160,13 @@ impl ApiError {
         self.cause.as_deref()
     }
 
+    /// Returns why the server could not serve the request, or `None` if an operator need not know.
+    pub(crate) fn cause_to_log(&self) -> Option<&str> {
+        use ErrorCode::{DurabilityLost, ServerOverloaded, StorageFull};
+        let is_in_detail = matches!(self.code(), DurabilityLost | ServerOverloaded | StorageFull);
+        self.cause().or_else(|| is_in_detail.then_some(&*self.problem.detail))
+    }
+
     /// Returns the `Allow` header of a 405.
     pub(crate) fn allow(&self) -> Option<&'static str> {
         self.allow

@@ -14,6 +14,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use axum::extract::Request;
+use axum::http::request::Parts;
 use axum::http::{HeaderName, HeaderValue};
 use axum::response::Response;
 use millpond_api::ErrorCode;
@@ -132,7 +133,10 @@ impl Peers {
                     marks.extend(id_header.map(|id| (FORWARDED_TO, id)));
                     marks.extend(needs_key.then_some((NEEDS_KEY, HeaderValue::from_static("true"))));
                     match self.forwarder.forward(request, (id, url), marks, self.gives_up_on(id)).await {
-                        Ok(response) => return Served::Elsewhere(response),
+                        Ok(response) => {
+                            self.note_forwarded(&head, &response);
+                            return Served::Elsewhere(response);
+                        }
                         Err(Failure::Unsent(unsent, why)) => (request, cause) = (*unsent, Some(why)),
                         Err(Failure::Unanswered(why)) => {
                             return Served::Elsewhere(envelope::refuse(
@@ -154,6 +158,13 @@ impl Peers {
                 ));
             }
             sleep(HANDOVER_POLL).await;
+        }
+    }
+
+    /// Lets a forwarded request end an outage. The owner logs its own failures.
+    fn note_forwarded(&self, head: &Parts, response: &Response) {
+        if self.observer.outages.is_any() && response.status().is_success() {
+            self.observer.outages.succeeded(ROUTER.route(&head.method, head.uri.path()).label.verb);
         }
     }
 

@@ -1,7 +1,9 @@
 //! Request ids, phase timings, and per-request metrics and logs.
 //!
 //! Metrics are always recorded. The span and log line are skipped unless the log filter enables them. A slow
-//! request logs a warning unless the client caused the delay.
+//! request logs a warning unless the client or an outage caused the delay.
+
+mod outages;
 
 use std::cell::Cell;
 use std::hash::{BuildHasher, RandomState};
@@ -17,6 +19,7 @@ use tracing::Span;
 
 use crate::metrics::{Ending, HttpMetrics};
 use crate::routes::router::Label;
+use outages::Outages;
 
 /// The header that carries the request id.
 pub(crate) const REQUEST_ID: HeaderName = HeaderName::from_static("millpond-request-id");
@@ -26,7 +29,7 @@ const ID_LENGTH_MAX: usize = 64;
 /// The threshold for a slow request, excluding the time to read its body and its requested long poll.
 const SLOW: Duration = Duration::from_secs(1);
 /// The rate limit on slow-request warnings. Further slow requests are only counted.
-const WARNINGS_PER_SECOND: u64 = 10;
+const WARNINGS_PER_MINUTE: u64 = 10;
 
 /// A generator of request ids, which are unique in this process and very likely across processes.
 #[derive(Clone, Debug)]
@@ -115,19 +118,19 @@ impl Phases {
 /// The rate limiter for slow-request warnings.
 #[derive(Debug, Default)]
 pub(crate) struct Warnings {
-    /// The current second in the upper half, and its number of warnings in the lower half.
+    /// The current minute in the upper half, and its number of warnings in the lower half.
     given: AtomicU64,
 }
 
 impl Warnings {
-    /// Returns whether another warning may be logged in this second.
-    fn may_warn(&self, second: u64) -> bool {
+    /// Returns whether another warning may be logged in this minute.
+    fn may_warn(&self, minute: u64) -> bool {
         let count = |given: u64| {
             let (of, count) = (given >> 32, given & u64::from(u32::MAX));
-            if of != second & u64::from(u32::MAX) {
-                Some((second << 32) | 1)
+            if of != minute & u64::from(u32::MAX) {
+                Some((minute << 32) | 1)
             } else {
-                (count < WARNINGS_PER_SECOND).then_some(given + 1)
+                (count < WARNINGS_PER_MINUTE).then_some(given + 1)
             }
         };
         self.given.fetch_update(Ordering::Relaxed, Ordering::Relaxed, count).is_ok()
@@ -139,13 +142,35 @@ impl Warnings {
 pub(crate) struct Observer {
     pub(crate) ids: RequestIds,
     pub(crate) http: Arc<HttpMetrics>,
+    pub(crate) outages: Outages,
     warnings: Warnings,
     started: Instant,
 }
 
 impl Observer {
     pub(crate) fn new(http: Arc<HttpMetrics>) -> Self {
-        Self { ids: RequestIds::default(), http, warnings: Warnings::default(), started: Instant::now() }
+        Self {
+            ids: RequestIds::default(),
+            http,
+            outages: Outages::default(),
+            warnings: Warnings::default(),
+            started: Instant::now(),
+        }
+    }
+
+    /// Counts and logs an error response. Only a failure of the server has a `cause`.
+    pub(crate) fn refused(&self, request_id: &str, verb: &'static str, code: ErrorCode, cause: Option<&str>) {
+        self.http.refused(code);
+        match cause {
+            Some(cause) if code == ErrorCode::Internal => {
+                tracing::error!(request_id, %code, cause, "request failed");
+            }
+            Some(cause) => {
+                tracing::debug!(request_id, %code, cause, "request failed");
+                self.outages.failed(request_id, verb, code, cause);
+            }
+            None => tracing::debug!(request_id, %code, "request refused"),
+        }
     }
 }
 
@@ -175,9 +200,9 @@ impl Observed {
         text(&self.id)
     }
 
-    /// Counts an error response.
-    pub(crate) fn refused(&self, code: ErrorCode) {
-        self.observer.http.refused(code);
+    /// Counts and logs an error response.
+    pub(crate) fn refused(&self, code: ErrorCode, cause: Option<&str>) {
+        self.observer.refused(self.id(), self.label.verb, code, cause);
     }
 
     /// Records the response's status and, if known, its body size.
@@ -187,6 +212,9 @@ impl Observed {
             self.observer.http.response_body_sent(bytes);
         }
         tracing::info!(status, duration_ms = milliseconds(took), "answered");
+        if status < 400 {
+            self.observer.outages.succeeded(self.label.verb);
+        }
         if let Some(phases) = phases.filter(|phases| phases.is_slow(took)) {
             self.warn_of(status, took, phases);
         }
@@ -201,7 +229,8 @@ impl Observed {
 
     fn warn_of(&self, status: u16, took: Duration, phases: &Phases) {
         self.observer.http.was_slow();
-        if self.observer.warnings.may_warn(self.observer.started.elapsed().as_secs()) {
+        let minute = self.observer.started.elapsed().as_secs() / 60;
+        if !self.observer.outages.is_any() && self.observer.warnings.may_warn(minute) {
             tracing::warn!(
                 request_id = self.id(),
                 method = self.method,
@@ -298,7 +327,7 @@ mod tests {
     #[test]
     fn warnings_are_rate_limited() {
         let warnings = Warnings::default();
-        let given = |second| (0..50).filter(|_| warnings.may_warn(second)).count() as u64;
-        assert_eq!([given(1), given(1), given(2)], [WARNINGS_PER_SECOND, 0, WARNINGS_PER_SECOND]);
+        let given = |minute| (0..50).filter(|_| warnings.may_warn(minute)).count() as u64;
+        assert_eq!([given(1), given(1), given(2)], [WARNINGS_PER_MINUTE, 0, WARNINGS_PER_MINUTE]);
     }
 }

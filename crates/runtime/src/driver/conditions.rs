@@ -22,12 +22,14 @@ const AHEAD_WARNING: Duration = Duration::from_secs(5);
 pub(crate) struct Space {
     pub(crate) is_low: bool,
     pub(crate) is_exhausted: bool,
+    measured_at: Duration,
 }
 
 impl Slot {
     pub(super) fn measure_space(&self, store: &mut dyn Store, now: Duration) -> Result<Space, StoreError> {
         let is_low = store.stats()?.space_low;
-        Ok(Space { is_low, is_exhausted: store.is_space_exhausted() || now < *lock(&self.full_until) })
+        let is_exhausted = store.is_space_exhausted() || now < *lock(&self.full_until);
+        Ok(Space { is_low, is_exhausted, measured_at: now })
     }
 
     pub(super) fn note_full(&self, now: Duration) {
@@ -41,7 +43,7 @@ impl Slot {
             open.environment.notify(Command::SetSpace { low: space.is_low });
         }
         match (open.environment.core().is_space_exhausted(), space.is_exhausted) {
-            (false, true) => tracing::warn!(
+            (_, true) if state.space_exhausted.failed(space.measured_at).is_some() => tracing::warn!(
                 target: LOG_TARGET,
                 environment = %self.name,
                 "storage is exhausted; jobs are paused until you purge finished jobs or add space"

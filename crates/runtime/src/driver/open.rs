@@ -148,7 +148,9 @@ impl Slot {
         if error.kind == StoreErrorKind::Full {
             self.note_full(now);
         }
-        tracing::error!(target: LOG_TARGET, environment = %self.name, %error, unknown, "store failed; reopening the environment");
+        if error.kind != StoreErrorKind::Full || state.commit_full.failed(now).is_some() {
+            tracing::error!(target: LOG_TARGET, environment = %self.name, %error, unknown, "store failed; reopening the environment");
+        }
         // The failure was logged above. Failed reopens count as part of the same outage.
         let mut outage = Outage::default();
         let _: Option<Duration> = outage.failed(now);

@@ -103,6 +103,10 @@ pub(crate) struct State {
     pub(crate) closing: Vec<oneshot::Sender<()>>,
     pub(crate) space_low: bool,
     pub(crate) clock_ahead: Outage,
+    /// The rate limits on logging a commit that did not fit, and exhausted space. Neither outage is ever ended: on a
+    /// full disk the environment keeps recovering and failing again.
+    pub(crate) commit_full: Outage,
+    pub(crate) space_exhausted: Outage,
     pub(crate) last_work: Duration,
     /// When the latest alarm fires, on the monotonic clock. Stamps would not do: while they run slower, an
     /// alarm fires before its work is due and must be set again.
@@ -188,6 +192,8 @@ impl Slot {
             closing: Vec::new(),
             space_low: false,
             clock_ahead: Outage::default(),
+            commit_full: Outage::default(),
+            space_exhausted: Outage::default(),
             last_work: Duration::ZERO,
             armed: None,
         };

@@ -139,11 +139,12 @@ impl Refusal {
 
     fn response(&self) -> Response<Body> {
         let error = self.error.clone();
-        self.observer.http.refused(error.code());
         let id = self.observer.ids.next();
+        let request_id = id.to_str().unwrap_or_default();
+        self.observer.refused(request_id, "other", error.code(), error.cause_to_log());
         let mut response = error.clone().into_response();
         response.extensions_mut().clear();
-        write_error(&mut response, Protocol::Native, error, id.to_str().unwrap_or_default());
+        write_error(&mut response, Protocol::Native, error, request_id);
         response.headers_mut().insert(REQUEST_ID, id);
         response.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
         response

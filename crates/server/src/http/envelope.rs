@@ -156,11 +156,10 @@ fn finish(
         response = Refusal::from(error).into_response();
     }
     if let Some(error) = response.extensions_mut().remove::<ApiError>() {
-        observed.refused(error.code());
+        observed.refused(error.code(), error.cause_to_log());
         write_error(&mut response, protocol, error, observed.id());
     } else if let Some(Refused { code, cause }) = response.extensions_mut().remove() {
-        observed.refused(code);
-        log_refusal(observed.id(), code, cause.as_deref());
+        observed.refused(code, cause.as_deref());
     }
     observed.end(response.status().as_u16(), response.body().size_hint().exact(), phases.as_ref());
     response.headers_mut().insert(REQUEST_ID, observed.id.clone());
@@ -174,7 +173,6 @@ fn finish(
 }
 
 pub(crate) fn write_error(response: &mut Response, protocol: Protocol, error: ApiError, id: &str) {
-    log_refusal(id, error.code(), error.cause());
     if let Some(allow) = error.allow() {
         response.headers_mut().insert(ALLOW, HeaderValue::from_static(allow));
     }
@@ -196,12 +194,4 @@ pub(crate) fn write_error(response: &mut Response, protocol: Protocol, error: Ap
     } else {
         problem.render()
     });
-}
-
-/// Logs a refused request with its internal cause, which the client never sees.
-fn log_refusal(id: &str, code: ErrorCode, cause: Option<&str>) {
-    match cause {
-        Some(cause) => tracing::error!(request_id = id, %code, cause, "request failed"),
-        None => tracing::debug!(request_id = id, %code, "request refused"),
-    }
 }

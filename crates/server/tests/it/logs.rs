@@ -1,17 +1,24 @@
 //! Request logging.
 
 use std::io;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use axum::http::Method;
+use axum::body::Body;
+use axum::http::{Method, Request};
+use millpond_api::name::EnvironmentName;
 use millpond_runtime::{Engine, EngineSettings};
+use millpond_server::{Dialer, Front, Transport, serve_connection};
+use millpond_store::{MemoryDisk, Owner, ServerEntry, Servers, Standing};
+use millpond_test_wait::eventually_async;
 use serde_json::{Value, json};
+use tower::ServiceExt as _;
 use tracing::subscriber::DefaultGuard;
 use tracing_subscriber::EnvFilter;
 
 use crate::gate::GatedDisk;
-use crate::harness::{HOME, Reply, Server, event};
+use crate::harness::{HOME, Reply, Server, event, refused};
 
 /// A capture of this thread's log, which lasts until it is dropped.
 pub(crate) struct Log {
@@ -141,4 +148,150 @@ async fn a_slow_request_logs_a_warning_with_its_phases() {
     let page = server.get("/metrics").await;
     let page = String::from_utf8(page.body).expect("utf-8");
     assert!(page.contains("\nmillpond_http_slow_requests_total 1\n"), "{page}");
+}
+
+/// Returns the code and the number of requests in each line about the start, the course and the end of an outage.
+fn outage_lines(log: &Log) -> Value {
+    let of = |message| -> Value {
+        log.lines(message).iter().map(|line| json!([line["code"], line["requests"]])).collect()
+    };
+    json!([of("requests are failing"), of("requests are still failing"), of("requests have stopped failing")])
+}
+
+async fn set_space_low(server: &Server, disk: &MemoryDisk, is_low: bool) {
+    disk.set_space_low(is_low);
+    let expected = format!("millpond_environment_space_low{{environment=\"{HOME}\"}} {}", u8::from(is_low));
+    eventually_async("space is measured", async || {
+        server.engine.nudge();
+        String::from_utf8_lossy(&server.get("/metrics").await.body).contains(&expected)
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn a_full_disk_is_logged_at_its_start_every_minute_and_at_its_end() {
+    let disk = MemoryDisk::default();
+    let server = Server::over(Engine::start(EngineSettings::default(), Arc::new(disk.clone()))).await;
+    server.post("/v1/queues?queue_id=q", json!({})).await.ok();
+    set_space_low(&server, &disk, true).await;
+    let log = Log::start("warn");
+    // Not during a scrape, whose timeouts would then fire at once.
+    tokio::time::pause();
+    for _ in 0..3 {
+        for _ in 0..10 {
+            assert_eq!(server.begin_send().await.expect("a response"), 507);
+        }
+        tokio::time::advance(Duration::from_secs(30)).await;
+        server.get("/v1/queues/q").await.ok();
+    }
+    let (started, counted) = (json!([["storage_full", null]]), json!([["storage_full", 21]]));
+    assert_eq!(outage_lines(&log), json!([started, counted, []]), "reads do not end it");
+
+    tokio::time::resume();
+    set_space_low(&server, &disk, false).await;
+    server.send(&["1"]).await;
+    server.send(&["2"]).await;
+    assert_eq!(outage_lines(&log), json!([started, counted, [["storage_full", 30]]]));
+    assert!(log.lines("request failed").is_empty(), "{}", log.text());
+    let page = String::from_utf8(server.get("/metrics").await.body).expect("utf-8");
+    assert!(page.contains("millpond_http_refused_total{code=\"storage_full\"} 30\n"), "{page}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn overload_is_one_outage_although_some_requests_succeed() {
+    let disk = GatedDisk::default();
+    let settings = EngineSettings { mailbox_commands: 1, ..EngineSettings::default() };
+    let server = Server::over(Engine::start(settings, Arc::new(disk.clone()))).await;
+    server.post("/v1/queues?queue_id=q", json!({})).await.ok();
+    let log = Log::start("warn,millpond_server::request=debug");
+    for _ in 0..3 {
+        let gate = disk.hold(HOME);
+        let sending = server.begin_send();
+        disk.begun(HOME).await;
+        let reply = server.post("/v1/queues/q:send", json!({ "events": [event("1")] })).await;
+        assert_eq!(reply.refusal(), refused(429, "server_overloaded"));
+        tokio::time::advance(Duration::from_secs(2)).await;
+        drop(gate);
+        assert_eq!(sending.await.expect("a response"), 200);
+    }
+    tokio::time::advance(Duration::from_secs(3)).await;
+    server.send(&["1"]).await;
+    assert_eq!(outage_lines(&log), json!([[["server_overloaded", null]], [], [["server_overloaded", 3]]]));
+    assert_eq!((log.lines("request failed").len(), log.lines("slow request").len()), (3, 0));
+}
+
+/// The view of a server that forwards to an owner, if the flag says that there is one.
+#[derive(Default)]
+struct Forwarding(AtomicBool);
+
+impl Servers for Forwarding {
+    fn own_id(&self) -> &str {
+        "forwarder"
+    }
+
+    fn standing(&self) -> Standing {
+        Standing::CutOff
+    }
+
+    fn owner(&self, _: &str) -> Owner {
+        let owner = Owner::Other { id: "owner".to_owned(), url: String::new(), is_overdue: false };
+        if self.0.load(Ordering::SeqCst) { owner } else { Owner::Pending }
+    }
+
+    fn is_alone(&self) -> bool {
+        true
+    }
+
+    fn generation(&self) -> Option<u64> {
+        None
+    }
+
+    fn has_changed_lately(&self) -> bool {
+        false
+    }
+
+    fn is_running(&self, _: &str) -> Option<bool> {
+        Some(true)
+    }
+
+    fn list(&self) -> Vec<ServerEntry> {
+        Vec::new()
+    }
+
+    fn synchronous_standbys(&self) -> Option<u32> {
+        None
+    }
+}
+
+#[tokio::test]
+async fn a_forwarder_logs_an_outage_once_and_its_end() {
+    let owner = Server::start().await;
+    let (router, watch) = (owner.router.clone(), owner.shutdown.watch());
+    let dialer = Dialer::new(move |_| {
+        let (client, stream) = tokio::io::duplex(1 << 16);
+        tokio::spawn(serve_connection(stream, router.clone(), watch.clone()));
+        std::future::ready(Ok(client))
+    });
+    let (servers, home) =
+        (Arc::new(Forwarding::default()), EnvironmentName::parse("home", HOME).expect("valid"));
+    let front = Front::new(servers.clone(), &home, Transport::Socket(dialer), false, owner.shutdown.watch());
+    let list = async || {
+        let request = Request::get("/v1/queues").header("host", "localhost").body(Body::empty());
+        let Ok(response) = front.router().oneshot(request.expect("a valid request")).await;
+        response.status()
+    };
+    let log = Log::start("warn");
+    tokio::time::pause();
+    for _ in 0..3 {
+        assert_eq!(list().await, 503);
+    }
+    tokio::time::advance(Duration::from_secs(5)).await;
+    tokio::time::resume();
+    servers.0.store(true, Ordering::SeqCst);
+    assert_eq!(list().await, 200);
+    assert_eq!(
+        outage_lines(&log),
+        json!([[["storage_unavailable", null]], [], [["storage_unavailable", 3]]])
+    );
+    assert!(log.lines("request failed").is_empty(), "{}", log.text());
 }

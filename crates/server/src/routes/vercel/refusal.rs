@@ -98,7 +98,7 @@ fn status_of(code: ErrorCode) -> u16 {
 impl From<ApiError> for Refusal {
     fn from(error: ApiError) -> Self {
         let (code, allow) = (error.code(), error.allow());
-        let cause = error.cause().map(str::to_owned);
+        let cause = error.cause_to_log().map(str::to_owned);
         let problem = error.problem("");
         let text = match code {
             // A missing topic, partition, group or message is always reported as a missing message.

@@ -208,4 +208,5 @@ fn an_outage_is_logged_at_its_start_and_end_and_not_on_each_retry() {
     for attempt in ["cannot open the store", "cannot list due environments", "cannot check free space"] {
         assert!(told(attempt) <= 1, "{attempt}: {log}");
     }
+    assert_eq!((told("requests are failing"), told("request failed")), (1, 0), "{log}");
 }
