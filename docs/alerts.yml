@@ -30,6 +30,14 @@ groups:
           summary: "{{ $labels.environment }}: its time is {{ $value | humanizeDuration }} ahead of the clock"
           description: Schedules and start times are early. If the clock is right, stop the server and run "millpond environment reset-clock".
 
+      - alert: MillpondVacuumBlocked
+        expr: millpond_vacuum_blocker_age_seconds > 900
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.kind }} {{ $labels.pid }} ({{ $labels.role }}, {{ $labels.name }}) has blocked vacuum for {{ $value | humanizeDuration }}"
+          description: The queue tables grow and commits slow down until it ends. End a session with pg_terminate_backend(PID).
+
       - alert: MillpondMessagesWaitTooLong
         expr: |
           millpond_queue_oldest_ready_age_seconds > 300

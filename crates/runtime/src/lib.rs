@@ -29,7 +29,7 @@ use millpond_rules::alert::AlertDispatch;
 use millpond_rules::command::Idempotency;
 use millpond_rules::time::Timestamp;
 use millpond_rules::{Command, QueueReading, Rejection};
-use millpond_store::{AccessKey, BackedUp, StoreFactory};
+use millpond_store::{AccessKey, BackedUp, StoreFactory, VacuumBlocker};
 use tokio::sync::mpsc::UnboundedReceiver;
 
 pub use answer::Answer;
@@ -228,6 +228,12 @@ impl Engine {
     #[must_use]
     pub fn external_skipped(&self) -> u64 {
         self.shared.external_skipped()
+    }
+
+    /// Returns what keeps the store's database from removing dead rows, if anything has for long.
+    #[must_use]
+    pub fn vacuum_blocker(&self) -> Option<VacuumBlocker> {
+        self.shared.factory.vacuum_blocker()
     }
 
     /// Returns the current wall-clock time.

@@ -26,6 +26,7 @@ use std::sync::Arc;
 use millpond_api::access::Parent;
 use millpond_runtime::EngineMetrics;
 use millpond_runtime::histogram::HistogramReading;
+use millpond_store::VacuumBlocker;
 use tokio::sync::Mutex;
 
 use crate::app::App;
@@ -75,6 +76,7 @@ impl Metrics {
                 http.write(&mut text);
                 write_engine(&engine.metrics(), &mut text);
                 text.only(&names::EXTERNAL_SKIPPED, engine.external_skipped());
+                write_vacuum_blocker(engine.vacuum_blocker(), &mut text);
                 write_cache(&cache, &mut text);
                 process::write(&mut text);
             }
@@ -131,6 +133,15 @@ fn write_engine(engine: &EngineMetrics, text: &mut Text) {
     by_label(&names::EXTERNAL_REFUSED, "reason", refused, text);
 }
 
+fn write_vacuum_blocker(blocker: Option<VacuumBlocker>, text: &mut Text) {
+    text.begin(&names::VACUUM_BLOCKER_AGE);
+    let Some(VacuumBlocker { kind, pid, role, name, age }) = blocker else { return };
+    let pid = pid.map(|pid| pid.to_string()).unwrap_or_default();
+    let (role, name) = (role.unwrap_or_default(), name.unwrap_or_default());
+    let labels = [("kind", &*kind), ("pid", &*pid), ("role", &*role), ("name", &*name)];
+    text.sample(&names::VACUUM_BLOCKER_AGE, &labels, age.as_secs());
+}
+
 fn write_cache(cache: &CacheReading, text: &mut Text) {
     text.only(&names::CACHE_VALUES, cache.values);
     text.only(&names::CACHE_BYTES, cache.bytes);
@@ -148,5 +159,28 @@ fn by_label<const N: usize>(
     text.begin(family);
     for (value, count) in values {
         text.sample(family, &[(label, value)], count);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use super::*;
+
+    #[test]
+    fn the_labels_name_the_blocker_of_vacuum() {
+        let blocker = VacuumBlocker {
+            kind: "session".to_owned(),
+            pid: Some(7),
+            role: Some("app".to_owned()),
+            name: Some("report".to_owned()),
+            age: Duration::from_secs(90),
+        };
+        let mut text = Text::default();
+        write_vacuum_blocker(Some(blocker), &mut text);
+        let expected =
+            r#"millpond_vacuum_blocker_age_seconds{kind="session",pid="7",role="app",name="report"} 90"#;
+        assert_eq!(text.finish().lines().last(), Some(expected));
     }
 }

@@ -9,7 +9,8 @@ use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
 use millpond_store::{
-    AccessKey, Backup, Opened, Store, StoreError, StoreErrorKind, StoreFactory, StoreStats, Wake,
+    AccessKey, Backup, Opened, Store, StoreError, StoreErrorKind, StoreFactory, StoreStats, VacuumBlocker,
+    Wake,
 };
 
 use crate::connection::Target;
@@ -254,6 +255,10 @@ impl StoreFactory for PostgresFactory {
         let what = "the data is in PostgreSQL, whose own backups hold it: use pg_dump (database or schema), \
                     pg_basebackup or your provider's backups";
         Err(StoreError::new(StoreErrorKind::Unavailable, what))
+    }
+
+    fn vacuum_blocker(&self) -> Option<VacuumBlocker> {
+        self.shared.upkeep.blocker().clone()
     }
 
     fn hold(&self) -> Option<u64> {

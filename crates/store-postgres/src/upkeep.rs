@@ -6,12 +6,14 @@
 //! vacuums tables that are one-fifth dead. While tables stay small this takes a fraction of a second.
 //!
 //! An open transaction keeps vacuum from reclaiming newer dead tuples, so a vacuum is not repeated until the
-//! oldest transaction has changed.
+//! oldest transaction has changed. `blockers` reports one that lasts.
 //!
 //! Among several servers, each vacuums after its own writes and skips a table that another is vacuuming.
 //!
 //! Truncating a table locks it, so those vacuums leave files at their size. After many removals, the first second without
 //! a commit is used for one that returns the empty end of each large table to the file system.
+
+mod blockers;
 
 use std::collections::HashMap;
 use std::sync::atomic::{AtomicBool, AtomicI32, AtomicU64, Ordering};
@@ -20,12 +22,13 @@ use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
 use millpond_rules::{ChangeSet, DeliveryChange};
-use millpond_store::{StoreError, StoreErrorKind};
+use millpond_store::{StoreError, StoreErrorKind, VacuumBlocker};
 
 use crate::ownership::Ownership;
 use crate::pool::Pool;
 use crate::row::{get, text};
 use crate::session::{Session, quoted};
+use blockers::Blockers;
 
 /// How often the count of removed rows is checked.
 const CHECK_EVERY: Duration = Duration::from_secs(1);
@@ -63,6 +66,7 @@ pub(crate) struct Upkeep {
     deletions_done: AtomicBool,
     /// The process ID of the backend that is vacuuming, or 0 if there is none.
     vacuuming: AtomicI32,
+    blocker: Mutex<Option<VacuumBlocker>>,
     ended: Mutex<bool>,
     end: Condvar,
 }
@@ -126,13 +130,22 @@ impl Upkeep {
         self.removed.fetch_add(u64::from(u32::MAX), Ordering::Relaxed);
     }
 
+    /// Returns what blocked vacuum at the last check.
+    pub(crate) fn blocker(&self) -> MutexGuard<'_, Option<VacuumBlocker>> {
+        self.blocker.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
     fn run(&self, pool: &Pool, ownership: &Ownership) {
+        let (begun, mut blockers) = (Instant::now(), Blockers::default());
         let mut last = HashMap::new();
         let mut wait = CHECK_EVERY;
         while !self.wait(wait) {
             wait = CHECK_EVERY;
             if ownership.presence.hold().is_none() {
                 continue;
+            }
+            if blockers.take_turn(begun.elapsed()) {
+                self.find_blocker(pool, &mut blockers, begun.elapsed());
             }
             // Another server does not report its deletions, so with peers the leader checks every time.
             let (leads, is_alone) = (ownership.leads(), !ownership.has_peers());
@@ -162,6 +175,15 @@ impl Upkeep {
                 tracing::warn!(%error, "vacuum failed; relying on autovacuum for the next minute");
                 wait = RETRY_AFTER;
             }
+        }
+    }
+
+    /// A blocker is reported well before the tables are due for a vacuum.
+    fn find_blocker(&self, pool: &Pool, blockers: &mut Blockers, now: Duration) {
+        let dead_rows = (pool.settings().vacuum_after / 10).cast_signed();
+        match pool.with(|session| blockers.check(session, dead_rows, now)) {
+            Ok(found) => *self.blocker() = found,
+            Err(error) => tracing::debug!(%error, "cannot look for what blocks vacuum"),
         }
     }
 

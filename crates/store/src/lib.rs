@@ -122,6 +122,21 @@ pub struct StoreStats {
     pub space_low: bool,
 }
 
+/// What has long kept a database from removing the dead rows of a store's tables.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct VacuumBlocker {
+    /// `session`, `prepared_transaction` or `replication_slot`.
+    pub kind: String,
+    /// The ID of its process in the database.
+    pub pid: Option<i32>,
+    /// Its database role.
+    pub role: Option<String>,
+    /// A session's application name, a prepared transaction's identifier or a slot's name.
+    pub name: Option<String>,
+    /// Its age or, if the database hides that, the time since it was first seen.
+    pub age: Duration,
+}
+
 /// A page of pending external commands.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct ExternalPage {
@@ -373,6 +388,11 @@ pub trait StoreFactory: Send + Sync {
     /// # Errors
     /// `Unavailable`.
     fn due_environments(&self, now: i64, limit: usize) -> Result<Vec<String>, StoreError>;
+
+    /// Returns what blocked vacuum at the last check, from memory.
+    fn vacuum_blocker(&self) -> Option<VacuumBlocker> {
+        None
+    }
 
     /// Starts a backup in a directory that must not exist yet.
     ///

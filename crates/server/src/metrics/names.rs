@@ -104,6 +104,11 @@ pub(super) const EXTERNAL_SKIPPED: Family = family(
     Counter,
     "SQL writes to jobs that were skipped because the job had changed since the statement.",
 );
+pub(super) const VACUUM_BLOCKER_AGE: Family = family(
+    "millpond_vacuum_blocker_age_seconds",
+    Gauge,
+    "Age in seconds of the transaction or replication slot that keeps PostgreSQL from vacuuming the tables.",
+);
 
 // Environments and queues.
 pub(super) const ENVIRONMENT_SPACE_LOW: Family = family(
