@@ -13,6 +13,7 @@ use rusqlite::{Connection, OptionalExtension, params};
 use crate::connection::{Database, Missing, set};
 use crate::error::before_commit;
 use crate::migrate::Schema;
+use crate::recovery::{WalFiles, make_wal_durable};
 use crate::row::known;
 
 /// The catalogue's page cache size.
@@ -37,7 +38,12 @@ pub(crate) struct Entry {
 }
 
 impl Catalogue {
-    pub(crate) fn open(database: &Database, missing: Missing) -> Result<Self, StoreError> {
+    pub(crate) fn open(
+        database: &Database,
+        missing: Missing,
+        wal_files: &dyn WalFiles,
+    ) -> Result<Self, StoreError> {
+        make_wal_durable(database, missing, wal_files)?;
         let connection = database.open(missing, CACHE_KIB, Schema::Catalogue)?;
         // Writes to the catalogue are rare, so SQLite's automatic checkpoints are acceptable.
         let context = "opening the catalogue";

@@ -1,9 +1,10 @@
 //! Opens a data directory and takes ownership of its environments.
 //!
 //! After a failed flush, the page cache can still show WAL frames that never reached the disk. The factory
-//! guards against building on them within one process (see `unresolved`), but not across a process restart.
+//! never builds on them: it overwrites those of its own process (see `unresolved`), and makes those of an earlier
+//! process durable (see `recovery.rs`).
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 use std::fs::File;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -21,6 +22,7 @@ use crate::connection::{Database, Missing, sync_directory};
 use crate::error::{before_commit, of_file};
 use crate::lineage::{MISSING_COMMITS_ADVICE, Mark, MarkerFiles, MarkerStore, judge, missing_commits};
 use crate::migrate::Schema;
+use crate::recovery::{FileSystem, WalFiles, make_wal_durable};
 use crate::row::{QUEUE_COLUMNS, queue_with_counters};
 use crate::settings::SqliteSettings;
 use crate::space::{FileSpace, Space, with_reserve};
@@ -39,6 +41,7 @@ pub(crate) struct FactoryState {
     pub(crate) settings: SqliteSettings,
     pub(crate) marker_store: Box<dyn MarkerStore>,
     pub(crate) space: Box<dyn Space>,
+    pub(crate) wal_files: Box<dyn WalFiles>,
     pub(crate) checkpointer: Checkpointer,
     pub(crate) catalogue: Catalogue,
     pub(crate) environments: PathBuf,
@@ -48,6 +51,8 @@ pub(crate) struct FactoryState {
     /// lost frames that the page cache still shows. While such a connection is open, the WAL index is not
     /// rebuilt to include those frames, and the next takeover overwrites them.
     pub(crate) unresolved: Mutex<HashMap<String, Connection>>,
+    /// The files whose WAL holds nothing that an earlier process left unflushed.
+    pub(crate) recovered: Mutex<HashSet<String>>,
     pub(crate) _lock: Option<File>,
 }
 
@@ -80,10 +85,11 @@ impl SqliteFactory {
         let environments = path.join("environments");
         let missing = catalogue_missing(&catalogue.path, &environments)?;
         let space = FileSpace::new(path.to_owned(), &settings);
-        let catalogue = with_reserve(&space, || Catalogue::open(&catalogue, missing))?;
+        let catalogue = with_reserve(&space, || Catalogue::open(&catalogue, missing, &FileSystem))?;
         let shared = FactoryState {
             marker_store: Box::new(MarkerFiles::new(path.join("lineage"))),
             space: Box::new(space),
+            wal_files: Box::new(FileSystem),
             checkpointer: Checkpointer::start(&settings)
                 .map_err(of_file("starting the checkpoint thread"))?,
             catalogue,
@@ -91,6 +97,7 @@ impl SqliteFactory {
             vfs: None,
             open: Mutex::default(),
             unresolved: Mutex::default(),
+            recovered: Mutex::default(),
             _lock: Some(lock),
             settings,
         };
@@ -115,6 +122,7 @@ impl SqliteFactory {
     pub(crate) fn remove_files(&self, file: &str) {
         let environments = &self.shared.environments;
         self.shared.unresolved.lock().unwrap_or_else(PoisonError::into_inner).remove(file);
+        self.shared.recovered().remove(file);
         let databases = ["", "-wal", "-shm"].map(|end| environments.join(format!("{file}.sqlite{end}")));
         for path in databases.into_iter().chain([environments.with_file_name("lineage").join(file)]) {
             let _: std::io::Result<()> = std::fs::remove_file(path);
@@ -146,6 +154,7 @@ impl SqliteFactory {
             vfs: shared.vfs.clone(),
             synchronous: shared.settings.synchronous,
         };
+        shared.recover_once(&database, &entry)?;
         let connection = database.connect_writer(entry.missing)?;
         let mark = shared.marker_store.load(&entry.file);
         let taken = database
@@ -255,6 +264,20 @@ impl FactoryState {
     pub(crate) fn keep_until_reopened(&self, file: &str, connection: Connection) {
         let mut unresolved = self.unresolved.lock().unwrap_or_else(PoisonError::into_inner);
         unresolved.insert(file.to_owned(), connection);
+    }
+
+    /// Makes an environment's WAL durable, the first time that this process opens it.
+    fn recover_once(&self, database: &Database, entry: &Entry) -> Result<(), StoreError> {
+        if self.recovered().contains(&entry.file) {
+            return Ok(());
+        }
+        make_wal_durable(database, entry.missing, &*self.wal_files)?;
+        self.recovered().insert(entry.file.clone());
+        Ok(())
+    }
+
+    fn recovered(&self) -> MutexGuard<'_, HashSet<String>> {
+        self.recovered.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     fn open(&self) -> MutexGuard<'_, OpenStores> {

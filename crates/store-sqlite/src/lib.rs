@@ -35,6 +35,7 @@ mod migrate;
 pub mod power_cut;
 mod reader;
 mod record;
+mod recovery;
 mod restore;
 mod revocations;
 mod row;

@@ -18,6 +18,8 @@ mod shared_memory;
 mod vfs;
 
 use std::collections::BTreeMap;
+use std::io;
+use std::path::Path;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
@@ -29,10 +31,11 @@ use crate::checkpoint::Checkpointer;
 use crate::connection::{Database, Missing};
 use crate::factory::{FactoryState, SqliteFactory};
 use crate::lineage::{Mark, Marker, MarkerStore};
+use crate::recovery::WalFiles;
 use crate::settings::SqliteSettings;
 use crate::space::{Known, Space};
 
-use medium::Medium;
+use medium::{Failure, Medium};
 
 /// An in-memory disk. Clones share the same data.
 #[derive(Clone, Debug)]
@@ -72,12 +75,14 @@ impl Disk {
         Ok(SqliteFactory::over(FactoryState {
             marker_store: Box::new(self.clone()),
             space: Box::new(self.clone()),
+            wal_files: Box::new(self.clone()),
             checkpointer: Checkpointer::inline(&settings),
-            catalogue: Catalogue::open(&catalogue, Missing::Create)?,
+            catalogue: Catalogue::open(&catalogue, Missing::Create, self)?,
             environments: format!("/{}/environments", self.number).into(),
             vfs: Some(vfs::NAME.to_owned()),
             open: Mutex::default(),
             unresolved: Mutex::default(),
+            recovered: Mutex::default(),
             _lock: None,
             settings,
         }))
@@ -86,6 +91,11 @@ impl Disk {
     /// Cuts the power and restores it. `random` decides which unflushed writes are kept, lost or torn.
     pub fn power_cut(&self, random: &mut dyn FnMut() -> u64) {
         self.medium().power_cut(random);
+    }
+
+    /// Kills the process. Existing handles then only return errors, and unflushed writes stay visible.
+    pub fn kill_process(&self) {
+        self.medium().close_all();
     }
 
     /// Makes all I/O fail after `operations` more writes, truncations, deletions and flushes, as if the power
@@ -147,7 +157,7 @@ impl Disk {
 
     /// Reads the databases of a real data directory, for [`Disk::restore`].
     #[cfg(test)]
-    pub(crate) fn read_directory(&self, data: &std::path::Path) -> std::io::Result<Backup> {
+    pub(crate) fn read_directory(&self, data: &Path) -> io::Result<Backup> {
         let mut files = BTreeMap::new();
         for folder in ["", "environments/"] {
             for entry in std::fs::read_dir(data.join(folder))? {
@@ -194,6 +204,22 @@ struct DiskMarker {
 impl Marker for DiskMarker {
     fn note(&self, commit: CommitSequence) {
         self.disk.medium().marks.insert(self.file.clone(), (self.lineage.clone(), commit.0));
+    }
+}
+
+impl WalFiles for Disk {
+    fn may_exist(&self, wal: &Path) -> bool {
+        self.medium().exists(&wal.to_string_lossy())
+    }
+
+    fn rewrite(&self, wal: &Path) -> io::Result<()> {
+        self.medium().rewrite(&wal.to_string_lossy()).map_err(|failure| {
+            io::Error::from(match failure {
+                Failure::Full => io::ErrorKind::StorageFull,
+                Failure::Io => io::ErrorKind::Other,
+                Failure::NotFound => io::ErrorKind::NotFound,
+            })
+        })
     }
 }
 

@@ -20,6 +20,7 @@ use crate::catalogue::Catalogue;
 use crate::connection::{Database, Missing};
 use crate::error::before_commit;
 use crate::lineage::{MISSING_COMMITS_ADVICE, Mark, MarkerFiles, MarkerStore as _, missing_commits};
+use crate::recovery::FileSystem;
 use crate::restore::SqliteBackup;
 use crate::row::{CONTENT_COLUMNS, DEDUP_COLUMNS, DELIVERY_COLUMNS, QUEUE_COLUMNS};
 use crate::settings::Synchronous;
@@ -53,7 +54,7 @@ impl SqliteSnapshots {
         let lock = directory::take_existing(path)?;
         let catalogue =
             Database { path: path.join("catalogue.sqlite"), vfs: None, synchronous: Synchronous::Full };
-        let catalogue = Catalogue::open(&catalogue, Missing::IsLost)?;
+        let catalogue = Catalogue::open(&catalogue, Missing::IsLost, &FileSystem)?;
         Ok(Self {
             place: Source::Directory { catalogue, environments: path.join("environments"), _lock: lock },
         })

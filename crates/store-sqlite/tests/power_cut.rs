@@ -268,6 +268,57 @@ fn reopening_after_a_failed_flush_builds_only_on_durable_commits() {
 }
 
 #[test]
+fn a_new_process_builds_only_on_durable_commits_after_a_failed_flush() {
+    for seed in 0..40 {
+        let (disk, mut random) = (new_disk(), SplitMix(seed));
+        let (factory, owner, _) = fail_a_flush(&disk, &mut random);
+        disk.fail_flushes(0);
+        disk.kill_process();
+        drop((owner, factory));
+
+        let factory = disk.factory(SqliteSettings::default()).expect("the disk works");
+        if seed.is_multiple_of(2) {
+            disk.fail_flushes(1);
+            assert!(factory.open(ENVIRONMENT).is_err(), "seed {seed}: the flush at startup fails too");
+        }
+        let mut owner = Owner::open(&factory);
+        assert_eq!(owner.delivery(100), Some(delivery(100)), "seed {seed}: the page cache has the commit");
+        owner.send([delivery(200)]);
+        disk.power_cut(&mut || random.next());
+        drop((owner, factory));
+
+        let (_factory, mut owner) = open(&disk);
+        for sequence in [1, 100, 200] {
+            assert_eq!(owner.delivery(sequence), Some(delivery(sequence)), "seed {seed}");
+        }
+    }
+}
+
+#[test]
+fn a_new_process_builds_only_on_a_durable_catalogue_after_a_failed_flush() {
+    for seed in 0..20 {
+        let (disk, mut random) = (new_disk(), SplitMix(seed));
+        let start = || disk.factory(SqliteSettings::default()).expect("the disk works");
+        let factory = start();
+        // The number of earlier writes determines which sectors the failed flush loses.
+        for number in 0..seed {
+            factory.create_environment(&format!("earlier-{number}")).expect("the disk works");
+        }
+        disk.fail_flushes(1);
+        factory.create_environment("unflushed").expect_err("the flush fails");
+        disk.kill_process();
+        drop(factory);
+
+        let factory = start();
+        factory.create_environment("acknowledged").expect("the disk works");
+        let names = factory.environment_names().expect("the disk works");
+        disk.power_cut(&mut || random.next());
+        drop(factory);
+        assert_eq!(start().environment_names().expect("the disk works"), names, "seed {seed}");
+    }
+}
+
+#[test]
 fn no_commit_builds_on_an_open_whose_flush_failed() {
     for (seed, is_new) in (0..60).flat_map(|seed| [(seed, true), (seed, false)]) {
         let (disk, mut random) = (new_disk(), SplitMix(seed));

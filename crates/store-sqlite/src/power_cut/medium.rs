@@ -24,7 +24,7 @@ pub(super) struct Medium {
     names: BTreeMap<String, u64>,
     durable_names: BTreeMap<String, u64>,
     next_file: u64,
-    /// Incremented by each power cut. Handles from an earlier generation only return errors.
+    /// Incremented by each power cut or kill. Handles from an earlier generation only return errors.
     pub(super) generation: u64,
     pub(super) operations: u64,
     pub(super) operations_left: Option<u64>,
@@ -138,8 +138,25 @@ impl Medium {
         Ok(())
     }
 
-    pub(super) fn power_cut(&mut self, random: &mut dyn FnMut() -> u64) {
+    /// Writes a file's visible contents over themselves, and flushes them.
+    pub(super) fn rewrite(&mut self, name: &str) -> Result<(), Failure> {
+        let (generation, number) = (self.generation, self.open(name, false)?);
+        let content = self.file(generation, number)?.image.content().to_vec();
+        self.write(generation, number, 0, &content)?;
+        self.flush(generation, number)
+    }
+
+    /// Invalidates all handles, and releases their locks and shared memory.
+    pub(super) fn close_all(&mut self) {
         self.generation += 1;
+        for file in self.files.values_mut() {
+            file.locks = FileLocks::default();
+            file.shared_memory = Weak::new();
+        }
+    }
+
+    pub(super) fn power_cut(&mut self, random: &mut dyn FnMut() -> u64) {
+        self.close_all();
         self.operations_left = None;
         self.failing_flushes = 0;
         let seen = std::mem::take(&mut self.names);
@@ -161,8 +178,6 @@ impl Medium {
         for file in self.files.values_mut() {
             file.image.flush_some(random);
             file.image.forget_pending();
-            file.locks = FileLocks::default();
-            file.shared_memory = Weak::new();
         }
     }
 
