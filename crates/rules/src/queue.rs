@@ -20,6 +20,7 @@ pub(crate) mod move_messages;
 pub(crate) mod open_data;
 pub(crate) mod outcome;
 pub(crate) mod pause;
+pub(crate) mod presence;
 pub(crate) mod purge;
 pub(crate) mod quarantine;
 pub(crate) mod repeat_lease;

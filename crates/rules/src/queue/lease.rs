@@ -18,6 +18,7 @@ use crate::id::QueueNumber;
 use crate::limits;
 use crate::outcome::{Effect, Outcome, Rejection};
 use crate::queue::create::check_duration;
+use crate::queue::presence::PollEnd;
 use crate::queue::state::QueueState;
 use crate::queue::waiters::Waiter;
 use crate::queue::{DeliveryState, Grant, Hold, Lease, ReadyKey, Role};
@@ -53,11 +54,6 @@ impl Core {
             }
         }
         self.seen(number, stamp);
-        if !lease.reading.pushes {
-            self.polled(number, stamp.now);
-        }
-        // Existing waiters get the messages that just became due first.
-        self.serve(number, stamp);
         let fills_for = lease.max_wait.unwrap_or(lease.wait).min(lease.wait);
         let waiter = Waiter {
             max_messages: lease.max_messages,
@@ -68,19 +64,42 @@ impl Core {
             deadline: stamp.now.plus(lease.wait),
             reading: lease.reading.clone(),
         };
+        self.begin_poll(number, &waiter);
+        // Existing waiters get the messages that just became due first.
+        self.serve(number, stamp);
         let grants = self.try_grant(number, &waiter, stamp);
         if !grants.is_empty() {
+            self.end_poll(number, &waiter, PollEnd::Responded);
             self.refill_for(number);
             self.watch_fill(number, stamp.now);
             return Ok(Outcome::Leased(grants));
         }
         let at_once = lease.wait.is_zero() || lease.reading.look;
         if at_once && !self.may_get_messages(number, &waiter.reading) {
+            self.end_poll(number, &waiter, PollEnd::Responded);
             return Ok(Outcome::Leased(Vec::new()));
         }
         self.wait(number, lease.waiter, waiter, at_once);
         self.watch_fill(number, stamp.now);
         Ok(Outcome::Waiting)
+    }
+
+    fn begin_poll(&mut self, number: QueueNumber, waiter: &Waiter) {
+        if waiter.is_long_poll() {
+            let Some(queue) = self.queues.get_mut(&number) else { return };
+            queue.polled_at = Some(waiter.asked_at);
+            queue.presence.begin_long_poll(waiter.asked_at);
+        } else if !waiter.reading.pushes {
+            self.polled(number, waiter.asked_at);
+        }
+    }
+
+    fn end_poll(&mut self, number: QueueNumber, waiter: &Waiter, end: PollEnd) {
+        if waiter.is_long_poll()
+            && let Some(queue) = self.queues.get_mut(&number)
+        {
+            queue.presence.end_long_poll(end, self.environment.stamp);
+        }
     }
 
     fn wait(&mut self, number: QueueNumber, id: WaiterId, waiter: Waiter, overdue: bool) {
@@ -126,14 +145,14 @@ impl Core {
 
     pub(crate) fn cancel_wait(&mut self, id: WaiterId, stamp: &Stamp) -> Outcome {
         if !self.remove_waiting_upload(id, stamp) {
-            self.take_waiter(id);
+            self.take_waiter(id, PollEnd::Dropped);
             self.browses.remove(&id);
             self.cancel_call(id);
         }
         Outcome::Done
     }
 
-    fn take_waiter(&mut self, id: WaiterId) -> Option<Waiter> {
+    fn take_waiter(&mut self, id: WaiterId, end: PollEnd) -> Option<Waiter> {
         let number = self.waiting_in.remove(&id)?;
         let queue = self.queues.get_mut(&number)?;
         queue.overdue.remove(&id);
@@ -141,6 +160,7 @@ impl Core {
         self.pushes_waiting -= usize::from(waiter.reading.pushes);
         self.deadlines.remove(&(waiter.deadline, id));
         self.note_waiting(number);
+        self.end_poll(number, &waiter, end);
         Some(waiter)
     }
 
@@ -201,7 +221,7 @@ impl Core {
                 }
                 continue;
             }
-            self.take_waiter(id);
+            self.take_waiter(id, PollEnd::Responded);
             self.batch.effects.push(Effect::Answered { waiter: id, outcome: Outcome::Leased(grants) });
         }
         self.refill_for(number);
@@ -225,7 +245,7 @@ impl Core {
                 without.insert(kind);
                 continue;
             }
-            self.take_waiter(id);
+            self.take_waiter(id, PollEnd::Responded);
             self.batch.effects.push(Effect::Answered { waiter: id, outcome: Outcome::Leased(grants) });
         }
     }
@@ -262,7 +282,7 @@ impl Core {
         let gains = |id: &WaiterId| reading(id).is_some_and(|reading| self.may_get_messages(number, reading));
         let over: Vec<WaiterId> = queue.overdue.iter().filter(|id| !gains(id)).copied().collect();
         for id in over {
-            if self.take_waiter(id).is_some() {
+            if self.take_waiter(id, PollEnd::Responded).is_some() {
                 let outcome = Outcome::Leased(Vec::new());
                 self.batch.effects.push(Effect::Answered { waiter: id, outcome });
             }

@@ -201,8 +201,8 @@ pub enum Why {
         /// The time of the last poll, if there was one.
         since: Option<Timestamp>,
     },
-    /// Messages are ready and being delivered. Reported for up to a minute after the last lease request, even
-    /// if the worker has since died.
+    /// Messages are ready and being delivered. Reported for up to a minute after the last lease request, or for
+    /// 5 s after the last consumer's long poll was dropped if no message is leased.
     Delivering,
     /// No message is ready, and those not in flight are delayed.
     AllDelayed {

@@ -6,6 +6,7 @@ use crate::change::{LowWater, StoredOrder};
 use crate::command::WaiterId;
 use crate::id::{LogNumber, QueueNumber, Sequence};
 use crate::planted;
+use crate::queue::presence::Presence;
 use crate::queue::waiters::Waiters;
 use crate::queue::{CountersRow, DeliveryRow, DeliveryState, DueKey, QueueRow, ReadyKey, Role};
 use crate::state::Totals;
@@ -43,6 +44,7 @@ pub(crate) struct QueueState {
     pub(crate) consumer_seen_at: Option<Timestamp>,
     /// The same, excluding triggers' requests. On open, it starts from the last request of any kind.
     pub(crate) polled_at: Option<Timestamp>,
+    pub(crate) presence: Presence,
     /// Deliveries whose expired leases are waiting for the results of their claims.
     pub(crate) claims_asked: BTreeSet<Sequence>,
     pub(crate) row_touched: bool,
@@ -64,7 +66,7 @@ impl QueueState {
         fn window<K: OrderKey>(count: u64) -> Window<K> {
             if count == 0 { Window::new_empty() } else { Window::unread() }
         }
-        let seen = counters.consumer_seen_at;
+        let seen = (counters.consumer_seen_at > Timestamp::ZERO).then_some(counters.consumer_seen_at);
         let part = match row.role {
             Role::Queue => Part::None,
             Role::Topic | Role::Partition { .. } => Part::Log(Box::new(Log::stored(counters.position))),
@@ -80,8 +82,9 @@ impl QueueState {
             waiters: Waiters::default(),
             overdue: BTreeSet::new(),
             next_wake: None,
-            consumer_seen_at: (seen > Timestamp::ZERO).then_some(seen),
-            polled_at: (seen > Timestamp::ZERO).then_some(seen),
+            consumer_seen_at: seen,
+            polled_at: seen,
+            presence: Presence::new(seen),
             claims_asked: BTreeSet::new(),
             row_touched: false,
             counters_touched: false,

@@ -5,14 +5,13 @@ use std::time::Duration;
 use crate::apply::Stop;
 use crate::id::QueueNumber;
 use crate::outcome::{Outcome, Rejection};
+use crate::queue::presence::CONSUMER_ABSENT_AFTER;
 use crate::queue::state::QueueState;
 use crate::queue::{CountersRow, QueueView, Why};
 use crate::stamp::Stamp;
 use crate::state::Core;
 use crate::time::Timestamp;
 
-/// How long after its last poll a consumer counts as absent.
-const CONSUMER_ABSENT_AFTER: Duration = Duration::from_secs(60);
 /// How long a transaction can hold a lease past its deadline before the queue's `why` reports it.
 const HELD_LONG: Duration = Duration::from_secs(10);
 
@@ -119,9 +118,13 @@ impl Core {
         if counters.dead > 0 { Why::AllDead } else { Why::Empty }
     }
 
-    /// Returns whether a consumer without a watch has asked for messages recently.
+    /// Returns whether a consumer without a watch has asked for messages recently, and has not left since.
     pub(crate) fn was_polled(&self, queue: QueueNumber, now: Timestamp) -> bool {
-        let polled_at = self.queues.get(&queue).and_then(|queue| queue.polled_at);
+        // Leases do not name their holders, so any of them may belong to a consumer that is too busy to poll.
+        let may_remain = |state: &&QueueState| {
+            state.presence.expects_poll(now) || state.counters.leased > 0 || self.group_leased(queue) > 0
+        };
+        let polled_at = self.queues.get(&queue).filter(may_remain).and_then(|state| state.polled_at);
         let fetched_at = self.jobs.roster.pollers.get(&queue).map(|(_, at)| *at);
         polled_at.max(fetched_at).is_some_and(|at| now.since(at) < CONSUMER_ABSENT_AFTER)
     }

@@ -30,6 +30,11 @@ impl Waiter {
         (self.min_messages, self.reading.clone())
     }
 
+    /// Returns whether it is a consumer's request that may wait, as opposed to a short poll or a trigger's request.
+    pub(crate) fn is_long_poll(&self) -> bool {
+        self.deadline > self.asked_at && !self.reading.pushes
+    }
+
     /// Returns whether it can accept a partial batch before its deadline.
     fn has_max_wait(&self) -> bool {
         self.min_messages > 1 && self.asked_at.plus(self.fills_for) < self.deadline

@@ -300,10 +300,11 @@ impl Core {
         }
     }
 
-    /// Records a lease request from a consumer other than a trigger.
+    /// Records a lease request that is neither a long poll nor a trigger's.
     pub(crate) fn polled(&mut self, number: QueueNumber, now: Timestamp) {
         if let Some(queue) = self.queues.get_mut(&number) {
             queue.polled_at = Some(now);
+            queue.presence.note_short_poll(now);
         }
     }
 

@@ -131,3 +131,105 @@ fn all_dead_is_reported_when_only_dead_letters_remain() {
         -> dead=1 why=all_dead",
     );
 }
+
+/// Runs `steps` on a queue and on a group. `READ` and `WRITE` stand for the options that name them.
+fn check_queue_and_group(steps: &str) {
+    let on = |read: &str, write: &str| steps.replace("READ", read).replace("WRITE", write);
+    check(&format!("create jobs\n{}", on("queue=jobs", "queue=jobs")));
+    let group = on("queue=topics/t/groups/g", "queue=topics/t");
+    check(&format!("create topics/t\ncreate topics/t/groups/g\n{group}"));
+}
+
+#[test]
+fn a_consumer_whose_long_poll_is_dropped_has_left_unless_it_reconnects_within_five_seconds() {
+    check_queue_and_group(
+        "lease READ wait=20 as=first
+        -> waits
+        after 20
+        -> first: nothing
+        lease READ wait=20 timeout=30 as=second
+        -> waits
+        send a WRITE
+        -> sent
+        -> second: a#1 deliveries=1 until=50
+        ack a#1
+        lease READ wait=20 as=third
+        -> waits
+        cancel third
+        send b WRITE
+        -> sent
+        after 4
+        show READ
+        -> ready=1 why=delivering
+        after 1
+        show READ
+        -> ready=1 why=no_consumer since=20",
+    );
+}
+
+#[test]
+fn a_consumer_that_reconnects_is_present_again() {
+    check_queue_and_group(
+        "lease READ wait=20 as=first
+        -> waits
+        cancel first
+        send a b WRITE
+        -> sent
+        after 4
+        lease READ wait=20 timeout=30
+        -> a#1 deliveries=1 until=34
+        ack a#1
+        after 59
+        show READ
+        -> ready=1 why=delivering",
+    );
+}
+
+#[test]
+fn a_dropped_poll_does_not_discount_a_consumer_that_is_between_polls() {
+    let short_poll = "lease READ
+        -> nothing
+        after 10";
+    let long_poll = "lease READ wait=1 as=healthy
+        -> waits
+        after 1
+        -> healthy: nothing
+        after 9";
+    for earlier in [short_poll, long_poll] {
+        check_queue_and_group(&format!(
+            "{earlier}
+            lease READ wait=20 as=dying
+            -> waits
+            cancel dying
+            send a WRITE
+            -> sent
+            after 49
+            show READ
+            -> ready=1 why=delivering
+            after 2
+            show READ
+            -> ready=1 why=no_consumer since=10"
+        ));
+    }
+}
+
+#[test]
+fn a_dropped_poll_does_not_discount_a_consumer_that_holds_a_lease() {
+    check_queue_and_group(
+        "send a WRITE
+        -> sent
+        lease READ wait=20 timeout=30
+        -> a#1 deliveries=1 until=30
+        lease READ wait=20 as=dying
+        -> waits
+        cancel dying
+        send b WRITE
+        -> sent
+        after 29
+        show READ
+        -> ready=1 leased=1 why=delivering
+        after 1
+        show READ
+        -> ready=2 why=no_consumer since=0",
+    );
+}
