@@ -277,7 +277,7 @@ pub enum SettleAction {
     Nack(Option<Duration>),
     /// Reports that a push handler returned successfully. If the handler changed the lease's deadline, the
     /// message stops being in flight and is redelivered at that time; until then, a group still accepts the
-    /// holder's ack, extension or nack. Otherwise the lease continues.
+    /// holder's ack, extension or nack. Otherwise, or if the group allows settling from SQL, the lease continues.
     EndCall,
     /// Reserves the lease for the first client that leases the message by ID. Groups only.
     Reserve,

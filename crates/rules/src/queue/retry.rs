@@ -7,7 +7,7 @@
 //! A push handler that moves its lease's deadline and then returns may want a retry at that time, or may still be
 //! working in the background: Vercel's clients send the same request for both. Such a delivery is *rescheduled*. It
 //! is delayed, so it frees its concurrency slot, but its holder can settle it until the deadline. Only then can it
-//! run out of attempts.
+//! run out of attempts. A group that allows settling from SQL keeps the lease instead.
 //!
 //! A group's dead letter that goes to a queue is copied within one commit. A 100 MiB payload, or many large ones
 //! together, delays the whole environment.

@@ -87,7 +87,7 @@ impl Core {
         for Settlement { lease, action, .. } in &settle.settlements {
             let ends = |row: &DeliveryRow| match action {
                 SettleAction::Nack(_) => true,
-                SettleAction::EndCall => row.hold != Hold::Granted,
+                SettleAction::EndCall => !self.outlives_call(row),
                 SettleAction::Ack | SettleAction::Extend(_) | SettleAction::Reserve => false,
             };
             let row = self.rows.live(lease.delivery).filter(|row| ends(row));
@@ -375,6 +375,16 @@ impl Core {
         self.write_row(row);
     }
 
+    /// Returns whether a lease continues after its push handler has returned successfully. SQL can settle only a
+    /// leased delivery, so a group that allows it keeps an extended lease instead of rescheduling the message.
+    fn outlives_call(&self, row: &DeliveryRow) -> bool {
+        match row.hold {
+            Hold::Granted => true,
+            Hold::Extended => row.is_progress() && self.is_settled_by_sql(row.queue),
+            Hold::Reserved => false,
+        }
+    }
+
     /// Handles a push whose handler returned successfully. If the handler moved the lease's deadline, the
     /// message is redelivered at that time. If it never fetched the message, it is retried as if the push had
     /// failed.
@@ -386,10 +396,8 @@ impl Core {
             }
             Hold::Granted => {}
             Hold::Extended if planted!(EndCallKeepsSlot) => {}
-            // A claim is final, so a lease that SQL could settle has to end here.
-            Hold::Extended if row.is_progress() && !self.is_settled_by_sql(row.queue) => {
-                self.reschedule(sequence, stamp.now);
-            }
+            Hold::Extended if self.outlives_call(row) => {}
+            Hold::Extended if row.is_progress() => self.reschedule(sequence, stamp.now),
             Hold::Extended => {
                 let wait = self.jump.remaining(stamp.now, row.due_at);
                 self.end_attempt(sequence, Ended::Nacked(Some(wait), None), stamp);

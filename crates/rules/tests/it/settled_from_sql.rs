@@ -257,3 +257,44 @@ fn a_group_has_its_own_sql_settlement_flag() {
         -> why=empty",
     );
 }
+
+/// Runs `steps` after the push handler of `a#1`, in a group that SQL can settle, has extended its lease to 20 and
+/// returned.
+fn check_after_extended_push(steps: &str) {
+    check(&format!(
+        "create topics/t
+        create topics/t/groups/g
+        sql allow queue=topics/t/groups/g
+        take_in
+        send a queue=topics/t
+        -> sent
+        lease queue=topics/t/groups/g timeout=5
+        -> a#1 deliveries=1 until=5
+        extend a#1 by=20
+        end_call a#1
+        after 19
+        held a#1
+        -> held until=20
+        {steps}"
+    ));
+}
+
+#[test]
+fn a_push_handler_that_extended_and_returned_can_settle_over_the_api_or_from_sql() {
+    for settle in ["ack a#1", "hold a#1\nsql complete a#1\ntake_in"] {
+        check_after_extended_push(&format!(
+            "{settle}
+            show queue=topics/t/groups/g
+            -> why=empty"
+        ));
+    }
+}
+
+#[test]
+fn the_extended_lease_of_a_push_handler_that_returned_expires_at_its_deadline() {
+    check_after_extended_push(
+        "after 1
+        lease queue=topics/t/groups/g timeout=5
+        -> a#2 deliveries=2 until=25",
+    );
+}

@@ -1,7 +1,7 @@
 //! Transcript verbs that simulate SQL. `sql send a b`, `sql complete a#1`, `sql fail a#1 delay=5`,
 //! `sql extend a#1 by=60`, `sql cancel a` and `sql allow` write external commands, and `take_in`
 //! applies the pending ones. `hold a#1` and `let_go a#1` take and release a claim as an open transaction
-//! would, and `claims` lists the stored claims.
+//! would, and `claims` lists the stored claims. `hold` responds with `MP010` if the claim is taken.
 
 use std::sync::Arc;
 
@@ -20,7 +20,9 @@ impl World {
             "sql" => self.write_external(words),
             "hold" => {
                 let key = self.key_of(words.bare[0]);
-                self.store.claims.insert(key, Claim::Held);
+                if *self.store.claims.entry(key).or_insert(Claim::Held) != Claim::Held {
+                    return Some(vec!["MP010".to_owned()]);
+                }
             }
             "let_go" => {
                 let key = self.key_of(words.bare[0]);

@@ -26,7 +26,7 @@ pub(crate) struct Store {
     triggers: BTreeMap<Box<str>, TriggerRow>,
     secret: SecretRow,
     low_water: BTreeMap<StoredOrder, ReadyKey>,
-    /// The claims on leases that SQL transactions hold or have settled.
+    /// The claims that the core has won, and those that SQL transactions hold or have settled.
     pub(crate) claims: BTreeMap<LeaseKey, Claim>,
     /// The number of rows written, as a measure of work.
     pub(crate) rows_written: usize,
@@ -141,7 +141,7 @@ impl Store {
         }
     }
 
-    pub(crate) fn read(&self, keys: &[RowKey]) -> Rows {
+    pub(crate) fn read(&mut self, keys: &[RowKey]) -> Rows {
         let mut rows = Rows { snapshot: self.commit, ..Rows::default() };
         for key in keys {
             match key {
@@ -157,7 +157,7 @@ impl Store {
                 RowKey::JobIndex(range) => rows.indexed.push((range.clone(), Vec::new())),
                 RowKey::JobScan(scan) => rows.scanned.push((*scan.clone(), Vec::new())),
                 RowKey::Claim(key) => {
-                    rows.claims.push((*key, self.claims.get(key).copied().unwrap_or(Claim::Free)));
+                    rows.claims.push((*key, *self.claims.entry(*key).or_insert(Claim::Free)));
                 }
             }
         }
