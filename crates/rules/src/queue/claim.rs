@@ -5,8 +5,8 @@
 //! message is either not redelivered or cannot be settled from SQL. Leases in a restored copy do need one,
 //! because a transaction that started before the copy was opened may be settling them.
 //!
-//! Claims are final. If the lease survives one, because it is extended in time or a nack is rejected with the
-//! rest of its request, SQL's `complete` raises MP010. The lease can still be settled through the API.
+//! Claims are final. If the lease survives one, as when a nack is rejected with the rest of its request,
+//! SQL's `complete` raises MP010. The lease can still be settled through the API.
 
 use std::time::Duration;
 

@@ -67,14 +67,12 @@ impl Claims {
         self.held.entry(key).or_insert((reader, since));
     }
 
-    /// Returns whether a transaction held this expired lease at the last check.
-    pub(crate) fn is_held(&self, key: LeaseKey) -> bool {
-        self.held.contains_key(&key)
-    }
-
-    /// Returns whether a transaction has claimed the lease, even if its recheck is not scheduled yet.
+    /// Returns whether a transaction had claimed an expired lease at the latest check.
     pub(crate) fn is_claimed_by_transaction(&self, key: LeaseKey) -> bool {
-        self.is_held(key) || self.of_due(key).is_some_and(|claim| claim != Claim::Free)
+        match self.of_due(key) {
+            Some(claim) => claim != Claim::Free,
+            None => self.held.contains_key(&key),
+        }
     }
 
     /// Records that a lease was extended, so it is no longer overdue.

@@ -308,8 +308,9 @@ impl Core {
         freed
     }
 
-    /// Requests the claims of leases that have just expired, to learn whether an open transaction holds them.
-    /// Claiming them is harmless, because they are about to end anyway.
+    /// Requests the claims of leases that have just expired or are due for a recheck, to learn whether an open
+    /// transaction holds them. Claiming them is harmless, because they are about to end anyway. The last recheck's
+    /// result is not enough: the next may be in flight, and win the claim on a lease that this request extends.
     pub(crate) fn demand_expired_claims<'a>(
         &self,
         leases: impl Iterator<Item = &'a LeaseRef>,
@@ -320,9 +321,12 @@ impl Core {
             let own = row.message_id() == lease.message && row.lease_generation == lease.generation;
             self.claim_needed(row).filter(|_| own && row.due_at <= now)
         });
-        let unknown = over.filter(|key| !self.claims.is_held(*key) && self.claims.of_due(*key).is_none());
-        let unknown: BTreeSet<_> = unknown.map(RowKey::Claim).collect();
-        if unknown.is_empty() { Ok(()) } else { Err(Stop::Needs(unknown.into_iter().collect())) }
+        let over: BTreeSet<_> = over.collect();
+        if over.iter().all(|key| self.claims.of_due(*key).is_some()) {
+            return Ok(());
+        }
+        // Claims that are not free last for one batch, so the known ones are requested again too.
+        Err(Stop::Needs(over.into_iter().map(RowKey::Claim).collect()))
     }
 
     /// Returns the delivery of a lease that is still held. An expired lease is stale even if the message has

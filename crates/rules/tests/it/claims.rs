@@ -204,3 +204,35 @@ fn nothing_is_claimed_unless_sql_can_settle_the_queue() {
         -> ready=1 why=delivering",
     );
 }
+
+/// `batch` starts the recheck, whose result arrives after the extension. Accepting the extension would leave a lease
+/// that SQL cannot settle.
+#[test]
+fn an_extension_that_races_with_a_recheck_succeeds_only_if_a_transaction_still_holds_the_lease() {
+    check(
+        "create jobs
+        sql allow
+        take_in
+        send a b
+        -> sent
+        lease max=2
+        -> a#1 deliveries=1 until=30, b#1 deliveries=1 until=30
+        hold a#1
+        hold b#1
+        after 30
+        let_go a#1
+        later 1
+        batch
+        extend a#1 b#1
+        -> stale a
+        show
+        -> ready=1 leased=1 why=delivering
+        let_go b#1
+        after 29
+        hold b#1
+        sql complete b#1
+        take_in
+        lease max=2
+        -> a#2 deliveries=2 until=90",
+    );
+}
