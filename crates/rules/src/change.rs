@@ -69,6 +69,8 @@ pub struct ChangeSet {
     pub external_taken: Vec<ExternalId>,
     /// Leases that ended, whose claims and settlements are obsolete.
     pub claims_removed: Vec<LeaseKey>,
+    /// Leases that continue, whose claims the owner gives up so that SQL can settle them.
+    pub claims_released: Vec<LeaseKey>,
     /// Low-water marks written, at most one per index.
     pub low_water: Vec<LowWater>,
 }
@@ -167,6 +169,7 @@ impl ChangeSet {
             + self.records_removed.len()
             + self.external_taken.len()
             + self.claims_removed.len()
+            + self.claims_released.len()
             + self.low_water.len()
     }
 }
@@ -203,7 +206,8 @@ pub struct LeaseKey {
 /// cannot be both completed from SQL and redelivered.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Claim {
-    /// The owner holds the claim, from this read or an earlier one. This is final: SQL cannot settle the lease.
+    /// The owner holds the claim, from this read or an earlier one. SQL cannot settle the lease unless a
+    /// commit releases the claim.
     Free,
     /// An open transaction holds the claim. It may commit or roll back.
     Held,

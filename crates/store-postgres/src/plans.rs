@@ -34,6 +34,7 @@ const STATEMENTS: &[&str] = &[
     scan::UPLOADS,
     write::END_CLAIMS,
     write::FENCE,
+    write::RELEASE_CLAIMS,
     write::TAKE_EXTERNAL,
     reader::COMMIT_NUMBER,
     messages::COPY_CHUNKS,

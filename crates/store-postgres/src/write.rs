@@ -215,6 +215,11 @@ pub(crate) const END_CLAIMS: &str = "update settlement s set ended_by = pg_curre
      from (select (select t.ctid from settlement t where t.environment = $1 and t.delivery = n.delivery \
      and t.generation = n.generation) as place from unnest($2::bigint[], $3::bigint[]) n(delivery, generation)) n \
      where s.ctid = n.place";
+/// Deletes the owner's claims on leases that continue.
+pub(crate) const RELEASE_CLAIMS: &str = "delete from settlement s \
+     using (select (select case when t.owner then t.ctid end from settlement t where t.environment = $1 \
+     and t.delivery = n.delivery and t.generation = n.generation) as place \
+     from unnest($2::bigint[], $3::bigint[]) n(delivery, generation)) n where s.ctid = n.place";
 
 fn take_external(steps: &mut Steps, environment: i32, changes: &ChangeSet) {
     let taken = &changes.external_taken;
@@ -222,10 +227,11 @@ fn take_external(steps: &mut Steps, environment: i32, changes: &ChangeSet) {
         let ids = column(taken, |id| id.0.cast_signed());
         step!(steps, TAKE_EXTERNAL, environment, ids, count_of(taken));
     }
-    let ended = &changes.claims_removed;
-    if !ended.is_empty() {
-        let generations = column(ended, |lease| lease.generation.0.cast_signed());
-        let deliveries = column(ended, |lease| lease.delivery.0.cast_signed());
-        step!(steps, END_CLAIMS, environment, deliveries, generations);
+    for (sql, leases) in [(END_CLAIMS, &changes.claims_removed), (RELEASE_CLAIMS, &changes.claims_released)] {
+        if !leases.is_empty() {
+            let generations = column(leases, |lease| lease.generation.0.cast_signed());
+            let deliveries = column(leases, |lease| lease.delivery.0.cast_signed());
+            step!(steps, sql, environment, deliveries, generations);
+        }
     }
 }

@@ -30,9 +30,10 @@
 //! - **Chunks are independent rows.** Deleting a delivery deletes its message but not the message's chunks.
 //! - **External commands are consumed once.** Consuming one that is uncommitted or already consumed returns
 //!   `Corrupt`. Until consumed, a command is visible to every read by any owner.
-//! - **Claims are final.** The first to insert a lease's key, the owner or an application transaction, holds
+//! - **Claims are exclusive.** The first to insert a lease's key, the owner or an application transaction, holds
 //!   the claim. An open transaction holds it until it ends, and readers do not wait for it. A deleted claim
-//!   may be retained, and must be while any open transaction could still see the lease as held.
+//!   may be retained, and must be while any open transaction could still see the lease as held. A claim
+//!   that the owner releases is free as soon as that commit is durable.
 //! - **Damaged content is never returned.** A store on disk keeps a [`checksum`] with each message and chunk.
 //! - **Bytes round-trip exactly**, including those of names and keys.
 

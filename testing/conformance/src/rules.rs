@@ -169,6 +169,7 @@ rules! { EXTERNAL_RULES true:
         the_watcher_is_woken;
     claims:
         a_free_claim_is_final,
+        only_the_owners_claim_is_released,
         a_claim_that_a_transaction_holds_is_free_when_that_rolls_back,
         a_settlement_that_is_committed_wins,
         a_lease_is_settled_once,

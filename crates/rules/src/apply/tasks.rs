@@ -8,6 +8,7 @@ use crate::change::RowKey;
 use crate::command::{Command, WaiterId};
 use crate::id::QueueNumber;
 use crate::outcome::Outcome;
+use crate::queue::claim_cache::claims_among;
 use crate::stamp::Stamp;
 use crate::state::{Core, Task};
 
@@ -74,7 +75,11 @@ impl Core {
     }
 
     fn advance(&mut self, task: Task, stamp: &Stamp) {
-        match self.run_task(task, stamp) {
+        let step = self.run_task(task, stamp);
+        if !matches!(step, Err(Stop::Needs(_))) {
+            self.claims.note_progress(task);
+        }
+        match step {
             Ok(()) => self.tasks.finish(task),
             Err(Stop::Needs(rows)) => self.suspend(task, rows),
             Err(Stop::Rejected(rejection)) => unreachable!("background work was rejected: {rejection:?}"),
@@ -91,6 +96,7 @@ impl Core {
     /// Makes a task wait for a read. Whatever is cached meanwhile stays until the task makes progress.
     fn suspend(&mut self, task: Task, rows: Vec<RowKey>) {
         self.tasks.pin(task, [self.jobs.entries.serial(), self.jobs.index.serial(), self.rows.serial()]);
+        self.claims.keep_for(task, &rows);
         self.tasks.wait_for(task, rows);
     }
 
@@ -150,7 +156,11 @@ impl Core {
 
     /// Returns the reads that tasks wait for, each with the number to pass to [`Core::read_finished`].
     pub fn take_reads(&mut self) -> Vec<(u64, Vec<RowKey>)> {
-        self.tasks.take_reads()
+        let reads = self.tasks.take_reads();
+        for key in reads.iter().flat_map(|(_, rows)| claims_among(rows)) {
+            self.claims.begin_use(key);
+        }
+        reads
     }
 
     /// Reports a finished read. Call it after [`Core::absorb_rows`].

@@ -175,7 +175,7 @@ impl<'a> Transaction<'a> {
         Self { core, stamp, now: stamp.now, writes, claimed: None, arrivals, needs, claims }
     }
 
-    /// Returns the writes, or the rows to read first. Claims are final, so they are requested last.
+    /// Returns the writes, or the rows to read first. Claims lock out SQL, so they are requested last.
     pub(super) fn finish(self) -> Step<Writes> {
         let lacks_claim = self.claims.iter().any(|key| self.core.lacks(key));
         let needs = if self.needs.is_empty() && lacks_claim { self.claims } else { self.needs };

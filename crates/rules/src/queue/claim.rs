@@ -5,8 +5,8 @@
 //! message is either not redelivered or cannot be settled from SQL. Leases in a restored copy do need one,
 //! because a transaction that started before the copy was opened may be settling them.
 //!
-//! Claims are final. If the lease survives one, as when a nack is rejected with the rest of its request,
-//! SQL's `complete` raises MP010. The lease can still be settled through the API.
+//! A lease can survive its claim, as when a nack is rejected with the rest of its request. The owner then releases
+//! the claim, so that SQL can settle the lease again.
 
 use std::time::Duration;
 
@@ -87,6 +87,7 @@ impl Core {
 
     /// Records the result of a claim request.
     pub(crate) fn admit_claim(&mut self, key: LeaseKey, claim: Claim) {
+        self.claims.end_use(key);
         let resident = self.rows.get(key.delivery);
         let row = resident.and_then(|resident| resident.row.as_ref());
         let ended = resident.is_some()
@@ -96,6 +97,8 @@ impl Core {
             self.batch.claims_removed.push(key);
         } else if !ended {
             self.claims.admit(key, claim);
+            // No task will start the batch that ends the lease or releases the claim.
+            self.more_due |= self.claims.is_unused(key);
         }
         if let Some(number) = number
             && let Some(queue) = self.queues.get_mut(&number)
@@ -106,6 +109,21 @@ impl Core {
             }
             self.refresh_wake(number);
         }
+    }
+
+    /// Forgets and returns the owner's unused claims on leases that continue, for the next commit to delete.
+    /// Later claim reads start only after that commit.
+    pub(crate) fn release_claims(&mut self) -> Vec<LeaseKey> {
+        let now = self.environment.stamp;
+        let continues = |key: &LeaseKey| {
+            let row = self.rows.live(key.delivery);
+            row.is_some_and(|row| self.claim_needed(row) == Some(*key) && row.due_at > now)
+        };
+        let released: Vec<_> = self.claims.unused().filter(continues).collect();
+        for key in &released {
+            self.claims.forget(*key);
+        }
+        released
     }
 
     /// Deletes the claim of a lease that has ended.

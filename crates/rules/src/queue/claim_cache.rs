@@ -1,14 +1,15 @@
 //! Caches the results of lease claims, which decide whether the owner or a SQL transaction ends a lease.
 //!
-//! Invariant: a claim won by the owner is final and stays cached until the lease ends. Any other result can
-//! change at any time, and is discarded when the batch that used it is sealed.
+//! Invariant: a claim won by the owner stays cached until the lease ends or the owner releases it. Any other
+//! result can change at any time, and is discarded when the batch that used it is sealed.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
-use crate::change::{Claim, LeaseKey};
+use crate::change::{Claim, LeaseKey, RowKey};
 use crate::id::QueueNumber;
 use crate::queue::{DeliveryRow, LeaseRef};
+use crate::state::Task;
 use crate::time::Timestamp;
 
 /// The number of recent SQL settlements to remember, because their holders ack or nack them shortly afterwards.
@@ -33,6 +34,15 @@ pub(crate) struct Claims {
     settled: BTreeMap<LeaseKey, SqlSettlement>,
     /// The keys of `settled`, in eviction order.
     settled_order: VecDeque<LeaseKey>,
+    /// The number of reads in flight and of unfinished tasks that have requested each claim.
+    users: BTreeMap<LeaseKey, usize>,
+    /// The claims that each unfinished task has requested.
+    requested: BTreeMap<Task, Vec<LeaseKey>>,
+}
+
+/// Iterates over the claims among the keys of a read.
+pub(crate) fn claims_among(rows: &[RowKey]) -> impl Iterator<Item = LeaseKey> {
+    rows.iter().filter_map(|row| if let RowKey::Claim(key) = row { Some(*key) } else { None })
 }
 
 impl Claims {
@@ -102,11 +112,46 @@ impl Claims {
         self.settled.get(&key).copied()
     }
 
-    /// Forgets the claim on a lease that has ended.
+    /// Forgets the claim on a lease that has ended, or that the owner releases.
     pub(crate) fn forget(&mut self, key: LeaseKey) {
         self.known.remove(&key);
         self.due.remove(&key);
         self.held.remove(&key);
+    }
+
+    /// Keeps a claim from being released until [`Self::end_use`]. A read in flight needs this, because it could
+    /// otherwise report as won a claim that the store has deleted since.
+    pub(crate) fn begin_use(&mut self, key: LeaseKey) {
+        *self.users.entry(key).or_default() += 1;
+    }
+
+    pub(crate) fn end_use(&mut self, key: LeaseKey) {
+        if let Some(count) = self.users.remove(&key).filter(|count| *count > 1) {
+            self.users.insert(key, count - 1);
+        }
+    }
+
+    /// Keeps the claims among `rows` until a task makes progress, however many more reads it needs.
+    pub(crate) fn keep_for(&mut self, task: Task, rows: &[RowKey]) {
+        for key in claims_among(rows) {
+            self.begin_use(key);
+            self.requested.entry(task).or_default().push(key);
+        }
+    }
+
+    pub(crate) fn note_progress(&mut self, task: Task) {
+        for key in self.requested.remove(&task).unwrap_or_default() {
+            self.end_use(key);
+        }
+    }
+
+    /// Returns whether the owner has won a claim that no read or task uses.
+    pub(crate) fn is_unused(&self, key: LeaseKey) -> bool {
+        self.get(key) == Some(Claim::Free) && !self.users.contains_key(&key)
+    }
+
+    pub(crate) fn unused(&self) -> impl Iterator<Item = LeaseKey> {
+        self.known.keys().copied().filter(|key| self.is_unused(*key))
     }
 
     /// Discards the results that can still change. Called when the batch is sealed.
@@ -135,5 +180,25 @@ impl LeaseKey {
     /// Returns the key of a delivery's lease.
     pub(crate) fn of(row: &DeliveryRow) -> Self {
         Self { delivery: row.sequence, generation: row.lease_generation }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::id::{LeaseGeneration, Sequence};
+
+    #[test]
+    fn a_won_claim_is_unused_only_after_its_last_read_and_task() {
+        let key = LeaseKey { delivery: Sequence(1), generation: LeaseGeneration(1) };
+        let mut claims = Claims::default();
+        claims.keep_for(Task::Undo, &[RowKey::Claim(key)]);
+        claims.begin_use(key);
+        claims.admit(key, Claim::Free);
+        assert!(!claims.is_unused(key));
+        claims.note_progress(Task::Undo);
+        assert!(!claims.is_unused(key), "a read is still in flight");
+        claims.end_use(key);
+        assert_eq!(claims.unused().collect::<Vec<_>>(), [key]);
     }
 }

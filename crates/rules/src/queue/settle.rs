@@ -70,7 +70,7 @@ impl Core {
             return Err(Rejection::LeaseStale { stale }.into());
         }
         self.check_quotas(&plans, self.freed(&settle.settlements, &stale))?;
-        // Checked last because a claim is final: a request that is rejected for another reason must claim nothing.
+        // Checked last, because SQL cannot settle a claimed lease until a later commit releases the claim.
         let held = self.held_by_transactions(settle, &stale)?;
         if !held.is_empty() && (settle.require == Require::All || !plans.is_empty()) {
             let stale = held.into_iter().map(|stale| stale.lease).collect();

@@ -56,6 +56,7 @@ impl Core {
         let entries_touched = self.seal_job_entries(&mut changes) | self.jobs.index.seal_unwritten();
         changes.external_taken = batch.external_taken;
         changes.claims_removed = batch.claims_removed;
+        changes.claims_released = self.release_claims();
         changes.secret = batch.secret_touched.then(|| self.secret.clone());
         self.rows.looked_up.clear();
         self.claims.end_batch();
@@ -136,7 +137,9 @@ impl Core {
 
     /// Returns the expired leases to claim. Pass the results to [`Core::absorb_rows`].
     pub fn take_claims(&mut self) -> Vec<LeaseKey> {
-        std::mem::take(&mut self.batch.claims_wanted)
+        let wanted = std::mem::take(&mut self.batch.claims_wanted);
+        wanted.iter().for_each(|key| self.claims.begin_use(*key));
+        wanted
     }
 
     /// Reports that the commits up to `settled` are durable and visible to every read in flight, so that the rows

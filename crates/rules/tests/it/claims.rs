@@ -236,3 +236,28 @@ fn an_extension_that_races_with_a_recheck_succeeds_only_if_a_transaction_still_h
         -> a#2 deliveries=2 until=90",
     );
 }
+
+#[test]
+fn sql_can_settle_a_lease_whose_nack_was_rejected_or_ignored() {
+    for nack in ["nack a#1 b#1 require=all\n-> refused: 1 stale", "settle extend=a#1 nack=a#1"] {
+        check(&format!(
+            "create jobs
+            sql allow
+            take_in
+            send a b
+            -> sent
+            lease max=2
+            -> a#1 deliveries=1 until=30, b#1 deliveries=1 until=30
+            hold b#1
+            {nack}
+            hold a#1
+            after 30
+            show
+            -> leased=2 why=all_leased until=31
+            sql complete a#1
+            take_in
+            show
+            -> leased=1 why=all_leased until=31"
+        ));
+    }
+}

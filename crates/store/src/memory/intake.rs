@@ -146,5 +146,10 @@ impl Intake {
         for key in &changes.claims_removed {
             self.claims.remove(key);
         }
+        for key in &changes.claims_released {
+            if self.claims.get(key) == Some(&Claim::Free) {
+                self.claims.remove(key);
+            }
+        }
     }
 }

@@ -66,6 +66,24 @@ pub(super) fn a_free_claim_is_final(place: &mut dyn Place) {
     assert_eq!(settlements(&mut second), []);
 }
 
+pub(super) fn only_the_owners_claim_is_released(place: &mut dyn Place) {
+    let factory = place.factory();
+    let mut owner = owner(factory.as_ref());
+    let (own, settled) = (leased(1), leased(2));
+    owner.send([own.clone(), settled.clone()]);
+    assert_eq!(claim(&mut owner, &own), Claim::Free);
+    let mut app = begin(place);
+    app.complete(lease(&settled)).expect("it is held");
+    app.commit().expect("it commits");
+
+    owner.commit(|changes| changes.claims_released = vec![key(&own), key(&settled)]);
+    assert_eq!(claim(&mut owner, &settled), Claim::Settled);
+    let mut app = begin(place);
+    app.complete(lease(&own)).expect("the claim is released");
+    assert_eq!(claim(&mut owner, &own), Claim::Held);
+    app.roll_back();
+}
+
 pub(super) fn a_claim_that_a_transaction_holds_is_free_when_that_rolls_back(place: &mut dyn Place) {
     let factory = place.factory();
     let mut owner = owner(factory.as_ref());

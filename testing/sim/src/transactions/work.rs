@@ -11,7 +11,7 @@ use millpond_rules::queue::{
 };
 use millpond_rules::time::Timestamp;
 use millpond_rules::topic::Reading;
-use millpond_rules::{Command, Outcome};
+use millpond_rules::{Command, Outcome, Rejection};
 use millpond_runtime::environment::{EnvironmentAnswer, Ticket};
 use millpond_store::AppTransactionError;
 
@@ -141,6 +141,7 @@ impl World {
             0..=5 => self.settle_from_sql(hand, true),
             6 => self.settle_from_sql(hand, false),
             7 => self.settle(hand, SettleAction::Ack),
+            8 if self.driver.streams.workload.chance(500) => self.nack_with_a_held_lease(hand),
             8 => self.settle(hand, SettleAction::Nack(None)),
             // The worker abandons the lease.
             _ => {}
@@ -166,6 +167,19 @@ impl World {
             Settlement { queue: QUEUE.into(), lease: hand.lease, action, holder: Default::default() };
         let settle = Settle { settlements: vec![settlement], sends: Vec::new(), require: Require::Fresh };
         self.submit(Command::Settle(settle));
+    }
+
+    /// Nacks a lease together with one that a transaction is settling, so that the request is usually rejected
+    /// after the owner has claimed the first.
+    fn nack_with_a_held_lease(&mut self, hand: HeldLease) {
+        let nack = |lease| Settlement {
+            queue: QUEUE.into(),
+            lease,
+            action: SettleAction::Nack(None),
+            holder: Default::default(),
+        };
+        let settlements = std::iter::once(hand.lease).chain(self.held().pop()).map(nack).collect();
+        self.submit(Command::Settle(Settle { settlements, sends: Vec::new(), require: Require::All }));
     }
 
     /// Commits or rolls back a transaction.
@@ -219,6 +233,15 @@ impl World {
                         self.ledger.is_done_under(&settlement.lease)?;
                     }
                 }
+                Ok(())
+            }
+            (Command::Settle(settle), Outcome::Rejected(Rejection::LeaseStale { .. }))
+                if settle.require == Require::All =>
+            {
+                // The worker carries on with its lease.
+                let own = settle.settlements.first();
+                self.held_leases
+                    .extend(own.map(|own| HeldLease { lease: own.lease, until: Timestamp::NEVER }));
                 Ok(())
             }
             (Command::CreateQueue(_), Outcome::Queue(_)) => Ok(()),

@@ -61,7 +61,8 @@ impl Store {
             }
         }
         self.low_water.extend(changes.low_water.iter().map(|mark| (mark.order, mark.after)));
-        self.claims.retain(|key, _| !changes.claims_removed.contains(key));
+        self.claims
+            .retain(|key, _| !changes.claims_removed.contains(key) && !changes.claims_released.contains(key));
         self.environment = changes.environment;
         self.queues.extend(changes.queues_put.into_iter().map(|row| (row.number, row)));
         self.counters.extend(changes.counters.into_iter().map(|row| (row.queue, row)));
