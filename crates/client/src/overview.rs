@@ -46,6 +46,8 @@ pub struct OverviewQuery {
     pub kind: Option<ItemKind>,
     /// Only items that need attention. Default: `false`.
     pub attention: bool,
+    /// Only items whose work is stuck or failing now. Default: `false`.
+    pub urgent: bool,
     /// The maximum number of items, up to 100. Default: 50.
     pub page_size: Option<u32>,
     /// The number of matching items to skip. Default: 0.
@@ -89,6 +91,9 @@ pub struct OverviewItem {
     /// Why it needs attention; empty if it does not.
     #[serde(default)]
     pub attention: Vec<Attention>,
+    /// Why its work is stuck or failing now; empty if it is not.
+    #[serde(default)]
+    pub urgent: Vec<Attention>,
     /// Why messages are or are not being delivered.
     pub why: Why,
     /// Complete sentences about its losses and its last failure.
@@ -136,6 +141,7 @@ impl Client {
             .query_option("search", query.search.as_deref())
             .query_option("kind", query.kind.as_ref().map(ItemKind::as_str))
             .query_flag("attention", query.attention)
+            .query_flag("urgent", query.urgent)
             .query_option("page_size", query.page_size.map(|size| size.to_string()).as_deref())
             .query_option("offset", query.offset.map(|offset| offset.to_string()).as_deref());
         self.fetch(call).await
