@@ -24,6 +24,11 @@ pub(crate) fn fit(error: &str) -> Option<String> {
     (!fitted.is_empty()).then_some(fitted)
 }
 
+/// Returns the text of an error's innermost source, by which the server separates failures.
+pub(crate) fn root_cause(error: &dyn std::error::Error) -> Option<String> {
+    std::iter::successors(error.source(), |&cause| cause.source()).last().map(ToString::to_string)
+}
+
 /// Returns the error of a handler that panicked, with the panic's message if it has one.
 pub(crate) fn of_panic(error: JoinError) -> String {
     let payload = error.try_into_panic().ok();
@@ -49,5 +54,29 @@ mod tests {
         assert_eq!(fit(&"x".repeat(ERROR_BYTES_MAX)).map(|text| text.len()), Some(ERROR_BYTES_MAX));
         assert_eq!(fit("\n a\0b\n\tc\r\n").as_deref(), Some("a b\n\tc"));
         assert_eq!(fit(" \0\n"), None);
+    }
+
+    #[derive(Debug)]
+    struct Wrapped(Box<dyn std::error::Error>);
+
+    impl std::fmt::Display for Wrapped {
+        fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+            formatter.write_str("not saved")
+        }
+    }
+
+    impl std::error::Error for Wrapped {
+        fn source(&self) -> Option<&(dyn std::error::Error + 'static)> {
+            Some(&*self.0)
+        }
+    }
+
+    #[test]
+    fn a_failure_keeps_the_innermost_source_of_its_error() {
+        use crate::jobs::JobFailure;
+
+        let error = || Wrapped(Box::new(Wrapped("disk full".into())));
+        assert_eq!(crate::Nack::from(error()).reason, "not saved\nCaused by: disk full");
+        assert_eq!(JobFailure::from(error()), JobFailure::new("not saved").with("cause", "disk full"));
     }
 }

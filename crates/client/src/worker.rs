@@ -182,7 +182,10 @@ impl Nack {
 
 impl<E: std::error::Error> From<E> for Nack {
     fn from(error: E) -> Self {
-        Self::new(error.to_string())
+        match crate::error_text::root_cause(&error) {
+            Some(cause) => Self::new(format!("{error}\nCaused by: {cause}")),
+            None => Self::new(error.to_string()),
+        }
     }
 }
 

@@ -142,6 +142,10 @@ impl JobFailure {
 
 impl<E: std::error::Error> From<E> for JobFailure {
     fn from(error: E) -> Self {
-        Self::new(error.to_string())
+        let failure = Self::new(error.to_string());
+        match crate::error_text::root_cause(&error) {
+            Some(cause) => failure.with("cause", cause),
+            None => failure,
+        }
     }
 }
