@@ -142,6 +142,8 @@ mod faults {
         ChildNotBlocked,
         /// A job gives up its deduplication key when it starts.
         DedupFreedAtStart,
+        /// A fetch does not wait for the SQL commands that were committed before it.
+        FetchMissesSql,
         /// An edit from SQL is applied to a job that has since started.
         EditIgnoresStart,
         /// A fetch ignores its limit on a group's active jobs.
@@ -219,6 +221,7 @@ mod faults {
             Self::ParentCleanedUpEarly,
             Self::ParentCountedTwice,
             Self::GroupLimitIgnored,
+            Self::FetchMissesSql,
             Self::RateWindowForgotten,
             Self::RetryFreesKey,
             Self::ScheduleProgressLost,

@@ -146,6 +146,12 @@ impl Core {
         self.sealed.next()
     }
 
+    /// Returns whether this is the name of a consumer group.
+    #[must_use]
+    pub fn is_group(&self, name: &str) -> bool {
+        self.queue_named(name).is_some_and(|queue| queue.group().is_some())
+    }
+
     /// Returns the queue with this name.
     pub(crate) fn queue_named(&self, name: &str) -> Option<&QueueState> {
         self.queues.get(&self.number_of(name)?)

@@ -120,15 +120,15 @@ pub(crate) struct Mail {
     /// `None` if it needs no response.
     pub(crate) ticket: Option<Ticket>,
     pub(crate) command: Arc<Command>,
-    /// When it was first deferred for an intake read.
-    deferred_since: Option<Timestamp>,
-    /// The part of a long poll's wait that was spent before that, and is not repeated.
+    /// Whether it has waited for an intake read, which it does only once.
+    has_seen_intake: bool,
+    /// The part of a long poll's wait that was spent before that read, and is not repeated.
     waited: Duration,
 }
 
 impl Mail {
     pub(crate) fn new(ticket: Option<Ticket>, command: impl Into<Arc<Command>>) -> Self {
-        Self { ticket, command: command.into(), deferred_since: None, waited: Duration::ZERO }
+        Self { ticket, command: command.into(), has_seen_intake: false, waited: Duration::ZERO }
     }
 
     /// Returns whether this is a waiting request of the departed caller `by`, and so can be dropped. Other
@@ -260,12 +260,11 @@ impl Environment {
     /// Queues a command. Its response is emitted as an [`Action::Answer`] with the same ticket.
     pub fn submit(&mut self, ticket: Ticket, command: impl Into<Arc<Command>>) {
         let mail = Mail::new(Some(ticket), command);
-        let line = if matches!(*mail.command, Command::AppendUpload(_)) {
-            &mut self.chunks
+        if matches!(*mail.command, Command::AppendUpload(_)) {
+            self.chunks.push_back(mail);
         } else {
-            &mut self.mailbox
-        };
-        line.push_back(mail);
+            self.enqueue(mail);
+        }
     }
 
     /// Queues a command that needs no response.
@@ -315,29 +314,35 @@ impl Environment {
     /// Returns whether a step at `now` would do anything.
     #[must_use]
     pub fn has_work(&self, now: Timestamp) -> bool {
-        if self.pipeline_is_full() {
-            return false;
-        }
+        !self.pipeline_is_full() && (self.wants_round(now) || self.is_intake_read_due())
+    }
+
+    fn wants_round(&self, now: Timestamp) -> bool {
         let due = self.core.next_due().is_some_and(|due| due <= now);
         let pages = !self.pages.is_empty() || !self.sweep_pages.is_empty() || self.intake.has_work();
-        self.wants_mail() == 0 || pages || due
+        self.shortfall() == 0 || pages || due
     }
 
     fn pipeline_is_full(&self) -> bool {
         self.commits.len() >= self.settings.pipeline_depth
     }
 
-    /// Returns how many more commands to wait for before the next round: 0 to run now, or `usize::MAX` if the
-    /// pipeline is full.
-    ///
-    /// A flush costs the same for one command as for hundreds. Callers waiting on the current commit will
-    /// soon submit again, and a small round started too early would make them wait for an extra flush. A
-    /// round therefore waits until it is as large as the previous commit, or until that commit finishes.
+    /// Returns how many more commands to wait for before the next round or the intake read that precedes it, or
+    /// `usize::MAX` if the pipeline is full.
     #[must_use]
     pub fn wants_mail(&self) -> usize {
         if self.pipeline_is_full() {
             return usize::MAX;
         }
+        self.shortfall().saturating_sub(self.intake.unread_requests())
+    }
+
+    /// Returns how many commands the next round lacks.
+    ///
+    /// A flush costs the same for one command as for hundreds. Callers waiting on the current commit will
+    /// soon submit again, and a small round started too early would make them wait for an extra flush. A
+    /// round therefore waits until it is as large as the previous commit, or until that commit finishes.
+    fn shortfall(&self) -> usize {
         let worth = self.commits.back().map_or(1, |last| last.commands.max(1));
         worth.saturating_sub(self.mailbox.len() + self.chunks.len() + self.core.resumed_commands())
     }

@@ -77,6 +77,8 @@ impl Simulation for World {
     }
 
     fn run(&mut self) -> Verdict {
+        // Until its first transaction, the memory store reports that applications cannot write to it.
+        drop(self.driver.disk.begin_transaction());
         self.workload.set_up().into_iter().for_each(|request| self.submit(request));
         self.rest()?;
         for step in 1..=STEPS {
@@ -178,6 +180,7 @@ impl World {
 
     fn answered(&mut self, ticket: Ticket, outcome: &Outcome) -> Verdict {
         let call = self.driver.end_call(&mut self.calls, ticket, outcome)?;
+        sql::check_read_your_writes(&call, &self.stored)?;
         if !call.request.is_task() {
             return self.ledger.plain_response(&call, outcome);
         }

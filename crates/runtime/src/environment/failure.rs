@@ -102,6 +102,6 @@ impl Environment {
         if !left.grants.is_empty() {
             self.notify(Command::Undo(left.grants));
         }
-        self.mailbox.extend(left.mails.into_iter().map(Mail::into_submitted));
+        left.mails.into_iter().for_each(|mail| self.enqueue(mail.into_submitted()));
     }
 }

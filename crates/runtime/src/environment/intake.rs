@@ -4,26 +4,26 @@
 //! Wake-ups are never lost: each is followed by a new read, even if one is already in flight. A read can
 //! return commands that a newer commit has consumed; these are skipped so that none is applied twice.
 //!
-//! SQL sends have read-your-writes consistency. An empty result or a queue's status is returned only after an
-//! intake read that started after the request.
+//! Requests see the SQL commands that were committed before them, because they wait for an intake read that starts
+//! after they arrive (`intake/waits.rs`). They share that read as they share a commit: it starts when enough of them
+//! wait to justify a round, and so can overlap the commit in flight.
+
+mod waits;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use millpond_rules::app::AppCommand;
 use millpond_rules::external::{External, ExternalCommand, ExternalId};
 use millpond_rules::id::CommitSequence;
-use millpond_rules::job::worker::WorkerCommand;
-use millpond_rules::job::{JobAction, JobStep, JobTarget, NewJob, Span};
-use millpond_rules::outcome::Rejection;
 use millpond_rules::time::Timestamp;
-use millpond_rules::{Command, JobCommand, JobOutcome, Outcome, Stamp, planted};
+use millpond_rules::{Command, Outcome, Stamp, planted};
 use millpond_store::ExternalPage;
 
 use super::reads::OpenRead;
 use super::responses::Wanted;
 use super::{Action, Environment, Mail, ReadId, Ticket};
+use waits::{Awaits, awaits, may_miss};
 
 /// The page size, excluding commands consumed by commits in flight. A page is extended to end on a
 /// transaction boundary.
@@ -35,8 +35,24 @@ const OVERLAP_BYTES_MAX: usize = 1 << 20;
 /// read. Claims keep settlements safe after that.
 const LEASES_WAIT_MAX: Duration = Duration::from_secs(3);
 
-/// The longest that a response waits for the intake to drain, since it may fill faster than it is read.
-const RESPONSE_WAIT_MAX: Duration = Duration::from_secs(10);
+/// The longest that a request waits for the intake to drain, since it may fill faster than it is read.
+const REQUEST_WAIT_MAX: Duration = Duration::from_secs(10);
+
+/// A request that waits for the intake.
+#[derive(Debug)]
+struct Deferred {
+    mail: Mail,
+    awaits: Awaits,
+    /// When its first read started.
+    since: Option<Timestamp>,
+}
+
+impl Deferred {
+    /// Returns whether it has to wait for the pages after the one that was just applied.
+    fn awaits_more(&self, now: Timestamp) -> bool {
+        self.awaits == Awaits::End && self.since.is_none_or(|since| now.since(since) < REQUEST_WAIT_MAX)
+    }
+}
 
 /// The progress of reading the intake.
 #[derive(Debug)]
@@ -44,25 +60,26 @@ pub(super) struct Intake {
     /// Whether commands may have arrived since the last read started.
     wanted: bool,
     reading: Option<ReadId>,
-    page: Option<ExternalPage>,
+    /// The new commands of a page that the next round applies.
+    page: Option<Vec<External>>,
     /// Whether a page is being applied. It may be waiting for rows.
     applying: bool,
-    /// Whether the page being applied is the last known one.
+    /// Whether the latest page is the last known one.
     last: bool,
     /// Commands consumed by commits that a read may not see yet.
     taken: BTreeMap<ExternalId, CommitSequence>,
     /// The next read waits until everything in `taken` is durable.
     awaits_commits: bool,
-    /// Whether the most recently applied page was the last known one.
-    at_end: bool,
     /// The time until which leases wait, or `None` if they no longer do.
     leases_wait_until: Option<Timestamp>,
     /// Whether applications can write to the intake.
     is_shared: bool,
     /// Requests deferred since the last read started.
-    awaiting_next_read: Vec<Mail>,
+    awaiting_next_read: Vec<Deferred>,
+    /// The last commit in flight when the first of those arrived. Once it is durable, they wait for no others.
+    read_after: CommitSequence,
     /// Requests deferred before the last read started.
-    awaiting_current_read: Vec<Mail>,
+    awaiting_current_read: Vec<Deferred>,
 }
 
 impl Intake {
@@ -74,24 +91,19 @@ impl Intake {
             page: None,
             applying: false,
             last: false,
-            at_end: false,
             taken: BTreeMap::new(),
             awaits_commits: false,
             leases_wait_until: Some(now.plus(LEASES_WAIT_MAX)),
             is_shared: true,
             awaiting_next_read: Vec::new(),
+            read_after: CommitSequence::default(),
             awaiting_current_read: Vec::new(),
         }
     }
 
     /// Defers a request until the intake has been read if its outcome may be stale. Otherwise returns the outcome.
-    pub(super) fn defer_if_stale(
-        &mut self,
-        mut mail: Mail,
-        outcome: Outcome,
-        now: Timestamp,
-    ) -> Option<Outcome> {
-        if !may_miss(&mail.command, &outcome) || !self.may_learn(&mail, now) {
+    pub(super) fn defer_if_stale(&mut self, mut mail: Mail, outcome: Outcome) -> Option<Outcome> {
+        if !self.is_shared || mail.has_seen_intake || !may_miss(&mail.command, &outcome) {
             return Some(outcome);
         }
         if let Outcome::Leased(_) = outcome
@@ -99,30 +111,18 @@ impl Intake {
         {
             mail.waited += std::mem::take(&mut lease.wait);
         }
-        self.set_aside(mail, now);
-        None
-    }
-
-    /// Defers a request whose effect depends on unread external commands. Otherwise returns it.
-    pub(super) fn defer_if_dependent(&mut self, mail: Mail, now: Timestamp) -> Option<Mail> {
-        if !follows_intake(&mail.command) || !self.may_learn(&mail, now) {
-            return Some(mail);
-        }
-        self.set_aside(mail, now);
-        None
-    }
-
-    /// Returns whether the intake may hold unapplied commands that were committed before a request arrived.
-    fn may_learn(&self, mail: &Mail, now: Timestamp) -> bool {
-        let is_over = |since: Timestamp| self.at_end || now.since(since) >= RESPONSE_WAIT_MAX;
-        self.is_shared && !mail.deferred_since.is_some_and(is_over)
-    }
-
-    fn set_aside(&mut self, mut mail: Mail, now: Timestamp) {
-        mail.deferred_since.get_or_insert(now);
-
         self.wanted = true;
-        self.awaiting_next_read.push(mail);
+        self.set_aside(mail, Awaits::End);
+        None
+    }
+
+    fn set_aside(&mut self, mail: Mail, awaits: Awaits) {
+        self.awaiting_next_read.push(Deferred { mail, awaits, since: None });
+    }
+
+    /// Returns the number of requests whose read has not started.
+    pub(super) fn unread_requests(&self) -> usize {
+        self.awaiting_next_read.len()
     }
 
     pub(super) fn nobody_waits(&self) -> bool {
@@ -131,28 +131,37 @@ impl Intake {
 
     /// Drops the deferred request of a caller that has gone.
     pub(super) fn forget_waiting(&mut self, ticket: Ticket) {
-        self.awaiting_next_read.retain(|mail| !mail.is_abandoned(ticket));
-        self.awaiting_current_read.retain(|mail| !mail.is_abandoned(ticket));
+        self.awaiting_next_read.retain(|own| !own.mail.is_abandoned(ticket));
+        self.awaiting_current_read.retain(|own| !own.mail.is_abandoned(ticket));
     }
 
     /// Returns the deferred requests.
     pub(super) fn into_waiting(self) -> impl Iterator<Item = Mail> {
-        self.awaiting_current_read.into_iter().chain(self.awaiting_next_read)
+        self.awaiting_current_read.into_iter().chain(self.awaiting_next_read).map(|own| own.mail)
     }
 
-    /// Returns whether a step would start a read or apply a page.
+    /// Returns whether a round would apply a page, or start the read that follows a wake-up.
     pub(super) fn has_work(&self) -> bool {
-        self.page.is_some() || self.may_read()
+        self.page.is_some() || self.wanted && self.may_read()
     }
 
     /// Returns whether a read can start. It waits while commits in flight consume many commands, which it
     /// would only read again.
     fn may_read(&self) -> bool {
-        self.wanted
-            && self.taken.len() <= if self.awaits_commits { 0 } else { PAGE_COMMANDS }
-            && self.reading.is_none()
-            && self.page.is_none()
-            && !self.applying
+        let taken_max = if self.awaits_commits { 0 } else { PAGE_COMMANDS };
+        self.taken.len() <= taken_max && self.reading.is_none() && self.page.is_none() && !self.applying
+    }
+
+    /// Records what a page says about the intake, and returns the commands that no commit has consumed.
+    fn accept(&mut self, page: ExternalPage) -> Vec<External> {
+        self.taken.retain(|_, commit| *commit > page.snapshot);
+        self.last = !page.more;
+        self.is_shared = page.is_shared;
+        self.wanted |= page.more;
+        if !page.is_shared {
+            self.awaiting_current_read.append(&mut self.awaiting_next_read);
+        }
+        page.commands.into_iter().filter(|external| !self.taken.contains_key(&external.id)).collect()
     }
 
     /// Stops tracking commands whose consumption is durable, since no future read returns them.
@@ -174,6 +183,23 @@ impl Environment {
         self.intake.wanted = true;
     }
 
+    /// Queues a command for the next round, or until the intake has been read if it must follow SQL commands.
+    pub(super) fn enqueue(&mut self, mail: Mail) {
+        let needed = if self.intake.is_shared { awaits(&self.core, &mail.command) } else { Awaits::Nothing };
+        if needed == Awaits::Nothing {
+            return self.mailbox.push_back(mail);
+        }
+        if self.intake.awaiting_next_read.is_empty() {
+            self.intake.read_after = self.last_commit();
+        }
+        if self.mailbox.back().is_some_and(|last| is_ack_before_lease(last, &mail))
+            && let Some(ack) = self.mailbox.pop_back()
+        {
+            self.intake.set_aside(ack, Awaits::Page);
+        }
+        self.intake.set_aside(mail, needed);
+    }
+
     /// Supplies the result of an [`Action::External`] read, which the next round applies.
     pub fn external_read(&mut self, id: ReadId, page: ExternalPage) {
         if self.reads.remove(&id).is_none() || self.intake.reading != Some(id) {
@@ -183,18 +209,36 @@ impl Environment {
         if planted!(WakeLost) {
             self.intake.wanted = false;
         }
-        self.intake.page = Some(page);
+        let fresh = self.intake.accept(page);
+        let intake = &self.intake;
+        let only_releases = fresh.is_empty() && intake.last && intake.leases_wait_until.is_none();
+        if only_releases && !intake.awaiting_current_read.is_empty() {
+            // Forcing a round would commit the released requests however few they are.
+            self.external_applied(&[]);
+        } else {
+            self.intake.page = Some(fresh);
+        }
+    }
+
+    /// Returns whether deferred requests justify a read now: they would fill a round, or the commits that were in
+    /// flight when they arrived are durable.
+    pub(super) fn is_intake_read_due(&self) -> bool {
+        let waiting = self.intake.unread_requests();
+        waiting > 0
+            && self.intake.may_read()
+            && (waiting >= self.shortfall() || self.intake.read_after <= self.durable)
     }
 
     /// Starts a read of the intake, if one is needed.
-    pub(super) fn read_external(&mut self, actions: &mut Vec<Action>) {
-        if !self.intake.may_read() {
+    pub(super) fn read_external(&mut self, now: Timestamp, actions: &mut Vec<Action>) {
+        let is_woken = self.intake.wanted && self.intake.may_read();
+        if !is_woken && !self.is_intake_read_due() {
             return;
         }
         // Cleared before the read, which may miss the commands of any later wake-up.
         self.intake.wanted = false;
-        let awaiting_next_read = std::mem::take(&mut self.intake.awaiting_next_read);
-        self.intake.awaiting_current_read.extend(awaiting_next_read);
+        let arrived = std::mem::take(&mut self.intake.awaiting_next_read).into_iter();
+        self.intake.awaiting_current_read.extend(arrived.map(|own| Deferred { since: Some(now), ..own }));
         let id = self.begin_read(OpenRead::external());
         self.intake.reading = Some(id);
         actions.push(Action::External(id, PAGE_COMMANDS + self.intake.taken.len()));
@@ -210,14 +254,7 @@ impl Environment {
         if self.intake.leases_wait_until.is_some_and(|until| until <= stamp.now) {
             self.let_leases_end();
         }
-        let Some(page) = self.intake.page.take() else { return };
-        self.intake.taken.retain(|_, commit| *commit > page.snapshot);
-        self.intake.last = !page.more;
-        self.intake.is_shared = page.is_shared;
-        self.intake.wanted |= page.more;
-        let taken = &self.intake.taken;
-        let fresh = page.commands.into_iter().filter(|external| !taken.contains_key(&external.id));
-        let fresh: Vec<External> = fresh.collect();
+        let Some(fresh) = self.intake.page.take() else { return };
         self.intake.forget_taken(self.durable);
         self.intake.applying = true;
         if fresh.is_empty() {
@@ -235,13 +272,21 @@ impl Environment {
         let is_stalled = page.is_empty() && !self.intake.last;
         self.intake.awaits_commits = is_stalled || payload_bytes(page) > OVERLAP_BYTES_MAX;
         self.intake.applying = false;
-        self.intake.at_end = self.intake.last;
-        for mail in std::mem::take(&mut self.intake.awaiting_current_read).into_iter().rev() {
-            self.mailbox.push_front(mail);
-        }
+        self.release_deferred();
         if self.intake.last {
             self.let_leases_end();
         }
+    }
+
+    /// Moves the requests that have waited enough into the mailbox. They stay behind those that were released earlier,
+    /// which keeps a client's sends in order, and ahead of their own cancellations.
+    fn release_deferred(&mut self) {
+        let (now, last) = (self.stamp(), self.intake.last);
+        let earlier = self.mailbox.iter().take_while(|mail| mail.has_seen_intake).count();
+        let mut later = self.mailbox.split_off(earlier);
+        let released = self.intake.awaiting_current_read.extract_if(.., |own| last || !own.awaits_more(now));
+        self.mailbox.extend(released.map(|own| Mail { has_seen_intake: true, ..own.mail }));
+        self.mailbox.append(&mut later);
     }
 
     fn let_leases_end(&mut self) {
@@ -269,50 +314,9 @@ fn payload_bytes(page: &[External]) -> usize {
     page.iter().map(bytes).sum()
 }
 
-/// Returns whether unread external commands could change an outcome: one that is empty, not found or a count.
-fn may_miss(command: &Command, outcome: &Outcome) -> bool {
-    match outcome {
-        Outcome::Browsed(page) => page.deliveries.is_empty(),
-        Outcome::Job(JobOutcome::Fetched(jobs)) => {
-            jobs.is_empty()
-                && matches!(command, Command::Job(JobCommand::Fetch(_, fetch)) if fetch.wait == Span::ZERO)
-        }
-        Outcome::Leased(grants) => grants.is_empty(),
-        Outcome::Queue(_) => matches!(command, Command::GetQueue { .. }),
-        Outcome::Queues { .. } => true,
-        Outcome::Rejected(rejection) if !command.is_task() && !matches!(command, Command::Event(_)) => {
-            matches!(rejection, Rejection::MessageNotFound { .. } | Rejection::QueueNotFound { .. })
-        }
-        _ => false,
-    }
-}
-
-/// Returns whether a command's effect can depend on SQL commands that were committed before it.
-fn follows_intake(command: &Command) -> bool {
-    match command {
-        Command::App(command) => matches!(command, AppCommand::Get | AppCommand::GetAll),
-        Command::Evidence(_) | Command::PurgeQueue { .. } | Command::Worker(WorkerCommand::List(..)) => true,
-        Command::Job(command) => job_follows_intake(command),
-        Command::Once(once) => follows_intake(&once.command),
-        _ => false,
-    }
-}
-
-fn job_follows_intake(command: &JobCommand) -> bool {
-    let is_keyed = |job: &NewJob| job.key.is_some() || job.throttle.is_some() || job.dedup_key.is_some();
-    match command {
-        JobCommand::Commit(steps) => steps.iter().any(|step| match step {
-            JobStep::Send(_, job) => is_keyed(job),
-            JobStep::Settle(_, _, target) => !target.is_fenced(),
-            _ => true,
-        }),
-        JobCommand::Flow(jobs) => jobs.iter().any(|flow| is_keyed(&flow.job)),
-        JobCommand::Publish(_, job) => is_keyed(job),
-        JobCommand::Send(_, jobs) | JobCommand::SendAfter(_, jobs, _) => jobs.iter().any(is_keyed),
-        JobCommand::Settle(_, settle) => {
-            settle.action != JobAction::Complete && !settle.jobs.iter().all(JobTarget::is_fenced)
-        }
-        JobCommand::CreateQueue(..) | JobCommand::Fetch(..) | JobCommand::Report(..) => false,
-        _ => true,
-    }
+/// Returns whether two commands look like the halves of one request, which belong in one commit.
+fn is_ack_before_lease(first: &Mail, second: &Mail) -> bool {
+    matches!((&*first.command, &*second.command), (Command::Settle(_), Command::Lease(_)))
+        && !first.has_seen_intake
+        && first.ticket.is_some_and(|ticket| second.ticket == Some(ticket + 1))
 }

@@ -13,10 +13,14 @@ use super::{
 };
 
 impl Environment {
-    /// Runs one round at the time in `stamp`. Does nothing while the pipeline is full.
+    /// Runs one round at the time in `stamp`, or only starts the intake read that the next round waits for. Does nothing
+    /// while the pipeline is full.
     pub fn step(&mut self, stamp: &Stamp, actions: &mut Vec<Action>) {
         if self.pipeline_is_full() {
             return;
+        }
+        if self.is_intake_read_due() && !self.wants_round(stamp.now) {
+            return self.read_external(stamp.now, actions);
         }
         self.rounds += 1;
         let mut responses = Vec::new();
@@ -43,7 +47,7 @@ impl Environment {
         self.carry_out_effects(&mut responses, actions);
         let changes = self.core.seal();
         self.start_scans(actions);
-        self.read_external(actions);
+        self.read_external(stamp.now, actions);
         self.emit_round(changes, commands, responses, actions);
         self.claim_due_leases();
         self.begin_claim_reads(actions);
@@ -78,7 +82,7 @@ impl Environment {
             }
             if self.has_to_wait(&mail.command) {
                 self.held_back.push(mail);
-            } else if let Some(mail) = self.intake.defer_if_dependent(mail, stamp.now) {
+            } else {
                 commands += 1;
                 self.apply(mail, stamp, responses, actions);
             }
@@ -163,8 +167,7 @@ impl Environment {
         if let Outcome::Worker(WorkerOutcome::Ready(_)) = outcome {
             // A watch reveals nothing that a failed commit would take back, so the worker's fetch can overlap the commit.
             actions.push(Action::Answer(ticket, EnvironmentAnswer { outcome, contents: Vec::new() }));
-        } else if let Some(outcome) = self.intake.defer_if_stale(mail, outcome, self.core.environment().stamp)
-        {
+        } else if let Some(outcome) = self.intake.defer_if_stale(mail, outcome) {
             responses.push(Wanted { ticket, outcome });
         }
     }

@@ -8,28 +8,30 @@ use millpond_rules::id::{CommitSequence, UploadId};
 use millpond_rules::limits::CHUNK_BYTES;
 use millpond_rules::queue::spec::QueueSpec;
 use millpond_rules::queue::{
-    AppendUpload, BeginUpload, CreateQueue, Data, DataKind, MessageContent, NewMessage,
+    AppendUpload, BeginUpload, CreateQueue, Data, DataKind, MessageContent, NewMessage, Require, Settle,
 };
 use millpond_rules::time::Timestamp;
 use millpond_rules::{ChangeSet, Command, Outcome, RowKey, Rows, Stamp};
-use millpond_runtime::environment::{Action, Environment, EnvironmentSettings};
-use millpond_store::{MemoryDisk, StoreFactory};
+use millpond_runtime::environment::{Action, Environment, EnvironmentSettings, ReadId};
+use millpond_store::{ExternalPage, MemoryDisk, StoreFactory};
 
-use crate::support::{ENVIRONMENT, send};
+use crate::support::{ENVIRONMENT, lease, send};
 
 const NOW: Timestamp = Timestamp::from_millis(1_700_000_000_000);
 
 struct Machine {
     environment: Environment,
     tickets: u64,
+    /// The read of the intake that is in flight.
+    intake_read: Option<ReadId>,
 }
 
 impl Machine {
     /// Creates an idle environment with one queue.
     fn with_queue() -> Self {
         let (_store, opened) = MemoryDisk::new().open(ENVIRONMENT).expect("open");
-        let mut machine =
-            Self { environment: Environment::new(EnvironmentSettings::default(), opened, NOW), tickets: 0 };
+        let environment = Environment::new(EnvironmentSettings::default(), opened, NOW);
+        let mut machine = Self { environment, tickets: 0, intake_read: None };
         let create = CreateQueue {
             name: "mail".into(),
             start: Default::default(),
@@ -69,7 +71,29 @@ impl Machine {
     fn actions(&mut self) -> Vec<Action> {
         let mut actions = Vec::new();
         self.environment.step(&Stamp { now: NOW, entropy: 7 }, &mut actions);
+        for action in &actions {
+            if let Action::External(read, _) = action {
+                self.intake_read = Some(*read);
+            }
+        }
         actions
+    }
+
+    /// Creates an idle environment with one queue, which knows whether applications can write to its intake.
+    fn with_intake(is_shared: bool) -> Self {
+        let mut machine = Self::with_queue();
+        machine.finish_intake_read(is_shared);
+        machine.actions();
+        machine
+    }
+
+    fn finish_intake_read(&mut self, is_shared: bool) {
+        let read = self.intake_read.take().expect("a read is in flight");
+        self.environment.external_read(read, ExternalPage { is_shared, ..ExternalPage::default() });
+    }
+
+    fn leases(&mut self, count: usize) {
+        (0..count).for_each(|_| self.submit(lease("mail", Duration::ZERO)));
     }
 
     /// Begins an upload without storing any chunk.
@@ -179,4 +203,44 @@ fn a_send_overtakes_earlier_upload_chunks() {
     }
     assert_eq!(chunks, [4, 4, 2]);
     assert!(!machine.environment.has_work(NOW));
+}
+
+#[test]
+fn requests_share_an_intake_read_that_overlaps_the_commit_in_flight() {
+    let mut machine = Machine::with_intake(true);
+    machine.sends(2);
+    let (first, _) = machine.step();
+    machine.leases(1);
+    assert!(!machine.environment.has_work(NOW), "one request is not worth a read yet");
+    machine.leases(1);
+    assert!(machine.environment.has_work(NOW));
+    assert!(matches!(machine.actions()[..], [Action::External(..)]));
+
+    machine.leases(1);
+    machine.finish_intake_read(true);
+    let (second, _) = machine.step();
+    assert_eq!(machine.committed(first), 2);
+    assert_eq!(machine.committed(second), 2, "the third lease arrived after the read had started");
+    assert!(matches!(machine.actions()[..], [Action::External(..)]));
+}
+
+#[test]
+fn acks_wait_for_the_intake_only_with_the_lease_that_follows_them() {
+    let acks =
+        || Command::Settle(Settle { settlements: Vec::new(), sends: Vec::new(), require: Require::Fresh });
+    let mut machine = Machine::with_intake(true);
+    machine.submit(acks());
+    assert!(matches!(machine.actions()[..], [Action::Answer(..)]));
+    machine.submit(acks());
+    machine.leases(1);
+    assert!(matches!(machine.actions()[..], [Action::External(..)]));
+}
+
+#[test]
+fn no_request_reads_an_intake_that_applications_cannot_write_to() {
+    let mut machine = Machine::with_intake(false);
+    machine.sends(1);
+    machine.leases(2);
+    let (commit, _) = machine.step();
+    assert_eq!((machine.committed(commit), machine.intake_read), (3, None));
 }

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use millpond_rules::external::ExternalCommand;
+use millpond_rules::external::{ExternalCommand, ExternalId};
 use millpond_rules::id::CommitSequence;
 use millpond_rules::job::{EditAction, ExternalJob, Fetch, JobAction, JobId, JobTarget};
 use millpond_rules::{Command, JobCommand};
@@ -15,6 +15,8 @@ pub(super) struct Call {
     pub(super) request: Command,
     /// The last commit before it was submitted.
     pub(super) since: CommitSequence,
+    /// The committed SQL commands that no commit had consumed by then.
+    pub(super) intake: Vec<ExternalId>,
     /// The targets whose lease had already ended by then.
     pub(super) stale: BTreeSet<JobId>,
     /// For a search or an overview, the jobs that have not changed since then.
@@ -37,7 +39,8 @@ impl Call {
         }
         let is_search = matches!(request, Command::Job(JobCommand::Search(_)) | Command::Evidence(_));
         let unchanged = stored.jobs.values().take_while(|_| is_search).cloned().collect();
-        Self { request, since: stored.dump.commit, stale, unchanged, abandoned: false }
+        let intake = stored.dump.external.iter().map(|own| own.id).collect();
+        Self { request, since: stored.dump.commit, intake, stale, unchanged, abandoned: false }
     }
 
     pub(super) fn fetch(&self) -> Option<(&str, &Fetch)> {
