@@ -324,6 +324,8 @@ pub enum Rejection {
     NoAlert,
     /// The environment's app has this other name.
     OtherApp(Box<str>),
+    /// The outputs of a read exceed its `outputs_bytes_max`. With its payloads, it would load this many bytes.
+    OutputsTooLarge(u64),
     /// A subscription with this ID already exists.
     SubscriptionAlreadyExists(Box<str>),
     /// The environment already has this many subscriptions, which is the limit.

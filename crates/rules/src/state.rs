@@ -146,6 +146,12 @@ impl Core {
         self.sealed.next()
     }
 
+    /// Returns a delivery that is in memory, as those of the current batch are until it is sealed.
+    #[must_use]
+    pub fn cached_row(&self, delivery: Sequence) -> Option<&DeliveryRow> {
+        self.rows.live(delivery)
+    }
+
     /// Returns whether this is the name of a consumer group.
     #[must_use]
     pub fn is_group(&self, name: &str) -> bool {

@@ -6,7 +6,8 @@ use millpond_rules::queue::{Grant, MessageContent};
 use millpond_rules::requests::Reader;
 use millpond_rules::{Outcome, Rejection};
 
-use crate::{EngineError, Pin, Receipt};
+use crate::driver::Slot;
+use crate::{Budget, EngineError, Pin, Receipt};
 
 /// The durable response to a command.
 #[derive(Debug)]
@@ -23,15 +24,41 @@ pub struct Answer<T = Outcome> {
     pub pin: Option<Pin>,
     /// Whether the outcome is the stored one of a repeated idempotency key.
     pub repeated: bool,
+    /// Set until the engine has loaded the contents of a large response.
+    pub(crate) unloaded: Option<Unloaded>,
+}
+
+/// The origin and size of contents that have not been loaded.
+#[derive(Debug)]
+pub(crate) struct Unloaded {
+    pub(crate) slot: Arc<Slot>,
+    /// After a reopen, the same sequence may be another message.
+    pub(crate) opening: u64,
+    pub(crate) bytes: u64,
 }
 
 impl Answer {
+    /// Loads the contents of a large response once the budget admits them. A failure revokes its leases.
+    pub(crate) async fn load(mut self, budget: Option<&dyn Budget>) -> Result<Self, EngineError> {
+        let Some(Unloaded { slot, opening, bytes }) = self.unloaded.take() else { return Ok(self) };
+        if let Some(budget) = budget {
+            budget.reserve(&slot.name, bytes).await?;
+        }
+        let closed =
+            |_| EngineError::Unavailable("the environment closed before the payloads were read".to_owned());
+        let loaded = slot.load(opening, self.outcome).await.map_err(closed)?;
+        if let Some(receipt) = &mut self.receipt {
+            receipt.narrow_to(loaded.outcome.leases());
+        }
+        Ok(Self { outcome: loaded.outcome, contents: loaded.contents, ..self })
+    }
+
     /// Converts the outcome with the reader of its request.
     ///
     /// # Errors
     /// `Unknown` if the outcome belongs to another request. The inner error is the command's rejection.
     pub fn read<T>(self, reader: Reader<T>) -> Result<Result<Answer<T>, Rejection>, EngineError> {
-        let Self { outcome, contents, receipt, pin, repeated } = self;
+        let Self { outcome, contents, receipt, pin, repeated, unloaded } = self;
         let outcome = match outcome {
             Outcome::Rejected(rejection) => return Ok(Err(rejection)),
             Outcome::Repeated(first) => reader(*first),
@@ -39,7 +66,7 @@ impl Answer {
         };
         let outcome = outcome
             .ok_or_else(|| EngineError::Unknown("the outcome belongs to another request".to_owned()))?;
-        Ok(Ok(Answer { outcome, contents, receipt, pin, repeated }))
+        Ok(Ok(Answer { outcome, contents, receipt, pin, repeated, unloaded }))
     }
 }
 

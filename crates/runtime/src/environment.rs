@@ -186,6 +186,8 @@ pub struct Environment {
     /// Commands that would expire a lease, deferred until the intake has been read.
     held_back: Vec<Mail>,
     contents: Contents,
+    /// Whether large responses are released without their contents.
+    postpones_contents: bool,
     /// Whether a download has found damage since the last round.
     has_new_damage: bool,
     rounds: u64,
@@ -238,6 +240,7 @@ impl Environment {
             claim_reads: Vec::new(),
             held_back: Vec::new(),
             contents: Contents::default(),
+            postpones_contents: false,
             has_new_damage: false,
             rounds: 0,
             mail_seen_at: Timestamp::ZERO,

@@ -10,6 +10,7 @@
 #![cfg_attr(not(test), warn(clippy::unwrap_used, clippy::panic, clippy::indexing_slicing))]
 
 mod answer;
+mod budget;
 mod bulk;
 pub mod clock;
 mod commit;
@@ -28,11 +29,13 @@ use std::sync::Arc;
 use millpond_rules::alert::AlertDispatch;
 use millpond_rules::command::Idempotency;
 use millpond_rules::time::Timestamp;
-use millpond_rules::{Command, QueueReading, Rejection};
+use millpond_rules::{Command, Outcome, QueueReading, Rejection};
 use millpond_store::{AccessKey, BackedUp, StoreFactory, VacuumBlocker};
 use tokio::sync::mpsc::UnboundedReceiver;
 
 pub use answer::Answer;
+use budget::UNRESERVED_BYTES_MAX;
+pub use budget::{Budget, Reserving};
 pub use bulk::{BulkDone, BulkStep, BulkWalk, Which};
 use clock::{Clock, SystemClock};
 pub use commit::{CommitFailure, commit};
@@ -85,9 +88,31 @@ impl Engine {
     /// # Errors
     /// See [`EngineError`]. A command that breaks a queue rule returns `Ok` with [`Outcome::Rejected`].
     pub async fn submit(&self, environment: &str, command: Command) -> Result<Answer, EngineError> {
-        let command = Arc::new(command);
+        self.submit_within(environment, command, None).await
+    }
+
+    /// As [`Engine::submit`], and waits for `budget` before it loads the payloads or outputs of a large response.
+    ///
+    /// # Errors
+    /// As [`Engine::submit`], or the budget's error, which revokes the command's leases.
+    pub async fn submit_within(
+        &self,
+        environment: &str,
+        mut command: Command,
+        budget: Option<&dyn Budget>,
+    ) -> Result<Answer, EngineError> {
+        command.limit_outputs(budget.is_some().then_some(UNRESERVED_BYTES_MAX));
+        let mut command = Arc::new(command);
         for _ in 0..READS_MAX {
             let answer = self.shared.submit(environment, Arc::clone(&command)).await?;
+            if let Outcome::Rejected(Rejection::OutputsTooLarge(bytes)) = answer.outcome
+                && let Some(budget) = budget
+            {
+                budget.reserve(environment, bytes).await?;
+                Arc::make_mut(&mut command).limit_outputs(None);
+                continue;
+            }
+            let answer = answer.load(budget).await?;
             if answer.outcome.jobs().iter().all(|job| job.content.is_some()) {
                 return Ok(answer);
             }
@@ -106,7 +131,27 @@ impl Engine {
         first: Command,
         second: Command,
     ) -> Result<(Answer, Result<Answer, EngineError>), EngineError> {
-        self.shared.submit_both(environment, first.into(), second.into()).await
+        self.submit_both_within(environment, first, second, None).await
+    }
+
+    /// As [`Engine::submit_both`], and waits for `budget` before it loads the payloads of a large response.
+    ///
+    /// # Errors
+    /// As [`Engine::submit_within`]. The outer error is that of the first command.
+    pub async fn submit_both_within(
+        &self,
+        environment: &str,
+        first: Command,
+        second: Command,
+        budget: Option<&dyn Budget>,
+    ) -> Result<(Answer, Result<Answer, EngineError>), EngineError> {
+        let (first, second) = self.shared.submit_both(environment, first.into(), second.into()).await?;
+        let first = first.load(budget).await?;
+        let second = match second {
+            Ok(second) => second.load(budget).await,
+            Err(error) => Err(error),
+        };
+        Ok((first, second))
     }
 
     /// Makes the selected messages in a queue's dead-letter set ready again. Messages dead-lettered after the

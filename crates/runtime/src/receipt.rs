@@ -58,6 +58,11 @@ impl Receipt {
         Self::of_leases(Arc::clone(&self.slot), given)
     }
 
+    /// Guards only these leases from now on. The environment has revoked or quarantined the others.
+    pub(crate) fn narrow_to(&mut self, leases: Vec<LeaseRef>) {
+        self.given = Given::Leases(leases);
+    }
+
     /// Immediately revokes leases that were left out of the response.
     pub fn give_back(&mut self, given_back: Vec<LeaseRef>) {
         if given_back.is_empty() {

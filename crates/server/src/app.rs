@@ -18,6 +18,7 @@ use crate::http::bodies::Bodies;
 use crate::http::connections::Connections;
 use crate::http::envelope;
 use crate::http::extract::Environment;
+use crate::http::payloads::Payloads;
 use crate::http::reads::Reads;
 use crate::http::responses::ResponseBudget;
 use crate::metrics::Metrics;
@@ -43,6 +44,7 @@ pub struct App {
     pub(crate) default_environment: Arc<Environment>,
     pub(crate) metrics: Metrics,
     pub(crate) observer: Arc<Observer>,
+    pub(crate) payloads: Payloads,
     /// `None` if push delivery is disabled.
     pub(crate) pushes: Option<Arc<dyn Pushes>>,
     pub(crate) reads: Reads,
@@ -80,6 +82,7 @@ impl App {
             default_environment: Arc::new(Environment::new(default_environment)),
             metrics,
             observer,
+            payloads: Payloads::default(),
             pushes: None,
             reads: Reads::default(),
             runtime_cache: None,

@@ -24,6 +24,16 @@ impl Job {
     }
 }
 
+/// Checks the size of jobs' outputs and reports before they are loaded.
+pub(super) fn check_outputs(jobs: &[Job], bytes_max: Option<u64>) -> Result<(), Rejection> {
+    let bytes: u64 = jobs.iter().map(Job::size_bytes).sum();
+    let payloads: u64 = jobs.iter().map(|job| job.delivery.size_bytes).sum();
+    if bytes_max.is_some_and(|most| bytes - payloads > most) {
+        return Err(Rejection::OutputsTooLarge(bytes));
+    }
+    Ok(())
+}
+
 impl Transaction<'_> {
     pub(crate) fn view(&mut self, job: Job, outputs: bool) -> Step<JobView> {
         let source_bytes = job.row.source.as_ref().map_or(0, |source| source.output_bytes);
@@ -46,6 +56,7 @@ impl Transaction<'_> {
 
     pub(crate) fn find(&mut self, name: &str, find: &Find) -> Step<JobOutcome> {
         let (jobs, next) = self.page(name, find, PAGE_BYTES)?;
+        check_outputs(&jobs, find.outputs_bytes_max)?;
         Ok(JobOutcome::Found(self.each(jobs, |own, job| own.view(job, true))?, next))
     }
 

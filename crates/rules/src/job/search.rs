@@ -11,6 +11,7 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 
 use super::check::{check_count, check_text};
+use super::find::check_outputs;
 use super::limits::{JOBS_MAX, KEY_BYTES_MAX, PAGE_BYTES};
 use super::transaction::{Job, Transaction};
 use super::{IndexKey, JobId, JobKey, JobOrder, JobOutcome, JobRef, JobScan, JobState, JobView};
@@ -92,6 +93,8 @@ pub struct Search {
     pub counts: bool,
     /// Whether to return payloads, outputs and reports, and to end the page at 16 MiB of them. Default: true.
     pub contents: bool,
+    /// See [`crate::Command::limit_outputs`].
+    pub outputs_bytes_max: Option<u64>,
 }
 
 impl Default for Search {
@@ -111,6 +114,7 @@ impl Default for Search {
             examined_max,
             counts,
             contents: true,
+            outputs_bytes_max: None,
         }
     }
 }
@@ -304,6 +308,7 @@ impl Transaction<'_> {
             }
             (page.next, page.examined) = (Some(position), page.examined + 1);
         }
+        check_outputs(&jobs, search.outputs_bytes_max.filter(|_| search.contents))?;
         let jobs = self.each(jobs, |own, job| own.view(job, search.contents))?;
         Ok(Searched { at: self.now, jobs, next: page.next.filter(|_| has_more), ..page })
     }

@@ -49,6 +49,7 @@ impl Slot {
                 // The generations of a restored copy must exceed all that were granted before.
                 let now = if restored { Timestamp::from_millis(reading.wall_millis) } else { trusted };
                 let mut environment = Environment::new(shared.settings.environment, opened, now);
+                environment.postpone_large_contents();
                 if let Some(key) = last_retry_key {
                     environment.load_last_retry_key(&key);
                 }
@@ -70,8 +71,7 @@ impl Slot {
                 state.armed = None;
                 // Opening counts as activity, so an environment opened for due work is not closed as idle.
                 state.last_work = reading.monotonic;
-                state.phase =
-                    Phase::Open(Box::new(OpenEnvironment { environment, clock, hold, seen: Vec::new() }));
+                state.phase = Phase::Open(Box::new(OpenEnvironment::new(environment, clock, hold)));
                 self.set_space(state, space);
                 self.check_clock(state, reading);
                 self.set_failed(false);

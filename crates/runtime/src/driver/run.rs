@@ -8,7 +8,9 @@ use std::time::Duration;
 use millpond_rules::time::Timestamp;
 use millpond_rules::{Command, Outcome, Stamp};
 use millpond_store::{StoreError, StoreErrorKind};
+use tokio::sync::oneshot;
 
+use crate::answer::Unloaded;
 use crate::driver::pools::{ReadJob, ReadWork, WriteJob, WriteWork};
 use crate::driver::slot::{Caller, Event, Failure, PendingInput, Phase, Slot, State};
 use crate::driver::{Shared, lock, not_owned};
@@ -160,6 +162,10 @@ impl Slot {
                 Event::Committed(_, Err(failure)) => return Some(Failure::Commit(failure)),
                 Event::Panicked => return Some(Failure::Panic),
                 Event::Damaged(message) => environment.chunk_damaged(message),
+                Event::Load(ticket, outcome, sender) => {
+                    open.loads.insert(ticket, sender);
+                    environment.load(ticket, *outcome, actions);
+                }
                 Event::Rows(read, Ok(rows)) => environment.rows_read(read, rows),
                 Event::Contents(read, Ok(contents)) => environment.contents_read(read, contents, actions),
                 Event::Page(read, Ok(page)) => environment.page_read(read, page),
@@ -212,13 +218,17 @@ impl Slot {
             let slot = Arc::clone(self);
             let read = |work| shared.read(ReadJob { slot: Arc::clone(&slot), opening, work });
             match action {
-                Action::Answer(ticket, _) if !held => {
-                    let error = EngineError::Unknown(not_held().to_string());
-                    self.reply(shared, state, ticket, Err(error));
-                }
                 Action::Answer(ticket, answer) => {
-                    let answer = self.seal_answer(opening, answer);
-                    self.reply(shared, state, ticket, Ok(answer));
+                    if let Some(sender) = take_load(state, ticket) {
+                        // The caller may have gone.
+                        let _ = sender.send(answer);
+                    } else if held {
+                        let answer = self.seal_answer(opening, answer);
+                        self.reply(shared, state, ticket, Ok(answer));
+                    } else {
+                        let error = EngineError::Unknown(not_held().to_string());
+                        self.reply(shared, state, ticket, Err(error));
+                    }
                 }
                 Action::Commit(changes) => {
                     let commands = match &state.phase {
@@ -240,7 +250,7 @@ impl Slot {
     }
 
     fn seal_answer(self: &Arc<Self>, opening: u64, answer: EnvironmentAnswer) -> Answer {
-        let EnvironmentAnswer { outcome, contents } = answer;
+        let EnvironmentAnswer { outcome, contents, unloaded_bytes } = answer;
         let slot = || Arc::clone(self);
         let receipt = match &outcome {
             Outcome::UploadBegun(Some(upload)) => Some(Receipt::of_upload(slot(), *upload)),
@@ -252,7 +262,15 @@ impl Slot {
             Outcome::Data(view) => view.pin.map(|pin| Pin::new(slot(), opening, view.message, pin)),
             _ => None,
         };
-        Answer { repeated: matches!(outcome, Outcome::Repeated(_)), outcome, contents, receipt, pin }
+        let unloaded = unloaded_bytes.map(|bytes| Unloaded { slot: slot(), opening, bytes });
+        Answer {
+            repeated: matches!(outcome, Outcome::Repeated(_)),
+            outcome,
+            contents,
+            receipt,
+            pin,
+            unloaded,
+        }
     }
 
     pub(super) fn reply(
@@ -280,7 +298,7 @@ impl Slot {
                 let environment = &open.environment;
                 self.enough.store(environment.wants_mail(), Ordering::SeqCst);
                 let close = if must_close {
-                    environment.is_settled()
+                    environment.is_settled() && open.loads.is_empty()
                 } else {
                     close_if_idle == Some(state.opening)
                         && environment.is_idle()
@@ -325,9 +343,8 @@ impl Slot {
         if !waiting.is_empty() {
             waiting.iter().for_each(|(ticket, _)| open.environment.abandon(*ticket));
             for (ticket, outcome) in waiting {
-                let answer = outcome.map(|outcome| {
-                    self.seal_answer(state.opening, EnvironmentAnswer { outcome, contents: Vec::new() })
-                });
+                let answer =
+                    outcome.map(|outcome| self.seal_answer(state.opening, EnvironmentAnswer::bare(outcome)));
                 self.reply(shared, state, ticket, answer.ok_or(EngineError::ShuttingDown));
             }
             let mut actions = Vec::new();
@@ -350,6 +367,11 @@ impl Slot {
         state.armed = Some(at);
         shared.timer.arm(self, at, reading.monotonic);
     }
+}
+
+/// Removes the caller of a load. Its first response already has the receipt.
+fn take_load(state: &mut State, ticket: Ticket) -> Option<oneshot::Sender<EnvironmentAnswer>> {
+    if let Phase::Open(open) = &mut state.phase { open.loads.remove(&ticket) } else { None }
 }
 
 /// Returns the hold under which the environment was opened.

@@ -3,7 +3,7 @@
 //! Invariant: only the thread that has the turn accesses the state. Input that arrives meanwhile causes
 //! another turn.
 
-use std::collections::HashMap;
+use std::collections::{BTreeMap, HashMap};
 use std::fmt;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
@@ -14,7 +14,7 @@ use millpond_rules::id::{CommitSequence, MessageId};
 use millpond_rules::job::{JobEntry, JobValue};
 use millpond_rules::queue::MessageContent;
 use millpond_rules::record::Record;
-use millpond_rules::{ChangeSet, Command, DeliveryChange, Page, Rows};
+use millpond_rules::{ChangeSet, Command, DeliveryChange, Outcome, Page, Rows};
 use millpond_store::{ExternalPage, Outage, Store, StoreError, StoreReader};
 use tokio::sync::oneshot;
 
@@ -26,7 +26,7 @@ use crate::driver::pools::ReadJob;
 use crate::driver::survey::{Asked, Seen};
 use crate::driver::turn::Turn;
 use crate::driver::{WeakShared, lock};
-use crate::environment::{Environment, Leftovers, ReadId, Ticket};
+use crate::environment::{Environment, EnvironmentAnswer, Leftovers, ReadId, Ticket};
 use crate::{Answer, EngineError, EngineSettings};
 
 pub(crate) type Reply = oneshot::Sender<Result<Answer, EngineError>>;
@@ -38,7 +38,8 @@ pub(crate) struct Mail {
     pub(crate) bytes: usize,
 }
 
-/// An I/O result. Each is tagged with its opening, and those of an earlier opening are ignored.
+/// An I/O result, or a request that is valid for only one opening. Each is tagged with its opening, and
+/// those of an earlier opening are ignored.
 pub(crate) enum Event {
     Committed(CommitSequence, Result<(), CommitFailure>),
     Rows(ReadId, Result<Rows, StoreError>),
@@ -47,6 +48,8 @@ pub(crate) enum Event {
     External(ReadId, Result<ExternalPage, StoreError>),
     /// A download found a damaged chunk of this message.
     Damaged(MessageId),
+    /// A caller asks for the contents of a large response.
+    Load(Ticket, Box<Outcome>, oneshot::Sender<EnvironmentAnswer>),
     /// The store panicked.
     Panicked,
     Space(Space),
@@ -133,6 +136,14 @@ pub(crate) struct OpenEnvironment {
     pub(crate) hold: Option<u64>,
     /// Survey responses whose commit is not durable yet.
     pub(crate) seen: Vec<Seen>,
+    /// The callers that wait for the contents of a large response.
+    pub(crate) loads: BTreeMap<Ticket, oneshot::Sender<EnvironmentAnswer>>,
+}
+
+impl OpenEnvironment {
+    pub(crate) fn new(environment: Environment, clock: StampClock, hold: Option<u64>) -> Self {
+        Self { environment, clock, hold, seen: Vec::new(), loads: BTreeMap::new() }
+    }
 }
 
 pub(crate) struct Failed {
@@ -262,6 +273,22 @@ impl Slot {
         if let Some(shared) = self.shared.upgrade() {
             shared.read(job);
         }
+    }
+
+    /// Asks for the contents of an outcome. The receiver fails if that opening of the environment has ended.
+    pub(crate) fn load(
+        self: &Arc<Self>,
+        opening: u64,
+        outcome: Outcome,
+    ) -> oneshot::Receiver<EnvironmentAnswer> {
+        let (sender, receiver) = oneshot::channel();
+        let mut inbox = lock(&self.inbox);
+        let ticket = inbox.next_ticket;
+        inbox.next_ticket += 1;
+        inbox.brought.events.push((opening, Event::Load(ticket, Box::new(outcome), sender)));
+        drop(inbox);
+        self.run_soon();
+        receiver
     }
 
     pub(crate) fn abandon(self: &Arc<Self>, ticket: Ticket) {

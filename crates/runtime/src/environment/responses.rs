@@ -1,13 +1,17 @@
 //! Holds responses until their commit is durable and their message contents are loaded.
+//!
+//! A large response can be released without its contents. Its caller reserves memory, and then asks for them.
 
 use std::sync::Arc;
 
 use millpond_rules::app::AppOutcome;
 use millpond_rules::id::Sequence;
+use millpond_rules::job::JobView;
 use millpond_rules::outcome::Rejection;
-use millpond_rules::queue::{LeaseRef, MessageContent};
+use millpond_rules::queue::{DeliveryRow, LeaseRef, MessageContent};
 use millpond_rules::{Command, JobOutcome, Outcome};
 
+use crate::budget::UNRESERVED_BYTES_MAX;
 use crate::environment::reads::ContentRead;
 use crate::environment::{Action, Environment, ReadId, Ticket};
 
@@ -18,6 +22,15 @@ pub struct EnvironmentAnswer {
     pub outcome: Outcome,
     /// The contents of the messages in `outcome`, in the same order.
     pub contents: Vec<Arc<MessageContent>>,
+    /// The size of its payloads and outputs, if its contents are left for a later load.
+    pub unloaded_bytes: Option<u64>,
+}
+
+impl EnvironmentAnswer {
+    /// Creates a response that includes no messages.
+    pub(crate) fn bare(outcome: Outcome) -> Self {
+        Self { outcome, contents: Vec::new(), unloaded_bytes: None }
+    }
 }
 
 /// A response before its contents are attached.
@@ -25,6 +38,8 @@ pub struct EnvironmentAnswer {
 pub(crate) struct Wanted {
     pub(crate) ticket: Ticket,
     pub(crate) outcome: Outcome,
+    /// See [`EnvironmentAnswer::unloaded_bytes`].
+    pub(crate) unloaded_bytes: Option<u64>,
 }
 
 /// A response that waits for its commit.
@@ -35,6 +50,7 @@ pub(crate) struct Held {
     contents: Vec<Option<Arc<MessageContent>>>,
     /// The read that supplies the missing `contents`.
     read: Option<ReadId>,
+    unloaded_bytes: Option<u64>,
 }
 
 /// Returns the messages whose contents a response includes.
@@ -49,6 +65,16 @@ fn carried(outcome: &Outcome) -> Vec<Sequence> {
         Outcome::Repeated(first) => carried(first),
         _ => Vec::new(),
     }
+}
+
+/// Returns the memory that a message's content takes. A payload of several chunks is streamed instead.
+fn content_bytes(row: &DeliveryRow) -> u64 {
+    if row.chunks > 1 { 0 } else { row.size_bytes }
+}
+
+fn job_bytes(job: &JobView) -> u64 {
+    let outputs: usize = [&job.output, &job.source_output].into_iter().flatten().map(|text| text.len()).sum();
+    content_bytes(&job.delivery) + outputs as u64
 }
 
 /// Gives jobs and batches their contents, and returns those of other messages. A message that has since been deleted is
@@ -92,15 +118,49 @@ fn attach(outcome: &mut Outcome, contents: Vec<Option<Arc<MessageContent>>>) -> 
 }
 
 impl Environment {
+    /// Leaves the contents of large responses for [`Self::load`].
+    pub(crate) fn postpone_large_contents(&mut self) {
+        self.postpones_contents = true;
+    }
+
+    /// Returns the size of a response whose contents are postponed. Call it before the round is sealed.
+    pub(super) fn unloaded_bytes(&self, outcome: &Outcome) -> Option<u64> {
+        let bytes = self.postpones_contents.then(|| self.carried_bytes(outcome));
+        bytes.filter(|bytes| *bytes > UNRESERVED_BYTES_MAX)
+    }
+
+    /// Returns the size of the contents that [`carried`] names, and of their jobs' outputs.
+    fn carried_bytes(&self, outcome: &Outcome) -> u64 {
+        // Only a group's peek can name a row that is not in memory.
+        let unknown = self.settings.core.inline_bytes as u64;
+        let of = |delivery: Sequence| self.core.cached_row(delivery).map_or(unknown, content_bytes);
+        match outcome {
+            Outcome::App(_) => outcome.batch_messages().iter().map(|own| content_bytes(&own.delivery)).sum(),
+            Outcome::Job(_) => outcome.jobs().iter().map(job_bytes).sum(),
+            Outcome::Browsed(page) if page.contents => page.deliveries.iter().map(content_bytes).sum(),
+            Outcome::Data(view) if view.pin.is_none() => of(view.message.sequence),
+            Outcome::Leased(grants) => grants.iter().map(|grant| of(grant.delivery)).sum(),
+            Outcome::Message(row) => content_bytes(row),
+            Outcome::Repeated(first) => self.carried_bytes(first),
+            _ => 0,
+        }
+    }
+
+    /// Responds again with a durable outcome, this time with its contents.
+    pub(crate) fn load(&mut self, ticket: Ticket, outcome: Outcome, actions: &mut Vec<Action>) {
+        let held = self.attach_contents(vec![Wanted { ticket, outcome, unloaded_bytes: None }], actions);
+        self.release(held, actions);
+    }
+
     /// Attaches cached contents to responses, and starts one read per round for the rest.
     pub(super) fn attach_contents(&mut self, responses: Vec<Wanted>, actions: &mut Vec<Action>) -> Vec<Held> {
         let mut missing: Vec<Sequence> = Vec::new();
         let mut held = Vec::with_capacity(responses.len());
         let read = self.next_read;
         let mut users = 0;
-        for Wanted { ticket, outcome } in responses {
+        for Wanted { ticket, outcome, unloaded_bytes } in responses {
             let before = missing.len();
-            let carried = carried(&outcome);
+            let carried = if unloaded_bytes.is_some() { Vec::new() } else { carried(&outcome) };
             let mut contents = Vec::with_capacity(carried.len());
             for sequence in carried {
                 let known = self.content_of(sequence).cloned();
@@ -111,7 +171,7 @@ impl Environment {
             }
             let lacks = missing.len() > before;
             users += usize::from(lacks);
-            held.push(Held { ticket, outcome, contents, read: lacks.then_some(read) });
+            held.push(Held { ticket, outcome, contents, read: lacks.then_some(read), unloaded_bytes });
         }
         if users > 0 {
             self.next_read += 1;
@@ -143,7 +203,11 @@ impl Environment {
                 self.content_reads.remove(&id);
             }
         }
-        let Held { ticket, mut outcome, mut contents, .. } = answer;
+        let Held { ticket, mut outcome, mut contents, unloaded_bytes, .. } = answer;
+        if unloaded_bytes.is_some() {
+            let answer = EnvironmentAnswer { outcome, contents: Vec::new(), unloaded_bytes };
+            return actions.push(Action::Answer(ticket, answer));
+        }
         let damaged = self.withhold_damaged(&mut outcome, &mut contents);
         if contents.iter().any(Option::is_none) {
             // A batch is delivered whole or not at all.
@@ -153,7 +217,7 @@ impl Environment {
             self.revoke(lost.map(|(lease, _)| lease).collect(), &damaged);
         }
         let contents = attach(&mut outcome, contents);
-        actions.push(Action::Answer(ticket, EnvironmentAnswer { outcome, contents }));
+        actions.push(Action::Answer(ticket, EnvironmentAnswer { outcome, contents, unloaded_bytes }));
     }
 
     /// Revokes undelivered leases, except those that the core is quarantining.

@@ -166,9 +166,10 @@ impl Environment {
         let Some(ticket) = mail.ticket else { return };
         if let Outcome::Worker(WorkerOutcome::Ready(_)) = outcome {
             // A watch reveals nothing that a failed commit would take back, so the worker's fetch can overlap the commit.
-            actions.push(Action::Answer(ticket, EnvironmentAnswer { outcome, contents: Vec::new() }));
+            actions.push(Action::Answer(ticket, EnvironmentAnswer::bare(outcome)));
         } else if let Some(outcome) = self.intake.defer_if_stale(mail, outcome) {
-            responses.push(Wanted { ticket, outcome });
+            let unloaded_bytes = self.unloaded_bytes(&outcome);
+            responses.push(Wanted { ticket, outcome, unloaded_bytes });
         }
     }
 

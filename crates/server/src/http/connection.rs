@@ -29,6 +29,9 @@ use crate::shutdown::ShutdownWatch;
 const WRITE_STALL_MAX: Duration = Duration::from_secs(60);
 /// The minimum number of bytes that counts as progress: 273 per second.
 const WRITE_LEAST: usize = 16 << 10;
+/// While other requests wait for the memory that its response holds, a client must read [`PACE_LEAST`] in this time.
+const PACE_INTERVAL: Duration = Duration::from_secs(5);
+const PACE_LEAST: usize = 1 << 20;
 /// The size of a connection's read and write buffers. Request headers that exceed it get a 431.
 const BUFFER_BYTES: usize = 64 << 10;
 
@@ -45,9 +48,15 @@ struct Tracked<S> {
     stalled: Option<Pin<Box<Sleep>>>,
     /// The bytes written since `stalled` started.
     taken: usize,
+    /// The current [`PACE_INTERVAL`] of a response that has had to wait for its client, and the bytes written in it.
+    pace: Option<(Pin<Box<Sleep>>, usize)>,
 }
 
 impl<S> Tracked<S> {
+    fn new(stream: S, deliveries: Deliveries) -> Self {
+        Self { stream, deliveries, stalled: None, taken: 0, pace: None }
+    }
+
     /// Returns the result of a write, or an error if the write timeout has expired.
     fn watch(
         &mut self,
@@ -55,15 +64,36 @@ impl<S> Tracked<S> {
         written: Poll<io::Result<usize>>,
     ) -> Poll<io::Result<usize>> {
         if let Poll::Ready(result) = &written {
-            self.taken = self.taken.saturating_add(*result.as_ref().unwrap_or(&0));
+            let bytes = *result.as_ref().unwrap_or(&0);
+            if let Some((_, taken)) = &mut self.pace {
+                *taken = taken.saturating_add(bytes);
+            }
+            self.taken = self.taken.saturating_add(bytes);
             if self.taken >= WRITE_LEAST {
                 self.rest();
             }
             return written;
         }
-        let stalled = self.stalled.get_or_insert_with(|| Box::pin(tokio::time::sleep(WRITE_STALL_MAX)));
-        ready!(stalled.as_mut().poll(context));
+        if !self.holds_up_others(context) {
+            let stalled = self.stalled.get_or_insert_with(|| Box::pin(tokio::time::sleep(WRITE_STALL_MAX)));
+            ready!(stalled.as_mut().poll(context));
+        }
         Poll::Ready(Err(io::Error::new(io::ErrorKind::TimedOut, "the client reads too slowly")))
+    }
+
+    /// Returns whether the client has read too little in an interval while other requests wait for its memory.
+    fn holds_up_others(&mut self, context: &mut Context<'_>) -> bool {
+        loop {
+            let (interval, taken) =
+                self.pace.get_or_insert_with(|| (Box::pin(tokio::time::sleep(PACE_INTERVAL)), 0));
+            if interval.as_mut().poll(context).is_pending() {
+                return false;
+            }
+            if *taken < PACE_LEAST && self.deliveries.is_awaited() {
+                return true;
+            }
+            self.pace = None;
+        }
     }
 
     fn rest(&mut self) {
@@ -118,6 +148,7 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for Tracked<S> {
     fn poll_flush(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
         ready!(Pin::new(&mut self.stream).poll_flush(context))?;
         self.rest();
+        self.pace = None;
         self.deliveries.flushed();
         Poll::Ready(Ok(()))
     }
@@ -133,7 +164,7 @@ where
     S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
 {
     let deliveries = Deliveries::default();
-    let io = TokioIo::new(Tracked { stream, deliveries: deliveries.clone(), stalled: None, taken: 0 });
+    let io = TokioIo::new(Tracked::new(stream, deliveries.clone()));
     let service = service_fn(move |request: hyper::Request<hyper::body::Incoming>| {
         let mut request = request.map(|body| Body::new(Lingering::new(body)));
         request.extensions_mut().insert(deliveries.clone());
@@ -162,7 +193,10 @@ where
 
 #[cfg(test)]
 mod tests {
+    use std::sync::Arc;
+
     use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, duplex};
+    use tokio::sync::Semaphore;
 
     use super::*;
 
@@ -170,7 +204,7 @@ mod tests {
     async fn a_stalled_client_times_out_but_a_slow_one_does_not() {
         const PIECE: usize = WRITE_LEAST;
         let (mut client, stream) = duplex(PIECE);
-        let mut tracked = Tracked { stream, deliveries: Deliveries::default(), stalled: None, taken: 0 };
+        let mut tracked = Tracked::new(stream, Deliveries::default());
         tracked.write_all(&[0; PIECE]).await.expect("there is room");
         for _ in 0..3 {
             let begun = tokio::time::Instant::now();
@@ -201,9 +235,27 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
+    async fn a_stalled_client_times_out_early_once_others_wait_for_its_memory() {
+        let (_client, stream) = duplex(4);
+        let (budget, deliveries) = (Arc::new(Semaphore::new(3)), Deliveries::default());
+        deliveries.hold(8, Arc::clone(&budget).try_acquire_many_owned(2).expect("there is room"));
+        let writer = tokio::spawn(async move {
+            let mut tracked = Tracked::new(stream, deliveries);
+            tracked.write_all(&[0; 8]).await
+        });
+        tokio::time::sleep(3 * PACE_INTERVAL).await;
+        assert!(!writer.is_finished(), "no request waits");
+
+        let waited = tokio::time::timeout(2 * PACE_INTERVAL, budget.acquire_many(2)).await;
+        assert!(waited.is_ok(), "the memory is released");
+        let error = writer.await.expect("no panic").expect_err("the client reads nothing");
+        assert_eq!(error.kind(), io::ErrorKind::TimedOut);
+    }
+
+    #[tokio::test(start_paused = true)]
     async fn the_write_timeout_restarts_for_each_response() {
         let (mut client, stream) = duplex(4);
-        let mut tracked = Tracked { stream, deliveries: Deliveries::default(), stalled: None, taken: 0 };
+        let mut tracked = Tracked::new(stream, Deliveries::default());
         for _ in 0..2 {
             let slow = async {
                 tokio::time::advance(WRITE_STALL_MAX - Duration::from_secs(1)).await;

@@ -63,6 +63,12 @@ impl Deliveries {
         }
     }
 
+    /// Returns whether other requests wait for memory that this connection holds. A semaphore gives its free permits to
+    /// its first waiter, so it then has none.
+    pub(crate) fn is_awaited(&self) -> bool {
+        self.open().shares.iter().any(|(_, share)| share.semaphore().available_permits() == 0)
+    }
+
     /// Returns the total written once `bytes` more have been written.
     fn due(&self, bytes: usize) -> u64 {
         let written = self.shared.written.load(Ordering::Relaxed);

@@ -4,6 +4,7 @@
 //! An error travels as an [`ApiError`] in the response's extensions. Here it gets the request id and a body
 //! in the format of the request's protocol. Its internal cause goes only to the log, under the same id.
 
+use std::cell::Cell;
 use std::pin::pin;
 use std::sync::Arc;
 
@@ -24,6 +25,7 @@ use crate::app::App;
 use crate::error::ApiError;
 use crate::http::content_coding::{self, Coding};
 use crate::http::extract::{ResourcePath, Target};
+use crate::http::payloads::{SHARE, take_share};
 use crate::http::preconditions;
 use crate::peers::{self, Served};
 use crate::request::{Observed, Observer, PHASES, Phases, REQUEST_ID};
@@ -46,15 +48,18 @@ pub(crate) async fn serve(State(app): State<Arc<App>>, mut request: Request) -> 
     let mut observed = Observed::begin(&app.observer, &parts, routed.label);
     let span = observed.span.clone();
     let id = observed.id.clone();
-    let dispatched = dispatch(&app, routed, &parts, body, id.to_str().unwrap_or_default());
-    let mut work = pin!(PHASES.scope(Phases::default(), dispatched));
-    let result = work.as_mut().instrument(span.clone()).await;
+    let dispatched = async {
+        let result = dispatch(&app, routed, &parts, body, id.to_str().unwrap_or_default()).await;
+        (result, take_share())
+    };
+    let mut work = pin!(PHASES.scope(Phases::default(), SHARE.scope(Cell::default(), dispatched)));
+    let (result, share) = work.as_mut().instrument(span.clone()).await;
     let _inside = span.enter();
     let result = result.map_err(|error| error.with_reset(app.engine.now()));
     // RFC 9110 allows `Accept-Encoding` in a 415 only if the coding was the cause.
     let refuses_coding = result.as_ref().is_err_and(|error| error.code() == ErrorCode::UnsupportedMediaType)
         && Coding::of(&parts.headers).is_err();
-    let held = result.and_then(|response| app.responses.hold(response, parts.extensions.get()));
+    let held = result.and_then(|response| app.responses.hold(response, share, parts.extensions.get()));
     let mut response = finish(&mut observed, protocol, held.into_response(), work.take_value());
     if refuses_coding {
         response.headers_mut().insert(ACCEPT_ENCODING, HeaderValue::from_static(content_coding::ACCEPTED));

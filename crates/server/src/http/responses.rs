@@ -2,6 +2,8 @@
 //!
 //! A buffered response counts until it is completely written to the socket, however slowly the client reads.
 //! Small responses are exempt because the connection limit bounds them, and streams hold little at a time.
+//!
+//! Large payloads have already waited for their own, smaller budget (`payloads.rs`), so they do not exhaust this one.
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -15,12 +17,13 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use crate::error::ApiError;
 use crate::http::delivery::Deliveries;
+use crate::http::pool::Share;
 
 /// The total size of the responses that are being written at once, excluding small ones.
 pub const RESPONSES_BYTES_MAX: usize = 256 << 20;
 /// The largest response that is exempt from the budget.
 const SMALL_BYTES: u64 = 16 << 10;
-/// The number of bytes per semaphore permit.
+/// The number of bytes per semaphore permit, as in a [`Share`].
 const UNIT_BYTES: u64 = 1 << 10;
 
 /// A response extension that marks a streamed body.
@@ -46,11 +49,12 @@ impl ResponseBudget {
         Self { units: Arc::new(Semaphore::new(bytes_max / unit)), bytes_max }
     }
 
-    /// Reserves memory for a response until `deliveries` has written it. Fails if the budget is exhausted,
-    /// which drops the body and so revokes its leases.
+    /// Reserves memory for a response, and keeps the share of its payloads, until `deliveries` has written it. Fails if
+    /// the budget is exhausted, which drops the body and so revokes its leases.
     pub(crate) fn hold(
         &self,
         response: Response,
+        payloads: Option<Share>,
         deliveries: Option<&Deliveries>,
     ) -> Result<Response, ApiError> {
         let bytes = response.body().size_hint().exact().unwrap_or(0);
@@ -58,8 +62,15 @@ impl ResponseBudget {
             return Ok(response);
         }
         let share = self.share_of(bytes)?;
+        let (units, mut shares) = (share.num_permits(), vec![share]);
+        for mut own in payloads.into_iter().flatten() {
+            // A filter or a size limit may have left out most of what was loaded.
+            let unused = own.num_permits().saturating_sub(units);
+            drop(own.split(unused));
+            shares.push(own);
+        }
         let deliveries = deliveries.cloned();
-        Ok(response.map(|body| Body::new(HeldBody { body, share: Some(share), deliveries })))
+        Ok(response.map(|body| Body::new(HeldBody { body, shares, deliveries })))
     }
 
     /// Reserves memory for the buffered part of a streamed response. Returns `None` if it is small enough to
@@ -77,11 +88,11 @@ impl ResponseBudget {
     }
 }
 
-/// A body with its memory reservation, which passes to the connection with the bytes.
+/// A body with its memory reservations, which pass to the connection with the bytes.
 #[derive(Debug)]
 struct HeldBody {
     body: Body,
-    share: Option<OwnedSemaphorePermit>,
+    shares: Vec<OwnedSemaphorePermit>,
     deliveries: Option<Deliveries>,
 }
 
@@ -96,9 +107,9 @@ impl http_body::Body for HeldBody {
         let frame = Pin::new(&mut self.body).poll_frame(context);
         if let Poll::Ready(Some(Ok(frame))) = &frame
             && let Some(data) = frame.data_ref()
-            && let (Some(deliveries), Some(share)) = (&self.deliveries.clone(), self.share.take())
+            && let Some(deliveries) = self.deliveries.take()
         {
-            deliveries.hold(data.len(), share);
+            self.shares.drain(..).for_each(|share| deliveries.hold(data.len(), share));
         }
         frame
     }
@@ -129,11 +140,11 @@ mod tests {
     async fn a_memory_reservation_is_held_until_the_response_is_written() {
         let responses = ResponseBudget::bounded(2 * BIG);
         let deliveries = Deliveries::default();
-        let first = responses.hold(answer(BIG), Some(&deliveries)).expect("there is room");
-        let second = responses.hold(answer(BIG), None).expect("there is room");
-        let error = responses.hold(answer(BIG), None).expect_err("there is none");
+        let first = responses.hold(answer(BIG), None, Some(&deliveries)).expect("there is room");
+        let second = responses.hold(answer(BIG), None, None).expect("there is room");
+        let error = responses.hold(answer(BIG), None, None).expect_err("there is none");
         assert_eq!(error.code(), ErrorCode::ServerOverloaded);
-        assert!(responses.hold(answer(16 << 10), None).is_ok(), "it is small");
+        assert!(responses.hold(answer(16 << 10), None, None).is_ok(), "it is small");
 
         assert_eq!(to_bytes(first.into_body(), usize::MAX).await.expect("whole").len(), BIG);
         deliveries.flushed();
@@ -150,10 +161,10 @@ mod tests {
         let responses = ResponseBudget::bounded(BIG);
         let mut streamed = answer(BIG);
         streamed.extensions_mut().insert(Streamed);
-        responses.hold(streamed, None).expect("it takes none");
+        responses.hold(streamed, None, None).expect("it takes none");
         assert_eq!(responses.units.available_permits(), 32);
         let deliveries = Deliveries::default();
-        let held = responses.hold(answer(BIG), Some(&deliveries)).expect("there is room");
+        let held = responses.hold(answer(BIG), None, Some(&deliveries)).expect("there is room");
         to_bytes(held.into_body(), usize::MAX).await.expect("whole");
         deliveries.end();
         assert_eq!(responses.units.available_permits(), 32);

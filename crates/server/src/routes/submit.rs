@@ -9,11 +9,12 @@ use millpond_rules::queue::CreateQueue;
 use millpond_rules::requests::Request;
 use millpond_rules::topic::Start;
 use millpond_rules::{Command, Outcome, Rejection};
-use millpond_runtime::Answer;
+use millpond_runtime::{Answer, Budget};
 
 use crate::app::App;
 use crate::error::ApiError;
 use crate::http::extract::Environment;
+use crate::http::payloads::take_share;
 use crate::request::Phases;
 use crate::routes::convert::name;
 use crate::routes::convert::queue::{NO_ANNOTATIONS, default_of};
@@ -95,10 +96,15 @@ impl App {
         second: Request<U>,
     ) -> Result<(T, Option<Answer<U>>), ApiError> {
         let to_error = if first.command.is_task() { ApiError::of_job_rejection } else { ApiError::from };
-        let (one, other) =
-            Phases::engine(self.engine.submit_both(&environment.text, first.command, second.command)).await?;
+        let both =
+            self.engine.submit_both_within(&environment.text, first.command, second.command, self.budget());
+        let (one, other) = Phases::engine(both).await?;
         let other = other.and_then(|answer| answer.read(second.reader)).ok().and_then(Result::ok);
         Ok((one.read(first.reader)?.map_err(to_error)?.outcome, other))
+    }
+
+    fn budget(&self) -> Option<&dyn Budget> {
+        Some(&self.payloads)
     }
 
     async fn run(
@@ -107,7 +113,12 @@ impl App {
         create_if_missing: &[CreateQueue],
         command: Command,
     ) -> Result<Answer, ApiError> {
-        let submit = |command| Phases::engine(self.engine.submit(&environment.text, command));
+        if command.waits() {
+            // The share of an earlier lookup must not last through a long poll.
+            drop(take_share());
+        }
+        let submit =
+            |command| Phases::engine(self.engine.submit_within(&environment.text, command, self.budget()));
         for _ in 1..if create_if_missing.is_empty() { 1 } else { TRIES } {
             let mut answer = submit(command.clone()).await?;
             let Outcome::Rejected(Rejection::QueueNotFound { name }) = &answer.outcome else {

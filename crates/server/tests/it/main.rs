@@ -28,6 +28,7 @@ mod logs;
 mod messages;
 mod metrics;
 mod ordinary_input;
+mod payloads;
 mod preconditions;
 mod queues;
 mod reads;

@@ -14,6 +14,7 @@ mod hang_ups;
 mod jobs_sql;
 mod killed_workers;
 mod large_bodies;
+mod large_jobs;
 mod left_out;
 mod nothing_lost;
 mod openapi;

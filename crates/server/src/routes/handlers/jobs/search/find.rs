@@ -10,7 +10,6 @@ use millpond_api::shape::Parsed;
 use millpond_api::{job as request, page};
 use millpond_rules::evidence::error_summary;
 use millpond_rules::id::Sequence;
-use millpond_rules::job::limits::PAGE_BYTES;
 use millpond_rules::job::{JobId, JobOrder, JobState, JobView, Search, StateCounts, StateFilter};
 use millpond_rules::queue::DueKey;
 use millpond_rules::time::Timestamp;
@@ -29,6 +28,8 @@ use crate::routes::handlers::json;
 const QUEUE_COMMANDS_MAX: usize = 20;
 /// The same for `jobs:find`, each of whose commands can visit every queue.
 const ENVIRONMENT_COMMANDS_MAX: usize = 10;
+/// The size from which a response takes no further page. Only its latest page counts against the memory budget.
+const GATHERED_BYTES_MAX: usize = 2 << 20;
 
 fn order(body: &Parsed<'_>) -> JobOrder {
     match body.get("order").text() {
@@ -129,11 +130,11 @@ async fn find(
         let Some(page) = pages.next(size - jobs.len()).await? else { break };
         for job in &page.jobs {
             let rendered = render(page.queues.get(&job.delivery.queue).map_or("", |name| name), job);
-            bytes += rendered.len() as u64;
+            bytes += rendered.len();
             jobs.push(rendered);
         }
         (examined, counts) = (examined + page.examined, counts.or(page.counts));
-        if jobs.len() == size || bytes >= PAGE_BYTES {
+        if jobs.len() == size || bytes >= GATHERED_BYTES_MAX {
             break;
         }
     }

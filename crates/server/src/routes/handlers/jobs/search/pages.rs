@@ -17,7 +17,8 @@ use crate::http::extract::Target;
 use crate::routes::convert::job::data_of;
 use crate::routes::handlers::jobs::submit;
 
-/// Limits the pages whose payloads are being read and compared. Each takes a thread and up to 20 MiB.
+/// Limits the pages whose payloads are being compared, each of which takes a thread. A request takes its permit after its
+/// share of memory, so that no holder waits for memory.
 static COMPARING: Semaphore = Semaphore::const_new(4);
 
 #[derive(Default, PartialEq)]
@@ -112,8 +113,9 @@ impl<'a> Pages<'a> {
             let examined_max = if self.is_first { JOBS_MAX.min(2 * limit) } else { JOBS_MAX };
             return run(Search { limit, examined_max, ..search }).await;
         };
-        let (permit, order) = (COMPARING.acquire().await, search.order);
+        let order = search.order;
         let page = run(search).await?;
+        let permit = COMPARING.acquire().await;
         let comparing = tokio::task::spawn_blocking(move || {
             let _permit = permit;
             filter.apply(page, order, limit)
