@@ -237,7 +237,11 @@ pub const RELEASE: Shape = Object(&[&[
 /// `:report`.
 pub const REPORT: Shape = Object(&[&[
     required("id", Uuid, "The job."),
-    required("lease_generation", Generation, "Skips the job unless this is its latest lease."),
+    required(
+        "lease_generation",
+        Generation,
+        "Skips the job unless it is active under this lease, or was aborted in it.",
+    ),
     optional("number", Counter, "Increases with each report under a lease, so that a retry adds nothing."),
     optional("progress", Json(4 << 10), "Replaces the progress: any JSON of up to 4 KiB."),
     optional("logs", List(&Text(0, BODY_BYTES_MAX), 0, 1_000), "Lines to append, truncated at 4 KiB."),

@@ -121,7 +121,8 @@ fn code_and_causes(error: &Value) -> String {
         |cause: &Value| Some(format!("{CAUSE_LINE}{}{}", headline(&heading_of(cause)?), code_line(cause)));
     let causes: Vec<_> =
         std::iter::successors(cause_of(error), |cause| cause_of(cause)).filter_map(cause_lines).collect();
-    format!("{}{}", code_line(error), causes[causes.len().saturating_sub(CAUSES_KEPT)..].concat())
+    let excess = causes.len().saturating_sub(CAUSES_KEPT);
+    format!("{}{}", code_line(error), causes.iter().skip(excess).map(String::as_str).collect::<String>())
 }
 
 fn code_line(error: &Value) -> String {

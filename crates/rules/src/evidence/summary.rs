@@ -144,9 +144,15 @@ fn next_line(error: &str) -> Option<String> {
 /// Returns the `message` of the JSON object that starts a text, after its `path` if it has one, as zod's issues do.
 fn json_message(text: &str) -> Option<String> {
     let object = Deserializer::from_str(text).into_iter::<Value>().next()?.ok()?;
-    let message = object["message"].as_str()?;
+    let message = object.get("message")?.as_str()?;
     // Indexes are left out, because they differ between related failures.
-    let path: Vec<_> = object["path"].as_array().into_iter().flatten().filter_map(Value::as_str).collect();
+    let path: Vec<_> = object
+        .get("path")
+        .and_then(Value::as_array)
+        .into_iter()
+        .flatten()
+        .filter_map(Value::as_str)
+        .collect();
     Some(if path.is_empty() { message.to_owned() } else { format!("{}: {message}", path.join(".")) })
 }
 

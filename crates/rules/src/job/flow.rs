@@ -207,15 +207,16 @@ impl Transaction<'_> {
 
     /// Gives the dependencies of `job` to the stored job that takes its place.
     pub(super) fn hand_over_flow(&mut self, job: &Job, heir: &Job) -> Step<()> {
-        // The sweep of a deleted queue will not find the heir.
-        let gone = self.parent_in_deleted_queue(job)?;
-        let sides = [Relation::Parents, Relation::Children].into_iter().filter(|_| job.row.in_flow);
-        self.each(sides, |own, relation| own.relink(job, relation, Some(heir)))?;
-        // A dead letter is only in a flow in the place of a job that failed.
-        if job.state() == JobState::Failed || job.row.source.is_some() {
-            self.reopen_as_parent(heir)?;
+        if !job.row.in_flow {
+            return Ok(());
         }
-        gone.map_or(Ok(()), |parent| self.forget_deleted_queues(heir, parent))
+        // A dead letter is only in a flow in the place of a job that failed. The heir's dependencies cannot be read, because
+        // it has another ID each time that the transaction runs.
+        if job.state() == JobState::Failed || job.row.source.is_some() {
+            self.reopen_as_parent(job)?;
+        }
+        let sides = [Relation::Parents, Relation::Children];
+        self.each(sides, |own, relation| own.relink(job, relation, Some(heir))).map(drop)
     }
 
     /// Removes the dependencies of a job that is being deleted. A failed job leaves its place to its dead letter,

@@ -35,6 +35,7 @@ impl Transaction<'_> {
     /// Redrives a job, by default to its source. Returns `None` if it is not waiting, must keep its place, or is the
     /// dead letter of a job that has been retried.
     pub(crate) fn redrive_job(&mut self, job: &Job, destination: Option<&str>) -> Step<Option<Redriven>> {
+        let job = &self.swept(job)?;
         // Taking a job from behind a held FIFO key would let it overtake the holder.
         if !job.state().is_queued()
             || job.is_fifo()
@@ -44,12 +45,12 @@ impl Transaction<'_> {
         }
         let failed = match self.origin(job)? {
             Origin::Absent => None,
-            Origin::Failed(failed) => Some(failed),
+            Origin::Failed(failed) => Some(self.swept(&failed)?),
             Origin::Retried => return Ok(None),
         };
         let destination = destination.or(job.row.source.as_ref().map(|source| &*source.queue));
         match destination.and_then(|name| self.core.job_queue(name).ok()) {
-            Some(destination) => self.redrive_one(job, failed.as_deref(), destination).map(Some),
+            Some(destination) => self.redrive_one(job, failed.as_ref(), destination).map(Some),
             None => Ok(Some(Redriven::Unroutable)),
         }
     }

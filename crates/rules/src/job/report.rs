@@ -111,14 +111,13 @@ impl Transaction<'_> {
         Ok(JobOutcome::Affected(Vec::from_iter((job.state() == JobState::Active).then_some(new.id)), None))
     }
 
-    /// Returns whether a lease is the job's latest. It may have ended, because a worker hears of that too late to have
-    /// sent everything.
+    /// Returns whether a lease is the job's latest, and has not ended unless by an abort. A worker hears of that too late
+    /// to have sent everything.
     fn takes_report(&self, job: &Job, generation: LeaseGeneration) -> bool {
-        let oldest = self.core.environment.leases_void_below.max(LeaseGeneration(1));
+        let was_aborted = job.row.aborted_lease == Some(generation) && job.row.redriven_as().is_none();
         generation == job.delivery.lease_generation
-            && generation >= oldest
-            && job.state() != JobState::Completed
-            && job.row.redriven_as().is_none()
+            && generation >= self.core.environment.leases_void_below
+            && (job.state() == JobState::Active || was_aborted)
     }
 
     pub(super) fn report_of(&mut self, job: &Job) -> Step<Option<Arc<JobReport>>> {

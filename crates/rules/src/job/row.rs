@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use super::settings::SparseSettings;
 use super::{Dedup, FlowPlace, JobGroup, JobId, JobSettings, Policy, RateLimit, Span};
-use crate::id::{QueueNumber, Sequence};
+use crate::id::{LeaseGeneration, QueueNumber, Sequence};
 use crate::queue::{DeliveryRow, DeliveryState};
 use crate::time::Timestamp;
 
@@ -94,6 +94,9 @@ pub struct JobRow {
     /// Whether it was stopped while active, so that it is cancelled instead of running again.
     #[serde(skip_serializing_if = "is_default")]
     pub stopping: bool,
+    /// The last lease that a client other than its worker ended.
+    #[serde(skip_serializing_if = "is_default")]
+    pub aborted_lease: Option<LeaseGeneration>,
     /// The last heartbeat, which may belong to an earlier attempt.
     #[serde(skip_serializing_if = "is_default")]
     pub heartbeat_at: Option<Timestamp>,

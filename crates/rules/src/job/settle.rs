@@ -10,6 +10,7 @@ use super::transaction::{Job, Transaction};
 use crate::apply::{Step, Stop};
 use crate::change::LeaseKey;
 use crate::job::limits::{FACTOR_DELAY_MAX, OUTPUT_BYTES_MAX, RETRY_LIMIT_MAX, SPAN_MAX};
+use crate::job::worker::AbortReason;
 use crate::job::{JobAction, JobOutcome, JobQueueRow, JobState, JobTarget, Refusal, SettleJobs, Span};
 use crate::limits::RETENTION_MIN;
 use crate::outcome::Rejection;
@@ -100,9 +101,14 @@ impl Transaction<'_> {
     /// Applies an action, and aborts the handler if that ends its attempt early. Returns whether the job was in a state
     /// that allows the action.
     pub(crate) fn transition(&mut self, job: &Job, action: JobAction, output: Option<&str>) -> Step<bool> {
-        let applied = self.transition_by_holder(job, action, output)?;
+        let Some(reason) = AbortReason::of(action).filter(|_| job.state() == JobState::Active) else {
+            return self.transition_by_holder(job, action, output);
+        };
+        let mut aborted = job.clone();
+        aborted.edit().aborted_lease = Some(job.delivery.lease_generation);
+        let applied = self.transition_by_holder(&aborted, action, output)?;
         if applied {
-            self.abort_handler(job, action);
+            self.abort_handler(job, reason);
         }
         Ok(applied)
     }
@@ -226,7 +232,8 @@ impl Transaction<'_> {
             return Err(Stop::Rejected(Rejection::JobConflict(job.row.id, refusal)));
         }
         self.announce(job, None);
-        self.reopen_as_parent(job).and(self.withdraw_dead_letter(job))
+        let reopened = if job.row.blocking { self.reopen_as_parent(job) } else { Ok(()) };
+        reopened.and(self.withdraw_dead_letter(job))
     }
 
     /// Returns the time from which a heartbeat that is sent now counts.

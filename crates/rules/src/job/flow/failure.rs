@@ -96,9 +96,6 @@ impl Transaction<'_> {
 
     /// Notes in its children that a parent which had failed or was cancelled is queued again.
     pub(in crate::job) fn reopen_as_parent(&mut self, parent: &Job) -> Step<()> {
-        if !parent.row.blocking {
-            return Ok(());
-        }
         let children = self.relatives(parent, Relation::Children)?;
         let reopen = |own: &mut Self, child: Job| {
             own.with_failed_parents(&child, child.row.failed_parents.saturating_sub(1))
@@ -129,25 +126,29 @@ impl Transaction<'_> {
         let children: BTreeSet<_> = page.iter().filter_map(child_of).collect();
         // Each is loaded in its turn, because an earlier one may cancel it.
         let orphan = |own: &mut Self, child| {
-            let Some(child) = own.stored(vec![child])?.pop() else { return Ok(()) };
-            let parent = own.parent_in_deleted_queue(&child)?;
-            parent.map_or(Ok(()), |parent| own.forget_deleted_queues(&child, parent))
+            own.stored(vec![child])?.iter().try_for_each(|child| own.forget_deleted_queues(child))
         };
         self.each(children, orphan).map(drop)
     }
 
-    /// Returns such a parent of a job that still waits for any.
-    pub(super) fn parent_in_deleted_queue(&mut self, child: &Job) -> Step<Option<(QueueNumber, JobId)>> {
-        if child.row.pending_parents == 0 {
-            return Ok(None);
+    /// Returns a job as it will be once deleted queues are swept. Their sweep would not find a job that replaces it.
+    pub(in crate::job) fn swept(&mut self, job: &Job) -> Step<Job> {
+        if !self.core.jobs.deleted_queues.is_empty() {
+            self.forget_deleted_queues(job)?;
         }
-        let edges = self.edges(child.node(), Relation::Parents)?;
-        Ok(edges.into_iter().find(|(queue, _)| !self.core.jobs.is_job_queue(*queue)))
+        Ok(self.load(&job.queue, job.reference())?.unwrap_or_else(|| job.clone()))
     }
 
-    /// Applies a child's choice to its parents in deleted queues, of which `parent` is one. Their rows may be gone, so
-    /// those that had not completed are the ones that it counts beyond its remaining parents.
-    pub(super) fn forget_deleted_queues(&mut self, child: &Job, parent: (QueueNumber, JobId)) -> Step<()> {
+    /// Applies a child's choice to its parents in deleted queues. Their rows may be gone, so those that had not completed
+    /// are the ones that it counts beyond its remaining parents.
+    fn forget_deleted_queues(&mut self, child: &Job) -> Step<()> {
+        if child.row.pending_parents == 0 {
+            return Ok(());
+        }
+        let edges = self.edges(child.node(), Relation::Parents)?;
+        let Some(parent) = edges.into_iter().find(|(queue, _)| !self.core.jobs.is_job_queue(*queue)) else {
+            return Ok(());
+        };
         let open = self.open_parents(child)?;
         let lost = child.row.pending_parents.saturating_sub(open.len() as u32);
         if lost == 0 {

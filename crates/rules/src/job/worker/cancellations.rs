@@ -12,7 +12,7 @@ use crate::id::{LeaseGeneration, QueueNumber};
 use crate::job::limits::JOBS_MAX;
 use crate::job::transaction::{Job, Tally, Transaction};
 use crate::job::worker::{MISSING_KEPT_FOR, WorkerId};
-use crate::job::{JobAction, JobId, JobState};
+use crate::job::{JobAction, JobId};
 use crate::state::Core;
 
 /// The most cancellations that are kept. The oldest are forgotten first.
@@ -31,6 +31,19 @@ pub enum AbortReason {
     Failed,
     /// It returned the job to its queue.
     Released,
+}
+
+impl AbortReason {
+    /// Returns `None` for an action that lets the handler run on. A handler may complete its own job by ID, and continue.
+    pub(crate) fn of(action: JobAction) -> Option<Self> {
+        match action {
+            JobAction::Cancel => Some(Self::Cancelled),
+            JobAction::Delete => Some(Self::Deleted),
+            JobAction::Fail | JobAction::FailTerminal => Some(Self::Failed),
+            JobAction::Release => Some(Self::Released),
+            _ => None,
+        }
+    }
 }
 
 /// A lease that another client ended while a worker held it.
@@ -57,19 +70,9 @@ pub(crate) struct Cancellations {
 }
 
 impl Transaction<'_> {
-    /// Reports an action to the worker that holds the job, if one does and its work is no longer wanted.
-    pub(crate) fn abort_handler(&mut self, job: &Job, action: JobAction) {
-        let reason = match action {
-            JobAction::Cancel => AbortReason::Cancelled,
-            JobAction::Delete => AbortReason::Deleted,
-            JobAction::Fail | JobAction::FailTerminal => AbortReason::Failed,
-            JobAction::Release => AbortReason::Released,
-            // A handler may complete its own job by ID, and then carry on.
-            _ => return,
-        };
-        let holder = self.core.jobs.holders.worker_of(job.delivery.sequence);
-        // An earlier step of this transaction may have ended the lease.
-        if let Some(worker) = holder.filter(|_| job.state() == JobState::Active) {
+    /// Reports the end of an active job's lease to its worker, if that identified itself.
+    pub(crate) fn abort_handler(&mut self, job: &Job, reason: AbortReason) {
+        if let Some(worker) = self.core.jobs.holders.worker_of(job.delivery.sequence) {
             let (row, generation) = (Arc::clone(&job.row), job.delivery.lease_generation);
             self.tally(job.queue.queue, Tally::Aborted(worker.id, row, generation, reason));
         }

@@ -119,7 +119,7 @@ async fn the_handler_and_a_waiting_caller_hear_of_every_end() {
         let (reply, ()) = tokio::join!(jobs.server.get(&path), jobs.end(way, &id));
         let seen = reply.json()[if reply.status.is_success() { "state" } else { "code" }].take();
         assert_eq!(seen, if way == DeleteQueue { "queue_not_found" } else { caller }, "{way:?}");
-        let cancelled = jobs.renew(&json!(0), json!([])).await[0].take();
+        let cancelled = jobs.renew(&json!(0), json!([])).await[0].clone();
         assert_eq!(
             json!([cancelled["id"], cancelled["reason"]]),
             json!([handler.map(|_| id), handler]),
