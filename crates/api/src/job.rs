@@ -208,6 +208,8 @@ const OWN_OUTPUT: Field = optional("output", OUTPUT, "This job's output.");
 const OUTPUT_ERROR: Field =
     optional("output_error", Text(1, 1_024), "Why the job's result could not be stored. Excludes `output`.");
 const OWN_DELAY: Field = optional("delay", Duration(0, CENTURY), "This job's delay.");
+const ABORT: Field =
+    optional("abort", Boolean, "Aborts the handler despite a fence, because the caller is not its worker.");
 const SHARED_OUTPUT: Field =
     optional("output", OUTPUT, "The output of jobs that have none of their own: any JSON of up to 1 MiB.");
 
@@ -222,7 +224,7 @@ pub const COMPLETE: Shape = Object(&[&[
 
 /// `:fail`.
 pub const FAIL: Shape = Object(&[&[
-    required("jobs", List(&Object(&[TARGET, &[OWN_OUTPUT, OWN_DELAY]]), 1, JOBS_MAX), "The jobs."),
+    required("jobs", List(&Object(&[TARGET, &[OWN_OUTPUT, OWN_DELAY, ABORT]]), 1, JOBS_MAX), "The jobs."),
     SHARED_OUTPUT,
     optional("terminal", Boolean, "Skips the remaining retries."),
     optional("delay", Duration(0, CENTURY), "Replaces the delay before this retry. Excludes `terminal`."),
@@ -230,7 +232,7 @@ pub const FAIL: Shape = Object(&[&[
 
 /// `:release`.
 pub const RELEASE: Shape = Object(&[&[
-    required("jobs", List(&Object(&[TARGET, &[OWN_DELAY]]), 1, JOBS_MAX), "The jobs."),
+    required("jobs", List(&Object(&[TARGET, &[OWN_DELAY, ABORT]]), 1, JOBS_MAX), "The jobs."),
     optional("delay", Duration(0, CENTURY), "How long the jobs wait before they run again. Default: 0s."),
 ]]);
 

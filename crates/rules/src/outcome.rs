@@ -126,6 +126,17 @@ impl Outcome {
             _ => self.batch_messages().iter().map(BatchMessage::lease).collect(),
         }
     }
+
+    /// Returns the length of the shortest lease that it grants.
+    #[must_use]
+    pub fn shortest_lease(&self) -> Option<Duration> {
+        let length = |row: &DeliveryRow| row.due_at.since(row.leased_at);
+        match self {
+            Self::Job(JobOutcome::Fetched(jobs)) => jobs.iter().map(|job| length(&job.delivery)).min(),
+            Self::Leased(grants) => grants.iter().map(|grant| grant.lease_until.since(grant.leased_at)).min(),
+            _ => self.batch_messages().iter().map(|own| length(&own.delivery)).min(),
+        }
+    }
 }
 
 /// The reason a command was rejected. Nothing was changed. If several reasons apply, the validation order

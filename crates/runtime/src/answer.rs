@@ -42,7 +42,8 @@ impl Answer {
     pub(crate) async fn load(mut self, budget: Option<&dyn Budget>) -> Result<Self, EngineError> {
         let Some(Unloaded { slot, opening, bytes }) = self.unloaded.take() else { return Ok(self) };
         if let Some(budget) = budget {
-            budget.reserve(&slot.name, bytes).await?;
+            // A lease that expired during the wait would use an attempt, and still be delivered.
+            budget.reserve(&slot.name, bytes, self.outcome.shortest_lease().map(|lease| lease / 2)).await?;
         }
         let closed =
             |_| EngineError::Unavailable("the environment closed before the payloads were read".to_owned());

@@ -1,6 +1,7 @@
 //! The caller's memory budget for payloads. Large contents and outputs are loaded only after it has admitted them.
 
 use std::pin::Pin;
+use std::time::Duration;
 
 use crate::EngineError;
 
@@ -13,6 +14,7 @@ pub type Reserving<'a> = Pin<Box<dyn Future<Output = Result<(), EngineError>> + 
 
 /// A limit on the payloads and outputs that responses hold at once.
 pub trait Budget: Sync {
-    /// Waits until the current request may load this many bytes. The reservation replaces the request's earlier one.
-    fn reserve<'a>(&'a self, environment: &'a str, bytes: u64) -> Reserving<'a>;
+    /// Waits until the current request may load this many bytes, and fails if that takes longer than `timeout`. The
+    /// reservation replaces the request's earlier one.
+    fn reserve<'a>(&'a self, environment: &'a str, bytes: u64, timeout: Option<Duration>) -> Reserving<'a>;
 }

@@ -108,7 +108,7 @@ impl Engine {
             if let Outcome::Rejected(Rejection::OutputsTooLarge(bytes)) = answer.outcome
                 && let Some(budget) = budget
             {
-                budget.reserve(environment, bytes).await?;
+                budget.reserve(environment, bytes, None).await?;
                 Arc::make_mut(&mut command).limit_outputs(None);
                 continue;
             }

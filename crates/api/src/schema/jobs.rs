@@ -178,7 +178,14 @@ fn job() -> Value {
         (
             "source",
             about(
-                answer_with(source, vec![("output", json!({})), ("state", words(STATES.iter().copied()))]),
+                answer_with(
+                    source,
+                    vec![
+                        ("output", json!({})),
+                        ("output_error", string()),
+                        ("state", words(STATES.iter().copied())),
+                    ],
+                ),
                 "The job that ended, for a dead letter or a notification.",
             ),
         ),

@@ -69,7 +69,9 @@ impl Transaction<'_> {
 pub(crate) fn error_in(output: &str) -> String {
     let parsed =
         Some(output).filter(|text| text.len() <= PARSED_BYTES_MAX).map(serde_json::from_str::<Value>);
-    parsed.and_then(|value| describe(&value.ok()?)).unwrap_or_else(|| with_summary(output).into_owned())
+    parsed
+        .and_then(|value| describe(&value.ok()?))
+        .unwrap_or_else(|| with_summary(truncated(output, PARSED_BYTES_MAX)).into_owned())
 }
 
 fn describe(error: &Value) -> Option<String> {

@@ -308,6 +308,8 @@ pub struct JobTarget {
     pub generation: Option<LeaseGeneration>,
     /// The fence that identifies an attempt.
     pub retry_count: Option<u32>,
+    /// Whether a fenced failure or release comes from a client other than the job's worker, and so aborts the handler.
+    pub abort: bool,
     /// This job's output, instead of [`SettleJobs::output`].
     pub output: Option<Box<str>>,
     /// Why a job that completes has no output; 1 to 1,024 bytes.

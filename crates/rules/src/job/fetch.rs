@@ -6,7 +6,7 @@ use std::sync::Arc;
 use super::transaction::{Job, Tally, Transaction};
 use crate::apply::Step;
 use crate::id::{LeaseGeneration, Sequence};
-use crate::job::limits::PAGE_BYTES;
+use crate::job::limits::{FETCHED_OUTPUT_BYTES, PAGE_BYTES};
 use crate::job::worker::stopping::Place;
 use crate::job::{Fetch, IndexKey, JobIndex, JobKey, JobQueueRow, JobRef, JobState, JobView, JobWhy};
 use crate::planted;
@@ -52,8 +52,8 @@ impl Transaction<'_> {
         let most = fetch.max_jobs.min(usize::try_from(room).unwrap_or(usize::MAX));
         let mut walks = vec![Walk::new(queue, JobIndex::Ready, fetch)];
         walks.extend(fetch.ignore_start.then(|| Walk::new(queue, JobIndex::Deferred, fetch)));
-        let (mut leased, mut bytes, mut seen) = (Vec::new(), 0, 0);
-        while leased.len() < most && bytes < PAGE_BYTES {
+        let (mut leased, mut bytes, mut output_bytes, mut seen) = (Vec::new(), 0, 0, 0);
+        while leased.len() < most && bytes < PAGE_BYTES && output_bytes < FETCHED_OUTPUT_BYTES {
             // The read-ahead grows with the number of jobs skipped, so that a long skip does not take
             // quadratic time.
             let ahead = PREFETCH.max(most).max(seen);
@@ -62,6 +62,8 @@ impl Transaction<'_> {
             match self.try_lease(queue, candidate, fetch, &mut why) {
                 Ok(Some(job)) => {
                     bytes += job.size_bytes();
+                    output_bytes +=
+                        if fetch.outputs { job.size_bytes() - job.delivery.size_bytes } else { 0 };
                     leased.push(job);
                 }
                 Ok(None) => {}

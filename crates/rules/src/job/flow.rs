@@ -30,7 +30,7 @@ use crate::queue::create::check_range;
 use crate::state::Core;
 use crate::time::Timestamp;
 
-/// The most children that are read to see whether a failed job blocks any.
+/// The most children that are read to see whether a failed job blocks any, or to find one that is stuck.
 const CHILDREN_CHECKED: usize = 10;
 /// The bounds on the time between two checks of whether a finished job's children still need it.
 const RECHECK_MIN: Duration = Duration::from_secs(1);
@@ -278,7 +278,10 @@ impl Transaction<'_> {
     /// Postpones the clean-up of a finished job whose children need it, by as long as it has been finished. Returns whether
     /// that keeps the job.
     pub(super) fn keep_for_children(&mut self, job: &Job) -> Step<bool> {
-        if !job.row.in_flow || job.state() <= JobState::Active || planted!(ParentCleanedUpEarly) {
+        // Its children may be among the jobs that wait for its key.
+        let blocks_key = job.is_fifo() && job.state() == JobState::Failed;
+        if !job.row.in_flow || job.state() <= JobState::Active || blocks_key || planted!(ParentCleanedUpEarly)
+        {
             return Ok(false);
         }
         // A failed or cancelled child can be queued again. It keeps only a completed parent, because a cancelled chain
@@ -328,9 +331,10 @@ impl Transaction<'_> {
     /// Returns the first of a queue's jobs that is [stuck](Job::is_stuck).
     pub(crate) fn first_stuck(&mut self, queue: QueueNumber) -> Step<Option<Job>> {
         let prefix = JobKey::new(queue, "stuck", "");
-        let first = self.first(Included(&prefix), &prefix.end(), 1)?.and_then(|(_, value)| value.job());
-        let delivery = first.map_or(Ok(None), |job| self.delivery(job.delivery))?;
-        Ok(delivery.and_then(|row| self.job_of(row)).filter(Job::is_stuck))
+        // A server of version 0.3 that owns the data during an upgrade leaves these entries behind.
+        let first = self.refs(&prefix, None, CHILDREN_CHECKED)?;
+        let rows = self.each(first, |own, job| own.delivery(job.delivery))?;
+        Ok(rows.into_iter().filter_map(|row| self.job_of(row?)).find(Job::is_stuck))
     }
 
     /// `parent` is the job before it completed.

@@ -25,6 +25,8 @@ pub const OUTPUT_ERROR_BYTES_MAX: usize = 1_024;
 pub const RESULT_KEPT_FOR: Span = Span::seconds(10);
 /// The size of payloads and outputs at which a fetch or a page of jobs ends.
 pub const PAGE_BYTES: u64 = 16 << 20;
+/// The size of outputs and reports at which a fetch ends. Unlike payloads, they are loaded before memory is reserved.
+pub const FETCHED_OUTPUT_BYTES: u64 = 1 << 20;
 /// The longest queue name, group ID, tier, event name or schedule key.
 pub const NAME_BYTES_MAX: usize = 255;
 /// The longest singleton key.

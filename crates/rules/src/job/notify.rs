@@ -39,6 +39,7 @@ impl Transaction<'_> {
             state,
             retry_count: job.retry_count(),
             output_bytes: output.map_or(0, str::len) as u64,
+            output_error: job.row.output_error.clone(),
             retried: false,
         }));
         if let Some(output) = output {

@@ -92,7 +92,7 @@ impl Transaction<'_> {
         let successor = Successor { queue, id: heir.row.id, redriven: true };
         (row.flow, row.successor, row.replaced) = (None, Some(Box::new(successor)), true);
         self.replace(failed, &redriven)?;
-        let takes_key = failed.is_fifo() && failed.queue.queue == heir.queue.queue;
+        let takes_key = failed.is_fifo() && failed.queue.queue == heir.queue.queue && !heir.is_blocked();
         let Some(heir) = self.load(&heir.queue, heir.reference())?.filter(|_| takes_key) else {
             return Ok(());
         };

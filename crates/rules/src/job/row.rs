@@ -198,6 +198,9 @@ pub struct Source {
     pub retry_count: u32,
     /// The size of its output, which is a separate row; 0 if it had none.
     pub output_bytes: u64,
+    /// Why it had no output, if its worker could not store one.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub output_error: Option<Box<str>>,
     /// Whether that job has been retried, so that this dead letter cannot be redriven.
     #[serde(default, skip_serializing_if = "is_default")]
     pub retried: bool,

@@ -68,8 +68,8 @@ impl Transaction<'_> {
         Ok(self.load_id(queue, target.id)?.filter(|job| !target.is_fenced() || is_that_attempt(job)))
     }
 
-    /// Applies an action to the job of a target. A fence shows that the request comes from the job's worker, which need
-    /// not hear of its own failure or release.
+    /// Applies an action to the job of a target. By default, a fenced failure or release counts as that of the job's
+    /// worker, which need not hear of it.
     pub(super) fn settle_target(
         &mut self,
         mut job: Job,
@@ -80,7 +80,8 @@ impl Transaction<'_> {
         if target.output_error.is_some() {
             job.edit().output_error.clone_from(&target.output_error);
         }
-        let applied = if target.is_fenced() && !matches!(action, JobAction::Cancel | JobAction::Delete) {
+        let aborts = target.abort || matches!(action, JobAction::Cancel | JobAction::Delete);
+        let applied = if target.is_fenced() && !aborts {
             self.transition_by_holder(&job, action, output)?
         } else {
             self.transition(&job, action, output)?

@@ -42,14 +42,18 @@ impl Default for Payloads {
 }
 
 impl Budget for Payloads {
-    fn reserve<'a>(&'a self, environment: &'a str, bytes: u64) -> Reserving<'a> {
+    fn reserve<'a>(&'a self, environment: &'a str, bytes: u64, timeout: Option<Duration>) -> Reserving<'a> {
         let kib = usize::try_from(bytes.div_ceil(1 << 10)).unwrap_or(usize::MAX).min(ENVIRONMENT_KIB);
         let held = take_share().filter(|[own, _]| own.num_permits() >= kib);
         Box::pin(async move {
             let full = |limit| EngineError::Overloaded { what: "bytes of payloads in responses", limit };
             let share = match held {
                 Some(share) => share,
-                None => self.0.reserve(environment, kib).await.map_err(full)?,
+                None => {
+                    let waited =
+                        tokio::time::timeout(timeout.unwrap_or(WAIT_MAX), self.0.reserve(environment, kib));
+                    waited.await.unwrap_or(Err(ENVIRONMENT_KIB << 10)).map_err(full)?
+                }
             };
             // Outside a request there is no response to hold it for.
             let _ = SHARE.try_with(|own| own.set(Some(share)));

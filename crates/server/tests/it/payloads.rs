@@ -55,6 +55,8 @@ async fn large_responses_wait_for_memory_and_hold_up_neither_small_ones_nor_anot
     let job = queue_with(&server, "/v1", "large", json!(large())).await;
     let elsewhere = queue_with(&server, &format!("/v1/{OTHER}"), "large", json!(large())).await;
     queue_with(&server, "/v1", "small", json!(1)).await;
+    server.post("/v1/jobQueues?queue_id=brief", json!({ "heartbeat": "20s" })).await.ok();
+    server.post("/v1/jobQueues/brief:send", json!({ "jobs": [{ "data": large() }] })).await.ok();
     let [parent, child] = flow_with_output(&server).await;
     let mut message = event("1");
     message["data"] = json!("x".repeat(200_000));
@@ -82,6 +84,9 @@ async fn large_responses_wait_for_memory_and_hold_up_neither_small_ones_nor_anot
     ] {
         assert_eq!(server.post(&format!("/v1/{path}"), body).await.refusal(), timed_out, "{path}");
     }
+    let began = tokio::time::Instant::now();
+    assert_eq!(server.post("/v1/jobQueues/brief:fetch", json!({})).await.refusal(), timed_out);
+    assert!(began.elapsed().as_secs() < 20, "the wait ends before the lease does");
     tokio::time::resume();
 
     let fetch = server.post("/v1/jobQueues/large:fetch", json!({ "wait": "20s" }));
@@ -90,4 +95,18 @@ async fn large_responses_wait_for_memory_and_hold_up_neither_small_ones_nor_anot
     assert!(fetched["data"] == large());
     assert_eq!(fetched["retry_count"], 0, "the fetch that timed out used no attempt");
     assert!(server.get(&parent).await.ok()["output"] == large());
+}
+
+#[tokio::test]
+async fn a_fetch_loads_few_large_outputs_at_once() {
+    let server = Server::start().await;
+    server.post("/v1/jobQueues?queue_id=q", json!({})).await.ok();
+    let sent = server.post("/v1/jobQueues/q:send", json!({ "jobs": vec![json!({}); 5] })).await.ok();
+    let jobs: Vec<_> = (0..5).map(|n| json!({ "id": sent["results"][n]["id"] })).collect();
+    server.post("/v1/jobQueues/q:fail", json!({ "jobs": jobs, "output": large() })).await.ok();
+    for (metadata, count) in [(true, 2), (false, 3)] {
+        let fetch = json!({ "max_jobs": 5, "include_metadata": metadata });
+        let fetched = server.post("/v1/jobQueues/q:fetch", fetch).await.ok();
+        assert_eq!(fetched["jobs"].as_array().map(Vec::len), Some(count));
+    }
 }

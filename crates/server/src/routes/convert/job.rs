@@ -166,6 +166,7 @@ pub(crate) fn job_object(queue: &str, job: &JobView, metadata: bool) -> Object {
         object
             .some("state", source.state.map(JobState::word))
             .some_raw("output", job.source_output.as_deref())
+            .some("output_error", source.output_error.as_deref())
             .end()
     });
     let flow = row.flow.as_deref();

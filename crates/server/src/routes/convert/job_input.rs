@@ -255,6 +255,7 @@ pub(crate) fn settle(body: &Parsed<'_>, action: JobAction) -> SettleJobs {
     if matches!(action, Fail | FailTerminal | Release) {
         for (target, job) in settle.jobs.iter_mut().zip(body.get("jobs").items()) {
             target.delay = span(job.get("delay")).or(span(body.get("delay")));
+            target.abort = job.get("abort").flag();
         }
     }
     settle

@@ -64,15 +64,17 @@ async fn a_released_job_waits_for_its_handler_until_the_worker_is_missing() {
 }
 
 #[tokio::test]
-async fn a_worker_does_not_hear_of_its_own_failure_or_release() {
-    for verb in ["fail", "release"] {
+async fn a_fenced_failure_or_release_aborts_the_handler_only_on_request() {
+    for (verb, abort) in [("fail", false), ("release", false), ("fail", true), ("release", true)] {
         let jobs = Jobs::with(json!({ "policy": "singleton" })).await;
         let id = jobs.send(json!({ "data": 1 })).await;
         jobs.renew(&json!(0), json!([])).await;
         let generation = jobs.fetch_as(1, 1, 1).await.ok()["jobs"][0]["lease_generation"].take();
-        jobs.call(verb, json!({ "jobs": [{ "id": id, "lease_generation": generation }] })).await.ok();
-        assert_eq!(jobs.fetch().await, json!([1]), "{verb}");
-        assert_eq!(jobs.renew(&json!(0), json!([])).await, Value::Null, "{verb}");
+        jobs.call(verb, json!({ "jobs": [{ "id": id, "lease_generation": generation, "abort": abort }] }))
+            .await
+            .ok();
+        assert_eq!(jobs.fetch().await, if abort { json!([]) } else { json!([1]) }, "{verb}");
+        assert_eq!(jobs.renew(&json!(0), json!([])).await.is_array(), abort, "{verb}");
     }
 }
 

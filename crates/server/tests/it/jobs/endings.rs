@@ -105,7 +105,7 @@ impl Jobs {
     }
 
     async fn overview_of(&self, queue: &str) -> Value {
-        self.server.get(&format!("/v1/overview?search={queue}")).await.ok()["items"][0].take()
+        self.server.get(&format!("/v1/overview?search={queue}")).await.ok()["items"][0].clone()
     }
 }
 
@@ -199,7 +199,7 @@ async fn a_schedule_and_why_show_every_end() {
         let jobs = Jobs::for_endings(json!({})).await;
         jobs.call("schedule", json!({ "expression": "* * * * *", "job": subject(json!({})) })).await.ok();
         jobs.pass(40).await;
-        let id = jobs.all("q").await[0]["id"].take();
+        let id = jobs.all("q").await[0]["id"].clone();
         jobs.begin(way).await;
         jobs.end(way, &id).await;
         let schedules = jobs.server.get("/v1/jobSchedules").await.ok();

@@ -69,14 +69,16 @@ async fn a_job_outlasts_its_delete_after_for_a_caller_that_waits_or_polls() {
 #[tokio::test]
 async fn a_job_completes_with_the_reason_for_having_no_output() {
     let jobs = Jobs::with(json!({})).await;
-    let [parent, child] = jobs.chain(json!({})).await;
+    jobs.create("ended", json!({})).await;
+    let [parent, child] = jobs.chain(json!({ "on_complete": "ended" })).await;
     jobs.fetch().await;
     let mut target = json!({ "id": parent, "output": 1, "output_error": "too large" });
     assert_refused(&jobs.call("complete", json!({ "jobs": [target] })).await, "output_error");
     target.as_object_mut().expect("an object").remove("output");
     jobs.call("complete", json!({ "jobs": [target], "output": "for the others" })).await.ok();
     let jobs = jobs.restart(0).await;
-    for job in [jobs.get(&parent).await, jobs.parents(&child).await["jobs"][0].take()] {
+    let notified = jobs.all("ended").await[0]["source"].take();
+    for job in [jobs.get(&parent).await, jobs.parents(&child).await["jobs"][0].take(), notified] {
         assert_eq!(
             json!([job["state"], job["output"], job["output_error"]]),
             json!(["completed", null, "too large"])

@@ -142,3 +142,15 @@ async fn a_child_learns_that_the_output_of_a_parent_was_deleted() {
         assert_eq!(jobs.parents(&child).await["deleted_output_count"], deleted);
     }
 }
+
+#[tokio::test]
+async fn a_failed_parent_is_not_kept_where_it_blocks_the_key_of_its_child() {
+    let jobs =
+        Jobs::with(json!({ "policy": "key_strict_fifo", "retry_limit": 0, "delete_after": "5s" })).await;
+    let child = json!({ "ref": "c", "queue": "q", "singleton_key": "k", "data": "child", "depends_on": ["p"], "on_parent_failure": "run" });
+    let flow = json!({ "jobs": [{ "ref": "p", "queue": "q", "singleton_key": "k" }, child] });
+    let parent = jobs.server.post("/v1/jobs:flow", flow).await.ok()["ids"]["p"].take();
+    assert!(jobs.settle("fail", &parent).await);
+    jobs.pass(5).await;
+    assert_eq!(jobs.fetch().await, json!(["child"]));
+}
