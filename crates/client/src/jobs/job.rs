@@ -98,6 +98,9 @@ pub struct Job {
     /// The fencing token of the current attempt, while the job is active.
     #[serde(default, with = "wire::optional_number", skip_serializing_if = "Option::is_none")]
     pub lease_generation: Option<u64>,
+    /// The `host:pid` of the worker that holds an active job, if it identified itself. A fetched job has none.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub worker: Option<String>,
     /// The ID under which the message API shows this job.
     pub message_id: String,
     /// The policy of its queue.
@@ -181,9 +184,14 @@ pub struct Job {
 }
 
 impl Job {
-    /// Returns a target for this job. If the job is active, the target is fenced to the current attempt.
+    /// Returns a target for this job. If the job is active, the target is fenced to the current attempt. It
+    /// [aborts](JobTarget::abort) the handler if the job names its [`worker`](Self::worker).
     pub fn target(&self) -> JobTarget {
-        JobTarget { lease_generation: self.lease_generation, ..JobTarget::new(&self.id) }
+        JobTarget {
+            lease_generation: self.lease_generation,
+            abort: self.worker.is_some(),
+            ..JobTarget::new(&self.id)
+        }
     }
 }
 
@@ -206,4 +214,7 @@ pub struct JobSource {
     /// The error of its last attempt.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub output: Option<Box<RawValue>>,
+    /// Why it completed without an output, in a notification.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub output_error: Option<String>,
 }

@@ -64,7 +64,8 @@ pub struct LogLine {
 impl Jobs {
     /// Stores progress and log lines, and returns whether the lease was still held. This is not a heartbeat.
     ///
-    /// A report whose lease has ended is still stored, unless the job has completed or started again.
+    /// A report is still stored after another client has aborted the attempt, until the job starts again. It is not
+    /// stored after an expiry or the worker's own settlement.
     pub async fn report(&self, queue: &str, report: &JobReport) -> Result<bool, Error> {
         let after = if report.number.is_some() { AfterUnknown::Retry } else { AfterUnknown::Stop };
         let affected: Affected = self.attempt(self.verb(queue, "report", report), after).await.finish()?;

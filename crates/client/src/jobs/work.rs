@@ -9,7 +9,7 @@ use serde_json::value::RawValue;
 use super::worker::Identity;
 use super::{AfterUnknown, Job, Jobs};
 use crate::client::Client;
-use crate::error::Error;
+use crate::error::{Error, ErrorCode};
 use crate::wire;
 
 /// The maximum number of active jobs per group, across all workers.
@@ -108,6 +108,10 @@ pub struct JobTarget {
     /// where it replaces the retry delay.
     #[serde(with = "wire::duration", skip_serializing_if = "Option::is_none")]
     pub delay: Option<Duration>,
+    /// Whether a fenced failure or release aborts the job's handler, as an unfenced one does. Other changes ignore
+    /// it, and so do servers before 0.4.
+    #[serde(skip)]
+    pub abort: bool,
 }
 
 impl JobTarget {
@@ -120,6 +124,7 @@ impl JobTarget {
             output: None,
             output_error: None,
             delay: None,
+            abort: false,
         }
     }
 }
@@ -147,13 +152,22 @@ struct Fetched {
 
 #[derive(Serialize)]
 struct Change<'a> {
-    jobs: &'a [JobTarget],
+    jobs: Vec<Item<'a>>,
     #[serde(flatten)]
     flags: BTreeMap<&'a str, bool>,
 }
 
+#[derive(Serialize)]
+struct Item<'a> {
+    #[serde(flatten)]
+    job: &'a JobTarget,
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    abort: bool,
+}
+
 impl<'a> Change<'a> {
-    fn new(jobs: &'a [JobTarget], flag: Option<&'a str>) -> Self {
+    fn new(jobs: &'a [JobTarget], flag: Option<&'a str>, may_abort: bool) -> Self {
+        let jobs = jobs.iter().map(|job| Item { job, abort: may_abort && job.abort }).collect();
         Self { jobs, flags: flag.map(|name| (name, true)).into_iter().collect() }
     }
 }
@@ -194,7 +208,7 @@ impl Jobs {
         job: &JobTarget,
         timeout: Duration,
     ) -> Result<bool, Error> {
-        let call = self.verb(queue, verb, &Change::new(std::slice::from_ref(job), flag));
+        let call = self.verb(queue, verb, &Change::new(std::slice::from_ref(job), flag, false));
         Ok(!self.client.fetch_once::<Affected>(call.within(timeout)).await?.ids.is_empty())
     }
 
@@ -264,7 +278,14 @@ impl Jobs {
         // A retry count is not enough: a released job is fetched again with the same one.
         let is_fenced = jobs.iter().all(|job| job.lease_generation.is_some());
         let after = if is_fenced { AfterUnknown::Retry } else { AfterUnknown::Stop };
-        let body = Change::new(jobs, flag);
-        Ok(self.attempt::<Affected>(self.verb(queue, verb, &body), after).await.finish()?.ids)
+        let mut aborts = matches!(verb, "fail" | "release") && jobs.iter().any(|job| job.abort);
+        loop {
+            let call = self.verb(queue, verb, &Change::new(jobs, flag, aborts));
+            match self.attempt::<Affected>(call, after).await.finish() {
+                // Servers before 0.4 reject `abort`.
+                Err(error) if aborts && error.code() == Some(&ErrorCode::UnknownField) => aborts = false,
+                result => return result.map(|affected| affected.ids),
+            }
+        }
     }
 }

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use millpond_client::jobs::{
     ActiveJob, Cancellation, DeleteJobQueue, FetchOptions, JobQueueUpdate, JobState, JobTally, JobTarget,
-    JobWorker, JobWorkerEvent, Jobs,
+    JobWorker, JobWorkerEvent, Jobs, WorkerState,
 };
 use millpond_client::{CancellationToken, Error};
 use millpond_test_wait::eventually_async;
@@ -27,7 +27,7 @@ struct SlowWorker {
 }
 
 impl SlowWorker {
-    /// Sends a job, and returns once its handler has started.
+    /// Sends a job, and returns once its handler has started and the server has the worker's first watch.
     async fn start(server: &Server, worker: JobWorker) -> Self {
         let (job_id, started, finish, stop) = (send(server, 1).await, never(), never(), never());
         let (has_started, may_finish) = (started.clone(), finish.clone());
@@ -45,6 +45,11 @@ impl SlowWorker {
         let worker = worker.concurrency(2).cleanup_timeout(Duration::from_secs(55));
         let running = tokio::spawn(worker.run(stop.clone(), handler));
         started.cancelled().await;
+        eventually_async("the worker is connected", async || {
+            let workers = server.client.jobs().list_workers(Some("q")).await.unwrap();
+            workers.iter().any(|own| own.state == WorkerState::Connected)
+        })
+        .await;
         Self { job_id, finish, stop, running }
     }
 
@@ -56,11 +61,14 @@ impl SlowWorker {
 }
 
 async fn end(jobs: &Jobs, how: &str, id: &str) {
-    let unfenced = [JobTarget::new(id)];
+    let (unfenced, looked_up) = ([JobTarget::new(id)], [jobs.get("q", id).await.unwrap().target()]);
     let ended = match how {
         "cancel" => jobs.cancel("q", &unfenced).await.map(drop),
         "fail" => jobs.fail("q", &unfenced).await.map(drop),
         "release" => jobs.release("q", &unfenced).await.map(drop),
+        "fenced cancel" => jobs.cancel("q", &looked_up).await.map(drop),
+        "fenced fail" => jobs.fail("q", &looked_up).await.map(drop),
+        "fenced release" => jobs.release("q", &looked_up).await.map(drop),
         "delete" => jobs.delete("q", &unfenced).await.map(drop),
         "purge" => jobs.purge("q", &[JobState::Active]).await.map(drop),
         _ => jobs.delete_queue("q", DeleteJobQueue::default()).await,
@@ -83,7 +91,8 @@ async fn await_completed(server: &Server, id: &str) {
 
 #[tokio::test]
 async fn however_a_job_ends_its_handler_is_cancelled_and_its_last_lines_are_stored() {
-    for how in ["cancel", "fail", "release", "delete", "purge", "delete the queue"] {
+    let keep_job = ["cancel", "fail", "release", "fenced cancel", "fenced fail", "fenced release"];
+    for how in keep_job.into_iter().chain(["delete", "purge", "delete the queue"]) {
         let server = server(|_| {}).await;
         let route = |verb: &str, _: &str| if verb == "touch" { Route::Hang } else { Route::Forward };
         let proxy = Proxy::start(&server, route).await;
@@ -93,7 +102,7 @@ async fn however_a_job_ends_its_handler_is_cancelled_and_its_last_lines_are_stor
         end(&server.client.jobs(), how, &id).await;
         assert_eq!(acknowledged(&proxy, |_| true).await, json!([id]), "{how}");
         assert_eq!(slow.stop().await, [0, 0, 0, 1], "{how}");
-        if matches!(how, "cancel" | "fail" | "release") {
+        if keep_job.contains(&how) {
             assert_eq!(lines(&get(&server, &id).await), ["cleaned up"], "{how}");
         }
     }
@@ -146,4 +155,19 @@ async fn with_an_older_server_watches_omit_the_stopping_jobs() {
     end(&server.client.jobs(), "cancel", &slow.job_id).await;
     acknowledged(&proxy, Value::is_null).await;
     assert_eq!((slow.stop().await, errors.load(Ordering::SeqCst)), ([0, 0, 0, 1], 0));
+}
+
+#[tokio::test]
+async fn with_an_older_server_a_release_is_repeated_without_abort() {
+    let server = server(|_| {}).await;
+    let route = |_: &str, body: &str| match body.contains("abort") {
+        true => Route::Problem(400, "unknown_field"),
+        false => Route::Forward,
+    };
+    let (proxy, id) = (Proxy::start(&server, route).await, send(&server, 1).await);
+    let mut target = server.client.jobs().fetch("q", &FetchOptions::default()).await.unwrap()[0].target();
+    assert!(!target.abort);
+    target.abort = true;
+    assert_eq!(proxy.client.jobs().release("q", &[target]).await.unwrap(), [id]);
+    assert_eq!(proxy.bodies("release").len(), 2);
 }

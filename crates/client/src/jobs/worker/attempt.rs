@@ -42,10 +42,10 @@ pub(super) async fn run(lease: Lease, job: Job) {
         () = attempt(&lease, job, &mut handler) => {}
         never = heartbeats => match never {},
     }
-    // A handler that blocks its thread cannot be dropped, so its job is stopping until it yields.
+    // A handler that blocks its thread cannot be dropped, so its job is still stopping.
     handler.try_join_next();
     if !handler.is_empty() {
-        lease.subscription.end_lease();
+        lease.subscription.give_up_slot();
     }
 }
 

@@ -21,6 +21,8 @@ use crate::wire;
 const EARLY_RETENTION: Duration = RESPONSE_TIMEOUT.saturating_mul(2);
 /// The server's limit on the stopping jobs of one queue in a watch.
 const STOPPING_MAX: usize = 1_000;
+/// How long an attempt that has given up its slot is still listed. The server holds its place no longer.
+const LISTED_WITHOUT_SLOT: Duration = Duration::from_secs(30);
 
 /// The identity of an attempt. The copies of a published job share an ID, so it includes the queue.
 #[derive(Clone, PartialEq, Eq, Hash, Deserialize)]
@@ -56,9 +58,15 @@ struct State {
 struct Running {
     worker_key: u64,
     token: CancellationToken,
+    listed_until: Option<Instant>,
 }
 
 impl State {
+    fn is_listed(&self, attempt: &AttemptKey) -> bool {
+        let until = self.running.get(attempt).and_then(|running| running.listed_until);
+        until.is_none_or(|until| Instant::now() < until)
+    }
+
     fn end_lease(&mut self, attempt: &AttemptKey) {
         let Some(running) = self.running.get(attempt) else { return };
         running.token.cancel();
@@ -76,7 +84,8 @@ impl Cancellations {
     /// Returns the IDs of one worker's stopping jobs.
     pub(super) fn stopping(&self, worker_key: u64) -> Vec<String> {
         let state = lock(&self.0);
-        let own = state.stopping.iter().filter(|(_, key)| **key == worker_key);
+        let own =
+            state.stopping.iter().filter(|(attempt, key)| **key == worker_key && state.is_listed(attempt));
         // A job that was released can be stopping under two leases.
         let ids: BTreeSet<&String> = own.map(|(attempt, _)| &attempt.id).collect();
         ids.into_iter().take(STOPPING_MAX).cloned().collect()
@@ -104,7 +113,9 @@ impl Cancellations {
         if state.early.remove(&attempt).is_some() {
             token.cancel();
         }
-        state.running.insert(attempt.clone(), Running { worker_key, token: token.clone() });
+        state
+            .running
+            .insert(attempt.clone(), Running { worker_key, token: token.clone(), listed_until: None });
         Subscription { token, attempt, cancellations: self.clone() }
     }
 }
@@ -120,6 +131,15 @@ impl Subscription {
     /// Cancels the token and lists the attempt as stopping, as a notice does.
     pub(super) fn end_lease(&self) {
         lock(&self.cancellations.0).end_lease(&self.attempt);
+    }
+
+    /// Ends the lease of a handler that cannot be dropped, and limits how long watches list it.
+    pub(super) fn give_up_slot(&self) {
+        let mut state = lock(&self.cancellations.0);
+        state.end_lease(&self.attempt);
+        if let Some(running) = state.running.get_mut(&self.attempt) {
+            running.listed_until = Some(Instant::now() + LISTED_WITHOUT_SLOT);
+        }
     }
 }
 
@@ -154,6 +174,17 @@ mod tests {
         assert_eq!(all.stopping(7), ["j"]);
         drop(second);
         assert!(all.stopping(7).is_empty());
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn an_attempt_without_a_slot_is_listed_for_a_limited_time() {
+        let all = Cancellations::new(Arc::default());
+        let (blocked, cleaning_up) = (all.subscribe(7, key("q", 1)), all.subscribe(8, key("q", 2)));
+        blocked.give_up_slot();
+        cleaning_up.end_lease();
+        assert_eq!(all.stopping(7), ["j"]);
+        tokio::time::advance(LISTED_WITHOUT_SLOT).await;
+        assert!(all.stopping(7).is_empty() && all.stopping(8) == ["j"]);
     }
 
     #[tokio::test(start_paused = true)]

@@ -20,7 +20,7 @@ const HOLD_MAX: Duration = Duration::from_secs(14 * 86_400);
 #[non_exhaustive]
 pub enum Cancellation {
     /// The lease expired, or another client cancelled, deleted or settled the job. The handler's result is
-    /// discarded, but its progress and logs are stored.
+    /// discarded. Its progress and logs are still stored only if another client aborted it.
     LeaseLost,
     /// The worker was interrupted, or its stop timed out. The job is released unless the handler returns `Ok`.
     Stopped,

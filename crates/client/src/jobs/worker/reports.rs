@@ -133,7 +133,7 @@ impl<'a> Reporter<'a> {
     }
 
     /// Sends the unacknowledged report until the server has accepted or rejected it. The server stores it even if
-    /// the lease has ended.
+    /// another client has aborted the attempt.
     async fn send(&mut self) {
         let (Some(report), run) = (&self.unacknowledged, &self.lease.run) else { return };
         loop {
