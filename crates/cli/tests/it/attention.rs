@@ -73,3 +73,15 @@ fn a_job_without_its_output_shows_why() {
     assert!(page.lines().any(|line| line.starts_with("output error ") && line.ends_with("BigInt")), "{page}");
     assert_eq!(server.json_one("job-show", &[QUEUE, &id])["output_error"], "it is a BigInt");
 }
+
+#[test]
+fn a_notification_shows_why_its_job_has_no_output() {
+    let (_directory, server) = server(&[]);
+    server.json_one("job-queue-create", &["done"]);
+    let id = send(&server, &["--set", "on_complete=done"]);
+    fetch(&server, &[]);
+    let body = json!({ "jobs": [{ "id": id, "output_error": "it is a BigInt" }] });
+    let (status, response) = server.post(&format!("/v1/jobQueues/{QUEUE}:complete"), &body);
+    assert_eq!(status, 200, "{response}");
+    assert_eq!(server.json_one("job-list", &["done"])["source"]["output_error"], "it is a BigInt");
+}

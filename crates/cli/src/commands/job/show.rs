@@ -78,6 +78,7 @@ fn describe(job: &Job, parents: &[JobReference], children: &[JobReference]) -> S
         ("children", list(children)),
         ("source", source.map(|source| format!("{} in {}", source.id, source.queue)).unwrap_or_default()),
         ("source output", json(source.and_then(|source| source.output.as_deref()))),
+        ("source output error", source.and_then(|source| source.output_error.clone()).unwrap_or_default()),
         ("trace context", trace.join(", ")),
     ];
     let settings = settings(&job.settings);

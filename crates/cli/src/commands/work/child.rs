@@ -223,15 +223,13 @@ pub(super) async fn supervise(
 /// Terminates the command's process groups with SIGTERM, and with SIGKILL after the grace period.
 async fn ended(mut child: Child, mut groups: Groups, reason: &str) -> Ended {
     groups.signal(Signal::TERM);
-    let over = async {
-        let status = child.wait().await;
-        // The shell may exit long before its children. Its ID is not reused while its group has members, so
-        // this still checks the same group.
+    // The shell may exit long before its children, or after them. Each check drops the groups that have emptied.
+    let emptied = async {
         while groups.have_processes() {
             tokio::time::sleep(POLL_INTERVAL).await;
         }
-        status
     };
+    let over = async { tokio::join!(child.wait(), emptied).0 };
     let status = if let Ok(status) = tokio::time::timeout(TERMINATE_GRACE, over).await {
         groups.let_go();
         status

@@ -35,6 +35,7 @@ impl Groups {
     }
 
     pub(super) fn signal(&mut self, signal: Signal) {
+        self.forget_empty();
         // The search comes first, because a process loses its children when it exits.
         for group in self.started_by_descendants() {
             self.add(group);
@@ -45,8 +46,20 @@ impl Groups {
         }
     }
 
-    pub(super) fn have_processes(&self) -> bool {
-        self.0.iter().any(|group| test_kill_process_group(*group).is_ok())
+    pub(super) fn have_processes(&mut self) -> bool {
+        self.forget_empty();
+        !self.0.is_empty()
+    }
+
+    /// Drops the groups without a process, because another process can get their IDs.
+    fn forget_empty(&mut self) {
+        self.0.retain(|group| {
+            let has_processes = test_kill_process_group(*group).is_ok();
+            if !has_processes {
+                watchdog::forget(*group);
+            }
+            has_processes
+        });
     }
 
     pub(super) fn let_go(&mut self) {
@@ -58,6 +71,10 @@ impl Groups {
         let (mut parents, mut found) = (self.0.clone(), Vec::new());
         while let Some(parent) = parents.pop() {
             for child in children(parent).into_iter().filter(|child| !self.0.contains(child)) {
+                // Other processes may use it, and it drains and exits by itself once its parent has.
+                if is_attached_server(child) {
+                    continue;
+                }
                 if getpgid(Some(child)) == Ok(child) {
                     found.push(child);
                 }
@@ -91,6 +108,10 @@ fn children(parent: Pid) -> Vec<Pid> {
     children
 }
 
+fn is_attached_server(process: Pid) -> bool {
+    fs::read(format!("/proc/{process}/cmdline")).is_ok_and(|line| line.ends_with(b"\0serve\0--attached\0"))
+}
+
 /// Parses the ID of a process or group. It is never 1, because a signal to that group reaches every process.
 pub(super) fn parse_id(text: &str) -> Option<Pid> {
     Pid::from_raw(text.parse::<i32>().ok().filter(|id| *id > 1)?)
@@ -98,7 +119,22 @@ pub(super) fn parse_id(text: &str) -> Option<Pid> {
 
 #[cfg(test)]
 mod tests {
+    use std::mem::ManuallyDrop;
+    use std::os::unix::process::CommandExt as _;
+    use std::process::{Command, Stdio};
+
     use super::*;
+
+    #[test]
+    fn a_group_is_forgotten_once_it_is_empty() {
+        let mut child = Command::new("cat").stdin(Stdio::piped()).process_group(0).spawn().expect("it runs");
+        // A failure must not signal an ID that is free again.
+        let mut groups = ManuallyDrop::new(Groups::adopt(Pid::from_child(&child)));
+        assert!(groups.have_processes());
+        // Waiting closes its stdin.
+        child.wait().expect("it ends");
+        assert!(!groups.have_processes() && groups.0.is_empty());
+    }
 
     #[test]
     fn only_the_id_of_an_ordinary_process_is_parsed() {
