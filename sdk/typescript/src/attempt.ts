@@ -35,11 +35,8 @@ export interface Rules<J extends LeasedJob> extends Holder {
   stopped(job: J): Settlement
   /** Holds the queue for a settlement with `holdMs`. It must not reject. */
   hold?(delayMs: number): Promise<void>
-  /**
-   * Receives, possibly more than once, a lease that ends before its handler has ended and sent its last report.
-   * `running` is the handler's promise, if it still runs.
-   */
-  onOutlived?(lease: Lease<J>, running: Promise<void> | undefined): void
+  /** Receives, possibly more than once, a lease that ends before its handler has ended and sent its last report. */
+  onOutlived?(lease: Lease<J>, attempt: Attempt<J>): void
   /** The queue's name in spans. Default: `queue`. */
   destination?: string
   /** Default: a third of the shortest heartbeat. */
@@ -130,7 +127,7 @@ export class Attempt<J extends LeasedJob = LeasedJob> {
       const cancellation = lease.state !== 'ended' && cancellationOf(lease.job)
       if (!cancellation) continue
       lease.loss ??= leaseLost(lease.job.id, cancellation.reason ?? 'cancelled')
-      this.#rules.onOutlived?.(lease, this.running)
+      this.#rules.onOutlived?.(lease, this)
       if (this.#state === 'running' && !lease.settledByHandler) this.#controller(lease).abort((reason = lease.loss))
     }
     if (reason && this.#held().every((lease) => lease.loss && !lease.settledByHandler))
@@ -220,7 +217,7 @@ export class Attempt<J extends LeasedJob = LeasedJob> {
       for (const lease of due) this.#early.set(lease, this.#failEarly(lease, failure, error))
       this.#scheduleTimeout(startedAt)
       for (const lease of due) {
-        this.#rules.onOutlived?.(lease, this.running)
+        this.#rules.onOutlived?.(lease, this)
         this.#controller(lease).abort(error)
       }
     })
@@ -252,7 +249,7 @@ export class Attempt<J extends LeasedJob = LeasedJob> {
   }
 
   #onLost(lease: Lease<J>): void {
-    if (lease.loss) this.#rules.onOutlived?.(lease, this.running)
+    if (lease.loss) this.#rules.onOutlived?.(lease, this)
     if (this.#state !== 'running' || lease.state !== 'ended' || this.#early.has(lease)) return
     const reason = lease.loss ?? leaseLost(lease.job.id)
     this.#controller(lease).abort(reason)
@@ -265,7 +262,7 @@ export class Attempt<J extends LeasedJob = LeasedJob> {
     this.#abortReason = abortReason
     clearTimeout(this.#timeout)
     this.#resolve(settlementOf)
-    if (this.running) for (const lease of this.leases) this.#rules.onOutlived?.(lease, this.running)
+    if (this.running) for (const lease of this.leases) this.#rules.onOutlived?.(lease, this)
     if (this.#rules.signals === 'job') for (const controller of this.#controllers.values()) controller.abort()
     else if (abortReason) for (const controller of this.#controllers.values()) controller.abort(abortReason)
   }

@@ -47,10 +47,11 @@ export function sleep(delayMs: number, signal?: AbortSignal): Promise<void> {
   })
 }
 
-/** Waits for `work` until `deadline`, and returns whether it ended. */
-export async function until(deadline: number, work: Promise<unknown>): Promise<boolean> {
+/** Waits for `work` until `deadline`, and returns whether it ended. With `unref`, the process can exit meanwhile. */
+export async function until(deadline: number, work: Promise<unknown>, { unref = false } = {}): Promise<boolean> {
   let timer: NodeJS.Timeout | undefined
   const late = new Promise<boolean>((resolve) => (timer = setTimer(deadline, () => resolve(false))))
+  if (unref) timer?.unref()
   try {
     return await Promise.race([work.then(() => true), late])
   } finally {

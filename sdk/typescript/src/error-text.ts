@@ -3,7 +3,7 @@
 import { inspect } from 'node:util'
 
 import { messageOf } from './errors.js'
-import { causesOf, codeOf, isError, redactText } from './stored-error.js'
+import { causesOf, codeOf, isError, redactText, storedError } from './stored-error.js'
 
 /** The server's limit. */
 const ERROR_BYTES_MAX = 2048
@@ -45,7 +45,10 @@ function describe(error: Error): string {
 
 function heading(thrown: unknown): string {
   if (typeof thrown === 'string') return redactText(thrown)
-  if (!isError(thrown)) return redactText(inspect(thrown, { breakLength: Infinity }))
+  if (!isError(thrown)) {
+    const redacted = typeof thrown === 'object' && thrown !== null ? storedError(thrown) : thrown
+    return redactText(inspect(redacted, { breakLength: Infinity }))
+  }
   const message = thrown.message || (thrown instanceof AggregateError ? messageOf(thrown) : '')
   return redactText(message ? `${thrown.name}: ${message}` : thrown.name)
 }

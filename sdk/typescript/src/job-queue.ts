@@ -13,19 +13,13 @@ import type { Session } from './session.js'
 import { isError, storedError } from './stored-error.js'
 import { postJobs, withCarrier } from './tracing/carrier.js'
 import type * as T from './types.js'
-import { JOBS_PER_REQUEST, type Cancellation, type FetchRequest, type JobInput, type SettleVerb } from './wire.js'
+import { JOBS_PER_REQUEST, type FetchRequest, type JobInput, type SettleVerb } from './wire.js'
 import { Worker, type BatchWorkerOptions, type WorkerOptions } from './worker.js'
 
 /** Declared so that an option which the call does not have is refused instead of ignored. */
 type NoOptions = Record<string, never>
 type Targets = T.JobTarget | readonly T.JobTarget[]
-
-/** The calls that abort a handler, and that the server reports to its worker only if they have no fence. */
-const ABORT_REASONS: Partial<Record<SettleVerb, Cancellation['reason']>> = {
-  delete: 'deleted',
-  fail: 'failed',
-  release: 'released'
-}
+type Target = { id: string; leaseGeneration?: string; abort?: true }
 
 /** A handle to a job queue. Creating the handle sends no request. */
 export class JobQueue<Data = unknown, Output = unknown> {
@@ -341,7 +335,7 @@ export class JobQueue<Data = unknown, Output = unknown> {
       if (typeof job?.id !== 'string') throw invalidField('jobs', job, 'job IDs or jobs')
       return job
     })
-    const rest = given.map(({ id, leaseGeneration }) => ({ id, leaseGeneration }))
+    const rest = given.map((job) => targetOf(verb, job))
     const settles = !['touch', 'resume', 'retry'].includes(verb)
     if (settles && !(options as { finishActive?: boolean }).finishActive) this.#session.noteSettled(this.name, given)
     // Without a fence, a repeated call could hit the job's next attempt.
@@ -349,26 +343,28 @@ export class JobQueue<Data = unknown, Output = unknown> {
     const post = async () => {
       const ids: string[] = []
       while (rest.length > 0) {
-        const jobs = rest.splice(0, JOBS_PER_REQUEST)
-        const response = await this.#post<{ ids: string[] }>(verb, { ...options, jobs }, { idempotent })
-        this.#abortOwnHandlers(verb, jobs, response.ids)
-        ids.push(...response.ids)
+        ids.push(...(await this.#postTargets(verb, options, rest.splice(0, JOBS_PER_REQUEST), idempotent)))
       }
       return ids
     }
     return settles && given.length > 0 ? this.#session.tracing.settle(verb, this.name, given, post) : post()
   }
 
-  /** Aborts the handlers of fenced jobs: one from `getJob` has a fence, although the caller is not its handler. */
-  #abortOwnHandlers(verb: SettleVerb, jobs: { id: string; leaseGeneration?: string }[], affectedIds: string[]): void {
-    const reason = ABORT_REASONS[verb]
-    if (!reason) return
-    const affected = new Set(affectedIds)
-    const ended = jobs.flatMap(({ id, leaseGeneration }) =>
-      leaseGeneration && affected.has(id) ? { queue: this.name, id, lease_generation: leaseGeneration, reason } : []
-    )
-    this.#session.watchers.notify(ended)
+  async #postTargets(verb: SettleVerb, options: object, jobs: Target[], idempotent: boolean): Promise<string[]> {
+    try {
+      return (await this.#post<{ ids: string[] }>(verb, { ...options, jobs }, { idempotent })).ids
+    } catch (error) {
+      if (!hasCode(error, 'unknown_field') || !jobs.some(({ abort }) => abort)) throw error
+      // An older server cannot abort the handler.
+      return this.#postTargets(verb, options, jobs.map((job) => ({ ...job, abort: undefined })), idempotent)
+    }
   }
+}
+
+/** Only a lookup or a search names a job's worker, so such a job's fence does not show that its handler is calling. */
+function targetOf(verb: SettleVerb, job: { id: string; leaseGeneration?: string; worker?: unknown }): Target {
+  const aborts = (verb === 'fail' || verb === 'release') && typeof job.worker === 'string'
+  return { id: job.id, leaseGeneration: job.leaseGeneration, abort: aborts || undefined }
 }
 
 function createdId(result: T.SendResult): string[] {

@@ -1,7 +1,7 @@
 /**
  * Buffers the progress and log lines of one attempt, and sends them in numbered reports, one at a time. A report that
  * cannot be stored is given up, so that it never costs the job its attempt. Reports go on after the lease is lost,
- * because the server stores them until the job completes or starts again.
+ * because the server stores those of a handler that another client has aborted, until the job starts again.
  */
 
 import { endOfTick, now, setTimer, sleep, until } from './clock.js'

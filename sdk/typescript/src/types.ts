@@ -147,6 +147,8 @@ export interface Job<Data = unknown, Output = unknown> extends StoredJobOptions 
     retryCount: number
     state?: JobState
     output?: unknown
+    /** Why the original completed without an output. */
+    outputError?: string
   }
   /** The first job in a chain of dead letters and redrives. */
   rootId?: string

@@ -44,11 +44,6 @@ export class Watchers {
     return new Watch(watcher, queue, Math.min(slots, SLOTS_MAX), filter)
   }
 
-  /** Passes on the end of leases that the server does not report. */
-  notify(cancelled: Cancellation[]): void {
-    for (const watcher of this.#watchers) watcher.notify(cancelled)
-  }
-
   async drain(): Promise<void> {
     await Promise.all(this.#watchers.map(({ fetcher }) => fetcher.drain()))
   }
@@ -172,10 +167,6 @@ class Watcher {
     return now() >= this.#lacksStoppingUntil
   }
 
-  notify(cancelled: Cancellation[]): void {
-    for (const watch of this.watches) watch.onCancelled?.(cancelled)
-  }
-
   /** Sends a new watch unless the one in flight has this entry as it is now. */
   cover(watch: Watch): void {
     if (this.#listed?.get(watch) !== watch.interest) this.renewSoon()
@@ -225,7 +216,7 @@ class Watcher {
       ({ ready, cancelled }) => {
         if (cancelled) {
           this.#lastCancellation = Math.max(this.#lastCancellation, cancelled.at(-1)?.number ?? 0)
-          this.notify(cancelled)
+          for (const watch of this.watches) watch.onCancelled?.(cancelled)
         }
         const woken = ready.flatMap((index) => watches[index] ?? [])
         this.#onResponse(listed, woken)

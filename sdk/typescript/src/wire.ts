@@ -96,6 +96,7 @@ export interface JobSource {
   retry_count: number
   state?: JobState
   output?: unknown
+  output_error?: string
 }
 
 export interface Job extends FetchedJob, StoredOptions {

@@ -25,6 +25,8 @@ import { JOBS_PER_REQUEST, LONG_POLL, type Cancellation, type FetchRequest, type
 
 const RECONNECT_MS = 1000
 const STOP_TIMEOUT_MS = 30_000
+/** How long a handler that has given up its slot is still listed as stopping. The server holds its place no longer. */
+const STOPPING_MS = 30_000
 const CONCURRENCY_MAX = 10_000
 /** The share of the time that the worker must spend on responses for a second fetch in flight to pay. */
 const BUSY_SHARE_MIN = 1 / 6
@@ -162,7 +164,7 @@ export class Worker {
     if (program.watchesCancellations) {
       this.#watch.onCancelled = (cancelled) => this.#onCancelled(cancelled)
       this.#watch.stopping = () => Array.from(this.#outlived, ({ job }) => job.id)
-      this.#rules.onOutlived = (lease, running) => void this.#listAsStopping(lease, running)
+      this.#rules.onOutlived = (lease, attempt) => void this.#listAsStopping(lease, attempt)
     }
 
     const stop = () => void this.stop()
@@ -335,11 +337,14 @@ export class Worker {
   }
 
   /** Keeps the server from starting anything in the place of a cancelled job while its handler runs. */
-  async #listAsStopping(lease: Lease, running: Promise<void> | undefined): Promise<void> {
+  async #listAsStopping(lease: Lease, { running, handled }: Attempt<ActiveJob>): Promise<void> {
     if (this.#outlived.has(lease)) return
     this.#outlived.add(lease)
     this.#watch.refreshStopping()
-    await running
+    if (running) {
+      await handled
+      await until(now() + STOPPING_MS, running, { unref: true })
+    }
     // The server would refuse the report once the job has started again.
     await lease.flushReports()
     this.#outlived.delete(lease)

@@ -2,7 +2,7 @@ import assert from 'node:assert/strict'
 import { once } from 'node:events'
 import { describe, test } from 'node:test'
 
-import { untilState, useClient } from './support/client.mjs'
+import { collect, untilState, useClient } from './support/client.mjs'
 import { eventually } from './support/wait.mjs'
 
 const untilNotified = (proxy) =>
@@ -70,12 +70,18 @@ describe('cancelling a job', () => {
   })
 })
 
-/** Starts a worker through a proxy. Each of `calls` is a handler's job and context, and runs until its `finish`. */
+/**
+ * Starts a worker through a proxy, and waits for its first watch, without which the server holds no place. Each of
+ * `calls` is a handler's job and context, and runs until its `finish`.
+ */
 async function workByHand(t, queue, options) {
   const { proxy, proxied } = await throughProxy(t, queue)
   const [calls, errors] = [[], []]
   const handler = (job, context) => new Promise((finish) => calls.push({ ...context, job, finish }))
   const worker = await proxied.work(handler, { onError: ({ code }) => errors.push(code), ...options })
+  await eventually('the worker is connected', async () =>
+    (await collect(fixture.millpond.workers(queue.name))).some(({ state }) => state === 'connected')
+  )
   const watches = () => proxy.requests.filter(({ url }) => url.endsWith(':watch')).map(({ body }) => JSON.parse(body))
   const untilStopping = (...ids) =>
     eventually(`stopping is [${ids}]`, () => `${watches().at(-1)?.queues[0].stopping ?? ''}` === `${ids}`)
@@ -84,18 +90,18 @@ async function workByHand(t, queue, options) {
 
 describe('a handler is aborted with the reason', () => {
   const fenced = (verb) => async (queue, id) => queue[verb](await queue.getJob(id))
-  for (const [call, reason, end, clients = ['another', 'its own']] of [
+  for (const [call, reason, end] of [
     ['cancelJobs', 'cancelled', (queue, id) => queue.cancelJobs(id)],
     ['deleteJobs', 'deleted', (queue, id) => queue.deleteJobs(id)],
     ['purge', 'deleted', (queue) => queue.purge(['active'])],
     ['delete', 'deleted', (queue) => queue.delete()],
     ['fail', 'failed', (queue, id) => queue.fail(id)],
     ['release', 'released', (queue, id) => queue.release(id)],
-    ['a fenced deleteJobs', 'deleted', fenced('deleteJobs'), ['its own']],
-    ['a fenced fail', 'failed', fenced('fail'), ['its own']],
-    ['a fenced release', 'released', fenced('release'), ['its own']]
+    ['a fenced deleteJobs', 'deleted', fenced('deleteJobs')],
+    ['a fenced fail', 'failed', fenced('fail')],
+    ['a fenced release', 'released', fenced('release')]
   ]) {
-    for (const client of clients) {
+    for (const client of ['another', 'its own']) {
       test(`after ${call} by ${client} client`, async (t) => {
         const queue = await newQueue()
         const { id } = await queue.send({})
@@ -105,6 +111,19 @@ describe('a handler is aborted with the reason', () => {
         assert.deepEqual([code, message], ['lease_lost', `lost the lease of job ${id}: it was ${reason} while it ran`])
       })
     }
+  }
+})
+
+test('a job from a lookup is failed and released on a server without `abort`', async (t) => {
+  for (const [verb, state] of [['fail', 'failed'], ['release', 'created']]) {
+    const queue = await newQueue({ retryLimit: 0 })
+    const { id } = await queue.send({})
+    const { proxy, proxied } = await workByHand(t, queue)
+    proxy.lacks = 'abort'
+    assert.deepEqual(await proxied[verb](await queue.getJob(id)), [id])
+    const sent = proxy.requests.filter(({ url }) => url.endsWith(`:${verb}`))
+    assert.deepEqual(sent.map(({ body }) => JSON.parse(body).jobs[0].abort), [true, undefined])
+    assert.equal((await queue.getJob(id)).state, state)
   }
 })
 
@@ -176,7 +195,7 @@ describe('a handler that outlives its lease', () => {
     const queue = await newQueue()
     const { id } = await queue.send({})
     const { calls, untilStopping } = await workByHand(t, queue, { concurrency: 2 })
-    await queue.release(id)
+    await queue.release(await queue.getJob(id))
     await untilStopping(id)
     calls[0].progress('last')
     calls[0].finish()
@@ -186,14 +205,15 @@ describe('a handler that outlives its lease', () => {
   test('does not affect the next attempt of its job in the same worker', async (t) => {
     const queue = await newQueue()
     const { id } = await queue.send({})
-    const { proxied, calls, errors, untilStopping } = await workByHand(t, queue, { concurrency: 2 })
-    await proxied.release(await queue.getJob(id))
+    const { proxy, proxied, calls, errors } = await workByHand(t, queue, { concurrency: 2 })
+    await proxied.release(calls[0].job)
     await eventually('it starts again', () => calls[1])
-    await untilStopping(id)
     assert.deepEqual(await proxied.fail(calls[0].job), [])
     calls[0].finish('stale')
-    await untilStopping()
-    assert.deepEqual([calls[1].signal.aborted, (await queue.getJob(id)).state, errors], [false, 'active', []])
+    await eventually('its result is refused', () =>
+      proxy.requests.some(({ body, isPending }) => body.includes('"stale"') && isPending === false)
+    )
+    assert.deepEqual([calls[0].signal.aborted, calls[1].signal.aborted, (await queue.getJob(id)).state, errors], [false, false, 'active', []])
     await queue.cancelJobs(id)
     calls[1].finish()
     await eventually('the loss of the second lease is reported', () => errors.includes('lease_lost'))

@@ -28,7 +28,7 @@ describe('the error of a failed attempt', () => {
       [runInNewContext('new TypeError("other realm")'), /^TypeError: other realm\n +at /],
       [refused(), /^AggregateError: refused on IPv4; refused on IPv6\n/],
       [unreadable(), /^the thrown value cannot be read$/],
-      [cyclic, /code: 7n/],
+      [cyclic, /code: '7n'/],
       [null, /^null$/],
       [`\ud800${'€'.repeat(1000)}`, /^\ufffd€{681}$/],
       [' \n', /^none$/]

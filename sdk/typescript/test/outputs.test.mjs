@@ -103,3 +103,11 @@ describe('parentOutputs', () => {
     assert.deepEqual((await children.parents(ids.child, { includeOutputs: true })).map(({ ref }) => ref), ['good'])
   })
 })
+
+test('a notification says why its job has no output', async () => {
+  const notifications = await newQueue()
+  const queue = await newQueue({ onComplete: notifications.name })
+  await queue.send({})
+  await (await queue.work(() => 1n, { onError() {} })).stop()
+  assert.match((await notifications.fetch())[0].source.outputError, /BigInt/)
+})

@@ -22,6 +22,8 @@ test('no stored error has credentials, wherever the error holds them', () => {
       toJSON: () => ({ message: 'request failed', config: CREDENTIALS })
     }),
     new Error('request failed', { cause: new Error(CREDENTIALS.url) }),
+    new Error('request failed', { cause: { auth: { pass: 'hunter2' }, ...CREDENTIALS.headers } }),
+    { message: 'request failed', auth: { pass: 'hunter2' } },
     new AggregateError([Object.assign(new Error('request failed'), CREDENTIALS)]),
     { message: 'request failed', url: CREDENTIALS.url, password: 'hunter2' },
     `request failed: ${CREDENTIALS.url}`
