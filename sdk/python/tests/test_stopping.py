@@ -1,11 +1,14 @@
 """Tasks that still run after another client has ended their lease."""
 
+import dataclasses
 import json
 import threading
 from pathlib import Path
 
 import pytest
 from support import WAIT, eventually, finish, runs, started, unknown_field
+
+from millpond import Millpond
 
 
 @pytest.fixture
@@ -20,6 +23,11 @@ def stopping(watch):
     return {id for queue in watch["queues"] for id in queue.get("stopping", [])}
 
 
+def connected(app):
+    """Waits for the worker's first watch, without which the server holds no place."""
+    eventually(lambda: any(worker["state"] == "connected" for worker in app.workers()))
+
+
 def report(handle):
     job = handle.get()
     return job.logs, job.progress
@@ -31,7 +39,7 @@ def test_every_end_of_a_lease_stops_the_task_and_its_last_report_is_stored(tasks
     ends = {
         "cancelled": queue.cancel_jobs,
         "deleted": queue.delete_jobs,
-        "failed by another client": lambda handle: queue.fail(handle, terminal=True),
+        "failed by another client": lambda handle: queue.fail(handle.get(), terminal=True),
         "released by another client": queue.release,
     }
     jobs = {
@@ -39,6 +47,7 @@ def test_every_end_of_a_lease_stops_the_task_and_its_last_report_is_stored(tasks
         for kind, task in [("def", tasks.clean_up), ("async", tasks.aclean_up)]
         for cause in ends
     }
+    connected(tasks.app)
     for name, (cause, handle) in jobs.items():
         started(f"{name}-work")
         ends[cause](handle)
@@ -65,7 +74,7 @@ def test_a_job_keeps_its_key_until_its_task_has_ended_and_drain_waits_for_the_ne
     queue = tasks.app.declare_queue("single", policy="singleton")
     first, second = tasks.app.enqueue_all(tasks.clean_up.using(queue="single").prepare("a") for _ in range(2))
     process = worker("--queues", "single", "--drain", STORE=proxy.url)
-    started("a-work")
+    started("a-work"), connected(tasks.app)
     first.cancel()
     eventually(lambda: sum(stopping(watch) == {first.id} for watch in watches) > 1)
     assert queue.fetch() == []
@@ -120,3 +129,22 @@ def test_a_server_that_does_not_know_stopping_still_reports_cancellations(tasks,
         started(name)
         eventually(lambda: refused)
     assert len(refused) == 1
+
+
+@pytest.mark.parametrize("verb", ["fail", "release"])
+def test_only_a_job_that_names_its_worker_is_aborted_and_an_older_server_gets_the_call_without(proxy, verb):
+    aborts = []
+
+    def refuse(path, body):
+        if path.endswith(f":{verb}"):
+            aborts.append(json.loads(body)["jobs"][0].get("abort"))
+        return b'"abort"' in body and unknown_field("jobs[0].abort")
+
+    proxy.before = refuse
+    with Millpond(url=proxy.url) as app:
+        queue = app.job_queue("q")
+        queue.send(), queue.send()
+        fetched, other = queue.fetch(2)
+        for job in [fetched, dataclasses.replace(other, worker="host:1")]:
+            assert getattr(queue, verb)(job) == [job.id]
+    assert aborts == [None, True, None]

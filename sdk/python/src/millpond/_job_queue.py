@@ -7,7 +7,7 @@ from uuid import UUID
 
 from . import _tracing
 from ._client import Client, linked_queues
-from ._errors import invalid_field, seconds
+from ._errors import MillpondError, invalid_field, seconds
 from ._handle import JobHandle
 from ._json import copy_json
 from ._names import check_id, check_name, retry_key
@@ -245,18 +245,30 @@ class JobQueue:
 
     def _change(self, verb: str, jobs: Targets, **fields: object) -> Operation[list[str]]:
         targets = [jobs] if isinstance(jobs, str) or not isinstance(jobs, Iterable) else jobs
-        addresses = [_address(job) for job in targets]
+        may_abort = verb in ("fail", "release")
+        addresses = [_address(job, may_abort=may_abort) for job in targets]
         if not addresses:
             return []
         fenced = all("lease_generation" in address for address in addresses)
+        body = given(**fields) | {"jobs": addresses}
         with _tracing.span(self._client, verb, self.name, addresses):
-            return list((yield from self._post(verb, given(**fields) | {"jobs": addresses}, idempotent=fenced))["ids"])
+            try:
+                return list((yield from self._post(verb, body, idempotent=fenced))["ids"])
+            except MillpondError as error:
+                if error.code != "unknown_field" or not any("abort" in address for address in addresses):
+                    raise
+            # An older server cannot abort the task.
+            for address in addresses:
+                address.pop("abort", None)
+            return list((yield from self._post(verb, body, idempotent=fenced))["ids"])
 
     def _post(self, verb: str, body: Wire, *, idempotent: bool = False, wait: float = 0) -> Operation[Any]:
         return self._client.connection.request("POST", f"{self._path}:{verb}", body, idempotent=idempotent, wait=wait)
 
 
-def _address(job: Target) -> Wire:
+def _address(job: Target, *, may_abort: bool = False) -> Wire:
     if isinstance(job, Job):
-        return given(id=job.id, lease_generation=job.raw.get("lease_generation"))
+        address = given(id=job.id, lease_generation=job.raw.get("lease_generation"))
+        # Only a lookup or a search names the worker, so such a job's fence does not show that its task is calling.
+        return address | {"abort": True} if may_abort and job.worker else address
     return {"id": job.id if isinstance(job, JobHandle) else check_id(job)}

@@ -42,7 +42,7 @@ class Job:
     worker: str | None
     """The name of the worker that holds an active job, if it identified itself."""
     source: Wire | None
-    """For a dead letter or a notification: the original job's `queue`, `id` and `output`."""
+    """For a dead letter or a notification: the original job's `queue`, `id`, and `output` or `output_error`."""
     flow_id: str | None
     create_time: datetime
     start_at: datetime

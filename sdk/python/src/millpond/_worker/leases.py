@@ -108,7 +108,7 @@ class Leases:
             del self._cancelled_early[next(iter(self._cancelled_early))]
 
     def report(self, lease: Lease, kind: str, value: object) -> None:
-        """Also applies after the lease has ended, because the server stores reports until the job starts again."""
+        """Also applies after the lease has ended, because the server stores reports after another client's abort."""
         lease.reporter = lease.reporter or Reporter(self._link, lease.queue, lease.fence)
         lease.reporter.add(kind, value)
 
