@@ -61,7 +61,9 @@ describe('result', { timeout: 120_000 }, () => {
   })
 
   test('names the job that superseded a released one', async () => {
-    const queue = await newQueue({ policy: 'stately' })
+    const queue = await newQueue({ policy: 'stately', retryDelayMs: 600_000 })
+    await queue.send({})
+    await queue.fail(await queue.fetch())
     await queue.send({})
     const [released] = await queue.fetch()
     const { id } = await queue.send({})
