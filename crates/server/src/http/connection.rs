@@ -239,12 +239,11 @@ mod tests {
         let (_client, stream) = duplex(4);
         let (budget, deliveries) = (Arc::new(Semaphore::new(3)), Deliveries::default());
         deliveries.hold(8, Arc::clone(&budget).try_acquire_many_owned(2).expect("there is room"));
-        let writer = tokio::spawn(async move {
+        let mut writer = tokio::spawn(async move {
             let mut tracked = Tracked::new(stream, deliveries);
             tracked.write_all(&[0; 8]).await
         });
-        tokio::time::sleep(3 * PACE_INTERVAL).await;
-        assert!(!writer.is_finished(), "no request waits");
+        assert!(tokio::time::timeout(3 * PACE_INTERVAL, &mut writer).await.is_err(), "no request waits");
 
         let waited = tokio::time::timeout(2 * PACE_INTERVAL, budget.acquire_many(2)).await;
         assert!(waited.is_ok(), "the memory is released");

@@ -48,9 +48,7 @@ impl Store {
             self.runs.remove(key);
         }
         self.runs.extend(changes.runs_put.iter().map(|row| ((row.cursor, row.first), *row)));
-        for id in &changes.triggers_removed {
-            self.triggers.remove(id);
-        }
+        self.triggers.retain(|id, _| !changes.triggers_removed.contains(id));
         self.triggers.extend(changes.triggers_put.iter().map(|row| (row.id.clone(), row.clone())));
         self.secret = changes.secret.unwrap_or(std::mem::take(&mut self.secret));
         for copy in &changes.copies {
@@ -61,8 +59,8 @@ impl Store {
             }
         }
         self.low_water.extend(changes.low_water.iter().map(|mark| (mark.order, mark.after)));
-        self.claims
-            .retain(|key, _| !changes.claims_removed.contains(key) && !changes.claims_released.contains(key));
+        self.claims.retain(|key, _| !changes.claims_removed.contains(key));
+        self.claims.retain(|key, _| !changes.claims_released.contains(key));
         self.environment = changes.environment;
         self.queues.extend(changes.queues_put.into_iter().map(|row| (row.number, row)));
         self.counters.extend(changes.counters.into_iter().map(|row| (row.queue, row)));

@@ -110,14 +110,6 @@ fn explain(view: &QueueView, terms: &Terms) -> Why {
 pub(crate) fn job_why(view: &JobQueueView) -> Why {
     let jobs = |count| JOBS.count(count);
     let (ready, failed) = (jobs(view.counts.ready), failed_count(view));
-    let busy = |workers, slots| {
-        let count = |count: u64, noun| format!("{count} {noun}{}", if count == 1 { "" } else { "s" });
-        format!(
-            "{ready} ready, but every slot is busy: {} with {}",
-            count(workers, "worker"),
-            count(slots, "slot")
-        )
-    };
     match (&view.why, &view.queue.why) {
         (Some(JobWhy::FilteredOut), _) => because(
             "filtered_out",
@@ -159,9 +151,11 @@ pub(crate) fn job_why(view: &JobQueueView) -> Why {
         (Some(JobWhy::Stopping(name, job)), _) => {
             because("cancelling", format!("{ready} ready, but {}", outlives(name, job)))
         }
-        (Some(JobWhy::WorkersBusy(workers, slots)), _) => because("workers_busy", busy(*workers, *slots)),
+        (Some(JobWhy::WorkersBusy(workers, slots)), _) => {
+            because("workers_busy", busy(&ready, *workers, *slots))
+        }
         (Some(JobWhy::WorkersStuck(workers, slots, name, job)), _) => {
-            because("workers_busy", format!("{}; {}", busy(*workers, *slots), outlives(name, job)))
+            because("workers_busy", format!("{}; {}", busy(&ready, *workers, *slots), outlives(name, job)))
         }
         (Some(JobWhy::WorkerMissing(name, seen_at, held)), _) => {
             let gone = format!("worker {name}, which has not been seen since {}", at(*seen_at));
@@ -182,6 +176,15 @@ pub(crate) fn job_why(view: &JobQueueView) -> Why {
 /// Returns the number of failed jobs that have not been redriven.
 pub(super) fn failed_count(view: &JobQueueView) -> u64 {
     view.queue.counters.dead.saturating_sub(view.counts.redriven)
+}
+
+fn busy(ready: &str, workers: u64, slots: u64) -> String {
+    let count = |count: u64, noun| format!("{count} {noun}{}", if count == 1 { "" } else { "s" });
+    format!(
+        "{ready} ready, but every slot is busy: {} with {}",
+        count(workers, "worker"),
+        count(slots, "slot")
+    )
 }
 
 fn outlives(worker: &str, job: &JobId) -> String {
