@@ -348,6 +348,7 @@ pub const REDRIVE: Shape = Object(&[&[
     optional("created_before", Time, "Only jobs that arrived before this time."),
     IDS,
     optional("limit", Integer(1, LIMIT_MAX), "The most jobs to move, oldest first. Default: 1,000."),
+    optional("keep_blocked", Boolean, "Lets each failed job go on blocking its FIFO key, as in pg-boss."),
     optional("validate_only", Boolean, "Reports the result without changing anything."),
 ]]);
 

@@ -111,7 +111,7 @@ export class Lease<J extends LeasedJob = LeasedJob> {
   /** Sends the last report, if there is one. A settlement does that itself, unless the lease is lost. */
   flushReports(): Promise<void> | undefined {
     this.#acceptsReports = false
-    return (this.#flushed ??= this.#reporter?.flush(() => this.renew()))
+    return (this.#flushed ??= this.#reporter?.flush(() => this.#waitForServer()))
   }
 
   /** Shortens the wait for the last report, because a stop's timeout has passed. */
@@ -151,8 +151,8 @@ export class Lease<J extends LeasedJob = LeasedJob> {
   giveUp(): void {
     this.#acceptsReports = false
     this.#reporter?.close()
-    if (this.state === 'ended') return
     this.#givenUp = true
+    if (this.state === 'ended') return
     this.#end()
     const message = `the worker stopped before the server confirmed the settlement of job ${this.job.id}`
     this.#fail(new MillpondError('worker_stopped', message, { value: this.job.id, effect: 'unknown' }))
@@ -175,6 +175,13 @@ export class Lease<J extends LeasedJob = LeasedJob> {
     this.#reportLoss()
   }
 
+  /** Returns once the server has responded to a heartbeat, which a lost lease sends only for this. */
+  async #waitForServer(): Promise<void> {
+    await this.renew()
+    const job = { id: this.job.id, lease_generation: this.job.leaseGeneration }
+    if (this.loss) await this.#persist(() => this.#holder.session.batcher.settle('touch', this.queue, job, TRY_TIMEOUT_MS))
+  }
+
   async #touch(): Promise<boolean> {
     const { id, leaseGeneration, heartbeatMs = Infinity } = this.job
     const timeoutMs = Math.min(Math.max(heartbeatMs / 3, TOUCH_TIMEOUT_MIN_MS), TRY_TIMEOUT_MS)
@@ -194,6 +201,8 @@ export class Lease<J extends LeasedJob = LeasedJob> {
   /** An output that is too large or is not JSON must not change the job's fate, or hide its error. */
   async #storeOrShorten(verb: Verb, output: unknown, delayMs?: number): Promise<boolean> {
     try {
+      // JSON would turn it into null, which counts as no output.
+      if (typeof output === 'number' && !Number.isFinite(output)) throw new TypeError(`the output ${output} is not JSON`)
       return await this.#store(verb, output, delayMs)
     } catch (error) {
       if (!isUnstorable(error) || output === undefined) throw error

@@ -191,6 +191,20 @@ describe('a handler that outlives its lease', () => {
     })
   }
 
+  test('stores its last report after an outage that outlasts the wait for one', async (t) => {
+    const queue = await newQueue()
+    const { id } = await queue.send({})
+    const { proxy, calls, errors, untilStopping } = await workByHand(t, queue)
+    await queue.cancelJobs(id)
+    await untilStopping(id)
+    let heartbeatsLeft = 8
+    proxy.refuse = ({ url }) => (url.endsWith(':touch') ? heartbeatsLeft-- : heartbeatsLeft) > 0 && 503
+    calls[0].progress('last')
+    calls[0].finish()
+    await eventually('it is stored', async () => (await queue.getJob(id)).progress)
+    assert.deepEqual(errors, ['lease_lost'])
+  })
+
   test('stores its last report before its released job starts again', async (t) => {
     const queue = await newQueue()
     const { id } = await queue.send({})

@@ -19,6 +19,7 @@ const throwing = (thrown) => ({
 /** Each output, and what its `outputError` says. */
 const UNSTORABLE = [
   [1n, /BigInt/],
+  [NaN, /NaN/],
   [cycle, /circular/],
   ['x'.repeat(2 << 20), /1048576/],
   ['x'.repeat(17 << 20), /limit/],

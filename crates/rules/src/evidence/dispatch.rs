@@ -8,7 +8,7 @@ use crate::id::{MessageId, QueueNumber};
 use crate::job::check::check_count;
 use crate::job::dead_letters::Origin;
 use crate::job::transaction::{Job, Transaction};
-use crate::job::{JobAction, JobState, JobWhy, Redriven};
+use crate::job::{JobAction, JobState, JobWhy, Redrive, Redriven};
 use crate::queue::move_messages::is_dead_letter;
 use crate::queue::{DeliveryRow, DeliveryState, MessageRef, Role};
 use crate::stamp::Stamp;
@@ -164,7 +164,7 @@ impl Transaction<'_> {
             return self.transition(&job, JobAction::Delete, None);
         }
         if job.is_waiting_dead_letter() {
-            return Ok(matches!(self.redrive_job(&job, None)?, Some(Redriven::Moved(_))));
+            return Ok(matches!(self.redrive_job(&job, &Redrive::default())?, Some(Redriven::Moved(_))));
         }
         match self.transition(&job, JobAction::Retry, None) {
             // The queue's policy allows no second job with its key, and nothing was changed.

@@ -427,6 +427,8 @@ pub struct Redrive {
     pub ids: Vec<JobId>,
     /// The queue for the new jobs. Default: each job's source queue.
     pub destination: Option<Box<str>>,
+    /// Lets each failed job go on blocking its FIFO key.
+    pub keep_blocked: bool,
     /// Reports the result without changing anything.
     pub validate_only: bool,
 }

@@ -72,7 +72,7 @@ impl Core {
         let counters = &mut queue.counters;
         match tally {
             Tally::Aborted(worker, job, generation, reason) => {
-                let cancellation = self.note_cancelled(worker, number, job.id, generation, reason);
+                let cancellation = self.note_cancelled(worker.id, number, job.id, generation, reason);
                 self.keep_place(worker, number, cancellation, job);
             }
             Tally::CountedUntil(at) => self.tasks.add_at(Task::Rates(number), at),

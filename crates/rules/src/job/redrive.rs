@@ -23,7 +23,7 @@ impl Transaction<'_> {
             .into());
         }
         let results = self.each(&redrive.ids, |own, id| match own.load_id(queue, *id)? {
-            Some(job) => own.redrive_job(&job, redrive.destination.as_deref()),
+            Some(job) => own.redrive_job(&job, redrive),
             None => Ok(None),
         })?;
         if redrive.validate_only {
@@ -34,7 +34,7 @@ impl Transaction<'_> {
 
     /// Redrives a job, by default to its source. Returns `None` if it is not waiting, must keep its place, or is the
     /// dead letter of a job that has been retried.
-    pub(crate) fn redrive_job(&mut self, job: &Job, destination: Option<&str>) -> Step<Option<Redriven>> {
+    pub(crate) fn redrive_job(&mut self, job: &Job, redrive: &Redrive) -> Step<Option<Redriven>> {
         let job = &self.swept(job)?;
         // Taking a job from behind a held FIFO key would let it overtake the holder.
         if !job.state().is_queued()
@@ -48,9 +48,12 @@ impl Transaction<'_> {
             Origin::Failed(failed) => Some(self.swept(&failed)?),
             Origin::Retried => return Ok(None),
         };
-        let destination = destination.or(job.row.source.as_ref().map(|source| &*source.queue));
+        let destination =
+            redrive.destination.as_deref().or(job.row.source.as_ref().map(|source| &*source.queue));
         match destination.and_then(|name| self.core.job_queue(name).ok()) {
-            Some(destination) => self.redrive_one(job, failed.as_ref(), destination).map(Some),
+            Some(destination) => {
+                self.redrive_one(job, failed.as_ref(), destination, redrive.keep_blocked).map(Some)
+            }
             None => Ok(Some(Redriven::Unroutable)),
         }
     }
@@ -61,6 +64,7 @@ impl Transaction<'_> {
         job: &Job,
         failed: Option<&Job>,
         destination: &Arc<JobQueueRow>,
+        keep_blocked: bool,
     ) -> Step<Redriven> {
         let (mut copy, payload) = self.draft_copy(destination, job);
         self.copy_history(job, &mut copy)?;
@@ -69,7 +73,7 @@ impl Transaction<'_> {
         let name = self.core.name_of(destination.queue);
         let Some(refusal) = self.admit(&copy, &payload)? else {
             self.hand_over_flow(predecessor, &copy)?;
-            failed.map_or(Ok(()), |failed| self.replace_failed(failed, &copy))?;
+            failed.map_or(Ok(()), |failed| self.replace_failed(failed, &copy, keep_blocked))?;
             return self.end(job, End::Deleted).map(|_| Redriven::Moved(name));
         };
         self.put(JobKey::history(copy.delivery.sequence), None);
@@ -84,15 +88,17 @@ impl Transaction<'_> {
     }
 
     /// Marks a failed job as redriven. In its own FIFO queue, its heir takes the key, so that no later job overtakes it.
-    fn replace_failed(&mut self, failed: &Job, heir: &Job) -> Step<()> {
+    fn replace_failed(&mut self, failed: &Job, heir: &Job, keep_blocked: bool) -> Step<()> {
+        let is_replaced = !(keep_blocked && failed.is_fifo());
         let mut redriven = failed.clone();
         let row = redriven.edit();
         (row.in_flow, row.blocking, row.pending_parents, row.failed_parents) = (false, false, 0, 0);
         let queue = self.core.name_of(heir.queue.queue);
         let successor = Successor { queue, id: heir.row.id, redriven: true };
-        (row.flow, row.successor, row.replaced) = (None, Some(Box::new(successor)), true);
+        (row.flow, row.successor, row.replaced) = (None, Some(Box::new(successor)), is_replaced);
         self.replace(failed, &redriven)?;
-        let takes_key = failed.is_fifo() && failed.queue.queue == heir.queue.queue && !heir.is_blocked();
+        let takes_key =
+            is_replaced && failed.is_fifo() && failed.queue.queue == heir.queue.queue && !heir.is_blocked();
         let Some(heir) = self.load(&heir.queue, heir.reference())?.filter(|_| takes_key) else {
             return Ok(());
         };

@@ -26,7 +26,13 @@ impl Core {
         match &fetch.worker {
             None => self.polled(queue, stamp.now),
             Some((worker, _)) if self.jobs.roster.watches(worker.id, queue) => {}
-            Some((worker, _)) => _ = self.jobs.roster.pollers.insert(queue, (worker.id, stamp.now)),
+            Some((worker, _)) => {
+                self.jobs.roster.pollers.insert(queue, (worker.id, stamp.now));
+                // A client that only fetches has no timeouts to report, and so asks for no grace.
+                if fetch.grace > Span::ZERO {
+                    self.jobs.places.expect_watch(queue, worker.id, stamp.now);
+                }
+            }
         }
         if fetch.settled_by_sql {
             self.allow_settle(name, stamp.now);

@@ -10,7 +10,7 @@ use crate::apply::{Step, Stop};
 use crate::change::{Claim, LeaseKey, RowKey};
 use crate::evidence::Attempt;
 use crate::id::{LeaseGeneration, MessageId, QueueNumber, Sequence};
-use crate::job::worker::{AbortReason, WorkerId};
+use crate::job::worker::{AbortReason, Worker};
 use crate::job::{
     IndexKey, JobId, JobKey, JobQueueRow, JobRange, JobRef, JobRow, JobState, JobValue, SkippedEdit,
 };
@@ -74,7 +74,7 @@ pub(super) enum Payload {
 #[derive(Debug)]
 pub(crate) enum Tally {
     /// Another client ended this lease of a worker.
-    Aborted(WorkerId, Arc<JobRow>, LeaseGeneration, AbortReason),
+    Aborted(Worker, Arc<JobRow>, LeaseGeneration, AbortReason),
     /// A start counts towards a rate limit until this time.
     CountedUntil(Timestamp),
     /// A dead letter arrived.

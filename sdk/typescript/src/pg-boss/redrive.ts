@@ -1,6 +1,7 @@
 /** Moving jobs out of a dead-letter queue. */
 
 import assert from 'node:assert'
+import { hasCode } from '../errors.js'
 import type * as wire from '../wire.js'
 import { queueId, queueName } from './names.js'
 import type { Session } from './session.js'
@@ -25,7 +26,13 @@ export async function redrive(session: Session, name: string, options: RedriveOp
   const { limit = 1000 } = options
   assert(integer(1)(limit), 'limit must be an integer >= 1')
   assert(limit <= 100_000, 'limit cannot exceed 100000')
-  return (await session.post<wire.RedriveResponse>(name, 'redrive', { ...toFilter(options), limit })).redriven_count
+  const post = (body: object) => session.post<wire.RedriveResponse>(name, 'redrive', { ...toFilter(options), limit, ...body })
+  // In pg-boss, a failed job blocks its FIFO key even after a redrive. So it does on a server that lacks the option.
+  const response = await post({ keep_blocked: true }).catch((error: unknown) => {
+    if (!hasCode(error, 'unknown_field')) throw error
+    return post({})
+  })
+  return response.redriven_count
 }
 
 export async function previewRedrive(session: Session, name: string, options: RedriveOptions): Promise<RedrivePreview> {

@@ -131,7 +131,7 @@ pub(super) fn advice_on_job_queue(queue: &str, reason: &str) -> String {
         "no_consumer" => format!("start a worker, such as `millpond job work {queue} -- COMMAND`"),
         "rate_limited" => format!("wait, or {}", raise("--rate-limit COUNT/DURATION")),
         "waiting_for_parents" => format!(
-            "list them with {}, find their parents with `millpond job show {queue} JOB`, then start the parents' workers, or retry or resume them",
+            "list them with {}, find their parents with `millpond job show {queue} JOB`, then start the parents' workers, or retry or resume them; a job whose parent was deleted can only be cancelled and sent again",
             list("blocked")
         ),
         "worker_missing" => format!(
@@ -229,6 +229,9 @@ pub(super) fn on_message(reader: &Reader, found: &MessageDiagnosis, can_replay: 
             format!(
                 "to run it after all, use `millpond job resume {words} {id}`; in a flow, also run any parent that `millpond job show {words} {id}` lists as failed or cancelled"
             )
+        }
+        (MessageReason::Blocked, true, _) if found.sentence.contains("a parent was deleted") => {
+            format!("cancel it with `millpond job cancel {words} {id}`, and send its flow again")
         }
         (MessageReason::Blocked, true, _) => {
             format!("see its key and parents with `millpond job show {words} {id}`")

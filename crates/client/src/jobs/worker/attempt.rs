@@ -106,11 +106,7 @@ async fn preparation_timeout(lease: &Lease) {
     sleep_until(lease.expires_at.min(Instant::now()) + PREPARATION_MAX).await;
     // While a heartbeat cannot be stored, neither could the result, so waiting does not delay it.
     let checked_at = Instant::now();
-    tokio::select! {
-        biased;
-        () = lease.lost.cancelled() => {}
-        () = lease.wait_for_server() => {}
-    }
+    lease.wait_for_server().await;
     // A request that was sent during an outage may have to time out first.
     sleep(LAST_TRY + checked_at.elapsed().min(REQUEST_TIMEOUT)).await;
 }

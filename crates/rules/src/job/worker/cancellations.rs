@@ -74,7 +74,7 @@ impl Transaction<'_> {
     pub(crate) fn abort_handler(&mut self, job: &Job, reason: AbortReason) {
         if let Some(worker) = self.core.jobs.holders.worker_of(job.delivery.sequence) {
             let (row, generation) = (Arc::clone(&job.row), job.delivery.lease_generation);
-            self.tally(job.queue.queue, Tally::Aborted(worker.id, row, generation, reason));
+            self.tally(job.queue.queue, Tally::Aborted(worker.clone(), row, generation, reason));
         }
     }
 }

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use crate::id::QueueNumber;
 use crate::job::transaction::Job;
-use crate::job::worker::{STOPPING_MAX, Watch, Worker, WorkerId};
+use crate::job::worker::{RENEWAL_TIMEOUT, STOPPING_MAX, Watch, Worker, WorkerId};
 use crate::job::{JobGroup, JobRow, JobWhy, Policy};
 use crate::state::{Core, Task};
 use crate::time::Timestamp;
@@ -19,7 +19,7 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 #[derive(Debug)]
 pub(crate) struct Place {
-    worker: Arc<Worker>,
+    worker: Worker,
     job: Arc<JobRow>,
     since: Timestamp,
 }
@@ -40,54 +40,78 @@ impl Place {
     }
 }
 
-/// By queue and by the number of the cancellation.
 #[derive(Debug, Default)]
-pub(crate) struct Places(BTreeMap<(QueueNumber, u64), Place>);
+pub(crate) struct Places {
+    /// By queue and by the number of the cancellation.
+    kept: BTreeMap<(QueueNumber, u64), Place>,
+    /// The workers that have fetched from a queue without watching it, and when they first and last did.
+    newcomers: BTreeMap<(QueueNumber, WorkerId), (Timestamp, Timestamp)>,
+}
 
 impl Places {
     pub(crate) fn in_queue(&self, queue: QueueNumber) -> impl Iterator<Item = &Place> {
-        self.0.range((queue, 0)..=(queue, u64::MAX)).map(|(_, place)| place)
+        self.kept.range((queue, 0)..=(queue, u64::MAX)).map(|(_, place)| place)
+    }
+
+    /// Notes that a worker is about to watch a queue, so that a job which is aborted meanwhile keeps its place too.
+    pub(crate) fn expect_watch(&mut self, queue: QueueNumber, worker: WorkerId, now: Timestamp) {
+        self.newcomers.retain(|_, (_, last)| now.since(*last) < STOPPING_MAX);
+        self.newcomers.entry((queue, worker)).or_insert((now, now)).1 = now;
     }
 }
 
 impl Core {
     /// Keeps the place of an aborted job, if its worker will hear of that.
-    pub(crate) fn keep_place(&mut self, worker: WorkerId, queue: QueueNumber, number: u64, job: Arc<JobRow>) {
-        let (roster, now) = (&self.jobs.roster, self.environment.stamp);
-        let member = roster.get(worker).filter(|own| own.hears_cancellations && now < own.missing_at);
-        let Some(member) = member.filter(|_| roster.watches(worker, queue)) else { return };
-        self.jobs
-            .places
-            .0
-            .insert((queue, number), Place { worker: Arc::clone(&member.worker), job, since: now });
-        self.tasks.add_at(Task::Stopping, now.plus(CHECK_INTERVAL));
+    pub(crate) fn keep_place(&mut self, worker: Worker, queue: QueueNumber, number: u64, job: Arc<JobRow>) {
+        let now = self.environment.stamp;
+        if self.hears_cancellations(worker.id, queue, now) {
+            self.jobs.places.kept.insert((queue, number), Place { worker, job, since: now });
+            self.tasks.add_at(Task::Stopping, now.plus(CHECK_INTERVAL));
+        }
     }
 
-    /// Frees the places of the cancellations that a worker has seen, unless it lists their handlers as still running.
-    pub(super) fn free_stopped_places(&mut self, watch: &Watch) {
+    fn hears_cancellations(&self, worker: WorkerId, queue: QueueNumber, now: Timestamp) -> bool {
+        let roster = &self.jobs.roster;
+        if roster.watches(worker, queue) {
+            roster.get(worker).is_some_and(|own| own.hears_cancellations && now < own.missing_at)
+        } else {
+            let fetched = self.jobs.places.newcomers.get(&(queue, worker));
+            fetched.is_some_and(|(first, _)| now.since(*first) < RENEWAL_TIMEOUT)
+        }
+    }
+
+    /// Frees the places of the cancellations that a worker has seen, unless it lists their handlers as still running. Call
+    /// it once the watch is in the roster.
+    pub(super) fn free_stopped_places(&mut self, watch: &Watch, now: Timestamp) {
+        let (worker, roster) = (watch.worker.id, &self.jobs.roster);
+        let has_left = watch.queues.is_empty();
+        self.jobs
+            .places
+            .newcomers
+            .retain(|(queue, id), _| *id != worker || !(has_left || roster.watches(worker, *queue)));
         self.free_places(|core, (queue, number), place| {
-            let is_unseen = watch.cancellations_after.is_some_and(|seen| seen < number);
+            let is_seen = watch.cancellations_after.is_some_and(|seen| seen >= number);
             let mut watched = watch.queues.iter().filter(|own| core.number_of(&own.queue) == Some(queue));
-            place.worker.id == watch.worker.id
-                && !watched.any(|own| is_unseen || own.stopping.contains(&place.job.id))
+            place.worker.id == worker
+                && (!core.hears_cancellations(worker, queue, now)
+                    || is_seen && !watched.any(|own| own.stopping.contains(&place.job.id)))
         });
     }
 
     /// Frees the places whose workers are missing or have taken too long.
     pub(crate) fn free_overdue_places(&mut self, now: Timestamp) {
-        self.free_places(|core, _, place| {
-            now.since(place.since) >= STOPPING_MAX
-                || core.jobs.roster.get(place.worker.id).is_none_or(|member| member.missing_at <= now)
+        self.free_places(|core, (queue, _), place| {
+            now.since(place.since) >= STOPPING_MAX || !core.hears_cancellations(place.worker.id, queue, now)
         });
-        if !self.jobs.places.0.is_empty() {
+        if !self.jobs.places.kept.is_empty() {
             self.tasks.add_at(Task::Stopping, now.plus(CHECK_INTERVAL));
         }
     }
 
     fn free_places(&mut self, is_free: impl Fn(&Self, (QueueNumber, u64), &Place) -> bool) {
-        let freed = self.jobs.places.0.iter().filter(|(key, place)| is_free(self, **key, place));
+        let freed = self.jobs.places.kept.iter().filter(|(key, place)| is_free(self, **key, place));
         for key @ (queue, _) in freed.map(|(key, _)| *key).collect::<Vec<_>>() {
-            self.jobs.places.0.remove(&key);
+            self.jobs.places.kept.remove(&key);
             self.recheck_fetches(queue);
         }
     }

@@ -69,7 +69,7 @@ impl Core {
             self.seen(entry.queue, stamp);
             self.recheck_fetches(entry.queue);
         }
-        self.free_stopped_places(watch);
+        self.free_stopped_places(watch, stamp.now);
         self.interrupt_for_cancellations(id);
         if watch.queues.is_empty() {
             self.end_watch(id, stamp.now);

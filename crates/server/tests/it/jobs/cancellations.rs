@@ -86,3 +86,22 @@ async fn why_names_a_handler_that_fills_the_last_slot_after_its_lease() {
     let holder = format!("worker web:1 still runs the handler of job {}", id.as_str().expect("an ID"));
     assert!(why["reason"] == "workers_busy" && why["detail"].to_string().contains(&holder), "{why}");
 }
+
+#[tokio::test]
+async fn a_job_keeps_its_place_before_the_first_watch_of_a_worker_that_asked_for_grace() {
+    for (grace, watches, seconds) in [("0s", false, 0), ("5s", false, 5), ("5s", true, 7)] {
+        let jobs = Jobs::with(json!({ "policy": "singleton" })).await;
+        let id = jobs.send(json!({ "data": 1 })).await;
+        jobs.send(json!({ "data": 2 })).await;
+        jobs.call("fetch", json!({ "worker": worker(1), "fetch_number": 1, "grace": grace })).await.ok();
+        assert!(jobs.settle("cancel", &id).await);
+        for second in 0..seconds {
+            if watches && second == 2 {
+                jobs.renew(&json!(0), json!([])).await;
+            }
+            assert_eq!(jobs.fetch().await, json!([]), "{grace}, {watches}");
+            jobs.pass(1).await;
+        }
+        assert_eq!(jobs.fetch().await, json!([2]), "{grace}, {watches}");
+    }
+}

@@ -179,3 +179,15 @@ async fn a_stately_job_that_is_released_without_a_place_is_superseded() {
     }
     assert_eq!(jobs.status().await["failed_count"], 0);
 }
+
+#[tokio::test]
+async fn a_redrive_can_leave_a_fifo_key_blocked() {
+    let jobs = Jobs::with(json!({ "policy": "key_strict_fifo", "retry_limit": 0 })).await;
+    jobs.create("dead", json!({})).await;
+    let id = jobs.send(json!({ "singleton_key": "a", "data": 1, "dead_letter": "dead" })).await;
+    assert!(jobs.settle("fail", &id).await);
+    jobs.call_on("dead", "redrive", json!({ "keep_blocked": true })).await.ok();
+    assert_eq!((jobs.fetch().await, jobs.why().await), (json!([]), json!("key_blocked")));
+    assert!(jobs.settle("delete", &id).await);
+    assert_eq!(jobs.fetch().await, json!([1]));
+}

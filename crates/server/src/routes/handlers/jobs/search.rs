@@ -164,6 +164,7 @@ pub(crate) async fn redrive(
     let mut redrive = Redrive::default();
     (redrive.destination, redrive.validate_only) =
         (body.get("destination").boxed(), body.get("validate_only").flag());
+    redrive.keep_blocked = body.get("keep_blocked").flag();
     // A redriven job that fails again comes back at the end of this queue, and must not be redriven twice.
     let began = app.engine.now();
     let mut pages = Pages::new(app, target, search, filter);
