@@ -11,10 +11,10 @@ fn last_known_seed(fault: PlantedFault) -> u64 {
     match fault {
         PlantedFault::BlockerWithoutChild => 12,
         PlantedFault::ParentCountedTwice => 9,
-        PlantedFault::PinIgnored => 29,
+        PlantedFault::PinIgnored => 82,
         PlantedFault::ReviveKeepsEntered => 50,
-        PlantedFault::RunMergeOffByOne => 86,
-        PlantedFault::WakeLost => 24,
+        PlantedFault::RunMergeOffByOne => 159,
+        PlantedFault::WakeLost => 52,
         _ => 0,
     }
 }

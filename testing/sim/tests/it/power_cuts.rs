@@ -13,7 +13,7 @@ use millpond_store_sqlite::Synchronous;
 
 use crate::seeds::{number, report, run_seeds};
 
-const SEEDS_BY_DEFAULT: u64 = 20;
+const SEEDS_BY_DEFAULT: u64 = 26;
 /// The minimum power cuts and commands per seed, so that a trivial run cannot pass.
 const CUTS_LEAST: u64 = 3;
 const COMMANDS_LEAST: u64 = 500;
