@@ -112,23 +112,23 @@ def test_a_job_that_is_delivered_again_stops_only_its_earlier_task(tasks, worker
     assert (handle.result(WAIT), len(runs("a"))) == ("a", 2)
 
 
-def test_a_server_that_does_not_know_stopping_still_reports_cancellations(tasks, worker, proxy):
-    refused = []
-
-    def refuse(_, body):
-        if b'"stopping"' in body:
-            refused.append(body)
-            return unknown_field("queues[0].stopping")
-
-    proxy.before = refuse
+def test_a_server_that_does_not_know_stopping_still_reports_cancellations(tasks, worker, proxy, watches):
+    record, refusal = proxy.before, unknown_field("queues[0].stopping")
+    proxy.before = lambda path, body: record(path, body) or (b'"stopping"' in body and refusal)
     worker(STORE=proxy.url)
-    for name in "ab":
+
+    def cancel(name):
         handle = tasks.clean_up.using(heartbeat=None).enqueue(name)
         started(f"{name}-work")
+        seen = max((watch["cancellations_after"] for watch in watches), default=0)
         handle.cancel()
         started(name)
-        eventually(lambda: refused)
-    assert len(refused) == 1
+        eventually(lambda: any(watch["cancellations_after"] > seen and not stopping(watch) for watch in watches))
+        return handle.id
+
+    first, _ = cancel("a"), cancel("b")
+    # Several watches can be in flight when the first is refused.
+    assert set().union(*map(stopping, watches)) == {first}
 
 
 @pytest.mark.parametrize("verb", ["fail", "release"])
