@@ -122,7 +122,7 @@ pub(crate) struct Mail {
     pub(crate) command: Arc<Command>,
     /// Whether it has waited for an intake read, which it does only once.
     has_seen_intake: bool,
-    /// The part of a long poll's wait that was spent before that read, and is not repeated.
+    /// The time that a long poll had already waited before that read, which it does not wait again.
     waited: Duration,
 }
 
