@@ -6,7 +6,7 @@ use crate::shape::Shape::{
     Time, Uuid, Word,
 };
 use crate::shape::{Field, clearable, optional, required};
-use crate::worker::WORKER;
+use crate::words::{JobState, Missed, OnParentFailure, Policy};
 
 /// The largest request body.
 pub const BODY_BYTES_MAX: usize = 16 << 20;
@@ -14,12 +14,6 @@ pub const BODY_BYTES_MAX: usize = 16 << 20;
 pub const JOBS_MAX: usize = 1_000;
 /// The most jobs that one redrive moves, and the most samples in a response.
 pub const LIMIT_MAX: u32 = 100_000;
-/// The names of the policies.
-pub const POLICIES: &[&str] = &["standard", "short", "singleton", "stately", "exclusive", "key_strict_fifo"];
-/// The names of the states.
-pub const STATES: &[&str] = &["created", "retry", "active", "completed", "cancelled", "failed"];
-/// The choices of `on_parent_failure`.
-pub const PARENT_FAILURES: &[&str] = &["block", "cancel", "run"];
 
 const DAY: u64 = 86_400;
 const CENTURY: u64 = 36_525 * DAY;
@@ -30,7 +24,7 @@ const KEY: Shape = Text(1, 1_024);
 const DATA: Shape = Json(4 << 20);
 const OUTPUT: Shape = Json(1 << 20);
 const PAGE: Shape = Integer(1, JOBS_MAX as u32);
-const STATE_LIST: Shape = List(&Word(STATES), 1, STATES.len());
+const STATE_LIST: Shape = List(&Word(JobState::WORDS), 1, JobState::WORDS.len());
 const ANNOTATIONS: Field = optional(
     "annotations",
     Map(&Text(0, ANNOTATION_VALUE_BYTES_MAX), ANNOTATIONS_MAX),
@@ -104,7 +98,7 @@ const AT_SEND: &[Field] = &[
     ),
 ];
 
-const JOB: Shape = Object(&[EDITABLE, AT_SEND, OPTIONS]);
+pub(crate) const JOB: Shape = Object(&[EDITABLE, AT_SEND, OPTIONS]);
 
 const RATE_LIMIT: Shape = Object(&[&[
     required("max", Integer(1, 1_000_000), "The most jobs that start in any window."),
@@ -125,7 +119,11 @@ const QUEUE: &[Field] = &[
 
 /// Creates a job queue.
 pub const CREATE_QUEUE: Shape = Object(&[
-    &[optional("policy", Word(POLICIES), "The restriction on jobs that share a key. Default: `standard`.")],
+    &[optional(
+        "policy",
+        Word(Policy::WORDS),
+        "The restriction on jobs that share a key. Default: `standard`.",
+    )],
     OPTIONS,
     QUEUE,
 ]);
@@ -163,6 +161,12 @@ pub(crate) const FILTERS: &[Field] = &[
     optional("group_limit", GROUP_LIMIT, "The most active jobs per group, across all workers."),
     optional("ignore_groups", List(&NAME, 0, JOBS_MAX), "Skips jobs of these groups."),
 ];
+
+pub(crate) const WORKER: Shape = Object(&[&[
+    required("id", Uuid, "A random UUID, which the process chooses when it starts."),
+    required("host", Text(1, 255), "The name of its host."),
+    required("process_id", Integer(0, u32::MAX), "Its process ID."),
+]]);
 
 const FETCHING: &[Field] = &[
     optional(
@@ -358,7 +362,7 @@ const IN_FLOW: &[Field] = &[
     optional("depends_on", List(&NAME, 0, JOBS_MAX), "The `ref` of each job that must complete first."),
     optional(
         "on_parent_failure",
-        Word(PARENT_FAILURES),
+        Word(OnParentFailure::WORDS),
         "The effect of a parent that fails, is cancelled or is deleted. Default: `block`.",
     ),
 ];
@@ -393,7 +397,7 @@ pub const SCHEDULE: Shape = Object(&[&[
     optional("time_zone", NAME, "An IANA time zone. Default: `UTC`."),
     optional(
         "missed",
-        Word(&["skip", "once"]),
+        Word(Missed::WORDS),
         "Whether occurrences missed by over 60 s send a job. Default: `skip`.",
     ),
     optional(

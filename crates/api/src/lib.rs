@@ -23,7 +23,8 @@
 //! | [`message`], [`queue`], [`name`] | resources and their names |
 //! | [`publish`], [`subscription`] | published events and their routing |
 //! | [`push`], [`signing_secret`] | push statistics and the signing secret |
-//! | [`schema`] | JSON Schemas for the OpenAPI document |
+//! | [`response`], [`words`] | the responses of the job API, and its enumerations |
+//! | [`schema`], [`json_schema`] | the components of the OpenAPI document, and their building blocks |
 //! | [`sylphx`] | the errors and resources of the Sylphx API |
 //! | [`vercel`] | the Vercel Queues API |
 #![warn(missing_docs)]
@@ -41,6 +42,7 @@ pub mod failures;
 pub mod filter;
 pub mod input_error;
 pub mod job;
+pub mod json_schema;
 pub mod lease;
 pub mod limits;
 pub mod message;
@@ -52,6 +54,7 @@ pub mod purge;
 pub mod push;
 pub mod queue;
 mod reader;
+pub mod response;
 pub mod schema;
 pub mod send;
 pub mod settle;
@@ -62,6 +65,7 @@ pub mod sylphx;
 pub mod time;
 pub mod trigger;
 pub mod vercel;
+pub mod words;
 pub mod worker;
 mod writer;
 

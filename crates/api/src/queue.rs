@@ -24,7 +24,7 @@ pub(crate) use read::{
 };
 pub use read::{QueueBody, Start};
 pub use spec::{AtLimit, Backoff, LimitCounts, LostLease, QueueOrder, QueueSpec, Thousandths};
-pub use status::{Condition, ConditionStatus, QueueStatus, Why};
+pub use status::{Condition, ConditionStatus, QueueStatus};
 pub use update::{Naming, QueueUpdate, UpdateMask};
 
 /// The queue resource.

@@ -6,9 +6,9 @@ use serde_json::{Map, Value, json};
 
 use crate::event::portable;
 use crate::input_error::{Fault, InputError};
+use crate::json_schema::{self, about};
 use crate::name::{check_id, check_job_queue_id};
 use crate::reader::Node;
-use crate::schema::{self, about};
 
 const COUNTER_MAX: i64 = (1 << 53) - 1;
 
@@ -228,26 +228,26 @@ impl Shape {
     /// Returns its JSON Schema.
     pub fn schema(&self) -> Value {
         match *self {
-            Self::Boolean => schema::boolean(),
-            Self::Counter => schema::integer(1..=COUNTER_MAX),
+            Self::Boolean => json_schema::boolean(),
+            Self::Counter => json_schema::integer(1..=COUNTER_MAX),
             Self::Duration(least, most) => {
-                schema::duration_in(Duration::from_secs(least)..=Duration::from_secs(most))
+                json_schema::duration_in(Duration::from_secs(least)..=Duration::from_secs(most))
             }
-            Self::Generation => schema::count_input(),
-            Self::Integer(least, most) => schema::integer(least..=most),
+            Self::Generation => json_schema::count_input(),
+            Self::Integer(least, most) => json_schema::integer(least..=most),
             Self::Json(_) => json!({}),
-            Self::List(item, least, most) => schema::list(item.schema(), least..=most),
+            Self::List(item, least, most) => json_schema::list(item.schema(), least..=most),
             Self::Map(member, most) => {
                 json!({ "type": "object", "additionalProperties": member.schema(), "maxProperties": most })
             }
             Self::Object(tables) => object_schema(tables),
-            Self::PlainQueueId => schema::id(),
-            Self::QueueId => schema::job_queue_id(),
-            Self::Signed => schema::integer(i32::MIN..=i32::MAX),
-            Self::Text(least, most) => schema::text(least..=most),
-            Self::Time => schema::time(),
-            Self::Uuid => schema::uuid(),
-            Self::Word(words) => schema::words(words.iter().copied()),
+            Self::PlainQueueId => json_schema::id(),
+            Self::QueueId => json_schema::job_queue_id(),
+            Self::Signed => json_schema::integer(i32::MIN..=i32::MAX),
+            Self::Text(least, most) => json_schema::text(least..=most),
+            Self::Time => json_schema::time(),
+            Self::Uuid => json_schema::uuid(),
+            Self::Word(words) => json_schema::words(words.iter().copied()),
         }
     }
 }
@@ -287,7 +287,7 @@ fn object_schema(tables: &'static [&'static [Field]]) -> Value {
         let own = about(own, description.trim_end());
         (
             field.name.to_owned(),
-            if field.presence == Presence::Required { own } else { schema::nullable(own) },
+            if field.presence == Presence::Required { own } else { json_schema::nullable(own) },
         )
     };
     let properties: Map<_, _> = fields(tables).map(property).collect();

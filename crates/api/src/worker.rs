@@ -1,17 +1,11 @@
 //! The request bodies of the worker API.
 
-use crate::job::{FILTERS, JOBS_MAX};
-use crate::shape::Shape::{self, Counter, Duration, Generation, Integer, List, Object, QueueId, Text, Uuid};
+use crate::job::{FILTERS, JOBS_MAX, WORKER};
+use crate::shape::Shape::{self, Counter, Duration, Generation, Integer, List, Object, QueueId, Uuid};
 use crate::shape::{Field, optional, required};
 
 /// The most queues in a watch, and the most fetches in a request to abandon them.
 const LIST_MAX: usize = 1_000;
-
-pub(crate) const WORKER: Shape = Object(&[&[
-    required("id", Uuid, "A random UUID, which the process chooses when it starts."),
-    required("host", Text(1, 255), "The name of its host."),
-    required("process_id", Integer(0, u32::MAX), "Its process ID."),
-]]);
 
 const WATCHED: &[Field] = &[
     required("queue", QueueId, "A job queue, or with `version` a queue that the app consumes."),

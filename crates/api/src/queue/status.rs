@@ -3,7 +3,7 @@
 use serde::{Serialize, Serializer};
 
 use super::{as_string, as_time};
-use crate::time;
+use crate::response::Why;
 
 /// A queue's state and counts. The counts are exact and include the caller's own writes. Fields that do not
 /// apply to a topic, group or partition are omitted.
@@ -65,31 +65,9 @@ pub enum ConditionStatus {
     Unknown,
 }
 
-/// The reason that no messages are being delivered.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
-pub struct Why {
-    /// A machine-readable reason, such as `empty`, `paused`, `all_delayed` or `leased_limit`.
-    pub reason: String,
-    /// A human-readable explanation.
-    pub detail: String,
-    /// When the reason began to apply, in Unix milliseconds.
-    #[serde(skip_serializing_if = "Option::is_none", serialize_with = "as_optional_time")]
-    pub since: Option<i64>,
-    /// When it will stop applying, in Unix milliseconds, if known.
-    #[serde(skip_serializing_if = "Option::is_none", serialize_with = "as_optional_time")]
-    pub until: Option<i64>,
-}
-
 fn as_optional_count<S: Serializer>(count: &Option<u64>, serializer: S) -> Result<S::Ok, S::Error> {
     match count {
         Some(count) => as_string(count, serializer),
-        None => serializer.serialize_none(),
-    }
-}
-
-fn as_optional_time<S: Serializer>(millis: &Option<i64>, serializer: S) -> Result<S::Ok, S::Error> {
-    match millis {
-        Some(millis) => serializer.serialize_str(&time::render(*millis)),
         None => serializer.serialize_none(),
     }
 }

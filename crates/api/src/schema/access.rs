@@ -3,8 +3,10 @@
 use serde_json::{Value, json};
 
 use super::queues::next_page_token;
-use super::{about, answer, answer_with, component, duration_in, input, integer, list, text, time, words};
 use crate::access::{KEY_NAMES, KEY_TTL_MIN, Scope};
+use crate::json_schema::{
+    about, answer, answer_with, component, duration_in, input, integer, list, text, time, words,
+};
 use crate::limits::{ACCESS_KEY_TTL_MAX, DISPLAY_NAME_BYTES_MAX, RATE_LIMIT_MAX};
 
 pub(super) fn all() -> Vec<(&'static str, Value)> {

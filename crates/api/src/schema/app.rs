@@ -2,8 +2,9 @@
 
 use serde_json::{Value, json};
 
-use super::jobs::{array, each, number, string};
-use super::{answer, answer_with, boolean, component, count, time, words};
+use crate::json_schema::{
+    answer, answer_with, array, boolean, component, count, each, number, string, time, words,
+};
 use crate::{alert, app};
 
 pub(super) fn all() -> Vec<(&'static str, Value)> {

@@ -2,8 +2,8 @@
 
 use serde_json::{Value, json};
 
-use super::{about, answer, component, count, nullable, time, words};
 use crate::backup::BackupState;
+use crate::json_schema::{about, answer, component, count, nullable, time, words};
 
 pub(super) fn all() -> Vec<(&'static str, Value)> {
     vec![("BackedUpEnvironment", environment()), ("Backup", backup()), ("BackupProgress", progress())]

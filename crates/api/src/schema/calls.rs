@@ -2,11 +2,11 @@
 
 use serde_json::{Value, json};
 
-use super::{
+use crate::dead_letters::{REDRIVE_NAMES, REPLAY_NAMES};
+use crate::json_schema::{
     about, answer, answer_with, component, count, count_input, duration_in, input, integer, list,
     message_id_input, text, time, topic_id, words,
 };
-use crate::dead_letters::{REDRIVE_NAMES, REPLAY_NAMES};
 use crate::lease::{LEASE_NAMES, TOPIC_LEASE_NAMES, VISIBILITY_TIMEOUT, WAIT};
 use crate::limits::{
     EVENTS_PER_CALL_MAX, LEASE_MESSAGES_MAX, LEASED_MAX, LEASES_PER_CALL_MAX, MESSAGE_IDS_PER_CALL_MAX,

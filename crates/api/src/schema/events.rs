@@ -2,8 +2,8 @@
 
 use serde_json::{Map, Value, json};
 
-use super::{about, answer_with, component, input, list, nullable, text, time};
 use crate::event::FIELDS;
+use crate::json_schema::{about, answer_with, component, input, list, nullable, text, time};
 use crate::limits::{
     ATTRIBUTE_NAME_BYTES_MAX, ATTRIBUTE_VALUE_BYTES_MAX, EVENT_ID_BYTES_MAX, EVENTS_PER_CALL_MAX,
     EXTENSIONS_MAX, JSON_DEPTH_MAX,

@@ -2,9 +2,10 @@
 
 use serde_json::{Value, json};
 
-use super::jobs::{array, each, number, string};
-use super::{about, answer, answer_with, boolean, component, time, uuid, words};
 use crate::failures::BODIES;
+use crate::json_schema::{
+    about, answer, answer_with, array, boolean, component, each, number, string, time, uuid, words,
+};
 
 const COUNTS: [&str; 4] = ["ready_count", "delayed_count", "leased_count", "dead_letter_count"];
 const MESSAGE_REASONS: [&str; 14] = [
@@ -26,7 +27,6 @@ const MESSAGE_REASONS: [&str; 14] = [
 
 pub(super) fn all() -> Vec<(&'static str, Value)> {
     let responses = [
-        ("Attempt", attempt()),
         ("FailureList", failures()),
         ("FailuresResolved", answer(each(&["affected_count", "skipped_count"], number))),
         ("Features", answer(vec![("features", array(string()))])),
@@ -38,24 +38,12 @@ pub(super) fn all() -> Vec<(&'static str, Value)> {
     BODIES.iter().map(|(name, shape)| (*name, shape.schema())).chain(responses).collect()
 }
 
-pub(super) fn attempts() -> Value {
+fn attempts() -> Value {
     about(array(component("Attempt")), "The last 10 unsuccessful attempts, oldest first.")
 }
 
 fn notes() -> (&'static str, Value) {
     ("notes", about(array(string()), "Sentences about recent losses and the latest failure."))
-}
-
-fn attempt() -> Value {
-    let always = vec![
-        ("number", about(number(), "The delivery count, which starts again after a move or replay.")),
-        ("queue", about(string(), "A queue's id, or `topics/{topic}/groups/{group}`.")),
-        ("outcome", words(["damaged", "failed", "lease_expired"])),
-    ];
-    answer_with(
-        [always, each(&["start_time", "end_time"], time)].concat(),
-        each(&["error", "worker"], string),
-    )
 }
 
 fn queue_why() -> Value {

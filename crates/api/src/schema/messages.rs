@@ -3,7 +3,7 @@
 use serde_json::{Value, json};
 
 use super::queues::next_page_token;
-use super::{about, answer, answer_with, component, count, integer, list, time, words};
+use crate::json_schema::{about, answer, answer_with, component, count, integer, list, time, words};
 use crate::limits::{DEAD_LETTERS_PAGE_MAX, PEEK_MESSAGES_MAX};
 
 /// The reasons for dead-lettering a message.

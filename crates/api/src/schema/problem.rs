@@ -2,8 +2,8 @@
 
 use serde_json::{Value, json};
 
-use super::{about, answer_with, boolean, component, integer, text, words};
 use crate::ErrorCode;
+use crate::json_schema::{about, answer_with, boolean, component, integer, text, words};
 use crate::limits::SHOWN_VALUE_CHARS_MAX;
 use crate::problem::TYPE_PREFIX;
 

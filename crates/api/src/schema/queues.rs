@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use serde_json::{Value, json};
 
-use super::{
+use crate::json_schema::{
     about, answer, answer_with, boolean, component, count, duration_in, input, integer, list, text, time,
     words,
 };
@@ -33,7 +33,6 @@ pub(super) fn all() -> Fields {
         ("QueueSpec", answer_with(Vec::new(), settings(answered))),
         ("QueueSpecInput", input(spec_names(Kind::Queue), Vec::new(), settings(sent))),
         ("QueueStatus", queue_status()),
-        ("Why", why()),
     ]
 }
 
@@ -235,16 +234,5 @@ fn queue_status() -> Value {
     about(
         answer_with(always, vec![("why", component("Why"))]),
         "Exact counts, with read-your-writes consistency.",
-    )
-}
-
-fn why() -> Value {
-    let always = vec![
-        ("reason", about(json!({ "type": "string" }), "A machine-readable reason.")),
-        ("detail", about(json!({ "type": "string" }), "A human-readable explanation.")),
-    ];
-    about(
-        answer_with(always, vec![("since", time()), ("until", time())]),
-        "Why messages are, or are not, being delivered.",
     )
 }

@@ -2,7 +2,7 @@
 
 use serde_json::{Value, json};
 
-use super::{about, answer, answer_with, component, integer, time, words};
+use crate::json_schema::{about, answer, answer_with, component, integer, time, words};
 
 pub(super) fn all() -> Vec<(&'static str, Value)> {
     vec![("Server", server()), ("ServerList", list())]

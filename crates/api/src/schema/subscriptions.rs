@@ -3,7 +3,7 @@
 use serde_json::{Value, json};
 
 use super::queues::{meta_input, next_page_token, queue_reference, read_only};
-use super::{about, answer, answer_with, boolean, component, count, input, list, text, time};
+use crate::json_schema::{about, answer, answer_with, boolean, component, count, input, list, text, time};
 use crate::limits::{EVENTS_PER_CALL_MAX, SUBSCRIPTION_ENTRIES_MAX, SUBSCRIPTION_ENTRY_BYTES_MAX};
 use crate::publish::PUBLISH_NAMES;
 use crate::queue::QUEUE_NAMES;

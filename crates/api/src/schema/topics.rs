@@ -3,7 +3,7 @@
 use serde_json::{Value, json};
 
 use super::queues::{Part, answered, meta_input, next_page_token, read_only, sent, settings};
-use super::{about, answer, answer_with, boolean, component, count, input, list, words};
+use crate::json_schema::{about, answer, answer_with, boolean, component, count, input, list, words};
 use crate::limits::QUEUES_PAGE_MAX;
 use crate::name::{GROUP_NAME_PATTERN, Kind, PARTITION_NAME_PATTERN, TOPIC_NAME_PATTERN};
 use crate::queue::{GROUP_NAMES, QUEUE_NAMES, STARTS, spec_names};

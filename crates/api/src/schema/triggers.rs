@@ -3,11 +3,11 @@
 use serde_json::{Value, json};
 
 use super::queues::queue_reference;
-use super::{
+use crate::deployment::DEPLOYMENT_NAMES;
+use crate::json_schema::{
     about, answer, answer_with, boolean, component, count, duration_in, input, integer, list, nullable, time,
     topic_id, words,
 };
-use crate::deployment::DEPLOYMENT_NAMES;
 use crate::lease::VISIBILITY_TIMEOUT;
 use crate::limits::{
     DEPLOYMENT_ID_BYTES_MAX, LEASED_MAX, PUSHES_KEPT_MAX, TARGET_BYTES_MAX, TOPIC_ID_BYTES_MAX,

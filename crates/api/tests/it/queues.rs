@@ -6,8 +6,9 @@ use std::time::Duration;
 use millpond_api::name::{EnvironmentName, Kind, QueueReference, ResourceName};
 use millpond_api::queue::{
     AtLimit, Backoff, Condition, ConditionStatus, LimitCounts, LostLease, Queue, QueueBody, QueueMeta,
-    QueueOrder, QueueSpec, QueueStatus, Thousandths, Why,
+    QueueOrder, QueueSpec, QueueStatus, Thousandths,
 };
+use millpond_api::response::{Time, Why};
 use millpond_api::{ErrorCode, InputError, limits};
 use serde_json::{Value, json};
 
@@ -210,7 +211,7 @@ fn queue() -> Queue {
             why: Some(Why {
                 reason: "paused".to_owned(),
                 detail: "paused since 1970-01-01T00:00:00Z".to_owned(),
-                since: Some(0),
+                since: Some(Time(0)),
                 until: None,
             }),
         },

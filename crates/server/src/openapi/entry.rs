@@ -3,9 +3,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use millpond_api::ErrorCode;
+use millpond_api::json_schema::{about, component, id, job_queue_id, text, topic_id, uuid};
 use millpond_api::limits::{MESSAGE_ID_BYTES_MAX, VERCEL_CACHE_KEY_BYTES_MAX};
 use millpond_api::problem;
-use millpond_api::schema::{about, component, id, problem_of, text, topic_id};
+use millpond_api::schema::problem_of;
 use millpond_api::vercel::cache::FRESH;
 use millpond_rules::limits::IDEMPOTENCY_KEY_BYTES_MAX;
 use serde_json::{Map, Value, json};
@@ -224,9 +225,9 @@ fn path_parameters(path: &str) -> Vec<Value> {
             "key" => text(1..=VERCEL_CACHE_KEY_BYTES_MAX),
             "message" => text(1..=MESSAGE_ID_BYTES_MAX),
             "batch" | "version" => json!({ "type": "integer", "minimum": 1 }),
-            "flow" => millpond_api::schema::uuid(),
+            "flow" => uuid(),
             "job" => json!({ "type": "string", "description": "The job's UUID or message ID." }),
-            "job_queue" | "queue" => millpond_api::schema::job_queue_id(),
+            "job_queue" | "queue" => job_queue_id(),
             _ => id(),
         };
         json!({ "name": name, "in": "path", "required": true, "schema": schema })

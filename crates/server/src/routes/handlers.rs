@@ -39,7 +39,8 @@ use axum::response::Response;
 use bytes::Bytes;
 use millpond_api::job::BODY_BYTES_MAX;
 use millpond_api::limits::QUEUES_PAGE_MAX;
-use millpond_api::page;
+use millpond_api::{page, response};
+use serde::Serialize;
 
 use crate::app::App;
 use crate::error::ApiError;
@@ -54,6 +55,11 @@ fn json(body: impl Into<Body>) -> Response {
     let mut response = Response::new(body.into());
     response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static(JSON));
     response
+}
+
+/// Builds a 200 response from one of the types in [`response`].
+fn respond(body: &impl Serialize) -> Response {
+    json(response::render(body))
 }
 
 /// Reads the body of a request that takes neither query parameters nor an idempotency key.

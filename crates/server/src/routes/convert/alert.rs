@@ -3,7 +3,8 @@
 use millpond_api::shape::Parsed;
 use millpond_rules::alert::{AlertChange, AlertDelivery, AlertRow, AlertRule, AlertSettings};
 
-use super::job::{Object, at};
+use super::object::Object;
+use super::value::at;
 
 pub(crate) fn change(body: &Parsed<'_>) -> AlertChange {
     let list =

@@ -9,7 +9,8 @@ use millpond_rules::app::{
 use millpond_rules::queue::{Data, DataKind};
 
 use super::app_input::V8_ATTRIBUTES;
-use super::job::{Object, at, span};
+use super::object::Object;
+use super::value::{at, span};
 use crate::http::extract::Environment;
 
 pub(crate) fn app(view: &AppView) -> String {

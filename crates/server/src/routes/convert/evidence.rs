@@ -1,23 +1,24 @@
 //! Renders attempts, and a queue's health: its `why` with notes on what was lost or has failed, and its row in the
 //! overview.
 
-use millpond_api::queue::Why;
+use millpond_api::response::{self, Why};
 use millpond_rules::evidence::{Attempt, Health, LastFailure, Loss, LossKind, Overview};
 use serde_json::json;
 
-use super::job::{Object, at};
+use super::object::Object;
+use super::value::{at, text, time, variant};
 use super::why::{failed_count, job_why, waits_for, why_of};
 
-pub(crate) fn attempt(attempt: &Attempt) -> String {
-    Object::default()
-        .put("number", attempt.number)
-        .put("queue", &*attempt.queue)
-        .put("outcome", json!(attempt.outcome))
-        .put("start_time", at(attempt.started_at))
-        .put("end_time", at(attempt.ended_at))
-        .some("error", attempt.error.as_deref())
-        .some("worker", attempt.worker.as_deref())
-        .end()
+pub(crate) fn attempt(attempt: &Attempt) -> response::Attempt {
+    response::Attempt {
+        number: attempt.number,
+        queue: attempt.queue.to_string(),
+        outcome: variant(attempt.outcome),
+        start_time: time(attempt.started_at),
+        end_time: time(attempt.ended_at),
+        error: text(attempt.error.as_deref()),
+        worker: text(attempt.worker.as_deref()),
+    }
 }
 
 pub(super) fn why(health: &Health) -> Why {

@@ -4,12 +4,13 @@ use millpond_rules::evidence::{Attempt, Blocker, Health, LossKind, Trail, Wherea
 use millpond_rules::id::MessageId;
 use millpond_rules::job::JobId;
 use millpond_rules::queue::{DeadReason, DeliveryRow, DeliveryState};
-use serde_json::json;
 
 use super::evidence::{attempt, describe_loss, why};
-use super::job::{Object, at};
+use super::job::successor;
 use super::message::reason_of;
 use super::name::called;
+use super::object::Object;
+use super::value::at;
 use super::why::{reached, waits_for};
 
 /// A located message.
@@ -28,9 +29,7 @@ impl Located {
         let (object, (reason, sentence), attempts) = match &self.whereabouts {
             Whereabouts::Stored(row, trail) => {
                 let object = object.some("job_id", trail.job.map(|id| id.to_string()));
-                let redriven = trail.redriven_as.as_ref();
-                let object = object
-                    .some("redriven_as", redriven.map(|own| json!({ "queue": own.queue, "id": own.id })));
+                let object = object.some("redriven_as", trail.redriven_as.as_ref().map(successor));
                 (
                     object.put("queue", &*self.health.view.queue.name),
                     self.stored(row, trail),
@@ -42,7 +41,7 @@ impl Located {
         object
             .put("reason", reason)
             .put("sentence", sentence)
-            .list("attempts", attempts.iter().map(attempt))
+            .put("attempts", attempts.iter().map(attempt).collect::<Vec<_>>())
             .end()
     }
 

@@ -3,13 +3,13 @@
 //! It describes only what blocks the next delivery. `evidence` adds what was lost or has failed.
 
 use millpond_api::duration::render as show;
-use millpond_api::queue::Why;
+use millpond_api::response::Why;
 use millpond_rules::evidence::Blocker;
 use millpond_rules::job::{JobId, JobQueueView, JobWhy, RateLimit};
 use millpond_rules::queue::{QueueView, Role, Why as CoreWhy};
 use millpond_rules::time::Timestamp;
 
-use super::job::at;
+use super::value::{at, time};
 
 const DAY: u64 = 86_400;
 
@@ -239,14 +239,14 @@ trait Times {
 
 impl Times for Why {
     fn since(mut self, since: Option<Timestamp>) -> Self {
-        self.since = since.map(Timestamp::as_millis);
+        self.since = since.map(time);
         self
     }
 
     fn until(mut self, until: Option<Timestamp>, what: &str) -> Self {
         if let Some(until) = until {
             self.detail = format!("{}; {what} at {}", self.detail, at(until));
-            self.until = Some(until.as_millis());
+            self.until = Some(time(until));
         }
         self
     }

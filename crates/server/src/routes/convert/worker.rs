@@ -1,14 +1,15 @@
-//! Converts watches, and renders workers.
+//! Converts watches and workers.
 
+use millpond_api::response::{self, Generation};
 use millpond_api::shape::Parsed;
 use millpond_rules::job::worker::{
     Cancellation, Watch, WatchedQueue, Worker, WorkerId, WorkerQueueView, WorkerView,
 };
 use millpond_rules::job::{Fetch, Span};
-use serde_json::{Value, json};
+use uuid::Uuid;
 
-use super::job::at;
 use super::job_input::{excluded, job_id, selection};
+use super::value::{time, uuid, variant};
 use crate::error::ApiError;
 
 pub(super) fn identity(body: &Parsed<'_>) -> Option<Worker> {
@@ -42,30 +43,32 @@ fn watched((index, body): (usize, &Parsed<'_>)) -> Result<WatchedQueue, ApiError
     Ok(watched)
 }
 
-pub(crate) fn cancellation(own: &Cancellation) -> Value {
-    let generation = own.generation.to_string();
-    json!({ "number": own.number, "queue": own.queue, "id": own.id, "lease_generation": generation, "reason": own.reason })
+pub(crate) fn cancellation(own: &Cancellation) -> response::Cancellation {
+    response::Cancellation {
+        number: own.number,
+        queue: own.queue.to_string(),
+        id: uuid(own.id),
+        lease_generation: Generation(own.generation.0),
+        reason: variant(own.reason),
+    }
 }
 
-pub(crate) fn worker(view: &WorkerView) -> Value {
-    let queue = |own: &WorkerQueueView| {
-        let jobs: Vec<_> =
-            own.jobs.iter().map(|(id, since)| json!({ "id": id, "started_at": at(*since) })).collect();
-        json!({
-            "queue": own.queue,
-            "slots": own.slots,
-            "waiting": own.is_waiting,
-            "active_count": own.active,
-            "jobs": jobs,
-        })
+pub(crate) fn worker(view: &WorkerView) -> response::Worker {
+    let held = |&(id, since): &_| response::HeldJob { id: uuid(id), started_at: time(since) };
+    let queue = |own: &WorkerQueueView| response::WorkerQueue {
+        queue: own.queue.to_string(),
+        slots: own.slots,
+        waiting: own.is_waiting,
+        active_count: own.active,
+        jobs: own.jobs.iter().map(held).collect(),
     };
-    json!({
-        "id": view.worker.id.to_string(),
-        "name": view.worker.name(),
-        "host": view.worker.host,
-        "process_id": view.worker.process_id,
-        "state": view.state,
-        "seen_at": at(view.seen_at),
-        "queues": view.queues.iter().map(queue).collect::<Vec<_>>(),
-    })
+    response::Worker {
+        id: Uuid::from_u128(view.worker.id.0),
+        name: view.worker.name().into(),
+        host: view.worker.host.to_string(),
+        process_id: view.worker.process_id,
+        state: variant(view.state),
+        seen_at: time(view.seen_at),
+        queues: view.queues.iter().map(queue).collect(),
+    }
 }

@@ -13,7 +13,7 @@ use crate::app::App;
 use crate::error::ApiError;
 use crate::http::extract::{Query, Target};
 use crate::routes::convert::alert as convert;
-use crate::routes::convert::job::Object;
+use crate::routes::convert::object::Object;
 
 pub(crate) async fn get_settings(
     app: &App,

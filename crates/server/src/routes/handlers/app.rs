@@ -21,7 +21,7 @@ use crate::http::delivery::{Deliveries, ReceiptBody};
 use crate::http::extract::{self, Query, Target};
 use crate::http::idempotency::{Key, mark};
 use crate::request::Phases;
-use crate::routes::convert::job::Object;
+use crate::routes::convert::object::Object;
 use crate::routes::convert::{app as render, app_input};
 
 pub(super) async fn run<T>(app: &App, target: &Target<'_>, request: Request<T>) -> Result<T, ApiError> {

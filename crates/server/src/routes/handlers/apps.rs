@@ -11,7 +11,7 @@ use super::{json, read};
 use crate::app::App;
 use crate::error::ApiError;
 use crate::http::extract::{Query, Target};
-use crate::routes::convert::job::Object;
+use crate::routes::convert::object::Object;
 use crate::routes::convert::{app as render, app_input};
 
 pub(crate) async fn list(

@@ -22,7 +22,8 @@ use super::{json, read};
 use crate::app::App;
 use crate::error::ApiError;
 use crate::http::extract::{Query, ResourcePath};
-use crate::routes::convert::job::{Object, at};
+use crate::routes::convert::object::Object;
+use crate::routes::convert::value::at;
 use grouping::{Groups, error_id};
 
 /// The most deliveries in one step, each of which can have a history of several kilobytes.

@@ -18,7 +18,7 @@ use crate::access::{AUDIT_TARGET, Keyring, caller, state_of};
 use crate::app::App;
 use crate::error::ApiError;
 use crate::http::extract::{Query, Target, check_no_fields};
-use crate::routes::convert::job::Object;
+use crate::routes::convert::object::Object;
 
 pub(crate) async fn create(
     app: &App,

@@ -8,6 +8,7 @@ use axum::http::request::Parts;
 use axum::response::Response;
 use millpond_api::job::LIMIT_MAX;
 use millpond_api::name::Kind;
+use millpond_api::response::SampleList;
 use millpond_api::{Fault, duration, time};
 use millpond_rules::job::Span;
 use millpond_rules::job::limits::{JOBS_MAX, SPAN_MAX};
@@ -15,11 +16,11 @@ use millpond_rules::job::statistics::{Aggregate, Sample, downsample};
 use millpond_rules::requests;
 use millpond_rules::time::Timestamp;
 
-use super::json;
+use super::respond;
 use crate::app::App;
 use crate::error::ApiError;
 use crate::http::extract::{Query, ResourcePath};
-use crate::routes::convert::job::{self, Object};
+use crate::routes::convert::job_queue;
 
 const LIMIT_DEFAULT: usize = 1_000;
 const PERCENTILES_MAX: usize = 100;
@@ -136,6 +137,6 @@ pub(crate) async fn get(
             .collect();
     }
     let samples =
-        samples.iter().map(|sample| job::sample(sample, path.kind == Kind::Queue, &request.percents));
-    Ok(json(Object::default().list("samples", samples).end()))
+        samples.iter().map(|sample| job_queue::sample(sample, path.kind == Kind::Queue, &request.percents));
+    Ok(respond(&SampleList { samples: samples.collect() }))
 }

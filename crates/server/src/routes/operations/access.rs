@@ -1,7 +1,7 @@
 //! Operations on environments and access keys.
 
 use millpond_api::ErrorCode::*;
-use millpond_api::schema::{boolean, id};
+use millpond_api::json_schema::{boolean, id};
 
 use super::Mount::{Project, Server};
 use super::{DELETE, GET, Operation, POST};

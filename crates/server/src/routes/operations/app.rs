@@ -1,7 +1,7 @@
 //! Operations on the app, its batches and alerts.
 
 use millpond_api::ErrorCode::{self, *};
-use millpond_api::schema::text;
+use millpond_api::json_schema::text;
 use serde_json::json;
 
 use super::Mount::Environment;

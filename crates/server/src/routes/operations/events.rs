@@ -1,8 +1,8 @@
 //! Operations on published events and subscriptions.
 
 use millpond_api::ErrorCode::{self, *};
+use millpond_api::json_schema::{text, topic_id, words};
 use millpond_api::limits::FILTER_BYTES_MAX;
-use millpond_api::schema::{text, topic_id, words};
 
 use super::Mount::Environment;
 use super::parameters::GENERATED_ID;

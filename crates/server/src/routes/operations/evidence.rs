@@ -2,7 +2,7 @@
 
 use millpond_api::ErrorCode::{self, *};
 use millpond_api::failures::EXAMINED_MAX;
-use millpond_api::schema::{boolean, integer, words};
+use millpond_api::json_schema::{boolean, integer, words};
 use serde_json::json;
 
 use super::Mount::Environment;

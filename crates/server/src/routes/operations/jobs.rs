@@ -2,7 +2,7 @@
 
 use millpond_api::ErrorCode::{self, *};
 use millpond_api::job::LIMIT_MAX;
-use millpond_api::schema::{boolean, integer, job_queue_id, text, time, words};
+use millpond_api::json_schema::{boolean, integer, job_queue_id, text, time, words};
 use millpond_rules::job::limits::KEY_BYTES_MAX;
 use serde_json::json;
 

@@ -2,8 +2,8 @@
 
 use millpond_api::ErrorCode::*;
 use millpond_api::event::{batch, structured};
+use millpond_api::json_schema::{boolean, component, duration_in, text, time, words};
 use millpond_api::limits::FILTER_BYTES_MAX;
-use millpond_api::schema::{boolean, component, duration_in, text, time, words};
 use millpond_api::send::{DELAY, TTL};
 use serde_json::{Value, json};
 

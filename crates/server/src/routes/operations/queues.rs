@@ -2,7 +2,7 @@
 
 use millpond_api::ErrorCode::*;
 use millpond_api::event::batch;
-use millpond_api::schema::{boolean, component, id, integer};
+use millpond_api::json_schema::{boolean, component, id, integer};
 use serde_json::json;
 
 use super::Mount::Environment;

@@ -2,7 +2,7 @@
 
 use millpond_api::ErrorCode::*;
 use millpond_api::event::batch;
-use millpond_api::schema::{boolean, component, topic_id};
+use millpond_api::json_schema::{boolean, component, topic_id};
 
 use super::Mount::Environment;
 use super::parameters::{ATOMIC, DATA, DEFAULTS, GENERATED_ID, STALE, WHY};

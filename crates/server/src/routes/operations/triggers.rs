@@ -1,7 +1,8 @@
 //! Operations on triggers, deployments and the signing secret.
 
 use millpond_api::ErrorCode::{self, *};
-use millpond_api::schema::{deployment_id, topic_id};
+use millpond_api::json_schema::topic_id;
+use millpond_api::schema::deployment_id;
 
 use super::Mount::Environment;
 use super::parameters::GENERATED_ID;

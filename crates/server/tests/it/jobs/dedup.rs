@@ -6,7 +6,7 @@ use super::{Jobs, assert_refused};
 
 #[tokio::test]
 async fn a_key_is_held_until_its_job_finishes_under_every_policy() {
-    for policy in millpond_api::job::POLICIES {
+    for policy in millpond_api::words::Policy::WORDS {
         let jobs = Jobs::with(json!({ "policy": policy })).await;
         let key = "any\0\u{1}\u{10ffff}%";
         let job = |singleton_key| json!({ "dedup_key": key, "singleton_key": singleton_key });

@@ -9,7 +9,8 @@ use millpond_rules::queue::DeliveryRow;
 use millpond_rules::time::Timestamp;
 use sha2::{Digest as _, Sha256};
 
-use crate::routes::convert::job::{Object, at};
+use crate::routes::convert::object::Object;
+use crate::routes::convert::value::at;
 
 const GROUPS_MAX: usize = 100;
 /// The number of messages listed per group: when all groups are returned, and when only one is.

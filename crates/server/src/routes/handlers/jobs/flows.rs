@@ -3,9 +3,10 @@
 use axum::body::Body;
 use axum::http::request::Parts;
 use axum::response::Response;
+use millpond_api::response::JobReferences;
 use millpond_api::shape::parse_uuid;
 use millpond_api::{ErrorCode, page};
-use millpond_rules::job::{FlowMember, JobId, Members, OutputPage, Relation};
+use millpond_rules::job::{JobId, Members, OutputPage, Relation};
 use millpond_rules::requests;
 
 use super::search::id_of;
@@ -13,21 +14,8 @@ use super::{queue_of, submit};
 use crate::app::App;
 use crate::error::ApiError;
 use crate::http::extract::{Query, Target};
-use crate::routes::convert::job::{Object, at};
-use crate::routes::handlers::json;
-
-fn name_of(job: &FlowMember) -> Option<&str> {
-    job.row.flow.as_ref()?.name.as_deref()
-}
-
-fn member(job: &FlowMember) -> Object {
-    Object::default()
-        .some("ref", name_of(job))
-        .put("queue", &job.queue)
-        .put("id", job.row.id)
-        .put("state", job.state.word())
-        .some_raw("output", job.output.as_deref())
-}
+use crate::routes::convert::flow;
+use crate::routes::handlers::respond;
 
 pub(crate) async fn get(
     app: &App,
@@ -42,20 +30,7 @@ pub(crate) async fn get(
     if jobs.is_empty() {
         return Err(ApiError::new(ErrorCode::JobNotFound, format!("no stored job belongs to flow {id}")));
     }
-    let render = |job: &FlowMember| {
-        let parents: Vec<_> =
-            job.parents.iter().filter_map(|position| name_of(jobs.get(*position)?)).collect();
-        member(job)
-            .put("blocked", job.state.is_queued() && job.row.pending_parents > 0)
-            .some(
-                "start_at",
-                (job.state.is_queued() && job.row.start_at > app.engine.now()).then(|| at(job.row.start_at)),
-            )
-            .put("depends_on", parents)
-            .some("on_parent_failure", job.row.flow.as_ref().map(|flow| flow.on_parent_failure))
-            .end()
-    };
-    Ok(json(Object::default().put("id", id).list("jobs", jobs.iter().map(render)).end()))
+    Ok(respond(&flow::flow(id, &jobs, app.engine.now())))
 }
 
 /// Lists a job's parents, or its children.
@@ -83,11 +58,9 @@ pub(crate) async fn related<const PARENTS: bool>(
     let Members { jobs, has_more, deleted_outputs } = submit(app, target, request).await?;
     let last = jobs.last().filter(|_| has_more);
     let token = last.map(|job| page::token(&scope, &format!("{}/{}", job.queue, job.row.id)));
-    let object = Object::default()
-        .list(
-            "jobs",
-            jobs.iter().map(|job| member(job).some("output_error", job.row.output_error.as_deref()).end()),
-        )
-        .some("deleted_output_count", Some(deleted_outputs).filter(|count| *count > 0));
-    Ok(json(object.some("next_page_token", has_outputs.then(|| token.unwrap_or_default())).end()))
+    Ok(respond(&JobReferences {
+        jobs: jobs.iter().map(flow::related).collect(),
+        deleted_output_count: Some(deleted_outputs).filter(|count| *count > 0),
+        next_page_token: has_outputs.then(|| token.unwrap_or_default()),
+    }))
 }

@@ -5,6 +5,7 @@ use axum::http::request::Parts;
 use axum::response::Response;
 use millpond_api::limits::PAGE_TOKEN_BYTES_MAX;
 use millpond_api::name::check_job_queue_id;
+use millpond_api::response::{BlockedKeyList, JobQueueList};
 use millpond_api::{ErrorCode, job as request};
 use millpond_rules::job::limits::KEY_BYTES_MAX;
 use millpond_rules::job::{JobQueueView, Policy, Supervise};
@@ -15,12 +16,11 @@ use super::{cut_page, paging, queue_of, read, read_unkeyed, submit};
 use crate::app::App;
 use crate::error::ApiError;
 use crate::http::extract::{Query, Target, check_no_fields};
-use crate::routes::convert::job::{self, Object};
-use crate::routes::convert::job_input;
-use crate::routes::handlers::json;
+use crate::routes::convert::{job_input, job_queue};
+use crate::routes::handlers::{json, respond};
 
 async fn show(app: &App, target: &Target<'_>, request: Request<JobQueueView>) -> Result<Response, ApiError> {
-    Ok(json(job::queue(&submit(app, target, request).await?, &target.environment)))
+    Ok(respond(&job_queue::queue(&submit(app, target, request).await?, &target.environment)))
 }
 
 pub(crate) async fn create(
@@ -57,9 +57,9 @@ pub(crate) async fn list(
 ) -> Result<Response, ApiError> {
     let (after, size) = paging(&Query::of(&parts.uri, &["page_size", "page_token"])?, PAGE_TOKEN_BYTES_MAX)?;
     let mut views = submit(app, target, requests::list_job_queues(after, size + 1)).await?;
-    let token = cut_page(&mut views, size, |view| view.queue.queue.name.clone());
-    let queues = views.iter().map(|view| job::queue(view, &target.environment));
-    Ok(json(Object::default().list("job_queues", queues).put("next_page_token", token).end()))
+    let next_page_token = cut_page(&mut views, size, |view| view.queue.queue.name.clone());
+    let job_queues = views.iter().map(|view| job_queue::queue(view, &target.environment)).collect();
+    Ok(respond(&JobQueueList { job_queues, next_page_token }))
 }
 
 pub(crate) async fn update(
@@ -124,8 +124,8 @@ pub(crate) async fn blocked_keys(
 ) -> Result<Response, ApiError> {
     let (after, size) = paging(&Query::of(&parts.uri, &["page_size", "page_token"])?, KEY_BYTES_MAX)?;
     let mut keys = submit(app, target, requests::blocked_keys(queue_of(target)?, after, size + 1)).await?;
-    let token = cut_page(&mut keys, size, Clone::clone);
-    Ok(json(serde_json::json!({ "keys": keys, "next_page_token": token }).to_string()))
+    let next_page_token = cut_page(&mut keys, size, Clone::clone);
+    Ok(respond(&BlockedKeyList { keys: keys.into_iter().map(String::from).collect(), next_page_token }))
 }
 
 pub(crate) async fn supervise(

@@ -7,6 +7,7 @@ use axum::http::request::Parts;
 use axum::response::Response;
 use millpond_api::limits::PAGE_TOKEN_BYTES_MAX;
 use millpond_api::name::check_job_queue_id;
+use millpond_api::response::{JobScheduleList, Json};
 use millpond_api::{Fault, job as request};
 use millpond_rules::job::ScheduleRow;
 use millpond_rules::requests;
@@ -15,10 +16,10 @@ use super::{cut_page, paging, queue_of, read, submit};
 use crate::app::App;
 use crate::error::ApiError;
 use crate::http::extract::{Query, Target};
-use crate::routes::convert::job::{self, Object};
 use crate::routes::convert::job_input;
-use crate::routes::handlers::json;
+use crate::routes::convert::schedule::schedule;
 use crate::routes::handlers::statistics::parameter;
+use crate::routes::handlers::{json, respond};
 
 /// The size at which a page of schedules ends.
 const PAGE_BYTES: usize = 4 << 20;
@@ -30,11 +31,9 @@ pub(crate) async fn put(
     body: Body,
 ) -> Result<Response, ApiError> {
     let body = read(app, parts, body).await?;
-    let schedule = job_input::schedule(&request::SCHEDULE.parse(&body)?)?;
-    Ok(json(
-        job::schedule(&*submit(app, target, requests::put_schedule(queue_of(target)?, schedule)).await?)
-            .end(),
-    ))
+    let new = job_input::schedule(&request::SCHEDULE.parse(&body)?)?;
+    let row = submit(app, target, requests::put_schedule(queue_of(target)?, new)).await?;
+    Ok(respond(&schedule(&row, None)))
 }
 
 /// Pauses a schedule, or resumes it.
@@ -47,7 +46,7 @@ pub(crate) async fn pause<const PAUSED: bool>(
     let body = read(app, parts, body).await?;
     let key = request::UNSCHEDULE.parse(&body)?.get("key").boxed().unwrap_or_default();
     let row = submit(app, target, requests::pause_schedule(queue_of(target)?, key, PAUSED)).await?;
-    Ok(json(job::schedule(&row).end()))
+    Ok(respond(&schedule(&row, None)))
 }
 
 pub(crate) async fn delete(
@@ -80,19 +79,19 @@ pub(crate) async fn list(
     queue.map_or(Ok(()), |name| check_job_queue_id(name).map_err(|fault| fault.at("queue", name)))?;
     let rows = submit(app, target, requests::list_schedules(queue.map(Into::into), after, size + 1)).await?;
     let rendering = tokio::task::spawn_blocking(move || render_page(rows, size, upcoming));
-    Ok(json(rendering.await.map_err(|error| ApiError::internal(error.to_string()))?))
+    rendering.await.map_err(|error| ApiError::internal(error.to_string()))
 }
 
-fn render_page(mut rows: Vec<Arc<ScheduleRow>>, size: usize, upcoming: Option<usize>) -> String {
+fn render_page(mut rows: Vec<Arc<ScheduleRow>>, size: usize, upcoming: Option<usize>) -> Response {
     let (mut schedules, mut bytes) = (Vec::new(), 0);
     for row in rows.iter().take(size) {
-        let times = upcoming.map(|count| row.upcoming(count).into_iter().map(job::at).collect::<Vec<_>>());
-        schedules.push(job::schedule(row).some("upcoming", times).end());
-        bytes += schedules.last().map_or(0, String::len);
+        let rendered = Json::of(&schedule(row, upcoming));
+        bytes += rendered.text().len();
+        schedules.push(rendered);
         if bytes >= PAGE_BYTES {
             break;
         }
     }
-    let token = cut_page(&mut rows, schedules.len(), |row| row.id());
-    Object::default().list("schedules", schedules).put("next_page_token", token).end()
+    let next_page_token = cut_page(&mut rows, schedules.len(), |row| row.id());
+    respond(&JobScheduleList { schedules, next_page_token })
 }

@@ -14,6 +14,7 @@ use axum::http::header::CONNECTION;
 use axum::http::request::Parts;
 use axum::response::Response;
 use millpond_api::input_error::Fault;
+use millpond_api::response::{Job, JobsPurged, JobsRedriven, RedriveDestination};
 use millpond_api::shape::parse_uuid;
 use millpond_api::{ErrorCode, duration, job as request};
 use millpond_rules::job::limits::JOBS_MAX;
@@ -23,17 +24,15 @@ use millpond_rules::job::{
 use millpond_rules::limits::WAIT_MAX;
 use millpond_rules::requests;
 use millpond_rules::time::Timestamp;
-use serde_json::json;
 
 use super::{queue_of, read, submit};
 use crate::app::App;
 use crate::error::ApiError;
 use crate::http::extract::{Environment, Query, Target};
 use crate::request::Phases;
-use crate::routes::convert::job::{self, Object};
-use crate::routes::convert::{evidence, job_input};
-use crate::routes::handlers::json;
+use crate::routes::convert::{evidence, job, job_input};
 use crate::routes::handlers::messages::trails_of;
+use crate::routes::handlers::respond;
 use pages::{Filter, Pages};
 
 /// Returns the ID of the job in the path, which may name it by its message ID instead.
@@ -103,9 +102,13 @@ pub(crate) async fn get(
     let found = one(app, target, &queue, id).await?;
     let trails = trails_of(app, &target.environment, vec![found.delivery.clone()]).await?;
     let attempts: Vec<_> = trails.iter().flat_map(|trail| &trail.attempts).map(evidence::attempt).collect();
-    let object = job::with_logs(job::job_object(&queue, &found, true), &found);
-    let mut response =
-        json(if attempts.is_empty() { object } else { object.list("attempts", attempts) }.end());
+    let report = found.report.as_deref();
+    let mut response = respond(&Job {
+        logs: report.map(|report| report.lines.iter().map(job::log_line).collect()),
+        logs_dropped_count: report.map(|report| report.dropped),
+        attempts: (!attempts.is_empty()).then_some(attempts),
+        ..job::job(&queue, &found)
+    });
     if must_poll {
         response.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
     }
@@ -137,7 +140,7 @@ pub(crate) async fn purge(
         find.selection = Selection::Orders(page.jobs.iter().map(|job| job.delivery.entered).collect());
         deleted += submit(app, target, requests::purge_jobs(queue.clone(), find.clone())).await?.0.len();
     }
-    Ok(json(json!({ "deleted_count": deleted }).to_string()))
+    Ok(respond(&JobsPurged { deleted_count: deleted }))
 }
 
 pub(crate) async fn redrive(
@@ -194,8 +197,15 @@ pub(crate) async fn redrive(
             }
         }
     }
-    let destinations: Vec<_> =
-        destinations.iter().map(|(queue, (moved, conflicts))| json!({ "queue": queue, "count": moved, "conflict_count": conflicts })).collect();
-    let counts = Object::default().put("redriven_count", moved).put("conflict_count", conflicts);
-    Ok(json(counts.put("unroutable_count", unroutable).put("destinations", destinations).end()))
+    let destination = |(queue, (count, conflict_count)): (Box<str>, _)| RedriveDestination {
+        queue: queue.into(),
+        count,
+        conflict_count,
+    };
+    Ok(respond(&JobsRedriven {
+        redriven_count: moved,
+        conflict_count: conflicts,
+        unroutable_count: unroutable,
+        destinations: destinations.into_iter().map(destination).collect(),
+    }))
 }

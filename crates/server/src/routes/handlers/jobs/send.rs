@@ -5,21 +5,21 @@ use axum::http::request::Parts;
 use axum::response::Response;
 use millpond_api::access::Scope;
 use millpond_api::job as request;
+use millpond_api::response::{JobFlow, JobsSent, JobsUpdated};
 use millpond_rules::job::SentJob;
 use millpond_rules::requests;
-use serde_json::{Map, Value};
 
 use super::{queue_of, read, submit};
 use crate::access::caller;
 use crate::app::App;
 use crate::error::ApiError;
 use crate::http::extract::Target;
-use crate::routes::convert::job::{self, Object};
-use crate::routes::convert::job_input;
-use crate::routes::handlers::json;
+use crate::routes::convert::value::{uuid, uuids, variant};
+use crate::routes::convert::{job, job_input};
+use crate::routes::handlers::respond;
 
 fn results(sent: &[SentJob]) -> Response {
-    json(Object::default().list("results", sent.iter().map(job::sent)).end())
+    respond(&JobsSent { results: sent.iter().map(job::sent).collect() })
 }
 
 pub(crate) async fn send(
@@ -65,8 +65,10 @@ pub(crate) async fn flow(
     let jobs = body.get("jobs").items();
     let sent = submit(app, target, requests::send_flow(job_input::flow(jobs)?)).await?;
     let names = jobs.iter().filter_map(|job| job.get("ref").text()).map(str::to_owned);
-    let ids: Map<_, _> = names.zip(sent.iter().map(|job| Value::from(job.id.to_string()))).collect();
-    Ok(json(Object::default().some("flow_id", sent.first().and_then(|job| job.flow)).put("ids", ids).end()))
+    let ids = names.zip(sent.iter().map(|job| uuid(job.id))).collect();
+    let flow =
+        sent.first().and_then(|job| job.flow).ok_or_else(|| ApiError::internal("the flow has no ID"))?;
+    Ok(respond(&JobFlow { flow_id: uuid(flow), ids }))
 }
 
 pub(crate) async fn update(
@@ -84,10 +86,11 @@ pub(crate) async fn update(
     let (updated, sent) = submit(app, target, requests::update_jobs(queue_of(target)?, update)).await?;
     let inserted: Vec<_> = sent.iter().filter(|job| job.refusal.is_none()).map(|job| job.id).collect();
     let refusal = sent.first().and_then(|job| job.refusal);
-    let object = Object::default()
-        .put("updated_count", updated.len())
-        .put("inserted_count", inserted.len())
-        .put("ids", serde_json::json!([updated, inserted].concat()))
-        .refusal(refusal);
-    Ok(json(object.end()))
+    Ok(respond(&JobsUpdated {
+        updated_count: updated.len(),
+        inserted_count: inserted.len(),
+        ids: uuids(updated.into_iter().chain(inserted)),
+        reason: refusal.map(|refusal| variant(refusal.reason.word())),
+        existing_id: refusal.map(|refusal| uuid(refusal.existing)),
+    }))
 }

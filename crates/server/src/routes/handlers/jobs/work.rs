@@ -7,6 +7,7 @@ use axum::http::request::Parts;
 use axum::response::Response;
 use millpond_api::access::Scope;
 use millpond_api::job as request;
+use millpond_api::response::{self, JobsAffected, JobsCommitted, JobsFetched};
 use millpond_api::shape::Parsed;
 use millpond_rules::job::{JobAction, JobStep};
 use millpond_rules::requests;
@@ -18,9 +19,9 @@ use crate::error::ApiError;
 use crate::http::delivery::{Deliveries, ReceiptBody};
 use crate::http::extract::Target;
 use crate::request::Phases;
-use crate::routes::convert::job::{self, Object};
-use crate::routes::convert::job_input;
-use crate::routes::handlers::{JSON, json};
+use crate::routes::convert::value::uuids;
+use crate::routes::convert::{job, job_input};
+use crate::routes::handlers::{JSON, json, respond};
 
 pub(crate) async fn fetch(
     app: &App,
@@ -45,8 +46,9 @@ pub(crate) async fn fetch(
             () = shutdown.draining(), if !wait.is_zero() => (None, None),
         }
     };
-    let jobs = answer.iter().flat_map(|answer| &answer.outcome).map(|own| job::job(&queue, own, metadata));
-    let text = Object::default().list("jobs", jobs).some("completed_ids", completed).end();
+    let jobs =
+        answer.iter().flat_map(|answer| &answer.outcome).map(|own| job::fetched(&queue, own, metadata));
+    let text = response::render(&JobsFetched { jobs: jobs.collect(), completed_ids: completed.map(uuids) });
     let Some(receipt) = answer.and_then(|answer| answer.receipt) else { return Ok(json(text)) };
     let deliveries = parts.extensions.get::<Deliveries>().cloned();
     let mut response = Response::new(Body::new(ReceiptBody::new(text.into(), receipt, deliveries)));
@@ -62,7 +64,7 @@ async fn settle(
 ) -> Result<Response, ApiError> {
     let ids = submit(app, target, requests::settle_jobs(queue_of(target)?, job_input::settle(body, action)))
         .await?;
-    Ok(json(serde_json::json!({ "ids": ids }).to_string()))
+    Ok(respond(&JobsAffected { ids: uuids(ids) }))
 }
 
 pub(crate) async fn complete(
@@ -109,7 +111,7 @@ pub(crate) async fn report(
     let body = read(app, parts, body).await?;
     let report = job_input::report(&request::REPORT.parse(&body)?);
     let ids = submit(app, target, requests::report_job(queue_of(target)?, report)).await?;
-    Ok(json(Object::default().put("ids", ids).end()))
+    Ok(respond(&JobsAffected { ids: uuids(ids) }))
 }
 
 pub(crate) async fn cancel(
@@ -139,8 +141,8 @@ pub(crate) async fn commit(
         caller().require(Scope::Publish, "a commit with sends")?;
         app.check_durability()?;
     }
-    let counts = submit(app, target, requests::commit_jobs(steps)).await?;
-    Ok(json(Object::default().put("affected_counts", counts).end()))
+    let affected_counts = submit(app, target, requests::commit_jobs(steps)).await?;
+    Ok(respond(&JobsCommitted { affected_counts }))
 }
 
 /// Defines the handlers of actions that take only a list of jobs.

@@ -4,11 +4,11 @@ use axum::body::Body;
 use axum::http::request::Parts;
 use axum::response::Response;
 use millpond_api::name::check_job_queue_id;
+use millpond_api::response::{FetchesAbandoned, WorkerList, WorkerWatchResult};
 use millpond_api::shape::{Parsed, parse_uuid};
 use millpond_api::{page, worker as request};
 use millpond_rules::job::worker::WorkerId;
 use millpond_rules::requests;
-use serde_json::json;
 
 use super::{cut_page, paging, read, submit};
 use crate::app::App;
@@ -16,7 +16,7 @@ use crate::error::ApiError;
 use crate::http::extract::{Query, Target};
 use crate::request::Phases;
 use crate::routes::convert;
-use crate::routes::handlers::json;
+use crate::routes::handlers::respond;
 
 pub(crate) async fn watch(
     app: &App,
@@ -33,11 +33,9 @@ pub(crate) async fn watch(
         ready = submit(app, target, requests::watch(watch)) => ready?,
         () = shutdown.draining(), if !wait.is_zero() => Default::default(),
     };
-    let mut response = json!({ "ready": ready });
-    if !cancelled.is_empty() {
-        response["cancelled"] = cancelled.iter().map(convert::worker::cancellation).collect();
-    }
-    Ok(json(response.to_string()))
+    let cancelled =
+        (!cancelled.is_empty()).then(|| cancelled.iter().map(convert::worker::cancellation).collect());
+    Ok(respond(&WorkerWatchResult { ready, cancelled }))
 }
 
 pub(crate) async fn abandon(
@@ -50,8 +48,8 @@ pub(crate) async fn abandon(
     let body = request::ABANDON.parse(&body)?;
     let worker = WorkerId(body.get("worker_id").uuid().unwrap_or_default());
     let numbers = body.get("fetch_numbers").items().iter().filter_map(Parsed::number).collect();
-    let count = submit(app, target, requests::abandon_fetches(worker, numbers)).await?;
-    Ok(json(json!({ "released_count": count }).to_string()))
+    let released_count = submit(app, target, requests::abandon_fetches(worker, numbers)).await?;
+    Ok(respond(&FetchesAbandoned { released_count }))
 }
 
 pub(crate) async fn list(
@@ -69,7 +67,7 @@ pub(crate) async fn list(
     queue.map_or(Ok(()), |name| check_job_queue_id(name).map_err(|fault| fault.at("queue", name)))?;
     let mut workers =
         submit(app, target, requests::list_workers(queue.map(Into::into), after, size + 1)).await?;
-    let token = cut_page(&mut workers, size, |view| view.worker.id.to_string().into());
-    let workers: Vec<_> = workers.iter().map(convert::worker::worker).collect();
-    Ok(json(json!({ "workers": workers, "next_page_token": token }).to_string()))
+    let next_page_token = cut_page(&mut workers, size, |view| view.worker.id.to_string().into());
+    let workers = workers.iter().map(convert::worker::worker).collect();
+    Ok(respond(&WorkerList { workers, next_page_token }))
 }

@@ -6,6 +6,7 @@ use axum::body::Body;
 use axum::http::request::Parts;
 use axum::response::Response;
 use millpond_api::limits::PAGE_SIZE_DEFAULT;
+use millpond_api::response::{Job, JobCounts, JobList, Json};
 use millpond_api::shape::Parsed;
 use millpond_api::{job as request, page};
 use millpond_rules::evidence::error_summary;
@@ -19,10 +20,11 @@ use super::{containment, one};
 use crate::app::App;
 use crate::error::ApiError;
 use crate::http::extract::Target;
-use crate::routes::convert::job::{Object, at, job_object};
+use crate::routes::convert::job::job;
 use crate::routes::convert::job_input::job_id;
+use crate::routes::convert::value::at;
 use crate::routes::handlers::jobs::{queue_of, read};
-use crate::routes::handlers::json;
+use crate::routes::handlers::respond;
 
 /// The most commands for one response of `:find`. Each examines up to 1,000 jobs.
 const QUEUE_COMMANDS_MAX: usize = 20;
@@ -130,7 +132,7 @@ async fn find(
         let Some(page) = pages.next(size - jobs.len()).await? else { break };
         for job in &page.jobs {
             let rendered = render(page.queues.get(&job.delivery.queue).map_or("", |name| name), job);
-            bytes += rendered.len();
+            bytes += rendered.text().len();
             jobs.push(rendered);
         }
         (examined, counts) = (examined + page.examined, counts.or(page.counts));
@@ -141,10 +143,12 @@ async fn find(
     let token = pages
         .into_position()
         .map(|own| page::token(&scope, &format!("{} {}", own.sequence, own.due_at.as_millis())));
-    let object = Object::default().list("jobs", jobs).put("next_page_token", token.unwrap_or_default());
-    Ok(json(
-        object.put("examined_count", examined).some_raw("counts", counts.map(render_counts).as_deref()).end(),
-    ))
+    Ok(respond(&JobList {
+        jobs,
+        next_page_token: token.unwrap_or_default(),
+        examined_count: examined,
+        counts: counts.map(job_counts),
+    }))
 }
 
 /// Returns the position in `page_token`, or that of the job in `after`.
@@ -180,24 +184,23 @@ fn parse_position(text: &str, order: JobOrder) -> Option<DueKey> {
     (sequence < Sequence::LAST).then(|| DueKey { due_at: Timestamp::from_millis(time), sequence })
 }
 
-fn render(queue: &str, job: &JobView) -> String {
-    let has_failed = matches!(job.state(), JobState::Retry | JobState::Cancelled | JobState::Failed);
-    job_object(queue, job, true)
-        .some("error", job.output.as_deref().filter(|_| has_failed).map(error_summary))
-        .end()
+fn render(queue: &str, view: &JobView) -> Json {
+    let has_failed = matches!(view.state(), JobState::Retry | JobState::Cancelled | JobState::Failed);
+    let error = view.output.as_deref().filter(|_| has_failed).map(error_summary);
+    Json::of(&Job { error, ..job(queue, view) })
 }
 
-fn render_counts(counts: StateCounts) -> String {
+fn job_counts(counts: StateCounts) -> JobCounts {
     let StateCounts { ready, delayed, blocked, active, completed, cancelled, failed } = counts;
-    Object::default()
-        .put("queued", ready + delayed)
-        .put("ready", ready)
-        .some("deferred", blocked.map(|blocked| delayed.saturating_sub(blocked)))
-        .some("blocked", blocked)
-        .put("active", active)
-        .put("completed", completed)
-        .put("cancelled", cancelled)
-        .put("failed", failed)
-        .put("total", ready + delayed + active + completed + cancelled + failed)
-        .end()
+    JobCounts {
+        queued: ready + delayed,
+        ready,
+        deferred: blocked.map(|blocked| delayed.saturating_sub(blocked)),
+        blocked,
+        active,
+        completed,
+        cancelled,
+        failed,
+        total: ready + delayed + active + completed + cancelled + failed,
+    }
 }

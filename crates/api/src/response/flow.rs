@@ -1,0 +1,84 @@
+//! Flows, and the parents and children of a job.
+
+use std::collections::BTreeMap;
+
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+use uuid::Uuid;
+
+use super::value::{Json, Time, present};
+use crate::words::{JobState, OnParentFailure};
+
+/// The result of sending a flow.
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
+pub struct JobFlow {
+    /// The ID of the flow.
+    pub flow_id: Uuid,
+    /// The ID of each job, by its `ref`.
+    pub ids: BTreeMap<String, Uuid>,
+}
+
+/// A flow.
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
+pub struct JobFlowStatus {
+    /// Its ID.
+    pub id: Uuid,
+    /// Its stored jobs.
+    pub jobs: Vec<FlowMember>,
+}
+
+/// A job in a flow.
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
+pub struct FlowMember {
+    /// Its name in the flow.
+    #[serde(rename = "ref", skip_serializing_if = "Option::is_none")]
+    pub name: Option<String>,
+    /// Its queue.
+    pub queue: String,
+    /// Its ID.
+    pub id: Uuid,
+    /// Its state.
+    pub state: JobState,
+    /// Whether it waits for a parent.
+    pub blocked: bool,
+    /// When it may start, if that is in the future.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub start_at: Option<Time>,
+    /// The `ref` of each stored parent.
+    pub depends_on: Vec<String>,
+    /// The effect of a parent that does not complete.
+    pub on_parent_failure: OnParentFailure,
+}
+
+/// A job's parents or children.
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
+pub struct JobReferences {
+    /// Those that are stored.
+    pub jobs: Vec<RelatedJob>,
+    /// The parents that completed with an output and have been deleted, if any.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub deleted_output_count: Option<u32>,
+    /// With `include_outputs`, the token for the next page. Empty on the last page.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub next_page_token: Option<String>,
+}
+
+/// A parent or child of a job.
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
+pub struct RelatedJob {
+    /// Its name in its flow.
+    #[serde(rename = "ref", skip_serializing_if = "Option::is_none")]
+    pub name: Option<String>,
+    /// Its queue.
+    pub queue: String,
+    /// Its ID.
+    pub id: Uuid,
+    /// Its state.
+    pub state: JobState,
+    /// Its output, if the request has `include_outputs`.
+    #[serde(default, deserialize_with = "present", skip_serializing_if = "Option::is_none")]
+    pub output: Option<Json>,
+    /// Why its result could not be stored.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub output_error: Option<String>,
+}

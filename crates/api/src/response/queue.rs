@@ -1,0 +1,141 @@
+//! Job queues.
+
+use std::collections::BTreeMap;
+
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use super::sample::Sample;
+use super::settings::JobSettings;
+use super::value::{Span, Time};
+use super::why::Why;
+use crate::words::Policy;
+
+/// A job queue.
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
+pub struct JobQueue {
+    /// Its full name, which includes its environment.
+    pub name: String,
+    /// Its name within its environment.
+    pub id: String,
+    /// A unique ID that is never reused, even if a queue is recreated with the same name.
+    pub uid: String,
+    /// When it was created.
+    pub create_time: Time,
+    /// When it was last changed.
+    pub update_time: Time,
+    /// Its settings.
+    pub spec: JobQueueSpec,
+    /// The events to which it is subscribed.
+    pub events: Vec<String>,
+    /// The `events`, and when it first and last subscribed.
+    pub subscriptions: Vec<JobSubscription>,
+    /// Its counts and state.
+    pub status: JobQueueStatus,
+}
+
+/// A job queue's settings, and the default options of its jobs.
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
+pub struct JobQueueSpec {
+    /// The restriction on jobs that share a key.
+    pub policy: Policy,
+    /// The default options of its jobs.
+    #[serde(flatten)]
+    pub settings: JobSettings,
+    /// The most active jobs.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub concurrency_max: Option<u32>,
+    /// The limit on the starts of all jobs.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub rate_limit: Option<JobRateLimit>,
+    /// The limit on the starts of each group.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub group_rate_limit: Option<JobRateLimit>,
+    /// The backlog above which the queue warns; 0 means 10,000.
+    pub warning_size: u64,
+    /// Data for clients.
+    pub annotations: BTreeMap<String, String>,
+}
+
+/// A limit on the starts of jobs.
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
+pub struct JobRateLimit {
+    /// The most jobs that start in any window.
+    pub max: u32,
+    /// The length of the window.
+    pub per: Span,
+}
+
+/// A job queue's subscription to an event.
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
+pub struct JobSubscription {
+    /// The event's name.
+    pub event: String,
+    /// When the queue first subscribed.
+    pub create_time: Time,
+    /// When it last subscribed.
+    pub update_time: Time,
+}
+
+/// A job queue's exact counts and its state.
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
+pub struct JobQueueStatus {
+    /// The jobs that are created or in retry.
+    pub queued_count: u64,
+    /// The queued jobs that wait for their start time.
+    pub deferred_count: u64,
+    /// The queued jobs that wait for a parent.
+    pub blocked_count: u64,
+    /// The other queued jobs.
+    pub ready_count: u64,
+    /// The active jobs.
+    pub active_count: u64,
+    /// The completed jobs.
+    pub completed_count: u64,
+    /// The cancelled jobs.
+    pub cancelled_count: u64,
+    /// The failed jobs.
+    pub failed_count: u64,
+    /// The failed jobs that have been redriven, if there are any.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub redriven_count: Option<u64>,
+    /// All jobs.
+    pub total_count: u64,
+    /// How long the oldest ready job has waited.
+    pub ready_oldest_seconds: f64,
+    /// Whether it is paused.
+    pub paused: bool,
+    /// When it was paused.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub pause_time: Option<Time>,
+    /// The end of its hold.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub held_until: Option<Time>,
+    /// Whether `queued_count` exceeds the warning size.
+    pub backlog_warning: bool,
+    /// The first 1,000 keys with an active job, if the policy allows one.
+    pub active_keys: Vec<String>,
+    /// Why its jobs are, or are not, starting.
+    pub why: Why,
+    /// The latest sample of its statistics.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub last_sample: Option<Sample>,
+}
+
+/// A page of job queues.
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
+pub struct JobQueueList {
+    /// The queues, sorted by ID.
+    pub job_queues: Vec<JobQueue>,
+    /// The token for the next page. Empty on the last page.
+    pub next_page_token: String,
+}
+
+/// A page of the keys that failed jobs block.
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
+pub struct BlockedKeyList {
+    /// The keys.
+    pub keys: Vec<String>,
+    /// The token for the next page. Empty on the last page.
+    pub next_page_token: String,
+}

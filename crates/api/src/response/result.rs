@@ -1,0 +1,93 @@
+//! The results of the calls that create, change and remove jobs.
+
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+use uuid::Uuid;
+
+use crate::words::RefusalReason;
+
+/// The result of a send.
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
+pub struct JobsSent {
+    /// The result for each job, in the order of the request.
+    pub results: Vec<SentJob>,
+}
+
+/// The result of sending one job.
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
+pub struct SentJob {
+    /// Its queue.
+    pub queue: String,
+    /// Its ID.
+    pub id: Uuid,
+    /// Whether it was created.
+    pub created: bool,
+    /// Why it was not created.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub reason: Option<RefusalReason>,
+    /// The job with which it conflicts.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub existing_id: Option<Uuid>,
+}
+
+/// The result of an update or an upsert.
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
+pub struct JobsUpdated {
+    /// The number of jobs that were changed.
+    pub updated_count: usize,
+    /// The number of jobs that an upsert created.
+    pub inserted_count: usize,
+    /// The jobs that were changed or created.
+    pub ids: Vec<Uuid>,
+    /// Why an upsert created no job.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub reason: Option<RefusalReason>,
+    /// The job with which it conflicts.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub existing_id: Option<Uuid>,
+}
+
+/// The result of a change of state, or of a report.
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
+pub struct JobsAffected {
+    /// The jobs to which it applied. The others were skipped.
+    pub ids: Vec<Uuid>,
+}
+
+/// The result of a commit.
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
+pub struct JobsCommitted {
+    /// The number of jobs that each step affected.
+    pub affected_counts: Vec<u64>,
+}
+
+/// The result of a purge.
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
+pub struct JobsPurged {
+    /// The number of jobs that were deleted.
+    pub deleted_count: usize,
+}
+
+/// The result of a redrive.
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
+pub struct JobsRedriven {
+    /// The number of jobs that were moved.
+    pub redriven_count: usize,
+    /// The number of jobs that conflict with another in their destination.
+    pub conflict_count: usize,
+    /// The number of jobs that have no destination.
+    pub unroutable_count: usize,
+    /// The counts by destination.
+    pub destinations: Vec<RedriveDestination>,
+}
+
+/// A redrive's counts for one queue.
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
+pub struct RedriveDestination {
+    /// The queue.
+    pub queue: String,
+    /// The number of jobs that were moved to it.
+    pub count: usize,
+    /// The number of jobs that conflict with another in it.
+    pub conflict_count: usize,
+}

@@ -1,0 +1,106 @@
+//! The enumerations of the job API. Requests, responses and the dashboard's forms all take their values from here.
+
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+/// Declares an enumeration with the word for each variant.
+macro_rules! words {
+    ($(#[$doc:meta])* $name:ident { $($variant:ident = $word:literal),+ $(,)? }) => {
+        $(#[$doc])*
+        #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize, JsonSchema)]
+        #[allow(missing_docs, reason = "comments on variants would turn the schema's `enum` into a `oneOf`")]
+        pub enum $name {
+            $(#[serde(rename = $word)] $variant),+
+        }
+
+        impl $name {
+            /// The words of all variants.
+            pub const WORDS: &[&str] = &[$($word),+];
+
+            /// Returns the variant's word.
+            pub fn word(self) -> &'static str {
+                Self::WORDS[self as usize]
+            }
+        }
+    };
+}
+
+words! {
+    /// The state of a job.
+    JobState {
+        Created = "created",
+        Retry = "retry",
+        Active = "active",
+        Completed = "completed",
+        Cancelled = "cancelled",
+        Failed = "failed",
+    }
+}
+
+words! {
+    /// The restriction on jobs that share a singleton key.
+    Policy {
+        Standard = "standard",
+        Short = "short",
+        Singleton = "singleton",
+        Stately = "stately",
+        Exclusive = "exclusive",
+        KeyStrictFifo = "key_strict_fifo",
+    }
+}
+
+words! {
+    /// The effect on a job of a parent that fails, is cancelled or is deleted.
+    OnParentFailure { Block = "block", Cancel = "cancel", Run = "run" }
+}
+
+words! {
+    /// The reason that a job was not created.
+    RefusalReason {
+        DuplicateId = "duplicate_id",
+        DuplicateKey = "duplicate_key",
+        Policy = "policy",
+        Throttled = "throttled",
+    }
+}
+
+words! {
+    /// The way that an unsuccessful attempt ended.
+    AttemptOutcome { Damaged = "damaged", Failed = "failed", LeaseExpired = "lease_expired" }
+}
+
+words! {
+    /// The syntax of a schedule's expression.
+    ScheduleKind { Cron = "cron", Rrule = "rrule" }
+}
+
+words! {
+    /// Whether occurrences that a schedule missed by over 60 s send a job.
+    Missed { Skip = "skip", Once = "once" }
+}
+
+words! {
+    /// The result of a schedule's occurrence. It is `sent` until its job ends.
+    OccurrenceOutcome {
+        Sent = "sent",
+        Completed = "completed",
+        Failed = "failed",
+        Cancelled = "cancelled",
+        Skipped = "skipped",
+    }
+}
+
+words! {
+    /// The reason that an occurrence sent no job.
+    SkipReason { Missed = "missed", DuplicateKey = "duplicate_key", Policy = "policy", Throttled = "throttled" }
+}
+
+words! {
+    /// The state of a worker. `missing`: it has stopped renewing its watch. `polling`: it fetches without a watch.
+    WorkerState { Connected = "connected", Missing = "missing", Polling = "polling" }
+}
+
+words! {
+    /// The action by which another client ended a worker's lease.
+    AbortReason { Cancelled = "cancelled", Deleted = "deleted", Failed = "failed", Released = "released" }
+}

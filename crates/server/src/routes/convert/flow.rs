@@ -1,0 +1,41 @@
+//! Converts the jobs of a flow, and a job's parents or children.
+
+use millpond_api::response::{self, Json};
+use millpond_rules::job::{FlowMember, JobId};
+use millpond_rules::time::Timestamp;
+
+use super::value::{text, time, uuid, variant};
+
+fn name_of(job: &FlowMember) -> Option<String> {
+    text(job.row.flow.as_ref()?.name.as_deref())
+}
+
+pub(crate) fn flow(id: JobId, jobs: &[FlowMember], now: Timestamp) -> response::JobFlowStatus {
+    let member = |job: &FlowMember| {
+        let (row, is_queued) = (&job.row, job.state.is_queued());
+        response::FlowMember {
+            name: name_of(job),
+            queue: job.queue.to_string(),
+            id: uuid(row.id),
+            state: variant(job.state),
+            blocked: is_queued && row.pending_parents > 0,
+            start_at: (is_queued && row.start_at > now).then(|| time(row.start_at)),
+            depends_on: job.parents.iter().filter_map(|position| name_of(jobs.get(*position)?)).collect(),
+            on_parent_failure: variant(
+                row.flow.as_ref().map(|flow| flow.on_parent_failure).unwrap_or_default(),
+            ),
+        }
+    };
+    response::JobFlowStatus { id: uuid(id), jobs: jobs.iter().map(member).collect() }
+}
+
+pub(crate) fn related(job: &FlowMember) -> response::RelatedJob {
+    response::RelatedJob {
+        name: name_of(job),
+        queue: job.queue.to_string(),
+        id: uuid(job.row.id),
+        state: variant(job.state),
+        output: job.output.as_deref().map(Json::new),
+        output_error: text(job.row.output_error.as_deref()),
+    }
+}
