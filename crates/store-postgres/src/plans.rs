@@ -1,6 +1,7 @@
 //! Tests that frequent queries keep their plans regardless of table statistics.
 
 use std::collections::HashMap;
+use std::sync::LazyLock;
 
 use millpond_test_postgres::Cluster;
 
@@ -71,13 +72,13 @@ const STATEMENTS: &[&str] = &[
 ];
 
 /// The statements that merge queues, and so have to sort, with the index from which each takes its candidates.
-const MERGES: &[(&str, &str)] = &[
-    (job_scans::BY_ID, "message_job_id"),
-    (job_scans::LAST_FINISHED, "delivery_due"),
-    (job_scans::NEWEST, "message_job_order"),
-    (job_scans::NOT_READY, "delivery_due"),
-    (job_scans::OLDEST, "message_job_order"),
-    (job_scans::READY, "delivery_ready"),
+static MERGES: [(&LazyLock<String>, &str); 6] = [
+    (&job_scans::BY_ID, "message_job_id"),
+    (&job_scans::LAST_FINISHED, "delivery_due"),
+    (&job_scans::NEWEST, "message_job_order"),
+    (&job_scans::NOT_READY, "delivery_due"),
+    (&job_scans::OLDEST, "message_job_order"),
+    (&job_scans::READY, "delivery_ready"),
 ];
 
 /// Returns the scans of a merge that seek neither a queue in its index nor one delivery.
@@ -196,7 +197,9 @@ fn check(cluster: &Cluster, database: &str, state: &str) {
     let indexes = indexes(cluster, database);
     let mut bad = Vec::new();
     let forms = one_row::FORMS.iter().map(|(_, form)| &**form);
-    for statement in STATEMENTS.iter().copied().chain(forms).chain(MERGES.iter().map(|(merge, _)| *merge)) {
+    for statement in
+        STATEMENTS.iter().copied().chain(forms).chain(MERGES.iter().map(|(merge, _)| merge.as_str()))
+    {
         let nothing = vec!["null"; parameters(statement)].join(", ");
         let asked = format!(
             "{}; prepare asked as {statement}; explain (costs off) execute asked({nothing})",
@@ -206,7 +209,7 @@ fn check(cluster: &Cluster, database: &str, state: &str) {
         let plan: Vec<_> = rows.into_iter().filter_map(|row| row.into_iter().next().flatten()).collect();
         let plan = plan.join("\n");
         assert!(plan.contains("Scan") || plan.contains("Result"), "{statement}\n{plan}");
-        let found = match MERGES.iter().find(|(merge, _)| *merge == statement) {
+        let found = match MERGES.iter().find(|(merge, _)| merge.as_str() == statement) {
             Some((_, index)) => merge_faults(&plan, index),
             None => faults(statement, &plan, &indexes),
         };
