@@ -1,4 +1,4 @@
-//! Prints the whole schema, as checked in to `schema.sql`.
+//! Prints the tables, indexes and sequences, as checked in to `schema.sql`.
 
 #[path = "../tests/it/schema_text.rs"]
 mod schema_text;

@@ -1,4 +1,6 @@
 //! Schema migrations. Never edit a released migration; add a new one.
+//!
+//! Functions and views are edited in `sql/`, and `make generate` copies them into the new migration (`sql/README.md`).
 
 use std::time::Duration;
 

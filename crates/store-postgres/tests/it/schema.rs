@@ -18,12 +18,11 @@ fn the_checked_in_schema_matches_the_migrations() {
     let (stepped, version) = text(&cluster, "postgres");
     let (kept, _) = text(&cluster, "kept");
     assert_eq!(lines(&kept), lines(&stepped));
-    assert!(stepped.contains(&format!("create view {SCHEMA}.messages")), "{stepped}");
+    assert!(stepped.contains(&format!("create table {SCHEMA}.message (")), "{stepped}");
     let told_by =
         KEPT.lines().find_map(|line| line.strip_prefix("-- As PostgreSQL ")?.strip_suffix(" tells it."));
-    let command = "cargo run -p millpond-store-postgres --example schema > crates/store-postgres/schema.sql";
-    // Other PostgreSQL versions format views and functions differently.
-    assert!(told_by != Some(&version) || KEPT == stepped, "schema.sql is old; write it anew: {command}");
+    // Other PostgreSQL versions can format definitions differently.
+    assert!(told_by != Some(&version) || KEPT == stepped, "schema.sql is stale: run `make generate`");
 }
 
 /// Splits text into lines, so that a diff is readable.

@@ -1,4 +1,4 @@
-//! Generates a schema's DDL from PostgreSQL's catalogs.
+//! Generates the DDL of a schema's tables, indexes and sequences from PostgreSQL's catalogs.
 
 use std::collections::HashMap;
 use std::fmt::Write as _;
@@ -12,11 +12,9 @@ pub(crate) const SCHEMA: &str = "millpond";
 
 /// The header of the generated file.
 const HEAD: &str = "\
--- The whole schema of Millpond, as the steps in migrations/ make it, for readers. Nothing is made from this file.
+-- The tables, indexes and sequences that the steps in migrations/ create, for readers. The functions and views are in sql/.
 --
--- It is read from the catalogs of a PostgreSQL, so a test can hold it against them. To write it anew:
---
---     cargo run -p millpond-store-postgres --example schema > crates/store-postgres/schema.sql
+-- `make generate` writes this file from PostgreSQL's catalogs, and a test compares the two. Do not edit it.
 --
 -- Times are milliseconds since the Unix epoch. Numbers that a program may use without a sign are kept by their bits.
 -- Names and texts hold what was given, but for the character that PostgreSQL cannot store: U+0000 is written as
@@ -50,49 +48,20 @@ const SEQUENCES: &str = "select format('create sequence %I.%I as %s increment %s
      from pg_sequences s where schemaname = 'millpond' and not exists (select from pg_depend d \
      where d.objid = format('%I.%I', s.schemaname, s.sequencename)::regclass and d.deptype in ('a', 'i')) \
      order by sequencename";
-const FUNCTIONS: &str = "select pg_get_functiondef(oid), \
-     case when has_function_privilege('public', oid, 'execute') then oid::regprocedure::text end \
-     from pg_proc where pronamespace = 'millpond'::regnamespace and prokind = 'f' \
-     order by proname, pg_get_function_identity_arguments(oid)";
-/// A view that was replaced can depend on a newer one, and then follows it.
-const VIEWS: &str = "select c.relname, coalesce(array_to_string(c.reloptions, ', '), ''), pg_get_viewdef(c.oid, 100) \
-     from pg_class c where c.relnamespace = 'millpond'::regnamespace and c.relkind = 'v' \
-     order by greatest(c.oid, (select max(d.refobjid) from pg_rewrite r join pg_depend d on d.objid = r.oid \
-     where r.ev_class = c.oid and d.classid = 'pg_rewrite'::regclass and d.refclassid = 'pg_class'::regclass)), c.oid desc";
-const COMMENTS: &str = "select format('comment on %s %s is %L;', \
-     case c.relkind when 'v' then 'view' else 'table' end, c.oid::regclass, d.description) \
+const COMMENTS: &str = "select format('comment on table %s is %L;', c.oid::regclass, d.description) \
      from pg_description d join pg_class c on d.classoid = 'pg_class'::regclass and c.oid = d.objoid and d.objsubid = 0 \
-     where c.relnamespace = 'millpond'::regnamespace \
-     union all \
-     select format('comment on function %s is %L;', p.oid::regprocedure, d.description) \
-     from pg_description d join pg_proc p on d.classoid = 'pg_proc'::regclass and p.oid = d.objoid \
-     where p.pronamespace = 'millpond'::regnamespace order by 1";
+     where c.relnamespace = 'millpond'::regnamespace and c.relkind = 'r' order by 1";
 
 /// Returns a database's DDL and the server's major version, which affects the formatting.
 pub(crate) fn text(cluster: &Cluster, database: &str) -> (String, String) {
     let ask = |sql: &str| cluster.sql(database, sql).expect("the catalogs can be read");
     let version = cell(&ask("select current_setting('server_version_num')::int / 10000"), 0, 0);
     let mut text = format!("{HEAD}-- As PostgreSQL {version} tells it.\n\n");
-    text.push_str("set check_function_bodies = off;\n\ncreate schema millpond;\n\n");
+    text.push_str("create schema millpond;\n\n");
     for row in ask(SEQUENCES) {
         line(&mut text, &value(&row, 0));
     }
     tables(&mut text, &ask);
-    let functions = ask(FUNCTIONS);
-    for row in &functions {
-        line(&mut text, &format!("\n{};", value(row, 0).trim_end()));
-    }
-    line(&mut text, "\nrevoke all on all functions in schema millpond from public;");
-    for row in functions.iter().filter(|row| row[1].is_some()) {
-        line(&mut text, &format!("grant execute on function {} to public;", value(row, 1)));
-    }
-    for row in ask(VIEWS) {
-        let options = with(&value(&row, 1));
-        line(
-            &mut text,
-            &format!("\ncreate view millpond.{}{options} as\n{}", value(&row, 0), value(&row, 2)),
-        );
-    }
     text.push('\n');
     for row in ask(COMMENTS) {
         line(&mut text, &value(&row, 0));

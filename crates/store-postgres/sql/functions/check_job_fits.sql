@@ -1,0 +1,19 @@
+-- Checks the rules for a `NewJob` that depend on its queue.
+create or replace function check_job_fits(target integer, queue text, policy text, job jsonb) returns void
+language plpgsql volatile as $$
+declare
+    field pg_catalog.text;
+    other pg_catalog.text;
+begin
+    if policy = 'key_strict_fifo' and not job ? 'key' then
+        raise exception using errcode = '22023', message = format('option singleton_key is required in the key_strict_fifo queue %L', queue);
+    end if;
+    foreach field in array array['dead_letter', 'on_complete'] loop
+        other := job -> 'options' ->> field;
+        if other = queue then
+            raise exception using errcode = '22023', message = format('option %s is %L: it has to be another queue', field, other);
+        elsif other is not null then
+            perform job_queue(target, other, field || ' queue');
+        end if;
+    end loop;
+end $$;
