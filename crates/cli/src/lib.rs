@@ -102,6 +102,11 @@ pub fn main() -> ExitCode {
     outcome.unwrap_or_else(|failure| failure.report()).into()
 }
 
+/// Returns the definitions of the commands, from which a test generates the tables of `docs/reference/cli.md`.
+pub fn command() -> clap::Command {
+    Arguments::command()
+}
+
 /// Reports the result of a command that is not an API client, and returns its exit code.
 fn finish(done: anyhow::Result<()>) -> ExitCode {
     let Err(error) = done else { return Exit::Done.into() };

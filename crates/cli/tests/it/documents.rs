@@ -60,36 +60,6 @@ fn the_help_command_prints_the_same_as_the_flag() {
 }
 
 #[test]
-fn every_command_has_its_section_in_the_document_and_no_other() {
-    let page = include_str!("../../../../docs/reference/cli.md");
-    let described: BTreeSet<&str> =
-        page.lines().filter_map(|line| line.strip_prefix("### millpond ")).collect();
-    let commands = commands();
-    let there: BTreeSet<&str> = commands.iter().map(|(name, _)| name.as_str()).collect();
-    assert!(there.len() >= 24, "{there:?}");
-    assert_eq!(described, there);
-}
-
-#[test]
-fn every_option_is_named_in_the_section_of_its_command() {
-    let page = include_str!("../../../../docs/reference/cli.md");
-    let everywhere = ["--help", "--server", "--environment", "--ca-file", "--json", "--version"];
-    for (name, help) in commands() {
-        let heading = format!("\n### millpond {name}\n");
-        let (_, section) = page.split_once(&heading).unwrap_or_else(|| panic!("{name} has a section"));
-        let section = section.split("\n##").next().unwrap_or_default();
-        let options = help.lines().filter_map(|line| {
-            let line = line.trim_start();
-            let long = line.strip_prefix("-y, ").or(line.strip_prefix("-h, ")).unwrap_or(line);
-            long.starts_with("--").then(|| long.split([' ', '\n']).next().unwrap_or_default())
-        });
-        for option in options.filter(|option| !everywhere.contains(option)) {
-            assert!(section.contains(option), "{name}: {option}");
-        }
-    }
-}
-
-#[test]
 fn every_command_has_its_schema_and_every_schema_its_command() {
     let names: BTreeSet<String> = commands()
         .into_iter()

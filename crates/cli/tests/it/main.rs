@@ -31,6 +31,7 @@ mod names;
 mod orphans;
 mod process;
 mod quick_starts;
+mod reference;
 mod refusals;
 mod released;
 mod schema;
