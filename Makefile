@@ -8,7 +8,7 @@ TARGET =
 PARTS =
 BINARY = $(or $(CARGO_TARGET_DIR),target)/release/millpond
 
-.PHONY: run run-server run-packing dist check test soak bench bench-peers bench-postgres
+.PHONY: run run-server run-packing dist generate check test soak bench bench-peers bench-postgres
 
 # Builds, prints a quick start, and serves. Meanwhile packs the archives if they are out of date.
 run:
@@ -31,6 +31,10 @@ dist/SHA256SUMS: $(BINARY) $(shell find sdk/typescript/src sdk/typescript/script
 # Writes the release archive, the npm archives, the wheels and their checksums to dist/, or to dist/TARGET/.
 dist:
 	@scripts/dist $(TARGET)
+
+# Rewrites the generated files. `make test` fails if one is out of date.
+generate:
+	@scripts/generate
 
 # The lints, and the Rust tests except the black-box ones. Needs no release build.
 check:
