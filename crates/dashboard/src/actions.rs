@@ -6,6 +6,7 @@ mod derive;
 mod edits;
 mod field;
 mod messages;
+mod outcome;
 mod resources;
 mod selection;
 mod target;
@@ -18,18 +19,16 @@ use serde_json::{Value, json};
 use crate::api::with_query;
 use crate::error::{Error, Result};
 use crate::format::counted;
-use crate::json::{count, items, text};
+use crate::json::items;
 use crate::render::page;
 use crate::resource::id;
 use crate::visit::{Parameters, Visit};
 pub(crate) use edits::EDITED_BYTES_MAX;
 use field::{Field, fill};
+use outcome::{Outcome, Returns};
 use target::{count_failures, fit, resource_of};
 
 const WRITE: &[&str] = &["events:write"];
-/// The fields in which the API reports how many messages or jobs a request changed.
-const RESULT_COUNTS: [&str; 5] =
-    ["affected_count", "deleted_count", "purged_count", "redriven_count", "replayed_count"];
 
 #[derive(Serialize)]
 struct Action {
@@ -43,6 +42,8 @@ struct Action {
     /// The method and the path. Here and in `body` and `next`, `$name` is a field's value.
     request: &'static str,
     body: &'static str,
+    #[serde(skip)]
+    returns: Returns,
     fields: &'static [Field],
     /// The API path of what it edits.
     edits: Option<&'static str>,
@@ -72,6 +73,7 @@ const ACTION: Action = Action {
     scopes: WRITE,
     request: "",
     body: "{}",
+    returns: Returns::Untyped,
     fields: &[],
     edits: None,
     repeats: None,
@@ -86,7 +88,7 @@ const ACTION: Action = Action {
 enum Affects {
     Uncounted,
     One,
-    /// One of the [resource's counts](crate::resource::Resource::summary). `$name` selects it by a field.
+    /// One of the [resource's counts](crate::resource::Summary::counts). `$name` selects it by a field.
     Stored(&'static str),
     Failures,
     Selection,
@@ -148,9 +150,8 @@ async fn form(
         Affects::Stored(state) => {
             let summary = resource_of(&values)?.summary(&visit.api).await?;
             let state = state.strip_prefix('$').map_or(state, |field| values.get(field));
-            let unknown =
-                || Error::invalid(format!("{state:?} is not a state of this {}", text(&summary["kind"])));
-            json!({ "count": summary["counts"].get(state).ok_or_else(unknown)? })
+            let unknown = || Error::invalid(format!("{state:?} is not a state of this {}", summary.kind));
+            json!({ "count": summary.counts.get(state).ok_or_else(unknown)? })
         }
         Affects::Failures => count_failures(visit, &mut values).await?,
         Affects::Selection => json!({ "count": selection::selected(&values)?.len() }),
@@ -171,8 +172,8 @@ pub(crate) async fn perform(visit: &Visit, name: &str, mut values: Parameters) -
         Some(single) => selection::repeat(visit, find(single)?, &values).await,
         None => call(visit, action, &mut values).await,
     };
-    let result = match result {
-        Ok(result) => result,
+    let Outcome { changed, skipped, key } = match result {
+        Ok(outcome) => outcome,
         Err(error)
             if error.status() != StatusCode::FORBIDDEN && action.fields.iter().any(Field::is_input) =>
         {
@@ -181,19 +182,13 @@ pub(crate) async fn perform(visit: &Visit, name: &str, mut values: Parameters) -
         Err(error) => return Err(error),
     };
     // A secret must not enter a URL, so this is the one result that does not redirect.
-    if result["secret"].is_string() {
-        return page(visit, "key_created", result);
+    if let Some(key) = key {
+        return page(visit, "key_created", key);
     }
     let next = match (action.next, visit.viewer.local(values.get("back"))) {
         (Some(next), _) => visit.url(&fill(next, action.fields, &values, Field::segment)?),
         (None, back) => back.map_or_else(|| visit.url(""), str::to_owned),
     };
-    let reported = RESULT_COUNTS.iter().find_map(|field| result.get(field)).map(count);
-    let changed = reported.or(result["ids"].as_array().map(|ids| ids.len() as u64));
-    let skipped: u64 = ["skipped_count", "conflict_count", "unroutable_count"]
-        .map(|field| count(&result[field]))
-        .iter()
-        .sum();
     // The API skips an item that it cannot change, and still succeeds.
     if matches!(action.affects, Affects::One) && changed == Some(0) {
         let reason = if skipped == 0 {
@@ -209,7 +204,7 @@ pub(crate) async fn perform(visit: &Visit, name: &str, mut values: Parameters) -
     Ok(Redirect::to(&with_query(&next, &query)).into_response())
 }
 
-async fn call(visit: &Visit, action: &Action, values: &mut Parameters) -> Result<Value> {
+async fn call(visit: &Visit, action: &Action, values: &mut Parameters) -> Result<Outcome> {
     derive::derive(visit, action, values).await?;
     let (method, path) = action.request.split_once(' ').expect("a test checks every request");
     let method = Method::try_from(method).map_err(Error::internal)?;
@@ -219,19 +214,15 @@ async fn call(visit: &Visit, action: &Action, values: &mut Parameters) -> Result
     } else {
         fill(action.body, action.fields, values, Field::json)?
     };
-    let result = visit.api.call(method, &path, body).await.map_err(Error::explained)?;
-    // The job API reports a refused job in a successful response.
-    let sent = &result["results"][0];
-    if sent["created"] == false {
-        return Err(Error::conflict(text(&sent["reason"]), text(&sent["existing_id"])));
-    }
-    if action.edits.is_some() && result["updated_count"] == 0 {
+    let response = visit.api.call(method, &path, body).await.map_err(Error::explained)?;
+    let outcome = action.returns.read(&response)?;
+    if action.edits.is_some() && outcome.changed == Some(0) {
         return Err(Error::new(
             StatusCode::CONFLICT,
             "nothing was changed, because the job is no longer queued",
         ));
     }
-    Ok(result)
+    Ok(outcome)
 }
 
 #[cfg(test)]
@@ -266,6 +257,14 @@ mod tests {
                 action.name
             );
             assert_eq!(all().filter(|other| other.name == action.name).count(), 1);
+        }
+    }
+
+    #[test]
+    fn only_the_actions_of_the_job_api_have_typed_responses() {
+        for action in all() {
+            let is_typed = !matches!(action.returns, Returns::Untyped);
+            assert_eq!(is_typed, action.request.contains("jobQueues"), "{}", action.name);
         }
     }
 

@@ -7,6 +7,8 @@ use axum::body::{Body, Bytes, to_bytes};
 use axum::http::header::{AUTHORIZATION, CONTENT_TYPE, HOST};
 use axum::http::{HeaderMap, HeaderValue, Method, Request};
 use axum::response::Response;
+use millpond_api::response::JobList;
+use serde::de::DeserializeOwned;
 use serde_json::Value;
 use tower::ServiceExt as _;
 
@@ -55,23 +57,35 @@ impl Api {
         Err(problem.unwrap_or_else(|_| Error::new(status, format!("the API returned {status}"))))
     }
 
-    pub(crate) async fn call(&self, method: Method, path: &str, body: String) -> Result<Value> {
-        let bytes = read(self.open(method, path, body).await?).await?;
-        serde_json::from_slice(&bytes).map_err(Error::internal)
+    pub(crate) async fn call(&self, method: Method, path: &str, body: String) -> Result<Bytes> {
+        read(self.open(method, path, body).await?).await
     }
 
+    /// Reads a response that has no type in [`millpond_api::response`].
     pub(crate) async fn get(&self, path: &str) -> Result<Value> {
-        self.call(Method::GET, path, String::new()).await
+        self.get_as(path).await
     }
 
-    /// Reads messages, jobs or schedules, whose payloads stay [JSON text](json::with_payloads). A `body` makes it
-    /// a `POST`.
+    pub(crate) async fn get_as<T: DeserializeOwned>(&self, path: &str) -> Result<T> {
+        parse(&self.call(Method::GET, path, String::new()).await?)
+    }
+
+    pub(crate) async fn find_jobs(&self, filter: Value) -> Result<JobList> {
+        parse(&self.call(Method::POST, "jobs:find", filter.to_string()).await?)
+    }
+
+    /// Reads messages, whose payloads stay [JSON text](json::with_payloads). A `body` makes it a `POST`.
     pub(crate) async fn payloads(&self, path: &str, body: Option<Value>) -> Result<Value> {
         let method = if body.is_some() { Method::POST } else { Method::GET };
         let body = body.map(|body| body.to_string()).unwrap_or_default();
-        let bytes = read(self.open(method, path, body).await?).await?;
+        let bytes = self.call(method, path, body).await?;
         serde_json::from_slice(&bytes).and_then(json::with_payloads).map_err(Error::internal)
     }
+}
+
+pub(crate) fn parse<T: DeserializeOwned>(body: &[u8]) -> Result<T> {
+    serde_json::from_slice(body)
+        .map_err(|error| Error::internal(format!("the API returned an unexpected response: {error}")))
 }
 
 pub(crate) async fn read(response: Response) -> Result<Bytes> {

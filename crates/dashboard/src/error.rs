@@ -4,6 +4,7 @@ use std::fmt::Display;
 
 use axum::http::StatusCode;
 use millpond_api::InputError;
+use millpond_api::words::RefusalReason;
 use serde::{Deserialize, Serialize};
 
 pub(crate) type Result<T> = std::result::Result<T, Error>;
@@ -43,13 +44,15 @@ impl Error {
         Self::new(StatusCode::INTERNAL_SERVER_ERROR, detail)
     }
 
-    /// Describes the refusal of a job because of the job `other`. `reason` is the API's word for it.
-    pub(crate) fn conflict(reason: &str, other: &str) -> Self {
+    /// Describes the refusal of a job because of the job `other`.
+    pub(crate) fn conflict(reason: RefusalReason, other: &str) -> Self {
         let detail = match reason {
-            "duplicate_id" => format!("job {other} already exists"),
-            "duplicate_key" => format!("job {other} holds the same deduplication key"),
-            "throttled" => format!("job {other} was already sent in this throttle window"),
-            _ => format!("the queue's policy does not allow this job alongside job {other}"),
+            RefusalReason::DuplicateId => format!("job {other} already exists"),
+            RefusalReason::DuplicateKey => format!("job {other} holds the same deduplication key"),
+            RefusalReason::Throttled => format!("job {other} was already sent in this throttle window"),
+            RefusalReason::Policy => {
+                format!("the queue's policy does not allow this job alongside job {other}")
+            }
         };
         Self { other_job: Some(other.to_owned()), ..Self::new(StatusCode::CONFLICT, detail) }
     }
@@ -58,7 +61,10 @@ impl Error {
     pub(crate) fn explained(self) -> Self {
         let rest = self.detail.split_once(" conflicts with job ").filter(|_| self.code == "job_conflict");
         match rest.and_then(|(_, rest)| rest.strip_suffix(')')?.split_once(" (")) {
-            Some((other, reason)) => Self { code: self.code.clone(), ..Self::conflict(reason, other) },
+            Some((other, word)) => {
+                let reason = serde_json::from_value(word.into()).unwrap_or(RefusalReason::Policy);
+                Self { code: self.code.clone(), ..Self::conflict(reason, other) }
+            }
             None => self,
         }
     }

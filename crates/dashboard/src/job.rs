@@ -1,23 +1,24 @@
 //! Derives what every page shows of a job: one name for its state, its progress and the start of its payload.
 
+use millpond_api::response::{FlowMember, Job, JobList, Time, WorkerList};
+use millpond_api::words::{JobState, WorkerState};
 use serde_json::{Value, json};
+use uuid::Uuid;
 
 use crate::api::{Api, with_query};
 use crate::error::Result;
 use crate::format::now;
-use crate::json::{items, text, time};
+use crate::json::for_template;
 use crate::payload::Payload;
 
 /// Returns the name of a job's state, as in a queue's counts. The API's `created` and `retry` are divided by what the job
 /// waits for.
-fn status(job: &Value) -> &str {
-    match text(&job["state"]) {
-        "created" | "retry" if job["blocked"] == true => "blocked",
-        "created" | "retry" if time(&job["start_at"]) > time(&job["create_time"]).max(Some(now())) => {
-            "deferred"
-        }
-        "created" | "retry" => "ready",
-        state => state,
+fn status(state: JobState, is_blocked: bool, is_deferred: bool) -> &'static str {
+    match state {
+        JobState::Created | JobState::Retry if is_blocked => "blocked",
+        JobState::Created | JobState::Retry if is_deferred => "deferred",
+        JobState::Created | JobState::Retry => "ready",
+        state => state.word(),
     }
 }
 
@@ -32,30 +33,71 @@ fn percent(progress: &str) -> Option<f64> {
         .filter(|percent| (0.0..=100.0).contains(percent))
 }
 
-/// Adds `status`, `percent` and `preview` to a job.
-pub(crate) fn describe(job: &mut Value) {
-    job["status"] = status(job).into();
-    job["percent"] = json!(percent(text(&job["progress"])));
-    job["preview"] = Payload::of_json(&job["data"]).map(|payload| payload.preview()).into();
+/// Returns a job with its `status`, `percent` and `preview`.
+pub(crate) fn describe(job: &Job) -> Result<Value> {
+    let is_deferred = job.start_at > job.create_time.max(Time(now()));
+    let mut described = for_template(job)?;
+    described["status"] = status(job.state, job.blocked, is_deferred).into();
+    described["percent"] = json!(job.progress.as_ref().and_then(|progress| percent(progress.text())));
+    described["preview"] = Payload::of_json(job.data.text()).preview().into();
+    Ok(described)
 }
 
-/// Describes each of the `jobs` in a response.
-pub(crate) fn described(mut list: Value) -> Value {
-    list["jobs"].as_array_mut().into_iter().flatten().for_each(describe);
-    list
+/// Describes each job of a page.
+pub(crate) fn describe_list(list: JobList) -> Result<Value> {
+    let JobList { jobs, next_page_token, examined_count, counts } = list;
+    let jobs = jobs.iter().map(describe).collect::<Result<Vec<_>>>()?;
+    Ok(json!(JobList { jobs, next_page_token, examined_count, counts }))
+}
+
+/// Returns a job of a flow with its `status`.
+pub(crate) fn describe_member(job: &FlowMember) -> Value {
+    let is_deferred = job.start_at.is_some_and(|start| start > Time(now()));
+    let mut described = json!(job);
+    described["status"] = status(job.state, job.blocked, is_deferred).into();
+    described
 }
 
 /// Returns the IDs of the active jobs whose workers are missing, in one queue or with an empty name in all.
-pub(crate) async fn abandoned(api: &Api, queue: &str) -> Result<Value> {
-    let listed = api.get(&with_query("workers?page_size=1000", &[("queue", queue)])).await?;
-    let missing = items(&listed["workers"]).iter().filter(|worker| worker["state"] == "missing");
-    let jobs = missing.flat_map(|worker| items(&worker["queues"])).flat_map(|queue| items(&queue["jobs"]));
-    Ok(jobs.map(|job| job["id"].clone()).collect())
+pub(crate) async fn abandoned(api: &Api, queue: &str) -> Result<Vec<Uuid>> {
+    let listed: WorkerList = api.get_as(&with_query("workers?page_size=1000", &[("queue", queue)])).await?;
+    let missing = listed.workers.iter().filter(|worker| worker.state == WorkerState::Missing);
+    let jobs = missing.flat_map(|worker| &worker.queues).flat_map(|queue| &queue.jobs);
+    Ok(jobs.map(|job| job.id).collect())
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::api::parse;
+
+    /// The required fields of a job, except `data`.
+    const REQUIRED: &str = r#""id":"00000000-0000-0000-0000-000000000001","queue":"mail","state":"created",
+        "priority":0,"retry_count":0,"retry_limit":2,"retry_delay":"0s","retry_backoff":false,"expire_in":"900s",
+        "retention":"60s","delete_after":"60s","message_id":"msg_1","policy":"standard",
+        "create_time":"2020-01-01T00:00:00Z","start_at":"2020-01-01T00:00:00Z","keep_until":"2020-01-01T00:01:00Z",
+        "blocked":false,"blocking":false,"pending_dependencies":0"#;
+
+    fn described(fields: &str) -> Result<Value> {
+        describe(&parse::<Job>(format!("{{{REQUIRED},{fields}}}").as_bytes())?)
+    }
+
+    #[test]
+    fn a_users_json_reaches_the_templates_as_text() {
+        let deep = "[".repeat(1_000) + &"]".repeat(1_000);
+        for text in [r#"{"b":18446744073709551617, "a":1e999,"b":1.10}"#, "null", deep.as_str()] {
+            let job = described(&format!(r#""data":{text},"progress":{text},"output":{text}"#));
+            let job = job.expect("it is a job");
+            assert_eq!(["data", "progress", "output"].map(|field| job[field].as_str()), [Some(text); 3]);
+        }
+        assert_eq!(described(r#""data":1"#).expect("it is a job").get("progress"), None);
+    }
+
+    #[test]
+    fn a_missing_field_is_an_error_that_names_it() {
+        let error = json!(described(r#""payload":1"#).expect_err("it has no data"));
+        assert!(error["detail"].to_string().contains("missing field `data`"), "{error}");
+    }
 
     #[test]
     fn progress_has_a_bar_only_if_it_is_a_share() {

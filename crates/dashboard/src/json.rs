@@ -5,8 +5,11 @@
 
 use std::collections::BTreeMap;
 
+use serde::Serialize;
 use serde_json::Value;
-use serde_json::value::RawValue;
+use serde_json::value::{RawValue, to_raw_value};
+
+use crate::error::{Error, Result};
 
 /// The fields that hold a user's JSON. `job` is the template of a schedule.
 const PAYLOAD_FIELDS: [&str; 4] = ["data", "job", "output", "progress"];
@@ -27,6 +30,12 @@ pub(crate) fn with_payloads(raw: &RawValue) -> serde_json::Result<Value> {
         Ok((name, if is_payload { raw.get().into() } else { with_payloads(raw)? }))
     };
     serde_json::from_str::<BTreeMap<String, &RawValue>>(text)?.into_iter().map(field).collect()
+}
+
+/// Converts a typed response that holds a user's JSON, which templates get as text. `json!` would parse that JSON, and
+/// panic on a value such as `1e999`.
+pub(crate) fn for_template(response: &impl Serialize) -> Result<Value> {
+    to_raw_value(response).and_then(|raw| with_payloads(&raw)).map_err(Error::internal)
 }
 
 /// Indents JSON text. It may be cut off anywhere.

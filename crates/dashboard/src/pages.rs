@@ -13,14 +13,15 @@ mod search;
 
 use axum::response::{IntoResponse, Redirect, Response};
 use futures_util::future::try_join_all;
+use millpond_api::response::{JobSchedule, JobScheduleList, WorkerList};
 use serde_json::{Value, json};
 
 use crate::api::with_query;
 use crate::error::{Error, Result, optional};
-use crate::json::{items, text, with_payloads};
+use crate::json::{for_template, items, text};
 use crate::payload::Payload;
 use crate::render::page;
-use crate::resource::{Resource, id};
+use crate::resource::{Resource, Summary, id};
 use crate::visit::Visit;
 
 const PAGE_SIZE: usize = 50;
@@ -38,10 +39,7 @@ pub(crate) async fn route(visit: &Visit, segments: &[&str]) -> Result<Response> 
         ["jobs"] => ("jobs", jobs::load(visit, visit.query.get("queue").trim()).await?),
         ["flows", flow] => ("flow", flow::load(visit, flow).await?),
         ["search"] => return search::serve(visit).await,
-        ["workers"] => (
-            "workers",
-            api.get(&with_query(&paged(visit, "workers"), &[("queue", visit.query.get("queue"))])).await?,
-        ),
+        ["workers"] => ("workers", workers(visit).await?),
         ["topics"] => ("topics", api.get(&paged(visit, "topics")).await?),
         ["subscriptions"] => ("subscriptions", api.get(&paged(visit, "subscriptions")).await?),
         ["schedules"] => ("schedules", schedules(visit).await?),
@@ -86,7 +84,7 @@ async fn of_resource(visit: &Visit, segments: &[&str]) -> Result<Response> {
             ("topic", visit.api.get(&paged(visit, &format!("topics/{topic}/groups"))).await?)
         }
         (_, []) => ("activity", activity::load(visit, &summary).await?),
-        (Resource::Queue(queue), ["jobs" | "messages"]) if summary["kind"] == "job_queue" => {
+        (Resource::Queue(queue), ["jobs" | "messages"]) if summary.jobs.is_some() => {
             ("queue_jobs", jobs::load(visit, queue).await?)
         }
         (_, ["messages"]) => ("messages", messages::load(visit, &summary).await?),
@@ -105,7 +103,7 @@ async fn of_resource(visit: &Visit, segments: &[&str]) -> Result<Response> {
         (_, ["settings"]) => ("settings", json!({})),
         _ => return Err(Error::not_found(format!("there is nothing at {:?}", segments.join("/")))),
     };
-    data["resource"] = summary;
+    data["resource"] = json!(summary);
     page(visit, template, data)
 }
 
@@ -124,14 +122,23 @@ async fn overview(visit: &Visit) -> Result<Value> {
     Ok(data)
 }
 
+async fn workers(visit: &Visit) -> Result<Value> {
+    let path = with_query(&paged(visit, "workers"), &[("queue", visit.query.get("queue"))]);
+    let listed: WorkerList = visit.api.get_as(&path).await?;
+    Ok(json!(listed))
+}
+
 async fn schedules(visit: &Visit) -> Result<Value> {
-    let mut data = visit.api.payloads(&paged(visit, "jobSchedules?upcoming=3"), None).await?;
-    for schedule in data["schedules"].as_array_mut().into_iter().flatten() {
-        let job =
-            serde_json::from_str(text(&schedule["job"])).and_then(with_payloads).map_err(Error::internal)?;
-        schedule["payload"] = json!(Payload::of_json(&job["data"]).map(|payload| payload.show()));
-    }
-    Ok(data)
+    let listed: JobScheduleList = visit.api.get_as(&paged(visit, "jobSchedules?upcoming=3")).await?;
+    let schedules = listed.schedules.iter().map(describe_schedule).collect::<Result<Vec<_>>>()?;
+    Ok(json!(JobScheduleList { schedules, next_page_token: listed.next_page_token }))
+}
+
+fn describe_schedule(schedule: &JobSchedule) -> Result<Value> {
+    let payload = schedule.job.data.as_ref().map(|data| Payload::of_json(data.text()).show());
+    let mut described = for_template(schedule)?;
+    described["payload"] = json!(payload);
+    Ok(described)
 }
 
 /// Finds the pools by their notification queues, `NAME~done`, which avoids listing every job queue.
@@ -145,11 +152,15 @@ async fn pools(visit: &Visit) -> Result<Value> {
         let Ok(name) = id("pool", name) else { continue };
         requests.push(async move {
             let summary = optional(Resource::Queue(name).summary(&visit.api).await)?;
-            let pool = summary.filter(|pool| pool["jobs"]["spec"]["annotations"]["workpool"].is_string());
+            let pool = summary.filter(is_pool);
             Ok::<_, Error>(pool.map(|pool| json!({ "pool": pool, "notifications": notifications })))
         });
     }
     data["pools"] = try_join_all(requests).await?.into_iter().flatten().collect();
     data["page_size"] = POOLS_PAGE_SIZE.into();
     Ok(data)
+}
+
+fn is_pool(queue: &Summary) -> bool {
+    queue.jobs.as_ref().is_some_and(|jobs| jobs.spec.annotations.contains_key("workpool"))
 }

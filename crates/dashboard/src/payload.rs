@@ -33,22 +33,22 @@ impl Payload {
         Self { bytes, is_json: is_json(content_type) }
     }
 
-    /// Builds a payload from a field that [`json::with_payloads`] kept as text.
-    pub(crate) fn of_json(field: &Value) -> Option<Self> {
-        Some(Self { bytes: field.as_str()?.into(), is_json: true })
+    pub(crate) fn of_json(text: &str) -> Self {
+        Self { bytes: text.into(), is_json: true }
     }
 
-    /// Builds a payload from an event's inline data.
+    /// Builds a payload from an event's inline data, which [`json::with_payloads`] kept as text.
     pub(crate) fn of_event(event: &Value) -> Option<Self> {
         let content_type = text(&event["data_content_type"]);
         if let Some(encoded) = event["data_base64"].as_str() {
             return Some(Self::new(STANDARD.decode(encoded).ok()?, content_type));
         }
-        match serde_json::from_str::<String>(event["data"].as_str()?) {
+        let data = event["data"].as_str()?;
+        match serde_json::from_str::<String>(data) {
             Ok(plain) if !content_type.is_empty() && !is_json(content_type) => {
                 Some(Self::new(plain.into(), content_type))
             }
-            _ => Self::of_json(&event["data"]),
+            _ => Some(Self::of_json(data)),
         }
     }
 

@@ -84,6 +84,42 @@ mod tests {
         }
     }
 
+    /// A template renders a field that does not exist as nothing, so the compiler cannot find a renamed one.
+    #[test]
+    fn the_templates_of_jobs_name_only_fields_that_exist() {
+        /// The fields that the dashboard adds to the API's.
+        const ADDED: [&str; 4] = ["payload", "percent", "preview", "status"];
+        let schemas = millpond_api::schema::components();
+        for (name, variable, schema) in [
+            ("flow", "job.", "FlowMember"),
+            ("job", "attempt.", "Attempt"),
+            ("job", "item.", "Job"),
+            ("job", "item.source.", "JobSource"),
+            ("job", "job.", "RelatedJob"),
+            ("job", "line.", "LogLine"),
+            ("job_list", "found.", "JobList"),
+            ("job_ui", "job.", "Job"),
+            ("schedules", "run.", "Occurrence"),
+            ("schedules", "schedule.", "JobSchedule"),
+            ("ui", "jobs.spec.", "JobQueueSpec"),
+            ("workers", "job.", "HeldJob"),
+            ("workers", "queue.", "WorkerQueue"),
+            ("workers", "worker.", "Worker"),
+        ] {
+            let template = TEMPLATES.get_template(name).expect("it is embedded");
+            let is_end = |character: char| !character.is_ascii_lowercase() && character != '_';
+            let uses = template.source().split(variable).skip(1);
+            // The full stop of a sentence has no field after it.
+            let fields: Vec<_> =
+                uses.filter_map(|rest| rest.split(is_end).next()).filter(|field| !field.is_empty()).collect();
+            assert!(!fields.is_empty(), "{name} does not use {variable}");
+            for field in fields {
+                let exists = schemas[schema]["properties"].get(field).is_some() || ADDED.contains(&field);
+                assert!(exists, "{name} uses {variable}{field}, which {schema} does not have");
+            }
+        }
+    }
+
     #[test]
     fn a_url_has_the_environment_and_encoded_parameters() {
         let source = "{{ url('topics', {'a': 'x&y', 'b': 1}, {'b': none}) }}";

@@ -3,6 +3,11 @@
 //! Invariant: a name from a URL or a form enters an API path only through [`id`] or [`Resource`], so it cannot add
 //! a segment, a verb or a query.
 
+use std::collections::BTreeMap;
+
+use millpond_api::response::JobQueue;
+use millpond_api::words::JobState;
+use serde::Serialize;
 use serde_json::{Value, json};
 
 use crate::api::Api;
@@ -71,62 +76,94 @@ impl<'a> Resource<'a> {
         format!("{}/messages/{message}/data", holder.path())
     }
 
-    /// Returns the API's resource with `kind`, `id`, `path`, `topic`, `counts` by state, and `jobs`, the job queue.
-    pub(crate) async fn summary(self, api: &Api) -> Result<Value> {
-        let mut summary = api.get(&self.path()).await?;
-        let of = |field: &str| count(&summary["status"][field]);
-        let (ready, delayed, leased) = (of("ready_count"), of("delayed_count"), of("leased_count"));
-        let (dead, completed) = (of("dead_letter_count"), of("finished_count"));
-        let mut counts = json!({
-            "ready": ready, "delayed": delayed, "leased": leased, "dead": dead, "completed": completed,
-            "waiting": ready + delayed, "total": ready + delayed + leased + dead + completed,
-        });
-        let jobs = self.job_queue(api, &summary["spec"]).await?;
-        if let Some(jobs) = &jobs {
-            for state in [
-                "queued",
-                "ready",
-                "deferred",
-                "blocked",
-                "active",
-                "completed",
-                "cancelled",
-                "failed",
-                "total",
-            ] {
-                counts[state] = jobs["status"][format!("{state}_count")].clone();
-            }
-        }
-        // A redriven job stays failed, but needs no attention.
-        let redriven = jobs.as_ref().map_or(0, |jobs| count(&jobs["status"]["redriven_count"]));
-        counts["unresolved"] = dead.saturating_sub(redriven).into();
+    pub(crate) async fn summary(self, api: &Api) -> Result<Summary> {
+        let resource = api.get(&self.path()).await?;
+        let jobs = self.job_queue(api, &resource["spec"]).await?;
         let (topic, id) = match self {
             Self::Queue(id) | Self::Topic(id) => (None, id),
             Self::Group(topic, group) => (Some(topic), group),
         };
-        summary["kind"] = if jobs.is_some() { "job_queue" } else { self.kind() }.into();
-        summary["id"] = id.into();
-        summary["topic"] = topic.into();
-        summary["path"] = self.path().into();
-        summary["counts"] = counts;
-        summary["jobs"] = jobs.into();
-        Ok(summary)
+        Ok(Summary {
+            kind: if jobs.is_some() { "job_queue" } else { self.kind() },
+            id: id.to_owned(),
+            topic: topic.map(str::to_owned),
+            path: self.path(),
+            counts: counts(&resource["status"], jobs.as_ref()),
+            resource,
+            jobs,
+        })
     }
 
-    async fn job_queue(self, api: &Api, spec: &Value) -> Result<Option<Value>> {
+    async fn job_queue(self, api: &Api, spec: &Value) -> Result<Option<JobQueue>> {
         // A job queue has no `max_deliveries`. Querying the job API for every queue would add a failed
         // request to the server's error metrics on each refresh.
         let (Self::Queue(queue), Value::Null) = (self, &spec["max_deliveries"]) else { return Ok(None) };
-        match api.get(&format!("jobQueues/{queue}")).await {
+        match api.get_as::<JobQueue>(&format!("jobQueues/{queue}")).await {
             Err(error) if error.code == "unsuited_resource" => Ok(None),
             other => other.map(Some),
         }
     }
 }
 
+/// A resource as the API returns it, with the fields that pages need of every kind.
+#[derive(Serialize)]
+pub(crate) struct Summary {
+    #[serde(flatten)]
+    pub(crate) resource: Value,
+    /// `job_queue`, or else the [kind](Resource::kind) of the resource.
+    pub(crate) kind: &'static str,
+    pub(crate) id: String,
+    /// The topic of a group.
+    topic: Option<String>,
+    pub(crate) path: String,
+    /// The number of messages or jobs in each state that the kind has.
+    pub(crate) counts: BTreeMap<&'static str, u64>,
+    pub(crate) jobs: Option<JobQueue>,
+}
+
+impl Summary {
+    /// Returns the count of a state, or 0 if the kind does not have it.
+    pub(crate) fn count(&self, state: &str) -> u64 {
+        self.counts.get(state).copied().unwrap_or_default()
+    }
+}
+
+/// Returns the counts by state. A job queue's own replace those of the same name in the plain `status`.
+fn counts(status: &Value, jobs: Option<&JobQueue>) -> BTreeMap<&'static str, u64> {
+    let of = |field: &str| count(&status[field]);
+    let (ready, delayed, leased) = (of("ready_count"), of("delayed_count"), of("leased_count"));
+    let (dead, completed) = (of("dead_letter_count"), of("finished_count"));
+    // A redriven job stays failed, but needs no attention.
+    let redriven = jobs.and_then(|jobs| jobs.status.redriven_count).unwrap_or_default();
+    let mut counts = BTreeMap::from([
+        ("ready", ready),
+        ("delayed", delayed),
+        ("leased", leased),
+        ("dead", dead),
+        ("completed", completed),
+        ("waiting", ready + delayed),
+        ("total", ready + delayed + leased + dead + completed),
+        ("unresolved", dead.saturating_sub(redriven)),
+    ]);
+    if let Some(JobQueue { status, .. }) = jobs {
+        counts.extend([
+            ("queued", status.queued_count),
+            ("ready", status.ready_count),
+            ("deferred", status.deferred_count),
+            ("blocked", status.blocked_count),
+            ("active", status.active_count),
+            ("completed", status.completed_count),
+            ("cancelled", status.cancelled_count),
+            ("failed", status.failed_count),
+            ("total", status.total_count),
+        ]);
+    }
+    counts
+}
+
 /// Returns the API's job states for one that the dashboard lists.
 pub(crate) fn job_states(state: &str) -> Value {
-    if state == "queued" { json!(["created", "retry"]) } else { json!([state]) }
+    if state == "queued" { json!([JobState::Created, JobState::Retry]) } else { json!([state]) }
 }
 
 #[cfg(test)]

@@ -1,10 +1,12 @@
 //! Computes the values that an action's request needs and its form does not have.
 
+use millpond_api::response::{Job, JobScheduleList, Json};
+use serde_json::json;
+
 use super::Action;
 use crate::api::with_query;
 use crate::error::{Error, Result};
 use crate::format::now;
-use crate::json::{items, text};
 use crate::resource::id;
 use crate::visit::{Parameters, Visit};
 
@@ -23,11 +25,11 @@ pub(super) async fn derive(visit: &Visit, action: &Action, values: &mut Paramete
 async fn copied_job(visit: &Visit, values: &Parameters) -> Result<String> {
     let path =
         format!("jobQueues/{}/jobs/{}", id("queue", values.get("queue"))?, id("id", values.get("id"))?);
-    let job = visit.api.payloads(&path, None).await?;
-    let [priority, key, group] = ["priority", "singleton_key", "group"].map(|field| &job[field]);
+    let job: Job = visit.api.get_as(&path).await?;
+    let (priority, key, group) = (job.priority, json!(job.singleton_key), json!(job.group));
     Ok(format!(
         r#"{{"data":{},"priority":{priority},"singleton_key":{key},"group":{group}}}"#,
-        text(&job["data"])
+        job.data.text()
     ))
 }
 
@@ -39,11 +41,11 @@ async fn scheduled_job(visit: &Visit, values: &Parameters) -> Result<String> {
     loop {
         let path =
             with_query("jobSchedules", &[("queue", queue), ("page_size", "100"), ("page_token", &token)]);
-        let page = visit.api.payloads(&path, None).await?;
-        if let Some(schedule) = items(&page["schedules"]).iter().find(|schedule| schedule["key"] == key) {
-            return Ok(text(&schedule["job"]).to_owned());
+        let page: JobScheduleList = visit.api.get_as(&path).await?;
+        if let Some(schedule) = page.schedules.iter().find(|schedule| schedule.key == key) {
+            return Ok(Json::of(&schedule.job).text().to_owned());
         }
-        text(&page["next_page_token"]).clone_into(&mut token);
+        token = page.next_page_token;
         if token.is_empty() {
             return Err(Error::not_found(format!("queue {queue} has no schedule with the key {key:?}")));
         }

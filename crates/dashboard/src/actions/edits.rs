@@ -2,13 +2,15 @@
 //!
 //! Only the fields that the user changes are sent, so a form that was left open does not undo another change.
 
-use serde_json::Value;
+use millpond_api::response::{Job, JobQueue};
+use serde_json::{Value, json};
 
 use super::field::{Field, Kind, PAYLOAD, QUEUE, RESOURCE, fill};
+use super::outcome::Returns;
 use super::{ACTION, Action};
 use crate::error::Result;
 use crate::format::readable_duration;
-use crate::json::text;
+use crate::json::{for_template, text};
 use crate::visit::{Parameters, Visit};
 
 /// The largest payload that can be edited. A form holds it twice, percent-encoded.
@@ -49,6 +51,7 @@ pub(super) const ACTIONS: &[Action] = &[
         edits: Some("jobQueues/$queue"),
         request: "PATCH jobQueues/$queue",
         body: "$changes",
+        returns: Returns::Unused,
         fields: &[
             QUEUE,
             CHANGES,
@@ -105,6 +108,7 @@ pub(super) const ACTIONS: &[Action] = &[
         edits: Some("jobQueues/$queue/jobs/$id"),
         request: "POST jobQueues/$queue:update",
         body: r#"{"id":$id,"job":$changes}"#,
+        returns: Returns::JobsUpdated,
         fields: &[
             QUEUE,
             Field::given("id", "Job"),
@@ -123,8 +127,12 @@ pub(super) const ACTIONS: &[Action] = &[
 /// Fills in the inputs of an edit, and their original values.
 pub(super) async fn prefill(visit: &Visit, action: &Action, values: &mut Parameters) -> Result<()> {
     let Some(path) = action.edits else { return Ok(()) };
-    let current = visit.api.payloads(&fill(path, action.fields, values, Field::segment)?, None).await?;
-    let current = current.get("spec").unwrap_or(&current);
+    let path = fill(path, action.fields, values, Field::segment)?;
+    let current = match action.name {
+        "edit-job" => for_template(&visit.api.get_as::<Job>(&path).await?)?,
+        "edit-job-queue" => json!(visit.api.get_as::<JobQueue>(&path).await?.spec),
+        _ => visit.api.get(&path).await?["spec"].take(),
+    };
     let short = |value: &Value| readable_duration(text(value)).replace(" min", "m").replace(' ', "");
     for field in action.fields.iter().filter(|field| field.is_input()) {
         let shown = match (&current[field.name], field.kind) {

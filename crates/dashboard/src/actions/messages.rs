@@ -1,6 +1,7 @@
 //! The table of actions on messages and jobs.
 
 use super::field::{Field, Kind, PAYLOAD, QUEUE, RESOURCE};
+use super::outcome::Returns;
 use super::{ACTION, Action, Affects};
 
 const PUBLISH: &[&str] = &["events:publish"];
@@ -41,6 +42,7 @@ const ON_MESSAGE: Action = Action {
 };
 const ON_JOB: Action = Action {
     body: r#"{"jobs":[{"id":$id}]}"#,
+    returns: Returns::JobsAffected,
     fields: &[QUEUE, Field::given("id", "Job")],
     affects: Affects::One,
     noun: "job",
@@ -64,6 +66,7 @@ const REDRIVE_JOBS: Action = Action {
     explanation: "Each queued job is replaced by a new one in another queue, up to 100,000 at a time.",
     request: "POST jobQueues/$queue:redrive",
     body: r#"{"destination":$destination,"limit":100000}"#,
+    returns: Returns::JobsRedriven,
     fields: &[QUEUE, REQUIRED_DESTINATION],
     affects: Affects::Stored("queued"),
     noun: "job",
@@ -95,6 +98,7 @@ pub(super) const ACTIONS: &[Action] = &[
         scopes: PUBLISH,
         request: "POST jobQueues/$queue:send",
         body: r#"{"jobs":[{"data":$data,"delay":$delay,"priority":$priority,"singleton_key":$singleton_key}]}"#,
+        returns: Returns::JobsSent,
         fields: &[
             QUEUE,
             PAYLOAD,
@@ -180,6 +184,7 @@ pub(super) const ACTIONS: &[Action] = &[
         title: "Return job to its source",
         request: "POST jobQueues/$queue:redrive",
         body: r#"{"ids":[$id]}"#,
+        returns: Returns::JobsRedriven,
         done: "Returned",
         ..ON_JOB
     },
@@ -188,6 +193,7 @@ pub(super) const ACTIONS: &[Action] = &[
         title: "Run job now",
         request: "POST jobQueues/$queue:update",
         body: r#"{"id":$id,"job":{"delay":"0s"}}"#,
+        returns: Returns::JobsUpdated,
         done: "Rescheduled",
         ..ON_JOB
     },
@@ -198,6 +204,7 @@ pub(super) const ACTIONS: &[Action] = &[
         scopes: &["events:read", "events:publish"],
         request: "POST jobQueues/$queue:send",
         body: r#"{"jobs":[$job]}"#,
+        returns: Returns::JobsSent,
         fields: &[QUEUE, Field::given("id", "Job"), Field::derived("job").of(Kind::Json)],
         done: "Sent the job again",
         ..ACTION
@@ -246,6 +253,7 @@ pub(super) const ACTIONS: &[Action] = &[
         is_destructive: true,
         request: "POST jobQueues/$queue:purge",
         body: r#"{"states":$state}"#,
+        returns: Returns::JobsPurged,
         fields: &[QUEUE, Field::given("state", "State").of(Kind::JobState).required()],
         affects: Affects::Stored("$state"),
         noun: "job",

@@ -1,6 +1,9 @@
 //! The table of actions on queues, topics, groups, subscriptions, schedules, deployments and keys.
 
+use millpond_api::words::Policy;
+
 use super::field::{Field, Kind, PAYLOAD, QUEUE, RESOURCE};
+use super::outcome::Returns;
 use super::{ACTION, Action, Affects};
 
 const ADMIN: &[&str] = &["admin"];
@@ -15,7 +18,6 @@ const DEAD_LETTER_QUEUE: Field = Field::input(
 const FORCE_QUEUE: Field =
     Field::input("force", "Force", "Delete it even if it is in use, for example as a dead-letter queue.")
         .of(Kind::Flag);
-const POLICIES: &[&str] = &["standard", "short", "singleton", "stately", "exclusive", "key_strict_fifo"];
 const SCOPES: &[&str] = &["events:read", "events:publish", "events:write", "admin"];
 
 const DELETE: Action = Action { is_destructive: true, affects: Affects::One, ..ACTION };
@@ -74,10 +76,11 @@ pub(super) const ACTIONS: &[Action] = &[
         request: "POST jobQueues?queue_id=$id",
         body: r#"{"policy":$policy,"retry_limit":$retry_limit,"retry_delay":$retry_delay,
             "expire_in":$expire_in,"dead_letter":$dead_letter_queue}"#,
+        returns: Returns::Unused,
         fields: &[
             Field::input("id", "Name", "1 to 255 letters, digits, _, ., ~ and -.").of(Kind::Name).required(),
             Field::input("policy", "Policy", "Limits the jobs that share a singleton key.")
-                .among(Kind::Select, POLICIES)
+                .among(Kind::Select, Policy::WORDS)
                 .required(),
             Field::input("retry_limit", "Retry limit", "Retries after the first attempt. Default: 2.")
                 .of(Kind::Number),
@@ -141,6 +144,7 @@ pub(super) const ACTIONS: &[Action] = &[
         title: "Delete job queue",
         explanation: "Its schedules are deleted too.",
         request: "DELETE jobQueues/$queue?force=$force",
+        returns: Returns::Unused,
         fields: &[QUEUE, FORCE_QUEUE],
         noun: "job",
         done: "Deleted the job queue",
@@ -205,6 +209,7 @@ pub(super) const ACTIONS: &[Action] = &[
         scopes: &["events:write", "events:publish"],
         request: "POST jobQueues/$queue:schedule",
         body: r#"{"key":$key,"expression":$expression,"time_zone":$time_zone,"job":{"data":$data}}"#,
+        returns: Returns::Unused,
         fields: &[
             Field::input("queue", "Job queue", "An existing job queue.").required(),
             Field::input("expression", "Expression", "Cron, such as 30 2 * * *, or an RFC 5545 rule.")
@@ -222,6 +227,7 @@ pub(super) const ACTIONS: &[Action] = &[
         scopes: &["events:read", "events:publish"],
         request: "POST jobQueues/$queue:send",
         body: r#"{"jobs":[$job]}"#,
+        returns: Returns::JobsSent,
         fields: &[QUEUE, SCHEDULE_KEY, Field::derived("job").of(Kind::Json)],
         done: "Sent the schedule's job",
         ..ACTION
@@ -231,6 +237,7 @@ pub(super) const ACTIONS: &[Action] = &[
         title: "Pause schedule",
         request: "POST jobQueues/$queue:pauseSchedule",
         body: r#"{"key":$key}"#,
+        returns: Returns::Unused,
         fields: &[QUEUE, SCHEDULE_KEY],
         done: "Paused the schedule",
         ..ACTION
@@ -240,6 +247,7 @@ pub(super) const ACTIONS: &[Action] = &[
         title: "Resume schedule",
         request: "POST jobQueues/$queue:resumeSchedule",
         body: r#"{"key":$key}"#,
+        returns: Returns::Unused,
         fields: &[QUEUE, SCHEDULE_KEY],
         done: "Resumed the schedule",
         ..ACTION
@@ -250,6 +258,7 @@ pub(super) const ACTIONS: &[Action] = &[
         explanation: "Jobs that it has already sent are kept.",
         request: "POST jobQueues/$queue:unschedule",
         body: r#"{"key":$key}"#,
+        returns: Returns::Unused,
         fields: &[QUEUE, SCHEDULE_KEY],
         noun: "schedule",
         done: "Deleted the schedule",

@@ -2,13 +2,13 @@
 //! different queues and a conflict of one must not stop the others.
 
 use axum::http::StatusCode;
-use serde_json::{Value, json};
+use serde_json::json;
 
 use super::field::Field;
+use super::outcome::Outcome;
 use super::{ACTION, Action, Affects, call};
 use crate::error::{Error, Result};
 use crate::format::counted;
-use crate::json::items;
 use crate::resource::{id, job_states};
 use crate::visit::{Parameters, Visit};
 
@@ -89,12 +89,12 @@ pub(super) fn selected(values: &Parameters) -> Result<Vec<Parameters>> {
 }
 
 /// Performs `action` on each selected job, and returns how many it changed and skipped.
-pub(super) async fn repeat(visit: &Visit, action: &Action, values: &Parameters) -> Result<Value> {
+pub(super) async fn repeat(visit: &Visit, action: &Action, values: &Parameters) -> Result<Outcome> {
     let (mut affected, mut skipped) = (0, 0);
     for mut job in selected(values)? {
         match call_in_state(visit, action, &mut job, values.get("state")).await {
-            Ok(result) if items(&result["ids"]).is_empty() => skipped += 1,
-            Ok(_) => affected += 1,
+            Ok(Outcome { changed: Some(1..), .. }) => affected += 1,
+            Ok(_) => skipped += 1,
             Err(error) if matches!(error.status(), StatusCode::CONFLICT | StatusCode::NOT_FOUND) => {
                 skipped += 1
             }
@@ -104,14 +104,14 @@ pub(super) async fn repeat(visit: &Visit, action: &Action, values: &Parameters) 
             }
         }
     }
-    Ok(json!({ "affected_count": affected, "skipped_count": skipped }))
+    Ok(Outcome { changed: Some(affected), skipped, key: None })
 }
 
 /// Skips a job that has left the state in which it was listed, such as a ready job that has started.
-async fn call_in_state(visit: &Visit, action: &Action, job: &mut Parameters, state: &str) -> Result<Value> {
+async fn call_in_state(visit: &Visit, action: &Action, job: &mut Parameters, state: &str) -> Result<Outcome> {
     let filter = json!({ "queue": job.get("queue"), "ids": [job.get("id")], "states": job_states(state) });
-    if !state.is_empty() && items(&visit.api.payloads("jobs:find", Some(filter)).await?["jobs"]).is_empty() {
-        return Ok(Value::Null);
+    if !state.is_empty() && visit.api.find_jobs(filter).await?.jobs.is_empty() {
+        return Ok(Outcome::default());
     }
     call(visit, action, job).await
 }

@@ -83,6 +83,6 @@ pub(super) async fn count_failures(visit: &Visit, values: &mut Parameters) -> Re
         // In a dead-letter queue, this includes the messages that were sent to it directly.
         json!({ "count": failures["dead_letter_count"], "bound": "up to" })
     };
-    affected["resource"] = summary;
+    affected["resource"] = json!(summary);
     Ok(affected)
 }

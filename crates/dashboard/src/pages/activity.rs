@@ -3,7 +3,9 @@
 //! The server stores a sample only for a minute in which the queue changed. Between samples, counts are therefore
 //! carried forward, throughput is zero, and percentiles have a gap.
 
+use millpond_api::response::{BlockedKeyList, Percentile, Sample, SampleList};
 use millpond_api::time;
+use millpond_api::words::Policy;
 use serde_json::{Value, json};
 
 use crate::api::with_query;
@@ -11,7 +13,8 @@ use crate::chart::{Chart, Series, Unit};
 use crate::error::{Error, Result};
 use crate::format::now;
 use crate::job::abandoned;
-use crate::json::{self, count, items, text};
+use crate::json;
+use crate::resource::Summary;
 use crate::visit::Visit;
 use crate::zone::Zone;
 
@@ -22,9 +25,9 @@ const RANGES: [(&str, i64, i64); 5] =
 /// The most single samples that are read to find the counts between buckets.
 const RECENT_SAMPLES_MAX: i64 = 240;
 
-pub(super) async fn load(visit: &Visit, resource: &Value) -> Result<Value> {
-    let (api, path, id) = (&visit.api, text(&resource["path"]), text(&resource["id"]));
-    let (now, created) = (now(), json::time(&resource["meta"]["create_time"]).unwrap_or_default());
+pub(super) async fn load(visit: &Visit, summary: &Summary) -> Result<Value> {
+    let (api, path, id) = (&visit.api, &summary.path, &summary.id);
+    let (now, created) = (now(), json::time(&summary.resource["meta"]["create_time"]).unwrap_or_default());
     let range = match visit.query.get("range") {
         "" if now - created < 15 * MINUTE => "15m",
         "" => "1h",
@@ -38,31 +41,33 @@ pub(super) async fn load(visit: &Visit, resource: &Value) -> Result<Value> {
     let statistics = format!("{path}/statistics");
     let (from, bucket) = (time::render(start), format!("{step}m"));
     let query = [("from", from.as_str()), ("bucket", &bucket), ("percentiles", "50,95,99")];
-    let buckets = api.get(&with_query(&statistics, &query)).await?;
-    let recent = api.get(&format!("{statistics}?limit={}", RECENT_SAMPLES_MAX.min(minutes + 2))).await?;
+    let buckets: SampleList = api.get_as(&with_query(&statistics, &query)).await?;
+    let recent: SampleList =
+        api.get_as(&format!("{statistics}?limit={}", RECENT_SAMPLES_MAX.min(minutes + 2))).await?;
     let history = History {
         times: (0..=minutes / step).map(|index| start + index * width).collect(),
         width,
         created,
-        buckets: items(&buckets["samples"]),
-        recent: items(&recent["samples"]),
+        buckets: &buckets.samples,
+        recent: &recent.samples,
     };
     let labels = history.labels(&visit.viewer.zone);
-    let lately = history.recent.iter().filter(|sample| json::time(&sample["time"]) > Some(now - 5 * MINUTE));
+    let lately = history.recent.iter().filter(|sample| sample.time.0 > now - 5 * MINUTE);
     let mut data = json!({
         "why": api.get(&format!("{path}:why")).await?,
-        "completed_lately": lately.map(|sample| count(&sample["completed_delta"])).sum::<u64>(),
+        "completed_lately": lately.map(|sample| sample.completed_delta).sum::<u64>(),
         "range": range,
         "ranges": RANGES.map(|(name, ..)| name),
-        "charts": history.charts(&labels, resource),
+        "charts": history.charts(&labels, summary),
         "x_labels": (0..=3).map(|third| &labels[third * (labels.len() - 1) / 3]).collect::<Vec<_>>(),
     });
-    if count(&resource["counts"]["active"]) > 0 {
-        data["abandoned"] = abandoned(api, id).await?;
+    if summary.count("active") > 0 {
+        data["abandoned"] = json!(abandoned(api, id).await?);
     }
-    if resource["jobs"]["spec"]["policy"] == "key_strict_fifo" {
-        data["blocked"] = api.get(&format!("jobQueues/{id}/blockedKeys?page_size=50")).await?;
-    } else if resource["kind"] == "queue" {
+    if summary.jobs.as_ref().is_some_and(|jobs| jobs.spec.policy == Policy::KeyStrictFifo) {
+        let blocked: BlockedKeyList = api.get_as(&format!("jobQueues/{id}/blockedKeys?page_size=50")).await?;
+        data["blocked"] = json!(blocked);
+    } else if summary.kind == "queue" {
         data["batches"] = api.get(&format!("app/batches?queue={id}&page_size=10")).await?["batches"].take();
     }
     Ok(data)
@@ -74,10 +79,13 @@ struct History<'a> {
     width: i64,
     created: i64,
     /// Merged samples, whose counts are the bucket's peak.
-    buckets: &'a [Value],
+    buckets: &'a [Sample],
     /// Single samples, newest first.
-    recent: &'a [Value],
+    recent: &'a [Sample],
 }
+
+/// The start of a bucket, and its merged samples if it has any.
+type Point<'a> = (i64, Option<&'a Sample>);
 
 impl History<'_> {
     fn labels(&self, zone: &Zone) -> Vec<String> {
@@ -85,90 +93,106 @@ impl History<'_> {
         self.times.iter().map(|at| zone.format(*at, pattern)).collect()
     }
 
-    /// Returns each point's time and bucket, or `None` before the resource existed. The point just before that is
-    /// kept, so that a new queue's lines rise from zero.
-    fn points(&self) -> impl Iterator<Item = Option<(i64, &Value)>> {
-        let dated: Vec<_> = self.buckets.iter().map(|bucket| (json::time(&bucket["time"]), bucket)).collect();
+    /// Returns each point, or `None` before the resource existed. The point just before that is kept, so that a new
+    /// queue's lines rise from zero.
+    fn points(&self) -> impl Iterator<Item = Option<Point<'_>>> {
         self.times.iter().map(move |&at| {
-            let bucket = dated.iter().find(|(own, _)| *own == Some(at)).map(|(_, bucket)| *bucket);
-            (bucket.is_some() || at + 2 * self.width > self.created)
-                .then(|| (at, bucket.unwrap_or(&Value::Null)))
+            let bucket = self.buckets.iter().find(|bucket| bucket.time.0 == at);
+            (bucket.is_some() || at + 2 * self.width > self.created).then_some((at, bucket))
         })
     }
 
-    fn gauge(&self, field: &str, current: &Value) -> Vec<Option<f64>> {
-        let recent: Vec<_> =
-            self.recent.iter().map(|sample| (json::time(&sample["time"]), sample[field].as_f64())).collect();
+    fn gauge(&self, field: fn(&Sample) -> u64, current: u64) -> Vec<Option<f64>> {
         let mut last = (self.created >= self.times[0]).then_some(0.0);
-        let carry = |point: Option<(i64, &Value)>| {
+        let carry = |point: Option<Point<'_>>| {
             let (at, bucket) = point?;
             // The previous bucket's peak is the last resort, because the queue may have drained within it.
-            let before = || recent.iter().find(|(own, _)| *own < Some(at))?.1;
-            last = bucket[field].as_f64().or_else(before).or(last);
+            let before = || self.recent.iter().find(|sample| sample.time.0 < at).map(field);
+            last = bucket.map(field).or_else(before).map(|count| count as f64).or(last);
             last
         };
         let mut values: Vec<_> = self.points().map(carry).collect();
         values.pop();
-        values.push(Some(count(current) as f64));
+        values.push(Some(current as f64));
         values
     }
 
     /// Returns events per minute. The current bucket is averaged over the samples that it can have so far.
-    fn rate(&self, field: &str) -> Vec<Option<f64>> {
-        let newest = self.recent.first().and_then(|sample| json::time(&sample["time"])).unwrap_or_default();
-        let rate = |(at, bucket): (i64, &Value)| {
+    fn rate(&self, field: fn(&Sample) -> u64) -> Vec<Option<f64>> {
+        let newest = self.recent.first().map_or(0, |sample| sample.time.0);
+        let rate = |(at, bucket): Point<'_>| {
             if Some(&at) == self.times.last() {
-                return Some(bucket[field].as_f64()? / ((newest - at).max(0) / MINUTE + 1) as f64);
+                return Some(field(bucket?) as f64 / ((newest - at).max(0) / MINUTE + 1) as f64);
             }
-            Some(count(&bucket[field]) as f64 / (self.width / MINUTE) as f64)
+            Some(bucket.map_or(0, field) as f64 / (self.width / MINUTE) as f64)
         };
         self.points().map(|point| point.and_then(rate)).collect()
     }
 
-    fn percentiles(&self, field: &str) -> Vec<Series> {
+    fn percentiles(&self, field: fn(&Percentile) -> Option<f64>) -> Vec<Series> {
         let series = |(index, (name, colour))| {
-            let value =
-                |point: Option<(i64, &Value)>| point?.1["percentiles"].get::<usize>(index)?[field].as_f64();
+            let value = |point: Option<Point<'_>>| {
+                let (_, bucket) = point?;
+                field(bucket?.percentiles.as_ref()?.get::<usize>(index)?)
+            };
             (name, colour, self.points().map(value).collect())
         };
         [("p50", "blue"), ("p95", "violet"), ("p99", "amber")].into_iter().enumerate().map(series).collect()
     }
 
-    fn charts(&self, labels: &[String], resource: &Value) -> [Chart; 4] {
-        let is_jobs = resource["kind"] == "job_queue";
-        let gauge = |colour, field, plain: (_, &str), jobs| {
-            let (name, state) = if is_jobs { jobs } else { plain };
-            (name, colour, self.gauge(field, &resource["counts"][state]))
+    fn charts(&self, labels: &[String], summary: &Summary) -> [Chart; 4] {
+        let gauge = |colour, field: fn(&Sample) -> u64, plain: (_, &str), jobs| {
+            let (name, state) = if summary.jobs.is_some() { jobs } else { plain };
+            (name, colour, self.gauge(field, summary.count(state)))
         };
         let depth = [
-            gauge("blue", "ready_count", ("Ready", "ready"), ("Ready", "ready")),
-            gauge("violet", "deferred_count", ("Delayed", "delayed"), ("Deferred", "deferred")),
-            gauge("green", "active_count", ("In flight", "leased"), ("Active", "active")),
-            gauge("red", "failed_count", ("Dead", "dead"), ("Failed", "failed")),
+            gauge("blue", |own| own.ready_count, ("Ready", "ready"), ("Ready", "ready")),
+            gauge("violet", |own| own.deferred_count, ("Delayed", "delayed"), ("Deferred", "deferred")),
+            gauge("green", |own| own.active_count, ("In flight", "leased"), ("Active", "active")),
+            gauge("red", |own| own.failed_count, ("Dead", "dead"), ("Failed", "failed")),
         ];
         let throughput = [
-            ("Sent", "blue", self.rate("created_delta")),
-            ("Completed", "green", self.rate("completed_delta")),
-            ("Failed", "red", self.rate("failed_delta")),
+            ("Sent", "blue", self.rate(|own| own.created_delta)),
+            ("Completed", "green", self.rate(|own| own.completed_delta)),
+            ("Failed", "red", self.rate(|own| own.failed_delta)),
         ];
         [
             Chart::new("Depth", Unit::Count, labels, &depth),
             Chart::new("Throughput per minute", Unit::Count, labels, &throughput),
-            Chart::new("Wait time", Unit::Seconds, labels, &self.percentiles("wait_seconds")),
-            Chart::new("Run time", Unit::Seconds, labels, &self.percentiles("run_seconds")),
+            Chart::new("Wait time", Unit::Seconds, labels, &self.percentiles(|own| own.wait_seconds)),
+            Chart::new("Run time", Unit::Seconds, labels, &self.percentiles(|own| own.run_seconds)),
         ]
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use millpond_api::response::Time;
+
     use super::*;
 
-    fn sample(minute: i64, ready: u64) -> Value {
-        json!({ "time": time::render(minute * MINUTE), "ready_count": ready, "created_delta": 10 })
+    fn sample(minute: i64, ready: u64) -> Sample {
+        Sample {
+            time: Time(minute * MINUTE),
+            queued_count: ready,
+            deferred_count: 0,
+            ready_count: ready,
+            active_count: 0,
+            failed_count: 0,
+            total_count: ready,
+            ready_oldest_seconds: None,
+            backlog_warning: false,
+            created_delta: 10,
+            completed_delta: 0,
+            failed_delta: 0,
+            delta_seconds: None,
+            wait_bins: Vec::new(),
+            run_bins: Vec::new(),
+            percentiles: None,
+        }
     }
 
-    fn history<'a>(created: i64, buckets: &'a [Value], recent: &'a [Value]) -> History<'a> {
+    fn history<'a>(created: i64, buckets: &'a [Sample], recent: &'a [Sample]) -> History<'a> {
         let times = [10, 15, 20, 25].map(|minute| minute * MINUTE).into();
         History { times, width: 5 * MINUTE, created: created * MINUTE, buckets, recent }
     }
@@ -177,14 +201,14 @@ mod tests {
     fn a_gap_has_the_last_count_and_not_the_last_peak() {
         let (buckets, recent) = ([sample(15, 900)], [sample(18, 2), sample(16, 900), sample(3, 7)]);
         let history = history(0, &buckets, &recent);
-        assert_eq!(history.gauge("ready_count", &json!(5)), [7.0, 900.0, 2.0, 5.0].map(Some));
-        assert_eq!(history.rate("created_delta"), [Some(0.0), Some(2.0), Some(0.0), None]);
+        assert_eq!(history.gauge(|own| own.ready_count, 5), [7.0, 900.0, 2.0, 5.0].map(Some));
+        assert_eq!(history.rate(|own| own.created_delta), [Some(0.0), Some(2.0), Some(0.0), None]);
     }
 
     #[test]
     fn a_new_queue_starts_at_zero_and_ends_with_its_current_count() {
         assert_eq!(
-            history(21, &[], &[]).gauge("ready_count", &json!("4")),
+            history(21, &[], &[]).gauge(|own| own.ready_count, 4),
             [None, Some(0.0), Some(0.0), Some(4.0)]
         );
     }

@@ -2,17 +2,19 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use millpond_api::response::{FlowMember, JobFlowStatus};
+use millpond_api::words::{JobState, OnParentFailure};
 use serde_json::{Value, json};
+use uuid::Uuid;
 
 use crate::error::{Error, Result};
 use crate::graph::lay_out;
-use crate::job::described;
-use crate::json::{items, text};
+use crate::job::describe_member;
 use crate::resource::id;
 use crate::visit::Visit;
 
 pub(super) struct Flow {
-    pub(super) jobs: Vec<Value>,
+    pub(super) jobs: Vec<FlowMember>,
     /// The positions of each job's parents.
     parents: Vec<Vec<usize>>,
 }
@@ -24,39 +26,49 @@ pub(super) async fn load(visit: &Visit, id: &str) -> Result<Value> {
 
 impl Flow {
     pub(super) async fn load(visit: &Visit, flow: &str) -> Result<Self> {
-        let listed = described(visit.api.get(&format!("jobFlows/{}", id("flow", flow)?)).await?);
-        let jobs = items(&listed["jobs"]);
-        // A redriven job has the name of the failed one, and comes later.
-        let mut positions = BTreeMap::new();
-        positions.extend(jobs.iter().map(|job| text(&job["ref"])).zip(0..));
-        let parents = |job: &Value| {
-            items(&job["depends_on"]).iter().filter_map(|name| positions.get(text(name)).copied()).collect()
-        };
-        Ok(Self { parents: jobs.iter().map(parents).collect(), jobs: jobs.to_vec() })
+        let listed: JobFlowStatus = visit.api.get_as(&format!("jobFlows/{}", id("flow", flow)?)).await?;
+        Ok(Self { parents: parents_of(&listed.jobs), jobs: listed.jobs })
     }
 
-    pub(super) fn position(&self, job: &Value) -> Option<usize> {
-        self.jobs.iter().position(|own| own["id"] == job["id"] && own["queue"] == job["queue"])
+    pub(super) fn position(&self, queue: &str, id: Uuid) -> Option<usize> {
+        self.jobs.iter().position(|job| job.id == id && job.queue == queue)
     }
 
     /// Returns the failed or cancelled jobs that block these, directly or through other blocked jobs.
     pub(super) fn causes(&self, jobs: impl IntoIterator<Item = usize>) -> Vec<Value> {
         let (mut open, mut seen, mut causes) = (Vec::from_iter(jobs), BTreeSet::new(), BTreeSet::new());
         while let Some(job) = open.pop() {
-            if self.jobs[job]["blocked"] == true && seen.insert(job) {
-                let waits = self.jobs[job]["on_parent_failure"] != "run";
-                let has_ended =
-                    |parent: &usize| matches!(text(&self.jobs[*parent]["state"]), "failed" | "cancelled");
+            if self.jobs[job].blocked && seen.insert(job) {
+                let waits = self.jobs[job].on_parent_failure != OnParentFailure::Run;
+                let has_ended = |parent: &usize| {
+                    matches!(self.jobs[*parent].state, JobState::Failed | JobState::Cancelled)
+                };
                 causes.extend(self.parents[job].iter().copied().filter(|parent| waits && has_ended(parent)));
                 open.extend(&self.parents[job]);
             }
         }
-        causes.into_iter().map(|job| self.jobs[job].clone()).collect()
+        causes.into_iter().map(|job| describe_member(&self.jobs[job])).collect()
     }
 
     pub(super) async fn draw(self) -> Result<Value> {
         let Self { jobs, parents } = self;
         let graph = tokio::task::spawn_blocking(move || lay_out(&parents)).await.map_err(Error::internal)?;
+        let jobs: Vec<_> = jobs.iter().map(describe_member).collect();
         Ok(json!({ "jobs": jobs, "graph": graph }))
     }
+}
+
+/// Returns the positions of each job's parents.
+fn parents_of(jobs: &[FlowMember]) -> Vec<Vec<usize>> {
+    let mut positions = BTreeMap::new();
+    for (position, job) in jobs.iter().enumerate() {
+        // A redriven job has the name of the failed one, and comes later.
+        if let Some(name) = &job.name {
+            positions.insert(name.as_str(), position);
+        }
+    }
+    let parents = |job: &FlowMember| -> Vec<usize> {
+        job.depends_on.iter().filter_map(|name| positions.get(name.as_str()).copied()).collect()
+    };
+    jobs.iter().map(parents).collect()
 }

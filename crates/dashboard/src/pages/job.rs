@@ -2,15 +2,16 @@
 
 use std::collections::BTreeMap;
 
+use millpond_api::response::{Job, JobReferences, Json, RelatedJob};
 use serde_json::value::RawValue;
 use serde_json::{Value, json};
 
 use super::flow::Flow;
 use crate::actions::EDITED_BYTES_MAX;
 use crate::error::{Result, optional};
-use crate::job::{abandoned, describe};
-use crate::json::{items, text};
-use crate::payload::Payload;
+use crate::job::{abandoned, describe, describe_member};
+use crate::json::for_template;
+use crate::payload::{Payload, Shown};
 use crate::resource::id;
 use crate::visit::Visit;
 
@@ -22,30 +23,27 @@ const DRAWN_MAX: usize = 12;
 /// Loads a job's page. A removed job still has one, which shows what its `why` knows.
 pub(super) async fn load(visit: &Visit, queue: &str, job: &str) -> Result<Value> {
     let path = format!("jobQueues/{queue}/jobs/{}", id("job", job)?);
-    let item = optional(visit.api.payloads(&path, None).await)?;
+    let item = optional(visit.api.get_as::<Job>(&path).await)?;
     let mut data = json!({ "id": job, "why": visit.api.get(&format!("{path}:why")).await? });
-    let Some(mut item) = item else { return Ok(data) };
-    describe(&mut item);
-    data["id"] = item["id"].clone();
-    data["payload"] = json!(Payload::of_json(&item["data"]).map(|payload| payload.show()));
-    data["is_editable"] = (text(&item["data"]).len() <= EDITED_BYTES_MAX).into();
-    data["trace_id"] = text(&item["trace_context"]["traceparent"]).split('-').nth(1).into();
-    for (name, output) in [("output", &item["output"]), ("source_output", &item["source"]["output"])] {
-        let shown = match without_stack(text(output), &item) {
-            Some(rest) => Some(Payload::new(rest.into(), "application/json")),
-            None => Payload::of_json(output),
-        };
-        data[name] = json!(shown.map(|payload| payload.show()));
+    let Some(item) = item else { return Ok(data) };
+    data["item"] = describe(&item)?;
+    data["id"] = json!(item.id);
+    data["payload"] = json!(Payload::of_json(item.data.text()).show());
+    data["is_editable"] = (item.data.text().len() <= EDITED_BYTES_MAX).into();
+    let traceparent = item.trace_context.as_ref().and_then(|context| context.get("traceparent"));
+    data["trace_id"] = traceparent.and_then(|header| header.split('-').nth(1)).into();
+    let source_output = item.source.as_ref().and_then(|source| source.output.as_ref());
+    data["output"] = json!(item.output.as_ref().map(|output| show_output(output, &item)));
+    data["source_output"] = json!(source_output.map(|output| show_output(output, &item)));
+    if item.worker.is_some() {
+        data["abandoned"] = json!(abandoned(&visit.api, queue).await?);
     }
-    if item["worker"].is_string() {
-        data["abandoned"] = abandoned(&visit.api, queue).await?;
-    }
-    let flow = match item["flow_id"].as_str() {
-        Some(flow) => optional(Flow::load(visit, flow).await)?,
+    let flow = match item.flow_id {
+        Some(flow) => optional(Flow::load(visit, &flow.to_string()).await)?,
         None => None,
     };
     if let Some(flow) = &flow {
-        data["causes"] = flow.causes(flow.position(&item)).into();
+        data["causes"] = flow.causes(flow.position(&item.queue, item.id)).into();
     }
     match flow {
         Some(flow) if flow.jobs.len() <= DRAWN_MAX => data["flow"] = flow.draw().await?,
@@ -55,12 +53,16 @@ pub(super) async fn load(visit: &Visit, queue: &str, job: &str) -> Result<Value>
             }
         }
     }
-    data["item"] = item;
     Ok(data)
 }
 
+fn show_output(output: &Json, job: &Job) -> Shown {
+    let shortened = without_stack(output.text(), job);
+    Payload::of_json(shortened.as_deref().unwrap_or(output.text())).show()
+}
+
 /// Returns an error without its stack, if one of the job's attempts already shows that.
-fn without_stack(output: &str, job: &Value) -> Option<String> {
+fn without_stack(output: &str, job: &Job) -> Option<String> {
     let fields = |json| serde_json::from_str::<BTreeMap<String, &RawValue>>(json).ok();
     let outer = fields(output)?;
     let stack = outer.get("stack").copied().or_else(|| {
@@ -68,13 +70,23 @@ fn without_stack(output: &str, job: &Value) -> Option<String> {
     })?;
     let decoded: String = serde_json::from_str(stack.get()).ok()?;
     let first_line = decoded.lines().next()?;
-    let is_shown = items(&job["attempts"]).iter().any(|attempt| text(&attempt["error"]).contains(first_line));
+    let is_shown = job
+        .attempts
+        .iter()
+        .flatten()
+        .any(|attempt| attempt.error.as_deref().unwrap_or_default().contains(first_line));
     is_shown.then(|| output.replace(stack.get(), "\"(see the timeline)\""))
 }
 
 async fn relatives(visit: &Visit, path: &str, flow: Option<&Flow>) -> Result<Value> {
-    let listed = optional(visit.api.get(path).await)?.unwrap_or_default();
-    let with_status = |job| flow.and_then(|flow| flow.jobs.get(flow.position(job)?)).unwrap_or(job);
-    let jobs: Vec<_> = items(&listed["jobs"]).iter().take(RELATIVES_MAX).map(with_status).collect();
-    Ok(json!({ "jobs": jobs, "total": items(&listed["jobs"]).len() }))
+    let listed = optional(visit.api.get_as::<JobReferences>(path).await)?;
+    let all = listed.map(|listed| listed.jobs).unwrap_or_default();
+    // Only the flow has the fields from which a job's status is derived.
+    let with_status =
+        |job: &RelatedJob| match flow.and_then(|flow| flow.jobs.get(flow.position(&job.queue, job.id)?)) {
+            Some(member) => Ok(describe_member(member)),
+            None => for_template(job),
+        };
+    let jobs = all.iter().take(RELATIVES_MAX).map(with_status).collect::<Result<Vec<_>>>()?;
+    Ok(json!({ "jobs": jobs, "total": all.len() }))
 }

@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 use super::PAGE_SIZE;
 use crate::error::{Error, Result};
 use crate::format::now;
-use crate::job::{abandoned, described};
+use crate::job::{abandoned, describe_list};
 use crate::resource::job_states;
 use crate::visit::Visit;
 use crate::zone::Zone;
@@ -50,16 +50,16 @@ pub(super) async fn load(visit: &Visit, queue: &str) -> Result<Value> {
         "page_size": PAGE_SIZE,
         "page_token": given("page_token"),
     });
-    match visit.api.payloads("jobs:find", Some(body)).await {
+    match visit.api.find_jobs(body).await {
         // A mistyped filter is shown in its form, where it can be corrected.
         Err(error) if matches!(&*error.code, "queue_not_found" | "unsuited_resource" | "invalid_field") => {
             data["error"] = json!(error);
             return Ok(data);
         }
-        found => data["found"] = described(found?),
+        found => data["found"] = describe_list(found?)?,
     }
     if given("state") == Some("active") {
-        data["abandoned"] = abandoned(&visit.api, queue).await?;
+        data["abandoned"] = json!(abandoned(&visit.api, queue).await?);
     }
     Ok(data)
 }

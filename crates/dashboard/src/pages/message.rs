@@ -4,6 +4,7 @@ use axum::body::Body;
 use axum::http::header::{CONTENT_DISPOSITION, CONTENT_TYPE, RANGE};
 use axum::http::{HeaderValue, Method};
 use axum::response::{IntoResponse, Response};
+use millpond_api::response::Job;
 use serde_json::{Value, json};
 
 use crate::api::read;
@@ -45,9 +46,10 @@ pub(super) async fn download(visit: &Visit, resource: Resource<'_>, message: &st
 
 /// `part` is `data` or `output`.
 pub(super) async fn download_job(visit: &Visit, queue: &str, job: &str, part: &str) -> Result<Response> {
-    let item = visit.api.payloads(&format!("jobQueues/{queue}/jobs/{}", id("job", job)?), None).await?;
-    let content = item[part].as_str().ok_or_else(|| Error::not_found(format!("job {job} has no {part}")))?;
-    Ok(attachment(&format!("{job}-{part}.json"), content.to_owned().into()))
+    let item: Job = visit.api.get_as(&format!("jobQueues/{queue}/jobs/{}", id("job", job)?)).await?;
+    let content = if part == "data" { Some(item.data) } else { item.output };
+    let content = content.ok_or_else(|| Error::not_found(format!("job {job} has no {part}")))?;
+    Ok(attachment(&format!("{job}-{part}.json"), content.text().to_owned().into()))
 }
 
 /// Ignores the sender's content type, so that a browser never renders a payload as a page of this origin.

@@ -5,6 +5,7 @@ use serde_json::{Value, json};
 use crate::error::{Error, Result};
 use crate::json::{items, text};
 use crate::payload::Payload;
+use crate::resource::Summary;
 use crate::visit::Visit;
 
 const LISTED: usize = 25;
@@ -13,21 +14,21 @@ const SCAN_PAGES_MAX: usize = 10;
 /// A search stops after the page in which it has read this many bytes of payloads.
 const SCAN_BYTES_MAX: usize = 8 << 20;
 
-pub(super) async fn load(visit: &Visit, resource: &Value) -> Result<Value> {
-    let states: &[&str] = match text(&resource["kind"]) {
+pub(super) async fn load(visit: &Visit, summary: &Summary) -> Result<Value> {
+    let states: &[&str] = match summary.kind {
         "queue" => &["ready", "delayed", "leased", "dead", "completed"],
         "group" => &["ready", "delayed", "leased", "dead"],
         _ => &["ready", "delayed"],
     };
     let state = match visit.query.get("state") {
-        "" => states.iter().find(|state| resource["counts"][state] != 0).unwrap_or(&states[0]),
+        "" => states.iter().find(|state| summary.count(state) != 0).unwrap_or(&states[0]),
         state if states.contains(&state) => state,
         state => return Err(Error::invalid(format!("state is {state:?}, expected {}", states.join(", ")))),
     };
     let search = visit.query.get("search").trim().to_lowercase();
     let (mut scan, mut token) = (Scan::new(&search), visit.query.get("page_token").to_owned());
     for _ in 0..if search.is_empty() { 1 } else { SCAN_PAGES_MAX } {
-        token = scan.read(visit, text(&resource["path"]), state, &token).await?;
+        token = scan.read(visit, &summary.path, state, &token).await?;
         if token.is_empty() || scan.is_full() {
             break;
         }

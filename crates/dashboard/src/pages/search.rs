@@ -1,13 +1,14 @@
 //! The search box. An ID leads straight to its page. Other text is looked for in names, keys and payloads.
 
 use axum::response::{IntoResponse, Redirect, Response};
+use millpond_api::response::{JobFlowStatus, JobList};
 use millpond_api::shape::parse_uuid;
 use serde_json::{Value, json};
 
 use super::messages::Scan;
 use crate::api::with_query;
 use crate::error::{Result, optional};
-use crate::job::described;
+use crate::job::describe_list;
 use crate::json::{count, items, text};
 use crate::render::page;
 use crate::resource::id;
@@ -34,26 +35,30 @@ pub(super) async fn serve(visit: &Visit) -> Result<Response> {
         }
         data["is_id"] = true.into();
     } else if parse_uuid(wanted).is_ok() && id("q", wanted).is_ok() {
-        data["by_id"] = jobs(visit, json!({ "ids": [wanted] })).await?;
-        match items(&data["by_id"]["jobs"]) {
-            [job] => return open(&format!("queues/{}/jobs/{}", text(&job["queue"]), text(&job["id"]))),
-            [] if optional(visit.api.get(&format!("jobFlows/{wanted}")).await)?.is_some() => {
-                return open(&format!("flows/{wanted}"));
-            }
+        let found = jobs(visit, json!({ "ids": [wanted] })).await?;
+        match found.jobs.as_slice() {
+            [job] => return open(&format!("queues/{}/jobs/{}", job.queue, job.id)),
+            [] if is_flow(visit, wanted).await? => return open(&format!("flows/{wanted}")),
             _ => data["is_id"] = true.into(),
         }
+        data["by_id"] = describe_list(found)?;
     }
-    data["by_text"] = jobs(visit, json!({ "text": wanted, "include_counts": true })).await?;
-    data["by_key"] = jobs(visit, json!({ "singleton_key": wanted })).await?;
+    data["by_text"] = describe_list(jobs(visit, json!({ "text": wanted, "include_counts": true })).await?)?;
+    data["by_key"] = describe_list(jobs(visit, json!({ "singleton_key": wanted })).await?)?;
     data["queues"] =
         visit.api.get(&with_query(&format!("overview?page_size={SHOWN}"), &[("search", wanted)])).await?;
     data["messages"] = messages(visit, &wanted.to_lowercase()).await?;
     page(visit, "search", data)
 }
 
-async fn jobs(visit: &Visit, mut filter: Value) -> Result<Value> {
+async fn jobs(visit: &Visit, mut filter: Value) -> Result<JobList> {
     (filter["order"], filter["page_size"]) = ("newest".into(), SHOWN.into());
-    visit.api.payloads("jobs:find", Some(filter)).await.map(described)
+    visit.api.find_jobs(filter).await
+}
+
+async fn is_flow(visit: &Visit, id: &str) -> Result<bool> {
+    let flow = visit.api.get_as::<JobFlowStatus>(&format!("jobFlows/{id}")).await;
+    Ok(optional(flow)?.is_some())
 }
 
 async fn messages(visit: &Visit, search: &str) -> Result<Value> {
