@@ -9,6 +9,7 @@ pub(crate) mod check;
 pub(crate) mod completions;
 pub(crate) mod config;
 pub(crate) mod dead;
+mod delete_flags;
 pub(crate) mod deploy;
 pub(crate) mod deployment;
 pub(crate) mod environment;
@@ -76,6 +77,9 @@ impl Common {
         self.connection.client(&self.trust)
     }
 }
+
+/// The page size for listing queues, topics, groups, subscriptions or events.
+const PAGE: u32 = 1_000;
 
 /// The maximum number of attempts of a read-modify-write update.
 const TRIES: u32 = 5;

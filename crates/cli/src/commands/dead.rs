@@ -9,7 +9,8 @@ use clap::{Args, Subcommand};
 use millpond_client::{Client, DeadLetterQuery};
 
 use super::reader::{Reader, ReaderArguments};
-use super::{Common, kind, peek, why};
+use super::why::findings;
+use super::{Common, kind, peek};
 use crate::exit::{Exit, Failure, Outcome};
 use crate::output::notice;
 use crate::value;
@@ -83,7 +84,11 @@ impl List {
             notice(&format!("more {noun}s exist; raise --max COUNT to list them"));
         } else if messages.is_empty() && !self.common.format.json {
             report_none(&client, &reader, noun).await;
-            if client.diagnose(reader.source()).await.is_ok_and(|found| why::is_dead_letter_queue(&found)) {
+            if client
+                .diagnose(reader.source())
+                .await
+                .is_ok_and(|found| findings::is_dead_letter_queue(&found))
+            {
                 let words = reader.words();
                 notice(&format!(
                     "it is a dead-letter queue, where failures wait as ordinary messages: list them with `millpond peek {words}` or `millpond dead errors {words}`"

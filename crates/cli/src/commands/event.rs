@@ -3,8 +3,7 @@
 use clap::{Args, Subcommand};
 use millpond_client::{QueueQuery, StoredEvent};
 
-use super::Common;
-use super::queue::PAGE;
+use super::{Common, PAGE};
 use crate::exit::{Exit, Failure, Outcome};
 use crate::output::{Table, data_line, fields, notice, when};
 

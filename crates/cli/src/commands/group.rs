@@ -8,9 +8,9 @@ use millpond_client::{DeleteQueue, ErrorCode, Group, QueueQuery};
 use serde_json::json;
 
 use super::bulk::{PurgeOptions, ReplayOptions};
-use super::queue::PAGE;
 use super::reader::Reader;
-use super::{Common, why};
+use super::why::{advice, findings};
+use super::{Common, PAGE};
 use crate::confirm::Confirm;
 use crate::exit::{Exit, Failure, Outcome};
 use crate::output::{Table, count_of, fields, notice, print, print_json, safe, when};
@@ -162,7 +162,7 @@ impl Named {
         let group = client.inspect_group(&self.topic, &self.group).await;
         let mut group = group.map_err(|error| self.failed("show", &error))?;
         if let (false, Some(known)) = (self.common.format.json, &mut group.status.delivery.why) {
-            why::mention_losses(&client, &self.reader(), known).await;
+            findings::mention_losses(&client, &self.reader(), known).await;
         }
         self.common.format.show(&group, || describe(&group, &self.reader()))?;
         Ok(Exit::Done)
@@ -204,7 +204,7 @@ impl Named {
 fn describe(group: &GroupDetail, reader: &Reader) -> String {
     let (meta, status) = (&group.meta, &group.status.delivery);
     let labels: Vec<String> = meta.labels.iter().map(|(key, value)| format!("{key}={value}")).collect();
-    let why = status.why.as_ref().map(|known| why::sentence(reader, known));
+    let why = status.why.as_ref().map(|known| advice::sentence(reader, known));
     let counts = format!(
         "{} ready, {} delayed, {} leased, {} dead",
         status.ready_count, status.delayed_count, status.leased_count, group.status.dead_letter_count

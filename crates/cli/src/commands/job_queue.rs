@@ -6,15 +6,17 @@ mod limits;
 
 use clap::{Args, Subcommand};
 use millpond_client::ErrorCode;
-use millpond_client::jobs::{DeleteJobQueue, JobQueue, JobQueueStatus};
+use millpond_client::jobs::{DeleteJobQueue, JobQueue};
 use serde_json::json;
 
 pub(super) use self::configure::{Create, Update};
 pub(super) use self::limits::Limits;
-use super::job::{failed, state};
-use super::queue::DeleteFlags;
+use super::Common;
+use super::delete_flags::DeleteFlags;
+use super::job::failure::failed;
+use super::job::state;
 use super::reader::Reader;
-use super::{Common, why};
+use super::why::{advice, findings};
 use crate::confirm::Confirm;
 use crate::exit::{Exit, Failure, Outcome};
 use crate::output::{Table, count_of, duration, fields, safe, settings, when};
@@ -166,7 +168,8 @@ impl Named {
         let queue = client.jobs().get_queue(&self.queue).await;
         let mut queue = queue.map_err(|error| failed(&format!("show job queue {}", self.queue), &error))?;
         if !self.common.format.json {
-            why::mention_losses(&client, &Reader::Queue(self.queue.clone()), &mut queue.status.why).await;
+            findings::mention_losses(&client, &Reader::Queue(self.queue.clone()), &mut queue.status.why)
+                .await;
         }
         self.common.format.show(&queue, || describe(&queue, &[]))?;
         Ok(Exit::Done)
@@ -208,16 +211,6 @@ pub(super) fn pause_summary(JobQueue { id, status, .. }: &JobQueue, paused: bool
     }
 }
 
-/// Returns the number of jobs in each state, as a phrase.
-pub(super) fn counts(status: &JobQueueStatus) -> String {
-    let JobQueueStatus { ready_count, deferred_count, blocked_count, active_count, .. } = status;
-    let JobQueueStatus { completed_count, cancelled_count, failed_count, .. } = status;
-    format!(
-        "{ready_count} ready, {deferred_count} deferred, {blocked_count} blocked, {active_count} active, \
-         {completed_count} completed, {cancelled_count} cancelled, {failed_count} failed"
-    )
-}
-
 /// Returns the text of `show`, with `more` fields at the end.
 pub(super) fn describe(queue: &JobQueue, more: &[(&str, String)]) -> String {
     let status = &queue.status;
@@ -227,11 +220,11 @@ pub(super) fn describe(queue: &JobQueue, more: &[(&str, String)]) -> String {
         ("kind", "job".to_owned()),
         ("created", when(queue.create_time)),
         ("updated", when(queue.update_time)),
-        ("jobs", counts(status)),
+        ("jobs", state::counts(status)),
         ("warning", warning.to_owned()),
         ("paused", if status.paused { "yes" } else { "no" }.to_owned()),
         ("held until", status.held_until.map(when).unwrap_or_default()),
-        ("why", why::job_sentence(&queue.id, &status.why)),
+        ("why", advice::job_sentence(&queue.id, &status.why)),
         ("events", queue.events.join(", ")),
     ];
     // Rates are shown as their flags accept them, instead of as JSON.

@@ -3,8 +3,8 @@
 //! A command sends its message request first and turns to the job API only when that is refused, so a key needs
 //! no scope for finding out the kind. A job-only flag or a job's UUID selects the job API at once.
 
-use millpond_client::Client;
 use millpond_client::jobs::JobQueue;
+use millpond_client::{Client, Error};
 
 use super::Common;
 use super::reader::Reader;
@@ -20,6 +20,15 @@ pub(super) async fn job_queue(client: &Client, reader: &Reader) -> Option<JobQue
 /// Like [`job_queue`], but sends no request when the output is JSON, which is the same for both kinds.
 pub(super) async fn for_text(client: &Client, reader: &Reader, common: &Common) -> Option<JobQueue> {
     if common.format.json { None } else { job_queue(client, reader).await }
+}
+
+/// Treats an error response to a job queue lookup as "no job queue": the name may be that of a plain queue, or
+/// the server may predate jobs.
+pub(super) fn unless_refused<T>(result: Result<T, Error>) -> Result<Option<T>, Error> {
+    match result {
+        Err(Error::Refused(problem)) if !problem.retryable => Ok(None),
+        other => other.map(Some),
+    }
 }
 
 /// Runs `on_plain`, and `on_jobs` if the server refuses that because `queue` is a job queue. With `holds_jobs`,

@@ -77,7 +77,7 @@ impl Show {
         let job = match &reader {
             Reader::Queue(queue) if is_uuid(id) => {
                 let job = client.jobs().get(queue, id).await;
-                Some(job.map_err(|error| job::failed(&format!("show job {id}"), &error))?)
+                Some(job.map_err(|error| job::failure::failed(&format!("show job {id}"), &error))?)
             }
             // Only the text differs for a job, so a failed lookup is left to the next request to report.
             Reader::Queue(queue) if !self.data && !self.common.format.json => {
@@ -180,7 +180,7 @@ impl Delete {
 
     async fn delete_job(&self, queue: &str, id: &str) -> Outcome {
         let (jobs, what) = (self.common.client()?.jobs(), format!("delete job {id}"));
-        let failed = |error| job::failed(&what, &error);
+        let failed = |error| job::failure::failed(&what, &error);
         let refused = |why| Failure::new(Exit::Refused, format!("cannot {what}"), why);
         let mut job = jobs.get(queue, id).await.map_err(failed)?;
         if job.state != JobState::Active && !self.confirm.is_given() {

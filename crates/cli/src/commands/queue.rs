@@ -15,21 +15,6 @@ use super::peek::Peek;
 use crate::exit::Outcome;
 use crate::given::Given;
 
-/// The page size for listing queues, topics or groups.
-pub(super) const PAGE: u32 = 1_000;
-
-/// The flags that `queue delete` and `job-queue delete` share.
-#[derive(Debug, Args)]
-pub(super) struct DeleteFlags {
-    /// Succeed if the queue does not exist
-    #[arg(long)]
-    pub(super) allow_missing: bool,
-
-    /// Delete even if other queues use it as their dead-letter queue
-    #[arg(long)]
-    pub(super) force: bool,
-}
-
 #[derive(Debug, Args)]
 #[command(args_conflicts_with_subcommands = true)]
 pub(crate) struct Queue {

@@ -8,8 +8,9 @@ use millpond_client::{Error, ErrorCode};
 use serde_json::json;
 
 use super::Common;
+use super::job::failure::failed;
+use super::job::input;
 use super::job::options::{Template, word};
-use super::job::{failed, input};
 use crate::confirm::Confirm;
 use crate::exit::{Exit, Failure, Outcome};
 use crate::output::{Table, abbreviated, safe, when};

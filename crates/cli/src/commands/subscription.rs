@@ -7,8 +7,7 @@ use millpond_client::{
 };
 use serde_json::json;
 
-use super::Common;
-use super::queue::PAGE;
+use super::{Common, PAGE};
 use crate::confirm::Confirm;
 use crate::exit::{Exit, Failure, Outcome};
 use crate::output::{Table, fields, when};

@@ -5,8 +5,7 @@ use millpond_client::{Client, DeleteQueue, Error, ErrorCode, QueueQuery, Topic};
 use serde_json::json;
 
 use super::policies::{CreateOptions, UpdateOptions};
-use super::queue::PAGE;
-use super::{Common, bulk, retry};
+use super::{Common, PAGE, bulk, retry};
 use crate::confirm::Confirm;
 use crate::exit::{Exit, Failure, Outcome};
 use crate::output::{Table, count_of, fields, notice, print, print_json, safe, when};

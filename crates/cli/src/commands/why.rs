@@ -2,9 +2,10 @@
 //! message, and suggests a fix. Advice never says only to send a message, or to do nothing, when work was lost or is
 //! failing.
 
-mod advice;
+pub(super) mod advice;
 mod app;
 mod attention;
+pub(super) mod findings;
 mod missing;
 
 use clap::builder::Resettable;
@@ -18,11 +19,10 @@ use millpond_client::overview::{Attention, OverviewItem};
 use millpond_client::{Client, DeadLetterQuery, Error, Why as Reason};
 use serde::Serialize;
 
-pub(super) use self::advice::{job_sentence, sentence};
 use super::job::id::is_uuid;
 use super::job::state;
 use super::reader::{GroupArguments, Reader};
-use super::{Common, attempts, subscription};
+use super::{Common, attempts, kind, subscription};
 use crate::exit::{Exit, Failure, Outcome};
 use crate::output::{DAMAGED_TYPE, count_of, notice, safe};
 
@@ -139,7 +139,7 @@ impl Why {
     ) -> Outcome {
         let Context { mut advice, pointers, app } = context;
         let Diagnosis { why, notes, losses, last_failure, .. } = diagnosis;
-        if why.reason == "no_consumer" && is_dead_letter_queue(diagnosis) {
+        if why.reason == "no_consumer" && findings::is_dead_letter_queue(diagnosis) {
             advice = advice::on_dead_letter_queue(reader, &advice);
         }
         let on_evidence =
@@ -211,7 +211,7 @@ fn cannot_diagnose(reader: &Reader, error: &Error) -> Failure {
 /// flows. Returns `None` for anything else.
 async fn job_context(client: &Client, reader: &Reader, why: &mut Reason) -> Result<Option<Context>, Error> {
     let Reader::Queue(queue) = reader else { return Ok(None) };
-    let Some(found) = unless_refused(client.jobs().get_queue(queue).await)? else { return Ok(None) };
+    let Some(found) = kind::unless_refused(client.jobs().get_queue(queue).await)? else { return Ok(None) };
     let failed_count = state::retriable_count(&found.status);
     *why = found.status.why;
     let mut context =
@@ -273,11 +273,6 @@ async fn count_damaged(client: &Client, reader: &Reader) -> u64 {
     page.messages.iter().filter(is_damaged).count() as u64
 }
 
-/// Returns whether messages wait in a queue that has received dead letters. Only a note says so.
-pub(super) fn is_dead_letter_queue(diagnosis: &Diagnosis) -> bool {
-    diagnosis.notes.iter().any(|note| note.starts_with("It is a dead-letter queue"))
-}
-
 async fn paused_subscriptions(client: &Client, queue: &str) -> Option<Vec<String>> {
     let name = client.get_queue(queue).await.ok()?.name;
     let all = subscription::all(client).await.ok()?;
@@ -290,23 +285,4 @@ async fn paused_subscriptions(client: &Client, queue: &str) -> Option<Vec<String
         )
     });
     Some(notes.collect())
-}
-
-/// Replaces the reason `empty` for display if messages were lost, so that the advice is not just to send one.
-pub(super) async fn mention_losses(client: &Client, reader: &Reader, why: &mut Reason) {
-    if why.reason == "empty"
-        && client.diagnose(reader.source()).await.is_ok_and(|found| !found.losses.is_empty())
-    {
-        why.reason.clear();
-        why.detail += &format!("; some left without being processed: see `millpond why {}`", reader.words());
-    }
-}
-
-/// Treats an error response to a job queue lookup as "no job queue": the name may be that of a plain queue, or
-/// the server may predate jobs.
-pub(super) fn unless_refused<T>(result: Result<T, Error>) -> Result<Option<T>, Error> {
-    match result {
-        Err(Error::Refused(problem)) if !problem.retryable => Ok(None),
-        other => other.map(Some),
-    }
 }

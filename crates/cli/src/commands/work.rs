@@ -22,7 +22,7 @@ use millpond_client::{Client, Delivery, Error, ErrorCode, Nack, Tally, Worker};
 use self::child::Runner;
 use self::program::Program;
 use self::report::{Report, Subject};
-use self::session::{Session, Stops};
+use self::session::{GIVE_UP, Session, Stops};
 use super::job::fetch::Filters;
 use super::reader::{GroupArguments, Reader};
 use super::{Common, job, kind};
@@ -30,8 +30,6 @@ use crate::exit::{Failure, Outcome};
 use crate::given::Given;
 use crate::value;
 
-/// With `--drain`, the worker exits once the server has been unavailable for this long.
-pub(super) const GIVE_UP: Duration = Duration::from_secs(60);
 /// Redelivery delay after a local fault, such as a missing program. The message is returned with an ordinary
 /// nack, so the delivery still counts towards `max_deliveries`.
 const FAULT_DELAY: Duration = Duration::from_secs(30);

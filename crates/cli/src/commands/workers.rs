@@ -25,12 +25,13 @@ pub(crate) struct Workers {
 impl Workers {
     pub(crate) async fn run(&self) -> Outcome {
         let workers = self.common.client()?.jobs().list_workers(self.queue.as_deref()).await;
-        let workers = workers.map_err(|error| match (job::failed("list workers", &error), error.code()) {
-            (failure, Some(ErrorCode::NotFound)) => {
-                failure.advise("upgrade the server, which does not track workers")
-            }
-            (failure, _) => failure,
-        })?;
+        let workers =
+            workers.map_err(|error| match (job::failure::failed("list workers", &error), error.code()) {
+                (failure, Some(ErrorCode::NotFound)) => {
+                    failure.advise("upgrade the server, which does not track workers")
+                }
+                (failure, _) => failure,
+            })?;
         let queue = self.queue.as_deref().unwrap_or("QUEUE");
         let empty = format!(
             "no job worker is connected; for a job queue, start one, such as `millpond job work {queue} -- COMMAND`"

@@ -7,8 +7,9 @@ use millpond_client::jobs::{JobRedrive, JobState, JobsRedriven};
 use serde_json::json;
 use serde_json::value::RawValue;
 
+use super::failure::failed;
 use super::options::word;
-use super::{failed, id, input};
+use super::{id, input, state};
 use crate::commands::Common;
 use crate::confirm::Confirm;
 use crate::exit::{Exit, Outcome};
@@ -56,7 +57,7 @@ pub(crate) async fn purge(
         let queue = jobs.get_queue(queue).await.map_err(failed)?;
         let states = states.iter().map(JobState::as_str).collect::<Vec<_>>().join(" or ");
         let states = states.replace("created or retry", "ready, deferred or blocked");
-        let counts = crate::commands::job_queue::counts(&queue.status);
+        let counts = state::counts(&queue.status);
         let question = format!("Delete every job of {} in state {states} (it has {counts})?", queue.id);
         confirm.ask(&what, &question).await?;
     }

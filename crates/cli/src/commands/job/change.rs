@@ -8,7 +8,8 @@ use millpond_client::Error;
 use millpond_client::jobs::{JobTarget, Jobs};
 use serde_json::json;
 
-use super::{failed, id, input};
+use super::failure::failed;
+use super::{id, input};
 use crate::commands::Common;
 use crate::confirm::Confirm;
 use crate::exit::{Exit, Failure, Outcome};

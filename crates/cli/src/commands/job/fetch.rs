@@ -5,7 +5,8 @@ use std::time::Duration;
 use clap::Args;
 use millpond_client::jobs::{FetchOptions, GroupLimit, JobFilters};
 
-use super::{failed, show};
+use super::failure::failed;
+use super::show;
 use crate::commands::Common;
 use crate::exit::Outcome;
 use crate::value;

@@ -10,7 +10,8 @@ use millpond_rules::job::limits::JOBS_MAX;
 use serde::Deserialize;
 use serde_json::value::RawValue;
 
-use super::{failed, input, state};
+use super::failure::failed;
+use super::{input, state};
 use crate::commands::Common;
 use crate::exit::{Exit, Failure, Outcome};
 use crate::output::{Table, safe};

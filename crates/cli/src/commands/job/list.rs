@@ -9,7 +9,8 @@ use millpond_client::jobs::{Job, JobOrder, JobQuery, JobState, Jobs};
 use millpond_rules::evidence::error_summary;
 use serde_json::value::RawValue;
 
-use super::{failed, id, input, show, state};
+use super::failure::failed;
+use super::{id, input, show, state};
 use crate::commands::Common;
 use crate::exit::{Exit, Outcome};
 use crate::output::{Table, abbreviated, notice, when};

@@ -4,7 +4,8 @@ use clap::Args;
 use millpond_client::jobs::JobReport;
 use serde_json::json;
 
-use super::{change, failed, id, input};
+use super::failure::failed;
+use super::{change, id, input};
 use crate::commands::Common;
 use crate::exit::{Exit, Failure, Outcome};
 use crate::output::print_json;

@@ -9,8 +9,9 @@ use clap::Args;
 use millpond_client::jobs::{NewJob, Refusal, SentJob};
 use serde_json::value::RawValue;
 
+use super::failure::failed;
 use super::options::{Template, Trace};
-use super::{failed, input, wait};
+use super::{input, wait};
 use crate::commands::Common;
 use crate::exit::{Exit, Failure, Outcome};
 use crate::output::{Format, count_of, notice};

@@ -4,7 +4,8 @@ use clap::Args;
 use millpond_client::jobs::{Job, JobReference};
 use serde_json::value::RawValue;
 
-use super::{failed, state};
+use super::failure::failed;
+use super::state;
 use crate::commands::{Common, attempts};
 use crate::exit::{Exit, Outcome};
 use crate::output::{Table, abbreviated, count_of, fields, print, print_bytes, print_json, settings, when};

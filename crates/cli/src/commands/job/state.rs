@@ -44,3 +44,13 @@ pub(crate) fn reason(reason: &str) -> String {
         reason => reason.replace('_', " "),
     }
 }
+
+/// Returns the number of jobs in each state, as a phrase.
+pub(crate) fn counts(status: &JobQueueStatus) -> String {
+    let JobQueueStatus { ready_count, deferred_count, blocked_count, active_count, .. } = status;
+    let JobQueueStatus { completed_count, cancelled_count, failed_count, .. } = status;
+    format!(
+        "{ready_count} ready, {deferred_count} deferred, {blocked_count} blocked, {active_count} active, \
+         {completed_count} completed, {cancelled_count} cancelled, {failed_count} failed"
+    )
+}

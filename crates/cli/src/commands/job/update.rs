@@ -3,8 +3,9 @@
 use clap::Args;
 use millpond_client::jobs::{JobChanges, JobUpdate, Matching};
 
+use super::failure::failed;
 use super::options::{Editable, Trace, word};
-use super::{failed, id, input};
+use super::{id, input};
 use crate::commands::Common;
 use crate::exit::{Exit, Failure, Outcome};
 use crate::output::{count_of, print_json};

@@ -6,7 +6,7 @@ use millpond_client::Error;
 use millpond_client::jobs::{Job, JobState, Jobs, RefusalReason, SentJob};
 use serde::Serialize;
 
-use super::failed;
+use super::failure::failed;
 use crate::exit::{Exit, Failure, Outcome};
 use crate::output::{Format, print_json};
 

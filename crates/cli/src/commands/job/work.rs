@@ -11,14 +11,13 @@ use millpond_client::jobs::{JobTally, JobWorker};
 use millpond_client::{Client, Error};
 
 use self::runner::Runner;
-use super::failed;
+use super::failure::failed;
 use super::fetch::Filters;
 use crate::commands::Common;
 use crate::commands::reader::Reader;
-use crate::commands::work::GIVE_UP;
 use crate::commands::work::program::Program;
 use crate::commands::work::report::Subject;
-use crate::commands::work::session::Session;
+use crate::commands::work::session::{GIVE_UP, Session};
 use crate::exit::Outcome;
 
 /// The time to terminate a command, kill it if it ignores that, and read its last output.

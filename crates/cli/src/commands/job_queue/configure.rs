@@ -5,7 +5,7 @@ use millpond_client::jobs::{JobQueueUpdate, NewJobQueue, Policy};
 
 use super::Limits;
 use crate::commands::Common;
-use crate::commands::job::failed;
+use crate::commands::job::failure::failed;
 use crate::commands::job::options::{Options, word};
 use crate::exit::{Exit, Failure, Outcome};
 use crate::value;

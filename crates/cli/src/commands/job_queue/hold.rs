@@ -6,7 +6,7 @@ use clap::{ArgGroup, Args};
 use millpond_client::jobs;
 
 use crate::commands::Common;
-use crate::commands::job::failed;
+use crate::commands::job::failure::failed;
 use crate::exit::{Exit, Outcome};
 use crate::output::when;
 use crate::value;

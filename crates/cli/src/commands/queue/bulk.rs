@@ -4,8 +4,9 @@ use clap::Args;
 use millpond_client::{DeleteQueue, ErrorCode, Queue};
 use serde_json::json;
 
-use super::{DeleteFlags, jobs};
+use super::jobs;
 use crate::commands::bulk::{PurgeOptions, ReplayOptions, Which, ask_about};
+use crate::commands::delete_flags::DeleteFlags;
 use crate::commands::job::id::is_uuid;
 use crate::commands::reader::{Counts, Reader};
 use crate::commands::{Common, kind};

@@ -5,7 +5,8 @@ use millpond_client::{Error, ErrorCode, Selection};
 use serde_json::json;
 
 use crate::commands::job::bulk::{self, spinning};
-use crate::commands::job::{failed, id, state};
+use crate::commands::job::failure::failed;
+use crate::commands::job::{id, state};
 use crate::commands::{Common, kind};
 use crate::confirm::Confirm;
 use crate::exit::{Exit, Outcome};

@@ -6,14 +6,14 @@ use millpond_client::app::{AppQueue, AppWhy, Batch};
 use serde_json::json;
 
 use super::show;
-use crate::commands::{Common, why};
+use crate::commands::{Common, kind};
 use crate::exit::{Failure, Outcome};
 use crate::output::{Table, abbreviated, ago, when};
 
 /// Lists the app's queues and then the others. Without an app, it is `queue list`.
 pub(super) async fn run(common: &Common) -> Outcome {
     let client = common.client()?;
-    let app = why::unless_refused(client.apps().get().await);
+    let app = kind::unless_refused(client.apps().get().await);
     let app = app.map_err(|error| Failure::call("list queues", &error))?;
     let Some(app) = app.filter(|app| !app.apps.is_empty()) else { return show::list(common, "", "").await };
     let (mut others, job_queues) = show::all(&client, "", "").await?;

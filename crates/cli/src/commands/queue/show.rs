@@ -7,9 +7,9 @@ use millpond_client::jobs::JobQueue;
 use millpond_client::{Client, Queue, QueueQuery};
 use serde::Serialize;
 
-use super::PAGE;
 use crate::commands::reader::Reader;
-use crate::commands::{Common, job_queue, kind, why};
+use crate::commands::why::{advice, findings};
+use crate::commands::{Common, PAGE, job_queue, kind};
 use crate::exit::{Exit, Failure, Outcome};
 use crate::output::{Table, count_of, fields, print, safe, settings, when};
 
@@ -72,7 +72,7 @@ pub(super) async fn all(
     };
     let failed = |error| Failure::call("list queues", &error);
     // Only the job API reports the keys, groups and flows that hold jobs back.
-    let job_queues = why::unless_refused(client.jobs().list_queues().await).map_err(failed)?;
+    let job_queues = kind::unless_refused(client.jobs().list_queues().await).map_err(failed)?;
     let mut by_uid: HashMap<_, _> =
         job_queues.into_iter().flatten().map(|queue| (queue.uid.clone(), queue)).collect();
     let (mut queues, mut job_queues) = (Vec::new(), Vec::new());
@@ -120,12 +120,12 @@ impl Show {
         let client = self.common.client()?;
         let failed = |error| Failure::call(&format!("show queue {}", self.queue), &error);
         let mut queue = client.get_queue(&self.queue).await.map_err(failed)?;
-        let job_queue = why::unless_refused(client.jobs().get_queue(&self.queue).await).map_err(failed)?;
+        let job_queue = kind::unless_refused(client.jobs().get_queue(&self.queue).await).map_err(failed)?;
         if let Some(job_queue) = &job_queue {
             queue.status.why = Some(job_queue.status.why.clone());
         }
         if let (false, Some(known)) = (self.common.format.json, &mut queue.status.why) {
-            why::mention_losses(&client, &Reader::Queue(self.queue.clone()), known).await;
+            findings::mention_losses(&client, &Reader::Queue(self.queue.clone()), known).await;
         }
         self.common.format.show(&queue, || match job_queue {
             Some(job_queue) => describe_job_queue(&queue, job_queue),
@@ -155,7 +155,7 @@ fn describe_job_queue(queue: &Queue, mut job_queue: JobQueue) -> String {
 
 fn describe(queue: &Queue) -> String {
     let (meta, status) = (&queue.meta, &queue.status);
-    let why = status.why.as_ref().map(|known| why::sentence(&Reader::Queue(queue.id().to_owned()), known));
+    let why = status.why.as_ref().map(|known| advice::sentence(&Reader::Queue(queue.id().to_owned()), known));
     let counts = format!(
         "{} ready, {} delayed, {} leased, {} dead, {} finished",
         status.ready_count,

@@ -13,6 +13,8 @@ use super::watchdog::Watchdog;
 use crate::commands::reader::Reader;
 use crate::exit::{Exit, Failure, Outcome};
 
+/// With `--drain`, the worker exits once the server has been unavailable for this long.
+pub(crate) const GIVE_UP: Duration = Duration::from_secs(60);
 /// How long pending output may take to be written after the third signal.
 const FINAL_FLUSH_TIMEOUT: Duration = Duration::from_millis(200);
 

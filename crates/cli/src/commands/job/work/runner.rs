@@ -11,7 +11,7 @@ use serde_json::value::RawValue;
 
 use super::Work;
 use super::capture::{self, Captured};
-use crate::commands::why;
+use crate::commands::why::advice;
 use crate::commands::work::child::{self, Ended, LEASE_LOST, WORKER_STOPPED};
 use crate::commands::work::report::Report;
 use crate::commands::work::session::Session;
@@ -130,7 +130,7 @@ impl Runner {
                 let reason = error.map(|error| format!("its result was not stored: {error}"));
                 self.report.settled(job_id, "lost", Some(reason.as_deref().unwrap_or(LOST)));
             }
-            JobWorkerEvent::Stalled { why } => self.report.say(&why::job_sentence(&self.queue, why)),
+            JobWorkerEvent::Stalled { why } => self.report.say(&advice::job_sentence(&self.queue, why)),
             JobWorkerEvent::Trouble { error } => self.trouble(&error.to_string()),
             _ => {}
         }

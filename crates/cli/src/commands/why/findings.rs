@@ -1,0 +1,21 @@
+//! The findings of a diagnosis that other commands mention too.
+
+use millpond_client::diagnosis::Diagnosis;
+use millpond_client::{Client, Why as Reason};
+
+use crate::commands::reader::Reader;
+
+/// Returns whether messages wait in a queue that has received dead letters. Only a note says so.
+pub(crate) fn is_dead_letter_queue(diagnosis: &Diagnosis) -> bool {
+    diagnosis.notes.iter().any(|note| note.starts_with("It is a dead-letter queue"))
+}
+
+/// Replaces the reason `empty` for display if messages were lost, so that the advice is not just to send one.
+pub(crate) async fn mention_losses(client: &Client, reader: &Reader, why: &mut Reason) {
+    if why.reason == "empty"
+        && client.diagnose(reader.source()).await.is_ok_and(|found| !found.losses.is_empty())
+    {
+        why.reason.clear();
+        why.detail += &format!("; some left without being processed: see `millpond why {}`", reader.words());
+    }
+}
