@@ -3,7 +3,7 @@
 use std::io::Write as _;
 use std::process::ExitCode;
 
-use millpond_client::{Error, ErrorCode};
+use millpond_client::{Error, ErrorCause, ErrorCode};
 
 use crate::output::safe;
 
@@ -41,8 +41,8 @@ pub(crate) struct Failure {
     why: String,
     details: Vec<String>,
     advice: Option<String>,
-    /// Whether the server returned `unsuited_resource`.
-    is_unsuited: bool,
+    /// The ID of the resource for which the server returned `unsuited_resource`.
+    unsuited: Option<Box<str>>,
 }
 
 /// A command's result.
@@ -50,14 +50,7 @@ pub(crate) type Outcome<T = Exit> = Result<T, Failure>;
 
 impl Failure {
     pub(crate) fn new(exit: Exit, what: impl Into<String>, why: impl Into<String>) -> Self {
-        Self {
-            exit,
-            what: what.into(),
-            why: why.into(),
-            details: Vec::new(),
-            advice: None,
-            is_unsuited: false,
-        }
+        Self { exit, what: what.into(), why: why.into(), details: Vec::new(), advice: None, unsuited: None }
     }
 
     /// Creates a usage error.
@@ -73,10 +66,9 @@ impl Failure {
             Error::Refused(_) | Error::OutputUnavailable { .. } => Exit::Refused,
             _ => Exit::Unreachable,
         };
-        let is_unsuited = error.code() == Some(&ErrorCode::UnsuitedResource);
         Self {
             advice: advice(error),
-            is_unsuited,
+            unsuited: error.unsuited_resource().map(Box::from),
             ..Self::new(exit, format!("cannot {what}"), error.to_string())
         }
     }
@@ -98,7 +90,7 @@ impl Failure {
 
     /// Returns whether the request was refused for the kind of `queue`, and not of another queue that it names.
     pub(crate) fn is_wrong_kind(&self, queue: &str) -> bool {
-        self.is_unsuited && self.why.split(' ').next() == queue.rsplit('/').next()
+        self.unsuited.as_deref().is_some_and(|id| queue.rsplit('/').next() == Some(id))
     }
 
     /// Creates the failure for SIGINT.
@@ -143,13 +135,11 @@ impl Failure {
 
 /// Returns advice for a request's error.
 fn advice(error: &Error) -> Option<String> {
+    if let Some(advice) = error.known_cause().and_then(cause_advice) {
+        return Some(advice.to_owned());
+    }
     match error {
         Error::InvalidArgument { .. } => None,
-        Error::Refused(problem)
-            if problem.code == ErrorCode::UnsuitedResource && problem.detail.contains("expected a plain queue") =>
-        {
-            Some("for a job queue, use the `millpond job` and `millpond job-queue` commands".to_owned())
-        }
         Error::Refused(problem) => Some(match refusal_advice(&problem.code) {
             "" => format!("see {}", problem.type_uri),
             advice => advice.to_owned(),
@@ -157,19 +147,12 @@ fn advice(error: &Error) -> Option<String> {
         Error::Unanswered { .. } => {
             Some("check whether the request took effect before retrying; see also the server log".to_owned())
         }
-        error if error.is_too_large_for_proxy() => {
-            Some("raise the proxy's limit on the size of a request, such as nginx's client_max_body_size".to_owned())
-        }
-        Error::Unexpected { reason, .. } if reason.contains("serves TLS") => Some("use https:// in --server or MILLPOND_URL".to_owned()),
+        error if error.is_too_large_for_proxy() => Some(
+            "raise the proxy's limit on the size of a request, such as nginx's client_max_body_size"
+                .to_owned(),
+        ),
         Error::Unexpected { .. } => {
             Some("check that --server or MILLPOND_URL is the address of a Millpond server".to_owned())
-        }
-        Error::Unreachable { reason, .. } if reason.contains("certificate expired") => Some("renew the server's certificate".to_owned()),
-        Error::Unreachable { reason, .. } if reason.contains("certificate") => {
-            Some("use a host name that the certificate covers; for a private authority, pass --ca-file or set MILLPOND_CA_FILE".to_owned())
-        }
-        Error::Unreachable { url, reason } if url.starts_with("https:") && reason.contains("corrupt message") => {
-            Some("the server does not speak TLS: use http://, or start it with --tls-cert and --tls-key".to_owned())
         }
         Error::Unreachable { .. } => Some(
             "start a server with `millpond serve`, or select another with --server URL or MILLPOND_URL"
@@ -177,6 +160,23 @@ fn advice(error: &Error) -> Option<String> {
         ),
         _ => None,
     }
+}
+
+fn cause_advice(cause: ErrorCause) -> Option<&'static str> {
+    Some(match cause {
+        ErrorCause::CertificateExpired => "renew the server's certificate",
+        ErrorCause::CertificateInvalid => {
+            "use a host name that the certificate covers; for a private authority, pass --ca-file or set MILLPOND_CA_FILE"
+        }
+        ErrorCause::PlainQueueExpected => {
+            "for a job queue, use the `millpond job` and `millpond job-queue` commands"
+        }
+        ErrorCause::TlsRequired => "use https:// in --server or MILLPOND_URL",
+        ErrorCause::TlsUnsupported => {
+            "the server does not speak TLS: use http://, or start it with --tls-cert and --tls-key"
+        }
+        _ => return None,
+    })
 }
 
 /// Returns advice for the common error codes; empty for the rest.

@@ -43,6 +43,7 @@ pub mod alerts;
 pub mod app;
 pub mod backups;
 mod call;
+mod cause;
 pub mod client;
 mod combine;
 pub mod diagnosis;
@@ -84,6 +85,7 @@ pub fn new_idempotency_key() -> String {
     uuid::Uuid::now_v7().to_string()
 }
 
+pub use cause::ErrorCause;
 pub use client::{Client, ClientBuilder};
 pub use error::{Effect, Error, ErrorCode, Problem};
 pub use error_text::ERROR_BYTES_MAX;

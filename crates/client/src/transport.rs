@@ -15,6 +15,7 @@ use hyper_util::rt::{TokioExecutor, TokioTimer};
 use serde_json::Value;
 
 use self::unix::UnixConnector;
+use crate::cause::tls_reason;
 use crate::error::{Error, Problem};
 use crate::security::Security;
 
@@ -119,7 +120,7 @@ impl Transport {
         request.headers_mut().extend(self.authorization.clone().map(|value| (AUTHORIZATION, value)));
         request.headers_mut().insert(USER_AGENT, HeaderValue::from_static(AGENT));
         let response = self.http.request(request).await.map_err(|error| {
-            let reason = root_cause(&error);
+            let reason = tls_reason(&error).unwrap_or_else(|| root_cause(&error));
             if error.is_connect() {
                 Error::Unreachable { url: self.base.clone(), reason }
             } else {

@@ -29,6 +29,22 @@ fn run_with(server: &Server, key: &str, arguments: &[&str]) -> Ran {
     Ran::of(run(server.command(arguments).env("MILLPOND_API_KEY", key)))
 }
 
+fn openssl(directory: &Path, arguments: &str) {
+    assert!(run(Command::new("openssl").args(arguments.split(' ')).current_dir(directory)).status.success());
+}
+
+/// Writes the self-signed certificate `cert.pem` and its key.
+fn create_certificate(directory: &Path) {
+    let request = "req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -keyout key.pem -out cert.pem -subj /CN=test \
+                   -addext subjectAltName=IP:127.0.0.1 -addext basicConstraints=critical,CA:FALSE";
+    openssl(directory, request);
+}
+
+fn start_with_tls(directory: &Path, certificate: &str) -> Server {
+    let mut command = serve(&directory.join("data"));
+    start(command.current_dir(directory).args(["--tls-cert", certificate, "--tls-key", "key.pem"]))
+}
+
 /// Creates a key, and returns its ID and secret.
 fn create_key(server: &Server, scopes: &str) -> [String; 2] {
     let key = server.json_one(
@@ -59,12 +75,8 @@ fn the_general_commands_need_no_read_scope_to_find_the_kind_of_a_queue() {
 #[test]
 fn a_producer_and_a_worker_use_their_own_keys_over_tls() {
     let directory = tempfile::tempdir().expect("a directory");
-    let request = "req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -keyout key.pem -out cert.pem -subj /CN=test \
-                   -addext subjectAltName=IP:127.0.0.1 -addext basicConstraints=critical,CA:FALSE";
-    assert!(run(Command::new("openssl").args(request.split(' ')).current_dir(&directory)).status.success());
-    let mut command = serve(&directory.path().join("data"));
-    let mut server =
-        start(command.current_dir(&directory).args(["--tls-cert", "cert.pem", "--tls-key", "key.pem"]));
+    create_certificate(directory.path());
+    let mut server = start_with_tls(directory.path(), "cert.pem");
     assert!(server.run(&["queue", "list"]).failed(3).contains("--ca-file"));
     server.variables.push(("MILLPOND_CA_FILE", directory.path().join("cert.pem").display().to_string()));
 
@@ -83,6 +95,26 @@ fn a_producer_and_a_worker_use_their_own_keys_over_tls() {
     server.signal(libc::SIGTERM);
     let (_, log) = server.ended();
     assert!(log.contains(&id) && !log.contains(&producer) && !log.contains(ADMIN), "{log}");
+}
+
+#[test]
+fn a_wrong_scheme_and_an_expired_certificate_come_with_advice() {
+    let directory = tempfile::tempdir().expect("a directory");
+    let list = |scheme: &str, server: &Server| {
+        server.run(&["queue", "list", "--server", &format!("{scheme}://{}", server.address)]).failed(3)
+    };
+    let refused = list("https", &start(&mut serve(&directory.path().join("plain"))));
+    assert!(refused.contains("what to do: the server does not speak TLS"), "{refused}");
+
+    create_certificate(directory.path());
+    openssl(directory.path(), "x509 -in cert.pem -signkey key.pem -days 0 -out expired.pem");
+    let server = start_with_tls(directory.path(), "expired.pem");
+    let refused = list("http", &server);
+    assert!(refused.contains("what to do: use https://"), "{refused}");
+    // The certificate is valid during the second in which it was signed.
+    eventually("renewal is advised", || {
+        list("https", &server).contains("what to do: renew the server's certificate")
+    });
 }
 
 #[test]

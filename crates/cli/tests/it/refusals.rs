@@ -99,6 +99,7 @@ fn server_text_is_sanitized_for_the_terminal() {
 #[test]
 fn a_server_error_is_reported_with_its_code_and_advice() {
     let (_directory, server) = server();
+    server.run(&["job-queue", "create", "jobs"]).done();
     for (arguments, code, advice) in [
         (&["queue", "show", "post"][..], "queue_not_found", "`millpond queue list`"),
         (&["send", "post", "1"], "queue_not_found", "`millpond queue create QUEUE`"),
@@ -112,6 +113,7 @@ fn a_server_error_is_reported_with_its_code_and_advice() {
             "docs/reference/queues.md",
         ),
         (&["queue", "create", "post", "--set", "colour=red"], "unknown_field", "docs/reference/queues.md"),
+        (&["lease", "jobs"], "unsuited_resource", "for a job queue, use the `millpond job`"),
         (&["lease", "mail", "--max", "101"], "invalid_field", "docs/reference/queues.md"),
         (
             &["queue", "show", "mail", "--environment", "orgs/a/projects/b/envs/c"],
