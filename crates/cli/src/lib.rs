@@ -115,8 +115,8 @@ fn finish(done: anyhow::Result<()>) -> ExitCode {
     }
     // If stderr cannot be written either, only the exit code reports the failure.
     let _ = writeln!(std::io::stderr(), "millpond: {}", output::safe(&one_line(&error)));
-    if error.is::<DatabaseFailed>() {
-        let _ = writeln!(std::io::stderr(), "  what to do: {}", database_advice(&one_line(&error)));
+    if let Some(failed) = error.downcast_ref::<DatabaseFailed>() {
+        let _ = writeln!(std::io::stderr(), "  what to do: {}", database_advice(failed.cause));
     }
     let is_usage = error.is::<SettingsError>() || error.is::<ArgumentError>();
     let exit = match error.is::<millpond_load::Interrupted>() {

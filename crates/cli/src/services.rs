@@ -11,7 +11,7 @@ use millpond_runtime::{Engine, EngineSettings};
 use millpond_server::{
     AccessControl, AllowedHosts, App, DRAIN_MAX, OidcSettings, Settings, SettingsError, Shutdown,
 };
-use millpond_store::StoreError;
+use millpond_store::{StoreCause, StoreError};
 
 use crate::wiring::Opened;
 
@@ -126,26 +126,22 @@ pub(crate) fn cannot_serve(settings: &Settings, error: StoreError) -> anyhow::Er
         None => format!("cannot serve {}", settings.data_dir.display()),
     };
     // The store's own messages already name a remedy.
-    let is_databases = settings.database.is_some() && error.source.is_some();
-    let error = without_kind(error);
-    if is_databases { error.context(DatabaseFailed(what)) } else { error.context(what) }
+    let is_databases = settings.database.is_some() && std::error::Error::source(&error).is_some();
+    let cause = error.known_cause();
+    let error = anyhow!(error.detail());
+    if is_databases { error.context(DatabaseFailed { what, cause }) } else { error.context(what) }
 }
 
 /// A database error that prevents the server from starting.
 #[derive(Debug)]
-pub(crate) struct DatabaseFailed(String);
+pub(crate) struct DatabaseFailed {
+    what: String,
+    pub(crate) cause: Option<StoreCause>,
+}
 
 impl Display for DatabaseFailed {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        formatter.write_str(&self.0)
-    }
-}
-
-/// Converts a store error for display. Its kind is omitted, because that is useful only to programs.
-fn without_kind(error: StoreError) -> anyhow::Error {
-    match error.source {
-        Some(source) => anyhow!(source).context(error.context),
-        None => anyhow!(error.context),
+        formatter.write_str(&self.what)
     }
 }
 

@@ -12,7 +12,7 @@ use millpond_store::{Backup, Snapshots, StoreError, StoreErrorKind, StoreFactory
 use millpond_store_postgres::{
     Candidate, Member, PostgresFactory, PostgresSettings, PostgresSnapshots, database_of, with_password,
 };
-pub(crate) use millpond_store_postgres::{PsqlConnection, Relay, RelayListener, Role};
+pub(crate) use millpond_store_postgres::{PsqlConnection, Relay, RelayListener, Role, declined_backup};
 use millpond_store_sqlite::{SqliteBackup, SqliteFactory, SqliteSettings, SqliteSnapshots};
 
 /// A store and the clock that its environments use.

@@ -35,7 +35,8 @@ pub fn check(
     let mut checker = Checker::default();
     match checker.run(from, environment, progress) {
         Err(error) if error.kind == StoreErrorKind::Corrupt => {
-            let cause = error.source.map(|source| format!(": {source}")).unwrap_or_default();
+            let cause =
+                std::error::Error::source(&error).map(|source| format!(": {source}")).unwrap_or_default();
             checker.found(None, format!("the check stopped early: {}{cause}", error.context));
         }
         other => other?,

@@ -2,9 +2,9 @@
 //!
 //! Out of memory (SQLSTATE 53200) is mapped, but no test provokes it on a real server.
 
-use millpond_store::{StoreError, StoreErrorKind};
+use millpond_store::{StoreCause, StoreError, StoreErrorKind};
 use tokio_postgres::Error;
-use tokio_postgres::error::{DbError, Severity};
+use tokio_postgres::error::{DbError, Severity, SqlState};
 
 /// The SQLSTATE raised by the statement that advances the fence.
 pub(crate) const STATE_FENCED: &str = "MP001";
@@ -13,7 +13,11 @@ pub(crate) const STATE_CORRUPT: &str = "MP002";
 
 /// Maps an error from a read or from before the commit was sent, when nothing has been written.
 pub(crate) fn before_commit(context: &'static str) -> impl FnOnce(Error) -> StoreError {
-    move |error| StoreError::new(kind_of(&error), context).with_source(source_of(error))
+    move |error| {
+        let is_lock_timeout = error.code() == Some(&SqlState::LOCK_NOT_AVAILABLE);
+        let error = StoreError::new(kind_of(&error), context).with_source(source_of(error));
+        if is_lock_timeout { error.with_cause(StoreCause::LockTimeout) } else { error }
+    }
 }
 
 /// Returns PostgreSQL's own message if there is one, without the driver's wrapper.

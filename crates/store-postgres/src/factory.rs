@@ -28,6 +28,15 @@ use crate::watcher::Watcher;
 use crate::{deletion, pooling, schema, text};
 use take_over::{read_all, take_over};
 
+/// The reason for declining a backup. Released CLIs match this text.
+const NO_BACKUPS: &str = "the data is in PostgreSQL, whose own backups hold it";
+
+/// Returns the reason if `error` says that this store declined a backup. The API reports a backup's error only as text.
+#[must_use]
+pub fn declined_backup(error: &str) -> Option<&'static str> {
+    error.contains(NO_BACKUPS).then_some(NO_BACKUPS)
+}
+
 /// A [`StoreFactory`] backed by one PostgreSQL schema. Clones share the same state.
 #[derive(Clone, Debug)]
 pub struct PostgresFactory {
@@ -251,9 +260,9 @@ impl StoreFactory for PostgresFactory {
     }
 
     fn begin_backup(&self, _to: &Path) -> Result<Box<dyn Backup>, StoreError> {
-        // Released CLIs match the text before the colon.
-        let what = "the data is in PostgreSQL, whose own backups hold it: use pg_dump (database or schema), \
-                    pg_basebackup or your provider's backups";
+        let what = format!(
+            "{NO_BACKUPS}: use pg_dump (database or schema), pg_basebackup or your provider's backups"
+        );
         Err(StoreError::new(StoreErrorKind::Unavailable, what))
     }
 

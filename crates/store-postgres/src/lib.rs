@@ -56,7 +56,7 @@ mod watcher;
 mod write;
 
 pub use connection::{PsqlConnection, database_of};
-pub use factory::PostgresFactory;
+pub use factory::{PostgresFactory, declined_backup};
 pub use member::Member;
 pub use password::with_password;
 pub use relay::{Candidate, Relay, RelayListener, Role};

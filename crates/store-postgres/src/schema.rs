@@ -4,7 +4,7 @@
 
 use std::time::Duration;
 
-use millpond_store::{StoreError, StoreErrorKind};
+use millpond_store::{StoreCause, StoreError, StoreErrorKind};
 
 use crate::row::get;
 use crate::session::{Session, quoted};
@@ -103,7 +103,8 @@ pub(crate) fn check_current(session: &Session, schema: &str) -> Result<(), Store
         ),
         _ => return Ok(()),
     };
-    Err(StoreError::new(StoreErrorKind::Unavailable, what))
+    let error = StoreError::new(StoreErrorKind::Unavailable, what);
+    Err(if applied == 0 { error } else { error.with_cause(StoreCause::OlderVersion) })
 }
 
 /// Returns the number of migrations that this version knows.
@@ -118,7 +119,7 @@ fn check_not_later(schema: &str, applied: i32, known: i32) -> Result<(), StoreEr
     let what = format!(
         "the schema {schema} was migrated to step {applied} by a later version of Millpond; this one supports {known}"
     );
-    Err(StoreError::new(StoreErrorKind::Corrupt, what))
+    Err(StoreError::new(StoreErrorKind::Corrupt, what).with_cause(StoreCause::NewerVersion))
 }
 
 /// Migrates in one transaction. A concurrent server blocks on creating the same objects or, if they exist, on

@@ -8,8 +8,8 @@ use std::time::{Duration, Instant};
 use millpond_rules::id::{CommitSequence, Sequence};
 use millpond_store::persisted::record_key_to_text;
 use millpond_store::{
-    PAGE_BYTES, PAGE_ROWS, RowKind, Snapshot, SnapshotHead, Snapshots, StoreError, StoreErrorKind, StoredRow,
-    checksum,
+    PAGE_BYTES, PAGE_ROWS, RowKind, Snapshot, SnapshotHead, Snapshots, StoreCause, StoreError,
+    StoreErrorKind, StoredRow, checksum,
 };
 use tokio_postgres::Row;
 use tokio_postgres::types::ToSql;
@@ -165,7 +165,9 @@ fn wait_for_empty_intake(
                 "{waiting} pending SQL command(s) in {name}: run a server on the schema until they are applied, \
                  and pause continuous senders"
             );
-            return Err(StoreError::new(StoreErrorKind::Unavailable, what));
+            return Err(
+                StoreError::new(StoreErrorKind::Unavailable, what).with_cause(StoreCause::PendingCommands)
+            );
         }
         session.batch("rollback", "starting a read transaction")?;
         std::thread::sleep(POLL_EVERY);

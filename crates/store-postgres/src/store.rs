@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use millpond_rules::ChangeSet;
 use millpond_rules::id::{CommitSequence, Incarnation};
 use millpond_rules::limits::{RETRY_KEY_PREFIX, RETRY_KEYS_END};
-use millpond_store::{Resolution, Store, StoreError, StoreErrorKind, StoreReader, StoreStats};
+use millpond_store::{Resolution, Store, StoreCause, StoreError, StoreErrorKind, StoreReader, StoreStats};
 
 use crate::external::{Claims, Reached};
 use crate::factory::{FactoryState, OpenStore};
@@ -64,7 +64,8 @@ impl PostgresStore {
         match self.shared.presence.hold() {
             Some(hold) if hold == self.hold => Ok(()),
             Some(_) => {
-                Err(StoreError::new(StoreErrorKind::Fenced, "another server has held the ownership lease"))
+                Err(StoreError::new(StoreErrorKind::Fenced, "another server has held the ownership lease")
+                    .with_cause(StoreCause::InUse))
             }
             None => Err(StoreError::new(StoreErrorKind::Unavailable, "ownership lease not held")),
         }

@@ -12,7 +12,7 @@ use std::time::{SystemTime, UNIX_EPOCH};
 
 use millpond_rules::id::CommitSequence;
 use millpond_store::{
-    AccessKey, BackedUp, Backup, CopyProgress, RowCounts, RowKind, StoreError, StoreErrorKind,
+    AccessKey, BackedUp, Backup, CopyProgress, RowCounts, RowKind, StoreCause, StoreError, StoreErrorKind,
 };
 use rusqlite::{Connection, OpenFlags};
 use serde_json::{Value, json};
@@ -71,10 +71,12 @@ impl NewBackup {
         let mut unfinished = to.as_os_str().to_owned();
         unfinished.push(UNFINISHED);
         let unfinished = PathBuf::from(unfinished);
-        for path in [to, &unfinished] {
+        for (path, cause) in
+            [(to, StoreCause::BackupExists), (unfinished.as_path(), StoreCause::BackupUnfinished)]
+        {
             if path.exists() {
                 let context = format!("{} already exists", path.display());
-                return Err(StoreError::new(StoreErrorKind::Unavailable, context));
+                return Err(StoreError::new(StoreErrorKind::Unavailable, context).with_cause(cause));
             }
         }
         let all = shared.catalogue.names()?;

@@ -8,7 +8,7 @@ use std::io::Write as _;
 use std::os::unix::fs::DirBuilderExt as _;
 use std::path::Path;
 
-use millpond_store::{StoreError, StoreErrorKind};
+use millpond_store::{StoreCause, StoreError, StoreErrorKind};
 
 use crate::connection::sync_directory;
 use crate::error::of_file;
@@ -86,7 +86,7 @@ fn lock(path: &Path) -> Result<File, StoreError> {
         Err(TryLockError::Error(error)) => Err(of_file(&context)(error)),
         Err(TryLockError::WouldBlock) => {
             let context = format!("another process serves {}", path.display());
-            Err(StoreError::new(StoreErrorKind::Unavailable, context))
+            Err(StoreError::new(StoreErrorKind::Unavailable, context).with_cause(StoreCause::InUse))
         }
     }
 }

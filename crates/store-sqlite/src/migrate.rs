@@ -13,7 +13,7 @@ mod tests;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-use millpond_store::{StoreError, StoreErrorKind};
+use millpond_store::{StoreCause, StoreError, StoreErrorKind};
 use rusqlite::{Connection, Error, Transaction, TransactionBehavior};
 
 use crate::connection::{get, set};
@@ -157,7 +157,9 @@ pub(crate) fn check_supported(layout: i64, path: &Path) -> Result<(), StoreError
         ..FIRST_LAYOUT => format!("the oldest supported is layout {FIRST_LAYOUT}"),
         _ => format!("a newer version of Millpond wrote it, and this one reads up to layout {LAYOUT}"),
     };
-    Err(StoreError::new(StoreErrorKind::Corrupt, format!("{} has layout {layout}; {limit}", path.display())))
+    let error =
+        StoreError::new(StoreErrorKind::Corrupt, format!("{} has layout {layout}; {limit}", path.display()));
+    Err(if layout > LAYOUT { error.with_cause(StoreCause::NewerVersion) } else { error })
 }
 
 /// Returns a connection that reads an environment in the current layout without changing its file. An older file is

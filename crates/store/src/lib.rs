@@ -63,7 +63,7 @@ use millpond_rules::{ChangeSet, External, LowWater, Page, RowKey, Rows, Scan};
 
 pub use access_key::AccessKey;
 pub use backup::{BackedUp, Backup, CopyProgress};
-pub use error::{StoreError, StoreErrorKind};
+pub use error::{StoreCause, StoreError, StoreErrorKind};
 pub use memory::{AppTransactionError, MemoryAppTransaction, MemoryDisk, MemoryDump, MemoryStore};
 pub use outage::Outage;
 pub use servers::{Owner, ServerEntry, Servers, Standing};

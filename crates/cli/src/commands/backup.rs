@@ -7,7 +7,7 @@ use clap::Args;
 use indicatif::ProgressBar;
 use millpond_client::backups::{BackedUpEnvironment, Backup as Answered, BackupState};
 use millpond_client::{Client, Error};
-use millpond_store::{BackedUp, RowKind, StoreError};
+use millpond_store::{BackedUp, RowKind, StoreCause, StoreError};
 use serde::Serialize;
 
 use super::offline::{environment_name, store_failure};
@@ -20,9 +20,6 @@ use crate::{progress, wiring};
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 const WHAT: &str = "create a backup";
-
-/// The error text by which a PostgreSQL-backed server declines a backup. Must match the store's wording.
-const IN_DATABASE: &str = "the data is in PostgreSQL, whose own backups hold it";
 
 #[derive(Debug, Args)]
 pub(crate) struct Backup {
@@ -87,15 +84,12 @@ impl Backup {
         let directory = wiring::open_directory(from).map_err(failed)?;
         let mut backup = wiring::begin_backup(&directory, to).map_err(|error| {
             let failure = store_failure(WHAT, &error);
-            match error.context.strip_suffix(" already exists") {
-                Some(there) if there == to.display().to_string() => {
-                    failure.advise("choose another directory with --to")
-                }
-                // Another backup is writing it, or one was killed.
-                Some(_) => failure.advise(
+            match error.known_cause() {
+                Some(StoreCause::BackupExists) => failure.advise("choose another directory with --to"),
+                Some(StoreCause::BackupUnfinished) => failure.advise(
                     "wait for the running backup to finish, or remove the directory if none is running",
                 ),
-                None => failure,
+                _ => failure,
             }
         })?;
         let known = backup.environments().map_err(failed)?;
@@ -140,16 +134,14 @@ impl Backup {
         }
         bar.finish_and_clear();
         let Answered { directory, environments, error, .. } = backup;
-        match error {
-            None => Ok(FinishedBackup { directory, environments }),
-            Some(error) if error.contains(IN_DATABASE) => {
-                Err(Failure::new(Exit::Refused, format!("cannot {WHAT}"), IN_DATABASE).advise(
-                    "back up the database with `pg_dump` (the whole database or the schema), pg_basebackup or your provider's backups",
-                ))
-            }
-            Some(error) => Err(Failure::new(Exit::Refused, format!("cannot {WHAT}"), error)
-                .advise("check the server log; the partial backup was removed")),
-        }
+        let Some(error) = error else { return Ok(FinishedBackup { directory, environments }) };
+        Err(match wiring::declined_backup(&error) {
+            Some(reason) => Failure::new(Exit::Refused, format!("cannot {WHAT}"), reason).advise(
+                "back up the database with `pg_dump` (the whole database or the schema), pg_basebackup or your provider's backups",
+            ),
+            None => Failure::new(Exit::Refused, format!("cannot {WHAT}"), error)
+                .advise("check the server log; the partial backup was removed"),
+        })
     }
 }
 

@@ -1,10 +1,10 @@
 //! Shared code for commands that open a data directory or database directly, without a server.
 
-use std::fmt::{self, Display, Write as _};
+use std::fmt::{self, Display};
 use std::path::{Path, PathBuf};
 
 use millpond_server::config::Database;
-use millpond_store::{Snapshots, StoreError, StoreErrorKind, StoreFactory};
+use millpond_store::{Snapshots, StoreCause, StoreError, StoreErrorKind, StoreFactory};
 
 use crate::exit::{Exit, Failure, Outcome};
 use crate::serve_arguments::DatabaseArguments;
@@ -18,15 +18,22 @@ pub(crate) fn environment_name(text: &str) -> Result<String, String> {
     })
 }
 
-/// Returns the advice for a database that could not be opened, given the error with its causes.
-pub(crate) fn database_advice(error: &str) -> &'static str {
-    if error.contains("(SQLSTATE 55P03)") {
-        "an open transaction holds a lock on the schema: find it in pg_stat_activity, let it end, and retry"
-    } else if error.contains("version of Millpond") {
-        "use the version that last served this schema, or see docs/operations/upgrades.md"
-    } else {
-        "check the address, the password (percent-encode it in a URL, such as %40 for @, or use PGPASSWORD or \
-         ~/.pgpass), the schema and the role's privileges; see docs/operations/postgresql.md"
+/// Returns the advice for a database that could not be opened.
+pub(crate) fn database_advice(cause: Option<StoreCause>) -> &'static str {
+    match cause {
+        Some(StoreCause::LockTimeout) => {
+            "an open transaction holds a lock on the schema: find it in pg_stat_activity, let it end, and retry"
+        }
+        Some(StoreCause::NewerVersion | StoreCause::OlderVersion) => {
+            "use the version that last served this schema, or see docs/operations/upgrades.md"
+        }
+        Some(StoreCause::PendingCommands) => {
+            "run `millpond serve` on it until the pending SQL commands are applied, then retry"
+        }
+        _ => {
+            "check the address, the password (percent-encode it in a URL, such as %40 for @, or use PGPASSWORD or \
+             ~/.pgpass), the schema and the role's privileges; see docs/operations/postgresql.md"
+        }
     }
 }
 
@@ -93,50 +100,34 @@ impl DataLocation {
             return store_failure(what, error);
         }
         let failure =
-            Failure::new(Exit::Refused, format!("cannot {what}"), format!("{self}: {}", with_causes(error)));
+            Failure::new(Exit::Refused, format!("cannot {what}"), format!("{self}: {}", error.detail()));
         failure.advise(match error.kind {
-            StoreErrorKind::Unavailable if error.context.contains("pending SQL command") => {
-                "run `millpond serve` on it until the pending SQL commands are applied, then retry"
-            }
             StoreErrorKind::Full => "free disk space on the database server",
             StoreErrorKind::Fenced => "a server has taken ownership of the schema: stop it and retry",
-            _ => database_advice(&with_causes(error)),
+            _ => database_advice(error.known_cause()),
         })
     }
 }
 
-/// Formats an error with its causes.
-fn with_causes(error: &StoreError) -> String {
-    let mut why = error.context.clone();
-    let mut cause = std::error::Error::source(error);
-    while let Some(error) = cause {
-        // Writing to a string cannot fail.
-        let _ = write!(why, ": {error}");
-        cause = error.source();
-    }
-    why
-}
-
 /// Replaces the advice for commands that need exclusive access, where an online backup would not help.
 pub(crate) fn of_writer(failure: Failure, error: &StoreError) -> Failure {
-    let is_served =
-        ["another process serves", "another server"].iter().any(|held| error.context.starts_with(held));
+    let is_served = error.known_cause() == Some(StoreCause::InUse);
     if is_served { failure.advise("stop the server first, then run this again") } else { failure }
 }
 
 /// Converts a data directory's error into a failure. `what` completes "cannot".
 pub(crate) fn store_failure(what: &str, error: &StoreError) -> Failure {
-    let failure = Failure::new(Exit::Refused, format!("cannot {what}"), with_causes(error));
-    match error.kind {
-        StoreErrorKind::Unavailable if error.context.starts_with("another process serves") => failure.advise(
+    let failure = Failure::new(Exit::Refused, format!("cannot {what}"), error.detail());
+    match (error.known_cause(), error.kind) {
+        (Some(StoreCause::InUse), _) => failure.advise(
             "stop the server first, or take an online backup with `millpond backup --server URL`, which \
              `export --data-dir` and `restore --from` can read",
         ),
-        StoreErrorKind::Corrupt if error.context.contains("a newer version of Millpond") => {
-            failure.advise("upgrade Millpond; nothing was changed")
+        (Some(StoreCause::NewerVersion), _) => failure.advise("upgrade Millpond; nothing was changed"),
+        (_, StoreErrorKind::Corrupt) => {
+            failure.advise("use another copy if you have one; nothing was changed")
         }
-        StoreErrorKind::Corrupt => failure.advise("use another copy if you have one; nothing was changed"),
-        StoreErrorKind::Full => failure.advise("free some disk space"),
+        (_, StoreErrorKind::Full) => failure.advise("free some disk space"),
         _ => failure.advise("check the path and its permissions"),
     }
 }

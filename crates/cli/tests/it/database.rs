@@ -65,6 +65,32 @@ fn an_environment_moves_from_a_directory_to_a_database_and_back() {
 }
 
 #[test]
+fn a_schema_that_cannot_be_exported_comes_with_advice() {
+    let cluster =
+        Cluster::start_with(&[("max_prepared_transactions", "1")]).expect("PostgreSQL is installed");
+    let url = cluster.url("postgres");
+    let server =
+        Server::start_by(millpond().args(["serve", "--listen", "127.0.0.1:0", "--database-url", &url]));
+    server.run(&["queue", "create", "mail"]).done();
+    stop(server);
+    let other_version = "use the version that last served this schema";
+    for (sql, advice) in [
+        ("select millpond.send('mail', '1')", "run `millpond serve` on it"),
+        ("insert into millpond.migration (number, name) values (9999, 'later')", other_version),
+        ("delete from millpond.migration where number > 1", other_version),
+        // A prepared transaction keeps its locks after its connection has closed.
+        (
+            "begin; lock table millpond.migration; prepare transaction 'open'",
+            "an open transaction holds a lock",
+        ),
+    ] {
+        cluster.sql("postgres", sql).expect("it runs");
+        let refused = local(&["export", "--to", "-", "--database-url", &url]).failed(1);
+        assert!(refused.contains(&format!("what to do: {advice}")), "{sql}: {refused}");
+    }
+}
+
+#[test]
 fn exactly_one_data_location_is_required_and_no_password_is_printed() {
     let secret = "postgres://user:swordfish@127.0.0.1:1/data";
     let refused = local(&["export", "--to", "-"]).failed(2);

@@ -252,6 +252,21 @@ fn backup_export_and_import_errors_come_with_advice() {
 }
 
 #[test]
+fn a_directory_of_a_newer_version_asks_for_an_upgrade() {
+    let directory = tempfile::tempdir().expect("a directory");
+    stop(Server::start(directory.path()));
+    let export = || local(&["export", "--data-dir", text(directory.path()), "--to", "-"]);
+    assert_eq!(export().code, Some(0));
+    let catalogue = directory.path().join("catalogue.sqlite");
+    let mut bytes = fs::read(&catalogue).expect("it is there");
+    // The layout is the `user_version` of SQLite's file header.
+    bytes[60..64].copy_from_slice(&9_999_u32.to_be_bytes());
+    fs::write(&catalogue, bytes).expect("it is written");
+    let refused = export().failed(1);
+    assert!(refused.ends_with("what to do: upgrade Millpond; nothing was changed\n"), "{refused}");
+}
+
+#[test]
 fn other_users_read_neither_data_nor_backups_nor_exports() {
     let directory = tempfile::tempdir().expect("a directory");
     let [data, backup, file, restored] =

@@ -4,7 +4,7 @@ use std::net::IpAddr;
 use std::sync::atomic::Ordering;
 use std::time::Instant;
 
-use millpond_store::{StoreError, StoreErrorKind};
+use millpond_store::{StoreCause, StoreError, StoreErrorKind};
 
 use super::rows::has_ended;
 use super::{FREE_AFTER, Presence, RECENT_MICROS, lock};
@@ -67,7 +67,7 @@ impl From<Busy> for StoreError {
             "Stop it, or use another schema"
         };
         let what = format!("another server, {name}, serves this schema (last seen {age:.1} s ago). {remedy}");
-        Self::new(StoreErrorKind::Unavailable, what)
+        Self::new(StoreErrorKind::Unavailable, what).with_cause(StoreCause::InUse)
     }
 }
 
