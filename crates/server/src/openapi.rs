@@ -1,11 +1,7 @@
 //! The OpenAPI document, generated from the table of operations and the parsers' schemas.
 //!
 //! It is served at `/openapi.json`, and the tests validate every response against it (`tests/it/documented.rs`).
-//! `docs/openapi.json` is a compact form. To regenerate the file:
-//!
-//! ```sh
-//! cargo run -p millpond-server --example openapi > docs/openapi.json
-//! ```
+//! `docs/openapi.json` is a compact form, which `make generate` writes.
 
 mod compact;
 mod entry;

@@ -2,7 +2,7 @@
 //!
 //! A row gives an operation's method, path, metric label, permission, handler and OpenAPI entry.
 //! `router` derives matching, 404, 405, `Allow` and the labels from the table, and `openapi` derives the document. To add an
-//! operation, write its handler, add a row and regenerate `docs/openapi.json`.
+//! operation, write its handler, add a row and run `make generate`.
 
 use std::pin::Pin;
 use std::sync::LazyLock;

@@ -153,11 +153,8 @@ pub(crate) fn check(method: &Method, path: &str, reply: &Reply) {
 fn the_committed_document_is_up_to_date() {
     let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/openapi.json");
     let kept = std::fs::read_to_string(path).expect("docs/openapi.json can be read");
-    let command = "cargo run -p millpond-server --example openapi > docs/openapi.json";
-    assert!(
-        kept == millpond_server::openapi::compact_text(),
-        "docs/openapi.json is old; write it anew: {command}"
-    );
+    let is_current = kept == millpond_server::openapi::compact_text();
+    assert!(is_current, "docs/openapi.json is out of date: run `make generate`");
 }
 
 #[tokio::test]
