@@ -6,6 +6,7 @@ use crate::lease::read_id;
 use crate::limits::{PEEK_MESSAGES_DEFAULT, PEEK_MESSAGES_MAX};
 use crate::name::{Kind, ResourceName};
 use crate::reader::Node;
+use crate::response::{Attempt, Json};
 use crate::{time, writer};
 
 /// Fields of a peek.
@@ -135,8 +136,8 @@ pub struct Message {
     pub finish_time: Option<i64>,
     /// Bytes of attributes and data.
     pub size_bytes: u64,
-    /// Its unsuccessful attempts, each as a JSON object.
-    pub attempts: Vec<String>,
+    /// Its unsuccessful attempts.
+    pub attempts: Vec<Attempt>,
 }
 
 /// The details of how a message was dead-lettered.
@@ -191,7 +192,7 @@ impl Message {
         writer::push_text_field(out, "size_bytes", &self.size_bytes.to_string());
         if !self.attempts.is_empty() {
             writer::push_name(out, "attempts");
-            writer::push_list(out, &self.attempts, |out, attempt| out.push_str(attempt));
+            out.push_str(Json::of(&self.attempts).text());
         }
         out.push('}');
     }

@@ -213,7 +213,7 @@ pub struct LogLine {
 }
 
 /// An unsuccessful attempt of a job or a message.
-#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct Attempt {
     /// The delivery count, which starts again after a move or replay.
     pub number: u32,

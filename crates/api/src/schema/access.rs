@@ -5,7 +5,7 @@ use serde_json::{Value, json};
 use super::queues::next_page_token;
 use crate::access::{KEY_NAMES, KEY_TTL_MIN, Scope};
 use crate::json_schema::{
-    about, answer, answer_with, component, duration_in, input, integer, list, text, time, words,
+    about, answer, answer_with, boolean, component, duration_in, input, integer, list, text, time, words,
 };
 use crate::limits::{ACCESS_KEY_TTL_MAX, DISPLAY_NAME_BYTES_MAX, RATE_LIMIT_MAX};
 
@@ -47,7 +47,7 @@ fn rate_limit() -> Value {
 fn credential() -> Value {
     let string = || json!({ "type": "string" });
     let always = vec![
-        ("enforced", about(super::boolean(), "Whether the server requires a credential.")),
+        ("enforced", about(boolean(), "Whether the server requires a credential.")),
         ("parent", parent()),
         ("scopes", json!({ "type": "array", "items": words(Scope::ALL.map(|(name, _)| name)) })),
         ("environment", about(string(), "The full name of the environment that short paths address.")),

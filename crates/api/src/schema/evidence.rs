@@ -38,7 +38,7 @@ pub(super) fn all() -> Vec<(&'static str, Value)> {
     BODIES.iter().map(|(name, shape)| (*name, shape.schema())).chain(responses).collect()
 }
 
-fn attempts() -> Value {
+pub(super) fn attempts() -> Value {
     about(array(component("Attempt")), "The last 10 unsuccessful attempts, oldest first.")
 }
 

@@ -3,7 +3,9 @@
 use serde_json::{Value, json};
 
 use super::queues::{Part, answered, meta_input, next_page_token, read_only, sent, settings};
-use crate::json_schema::{about, answer, answer_with, boolean, component, count, input, list, words};
+use crate::json_schema::{
+    about, answer, answer_with, boolean, component, count, duration_in, input, list, words,
+};
 use crate::limits::QUEUES_PAGE_MAX;
 use crate::name::{GROUP_NAME_PATTERN, Kind, PARTITION_NAME_PATTERN, TOPIC_NAME_PATTERN};
 use crate::queue::{GROUP_NAMES, QUEUE_NAMES, STARTS, spec_names};
@@ -39,7 +41,7 @@ fn settings_of(kind: Kind, part: Part) -> Fields {
     let own = spec_names(kind);
     let mut fields: Fields = settings(part).into_iter().filter(|(name, _)| own.contains(name)).collect();
     for (_, schema) in fields.iter_mut().filter(|(name, _)| kind == Kind::Topic && *name == "retention") {
-        *schema = super::duration_in(crate::limits::RETENTION_MIN..=crate::limits::TOPIC_RETENTION_MAX);
+        *schema = duration_in(crate::limits::RETENTION_MIN..=crate::limits::TOPIC_RETENTION_MAX);
     }
     fields
 }

@@ -29,7 +29,7 @@ impl Located {
         let (object, (reason, sentence), attempts) = match &self.whereabouts {
             Whereabouts::Stored(row, trail) => {
                 let object = object.some("job_id", trail.job.map(|id| id.to_string()));
-                let object = object.some("redriven_as", trail.redriven_as.as_ref().map(successor));
+                let object = object.some("redriven_as", trail.redriven_as.as_deref().map(successor));
                 (
                     object.put("queue", &*self.health.view.queue.name),
                     self.stored(row, trail),
