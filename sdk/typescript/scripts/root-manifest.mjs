@@ -26,6 +26,6 @@ const text = `${JSON.stringify(root, null, 2)}\n`
 if (!process.argv.includes('--check')) {
   writeFileSync(file, text)
 } else if (readFileSync(file, 'utf8') !== text) {
-  console.error(`the root package.json is out of date: run \`node ${SDK}/scripts/root-manifest.mjs\``)
+  console.error('the root package.json is out of date: run `make generate`')
   process.exitCode = 1
 }

@@ -126,6 +126,7 @@ export class Attempt<J extends LeasedJob = LeasedJob> {
     for (const lease of this.leases) {
       const cancellation = lease.state !== 'ended' && cancellationOf(lease.job)
       if (!cancellation) continue
+      // Servers before 0.4.0 omit the reason, and report only cancellations.
       lease.loss ??= leaseLost(lease.job.id, cancellation.reason ?? 'cancelled')
       this.#rules.onOutlived?.(lease, this)
       if (this.#state === 'running' && !lease.settledByHandler) this.#controller(lease).abort((reason = lease.loss))

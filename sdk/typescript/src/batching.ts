@@ -11,10 +11,11 @@ import { hasCode } from './errors.js'
 import { PROBE_INTERVAL_MS } from './fetcher.js'
 import { newJobId } from './ids.js'
 import { jobQueuePath } from './paths.js'
+import { BYTES_PER_REQUEST, JOBS_PER_REQUEST } from './request-limits.js'
 import { tryTimeoutMs } from './retry.js'
 import { sendWithFallback, withoutCarrier } from './tracing/carrier.js'
-import { BYTES_PER_REQUEST, JOBS_PER_REQUEST } from './wire.js'
-import type { JobInput, JobReference, SendResult, SettleResponse } from './wire.js'
+import type { JobInput, JobReference, SendOutcome } from './wire-parts.js'
+import type { JobsAffected, JobsSent } from './wire.js'
 
 export const JOB_LIMITS: Limits = { items: JOBS_PER_REQUEST, bytes: BYTES_PER_REQUEST }
 /** Above this length a request has the link to itself, so that sharing a slow one does not time it out. */
@@ -41,7 +42,7 @@ interface Report extends Item {
 
 export class JobBatcher {
   readonly #connection: Connection
-  readonly #sends: Coalescer<NewJob, SendResult>
+  readonly #sends: Coalescer<NewJob, SendOutcome>
   readonly #reports: Coalescer<Report, boolean>
   /** Until when the server is assumed to predate `after`. */
   #unorderedUntil = -Infinity
@@ -64,7 +65,7 @@ export class JobBatcher {
     queue: string,
     job: JobInput,
     timeoutMs = this.#connection.requestTimeoutMs
-  ): Promise<SendResult> {
+  ): Promise<SendOutcome> {
     return this.#sends.add(queue, newJob(job), timeoutMs)
   }
 
@@ -103,19 +104,19 @@ export class JobBatcher {
     return jobs.reduce((sum, { json }) => sum + json.length, 0) <= OVERLAP_LENGTH_MAX
   }
 
-  #postSend(queue: string, jobs: NewJob[], deadline?: number, after?: string): Promise<SendResult[]> {
+  #postSend(queue: string, jobs: NewJob[], deadline?: number, after?: string): Promise<SendOutcome[]> {
     if (!jobs.some(({ hasContext }) => hasContext)) return this.#postJobs(queue, jobs, deadline, after)
     return sendWithFallback(this.#connection, (traced) =>
       this.#postJobs(queue, traced ? jobs : jobs.map(withoutContext), deadline, after)
     )
   }
 
-  async #postJobs(queue: string, jobs: NewJob[], deadline?: number, after?: string): Promise<SendResult[]> {
+  async #postJobs(queue: string, jobs: NewJob[], deadline?: number, after?: string): Promise<SendOutcome[]> {
     const body = bodyOf('jobs', jobs)
     const json = after ? `{"after":"${after}",${body.slice(1)}` : body
     const request = { json, idempotent: true, retry: !after, deadline }
     const path = `${jobQueuePath(queue)}:send`
-    const sending = this.#connection.request<{ results: SendResult[] }>('POST', path, request)
+    const sending = this.#connection.request<JobsSent>('POST', path, request)
     const { results } = await sending.catch((error: unknown) => {
       if (hasCode(error, 'unknown_field') && error.field === 'after') this.#unorderedUntil = now() + PROBE_INTERVAL_MS
       throw error
@@ -136,7 +137,7 @@ export class JobBatcher {
     )
     const path = `${jobQueuePath(queue)}:${verb === 'terminal' ? 'fail' : verb}`
     const request = { json, deadline: now() + timeoutMs, retry: false, untraced: true }
-    const settled = new Set((await this.#connection.request<SettleResponse>('POST', path, request)).ids)
+    const settled = new Set((await this.#connection.request<JobsAffected>('POST', path, request)).ids)
     return reports.map(({ id }) => settled.has(id))
   }
 }

@@ -6,22 +6,22 @@
 import { bodyOf, countThatFits, type Item, type Limits } from './coalescer.js'
 import { isRefusedByProxy } from './connection.js'
 import { MillpondError } from './errors.js'
-import type { SendResult } from './wire.js'
+import type { SendOutcome } from './wire-parts.js'
 
 export interface Poster<Job> {
   /** Sends a request with retries. With `after`, tries once, and fails unless the job with that ID is stored. */
-  post(page: Job[], after?: string): Promise<SendResult[]>
+  post(page: Job[], after?: string): Promise<SendOutcome[]>
   /** Returns whether a request can be in flight beside another. */
   mayOverlap(page: Job[]): boolean
 }
 
 export async function sendInPages<Job extends Item>(jobs: Job[], limits: Limits, poster: Poster<Job>) {
-  const results: SendResult[] = []
+  const results: SendOutcome[] = []
   const pageAt = (start: number) => {
     const most = jobs.slice(start, start + limits.items)
     return most.slice(0, countThatFits(most, limits))
   }
-  let early: Promise<SendResult[]> | undefined
+  let early: Promise<SendOutcome[]> | undefined
   for (let page = pageAt(0); page.length > 0;) {
     const own = page
     const sending = early?.catch((error: unknown) => repeat(poster.post(own), error)) ?? poster.post(own)

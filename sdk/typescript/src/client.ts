@@ -14,7 +14,7 @@ import { STOP_MARGIN_MS } from './retry.js'
 import { nativeTracing, Session } from './session.js'
 import { postJobs } from './tracing/carrier.js'
 import type * as T from './types.js'
-import type { FlowJob, JobInput } from './wire.js'
+import type { FlowJobInput, JobInput } from './wire-parts.js'
 import { stopTimeoutMs, type StopOptions } from './worker.js'
 
 const OPTIONS = [
@@ -107,7 +107,7 @@ export class Millpond {
   /** Sends jobs as `flow` does, and also returns the ID of the flow. */
   async sendFlow<Ref extends string>(jobs: readonly (T.FlowJob & { ref: Ref })[]): Promise<T.SentFlow<Ref>> {
     if (!Array.isArray(jobs)) throw invalidField('jobs', jobs, 'an array')
-    const inputs = jobs.map((job: T.FlowJob) => toWire<FlowJob>(job))
+    const inputs = jobs.map((job: T.FlowJob) => toWire<FlowJobInput>(job))
     const queues = new Set(inputs.map(({ queue }) => queue))
     const destination = queues.size === 1 ? inputs[0]?.queue : undefined
     const post = async (carrier?: T.TraceContext) => {

@@ -4,7 +4,7 @@
  */
 
 import { TRY_TIMEOUT_MS } from './retry.js'
-import type { FetchedJob, FetchRequest } from './wire.js'
+import type { FetchedJob, JobFetchInput } from './wire.js'
 
 const QUEUES_MAX = 10_000
 /** A fetch may take this many times as long as the previous one, so that a slow server is not sent each one twice. */
@@ -29,7 +29,7 @@ export class FetchTimeouts {
   noteLeases(
     queue: string,
     jobs: readonly Pick<FetchedJob, 'expire_in' | 'heartbeat'>[],
-    request: FetchRequest
+    request: JobFetchInput
   ): void {
     if (jobs.length === 0) return
     let seen = this.#queues.get(queue)

@@ -12,7 +12,8 @@ import { hasCode, MillpondError } from './errors.js'
 import { FetchTimeouts } from './fetch-timeouts.js'
 import { jobQueuePath } from './paths.js'
 import { isOutage, pauseBeforeRetry, proxyDelayMs, RETRY_MS, TRY_TIMEOUT_MS, tryTimeoutMs } from './retry.js'
-import type { FetchedJob, FetchRequest, JobQueue, WorkerIdentity } from './wire.js'
+import type { WorkerIdentity } from './wire-parts.js'
+import type { FetchedJob, JobFetchInput, JobQueue, JobsFetched } from './wire.js'
 
 /** How long a server without the worker protocol is not asked again. */
 export const PROBE_INTERVAL_MS = 60_000
@@ -68,7 +69,7 @@ export class Fetcher {
   /** Fetches, and retries transient failures until the call's deadline. A fetch with `wait` cannot be numbered. */
   async fetch(
     queue: string,
-    request: FetchRequest,
+    request: JobFetchInput,
     { stopping, signal, untraced, deadline: end = this.#connection.deadline() }: FetchControls = {}
   ): Promise<Fetched> {
     const fields = JSON.stringify(request).slice(1, -1)
@@ -95,7 +96,7 @@ export class Fetcher {
   }
 
   /** Completes jobs, each given as JSON text, and fetches in the same request. It is not retried. */
-  completeAndFetch(queue: string, completions: string[], request: FetchRequest): Promise<Fetched> {
+  completeAndFetch(queue: string, completions: string[], request: JobFetchInput): Promise<Fetched> {
     const fields = `"complete":[${completions.join()}],${JSON.stringify(request).slice(1, -1)}`
     const deadline = () => now() + tryTimeoutMs(fields.length, this.#timeoutMs(queue))
     return this.#send(queue, request, fields, true, deadline, { untraced: true })
@@ -114,7 +115,7 @@ export class Fetcher {
   /** `deadline` is a function because the timeout is longer for the repeat that an older server needs. */
   async #send(
     queue: string,
-    request: FetchRequest,
+    request: JobFetchInput,
     fields: string,
     mayNumber: boolean,
     deadline: () => number,
@@ -125,7 +126,7 @@ export class Fetcher {
     const json = `{${fields}${fields && numbering && ','}${numbering}}`
     const sentAt = now()
     try {
-      const sending = this.#connection.request<{ jobs: FetchedJob[]; completed_ids?: string[] }>(
+      const sending = this.#connection.request<JobsFetched>(
         'POST',
         `${jobQueuePath(queue)}:fetch`,
         { ...options, deadline: deadline(), json, retry: false }
@@ -151,7 +152,7 @@ export class Fetcher {
    * Times out a fetch from a queue that has returned no job yet by the queue's own options. They are read only once
    * the fetch is slow, so that the usual fetch costs no second request.
    */
-  #withLookup<T>(sending: Promise<T>, queue: string, request: FetchRequest, sentAt: number): Promise<T> {
+  #withLookup<T>(sending: Promise<T>, queue: string, request: JobFetchInput, sentAt: number): Promise<T> {
     let isPending = true
     let clearDeadline: (() => void) | undefined
     let expire!: (error: Error) => void

@@ -8,16 +8,19 @@ import { hasCode, invalidField, refuseUnknown } from './errors.js'
 import type { BatchHandler, BatchHandlerContext, Handler, JobContext } from './handler.js'
 import { jobQueuePath, segment } from './paths.js'
 import { readRelatives } from './relatives.js'
+import { JOBS_PER_REQUEST } from './request-limits.js'
 import { waitForResult } from './result.js'
 import type { Session } from './session.js'
 import { isError, storedError } from './stored-error.js'
 import { postJobs, withCarrier } from './tracing/carrier.js'
 import type * as T from './types.js'
-import { JOBS_PER_REQUEST, type FetchRequest, type JobInput, type SettleVerb } from './wire.js'
+import type { JobInput } from './wire-parts.js'
+import type { JobFetchInput } from './wire.js'
 import { Worker, type BatchWorkerOptions, type WorkerOptions } from './worker.js'
 
 /** Declared so that an option which the call does not have is refused instead of ignored. */
 type NoOptions = Record<string, never>
+type SettleVerb = 'complete' | 'fail' | 'touch' | 'cancel' | 'resume' | 'retry' | 'delete' | 'release'
 type Targets = T.JobTarget | readonly T.JobTarget[]
 type Target = { id: string; leaseGeneration?: string; abort?: true }
 
@@ -149,7 +152,7 @@ export class JobQueue<Data = unknown, Output = unknown> {
   async fetch({ signal, ...options }: T.FetchOptions = {}): Promise<T.ActiveJob<Data>[]> {
     // A signal gives a long poll its own connection, so that it does not delay other calls.
     signal ??= options.waitMs ? new AbortController().signal : undefined
-    const request = toWire<FetchRequest>({ ...options, includeMetadata: true })
+    const request = toWire<JobFetchInput>({ ...options, includeMetadata: true })
     if (request.wait === '0s') delete request.wait
     const fetch = async () => {
       const fetching = this.#session.watchers.fetcher.fetch(this.name, request, { signal })

@@ -13,8 +13,9 @@ import { Reporter } from './reporter.js'
 import { persist, TRY_TIMEOUT_MS } from './retry.js'
 import type { Session } from './session.js'
 import { briefError } from './stored-error.js'
+import type { TraceContext } from './types.js'
 import { wellFormedJson } from './well-formed.js'
-import type { Cancellation, Job, TraceContext } from './wire.js'
+import type { AbortReason, Job } from './wire.js'
 
 /** Keeps the lease past the job's expiry, so that the handler's timeout error is the one that is stored. */
 export const GRACE_MS = 5000
@@ -286,7 +287,7 @@ export class Lease<J extends LeasedJob = LeasedJob> {
   }
 }
 
-export function leaseLost(id: string, reason?: Cancellation['reason']): MillpondError {
+export function leaseLost(id: string, reason?: AbortReason): MillpondError {
   const cause = reason ? `was ${reason} while it ran` : 'expired, or was cancelled, deleted or settled elsewhere'
   return new MillpondError('lease_lost', `lost the lease of job ${id}: it ${cause}`, { value: id })
 }

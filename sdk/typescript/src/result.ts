@@ -5,9 +5,10 @@ import type { Connection } from './connection.js'
 import { duration } from './convert.js'
 import { checkInteger, MillpondError, refuseUnknown } from './errors.js'
 import { jobQueuePath, segment } from './paths.js'
+import { LONG_POLL_MS } from './request-limits.js'
 import { isOutage, RETRY_MS, TRY_TIMEOUT_MS } from './retry.js'
 import type { ResultOptions, StoredError } from './types.js'
-import { LONG_POLL_MS, type Job } from './wire.js'
+import type { Job } from './wire.js'
 
 /** The most long polls of one client. Each holds a socket, so further callers poll over the shared connections. */
 const LONG_POLLS_MAX = 256

@@ -1,8 +1,16 @@
 /** Types of the native client. Durations are milliseconds and times are `Date`s. */
 
-import type { AttemptOutcome, Group, JobState, Policy, RefusalReason, TraceContext } from './wire.js'
+import type { AttemptOutcome, JobState, Policy, RefusalReason } from './wire.js'
 
-export type { AttemptOutcome, Group, JobState, Policy, RefusalReason, TraceContext }
+export type { AttemptOutcome, JobState, Policy, RefusalReason }
+
+/** The entries that an OpenTelemetry propagator writes, such as `traceparent`, `tracestate` and `baggage`. */
+export type TraceContext = Record<string, string>
+
+export interface Group {
+  id: string
+  tier?: string
+}
 
 /** Options of a job. On a queue they are defaults, copied to each job when it is sent. */
 export interface JobOptions {

@@ -9,9 +9,10 @@ import { clearTimeout, endOfTick, now, setImmediate, setTimer, until } from './c
 import { isTransient, type Connection } from './connection.js'
 import { hasCode, MillpondError } from './errors.js'
 import { Fetcher, PROBE_INTERVAL_MS } from './fetcher.js'
+import { JOBS_PER_REQUEST, LONG_POLL_MS } from './request-limits.js'
 import { proxyDelayMs, RETRY_MS, TRY_TIMEOUT_MS } from './retry.js'
-import { JOBS_PER_REQUEST, LONG_POLL_MS } from './wire.js'
-import type { Cancellation, WatchFilter, WatchResponse } from './wire.js'
+import type { WatchFilter } from './wire-parts.js'
+import type { Cancellation, WorkerWatchResult } from './wire.js'
 
 const ENTRIES_MAX = 1000
 const SLOTS_MAX = 1_000_000
@@ -225,7 +226,7 @@ class Watcher {
     )
   }
 
-  #post(queues: Watch[], waitMs: number, signal?: AbortSignal): Promise<WatchResponse> {
+  #post(queues: Watch[], waitMs: number, signal?: AbortSignal): Promise<WorkerWatchResult> {
     // The last watch has no queues, but still acknowledges the cancellations for which the server holds back jobs.
     const acknowledges = this.#lastCancellation > 0 || queues.some((watch) => watch.onCancelled)
     const body = {

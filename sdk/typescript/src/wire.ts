@@ -1,369 +1,761 @@
-/** JSON bodies of the HTTP job API. */
+// JSON bodies of the HTTP job API. Generated from docs/openapi.json, which describes each field, by `make generate`.
+// Do not edit. To add a schema, list it in sdk/typescript/wire-generator/generate.ts.
 
-/** The maximum jobs in one request. */
-export const JOBS_PER_REQUEST = 1000
-/** The maximum size of one request body. */
-export const BYTES_PER_REQUEST = 16 * 1024 * 1024
-/** The longest wait of a fetch or a watch. */
-export const LONG_POLL_MS = 20_000
-export const LONG_POLL = `${LONG_POLL_MS / 1000}s`
-/** The maximum steps in one `jobs:commit`. */
-export const STEPS_PER_COMMIT = 10_000
-
-/** Seconds with up to three decimals, such as `"30s"` or `"1.5s"`. */
-export type Duration = string
-/** An RFC 3339 timestamp. */
-export type Time = string
-
-export type Policy = 'standard' | 'short' | 'singleton' | 'stately' | 'exclusive' | 'key_strict_fifo'
-export type JobState = 'created' | 'retry' | 'active' | 'completed' | 'cancelled' | 'failed'
-export type RefusalReason = 'duplicate_id' | 'policy' | 'throttled' | 'duplicate_key'
-export type AttemptOutcome = 'failed' | 'lease_expired' | 'damaged'
-/** The entries that an OpenTelemetry propagator writes, such as `traceparent`, `tracestate` and `baggage`. */
-export type TraceContext = Record<string, string>
-
-/** Options of a job, or their defaults on a queue. `null` clears a setting. */
-export interface Options {
-  retry_limit?: number
-  retry_delay?: Duration
-  retry_backoff?: boolean
-  retry_delay_max?: Duration | null
-  expire_in?: Duration
-  retention?: Duration
-  delete_after?: Duration
-  heartbeat?: Duration | null
-  dead_letter?: string | null
-  retry_factor_permille?: number | null
-  on_complete?: string | null
-  rerun_lost?: boolean
+export type paths = Record<string, never>;
+export type webhooks = Record<string, never>;
+export interface components {
+    schemas: {
+        AbortReason: "cancelled" | "deleted" | "failed" | "released";
+        Attempt: {
+            end_time: string;
+            error?: string;
+            number: number;
+            outcome: components["schemas"]["AttemptOutcome"];
+            queue: string;
+            start_time: string;
+            worker?: string;
+        };
+        AttemptOutcome: "damaged" | "failed" | "lease_expired";
+        Cancellation: {
+            id: string;
+            lease_generation: string;
+            number: number;
+            queue: string;
+            reason: components["schemas"]["AbortReason"];
+        };
+        FetchedJob: {
+            data: unknown;
+            expire_in: string;
+            group?: components["schemas"]["JobGroup"];
+            heartbeat?: string;
+            id: string;
+            lease_generation?: string;
+            priority: number;
+            queue: string;
+            retry_count: number;
+            state: components["schemas"]["JobState"];
+            trace_context?: {
+                [key: string]: string;
+            };
+        };
+        Job: {
+            attempts?: components["schemas"]["Attempt"][];
+            blocked: boolean;
+            blocking: boolean;
+            create_time: string;
+            data: unknown;
+            dead_letter?: string;
+            dedup_key?: string;
+            dedup_until?: string;
+            delete_after: string;
+            error?: string;
+            expire_in: string;
+            finish_time?: string;
+            flow_id?: string;
+            group?: components["schemas"]["JobGroup"];
+            heartbeat?: string;
+            heartbeat_time?: string;
+            id: string;
+            keep_until: string;
+            lease_generation?: string;
+            logs?: components["schemas"]["LogLine"][];
+            logs_dropped_count?: number;
+            message_id: string;
+            on_complete?: string;
+            on_parent_failure?: components["schemas"]["OnParentFailure"];
+            output?: unknown;
+            output_error?: string;
+            pending_dependencies: number;
+            policy: components["schemas"]["Policy"];
+            priority: number;
+            progress?: unknown;
+            queue: string;
+            redriven_as?: components["schemas"]["JobName"];
+            ref?: string;
+            rerun_lost?: boolean;
+            retention: string;
+            retry_backoff: boolean;
+            retry_count: number;
+            retry_delay: string;
+            retry_delay_max?: string;
+            retry_factor_permille?: number;
+            retry_limit: number;
+            root_id?: string;
+            singleton_key?: string;
+            source?: components["schemas"]["JobSource"];
+            start_at: string;
+            start_time?: string;
+            state: components["schemas"]["JobState"];
+            throttle_time?: string;
+            trace_context?: {
+                [key: string]: string;
+            };
+            worker?: string;
+        };
+        JobCommitInput: {
+            steps: {
+                cancel?: string | null;
+                cancel_all?: boolean | null;
+                complete?: {
+                    id: string;
+                    lease_generation?: string | number | null;
+                    output?: unknown;
+                    output_error?: string | null;
+                    retry_count?: number | null;
+                } | null;
+                queue: string;
+                send?: {
+                    data?: unknown;
+                    dead_letter?: string | null;
+                    debounce?: boolean | null;
+                    dedup_key?: string | null;
+                    dedup_window?: string | null;
+                    delay?: string | null;
+                    delete_after?: string | null;
+                    expire_in?: string | null;
+                    group?: {
+                        id: string;
+                        tier?: string | null;
+                    } | null;
+                    heartbeat?: string | null;
+                    id?: string | null;
+                    on_complete?: string | null;
+                    priority?: number | null;
+                    rerun_lost?: boolean | null;
+                    retention?: string | null;
+                    retry_backoff?: boolean | null;
+                    retry_delay?: string | null;
+                    retry_delay_max?: string | null;
+                    retry_factor_permille?: number | null;
+                    retry_limit?: number | null;
+                    singleton_key?: string | null;
+                    start_at?: string | null;
+                    throttle?: string | null;
+                    trace_context?: {
+                        [key: string]: string;
+                    } | null;
+                } | null;
+            }[];
+        };
+        JobCompleteInput: {
+            include_queued?: boolean | null;
+            jobs: {
+                id: string;
+                lease_generation?: string | number | null;
+                output?: unknown;
+                output_error?: string | null;
+                retry_count?: number | null;
+            }[];
+            output?: unknown;
+        };
+        JobFailInput: {
+            delay?: string | null;
+            jobs: {
+                abort?: boolean | null;
+                delay?: string | null;
+                id: string;
+                lease_generation?: string | number | null;
+                output?: unknown;
+                retry_count?: number | null;
+            }[];
+            output?: unknown;
+            terminal?: boolean | null;
+        };
+        JobFetchInput: {
+            complete?: {
+                id: string;
+                lease_generation?: string | number | null;
+                output?: unknown;
+                output_error?: string | null;
+                retry_count?: number | null;
+            }[] | null;
+            fetch_number?: number | null;
+            grace?: string | null;
+            group_limit?: {
+                default: number;
+                tiers?: {
+                    [key: string]: number;
+                } | null;
+            } | null;
+            ignore_groups?: string[] | null;
+            ignore_start_at?: boolean | null;
+            include_metadata?: boolean | null;
+            max_jobs?: number | null;
+            max_priority?: number | null;
+            min_priority?: number | null;
+            settled_by_sql?: boolean | null;
+            wait?: string | null;
+            worker?: {
+                host: string;
+                id: string;
+                process_id: number;
+            } | null;
+        };
+        JobFindInput: {
+            after?: string | null;
+            created_after?: string | null;
+            created_before?: string | null;
+            data?: unknown;
+            finished_after?: string | null;
+            finished_before?: string | null;
+            ids?: string[] | null;
+            include_counts?: boolean | null;
+            order?: "oldest" | "newest" | "last_finished" | null;
+            page_size?: number | null;
+            page_token?: string | null;
+            singleton_key?: string | null;
+            states?: ("created" | "retry" | "active" | "completed" | "cancelled" | "failed" | "ready" | "deferred" | "blocked")[] | null;
+            text?: string | null;
+        };
+        JobFlowInput: {
+            jobs: {
+                data?: unknown;
+                dead_letter?: string | null;
+                debounce?: boolean | null;
+                dedup_key?: string | null;
+                dedup_window?: string | null;
+                delay?: string | null;
+                delete_after?: string | null;
+                depends_on?: string[] | null;
+                expire_in?: string | null;
+                group?: {
+                    id: string;
+                    tier?: string | null;
+                } | null;
+                heartbeat?: string | null;
+                id?: string | null;
+                on_complete?: string | null;
+                on_parent_failure?: "block" | "cancel" | "run" | null;
+                priority?: number | null;
+                queue: string;
+                ref: string;
+                rerun_lost?: boolean | null;
+                retention?: string | null;
+                retry_backoff?: boolean | null;
+                retry_delay?: string | null;
+                retry_delay_max?: string | null;
+                retry_factor_permille?: number | null;
+                retry_limit?: number | null;
+                singleton_key?: string | null;
+                start_at?: string | null;
+                throttle?: string | null;
+                trace_context?: {
+                    [key: string]: string;
+                } | null;
+            }[];
+        };
+        JobGroup: {
+            id: string;
+            tier?: string;
+        };
+        JobName: {
+            id: string;
+            queue: string;
+        };
+        JobQueue: {
+            create_time: string;
+            events: string[];
+            id: string;
+            name: string;
+            spec: components["schemas"]["JobQueueSpec"];
+            status: components["schemas"]["JobQueueStatus"];
+            subscriptions: components["schemas"]["JobSubscription"][];
+            uid: string;
+            update_time: string;
+        };
+        JobQueueInput: {
+            annotations?: {
+                [key: string]: string;
+            } | null;
+            concurrency_max?: number | null;
+            dead_letter?: string | null;
+            delete_after?: string | null;
+            expire_in?: string | null;
+            group_rate_limit?: {
+                max: number;
+                per: string;
+            } | null;
+            heartbeat?: string | null;
+            on_complete?: string | null;
+            policy?: "standard" | "short" | "singleton" | "stately" | "exclusive" | "key_strict_fifo" | null;
+            rate_limit?: {
+                max: number;
+                per: string;
+            } | null;
+            rerun_lost?: boolean | null;
+            retention?: string | null;
+            retry_backoff?: boolean | null;
+            retry_delay?: string | null;
+            retry_delay_max?: string | null;
+            retry_factor_permille?: number | null;
+            retry_limit?: number | null;
+            warning_size?: number | null;
+        };
+        JobQueueList: {
+            job_queues: components["schemas"]["JobQueue"][];
+            next_page_token: string;
+        };
+        JobQueueSpec: {
+            annotations: {
+                [key: string]: string;
+            };
+            concurrency_max?: number;
+            dead_letter?: string;
+            delete_after: string;
+            expire_in: string;
+            group_rate_limit?: components["schemas"]["JobRateLimit"];
+            heartbeat?: string;
+            on_complete?: string;
+            policy: components["schemas"]["Policy"];
+            rate_limit?: components["schemas"]["JobRateLimit"];
+            rerun_lost?: boolean;
+            retention: string;
+            retry_backoff: boolean;
+            retry_delay: string;
+            retry_delay_max?: string;
+            retry_factor_permille?: number;
+            retry_limit: number;
+            warning_size: number;
+        };
+        JobQueueStatus: {
+            active_count: number;
+            active_keys: string[];
+            backlog_warning: boolean;
+            blocked_count: number;
+            cancelled_count: number;
+            completed_count: number;
+            deferred_count: number;
+            failed_count: number;
+            held_until?: string;
+            last_sample?: components["schemas"]["Sample"];
+            pause_time?: string;
+            paused: boolean;
+            queued_count: number;
+            ready_count: number;
+            ready_oldest_seconds: number;
+            redriven_count?: number;
+            total_count: number;
+            why: components["schemas"]["Why"];
+        };
+        JobQueueUpdateInput: {
+            annotations?: {
+                [key: string]: string;
+            } | null;
+            concurrency_max?: number | null;
+            dead_letter?: string | null;
+            delete_after?: string | null;
+            expire_in?: string | null;
+            group_rate_limit?: {
+                max: number;
+                per: string;
+            } | null;
+            heartbeat?: string | null;
+            on_complete?: string | null;
+            rate_limit?: {
+                max: number;
+                per: string;
+            } | null;
+            rerun_lost?: boolean | null;
+            retention?: string | null;
+            retry_backoff?: boolean | null;
+            retry_delay?: string | null;
+            retry_delay_max?: string | null;
+            retry_factor_permille?: number | null;
+            retry_limit?: number | null;
+            warning_size?: number | null;
+        };
+        JobRateLimit: {
+            max: number;
+            per: string;
+        };
+        JobRedriveInput: {
+            created_before?: string | null;
+            data?: unknown;
+            destination?: string | null;
+            ids?: string[] | null;
+            keep_blocked?: boolean | null;
+            limit?: number | null;
+            source_queue?: string | null;
+            validate_only?: boolean | null;
+        };
+        JobSchedule: {
+            annotations: {
+                [key: string]: string;
+            };
+            create_time: string;
+            every_occurrence: boolean;
+            expression: string;
+            job: {
+                data?: unknown;
+                dead_letter?: string | null;
+                debounce?: boolean | null;
+                dedup_key?: string | null;
+                dedup_window?: string | null;
+                delay?: string | null;
+                delete_after?: string | null;
+                expire_in?: string | null;
+                group?: {
+                    id: string;
+                    tier?: string | null;
+                } | null;
+                heartbeat?: string | null;
+                id?: string | null;
+                on_complete?: string | null;
+                priority?: number | null;
+                rerun_lost?: boolean | null;
+                retention?: string | null;
+                retry_backoff?: boolean | null;
+                retry_delay?: string | null;
+                retry_delay_max?: string | null;
+                retry_factor_permille?: number | null;
+                retry_limit?: number | null;
+                singleton_key?: string | null;
+                start_at?: string | null;
+                throttle?: string | null;
+                trace_context?: {
+                    [key: string]: string;
+                } | null;
+            };
+            key: string;
+            kind: components["schemas"]["ScheduleKind"];
+            last_job_id?: string;
+            last_skip_reason?: components["schemas"]["SkipReason"];
+            last_skip_time?: string;
+            last_time?: string;
+            min_interval: string;
+            missed: components["schemas"]["Missed"];
+            next_time?: string;
+            pause_time?: string;
+            paused: boolean;
+            queue: string;
+            recent: components["schemas"]["Occurrence"][];
+            skipped_count: number;
+            time_zone: string;
+            upcoming?: string[];
+            update_time: string;
+        };
+        JobScheduleInput: {
+            annotations?: {
+                [key: string]: string;
+            } | null;
+            every_occurrence?: boolean | null;
+            expression: string;
+            job?: {
+                data?: unknown;
+                dead_letter?: string | null;
+                debounce?: boolean | null;
+                dedup_key?: string | null;
+                dedup_window?: string | null;
+                delay?: string | null;
+                delete_after?: string | null;
+                expire_in?: string | null;
+                group?: {
+                    id: string;
+                    tier?: string | null;
+                } | null;
+                heartbeat?: string | null;
+                id?: string | null;
+                on_complete?: string | null;
+                priority?: number | null;
+                rerun_lost?: boolean | null;
+                retention?: string | null;
+                retry_backoff?: boolean | null;
+                retry_delay?: string | null;
+                retry_delay_max?: string | null;
+                retry_factor_permille?: number | null;
+                retry_limit?: number | null;
+                singleton_key?: string | null;
+                start_at?: string | null;
+                throttle?: string | null;
+                trace_context?: {
+                    [key: string]: string;
+                } | null;
+            } | null;
+            key?: string | null;
+            look_back?: string | null;
+            min_interval?: string | null;
+            missed?: "skip" | "once" | null;
+            time_zone?: string | null;
+        };
+        JobSendInput: {
+            after?: string | null;
+            jobs: {
+                data?: unknown;
+                dead_letter?: string | null;
+                debounce?: boolean | null;
+                dedup_key?: string | null;
+                dedup_window?: string | null;
+                delay?: string | null;
+                delete_after?: string | null;
+                expire_in?: string | null;
+                group?: {
+                    id: string;
+                    tier?: string | null;
+                } | null;
+                heartbeat?: string | null;
+                id?: string | null;
+                on_complete?: string | null;
+                priority?: number | null;
+                rerun_lost?: boolean | null;
+                retention?: string | null;
+                retry_backoff?: boolean | null;
+                retry_delay?: string | null;
+                retry_delay_max?: string | null;
+                retry_factor_permille?: number | null;
+                retry_limit?: number | null;
+                singleton_key?: string | null;
+                start_at?: string | null;
+                throttle?: string | null;
+                trace_context?: {
+                    [key: string]: string;
+                } | null;
+            }[];
+        };
+        JobSource: {
+            create_time: string;
+            id: string;
+            output?: unknown;
+            output_error?: string;
+            queue: string;
+            retry_count: number;
+            state?: components["schemas"]["JobState"];
+        };
+        JobState: "created" | "retry" | "active" | "completed" | "cancelled" | "failed";
+        JobSubscription: {
+            create_time: string;
+            event: string;
+            update_time: string;
+        };
+        JobSuperviseInput: {
+            queue?: string | null;
+            sample?: boolean | null;
+            statistics_retention?: string | null;
+        };
+        JobUpdateInput: {
+            id?: string | null;
+            job?: {
+                data?: unknown;
+                dead_letter?: string | null;
+                delay?: string | null;
+                delete_after?: string | null;
+                expire_in?: string | null;
+                group?: {
+                    id: string;
+                    tier?: string | null;
+                } | null;
+                heartbeat?: string | null;
+                on_complete?: string | null;
+                priority?: number | null;
+                rerun_lost?: boolean | null;
+                retention?: string | null;
+                retry_backoff?: boolean | null;
+                retry_delay?: string | null;
+                retry_delay_max?: string | null;
+                retry_factor_permille?: number | null;
+                retry_limit?: number | null;
+                singleton_key?: string | null;
+                start_at?: string | null;
+                trace_context?: {
+                    [key: string]: string;
+                } | null;
+            } | null;
+            match?: "newest" | "oldest" | "all" | null;
+            singleton_key?: string | null;
+            upsert?: boolean | null;
+        };
+        JobsAffected: {
+            ids: string[];
+        };
+        JobsFetched: {
+            completed_ids?: string[];
+            jobs: (components["schemas"]["FetchedJob"] | components["schemas"]["Job"])[];
+        };
+        JobsPurged: {
+            deleted_count: number;
+        };
+        JobsRedriven: {
+            conflict_count: number;
+            destinations: components["schemas"]["RedriveDestination"][];
+            redriven_count: number;
+            unroutable_count: number;
+        };
+        JobsSent: {
+            results: components["schemas"]["SentJob"][];
+        };
+        JobsUpdated: {
+            existing_id?: string;
+            ids: string[];
+            inserted_count: number;
+            reason?: components["schemas"]["RefusalReason"];
+            updated_count: number;
+        };
+        LogLine: {
+            attempt: number;
+            text: string;
+            time: string;
+        };
+        Missed: "skip" | "once";
+        Occurrence: {
+            job_id?: string;
+            outcome: components["schemas"]["OccurrenceOutcome"];
+            skip_reason?: components["schemas"]["SkipReason"];
+            time: string;
+        };
+        OccurrenceOutcome: "sent" | "completed" | "failed" | "cancelled" | "skipped";
+        OnParentFailure: "block" | "cancel" | "run";
+        Percentile: {
+            p: number;
+            run_seconds: number | null;
+            wait_seconds: number | null;
+        };
+        Policy: "standard" | "short" | "singleton" | "stately" | "exclusive" | "key_strict_fifo";
+        Problem: {
+            code: "beyond_expiry" | "byte_limit" | "concurrency_limit" | "credential_invalid" | "credential_scope" | "cross_origin" | "dedup_limit" | "deployment_not_found" | "durability_lost" | "environment_not_found" | "etag_mismatch" | "event_conflict" | "event_not_found" | "group_already_exists" | "group_not_found" | "host_not_allowed" | "idempotency_key_reused" | "internal" | "invalid_field" | "invalid_state" | "job_conflict" | "job_not_found" | "key_limit" | "key_not_found" | "lease_stale" | "malformed_json" | "message_delayed" | "message_limit" | "message_not_found" | "message_settled" | "method_not_allowed" | "missing_field" | "not_found" | "outcome_unknown" | "page_token_invalid" | "partition_not_found" | "payload_too_large" | "queue_already_exists" | "queue_limit" | "queue_not_found" | "queue_ops_cap" | "range_not_satisfiable" | "rate_limited" | "request_timeout" | "run_limit" | "server_overloaded" | "shutting_down" | "storage_corrupt" | "storage_full" | "storage_unavailable" | "subscription_already_exists" | "subscription_limit" | "subscription_not_found" | "target_not_allowed" | "topic_already_exists" | "topic_not_found" | "trigger_already_exists" | "trigger_limit" | "trigger_not_found" | "trigger_overlaps" | "unknown_field" | "unsuited_resource" | "unsupported_media_type" | "upload_limit" | "value_not_found" | "version_not_found";
+            detail: string;
+            effect: "applied" | "none" | "unknown";
+            field?: string;
+            instance: string;
+            limit?: string;
+            retry_after_ms?: number;
+            retryable: boolean;
+            status: number;
+            title: string;
+            type: string;
+            value?: string;
+        };
+        RedriveDestination: {
+            conflict_count: number;
+            count: number;
+            queue: string;
+        };
+        RefusalReason: "duplicate_id" | "duplicate_key" | "policy" | "throttled";
+        Sample: {
+            active_count: number;
+            backlog_warning: boolean;
+            completed_delta: number;
+            created_delta: number;
+            deferred_count: number;
+            delta_seconds?: number;
+            failed_count: number;
+            failed_delta: number;
+            percentiles?: components["schemas"]["Percentile"][];
+            queued_count: number;
+            ready_count: number;
+            ready_oldest_seconds?: number;
+            run_bins: number[];
+            time: string;
+            total_count: number;
+            wait_bins: number[];
+        };
+        SampleList: {
+            samples: components["schemas"]["Sample"][];
+        };
+        ScheduleKind: "cron" | "rrule";
+        SentJob: {
+            created: boolean;
+            existing_id?: string;
+            id: string;
+            queue: string;
+            reason?: components["schemas"]["RefusalReason"];
+        };
+        SkipReason: "missed" | "duplicate_key" | "policy" | "throttled";
+        Why: {
+            detail: string;
+            reason: string;
+            since?: string;
+            until?: string;
+        };
+        WorkerWatchInput: {
+            cancellations_after?: string | number | null;
+            number: number;
+            queues: {
+                group_limit?: {
+                    default: number;
+                    tiers?: {
+                        [key: string]: number;
+                    } | null;
+                } | null;
+                ignore_groups?: string[] | null;
+                ignore_start_at?: boolean | null;
+                max_jobs?: number | null;
+                max_priority?: number | null;
+                min_priority?: number | null;
+                queue: string;
+                slots?: number | null;
+                stopping?: string[] | null;
+                version?: number | null;
+            }[];
+            wait?: string | null;
+            worker: {
+                host: string;
+                id: string;
+                process_id: number;
+            };
+        };
+        WorkerWatchResult: {
+            cancelled?: components["schemas"]["Cancellation"][];
+            ready: number[];
+        };
+    };
+    responses: never;
+    parameters: never;
+    requestBodies: never;
+    headers: never;
+    pathItems: never;
 }
-
-/** Options as the server returns them. */
-export interface StoredOptions {
-  retry_limit: number
-  retry_delay: Duration
-  retry_backoff: boolean
-  retry_delay_max?: Duration
-  expire_in: Duration
-  retention: Duration
-  delete_after: Duration
-  heartbeat?: Duration
-  dead_letter?: string
-  retry_factor_permille?: number
-  on_complete?: string
-  rerun_lost?: boolean
-}
-
-export interface Group {
-  id: string
-  tier?: string
-}
-
-export interface JobInput extends Options {
-  id?: string
-  data?: unknown
-  priority?: number
-  start_at?: Time
-  delay?: Duration
-  singleton_key?: string
-  throttle?: Duration
-  debounce?: boolean
-  dedup_key?: string
-  dedup_window?: Duration
-  trace_context?: TraceContext
-  group?: Group
-}
-
-/** A job as a fetch without `include_metadata` returns it. */
-export interface FetchedJob {
-  id: string
-  queue: string
-  state: JobState
-  data: unknown
-  priority: number
-  retry_count: number
-  expire_in: Duration
-  heartbeat?: Duration
-  group?: Group
-  lease_generation?: string
-  trace_context?: TraceContext
-}
-
-export interface JobSource {
-  queue: string
-  id: string
-  create_time: Time
-  retry_count: number
-  state?: JobState
-  output?: unknown
-  output_error?: string
-}
-
-export interface Job extends FetchedJob, StoredOptions {
-  message_id: string
-  policy: Policy
-  singleton_key?: string
-  throttle_time?: Time
-  create_time: Time
-  start_at: Time
-  keep_until: Time
-  start_time?: Time
-  heartbeat_time?: Time
-  finish_time?: Time
-  blocked: boolean
-  blocking: boolean
-  pending_dependencies: number
-  output?: unknown
-  output_error?: string
-  source?: JobSource
-  root_id?: string
-  attempts?: FailedAttempt[]
-}
-
-export interface FailedAttempt {
-  number: number
-  queue: string
-  outcome: AttemptOutcome
-  start_time: Time
-  end_time: Time
-  error?: string
-  worker?: string
-}
-
-export interface QueueInput extends Options {
-  policy?: Policy
-  warning_size?: number
-  annotations?: Record<string, string>
-}
-
-export interface QueueStatus {
-  queued_count: number
-  deferred_count: number
-  blocked_count: number
-  ready_count: number
-  active_count: number
-  completed_count: number
-  cancelled_count: number
-  failed_count: number
-  total_count: number
-  ready_oldest_seconds: number
-  paused: boolean
-  pause_time?: Time
-  backlog_warning: boolean
-  active_keys?: string[]
-  why: { reason: string; detail: string; since?: Time; until?: Time }
-  last_sample?: Sample
-}
-
-export interface JobQueue {
-  name: string
-  id: string
-  uid: string
-  create_time: Time
-  update_time: Time
-  spec: StoredOptions & { policy: Policy; warning_size: number; annotations: Record<string, string> }
-  events: string[]
-  subscriptions?: { event: string; create_time: Time; update_time: Time }[]
-  status: QueueStatus
-}
-
-export interface Sample {
-  time: Time
-  queued_count: number
-  deferred_count: number
-  ready_count: number
-  active_count: number
-  failed_count: number
-  total_count: number
-  ready_oldest_seconds: number
-  backlog_warning: boolean
-  created_delta: number
-  completed_delta: number
-  failed_delta: number
-  delta_seconds?: number
-  wait_bins: number[]
-  run_bins: number[]
-  percentiles?: { p: number; wait_seconds: number | null; run_seconds: number | null }[]
-}
-
-export interface ScheduleInput {
-  key?: string
-  expression: string
-  time_zone?: string
-  missed?: 'skip' | 'once'
-  every_occurrence?: boolean
-  min_interval?: Duration
-  look_back?: Duration
-  job?: Omit<JobInput, 'id' | 'trace_context'>
-  annotations?: Record<string, string>
-}
-
-export interface Schedule {
-  queue: string
-  key: string
-  kind: 'cron' | 'rrule'
-  expression: string
-  time_zone: string
-  missed: 'skip' | 'once'
-  min_interval: Duration
-  job: JobInput
-  annotations: Record<string, string>
-  create_time: Time
-  update_time: Time
-  next_time?: Time
-  last_time?: Time
-  last_job_id?: string
-}
-
-export interface SendResult {
-  id: string
-  created: boolean
-  reason?: RefusalReason
-  existing_id?: string
-}
-
-export interface PublishResult extends SendResult {
-  queue: string
-}
-
-/** Which jobs a fetch takes, or a watch waits for. */
-export interface JobFilter {
-  ignore_start_at?: boolean
-  min_priority?: number
-  max_priority?: number
-  group_limit?: { default: number; tiers?: Record<string, number> }
-  ignore_groups?: string[]
-}
-
-export interface FetchRequest extends JobFilter {
-  max_jobs?: number
-  wait?: Duration
-  include_metadata?: boolean
-  grace?: Duration
-  settled_by_sql?: boolean
-}
-
-/** The queue of an app has the host's `version` in place of filters. */
-export type WatchFilter = JobFilter & { version?: number }
-
-export interface WorkerIdentity {
-  id: string
-  host: string
-  process_id: number
-}
-
-/** The notice that a call has ended a lease of this worker. */
-export interface Cancellation {
-  queue: string
-  id: string
-  lease_generation: string
-  /** Servers before 0.4.0 omit it, and report only `cancelled`. */
-  reason?: 'cancelled' | 'deleted' | 'failed' | 'released'
-}
-
-export interface WatchResponse {
-  ready: number[]
-  cancelled?: (Cancellation & { number: number })[]
-}
-
-export type SettleVerb = 'complete' | 'fail' | 'touch' | 'cancel' | 'resume' | 'retry' | 'delete' | 'release'
-
-/** A job to settle. With `lease_generation` or `retry_count`, it must be active in that attempt. */
-export interface JobReference {
-  id: string
-  lease_generation?: string
-  retry_count?: number
-  output?: unknown
-  /** For a completion, in place of `output`: why the job has none. */
-  output_error?: string
-  delay?: Duration
-}
-
-export interface SettleRequest {
-  jobs: JobReference[]
-  output?: unknown
-  include_queued?: boolean
-  terminal?: boolean
-}
-
-export interface SettleResponse {
-  ids: string[]
-}
-
-/** A step of `jobs:commit`. It has exactly one field besides `queue`. */
-export interface CommitStep {
-  queue: string
-  send?: JobInput
-  cancel?: string
-  cancel_all?: true
-  complete?: JobReference
-}
-
-export interface UpdateRequest {
-  id?: string
-  singleton_key?: string
-  match?: 'newest' | 'oldest' | 'all'
-  upsert?: boolean
-  job: Omit<JobInput, 'id' | 'throttle' | 'debounce' | 'dedup_key' | 'dedup_window' | 'group'> & {
-    group?: Group | null
-  }
-}
-
-export interface UpdateResponse {
-  ids: string[]
-  updated_count: number
-  inserted_count: number
-}
-
-export interface FindRequest {
-  ids?: string[]
-  singleton_key?: string
-  states?: JobState[]
-  data?: unknown
-  page_size?: number
-  page_token?: string
-  after?: string
-}
-
-export interface RedriveRequest {
-  destination?: string
-  source_queue?: string
-  data?: unknown
-  created_before?: Time
-  ids?: string[]
-  limit?: number
-  validate_only?: boolean
-}
-
-export interface RedriveResponse {
-  redriven_count: number
-  destinations: { queue: string; count: number; conflict_count: number }[]
-  unroutable_count: number
-  conflict_count: number
-}
-
-export interface FlowJob extends JobInput {
-  ref: string
-  queue: string
-  depends_on?: string[]
-}
-
-export interface SuperviseRequest {
-  sample?: boolean
-  queue?: string
-  statistics_retention?: Duration
-}
-
-/** A page whose items are in the field `Key`. The last page has an empty token. */
-export type Page<Key extends string, Item> = Record<Key, Item[]> & { next_page_token?: string }
-
-export interface Problem {
-  code: string
-  detail?: string
-  field?: string
-  value?: string
-  limit?: string
-  retryable?: boolean
-  effect?: string
-  retry_after_ms?: number
-}
+export type AbortReason = components['schemas']['AbortReason'];
+export type Attempt = components['schemas']['Attempt'];
+export type AttemptOutcome = components['schemas']['AttemptOutcome'];
+export type Cancellation = components['schemas']['Cancellation'];
+export type FetchedJob = components['schemas']['FetchedJob'];
+export type Job = components['schemas']['Job'];
+export type JobCommitInput = components['schemas']['JobCommitInput'];
+export type JobCompleteInput = components['schemas']['JobCompleteInput'];
+export type JobFailInput = components['schemas']['JobFailInput'];
+export type JobFetchInput = components['schemas']['JobFetchInput'];
+export type JobFindInput = components['schemas']['JobFindInput'];
+export type JobFlowInput = components['schemas']['JobFlowInput'];
+export type JobGroup = components['schemas']['JobGroup'];
+export type JobName = components['schemas']['JobName'];
+export type JobQueue = components['schemas']['JobQueue'];
+export type JobQueueInput = components['schemas']['JobQueueInput'];
+export type JobQueueList = components['schemas']['JobQueueList'];
+export type JobQueueSpec = components['schemas']['JobQueueSpec'];
+export type JobQueueStatus = components['schemas']['JobQueueStatus'];
+export type JobQueueUpdateInput = components['schemas']['JobQueueUpdateInput'];
+export type JobRateLimit = components['schemas']['JobRateLimit'];
+export type JobRedriveInput = components['schemas']['JobRedriveInput'];
+export type JobSchedule = components['schemas']['JobSchedule'];
+export type JobScheduleInput = components['schemas']['JobScheduleInput'];
+export type JobSendInput = components['schemas']['JobSendInput'];
+export type JobSource = components['schemas']['JobSource'];
+export type JobState = components['schemas']['JobState'];
+export type JobSubscription = components['schemas']['JobSubscription'];
+export type JobSuperviseInput = components['schemas']['JobSuperviseInput'];
+export type JobUpdateInput = components['schemas']['JobUpdateInput'];
+export type JobsAffected = components['schemas']['JobsAffected'];
+export type JobsFetched = components['schemas']['JobsFetched'];
+export type JobsPurged = components['schemas']['JobsPurged'];
+export type JobsRedriven = components['schemas']['JobsRedriven'];
+export type JobsSent = components['schemas']['JobsSent'];
+export type JobsUpdated = components['schemas']['JobsUpdated'];
+export type LogLine = components['schemas']['LogLine'];
+export type Missed = components['schemas']['Missed'];
+export type Occurrence = components['schemas']['Occurrence'];
+export type OccurrenceOutcome = components['schemas']['OccurrenceOutcome'];
+export type OnParentFailure = components['schemas']['OnParentFailure'];
+export type Percentile = components['schemas']['Percentile'];
+export type Policy = components['schemas']['Policy'];
+export type Problem = components['schemas']['Problem'];
+export type RedriveDestination = components['schemas']['RedriveDestination'];
+export type RefusalReason = components['schemas']['RefusalReason'];
+export type Sample = components['schemas']['Sample'];
+export type SampleList = components['schemas']['SampleList'];
+export type ScheduleKind = components['schemas']['ScheduleKind'];
+export type SentJob = components['schemas']['SentJob'];
+export type SkipReason = components['schemas']['SkipReason'];
+export type Why = components['schemas']['Why'];
+export type WorkerWatchInput = components['schemas']['WorkerWatchInput'];
+export type WorkerWatchResult = components['schemas']['WorkerWatchResult'];
+export type $defs = Record<string, never>;
+export type operations = Record<string, never>;

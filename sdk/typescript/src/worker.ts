@@ -16,12 +16,14 @@ import type { BatchHandler, BatchHandlerContext, Handler, JobContext } from './h
 import { GRACE_MS, type Lease, type Settlement } from './lease.js'
 import { Overlap, OVERLAP_JOBS_MIN } from './overlap.js'
 import { jobQueuePath } from './paths.js'
+import { JOBS_PER_REQUEST, LONG_POLL } from './request-limits.js'
 import { STOP_MARGIN_MS } from './retry.js'
 import type { Session } from './session.js'
 import { TransientMap } from './transient-map.js'
 import type { ActiveJob, JobFilter } from './types.js'
 import type { Watch } from './watcher.js'
-import { JOBS_PER_REQUEST, LONG_POLL, type Cancellation, type FetchRequest, type WatchFilter } from './wire.js'
+import type { WatchFilter } from './wire-parts.js'
+import type { Cancellation, JobFetchInput } from './wire.js'
 
 const RECONNECT_MS = 1000
 const STOP_TIMEOUT_MS = 30_000
@@ -84,7 +86,7 @@ export class Worker {
   readonly #rules: Rules<ActiveJob>
   readonly #program: Program
   readonly #watch: Watch
-  readonly #request: FetchRequest
+  readonly #request: JobFetchInput
   readonly #batchSize: number
   readonly #attempts = new TransientMap<object, Attempt<ActiveJob>>()
   readonly #stopping = new AbortController()

@@ -12,7 +12,8 @@ import { jobQueuePath } from '../paths.js'
 import { isOutage } from '../retry.js'
 import { Session } from '../session.js'
 import type { Schedule } from '../types.js'
-import type { JobInput, ScheduleInput } from '../wire.js'
+import type { JobInput } from '../wire-parts.js'
+import type { JobScheduleInput } from '../wire.js'
 import { Pools, unlessMissing } from '../workpool/pools.js'
 import type { TaskKind } from '../workpool/queue.js'
 import { SCHEDULER_POOL } from '../workpool/scheduler.js'
@@ -120,7 +121,7 @@ export class CronSchedules {
       missed: 'once',
       job,
       annotations
-    } satisfies ScheduleInput)
+    } satisfies JobScheduleInput)
   }
 
   /**

@@ -21,7 +21,7 @@ export async function importDefinitions(source: Source, connection: Connection, 
       return 'imported'
     })
   }
-  const existing = await collect<'schedules', wire.Schedule>(
+  const existing = await collect<'schedules', wire.JobSchedule>(
     'schedules',
     (query) => connection.request('GET', '/jobSchedules', { query }),
     {}
@@ -81,7 +81,7 @@ async function createQueue(connection: Connection, row: QueueRow): Promise<boole
 
 /** Sets no `look_back`: pg-boss may already have sent the job for the current minute. */
 async function createSchedule(connection: Connection, row: ScheduleRow): Promise<Outcome> {
-  let body: wire.ScheduleInput
+  let body: wire.JobScheduleInput
   try {
     body = { ...toScheduleInput(row.cron, row.data, row.options ?? {}), key: row.key, time_zone: row.timezone ?? 'UTC' }
   } catch (error) {

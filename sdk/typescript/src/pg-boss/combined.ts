@@ -7,8 +7,9 @@ import { endOfTick } from '../clock.js'
 import { isTransient, type Connection } from '../connection.js'
 import { MillpondError } from '../errors.js'
 import type { Fetcher } from '../fetcher.js'
+import { JOBS_PER_REQUEST } from '../request-limits.js'
+import type { JobReference } from '../wire-parts.js'
 import type * as wire from '../wire.js'
-import { JOBS_PER_REQUEST } from '../wire.js'
 import { queueId, queuePath } from './names.js'
 
 /** The largest `batchSize` of a fetch that shares a request. */
@@ -26,7 +27,7 @@ export class CombinedCalls {
   readonly #connection: Connection
   readonly #fetcher: Fetcher
   readonly #fetches = new Map<string, Group<null, wire.FetchedJob[]>>()
-  readonly #completions = new Map<string, Group<{ id: string; json: string }, wire.SettleResponse>>()
+  readonly #completions = new Map<string, Group<{ id: string; json: string }, wire.JobsAffected>>()
 
   constructor(connection: Connection, fetcher: Fetcher) {
     this.#connection = connection
@@ -34,7 +35,7 @@ export class CombinedCalls {
   }
 
   /** Only fetches with the same options share a request. Earlier callers get the earlier jobs. */
-  async fetch(name: string, request: wire.FetchRequest): Promise<wire.FetchedJob[]> {
+  async fetch(name: string, request: wire.JobFetchInput): Promise<wire.FetchedJob[]> {
     const [size, deadline] = [request.max_jobs ?? 1, this.#connection.deadline()]
     const fetch = async (callers: number) =>
       (await this.#fetcher.fetch(queueId(name), { ...request, max_jobs: size * callers }, { deadline })).jobs
@@ -50,7 +51,7 @@ export class CombinedCalls {
   }
 
   /** Returns the job's ID if it was completed, or undefined if the call needs a request of its own. */
-  async complete(name: string, job: wire.JobReference): Promise<string[] | undefined> {
+  async complete(name: string, job: JobReference): Promise<string[] | undefined> {
     const json = JSON.stringify(job)
     // A response cannot tell two calls for one job apart.
     if (json.length > COMPLETION_LENGTH_MAX || this.#completions.get(name)?.items.some(({ id }) => id === job.id)) return

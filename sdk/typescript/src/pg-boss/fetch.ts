@@ -2,8 +2,8 @@
 
 import assert from 'node:assert'
 import type { Fetched, FetchControls, Fetcher } from '../fetcher.js'
+import { JOBS_PER_REQUEST } from '../request-limits.js'
 import type * as wire from '../wire.js'
-import { JOBS_PER_REQUEST } from '../wire.js'
 import { COMBINED_BATCH_MAX } from './combined.js'
 import { fromFetchedJob, fromJob } from './job-mapping.js'
 import { queueId } from './names.js'
@@ -28,7 +28,7 @@ export async function fetch<T>(session: Session, name: string, options: FetchOpt
   return jobs.map((job) => fromLeasedJob(name, job, options))
 }
 
-export function toFetchRequest(options: FetchOptions): wire.FetchRequest {
+export function toFetchRequest(options: FetchOptions): wire.JobFetchInput & { max_jobs: number } {
   const limit = groupLimit(options.groupConcurrency)
   return {
     max_jobs: options.batchSize ?? 1,
@@ -49,10 +49,10 @@ export function fromLeasedJob<T>(name: string, job: wire.FetchedJob, options: Fe
 export async function lease(
   fetcher: Fetcher,
   name: string,
-  request: wire.FetchRequest,
+  request: wire.JobFetchInput,
   controls?: FetchControls
 ): Promise<Fetched> {
-  const next = (count: number, wait?: string): Promise<Fetched> =>
+  const next = (count: number, wait?: wire.JobFetchInput['wait']): Promise<Fetched> =>
     fetcher.fetch(queueId(name), { ...request, max_jobs: Math.min(count, JOBS_PER_REQUEST), wait }, controls)
   const wanted = request.max_jobs ?? 1
   const fetched = await next(wanted, request.wait)

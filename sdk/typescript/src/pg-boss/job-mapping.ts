@@ -2,6 +2,7 @@
 
 import { serializeError } from 'serialize-error'
 import { isError, storedError } from '../stored-error.js'
+import type { JobInput, JobSettings } from '../wire-parts.js'
 import type * as wire from '../wire.js'
 import { queueId, queueName } from './names.js'
 import { duration, startFields } from './start-after.js'
@@ -15,11 +16,11 @@ export const generations = new WeakMap<object, string>()
 
 const toDuration = (value: number | null | undefined): string | undefined =>
   value === undefined || value === null ? undefined : duration(value)
-const toSeconds = (value: wire.Duration | undefined): number | null => (value === undefined ? null : parseFloat(value))
-const toDate = (value: wire.Time | undefined): Date | null => (value === undefined ? null : new Date(value))
+const toSeconds = (value: string | undefined): number | null => (value === undefined ? null : parseFloat(value))
+const toDate = (value: string | undefined): Date | null => (value === undefined ? null : new Date(value))
 
 /** Converts the settings that queues and jobs share. `null` means "not set", as it does when creating either. */
-export function toSettings(options: Settings): wire.Options {
+export function toSettings(options: Settings): JobSettings {
   return {
     retry_limit: options.retryLimit ?? undefined,
     retry_delay: toDuration(options.retryDelay),
@@ -34,7 +35,7 @@ export function toSettings(options: Settings): wire.Options {
 }
 
 /** Converts settings for an update, where `null` clears a setting. */
-export function toChangedSettings(options: Settings): wire.Options {
+export function toChangedSettings(options: Settings): JobSettings {
   const settings = toSettings(options)
   if (options.retryDelayMax === null) settings.retry_delay_max = null
   if (options.heartbeatSeconds === null) settings.heartbeat = null
@@ -42,9 +43,9 @@ export function toChangedSettings(options: Settings): wire.Options {
   return settings
 }
 
-export function toJobInput(data: unknown, options: SendOptions): wire.JobInput {
+export function toJobInput(data: unknown, options: SendOptions): JobInput {
   const { id, singletonKey, singletonSeconds, group } = options
-  const job: wire.JobInput = toSettings(options)
+  const job: JobInput = toSettings(options)
   job.id = id === undefined || id === null ? undefined : checkId(id)
   job.data = data ?? undefined
   job.priority = options.priority ?? undefined
@@ -73,7 +74,7 @@ function boxed(value: unknown): unknown {
   return typeof value === 'object' && !Array.isArray(value) ? value : { value }
 }
 
-export function fromSettings(stored: wire.StoredOptions) {
+export function fromSettings(stored: wire.Job | wire.JobQueueSpec) {
   return {
     retryLimit: stored.retry_limit,
     retryDelay: parseFloat(stored.retry_delay),

@@ -1,7 +1,9 @@
 /** Reading and writing more items than one request holds. */
 
-import { JOBS_PER_REQUEST, type Page } from '../wire.js'
+import { JOBS_PER_REQUEST } from '../request-limits.js'
 
+/** A page whose items are in the field `Key`. The last page has an empty token. */
+type Page<Key extends string, Item> = Record<Key, Item[]> & { next_page_token?: string }
 type PageRequest = { page_size: number; page_token: string | undefined }
 
 /** Reads pages until it has `limit` items that pass `keep`, or there are no more. */

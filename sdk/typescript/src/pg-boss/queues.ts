@@ -23,7 +23,7 @@ export function notifies(queue: wire.JobQueue): boolean {
   return queue.spec.annotations[NOTIFY] === 'true'
 }
 
-export function toQueueInput(options: Omit<Queue, 'name'>): wire.QueueInput {
+export function toQueueInput(options: Omit<Queue, 'name'>): wire.JobQueueInput {
   return {
     // Without a delay, the server would turn backoff's minimum of 1 s into the setting.
     ...toSettings({ ...options, retryDelay: options.retryDelay ?? 0 }),
@@ -58,7 +58,7 @@ export async function updateQueue(session: Session, name: string, options: Updat
   if (queue === undefined) return
   const { notify, warningQueueSize, retryBackoff } = options
   const retryDelay = options.retryDelay ?? (retryBackoff ? parseFloat(queue.spec.retry_delay) : undefined)
-  const body: wire.QueueInput = {
+  const body: wire.JobQueueUpdateInput = {
     ...toChangedSettings({ ...options, retryDelay }),
     warning_size: warningQueueSize === undefined ? undefined : Number(warningQueueSize),
     annotations: notify === undefined ? undefined : { ...queue.spec.annotations, [NOTIFY]: String(notify) }
@@ -125,7 +125,7 @@ export async function getBlockedKeys(session: Session, name: string, options: Li
 }
 
 export async function purge(session: Session, name: string, states: JobState[]): Promise<number> {
-  return (await session.post<{ deleted_count: number }>(name, 'purge', { states })).deleted_count
+  return (await session.post<wire.JobsPurged>(name, 'purge', { states })).deleted_count
 }
 
 function fromQueue(queue: wire.JobQueue): QueueResult {
@@ -142,6 +142,7 @@ function fromQueue(queue: wire.JobQueue): QueueResult {
     ...fromCounts(status),
     blockedCount: status.blocked_count,
     ...(status.last_sample ? fromInterval(status.last_sample) : noSample),
+    // An older server omits the keys.
     singletonsActive: status.active_keys?.length ? status.active_keys : null,
     table: 'job',
     paused: status.paused,

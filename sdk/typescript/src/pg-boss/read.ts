@@ -34,7 +34,7 @@ export async function findJobs<T>(
   const { id, key, data, queued, after } = options
   const limit = checkLimit('findJobs', options.limit)
   checkAfter('findJobs', after)
-  const filter: wire.FindRequest = {
+  const filter: wire.JobFindInput = {
     ids: id === undefined ? undefined : [checkId(id)],
     singleton_key: key === undefined ? undefined : String(key),
     data,
@@ -52,7 +52,7 @@ export async function findJobs<T>(
 export function findWireJobs(
   session: Session,
   name: string,
-  filter: wire.FindRequest,
+  filter: wire.JobFindInput,
   limit?: number
 ): Promise<wire.Job[]> {
   return collect<'jobs', wire.Job>(

@@ -26,7 +26,8 @@ export async function redrive(session: Session, name: string, options: RedriveOp
   const { limit = 1000 } = options
   assert(integer(1)(limit), 'limit must be an integer >= 1')
   assert(limit <= 100_000, 'limit cannot exceed 100000')
-  const post = (body: object) => session.post<wire.RedriveResponse>(name, 'redrive', { ...toFilter(options), limit, ...body })
+  const post = (body: object) =>
+    session.post<wire.JobsRedriven>(name, 'redrive', { ...toFilter(options), limit, ...body })
   // In pg-boss, a failed job blocks its FIFO key even after a redrive. So it does on a server that lacks the option.
   const response = await post({ keep_blocked: true }).catch((error: unknown) => {
     if (!hasCode(error, 'unknown_field')) throw error
@@ -38,7 +39,7 @@ export async function redrive(session: Session, name: string, options: RedriveOp
 export async function previewRedrive(session: Session, name: string, options: RedriveOptions): Promise<RedrivePreview> {
   refuseDb('previewRedrive', options)
   const body = { ...toFilter(options), limit: checkLimit('previewRedrive', options.limit), validate_only: true }
-  const preview = await session.post<wire.RedriveResponse>(name, 'redrive', body, true)
+  const preview = await session.post<wire.JobsRedriven>(name, 'redrive', body, true)
   // pg-boss's preview does not predict policy conflicts, so it counts those jobs too.
   const destinations = preview.destinations
     .map(({ queue, count, conflict_count }) => ({ name: queueName(queue), count: count + conflict_count }))
@@ -51,7 +52,7 @@ export async function previewRedrive(session: Session, name: string, options: Re
   }
 }
 
-function toFilter(options: RedriveFilter): wire.RedriveRequest {
+function toFilter(options: RedriveFilter): wire.JobRedriveInput {
   check(options, FILTER_RULES)
   const { destination, sourceName, data, createdBefore, ids } = options
   return {

@@ -22,7 +22,7 @@ const OPTIONS = 'pg-boss-options'
 /** With minute precision, the window that allows one job, and how far a new schedule looks back. */
 const MINUTE = '60s'
 
-export function toScheduleInput(expression: string, data: unknown, options: ScheduleOptions): wire.ScheduleInput {
+export function toScheduleInput(expression: string, data: unknown, options: ScheduleOptions): wire.JobScheduleInput {
   const { key, missed, precision } = options
   assert(
     previewSchedule(expression, { tz: options.tz, count: 1 }).length > 0,
@@ -88,9 +88,9 @@ export async function getSchedules(
   const queue = name ? queueId(name) : undefined
   // A space sorts before every character of a queue name, so this orders by queue and then by key.
   const after = options?.after ? `${queueId(options.after.name)} ${options.after.key}` : ''
-  const keep = (found: wire.Schedule): boolean =>
+  const keep = (found: wire.JobSchedule): boolean =>
     `${found.queue} ${found.key}` > after && (!name || key === undefined || found.key === key)
-  const read = collect<'schedules', wire.Schedule>(
+  const read = collect<'schedules', wire.JobSchedule>(
     'schedules',
     (page) => session.connection.request('GET', '/jobSchedules', { query: { queue, ...page } }),
     { limit, keep }
@@ -98,7 +98,7 @@ export async function getSchedules(
   return ((await unless(['queue_not_found'], read)) ?? []).map(fromSchedule)
 }
 
-function fromSchedule(stored: wire.Schedule): Schedule {
+function fromSchedule(stored: wire.JobSchedule): Schedule {
   return {
     name: queueName(stored.queue),
     key: stored.key,

@@ -4,9 +4,11 @@ import assert from 'node:assert'
 import { createdIds } from '../batching.js'
 import { hasCode } from '../errors.js'
 import { newJobId } from '../ids.js'
+import { BYTES_PER_REQUEST, JOBS_PER_REQUEST } from '../request-limits.js'
 import { postJobs, withCarrier } from '../tracing/carrier.js'
+import type { TraceContext } from '../types.js'
+import type { JobInput, SendOutcome } from '../wire-parts.js'
 import type * as wire from '../wire.js'
-import { BYTES_PER_REQUEST, JOBS_PER_REQUEST } from '../wire.js'
 import { KEY_REQUIRED } from './errors.js'
 import { toChangedSettings, toJobInput } from './job-mapping.js'
 import { queueId, queueName, queuePath } from './names.js'
@@ -22,7 +24,7 @@ const FLOW_CONFLICT =
 
 export async function send(session: Session, { name, data, options }: Required<types.Request>): Promise<string | null> {
   const job = toJobInput(data, options)
-  const [result] = await session.tracing.send<wire.SendResult[]>(
+  const [result] = await session.tracing.send<SendOutcome[]>(
     { name: 'send', destination: name, jobs: [job], idsOf: createdIds },
     async (carrier) =>
       options.db
@@ -44,12 +46,12 @@ export async function insert(
   const seen = new Set<string>()
   const inputs = jobs.map(readInsertedJob).map((job) => {
     const input = toJobInput(job.data, job)
-    if (input.id === undefined) return input
+    if (typeof input.id !== 'string') return input
     if (seen.has(input.id)) throw new Error(`duplicate job id in insert batch: ${input.id}`)
     seen.add(input.id)
     return input
   })
-  const run = async (carrier?: wire.TraceContext): Promise<wire.SendResult[]> => {
+  const run = async (carrier?: TraceContext): Promise<SendOutcome[]> => {
     // With no request, nothing would report a missing queue. With several, a late error would leave some jobs stored.
     if (inputs.length === 0 || inputs.length > JOBS_PER_REQUEST) checkKeys(await session.readQueue(name), inputs)
     if (options.db) return sendInTransaction(session, options.db, name, inputs, carrier)
@@ -67,9 +69,9 @@ async function sendInTransaction(
   session: Session,
   db: types.Db,
   name: string,
-  inputs: wire.JobInput[],
-  carrier: wire.TraceContext | undefined
-): Promise<wire.SendResult[]> {
+  inputs: JobInput[],
+  carrier: TraceContext | undefined
+): Promise<SendOutcome[]> {
   const queue = await session.cachedQueue(name)
   checkKeys(queue, inputs)
   const context = await carrierForSql(session, db, carrier)
@@ -79,8 +81,8 @@ async function sendInTransaction(
 }
 
 /** Splits jobs to fit `send_jobs`. Half its limit leaves room for the spaces that PostgreSQL adds to JSON. */
-function* statementChunks(jobs: wire.JobInput[]): Generator<wire.JobInput[]> {
-  let chunk: wire.JobInput[] = []
+function* statementChunks(jobs: JobInput[]): Generator<JobInput[]> {
+  let chunk: JobInput[] = []
   let bytes = 0
   for (const job of jobs) {
     const size = Buffer.byteLength(JSON.stringify(job))
@@ -95,7 +97,7 @@ function* statementChunks(jobs: wire.JobInput[]): Generator<wire.JobInput[]> {
   if (chunk.length > 0) yield chunk
 }
 
-function checkKeys(queue: wire.JobQueue, jobs: wire.JobInput[]): void {
+function checkKeys(queue: wire.JobQueue, jobs: JobInput[]): void {
   if (queue.spec.policy === 'key_strict_fifo' && jobs.some((job) => !job.singleton_key)) throw new Error(KEY_REQUIRED)
 }
 
@@ -110,7 +112,7 @@ export async function flow(
     return { ...job, id: job.id ?? newJobId(), ref, queue: queueId(name), depends_on: [...new Set(dependsOn)] }
   })
   const { name } = steps[0]!
-  const run = async (carrier?: wire.TraceContext): Promise<unknown> => {
+  const run = async (carrier?: TraceContext): Promise<unknown> => {
     if (db) {
       const context = await carrierForSql(session, db, carrier)
       const traced = jobs.map((job) => withCarrier(job, context))
@@ -135,11 +137,11 @@ export async function publish(
   assert(event, 'Missing required argument')
   checkSendOptions(options)
   const job = toJobInput(data, options)
-  const run = async (carrier?: wire.TraceContext): Promise<{ results: wire.PublishResult[] }> => {
+  const run = async (carrier?: TraceContext): Promise<wire.JobsSent> => {
     if (!options.db)
       return postJobs(session.connection, '/jobs:publish', carrier, (prepare) => ({ event, job: prepare(job) }))
     // Any queue will do to verify the database, and without one there are no subscribers.
-    const page = await session.connection.request<wire.Page<'job_queues', wire.JobQueue>>('GET', '/jobQueues', {
+    const page = await session.connection.request<wire.JobQueueList>('GET', '/jobQueues', {
       query: { page_size: 1 }
     })
     const body = { event, job: withCarrier(job, await carrierForSql(session, options.db, carrier)) }
@@ -160,9 +162,9 @@ export async function update(
 ): Promise<types.UpsertResponse> {
   refuseDb(verb, options)
   const { id, singleton_key, priority, start_at, delay, group } = toJobInput(undefined, options)
-  const job: wire.UpdateRequest['job'] = { ...toChangedSettings(options), data, priority, start_at, delay, group }
-  const body: wire.UpdateRequest = { id, singleton_key, match: options.match, upsert: verb === 'upsert', job }
-  const run = (carrier?: wire.TraceContext): Promise<wire.UpdateResponse> =>
+  const job: wire.JobUpdateInput['job'] = { ...toChangedSettings(options), data, priority, start_at, delay, group }
+  const body: wire.JobUpdateInput = { id, singleton_key, match: options.match, upsert: verb === 'upsert', job }
+  const run = (carrier?: TraceContext): Promise<wire.JobsUpdated> =>
     postJobs(session.connection, `${queuePath(name)}:update`, carrier, (prepare) => ({ ...body, job: prepare(job) }))
   const { ids, updated_count, inserted_count } = await (verb === 'update'
     ? run()

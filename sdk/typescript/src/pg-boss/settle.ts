@@ -2,6 +2,7 @@
 
 import assert from 'node:assert'
 import { SQL_RENEWALS_MAX, type Lease } from '../lease.js'
+import type { JobReference } from '../wire-parts.js'
 import type * as wire from '../wire.js'
 import { generations, toOutput } from './job-mapping.js'
 import { queueId } from './names.js'
@@ -54,8 +55,8 @@ export async function settle(
     const idempotent = !['fail', 'resume', 'retry'].includes(verb) || jobs.every(isFenced)
     const settled: string[] = []
     for (const chunk of chunks(jobs)) {
-      const body: wire.SettleRequest = { jobs: chunk, output, include_queued: options.includeQueued || undefined }
-      settled.push(...(await session.post<wire.SettleResponse>(name, verb, body, idempotent)).ids)
+      const body: wire.JobCompleteInput = { jobs: chunk, output, include_queued: options.includeQueued || undefined }
+      settled.push(...(await session.post<wire.JobsAffected>(name, verb, body, idempotent)).ids)
     }
     return settled
   }
@@ -63,7 +64,7 @@ export async function settle(
   return { jobs: ids, requested: ids.length, affected: settled.length, settled }
 }
 
-function readTargets(method: Method, targets: JobTargets): { ids: string[]; jobs: wire.JobReference[] } {
+function readTargets(method: Method, targets: JobTargets): { ids: string[]; jobs: JobReference[] } {
   const items: unknown[] = [targets].flat()
   assert(targets && items.length > 0, `${method}() requires an id`)
   const fenced = method !== 'resume' && method !== 'retry' && items.some((item) => typeof item !== 'string')
@@ -77,11 +78,11 @@ function readTargets(method: Method, targets: JobTargets): { ids: string[]; jobs
 }
 
 /** A retry count can repeat after `rerun_lost`, a release or a restore, so a known generation is used with it. */
-function fenceOf(attempt: JobAttempt): Omit<wire.JobReference, 'id'> {
+function fenceOf(attempt: JobAttempt): Omit<JobReference, 'id'> {
   return { retry_count: attempt.retryCount, lease_generation: generations.get(attempt) }
 }
 
-function isFenced(job: wire.JobReference): boolean {
+function isFenced(job: JobReference): boolean {
   return job.retry_count !== undefined || job.lease_generation !== undefined
 }
 
@@ -91,13 +92,13 @@ export async function settleInTransaction(
   db: Db,
   verb: 'complete' | 'fail' | 'touch' | 'cancel' | 'delete',
   name: string,
-  targets: wire.JobReference[],
+  targets: JobReference[],
   output: object | undefined
 ): Promise<string[]> {
   const queue = await session.cachedQueue(name)
   const handler = heldByTransaction.get(db)
   const held = handler?.name === name ? handler.leases : undefined
-  const leaseOf = ({ id, retry_count, lease_generation }: wire.JobReference): Lease | undefined => {
+  const leaseOf = ({ id, retry_count, lease_generation }: JobReference): Lease | undefined => {
     const lease = held?.get(id)
     if (!lease || (retry_count ?? lease.job.retryCount) !== lease.job.retryCount) return undefined
     return (lease_generation ?? lease.job.leaseGeneration) === lease.job.leaseGeneration ? lease : undefined
@@ -106,7 +107,7 @@ export async function settleInTransaction(
     ...job,
     lease_generation: leaseOf(job)?.job.leaseGeneration ?? job.lease_generation
   }))
-  const run = async (call: typeof verb, subjects: wire.JobReference[], renewals = 0): Promise<wire.JobReference[]> => {
+  const run = async (call: typeof verb, subjects: JobReference[], renewals = 0): Promise<JobReference[]> => {
     if (subjects.length === 0) return []
     const items = subjects.map(({ id, ...fence }) => ({ id, fence, output }))
     const results = await runSql(session, db, call, queue, items)
@@ -118,7 +119,7 @@ export async function settleInTransaction(
     return [...settled, ...(await run(call, renewed.flat(), renewals + 1))]
   }
   const [fenced, bare] = [jobs.filter(isFenced), jobs.filter((job) => !isFenced(job))]
-  let affected: wire.JobReference[]
+  let affected: JobReference[]
   if (verb === 'cancel') {
     // `cancel_job` takes no fence, so a heartbeat checks the attempt first.
     affected = await run('cancel', [...bare, ...(await run('touch', fenced))])
@@ -136,9 +137,9 @@ async function currentAttempts(
   session: Session,
   verb: string,
   name: string,
-  jobs: wire.JobReference[]
-): Promise<wire.JobReference[]> {
-  const attempts: wire.JobReference[] = []
+  jobs: JobReference[]
+): Promise<JobReference[]> {
+  const attempts: JobReference[] = []
   for (const chunk of chunks(jobs)) {
     for (const { id, state, lease_generation } of await findWireJobs(session, name, {
       ids: chunk.map((job) => job.id)

@@ -4,6 +4,7 @@
  */
 
 import { isRefused, noteRefusal } from '../tracing/carrier.js'
+import type { TraceContext } from '../types.js'
 import type * as wire from '../wire.js'
 import { queueName, quoteIdentifier } from './names.js'
 import type { Session } from './session.js'
@@ -73,8 +74,8 @@ export async function runSql(
 export async function carrierForSql(
   session: Session,
   db: Db,
-  carrier: wire.TraceContext | undefined
-): Promise<wire.TraceContext | undefined> {
+  carrier: TraceContext | undefined
+): Promise<TraceContext | undefined> {
   if (!carrier || session.hasTracingInSql) return carrier
   if (isRefused(session.connection)) return undefined
   const { rows } = await db.executeSql(HAS_TRACING, [session.host.config.databaseSchema ?? 'millpond'])

@@ -64,7 +64,7 @@ async function history(session: Session, name: string, options: QueueStatsOption
     aggregate: (bucketSeconds ?? maxDataPoints) && aggregate
   }
   const path = `/queues/${queueId(name)}/statistics`
-  const { samples } = await session.connection.request<{ samples: wire.Sample[] }>('GET', path, { query })
+  const { samples } = await session.connection.request<wire.SampleList>('GET', path, { query })
   return samples.map((sample) => ({
     name,
     ...fromCounts(sample),
@@ -73,7 +73,7 @@ async function history(session: Session, name: string, options: QueueStatsOption
   }))
 }
 
-export function fromCounts(counts: wire.QueueStatus | wire.Sample): QueueCounts {
+export function fromCounts(counts: wire.JobQueueStatus | wire.Sample): QueueCounts {
   return {
     queuedCount: counts.queued_count,
     deferredCount: counts.deferred_count,
@@ -93,6 +93,6 @@ export function fromInterval(sample: wire.Sample): QueueInterval<number> {
     deltaOn: new Date(sample.time),
     waitBins: sample.wait_bins,
     runBins: sample.run_bins,
-    readyOldestSeconds: sample.ready_oldest_seconds
+    readyOldestSeconds: sample.ready_oldest_seconds ?? null
   }
 }

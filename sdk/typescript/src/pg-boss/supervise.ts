@@ -13,7 +13,7 @@ const DEFAULT_WARNING_SIZE = 10_000
 const PAUSE_REMINDER_MS = 3_600_000
 
 /** Waits until the server has done all work that is due. */
-export async function runDueWork(session: Session, body: wire.SuperviseRequest = {}): Promise<void> {
+export async function runDueWork(session: Session, body: wire.JobSuperviseInput = {}): Promise<void> {
   await session.connection.request('POST', '/jobs:supervise', { body, idempotent: true })
 }
 

@@ -91,7 +91,7 @@ export class Views {
 
   /** Returns whether the server stores its jobs in this database, by looking for one of its queues there. */
   async isDatabaseOf(connection: Connection): Promise<boolean> {
-    const page = await connection.request<wire.Page<'job_queues', wire.JobQueue>>('GET', '/jobQueues', {
+    const page = await connection.request<wire.JobQueueList>('GET', '/jobQueues', {
       query: { page_size: 1 }
     })
     const [queue] = page.job_queues

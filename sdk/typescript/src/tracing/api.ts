@@ -3,7 +3,7 @@
  * the registered providers under one global symbol, and reading that works without the package and in any bundle.
  */
 
-import type { TraceContext } from '../wire.js'
+import type { TraceContext } from '../types.js'
 
 export type Attributes = Record<string, string | number | undefined>
 

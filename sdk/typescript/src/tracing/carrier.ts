@@ -3,7 +3,8 @@
 import { now } from '../clock.js'
 import type { Connection } from '../connection.js'
 import { hasCode } from '../errors.js'
-import type { TraceContext } from '../wire.js'
+import type { TraceContext } from '../types.js'
+import type { Traceable } from '../wire-parts.js'
 
 const ENTRIES_MAX = 16
 const KEY_BYTES_MAX = 64
@@ -33,11 +34,11 @@ export function withinLimits(context: Record<string, unknown>): TraceContext | u
 }
 
 /** Gives a job the context, unless its sender has set one. */
-export function withCarrier<Job extends { trace_context?: TraceContext }>(job: Job, carrier?: TraceContext): Job {
+export function withCarrier<Job extends Traceable>(job: Job, carrier?: TraceContext): Job {
   return carrier && !job.trace_context ? { ...job, trace_context: carrier } : job
 }
 
-export function withoutCarrier<Job extends { trace_context?: TraceContext }>(job: Job): Job {
+export function withoutCarrier<Job extends Traceable>(job: Job): Job {
   return { ...job, trace_context: undefined }
 }
 
@@ -58,7 +59,7 @@ export function postJobs<T>(
   connection: Connection,
   path: string,
   carrier: TraceContext | undefined,
-  bodyOf: (prepare: <Job extends { trace_context?: TraceContext }>(job: Job) => Job) => object
+  bodyOf: (prepare: <Job extends Traceable>(job: Job) => Job) => object
 ): Promise<T> {
   let hasContext = false
   const body = bodyOf((job) => {

@@ -3,8 +3,9 @@
  * stable yet. Until the application registers a provider, each call only runs its callback.
  */
 
+import type { TraceContext } from '../types.js'
+import type { Traceable } from '../wire-parts.js'
 import { VERSION } from '../version.js'
-import type { TraceContext } from '../wire.js'
 import { activeContext, GETTER, registered, ROOT_CONTEXT, SETTER, SPAN_KIND, spanOf, withSpan } from './api.js'
 import type { Attributes, Context, Link, Propagator, Tracer, TracerProvider } from './api.js'
 import { withinLimits } from './carrier.js'
@@ -39,7 +40,7 @@ export interface Send<Result> {
   name: string
   destination: string | undefined
   /** The jobs to send. Those with a context of their own keep it, and the span links to it. */
-  jobs: readonly { trace_context?: TraceContext }[]
+  jobs: readonly Traceable[]
   /** Returns the IDs of the jobs that were created or changed. The span of a single job has its ID. */
   idsOf?(result: Result): readonly string[]
   /** Returns the number of sent jobs, where only the response tells. Default: that of `jobs`. */

@@ -9,7 +9,7 @@ import { MillpondError } from '../errors.js'
 import { quoteIdentifier } from '../pg-boss/names.js'
 import { Pool, type PoolTransaction } from '../pg-boss/pool.js'
 import type { Db } from '../pg-boss/types/index.js'
-import type { CommitStep } from '../wire.js'
+import type { CommitStep } from '../wire-parts.js'
 import { FAILURE_QUEUE, type Pools } from './pools.js'
 
 const CONNECT_TIMEOUT_MS = 10_000

@@ -3,7 +3,7 @@
 import { call } from '../api.js'
 import { newJobId } from '../ids.js'
 import type { Session } from '../session.js'
-import type { CommitStep } from '../wire.js'
+import type { CommitStep } from '../wire-parts.js'
 import type { PoolSettings } from './options.js'
 import { unlessMissing, type Pools } from './pools.js'
 import { NonRetryableError, type NewTasks, type Runtime, type TaskStatus } from './queue.js'
@@ -97,11 +97,11 @@ export class MutationRuntime implements Runtime {
       if (!queue) return 0
       const steps = this.#steps.filter((step) => step.queue === pool)
       const previous = steps.findLastIndex((step) => step.cancel_all)
-      const own = new Set<string | undefined>()
+      const own = new Set<string | null | undefined>()
       let stored = previous < 0 ? queue.status.queuedCount : 0
       for (const { send, cancel } of steps.slice(previous + 1)) {
         if (send) own.add(send.id)
-        if (cancel === undefined || own.delete(cancel) || stored === 0) continue
+        if (typeof cancel !== 'string' || own.delete(cancel) || stored === 0) continue
         if ((await this.#server.status(pool, cancel))?.state === 'pending') stored -= 1
       }
       this.#steps.push({ queue: pool, cancel_all: true })

@@ -6,7 +6,7 @@
 import { toWire } from '../convert.js'
 import { invalidField } from '../errors.js'
 import { newJobId } from '../ids.js'
-import type { CommitStep, JobInput } from '../wire.js'
+import type { CommitStep, JobInput } from '../wire-parts.js'
 import type { FunctionReference, Scheduler } from './functions.js'
 import { DAY_MS, LEASE_MAX_MS, type PoolSettings } from './options.js'
 import { notificationQueue, unlessMissing, type Pools } from './pools.js'

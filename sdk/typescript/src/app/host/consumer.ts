@@ -6,7 +6,7 @@
 import { setTimeout as sleep } from 'node:timers/promises'
 
 import { messageOf, MillpondError } from '../../errors.js'
-import { LONG_POLL } from '../../wire.js'
+import { LONG_POLL } from '../../request-limits.js'
 import type { Consumer } from '../api.js'
 import { BatchRun, type BatchContext } from './batch.js'
 

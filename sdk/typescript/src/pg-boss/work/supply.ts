@@ -3,8 +3,10 @@
 import { endOfTick, setImmediate } from '../../clock.js'
 import type { Fetched, FetchControls } from '../../fetcher.js'
 import { GRACE_MS } from '../../lease.js'
+import { JOBS_PER_REQUEST, LONG_POLL } from '../../request-limits.js'
 import type { Watch } from '../../watcher.js'
-import { JOBS_PER_REQUEST, LONG_POLL, type FetchRequest, type JobFilter } from '../../wire.js'
+import type { JobFilter } from '../../wire-parts.js'
+import type { JobFetchInput } from '../../wire.js'
 import { lease, toFetchRequest } from '../fetch.js'
 import { queueId } from '../names.js'
 import { runSql } from '../sql.js'
@@ -27,7 +29,7 @@ export class Supply {
   readonly groups: LocalGroups
   readonly groupLimit: GroupConcurrencyConfig | undefined
   readonly #work: Work
-  readonly #request: FetchRequest
+  readonly #request: JobFetchInput
   readonly #filter: JobFilter
   readonly #batchSize: number
   readonly #loopsPerFetch: number
@@ -47,7 +49,7 @@ export class Supply {
     this.groups = groups
     this.groupLimit = groupLimit(options.localGroupConcurrency)
     // pg-boss declares `ignoreStartAfter` for workers but does not apply it, which would defeat retry delays.
-    const { max_jobs = 1, include_metadata, ...filter } = toFetchRequest({ ...options, ignoreStartAfter: undefined })
+    const { max_jobs, include_metadata, ...filter } = toFetchRequest({ ...options, ignoreStartAfter: undefined })
     this.#filter = filter
     this.#batchSize = max_jobs
     this.#loopsPerFetch = Math.max(Math.floor(JOBS_PER_REQUEST / max_jobs), 1)

@@ -1,0 +1,11 @@
+/** Limits of one request to the HTTP job API. */
+
+/** The maximum jobs in one request. */
+export const JOBS_PER_REQUEST = 1000
+/** The maximum size of one request body. */
+export const BYTES_PER_REQUEST = 16 * 1024 * 1024
+/** The longest wait of a fetch or a watch. */
+export const LONG_POLL_MS = 20_000
+export const LONG_POLL = `${LONG_POLL_MS / 1000}s`
+/** The maximum steps in one `jobs:commit`. */
+export const STEPS_PER_COMMIT = 10_000
