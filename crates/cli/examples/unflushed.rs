@@ -17,6 +17,7 @@ mod serve;
 #[path = "../src/serve_arguments.rs"]
 mod serve_arguments;
 #[path = "../src/services.rs"]
+#[expect(dead_code, reason = "this build gives no advice about a database")]
 mod services;
 
 use clap::{CommandFactory as _, FromArgMatches as _, Parser};

@@ -399,7 +399,6 @@ export interface components {
                     tier?: string | null;
                 } | null;
                 heartbeat?: string | null;
-                id?: string | null;
                 on_complete?: string | null;
                 priority?: number | null;
                 rerun_lost?: boolean | null;
@@ -412,9 +411,6 @@ export interface components {
                 singleton_key?: string | null;
                 start_at?: string | null;
                 throttle?: string | null;
-                trace_context?: {
-                    [key: string]: string;
-                } | null;
             };
             key: string;
             kind: components["schemas"]["ScheduleKind"];

@@ -60,7 +60,7 @@ pub struct Job {
     pub create_time: Time,
     /// When it may start.
     pub start_at: Time,
-    /// When it is deleted if it is still queued.
+    /// When it is deleted if it is still queued, unless it waits for a parent that can still complete.
     pub keep_until: Time,
     /// When its last attempt started.
     #[serde(skip_serializing_if = "Option::is_none")]

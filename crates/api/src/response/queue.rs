@@ -101,7 +101,7 @@ pub struct JobQueueStatus {
     pub redriven_count: Option<u64>,
     /// All jobs.
     pub total_count: u64,
-    /// How long the oldest ready job has waited.
+    /// The longest wait among the ready jobs at the head of the queue.
     pub ready_oldest_seconds: f64,
     /// Whether it is paused.
     pub paused: bool,

@@ -57,7 +57,7 @@ pub struct JobsAffected {
 /// The result of a commit.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct JobsCommitted {
-    /// The number of jobs that each step affected.
+    /// The number of jobs that each step affected. For `cancel_all`, the queued jobs that will be cancelled.
     pub affected_counts: Vec<u64>,
 }
 
@@ -68,7 +68,7 @@ pub struct JobsPurged {
     pub deleted_count: usize,
 }
 
-/// The result of a redrive.
+/// The result of a redrive, or with `validate_only` the result that it would have.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct JobsRedriven {
     /// The number of jobs that were moved.

@@ -8,7 +8,7 @@ use super::value::Time;
 /// A queue's or consumer group's statistics at one time.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct Sample {
-    /// When it was taken.
+    /// When it was taken, or the time of its bucket.
     pub time: Time,
     /// The number that were queued.
     pub queued_count: u64,
@@ -22,7 +22,7 @@ pub struct Sample {
     pub failed_count: u64,
     /// The number that were stored.
     pub total_count: u64,
-    /// How long the oldest ready one had waited. Absent for a consumer group.
+    /// The longest wait among the ready jobs at the head of the queue. Absent for a consumer group.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub ready_oldest_seconds: Option<f64>,
     /// Whether `queued_count` exceeded the warning size.
@@ -31,7 +31,7 @@ pub struct Sample {
     pub created_delta: u64,
     /// The number completed since the previous sample.
     pub completed_delta: u64,
-    /// The number failed since the previous sample.
+    /// The number that ran out of attempts since the previous sample.
     pub failed_delta: u64,
     /// The time that the deltas cover. Absent after a gap of over two hours.
     #[serde(skip_serializing_if = "Option::is_none")]

@@ -2,8 +2,10 @@
 
 use std::collections::BTreeMap;
 
+use schemars::transform::{RecursiveTransform, Transform as _};
 use schemars::{JsonSchema, Schema, SchemaGenerator};
 use serde::{Deserialize, Serialize};
+use serde_json::Value;
 use uuid::Uuid;
 
 use super::settings::JobTemplate;
@@ -68,8 +70,14 @@ pub struct JobSchedule {
     pub upcoming: Option<Vec<Time>>,
 }
 
+/// Describes a job as it is sent, without the fields that a schedule refuses. Like every response, it may gain fields.
 fn job_input(_: &mut SchemaGenerator) -> Schema {
-    JOB.schema().try_into().expect("it is an object")
+    let mut job: Schema = JOB.schema().try_into().expect("it is an object");
+    if let Some(fields) = job.get_mut("properties").and_then(Value::as_object_mut) {
+        fields.retain(|name, _| name != "id" && name != "trace_context");
+    }
+    RecursiveTransform(|object: &mut Schema| drop(object.remove("additionalProperties"))).transform(&mut job);
+    job
 }
 
 /// An occurrence of a schedule.

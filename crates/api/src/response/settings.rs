@@ -12,7 +12,7 @@ pub struct JobSettings {
     pub retry_limit: u32,
     /// The delay before a retry.
     pub retry_delay: Span,
-    /// Whether the delay doubles with each retry.
+    /// Whether the delay doubles with each retry, unless `retry_factor_permille` is set.
     pub retry_backoff: bool,
     /// The longest delay with backoff.
     #[serde(skip_serializing_if = "Option::is_none")]

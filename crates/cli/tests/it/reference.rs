@@ -88,9 +88,9 @@ fn regenerate(section: &str, commands: &Commands) -> String {
     format!("{before}{START}{marker} -->\n{}{END}{after}", describe(rows, others, commands))
 }
 
-/// Returns a table of `rows`, and a line for each of the `others` that has some of them.
+/// Returns a table of `rows`, and a paragraph for each of the `others` that has some of them.
 fn describe<'a>(mut rows: Vec<&Row>, others: impl Iterator<Item = &'a str>, commands: &Commands) -> String {
-    let mut shared_lines = String::new();
+    let mut paragraphs = Vec::new();
     for other in others {
         let theirs =
             commands.get(other).unwrap_or_else(|| panic!("a marker names `{other}`, which is no command"));
@@ -99,14 +99,12 @@ fn describe<'a>(mut rows: Vec<&Row>, others: impl Iterator<Item = &'a str>, comm
         assert!(!shared.is_empty(), "a marker names `{other}`, which shares no option with its section");
         rows.retain(|row| !theirs.contains(row));
         let anchor = other.replace(' ', "-");
-        let _ =
-            writeln!(shared_lines, "Options as in [`{other}`](#millpond-{anchor}): {}.", shared.join(", "));
+        paragraphs.push(format!("Options as in [`{other}`](#millpond-{anchor}): {}.\n", shared.join(", ")));
     }
-    match (rows.is_empty(), shared_lines.is_empty()) {
-        (true, _) => shared_lines,
-        (false, true) => table(&rows),
-        (false, false) => format!("{}\n{shared_lines}", table(&rows)),
+    if !rows.is_empty() {
+        paragraphs.insert(0, table(&rows));
     }
+    paragraphs.join("\n")
 }
 
 /// Formats a table without its empty columns.
@@ -135,7 +133,13 @@ fn row(option: &Arg) -> Option<Row> {
     let (meaning, default) = match help.split_once(" [default: ") {
         Some((before, rest)) => {
             let (default, after) = rest.split_once(']').expect("a closing bracket");
-            (markdown(&format!("{before}{after}")), markdown(default))
+            let is_value = !default.contains(' ')
+                && default.starts_with(|first: char| first.is_ascii_digit())
+                || default == "default";
+            (
+                markdown(&format!("{before}{after}")),
+                if is_value { format!("`{default}`") } else { markdown(default) },
+            )
         }
         None => (markdown(&help), default_value(option)),
     };

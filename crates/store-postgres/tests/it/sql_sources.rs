@@ -3,7 +3,7 @@
 //! Text is compared and not catalogs, because a view's `t.*` would expand differently after each new column of its table.
 
 use std::fs;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use millpond_test_postgres::Cluster;
 
@@ -68,6 +68,13 @@ fn each_function_and_view_has_one_source_file_and_no_function_is_public() {
         rows.iter().map(|row| (row[0].clone().expect("a kind"), row[1].clone().expect("a name"))).collect();
     objects.sort();
     assert_eq!(objects, sources(Path::new(PACKAGE)));
+
+    // The checks of the text read the folder, but the server runs only the steps that it lists.
+    let applied =
+        sql("select to_char(number, 'FM0000') || '_' || name from millpond.migration order by number");
+    let stem = |path: &PathBuf| vec![path.file_stem().map(|stem| stem.to_string_lossy().into_owned())];
+    let written: Vec<_> = files(&Path::new(PACKAGE).join("migrations")).iter().map(stem).collect();
+    assert_eq!(applied, written, "list each migration in src/schema.rs");
 
     let public = sql("select proname from pg_proc where pronamespace = 'millpond'::regnamespace \
          and has_function_privilege('public', oid, 'execute')");
