@@ -32,6 +32,42 @@ fn every_option_of_the_http_api_is_in_sql() {
 }
 
 #[test]
+fn every_option_that_a_queue_passes_on_is_stored() {
+    let mut world = World::new();
+    world.create("other", &json!({}));
+    let options = json!({
+        "dead_letter": "other", "delete_after": "61s", "expire_in": "62s", "heartbeat": "13s", "on_complete": "other",
+        "rerun_lost": true, "retention": "64s", "retry_backoff": true, "retry_delay": "5s", "retry_delay_max": "66s",
+        "retry_factor_permille": 1_500, "retry_limit": 7,
+    });
+    let names = |object: &Value| object.as_object().expect("an object").keys().cloned().collect::<Vec<_>>();
+    let document = world.client.call("GET", "/openapi.json", &[], None).expect("it is served");
+    let schemas = &document["components"]["schemas"];
+    let mut inherited = names(&schemas["JobQueueInput"]["properties"]);
+    inherited.retain(|name| {
+        schemas["JobSendInput"]["properties"]["jobs"]["items"]["properties"][name].is_object()
+    });
+    assert_eq!(names(&options), inherited, "give each option a value that is not its default");
+
+    let mut queue = world.create("own", &options);
+    let mut schedule =
+        world.post("jobQueues/q:schedule", &json!({"expression": "0 0 29 2 *", "job": options}));
+    let (inheriting, over_http) = (world.send("own", &json!({})), world.send("q", &options));
+    let from_sql = world.sql.value(&format!("select millpond.send_job('q', '1', '{options}')"));
+    for (place, shown) in [
+        ("queue", queue["spec"].take()),
+        ("schedule", schedule["job"].take()),
+        ("inheriting job", world.job("own", &inheriting)),
+        ("job sent over HTTP", world.job("q", &over_http)),
+        ("job sent from SQL", world.job("q", &from_sql)),
+    ] {
+        for name in &inherited {
+            assert_eq!(shown[name], options[name], "{name} of the {place}");
+        }
+    }
+}
+
+#[test]
 fn the_view_shows_the_limits_of_a_queue() {
     let mut world = World::new();
     let (whole, group) = (json!({"max": 5, "per": "1s"}), json!({"max": 2, "per": "60s"}));
