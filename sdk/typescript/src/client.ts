@@ -1,20 +1,17 @@
 /** The native client. */
 
 import { call, pages } from './api.js'
-import { createdIds } from './batching.js'
 import { now, until } from './clock.js'
 import { connect, warnIfOverridden, type Connection, type ConnectOptions } from './connection.js'
-import { fromWire, rethrowWithClientField, toWire } from './convert.js'
 import { hasCode, invalidField, refuseUnknown } from './errors.js'
 import { JobQueue } from './job-queue.js'
 import { MessageBatcher } from './message-batching.js'
+import { publish, sendFlow } from './multi-queue.js'
 import { segment } from './paths.js'
 import { Queue } from './queue.js'
 import { STOP_MARGIN_MS } from './retry.js'
 import { nativeTracing, Session } from './session.js'
-import { postJobs } from './tracing/carrier.js'
 import type * as T from './types.js'
-import type { FlowJobInput, JobInput } from './wire-parts.js'
 import { stopTimeoutMs, type StopOptions } from './worker.js'
 
 const OPTIONS = [
@@ -106,18 +103,7 @@ export class Millpond {
 
   /** Sends jobs as `flow` does, and also returns the ID of the flow. */
   async sendFlow<Ref extends string>(jobs: readonly (T.FlowJob & { ref: Ref })[]): Promise<T.SentFlow<Ref>> {
-    if (!Array.isArray(jobs)) throw invalidField('jobs', jobs, 'an array')
-    const inputs = jobs.map((job: T.FlowJob) => toWire<FlowJobInput>(job))
-    const queues = new Set(inputs.map(({ queue }) => queue))
-    const destination = queues.size === 1 ? inputs[0]?.queue : undefined
-    const post = async (carrier?: T.TraceContext) => {
-      const posting = postJobs(this.#connection, '/jobs:flow', carrier, (prepare) => ({ jobs: inputs.map(prepare) }))
-      // The keys of the response are the caller's refs, so it bypasses the conversion of names.
-      const sent = (await posting.catch(rethrowWithClientField)) as { flow_id: string; ids: Record<Ref, string> }
-      return { flowId: sent.flow_id, ids: sent.ids }
-    }
-    const idsOf = ({ ids }: T.SentFlow) => Object.values(ids)
-    return this.#session.tracing.send<T.SentFlow<Ref>>({ name: 'flow', destination, jobs: inputs, idsOf }, post)
+    return sendFlow(this.#session, jobs)
   }
 
   /** Returns a flow with the states of its jobs, or undefined if none of them is stored. */
@@ -132,14 +118,7 @@ export class Millpond {
 
   /** Sends a job to every queue that subscribes to `event`, in one commit. */
   async publish(event: string, data?: unknown, options: T.SendOptions = {}): Promise<T.PublishResult[]> {
-    const job = toWire<JobInput>({ ...options, data })
-    const post = async (carrier?: T.TraceContext) => {
-      const posting = postJobs(this.#connection, '/jobs:publish', carrier, (prepare) => ({ event, job: prepare(job) }))
-      const response = await posting.catch((error) => rethrowWithClientField(error, /^job\./))
-      return fromWire<{ results: T.PublishResult[] }>(response).results
-    }
-    const send = { name: 'publish', destination: event, jobs: [job], idsOf: createdIds }
-    return this.#session.tracing.send<T.PublishResult[]>(send, post)
+    return publish(this.#session, event, data, options)
   }
 
   /** Waits until the server has done all work that is due: expiry, retention and schedules. */

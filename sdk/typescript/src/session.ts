@@ -2,7 +2,9 @@
 
 import { JobBatcher } from './batching.js'
 import type { Connection } from './connection.js'
+import { Listeners } from './events.js'
 import type { Lease } from './lease.js'
+import { Chains } from './middleware.js'
 import { ReportChannel } from './reporter.js'
 import { Instrumentation } from './tracing/instrumentation.js'
 import { TransientMap } from './transient-map.js'
@@ -28,6 +30,8 @@ export class Session {
   readonly watchers: Watchers
   readonly reports: ReportChannel
   readonly tracing: Instrumentation
+  readonly middleware = new Chains()
+  readonly listeners = new Listeners()
   readonly workers = new Set<Worker>()
   /** The leases of running attempts, by job ID. */
   readonly leases = new TransientMap<string, Lease>()

@@ -1,0 +1,44 @@
+/** The events for the attempts that a client's workers have ended. */
+
+import { invalidField } from './errors.js'
+import type { ActiveJob } from './types.js'
+
+export interface CompletedEvent {
+  readonly job: ActiveJob
+  readonly output: unknown
+  /** How long the handler ran. */
+  readonly durationMs: number
+}
+
+export interface FailureEvent {
+  readonly job: ActiveJob
+  /** What the handler threw, or a `MillpondError` such as `handler_timeout`. */
+  readonly error: unknown
+  /** How long the handler ran. */
+  readonly durationMs: number
+}
+
+/** Each is emitted once the server has stored the attempt's end. */
+export interface AttemptEvents {
+  completed: CompletedEvent
+  /** The attempt failed, and the job has retries left. */
+  retried: FailureEvent
+  /** The attempt failed, and was the job's last. */
+  failed: FailureEvent
+}
+
+export type Listener<Name extends keyof AttemptEvents> = (event: AttemptEvents[Name]) => unknown
+
+export class Listeners {
+  readonly #byName: { [Name in keyof AttemptEvents]: Set<Listener<Name>> } = {
+    completed: new Set(),
+    retried: new Set(),
+    failed: new Set()
+  }
+
+  /** Returns the listeners of an event, which the caller may change. */
+  of<Name extends keyof AttemptEvents>(name: Name): Set<Listener<Name>> {
+    if (!Object.hasOwn(this.#byName, name)) throw invalidField('event', name, 'completed, retried or failed')
+    return this.#byName[name]
+  }
+}
