@@ -6,7 +6,7 @@ import { checkInteger, hasCode, invalidField, messageOf, MillpondError } from '.
 import { decode } from './response.js'
 import { RETRY_MS } from './retry.js'
 import { withoutTracing } from './tracing/api.js'
-import { Transport, type Method, type Request } from './transport.js'
+import { Transport, type Endpoint, type Method, type Request } from './transport.js'
 import { VERSION } from './version.js'
 
 const DEFAULT_URL = 'http://127.0.0.1:8400'
@@ -65,7 +65,10 @@ export interface ConnectOptions {
    * `MILLPOND_DIRECT_DATABASE_URL`.
    */
   directDatabaseUrl?: string
-  /** PostgreSQL schema of the attached server. Default: `millpond`. */
+  /**
+   * The server's PostgreSQL schema: where an attached server stores its data, and where calls with `db` write.
+   * Default: `millpond`.
+   */
   databaseSchema?: string
   /**
    * How long a call may take, including its retries. A long poll's wait is added. Default: 30 s, except that `connect`
@@ -75,8 +78,8 @@ export interface ConnectOptions {
   /** @internal Whether an unreachable `url` fails `connect` without a retry. */
   failsFast?: boolean
   /**
-   * Called when the attached server crashes or cannot be restarted, and when `MILLPOND_URL` overrides an option.
-   * Default: a process warning.
+   * Called when the attached server or the heartbeat thread crashes or cannot be started, and when `MILLPOND_URL`
+   * overrides an option. Default: a process warning.
    */
   onWarning?: (message: string, data: Record<string, unknown>) => void
 }
@@ -105,6 +108,14 @@ export interface RequestOptions {
   raw?: boolean
 }
 
+/** What another thread needs to send requests as the connection does, and where its failures are reported. */
+export interface Route extends Endpoint, Pick<ConnectOptions, 'onWarning'> {
+  /** The path of the environment, which precedes that of a request. */
+  prefix: string
+  /** The headers of a request with a JSON body. They include the access key. */
+  headers: Record<string, string>
+}
+
 /** An idle connection does not keep the process alive. */
 export interface Connection {
   readonly environment: string | undefined
@@ -114,6 +125,10 @@ export interface Connection {
   readonly server: { address: string; port?: number }
   /** The timeout that the application chose, if any. */
   readonly requestTimeoutMs: number | undefined
+  /** The server's PostgreSQL schema, if the application named it. */
+  readonly databaseSchema?: string
+  /** Returns how another thread can reach the server. */
+  route(): Promise<Route>
   /** Returns the deadline of a call that starts now. */
   deadline(timeoutMs?: number): number
   /** Sends a request to a path below the environment. Retries transient failures until its deadline. */
@@ -131,7 +146,7 @@ export interface Connection {
  * certificate authorities to trust, as PEM.
  */
 export async function connect(options: ConnectOptions = {}, ca?: string): Promise<Connection> {
-  const { environment, requestTimeoutMs } = options
+  const { environment, requestTimeoutMs, databaseSchema, onWarning } = options
   checkRequestTimeout(requestTimeoutMs)
   if (environment !== undefined && !ENVIRONMENT.test(environment)) {
     throw invalidField('environment', environment, 'orgs/ORG/projects/PROJECT/envs/ENV')
@@ -143,15 +158,17 @@ export async function connect(options: ConnectOptions = {}, ca?: string): Promis
     })
   }
   const url = options.url ?? (process.env.MILLPOND_URL || undefined)
-  if (options.databaseSchema !== undefined && options.database === undefined) {
-    throw invalidField('databaseSchema', options.databaseSchema, 'database to be set too')
+  if (databaseSchema !== undefined) {
+    if (typeof databaseSchema !== 'string') throw invalidField('databaseSchema', databaseSchema, 'a schema name')
+    if (options.dataDir !== undefined && url === undefined && options.database === undefined)
+      throw invalidField('databaseSchema', databaseSchema, 'database or url in place of dataDir')
   }
   if (options.directDatabaseUrl !== undefined && options.database === undefined) {
     const message = "directDatabaseUrl needs the application's own database settings too, and no dataDir"
     throw new MillpondError('invalid_field', message, { field: 'directDatabaseUrl' })
   }
   warnIfOverridden(options, 'dataDir')
-  const settings = { environment, apiKey, requestTimeoutMs }
+  const settings = { environment, apiKey, requestTimeoutMs, databaseSchema, onWarning }
   if (url === undefined && (options.database !== undefined || options.dataDir !== undefined)) {
     // Imported here so that clients of a separate server do not load node-postgres.
     const attachment = await (await import('./attached/index.js')).attach(options)
@@ -233,6 +250,8 @@ class HttpConnection implements Connection {
   readonly environment: string | undefined
   readonly attached: boolean
   readonly requestTimeoutMs: number | undefined
+  readonly databaseSchema: string | undefined
+  readonly #onWarning: ConnectOptions['onWarning']
   readonly #attachment: Attachment | undefined
   readonly #transport: Transport
   readonly #base: string
@@ -248,12 +267,16 @@ class HttpConnection implements Connection {
     {
       environment,
       apiKey,
-      requestTimeoutMs
-    }: Pick<ConnectOptions, 'environment' | 'apiKey' | 'requestTimeoutMs'>,
+      requestTimeoutMs,
+      databaseSchema,
+      onWarning
+    }: Pick<ConnectOptions, 'environment' | 'apiKey' | 'requestTimeoutMs' | 'databaseSchema' | 'onWarning'>,
     attachment?: Attachment
   ) {
     this.environment = environment
     this.requestTimeoutMs = requestTimeoutMs
+    this.databaseSchema = databaseSchema
+    this.#onWarning = onWarning
     this.attached = attachment !== undefined
     this.#attachment = attachment
     this.#transport = transport
@@ -266,6 +289,11 @@ class HttpConnection implements Connection {
 
   get server(): Connection['server'] {
     return this.#transport.server
+  }
+
+  route(): Promise<Route> {
+    const { endpoint } = this.#transport
+    return Promise.resolve({ ...endpoint, prefix: this.#prefix, headers: this.#jsonHeaders, onWarning: this.#onWarning })
   }
 
   deadline(timeoutMs = this.requestTimeoutMs ?? REQUEST_TIMEOUT_MS): number {

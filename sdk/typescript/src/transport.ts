@@ -44,7 +44,17 @@ interface Dedicated {
   socket?: Socket
 }
 
+/** How to connect to the server without the transport. */
+export interface Endpoint {
+  origin: string
+  /** The certificate authorities to trust in place of Node's, as PEM. */
+  ca: string[] | undefined
+  /** Returns the Unix socket to use, if any. That of an attached server can change after a takeover. */
+  socketPath(): string | undefined
+}
+
 export class Transport {
+  readonly endpoint: Endpoint
   readonly #origin: string
   readonly #attached: Attachment['server'] | undefined
   readonly #connector: buildConnector.connector
@@ -60,9 +70,12 @@ export class Transport {
     this.#origin = origin
     this.#attached = attached
     const trust = ca === undefined ? {} : { ca: [...rootCertificates, ca] }
+    // The socket of the latest connection, which is cheaper to read than the attachment's.
+    let socketPath = attached?.socketPath
+    this.endpoint = { origin, ca: trust.ca, socketPath: () => socketPath }
     this.#connector = withTimeout(
       attached
-        ? (options, done) => buildConnector({ socketPath: attached.socketPath, timeout: 0 })(options, done)
+        ? (options, done) => buildConnector({ socketPath: (socketPath = attached.socketPath), timeout: 0 })(options, done)
         : buildConnector({ ...trust, timeout: 0 })
     )
     this.#shared = new Pool(origin, {
