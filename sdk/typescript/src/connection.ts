@@ -292,8 +292,8 @@ class HttpConnection implements Connection {
   }
 
   route(): Promise<Route> {
-    const { endpoint } = this.#transport
-    return Promise.resolve({ ...endpoint, prefix: this.#prefix, headers: this.#jsonHeaders, onWarning: this.#onWarning })
+    const own = { prefix: this.#prefix, headers: this.#jsonHeaders, onWarning: this.#onWarning }
+    return Promise.resolve({ ...this.#transport.endpoint, ...own })
   }
 
   deadline(timeoutMs = this.requestTimeoutMs ?? REQUEST_TIMEOUT_MS): number {

@@ -75,7 +75,10 @@ export class Transport {
     this.endpoint = { origin, ca: trust.ca, socketPath: () => socketPath }
     this.#connector = withTimeout(
       attached
-        ? (options, done) => buildConnector({ socketPath: (socketPath = attached.socketPath), timeout: 0 })(options, done)
+        ? (options, done) => {
+            socketPath = attached.socketPath
+            return buildConnector({ socketPath, timeout: 0 })(options, done)
+          }
         : buildConnector({ ...trust, timeout: 0 })
     )
     this.#shared = new Pool(origin, {
