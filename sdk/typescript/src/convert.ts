@@ -27,6 +27,10 @@ const DURATIONS = new Set([
   ...['visibility_timeout', 'max_wait', 'ttl', 'initial', 'per', 'dedup_window']
 ])
 
+const DB_REFUSAL =
+  'db is not an option here; only sends, flows, publish and complete can join a transaction, with db in the options ' +
+  'of the whole call'
+
 /** `max` is a duration in a backoff, and a count in a rate limit. */
 function isDuration(key: string, parent?: string): boolean {
   return DURATIONS.has(key) || (key === 'max' && parent === 'backoff')
@@ -50,6 +54,7 @@ export function toWire<Body = Record<string, unknown>>(options: object, parent?:
   const body: Record<string, unknown> = {}
   for (const [name, value] of Object.entries(options)) {
     if (value === undefined) continue
+    if (name === 'db') throw new MillpondError('unknown_field', DB_REFUSAL, { field: name })
     const snake = /[A-Z]/.test(name) ? name.replace(/[A-Z]/g, (letter) => `_${letter.toLowerCase()}`) : name
     if (snake.endsWith('_ms') && isDuration(snake.slice(0, -3), parent)) {
       body[snake.slice(0, -3)] = value === null ? null : duration(name, value)
@@ -114,7 +119,7 @@ function milliseconds(field: Field, text: string): number {
   return ms
 }
 
-function clientField(key: string, parent?: string): Field {
+export function clientField(key: string, parent?: string): Field {
   const name = key.replace(/_([a-z])/g, (_, letter: string) => letter.toUpperCase())
   if (isDuration(key, parent)) return { name: `${name}Ms`, kind: 'duration' }
   return { name, kind: VERBATIM.has(key) ? 'verbatim' : TIME.test(key) ? 'time' : 'other' }

@@ -6,6 +6,7 @@ import { checkRequestTimeout, type Connection } from './connection.js'
 import { fromWire, rethrowWithClientField, toWire } from './convert.js'
 import { hasCode, invalidField, refuseUnknown } from './errors.js'
 import type { BatchHandler, BatchHandlerContext, Handler, JobContext } from './handler.js'
+import { throughMiddleware } from './outgoing.js'
 import { jobQueuePath, segment } from './paths.js'
 import { readRelatives } from './relatives.js'
 import { JOBS_PER_REQUEST } from './request-limits.js'
@@ -13,6 +14,7 @@ import { waitForResult } from './result.js'
 import type { Session } from './session.js'
 import { isError, storedError } from './stored-error.js'
 import { postJobs, withCarrier } from './tracing/carrier.js'
+import { completeInTransaction, sendInTransaction, type Db, type InTransaction } from './transactions/index.js'
 import type * as T from './types.js'
 import type { JobInput } from './wire-parts.js'
 import type { JobFetchInput } from './wire.js'
@@ -20,6 +22,8 @@ import { Worker, type BatchWorkerOptions, type WorkerOptions } from './worker.js
 
 /** Declared so that an option which the call does not have is refused instead of ignored. */
 type NoOptions = Record<string, never>
+type NoTransaction = { db?: undefined }
+type SendOptions = T.SendOptions & T.RequestTimeout
 type SettleVerb = 'complete' | 'fail' | 'touch' | 'cancel' | 'resume' | 'retry' | 'delete' | 'release'
 type Targets = T.JobTarget | readonly T.JobTarget[]
 type Target = { id: string; leaseGeneration?: string; abort?: true }
@@ -105,7 +109,32 @@ export class JobQueue<Data = unknown, Output = unknown> {
   }
 
   /** Sends one job. Concurrent sends to a queue share requests and are stored in the order of the calls. */
-  async send(data: Data, options: T.SendOptions & T.RequestTimeout = {}): Promise<T.SendResult> {
+  send(data: Data, options?: SendOptions & NoTransaction): Promise<T.SendResult>
+  /** Sends one job, which with `db` exists only once that transaction commits. */
+  send(data: Data, options: SendOptions & InTransaction): Promise<T.SendResult | T.PendingSendResult>
+  // Repeated because `ReturnType` and `Parameters` read the last signature.
+  send(data: Data, options?: SendOptions): Promise<T.SendResult>
+  send(data: Data, options: SendOptions & InTransaction = {}): Promise<T.SendResult | T.PendingSendResult> {
+    const isPlain = options?.db === undefined && this.#session.middleware.send.isEmpty
+    return isPlain ? this.#send(data, options) : this.#sendIndirectly(data, options)
+  }
+
+  async #sendIndirectly(data: Data, options: SendOptions & InTransaction) {
+    if (typeof options !== 'object' || options === null || Array.isArray(options)) {
+      throw invalidField('options', options, 'an object')
+    }
+    const { db, requestTimeoutMs, ...job }: T.NewJob<Data> & T.RequestTimeout & InTransaction = options
+    checkRequestTimeout(requestTimeoutMs)
+    if (job.data !== undefined) throw invalidField('options.data', job.data, 'data as the first argument')
+    return throughMiddleware(this.#session, this.name, [{ ...job, data }], async (jobs) => {
+      const { data: payload, ...changed } = jobs[0]!
+      if (db === undefined) return this.#send(payload, { ...changed, requestTimeoutMs })
+      const call = { timeoutMs: requestTimeoutMs, pathOf: () => '' }
+      return (await sendInTransaction(this.#session, db, this.name, [toWire(jobs[0]!)], call))[0]!
+    })
+  }
+
+  async #send(data: Data, options: SendOptions): Promise<T.SendResult> {
     const { request_timeout_ms: timeoutMs, ...job } = toWire<JobInput & { request_timeout_ms?: number }>(
       options
     )
@@ -123,14 +152,30 @@ export class JobQueue<Data = unknown, Output = unknown> {
   }
 
   /** Sends any number of jobs. Each request, of up to 1,000 jobs and 16 MiB, is atomic. */
-  async sendAll(jobs: readonly T.NewJob<Data>[], options: T.RequestTimeout = {}): Promise<T.SendResult[]> {
-    refuseUnknown(options, ['requestTimeoutMs'])
-    checkRequestTimeout(options.requestTimeoutMs)
-    const inputs = jobs.map((job) => toWire<JobInput>(job))
+  sendAll(jobs: readonly T.NewJob<Data>[], options?: T.RequestTimeout & NoTransaction): Promise<T.SendResult[]>
+  /** Sends any number of jobs, which with `db` exist only once that transaction commits. */
+  sendAll(
+    jobs: readonly T.NewJob<Data>[],
+    options: T.RequestTimeout & InTransaction
+  ): Promise<(T.SendResult | T.PendingSendResult)[]>
+  sendAll(jobs: readonly T.NewJob<Data>[], options?: T.RequestTimeout): Promise<T.SendResult[]>
+  async sendAll(jobs: readonly T.NewJob<Data>[], options: T.RequestTimeout & InTransaction = {}) {
+    refuseUnknown(options, ['requestTimeoutMs', 'db'])
+    const { requestTimeoutMs: timeoutMs, db } = options
+    checkRequestTimeout(timeoutMs)
+    const send = (changed: typeof jobs): Promise<(T.SendResult | T.PendingSendResult)[]> => {
+      const inputs = changed.map((job) => toWire<JobInput>(job))
+      if (db === undefined) return this.#sendAll(inputs, timeoutMs)
+      return sendInTransaction(this.#session, db, this.name, inputs, { timeoutMs })
+    }
+    return throughMiddleware(this.#session, this.name, jobs, send)
+  }
+
+  #sendAll(inputs: JobInput[], timeoutMs: number | undefined): Promise<T.SendResult[]> {
     const send = { name: 'send', destination: this.name, jobs: inputs, idsOf: createdIds }
     return this.#session.tracing.send<T.SendResult[]>(send, async (carrier) => {
       const traced = carrier ? inputs.map((job) => withCarrier(job, carrier)) : inputs
-      const sending = this.#session.batcher.sendAll(this.name, traced, options.requestTimeoutMs)
+      const sending = this.#session.batcher.sendAll(this.name, traced, timeoutMs)
       return fromWire(await sending.catch(rethrowWithClientField))
     })
   }
@@ -161,9 +206,31 @@ export class JobQueue<Data = unknown, Output = unknown> {
     return this.#session.tracing.receive(this.name, fetch, (jobs) => jobs)
   }
 
-  /** Completes active jobs, and with `includeQueued` also waiting ones. Returns the IDs of the affected jobs. */
-  complete(jobs: Targets, options: { output?: Output; includeQueued?: boolean } = {}): Promise<string[]> {
-    return this.#settle('complete', jobs, options)
+  /**
+   * Completes active jobs, and with `includeQueued` also waiting ones. Returns the IDs of the affected jobs. With `db`
+   * it takes fetched jobs, and rejects with `lease_lost` if an attempt has ended, so that the transaction rolls back.
+   */
+  complete(
+    jobs: Targets,
+    options: { output?: Output; includeQueued?: boolean } & InTransaction = {}
+  ): Promise<string[]> {
+    if (options?.db === undefined) return this.#settle('complete', jobs, options)
+    return this.#completeIn(options.db, jobs, options)
+  }
+
+  async #completeIn(db: Db, targets: Targets, options: { output?: Output }): Promise<string[]> {
+    refuseUnknown(options, ['db', 'output'])
+    const jobs = [targets].flat().map((job) => {
+      if (typeof job !== 'string' && typeof job?.leaseGeneration === 'string') return job as T.ActiveJob
+      throw invalidField('jobs', job, 'fetched jobs, because db can complete only a known attempt')
+    })
+    await this.#session.tracing.settle('complete', this.name, jobs, async () => {
+      for (const { id, leaseGeneration } of jobs) {
+        await completeInTransaction(this.#session, db, { queue: this.name, id, leaseGeneration }, options.output)
+      }
+    })
+    this.#session.noteSettled(this.name, jobs)
+    return jobs.map(({ id }) => id)
   }
 
   /**
@@ -222,6 +289,11 @@ export class JobQueue<Data = unknown, Output = unknown> {
 
   /** Changes waiting jobs. */
   async updateJobs(target: T.UpdateTarget, changes: T.JobChanges<Data>): Promise<T.UpdateResult> {
+    if (!target?.upsert) return this.#updateJobs(target, changes)
+    return throughMiddleware(this.#session, this.name, [changes], (jobs) => this.#updateJobs(target, jobs[0]!))
+  }
+
+  async #updateJobs(target: T.UpdateTarget, changes: T.JobChanges<Data>): Promise<T.UpdateResult> {
     const [body, job] = [toWire({ ...target }), toWire<JobInput>(changes)]
     const post = async (carrier?: T.TraceContext) => {
       const path = `${this.#path}:update`

@@ -102,6 +102,12 @@ export type SendResult =
       /** The job that caused the refusal. */ existingId?: string
     }
 
+/**
+ * A job that was sent in a transaction. The server checks keys and policies after the commit, and stores a job that
+ * they refuse as cancelled.
+ */
+export type PendingSendResult = { id: string; created: undefined }
+
 export type PublishResult = SendResult & { queue: string }
 
 export interface Job<Data = unknown, Output = unknown> extends StoredJobOptions {
@@ -454,6 +460,13 @@ export interface FlowJob extends NewJob<unknown> {
 export interface SentFlow<Ref extends string = string> {
   /** The ID to pass to `getFlow`. Servers before 0.3.0 return none. */
   flowId: string
+  /** The IDs of the jobs by `ref`. */
+  ids: Record<Ref, string>
+}
+
+/** A flow that was sent in a transaction. It gets its ID after the commit: read `flowId` from one of its jobs. */
+export interface PendingFlow<Ref extends string = string> {
+  flowId: undefined
   /** The IDs of the jobs by `ref`. */
   ids: Record<Ref, string>
 }

@@ -3,7 +3,16 @@
 export { PgBoss } from './boss.js'
 export * from './constants.js'
 export { addBins, percentile } from './histogram.js'
-export * from './orm.js'
+export { fromBunSql, fromDrizzle, fromKnex, fromKysely, fromPrisma } from '../transactions/adapters.js'
+export type {
+  BunReservedSqlLike,
+  BunSqlLike,
+  DrizzleSqlTagLike,
+  DrizzleTransactionLike,
+  KnexTransactionLike,
+  KyselyTransactionLike,
+  PrismaTransactionLike
+} from '../transactions/adapters.js'
 export type { JobDataSelector, JobSelector, JobSpyInterface, JobSpyState, SpyJob } from './spy.js'
 export type * from './types/index.js'
 export {

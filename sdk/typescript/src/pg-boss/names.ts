@@ -34,6 +34,4 @@ export function queuePath(name: string): string {
   return jobQueuePath(queueId(name))
 }
 
-export function quoteIdentifier(name: string): string {
-  return `"${name.replaceAll('"', '""')}"`
-}
+export { quoteIdentifier } from '../transactions/sql.js'

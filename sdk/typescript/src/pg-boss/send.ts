@@ -4,8 +4,9 @@ import assert from 'node:assert'
 import { createdIds } from '../batching.js'
 import { hasCode } from '../errors.js'
 import { newJobId } from '../ids.js'
-import { BYTES_PER_REQUEST, JOBS_PER_REQUEST } from '../request-limits.js'
+import { JOBS_PER_REQUEST } from '../request-limits.js'
 import { postJobs, withCarrier } from '../tracing/carrier.js'
+import { statementChunks } from '../transactions/sql.js'
 import type { TraceContext } from '../types.js'
 import type { JobInput, SendOutcome } from '../wire-parts.js'
 import type * as wire from '../wire.js'
@@ -78,23 +79,6 @@ async function sendInTransaction(
   const jobs = inputs.map((job) => ({ ...job, id: job.id ?? newJobId(), trace_context: context }))
   for (const chunk of statementChunks(jobs)) await runSql(session, db, 'send', queue, [chunk])
   return jobs.map(({ id }) => ({ id, created: true }))
-}
-
-/** Splits jobs to fit `send_jobs`. Half its limit leaves room for the spaces that PostgreSQL adds to JSON. */
-function* statementChunks(jobs: JobInput[]): Generator<JobInput[]> {
-  let chunk: JobInput[] = []
-  let bytes = 0
-  for (const job of jobs) {
-    const size = Buffer.byteLength(JSON.stringify(job))
-    if (chunk.length === JOBS_PER_REQUEST || (chunk.length > 0 && bytes + size > BYTES_PER_REQUEST / 2)) {
-      yield chunk
-      chunk = []
-      bytes = 0
-    }
-    chunk.push(job)
-    bytes += size
-  }
-  if (chunk.length > 0) yield chunk
 }
 
 function checkKeys(queue: wire.JobQueue, jobs: JobInput[]): void {

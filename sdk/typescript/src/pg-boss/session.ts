@@ -30,8 +30,6 @@ export class Session extends ClientSession {
   readonly pauseWarnings = new Map<string, { pausedAt: number; warnedAt: number }>()
   /** Whether `start()` found pg-boss's tables in the schema. */
   hasOldTables = false
-  /** Whether the server's SQL functions are known to accept a trace context. */
-  hasTracingInSql = false
   readonly #queues = new Map<string, { queue: wire.JobQueue; expires: number }>()
 
   static async open(host: Host): Promise<Session> {

@@ -2,6 +2,7 @@
 
 import assert from 'node:assert'
 import { SQL_RENEWALS_MAX, type Lease } from '../lease.js'
+import { allowSqlSettlement } from '../transactions/sql.js'
 import type { JobReference } from '../wire-parts.js'
 import type * as wire from '../wire.js'
 import { generations, toOutput } from './job-mapping.js'
@@ -22,9 +23,6 @@ export type Method = 'complete' | 'fail' | 'touch' | 'cancel' | 'resume' | 'retr
  * A job that the handler settles is removed, so that the worker does not settle it again.
  */
 export const heldByTransaction = new WeakMap<Db, { name: string; leases: Map<string, Lease> }>()
-
-/** The queues, by `uid`, on which this process has allowed settlement from SQL. */
-const sqlSettlementAllowed = new WeakMap<Session, Set<string>>()
 
 export async function settle(
   session: Session,
@@ -125,7 +123,9 @@ export async function settleInTransaction(
     affected = await run('cancel', [...bare, ...(await run('touch', fenced))])
   } else {
     const attempts = [...fenced, ...(await currentAttempts(session, verb, name, bare))]
-    if (verb !== 'touch') await allowSqlSettlement(session, name, queue.uid)
+    if (verb !== 'touch') {
+      await allowSqlSettlement(session.connection, queue, (body) => session.post(name, 'fetch', body, true))
+    }
     affected = await run(verb, attempts)
   }
   if (verb !== 'touch') for (const { id } of affected) held?.delete(id)
@@ -154,11 +154,4 @@ async function currentAttempts(
     }
   }
   return attempts
-}
-
-async function allowSqlSettlement(session: Session, name: string, uid: string): Promise<void> {
-  const allowed = sqlSettlementAllowed.get(session) ?? new Set()
-  if (allowed.has(uid)) return
-  await session.post(name, 'fetch', { max_jobs: 0, settled_by_sql: true }, true)
-  sqlSettlementAllowed.set(session, allowed.add(uid))
 }

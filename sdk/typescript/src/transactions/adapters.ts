@@ -1,6 +1,6 @@
 /** Adapters that turn a transaction of an ORM or query builder into a `db` option. */
 
-import type { Db } from './types/index.js'
+import type { Db } from '../pg-boss/types/database.js'
 
 type Rows = { rows: unknown[] } | unknown[]
 
@@ -64,7 +64,7 @@ export function fromBunSql(transaction: BunSqlLike): Db {
 }
 
 /** Wraps a function whose result is either the rows or an object that holds them. */
-function adapter(run: (text: string, values: unknown[]) => PromiseLike<unknown>): Db {
+export function adapter(run: (text: string, values: unknown[]) => PromiseLike<unknown>): Db {
   return {
     async executeSql(text, values = []) {
       const result = (await run(text, values)) as Rows

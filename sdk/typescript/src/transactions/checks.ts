@@ -1,0 +1,90 @@
+/** Finds bad input before the SQL functions do, because their errors abort the caller's transaction. */
+
+import { fromWire } from '../convert.js'
+import { checkInteger, invalidField, messageOf, MillpondError, refuseUnknown } from '../errors.js'
+import type { NewJob } from '../types.js'
+import type { JobInput } from '../wire-parts.js'
+
+const DATA_BYTES_MAX = 4 << 20
+export const OUTPUT_BYTES_MAX = 1 << 20
+const DAY_MS = 86_400_000
+const CENTURY_MS = 36_525 * DAY_MS
+const UUID = /^[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}$/i
+/** The escapes that `jsonb` refuses. An escaped backslash is matched so that it is skipped. */
+const ESCAPE = /\\(?:\\|u0000|ud[89a-f][0-9a-f]{2})/g
+
+type Check = (field: string, value: unknown) => unknown
+
+const between = (least: number, most: number): Check => (field, value) =>
+  checkInteger(field, value as number, least, most)
+
+const boolean: Check = (field, value) => {
+  if (typeof value !== 'boolean') throw invalidField(field, value, 'a boolean')
+}
+
+const text = (most: number): Check => (field, value) => {
+  if (typeof value === 'string' && value !== '' && Buffer.byteLength(value) <= most) return
+  throw invalidField(field, value, `a string of 1 to ${most} bytes`, most)
+}
+
+const CHECKS: Record<keyof NewJob<unknown>, Check | undefined> = {
+  data: undefined,
+  id: (field, value) => {
+    if (typeof value !== 'string' || !UUID.test(value)) throw invalidField(field, value, 'a UUID')
+  },
+  priority: between(-(2 ** 31), 2 ** 31 - 1),
+  startAt: (field, value) => {
+    const isInRange = (value as Date).getTime() <= Date.now() + CENTURY_MS
+    if (!isInRange) throw invalidField(field, value, 'a date at most 100 years from now')
+  },
+  delayMs: between(0, CENTURY_MS),
+  singletonKey: text(1024),
+  throttleMs: between(1000, CENTURY_MS),
+  debounce: boolean,
+  dedupKey: text(1024),
+  dedupWindowMs: between(1000, CENTURY_MS),
+  group: undefined,
+  traceContext: undefined,
+  retryLimit: between(0, 2 ** 31 - 1),
+  retryDelayMs: between(0, CENTURY_MS),
+  retryBackoff: boolean,
+  retryDelayMaxMs: between(0, CENTURY_MS),
+  expireInMs: between(1000, 14 * DAY_MS),
+  retentionMs: between(1000, CENTURY_MS),
+  deleteAfterMs: between(0, CENTURY_MS),
+  heartbeatMs: between(1000, 14 * DAY_MS),
+  deadLetter: text(255),
+  retryFactorPermille: between(1000, 1_000_000),
+  onComplete: text(255),
+  rerunLost: boolean
+}
+const FIELDS = Object.keys(CHECKS) as (keyof typeof CHECKS)[]
+
+/** Checks each field on its own. `path` precedes the fields in errors, and `others` are further known fields. */
+export function checkJob({ data, ...input }: JobInput, path: string, others: string[] = []): void {
+  const job = fromWire<NewJob<unknown>>(input)
+  refuseUnknown(job, [...FIELDS, ...others])
+  for (const [name, value] of Object.entries(job)) {
+    if (value !== null) CHECKS[name as keyof typeof CHECKS]?.(path + name, value)
+    checkJson(path + name, value, DATA_BYTES_MAX)
+  }
+  checkJson(`${path}data`, data, DATA_BYTES_MAX)
+}
+
+/** Checks that `jsonb` can hold a value. */
+export function checkJson(field: string, value: unknown, bytesMax: number): void {
+  const refusal = (problem: string, details = {}) =>
+    new MillpondError('invalid_field', `${field} ${problem}`, { field, ...details })
+  let json: string
+  try {
+    json = JSON.stringify(value) ?? ''
+  } catch (cause) {
+    throw refusal(`is not JSON: ${messageOf(cause)}`, { cause })
+  }
+  const bytes = Buffer.byteLength(json)
+  if (bytes > bytesMax) {
+    throw refusal(`has ${bytes} bytes, expected at most ${bytesMax}`, { value: `${bytes}`, limit: `${bytesMax}` })
+  }
+  const escape = json.match(ESCAPE)?.find((found) => found !== '\\\\')
+  if (escape) throw refusal(`contains U+${escape.slice(2).toUpperCase()}, which a transaction cannot store`)
+}

@@ -1,0 +1,144 @@
+/** The native client's calls with the `db` option. */
+
+import { invalidField } from '../errors.js'
+import { newJobId } from '../ids.js'
+import { leaseLost, SQL_RENEWALS_MAX } from '../lease.js'
+import { jobQueuePath } from '../paths.js'
+import { JOBS_PER_REQUEST } from '../request-limits.js'
+import type { Session } from '../session.js'
+import { withCarrier, withoutCarrier } from '../tracing/carrier.js'
+import type { ActiveJob, PendingSendResult, TraceContext } from '../types.js'
+import type { FlowJobInput, JobInput } from '../wire-parts.js'
+import type { JobQueueList } from '../wire.js'
+import { checkJob, checkJson, OUTPUT_BYTES_MAX } from './checks.js'
+import type { Db } from './db.js'
+import { allowSqlSettlement, statementChunks } from './sql.js'
+import { Transaction } from './transaction.js'
+
+export type { Db, InTransaction } from './db.js'
+
+/** Returns the prefix of a job's fields in errors. */
+type PathOf = (index: number) => string
+
+const listPath: PathOf = (index) => `jobs[${index}].`
+
+/** @internal */
+export async function sendInTransaction(
+  session: Session,
+  db: Db,
+  queue: string,
+  inputs: JobInput[],
+  { timeoutMs, pathOf = listPath }: { timeoutMs: number | undefined; pathOf?: PathOf }
+): Promise<PendingSendResult[]> {
+  const transaction = new Transaction(session.connection, db, timeoutMs)
+  inputs.forEach((job, index) => checkJob(job, pathOf(index)))
+  const jobs = inputs.map(withId)
+  const run = async (carrier?: TraceContext) => {
+    for (const [index, job] of jobs.entries()) await checkQueues(transaction, queue, job, pathOf(index))
+    let sent = 0
+    for (const chunk of statementChunks(await traced(transaction, jobs, carrier))) {
+      await transaction.call('send', queue, chunk, (index) => pathOf(sent + index))
+      sent += chunk.length
+    }
+    return jobs.map(({ id }) => id)
+  }
+  const ids = await session.tracing.send<string[]>({ name: 'send', destination: queue, jobs, idsOf: (all) => all }, run)
+  return ids.map((id) => ({ id, created: undefined }))
+}
+
+/** @internal Returns the IDs by `ref`. */
+export async function flowInTransaction(
+  session: Session,
+  db: Db,
+  inputs: FlowJobInput[],
+  carrier: TraceContext | undefined
+): Promise<Record<string, string>> {
+  const transaction = new Transaction(session.connection, db)
+  const [first] = inputs
+  if (!first || inputs.length > JOBS_PER_REQUEST) {
+    throw invalidField('jobs.length', inputs.length, `1 to ${JOBS_PER_REQUEST}`, JOBS_PER_REQUEST)
+  }
+  const refs = inputs.map(({ ref }) => ref)
+  for (const [index, job] of inputs.entries()) {
+    const path = listPath(index)
+    checkJob(job, path, ['ref', 'queue', 'dependsOn', 'onParentFailure'])
+    if (!job.ref || refs.indexOf(job.ref) < index) throw invalidField(`${path}ref`, job.ref, 'a unique name')
+    const missing = [job.depends_on ?? []].flat().find((ref) => !refs.includes(ref))
+    if (missing !== undefined) throw invalidField(`${path}dependsOn`, missing, 'the ref of a job in the flow')
+    await checkQueues(transaction, job.queue, job, path)
+  }
+  const jobs = await traced(transaction, inputs.map(withId), carrier)
+  await transaction.call('flow', first.queue, jobs, listPath)
+  return Object.fromEntries(jobs.map(({ ref, id }) => [ref, id]))
+}
+
+/** @internal */
+export async function publishInTransaction(
+  session: Session,
+  db: Db,
+  event: string,
+  input: JobInput,
+  carrier: TraceContext | undefined
+): Promise<void> {
+  const transaction = new Transaction(session.connection, db)
+  if (typeof event !== 'string' || event === '') throw invalidField('event', event, 'a name')
+  checkJob(input, '')
+  // Any queue will do to verify the database, and without one there are no subscribers.
+  const page = await session.connection.request<JobQueueList>('GET', '/jobQueues', { query: { page_size: 1 } })
+  await transaction.check()
+  const [job] = await traced(transaction, [input], carrier)
+  for (const queue of page.job_queues) await transaction.call('publish', queue.id, { event, job })
+}
+
+/**
+ * @internal Completes an attempt when the transaction commits. Throws `lease_lost` if the attempt has ended, so that
+ * the caller rolls back.
+ */
+export async function completeInTransaction(
+  session: Session,
+  db: Db,
+  job: Pick<ActiveJob, 'queue' | 'id' | 'leaseGeneration'>,
+  output: unknown
+): Promise<void> {
+  const { connection } = session
+  const { queue, id, leaseGeneration } = job
+  const transaction = new Transaction(connection, db)
+  // JSON would turn it into null, which counts as no output.
+  if (typeof output === 'number' && !Number.isFinite(output)) throw invalidField('output', output, 'a JSON value')
+  checkJson('output', output, OUTPUT_BYTES_MAX)
+  await allowSqlSettlement(connection, await transaction.queue(queue), (body) =>
+    connection.request('POST', `${jobQueuePath(queue)}:fetch`, { body, idempotent: true })
+  )
+  const running = session.leases.get(id)
+  const lease = running?.queue === queue && running.job.leaseGeneration === leaseGeneration ? running : undefined
+  const fence = { lease_generation: leaseGeneration }
+  const renew = () => lease?.renew() ?? session.batcher.settle('touch', queue, { id, ...fence })
+  for (let renewals = 0; (await transaction.call('complete', queue, { id, fence, output })) !== 'true'; renewals++) {
+    // After an outage, a lease is overdue in SQL until the server has extended it.
+    if (renewals === SQL_RENEWALS_MAX || !(await renew())) throw leaseLost(id)
+  }
+  if (lease) lease.committing = true
+}
+
+function withId<Job extends JobInput>(job: Job): Job & { id: string } {
+  return { ...job, id: job.id?.toLowerCase() ?? newJobId() }
+}
+
+/** Checks that the queues which a job names exist, and that it has a key if its own needs one. */
+async function checkQueues(transaction: Transaction, name: string, job: JobInput, path: string): Promise<void> {
+  const needsKey = async (fresh: boolean) => (await transaction.queue(name, fresh)).spec.policy === 'key_strict_fifo'
+  if ((await needsKey(false)) && !job.singleton_key && (await needsKey(true))) {
+    throw invalidField(`${path}singletonKey`, job.singleton_key, `a key, because ${name} is a key_strict_fifo queue`)
+  }
+  for (const other of [job.dead_letter, job.on_complete]) if (other) await transaction.queue(other)
+}
+
+async function traced<Job extends JobInput>(
+  transaction: Transaction,
+  jobs: Job[],
+  carrier: TraceContext | undefined
+): Promise<Job[]> {
+  if (!carrier && !jobs.some((job) => job.trace_context)) return jobs
+  const accepted = await transaction.acceptsContexts()
+  return jobs.map((job) => (accepted ? withCarrier(job, carrier) : withoutCarrier(job)))
+}

@@ -1,0 +1,120 @@
+/**
+ * Runs Millpond's SQL functions on the caller's connection. The server applies them after the commit. Every parameter
+ * and result is text, the one type that all drivers treat alike.
+ */
+
+import type { Connection } from '../connection.js'
+import { BYTES_PER_REQUEST, JOBS_PER_REQUEST } from '../request-limits.js'
+import { isRefused, noteRefusal } from '../tracing/carrier.js'
+import type * as wire from '../wire.js'
+
+/** The form to which every library's transaction is converted. */
+export interface SqlExecutor {
+  executeSql(text: string, values?: unknown[]): Promise<{ rows: unknown[] }>
+}
+
+/**
+ * The call that each statement makes per `item`. `$1` is a queue, `$2` the options, and `MILLPOND` the schema.
+ * `item->'fence'` names the attempt.
+ */
+const CALLS = {
+  verify: 'true',
+  send: 'MILLPOND.send_jobs($1::text, item, $2::text::jsonb)',
+  flow: 'MILLPOND.send_flow(item, $2::text::jsonb)',
+  publish: "MILLPOND.publish_job(item->>'event', item->'job', $2::text::jsonb)",
+  cancel: "MILLPOND.cancel_job($1::text, (item->>'id')::uuid, $2::text::jsonb)",
+  complete: "MILLPOND.complete_job($1::text, (item->>'id')::uuid, item->'output', $2::text::jsonb || (item->'fence'))",
+  fail: "MILLPOND.fail_job($1::text, (item->>'id')::uuid, item->'output', $2::text::jsonb || (item->'fence'))",
+  touch: "MILLPOND.touch_job($1::text, (item->>'id')::uuid, $2::text::jsonb || (item->'fence'))",
+  delete: "MILLPOND.delete_job($1::text, (item->>'id')::uuid, $2::text::jsonb || (item->'fence'))"
+}
+
+export type SqlCall = keyof typeof CALLS
+
+export const DEFAULT_SCHEMA = 'millpond'
+
+/** An expression that is equal in two statements only if they are part of one transaction. */
+export const TRANSACTION_ID = "pg_backend_pid() || ' ' || extract(epoch from transaction_timestamp())"
+
+/** Returns a row if the server's schema `$1` has trace contexts. Catalogs need no privileges. */
+const HAS_TRACING = `
+  select 'true' as result from pg_attribute a
+  join pg_class c on c.oid = a.attrelid join pg_namespace n on n.oid = c.relnamespace
+  where n.nspname = $1::text and c.relname = 'jobs' and a.attname = 'trace_context'`
+
+export interface SqlTarget {
+  schema: string
+  environment: string | undefined
+  queue: wire.JobQueue
+  /** The `TRANSACTION_ID` of the only transaction in which the statement may have an effect. Default: any. */
+  transactionId?: string
+}
+
+/**
+ * Makes a call for each of `items`, and returns the results in order. The statement does nothing and returns no
+ * results unless the database holds this very queue, so work is never written where no server reads it.
+ */
+export async function callSql(db: SqlExecutor, target: SqlTarget, call: SqlCall, items: unknown[]): Promise<string[]> {
+  const { schema, environment, queue, transactionId } = target
+  let text = `
+    select (${CALLS[call]})::text as result from jsonb_array_elements($3::text::jsonb) as item
+    where MILLPOND.job_queue_uid($1::text, $2::text::jsonb) = $4::text`
+  const values = [queue.id, JSON.stringify({ environment }), JSON.stringify(items), queue.uid]
+  if (transactionId !== undefined) {
+    text += ` and ${TRANSACTION_ID} = $5::text`
+    values.push(transactionId)
+  }
+  const { rows } = await db.executeSql(text.replaceAll('MILLPOND', () => quoteIdentifier(schema)), values)
+  return (rows as { result: string }[]).map((row) => row.result)
+}
+
+const hasTracing = new WeakSet<Connection>()
+
+/**
+ * Returns whether the SQL functions accept trace contexts. This is checked first, because the refusal of an older
+ * server would abort the caller's transaction.
+ */
+export async function acceptsContexts(connection: Connection, db: SqlExecutor, schema: string): Promise<boolean> {
+  if (hasTracing.has(connection)) return true
+  if (isRefused(connection)) return false
+  const { rows } = await db.executeSql(HAS_TRACING, [schema])
+  if (rows.length === 0) noteRefusal(connection)
+  else hasTracing.add(connection)
+  return rows.length > 0
+}
+
+/** The queues, by `uid`, on which a connection has allowed settlement from SQL. */
+const sqlSettlementAllowed = new WeakMap<Connection, Set<string>>()
+
+/** Allows SQL to settle a queue's jobs, once. `fetch` posts its argument to that queue's `:fetch`. */
+export async function allowSqlSettlement(
+  connection: Connection,
+  queue: wire.JobQueue,
+  fetch: (body: wire.JobFetchInput) => Promise<unknown>
+): Promise<void> {
+  const allowed = sqlSettlementAllowed.get(connection) ?? new Set()
+  if (allowed.has(queue.uid)) return
+  await fetch({ max_jobs: 0, settled_by_sql: true })
+  sqlSettlementAllowed.set(connection, allowed.add(queue.uid))
+}
+
+/** Splits jobs to fit `send_jobs`. Half its limit leaves room for the spaces that PostgreSQL adds to JSON. */
+export function* statementChunks<Job>(jobs: Job[]): Generator<Job[]> {
+  let chunk: Job[] = []
+  let bytes = 0
+  for (const job of jobs) {
+    const size = Buffer.byteLength(JSON.stringify(job))
+    if (chunk.length === JOBS_PER_REQUEST || (chunk.length > 0 && bytes + size > BYTES_PER_REQUEST / 2)) {
+      yield chunk
+      chunk = []
+      bytes = 0
+    }
+    chunk.push(job)
+    bytes += size
+  }
+  if (chunk.length > 0) yield chunk
+}
+
+export function quoteIdentifier(name: string): string {
+  return `"${name.replaceAll('"', '""')}"`
+}

@@ -1,0 +1,138 @@
+/** One call of the native client in the caller's transaction. It writes only there, and only to the server's database. */
+
+import type { Connection } from '../connection.js'
+import { clientField } from '../convert.js'
+import { messageOf, MillpondError } from '../errors.js'
+import { jobQueuePath } from '../paths.js'
+import type * as wire from '../wire.js'
+import { executorOf, invalidDb, notInTransaction, type Db } from './db.js'
+import { acceptsContexts, callSql, DEFAULT_SCHEMA, TRANSACTION_ID, type SqlCall, type SqlExecutor } from './sql.js'
+
+/** Returns a row if the schema `$1` has the functions. Calling a missing one would abort the transaction. */
+const PROBE = `
+  select ${TRANSACTION_ID} as id, has_function_privilege(p.oid, 'execute')::text as allowed
+  from pg_proc p join pg_namespace n on n.oid = p.pronamespace
+  where n.nspname = $1::text and p.proname = 'job_queue_uid'`
+
+const SERVER_DATABASE = "must be a transaction on the Millpond server's PostgreSQL database"
+const REMEDY = 'Otherwise make the call after the commit, without db'
+
+/** The error codes of the SQLSTATEs that the functions raise. */
+const CODES: Record<string, string> = {
+  '22023': 'invalid_field',
+  '42704': 'queue_not_found',
+  MP011: 'lease_lost',
+  MP012: 'invalid_field'
+}
+
+const knownQueues = new WeakMap<Connection, Map<string, wire.JobQueue>>()
+
+export class Transaction {
+  readonly #connection: Connection
+  readonly #db: SqlExecutor
+  readonly #deadline: number
+  readonly #queues: Map<string, wire.JobQueue>
+  #id: string | undefined
+
+  /** `timeoutMs` limits the requests that read queues. */
+  constructor(connection: Connection, db: Db, timeoutMs?: number) {
+    this.#connection = connection
+    this.#db = executorOf(db)
+    this.#deadline = connection.deadline(timeoutMs)
+    this.#queues = knownQueues.get(connection) ?? new Map<string, wire.JobQueue>()
+    knownQueues.set(connection, this.#queues)
+  }
+
+  get #schema(): string {
+    return this.#connection.databaseSchema ?? DEFAULT_SCHEMA
+  }
+
+  /** Returns a queue, from the cache unless `fresh`. Fails with `queue_not_found` if it does not exist. */
+  async queue(name: string, fresh = false): Promise<wire.JobQueue> {
+    if (fresh) this.#queues.delete(name)
+    let queue = this.#queues.get(name)
+    if (!queue) {
+      queue = await this.#connection.request<wire.JobQueue>('GET', jobQueuePath(name), { deadline: this.#deadline })
+      this.#queues.set(name, queue)
+    }
+    return queue
+  }
+
+  /** Checks, once, that the database has the SQL functions and that the role may call them. */
+  async check(): Promise<void> {
+    this.#id ??= await this.#probe()
+  }
+
+  async acceptsContexts(): Promise<boolean> {
+    await this.check()
+    return acceptsContexts(this.#connection, this.#db, this.#schema)
+  }
+
+  /** Calls a function once and returns its result. `pathOf` gives the prefix of a job's fields in errors. */
+  async call(call: SqlCall, name: string, item: unknown, pathOf?: (index: number) => string): Promise<string> {
+    // The queue may have been deleted and created again since it was cached.
+    for (const fresh of [false, true]) {
+      const queue = await this.queue(name, fresh)
+      await this.check()
+      // An access key or the server's default can select the environment, and SQL knows neither.
+      const environment = queue.name.slice(0, queue.name.lastIndexOf('/jobQueues/'))
+      const target = { schema: this.#schema, environment, queue, transactionId: this.#id }
+      const [result] = await callSql(this.#db, target, call, [item]).catch((error: unknown) => {
+        this.#queues.clear()
+        throw fromSqlError(error, pathOf)
+      })
+      if (result !== undefined) return result
+      if ((await this.#probe()) !== this.#id) throw notInTransaction()
+    }
+    throw this.#otherDatabase(`its snapshot does not have this server's queue ${name}`)
+  }
+
+  async #probe(): Promise<string> {
+    const { rows } = await this.#db.executeSql(PROBE, [this.#schema]).catch((error: unknown) => {
+      const { code, message } = driverError(error)
+      if (!/sqlite|unrecognized token|ER_PARSE_ERROR/i.test(`${code} ${message}`)) throw error
+      throw invalidDb(`${SERVER_DATABASE}, but it is on SQLite or MySQL. ${REMEDY}`, error)
+    })
+    const [row] = rows as { id: string; allowed: string }[]
+    if (!row) throw this.#otherDatabase(`its database has no Millpond schema ${this.#schema} (see databaseSchema)`)
+    if (row.allowed === 'true') return row.id
+    throw invalidDb(`has a role that may not use Millpond. Allow it with: select ${this.#schema}.grant_access('ROLE')`)
+  }
+
+  #otherDatabase(evidence: string): MillpondError {
+    const { attached, databaseSchema } = this.#connection
+    if (attached && databaseSchema === undefined) {
+      return invalidDb(`needs a server on PostgreSQL, but this one uses SQLite (dataDir). Set database. ${REMEDY}`)
+    }
+    const cause = attached ? 'another database' : 'SQLite or another database'
+    return invalidDb(`${SERVER_DATABASE}, but ${evidence}. The server may be using ${cause}. ${REMEDY}`)
+  }
+}
+
+/** Converts an error that a function raised. Any other is left for the caller's library, which may retry on it. */
+function fromSqlError(error: unknown, pathOf?: (index: number) => string): unknown {
+  const { code = '', message } = driverError(error)
+  if (!CODES[code]) return error
+  const [, index, rest = ''] = /^(?:jobs\[(\d+)\]: )?(?:options? )?(.*)/s.exec(message) ?? []
+  const path = index === undefined ? '' : (pathOf?.(Number(index)) ?? '')
+  const name = code === '22023' ? /^[a-z_]+/.exec(rest)?.[0] : undefined
+  const field = code === 'MP012' ? 'db' : name && path + clientField(name).name
+  const problem = name ? field + rest.slice(name.length) : rest
+  const hint = code === 'MP012' ? ' in a snapshot from before the first use of settledBySql' : ''
+  return new MillpondError(CODES[code], `${problem}${hint}; the transaction is aborted`, { field, cause: error })
+}
+
+interface WrappedError {
+  code?: string
+  cause?: unknown
+  meta?: { driverAdapterError?: { cause?: { originalCode?: string; originalMessage?: string } } }
+}
+
+/** Drizzle and Prisma wrap the driver's error, and Knex puts the statement before its message. */
+function driverError(error: unknown): { code: string | undefined; message: string } {
+  const { code, cause, meta } = (error ?? {}) as WrappedError
+  const original = meta?.driverAdapterError?.cause
+  if (original) return { code: original.originalCode, message: original.originalMessage ?? '' }
+  if (code === undefined && cause) return driverError(cause)
+  return { code, message: messageOf(error).replace(/^\s*select .*? - /s, '') }
+}
