@@ -37,6 +37,11 @@ export interface Rules<J extends LeasedJob> extends Holder {
   hold?(delayMs: number): Promise<void>
   /** Receives, possibly more than once, a lease that ends before its handler has ended and sent its last report. */
   onOutlived?(lease: Lease<J>, attempt: Attempt<J>): void
+  /** Receives the settlements that the server has stored, if it `wants` them. `announce` must not reject. */
+  announcer?: {
+    wants(settlement: Settlement): boolean
+    announce(lease: Lease<J>, settlement: Settlement, durationMs: number): Promise<void>
+  }
   /** The queue's name in spans. Default: `queue`. */
   destination?: string
   /** Default: a third of the shortest heartbeat. */
@@ -50,6 +55,8 @@ export interface Rules<J extends LeasedJob> extends Holder {
 }
 
 export interface Task<J extends LeasedJob> {
+  /** Whether a handler times out if it ends late because the event loop was blocked. Default: its result counts. */
+  strictTimeout?: boolean
   /** Runs first, with heartbeats but before the timeout starts. If it returns false, the jobs are released. */
   prepare?(): Promise<boolean>
   /** Calls the handler with the jobs that are still held, and returns a settlement for each. */
@@ -78,7 +85,11 @@ export class Attempt<J extends LeasedJob = LeasedJob> {
   #resolve!: (settlementOf: (lease: Lease<J>) => Settlement) => void
   #state: 'starting' | 'running' | 'ended' = 'starting'
   #abortReason: Error | undefined
+  #startedAt = 0
   #timeout: NodeJS.Timeout | undefined
+  /** The next timeout. A blocked event loop delays its timer. */
+  #deadline = Infinity
+  #timeOut: (() => void) | undefined
   #heartbeat: NodeJS.Timeout | undefined
 
   /** `fetchedAt` is when the fetch was sent. Without a task, the jobs are released. */
@@ -106,6 +117,12 @@ export class Attempt<J extends LeasedJob = LeasedJob> {
   /** Passes a warning to the worker's listener. */
   report(warning: MillpondError): void {
     this.#rules.report(warning)
+  }
+
+  /** Throws if the handler has ended, was aborted or is past its timeout. */
+  throwIfEnded(): void {
+    this.#timeOutIfOverdue()
+    if (this.#state === 'ended') throw this.#abortReason ?? leaseLost((this.leases[0] as Lease<J>).job.id)
   }
 
   /** Aborts a handler that is still running, because a stop's timeout has passed. */
@@ -179,9 +196,10 @@ export class Attempt<J extends LeasedJob = LeasedJob> {
     const leases = this.#held().filter((lease) => !lease.loss)
     if (leases.length === 0) return this.#end(() => RELEASE)
     this.#state = 'running'
-    this.#scheduleTimeout(now())
+    this.#scheduleTimeout((this.#startedAt = now()))
     const finish = (settlementOf: (lease: Lease<J>) => Settlement) => {
       this.running = undefined
+      if (this.#task.strictTimeout) this.#timeOutIfOverdue()
       this.#end(settlementOf)
     }
     const { session, queue, destination = queue } = this.#rules
@@ -209,7 +227,8 @@ export class Attempt<J extends LeasedJob = LeasedJob> {
   #scheduleTimeout(startedAt: number): void {
     const rest = this.leases.filter((lease) => !this.#early.has(lease))
     const timeoutMs = rest.reduce((least, { job }) => Math.min(least, this.#rules.timeoutMs(job)), Infinity)
-    this.#timeout = setTimer(startedAt + timeoutMs, () => {
+    this.#deadline = startedAt + timeoutMs
+    this.#timeOut = () => {
       const error = this.#rules.timeoutError(timeoutMs)
       const failure = this.#rules.failure(error)
       const due = rest.filter(({ job }) => this.#rules.timeoutMs(job) <= timeoutMs)
@@ -221,17 +240,26 @@ export class Attempt<J extends LeasedJob = LeasedJob> {
         this.#rules.onOutlived?.(lease, this)
         this.#controller(lease).abort(error)
       }
-    })
+    }
+    this.#timeout = setTimer(this.#deadline, this.#timeOut)
+  }
+
+  #timeOutIfOverdue(): void {
+    if (this.#state !== 'running' || now() < this.#deadline) return
+    clearTimeout(this.#timeout)
+    this.#timeOut?.()
   }
 
   /** The job can be retried while the handler still runs and its result is discarded, so this is a lost lease. */
   async #failEarly(lease: Lease<J>, failure: Settlement, cause: Error): Promise<void> {
+    const durationMs = now() - this.#startedAt
     await (this.trace?.settle([lease], [failure]) ?? lease.settle(failure))
     // The lease reports a settlement that was not stored.
     if (!lease.stored) return
     const { id } = lease.job
     const message = `lost the lease of job ${id}: it timed out while the handler of its batch kept running`
     this.#rules.report(new MillpondError('lease_lost', message, { value: id, cause }))
+    await this.#announce([lease], [failure], durationMs)
   }
 
   /** Heartbeats continue until the jobs are settled, because a settlement can be held up for longer than a lease. */
@@ -270,6 +298,7 @@ export class Attempt<J extends LeasedJob = LeasedJob> {
 
   async #settle(settlementOf: (lease: Lease<J>) => Settlement): Promise<void> {
     const leases = this.#early.size > 0 ? this.leases.filter((lease) => !this.#early.has(lease)) : this.leases
+    const durationMs = now() - this.#startedAt
     let settlements = leases.map(settlementOf)
     if (this.#task.conclude) settlements = await this.#task.conclude(leases, settlements)
     this.trace?.end(settlements, this.#abortReason)
@@ -280,5 +309,20 @@ export class Attempt<J extends LeasedJob = LeasedJob> {
       : leases.map((lease, index) => lease.settle(settlements[index] as Settlement))
     await Promise.all([...settling, ...this.#early.values()])
     clearTimeout(this.#heartbeat)
+    const announcing = this.#announce(leases, settlements, durationMs)
+    if (announcing) await announcing
+  }
+
+  #announce(leases: Lease<J>[], settlements: Settlement[], durationMs: number): Promise<unknown> | undefined {
+    const { announcer } = this.#rules
+    let announcing: Promise<void>[] | undefined
+    for (let index = 0; announcer && index < leases.length; index++) {
+      const lease = leases[index] as Lease<J>
+      const settlement = lease.substitute ?? (settlements[index] as Settlement)
+      if (!lease.stored || !announcer.wants(settlement)) continue
+      announcing ??= []
+      announcing.push(announcer.announce(lease, settlement, durationMs))
+    }
+    return announcing && Promise.all(announcing)
   }
 }

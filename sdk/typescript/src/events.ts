@@ -18,10 +18,13 @@ export interface FailureEvent {
   readonly durationMs: number
 }
 
-/** Each is emitted once the server has stored the attempt's end. */
+/**
+ * Each is emitted once the server has stored the attempt's end. A snooze, a stop's release and a lost lease emit none.
+ * Listeners are not awaited, and their errors go to the worker's `onError`.
+ */
 export interface AttemptEvents {
   completed: CompletedEvent
-  /** The attempt failed, and the job has retries left. */
+  /** The attempt failed, and the job will run again. */
   retried: FailureEvent
   /** The attempt failed, and was the job's last. */
   failed: FailureEvent
@@ -34,6 +37,16 @@ export class Listeners {
     completed: new Set(),
     retried: new Set(),
     failed: new Set()
+  }
+
+  get isEmpty(): boolean {
+    const { completed, retried, failed } = this.#byName
+    return completed.size + retried.size + failed.size === 0
+  }
+
+  /** Calls the listeners of an event. `report` receives what they throw or reject with. */
+  emit<Name extends keyof AttemptEvents>(name: Name, event: AttemptEvents[Name], report: (error: unknown) => void): void {
+    for (const listener of [...this.of(name)]) new Promise((resolve) => resolve(listener(event))).catch(report)
   }
 
   /** Returns the listeners of an event, which the caller may change. */

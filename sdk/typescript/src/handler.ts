@@ -1,11 +1,14 @@
 /** The handlers of the native client: what they receive, and how their results become settlements. */
 
 import { TerminalError, type Attempt } from './attempt.js'
+import { completeWithHandler, type CompleteOptions } from './completion.js'
 import type { Connection } from './connection.js'
 import { RetryAfterError, SnoozeError } from './delays.js'
 import { invalidField, MillpondError } from './errors.js'
 import type { Lease, Settlement } from './lease.js'
+import type { RunningAttempt } from './middleware.js'
 import { readParentOutputs } from './relatives.js'
+import type { Session } from './session.js'
 import { storedError } from './stored-error.js'
 import type { ActiveJob } from './types.js'
 import type { Program } from './worker.js'
@@ -13,6 +16,7 @@ import type { Program } from './worker.js'
 const REORDERED =
   'the batch handler reordered its array of jobs, so its results are matched to the new order; ' +
   'to avoid any doubt, return them in the delivered order and leave the array unchanged'
+const NATIVE = { watchesCancellations: true, emitsEvents: true }
 
 export interface HandlerContext {
   /** Aborts with a `MillpondError` whose code is `handler_timeout`, `lease_lost` or `worker_stopped`. */
@@ -33,6 +37,16 @@ export interface JobContext extends HandlerContext {
   readonly parentOutputs: <Outputs = Record<string, unknown>>() => Promise<Outputs>
 }
 
+/** The context that `work` and tasks pass to a handler. */
+export interface WorkContext<Output = unknown> extends JobContext {
+  /**
+   * Completes the job in the transaction `db`, so that the handler's writes and the completion commit together. After
+   * a commit, the handler's result is ignored and its error goes to `onError`. After a rollback, they settle the job as
+   * usual. It rejects with `lease_lost` or the reason of `signal` if the attempt has ended; let that roll back.
+   */
+  readonly complete: (options: CompleteOptions<Output>) => Promise<void>
+}
+
 export interface BatchHandlerContext extends HandlerContext {
   /**
    * Returns the signal of one job of the batch. It aborts with `signal`, and earlier if that job times out or loses
@@ -49,7 +63,7 @@ export interface BatchHandlerContext extends HandlerContext {
 
 /**
  * Returning completes the job with that output; throwing fails the attempt and stores the error. Give `JobContext`
- * as `Context` to use `progress`, `log` and `parentOutputs`.
+ * as `Context` to use `progress`, `log` and `parentOutputs`, or `WorkContext` to use `complete` too.
  */
 export type Handler<Data, Output, Context = HandlerContext> = (
   job: ActiveJob<Data>,
@@ -65,33 +79,46 @@ export type BatchHandler<Data, Output, Context = HandlerContext> = (
   context: Context
 ) => void | PromiseSettledResult<Output>[] | Promise<void | PromiseSettledResult<Output>[]>
 
-/** @internal */
-export function jobProgram<Data>(connection: Connection, handler: Handler<Data, unknown, JobContext>): Program {
-  return cancellable(async (leases, attempt) => {
+/** @internal `completion` returns the settlement for the handler's result. */
+export function jobProgram<Data>(
+  session: Session,
+  handler: Handler<Data, unknown, WorkContext>,
+  completion = (output: unknown): Settlement => ({ verb: 'complete', output })
+): Program {
+  const { connection, middleware } = session
+  const sql = { allowed: false }
+  const run: Program['run'] = async (leases, attempt) => {
     const lease = leases[0] as Lease<ActiveJob<Data>>
-    const context = withSignal<JobContext>(attempt, {
+    const { job } = lease
+    const context = withSignal<WorkContext>(attempt, {
       progress: (value) => lease.reporter?.progress(value),
       log: (line) => lease.reporter?.log(line),
-      parentOutputs: () => readParentOutputs(connection, lease.job)
+      parentOutputs: () => readParentOutputs(connection, job),
+      complete: (options) => completeWithHandler({ session, sql, attempt, lease }, options)
     })
     try {
-      return [{ verb: 'complete', output: await handler(lease.job, context) }]
+      const running = middleware.attempt.isEmpty
+        ? handler(job, context)
+        : middleware.attempt.run(subjectOf(attempt, leases), async () => await handler(job, context))
+      return [completion(await running)]
     } catch (reason) {
       return [rejection(reason)]
     }
-  })
+  }
+  return { ...NATIVE, run, sql }
 }
 
 /** @internal */
-export function batchProgram<Data>(
-  connection: Connection,
-  handler: BatchHandler<Data, unknown, BatchHandlerContext>
-): Program {
+export function batchProgram<Data>(session: Session, handler: BatchHandler<Data, unknown, BatchHandlerContext>): Program {
+  const { connection, middleware } = session
   let hasWarned = false
-  return cancellable(async (leases, attempt) => {
+  const run: Program['run'] = async (leases, attempt) => {
     const jobs = leases.map(({ job }) => job as ActiveJob<Data>)
+    const context = batchContextOf(connection, attempt)
     try {
-      const result = await handler(jobs, batchContextOf(connection, attempt))
+      const result = await (middleware.attempt.isEmpty
+        ? handler(jobs, context)
+        : middleware.attempt.run(subjectOf(attempt, leases), async () => handler(jobs, context)))
       const settlements = settlementsOf(result, leases)
       const positions = result && positionsAfterReordering(jobs, leases)
       if (!positions) return settlements
@@ -101,11 +128,13 @@ export function batchProgram<Data>(
     } catch (reason) {
       return Array<Settlement>(leases.length).fill(rejection(reason))
     }
-  })
+  }
+  return { ...NATIVE, run }
 }
 
-function cancellable(run: Program['run']): Program {
-  return { run, watchesCancellations: true }
+function subjectOf(attempt: Attempt<ActiveJob>, leases: Lease<ActiveJob>[]): RunningAttempt {
+  const jobs = leases.map(({ job }) => job)
+  return withSignal<RunningAttempt>(attempt, { job: jobs[0] as ActiveJob, jobs })
 }
 
 /** @internal */

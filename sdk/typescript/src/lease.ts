@@ -10,7 +10,7 @@ import { errorText } from './error-text.js'
 import { hasCode, isQueueGone, messageOf, MillpondError } from './errors.js'
 import { jobQueuePath } from './paths.js'
 import { Reporter } from './reporter.js'
-import { persist, TRY_TIMEOUT_MS } from './retry.js'
+import { pauseBeforeRetry, persist, TRY_TIMEOUT_MS } from './retry.js'
 import type { Session } from './session.js'
 import { briefError } from './stored-error.js'
 import type { TraceContext } from './types.js'
@@ -63,6 +63,10 @@ export interface Holder {
   completeWithFetch?(job: FencedJob): Promise<boolean | undefined> | undefined
   /** Returns the output to store in place of a result that the server refused. Default: `output_error` says why. */
   refusedOutput?: (refusal: unknown) => unknown
+  /** Returns the failure to store in place of a completion whose output the server refused. Default: it completes. */
+  refusedCompletion?: (refusal: unknown) => Settlement
+  /** Sends heartbeats for a lease from outside the event loop, until the result is called. */
+  keep?: (job: LeasedJob) => () => void
 }
 
 export class Lease<J extends LeasedJob = LeasedJob> {
@@ -80,9 +84,14 @@ export class Lease<J extends LeasedJob = LeasedJob> {
   settledByHandler = false
   /** Set before a transaction that completes the job commits. Its result then decides whether the lease was lost. */
   committing = false
+  /** The completion in the handler's own transaction, which may yet commit or roll back. */
+  completion: Settlement | undefined
+  /** What the server has stored, if that is not the settlement that `settle` received. */
+  substitute: Settlement | undefined
   /** When the last heartbeat that the server accepted was sent. */
   renewedAt = -Infinity
   readonly #holder: Holder
+  readonly #stopKeeping: (() => void) | undefined
   #renewal: Promise<boolean> | undefined
   #reporter: Reporter | undefined
   #acceptsReports = true
@@ -94,6 +103,7 @@ export class Lease<J extends LeasedJob = LeasedJob> {
     this.#holder = holder
     this.job = job
     holder.session.leases.set(job.id, this)
+    this.#stopKeeping = holder.keep?.(job)
   }
 
   get queue(): string {
@@ -115,6 +125,11 @@ export class Lease<J extends LeasedJob = LeasedJob> {
     return (this.#flushed ??= this.#reporter?.flush(() => this.#waitForServer()))
   }
 
+  /** Sends the reports so far, and accepts further ones. */
+  sendReports(): Promise<void> | undefined {
+    return this.#reporter?.sendNow()
+  }
+
   /** Shortens the wait for the last report, because a stop's timeout has passed. */
   hurry(): void {
     this.#reporter?.hurry()
@@ -123,6 +138,12 @@ export class Lease<J extends LeasedJob = LeasedJob> {
   /** Sends a heartbeat, and returns whether the lease is still held. Concurrent calls share one. */
   renew(): Promise<boolean> {
     return (this.#renewal ??= this.#touch().finally(() => (this.#renewal = undefined)))
+  }
+
+  /** Tries once to read the job's current state. */
+  read(deadline?: number): Promise<Job> {
+    const path = `${jobQueuePath(this.queue)}/jobs/${this.job.id}`
+    return this.#holder.session.connection.request<Job>('GET', path, { deadline, retry: false, untraced: true })
   }
 
   /** Ends the lease. Failures are reported, not thrown. */
@@ -139,6 +160,7 @@ export class Lease<J extends LeasedJob = LeasedJob> {
       if (flushing) await flushing
       if (verb === 'none') return
       this.stored = verb !== 'refused' && (await this.#storeOrShorten(verb, output, delayMs))
+      if (!this.stored && this.completion) this.stored = await this.#awaitTransaction(settlement)
       if (!this.stored && this.#uncertain) this.stored = await this.#wasStored(verb)
       if (!this.stored) this.#reportLoss()
     } catch (error) {
@@ -165,6 +187,7 @@ export class Lease<J extends LeasedJob = LeasedJob> {
   }
 
   #end(): void {
+    if (this.state !== 'ended') this.#stopKeeping?.()
     this.state = 'ended'
     const { leases } = this.#holder.session
     if (leases.get(this.job.id) === this) leases.delete(this.job.id)
@@ -207,9 +230,13 @@ export class Lease<J extends LeasedJob = LeasedJob> {
       return await this.#store(verb, output, delayMs)
     } catch (error) {
       if (!isUnstorable(error) || output === undefined) throw error
-      const { refusedOutput } = this.#holder
+      const { refusedOutput, refusedCompletion } = this.#holder
       const repaired = refusedOutput ? undefined : withoutLoneSurrogates(output)
       if (repaired !== undefined) return this.#storeOrShorten(verb, repaired, delayMs)
+      if (verb === 'complete' && refusedCompletion) {
+        this.substitute = refusedCompletion(error)
+        return this.#store('terminal', this.substitute.output)
+      }
       if (!refusedOutput) this.#holder.report(error)
       if (verb !== 'complete') return this.#store(verb, briefError(output) ?? refusedOutput?.(error), delayMs)
       return refusedOutput ? this.#store(verb, refusedOutput(error)) : this.#completeWithoutOutput(error)
@@ -241,15 +268,38 @@ export class Lease<J extends LeasedJob = LeasedJob> {
     return this.#persist(send, note).catch(falseIfQueueIsGone)
   }
 
+  /**
+   * Finds out why a settlement was refused after the handler had completed the job in a transaction. The server refuses
+   * it if that has committed, and for as long as it is open.
+   */
+  async #awaitTransaction(settlement: Settlement): Promise<boolean> {
+    const { verb, output, delayMs } = settlement
+    const { leaseGeneration, retryCount } = this.job
+    for (;;) {
+      try {
+        const job = await this.#persist(() => this.read())
+        if (job.state === 'completed' && job.retry_count === retryCount) break
+        if (job.state !== 'active' || job.lease_generation !== leaseGeneration) return false
+      } catch (error) {
+        // A completed job can be deleted within a second, and the worker's key need not allow reads.
+        if (hasCode(error, 'job_not_found') || (error instanceof MillpondError && error.status === 403)) break
+        return falseIfQueueIsGone(error)
+      }
+      await pauseBeforeRetry()
+      if (this.#givenUp || verb === 'none' || verb === 'refused') return false
+      if (await this.#storeOrShorten(verb, output, delayMs)) return true
+    }
+    this.substitute = this.completion
+    if ('reason' in settlement) this.#holder.report(settlement.reason)
+    return true
+  }
+
   /** The server refuses the repeat of a settlement that it has stored, so the job shows whether the lease was lost. */
   async #wasStored(verb: Settlement['verb']): Promise<boolean> {
-    const { id, retryCount, startTime } = this.job
-    const path = `${jobQueuePath(this.queue)}/jobs/${id}`
+    const { retryCount, startTime } = this.job
     let job: Job
     try {
-      job = await this.#persist(() =>
-        this.#holder.session.connection.request<Job>('GET', path, { retry: false, untraced: true })
-      )
+      job = await this.#persist(() => this.read())
     } catch (error) {
       // A finished job can be deleted within a second.
       if (hasCode(error, 'job_not_found')) return true
@@ -300,7 +350,7 @@ function isUnstorable(error: unknown): boolean {
 }
 
 /** Returns the message of a refusal as one line that the server accepts. */
-function outputErrorOf(refusal: unknown): string {
+export function outputErrorOf(refusal: unknown): string {
   const message = errorText(messageOf(refusal)) ?? 'the output is not JSON'
   // The job's position in a shared request means nothing to a reader.
   const text = message.replace(/^jobs\[\d+\]\./, '').replace(/[\s\p{Cc}]+/gu, ' ')

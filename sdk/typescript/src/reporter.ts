@@ -58,7 +58,7 @@ export class Reporter {
   readonly #holder: Holder
   readonly #job: LeasedJob
   /** Aborts when the buffer no longer waits for the interval. */
-  readonly #flushing = new AbortController()
+  #flushing = new AbortController()
   readonly #closed = new AbortController()
   /** JSON text, so that later changes to the handler's object are not sent. */
   #progress: string | undefined
@@ -99,6 +99,14 @@ export class Reporter {
       this.#droppedCount += 1
     }
     this.#sending ??= this.#run()
+  }
+
+  /** Sends the buffer without waiting for the interval, and stays open. It never rejects. */
+  async sendNow(): Promise<void> {
+    if (!this.#sending) return
+    this.#flushing.abort()
+    await until(now() + FLUSH_MS, this.#sending)
+    if (!this.#endFlush && !this.#closed.signal.aborted) this.#flushing = new AbortController()
   }
 
   /** Sends the rest of the buffer and closes. `heartbeat` lasts as long as an outage. It never rejects. */

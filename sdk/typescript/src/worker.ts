@@ -3,6 +3,7 @@
  * fetches can be in flight that each fill half of the slots.
  */
 
+import { Announcer } from './announcer.js'
 import { call } from './api.js'
 import { Attempt, type Rules, type Task } from './attempt.js'
 import { JOB_LIMITS, type FencedJob } from './batching.js'
@@ -12,13 +13,15 @@ import { fromWire, rethrowWithClientField, toWire } from './convert.js'
 import { checkInteger, hasCode, invalidField, messageOf, MillpondError, refuseUnknown } from './errors.js'
 import type { Fetched } from './fetcher.js'
 import { batchProgram, failure, jobProgram } from './handler.js'
-import type { BatchHandler, BatchHandlerContext, Handler, JobContext } from './handler.js'
+import type { BatchHandler, BatchHandlerContext, Handler, WorkContext } from './handler.js'
+import type { HeartbeatThread } from './heartbeat/thread.js'
 import { GRACE_MS, type Lease, type Settlement } from './lease.js'
 import { Overlap, OVERLAP_JOBS_MIN } from './overlap.js'
 import { jobQueuePath } from './paths.js'
 import { JOBS_PER_REQUEST, LONG_POLL } from './request-limits.js'
 import { STOP_MARGIN_MS } from './retry.js'
 import type { Session } from './session.js'
+import { taskProgram } from './task-program.js'
 import { TransientMap } from './transient-map.js'
 import type { ActiveJob, JobFilter } from './types.js'
 import type { Watch } from './watcher.js'
@@ -44,7 +47,10 @@ export interface WorkerOptions extends JobFilter {
   timeoutMs?: number
   /** Stops the worker gracefully when it aborts. */
   signal?: AbortSignal
-  /** Receives lost leases, failed requests and warnings, but not errors of the handler. Default: a process warning. */
+  /**
+   * Receives lost leases, failed requests, warnings and the errors of listeners. It receives a handler's error only if
+   * the handler had already completed its job. Default: a process warning.
+   */
   onError?: (error: unknown) => void
 }
 
@@ -68,6 +74,17 @@ export interface Program extends Task<ActiveJob> {
   settledBySql?: boolean
   /** Whether cancellations abort handlers, and the server learns which handlers outlive their leases. */
   watchesCancellations?: boolean
+  /** Whether a handler has made the queue allow settling from SQL. Fetches then do so too, in case it is recreated. */
+  sql?: { allowed: boolean }
+  /** Whether the client's listeners receive the ends of attempts. */
+  emitsEvents?: boolean
+  /** Whether each failed attempt writes a line to stderr. */
+  logsFailures?: boolean
+  /** Keeps the leases while the event loop is blocked. */
+  heartbeats?: HeartbeatThread
+  /** Resolves at the end of the tick in which the last fetched job starts. Default: all start in one tick. */
+  afterStarts?(): Promise<unknown>
+  refusedCompletion?: Rules<ActiveJob>['refusedCompletion']
 }
 
 /** A completion that waits for the next fetch. */
@@ -114,12 +131,25 @@ export class Worker {
   static async forJobs<Data>(
     session: Session,
     queue: string,
-    handler: Handler<Data, unknown, JobContext>,
+    handler: Handler<Data, unknown, WorkContext>,
     options: WorkerOptions
   ) {
     refuseUnknown(options, OPTIONS)
     checkFunction('handler', handler)
-    return Worker.start(session, queue, jobProgram(session.connection, handler), { ...options, batchSize: 1 })
+    return Worker.start(session, queue, jobProgram(session, handler), { ...options, batchSize: 1 })
+  }
+
+  /** @internal */
+  static async forTask(
+    session: Session,
+    queue: string,
+    handler: Handler<unknown, unknown, WorkContext>,
+    options: WorkerOptions,
+    task: { logFailures: boolean }
+  ) {
+    refuseUnknown(options, OPTIONS)
+    checkFunction('handler', handler)
+    return Worker.start(session, queue, taskProgram(session, handler, task), { ...options, batchSize: 1 })
   }
 
   /** @internal */
@@ -131,7 +161,7 @@ export class Worker {
   ) {
     refuseUnknown(options, [...OPTIONS, 'batchSize'])
     checkFunction('handler', handler)
-    return Worker.start(session, queue, batchProgram(session.connection, handler), options)
+    return Worker.start(session, queue, batchProgram(session, handler), options)
   }
 
   /** @internal */
@@ -162,6 +192,10 @@ export class Worker {
           onError ? onError(error) : process.emitWarning(`worker of ${queue}: ${messageOf(error)}`)
         )
     }
+    const { heartbeats, refusedCompletion, emitsEvents, logsFailures = false } = program
+    if (heartbeats) this.#rules.keep = (job) => heartbeats.keep(queue, job)
+    if (refusedCompletion) this.#rules.refusedCompletion = refusedCompletion
+    if (emitsEvents) this.#rules.announcer = new Announcer(this.#rules, logsFailures)
     this.#watch = session.watchers.add(queue, concurrency, () => filter)
     if (program.watchesCancellations) {
       this.#watch.onCancelled = (cancelled) => this.#onCancelled(cancelled)
@@ -172,8 +206,9 @@ export class Worker {
     const stop = () => void this.stop()
     signal?.addEventListener('abort', stop)
     session.workers.add(this)
+    const retained = heartbeats?.retain()
     // The first fetch does not wait, so a missing queue or an invalid filter fails the start.
-    this.#started = this.#fetch(false)
+    this.#started = retained ? retained.then(() => this.#fetch(false)) : this.#fetch(false)
     const drained = this.#started.then(
       () => this.#run(),
       () => this.#watch.close()
@@ -182,6 +217,7 @@ export class Worker {
       () => {
         signal?.removeEventListener('abort', stop)
         session.workers.delete(this)
+        void retained?.then((release) => release())
       }
     )
   }
@@ -230,7 +266,7 @@ export class Worker {
       if (!this.#mayFetch()) await new Promise<void>((resolve) => (this.#wake = resolve))
       else ready ||= await this.#watch.wait(this.#maxJobs())
       // Handlers that finish in the same tick share the request.
-      await endOfTick()
+      await (this.#program.afterStarts?.() ?? endOfTick())
       // A fetch that overtook a hold would start the jobs that it is meant to delay.
       while (this.#holds.size > 0) await Promise.all(this.#holds)
     } catch (error) {
@@ -239,6 +275,7 @@ export class Worker {
     } finally {
       this.#completions = undefined
     }
+    if (this.#program.sql?.allowed) this.#request.settled_by_sql = true
     const running = !this.#stopping.signal.aborted && this.#mayFetch()
     const combines = running && completions.length > 0 && countThatFits(completions, JOB_LIMITS) === completions.length
     if (!combines) for (const completion of completions) completion.resolve(undefined)

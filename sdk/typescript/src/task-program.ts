@@ -1,0 +1,64 @@
+/** How a task's worker differs from that of `JobQueue.work`: in its results, and in handlers that block the event loop. */
+
+import { types } from 'node:util'
+
+import { TerminalError } from './attempt.js'
+import { endOfTick } from './clock.js'
+import { failure, jobProgram, type Handler, type WorkContext } from './handler.js'
+import { HeartbeatThread } from './heartbeat/thread.js'
+import { outputErrorOf, type Settlement } from './lease.js'
+import type { Session } from './session.js'
+import type { Program } from './worker.js'
+
+/** @internal */
+export function taskProgram(
+  session: Session,
+  handler: Handler<unknown, unknown, WorkContext>,
+  { logFailures }: { logFailures: boolean }
+): Program {
+  // Each handler starts in a tick of its own. One that blocks would otherwise use up the timeouts of the others of its
+  // fetch, and would do so before the heartbeat thread knows their leases.
+  let turn = Promise.resolve()
+  const nextTurn = () => (turn = turn.then(endOfTick))
+  return {
+    ...jobProgram(session, handler, completion),
+    prepare: () => nextTurn().then(() => true),
+    afterStarts: nextTurn,
+    strictTimeout: true,
+    heartbeats: HeartbeatThread.of(session.connection),
+    logsFailures: logFailures,
+    refusedCompletion
+  }
+}
+
+/** The server checks the size and the depth. */
+function completion(output: unknown): Settlement {
+  try {
+    if (typeof output === 'object') JSON.stringify(output, refuseLossy)
+    else refuseLossy('', output)
+    return { verb: 'complete', output }
+  } catch (error) {
+    return refusedCompletion(error)
+  }
+}
+
+/** Fails the job for good, because a retry would only repeat the task's effects. */
+function refusedCompletion(cause: unknown): Settlement {
+  return failure(new TerminalError(`the task ran, but its result cannot be stored: ${outputErrorOf(cause)}`))
+}
+
+/** Throws for a value that JSON cannot hold, most of which `JSON.stringify` would silently drop or empty. */
+function refuseLossy(key: string, value: unknown): unknown {
+  const kind = lossyKind(value)
+  if (kind) throw new TypeError(`${key ? `the field ${JSON.stringify(key)}` : 'it'} is ${kind}, which is not JSON`)
+  return value
+}
+
+function lossyKind(value: unknown): string | undefined {
+  if (typeof value === 'number') return Number.isFinite(value) ? undefined : String(value)
+  if (typeof value === 'function' || typeof value === 'symbol') return `a ${typeof value}`
+  if (typeof value !== 'object') return undefined
+  if (types.isPromise(value)) return 'a Promise'
+  if (types.isMap(value)) return 'a Map'
+  return types.isSet(value) ? 'a Set' : undefined
+}
