@@ -46,7 +46,7 @@ export class Announcer {
   }
 }
 
-/** A job with retries left still ends if its `stately` key has another retry, or it was cancelled with `finishActive`. */
+/** A job with retries left ends if its `stately` key has another retry, or after a cancel with `finishActive`. */
 async function runsAgain(lease: Lease<ActiveJob>): Promise<boolean> {
   const { retryCount, retryLimit } = lease.job
   if (retryCount >= retryLimit) return false

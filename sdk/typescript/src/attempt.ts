@@ -318,8 +318,8 @@ export class Attempt<J extends LeasedJob = LeasedJob> {
     let announcing: Promise<void>[] | undefined
     for (let index = 0; announcer && index < leases.length; index++) {
       const lease = leases[index] as Lease<J>
-      const settlement = lease.substitute ?? (settlements[index] as Settlement)
-      if (!lease.stored || !announcer.wants(settlement)) continue
+      const settlement = lease.substitute ?? settlements[index]
+      if (!lease.stored || !settlement || !announcer.wants(settlement)) continue
       announcing ??= []
       announcing.push(announcer.announce(lease, settlement, durationMs))
     }

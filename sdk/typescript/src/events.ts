@@ -45,7 +45,11 @@ export class Listeners {
   }
 
   /** Calls the listeners of an event. `report` receives what they throw or reject with. */
-  emit<Name extends keyof AttemptEvents>(name: Name, event: AttemptEvents[Name], report: (error: unknown) => void): void {
+  emit<Name extends keyof AttemptEvents>(
+    name: Name,
+    event: AttemptEvents[Name],
+    report: (error: unknown) => void
+  ): void {
     for (const listener of [...this.of(name)]) new Promise((resolve) => resolve(listener(event))).catch(report)
   }
 

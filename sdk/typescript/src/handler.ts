@@ -86,7 +86,6 @@ export function jobProgram<Data>(
   completion = (output: unknown): Settlement => ({ verb: 'complete', output })
 ): Program {
   const { connection, middleware } = session
-  const sql = { allowed: false }
   const run: Program['run'] = async (leases, attempt) => {
     const lease = leases[0] as Lease<ActiveJob<Data>>
     const { job } = lease
@@ -94,7 +93,7 @@ export function jobProgram<Data>(
       progress: (value) => lease.reporter?.progress(value),
       log: (line) => lease.reporter?.log(line),
       parentOutputs: () => readParentOutputs(connection, job),
-      complete: (options) => completeWithHandler({ session, sql, attempt, lease }, options)
+      complete: (options) => completeWithHandler(session, attempt, lease, options)
     })
     try {
       const running = middleware.attempt.isEmpty
@@ -105,11 +104,14 @@ export function jobProgram<Data>(
       return [rejection(reason)]
     }
   }
-  return { ...NATIVE, run, sql }
+  return { ...NATIVE, run }
 }
 
 /** @internal */
-export function batchProgram<Data>(session: Session, handler: BatchHandler<Data, unknown, BatchHandlerContext>): Program {
+export function batchProgram<Data>(
+  session: Session,
+  handler: BatchHandler<Data, unknown, BatchHandlerContext>
+): Program {
   const { connection, middleware } = session
   let hasWarned = false
   const run: Program['run'] = async (leases, attempt) => {

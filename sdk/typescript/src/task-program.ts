@@ -1,4 +1,4 @@
-/** How a task's worker differs from that of `JobQueue.work`: in its results, and in handlers that block the event loop. */
+/** What a task's worker adds to `JobQueue.work`: stricter results, and support for a blocked event loop. */
 
 import { types } from 'node:util'
 

@@ -74,8 +74,6 @@ export interface Program extends Task<ActiveJob> {
   settledBySql?: boolean
   /** Whether cancellations abort handlers, and the server learns which handlers outlive their leases. */
   watchesCancellations?: boolean
-  /** Whether a handler has made the queue allow settling from SQL. Fetches then do so too, in case it is recreated. */
-  sql?: { allowed: boolean }
   /** Whether the client's listeners receive the ends of attempts. */
   emitsEvents?: boolean
   /** Whether each failed attempt writes a line to stderr. */
@@ -275,7 +273,6 @@ export class Worker {
     } finally {
       this.#completions = undefined
     }
-    if (this.#program.sql?.allowed) this.#request.settled_by_sql = true
     const running = !this.#stopping.signal.aborted && this.#mayFetch()
     const combines = running && completions.length > 0 && countThatFits(completions, JOB_LIMITS) === completions.length
     if (!combines) for (const completion of completions) completion.resolve(undefined)

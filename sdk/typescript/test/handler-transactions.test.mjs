@@ -1,0 +1,103 @@
+// A handler completes its job in its own transaction.
+
+import assert from 'node:assert/strict'
+import { once } from 'node:events'
+import { after, before, test } from 'node:test'
+import { Millpond, SnoozeError } from 'millpond'
+import pg from 'pg'
+
+import { observe } from './support/observed.mjs'
+import { startPostgres } from './support/postgres.mjs'
+import { startServer } from './support/server.mjs'
+
+let postgres, server, millpond, pool
+let queues = 0
+before(async () => {
+  postgres = await startPostgres()
+  const databaseUrl = await postgres.createDatabase()
+  server = await startServer({ databaseUrl })
+  millpond = await Millpond.connect({ url: server.url })
+  pool = new pg.Pool({ connectionString: databaseUrl })
+})
+after(async () => {
+  await Promise.all([pool.end(), millpond.close()])
+  await server.stop()
+  await postgres.stop()
+})
+
+async function transaction(end, body) {
+  const db = await pool.connect()
+  try {
+    await db.query('begin')
+    await body(db)
+    await db.query(end)
+  } finally {
+    db.release(true)
+  }
+}
+
+/** Runs one attempt, and returns its job afterwards with the worker's events and errors. */
+async function run(t, handler, options) {
+  const created = millpond.jobQueue(`queue-${++queues}`)
+  await created.create({ retryLimit: 0, ...options })
+  const { queue, events, errors, work } = await observe(t, server.url, created)
+  const { id } = await queue.send({})
+  await (await work((job, context) => handler(context, job, queue))).stop()
+  return { job: await queue.getJob(id), events, errors }
+}
+
+const completing = (end, { complete }) => transaction(end, (db) => complete({ db, output: 'sql' }))
+const thrown = new Error('afterwards')
+
+for (const [end, name, finish, state, events, errors] of [
+  ['commit', 'returns', () => 'own', 'completed', [['completed', 'sql']], []],
+  ['commit', 'throws', () => Promise.reject(thrown), 'completed', [['completed', 'sql']], [thrown]],
+  ['commit', 'snoozes', () => Promise.reject(new SnoozeError({ delayMs: 0 })), 'completed', [['completed', 'sql']], []],
+  ['rollback', 'returns', () => 'own', 'completed', [['completed', 'own']], []],
+  ['rollback', 'throws', () => Promise.reject(thrown), 'failed', [['failed', thrown]], []]
+]) {
+  test(`a handler that ${name} after a ${end} leaves its job ${state}`, async (t) => {
+    const { job, ...seen } = await run(t, (context) => {
+      context.log('before')
+      return completing(end, context).then(finish)
+    })
+    assert.deepEqual({ state: job.state, logs: job.logs.length, ...seen }, { state, logs: 1, events, errors })
+    if (state === 'completed') assert.equal(job.output, events[0][1])
+  })
+}
+
+test('a heartbeat after the commit does not abort the handler', async (t) => {
+  let reason
+  const handler = async (context) => {
+    await completing('commit', context)
+    await once(context.signal, 'abort')
+    reason = context.signal.reason
+  }
+  const { events, errors } = await run(t, handler, { heartbeatMs: 3000, expireInMs: 3000 })
+  assert.deepEqual([reason.code, events, errors], ['handler_timeout', [['completed', 'sql']], [reason]])
+})
+
+for (const [end, event] of [['commit', 'completed'], ['rollback', 'failed']]) {
+  test(`a failure waits for the ${end} of a transaction that is still open`, async (t) => {
+    const { job, events } = await run(t, ({ complete }, own, queue) => {
+      return new Promise((_, reject) => {
+        void transaction(end, async (db) => {
+          await complete({ db })
+          reject(thrown)
+          // The worker's own failure goes out before the second of these.
+          for (let tries = 0; tries < 3; tries++) assert.deepEqual(await queue.fail([own]), [])
+        })
+      })
+    })
+    assert.deepEqual([job.state, events.map(([name]) => name)], [event, [event]])
+  })
+}
+
+test('the completion of a cancelled job is refused', async (t) => {
+  let refusal
+  const { job, events } = await run(t, async (context, { id }, queue) => {
+    await queue.cancelJobs([id])
+    await completing('commit', context).catch((error) => (refusal = error))
+  })
+  assert.deepEqual([job.state, refusal.code, events], ['cancelled', 'lease_lost', []])
+})

@@ -1,0 +1,24 @@
+// Workers of every native kind on a session of their own, with their events and errors recorded.
+
+import { connect } from '../../dist/connection.js'
+import { Session } from '../../dist/session.js'
+import { Worker } from '../../dist/worker.js'
+
+/** `events` gets `[name, output or error]` for each event. The workers stop with the test `t`. */
+export async function observe(t, url, queue) {
+  const session = new Session(await connect({ url }))
+  t.after(async () => {
+    await Promise.all([...session.workers].map((worker) => worker.stop({ timeoutMs: 0 })))
+    await session.connection.close()
+  })
+  const [events, errors] = [[], []]
+  for (const name of ['completed', 'retried', 'failed'])
+    session.listeners.of(name).add(({ output, error }) => events.push([name, error ?? output]))
+  const onError = (error) => errors.push(error)
+  const starter =
+    (method) =>
+    (handler, options, task = { logFailures: false }) =>
+      Worker[method](session, queue.name, handler, { onError, ...options }, task)
+  const workers = { work: starter('forJobs'), workBatches: starter('forBatches'), workTask: starter('forTask') }
+  return { session, queue, events, errors, ...workers }
+}
