@@ -79,6 +79,13 @@ function builtFiles() {
     .flatMap((name) => ['.js', '.d.ts'].map((extension) => join('dist', name.replace(/\.ts$/, extension))))
 }
 
+/** Returns the output of commonjs.mjs, which deletes its own stale files. */
+function commonJsFiles() {
+  return readdirSync(join(sdk, 'dist'), { recursive: true })
+    .filter((name) => /\.c[jt]s$/.test(name))
+    .map((name) => join('dist', name))
+}
+
 /**
  * pnpm fails an install in which a dependency has a script that the project has not approved. esbuild works without
  * its script, so the archive contains esbuild's library and depends on esbuild's binary packages itself.
@@ -86,7 +93,7 @@ function builtFiles() {
 function packSdk() {
   const inside = 'node_modules/esbuild'
   const esbuild = readManifest(join(sdk, inside))
-  const files = ['README.md', ...builtFiles(), join(inside, esbuild.main), join(inside, 'LICENSE.md')]
+  const files = ['README.md', ...builtFiles(), ...commonJsFiles(), join(inside, esbuild.main), join(inside, 'LICENSE.md')]
   const { name, license, main } = esbuild
   pack(
     {
@@ -118,11 +125,17 @@ function packPgBoss() {
       type: 'module',
       main: 'index.js',
       types: 'index.d.ts',
+      exports: { '.': { require: './index.cjs', default: './index.js' }, './*': './*' },
       engines: manifest.engines,
       ...optionalPeers(['millpond'])
     },
     {},
-    { 'index.js': source, 'index.d.ts': source }
+    {
+      'index.js': source,
+      'index.d.ts': source,
+      'index.cjs': "module.exports = require('millpond/pg-boss')\n",
+      'index.d.cts': source
+    }
   )
 }
 

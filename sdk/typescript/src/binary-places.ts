@@ -13,7 +13,7 @@ export const PLATFORM = `${process.platform}-${process.arch}`
 /** Returns whether a bundler has moved this code out of its file. webpack keeps the path that it had in the build. */
 export function isBundled(): boolean {
   const file = ownFile()
-  return basename(file) !== 'binary-places.js' || !existsSync(file)
+  return !/^binary-places\.c?js$/.test(basename(file)) || !existsSync(file)
 }
 
 /** Returns the paths to try. A bundle can have the binary in a `node_modules` at or above it, or beside it. */

@@ -17,7 +17,7 @@ const sdk = join(repository, 'sdk/typescript')
 /** Returns a repository with the files that the install uses, so that uncommitted changes are tested too. */
 async function commitWorkingTree() {
   const copy = temporaryDirectory()
-  const ofSdk = ['package.json', 'tsconfig.json', 'src'].map((name) => `sdk/typescript/${name}`)
+  const ofSdk = ['package.json', 'tsconfig.json', 'scripts', 'src'].map((name) => `sdk/typescript/${name}`)
   for (const path of ['.gitignore', 'package.json', ...ofSdk]) {
     cpSync(join(repository, path), join(copy, path), { recursive: true })
   }
@@ -73,6 +73,11 @@ test('a Git URL installs the SDK, and the PATH supplies the binary', async (t) =
     assert.deepEqual(cli, { stdout: `millpond ${version}\n`, stderr: '' })
     const imports = ['app', 'pg-boss', 'testing', 'workpool'].map((name) => `import 'millpond/${name}'`).join('\n')
     assert.equal((await run(cwd, process.execPath, '--input-type=module', '-e', imports)).stderr, '')
+  })
+
+  await t.test('with its CommonJS build', async () => {
+    const script = "for (const name of ['millpond', 'millpond/pg-boss', 'millpond/testing']) require(name)"
+    assert.equal((await run(cwd, process.execPath, '--no-experimental-require-module', '-e', script)).stderr, '')
   })
 
   await t.test('with the declarations of a full build', () => {

@@ -34,4 +34,8 @@ test("the SDK's archive carries the licence of each package that it bundles", as
   for (const name of JSON.parse(await extract(sdkArchive, 'package/package.json')).bundleDependencies) {
     assert.match(await extract(sdkArchive, `package/node_modules/${name}/LICENSE.md`), /Copyright/)
   }
+  const bundle = await extract(sdkArchive, 'package/dist/serialize-error.cjs')
+  const sources = [...bundle.matchAll(/^\/\/ .*node_modules\/([^/]+)/gm)]
+  assert.ok(sources.length > 0)
+  for (const [, name] of sources) assert.match(bundle, new RegExp(`/\\*! ${name} [^*]+Copyright`))
 })
