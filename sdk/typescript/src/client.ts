@@ -3,14 +3,24 @@
 import { call, pages } from './api.js'
 import { now, until } from './clock.js'
 import { connect, warnIfOverridden, type Connection, type ConnectOptions } from './connection.js'
-import { hasCode, invalidField, refuseUnknown } from './errors.js'
+import { hasCode, invalidField, MillpondError, refuseUnknown } from './errors.js'
+import type { AttemptEvents, Listener } from './events.js'
 import { JobQueue } from './job-queue.js'
+import { LazyConnection, targetOf, type Target } from './lazy-connection.js'
 import { MessageBatcher } from './message-batching.js'
+import type { Middleware } from './middleware.js'
 import { publish, sendFlow } from './multi-queue.js'
 import { segment } from './paths.js'
 import { Queue } from './queue.js'
 import { STOP_MARGIN_MS } from './retry.js'
 import { nativeTracing, Session } from './session.js'
+import type { TaskOptions } from './tasks/options.js'
+import { enqueueAll, FlowBuilder, type JobHandles } from './tasks/prepared.js'
+import { Registry } from './tasks/registry.js'
+import type { ArrivesAsJson, InputOf, OutputOf, StandardSchema } from './tasks/schema.js'
+import type { PreparedJob, Task, TaskHandler } from './tasks/task.js'
+import { TaskWorkers, type WorkOptions } from './tasks/workers.js'
+import type { InTransaction } from './transactions/index.js'
 import type * as T from './types.js'
 import { stopTimeoutMs, type StopOptions } from './worker.js'
 
@@ -36,28 +46,109 @@ export interface ClientOptions extends ConnectOptions {
 }
 
 export class Millpond {
+  /** @internal */
+  readonly registry: Registry
   readonly #connection: Connection
   readonly #session: Session
   readonly #messages: MessageBatcher
 
-  private constructor(connection: Connection, tracing = true) {
+  /** Returns a client that connects on first use, to the server that {@link Millpond.connect} would choose. */
+  constructor(options?: ClientOptions)
+  /** @internal */
+  constructor(options: ClientOptions, connection: Connection)
+  constructor(options: ClientOptions = {}, given?: Connection) {
+    const tracing = checkOptions(options)
+    const connection = given ?? new LazyConnection(targetOf({ ...options }))
     this.#connection = connection
     this.#session = new Session(connection, nativeTracing(connection, tracing))
     this.#messages = new MessageBatcher(connection)
+    this.registry = new Registry(this.#session)
+    if (connection instanceof LazyConnection) {
+      const { profile } = this.#session.tracing
+      connection.onOpen = () => (profile.attributes = nativeTracing(connection, tracing).profile.attributes)
+    }
   }
 
   /** Connects to `url`, or to an attached server on `database` or `dataDir`, or else to 127.0.0.1:8400. */
   static async connect(options: ClientOptions = {}): Promise<Millpond> {
-    refuseUnknown(options, OPTIONS)
-    const { tracing = true } = options
-    if (typeof tracing !== 'boolean') throw invalidField('tracing', tracing, 'a boolean')
+    checkOptions(options)
     warnIfOverridden(options, 'database')
-    return new Millpond(await connect(options), tracing)
+    return new Millpond(options, await connect(options))
   }
 
   /** @internal */
   static over(connection: Connection): Millpond {
-    return new Millpond(connection)
+    return new Millpond({}, connection)
+  }
+
+  /** @internal Moves a client that has not connected yet, or is closed, to a test server. */
+  redirect(target: Target): void {
+    if (!(this.#connection instanceof LazyConnection) || !this.#connection.redirect(target)) {
+      const remedy = 'create it with new Millpond(), and start the test server before its first call'
+      throw new MillpondError('invalid_state', `app is already connected: ${remedy}`)
+    }
+    this.registry.queues.forget()
+  }
+
+  /**
+   * Declares a task, which has the job queue of the same name: 1 to 255 letters, digits and `_.~-`. It sends no
+   * request. Without a handler, this process can only enqueue the task.
+   */
+  task<Input = void, Output = unknown>(
+    name: string,
+    handler: TaskHandler<Input, Output> & ArrivesAsJson<Input>
+  ): Task<Input, Output>
+  task<Schema extends StandardSchema, Output = unknown>(
+    name: string,
+    options: { schema: Schema } & Omit<TaskOptions<InputOf<Schema>>, 'schema'>,
+    handler?: TaskHandler<OutputOf<Schema>, Output>
+  ): Task<InputOf<Schema>, Output>
+  task<Input = void, Output = unknown>(
+    name: string,
+    options?: TaskOptions & { schema?: undefined },
+    handler?: TaskHandler<Input, Output> & ArrivesAsJson<Input>
+  ): Task<Input, Output>
+  task(name: string, second: unknown = {}, third?: unknown): unknown {
+    if (typeof second === 'function' && third !== undefined) {
+      throw invalidField('options', second, 'an object, before the handler')
+    }
+    const [options, handler] = typeof second === 'function' ? [{}, second] : [second, third]
+    return this.registry.declare(name, options as TaskOptions, handler as TaskHandler<unknown, unknown> | undefined)
+  }
+
+  /** Applies the tasks' options and schedules, and starts their workers. If one cannot start, none stays running. */
+  async work(options: WorkOptions = {}): Promise<TaskWorkers> {
+    return new TaskWorkers(this.registry, options).start({ close: () => this.close(), schedules: true })
+  }
+
+  /**
+   * Sends jobs from `task.prepare` in order, after checking every input. Consecutive jobs of one task share atomic
+   * requests of up to 1,000 jobs. With `db`, all of them commit or roll back with that transaction.
+   */
+  enqueueAll<const Jobs extends readonly PreparedJob[]>(
+    jobs: Jobs,
+    options: T.RequestTimeout & InTransaction = {}
+  ): Promise<JobHandles<Jobs>> {
+    return this.registry.sending(() => enqueueAll(this.registry, jobs, options)) as Promise<JobHandles<Jobs>>
+  }
+
+  /** Adds middleware around the sends and attempts of tasks and job queues. The first that is added is outermost. */
+  use(middleware: Middleware): this {
+    this.#session.middleware.use(middleware)
+    return this
+  }
+
+  /** Calls `listener` when an attempt of this client's workers has ended in this way. */
+  on<Name extends keyof AttemptEvents>(name: Name, listener: Listener<Name>): this {
+    if (typeof listener !== 'function') throw invalidField('listener', listener, 'a function')
+    this.#session.listeners.of(name).add(listener)
+    return this
+  }
+
+  /** Removes a listener that `on` added. */
+  off<Name extends keyof AttemptEvents>(name: Name, listener: Listener<Name>): this {
+    this.#session.listeners.of(name).delete(listener)
+    return this
   }
 
   /** Creates the environment that was passed to `connect`, unless it exists. */
@@ -96,14 +187,23 @@ export class Millpond {
     )
   }
 
+  /** Returns an empty flow, to which the jobs of tasks are added. */
+  flow(): FlowBuilder
   /** Sends up to 1,000 jobs that depend on each other, all or none. Returns their IDs by `ref`. */
-  async flow<Ref extends string>(jobs: readonly (T.FlowJob & { ref: Ref })[]): Promise<Record<Ref, string>> {
-    return (await this.sendFlow(jobs)).ids
+  flow<Ref extends string>(
+    jobs: readonly (T.FlowJob & { ref: Ref })[],
+    options?: InTransaction
+  ): Promise<Record<Ref, string>>
+  flow(...args: [] | [readonly T.FlowJob[], InTransaction?]): FlowBuilder | Promise<Record<string, string>> {
+    return args.length === 0 ? new FlowBuilder(this.registry) : this.sendFlow(...args).then(({ ids }) => ids)
   }
 
   /** Sends jobs as `flow` does, and also returns the ID of the flow. */
-  async sendFlow<Ref extends string>(jobs: readonly (T.FlowJob & { ref: Ref })[]): Promise<T.SentFlow<Ref>> {
-    return sendFlow(this.#session, jobs)
+  async sendFlow<Ref extends string>(
+    jobs: readonly (T.FlowJob & { ref: Ref })[],
+    options: InTransaction = {}
+  ): Promise<T.SentFlow<Ref>> {
+    return sendFlow(this.#session, jobs, options)
   }
 
   /** Returns a flow with the states of its jobs, or undefined if none of them is stored. */
@@ -129,8 +229,17 @@ export class Millpond {
   /** Stops the workers gracefully, waits for pending sends, and closes the connection, all within the timeout. */
   async close(options: StopOptions = {}): Promise<void> {
     const deadline = now() + stopTimeoutMs(options) + STOP_MARGIN_MS
-    await Promise.all([...this.#session.workers].map((worker) => worker.stop(options)))
+    await Promise.all([...this.registry.running, ...this.#session.workers].map((worker) => worker.stop(options)))
+    await until(deadline, this.registry.drain())
     await until(deadline, Promise.all([this.#session.drain(), this.#messages.drain()]))
     await until(deadline, this.#connection.close())
   }
+}
+
+/** Checks the client's own options, and returns whether it traces. */
+function checkOptions(options: ClientOptions): boolean {
+  refuseUnknown(options, OPTIONS)
+  const { tracing = true } = options
+  if (typeof tracing !== 'boolean') throw invalidField('tracing', tracing, 'a boolean')
+  return tracing
 }

@@ -1,13 +1,17 @@
 /** A throwaway server for an application's tests. No environment variable can lead it to other data. */
 
+import { randomBytes } from 'node:crypto'
 import { mkdtemp, rm } from 'node:fs/promises'
 import { join } from 'node:path'
 
 import { Child } from './attached/child.js'
 import { Millpond } from './client.js'
 import { now, sleep, TIMER_MAX_MS } from './clock.js'
-import { connectToSocket } from './connection.js'
-import { checkInteger, invalidField, MillpondError, refuseUnknown } from './errors.js'
+import { connectToSocket, type DatabaseConfig } from './connection.js'
+import { checkInteger, hasCode, invalidField, MillpondError, refuseUnknown } from './errors.js'
+import type { FailureEvent } from './events.js'
+import { LazyConnection, type Target } from './lazy-connection.js'
+import { TaskWorkers } from './tasks/workers.js'
 import type { Job, JobQueueInfo } from './types.js'
 
 const NOT_INHERITED = /^MILLPOND_(?!LOG(_FORMAT)?$)/
@@ -16,17 +20,38 @@ const DRAIN_POLL_MS = 10
 /** Bound at load, because the server does not follow a test's fake `Date`. */
 const wallTime = Date.now.bind(Date)
 
+export interface TestServerOptions {
+  /**
+   * The application's client, from `new Millpond(…)`, which must not have connected yet. It uses this server instead
+   * of its own options. After `stop` it is closed, until another test server takes it. Default: none.
+   */
+  app?: Millpond
+  /** A PostgreSQL database, in which the server gets a throwaway schema, so that `db` works. Default: SQLite. */
+  database?: string | DatabaseConfig
+}
+
 export interface QueueSelection {
-  /** Names of job queues. Default: all. */
+  /** Names of job queues or tasks. Default: all. */
   queues?: readonly string[]
 }
 
 export interface DrainOptions extends QueueSelection {
   /** How long to wait, up to 2^31 − 1. Default: 30 s. */
   timeoutMs?: number
+  /**
+   * Whether to reject with the error of the first attempt that has failed in `app` or `client` since the last drain,
+   * even if its job has retries left. Default: false.
+   */
+  raiseErrors?: boolean
 }
 
-/** A real server on a temporary directory. It exits with this process. */
+/** Where a server keeps its data. */
+interface Store {
+  settings: Record<string, string>
+  drop?(): Promise<unknown>
+}
+
+/** A real server on a temporary directory or schema. It exits with this process. */
 export class TestServer {
   /** A client for the code under test. */
   readonly client: Millpond
@@ -34,50 +59,97 @@ export class TestServer {
   readonly url: string
   /** A separate client, so that a test can inspect jobs after the application has closed its own. */
   readonly #inspector: Millpond
-  readonly #child: Child
-  readonly #directory: string
+  /** `client`, and the application's own. */
+  readonly #clients: Millpond[]
+  readonly #discard: () => Promise<void>
+  #failures: FailureEvent[] = []
+  #stopping: Promise<void> | undefined
+  readonly #onFailure = (failure: FailureEvent) => void this.#failures.push(failure)
 
-  private constructor(child: Child, directory: string, socket: string) {
-    this.client = Millpond.over(connectToSocket(socket))
+  private constructor(socket: string, { settings }: Store, app: Millpond | undefined, discard: () => Promise<void>) {
+    const target: Target = {
+      databaseSchema: settings.database_schema,
+      open: () => Promise.resolve(connectToSocket(socket))
+    }
+    app?.redirect(target)
+    this.client = Millpond.over(new LazyConnection(target))
     this.url = `unix:${socket}`
     this.#inspector = Millpond.over(connectToSocket(socket))
-    this.#child = child
-    this.#directory = directory
+    this.#clients = app ? [this.client, app] : [this.client]
+    this.#discard = discard
+    for (const client of this.#clients) client.on('retried', this.#onFailure).on('failed', this.#onFailure)
   }
 
   /** Starts an empty server. */
-  static async start(options: Record<string, never> = {}): Promise<TestServer> {
-    refuseUnknown(options, [])
+  static async start(options: TestServerOptions = {}): Promise<TestServer> {
+    refuseUnknown(options, ['app', 'database'])
+    const { app, database } = options
+    if (app !== undefined && typeof app?.redirect !== 'function') throw invalidField('app', app, 'a Millpond')
     if (process.platform === 'win32') throw cannotStart('Windows is not supported')
     // TMPDIR can be too long for the path of a socket.
     const directory = await mkdtemp('/tmp/millpond-test-')
     const socket = join(directory, 'server.sock')
     let child: Child | undefined
+    let store: Store = { settings: { data_dir: join(directory, 'data') } }
+    const discard = async () => {
+      await child?.stop()
+      await rm(directory, { recursive: true, force: true })
+      await store.drop?.()
+    }
     try {
-      child = new Child({ socket, data_dir: join(directory, 'data') }, NOT_INHERITED)
+      if (database !== undefined) store = await throwawaySchema(database, directory)
+      child = new Child({ socket, ...store.settings }, NOT_INHERITED)
       const result = await child.status
       if (result.status === 'failed') throw cannotStart(result.message)
-      return new TestServer(child, directory, socket)
+      return new TestServer(socket, store, app, discard)
     } catch (error) {
-      await discard(child, directory)
+      // An unreachable database fails the cleanup too, which would hide the reason.
+      await discard().catch(() => {})
       throw error
     }
   }
 
-  /** Returns the waiting jobs of a queue in creation order, including retries and deferred or blocked jobs. */
-  async enqueued<Data = unknown>(queue: string): Promise<Job<Data>[]> {
-    return collect(this.#inspector.jobQueue<Data>(queue).findJobs({ states: ['created', 'retry'], pageSize: 1000 }))
+  /** Returns the waiting jobs of a queue or task in creation order, including retries and deferred or blocked jobs. */
+  async enqueued<Data = unknown>(queue: string | { name: string }): Promise<Job<Data>[]> {
+    const name = typeof queue === 'object' ? queue?.name : queue
+    const jobs = this.#inspector.jobQueue<Data>(name).findJobs({ states: ['created', 'retry'], pageSize: 1000 })
+    return collect(jobs).catch((error: unknown) => this.#noneIfUnusedTask(name, error))
   }
 
   /**
    * Waits until the application's workers have left no job ready or active, including the jobs that handlers send.
-   * Deferred and blocked jobs stay, and a failed job is not an error. Rejects with `drain_timeout`.
+   * Tasks that have no worker get one meanwhile, without their schedules. Deferred and blocked jobs stay, and by
+   * default a failed job is not an error. Rejects with `drain_timeout`.
    */
   async drain(options: DrainOptions = {}): Promise<void> {
-    refuseUnknown(options, ['queues', 'timeoutMs'])
+    refuseUnknown(options, ['queues', 'timeoutMs', 'raiseErrors'])
     const timeoutMs = checkInteger('timeoutMs', options.timeoutMs ?? DRAIN_TIMEOUT_MS, 0, TIMER_MAX_MS)
+    const { queues, raiseErrors = false } = options
+    if (typeof raiseErrors !== 'boolean') throw invalidField('raiseErrors', raiseErrors, 'a boolean')
+    checkQueues(queues)
+    const isSelected = (queue: string) => queues?.includes(queue) ?? true
+    const raise = () => {
+      const failure = raiseErrors && this.#failures.find(({ job }) => isSelected(job.queue))
+      if (failure) throw failure.error
+    }
+    const workers = this.#clients.flatMap((client) => missingWorkers(client, isSelected))
+    const stopWorkers = (timeoutMs?: number) => Promise.all(workers.map((each) => each.stop({ timeoutMs })))
+    try {
+      await Promise.all(this.#clients.map(({ registry }) => registry.drain()))
+      await Promise.all(workers.map((each) => each.start({ close: () => this.stop(), schedules: false })))
+      await this.#untilIdle(options, timeoutMs, raise)
+      await stopWorkers()
+      raise()
+    } finally {
+      await stopWorkers(0)
+      this.#failures = this.#failures.filter(({ job }) => !isSelected(job.queue))
+    }
+  }
+
+  async #untilIdle(options: QueueSelection, timeoutMs: number, raise: () => void): Promise<void> {
     const deadline = now() + timeoutMs
     for (let previous: string | undefined; ; await sleep(DRAIN_POLL_MS)) {
+      raise()
       const queues = await this.#select(options)
       const busy = queues.filter(({ status }) => status.readyCount + status.activeCount > 0)
       // Queues are not read at one instant, so a single pass can miss a job that one queue's handler sends to another.
@@ -105,16 +177,61 @@ export class TestServer {
     }
   }
 
-  /** Aborts the running handlers of `client`, stops the server and deletes its data. */
-  async stop(): Promise<void> {
-    await Promise.all([this.client.close({ timeoutMs: 0 }), this.#inspector.close()])
-    await discard(this.#child, this.#directory)
+  /** Aborts the running handlers of `client` and `app`, stops the server and deletes its data. */
+  stop(): Promise<void> {
+    return (this.#stopping ??= this.#stop())
   }
 
-  #select({ queues }: QueueSelection): Promise<JobQueueInfo[]> {
+  async #stop(): Promise<void> {
+    for (const client of this.#clients) client.off('retried', this.#onFailure).off('failed', this.#onFailure)
+    await Promise.all([...this.#clients.map((client) => client.close({ timeoutMs: 0 })), this.#inspector.close()])
+    await this.#discard()
+  }
+
+  /** A task has no queue until its first use. */
+  #noneIfUnusedTask(name: string, error: unknown): never[] {
+    if (hasCode(error, 'queue_not_found') && this.#clients.some(({ registry }) => registry.tasks.has(name))) return []
+    throw error
+  }
+
+  async #select({ queues }: QueueSelection): Promise<JobQueueInfo[]> {
     if (queues === undefined) return collect(this.#inspector.jobQueues())
-    if (!Array.isArray(queues)) throw invalidField('queues', queues, 'an array of queue names')
-    return Promise.all(queues.map((name: string) => this.#inspector.jobQueue(name).get()))
+    checkQueues(queues)
+    const get = (name: string) =>
+      this.#inspector
+        .jobQueue(name)
+        .get()
+        .catch((error: unknown) => this.#noneIfUnusedTask(name, error))
+    return (await Promise.all(queues.map(get))).flat()
+  }
+}
+
+function checkQueues(queues: unknown): void {
+  if (queues !== undefined && !Array.isArray(queues)) throw invalidField('queues', queues, 'an array of queue names')
+}
+
+/** Returns unstarted workers for the selected tasks that the application does not work itself. */
+function missingWorkers({ registry }: Millpond, isSelected: (queue: string) => boolean): TaskWorkers[] {
+  const worked = [...registry.running].flatMap(({ tasks }) => tasks)
+  const tasks = [...registry.tasks.values()].filter(
+    (task) => task.hasHandler && isSelected(task.name) && !worked.includes(task)
+  )
+  return tasks.length > 0 ? [new TaskWorkers(registry, { tasks, handleSignals: false })] : []
+}
+
+async function throwawaySchema(database: string | DatabaseConfig, directory: string): Promise<Store> {
+  // node-postgres would fall back to the PG* variables.
+  if (!database || !['string', 'object'].includes(typeof database)) {
+    throw invalidField('database', database, 'a connection string or node-postgres settings')
+  }
+  // Imported here so that tests on SQLite do not load node-postgres.
+  const { postgresStore } = await import('./attached/postgres.js')
+  const { query } = await import('./attached/database.js')
+  const config = typeof database === 'string' ? { connectionString: database } : database
+  const schema = `millpond_test_${randomBytes(8).toString('hex')}`
+  return {
+    settings: await postgresStore(config, schema, directory).settings('test'),
+    drop: () => query(config, `drop schema if exists ${schema} cascade`)
   }
 }
 
@@ -124,11 +241,6 @@ function cannotStart(reason: string): MillpondError {
 
 function describeBusy({ id, status }: JobQueueInfo): string {
   return `${id} has ${status.readyCount} ready and ${status.activeCount} active (${status.why.detail})`
-}
-
-async function discard(child: Child | undefined, directory: string): Promise<void> {
-  await child?.stop()
-  await rm(directory, { recursive: true, force: true })
 }
 
 async function collect<Item>(items: AsyncIterable<Item>): Promise<Item[]> {

@@ -1,0 +1,66 @@
+/** A reference to one job of a task. */
+
+import { call } from '../api.js'
+import type { Connection } from '../connection.js'
+import type { JobQueue } from '../job-queue.js'
+import { jobQueuePath, segment } from '../paths.js'
+import type * as T from '../types.js'
+
+/** @internal */
+export interface Sent {
+  id: string
+  created?: boolean
+  reason?: T.RefusalReason
+  existingId?: string
+}
+
+export class JobHandle<Result = unknown> {
+  /** If a key or policy refused the job, this is the ID of the job that it conflicts with. */
+  readonly id: string
+  readonly queue: string
+  /** Whether the send created a job. Undefined in a transaction or a flow, and from `task.job`. */
+  readonly created: boolean | undefined
+  /** Why no job was created. */
+  readonly reason: T.RefusalReason | undefined
+  readonly #connection: Connection
+  readonly #queue: JobQueue<unknown, Result>
+
+  /** @internal */
+  constructor(connection: Connection, queue: JobQueue<unknown, Result>, sent: Sent) {
+    this.id = sent.existingId ?? sent.id
+    this.queue = queue.name
+    this.created = sent.created
+    this.reason = sent.reason
+    this.#connection = connection
+    this.#queue = queue
+  }
+
+  /** Waits for the job's result as {@link JobQueue.result} does. In a transaction, call it after the commit. */
+  result(options?: T.ResultOptions): Promise<Result> {
+    return this.#queue.result(this.id, options)
+  }
+
+  /** Returns the job with its state, progress, logs and failed attempts. Rejects with `job_not_found`. */
+  async get(): Promise<T.Job<unknown, Result>> {
+    return call(this.#connection, 'GET', this.#path())
+  }
+
+  /** Returns a sentence that explains what the job waits for, or what became of it. */
+  async why(): Promise<string> {
+    return (await this.#connection.request<{ sentence: string }>('GET', `${this.#path()}:why`)).sentence
+  }
+
+  /** Cancels the job if it is queued or active, and returns whether it was. */
+  async cancel(): Promise<boolean> {
+    return (await this.#queue.cancelJobs(this.id)).length > 0
+  }
+
+  /** Runs the job once more if it has failed for good, and returns whether it had. */
+  async retry(): Promise<boolean> {
+    return (await this.#queue.retryJobs(this.id)).length > 0
+  }
+
+  #path(): string {
+    return `${jobQueuePath(this.queue)}/jobs/${segment('id', this.id)}`
+  }
+}

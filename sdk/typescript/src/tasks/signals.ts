@@ -1,0 +1,77 @@
+/**
+ * Drains workers on SIGTERM and SIGINT. A listener disables Node's default of exiting, so the signal is raised again
+ * afterwards, unless the application listens too and so decides itself when to exit.
+ */
+
+import { constants } from 'node:os'
+
+import { now } from '../clock.js'
+
+const SIGNALS = ['SIGTERM', 'SIGINT'] as const
+/** A signal to a process group arrives twice if a parent such as npm also forwards it. */
+const ECHO_MS = 100
+/** Marks the listener of every copy of the SDK in the process. */
+const OURS = Symbol.for('millpond.signal listener')
+
+export interface Drainable {
+  /** Stops gracefully, or with a timeout of 0 at once. */
+  stop(options?: { timeoutMs: 0 }): Promise<void>
+  /** Closes the client. */
+  close(): Promise<void>
+}
+
+const members = new Set<Drainable>()
+let draining: { since: number; members: Drainable[] } | undefined
+
+const listener = Object.assign((signal: NodeJS.Signals) => void onSignal(signal), { [OURS]: true })
+
+/** Drains `member` on a signal, until the result is called. */
+export function drainOnSignals(member: Drainable): () => void {
+  members.add(member)
+  updateListeners()
+  return () => {
+    members.delete(member)
+    updateListeners()
+  }
+}
+
+function updateListeners(): void {
+  const isNeeded = members.size > 0 || draining !== undefined
+  for (const signal of SIGNALS) {
+    if (!isNeeded) process.off(signal, listener)
+    // It runs first, while the application's `once` listeners can still be counted.
+    else if (!process.listeners(signal).includes(listener)) process.prependListener(signal, listener)
+  }
+}
+
+async function onSignal(signal: NodeJS.Signals): Promise<void> {
+  if (draining) {
+    if (now() - draining.since > ECHO_MS) for (const member of draining.members) void member.stop({ timeoutMs: 0 })
+    return
+  }
+  const exits = !applicationListens(signal)
+  const stopping = [...members]
+  draining = { since: now(), members: stopping }
+  await Promise.allSettled(stopping.map((member) => member.stop()))
+  if (exits) await Promise.allSettled(stopping.map((member) => member.close()))
+  draining = undefined
+  updateListeners()
+  if (!exits) return
+  // Workers that started during the drain are drained too.
+  if (members.size > 0) return onSignal(signal)
+  // Another copy of the SDK is still draining, and raises the signal when it is done.
+  if (process.listeners(signal).some((each) => OURS in each)) return
+  // The first process of a container ignores signals for which it has no listener.
+  if (process.pid === 1) process.exit(128 + constants.signals[signal])
+  process.kill(process.pid, signal)
+}
+
+/** Many libraries load `signal-exit`, whose listeners also leave the exit to any other listener. */
+function applicationListens(signal: NodeJS.Signals): boolean {
+  const emitters = [
+    Reflect.get(globalThis, Symbol.for('signal-exit emitter')),
+    Reflect.get(process, '__signal_exit_emitter__')
+  ] as ({ count?: number } | undefined)[]
+  const passiveCount = emitters.reduce((sum, emitter) => sum + (emitter?.count ?? 0), 0)
+  return process.listeners(signal).filter((each) => !(OURS in each)).length > passiveCount
+}

@@ -1,0 +1,161 @@
+/** A handler with its own queue. A job's payload is the bare input, so any client can send or work it. */
+
+import { TerminalError } from '../attempt.js'
+import { hasCode, invalidField, MillpondError } from '../errors.js'
+import type { JobContext } from '../handler.js'
+import { newJobId } from '../ids.js'
+import { JobQueue } from '../job-queue.js'
+import { segment } from '../paths.js'
+import type { InTransaction } from '../transactions/index.js'
+import type * as T from '../types.js'
+import { JobHandle, type Sent } from './handle.js'
+import { taskJob, type TaskJob } from './job.js'
+import { settingsOf, type Settings, type TaskOptions } from './options.js'
+import { linkedQueues } from './queues.js'
+import type { Registry } from './registry.js'
+import { asJson, isPromise, parse, type Json } from './schema.js'
+
+const NAME = /^(?!\.\.?$)[\w.~-]{1,255}$/
+
+/** Returning completes the job with that result, which must be JSON. Throwing fails the attempt. */
+export type TaskHandler<Input, Output> = (input: Input, job: TaskJob) => Output | Promise<Output>
+
+/** The options of one job. They override those of its task. */
+export interface EnqueueOptions extends T.SendOptions, T.RequestTimeout, InTransaction {}
+
+/** A task that needs no input can be called without one. */
+type Arguments<Input, Options> = undefined extends Input
+  ? [input?: Input, options?: Options]
+  : [input: Input, options?: Options]
+
+/** A job that is not sent yet, for `enqueueAll` or a flow. */
+export class PreparedJob<Result = unknown> {
+  /** The queue of its task. */
+  readonly queue: JobQueue<unknown, Result>
+  /** @internal */
+  readonly task: Task<never>
+  /** @internal */
+  readonly job: T.NewJob<unknown>
+
+  /** @internal */
+  constructor(task: Task<never>, job: T.NewJob<unknown>) {
+    this.queue = task.queue as JobQueue<unknown, Result>
+    this.task = task
+    this.job = job
+  }
+}
+
+/** A task, from `Millpond.task`. */
+export class Task<Input = void, Output = unknown> {
+  readonly name: string
+  /** The task's queue, for calls such as `pause` and `findJobs`. Its own sends skip the schema. */
+  readonly queue: JobQueue<unknown, Json<Output>>
+  /** @internal */
+  readonly settings: Settings
+  /** @internal */
+  readonly registry: Registry
+  readonly #handler: TaskHandler<unknown, Output> | undefined
+
+  /** @internal */
+  constructor(registry: Registry, name: string, options: TaskOptions, handler?: TaskHandler<unknown, Output>) {
+    if (typeof name !== 'string' || !NAME.test(name)) {
+      throw invalidField('name', name, '1 to 255 letters, digits and _.~-')
+    }
+    if (handler !== undefined && typeof handler !== 'function') throw invalidField('handler', handler, 'a function')
+    this.name = name
+    this.queue = new JobQueue(registry.session, name)
+    this.settings = settingsOf(options)
+    this.registry = registry
+    this.#handler = handler
+  }
+
+  /** @internal */
+  get hasHandler(): boolean {
+    return this.#handler !== undefined
+  }
+
+  /** Stores a job and returns its handle. With `db`, the job commits or rolls back with that transaction. */
+  enqueue(...args: Arguments<Input, EnqueueOptions>): Promise<JobHandle<Json<Output>>>
+  enqueue(input?: unknown, given?: EnqueueOptions): Promise<JobHandle<Json<Output>>> {
+    return this.registry.sending(async () => {
+      const [data, options] = [asJson(input), this.#withDeclared(given)]
+      const checking = this.check(data)
+      if (checking) await checking
+      const queues = [this.name, ...linkedQueues(options)]
+      return this.handle(await this.registry.queues.sendTo<Sent>(queues, () => this.queue.send(data, options)))
+    })
+  }
+
+  /** Returns a job without sending it. The schema checks it when it is sent. */
+  prepare(...args: Arguments<Input, T.SendOptions>): PreparedJob<Json<Output>>
+  prepare(input?: unknown, given?: T.NewJob<unknown> & InTransaction): PreparedJob<Json<Output>> {
+    const options = this.#withDeclared(given)
+    if (given?.data !== undefined) throw invalidField('options.data', given.data, 'the input as the first argument')
+    if (given?.db !== undefined) throw invalidField('db', given.db, 'it in enqueueAll or flow.enqueue instead')
+    return new PreparedJob(this as Task<never>, { ...options, data: asJson(input) })
+  }
+
+  /** Returns the handle of a job of this task, without a request. */
+  job(id: string): JobHandle<Json<Output>> {
+    segment('id', id)
+    return this.handle({ id })
+  }
+
+  /**
+   * Calls the handler here, without a server, as for a unit test. The input goes through JSON and the schema. The job
+   * has an `id`, a `retryCount` of 0 and calls that do nothing, unless the second argument replaces them.
+   */
+  run(...args: Arguments<Input, Partial<TaskJob>>): Promise<Output>
+  async run(input?: unknown, overrides?: Partial<TaskJob>): Promise<Output> {
+    if (!this.#handler) throw new MillpondError('invalid_state', `task ${this.name} has no handler`)
+    const data = asJson(input)
+    const job: Partial<TaskJob> = {
+      ...{ id: newJobId(), queue: this.name, data, retryCount: 0, signal: new AbortController().signal },
+      ...{ progress() {}, log() {}, complete: () => Promise.resolve() },
+      parentOutputs: () => Promise.resolve({} as never),
+      ...overrides
+    }
+    const { schema } = this.settings
+    return this.#handler(schema ? await parse(schema, data, this.name) : data, job as TaskJob)
+  }
+
+  /** @internal Checks a payload before its send. Returns a promise only if the schema is asynchronous. */
+  check(data: unknown, field?: string): Promise<unknown> | undefined {
+    const { schema } = this.settings
+    // A validator may change its argument, and the worker would then transform it twice.
+    const parsed = schema && parse(schema, asJson(data), this.name, field)
+    return isPromise(parsed) ? parsed : undefined
+  }
+
+  /** @internal */
+  handle(sent: Sent): JobHandle<Json<Output>> {
+    return new JobHandle(this.registry.session.connection, this.queue, sent)
+  }
+
+  /** @internal Runs one attempt. */
+  attempt(job: T.ActiveJob, context: JobContext): unknown {
+    const handle = (input: unknown) => this.#handler?.(input, taskJob(this.queue, job, context))
+    const { schema } = this.settings
+    if (!schema) return handle(job.data)
+    let input: unknown
+    try {
+      input = parse(schema, job.data, this.name)
+    } catch (error) {
+      rethrowAsTerminal(error)
+    }
+    return isPromise(input) ? input.then(handle, rethrowAsTerminal) : handle(input)
+  }
+
+  #withDeclared<Options extends T.SendOptions>(given: Options | undefined): Options | T.SendOptions {
+    if (given === undefined) return this.settings.job
+    if (typeof given !== 'object' || given === null) throw invalidField('options', given, 'an object')
+    const options: Record<string, unknown> = { ...this.settings.job }
+    for (const [name, value] of Object.entries(given)) if (value !== undefined) options[name] = value
+    return options
+  }
+}
+
+/** A payload that the schema refuses would be refused again. An error of the validator itself is retried. */
+function rethrowAsTerminal(error: unknown): never {
+  throw hasCode(error, 'invalid_field') ? Object.assign(new TerminalError(error.message), { field: error.field }) : error
+}

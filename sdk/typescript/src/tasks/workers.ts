@@ -1,0 +1,120 @@
+/** Runs one worker for each of a client's tasks. Either all of them start or none stays running. */
+
+import { now, TIMER_MAX_MS, until } from '../clock.js'
+import { checkInteger, hasCode, invalidField, messageOf, MillpondError, refuseUnknown } from '../errors.js'
+import { STOP_MARGIN_MS } from '../retry.js'
+import { stopTimeoutMs, Worker, type StopOptions, type WorkerOptions } from '../worker.js'
+import type { Registry } from './registry.js'
+import { removeOldSchedules, setSchedules } from './schedules.js'
+import { drainOnSignals } from './signals.js'
+import type { Task } from './task.js'
+
+/** Ends before the 30 s after which Kubernetes and Heroku kill a process. */
+const SHUTDOWN_TIMEOUT_MS = 25_000
+
+export interface WorkOptions extends Pick<WorkerOptions, 'onError'> {
+  /** The tasks to work, or their names. Default: all that have a handler. */
+  tasks?: readonly (string | { name: string })[]
+  /**
+   * Whether SIGTERM and SIGINT stop the workers, gracefully the first time and at once the second. Unless the
+   * application listens for the signal too, the client is then closed and the signal raised again. Default: true.
+   */
+  handleSignals?: boolean
+  /** How long handlers may finish after a signal or `stop()`, up to 2^31 − 1. Default: 25 s. */
+  shutdownTimeoutMs?: number
+}
+
+/** The running workers of `Millpond.work`. They keep the process alive until they stop. */
+export class TaskWorkers {
+  /** @internal */
+  readonly tasks: readonly Task<never>[]
+  /** @internal Whether the application expects every task to run. */
+  readonly coversAll: boolean
+  readonly #registry: Registry
+  readonly #options: WorkOptions
+  readonly #timeoutMs: number
+  #isStopping = false
+  #workers: Promise<Worker>[] = []
+  #ignoreSignals: (() => void) | undefined
+
+  /** @internal */
+  constructor(registry: Registry, options: WorkOptions) {
+    refuseUnknown(options, ['tasks', 'handleSignals', 'shutdownTimeoutMs', 'onError'])
+    const { tasks, handleSignals = true, shutdownTimeoutMs = SHUTDOWN_TIMEOUT_MS, onError } = options
+    if (typeof handleSignals !== 'boolean') throw invalidField('handleSignals', handleSignals, 'a boolean')
+    if (onError !== undefined && typeof onError !== 'function') throw invalidField('onError', onError, 'a function')
+    this.#timeoutMs = checkInteger('shutdownTimeoutMs', shutdownTimeoutMs, 0, TIMER_MAX_MS)
+    this.tasks = select(registry, tasks)
+    this.coversAll = tasks === undefined
+    this.#registry = registry
+    this.#options = { handleSignals, onError }
+  }
+
+  /** @internal `close` closes the client after a signal. */
+  async start({ close, schedules }: { close: () => Promise<void>; schedules: boolean }): Promise<this> {
+    this.#registry.running.add(this)
+    if (this.#options.handleSignals) {
+      this.#ignoreSignals = drainOnSignals({ stop: (options) => this.stop(options), close })
+    }
+    try {
+      await this.#setUp(this.tasks, schedules)
+      if (schedules) await removeOldSchedules(this.#registry, this.tasks)
+      if (!this.#isStopping) this.#workers = this.tasks.map((task) => this.#startWorker(task, schedules))
+      await Promise.all(this.#workers)
+    } catch (error) {
+      // A stop during the start is not a failure.
+      if (this.#isStopping) return this
+      await this.stop()
+      throw error
+    }
+    return this
+  }
+
+  /** Stops fetching and waits for running handlers. The client stays open. Default timeout: `shutdownTimeoutMs`. */
+  async stop(options: StopOptions = {}): Promise<void> {
+    stopTimeoutMs(options)
+    const deadline = now() + (options.timeoutMs ?? this.#timeoutMs)
+    this.#isStopping = true
+    const stop = async (starting: Promise<Worker>) => {
+      const worker = await starting.catch(() => undefined)
+      await worker?.stop({ timeoutMs: Math.max(Math.floor(deadline - now()), 0) })
+    }
+    // The limit is for a worker that is still starting while the server does not respond.
+    await until(deadline + 2 * STOP_MARGIN_MS, Promise.all(this.#workers.map(stop)))
+    this.#registry.running.delete(this)
+    this.#ignoreSignals?.()
+  }
+
+  async #setUp(tasks: readonly Task<never>[], schedules: boolean): Promise<void> {
+    await Promise.all(tasks.map(({ name }) => this.#registry.queues.apply(name)))
+    if (schedules && tasks.some(({ settings }) => settings.schedule)) await setSchedules(this.tasks)
+  }
+
+  #startWorker(task: Task<never>, schedules: boolean): Promise<Worker> {
+    const { worker, logFailures } = task.settings
+    const report = this.#options.onError ?? ((error) => process.emitWarning(`task ${task.name}: ${messageOf(error)}`))
+    const onError = (error: unknown) => {
+      // A queue takes its schedule with it when it is deleted.
+      if (hasCode(error, 'queue_not_found') && !this.#isStopping) this.#setUp([task], schedules).catch(report)
+      report(error)
+    }
+    const options = { ...worker, onError }
+    return Worker.forTask(this.#registry.session, task.name, task.attempt.bind(task), options, { logFailures })
+  }
+}
+
+function select({ tasks }: Registry, selection: WorkOptions['tasks']): Task<never>[] {
+  const workable = [...tasks.values()].filter(({ hasHandler }) => hasHandler)
+  if (selection === undefined) {
+    if (workable.length > 0) return workable
+    throw new MillpondError('invalid_state', 'no task has a handler: import the modules of the tasks before work()')
+  }
+  if (!Array.isArray(selection) || selection.length === 0) throw invalidField('tasks', selection, 'one or more tasks')
+  const selected = selection.map((given: string | { name: string }, index) => {
+    const task = workable.find((each) => each === given || each.name === given)
+    if (task) return task
+    const name = typeof given === 'string' ? given : given?.name
+    throw invalidField(`tasks[${index}]`, name, 'a task of this client that has a handler')
+  })
+  return [...new Set(selected)]
+}

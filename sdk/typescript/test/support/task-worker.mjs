@@ -1,0 +1,24 @@
+// A process that works tasks. Its handlers print `started`, and those of `hold` end with a line on stdin.
+
+import { once } from 'node:events'
+import { Millpond } from 'millpond'
+
+const { connect, names, options, listens, work } = JSON.parse(process.argv[2])
+const apps = names.map((name) => {
+  const app = new Millpond(connect)
+  app.task(name, options, async ({ blockMs, releases = 1 }, job) => {
+    console.log('started')
+    if (blockMs) Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, blockMs)
+    else for (let count = 0; count < releases; count++) await once(process.stdin, 'data')
+    return job.retryCount
+  })
+  return app
+})
+if (listens) process.once('SIGTERM', () => console.log('signalled'))
+const workers = await Promise.all(apps.map((app) => app.work(work)))
+process.stdin.resume().on('end', async () => {
+  await Promise.all(workers.map((each) => each.stop()))
+  await apps[0].jobQueue(names[0]).get()
+  console.log('still open')
+})
+console.log('working')

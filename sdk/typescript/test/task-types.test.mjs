@@ -1,0 +1,62 @@
+import assert from 'node:assert/strict'
+import { join } from 'node:path'
+import { test } from 'node:test'
+import ts from 'typescript'
+
+const SOURCE = `import { Millpond, type JobHandle } from 'millpond'
+  import { z } from 'zod'
+  type Same<A, B> = (<T>() => T extends A ? 1 : 2) extends <T>() => T extends B ? 1 : 2 ? true : false
+  declare function is<A>(): <B>(value: B, ...same: Same<A, B> extends true ? [] : [never]) => void
+  const app = new Millpond({ dataDir: 'data' })
+
+  const schema = z.object({ to: z.string(), at: z.string().transform((text) => new Date(text)) })
+  const welcome = app.task('welcome', { schema }, async ({ at }, job) => ({ at, ids: [job.id], days: [at] }))
+  const count = app.task('count', { retryLimit: 1 }, (input: { n: number; unit?: string }, job) => input.n)
+  const tick = app.task('tick', async (_, job) => is<Record<string, number>>()(await job.parentOutputs(count)))
+  const remote = app.task<{ id: number }, string>('remote')
+  interface Tree { children: Tree[]; extra: unknown; loose: any; note?: string }
+  type Value = string | Value[] | { [key: string]: Value }
+  app.task('tree', (tree: Tree) => tree).enqueue({ children: [], extra: 1, loose: 1 })
+  app.task('value', (value: Value) => value).enqueue(['a'])
+  app.task('unknown', (value: unknown) => value).enqueue()
+
+  export async function main() {
+    is<{ at: string; ids: string[]; days: string[] }>()(await (await welcome.enqueue({ to: '', at: '' })).result())
+    is<Date>()((await welcome.run({ to: '', at: '' })).at)
+    is<string>()(await (await remote.enqueue({ id: 1 }, { priority: 1 })).result())
+    is<[JobHandle<number>, JobHandle<string>]>()(await app.enqueueAll([count.prepare({ n: 1 }), remote.prepare({ id: 1 })]))
+    is<JobHandle<number>[]>()(await app.enqueueAll([1].map((n) => count.prepare({ n }))))
+    const flow = app.flow()
+    const parent = flow.add('a', count.prepare({ n: 1 }))
+    flow.add('b', tick.prepare(), { dependsOn: [parent] })
+    is<number>()(await parent.result())
+    is<Record<'a', string>>()(await app.flow([{ ref: 'a', queue: 'a' }]))
+    await tick.enqueue()
+    await app.work({ tasks: [welcome, 'count'] })
+  }
+
+  // @ts-expect-error
+  welcome.enqueue({ to: 1, at: '' })
+  // @ts-expect-error
+  count.enqueue()
+  // @ts-expect-error
+  count.prepare({ n: '1' })
+  // @ts-expect-error
+  tick.enqueue({ priority: 1 })
+  // @ts-expect-error
+  app.task('date', (input: { at: Date }) => input.at.getTime())
+  // @ts-expect-error
+  app.task('dates', {}, (input: { at?: Date[] }, job) => job.id)
+  // @ts-expect-error
+  app.task('option', { retries: 1 }, () => {})
+  // @ts-expect-error
+  app.task('schedule', { schema, schedule: { expression: '', input: { to: 1 } } }, () => {})`
+
+test("a task's types are inferred, follow JSON, and refuse a wrong payload", () => {
+  // A path inside the package can import it by name.
+  const file = join(import.meta.dirname, 'tasks.ts')
+  const options = { strict: true, skipLibCheck: true, module: ts.ModuleKind.NodeNext, types: ['node'] }
+  const host = ts.createCompilerHost(options)
+  host.readFile = (path) => (path === file ? SOURCE : ts.sys.readFile(path))
+  assert.equal(ts.formatDiagnostics(ts.getPreEmitDiagnostics(ts.createProgram([file], options, host)), host), '')
+})
