@@ -195,14 +195,18 @@ export class Millpond {
     options?: InTransaction
   ): Promise<Record<Ref, string>>
   flow(...args: [] | [readonly T.FlowJob[], InTransaction?]): FlowBuilder | Promise<Record<string, string>> {
-    return args.length === 0 ? new FlowBuilder(this.registry) : this.sendFlow(...args).then(({ ids }) => ids)
+    if (args.length === 0) return new FlowBuilder(this.registry)
+    const [jobs, options = {}] = args
+    return this.sendFlow(jobs, options).then(({ ids }) => ids)
   }
 
   /** Sends jobs as `flow` does, and also returns the ID of the flow. */
-  async sendFlow<Ref extends string>(
+  sendFlow<Ref extends string>(
     jobs: readonly (T.FlowJob & { ref: Ref })[],
-    options: InTransaction = {}
-  ): Promise<T.SentFlow<Ref>> {
+    options: InTransaction
+  ): Promise<T.SentFlow<Ref> | T.PendingFlow<Ref>>
+  sendFlow<Ref extends string>(jobs: readonly (T.FlowJob & { ref: Ref })[]): Promise<T.SentFlow<Ref>>
+  async sendFlow(jobs: readonly T.FlowJob[], options: InTransaction = {}): Promise<T.SentFlow | T.PendingFlow> {
     return sendFlow(this.#session, jobs, options)
   }
 
@@ -216,8 +220,8 @@ export class Millpond {
     }
   }
 
-  /** Sends a job to every queue that subscribes to `event`, in one commit. */
-  async publish(event: string, data?: unknown, options: T.SendOptions = {}): Promise<T.PublishResult[]> {
+  /** Sends a job to every queue that subscribes to `event`, in one commit. With `db`, the result is empty. */
+  async publish(event: string, data?: unknown, options: T.SendOptions & InTransaction = {}): Promise<T.PublishResult[]> {
     return publish(this.#session, event, data, options)
   }
 

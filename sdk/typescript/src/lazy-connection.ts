@@ -42,8 +42,8 @@ function checkConnectOptions(options: ConnectOptions): void {
   if (url === undefined && dataDir !== undefined && database !== undefined) {
     refuse('dataDir', 'and database are both set: pass only one')
   }
-  for (const field of ['databaseSchema', 'directDatabaseUrl'] as const) {
-    if (options[field] !== undefined && database === undefined) refuse(field, 'needs database to be set too')
+  if (options.directDatabaseUrl !== undefined && database === undefined) {
+    refuse('directDatabaseUrl', 'needs database to be set too')
   }
 }
 

@@ -51,7 +51,8 @@ test('a wrong option or name throws at once', async (t) => {
   await assert.rejects(app.work(), { code: 'invalid_state' })
   const task = app.task('taken')
   for (const name of ['taken', 'a:b']) assert.throws(() => app.task(name), { field: 'name' })
-  for (const [field, value] of Object.entries({ retries: 1, concurrency: 0, schema: {}, schedule: 1, heartbeatMs: '1' })) {
+  const wrong = { retries: 1, concurrency: 0, schema: {}, schedule: 1, heartbeatMs: '1' }
+  for (const [field, value] of Object.entries(wrong)) {
     assert.throws(() => app.task('a', { [field]: value }, () => {}), { field })
   }
   await assert.rejects(app.work({ tasks: ['taken'] }), { field: 'tasks[0]' })
@@ -104,7 +105,7 @@ test('a handle follows its job to each end', async (t) => {
     const isFirst = calls.get(end) === 1
     if (end === 'failed' || (end === 'retried' && isFirst)) throw new Error(end)
     if (end === 'terminal' && isFirst) throw new TerminalError(end)
-    if (end === 'snoozed' && isFirst) throw new SnoozeError(0)
+    if (end === 'snoozed' && isFirst) throw new SnoozeError({ delayMs: 0 })
     job.progress(1)
     job.log(end)
     return end === 'unstorable' ? 1n : job.retryCount

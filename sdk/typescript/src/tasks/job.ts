@@ -1,24 +1,24 @@
 /** The second argument of a task's handler. */
 
-import type { JobContext } from '../handler.js'
+import type { WorkContext } from '../handler.js'
 import type { JobQueue } from '../job-queue.js'
 import type { ActiveJob } from '../types.js'
 
 /** The running job, with the calls that act on it. `data` is the stored JSON, before any schema. */
-export interface TaskJob extends Omit<ActiveJob, 'progress'>, Omit<JobContext, 'parentOutputs'> {
+export interface TaskJob extends Omit<ActiveJob, 'progress'>, Omit<WorkContext, 'parentOutputs'> {
   /**
-   * Reads the outputs of the job's completed parents by `ref`, as in {@link JobContext}. With a task, it returns only
+   * Reads the outputs of the job's completed parents by `ref`, as in {@link WorkContext}. With a task, it returns only
    * those of that task's jobs, with their type.
    */
-  readonly parentOutputs: JobContext['parentOutputs'] &
+  readonly parentOutputs: WorkContext['parentOutputs'] &
     (<Result>(task: { queue: Pick<JobQueue<unknown, Result>, 'name' | 'result'> }) => Promise<Record<string, Result>>)
 }
 
 /** `signal` stays lazy, and shares one getter, because most handlers never read it. */
 class RunningJob {
-  readonly #context: JobContext
+  readonly #context: WorkContext
 
-  constructor(context: JobContext) {
+  constructor(context: WorkContext) {
     this.#context = context
   }
 
@@ -28,7 +28,7 @@ class RunningJob {
 }
 
 /** @internal */
-export function taskJob(queue: Pick<JobQueue, 'parents'>, job: ActiveJob, context: JobContext): TaskJob {
+export function taskJob(queue: Pick<JobQueue, 'parents'>, job: ActiveJob, context: WorkContext): TaskJob {
   const { progress, log, complete } = context
   const parentOutputs = async (task?: { queue: { name: string } }) => {
     const outputs = await context.parentOutputs()

@@ -2,7 +2,7 @@
 
 import { TerminalError } from '../attempt.js'
 import { hasCode, invalidField, MillpondError } from '../errors.js'
-import type { JobContext } from '../handler.js'
+import type { WorkContext } from '../handler.js'
 import { newJobId } from '../ids.js'
 import { JobQueue } from '../job-queue.js'
 import { segment } from '../paths.js'
@@ -133,7 +133,7 @@ export class Task<Input = void, Output = unknown> {
   }
 
   /** @internal Runs one attempt. */
-  attempt(job: T.ActiveJob, context: JobContext): unknown {
+  attempt(job: T.ActiveJob, context: WorkContext): unknown {
     const handle = (input: unknown) => this.#handler?.(input, taskJob(this.queue, job, context))
     const { schema } = this.settings
     if (!schema) return handle(job.data)
@@ -157,5 +157,6 @@ export class Task<Input = void, Output = unknown> {
 
 /** A payload that the schema refuses would be refused again. An error of the validator itself is retried. */
 function rethrowAsTerminal(error: unknown): never {
-  throw hasCode(error, 'invalid_field') ? Object.assign(new TerminalError(error.message), { field: error.field }) : error
+  if (!hasCode(error, 'invalid_field')) throw error
+  throw Object.assign(new TerminalError(error.message), { field: error.field })
 }
