@@ -221,7 +221,11 @@ export class Millpond {
   }
 
   /** Sends a job to every queue that subscribes to `event`, in one commit. With `db`, the result is empty. */
-  async publish(event: string, data?: unknown, options: T.SendOptions & InTransaction = {}): Promise<T.PublishResult[]> {
+  async publish(
+    event: string,
+    data?: unknown,
+    options: T.SendOptions & InTransaction = {}
+  ): Promise<T.PublishResult[]> {
     return publish(this.#session, event, data, options)
   }
 

@@ -14,29 +14,36 @@ export interface TaskJob extends Omit<ActiveJob, 'progress'>, Omit<WorkContext, 
     (<Result>(task: { queue: Pick<JobQueue<unknown, Result>, 'name' | 'result'> }) => Promise<Record<string, Result>>)
 }
 
-/** `signal` stays lazy, and shares one getter, because most handlers never read it. */
-class RunningJob {
+/** Adds the context to a job without copying either: a copy is slow, and `signal` is lazy. */
+class ContextView implements ProxyHandler<ActiveJob> {
+  readonly #queue: Pick<JobQueue, 'parents'>
   readonly #context: WorkContext
 
-  constructor(context: WorkContext) {
+  constructor(queue: Pick<JobQueue, 'parents'>, context: WorkContext) {
+    this.#queue = queue
     this.#context = context
   }
 
-  get signal(): AbortSignal {
-    return this.#context.signal
+  get(job: ActiveJob, key: string | symbol): unknown {
+    if (key === 'parentOutputs') return this.#parentOutputs.bind(this, job)
+    return Reflect.get(Object.hasOwn(this.#context, key) ? this.#context : job, key)
+  }
+
+  has(job: ActiveJob, key: string | symbol): boolean {
+    return key in job || key in this.#context
+  }
+
+  async #parentOutputs(job: ActiveJob, task?: { queue: { name: string } }): Promise<unknown> {
+    const outputs = await this.#context.parentOutputs()
+    if (task === undefined) return outputs
+    for (const parent of await this.#queue.parents(job.id)) {
+      if (parent.queue !== task.queue.name) delete outputs[parent.ref ?? parent.id]
+    }
+    return outputs
   }
 }
 
 /** @internal */
 export function taskJob(queue: Pick<JobQueue, 'parents'>, job: ActiveJob, context: WorkContext): TaskJob {
-  const { progress, log, complete } = context
-  const parentOutputs = async (task?: { queue: { name: string } }) => {
-    const outputs = await context.parentOutputs()
-    if (task === undefined) return outputs
-    for (const parent of await queue.parents(job.id)) {
-      if (parent.queue !== task.queue.name) delete outputs[parent.ref ?? parent.id]
-    }
-    return outputs
-  }
-  return Object.assign(new RunningJob(context), job, { progress, log, complete, parentOutputs }) as TaskJob
+  return new Proxy(job, new ContextView(queue, context)) as TaskJob
 }
