@@ -168,7 +168,8 @@ export async function connect(options: ConnectOptions = {}, ca?: string): Promis
     throw new MillpondError('invalid_field', message, { field: 'directDatabaseUrl' })
   }
   warnIfOverridden(options, 'dataDir')
-  const settings = { environment, apiKey, requestTimeoutMs, databaseSchema, onWarning }
+  const schema = databaseSchema ?? (options.database === undefined ? undefined : 'millpond')
+  const settings = { environment, apiKey, requestTimeoutMs, databaseSchema: schema, onWarning }
   if (url === undefined && (options.database !== undefined || options.dataDir !== undefined)) {
     // Imported here so that clients of a separate server do not load node-postgres.
     const attachment = await (await import('./attached/index.js')).attach(options)

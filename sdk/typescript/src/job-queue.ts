@@ -5,7 +5,7 @@ import { createdIds } from './batching.js'
 import { checkRequestTimeout, type Connection } from './connection.js'
 import { fromWire, rethrowWithClientField, toWire } from './convert.js'
 import { hasCode, invalidField, refuseUnknown } from './errors.js'
-import type { BatchHandler, BatchHandlerContext, Handler, JobContext } from './handler.js'
+import type { BatchHandler, BatchHandlerContext, Handler, WorkContext } from './handler.js'
 import { throughMiddleware } from './outgoing.js'
 import { jobQueuePath, segment } from './paths.js'
 import { readRelatives } from './relatives.js'
@@ -181,8 +181,8 @@ export class JobQueue<Data = unknown, Output = unknown> {
   }
 
   /** Starts a worker that calls `handler` for each job. Fails if the queue is missing or an option is invalid. */
-  work(handler: Handler<Data, Output, JobContext>, options: WorkerOptions = {}): Promise<Worker> {
-    return Worker.forJobs(this.#session, this.name, handler, options)
+  work(handler: Handler<Data, Output, WorkContext<Output>>, options: WorkerOptions = {}): Promise<Worker> {
+    return Worker.forJobs(this.#session, this.name, handler as Handler<Data, unknown, WorkContext>, options)
   }
 
   /** Starts a worker that calls `handler` with up to `batchSize` jobs. */
