@@ -5,6 +5,7 @@
 
 import type { Attempt } from './attempt.js'
 import { refuseUnknown } from './errors.js'
+import { encode } from './exact-json.js'
 import type { Lease } from './lease.js'
 import type { Session } from './session.js'
 import { completeInTransaction, type Db } from './transactions/index.js'
@@ -26,6 +27,7 @@ export async function completeWithHandler(
 ): Promise<void> {
   refuseUnknown(options, ['db', 'output'])
   const { db, output } = options
+  encode('output', output)
   // The server refuses reports once the job has completed.
   await lease.sendReports()
   attempt.throwIfEnded()

@@ -44,7 +44,7 @@ export interface WorkContext<Output = unknown> extends JobContext {
    * a commit, the handler's result is ignored and its error goes to `onError`. After a rollback, they settle the job as
    * usual. It rejects with `lease_lost` or the reason of `signal` if the attempt has ended; let that roll back.
    */
-  readonly complete: (options: CompleteOptions<Output>) => Promise<void>
+  complete(this: void, options: CompleteOptions<Output>): Promise<void>
 }
 
 export interface BatchHandlerContext extends HandlerContext {

@@ -1,9 +1,8 @@
 /** What a task's worker adds to `JobQueue.work`: stricter results, and support for a blocked event loop. */
 
-import { types } from 'node:util'
-
 import { TerminalError } from './attempt.js'
 import { endOfTick } from './clock.js'
+import { exactJson } from './exact-json.js'
 import { failure, jobProgram, type Handler, type WorkContext } from './handler.js'
 import { HeartbeatThread } from './heartbeat/thread.js'
 import { outputErrorOf, type Settlement } from './lease.js'
@@ -34,8 +33,7 @@ export function taskProgram(
 /** The server checks the size and the depth. */
 function completion(output: unknown): Settlement {
   try {
-    if (typeof output === 'object') JSON.stringify(output, refuseLossy)
-    else refuseLossy('', output)
+    exactJson(output)
     return { verb: 'complete', output }
   } catch (error) {
     return refusedCompletion(error)
@@ -45,20 +43,4 @@ function completion(output: unknown): Settlement {
 /** Fails the job for good, because a retry would only repeat the task's effects. */
 function refusedCompletion(cause: unknown): Settlement {
   return failure(new TerminalError(`the task ran, but its result cannot be stored: ${outputErrorOf(cause)}`))
-}
-
-/** Throws for a value that JSON cannot hold, most of which `JSON.stringify` would silently drop or empty. */
-function refuseLossy(key: string, value: unknown): unknown {
-  const kind = lossyKind(value)
-  if (kind) throw new TypeError(`${key ? `the field ${JSON.stringify(key)}` : 'it'} is ${kind}, which is not JSON`)
-  return value
-}
-
-function lossyKind(value: unknown): string | undefined {
-  if (typeof value === 'number') return Number.isFinite(value) ? undefined : String(value)
-  if (typeof value === 'function' || typeof value === 'symbol') return `a ${typeof value}`
-  if (typeof value !== 'object') return undefined
-  if (types.isPromise(value)) return 'a Promise'
-  if (types.isMap(value)) return 'a Map'
-  return types.isSet(value) ? 'a Set' : undefined
 }

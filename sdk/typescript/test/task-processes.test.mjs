@@ -106,3 +106,14 @@ test('an application that listens keeps its process and its client', async (t) =
   await worker.printed('still open')
   assert.deepEqual(await worker.exited, [0, null])
 })
+
+test('an application that raises the signal again exits after the drain', async (t) => {
+  const worker = await startWorker(t, { names: ['reraises'], reraises: true })
+  const handle = await fixture.millpond.task('reraises').enqueue({})
+  await worker.printed('started')
+  worker.child.kill('SIGTERM')
+  await untilNoWorker(fixture.millpond, 'reraises')
+  worker.child.stdin.write('\n')
+  assert.deepEqual(await worker.exited, [null, 'SIGTERM'])
+  assert.equal(await handle.result(), 0)
+})

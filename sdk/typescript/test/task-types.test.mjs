@@ -33,6 +33,7 @@ const SOURCE = `import { Millpond, type JobHandle } from 'millpond'
     is<number>()(await parent.result())
     is<Record<'a', string>>()(await app.flow([{ ref: 'a', queue: 'a' }]))
     await tick.enqueue()
+    const untyped: import('millpond').JobQueue = app.jobQueue<{ n: number }, string>('typed')
     await app.work({ tasks: [welcome, 'count'] })
   }
 

@@ -56,7 +56,10 @@ test('a wrong option or name throws at once', async (t) => {
     assert.throws(() => app.task('a', { [field]: value }, () => {}), { field })
   }
   await assert.rejects(app.work({ tasks: ['taken'] }), { field: 'tasks[0]' })
-  await assert.rejects(task.enqueue(1n), { field: 'input' })
+  assert.throws(() => app.task('a', { schedule: YEARLY }), { field: 'schedule' })
+  for (const input of [1n, { ids: new Set([1]) }, [NaN], { db() {} }]) {
+    await assert.rejects(task.enqueue(input), { field: 'input' })
+  }
   await assert.rejects(task.enqueue(1, { retries: 1 }), { code: 'unknown_field' })
 })
 
@@ -191,6 +194,32 @@ test("a deploy changes and removes options and schedules, but not an operator's"
   const { retryLimit, expireInMs, rateLimit, concurrencyMax } = (await queue.get()).spec
   assert.deepEqual([retryLimit, expireInMs, rateLimit, concurrencyMax], [1, 900_000, undefined, 4])
   await assert.rejects(deploy({ report: { policy: 'short' } }), { field: 'policy' })
+})
+
+test("a worker keeps the schedule of a task that only another process declares", async (t) => {
+  const [whole, part] = [newApp(t), newApp(t)]
+  whole.task('nightly', { schedule: YEARLY }, () => {})
+  for (const app of [whole, part]) app.task('shared', () => {})
+  await whole.work()
+  await eventually('the worker is listed', async () => (await collect(part.workers('nightly'))).length > 0)
+  await part.work()
+  assert.equal((await collect(part.schedules('nightly'))).length, 1)
+})
+
+test('a queue that becomes a task gets a heartbeat and backoff, and keeps its own options', async (t) => {
+  const app = newApp(t)
+  await app.jobQueue('older').create({ retryLimit: 7 })
+  const task = app.task('older', () => {})
+  await app.work()
+  const { retryLimit, retryBackoff, heartbeatMs } = await (await task.enqueue()).get()
+  assert.deepEqual([retryLimit, retryBackoff, heartbeatMs], [7, true, 30_000])
+})
+
+test('a reloaded module replaces the handler of a running task', async (t) => {
+  const app = newApp(t)
+  app.task('reloaded', () => 'old')
+  await app.work()
+  assert.equal(await (await app.task('reloaded', () => 'new').enqueue()).result(), 'new')
 })
 
 test('work starts all workers or none, and a worker restores its deleted queue', async (t) => {

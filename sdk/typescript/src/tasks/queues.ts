@@ -47,8 +47,9 @@ export class TaskQueues {
   async apply(name: string): Promise<void> {
     if (!(await this.#create(name))) {
       const queue = new JobQueue(this.#session, name)
-      const { annotations } = (await queue.get()).spec
-      const before = annotations[ANNOTATION]?.split(' ') ?? []
+      const { spec } = await queue.get()
+      const { annotations } = spec
+      const before = annotations[ANNOTATION]?.split(' ') ?? missingSafeguards(spec)
       const restored = Object.entries(QUEUE_DEFAULTS).filter(([option]) => before.includes(option))
       await queue.ensure({ ...Object.fromEntries(restored), ...this.#declared(name, annotations) })
     }
@@ -92,6 +93,12 @@ export class TaskQueues {
     const options = this.#optionsOf(name) ?? {}
     return { ...options, annotations: { ...annotations, [ANNOTATION]: Object.keys(options).join(' ') } }
   }
+}
+
+/** Returns the options in which a queue that becomes a task's would otherwise strand jobs, or retry them at once. */
+function missingSafeguards(spec: T.StoredJobOptions): string[] {
+  const backoff = spec.retryDelayMs === 0 ? ['retryDelayMs', 'retryBackoff', 'retryDelayMaxMs'] : []
+  return spec.heartbeatMs === undefined ? ['heartbeatMs', ...backoff] : backoff
 }
 
 function isMissingQueue(error: unknown): error is MillpondError {

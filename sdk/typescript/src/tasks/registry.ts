@@ -1,5 +1,6 @@
 /** The tasks of one client, with their sends in flight and their running workers. */
 
+import { endOfTick } from '../clock.js'
 import { invalidField, MillpondError } from '../errors.js'
 import type { Session } from '../session.js'
 import type { TaskOptions } from './options.js'
@@ -12,6 +13,7 @@ export class Registry {
   readonly tasks = new Map<string, Task<never>>()
   readonly queues: TaskQueues
   readonly running = new Set<TaskWorkers>()
+  readonly #declaredInThisTick = new Set<string>()
   #sendCount = 0
   readonly #onDrained: (() => void)[] = []
 
@@ -20,15 +22,20 @@ export class Registry {
     this.queues = new TaskQueues(session, (name) => this.tasks.get(name)?.settings.queue)
   }
 
+  /** A name that returns in a later tick is a reloaded module, as in a development server. In one tick, it is a clash. */
   declare(name: string, options: TaskOptions, handler?: TaskHandler<unknown, unknown>): Task<never> {
     const task = new Task<never>(this, name, options, handler)
-    if (this.tasks.has(name)) throw invalidField('name', name, 'a name that no other task has')
-    if (handler && [...this.running].some(({ coversAll }) => coversAll)) {
+    if (this.#declaredInThisTick.has(name)) throw invalidField('name', name, 'a name that no other task has')
+    const existing = this.tasks.get(name)
+    if (handler && !existing?.hasHandler && [...this.running].some(({ coversAll }) => coversAll)) {
       const remedy = 'import its module first, or pass tasks to work()'
       throw new MillpondError('invalid_state', `task ${name} is declared after work(), so it would not run: ${remedy}`)
     }
-    this.tasks.set(name, task)
-    return task
+    if (this.#declaredInThisTick.size === 0) void endOfTick().then(() => this.#declaredInThisTick.clear())
+    this.#declaredInThisTick.add(name)
+    if (existing) existing.replaceWith(task)
+    else this.tasks.set(name, task)
+    return existing ?? task
   }
 
   /** Runs a send, which `drain` waits for even while it is checking its input or creating its queue. */

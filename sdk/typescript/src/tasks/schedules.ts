@@ -3,7 +3,8 @@
 import { call, pages } from '../api.js'
 import { MillpondError } from '../errors.js'
 import { JobQueue } from '../job-queue.js'
-import type { Schedule } from '../types.js'
+import type { Session } from '../session.js'
+import type { Schedule, WorkerInfo } from '../types.js'
 import type { Registry } from './registry.js'
 import { asJson } from './schema.js'
 import type { Task } from './task.js'
@@ -40,6 +41,14 @@ export async function removeOldSchedules({ session, tasks }: Registry, worked: r
     if (!owners || key !== queue) continue
     const task = tasks.get(queue)
     const isOld = task ? names.has(queue) && !task.settings.schedule : owners.some((name) => names.has(name))
-    if (isOld) await new JobQueue(session, queue).unschedule(key)
+    // Another process of the application may declare a task that this one does not import.
+    if (!isOld || (!task && (await hasWorker(session, queue)))) continue
+    await new JobQueue(session, queue).unschedule(key)
+    if (!task) process.emitWarning(`removed the schedule of task ${queue}, which is not declared and has no worker`)
   }
+}
+
+async function hasWorker({ connection }: Session, queue: string): Promise<boolean> {
+  const { workers } = await call<{ workers: WorkerInfo[] }>(connection, 'GET', '/workers', { query: { queue } })
+  return workers.length > 0
 }

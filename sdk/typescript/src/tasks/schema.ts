@@ -1,6 +1,7 @@
 /** A task's input: its JSON form, and its check by a Standard Schema validator. */
 
-import { invalidField, messageOf, MillpondError } from '../errors.js'
+import { MillpondError } from '../errors.js'
+import { encode } from '../exact-json.js'
 
 const ISSUES_SHOWN = 5
 
@@ -53,15 +54,7 @@ export type ArrivesAsJson<Input> = [Input] extends [void]
 
 /** Returns the input as a worker will receive it. */
 export function asJson(input: unknown): unknown {
-  if (input === undefined) return null
-  let text: string | undefined
-  try {
-    text = JSON.stringify(input)
-  } catch (cause) {
-    throw new MillpondError('invalid_field', `input is not JSON: ${messageOf(cause)}`, { field: 'input', cause })
-  }
-  if (text === undefined) throw invalidField('input', input, 'a JSON value')
-  return JSON.parse(text)
+  return JSON.parse(encode('input', input))
 }
 
 /** Returns the schema's output for a payload, at once if the schema is synchronous. Errors call the payload `field`. */

@@ -21,7 +21,7 @@ export interface Drainable {
 }
 
 const members = new Set<Drainable>()
-let draining: { since: number; members: Drainable[] } | undefined
+let draining: { since: number; members: Drainable[]; exits: boolean } | undefined
 
 const listener = Object.assign((signal: NodeJS.Signals) => void onSignal(signal), { [OURS]: true })
 
@@ -45,18 +45,19 @@ function updateListeners(): void {
 }
 
 async function onSignal(signal: NodeJS.Signals): Promise<void> {
+  const exits = !applicationListens(signal)
   if (draining) {
-    if (now() - draining.since > ECHO_MS) for (const member of draining.members) void member.stop({ timeoutMs: 0 })
+    // An application that has cleaned up, as NestJS does, removes its listener and raises the signal again to exit.
+    if (exits && !draining.exits) draining.exits = true
+    else if (now() - draining.since > ECHO_MS) for (const member of draining.members) void member.stop({ timeoutMs: 0 })
     return
   }
-  const exits = !applicationListens(signal)
-  const stopping = [...members]
-  draining = { since: now(), members: stopping }
-  await Promise.allSettled(stopping.map((member) => member.stop()))
-  if (exits) await Promise.allSettled(stopping.map((member) => member.close()))
+  const drain = (draining = { since: now(), members: [...members], exits })
+  await Promise.allSettled(drain.members.map((member) => member.stop()))
+  if (drain.exits) await Promise.allSettled(drain.members.map((member) => member.close()))
   draining = undefined
   updateListeners()
-  if (!exits) return
+  if (!drain.exits) return
   // Workers that started during the drain are drained too.
   if (members.size > 0) return onSignal(signal)
   // Another copy of the SDK is still draining, and raises the signal when it is done.

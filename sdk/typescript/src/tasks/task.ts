@@ -2,6 +2,7 @@
 
 import { TerminalError } from '../attempt.js'
 import { hasCode, invalidField, MillpondError } from '../errors.js'
+import { encode } from '../exact-json.js'
 import type { WorkContext } from '../handler.js'
 import { newJobId } from '../ids.js'
 import { JobQueue } from '../job-queue.js'
@@ -51,10 +52,10 @@ export class Task<Input = void, Output = unknown> {
   /** The task's queue, for calls such as `pause` and `findJobs`. Its own sends skip the schema. */
   readonly queue: JobQueue<unknown, Json<Output>>
   /** @internal */
-  readonly settings: Settings
+  settings: Settings
   /** @internal */
   readonly registry: Registry
-  readonly #handler: TaskHandler<unknown, Output> | undefined
+  #handler: TaskHandler<unknown, Output> | undefined
 
   /** @internal */
   constructor(registry: Registry, name: string, options: TaskOptions, handler?: TaskHandler<unknown, Output>) {
@@ -67,6 +68,19 @@ export class Task<Input = void, Output = unknown> {
     this.settings = settingsOf(options)
     this.registry = registry
     this.#handler = handler
+    if (options.schedule !== undefined && !handler) {
+      throw invalidField('schedule', options.schedule, 'none, because the task has no handler')
+    }
+  }
+
+  /** @internal Takes over a later declaration of this task. A running worker then calls the new handler. */
+  replaceWith(later: Task<never>): void {
+    if (this.#handler && !later.#handler) return
+    if (this.#handler && String(this.#handler) !== String(later.#handler)) {
+      process.emitWarning(`task ${this.name} was declared again, and its new handler replaces the old one`)
+    }
+    this.settings = later.settings
+    this.#handler = later.#handler as TaskHandler<unknown, Output> | undefined
   }
 
   /** @internal */
@@ -78,8 +92,9 @@ export class Task<Input = void, Output = unknown> {
   enqueue(...args: Arguments<Input, EnqueueOptions>): Promise<JobHandle<Json<Output>>>
   enqueue(input?: unknown, given?: EnqueueOptions): Promise<JobHandle<Json<Output>>> {
     return this.registry.sending(async () => {
-      const [data, options] = [asJson(input), this.#withDeclared(given)]
-      const checking = this.check(data)
+      const text = encode('input', input)
+      const [data, options] = [JSON.parse(text) as unknown, this.#withDeclared(given)]
+      const checking = this.check(data, 'input', text)
       if (checking) await checking
       const queues = [this.name, ...linkedQueues(options)]
       return this.handle(await this.registry.queues.sendTo<Sent>(queues, () => this.queue.send(data, options)))
@@ -120,10 +135,10 @@ export class Task<Input = void, Output = unknown> {
   }
 
   /** @internal Checks a payload before its send. Returns a promise only if the schema is asynchronous. */
-  check(data: unknown, field?: string): Promise<unknown> | undefined {
+  check(data: unknown, field: string, text?: string): Promise<unknown> | undefined {
     const { schema } = this.settings
     // A validator may change its argument, and the worker would then transform it twice.
-    const parsed = schema && parse(schema, asJson(data), this.name, field)
+    const parsed = schema && parse(schema, JSON.parse(text ?? JSON.stringify(data)), this.name, field)
     return isPromise(parsed) ? parsed : undefined
   }
 
