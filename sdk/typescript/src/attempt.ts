@@ -33,6 +33,8 @@ export interface Rules<J extends LeasedJob> extends Holder {
   failure(reason: unknown): Settlement
   /** Returns the settlement of a job whose handler outlasts a stop's timeout. */
   stopped(job: J): Settlement
+  /** Returns what must end before a task's `prepare`, if anything. */
+  beforePrepare?: () => Promise<unknown> | undefined
   /** Holds the queue for a settlement with `holdMs`. It must not reject. */
   hold?(delayMs: number): Promise<void>
   /** Receives, possibly more than once, a lease that ends before its handler has ended and sent its last report. */
@@ -180,6 +182,8 @@ export class Attempt<J extends LeasedJob = LeasedJob> {
   /** Starts the handler only once the leases are known to be held, asking the server if the clock cannot tell. */
   async #prepare(fetchedAt: number): Promise<void> {
     try {
+      const waiting = this.#rules.beforePrepare?.()
+      if (waiting) await waiting
       if ((await this.#task.prepare?.()) === false) return this.#end(() => RELEASE)
       for (let ask = this.#mayBeEnding(fetchedAt); ask && this.#state === 'starting';) {
         await Promise.all(this.#held().map((lease) => lease.renew()))

@@ -7,6 +7,8 @@ import { TRY_TIMEOUT_MS } from './retry.js'
 import type { FetchedJob, JobFetchInput } from './wire.js'
 
 const QUEUES_MAX = 10_000
+/** The server's shortest heartbeat. */
+const LEASE_MIN_MS = 1000
 /** A fetch may take this many times as long as the previous one, so that a slow server is not sent each one twice. */
 const LATENCY_FACTOR = 3
 
@@ -19,6 +21,11 @@ export class FetchTimeouts {
     const seen = this.#queues.get(queue)
     if (!seen) return TRY_TIMEOUT_MS
     return Math.min(Math.max(seen.leaseMs / 2, seen.latencyMs * LATENCY_FACTOR), TRY_TIMEOUT_MS)
+  }
+
+  /** Returns the shortest lease to expect from a queue. */
+  leaseMs(queue: string): number {
+    return this.#queues.get(queue)?.leaseMs ?? LEASE_MIN_MS
   }
 
   knows(queue: string): boolean {

@@ -10,6 +10,7 @@ import { clearTimeout, now, setDeadline, setTimer, sleep } from './clock.js'
 import { isTransient, type Connection } from './connection.js'
 import { hasCode, MillpondError } from './errors.js'
 import { FetchTimeouts } from './fetch-timeouts.js'
+import type { HeartbeatThread } from './heartbeat/thread.js'
 import { jobQueuePath } from './paths.js'
 import { isOutage, pauseBeforeRetry, proxyDelayMs, RETRY_MS, TRY_TIMEOUT_MS, tryTimeoutMs } from './retry.js'
 import type { WorkerIdentity } from './wire-parts.js'
@@ -27,6 +28,8 @@ export interface Fetched<Job = FetchedJob> {
   /** When the request was sent, which is the earliest time that the leases can have started. */
   sentAt: number
   completedIds?: string[]
+  /** Whether the heartbeat thread abandoned the fetch. It then has no jobs, but its completions count. */
+  isAbandoned?: boolean
 }
 
 export interface FetchControls {
@@ -38,6 +41,8 @@ export interface FetchControls {
   deadline?: number
   /** Hides a worker's fetch from the application's HTTP instrumentation. */
   untraced?: boolean
+  /** Abandons the fetch if a blocked event loop cannot read its response in time. */
+  heartbeats?: HeartbeatThread
 }
 
 export class Fetcher {
@@ -70,7 +75,7 @@ export class Fetcher {
   async fetch(
     queue: string,
     request: JobFetchInput,
-    { stopping, signal, untraced, deadline: end = this.#connection.deadline() }: FetchControls = {}
+    { stopping, signal, untraced, heartbeats, deadline: end = this.#connection.deadline() }: FetchControls = {}
   ): Promise<Fetched> {
     const fields = JSON.stringify(request).slice(1, -1)
     const waitMs = parseFloat(request.wait ?? '0') * 1000
@@ -82,7 +87,7 @@ export class Fetcher {
       const deadline = () => (waitMs > 0 ? last : Math.min(sentAt + timeoutMs(), last))
       const allowedMs = timeoutMs()
       try {
-        return await this.#send(queue, request, fields, waitMs === 0, deadline, { signal, untraced })
+        return await this.#send(queue, request, fields, waitMs === 0, deadline, { signal, untraced, heartbeats })
       } catch (error) {
         if (!isTransient(error)) throw error
         // The timeout doubles, so that a large response gets through a slow link.
@@ -96,10 +101,15 @@ export class Fetcher {
   }
 
   /** Completes jobs, each given as JSON text, and fetches in the same request. It is not retried. */
-  completeAndFetch(queue: string, completions: string[], request: JobFetchInput): Promise<Fetched> {
+  completeAndFetch(
+    queue: string,
+    completions: string[],
+    request: JobFetchInput,
+    heartbeats?: HeartbeatThread
+  ): Promise<Fetched> {
     const fields = `"complete":[${completions.join()}],${JSON.stringify(request).slice(1, -1)}`
     const deadline = () => now() + tryTimeoutMs(fields.length, this.#timeoutMs(queue))
-    return this.#send(queue, request, fields, true, deadline, { untraced: true })
+    return this.#send(queue, request, fields, true, deadline, { untraced: true, heartbeats, completes: true })
   }
 
   /** Resolves when the server knows of every abandoned fetch. */
@@ -119,30 +129,41 @@ export class Fetcher {
     fields: string,
     mayNumber: boolean,
     deadline: () => number,
-    options: Pick<FetchControls, 'signal' | 'untraced'>
+    options: Pick<FetchControls, 'signal' | 'untraced' | 'heartbeats'> & { completes?: boolean }
   ): Promise<Fetched> {
+    const { signal, untraced, heartbeats, completes } = options
     const number = mayNumber && this.supported ? ++this.#number : undefined
     const numbering = number === undefined ? '' : `${this.#identity},"fetch_number":${number}`
     const json = `{${fields}${fields && numbering && ','}${numbering}}`
     const sentAt = now()
+    const endGuard = number === undefined ? undefined : this.#guard(queue, number, heartbeats)
     try {
       const sending = this.#connection.request<JobsFetched>(
         'POST',
         `${jobQueuePath(queue)}:fetch`,
-        { ...options, deadline: deadline(), json, retry: false }
+        { signal, untraced, deadline: deadline(), json, retry: false }
       )
       const isUnknown = number !== undefined && !this.#timeouts.knows(queue)
       const response = await (isUnknown ? this.#withLookup(sending, queue, request, sentAt) : sending)
       this.#timeouts.noteLeases(queue, response.jobs, request)
+      if (number !== undefined && endGuard?.()) {
+        // The thread's request may have failed.
+        this.#abandon(queue, number, heartbeats)
+        return { jobs: [], sentAt, completedIds: response.completed_ids, isAbandoned: true }
+      }
       if (number !== undefined) this.#timeouts.noteLatency(queue, now() - sentAt)
       return { jobs: response.jobs, sentAt, completedIds: response.completed_ids }
     } catch (error) {
       if (number === undefined) throw error
+      const isAbandoned = endGuard?.()
       if (hasCode(error, 'unknown_field') && (error.field === 'worker' || error.field === 'fetch_number')) {
         this.markUnsupported()
         return this.#send(queue, request, fields, false, deadline, options)
       }
-      if (!isRefusal(error)) this.#abandon(number)
+      if (!isRefusal(error)) this.#abandon(queue, number, heartbeats)
+      // The stall explains a timeout, and the server refuses a fetch that arrives after it was abandoned.
+      const isLate = hasCode(error, 'invalid_state') && error.field === 'fetch_number'
+      if (isAbandoned && !completes && (isLate || isTransient(error))) return { jobs: [], sentAt, isAbandoned }
       this.#timeouts.noteFailure(queue, now() - sentAt)
       throw error
     }
@@ -177,9 +198,15 @@ export class Fetcher {
     })
   }
 
-  #abandon(number: number): void {
+  #guard(queue: string, number: number, heartbeats: HeartbeatThread | undefined): (() => boolean) | undefined {
+    return heartbeats?.guard(this.worker.id, number, this.#timeouts.leaseMs(queue))
+  }
+
+  #abandon(queue: string, number: number, heartbeats: HeartbeatThread | undefined): void {
     this.#abandoned.push(number)
     this.#abandoning ??= this.#reportAbandoned()
+    // A handler can block before the report is sent.
+    void this.#abandoning.then(this.#guard(queue, number, heartbeats))
   }
 
   async #reportAbandoned(): Promise<void> {

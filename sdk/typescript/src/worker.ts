@@ -14,6 +14,7 @@ import { checkInteger, hasCode, invalidField, messageOf, MillpondError, refuseUn
 import type { Fetched } from './fetcher.js'
 import { batchProgram, failure, jobProgram } from './handler.js'
 import type { BatchHandler, BatchHandlerContext, Handler, WorkContext } from './handler.js'
+import { afterRepeats, expectRepeat } from './heartbeat/repeats.js'
 import type { HeartbeatThread } from './heartbeat/thread.js'
 import { GRACE_MS, type Lease, type Settlement } from './lease.js'
 import { Overlap, OVERLAP_JOBS_MIN } from './overlap.js'
@@ -116,6 +117,8 @@ export class Worker {
   #backlog = false
   #wake: (() => void) | undefined
   #giveUp!: () => void
+  /** Set from a fetch that the heartbeat thread abandoned until the next response. */
+  #endRepeat: (() => void) | undefined
   /** Set while `#step` waits to fetch. */
   #completions: Completion[] | undefined
   /** The cancellations during each fetch in flight. That of one of its jobs can overtake the response. */
@@ -191,7 +194,10 @@ export class Worker {
         )
     }
     const { heartbeats, refusedCompletion, emitsEvents, logsFailures = false } = program
-    if (heartbeats) this.#rules.keep = (job) => heartbeats.keep(queue, job)
+    if (heartbeats) {
+      this.#rules.keep = (job) => heartbeats.keep(queue, job)
+      this.#rules.beforePrepare = afterRepeats
+    }
     if (refusedCompletion) this.#rules.refusedCompletion = refusedCompletion
     if (emitsEvents) this.#rules.announcer = new Announcer(this.#rules, logsFailures)
     this.#watch = session.watchers.add(queue, concurrency, () => filter)
@@ -249,6 +255,7 @@ export class Worker {
       }
     }
     await Promise.all(this.#overlapping)
+    this.#endRepeat?.()
     await Promise.all(this.#attempts.values().map((attempt) => attempt.settled))
     await Promise.all(Array.from(this.#outlived, async (lease) => lease.flushReports()))
     // The jobs of an abandoned fetch would otherwise stay active until they expire.
@@ -316,7 +323,7 @@ export class Worker {
     const { signal } = this.#stopping
     const request = { ...this.#request, max_jobs: this.#maxJobs(), wait: longPoll ? LONG_POLL : undefined }
     const release = this.#reserve(request.max_jobs)
-    const controls = longPoll ? { signal } : { stopping: signal }
+    const controls = longPoll ? { signal } : { stopping: signal, heartbeats: this.#program.heartbeats }
     const fetching = this.#watch.fetcher.fetch(this.#rules.queue, request, { ...controls, untraced: true })
     const fetched = await fetching.catch((error: unknown) => {
       release()
@@ -331,7 +338,7 @@ export class Worker {
     let fetched: Fetched
     const release = this.#reserve(request.max_jobs)
     try {
-      fetched = await this.#watch.fetcher.completeAndFetch(this.#rules.queue, texts, request)
+      fetched = await this.#watch.fetcher.completeAndFetch(this.#rules.queue, texts, request, this.#program.heartbeats)
     } catch (error) {
       // The separate calls retry, and report what is wrong.
       for (const completion of completions) completion.reject(error)
@@ -407,7 +414,13 @@ export class Worker {
     return Math.min(this.#freeSlots, share, Math.floor(JOBS_PER_REQUEST / this.#batchSize)) * this.#batchSize
   }
 
-  #beginAll({ jobs: fetched, sentAt }: Fetched, maxJobs: number, overtaking: string[]): void {
+  #beginAll({ jobs: fetched, sentAt, isAbandoned }: Fetched, maxJobs: number, overtaking: string[]): void {
+    this.#endRepeat?.()
+    this.#endRepeat = isAbandoned ? expectRepeat() : undefined
+    if (isAbandoned) {
+      this.#backlog = true
+      return
+    }
     this.#overlap.noteResponse(fetched.length)
     let jobs = fromWire<ActiveJob[]>(fetched)
     this.#backlog = jobs.length === maxJobs

@@ -4,12 +4,13 @@
  *
  * The thread pings the event loop while there are leases. It reads the table and sends heartbeats only while a ping is
  * unanswered. A lease's schedule outlasts a stall, because a brief gap may be too short for the worker's own heartbeat.
+ * It cannot know the jobs of a fetch whose response is unread, so it abandons the fetch before their leases expire.
  */
 
 import type { Route } from '../connection.js'
 import { JOBS_PER_REQUEST } from '../request-limits.js'
 import { RETRY_MS, TRY_TIMEOUT_MS } from '../retry.js'
-import { HEARTBEAT_MS, SERIAL, SLOT_WORDS, TEXT, TEXT_LENGTH, type Page } from './table.js'
+import { FETCHES, HEARTBEAT_MS, SERIAL, SLOT_WORDS, TEXT, TEXT_LENGTH, type Page } from './table.js'
 
 /** The time between pings, and so the time in which the event loop must answer one. */
 const TICK_MS = 50
@@ -18,6 +19,8 @@ const TICK_MS = 50
  * can have passed when a handler starts.
  */
 const FIRST_TOUCH_SHARE = 0.1
+/** The share of a lease from a fetch's first stall until it is abandoned. Half can have passed before the stall. */
+const ABANDON_SHARE = 0.25
 const TOUCH_TIMEOUT_MIN_MS = 1000
 
 export interface ThreadData extends Pick<Route, 'origin' | 'ca' | 'prefix' | 'headers'> {
@@ -56,8 +59,9 @@ function touchDueLeases() {
     for (let start = 0; start < page.words.length; start += ${SLOT_WORDS}) {
       const lease = leaseAt(page, start, now)
       if (!lease || lease.dueAt > now) continue
-      if (!batches.has(page.queue)) batches.set(page.queue, [])
-      batches.get(page.queue).push(lease)
+      if (page.queue === '${FETCHES}') abandon(page.words, start, lease, now)
+      else if (batches.has(page.queue)) batches.get(page.queue).push(lease)
+      else batches.set(page.queue, [lease])
     }
   }
   for (const [queue, leases] of batches) {
@@ -67,15 +71,16 @@ function touchDueLeases() {
 
 function leaseAt(page, start, now) {
   const { words } = page
-  const serial = Atomics.load(words, start + ${SERIAL})
+  const serial = Math.abs(Atomics.load(words, start + ${SERIAL}))
   if (serial === 0) return undefined
   const known = (page.leases ??= new Map()).get(start)
   if (known?.serial === serial) return known
   const heartbeatMs = words[start + ${HEARTBEAT_MS}]
   const text = Buffer.from(words.buffer, (start + ${TEXT}) * 4, words[start + ${TEXT_LENGTH}]).toString('latin1')
-  if (Atomics.load(words, start + ${SERIAL}) !== serial) return undefined
+  if (Math.abs(Atomics.load(words, start + ${SERIAL})) !== serial) return undefined
   const [id, lease_generation] = text.split(' ')
-  const lease = { serial, heartbeatMs, job: { id, lease_generation }, dueAt: now + heartbeatMs * ${FIRST_TOUCH_SHARE} }
+  const share = page.queue === '${FETCHES}' ? ${ABANDON_SHARE} : ${FIRST_TOUCH_SHARE}
+  const lease = { serial, heartbeatMs, job: { id, lease_generation }, dueAt: now + heartbeatMs * share }
   page.leases.set(start, lease)
   return lease
 }
@@ -85,7 +90,8 @@ async function touch(queue, leases, sentAt) {
   const intervalMs = Math.min(...leases.map((lease) => lease.heartbeatMs)) / 3
   const timeoutMs = Math.min(Math.max(Math.ceil(intervalMs), ${TOUCH_TIMEOUT_MIN_MS}), ${TRY_TIMEOUT_MS})
   try {
-    const held = new Set(await post(queue, leases.map((lease) => lease.job), timeoutMs))
+    const path = '/jobQueues/' + encodeURIComponent(queue) + ':touch'
+    const held = new Set(await post(path, { jobs: leases.map((lease) => lease.job) }, 'ids', timeoutMs))
     // A lease that the server refused has ended, and is never due again.
     for (const lease of leases) if (held.has(lease.job.id)) lease.dueAt = sentAt + lease.heartbeatMs / 3
   } catch {
@@ -94,16 +100,28 @@ async function touch(queue, leases, sentAt) {
   }
 }
 
-async function post(queue, jobs, timeoutMs) {
-  const path = prefix + '/jobQueues/' + encodeURIComponent(queue) + ':touch'
+async function abandon(words, start, fetch, sentAt) {
+  // Either this or the event loop's removal of the slot comes first, and decides whether the jobs start.
+  if (Math.abs(Atomics.compareExchange(words, start + ${SERIAL}, fetch.serial, -fetch.serial)) !== fetch.serial) return
+  fetch.dueAt = Infinity
+  const input = { worker_id: fetch.job.id, fetch_numbers: [Number(fetch.job.lease_generation)] }
+  try {
+    await post('/workers:abandon', input, 'released_count', ${TOUCH_TIMEOUT_MIN_MS})
+  } catch {
+    fetch.dueAt = sentAt + ${RETRY_MS}
+  }
+}
+
+async function post(route, input, field, timeoutMs) {
+  const path = prefix + route
   const options = { method: 'POST', path, headers, agent, socketPath, signal: AbortSignal.timeout(timeoutMs) }
   const response = await new Promise((resolve, reject) => {
-    http.request(origin, options, resolve).on('error', reject).end(JSON.stringify({ jobs }))
+    http.request(origin, options, resolve).on('error', reject).end(JSON.stringify(input))
   })
   let body = ''
   for await (const chunk of response) body += chunk
-  const { ids } = JSON.parse(body)
-  if (!Array.isArray(ids)) throw new Error('status ' + response.statusCode)
-  return ids
+  const result = JSON.parse(body)[field]
+  if (result === undefined) throw new Error('status ' + response.statusCode)
+  return result
 }
 `

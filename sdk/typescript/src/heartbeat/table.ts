@@ -3,7 +3,13 @@
  * thread, yet the thread sees it even if the event loop never runs again.
  */
 
-/** The 32-bit words of a slot. `SERIAL` identifies the lease, and is 0 while the slot is free. */
+/** The queue name of pages that hold fetches in flight. Their text is the worker's ID and the fetch's number. */
+export const FETCHES = ''
+
+/**
+ * The 32-bit words of a slot. `SERIAL` identifies the lease, and is 0 while the slot is free. The thread negates it
+ * before it abandons a fetch.
+ */
 export const SERIAL = 0
 export const HEARTBEAT_MS = 1
 export const TEXT_LENGTH = 2
@@ -39,8 +45,8 @@ export class LeaseTable {
     this.#onPage = onPage
   }
 
-  /** Adds a lease, and returns a function that removes it. */
-  add(queue: string, id: string, generation: string, heartbeatMs: number): () => void {
+  /** Adds a lease, and returns a function that removes it and returns whether the thread has abandoned it. */
+  add(queue: string, id: string, generation: string, heartbeatMs: number): () => boolean {
     let free = this.#free.get(queue)
     if (!free) this.#free.set(queue, (free = []))
     if (free.length === 0) this.#grow(queue, free)
@@ -52,10 +58,13 @@ export class LeaseTable {
     // Written last. The thread reads it before and after the rest, and so never mixes two leases.
     Atomics.store(words, start + SERIAL, serial)
     Atomics.add(this.size, 0, 1)
+    let isAbandoned: boolean | undefined
     return () => {
-      if (Atomics.compareExchange(words, start + SERIAL, serial, 0) !== serial) return
+      if (isAbandoned !== undefined) return isAbandoned
+      isAbandoned = Atomics.exchange(words, start + SERIAL, 0) !== serial
       Atomics.sub(this.size, 0, 1)
       free.push(slot)
+      return isAbandoned
     }
   }
 

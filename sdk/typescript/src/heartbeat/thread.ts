@@ -9,7 +9,7 @@ import { clearTimeout, defer, now, setTimer } from '../clock.js'
 import type { Connection, Route } from '../connection.js'
 import { messageOf } from '../errors.js'
 import { SOURCE, type ThreadData, type Update } from './source.js'
-import { LeaseTable } from './table.js'
+import { FETCHES, LeaseTable } from './table.js'
 
 /** The minimum time between starts. */
 const RESTART_INTERVAL_MS = 1000
@@ -68,6 +68,15 @@ export class HeartbeatThread {
     if (job.heartbeatMs === undefined) return () => {}
     this.#followSocket()
     return this.#table.add(queue, job.id, job.leaseGeneration, job.heartbeatMs)
+  }
+
+  /**
+   * Abandons a fetch if the event loop is blocked for so long that its leases, which last `leaseMs`, could expire
+   * unread. The result ends that, and returns whether it has happened, in which case no job of the fetch may start.
+   */
+  guard(workerId: string, fetchNumber: number, leaseMs: number): () => boolean {
+    this.#followSocket()
+    return this.#table.add(FETCHES, workerId, String(fetchNumber), leaseMs)
   }
 
   async #start(run: Run): Promise<void> {
