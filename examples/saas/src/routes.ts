@@ -1,0 +1,50 @@
+// The HTTP API. A real service would take the tenant from the session, not from the path.
+
+import type { IncomingMessage } from 'node:http'
+import { json } from 'node:stream/consumers'
+import { eq } from 'drizzle-orm'
+import { z } from 'zod'
+
+import { db, tenants } from './db.js'
+import { ForTenant, issueInvoice, NewInvoice, welcome } from './tasks.js'
+
+export type Reply = [status: number, body: object]
+
+const NOT_FOUND: Reply = [404, { error: 'not found' }]
+const NewTenant = z.object({ name: z.string().min(1), email: z.email() })
+
+const jobPath = (tenantId: string, job: { queue: string; id: string }) =>
+  `/tenants/${tenantId}/jobs/${job.queue}/${job.id}`
+
+/** The tenant and its welcome job commit together: neither can exist without the other. */
+function signUp(body: unknown): Promise<Reply> {
+  const values = NewTenant.parse(body)
+  return db.transaction(async (tx) => {
+    const [tenant] = await tx.insert(tenants).values(values).onConflictDoNothing().returning()
+    if (!tenant) return [409, { error: 'this email has already signed up' }]
+    const job = await welcome.enqueue({ tenantId: tenant.id }, { db: tx })
+    return [201, { id: tenant.id, job: jobPath(tenant.id, job) }]
+  })
+}
+
+async function bill(tenantId: string, body: unknown): Promise<Reply> {
+  const invoice = NewInvoice.parse(body)
+  if ((await db.$count(tenants, eq(tenants.id, tenantId))) === 0) return NOT_FOUND
+  return [202, { job: jobPath(tenantId, await issueInvoice.enqueue({ ...invoice, tenantId })) }]
+}
+
+async function showJob(tenantId: string, taskName: string, id: string): Promise<Reply> {
+  const job = await [welcome, issueInvoice].find(({ name }) => name === taskName)?.queue.getJob(id)
+  // A tenant sees only its own jobs, and not their errors.
+  if (!job || ForTenant.parse(job.data).tenantId !== tenantId) return NOT_FOUND
+  return [200, { state: job.state, result: job.state === 'completed' ? job.output : undefined }]
+}
+
+export async function route(request: IncomingMessage): Promise<Reply> {
+  const line = `${request.method} ${request.url}`
+  if (line === 'POST /tenants') return signUp(await json(request))
+  const [, billed] = /^POST \/tenants\/([^/]+)\/invoices$/.exec(line) ?? []
+  if (billed) return bill(z.uuid().parse(billed), await json(request))
+  const [, tenantId, task, id] = /^GET \/tenants\/([^/]+)\/jobs\/([^/]+)\/([^/]+)$/.exec(line) ?? []
+  return tenantId && task && id ? showJob(tenantId, task, z.uuid().parse(id)) : NOT_FOUND
+}

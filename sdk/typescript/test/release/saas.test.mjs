@@ -1,0 +1,94 @@
+// Runs examples/saas from the archives, on PostgreSQL.
+
+import assert from 'node:assert/strict'
+import { spawn } from 'node:child_process'
+import { once } from 'node:events'
+import { cpSync, readFileSync, writeFileSync } from 'node:fs'
+import { join } from 'node:path'
+import { before, test } from 'node:test'
+import { Millpond } from 'millpond'
+import pg from 'pg'
+
+import { env, offlineProject, platformArchive, run, sdkArchive } from '../support/archives.mjs'
+import { query, startPostgres } from '../support/postgres.mjs'
+import { repository, temporaryDirectory } from '../support/server.mjs'
+import { eventually } from '../support/wait.mjs'
+
+const project = temporaryDirectory()
+
+before(async () => {
+  cpSync(join(repository, 'examples/saas'), project, { recursive: true })
+  const file = join(project, 'package.json')
+  const manifest = JSON.parse(readFileSync(file, 'utf8'))
+  for (const group of [manifest.dependencies, manifest.devDependencies]) {
+    for (const name in group) group[name] = `file:${join(repository, 'sdk/typescript/node_modules', name)}`
+  }
+  writeFileSync(file, JSON.stringify(manifest))
+  await run(await offlineProject(project), 'npm', 'install', sdkArchive, platformArchive)
+})
+
+/** Starts the example, with the arguments of `npm start`. */
+async function start(t, databaseUrl) {
+  const [, ...args] = JSON.parse(readFileSync(join(project, 'package.json'), 'utf8')).scripts.start.split(' ')
+  const child = spawn(process.execPath, args, { cwd: project, env: { ...env, DATABASE_URL: databaseUrl, PORT: '0' } })
+  t.after(() => child.kill('SIGKILL'))
+  const closed = once(child, 'close')
+  const output = { stdout: '', stderr: '' }
+  for (const name in output) child[name].on('data', (chunk) => (output[name] += chunk))
+  const [, url] = await eventually('the example listens', () => {
+    assert.equal(child.exitCode, null, output.stderr)
+    return /listening on (.+)\n/.exec(output.stdout)
+  })
+  async function request(path, body) {
+    const response = await fetch(url + path, body && { method: 'POST', body: JSON.stringify(body) })
+    return { status: response.status, ...(await response.json()) }
+  }
+  const resultOf = ({ job }) => eventually('the job completes', async () => (await request(job)).result)
+  return { child, closed, output, request, resultOf }
+}
+
+test('the SaaS example type-checks', async () => {
+  await run(project, 'node_modules/.bin/tsc').catch((error) => assert.fail(error.stdout || error))
+})
+
+test('the SaaS example signs up, bills, keeps tenants apart, and finishes a job after SIGTERM', async (t) => {
+  const postgres = await startPostgres()
+  t.after(() => postgres.stop())
+  const { child, closed, output, request, resultOf } = await start(t, postgres.url)
+  const rows = (text) => query(postgres.url, text)
+
+  const acme = await request('/tenants', { name: 'Acme', email: 'ada@example.com' })
+  assert.deepEqual(await resultOf(acme), { sentTo: 'ada@example.com' })
+  assert.equal((await request('/tenants', { name: 'Again', email: 'ada@example.com' })).status, 409)
+  const other = await request('/tenants', { name: 'Other', email: 'bob@example.com' })
+  assert.equal((await request(acme.job.replace(acme.id, other.id))).status, 404)
+
+  const bill = (cents) => request(`/tenants/${acme.id}/invoices`, { cents, dueAt: '2020-01-31T00:00:00Z' })
+  assert.match((await bill(-1)).error, /cents/)
+  const { invoiceId } = await resultOf(await bill(4900))
+
+  const app = new Millpond({ database: postgres.url })
+  try {
+    assert.equal((await app.schedules().next()).value.queue, 'mark-overdue')
+    await (await app.task('mark-overdue').enqueue()).result()
+  } finally {
+    await app.close()
+  }
+  assert.deepEqual(await rows('select id, overdue from invoices'), [{ id: invoiceId, overdue: true }])
+
+  // The lock keeps a handler running until the shutdown has begun.
+  const lock = new pg.Client(postgres.url)
+  await lock.connect()
+  try {
+    await lock.query('begin; lock table invoices')
+    const { job } = await bill(100)
+    const waiting = "select from pg_stat_activity where wait_event_type = 'Lock' and query ~ 'invoices'"
+    await eventually('the handler waits', async () => (await rows(waiting)).length > 0)
+    child.kill('SIGTERM')
+    await eventually('the API is closed', () => request(job).then(() => false, () => true))
+  } finally {
+    await lock.end()
+  }
+  assert.deepEqual({ exit: await closed, stderr: output.stderr }, { exit: [0, null], stderr: '' })
+  assert.deepEqual(await rows('select cents from invoices order by cents'), [{ cents: 100 }, { cents: 4900 }])
+})
