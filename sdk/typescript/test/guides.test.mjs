@@ -11,9 +11,9 @@ import { transform } from 'esbuild'
 
 import { Millpond } from '../dist/index.js'
 import { blocks } from './support/page.mjs'
+import { query, startPostgres } from './support/postgres.mjs'
 import { repository, startServer } from './support/server.mjs'
 
-const sdk = new URL('../dist/index.js', import.meta.url)
 /** Only detects a hang. */
 const timeout = 120_000
 
@@ -28,21 +28,31 @@ after(async () => {
   await server.stop()
 })
 
+const read = (name) => readFileSync(join(repository, `docs/guides/${name}.md`), 'utf8')
+
+/** Runs a page's program, and returns its exports. Its client comes from `connect`, or is exported as `app`. */
+async function runProgram(t, page) {
+  const resolve = (_, name) => `from '${import.meta.resolve(name)}'`
+  const source = blocks(page, 'ts').join('').replace(/from '(.*)'$/gm, resolve)
+  const { code } = await transform(source, { loader: 'ts' })
+  const log = t.mock.method(console, 'log', () => {})
+  const connect = t.mock.method(Millpond, 'connect')
+  t.after(async () => (await connect.mock.calls[0]?.result)?.close())
+
+  const exports = await import(`data:text/javascript,${encodeURIComponent(code)}`)
+  t.after(() => exports.app?.close())
+  assert.deepEqual(
+    log.mock.calls.map((call) => format(...call.arguments)),
+    [...source.matchAll(/console\.log\(.* \/\/ (.*)/g)].map(([, shown]) => shown)
+  )
+  return exports
+}
+
 /** Tests a page. `check` asserts what the page does not print, while its workers still run. */
 function follow(name, check) {
   test(name, { timeout }, async (t) => {
-    const page = readFileSync(join(repository, `docs/guides/${name}.md`), 'utf8')
-    const source = blocks(page, 'ts').join('').replace("'millpond'", JSON.stringify(sdk))
-    const { code } = await transform(source, { loader: 'ts' })
-    const log = t.mock.method(console, 'log', () => {})
-    const connect = t.mock.method(Millpond, 'connect')
-    t.after(async () => (await connect.mock.calls[0]?.result)?.close())
-
-    await import(`data:text/javascript,${encodeURIComponent(code)}`)
-    assert.deepEqual(
-      log.mock.calls.map((call) => format(...call.arguments)),
-      [...source.matchAll(/console\.log\(.* \/\/ (.*)/g)].map(([, shown]) => shown)
-    )
+    const page = read(name)
+    await runProgram(t, page)
     await check?.()
     if (page.includes('```sh\n')) {
       const script = `millpond() { "$MILLPOND_BINARY" "$@"; }\n${blocks(page, 'sh').join('')}`
@@ -60,6 +70,25 @@ async function payloads(jobs) {
 follow('run-jobs')
 follow('retry-with-backoff')
 follow('run-a-flow')
+follow('run-cpu-heavy-work')
+
+// The CLI's tests run this page's `sh` blocks.
+test('enqueue-in-a-transaction', { timeout }, async (t) => {
+  const postgres = await startPostgres()
+  try {
+    await query(postgres.url, 'create table orders (id integer); create table invoices (id integer)')
+    process.env.DATABASE_URL = postgres.url
+    delete process.env.MILLPOND_URL
+    const { app, db } = await runProgram(t, read('enqueue-in-a-transaction'))
+    const bills = app.jobQueue('bill')
+    await bills.result((await bills.send(9)).id)
+    assert.deepEqual(await query(postgres.url, 'select id from orders join invoices using (id)'), [{ id: 9 }])
+    await Promise.all([app.close(), db.$client.end()])
+  } finally {
+    process.env.MILLPOND_URL = server.url
+    await postgres.stop()
+  }
+})
 
 follow('run-workers', async () => {
   const videos = client.jobQueue('videos')

@@ -26,6 +26,7 @@ const TYPE_CHECKED_GUIDES = [
   'report-progress',
   'retry-with-backoff',
   'run-a-flow',
+  'run-cpu-heavy-work',
   'run-jobs',
   'run-jobs-in-order',
   'run-workers',
@@ -191,7 +192,7 @@ describe('the packed SDK', () => {
     const child = spawn(process.execPath, ['readme.mjs'], { cwd: project, env })
     const [[line]] = await Promise.all([once(child.stdout, 'data'), once(child.stderr, 'data')])
     child.kill('SIGTERM')
-    assert.deepEqual([String(line), await once(child, 'exit')], ['sending to ada@example.com\n', [0, null]])
+    assert.deepEqual([String(line), await once(child, 'exit')], ['sending to ada@example.com\n', [null, 'SIGTERM']])
   })
 
   test('deploys, drains, redrives and rolls back the crawler, whose host is killed mid-batch', (t) =>

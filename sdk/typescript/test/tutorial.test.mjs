@@ -110,7 +110,7 @@ test('the Node tutorial works from the archives', async (t) => {
   assertShown(outputs.shift(), await runNext())
   const job = await click(options.env.MILLPOND_URL, /^Failures$/, /ENOENT/, /^[0-9a-f-]{36}$/)
   assert.match(job, /bob@example\.com/)
-  assert.match(job, /worker\.mts:\d+/)
+  assert.match(job, /tasks\.mts:\d+/)
 
   // Fix it and retry.
   await runNext()
