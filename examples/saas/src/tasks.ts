@@ -25,11 +25,9 @@ export const issueInvoice = app.task(
   { schema: NewInvoice.extend(ForTenant.shape) },
   ({ tenantId, cents, dueAt }, job) =>
     db.transaction(async (tx) => {
-      const output = { invoiceId: randomUUID() }
-      await tx.insert(invoices).values({ id: output.invoiceId, tenantId, cents, dueAt: new Date(dueAt) })
-      await job.complete({ db: tx, output })
-      // The task's result type is inferred from this value.
-      return output
+      const invoiceId = randomUUID()
+      await tx.insert(invoices).values({ id: invoiceId, tenantId, cents, dueAt: new Date(dueAt) })
+      return job.complete({ db: tx, output: { invoiceId } })
     })
 )
 

@@ -187,6 +187,8 @@ export class Attempt<J extends LeasedJob = LeasedJob> {
       if ((await this.#task.prepare?.()) === false) return this.#end(() => RELEASE)
       for (let ask = this.#mayBeEnding(fetchedAt); ask && this.#state === 'starting';) {
         await Promise.all(this.#held().map((lease) => lease.renew()))
+        // Attempts that renew together must take turns again, or each would count the time that the others block.
+        if (this.#task.strictTimeout) await this.#task.prepare?.()
         ask = this.#held().some(({ renewedAt }) => this.#mayBeEnding(renewedAt, 1))
       }
     } catch (error) {

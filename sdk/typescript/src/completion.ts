@@ -19,12 +19,12 @@ export interface CompleteOptions<Output = unknown> {
 }
 
 /** @internal */
-export async function completeWithHandler(
+export async function completeWithHandler<Output>(
   session: Session,
   attempt: Attempt<ActiveJob>,
   lease: Lease<ActiveJob>,
-  options: CompleteOptions
-): Promise<void> {
+  options: CompleteOptions<Output>
+): Promise<Output> {
   refuseUnknown(options, ['db', 'output'])
   const { db, output } = options
   encode('output', output)
@@ -42,4 +42,5 @@ export async function completeWithHandler(
     lease.committing = earlier !== undefined
     throw error
   }
+  return output as Output
 }

@@ -172,6 +172,14 @@ describe("a task's worker", () => {
     await Promise.all([queue.result(before.id), queue.result(after.id)])
   })
 
+  test('does not count the time of other blocking handlers after they renew their leases together', async (t) => {
+    const { queue, workTask } = await start(t, { heartbeatMs: 2000, retryLimit: 0 })
+    const jobs = await queue.sendAll(Array(4).fill({ data: 1100 }))
+    await workTask(({ data }) => block(data), { concurrency: 4, timeoutMs: 3200 })
+    for (const { id } of jobs) await queue.result(id)
+    assert.equal((await queue.get()).status.completedCount, 4)
+  })
+
   test('keeps every lease of a fetch while its first handler blocks', async (t) => {
     const { queue, errors, workTask } = await start(t, { retryLimit: 0, heartbeatMs: 2000 })
     const sent = await queue.sendAll([4000, 0].map((data) => ({ data })))

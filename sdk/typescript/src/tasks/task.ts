@@ -126,7 +126,7 @@ export class Task<Input = void, Output = unknown> {
     const data = asJson(input)
     const job: Partial<TaskJob> = {
       ...{ id: newJobId(), queue: this.name, data, retryCount: 0, signal: new AbortController().signal },
-      ...{ progress() {}, log() {}, complete: () => Promise.resolve() },
+      ...{ progress() {}, log() {}, complete: ({ output }) => Promise.resolve(output as never) },
       parentOutputs: () => Promise.resolve({} as never),
       ...overrides
     }

@@ -1,0 +1,35 @@
+/** JSON for the inputs and results of tasks, which must not lose a value silently. */
+
+import { types } from 'node:util'
+
+import { messageOf, MillpondError } from './errors.js'
+
+/** Like `JSON.stringify`, but throws for a value that it would drop, empty or turn into null. */
+export function exactJson(value: unknown): string | undefined {
+  return JSON.stringify(value, refuseLossy)
+}
+
+/** Returns the JSON text of a call's argument, which is `null` if it is left out. */
+export function encode(field: string, value: unknown): string {
+  try {
+    return exactJson(value) ?? 'null'
+  } catch (cause) {
+    throw new MillpondError('invalid_field', `${field} cannot be stored: ${messageOf(cause)}`, { field, cause })
+  }
+}
+
+function refuseLossy(key: string, value: unknown): unknown {
+  const kind = lossyKind(value)
+  if (kind) throw new TypeError(`${key ? `the field ${JSON.stringify(key)}` : 'it'} is ${kind}, which is not JSON`)
+  return value
+}
+
+function lossyKind(value: unknown): string | undefined {
+  if (typeof value === 'number') return Number.isFinite(value) ? undefined : String(value)
+  if (typeof value === 'function' || typeof value === 'symbol') return `a ${typeof value}`
+  if (typeof value !== 'object' || value === null) return undefined
+  if (Array.isArray(value) || Object.getPrototypeOf(value) === Object.prototype) return undefined
+  if (types.isPromise(value)) return 'a Promise'
+  if (types.isMap(value)) return 'a Map'
+  return types.isSet(value) ? 'a Set' : undefined
+}
