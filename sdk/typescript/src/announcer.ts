@@ -56,10 +56,17 @@ async function runsAgain(lease: Lease<ActiveJob>): Promise<boolean> {
 }
 
 function failureLine({ queue, id, retryCount, retryLimit }: ActiveJob, retried: boolean, error: unknown): string {
-  const [heading = ''] = (errorText(error) ?? 'no message').split(/\n\s+at /)
-  const characters = Array.from(heading.replace(/[\s\p{Cc}\p{Bidi_Control}]+/gu, ' '))
-  const text = characters.slice(0, LOGGED_ERROR_LENGTH_MAX).join('')
+  const [own = '', ...causes] = (errorText(error) ?? 'no message').split('\nCaused by: ')
+  // Libraries such as Drizzle and fetch give the reason only in the cause.
+  const text = [own, ...causes.slice(-1)].map(headingOf).join('; caused by ')
   const attempt = `attempt ${retryCount + 1} of ${retryLimit + 1}`
   const fate = retried ? 'will be retried' : 'will not be retried'
   return `millpond: task ${queue}: job ${id} failed in ${attempt} and ${fate}: ${text}`
+}
+
+/** Returns an error's text without its stack, as one bounded line. */
+function headingOf(text: string): string {
+  const [heading = ''] = text.split(/\n\s+at /)
+  const characters = Array.from(heading.replace(/[\s\p{Cc}\p{Bidi_Control}]+/gu, ' '))
+  return characters.slice(0, LOGGED_ERROR_LENGTH_MAX).join('')
 }

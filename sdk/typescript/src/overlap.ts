@@ -25,8 +25,11 @@ export class Overlap {
     return this.#pays
   }
 
-  /** Call this before callers or handlers see a response. The rest of the tick counts as their work. */
-  noteResponse(jobs: number): void {
+  /**
+   * Call this before callers or handlers see a response. The rest of the tick counts as their work, and so does the
+   * time until `afterStarts` resolves, for handlers that start in later ticks.
+   */
+  noteResponse(jobs: number, afterStarts?: () => Promise<unknown>): void {
     if (jobs < OVERLAP_JOBS_MIN && !this.#pays) return
     const time = now()
     if (this.#responses++ % RESPONSES_PER_DECISION === 0) {
@@ -34,6 +37,7 @@ export class Overlap {
       this.#since = time
       this.#busyMs = 0
     }
-    void endOfTick().then(() => (this.#busyMs += now() - time))
+    const ended = afterStarts ? endOfTick().then(afterStarts) : endOfTick()
+    void ended.then(() => (this.#busyMs += now() - time))
   }
 }

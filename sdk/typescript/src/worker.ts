@@ -82,7 +82,7 @@ export interface Program extends Task<ActiveJob> {
   /** Keeps the leases while the event loop is blocked. */
   heartbeats?: HeartbeatThread
   /** Resolves at the end of the tick in which the last fetched job starts. Default: all start in one tick. */
-  afterStarts?(): Promise<unknown>
+  afterStarts?: () => Promise<unknown>
   refusedCompletion?: Rules<ActiveJob>['refusedCompletion']
 }
 
@@ -421,7 +421,7 @@ export class Worker {
       this.#backlog = true
       return
     }
-    this.#overlap.noteResponse(fetched.length)
+    this.#overlap.noteResponse(fetched.length, this.#program.afterStarts)
     let jobs = fromWire<ActiveJob[]>(fetched)
     this.#backlog = jobs.length === maxJobs
     if (overtaking.length > 0) {

@@ -156,11 +156,12 @@ describe("a task's worker", () => {
     const { mock } = t.mock.method(console, 'error', () => {})
     const { queue, workTask } = await start(t, { retryLimit: 1 })
     const { id } = await queue.send({})
-    await workTask(raise(new RangeError(`a\n\x1b[2Jb${'c'.repeat(5000)}`)), {}, { logFailures: true })
+    await workTask(raise(new RangeError(`a\n\x1b[2Jb${'c'.repeat(5000)}`, { cause: new Error('root') })), {}, { logFailures: true })
     await eventually('both are logged', () => mock.callCount() === 2)
     const line = (number, fate) =>
       `millpond: task ${queue.name}: job ${id} failed in attempt ${number} of 2 and ${fate} be retried: ` +
-      'RangeError: a [2Jb'.padEnd(500, 'c')
+      'RangeError: a [2Jb'.padEnd(500, 'c') +
+      '; caused by Error: root'
     assert.deepEqual(mock.calls.map((call) => call.arguments), [[line(1, 'will')], [line(2, 'will not')]])
   })
 
