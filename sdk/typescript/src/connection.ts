@@ -34,6 +34,7 @@ const TRANSIENT = new Set([
   'shutting_down',
   'storage_unavailable'
 ])
+const SOCKET_URL = /^unix:(.+)$/s
 const ENVIRONMENT = /^(orgs\/[\w-]+\/projects\/[\w-]+\/envs)\/([\w-]+)$/
 
 /** The connection settings of a node-postgres `Client` or `Pool`. */
@@ -147,10 +148,7 @@ export interface Connection {
  */
 export async function connect(options: ConnectOptions = {}, ca?: string): Promise<Connection> {
   const { environment, requestTimeoutMs, databaseSchema, onWarning } = options
-  checkRequestTimeout(requestTimeoutMs)
-  if (environment !== undefined && !ENVIRONMENT.test(environment)) {
-    throw invalidField('environment', environment, 'orgs/ORG/projects/PROJECT/envs/ENV')
-  }
+  checkConnectOptions(options)
   const apiKey = options.apiKey ?? (process.env.MILLPOND_API_KEY || undefined)
   if (apiKey !== undefined && !/^[!-~]+$/.test(apiKey)) {
     throw new MillpondError('invalid_field', 'apiKey must be printable ASCII without spaces', {
@@ -158,14 +156,8 @@ export async function connect(options: ConnectOptions = {}, ca?: string): Promis
     })
   }
   const url = options.url ?? (process.env.MILLPOND_URL || undefined)
-  if (databaseSchema !== undefined) {
-    if (typeof databaseSchema !== 'string') throw invalidField('databaseSchema', databaseSchema, 'a schema name')
-    if (options.dataDir !== undefined && url === undefined && options.database === undefined)
-      throw invalidField('databaseSchema', databaseSchema, 'database or url in place of dataDir')
-  }
-  if (options.directDatabaseUrl !== undefined && options.database === undefined) {
-    const message = "directDatabaseUrl needs the application's own database settings too, and no dataDir"
-    throw new MillpondError('invalid_field', message, { field: 'directDatabaseUrl' })
+  if (databaseSchema !== undefined && options.dataDir !== undefined && (url ?? options.database) === undefined) {
+    throw invalidField('databaseSchema', databaseSchema, 'database or url in place of dataDir')
   }
   warnIfOverridden(options, 'dataDir')
   const schema = databaseSchema ?? (options.database === undefined ? undefined : 'millpond')
@@ -175,7 +167,7 @@ export async function connect(options: ConnectOptions = {}, ca?: string): Promis
     const attachment = await (await import('./attached/index.js')).attach(options)
     return new HttpConnection(new Transport('http://localhost', attachment.server), '', settings, attachment)
   }
-  const socketPath = /^unix:(.+)$/s.exec(url ?? '')?.[1]
+  const socketPath = SOCKET_URL.exec(url ?? '')?.[1]
   const { origin, pathname } = parseUrl(socketPath ? 'http://localhost' : (url ?? DEFAULT_URL))
   const base = pathname.replace(/\/+$/, '')
   const transport = new Transport(origin, socketPath ? fixedSocket(socketPath) : undefined, ca)
@@ -187,6 +179,23 @@ export async function connect(options: ConnectOptions = {}, ca?: string): Promis
     throw new MillpondError('unreachable', `${messageOf(cause)}; ${remedy}`, { retryable: true, cause })
   }
   return new HttpConnection(transport, base, settings)
+}
+
+/** Throws for the options that no environment variable can make valid. */
+export function checkConnectOptions(options: ConnectOptions): void {
+  const { url, environment, databaseSchema } = options
+  checkRequestTimeout(options.requestTimeoutMs)
+  if (typeof url === 'string' && !SOCKET_URL.test(url)) parseUrl(url)
+  if (environment !== undefined && !ENVIRONMENT.test(environment)) {
+    throw invalidField('environment', environment, 'orgs/ORG/projects/PROJECT/envs/ENV')
+  }
+  if (databaseSchema !== undefined && typeof databaseSchema !== 'string') {
+    throw invalidField('databaseSchema', databaseSchema, 'a schema name')
+  }
+  if (options.directDatabaseUrl !== undefined && options.database === undefined) {
+    const message = "directDatabaseUrl needs the application's own database settings too, and no dataDir"
+    throw new MillpondError('invalid_field', message, { field: 'directDatabaseUrl' })
+  }
 }
 
 /** An application and its server are often started together. */

@@ -1,9 +1,9 @@
 /** A connection that is opened by its first request. If that fails, the next request tries again. */
 
 import { now } from './clock.js'
-import { checkRequestTimeout, connect, REQUEST_TIMEOUT_MS, warnIfOverridden } from './connection.js'
+import { checkConnectOptions, connect, REQUEST_TIMEOUT_MS, warnIfOverridden } from './connection.js'
 import type { Connection, ConnectOptions, RequestOptions, Route } from './connection.js'
-import { invalidField, MillpondError } from './errors.js'
+import { MillpondError } from './errors.js'
 import type { Method } from './transport.js'
 
 /** How to open a connection, and what is known about it beforehand. */
@@ -20,31 +20,6 @@ export function targetOf(options: ConnectOptions): Target {
     return connect(options)
   }
   return { environment, databaseSchema, requestTimeoutMs, open }
-}
-
-/** Throws for the options that no environment variable can make valid. The values are left out: they hold secrets. */
-function checkConnectOptions(options: ConnectOptions): void {
-  const { url, environment, dataDir, database } = options
-  checkRequestTimeout(options.requestTimeoutMs)
-  const refuse = (field: string, problem: string) => {
-    throw new MillpondError('invalid_field', `${field} ${problem}`, { field })
-  }
-  for (const field of ['url', 'apiKey', 'dataDir', 'directDatabaseUrl', 'databaseSchema'] as const) {
-    const value = options[field]
-    if (value !== undefined && (typeof value !== 'string' || value === '')) refuse(field, 'must be a non-empty string')
-  }
-  if (url !== undefined && !/^(https?:\/\/[^/@?][^?]*|unix:.+)$/is.test(url)) {
-    refuse('url', 'must be an http:// or https:// address without credentials or a query, or unix:PATH')
-  }
-  if (environment !== undefined && !/^orgs\/[\w-]+\/projects\/[\w-]+\/envs\/[\w-]+$/.test(environment)) {
-    throw invalidField('environment', environment, 'orgs/ORG/projects/PROJECT/envs/ENV')
-  }
-  if (url === undefined && dataDir !== undefined && database !== undefined) {
-    refuse('dataDir', 'and database are both set: pass only one')
-  }
-  if (options.directDatabaseUrl !== undefined && database === undefined) {
-    refuse('directDatabaseUrl', 'needs database to be set too')
-  }
 }
 
 export class LazyConnection implements Connection {

@@ -33,7 +33,8 @@ const RECONNECT_MS = 1000
 const STOP_TIMEOUT_MS = 30_000
 /** How long a handler that has given up its slot is still listed as stopping. The server holds its place no longer. */
 const STOPPING_MS = 30_000
-const CONCURRENCY_MAX = 10_000
+/** @internal */
+export const CONCURRENCY_MAX = 10_000
 /** The share of the time that the worker must spend on responses for a second fetch in flight to pay. */
 const BUSY_SHARE_MIN = 1 / 6
 const OPTIONS = [

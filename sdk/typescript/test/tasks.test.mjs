@@ -215,6 +215,25 @@ test('a queue that becomes a task gets a heartbeat and backoff, and keeps its ow
   assert.deepEqual([retryLimit, retryBackoff, heartbeatMs], [7, true, 30_000])
 })
 
+test("middleware wraps a task's send and its attempt, and events follow", async (t) => {
+  const [app, seen] = [newApp(t), []]
+  app.use({
+    send(jobs, next) {
+      jobs[0].options.group = { id: 'acme' }
+      return next()
+    },
+    attempt: async ({ job }, next) => `${job.group.id}: ${await next()}`
+  })
+  app.on('completed', ({ output }) => seen.push(output))
+  const task = app.task('wrapped', (input) => input)
+  const workers = await app.work()
+  assert.equal(await (await task.enqueue('first')).result(), 'acme: first')
+  await workers.stop()
+  assert.deepEqual(seen, ['acme: first'])
+  await task.enqueue('second')
+  assert.equal((await task.queue.fetch())[0].group.id, 'acme')
+})
+
 test('a reloaded module replaces the handler of a running task', async (t) => {
   const app = newApp(t)
   app.task('reloaded', () => 'old')

@@ -4,11 +4,10 @@ import { TIMER_MAX_MS } from '../clock.js'
 import { toWire } from '../convert.js'
 import { checkInteger, invalidField, refuseUnknown } from '../errors.js'
 import type * as T from '../types.js'
-import type { WorkerOptions } from '../worker.js'
+import { CONCURRENCY_MAX, type WorkerOptions } from '../worker.js'
 import type { StandardSchema } from './schema.js'
 
 const CONCURRENCY = 8
-const CONCURRENCY_MAX = 10_000
 const DAY_MS = 86_400_000
 
 const JOB_DEFAULTS: Required<T.JobOptions> = {

@@ -11,7 +11,7 @@ import type { InTransaction } from '../transactions/index.js'
 import type * as T from '../types.js'
 import { JobHandle, type Sent } from './handle.js'
 import { taskJob, type TaskJob } from './job.js'
-import { settingsOf, type Settings, type TaskOptions } from './options.js'
+import { QUEUE_DEFAULTS, settingsOf, type Settings, type TaskOptions } from './options.js'
 import { linkedQueues } from './queues.js'
 import type { Registry } from './registry.js'
 import { asJson, isPromise, parse, type Json } from './schema.js'
@@ -118,7 +118,7 @@ export class Task<Input = void, Output = unknown> {
 
   /**
    * Calls the handler here, without a server, as for a unit test. The input goes through JSON and the schema. The job
-   * has an `id`, a `retryCount` of 0 and calls that do nothing, unless the second argument replaces them.
+   * has an `id`, a `retryCount` of 0, its `retryLimit` and calls that do nothing, unless the second argument replaces them.
    */
   run(...args: Arguments<Input, Partial<TaskJob>>): Promise<Output>
   async run(input?: unknown, overrides?: Partial<TaskJob>): Promise<Output> {
@@ -126,6 +126,7 @@ export class Task<Input = void, Output = unknown> {
     const data = asJson(input)
     const job: Partial<TaskJob> = {
       ...{ id: newJobId(), queue: this.name, data, retryCount: 0, signal: new AbortController().signal },
+      retryLimit: this.settings.job.retryLimit ?? QUEUE_DEFAULTS.retryLimit,
       ...{ progress() {}, log() {}, complete: ({ output }) => Promise.resolve(output as never) },
       parentOutputs: () => Promise.resolve({} as never),
       ...overrides
