@@ -2,7 +2,7 @@
 
 import { clearInterval, setInterval } from 'node:timers'
 import { now, until } from '../clock.js'
-import { registered, type Attributes, type Meter, type MeterProvider, type Observer } from '../tracing/api.js'
+import { guarded, registered, type Attributes, type Meter, type MeterProvider, type Observer } from '../tracing/api.js'
 import type { Propagator, TracerProvider } from '../tracing/api.js'
 import { Instrumentation } from '../tracing/instrumentation.js'
 import type { OperationType, Recorder } from '../tracing/operation.js'
@@ -72,7 +72,7 @@ export class Telemetry implements Recorder {
 
   /** Counts a job of `publish` as a send to its queue, which is what it is in pg-boss. */
   countPublished(name: string): void {
-    this.#instruments()?.sent.add(1, this.tracing.attributesOf('send', 'send', name))
+    guarded(() => this.#instruments()?.sent.add(1, this.tracing.attributesOf('send', 'send', name)))
   }
 
   /** Starts reporting `pgboss.queue.jobs`. `list` is called only when the application collects its metrics. */
@@ -82,13 +82,13 @@ export class Telemetry implements Recorder {
     // An idle instance would otherwise never notice a provider that is registered after its start.
     const timer = setInterval(() => this.#instruments(), (this.#config.queueCacheIntervalSeconds ?? 60) * 1000)
     this.#observation = { list, timer: timer.unref(), queues: [] }
-    gauge?.addCallback(this.#observeQueues)
+    guarded(() => gauge?.addCallback(this.#observeQueues))
   }
 
   stopObserving(): void {
     clearInterval(this.#observation?.timer)
     this.#observation = undefined
-    this.#current?.instruments.jobs.removeCallback(this.#observeQueues)
+    guarded(() => this.#current?.instruments.jobs.removeCallback(this.#observeQueues))
   }
 
   readonly #observeQueues: Observer = async (result) => {
@@ -105,7 +105,7 @@ export class Telemetry implements Recorder {
     for (const { id, status } of observation.queues) {
       const attributes = { ...shared, 'messaging.destination.name': queueName(id) }
       for (const state of GAUGE_STATES)
-        result.observe(status[`${state}_count`], { ...attributes, 'pgboss.job.state': state })
+        guarded(() => result.observe(status[`${state}_count`], { ...attributes, 'pgboss.job.state': state }))
     }
   }
 
@@ -118,9 +118,10 @@ export class Telemetry implements Recorder {
   #instruments(): Instruments | undefined {
     const provider = this.#provider()
     if (provider !== this.#current?.provider) {
-      this.#current?.instruments.jobs.removeCallback(this.#observeQueues)
-      this.#current = provider && { provider, instruments: createInstruments(provider.getMeter(SYSTEM, VERSION)) }
-      if (this.#observation) this.#current?.instruments.jobs.addCallback(this.#observeQueues)
+      guarded(() => this.#current?.instruments.jobs.removeCallback(this.#observeQueues))
+      const instruments = provider && guarded(() => createInstruments(provider.getMeter(SYSTEM, VERSION)))
+      this.#current = provider && instruments && { provider, instruments }
+      if (this.#observation) guarded(() => instruments?.jobs.addCallback(this.#observeQueues))
     }
     return this.#current?.instruments
   }

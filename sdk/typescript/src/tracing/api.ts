@@ -3,6 +3,7 @@
  * the registered providers under one global symbol, and reading that works without the package and in any bundle.
  */
 
+import { messageOf } from '../errors.js'
 import type { TraceContext } from '../types.js'
 
 export type Attributes = Record<string, string | number | undefined>
@@ -93,18 +94,35 @@ export function registered(): Registry | undefined {
   return (globalThis as { [REGISTRY]?: Registry })[REGISTRY]
 }
 
-export function activeContext(): Context {
-  return registered()?.context?.active() ?? ROOT_CONTEXT
+let hasWarned = false
+
+/** Calls the application's telemetry, whose errors must not change an outcome. Returns undefined if it throws. */
+export function guarded<T>(call: () => T): T | undefined {
+  try {
+    return call()
+  } catch (error) {
+    if (!hasWarned) process.emitWarning(`Millpond ignores this and later OpenTelemetry errors: ${messageOf(error)}`)
+    hasWarned = true
+    return undefined
+  }
 }
 
-/** Calls `run` with `context` as the active one. */
-export function withContext<T>(context: Context, run: () => T): T {
+export function activeContext(): Context {
+  return guarded(() => registered()?.context?.active()) ?? ROOT_CONTEXT
+}
+
+/** Calls `run` with `context` as the active one. It runs once, even if the context manager throws before or after. */
+export function withContext<T>(context: Context, run: () => Promise<T>): Promise<T> {
   const manager = registered()?.context
-  return manager ? manager.with(context, run) : run()
+  if (!manager) return run()
+  let running: Promise<T> | undefined
+  const once = () => (running ??= (async () => await run())())
+  void guarded(() => manager.with(context, once))
+  return once()
 }
 
 /** Calls `run` so that the application's HTTP instrumentation ignores its requests. */
-export function withoutTracing<T>(run: () => T): T {
+export function withoutTracing<T>(run: () => Promise<T>): Promise<T> {
   return withContext(UNTRACED_CONTEXT, run)
 }
 

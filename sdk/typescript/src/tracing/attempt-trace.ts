@@ -29,7 +29,7 @@ export class AttemptTrace {
   }
 
   /** Calls the handler with the `process` span as the active one. */
-  run<T>(handler: () => T): T {
+  run<T>(handler: () => Promise<T>): Promise<T> {
     return withContext(this.#process.context, handler)
   }
 

@@ -6,7 +6,7 @@
 import type { TraceContext } from '../types.js'
 import type { Traceable } from '../wire-parts.js'
 import { VERSION } from '../version.js'
-import { activeContext, GETTER, registered, ROOT_CONTEXT, SETTER, SPAN_KIND, spanOf, withSpan } from './api.js'
+import { activeContext, GETTER, guarded, registered, ROOT_CONTEXT, SETTER, SPAN_KIND, spanOf, withSpan } from './api.js'
 import type { Attributes, Context, Link, Propagator, Tracer, TracerProvider } from './api.js'
 import { withinLimits } from './carrier.js'
 import { jobAttributes, Operation, type OperationType, type Recorder } from './operation.js'
@@ -143,8 +143,10 @@ export class Instrumentation {
     const { kind, parent = activeContext(), details, links = [] } = start
     const attributes = this.attributesOf(type, name, destination)
     const options = { kind, links, attributes: { ...attributes, ...details } }
-    const span = this.#currentTracer()?.startSpan(destination ? `${name} ${destination}` : name, options, parent)
-    return new Operation(span ? withSpan(parent, span) : parent, span, attributes, this.profile.recorder)
+    const spanName = destination ? `${name} ${destination}` : name
+    const span = guarded(() => this.#currentTracer()?.startSpan(spanName, options, parent))
+    const context = span && guarded(() => withSpan(parent, span))
+    return new Operation(context ?? parent, span, attributes, this.profile.recorder)
   }
 
   #currentTracer(): Tracer | undefined {
@@ -161,23 +163,18 @@ export class Instrumentation {
   #inject(context: Context): TraceContext | undefined {
     if (!this.profile.propagates) return undefined
     const carrier = {}
-    this.#propagator()?.inject(context, carrier, SETTER)
+    guarded(() => this.#propagator()?.inject(context, carrier, SETTER))
     return withinLimits(carrier)
   }
 
   #extract(carrier: TraceContext | undefined): Context {
-    try {
-      return (carrier && this.#propagator()?.extract(ROOT_CONTEXT, carrier, GETTER)) ?? ROOT_CONTEXT
-    } catch {
-      // Any sender can store a context, and one that a propagator cannot parse must not keep its job from running.
-      return ROOT_CONTEXT
-    }
+    return guarded(() => carrier && this.#propagator()?.extract(ROOT_CONTEXT, carrier, GETTER)) ?? ROOT_CONTEXT
   }
 
   /** Returns a link to the sender of each job that has a context. */
   #links(jobs: readonly Pick<TracedJob, 'traceContext'>[]): Link[] {
     return jobs.flatMap(({ traceContext }) => {
-      const context = spanOf(this.#extract(traceContext))?.spanContext()
+      const context = guarded(() => spanOf(this.#extract(traceContext))?.spanContext())
       return context ? [{ context }] : []
     })
   }

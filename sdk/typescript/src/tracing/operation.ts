@@ -3,7 +3,7 @@
 import { now } from '../clock.js'
 import { MillpondError } from '../errors.js'
 import { briefError, isError, storedError } from '../stored-error.js'
-import { STATUS_ERROR, withContext, type Attributes, type Context, type Link, type Span } from './api.js'
+import { guarded, STATUS_ERROR, withContext, type Attributes, type Context, type Link, type Span } from './api.js'
 
 /** The `error.type` of a thrown value that is not an `Error`. */
 const OTHER_ERROR = '_OTHER'
@@ -47,8 +47,8 @@ export class Operation {
 
   /** Adds what only the response can tell to the span. */
   describe(attributes: Attributes, links: Link[] = []): void {
-    this.#span?.setAttributes(attributes)
-    if (links.length > 0) this.#span?.addLinks?.(links)
+    guarded(() => this.#span?.setAttributes(attributes))
+    if (links.length > 0) guarded(() => this.#span?.addLinks?.(links))
   }
 
   /** Calls `run` in the operation's context, and ends the operation with its outcome. */
@@ -68,17 +68,19 @@ export class Operation {
 
   end(failure?: Failure): void {
     const error = failure && { 'error.type': errorType(failure.reason) }
-    if (error && this.#span) {
+    guarded(() => {
+      if (!error || !this.#span) return
       // Traces leave the process, so they get the same redacted text as the job.
       const { reason } = failure
       const brief: { message?: string } = briefError(reason) ?? briefError(storedError(reason)) ?? {}
       this.#span.setAttributes(error)
       if (error['error.type'] !== OTHER_ERROR) this.#span.recordException(brief)
       this.#span.setStatus({ code: STATUS_ERROR, message: brief.message })
-    }
-    this.#span?.end()
+    })
+    guarded(() => this.#span?.end())
     const type = this.#attributes['messaging.operation.type'] as OperationType
-    this.#recorder?.record(type, { ...this.#attributes, ...error }, (now() - this.#startedAt) / 1000, this.count)
+    const seconds = (now() - this.#startedAt) / 1000
+    guarded(() => this.#recorder?.record(type, { ...this.#attributes, ...error }, seconds, this.count))
   }
 }
 
