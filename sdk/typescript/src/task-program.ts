@@ -7,13 +7,20 @@ import { failure, jobProgram, type Handler, type WorkContext } from './handler.j
 import { HeartbeatThread } from './heartbeat/thread.js'
 import { outputErrorOf, type Settlement } from './lease.js'
 import type { Session } from './session.js'
+import type { RetryFilter } from './tasks/retry-filter.js'
 import type { Program } from './worker.js'
+
+/** How a task treats its failed attempts. */
+export interface FailureSettings {
+  logFailures: boolean
+  mayRetry: RetryFilter | undefined
+}
 
 /** @internal */
 export function taskProgram(
   session: Session,
   handler: Handler<unknown, unknown, WorkContext>,
-  { logFailures }: { logFailures: boolean }
+  { logFailures, mayRetry }: FailureSettings
 ): Program {
   // Each handler starts in a tick of its own. One that blocks would otherwise use up the timeouts of the others of its
   // fetch, and would do so before the heartbeat thread knows their leases.
@@ -22,12 +29,17 @@ export function taskProgram(
   return {
     ...jobProgram(session, handler, completion),
     prepare: () => nextTurn().then(() => true),
+    conclude: mayRetry && ((_, settlements) => Promise.resolve(settlements.map((each) => filtered(each, mayRetry)))),
     afterStarts: nextTurn,
     strictTimeout: true,
     heartbeats: HeartbeatThread.of(session.connection),
     logsFailures: logFailures,
     refusedCompletion
   }
+}
+
+function filtered(settlement: Settlement, mayRetry: RetryFilter): Settlement {
+  return settlement.verb === 'fail' && !mayRetry(settlement.reason) ? { ...settlement, verb: 'terminal' } : settlement
 }
 
 /** The server checks the size and the depth. */

@@ -22,7 +22,7 @@ import { jobQueuePath } from './paths.js'
 import { JOBS_PER_REQUEST, LONG_POLL } from './request-limits.js'
 import { STOP_MARGIN_MS } from './retry.js'
 import type { Session } from './session.js'
-import { taskProgram } from './task-program.js'
+import { taskProgram, type FailureSettings } from './task-program.js'
 import { TransientMap } from './transient-map.js'
 import type { ActiveJob, JobFilter } from './types.js'
 import type { Watch } from './watcher.js'
@@ -147,7 +147,7 @@ export class Worker {
     queue: string,
     handler: Handler<unknown, unknown, WorkContext>,
     options: WorkerOptions,
-    task: { logFailures: boolean }
+    task: FailureSettings
   ) {
     refuseUnknown(options, OPTIONS)
     checkFunction('handler', handler)

@@ -15,6 +15,7 @@ const dataDir = join(temporaryDirectory(), 'production')
 const app = new Millpond({ dataDir })
 const error = new Error('no such user')
 const send = app.task('send', { logFailures: false }, (to) => to ?? Promise.reject(error))
+const strict = app.task('strict', { logFailures: false, retryOn: RangeError }, () => Promise.reject(error))
 const signUp = app.task('sign-up', async (to) => void (await send.enqueue(to)))
 
 test("drain works the application's tasks, and never on its own store", async (t) => {
@@ -32,6 +33,9 @@ test("drain works the application's tasks, and never on its own store", async (t
   await server.drain({ raiseErrors: true })
   await send.enqueue(null)
   await assert.rejects(server.drain({ raiseErrors: true }), (thrown) => thrown === error)
+  const handle = await strict.enqueue()
+  await assert.rejects(server.drain({ queues: ['strict'], raiseErrors: true }), (thrown) => thrown === error)
+  assert.equal((await handle.get()).state, 'failed')
 
   await assert.rejects(TestServer.start({ app }), { code: 'invalid_state' })
   await server.stop()

@@ -18,6 +18,7 @@ const SOURCE = `import { Millpond, type JobHandle } from 'millpond'
   type Value = string | Value[] | { [key: string]: Value }
   app.task('tree', (tree: Tree) => tree).enqueue({ children: [], extra: 1, loose: 1 })
   app.task('value', (value: Value) => value).enqueue(['a'])
+  app.task('poll', { schedule: { intervalMs: 1000 }, retryOn: Error, noRetryOn: [TypeError, z.ZodError] }, () => {})
   app.task('unknown', (value: unknown) => value).enqueue()
 
   export async function main() {
@@ -49,6 +50,8 @@ const SOURCE = `import { Millpond, type JobHandle } from 'millpond'
   app.task('date', (input: { at: Date }) => input.at.getTime())
   // @ts-expect-error
   app.task('dates', {}, (input: { at?: Date[] }, job) => job.id)
+  // @ts-expect-error
+  app.task('zone', { schedule: { intervalMs: 1000, timeZone: 'UTC' } }, () => {})
   // @ts-expect-error
   app.task('option', { retries: 1 }, () => {})
   // @ts-expect-error

@@ -3,7 +3,7 @@ import { existsSync } from 'node:fs'
 import { join } from 'node:path'
 import { test } from 'node:test'
 import { type } from 'arktype'
-import { Millpond, SnoozeError, TerminalError } from 'millpond'
+import { Millpond, RetryAfterError, SnoozeError, TerminalError } from 'millpond'
 import * as v from 'valibot'
 import { z } from 'zod'
 
@@ -51,10 +51,11 @@ test('a wrong option or name throws at once', async (t) => {
   await assert.rejects(app.work(), { code: 'invalid_state' })
   const task = app.task('taken')
   for (const name of ['taken', 'a:b']) assert.throws(() => app.task(name), { field: 'name' })
-  const wrong = { retries: 1, concurrency: 0, schema: {}, schedule: 1, heartbeatMs: '1' }
+  const wrong = { retries: 1, concurrency: 0, schema: {}, schedule: 1, heartbeatMs: '1', retryOn: Map, noRetryOn() {} }
   for (const [field, value] of Object.entries(wrong)) {
     assert.throws(() => app.task('a', { [field]: value }, () => {}), { field })
   }
+  assert.throws(() => app.task('a', { retryOn: [Error, 'TypeError'] }), { field: 'retryOn[1]' })
   await assert.rejects(app.work({ tasks: ['taken'] }), { field: 'tasks[0]' })
   assert.throws(() => app.task('a', { schedule: YEARLY }), { field: 'schedule' })
   for (const input of [1n, { ids: new Set([1]) }, [NaN], { db() {} }]) {
@@ -142,6 +143,43 @@ test('a handle follows its job to each end', async (t) => {
     assert.equal((await handle.get()).state, end)
     assert.match(await handle.why(), /\w/)
   }
+})
+
+test('retryOn and noRetryOn choose the errors that are retried', async (t) => {
+  class Narrow extends RangeError {}
+  const cycle = new AggregateError([])
+  cycle.errors.push(cycle)
+  const both = { retryOn: [RangeError, TerminalError], noRetryOn: Narrow }
+  const cases = [
+    [both, new RangeError(), 'retried completed'],
+    [both, new Narrow(), 'failed'],
+    [both, new TypeError(), 'failed'],
+    [both, new TerminalError(), 'failed'],
+    [both, new AggregateError([new Error(), new AggregateError([new RangeError()])]), 'retried completed'],
+    [both, new AggregateError([new RangeError(), new Narrow()]), 'failed'],
+    [both, cycle, 'failed'],
+    [both, new Error('unwrapped by the middleware', { cause: new RangeError() }), 'retried completed'],
+    [{ ...both, timeoutMs: 1 }, undefined, 'failed'],
+    [{ noRetryOn: z.ZodError }, z.string().safeParse(1).error, 'failed'],
+    [{ noRetryOn: z.ZodError }, 'text', 'retried completed'],
+    [{ noRetryOn: Error }, new RetryAfterError('later', { delayMs: 0 }), 'retried completed'],
+    [{ noRetryOn: Error }, new SnoozeError({ delayMs: 0 }), 'completed']
+  ]
+  const [app, events] = [newApp(t), cases.map(() => [])]
+  app.use({ attempt: (_, next) => next().catch((error) => Promise.reject(error.cause ?? error)) })
+  for (const name of ['retried', 'failed', 'completed']) app.on(name, ({ job }) => events[job.data].push(name))
+  const jobs = cases.map(([options, error], index) => {
+    let calls = 0
+    const handler = () => calls++ || new Promise((_, reject) => error && reject(error))
+    const quick = { retryBackoff: false, retryDelayMs: 0, logFailures: false }
+    return app.task(`filter-${index}`, { ...quick, ...options }, handler).prepare(index)
+  })
+  const workers = await app.work()
+  const handles = await app.enqueueAll(jobs)
+  await Promise.allSettled(handles.map((handle) => handle.result()))
+  await workers.stop()
+  assert.deepEqual(events.map((names) => names.join(' ')), cases.map(([, , expected]) => expected))
+  assert.equal((await handles[2].get()).output.name, 'TypeError')
 })
 
 test('sends create missing queues, keep their order, and end before close', async (t) => {

@@ -3,12 +3,16 @@
 import { TIMER_MAX_MS } from '../clock.js'
 import { toWire } from '../convert.js'
 import { checkInteger, invalidField, refuseUnknown } from '../errors.js'
+import type { FailureSettings } from '../task-program.js'
 import type * as T from '../types.js'
 import { CONCURRENCY_MAX, type WorkerOptions } from '../worker.js'
+import { retryFilterOf, type ErrorClass } from './retry-filter.js'
 import type { StandardSchema } from './schema.js'
 
 const CONCURRENCY = 8
 const DAY_MS = 86_400_000
+/** The server's largest `INTERVAL` of seconds. */
+const INTERVAL_MAX_MS = 1e12
 
 const JOB_DEFAULTS: Required<T.JobOptions> = {
   retryLimit: 3,
@@ -37,14 +41,22 @@ export const QUEUE_DEFAULTS: Required<Omit<T.JobQueueChanges, 'annotations'>> = 
 const JOB = [...Object.keys(JOB_DEFAULTS), 'priority']
 const QUEUE = [...Object.keys(QUEUE_DEFAULTS), 'policy']
 const WORKER = ['concurrency', 'timeoutMs', 'groupLimit', 'minPriority', 'maxPriority', 'ignoreGroups']
-const OPTIONS = [...new Set(['schema', 'schedule', 'logFailures', ...WORKER, ...JOB, ...QUEUE])]
-const SCHEDULE = ['expression', 'timeZone', 'input', 'missed']
+const OPTIONS = [...new Set(['schema', 'schedule', 'logFailures', 'retryOn', 'noRetryOn', ...WORKER, ...JOB, ...QUEUE])]
+const SCHEDULE = ['expression', 'intervalMs', 'timeZone', 'input', 'missed']
 
 export interface TaskSchedule<Input = unknown> extends Pick<T.ScheduleOptions<Input>, 'timeZone' | 'missed'> {
   /** A cron expression or an RRULE. */
   expression: string
   /** The input of each job. Default: none. */
   input?: Input
+  intervalMs?: never
+}
+
+export interface TaskInterval<Input = unknown> extends Pick<TaskSchedule<Input>, 'input' | 'missed'> {
+  /** The time between jobs, counted from the Unix epoch: 1 to 10^9 whole seconds. */
+  intervalMs: number
+  expression?: never
+  timeZone?: never
 }
 
 /**
@@ -54,8 +66,8 @@ export interface TaskSchedule<Input = unknown> extends Pick<T.ScheduleOptions<In
 export interface TaskOptions<Input = unknown> extends Omit<T.JobQueueOptions, 'annotations'>, T.JobFilter {
   /** Checks the input's JSON at the send and before the handler, which receives the schema's output. Default: none. */
   schema?: StandardSchema
-  /** A cron expression or an RRULE, on which the server sends jobs once `work` has run. Default: none. */
-  schedule?: string | TaskSchedule<Input>
+  /** A cron expression, an RRULE or an interval, on which the server sends jobs once `work` has run. Default: none. */
+  schedule?: string | TaskSchedule<Input> | TaskInterval<Input>
   /** Maximum handler calls in flight for this task in each process, 1 to 10,000. Default: 8. */
   concurrency?: number
   /** Abort the handler and fail the attempt after this long. Default and upper bound: the job's `expireInMs`. */
@@ -66,6 +78,13 @@ export interface TaskOptions<Input = unknown> extends Omit<T.JobQueueOptions, 'a
   priority?: number
   /** Retries after the first attempt, 0 to 2^31 − 1. Default: 3. */
   retryLimit?: number
+  /**
+   * The errors that are retried; any other fails the job. An `AggregateError` also matches by any of its members.
+   * `TerminalError`, `RetryAfterError` and `SnoozeError` keep their meaning. Default: all.
+   */
+  retryOn?: ErrorClass | readonly ErrorClass[]
+  /** The errors that fail the job without a retry, even if they match `retryOn`. Default: none. */
+  noRetryOn?: ErrorClass | readonly ErrorClass[]
   /** Delay before the first retry. Default: 1 s. */
   retryDelayMs?: number
   /** Double the delay after each failure, with jitter. Default: true. */
@@ -77,10 +96,9 @@ export interface TaskOptions<Input = unknown> extends Omit<T.JobQueueOptions, 'a
 }
 
 /** A task's options by their use. */
-export interface Settings {
+export interface Settings extends FailureSettings {
   schema: StandardSchema | undefined
   schedule: TaskSchedule | undefined
-  logFailures: boolean
   job: T.SendOptions
   queue: T.JobQueueOptions
   worker: WorkerOptions
@@ -89,7 +107,7 @@ export interface Settings {
 /** Checks what can be checked without the server. */
 export function settingsOf(options: TaskOptions): Settings {
   refuseUnknown(options, OPTIONS)
-  const { schema, schedule: given, logFailures = true, concurrency = CONCURRENCY, ...rest } = options
+  const { schema, schedule, retryOn, noRetryOn, logFailures = true, concurrency = CONCURRENCY, ...rest } = options
   if (schema !== undefined && typeof schema?.['~standard']?.validate !== 'function') {
     throw invalidField('schema', schema, 'a Standard Schema, such as one of zod, Valibot or ArkType')
   }
@@ -97,14 +115,32 @@ export function settingsOf(options: TaskOptions): Settings {
   checkInteger('concurrency', concurrency, 1, CONCURRENCY_MAX)
   if (rest.timeoutMs !== undefined) checkInteger('timeoutMs', rest.timeoutMs, 1, TIMER_MAX_MS)
   toWire(rest)
-  const schedule = typeof given === 'string' ? { expression: given } : given
-  if (schedule !== undefined) {
-    if (typeof schedule?.expression !== 'string') {
-      throw invalidField('schedule', given, 'a cron expression, an RRULE or an object with an expression')
-    }
-    refuseUnknown(schedule, SCHEDULE)
-  }
   const pick = (names: string[]) =>
     Object.fromEntries(Object.entries(rest).filter(([name, value]) => value !== undefined && names.includes(name)))
-  return { schema, schedule, logFailures, job: pick(JOB), queue: pick(QUEUE), worker: { ...pick(WORKER), concurrency } }
+  return {
+    schema,
+    schedule: schedule === undefined ? undefined : scheduleOf(schedule),
+    logFailures,
+    mayRetry: retryFilterOf(retryOn, noRetryOn),
+    job: pick(JOB),
+    queue: pick(QUEUE),
+    worker: { ...pick(WORKER), concurrency }
+  }
+}
+
+function scheduleOf(given: string | TaskSchedule | TaskInterval): TaskSchedule {
+  if (typeof given === 'string') return { expression: given }
+  if (typeof given?.expression !== 'string' && given?.intervalMs === undefined) {
+    throw invalidField('schedule', given, 'a cron expression, an RRULE or an object with expression or intervalMs')
+  }
+  refuseUnknown(given, SCHEDULE)
+  if (given.intervalMs === undefined) return given
+  const { intervalMs, ...rest } = given
+  for (const field of ['expression', 'timeZone'] as const) {
+    if (rest[field] !== undefined) throw invalidField(`schedule.${field}`, rest[field], 'none with intervalMs')
+  }
+  const seconds = checkInteger('schedule.intervalMs', intervalMs, 1000, INTERVAL_MAX_MS) / 1000
+  if (!Number.isInteger(seconds)) throw invalidField('schedule.intervalMs', intervalMs, 'a multiple of 1000')
+  const [frequency, unit] = seconds % 60 ? ['SECONDLY', 1] : seconds % 3600 ? ['MINUTELY', 60] : ['HOURLY', 3600]
+  return { ...rest, expression: `FREQ=${frequency};INTERVAL=${seconds / unit}` }
 }

@@ -5,7 +5,7 @@ import { checkInteger, hasCode, invalidField, messageOf, MillpondError, refuseUn
 import { STOP_MARGIN_MS } from '../retry.js'
 import { stopTimeoutMs, Worker, type StopOptions, type WorkerOptions } from '../worker.js'
 import type { Registry } from './registry.js'
-import { removeOldSchedules, setSchedules } from './schedules.js'
+import { TaskSchedules } from './schedules.js'
 import { drainOnSignals } from './signals.js'
 import type { Task } from './task.js'
 
@@ -32,6 +32,7 @@ export class TaskWorkers {
   readonly coversAll: boolean
   readonly #registry: Registry
   readonly #options: WorkOptions
+  readonly #schedules: TaskSchedules
   readonly #timeoutMs: number
   #isStopping = false
   #workers: Promise<Worker>[] = []
@@ -47,6 +48,7 @@ export class TaskWorkers {
     this.tasks = select(registry, tasks)
     this.coversAll = tasks === undefined
     this.#registry = registry
+    this.#schedules = new TaskSchedules(registry, this.tasks)
     this.#options = { handleSignals, onError }
   }
 
@@ -58,9 +60,10 @@ export class TaskWorkers {
     }
     try {
       await this.#setUp(this.tasks, schedules)
-      if (schedules) await removeOldSchedules(this.#registry, this.tasks)
+      if (schedules) await this.#schedules.removeUndeclared()
       if (!this.#isStopping) this.#workers = this.tasks.map((task) => this.#startWorker(task, schedules))
       await Promise.all(this.#workers)
+      if (schedules) this.#schedules.watch()
     } catch (error) {
       // A stop during the start is not a failure.
       if (this.#isStopping) return this
@@ -75,6 +78,7 @@ export class TaskWorkers {
     stopTimeoutMs(options)
     const deadline = now() + (options.timeoutMs ?? this.#timeoutMs)
     this.#isStopping = true
+    this.#schedules.stop()
     const stop = async (starting: Promise<Worker>) => {
       const worker = await starting.catch(() => undefined)
       await worker?.stop({ timeoutMs: Math.max(Math.floor(deadline - now()), 0) })
@@ -87,19 +91,18 @@ export class TaskWorkers {
 
   async #setUp(tasks: readonly Task<never>[], schedules: boolean): Promise<void> {
     await Promise.all(tasks.map(({ name }) => this.#registry.queues.apply(name)))
-    if (schedules && tasks.some(({ settings }) => settings.schedule)) await setSchedules(this.tasks)
+    if (schedules) for (const task of tasks) await this.#schedules.set(task)
   }
 
   #startWorker(task: Task<never>, schedules: boolean): Promise<Worker> {
-    const { worker, logFailures } = task.settings
     const report = this.#options.onError ?? ((error) => process.emitWarning(`task ${task.name}: ${messageOf(error)}`))
     const onError = (error: unknown) => {
       // A queue takes its schedule with it when it is deleted.
       if (hasCode(error, 'queue_not_found') && !this.#isStopping) this.#setUp([task], schedules).catch(report)
       report(error)
     }
-    const options = { ...worker, onError }
-    return Worker.forTask(this.#registry.session, task.name, task.attempt.bind(task), options, { logFailures })
+    const options = { ...task.settings.worker, onError }
+    return Worker.forTask(this.#registry.session, task.name, task.attempt.bind(task), options, task.settings)
   }
 }
 
