@@ -6,7 +6,10 @@ import { mkdirSync, renameSync, writeFileSync } from 'node:fs'
 import { dirname, join, resolve } from 'node:path'
 
 import { temporaryDirectory } from './server.mjs'
-import { eventually } from './wait.mjs'
+import { beforeTimers, eventually } from './wait.mjs'
+
+/** Only detects a hang. */
+const STOP_TIMEOUT_MS = 120_000
 
 export const bin = resolve(import.meta.dirname, '../../dist/bin.js')
 
@@ -58,8 +61,12 @@ export function startCommand(args, { program = bin, runner = [process.execPath],
       eventually(`the command prints ${pattern}`, () => next(pattern), timeoutMs).catch((error) => {
         throw new Error(`${error.message}\n${output.stdout}${output.stderr}`)
       }),
-    stop(signal = 'SIGTERM') {
+    async stop(signal = 'SIGTERM') {
       child.kill(signal)
+      await beforeTimers(ended, STOP_TIMEOUT_MS).catch((cause) => {
+        child.kill('SIGKILL')
+        throw new Error(`the command did not end after ${signal}\n${output.stdout}${output.stderr}`, { cause })
+      })
       return ended
     }
   }

@@ -9,6 +9,9 @@ import { pipeline } from 'node:stream/promises'
 import { run } from 'node:test'
 import { junit, spec } from 'node:test/reporters'
 
+/** Only detects a hang. */
+const FILE_TIMEOUT_MS = 900_000
+
 const [slots, ...files] = process.argv.slice(2)
 if (files.length === 0) {
   console.error('usage: node run.mjs CONCURRENCY FILE...')
@@ -18,9 +21,9 @@ if (files.length === 0) {
 // Every Node process would parse these certificates as it starts, and the tests connect only to loopback.
 delete process.env.NODE_EXTRA_CA_CERTS
 
-const events = run({ files: [...new Set(files)], concurrency: Number(slots) })
+const events = run({ files: [...new Set(files)], concurrency: Number(slots), timeout: FILE_TIMEOUT_MS })
 events.on('test:fail', () => (process.exitCode = 1))
-events.pipe(new spec()).pipe(process.stdout)
+const printing = pipeline(events.pipe(new spec()), process.stdout, { end: false })
 
 const report = process.env.JUNIT_REPORT
 if (report) {
@@ -28,3 +31,6 @@ if (report) {
   const copy = events.pipe(new PassThrough({ objectMode: true }))
   await pipeline(copy.compose(junit), createWriteStream(report))
 }
+await printing
+// A file that timed out, or a process that it started, can still hold a pipe to this one.
+process.stdout.write('', () => process.exit())
