@@ -17,6 +17,7 @@ from support import Postgres, eventually, free_port, listens
 ROUNDS = int(os.environ.get("ROUNDS", "5"))
 TASKS = int(os.environ.get("MESSAGES", "5000"))
 MEMORY_TASKS = int(os.environ.get("MEMORY_MESSAGES", "1000000"))
+FAILING_TASKS = 10_000
 ENQUEUES = 1000
 MILLPOND = "millpond worker on_millpond:app --processes 2 --log-level warning"
 CELERY = "celery -q -A on_celery worker -c 2 -l error --without-gossip --without-mingle --without-heartbeat"
@@ -31,8 +32,8 @@ SYSTEMS = {
 
 
 @contextmanager
-def running(*command: str) -> Iterator[int]:
-    with subprocess.Popen(command, cwd=Path(__file__).parent, stdout=subprocess.DEVNULL) as process:
+def running(*command: str, stderr: int | None = None) -> Iterator[int]:
+    with subprocess.Popen(command, cwd=Path(__file__).parent, stdout=subprocess.DEVNULL, stderr=stderr) as process:
         try:
             yield process.pid
         finally:
@@ -89,6 +90,15 @@ def megabytes(parent: int) -> float:
     return sum(map(int, sizes.split())) * 1024 / 1e6
 
 
+def follow_memory(task: str, count: int) -> None:
+    command, step = [sys.executable, "-m", *MILLPOND.split()], count // 10
+    with opened("on_millpond", "directory") as system, running(*command, stderr=subprocess.DEVNULL) as worker:
+        for tenth in range(1, 11):
+            system.app.enqueue_all([getattr(system, task).prepare()] * step)
+            reach(system, 0)
+            print(f"The worker after {tenth * step:,} {task} tasks: {megabytes(worker):.1f} MB", flush=True)
+
+
 def spread(values: tuple[float, ...], form: str) -> str:
     return f"{statistics.median(values):{form}} ({min(values):{form}}–{max(values):{form}})"
 
@@ -103,11 +113,8 @@ def main() -> None:
     for name, rounds in results.items():
         rates, times = zip(*rounds, strict=True)
         print(f"| {name} | {spread(rates, ',.0f')} | {spread(times, '.2f')} |", flush=True)
-    with opened("on_millpond", "directory") as system, running(sys.executable, "-m", *MILLPOND.split()) as worker:
-        for done in range(100_000, MEMORY_TASKS + 1, 100_000):
-            system.fill(100_000)
-            reach(system, 0)
-            print(f"The worker after {done:,} tasks: {megabytes(worker):.1f} MB", flush=True)
+    follow_memory("empty", MEMORY_TASKS)
+    follow_memory("failing", FAILING_TASKS)
 
 
 if __name__ == "__main__":

@@ -1,4 +1,4 @@
-"""An empty task on Millpond, with an attached server and the default options."""
+"""An empty and a failing task on Millpond, with an attached server and the default options."""
 
 import os
 
@@ -11,6 +11,12 @@ app = Millpond(database=store) if "://" in store else Millpond(data_dir=store)
 @app.task
 def empty() -> None:
     pass
+
+
+@app.task(retry_limit=0)
+def failing() -> None:
+    content = b"x" * 1_000_000
+    raise ValueError(len(content))
 
 
 enqueue = empty.enqueue

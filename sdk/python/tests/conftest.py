@@ -23,7 +23,7 @@ def pytest_collection_modifyitems(items):
 @pytest.fixture(autouse=True)
 def isolated(monkeypatch, tmp_path):
     for name in list(os.environ):
-        if name.startswith(("MILLPOND_", "PG")) and not name.startswith("MILLPOND_TEST_"):
+        if name.startswith(("MILLPOND_", "PG", "SENTRY_")) and not name.startswith("MILLPOND_TEST_"):
             monkeypatch.delenv(name)
     monkeypatch.chdir(tmp_path)
     monkeypatch.setenv("MILLPOND_BINARY", BINARY)

@@ -6,11 +6,13 @@ import http.server
 import json
 import os
 import pwd
+import re
 import shutil
 import signal
 import socket
 import subprocess
 import tempfile
+import textwrap
 import threading
 import time
 import urllib.request
@@ -18,6 +20,8 @@ from contextlib import suppress
 from pathlib import Path
 
 import psycopg
+
+from millpond import JobFailedError
 
 ROOT = Path(__file__).parents[3]
 BINARY = os.environ.get("MILLPOND_BINARY") or str(ROOT / "target/release/millpond")
@@ -45,6 +49,30 @@ def started(name, count=1):
 
 def finish(name):
     Path(f"{name}.open").write_text("")
+
+
+def extend_tasks(source):
+    """Appends to the module that workers import."""
+    with open("tasks.py", "a") as file:
+        print(textwrap.dedent(source), file=file)
+
+
+def failure(handle):
+    try:
+        result = handle.result(WAIT)
+    except JobFailedError as error:
+        return error.output
+    raise AssertionError(f"the job returned {result!r}")
+
+
+def ran_once(handle):
+    handle.result(WAIT)
+    job = handle.get()
+    return (job.retry_count, job.attempts) == (0, [])
+
+
+def blocks(page):
+    return re.findall(r"```python\n(.*?)```", (ROOT / page).read_text(), re.DOTALL)
 
 
 def free_port():

@@ -1,19 +1,23 @@
 """Each test runs a script in a small project, because Django's settings are global."""
 
+import os
+import subprocess
 import sys
 import textwrap
 from pathlib import Path
 
 import django
 import pytest
-from support import WAIT
+from support import ROOT, WAIT, blocks
 
+# The fixtures hide the certificates that an install needs.
+ENVIRONMENT = dict(os.environ)
 API = "django.tasks" if django.VERSION >= (6,) else "django_tasks"
 TASKS = f"""
 import asyncio
 from django.db import connection
 from {API} import signals, task
-from millpond.django import get_backend
+from millpond.django import get_backend, task_options
 
 @task
 def add(a, b):
@@ -55,8 +59,8 @@ from django.db import connection, transaction
 from {API} import default_task_backend as backend, exceptions
 from shop.tasks import *
 
-def drain():
-    subprocess.run([sys.executable, "-m", "django", "millpond_worker", "--drain", "--concurrency=1"], check=True)
+def drain(*flags):
+    subprocess.run([sys.executable, "-m", "django", "millpond_worker", "--drain", *flags], check=True)
 
 def stored():
     backend.app.job_queue("default").get()
@@ -83,16 +87,16 @@ def on_postgres(postgres, database):
 def run(spawn):
     Path("shop").mkdir()
     Path("shop/__init__.py").touch()
-    Path("shop/tasks.py").write_text(TASKS)
 
-    def run(script, database=None, status=0, **options):
+    def run(script, database=None, status=0, tasks="", **options):
+        Path("shop/tasks.py").write_text(TASKS + textwrap.dedent(tasks))
         settings = {
             "INSTALLED_APPS": ["shop", "millpond.django"],
             "DATABASES": {"default": database or {"ENGINE": "django.db.backends.sqlite3", "NAME": "db"}},
             "TASKS": {
                 "default": {
                     "BACKEND": "millpond.django.MillpondBackend",
-                    "QUEUES": ["default", "slow"],
+                    "QUEUES": ["default", "slow", "emails"],
                     "OPTIONS": options,
                 }
             },
@@ -126,7 +130,7 @@ def test_results_errors_and_signals(run):
             pytest.raises(exceptions.TaskResultDoesNotExist, backend.get_result, id)
         pytest.raises(TypeError, add.enqueue, 1, tomorrow).match("the argument b is")
     """
-    run(script, data_dir="data")
+    assert run(script, data_dir="data").count("(millpond.W001) The periodic task shop.tasks.echo") == 1
     signals = [line.split() for line in Path("signals").read_text().splitlines()]
     assert [status for name, status in signals if name == "add"] == ["READY", "RUNNING", "SUCCESSFUL"]
     assert [status for name, status in signals if name == "hang"] == ["READY", "RUNNING"]
@@ -153,10 +157,10 @@ def test_a_payload_imports_nothing(run):
         handles = [backend.app.job_queue("default").send({"task": name}) for name in ("stranger.run", "os.getpid")]
         drain()
         for handle in handles:
-            pytest.raises(Exception, handle.result, 0).match("there is no task")
+            assert handle.get().state == "created"
             pytest.raises(exceptions.TaskResultDoesNotExist, backend.get_result, handle.id)
     """
-    run(script, data_dir="data")
+    assert run(script, data_dir="data").count("there is no task") == 2
     assert not Path("imported").exists()
 
 
@@ -167,7 +171,7 @@ def test_on_postgres_a_rollback_enqueues_nothing(run, on_postgres):
         transaction.set_rollback(True)
     assert stored() == [[1, 2]]
     results = [query.enqueue("select pg_terminate_backend(pg_backend_pid())"), query.enqueue("select 1")]
-    drain()
+    drain("--concurrency=1")
     assert [query.get_result(each.id).status for each in results] == ["FAILED", "SUCCESSFUL"]
     """
     run(ROLLBACK + script, on_postgres)
@@ -187,6 +191,7 @@ def test_djangos_tests_use_and_drop_their_own_database(run, on_postgres, databas
             def test_plain(self):
                 add.enqueue(1, 2)
 
+        class MoreTests(TestCase):
             def test_drain(self):
                 with TestServer({database!r}) as server:
                     add.enqueue(3, 4)
@@ -194,8 +199,18 @@ def test_djangos_tests_use_and_drop_their_own_database(run, on_postgres, databas
                     self.assertEqual([job.output for job in server.drain()], [7])
     """
     Path("shop/tests.py").write_text(textwrap.dedent(tests))
+    migration = """
+        from django.db import migrations
+        from shop.tasks import add
+
+        class Migration(migrations.Migration):
+            operations = [migrations.RunPython(lambda *_: add.enqueue(0, 0))]
+    """
+    Path("shop/migrations").mkdir()
+    Path("shop/migrations/__init__.py").touch()
+    Path("shop/migrations/0001_enqueue.py").write_text(textwrap.dedent(migration))
     script = """
-        subprocess.run([sys.executable, "-m", "django", "test", "shop"], check=True)
+        subprocess.run([sys.executable, "-m", "django", "test", "shop", "--parallel=2"], check=True)
         assert backend.app.job_queues() == []
     """
     assert "Ran 2 tests" in run(script, on_postgres)
@@ -204,3 +219,139 @@ def test_djangos_tests_use_and_drop_their_own_database(run, on_postgres, databas
 def test_wrong_settings_are_named(run):
     assert "need data_dir or url" in run("add.enqueue(1, 2)", status=1)
     assert "datadir is not among the OPTIONS" in run("", status=1, datadir="data")
+
+
+def test_on_sqlite_tasks_run_one_at_a_time_and_see_the_transaction_that_enqueued_them(run):
+    tasks = """
+        from django.db import transaction
+
+        @task
+        def append():
+            open("started", "w")
+            assert connection.cursor().execute("select * from entry").fetchall()
+            with transaction.atomic():
+                connection.cursor().execute("select * from entry").fetchall()
+                connection.cursor().execute("insert into entry values (1)")
+    """
+    script = """
+        import sqlite3, threading, time
+        connection.cursor().execute("create table entry (n)")
+        with transaction.atomic():
+            pytest.raises(sqlite3.OperationalError, sqlite3.connect("db", timeout=0).execute, "begin immediate")
+            results = [append.enqueue() for _ in range(16)]
+            (worker := threading.Thread(target=drain)).start()
+            while not os.path.exists("started"):
+                time.sleep(0.05)
+            connection.cursor().execute("insert into entry values (0)")
+        worker.join()
+        assert {append.get_result(each.id).status for each in results} == {"SUCCESSFUL"}
+    """
+    output = run(script, tasks=tasks, data_dir="data")
+    assert "one task at a time" in output and "--concurrency 1" in output
+
+
+def test_processes_start_through_manage_py_and_keep_their_cache_clients(run):
+    manage = """
+        import sys
+        from django.core.management import execute_from_command_line
+        if __name__ == "__main__":
+            sys.prepared = True
+            execute_from_command_line()
+    """
+    Path("manage.py").write_text(textwrap.dedent(manage))
+    tasks = """
+        import sys
+        from django.core.cache import caches
+        clients = set()
+
+        @task
+        def count_clients():
+            clients.add(caches["default"])
+            return sys.prepared and len(clients)
+
+        @task
+        async def acount_clients():
+            return count_clients.call()
+    """
+    script = """
+        results = [each.enqueue() for each in [count_clients, acount_clients] * 10]
+        subprocess.run([sys.executable, "manage.py", "millpond_worker", "--drain", "--concurrency=2"], check=True)
+        assert max(backend.get_result(each.id).return_value for each in results) <= 2
+    """
+    run(script, tasks=tasks, data_dir="data")
+
+
+def test_a_discovered_coroutine_of_the_sdk_reconnects(run, on_postgres):
+    Path("jobs.py").write_text("import millpond\napp = millpond.Millpond(data_dir='data')\napp.autodiscover()")
+    tasks = """
+        from asgiref.sync import sync_to_async
+        from jobs import app
+
+        @app.task(retry_limit=0)
+        async def aquery(text, is_shared):
+            await sync_to_async(query.call, thread_sensitive=is_shared)(text)
+    """
+    script = """
+        texts = ["select pg_terminate_backend(pg_backend_pid())", "select 1"]
+        handles = [aquery.enqueue(text, is_shared) for is_shared in (True, False) for text in texts]
+        subprocess.run([sys.executable, "-m", "millpond", "worker", "jobs", "--drain", "--concurrency=1"], check=True)
+        assert [each.get().state for each in handles] == ["failed", "completed"] * 2
+    """
+    run(script, on_postgres, tasks=tasks)
+
+
+def test_types_retry_rules_and_events_apply_inline(run):
+    tasks = """
+        import datetime
+
+        @task(takes_context=True)
+        @task_options(retry_on=KeyError)
+        def next_day(context, day: datetime.date) -> datetime.date:
+            return day + datetime.timedelta({3: 1}[context.attempt])
+    """
+    script = """
+        failures = []
+        backend.app.on("failed", lambda event: failures.append((event.job.retry_count, type(event.error))))
+        assert next_day.enqueue(datetime.date(2027, 2, 28)).return_value == datetime.date(2027, 3, 1)
+        assert next_day.enqueue(datetime.date.max).status == "FAILED"
+        assert failures == [(2, OverflowError)]
+        pytest.raises(TypeError, next_day.enqueue, "soon").match("the argument day is 'soon'")
+    """
+    run(script, tasks=tasks, inline=True, typed=True)
+    assert Path("signals").read_text().split()[1:14:2] == ["READY", "RUNNING"] * 3 + ["SUCCESSFUL"]
+
+
+def follow_the_guide(spawn):
+    pieces = [block.replace("django.tasks", API) for block in blocks("docs/guides/run-django-tasks.md")]
+    defaults = "INSTALLED_APPS = ['shop']\nimport pathlib\nBASE_DIR = pathlib.Path()\n"
+    Path("settings.py").write_text(defaults + "".join(piece for piece in pieces if "TASKS" in piece))
+    Path("shop/tasks.py").write_text("".join(piece for piece in pieces if "TASKS" not in piece))
+    script = """
+        result = send_welcome.enqueue(7)
+        drain()
+        assert send_welcome.get_result(result.id).status == "SUCCESSFUL"
+        assert backend.app.job_queue("emails").job(result.id).get().retry_limit == 5
+        assert len(backend.app.schedules()) == 1
+        print("Django", django.__version__)
+    """
+    process = spawn(sys.executable, "-c", PRELUDE + textwrap.dedent(script), DJANGO_SETTINGS_MODULE="settings")
+    assert process.wait(WAIT) == 0
+    assert "W001" not in process.output()
+    return process.output()
+
+
+def test_the_guide(run, spawn):
+    follow_the_guide(spawn)
+
+
+def test_the_guide_on_django_6_0_and_the_error_for_an_old_backport(run, spawn):
+    """Packages in the working directory take precedence over the installed ones."""
+    command = [ROOT / "scripts/python-env", "older-django", "sdk/python/requirements/older-django.txt", "3.12"]
+    [packages] = Path(subprocess.check_output(command, text=True, env=ENVIRONMENT).strip()).glob("lib/*/site-packages")
+    for path in packages.glob("django_tasks*"):
+        Path(path.name).symlink_to(path)
+    output = run("", status=1, tasks="import django_tasks\ndjango_tasks.task(record)", data_dir="data")
+    assert "needs django-tasks 0.12 or later, but 0.9.0" in output.splitlines()[-1]
+    if django.VERSION >= (6,):
+        Path("django").symlink_to(packages / "django")
+        assert "Django 6.0" in follow_the_guide(spawn)

@@ -9,7 +9,7 @@ import subprocess
 import sys
 from pathlib import Path
 
-from support import ROOT, WAIT, eventually
+from support import WAIT, blocks, eventually
 
 # The first page defines `app`.
 PAGES = [
@@ -23,15 +23,16 @@ PAGES = [
     "run-jobs-in-order",
     "limit-the-rate",
     "report-progress",
+    "report-errors-and-log",
 ]
 
 
 def test_the_job_recipes(server, app, worker, monkeypatch):
     tasks = program = ""
     for page in PAGES:
-        blocks = re.findall(r"```python\n(.*?)```", (ROOT / f"docs/guides/{page}.md").read_text(), re.DOTALL)
-        assert blocks, page
-        for block in blocks:
+        examples = blocks(f"docs/guides/{page}.md")
+        assert examples, page
+        for block in examples:
             if block.startswith("# tasks.py\n"):
                 tasks += block
             else:

@@ -1,7 +1,6 @@
 """Follows the docs and examples outside the checkout, with the wheels of `make dist`."""
 
 import importlib.metadata
-import re
 import runpy
 import shutil
 import subprocess
@@ -10,7 +9,7 @@ import sysconfig
 from pathlib import Path
 
 import pytest
-from support import BINARY, ROOT, WAIT, eventually, free_port, listens, request
+from support import BINARY, ROOT, WAIT, blocks, eventually, free_port, listens, request
 
 
 def run(*command):
@@ -41,10 +40,6 @@ def install(directory, *requirements):
     return python
 
 
-def blocks(page):
-    return re.findall(r"```python\n(.*?)```", (ROOT / page).read_text(), re.DOTALL)
-
-
 @pytest.fixture(scope="session")
 def installed(tmp_path_factory):
     return install(tmp_path_factory.mktemp("venv"), *ROOT.glob("dist/millpond*.whl"))
@@ -58,7 +53,7 @@ def python(installed, monkeypatch):
 
 
 def test_the_readme_needs_only_the_declared_dependencies(python, spawn):
-    optional = ["django", "opentelemetry", "psycopg", "pytest", "sqlalchemy"]
+    optional = ["django", "opentelemetry", "psycopg", "pydantic", "pytest", "sentry_sdk", "sqlalchemy"]
     Path("tasks.py").write_text(
         f"import sys; sys.modules.update(dict.fromkeys({optional}))\n"
         + blocks("README.md")[0].replace("=20", f"={WAIT}")
@@ -78,7 +73,10 @@ def test_the_tutorial(python):
     for name, text in zip(["tasks.py", "test_tasks.py"], blocks("docs/guides/get-started-with-python.md"), strict=True):
         Path(name).write_text(text)
     run(python, "tasks.py")
-    assert run(python, "-m", "millpond", "worker", "tasks:app", "--drain") == "sending to ada@example.com\n"
+    assert (
+        run(python, "-m", "millpond", "worker", "tasks:app", "--drain")
+        == "sending to ada@example.com: your trial ends in March\n"
+    )
     assert "1 passed" in run(python, "-m", "pytest")
 
 

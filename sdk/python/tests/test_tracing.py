@@ -7,7 +7,7 @@ from opentelemetry import baggage, context, trace
 from opentelemetry.sdk.trace import TracerProvider
 from opentelemetry.sdk.trace.export import SimpleSpanProcessor
 from opentelemetry.sdk.trace.export.in_memory_span_exporter import InMemorySpanExporter
-from support import WAIT, unknown_field
+from support import WAIT, extend_tasks, unknown_field
 
 from millpond import Millpond
 
@@ -30,7 +30,7 @@ def spans(monkeypatch):
 
 
 def test_every_attempt_continues_the_senders_trace(tasks, worker, spans):
-    Path("tasks.py").write_text(Path("tasks.py").read_text() + EXPORT)
+    extend_tasks(EXPORT)
     handle = asyncio.run(tasks.end.using(retry_delay=0, retry_backoff=False).aenqueue("flaky"))
     assert worker("--drain").wait(WAIT) == 0
     [send] = spans()
@@ -53,7 +53,7 @@ AioHttpClientInstrumentor().instrument()
 
 
 def test_http_instrumentation_records_a_tasks_requests_and_not_the_workers(tasks, worker):
-    Path("tasks.py").write_text(Path("tasks.py").read_text() + EXPORT + INSTRUMENT)
+    extend_tasks(EXPORT + INSTRUMENT)
     tasks.gather.enqueue()
     assert worker("--drain").wait(WAIT) == 0
     assert [json.loads(line)["name"] for line in Path("spans").read_text().splitlines()] == ["GET", "process default"]
@@ -79,3 +79,16 @@ def test_what_is_stored(app, proxy, spans):
     context.detach(token)
     proxy.before = lambda _, body: b"trace_context" in body and unknown_field("jobs[0].trace_context")
     assert stored(Millpond(url=proxy.url)) == {}
+
+
+def test_an_error_in_tracing_changes_no_outcome(millpond_server, spans, monkeypatch):
+    app = Millpond()
+    divide = app.task(retry_limit=0)(lambda by: 6 / by)
+    broken = ["sdk.trace.Tracer.start_span", "propagate.inject", "propagate.extract", "trace.get_tracer_provider"]
+    for name in [*broken, *(f"sdk.trace.Span.{each}" for each in ("add_link", "add_event", "set_attribute", "end"))]:
+        with monkeypatch.context() as patch:
+            patch.setattr(f"opentelemetry.{name}", None)
+            divide.enqueue(2), divide.enqueue(0)
+            good, bad = millpond_server.drain(raise_errors=False)
+        assert (good.output, bad.output["name"]) == (3, "ZeroDivisionError"), name
+        assert not trace.get_current_span().is_recording()

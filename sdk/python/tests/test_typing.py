@@ -4,8 +4,9 @@ from pathlib import Path
 
 # Strict mypy reports an ignore that is not needed, so each one asserts an error.
 PROGRAM = """
+from collections.abc import Iterator
 from typing import assert_type
-from millpond import Job, JobHandle, Millpond
+from millpond import FailureEvent, Job, JobContext, JobHandle, Millpond, current_job
 
 app = Millpond()
 
@@ -14,11 +15,20 @@ def add(a: int, b: int) -> int:
     return a + b
 
 @app.periodic("0 * * * *")
-@app.task(queue="q", retry_limit=1)
+@app.task(queue="q", retry_limit=1, retry_on=(OSError, KeyError), typed=True)
 async def greet(name: str = "") -> str:
     return name
 
+def around(job: JobContext) -> Iterator[None]:
+    yield
+
+@app.on("failed")
+async def report(event: FailureEvent) -> None: ...
+
 async def main() -> None:
+    app.use(attempt=around)
+    app.use(send=around)  # type: ignore[arg-type]
+    assert_type(current_job().parent_outputs(add), dict[str, int])
     assert_type(add(1, 2), int)
     assert_type(await greet(), str)
     assert_type(add.using(delay=1).enqueue(1, b=2).result(), int)

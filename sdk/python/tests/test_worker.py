@@ -7,21 +7,9 @@ from datetime import UTC, datetime, timedelta
 from pathlib import Path
 
 import pytest
-from support import WAIT, eventually, finish, is_running, runs, started, unknown_field
+from support import WAIT, eventually, extend_tasks, failure, finish, is_running, ran_once, runs, started, unknown_field
 
-from millpond import JobCancelledError, JobFailedError
-
-
-def failure(handle):
-    with pytest.raises(JobFailedError) as caught:
-        handle.result(WAIT)
-    return caught.value.output
-
-
-def ran_once(handle):
-    handle.result(WAIT)
-    job = handle.get()
-    return (job.retry_count, job.attempts) == (0, [])
+from millpond import JobCancelledError
 
 
 def test_runs_functions_coroutines_and_handlers(tasks, worker):
@@ -90,10 +78,11 @@ def test_lone_surrogates_are_replaced_in_a_result_and_in_progress(tasks, worker)
 
 def test_a_payload_selects_only_registered_tasks(tasks, worker):
     Path("stranger.py").write_text("open('imported', 'w')\ndef run(): pass")
-    worker()
+    process = worker()
     queue = tasks.app.job_queue("default")
     for name in ("stranger.run", "tasks.record"):
-        assert f"no task {name!r}" in failure(queue.send({"task": name}, retry_limit=0))["message"]
+        queue.send({"task": name})
+        eventually(lambda name=name: f"no task {name!r}" in process.output())
     assert "not of the form" in failure(queue.send({"task": "tasks.add", "args": 3}))["message"]
     assert not Path("imported").exists()
 
@@ -212,6 +201,7 @@ def test_a_timeout_kills_a_function_with_its_commands_and_spares_the_attempts_of
     bystander = tasks.wait.enqueue("a")
     first = started("a")
     error = failure(tasks.run_command.using(expire_in=1, retry_limit=0).enqueue("b"))
+    assert "command.wait()" in error.pop("stack")
     assert error == {"name": "TaskTimeout", "message": "the task did not finish within its expire_in of 1 s"}
     assert not is_running(first)
     eventually(lambda: not any(map(is_running, runs("b"))))
@@ -399,11 +389,15 @@ def test_a_server_without_watches_is_polled(tasks, worker, proxy):
         ("", ["tasks", "--concurrency", "0"], "'0' is not an integer from 1 to 1000"),
         ("add.enqueue(1, 2).result()", ["tasks"], 'under `if __name__ == "__main__":`'),
         ("app = Millpond(url=os.environ['STORE'])", ["tasks"], "has no tasks"),
+        ("", ["tasks", "--max-memory-per-process", "512"], "'512' is not a size"),
+        ("app.autodiscover('shpo')", ["tasks"], "autodiscover is 'shpo'"),
+        ("app = Millpond(inline=True)", ["tasks"], "needs no worker"),
+        ("from gevent import monkey; monkey.patch_all()", ["tasks"], "which gevent has patched"),
         ("record = None", ["tasks"], "ended before it could run tasks"),
     ],
 )
 def test_a_worker_that_cannot_start_says_why(tasks, spawn, source, arguments, expected):
-    Path("tasks.py").write_text(Path("tasks.py").read_text() + source)
+    extend_tasks(source)
     process = spawn(sys.executable, "-m", "millpond", "worker", *arguments)
     assert process.wait(WAIT) != 0
-    assert expected in process.output()
+    assert expected in process.output().splitlines()[-1]

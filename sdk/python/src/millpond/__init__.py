@@ -9,12 +9,16 @@ from ._errors import (
     ResultTimeoutError,
     RetryAfterError,
     SnoozeError,
+    TaskInterrupted,
+    TaskTimeout,
     TerminalError,
     UnknownTaskError,
 )
+from ._events import CompletedEvent, FailureEvent
 from ._flow import Flow
 from ._handle import JobHandle
 from ._job_queue import JobQueue
+from ._middleware import OutgoingJob
 from ._options import Duration, JobOptions, JobQueueOptions, QueueOptions
 from ._queues import ConsumerGroup, Queue, Topic
 from ._records import Attempt, Job, JobOrder, JobQueueInfo, JobState, JobStateFilter, Message
@@ -24,8 +28,10 @@ from ._version import __version__
 
 __all__ = [
     "Attempt",
+    "CompletedEvent",
     "ConsumerGroup",
     "Duration",
+    "FailureEvent",
     "Flow",
     "Job",
     "JobCancelledError",
@@ -42,6 +48,7 @@ __all__ = [
     "Message",
     "Millpond",
     "MillpondError",
+    "OutgoingJob",
     "PreparedJob",
     "Queue",
     "QueueOptions",
@@ -49,6 +56,8 @@ __all__ = [
     "RetryAfterError",
     "SnoozeError",
     "Task",
+    "TaskInterrupted",
+    "TaskTimeout",
     "TerminalError",
     "Topic",
     "UnknownTaskError",

@@ -4,7 +4,7 @@ import argparse
 import sys
 
 from ._version import __version__
-from ._worker.command import add_arguments, run_worker
+from ._worker.command import add_arguments, reload_if_asked, run_worker
 
 
 def main() -> int:
@@ -18,6 +18,7 @@ def main() -> int:
     )
     add_arguments(worker)
     arguments = vars(parser.parse_args())
+    reload_if_asked(arguments)
     return run_worker([arguments.pop("target")], arguments)
 
 

@@ -1,31 +1,49 @@
 """The application: a client, and the tasks that its workers run."""
 
 import asyncio
+import functools
 import inspect
 import os
 from collections.abc import AsyncGenerator, AsyncIterator, Callable, Coroutine, Iterable, Mapping, Sequence
 from contextlib import asynccontextmanager
-from typing import Any, ParamSpec, Protocol, Self, TypeVar, Unpack, cast, overload
+from typing import Any, Literal, ParamSpec, Protocol, Self, TypeVar, Unpack, cast, overload
 
-from ._client import DEFAULT_SCHEMA, Client, select_server
+from ._attached import TemporaryStore
+from ._client import DEFAULT_SCHEMA, Client, EventName, select_server
 from ._connection import REQUEST_TIMEOUT, Connection
+from ._context import JobContext
 from ._errors import MillpondError, invalid_field, seconds
+from ._events import CompletedEvent, FailureEvent
 from ._flow import Flow
 from ._handle import JobHandle
+from ._inline import run_inline
 from ._job_queue import JobQueue
+from ._middleware import Layer, OutgoingJob, check_layer
 from ._names import check_id, check_name
 from ._operation import Operation, arun, both, run
-from ._options import Duration, GroupLimit, JobOptions, JobQueueOptions, ScheduleOptions, given, to_wire
+from ._options import (
+    Duration,
+    GroupLimit,
+    JobOptions,
+    JobQueueOptions,
+    ScheduleOptions,
+    given,
+    schedule_fields,
+    to_wire,
+)
 from ._queues import Queue, Topic
 from ._records import Job, JobQueueInfo, Wire, read_job_queue
 from ._registry import Registry
 from ._send import PreparedJob, Sender
 from ._task import Task
+from ._task_rules import TaskOptions, take_rule_options
 
 P = ParamSpec("P")
 R = TypeVar("R")
 AnyTask = TypeVar("AnyTask", bound=Task[..., Any, Any])
 Handler = TypeVar("Handler", bound=Callable[[Job], object])
+OnCompleted = TypeVar("OnCompleted", bound=Callable[[CompletedEvent], object])
+OnFailure = TypeVar("OnFailure", bound=Callable[[FailureEvent], object])
 Lifespan = TypeVar("Lifespan", bound=Callable[[], AsyncIterator[None]])
 
 
@@ -41,6 +59,9 @@ class Millpond:
 
     It uses `url` or MILLPOND_URL, or else an attached server on `data_dir` (SQLite) or `database` (PostgreSQL), or
     else http://127.0.0.1:8400. Each method that sends a request has an async form, whose name starts with `a`.
+
+    `typed` converts arguments and results by their annotations. `inline` runs each job in the call that sends it, on a
+    temporary store.
     """
 
     def __init__(
@@ -54,7 +75,12 @@ class Millpond:
         environment: str | None = None,
         request_timeout: Duration = REQUEST_TIMEOUT,
         tracing: bool = True,
+        typed: bool = False,
+        inline: bool = False,
     ) -> None:
+        for name, value in (("typed", typed), ("inline", inline)):
+            if not isinstance(value, bool):
+                raise invalid_field(name, value, "True or False")
         schema = DEFAULT_SCHEMA if database_schema is None else database_schema
         server = select_server(url, data_dir, database, schema)
         on_sqlite = data_dir is not None and not isinstance(server, str)
@@ -69,8 +95,11 @@ class Millpond:
             schema=None if on_sqlite else schema,
             timeout=timeout,
         )
-        self._client = Client(connection, tracing)
+        self._client = Client(Connection(TemporaryStore().server, timeout=timeout) if inline else connection, tracing)
         self._registry = Registry(self._client)
+        self._typed = typed
+        if inline:
+            self._client.inline = functools.partial(run_inline, self._registry)
 
     @overload
     def task(self, function: Callable[P, Coroutine[Any, Any, R]], /) -> Task[P, R, Coroutine[Any, Any, R]]: ...
@@ -78,19 +107,26 @@ class Millpond:
     def task(self, function: Callable[P, R], /) -> Task[P, R, R]: ...
     @overload
     def task(
-        self, /, *, name: str | None = None, queue: str = "default", **options: Unpack[JobOptions]
+        self, /, *, name: str | None = None, queue: str = "default", **options: Unpack[TaskOptions]
     ) -> _TaskDecorator: ...
     def task(
-        self, function: Any = None, /, *, name: str | None = None, queue: str = "default", **options: Unpack[JobOptions]
+        self,
+        function: Any = None,
+        /,
+        *,
+        name: str | None = None,
+        queue: str = "default",
+        **options: Unpack[TaskOptions],
     ) -> Any:
         """Registers a `def` or `async def` under `name`, by default `module.function`.
 
         An attempt may take 15 minutes, unless `expire_in` says otherwise.
         """
-        fields = to_wire(options, JobOptions)
+        rules = {"typed": self._typed} | take_rule_options(options)
+        fields = to_wire(options, TaskOptions)
 
         def register(function: Callable[..., Any]) -> Task[..., Any, Any]:
-            task: Task[..., Any, Any] = Task(self._client, function, name, queue, fields)
+            task: Task[..., Any, Any] = Task(self._client, function, name, queue, fields, rules)
             self._registry.add_task(task)
             return task
 
@@ -98,14 +134,14 @@ class Millpond:
 
     def periodic(
         self,
-        expression: str,
+        expression: str | Duration,
         *,
         args: Sequence[object] = (),
         kwargs: Mapping[str, object] | None = None,
         **options: Unpack[ScheduleOptions],
     ) -> Callable[[AnyTask], AnyTask]:
-        """Runs a task on a cron or RRULE schedule, which workers set when they start. Put it above `@app.task`."""
-        fields = to_wire(options, ScheduleOptions) | given(expression=expression)
+        """Runs a task on a cron or RRULE schedule, or at an interval, once a worker has started. Put it above `@app.task`."""
+        fields = schedule_fields(expression, options)
 
         def register(task: AnyTask) -> AnyTask:
             if not isinstance(task, Task):
@@ -131,6 +167,52 @@ class Millpond:
             raise invalid_field("the lifespan", function, "an async def that yields once, without @asynccontextmanager")
         self._registry.lifespans.append(asynccontextmanager(cast(Callable[[], AsyncGenerator[None, None]], function)))
         return function
+
+    def autodiscover(self, *packages: str) -> None:
+        """Makes workers import the `tasks` modules in these packages, or else those of Django's installed apps."""
+        for package in packages:
+            if not isinstance(package, str) or not all(map(str.isidentifier, package.split("."))):
+                raise invalid_field("autodiscover", package, "the name of a package")
+        self._registry.undiscovered.append(packages)
+
+    def use(
+        self, *, send: Layer[Sequence[OutgoingJob]] | None = None, attempt: Layer[JobContext] | None = None
+    ) -> None:
+        """Adds middleware: generators whose one `yield` runs the send or the task. The first added is the outermost."""
+        sends = [] if send is None else [check_layer("send", send)]
+        attempts = [] if attempt is None else [check_layer("attempt", attempt)]
+        self._client.hooks.send += sends
+        self._client.hooks.attempt += attempts
+
+    @overload
+    def on(self, event: Literal["completed"]) -> Callable[[OnCompleted], OnCompleted]: ...
+    @overload
+    def on(self, event: Literal["retried", "failed"]) -> Callable[[OnFailure], OnFailure]: ...
+    @overload
+    def on(self, event: Literal["completed"], listener: OnCompleted) -> OnCompleted: ...
+    @overload
+    def on(self, event: Literal["retried", "failed"], listener: OnFailure) -> OnFailure: ...
+    def on(self, event: EventName, listener: Any = None) -> Any:
+        """Adds a `def` or `async def` that the worker calls once an attempt's end is stored. Also a decorator."""
+        listeners = self._listeners(event)
+
+        def register(listener: Any) -> Any:
+            if not callable(listener):
+                raise invalid_field("listener", listener, "a function")
+            if listener not in listeners:
+                listeners.append(listener)
+            return listener
+
+        return register if listener is None else register(listener)
+
+    def off(self, event: EventName, listener: Callable[[Any], object]) -> None:
+        if listener in (listeners := self._listeners(event)):
+            listeners.remove(listener)
+
+    def _listeners(self, event: str) -> list[Callable[[Any], Any]]:
+        if event not in self._client.hooks.listeners:
+            raise invalid_field("event", event, "completed, retried or failed")
+        return self._client.hooks.listeners[event]
 
     def declare_queue(
         self, name: str, *, group_limit: int | GroupLimit | None = None, **options: Unpack[JobQueueOptions]

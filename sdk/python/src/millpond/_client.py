@@ -1,22 +1,25 @@
-"""What all handles of one application share: its server, and the options of the job queues that it creates."""
+"""What all handles of one application share: its server, its hooks, and the options of the job queues that it creates."""
 
 import os
 import re
 import warnings
-from collections.abc import Iterable, Mapping
+from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass, field
-from typing import ClassVar
+from typing import Any, ClassVar, Literal, TypeAlias, get_args
 
 from ._attached import AttachedServer, on_database, on_directory
 from ._connection import Connection
 from ._errors import MillpondError, invalid_field
+from ._middleware import Layer
 from ._names import check_name
 from ._operation import Operation
 from ._records import Wire
 
+EventName: TypeAlias = Literal["completed", "retried", "failed"]
+
 DEFAULT_SCHEMA = "millpond"
 _DEFAULT_URL = "http://127.0.0.1:8400"
-_QUEUE_DEFAULTS = {
+QUEUE_DEFAULTS = {
     "retry_limit": 3,
     "retry_delay": "1s",
     "retry_backoff": True,
@@ -51,6 +54,15 @@ def linked_queues(options: Wire) -> list[str]:
     return [check_name(name, options[name]) for name in ("dead_letter", "on_complete") if options.get(name)]
 
 
+class Hooks:
+    """An application's middleware, outermost first, and its listeners."""
+
+    def __init__(self) -> None:
+        self.send: list[Layer[Any]] = []
+        self.attempt: list[Layer[Any]] = []
+        self.listeners: dict[str, list[Callable[[Any], Any]]] = {name: [] for name in get_args(EventName)}
+
+
 @dataclass
 class Client:
     test_server: ClassVar[Connection | None] = None
@@ -59,11 +71,19 @@ class Client:
     own: Connection
     tracing: bool
     queue_options: dict[str, Wire] = field(default_factory=dict)
-    queue_defaults: Wire = field(default_factory=lambda: dict(_QUEUE_DEFAULTS))
+    queue_defaults: Wire = field(default_factory=lambda: dict(QUEUE_DEFAULTS))
+    hooks: Hooks = field(default_factory=Hooks)
+    inline: Callable[[Iterable[str]], Operation[None]] | None = None
+    """In inline mode, runs the jobs at these paths."""
 
     @property
     def connection(self) -> Connection:
         return Client.test_server or self.own
+
+    def run_inline(self, jobs: Iterable[tuple[str, str]]) -> Operation[None]:
+        """In inline mode, runs the jobs with these queues and IDs. A test server leaves them for its `drain`."""
+        if self.inline and not Client.test_server:
+            yield from self.inline(f"/jobQueues/{queue}/jobs/{id}" for queue, id in jobs)
 
     def create_queues(
         self, names: Iterable[str], deadline: float | None = None, referrers: tuple[str, ...] = ()

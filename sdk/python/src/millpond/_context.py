@@ -1,23 +1,45 @@
 """What a running task knows about its job."""
 
 import asyncio
+import logging
 from collections import UserDict
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from contextvars import ContextVar
-from typing import Any, cast
+from typing import Any, TypeVar, cast, overload
 
 from ._client import Client
 from ._errors import MillpondError, invalid_field, output_unavailable
 from ._json import copy_json, encode, valid_text
-from ._operation import Operation, both
+from ._operation import Operation, arun, run
 from ._records import Wire
+from ._task import Task
+
+R = TypeVar("R")
 
 _PROGRESS_BYTES_MAX = 4096
 # One more than the server's limit in bytes, so that it still marks the line as truncated.
 _LINE_LENGTH_MAX = 4097
 
 running: ContextVar["JobContext"] = ContextVar("millpond_job")
+_logger = logging.getLogger("millpond.task")
+
+
+def task_logger() -> logging.Logger:
+    """`dictConfig` and `fileConfig` disable existing loggers by default, and even a task can call them."""
+    _logger.disabled = False
+    return _logger
+
+
+def task_name(job: Wire) -> str | None:
+    name = job["data"].get("task") if isinstance(job["data"], dict) else None
+    return name if isinstance(name, str) else None
+
+
+def describe(job: Wire) -> str:
+    task = task_name(job)
+    name = f" ({task[:200]})" if task and task.isprintable() else ""
+    return f"job {job['id']}{name} in {job['queue']}"
 
 
 class _IncompleteOutputs(UserDict[str, Any]):
@@ -36,9 +58,15 @@ class JobContext:
         self.queue: str = job["queue"]
         self.retry_count: int = job["retry_count"]
         """0 in the first attempt."""
+        self.task = task_name(job)
+        """The task's name, or None for another payload."""
+        self.data: Any = job["data"]
+        """The payload, which for a task has `args` and `kwargs` as JSON."""
         self._client = client
+        self._job = job
         self._report = report
         self._is_cancelled = False
+        self._has_timed_out = False
         self._cause = ""
         self._has_noticed = False
         self._coroutine: asyncio.Task[Any] | None = None
@@ -48,6 +76,11 @@ class JobContext:
         """Whether the task should end: it timed out, its lease has ended, as by a cancel, or the worker must stop."""
         self._has_noticed = self._is_cancelled
         return self._has_noticed
+
+    @property
+    def _is_abandoned(self) -> bool:
+        """Whether the attempt was stopped without failing, so that its exception is not worth reporting."""
+        return self._is_cancelled and not self._has_timed_out
 
     def progress(self, value: object) -> None:
         """Sets the job's progress to a JSON value of up to 4 KiB. It does not wait for the server."""
@@ -60,26 +93,45 @@ class JobContext:
         """Appends a line to the job's log. It does not wait for the server."""
         self._report("log", valid_text(str(line)[:_LINE_LENGTH_MAX]))
 
-    def _parent_outputs(self) -> Operation[dict[str, Any]]:
-        """Returns the outputs of the job's completed parents, by their `ref` in the flow.
+    @overload
+    def parent_outputs(self, task: None = None) -> dict[str, Any]: ...
+    @overload
+    def parent_outputs(self, task: Task[..., R, Any]) -> dict[str, R]: ...
+    def parent_outputs(self, task: Task[..., Any, Any] | None = None) -> dict[str, Any]:
+        """Returns the JSON outputs of the job's completed parents by `ref`, or the typed results of those of `task`.
 
         Raises `output_unavailable` if one was deleted. If a worker could not store one, reading that entry raises it.
         """
+        return run(self._parent_outputs(task))
+
+    @overload
+    async def aparent_outputs(self, task: None = None) -> dict[str, Any]: ...
+    @overload
+    async def aparent_outputs(self, task: Task[..., R, Any]) -> dict[str, R]: ...
+    async def aparent_outputs(self, task: Task[..., Any, Any] | None = None) -> dict[str, Any]:
+        return await arun(self._parent_outputs(task))
+
+    def _parent_outputs(self, task: Task[..., Any, Any] | None) -> Operation[dict[str, Any]]:
         path = f"/jobQueues/{self.queue}/jobs/{self.id}/parents"
         pages = yield from self._client.connection.whole_pages(path, include_outputs="true")
         if count := max(page.get("deleted_output_count", 0) for page in pages):
             message = f"{count} of the parents of job {self.id} had an output that was deleted"
             raise MillpondError("output_unavailable", message, value=self.id)
         parents = {job.get("ref", job["id"]): job for page in pages for job in page["jobs"]}
-        outputs = {ref: job.get("output") for ref, job in parents.items() if job["state"] == "completed"}
-        errors = {
-            ref: output_unavailable(job["id"], job["output_error"])
-            for ref, job in parents.items()
-            if ref in outputs and "output_error" in job
-        }
-        return cast(dict[str, Any], _IncompleteOutputs(outputs | errors)) if errors else outputs
+        outputs = {}
+        for ref, job in parents.items():
+            if job["state"] != "completed" or (task and (yield from self._task_of(job)) != task.name):
+                continue
+            if "output_error" in job:
+                outputs[ref] = output_unavailable(job["id"], job["output_error"])
+            else:
+                outputs[ref] = task._rules.types.load_result(job.get("output")) if task else job.get("output")
+        is_whole = not any(isinstance(output, MillpondError) for output in outputs.values())
+        return outputs if is_whole else cast(dict[str, Any], _IncompleteOutputs(outputs))
 
-    parent_outputs, aparent_outputs = both(_parent_outputs)
+    def _task_of(self, parent: Wire) -> Operation[str | None]:
+        path = f"/jobQueues/{parent['queue']}/jobs/{parent['id']}"
+        return task_name((yield from self._client.connection.request("GET", path)))
 
     def _cancel(self, cause: str) -> None:
         self._cause, self._is_cancelled = cause, True

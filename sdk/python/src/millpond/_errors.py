@@ -81,7 +81,15 @@ class SnoozeError(Exception):
 
 
 class UnknownTaskError(Exception):
-    """A job names a task that this worker does not have. It is retried, because a newer worker may have it."""
+    """A job names a task that this worker does not have."""
+
+
+class TaskInterrupted(BaseException):
+    """Raised in a task before its process is killed, so that it can clean up. `except Exception` does not catch it."""
+
+
+class TaskTimeout(TaskInterrupted):
+    """The attempt has exceeded its `expire_in`, and fails even if the task catches this."""
 
 
 _repr = reprlib.Repr()

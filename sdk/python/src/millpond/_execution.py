@@ -4,22 +4,21 @@ import asyncio
 import inspect
 import logging
 from collections.abc import Callable, Iterator
-from contextlib import contextmanager
+from contextlib import AbstractContextManager, contextmanager, nullcontext
 from typing import Literal, NamedTuple
 
-from . import _tracing
+from . import _sentry, _tracing
+from ._client import EventName
 from ._clock import now
-from ._context import JobContext, cancellable, running
-from ._errors import MillpondError, RetryAfterError, SnoozeError, TerminalError, UnknownTaskError
-from ._json import copy_json, encode
+from ._context import JobContext, cancellable, describe, running, task_logger
+from ._errors import RetryAfterError, SnoozeError, TaskTimeout, TerminalError, UnknownTaskError
+from ._events import Announcement, CompletedEvent, FailureEvent
+from ._middleware import Chain
+from ._operation import wait_for
 from ._options import duration
 from ._records import Wire
-from ._registry import Registry
+from ._registry import Registry, Runner
 from ._stored_error import stored_error
-
-logger = logging.getLogger("millpond.task")
-
-_OUTPUT_BYTES_MAX = 1 << 20
 
 
 class Settlement(NamedTuple):
@@ -43,82 +42,117 @@ def settle_request(queue: str, verb: str, jobs: list[Wire]) -> tuple[str, Wire]:
     return f"/jobQueues/{queue}:{verb}", {"jobs": jobs}
 
 
-def describe(job: Wire) -> str:
-    task = job["data"].get("task") if isinstance(job["data"], dict) else None
-    name = f" ({task[:200]})" if isinstance(task, str) and task.isprintable() else ""
-    return f"job {job['id']}{name} in {job['queue']}"
-
-
-def check_output(output: object) -> object:
-    """A result that cannot be stored fails the job for good, because a retry would only repeat the task's effects."""
-    try:
-        output = copy_json("its result", output, repair=True)
-    except MillpondError as error:
-        raise TerminalError(f"the task ran, but {error}") from None
-    if (size := len(encode(output))) > _OUTPUT_BYTES_MAX:
-        raise TerminalError(f"the task ran, but its result has {size} bytes, limit {_OUTPUT_BYTES_MAX}")
-    return output
-
-
 class Execution:
     def __init__(self, registry: Registry, job: Wire, report: Callable[[str, object], None]) -> None:
         self.context = JobContext(registry.client, job, report)
         self.settlement = RELEASE
         self.error: BaseException | None = None
+        self.unknown_task: str | None = None
+        """Why the job's task was not found, if it was not."""
+        self.interruptible: AbstractContextManager[object] = nullcontext()
+        """Entered while a `def` runs its own code."""
         self._client = registry.client
         self._job = job
-        self._call: Callable[[], object]
+        self._result: object = None
+        self._duration = 0.0
         try:
-            self._call = registry.resolve(job)
-        except (TerminalError, UnknownTaskError):
+            runner = registry.resolve(job)
+        except (TerminalError, UnknownTaskError) as error:
+            self.unknown_task = str(error) if isinstance(error, UnknownTaskError) else None
             # Fails again inside the attempt, where the error is traced, logged and stored like any other.
-            self._call = lambda: registry.resolve(job)
-        self.is_async = inspect.iscoroutinefunction(self._call)
+            runner = Runner(lambda job: registry.resolve(job).call(job))
+        self._call, self.is_async, self.rules = runner
 
     def run(self, loop: asyncio.AbstractEventLoop | None = None) -> None:
         """Runs the task in this thread. If it returns a coroutine, as a decorated one can, that runs on `loop`."""
-        with self._attempt():
-            output = self._call()
-            if inspect.isawaitable(output):
-                waiting = cancellable(output)
-                output = asyncio.run_coroutine_threadsafe(waiting, loop).result() if loop else asyncio.run(waiting)
-            self._complete(output)
+        with self._attempt() as chain:
+            job = self._enter(chain)
+            with self.interruptible:
+                output = self._call(job)
+            chain.result = wait_for(cancellable(output), loop) if inspect.isawaitable(output) else output
 
     async def arun(self) -> None:
-        with self._attempt():
-            output = self._call()
-            self._complete(await cancellable(output) if inspect.isawaitable(output) else output)
+        with self._attempt() as chain:
+            output = self._call(self._enter(chain))
+            chain.result = await cancellable(output) if inspect.isawaitable(output) else output
 
-    def _complete(self, output: object) -> None:
+    def announcement(self, name: EventName) -> Announcement:
+        if self.error is None:
+            return Announcement(name, CompletedEvent(self.context, self._result, self._duration))
+        return Announcement(name, FailureEvent(self.context, self.error, self._duration))
+
+    def free(self) -> None:
+        """Frees the task's variables, which its exception would keep until the next full garbage collection."""
+        _drop_tracebacks(self.error)
+        self.error = self._result = None
+
+    def _enter(self, chain: Chain) -> Wire:
+        """Starts the middleware, and returns the job as that has left it."""
+        chain.enter([*self._client.hooks.attempt, _raise_timeout], self.context)
+        return self._job | {"data": self.context.data}
+
+    def _complete(self, result: object) -> None:
         if self.context._has_noticed:
             # It may have returned early because it was asked to.
             self.settlement = RELEASE
-        else:
-            self.settlement = Settlement("complete", {} if output is None else {"output": check_output(output)})
+            return
+        output = self.rules.output(result)
+        self._result, self.settlement = result, Settlement("complete", {} if output is None else {"output": output})
+
+    def _fail(self, error: BaseException) -> None:
+        self.error = error
+        fields: Wire = {"output": stored_error(error)}
+        if isinstance(error, RetryAfterError):
+            fields["delay"] = duration(error.delay)
+        self.settlement = Settlement("fail" if self.rules.retries(error) else "terminal", fields)
+        if not self.context._is_abandoned:
+            number = self.context.retry_count + 1
+            task_logger().error("%s failed in attempt %d", describe(self._job), number, exc_info=True)
 
     @contextmanager
-    def _attempt(self) -> Iterator[None]:
+    def _attempt(self) -> Iterator[Chain]:
         job, started = self._job, now()
         # A release would run the job again without limit.
         self.settlement = failure("UnreadableError", "the task raised an exception that cannot be stored")
         token = running.set(self.context)
         try:
-            with _tracing.span(self._client, "process", job["queue"], [job]):
-                yield
+            # Sentry's middleware also sees a result that cannot be stored.
+            with _tracing.span(self._client, "process", job["queue"], [job]), Chain("attempt") as outer:
+                outer.enter([_sentry.middleware] if _sentry.is_active() else [], self.context)
+                with Chain("attempt") as chain:
+                    yield chain
+                self._complete(chain.result)
         except SnoozeError as snooze:
             self.settlement = Settlement("release", {"delay": duration(snooze.delay)}, snooze.hold_queue)
-            logger.info("%s is snoozed for %g s", describe(job), snooze.delay)
-        # Even `sys.exit()` ends only the task, because its process runs others.
-        except BaseException as error:
-            fields: Wire = {"output": stored_error(error)}
-            if isinstance(error, RetryAfterError):
-                fields["delay"] = duration(error.delay)
-            self.settlement = Settlement("terminal" if isinstance(error, TerminalError) else "fail", fields)
-            self.error = error
-            if not self.context._is_cancelled:
-                logger.exception("%s failed in attempt %d", describe(job), job["retry_count"] + 1)
+            task_logger().info("%s is snoozed for %g s", describe(job), snooze.delay)
+            _drop_tracebacks(snooze)
+        except BaseException as error:  # noqa: BLE001 - even `sys.exit()` ends only the task, since its process runs others
+            self._fail(error)
         else:
-            if logger.isEnabledFor(logging.INFO) and not self.context._is_cancelled:
-                logger.info("%s returned after %.3f s", describe(job), now() - started)
+            if task_logger().isEnabledFor(logging.INFO) and not self.context._is_cancelled:
+                task_logger().info("%s returned after %.3f s", describe(job), now() - started)
         finally:
+            self._duration = now() - started
             running.reset(token)
+
+
+def _raise_timeout(job: JobContext) -> Iterator[None]:
+    """The innermost middleware. However a task ends after its timeout, the others see a `TaskTimeout`."""
+    try:
+        yield
+    except BaseException as error:
+        if not job._has_timed_out:
+            raise
+        raise TaskTimeout(job._cause).with_traceback(error.__traceback__) from None
+    if job._has_timed_out:
+        raise TaskTimeout(job._cause)
+
+
+def _drop_tracebacks(error: BaseException | None) -> None:
+    pending, seen = [error], set()
+    while pending:
+        if (error := pending.pop()) is not None and id(error) not in seen:
+            seen.add(id(error))
+            error.with_traceback(None)
+            pending += [error.__cause__, error.__context__]
+            pending += error.exceptions if isinstance(error, BaseExceptionGroup) else ()

@@ -44,6 +44,7 @@ class Flow:
         fields = with_id(job) | given(ref=ref, queue=job.queue, depends_on=parents, on_parent_failure=on_parent_failure)
         handle: JobHandle[R] = JobHandle(self._client, job.queue, fields["id"])
         self._jobs[ref], self._refs[handle] = fields, ref
+        handle._with_types(job._types)
         if job.fields.get("id") is None:
             self._generated_ids.append(handle.id)
         return handle
@@ -60,5 +61,6 @@ class Flow:
             is_retry = "duplicate_id" in error.message and any(id in error.message for id in self._generated_ids)
             if error.code != "job_conflict" or not is_retry:
                 raise
+        yield from self._client.run_inline((handle.queue, handle.id) for handle in self._refs)
 
     enqueue, aenqueue = both(_enqueue)

@@ -5,7 +5,7 @@ import math
 import warnings
 from contextvars import ContextVar
 from dataclasses import InitVar, dataclass, field
-from typing import Any, Generic, Literal, TypeVar, cast
+from typing import Any, Generic, Literal, Self, TypeVar, cast
 
 from ._client import Client
 from ._clock import now
@@ -14,6 +14,7 @@ from ._errors import JobCancelledError, JobFailedError, MillpondError, ResultTim
 from ._operation import Operation, Sleep, arun, both, run
 from ._options import Duration, duration
 from ._records import Job, Wire, read_job
+from ._typed import Types
 
 R_co = TypeVar("R_co", covariant=True)
 
@@ -30,11 +31,17 @@ worker_is_importing = ContextVar("worker_is_importing", default=False)
 class _Connected:
     """Keeps the client, which has credentials, out of the fields that serializers read."""
 
-    __slots__ = ("_client",)
+    __slots__ = ("_client", "_types")
     _client: Client
+    _types: Types | None
 
     def __post_init__(self, client: Client) -> None:
         object.__setattr__(self, "_client", client)
+        self._with_types(None)
+
+    def _with_types(self, types: Types | None) -> Self:
+        object.__setattr__(self, "_types", types)
+        return self
 
     def __reduce__(self) -> str:
         raise TypeError("a JobHandle cannot be pickled or copied: keep its id, and call task.job(id)")
@@ -118,7 +125,7 @@ class JobHandle(_Connected, Generic[R_co]):
                     reason, interval = str(error), RETRY_INTERVAL
                 else:
                     if job["state"] in ("completed", "failed", "cancelled"):
-                        return _output(job)
+                        return self._types.load_result(_output(job)) if self._types else _output(job)
                     reason = _describe(job)
                     interval = min(max(_POLL_INTERVAL, callers / _POLLS_PER_SECOND_MAX), _POLL_INTERVAL_MAX)
                 if now() >= end:

@@ -10,6 +10,7 @@ from ._client import Client, linked_queues
 from ._errors import MillpondError, invalid_field, seconds
 from ._handle import JobHandle
 from ._json import copy_json
+from ._middleware import around_send
 from ._names import check_id, check_name, retry_key
 from ._operation import Operation, both
 from ._options import (
@@ -21,6 +22,7 @@ from ._options import (
     RedriveOptions,
     ScheduleOptions,
     given,
+    schedule_fields,
     to_wire,
 )
 from ._records import Job, JobOrder, JobQueueInfo, JobState, JobStateFilter, Wire, read_job, read_job_queue
@@ -144,8 +146,15 @@ class JobQueue:
         **changes: Unpack[JobUpdate],
     ) -> Operation[list[str]]:
         """Changes a queued job, selected by ID or key. With `upsert`, sends one if none matches."""
-        body = given(id=id, singleton_key=singleton_key, upsert=upsert) | {"job": to_wire(changes, JobUpdate)}
-        return list((yield from self._post("update", body))["ids"])
+        target = given(id=id, singleton_key=singleton_key, upsert=upsert)
+
+        def update(jobs: list[Wire]) -> Operation[list[str]]:
+            return list((yield from self._post("update", target | {"job": jobs[0]}))["ids"])
+
+        layers = self._client.hooks.send if upsert else []
+        ids = yield from around_send(layers, [self.name], [to_wire(changes, JobUpdate)], update)
+        yield from self._client.run_inline((self.name, id) for id in ids if upsert)
+        return ids
 
     def _find_jobs(
         self,
@@ -196,12 +205,14 @@ class JobQueue:
     def _unsubscribe(self, event: str) -> Operation[None]:
         yield from self._post("unsubscribe", given(event=event), idempotent=True)
 
-    def _schedule(self, expression: str, job: PreparedJob[Any], **options: Unpack[ScheduleOptions]) -> Operation[None]:
-        """Creates or replaces a cron or RRULE schedule. Unlike a periodic task, it stays until it is unscheduled."""
+    def _schedule(
+        self, expression: str | Duration, job: PreparedJob[Any], **options: Unpack[ScheduleOptions]
+    ) -> Operation[None]:
+        """Creates or replaces a schedule. Unlike a periodic task, it stays until it is unscheduled."""
         check_prepared(job)
         if job.queue != self.name:
             raise invalid_field("job.queue", job.queue, repr(self.name))
-        body = to_wire(options, ScheduleOptions) | given(expression=expression) | {"job": job.fields}
+        body = schedule_fields(expression, options) | {"job": job.fields}
         yield from self._client.create_queues([self.name, *linked_queues(job.fields)])
         yield from self._post("schedule", body, idempotent=True)
 

@@ -59,6 +59,11 @@ async def arun(operation: Operation[T]) -> T:
         return cast(T, end.value)
 
 
+def wait_for(coroutine: Coroutine[Any, Any, T], loop: asyncio.AbstractEventLoop | None) -> T:
+    """Runs a coroutine on the loop of another thread, or else on a new one."""
+    return asyncio.run_coroutine_threadsafe(coroutine, loop).result() if loop else asyncio.run(coroutine)
+
+
 def both(operation: Callable[P, Operation[T]]) -> tuple[Callable[P, T], Callable[P, Coroutine[Any, Any, T]]]:
     """Returns the methods `name` and `aname` for the operation `_name`."""
     # Python's errors for wrong arguments show this name.

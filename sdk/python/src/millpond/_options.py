@@ -179,6 +179,7 @@ _DURATIONS = {
     *("group_rate_limit.per", "backoff.initial", "backoff.max"),
 }
 _TIMES = {"start_at", "created_after", "created_before", "finished_after", "finished_before", "until"}
+_FREQUENCIES = {1: "SECONDLY", 60: "MINUTELY", 3600: "HOURLY"}
 _NESTED = {"rate_limit", "group_rate_limit", "backoff"}
 
 
@@ -199,6 +200,31 @@ def to_wire(options: Mapping[str, object], declared: type) -> dict[str, Any]:
             message = f"{name} is not an option; {hint}known options: {', '.join(sorted(known))}"
             raise MillpondError("unknown_field", message, field=name)
     return {name: _convert(name, value) for name, value in options.items()}
+
+
+def from_wire(fields: Mapping[str, Any]) -> dict[str, Any]:
+    """Returns job options in a form that `to_wire` accepts."""
+    options = dict(fields)
+    for name, value in fields.items():
+        if value is not None and (name in _DURATIONS or name == "delay"):
+            options[name] = parse_duration(value)
+        elif value is not None and name in _TIMES:
+            options[name] = datetime.fromisoformat(value)
+    return options
+
+
+def schedule_fields(expression: str | Duration, options: ScheduleOptions) -> dict[str, Any]:
+    """Turns an interval into a rule, which the server counts from the Unix epoch."""
+    fields = to_wire(options, ScheduleOptions)
+    if isinstance(expression, str):
+        return fields | given(expression=expression)
+    length = expression.total_seconds() if isinstance(expression, timedelta) else expression
+    if type(length) not in (int, float) or length < 1 or length % 1:
+        raise invalid_field("expression", expression, "cron, an RRULE, or an interval of whole seconds, at least 1")
+    if "time_zone" in options:
+        raise invalid_field("time_zone", options["time_zone"], "none with an interval; use cron for a time of day")
+    unit = max(each for each in _FREQUENCIES if length % each == 0)
+    return fields | {"expression": f"FREQ={_FREQUENCIES[unit]};INTERVAL={int(length // unit)}", "time_zone": "UTC"}
 
 
 def given(**fields: object) -> dict[str, Any]:

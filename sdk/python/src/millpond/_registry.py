@@ -7,13 +7,16 @@ import weakref
 from collections.abc import Callable
 from contextlib import AbstractAsyncContextManager
 from dataclasses import dataclass, field
-from typing import Any
+from typing import Any, NamedTuple
 
 from ._client import Client
+from ._context import task_name
+from ._discovery import import_task_modules
 from ._errors import TerminalError, UnknownTaskError, invalid_field
 from ._records import Job, Wire, read_job
 from ._send import PreparedJob
 from ._task import Task
+from ._task_rules import DEFAULT_RULES, TaskRules
 
 registries: "weakref.WeakValueDictionary[int, Registry]" = weakref.WeakValueDictionary()
 """Those of all applications in this process, oldest first."""
@@ -30,11 +33,21 @@ def read_payload(data: object) -> tuple[str, list[Any], dict[str, Any]]:
     raise TerminalError(f"the payload is not of the form {expected}; @app.handler takes other payloads")
 
 
+class Runner(NamedTuple):
+    call: Callable[[Wire], object]
+    is_async: bool = False
+    rules: TaskRules = DEFAULT_RULES
+
+
 @dataclass
 class Registry:
     client: Client
     tasks: dict[str, Task[..., Any, Any]] = field(default_factory=dict)
     handlers: dict[str, Callable[[Job], object]] = field(default_factory=dict)
+    rule_finders: dict[str, Callable[[str], TaskRules]] = field(default_factory=dict)
+    """By queue, for a handler that runs tasks of its own: returns their rules, or raises `UnknownTaskError`."""
+    undiscovered: list[tuple[str, ...]] = field(default_factory=list)
+    """The arguments of each `autodiscover` call that has not been carried out."""
     fetch_options: dict[str, Wire] = field(default_factory=dict)
     schedules: dict[tuple[str, str], Wire] = field(default_factory=dict)
     """The body of each `:schedule` request, by queue and key."""
@@ -67,15 +80,29 @@ class Registry:
         if self.schedules.setdefault((job.queue, schedule["key"]), schedule) != schedule:
             raise invalid_field("key", schedule["key"], "a different key for each schedule of a queue")
 
-    def resolve(self, job: Wire) -> "functools.partial[object]":
-        """Returns the call that runs a job."""
+    def import_tasks(self) -> None:
+        while self.undiscovered:
+            import_task_modules(self.undiscovered.pop(0))
+
+    def can_run(self, job: Wire) -> bool:
+        return job["queue"] in self.handlers or task_name(job) in self.tasks
+
+    def resolve(self, job: Wire) -> Runner:
         if handler := self.handlers.get(job["queue"]):
-            return functools.partial(handler, read_job(job))
-        name, args, kwargs = read_payload(job["data"])
+            find_rules = self.rule_finders.get(job["queue"])
+            rules = find_rules(read_payload(job["data"])[0]) if find_rules else DEFAULT_RULES
+            return Runner(lambda job: handler(read_job(job)), inspect.iscoroutinefunction(handler), rules)
+        name = read_payload(job["data"])[0]
         if name not in self.tasks:
             known = ", ".join(itertools.islice(self.tasks, 20))
             raise UnknownTaskError(f"this worker has no task {name!r}; import its module with the app. It has: {known}")
-        return functools.partial(self.tasks[name].function, *args, **kwargs)
+        task = self.tasks[name]
+        return Runner(functools.partial(_call, task), inspect.iscoroutinefunction(task.function), task._rules)
+
+
+def _call(task: Task[..., Any, Any], job: Wire) -> object:
+    args, kwargs = task._rules.arguments(*read_payload(job["data"]))
+    return task.function(*args, **kwargs)
 
 
 def _is_same_definition(first: Any, second: Any) -> bool:

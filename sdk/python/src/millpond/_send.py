@@ -1,10 +1,11 @@
 """Sends jobs, over HTTP or in a transaction. Every job has its ID before it is sent, so a retry cannot duplicate it."""
 
+import functools
 import re
 import warnings
 from collections import deque
 from collections.abc import Callable, Iterable, Iterator, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import Any, Generic, TypeVar
 
 from . import _tracing
@@ -14,11 +15,13 @@ from ._connection import JOBS_PER_REQUEST, PROBE_INTERVAL
 from ._errors import MillpondError, invalid_field, seconds
 from ._handle import JobHandle
 from ._json import encode
+from ._middleware import around_send
 from ._names import check_id, new_id
 from ._operation import Operation
 from ._options import Duration
 from ._records import Wire
 from ._sql import send_in_transaction
+from ._typed import Types
 
 R = TypeVar("R")
 R_co = TypeVar("R_co", covariant=True)
@@ -33,6 +36,7 @@ class PreparedJob(Generic[R_co]):
 
     queue: str
     fields: Wire
+    _types: Types | None = field(default=None, repr=False, compare=False)
 
 
 def check_prepared(job: object) -> None:
@@ -55,6 +59,8 @@ class Sender:
     timeout: Duration | None = None
 
     def __post_init__(self) -> None:
+        if self.client.inline and not Client.test_server:
+            self.connection = None
         if self.connection is None or not Client.test_server:
             return
         if any(block._from_testcase for block in getattr(self.connection, "atomic_blocks", ())):
@@ -66,8 +72,28 @@ class Sender:
             self.connection = None
 
     def send(self, jobs: Iterable[PreparedJob[R]]) -> Operation[list[JobHandle[R]]]:
+        return (yield from self.run_inline((yield from self.store(jobs))))
+
+    def store(self, jobs: Iterable[PreparedJob[R]]) -> Operation[list[JobHandle[R]]]:
         prepared = list(jobs)
         fields = [with_id(job) for job in prepared]
+        queues = [job.queue for job in prepared]
+        return around_send(self.client.hooks.send, queues, fields, functools.partial(self._send_all, prepared))
+
+    def run_inline(self, handles: list[JobHandle[R]]) -> Operation[list[JobHandle[R]]]:
+        yield from self.client.run_inline((handle.queue, handle.id) for handle in handles if handle.created)
+        return handles
+
+    def send_flow(self, jobs: list[Wire]) -> Operation[None]:
+        return around_send(self.client.hooks.send, [job["queue"] for job in jobs], jobs, self._send_flow)
+
+    def publish(self, event: str, job: Wire) -> Operation[list[JobHandle[Any]]]:
+        handles = yield from around_send(
+            self.client.hooks.send, [event], [job], lambda jobs: self._publish(event, *jobs)
+        )
+        return (yield from self.run_inline(handles))
+
+    def _send_all(self, prepared: list[PreparedJob[R]], fields: list[Wire]) -> Operation[list[JobHandle[R]]]:
         handles: list[JobHandle[R]] = []
         sizes = deque(_request_sizes(prepared, fields))
         while sizes:
@@ -80,9 +106,9 @@ class Sender:
                     continue
                 _locate(error, start if len(prepared) > 1 else None)
                 raise
-        return handles
+        return [handle._with_types(job._types) for handle, job in zip(handles, prepared, strict=True)]
 
-    def send_flow(self, jobs: list[Wire]) -> Operation[None]:
+    def _send_flow(self, jobs: list[Wire]) -> Operation[None]:
         queues = list(dict.fromkeys(job["queue"] for job in jobs))
         with _tracing.span(self.client, "flow", queues[0] if len(queues) == 1 else None, jobs) as carrier:
             queues += [name for job in jobs for name in linked_queues(job)]
@@ -94,7 +120,7 @@ class Sender:
                     self.client, self.connection, "send_flow", queues, content, self._deadline()
                 )
 
-    def publish(self, event: str, job: Wire) -> Operation[list[JobHandle[Any]]]:
+    def _publish(self, event: str, job: Wire) -> Operation[list[JobHandle[Any]]]:
         with _tracing.span(self.client, "publish", event, [job]) as carrier:
             response = yield from self._post(
                 "/jobs:publish", lambda traced: {"event": event, "job": traced[0]}, [job], carrier, linked_queues(job)

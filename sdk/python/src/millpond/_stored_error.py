@@ -6,6 +6,7 @@ import reprlib
 import traceback
 from typing import Any
 
+from ._errors import TaskTimeout
 from ._json import valid_text
 
 _SECRET = (
@@ -48,14 +49,17 @@ def stored_error(error: BaseException) -> dict[str, Any]:
         parts = list(traceback.TracebackException(type(error), error, frames).format())
     except Exception:  # noqa: BLE001 - an exception's own attributes can raise anything
         parts = traceback.format_tb(frames)
-    # Each part is cut first, so that a huge message does not displace the frames. The last frames matter most.
-    stack = "".join(redact(part[:_LENGTH_MAX])[: _LENGTH_MAX // 4] for part in parts)
     stored = innermost = _heading(error, _LENGTH_MAX)
-    stored["stack"] = stack[-_LENGTH_MAX:]
+    stored["stack"] = stored_stack(parts)
     for cause in _causes(error)[-_CAUSES_KEPT:]:
         innermost["cause"] = _heading(cause, _CAUSE_LENGTH_MAX)
         innermost = innermost["cause"]
     return stored
+
+
+def stored_stack(parts: list[str]) -> str:
+    """Cuts each part first, so that a huge message does not displace the frames. The last frames matter most."""
+    return "".join(redact(part[:_LENGTH_MAX])[: _LENGTH_MAX // 4] for part in parts)[-_LENGTH_MAX:]
 
 
 def error_text(error: BaseException | str, size: int) -> str:
@@ -79,7 +83,7 @@ def _heading(error: BaseException, length: int) -> dict[str, Any]:
     except Exception:  # noqa: BLE001 - an exception's own attributes can raise anything
         message = reprlib.repr(error.args)
     heading: dict[str, Any] = {
-        "name": f"{module}.{kind.__qualname__}".removeprefix("builtins."),
+        "name": "TaskTimeout" if kind is TaskTimeout else f"{module}.{kind.__qualname__}".removeprefix("builtins."),
         "message": redact(message[: 2 * length])[:length],
     }
     # A property is not called, because it may raise or warn.

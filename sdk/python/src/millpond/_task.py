@@ -11,12 +11,12 @@ from uuid import UUID
 from ._client import Client
 from ._errors import MillpondError, invalid_field
 from ._handle import JobHandle
-from ._json import copy_json
 from ._names import check_id, check_name
 from ._operation import arun, run
 from ._options import Duration, JobOptions, to_wire
 from ._records import Wire
 from ._send import PreparedJob, Sender
+from ._task_rules import TaskRules
 
 P = ParamSpec("P")
 R = TypeVar("R")
@@ -42,30 +42,12 @@ def default_name(function: Callable[..., object]) -> str:
     return f"{module}.{function.__qualname__}"
 
 
-def argument_names(signature: inspect.Signature, count: int) -> list[str]:
-    """Returns the names of the first `count` positional arguments."""
-    parameters = signature.parameters.values()
-    names = [each.name for each in parameters if each.kind <= each.POSITIONAL_OR_KEYWORD][:count]
-    rest = next((each.name for each in parameters if each.kind == each.VAR_POSITIONAL), "args")
-    return names + [f"{rest}[{index}]" for index in range(count - len(names))]
-
-
-def task_payload(name: str, names: list[str], args: tuple[object, ...], kwargs: dict[str, object]) -> Wire:
-    try:
-        return {
-            "task": name,
-            "args": [copy_json(field, value) for field, value in zip(names, args, strict=True)],
-            "kwargs": {field: copy_json(field, value) for field, value in kwargs.items()},
-        }
-    except MillpondError as error:
-        error.message = f"{name}: the argument {error}"
-        raise error.with_traceback(None) from None
-
-
 class Task(Generic[P, R, C]):
     """A registered function. Calling it runs it in place, and `enqueue` sends it to a worker."""
 
-    def __init__(self, client: Client, function: Callable[P, C], name: str | None, queue: str, options: Wire) -> None:
+    def __init__(
+        self, client: Client, function: Callable[P, C], name: str | None, queue: str, options: Wire, rules: Wire
+    ) -> None:
         if not callable(function) or inspect.isgeneratorfunction(function) or inspect.isasyncgenfunction(function):
             raise invalid_field(
                 "the task", function, "a function that is not a generator; options such as name are keywords"
@@ -78,7 +60,7 @@ class Task(Generic[P, R, C]):
         self.queue = check_name("queue", queue)
         self._client = client
         self._options = options
-        self._signature = inspect.signature(function)
+        self._rules = TaskRules(function, **rules)
         # A decorator can supply arguments itself, so only its own signature says which calls are valid.
         self._accepted = inspect.signature(function, follow_wrapped=False)
         self._connection: object = None
@@ -118,7 +100,7 @@ class Task(Generic[P, R, C]):
         return task
 
     def enqueue(self, /, *args: P.args, **kwargs: P.kwargs) -> JobHandle[R]:
-        """Stores a job that calls the function with these arguments, which must be JSON."""
+        """Stores a job that calls the function with these arguments, which must be JSON unless the task is typed."""
         return run(self._sender().send([self._prepare(args, kwargs)]))[0]
 
     async def aenqueue(self, /, *args: P.args, **kwargs: P.kwargs) -> JobHandle[R]:
@@ -133,7 +115,8 @@ class Task(Generic[P, R, C]):
 
     def job(self, id: str | UUID) -> JobHandle[R]:
         """Returns the handle of a job in this task's queue."""
-        return JobHandle(self._client, self.queue, check_id(id))
+        handle: JobHandle[R] = JobHandle(self._client, self.queue, check_id(id))
+        return handle._with_types(self._rules.types)
 
     def _sender(self) -> Sender:
         return Sender(self._client, self._connection, self._request_timeout)
@@ -143,5 +126,6 @@ class Task(Generic[P, R, C]):
             self._accepted.bind(*args, **kwargs)
         except TypeError as error:
             raise TypeError(f"{self.name}: {error}") from None
-        payload = task_payload(self.name, argument_names(self._signature, len(args)), args, kwargs)
-        return PreparedJob(self.queue, self._options | {"data": payload})
+        types = self._rules.types
+        fields = self._options | {"data": types.payload(self.name, args, kwargs)}
+        return PreparedJob(self.queue, fields, types if types.has_result_type else None)

@@ -1,8 +1,9 @@
 """OpenTelemetry spans. The API is imported only after the application has imported it."""
 
+import logging
 import sys
-from collections.abc import Generator, Sequence
-from contextlib import AbstractContextManager, nullcontext, suppress
+from collections.abc import Generator, Iterator, Sequence
+from contextlib import AbstractContextManager, contextmanager, nullcontext, suppress
 from dataclasses import dataclass
 from typing import TypeAlias
 from urllib.parse import urlsplit
@@ -20,13 +21,28 @@ _BYTES_MAX = 8192
 _KEY_BYTES_MAX = 64
 _TYPES = {"send": "send", "flow": "send", "publish": "send", "receive": "receive", "process": "process"}
 
+_has_failed: set[str] = set()
+
+
+@contextmanager
+def harmless(library: str = "OpenTelemetry") -> Iterator[None]:
+    """Keeps an error in a monitoring library from changing an outcome, and logs only the first."""
+    try:
+        yield
+    except Exception:
+        if library not in _has_failed:
+            _has_failed.add(library)
+            logging.getLogger("millpond").warning("%s failed; jobs are not affected", library, exc_info=True)
+
 
 def span(client: Client, operation: str, queue: str | None, jobs: Sequence[Wire]) -> AbstractContextManager[Carrier]:
     """Traces an operation on jobs. A send gets the context to store, and a fetch may add to `jobs` meanwhile."""
     trace = sys.modules.get("opentelemetry.trace")
-    if not (client.tracing and trace) or isinstance(trace.get_tracer_provider(), trace.ProxyTracerProvider):
-        return nullcontext({})
-    return _Scope(_span(client, operation, queue, jobs))
+    if client.tracing and trace:
+        with harmless():
+            if not isinstance(trace.get_tracer_provider(), trace.ProxyTracerProvider):
+                return _Scope(_span(client, operation, queue, jobs))
+    return nullcontext({})
 
 
 def suppressed() -> AbstractContextManager[object]:
@@ -43,10 +59,12 @@ class _Scope(AbstractContextManager[Carrier]):
     steps: Generator[Carrier, BaseException | None, None]
 
     def __enter__(self) -> Carrier:
-        return next(self.steps)
+        with harmless():
+            return next(self.steps)
+        return {}
 
     def __exit__(self, kind: type[BaseException] | None, error: BaseException | None, frames: object) -> None:
-        with suppress(StopIteration):
+        with harmless(), suppress(StopIteration):
             self.steps.send(error)
 
 
@@ -90,7 +108,8 @@ def _span(
         else:
             current.set_attribute("messaging.batch.message_count", len(jobs))
         for job in jobs:
-            if job.get("trace_context"):
+            # Before version 1.23, a span that has started takes no links.
+            if job.get("trace_context") and hasattr(current, "add_link"):
                 current.add_link(trace.get_current_span(propagate.extract(job["trace_context"])).get_span_context())
         current.end()
 

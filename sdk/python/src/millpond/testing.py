@@ -2,21 +2,19 @@
 
 import asyncio
 import contextvars
-import re
-import shutil
-import tempfile
 from collections.abc import Mapping
-from dataclasses import dataclass
-from pathlib import Path
 from typing import Any, Self
 
 from ._app import Millpond
-from ._attached import AttachedServer, on_database
+from ._attached import TemporaryStore, on_database
 from ._client import DEFAULT_SCHEMA, Client
 from ._clock import now
 from ._connection import Connection
+from ._context import task_name
 from ._errors import MillpondError, seconds
-from ._execution import Execution, settle_request
+from ._events import event_after
+from ._execution import Execution
+from ._inline import RunHere, settle_unfenced
 from ._names import new_id
 from ._operation import Operation, both
 from ._options import Duration
@@ -26,7 +24,6 @@ from ._task import Task
 
 __all__ = ["TestServer"]
 
-_NOT_INHERITED = re.compile("MILLPOND_(?!LOG)")
 _LINES_MAX = 1000
 
 
@@ -40,10 +37,8 @@ class TestServer:
 
     def __init__(self, database: str | Mapping[str, object] | None = None) -> None:
         store = None if database is None else on_database(database, DEFAULT_SCHEMA).settings
-        # TMPDIR can be too long for the path of a socket.
-        self._directory = Path(tempfile.mkdtemp(prefix="millpond-test-", dir="/tmp"))
-        settings = store or {"data_dir": str(self._directory / "data")}
-        server = AttachedServer(self._directory / "server.sock", settings, _NOT_INHERITED)
+        self._store = TemporaryStore(store)
+        server = self._store.server
         self.url = server.url
         """The address for other processes."""
         self.environment = f"orgs/test/projects/test/envs/t{new_id()}" if store else None
@@ -63,7 +58,7 @@ class TestServer:
     def __exit__(self, *_: object) -> None:
         Client.test_server = self._previous
         self._connection.close()
-        shutil.rmtree(self._directory, ignore_errors=True)
+        self._store.remove()
 
     def enqueued(self, task: Task[..., Any, Any] | None = None, *, queue: str | None = None) -> list[Job]:
         """Returns the waiting jobs in creation order, including retries and deferred or blocked jobs."""
@@ -87,6 +82,8 @@ class TestServer:
         A task's exception is stored, and then raised here unless `raise_errors` is false.
         """
         deadline = now() + seconds("timeout", timeout)
+        for registry in [*registries.values()]:
+            registry.import_tasks()
         done: list[Job] = []
         while found := (yield from self._next_job()):
             done.append((yield from self._work(*found, raise_errors)))
@@ -126,31 +123,23 @@ class TestServer:
             yield from request("POST", f"{path}:report", body)
         if settlement.hold_queue:
             yield from request("POST", f"{path}:hold", settlement.fields)
-        # Not fenced: there are no heartbeats here, so the lease ends while a task sits in a debugger.
-        target, body = settle_request(job["queue"], settlement.verb, [{"id": job["id"]} | settlement.fields])
-        yield from request("POST", target, body | {"include_queued": True} if settlement.verb == "complete" else body)
+        yield from settle_unfenced(execution, settlement.verb)
+        stored = yield from request("GET", f"{path}/jobs/{job['id']}")
+        if settlement.verb != "release":
+            yield RunHere(execution.announcement(event_after(settlement.verb, job, stored)))
         if execution.error and (raise_errors or not isinstance(execution.error, Exception | SystemExit)):
             raise execution.error
-        return read_job((yield from request("GET", f"{path}/jobs/{job['id']}")))
+        return read_job(stored)
 
 
 def _knows(registry: Registry, job: Wire) -> bool:
-    return isinstance(job["data"], dict) and str(job["data"].get("task")) in registry.tasks
+    return task_name(job) in registry.tasks
 
 
-@dataclass
-class _Run:
-    """As in a worker, each attempt gets a copy of the context variables."""
-
-    execution: Execution
+class _Run(RunHere):
+    """Never leaves the test's thread, to which its database connection or event loop can be bound."""
 
     def run(self) -> None:
-        if self.execution.is_async and asyncio._get_running_loop():
+        if self.work.is_async and asyncio._get_running_loop():
             raise RuntimeError("drain() cannot run an async task inside an event loop: use `await adrain()`")
-        contextvars.copy_context().run(self.execution.run)
-
-    async def arun(self) -> None:
-        if self.execution.is_async:
-            await asyncio.create_task(self.execution.arun())
-        else:
-            await asyncio.to_thread(self.execution.run, asyncio.get_running_loop())
+        contextvars.copy_context().run(self.work.run)

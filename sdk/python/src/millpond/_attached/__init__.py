@@ -1,6 +1,6 @@
 """A server that runs as a child of whichever process needs it first. The TypeScript SDK finds the same one."""
 
 from .server import AttachedServer
-from .stores import on_database, on_directory
+from .stores import TemporaryStore, on_database, on_directory
 
-__all__ = ["AttachedServer", "on_database", "on_directory"]
+__all__ = ["AttachedServer", "TemporaryStore", "on_database", "on_directory"]

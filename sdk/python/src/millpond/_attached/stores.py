@@ -1,10 +1,13 @@
 """Turns a data directory or a database's address into the settings of an attached server."""
 
+import atexit
 import getpass
 import hashlib
 import os
 import re
+import shutil
 from collections.abc import Mapping
+from pathlib import Path
 from urllib.parse import unquote
 
 from .._errors import MillpondError, invalid_field
@@ -28,6 +31,24 @@ _VARIABLES = {
         *("sslmode", "sslrootcert", "sslcert", "sslkey", "sslcrl", "sslnegotiation"),
     )
 }
+
+
+class TemporaryStore:
+    """A server that no other application finds. Its files last until `remove`, or until this process exits."""
+
+    def __init__(self, settings: dict[str, str] | None = None) -> None:
+        # The first request creates it. TMPDIR can be too long for the path of a socket.
+        self._directory = Path("/tmp", f"millpond-test-{os.urandom(8).hex()}")
+        self._pid = os.getpid()
+        settings = settings or {"data_dir": str(self._directory / "data")}
+        self.server = AttachedServer(self._directory / "server.sock", settings, re.compile("MILLPOND_(?!LOG)"))
+        atexit.register(self.remove)
+
+    def remove(self) -> None:
+        atexit.unregister(self.remove)
+        if os.getpid() == self._pid:
+            self.server.stop()
+            shutil.rmtree(self._directory, ignore_errors=True)
 
 
 def on_directory(data_dir: str | os.PathLike[str]) -> AttachedServer:

@@ -1,201 +1,222 @@
-"""A process that runs tasks: `async def` on its event loop, and `def` in threads."""
+"""A process that runs tasks and listeners: `async def` on its event loop, and `def` in threads."""
 
 import asyncio
 import contextvars
-import fcntl
 import functools
-import io
-import json
+import math
 import os
 import signal
-import socket
-import sys
-import threading
-from collections.abc import Callable
-from concurrent.futures import Future, ThreadPoolExecutor
-from contextlib import AsyncExitStack, suppress
-from queue import SimpleQueue
-from typing import Any, ParamSpec, TypeVar
+from collections.abc import Callable, Coroutine
+from contextlib import AsyncExitStack
+from typing import Any
 
+from .. import _sentry
 from .._clock import now
 from .._context import JobContext, running
+from .._errors import TaskInterrupted, TaskTimeout
+from .._events import EVENTS_OF, Announcement
 from .._execution import Execution
-from .._json import encode
+from .._options import parse_duration
 from .._records import Wire
 from .._registry import Registry
-from .settings import Settings, load, logger
+from .._stored_error import stored_stack
+from . import django_connections
+from .announcer import rebuild_event
+from .channel import Channel
+from .memory import exceeds_memory_limit
+from .settings import Settings, enable_logging, refuse_green_threads
+from .threads import Executor, Interruptible, MainThread, Threads
+from .unknown import UnknownTasks
 
-P = ParamSpec("P")
-T = TypeVar("T")
 
-_STOP_SIGNALS = (signal.SIGTERM, signal.SIGINT)
+def interrupt_signal() -> int:
+    """Returns one that applications leave alone, unlike SIGALRM and SIGUSR1."""
+    return signal.SIGVTALRM
 
 
-class _Executor(ThreadPoolExecutor):
-    """The threads of `asyncio.to_thread`. Cancelling a coroutine does not stop them, so this tracks whose they are."""
+class _Attempt(Execution):
+    interruptible: Interruptible
+    deadline = math.inf
 
-    def __init__(self, concurrency: int) -> None:
-        super().__init__(max(concurrency, 32), "asyncio")
-        self.pending: dict[Future[Any], JobContext | None] = {}
+    def cancel(self, cause: str) -> None:
+        if not self.context._is_cancelled:
+            self.context._has_timed_out = now() >= self.deadline
+        self.context._cancel(cause)
 
-    def submit(self, function: Callable[P, T], /, *args: P.args, **kwargs: P.kwargs) -> Future[T]:
-        future = super().submit(function, *args, **kwargs)
-        self.pending[future] = running.get(None)
-        future.add_done_callback(self.pending.pop)
-        return future
+    def interruption(self) -> TaskInterrupted:
+        context = self.context
+        # A task that holds the GIL or blocks the loop has kept the cancellation from being read.
+        if not context._is_cancelled:
+            self.cancel("the task did not finish in time")
+        context._has_noticed = True
+        return (TaskTimeout if context._has_timed_out else TaskInterrupted)(context._cause)
 
 
 class Child:
-    def __init__(self, registry: Registry, channel: socket.socket, concurrency: int) -> None:
+    def __init__(
+        self, registry: Registry, channel: Channel, settings: Settings, loop: asyncio.AbstractEventLoop
+    ) -> None:
         self._registry = registry
         self._channel = channel
-        self._sending = threading.Lock()
-        self._executor = _Executor(concurrency)
-        # Not an executor: `multiprocessing` reports a failure for every process that one of its threads forks.
-        self._calls: SimpleQueue[Callable[[], None]] = SimpleQueue()
-        self._thread_count = 0
-        self._running: dict[int, Execution] = {}
+        self._send = channel.send
+        self._loop = loop
+        self._threads = MainThread(loop) if settings.concurrency == 1 else Threads(loop)
+        self._executor = Executor(settings.concurrency)
+        self._memory_limit = settings.max_memory_per_process
+        self._unknown = UnknownTasks()
+        self._running: dict[int, _Attempt] = {}
+        self._listening: dict[int, _Attempt | None] = {}
+        """The slots that wait for an event or run its listeners. An attempt of another process is None."""
         self._tasks: set[asyncio.Task[None]] = set()
+        self._coroutine_count = 0
         self._closed = asyncio.Event()
 
-    async def serve(self) -> None:
-        loop = asyncio.get_running_loop()
-        loop.set_default_executor(self._executor)
+    def run(self) -> None:
+        self._loop.set_default_executor(self._executor)
+        if isinstance(self._threads, MainThread):
+            signal.signal(interrupt_signal(), self._on_interrupt)
+        self._threads.run_until_done(self._loop.create_task(self._serve()))
+
+    async def _serve(self) -> None:
         async with AsyncExitStack() as stack:
             for lifespan in self._registry.lifespans:
                 await stack.enter_async_context(lifespan())
-            loop.add_reader(self._channel, self._read)
+            refuse_green_threads()
+            enable_logging()
+            self._loop.add_reader(self._channel.socket, self._read)
             self._send("ready")
             await self._closed.wait()
 
-    def _send(self, *message: object) -> None:
-        line = encode(message) + b"\n"
-        # The reader notices that the supervisor is gone.
-        with self._sending, suppress(OSError):
-            self._channel.sendall(line)
-
-    def _receive(self, size: int) -> bytes:
-        """Normally makes one call, because each has to win the GIL back from the tasks."""
-        data = b""
-        while len(data) < size:
-            if not (chunk := self._channel.recv(size - len(data), socket.MSG_WAITALL)):
-                raise ConnectionError
-            data += chunk
-        return data
-
     def _read(self) -> None:
         try:
-            message = self._receive(int.from_bytes(self._receive(4)))
+            message = self._channel.receive()
         except OSError:
             if self._running:
                 # Without a supervisor there are no heartbeats, so these jobs will run again elsewhere.
                 os.killpg(0, signal.SIGKILL)
-            asyncio.get_running_loop().remove_reader(self._channel)
+            self._loop.remove_reader(self._channel.socket)
+            self._threads.return_loop()
             return self._closed.set()
-        match json.loads(message):
+        match message:
             case ["run", start_by, jobs]:
+                django_connections.set_up()
                 for number, job in jobs:
                     self._dispatch(number, job, start_by)
-            case ["cancel", number, cause] if execution := self._running.get(number):
-                execution.context._cancel(cause)
+            case ["cancel", number, cause] if attempt := self._running.get(number):
+                frames = attempt.interruptible.stack()
+                attempt.cancel(cause)
+                if frames and attempt.context._has_timed_out:
+                    parts = ["Traceback (most recent call last):\n", *frames, f"TaskTimeout: {cause}\n"]
+                    self._send("stack", number, stored_stack(parts))
+            case ["raise", number] if attempt := self._running.get(number):
+                attempt.interruptible.interrupt(attempt.interruption())
+            case ["event", number, None]:
+                self._end_event(number)
+            case ["event", number, event]:
+                self._announce(number, event)
+
+    def _on_interrupt(self, *_: object) -> None:
+        for attempt in [*self._running.values()]:
+            error = attempt.interruption()
+            # A coroutine that blocks the loop cannot be cancelled.
+            if attempt.is_async and attempt.context._coroutine and running.get(None) is attempt.context:
+                raise error
+            attempt.interruptible.interrupt(error)
+
+    def _on_loop(self, work: Coroutine[Any, Any, None], end: Callable[[], None]) -> None:
+        async def run() -> None:
+            django_connections.close_for_coroutines(is_alone=not self._coroutine_count)
+            self._coroutine_count += 1
+            try:
+                await work
+            finally:
+                self._coroutine_count -= 1
+                django_connections.close_for_coroutines(is_alone=not self._coroutine_count)
+                end()
+
+        self._threads.return_loop()
+        self._tasks.add(task := self._loop.create_task(run()))
+        task.add_done_callback(self._tasks.discard)
+
+    def _in_thread(self, work: Callable[[], None], end: Callable[[], None]) -> None:
+        def run() -> None:
+            try:
+                django_connections.close_old()
+                work()
+                django_connections.close_old()
+            finally:
+                end()
+
+        call = functools.partial(contextvars.copy_context().run, run)
+        self._threads.submit(call, len(self._running) + len(self._listening))
 
     def _dispatch(self, number: int, job: Wire, start_by: float) -> None:
-        execution = Execution(self._registry, job, lambda kind, value: self._send(kind, number, value))
-        self._running[number] = execution
-        loop = asyncio.get_running_loop()
-        if execution.is_async:
-            self._tasks.add(task := loop.create_task(self._run_on_loop(number, start_by)))
-            task.add_done_callback(self._tasks.discard)
+        attempt = _Attempt(self._registry, job, lambda kind, value: self._send(kind, number, value))
+        attempt.interruptible = Interruptible()
+        self._running[number] = attempt
+        end = functools.partial(self._end, number)
+        if attempt.is_async:
+            self._on_loop(self._arun(number, start_by), end)
+        else:
+            self._in_thread(functools.partial(self._run, number, start_by), end)
+
+    def _start(self, number: int, start_by: float) -> _Attempt | None:
+        attempt = self._running[number]
+        attempt.deadline = now() + parse_duration(attempt.context._job["expire_in"])
+        self._send("starting", number, attempt.rules.retries_timeout)
+        return attempt if now() < start_by and not attempt.context.cancelled else None
+
+    async def _arun(self, number: int, start_by: float) -> None:
+        if attempt := self._start(number, start_by):
+            await attempt.arun()
+            if attempt.error is not None and _sentry.is_active():
+                await asyncio.to_thread(_sentry.flush)
+
+    def _run(self, number: int, start_by: float) -> None:
+        if not (attempt := self._start(number, start_by)):
             return
-        if self._thread_count < len(self._running):
-            self._thread_count += 1
-            threading.Thread(target=self._work, name=f"millpond-task-{self._thread_count}", daemon=True).start()
-        self._calls.put(functools.partial(contextvars.copy_context().run, self._run_in_thread, number, start_by, loop))
-
-    def _work(self) -> None:
-        while True:
-            try:
-                self._calls.get()()
-            except Exception as error:  # noqa: BLE001 - the job has failed, and the thread must go on
-                logger.error("cannot handle the exception of a task: %r", error)
-
-    def _may_start(self, number: int, start_by: float) -> bool:
-        self._send("starting", number)
-        return now() < start_by and not self._running[number].context.cancelled
-
-    async def _run_on_loop(self, number: int, start_by: float) -> None:
-        try:
-            if self._may_start(number, start_by):
-                await self._running[number].arun()
-        finally:
-            self._end(number)
-
-    def _run_in_thread(self, number: int, start_by: float, loop: asyncio.AbstractEventLoop) -> None:
-        try:
-            if self._may_start(number, start_by):
-                _close_old_django_connections()
-                self._running[number].run(loop)
-                _close_old_django_connections()
-        finally:
-            self._end(number)
+        if attempt.unknown_task and (release := self._unknown.postpone(attempt.context, attempt.unknown_task)):
+            attempt.settlement = release
+            return
+        attempt.run(self._loop)
+        if attempt.error is not None:
+            _sentry.flush()
 
     def _end(self, number: int) -> None:
-        context = self._running[number].context
-        if context._is_cancelled:
+        attempt = self._running[number]
+        if attempt.context._is_cancelled:
             for future, owner in self._executor.pending.copy().items():
-                if owner is context and not future.done():
+                if owner is attempt.context and not future.done():
                     return future.add_done_callback(lambda _: self._end(number))
-        self._send("ended", number, *self._running.pop(number).settlement)
+        del self._running[number]
+        listeners = self._registry.client.hooks.listeners
+        if has_listeners := any(listeners[name] for name in EVENTS_OF[attempt.settlement.verb]):
+            self._listening[number] = attempt
+        else:
+            self._free(attempt)
+        self._send("ended", number, has_listeners, *attempt.settlement)
 
+    def _announce(self, number: int, event: Wire) -> None:
+        attempt = self._listening.setdefault(number, None)
+        # The supervisor can have turned a completion into a failure.
+        if attempt and (attempt.error is None) == (event["name"] == "completed"):
+            announcement = attempt.announcement(event["name"])
+        else:
+            job = JobContext(self._registry.client, event["job"], lambda *_: None)
+            announcement = Announcement(event["name"], rebuild_event(job, event))
+        end = functools.partial(self._end_event, number)
+        if announcement.is_async:
+            self._on_loop(announcement.arun(), end)
+        else:
+            self._in_thread(functools.partial(announcement.run, self._loop), end)
 
-def _close_old_django_connections() -> None:
-    """Django does this around each request. Without it, a thread would keep a broken connection for good."""
-    if "django.db" in sys.modules:
-        from django.conf import settings
-        from django.db import close_old_connections
+    def _end_event(self, number: int) -> None:
+        if attempt := self._listening.pop(number):
+            self._free(attempt)
+        self._send("announced", number)
 
-        try:
-            if settings.configured:
-                close_old_connections()
-        except Exception:  # noqa: BLE001 - it must not change the job's outcome
-            logger.exception("cannot close Django's database connections")
-
-
-def _follow_supervisor(channel: socket.socket) -> None:
-    """Leaves stopping to the supervisor, and dies with it even while a task holds the GIL."""
-    # systemd signals every process of a service. Unlike SIG_IGN, a handler is not inherited by a task's commands.
-    for number in _STOP_SIGNALS:
-        signal.signal(number, lambda *_: None)
-    lifeline = os.dup(0)
-    with open(os.devnull) as nothing:
-        os.dup2(nothing.fileno(), 0)
-    if sys.platform == "linux":
-        # When the supervisor's end of this pipe closes, the kernel kills the process group, with the tasks' commands.
-        fcntl.fcntl(lifeline, fcntl.F_SETOWN, -os.getpid())
-        fcntl.fcntl(lifeline, fcntl.F_SETSIG, signal.SIGKILL)
-        fcntl.fcntl(lifeline, fcntl.F_SETFL, os.O_ASYNC)
-
-    def leave() -> None:
-        channel.close()
-        for number in _STOP_SIGNALS:
-            signal.signal(number, signal.SIG_DFL)
-
-    channel.set_inheritable(False)
-    os.register_at_fork(after_in_child=leave)
-
-
-def main() -> None:
-    channel, settings = socket.socket(fileno=int(sys.argv[1])), Settings(**json.loads(sys.argv[2]))
-    _follow_supervisor(channel)
-    if isinstance(sys.stdout, io.TextIOWrapper):
-        sys.stdout.reconfigure(line_buffering=True)
-    registry = load(settings)
-    # The application may have set a default timeout for sockets.
-    channel.settimeout(None)
-    with asyncio.Runner() as runner:
-        serving = runner.get_loop().create_task(Child(registry, channel, settings.concurrency).serve())
-        # `sys.exit()` in a task's subtask ends the loop. It must fail only the task that awaits it.
-        while not serving.done():
-            with suppress(SystemExit):
-                runner.get_loop().run_until_complete(serving)
-        serving.result()
+    def _free(self, attempt: _Attempt) -> None:
+        attempt.free()
+        if (limit := self._memory_limit) and exceeds_memory_limit(limit):
+            self._memory_limit = None
+            self._send("retire")

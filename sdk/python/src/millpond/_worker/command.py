@@ -1,17 +1,23 @@
 """The command line that `python -m millpond worker` and Django's command share."""
 
 import asyncio
+import dataclasses
 import os
+import re
 import sys
 from argparse import ArgumentParser, ArgumentTypeError
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
 from typing import Any
 
 from .. import _tracing
 from .._errors import MillpondError
-from .settings import Settings, StartError, load
+from .django_connections import uses_sqlite
+from .reload import Reloader, has_reloader
+from .settings import Settings, StartError, load, logger
 from .supervisor import Supervisor
+
+_CONCURRENCY = 8
 
 
 def _number(kind: Callable[[str], float], least: int, most: int) -> Callable[[str], float]:
@@ -22,6 +28,12 @@ def _number(kind: Callable[[str], float], least: int, most: int) -> Callable[[st
         raise ArgumentTypeError(f"{text!r} is not {'an integer' if kind is int else 'a number'} from {least} to {most}")
 
     return parse
+
+
+def _size(text: str) -> int:
+    if not (parts := re.fullmatch(r"(\d{1,9}(?:\.\d+)?) ?([MG])(I?)B?", text.upper())) or not float(parts[1]):
+        raise ArgumentTypeError(f"{text!r} is not a size above 0 in MB, GB, MiB or GiB, such as 512MB")
+    return int(float(parts[1]) * (1024 if parts[3] else 1000) ** (2 if parts[2] == "M" else 3))
 
 
 def add_arguments(parser: ArgumentParser) -> None:
@@ -35,7 +47,12 @@ def add_arguments(parser: ArgumentParser) -> None:
         help="the job queues to work (default: those of all tasks and handlers)",
     )
     add("--processes", type=_number(int, 1, 256), default=1, metavar="N", help="processes that run tasks (default: 1)")
-    add("--concurrency", type=_number(int, 1, 1000), default=8, metavar="N", help="tasks per process (default: 8)")
+    add(
+        "--concurrency",
+        type=_number(int, 1, 1000),
+        metavar="N",
+        help=f"tasks per process (default: {_CONCURRENCY}, or 1 if Django's database is SQLite)",
+    )
     add(
         "--shutdown-timeout",
         type=_number(float, 0, 14 * 86400),
@@ -49,7 +66,15 @@ def add_arguments(parser: ArgumentParser) -> None:
         metavar="N",
         help="replace a process after this many tasks, to bound a memory leak (default: never)",
     )
-    add("--drain", action="store_true", help="exit once no job can start and none is running")
+    add(
+        "--max-memory-per-process",
+        type=_size,
+        metavar="SIZE",
+        help="replace a process that holds more than this after a task, such as 512MB (default: never)",
+    )
+    either = parser.add_mutually_exclusive_group().add_argument
+    either("--drain", action="store_true", help="exit once no job can start and none is running")
+    either("--reload", action="store_true", help="restart when a Python file of the project changes, for development")
     add(
         "--log-level",
         type=str.lower,
@@ -59,13 +84,24 @@ def add_arguments(parser: ArgumentParser) -> None:
     )
 
 
-def run_worker(target: list[str], arguments: Mapping[str, Any]) -> int:
+def reload_if_asked(arguments: Mapping[str, Any], *directories: str) -> None:
+    """With `--reload`, runs the worker in other processes and then exits. A broken application must not end this one."""
+    if arguments["reload"] and not has_reloader() and os.name == "posix":
+        sys.exit(Reloader().run({os.getcwd(), *directories}))
+
+
+def run_worker(target: list[str], arguments: Mapping[str, Any], entry_command: Sequence[str] = ()) -> int:
     """Runs until a signal or the end of a drain, and returns the exit code."""
-    settings = Settings(target, **{name: arguments[name] for name in Settings.__annotations__ if name in arguments})
+    given = {name: arguments[name] for name in Settings.__annotations__ if name in arguments}
+    given |= {"concurrency": arguments["concurrency"] or _CONCURRENCY, "entry_command": list(entry_command)}
+    settings = Settings(target, **given)
     try:
         if os.name != "posix":
             raise StartError("the worker does not run on Windows")
         registry = load(settings)
+        if not arguments["concurrency"] and uses_sqlite():
+            logger.info("Django's database is SQLite, which has one writer, so a process runs one task at a time")
+            settings = dataclasses.replace(settings, concurrency=1)
         try:
             # Each poll and heartbeat would start a trace. Tasks run in other processes.
             with _tracing.suppressed():

@@ -18,7 +18,6 @@ from .leases import GRACE, Lease, Leases, lease_length, take_batch
 from .link import Link
 from .pool import Pool
 from .settings import logger
-from .setup import set_schedules
 from .watcher import Source, Watcher
 
 _TIMEOUT_MAX = 30.0
@@ -50,6 +49,7 @@ class Fetcher:
         """Starts the requests that the current state calls for."""
         if not self.sources:
             return
+        self._pool.announce_orphans(self._reserved)
         free = self._pool.free - self._reserved
         idle = [source for source in self.sources if not source.is_fetching]
         completions = self._leases.completions
@@ -127,7 +127,6 @@ class Fetcher:
     async def _recreate(self, source: Source) -> None:
         try:
             await arun(self._registry.client.create_queues([source.name]))
-            await arun(set_schedules(self._registry, [each.name for each in self.sources]))
         except MillpondError as error:
             logger.error("the queue %s was deleted: %s", source.name, error)
             source.retry_at = now() + TRY_TIMEOUT

@@ -10,8 +10,9 @@ from collections.abc import Callable
 
 from .._clock import now
 from .._connection import JOBS_PER_REQUEST, RETRY_INTERVAL, TRY_TIMEOUT, is_outage
+from .._context import describe
 from .._errors import MillpondError
-from .._execution import Settlement, describe, failure, settle_request
+from .._execution import Settlement, failure, settle_request
 from .._options import parse_duration
 from .._records import Wire
 from .link import Link
@@ -57,11 +58,16 @@ class Lease:
         self.on_lost: Callable[[str], None] | None = None
         """Stops the task, given the cause. It is set only while the task may be running."""
         self.reporter: Reporter | None = None
+        self.duration = 0.0
+        """How long its task ran."""
+        self.verb = ""
         self.entry: Wire = {}
         """Its part of the settlement's request, with about `size` bytes."""
         self.size = 0
         self.uncertain = False
         """Whether an earlier try may have stored the settlement."""
+        self.was_stored: asyncio.Future[bool] | None = None
+        """If set, it learns whether the server has confirmed the settlement."""
 
 
 def take_batch(waiting: deque[Lease]) -> list[Lease]:
@@ -80,6 +86,8 @@ class Leases:
         """Leases that have ended before their task or their last report. The server starts nothing in their place."""
         self.completions: defaultdict[str, deque[Lease]] = defaultdict(deque)
         """By queue, those that can go with its next fetch."""
+        self.on_substitute: Callable[[Lease], None] = lambda _: None
+        """Called when a failure replaces a settlement that the server has refused."""
         self._link = link
         self._wake = wake
         self._waiting: dict[tuple[str, str], deque[Lease]] = {}
@@ -119,7 +127,8 @@ class Leases:
             if was_running:
                 self._link.spawn(self._finish_stopping(lease))
             return
-        lease.is_open, lease.entry, lease.size = False, lease.fence | settlement.fields, size
+        lease.is_open = False
+        lease.verb, lease.entry, lease.size = settlement.verb, lease.fence | settlement.fields, size
         if lease.reporter or settlement.hold_queue:
             self._link.spawn(self._prepare_and_send(lease, settlement))
         elif settlement.verb == "complete":
@@ -139,7 +148,8 @@ class Leases:
     def finish(self, leases: list[Lease], stored_ids: list[str]) -> None:
         stored = set(stored_ids)
         for lease in leases:
-            if not self.held.pop(_key(lease.job), None) or lease.job["id"] in stored:
+            was_stored = lease.job["id"] in stored
+            if not self._forget(lease, was_stored) or was_stored:
                 continue
             if lease.uncertain:
                 logger.info(
@@ -181,9 +191,15 @@ class Leases:
                 _warn_of_loss(lease)
                 self._lose(lease, _LOST)
 
+    def _forget(self, lease: Lease, was_stored: bool = False) -> bool:
+        """Returns whether the lease was still held."""
+        if lease.was_stored and not lease.was_stored.done():
+            lease.was_stored.set_result(was_stored)
+        return self.held.pop(_key(lease.job), None) is not None
+
     def _lose(self, lease: Lease, cause: str) -> None:
         lease.is_open = False
-        del self.held[_key(lease.job)]
+        self._forget(lease)
         self.stopping.append(lease)
         if lease.on_lost:
             lease.on_lost(f"the job {cause}")
@@ -236,10 +252,11 @@ class Leases:
             if invalid and lease.size:
                 message = f"the task ran, but its outcome cannot be stored: {error}"
                 substitute = failure("OutputRefused", message, terminal=verb in ("complete", "terminal"))
-                lease.entry, lease.size = lease.fence | substitute.fields, 0
+                lease.verb, lease.entry, lease.size = substitute.verb, lease.fence | substitute.fields, 0
+                self.on_substitute(lease)
                 await self._store(substitute.verb, [lease])
             else:
-                self.held.pop(_key(lease.job), None)
+                self._forget(lease)
 
 
 def _warn_of_loss(lease: Lease) -> None:

@@ -67,6 +67,10 @@ class Link:
             self._warn_at, self._has_warned = None, False
         return response
 
+    async def get(self, path: str) -> Any:
+        """Makes one try."""
+        return await arun(self._server.request("GET", path, retry=False))
+
     async def persist(self, request: Callable[[], Coroutine[Any, Any, T]]) -> T:
         """Repeats a request until it succeeds or fails for good."""
         while True:

@@ -1,11 +1,14 @@
 """Keeps the configured number of processes running, and divides jobs among them."""
 
-from collections import OrderedDict
+import dataclasses
+import math
+from collections import OrderedDict, deque
 from collections.abc import Callable
 
 from .._clock import now
 from .._execution import RELEASE
-from .leases import Lease, Leases
+from .announcer import Announcer
+from .leases import GRACE, Lease, Leases
 from .link import Link
 from .process import Process
 from .settings import Settings, StartError, logger
@@ -13,6 +16,8 @@ from .settings import Settings, StartError, logger
 _RESTART_DELAY = 2.0
 _RESERVED_PROCESSES_MAX = 8
 _SUSPECTS_MAX = 10_000
+# A lease that is no older still covers a whole attempt.
+_FRESH_LEASE_AGE = 2.0
 
 
 class Pool:
@@ -23,6 +28,9 @@ class Pool:
         self._leases = leases
         self._suspects: OrderedDict[str, None] = OrderedDict()
         """The jobs that died with a process. They run alone next, so that one cannot keep taking the others along."""
+        self._waiting: deque[Lease] = deque()
+        """The suspects that wait for a process of their own."""
+        self._announcer = Announcer(link, leases)
         self._wake = wake
         self._checked_at = now()
         self._start_at = 0.0
@@ -32,15 +40,26 @@ class Pool:
     @property
     def free(self) -> int:
         """Tasks in retired processes count too, so that the worker never runs more than its concurrency."""
-        running = sum(len(process.slots) for process in self.processes)
+        running = len(self._waiting) + sum(process.busy for process in self.processes)
         total = self._settings.processes * self._settings.concurrency
         return min(sum(process.free for process in self.processes), total - running)
+
+    @property
+    def is_idle(self) -> bool:
+        """Whether no task or listener is running or about to."""
+        return self._announcer.is_idle and not any(process.busy for process in self.processes)
+
+    def announce_orphans(self, reserved: int) -> None:
+        """`reserved` counts the free slots for which a fetch is in flight."""
+        while self._announcer.orphans and self.free > reserved:
+            max(self.processes, key=lambda process: process.free).announce(self._announcer.orphans.popleft())
 
     def start(self, leases: list[Lease]) -> None:
         free = {process: process.free for process in self.processes}
         shares: dict[Process, list[Lease]] = {}
         for lease in leases:
-            if lease.job["id"] in self._suspects and self._run_alone(lease):
+            if lease.job["id"] in self._suspects and self._settings.concurrency > 1:
+                self._waiting.append(lease)
                 continue
             process = max(free, key=free.__getitem__, default=None)
             # A process can end, or the worker stop, during a fetch.
@@ -63,30 +82,42 @@ class Pool:
         self._has_started |= any(process.is_ready for process in self.processes)
         for process in [process for process in self.processes if not process.check(read_until)]:
             self.processes.remove(process)
+            # They keep their leases, because another worker would run them together again.
+            self._waiting += process.survivors
             self._suspects |= dict.fromkeys(slot.lease.job["id"] for slot in process.slots.values() if slot.has_started)
             while len(self._suspects) > _SUSPECTS_MAX:
                 self._suspects.popitem(last=False)
             if not process.is_ready and not self._is_stopping:
                 if not self._has_started:
-                    raise StartError("a worker process ended before it could run tasks")
+                    raise StartError(process.refusal or "a worker process ended before it could run tasks")
+                if process.refusal:
+                    logger.error("%s", process.refusal)
                 self._start_at = now() + _RESTART_DELAY
         serving = sum(not (each.is_reserved or (each.is_retired and each.is_ready)) for each in self.processes)
         for _ in range(self._settings.processes - serving):
-            self._add_process()
+            self._add_process(self._settings)
+        self._waiting = deque(lease for lease in self._waiting if not self._run_alone(lease))
 
     def _run_alone(self, lease: Lease) -> bool:
-        del self._suspects[lease.job["id"]]
+        """Starts or releases a suspect, or returns False if it has to wait."""
+        time_left = lease.expires_at - GRACE - now()
+        is_fresh = time_left >= lease.timeout - _FRESH_LEASE_AGE
+        if self._is_stopping or not lease.is_open or not (is_fresh or time_left >= lease.timeout / 2):
+            self._leases.settle(lease, RELEASE)
+            return True
         has_room = sum(process.is_reserved for process in self.processes) < _RESERVED_PROCESSES_MAX
-        if self._settings.concurrency == 1 or not has_room or not (process := self._add_process()):
+        if not has_room or not (process := self._add_process(dataclasses.replace(self._settings, concurrency=1))):
             return False
-        process.reserve(lease)
+        if is_fresh:
+            self._suspects.pop(lease.job["id"], None)
+        process.reserve(lease, math.inf if is_fresh else lease.expires_at - GRACE / 2)
         return True
 
-    def _add_process(self) -> Process | None:
+    def _add_process(self, settings: Settings) -> Process | None:
         if self._is_stopping or now() < self._start_at:
             return None
         try:
-            process = Process(self._settings, self._leases, self._wake)
+            process = Process(settings, self._leases, self._announcer, self._wake)
         except OSError as error:
             logger.error("cannot start a process: %s", error)
             self._start_at = now() + _RESTART_DELAY

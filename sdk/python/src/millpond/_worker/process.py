@@ -1,7 +1,10 @@
-"""The supervisor's view of one process: its slots, its tasks' timeouts and its end."""
+"""The supervisor's view of one process: its slots, its tasks' timeouts and its end.
+
+A task is stopped in three steps: it is cancelled, it gets an exception, and its process is killed. The exception can
+leave locks held, and threads or commands running. So it retires the process, and the job is settled after the exit.
+"""
 
 import asyncio
-import dataclasses
 import functools
 import itertools
 import json
@@ -9,108 +12,111 @@ import math
 import os
 import signal
 import socket
-import subprocess
-import sys
 from collections.abc import Callable
 from contextlib import suppress
 from typing import cast
 
 from .._clock import now
-from .._execution import RELEASE, Settlement, describe, failure
+from .._context import describe
+from .._execution import RELEASE, Settlement, failure
 from .._json import encode
+from .._records import Wire
+from .announcer import Announcer
+from .channel import Lines
+from .child import interrupt_signal
+from .launch import launch
 from .leases import Lease, Leases
-from .lines import Lines
 from .settings import Settings, logger
+from .slot import Slot
 
-CANCEL_WAIT = 1.0
-"""How long a cancelled task has to end by itself."""
+INTERRUPT_WAIT = 2.5
+"""The time from `interrupt` to the kill."""
 
+# How long a cancelled task has to end by itself.
+_CANCEL_WAIT = 1.0
+# How long other tasks may go on in a process whose task has timed out.
+_BYSTANDER_WAIT_MAX = 10.0
+# How long tasks then have to clean up. A lease's grace covers these three waits.
+_CLEAN_UP_WAIT = 5.0
 # A process that is blocked for longer loses the jobs that it has not started.
 _START_WAIT = 2.0
-# How long other tasks delay the kill of a process whose task has timed out. The lease's grace covers it.
-_KILL_WAIT_MAX = 10.0
 _EXIT_WAIT = 10.0
 _IMPORT_WAIT = 60.0
-# A new interpreter, because a fork would share the application's connections and lose its threads.
-_PROGRAM = (
-    "import json, sys; sys.path[:] = json.loads(sys.argv[2])['import_path']; "
-    "from millpond._worker.child import main; main()"
-)
+_LISTENER_WAIT = 60.0
 _numbers = itertools.count()
 
 
-@dataclasses.dataclass(slots=True)
-class _Slot:
-    lease: Lease
-    start_by: float
-    deadline: float = math.inf
-    has_started: bool = False
-    verdict: Settlement | None = None
-    """The settlement of an interrupted task, which is sent once the task has ended."""
-
-
 class Process(asyncio.Protocol):
-    def __init__(self, settings: Settings, leases: Leases, wake: Callable[[], None]) -> None:
-        self.slots: dict[int, _Slot] = {}
+    def __init__(self, settings: Settings, leases: Leases, announcer: Announcer, wake: Callable[[], None]) -> None:
+        self.slots: dict[int, Slot] = {}
         self.is_ready = False
         self.is_reserved = False
         self.is_retired = False
         """Whether it takes no more jobs, and exits when it has none."""
+        self.refusal: str | None = None
+        """Why it cannot run the application."""
+        self.survivors: list[Lease] = []
+        """The unsettled jobs that shared it when it crashed."""
         self._settings = settings
         self._leases = leases
+        self._announcer = announcer
         self._wake = wake
+        self._listening: dict[int, float] = {}
+        """The slots that wait for an event or run its listeners, with their deadlines."""
         self._lines = Lines()
         self._transport: asyncio.Transport | None = None
-        self._tasks_left = settings.max_tasks_per_process or sys.maxsize
+        self._tasks_left = settings.max_tasks_per_process or math.inf
         self._is_blocked = False
-        self._kill_at = math.inf
+        self._give_up_at = self._evict_at = self._kill_at = math.inf
         self._warn_at = now() + _IMPORT_WAIT
         self._was_killed = False
         self._is_closing = False
         self._channel, theirs = socket.socketpair()
         with theirs:
-            arguments = [str(theirs.fileno()), json.dumps(dataclasses.asdict(settings))]
-            # In its own session, it does not get the terminal's Ctrl-C, and a kill includes the commands that it runs.
-            self._child = subprocess.Popen(
-                [sys.executable, "-P", "-c", _PROGRAM, *arguments],
-                cwd=settings.directory,
-                stdin=subprocess.PIPE,
-                pass_fds=[theirs.fileno()],
-                start_new_session=True,
-            )
+            self._child = launch(settings, theirs)
 
     async def connect(self) -> None:
         await asyncio.get_running_loop().create_unix_connection(lambda: self, sock=self._channel)
 
     @property
+    def busy(self) -> int:
+        return len(self.slots) + len(self._listening)
+
+    @property
     def free(self) -> int:
         if not self.is_ready or self.is_retired or self._is_blocked:
             return 0
-        return min(self._settings.concurrency - len(self.slots), self._tasks_left)
+        return int(min(self._settings.concurrency - self.busy, self._tasks_left))
 
     def start(self, leases: list[Lease]) -> None:
         start_by = min(now() + _START_WAIT, *(lease.certain_until for lease in leases))
         jobs = []
         for lease in leases:
             number = next(_numbers)
-            self.slots[number] = _Slot(lease, start_by)
+            self.slots[number] = Slot(lease, start_by)
             lease.on_lost = functools.partial(self._send, "cancel", number)
             jobs.append((number, lease.job))
         self._send("run", start_by, jobs)
         self._tasks_left -= len(leases)
         self.is_retired |= self._tasks_left == 0
 
-    def reserve(self, lease: Lease) -> None:
-        """Makes a new process run only this job."""
+    def reserve(self, lease: Lease, give_up_at: float) -> None:
+        """Makes a new process run only this job, which returns to its queue if it still runs at `give_up_at`."""
         self.is_reserved = self.is_retired = True
-        self.slots[next(_numbers)] = _Slot(lease, now() + _IMPORT_WAIT)
+        self.slots[next(_numbers)] = Slot(lease, now() + _IMPORT_WAIT)
+        self._give_up_at = give_up_at
 
-    def interrupt(self) -> None:
+    def announce(self, event: Wire) -> None:
+        """Runs the listeners for another process's attempt in a free slot."""
+        self._listening[number := next(_numbers)] = math.inf
+        self._deliver(number, event)
+
+    def interrupt(self, cause: str, wait: float = INTERRUPT_WAIT) -> None:
         """Ends all tasks, and returns their jobs without using an attempt."""
-        self._kill_at = min(self._kill_at, now() + CANCEL_WAIT)
+        self._kill_at = min(self._kill_at, now() + wait)
         for number, slot in self.slots.items():
-            slot.verdict = slot.verdict or RELEASE
-            self._send("cancel", number, "the worker is stopping")
+            if not slot.verdict:
+                self._cancel(number, RELEASE, cause)
 
     def kill(self) -> None:
         self.is_retired = True
@@ -130,18 +136,13 @@ class Process(asyncio.Protocol):
         if not self.is_ready and read_until >= self._warn_at:
             logger.warning("process %d is still importing the application or running its lifespan", self._child.pid)
             self._warn_at += _IMPORT_WAIT
-        stuck = sum(self._check_slot(number, slot, read_until) for number, slot in self.slots.items())
-        if stuck:
+        for number, slot in self.slots.items():
+            self._check_slot(number, slot, read_until)
+        for number in [number for number, deadline in self._listening.items() if read_until >= deadline]:
+            logger.error("a listener has run for %g s, so process %d is replaced", _LISTENER_WAIT, self._child.pid)
             self.is_retired = True
-            others = sum(slot.has_started for slot in self.slots.values()) - stuck
-            wait = min(self._settings.shutdown_timeout, _KILL_WAIT_MAX) if others else 0
-            self._kill_at = min(self._kill_at, read_until + wait)
-        if self.is_retired and not self.slots and not self._is_closing and self._transport:
-            self._is_closing = True
-            self._kill_at = min(self._kill_at, read_until + (_EXIT_WAIT if self.is_ready else 0))
-            self._transport.close()
-        if read_until >= self._kill_at:
-            self.kill()
+            del self._listening[number]
+        self._check_end(read_until)
         return True
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
@@ -154,27 +155,39 @@ class Process(asyncio.Protocol):
     def data_received(self, data: bytes) -> None:
         for line in self._lines.feed(data):
             match json.loads(line):
-                case ["ended", number, verb, fields, hold_queue]:
-                    slot = self.slots.pop(number)
-                    # A task that finishes its work despite a shutdown need not run again.
-                    verdict = None if slot.verdict is RELEASE and verb == "complete" else slot.verdict
-                    self._settle(slot, verdict or Settlement(verb, fields, hold_queue), len(line))
-                case ["starting", number]:
+                case ["ended", number, has_listeners, *settlement]:
+                    (slot := self.slots[number]).end(Settlement(*settlement))
+                    if not slot.was_raised:
+                        self._settle(number, self.slots.pop(number), has_listeners, len(line))
+                case ["starting", number, retries_timeout]:
                     slot = self.slots[number]
-                    slot.has_started, slot.deadline, self._is_blocked = True, now() + slot.lease.timeout, False
+                    slot.started_at, slot.retries_timeout, self._is_blocked = now(), retries_timeout, False
+                case ["announced", number]:
+                    self._listening.pop(number, None)
                 case ["ready"]:
-                    self.is_ready = True
-                    reserved, self.slots = self.slots, {}
-                    if leases := [slot.lease for slot in reserved.values() if slot.lease.is_open]:
-                        self.start(leases)
+                    self._on_ready()
+                case ["refused", reason]:
+                    self.refusal = reason
+                case ["retire"]:
+                    self.is_retired = True
+                case ["stack", number, stack] if number in self.slots:
+                    self.slots[number].stack = stack
                 case [kind, number, value] if number in self.slots:
                     self._leases.report(self.slots[number].lease, kind, value)
         self._wake()
 
-    def _check_slot(self, number: int, slot: _Slot, read_until: float) -> bool:
-        """Returns whether the slot can be freed only by killing the process."""
+    def _on_ready(self) -> None:
+        self.is_ready = True
+        reserved, self.slots = self.slots, {}
+        for slot in reserved.values():
+            if slot.lease.is_open and not slot.verdict:
+                self.start([slot.lease])
+            else:
+                self._leases.settle(slot.lease, RELEASE)
+
+    def _check_slot(self, number: int, slot: Slot, read_until: float) -> None:
         lease = slot.lease
-        if not slot.has_started:
+        if slot.started_at is None:
             if read_until > slot.start_by:
                 if not self._is_blocked:
                     logger.warning("process %d is blocked, so the jobs that it has not started return", self._child.pid)
@@ -183,13 +196,37 @@ class Process(asyncio.Protocol):
             # No task's timeout ends a process that is blocked outside any task.
             if read_until > slot.start_by + _EXIT_WAIT and not any(other.has_started for other in self.slots.values()):
                 self._kill_at = read_until
-            return False
-        if read_until >= slot.deadline and not slot.verdict:
+        elif read_until >= slot.started_at + lease.timeout and not slot.verdict:
             message = f"the task did not finish within its expire_in of {lease.timeout:g} s"
-            logger.error("%s: %s", describe(lease.job), message)
-            slot.verdict, slot.deadline = failure("TaskTimeout", message), now()
-            self._send("cancel", number, message)
-        return read_until >= slot.deadline + CANCEL_WAIT
+            logger.warning("%s: %s", describe(lease.job), message)
+            self._cancel(number, failure("TaskTimeout", message, terminal=not slot.retries_timeout), message)
+        elif read_until >= slot.raise_at and not slot.was_raised:
+            slot.was_raised = self.is_retired = True
+            self._evict_at = min(self._evict_at, now() + min(self._settings.shutdown_timeout, _BYSTANDER_WAIT_MAX))
+            if self._settings.concurrency == 1:
+                self._child.send_signal(interrupt_signal())
+            else:
+                self._send("raise", number)
+
+    def _cancel(self, number: int, verdict: Settlement, cause: str) -> None:
+        slot = self.slots[number]
+        slot.verdict, slot.cause, slot.raise_at = verdict, cause, now() + _CANCEL_WAIT
+        self._send("cancel", number, cause)
+
+    def _check_end(self, read_until: float) -> None:
+        slots = self.slots.values()
+        started = [slot for slot in slots if slot.has_started]
+        if read_until >= self._evict_at or (started and all(slot.was_raised for slot in started)):
+            self.interrupt("another task in its process timed out", _CLEAN_UP_WAIT)
+        if read_until >= self._give_up_at:
+            self.interrupt("its lease ran out after a crash of its first process", _CLEAN_UP_WAIT)
+        is_idle = not self._listening and all(slot.has_ended for slot in slots)
+        if self.is_retired and is_idle and not self._is_closing and self._transport:
+            self._is_closing = True
+            self._kill_at = min(self._kill_at, read_until + (_EXIT_WAIT if self.is_ready or self.refusal else 0))
+            self._transport.close()
+        if read_until >= self._kill_at:
+            self.kill()
 
     def _on_exit(self, status: int) -> None:
         how = (
@@ -197,25 +234,49 @@ class Process(asyncio.Protocol):
             if status >= 0
             else f"was killed by signal {-status} ({signal.strsignal(-status)})"
         )
-        if not self._was_killed and not (self._is_closing and status == 0):
-            jobs = ", ".join(describe(slot.lease.job) for slot in self.slots.values() if slot.has_started)
+        running = [slot for slot in self.slots.values() if slot.has_started and not slot.has_ended]
+        has_crashed = not self._was_killed and not (self._is_closing and status == 0)
+        if has_crashed or any(slot.verdict is not RELEASE for slot in running):
+            jobs = ", ".join(describe(slot.lease.job) for slot in running)
             logger.error("process %d %s while it ran %s", self._child.pid, how, jobs or "no job")
         if self.slots:
             # The commands that its tasks started must not overlap with the retries.
             self.kill()
-        crashed = failure("ProcessDied", f"the process that ran the task {how}")
-        for slot in self.slots.values():
-            self._settle(slot, slot.verdict or (crashed if slot.has_started and not self._was_killed else RELEASE))
+        self._listening.clear()
+        for number, slot in self.slots.items():
+            if has_crashed and slot.has_started and not slot.verdict and slot.lease.is_open:
+                if len(running) > 1:
+                    slot.lease.on_lost = None
+                    self.survivors.append(slot.lease)
+                    continue
+                slot.verdict = failure("ProcessDied", f"the process that ran the task {how}")
+            self._settle(number, slot)
         assert self._child.stdin
         self._child.stdin.close()
         if self._transport:
             self._transport.abort()
 
-    def _settle(self, slot: _Slot, settlement: Settlement, size: int = 0) -> None:
-        if settlement is RELEASE and slot.has_started and slot.lease.is_open:
-            cause = "the shutdown" if slot.verdict else "the timeout of another task in its process"
-            logger.warning("%s was interrupted by %s, and returns to its queue", describe(slot.lease.job), cause)
-        self._leases.settle(slot.lease, settlement, size)
+    def _settle(self, number: int, slot: Slot, has_listeners: bool = False, size: int = 0) -> None:
+        lease, settlement = slot.lease, slot.settlement
+        lease.duration = now() - slot.started_at if slot.started_at else 0
+        if settlement is RELEASE and slot.has_started and lease.is_open:
+            logger.warning("%s returns to its queue: %s", describe(lease.job), slot.cause or "its process was killed")
+        # Only a process that proposed the settlement, and goes on, can tell that there are no listeners.
+        may_have_listeners = has_listeners or (settlement is not RELEASE and (slot.cause or not slot.has_ended))
+        if has_listeners:
+            self._listening[number] = math.inf
+        if may_have_listeners and lease.is_open:
+            self._announcer.follow(lease, functools.partial(self._deliver, number), is_reported=slot.has_failed)
+        elif has_listeners:
+            self._deliver(number, None)
+        self._leases.settle(lease, settlement, size)
+
+    def _deliver(self, number: int, event: Wire | None) -> bool:
+        if number not in self._listening or not self._transport:
+            return False
+        self._listening[number] = now() + _LISTENER_WAIT
+        self._send("event", number, event)
+        return True
 
     def _send(self, *message: object) -> None:
         if self._transport and not self._transport.is_closing():

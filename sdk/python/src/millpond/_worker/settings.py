@@ -27,8 +27,11 @@ class Settings:
     concurrency: int
     shutdown_timeout: float
     max_tasks_per_process: int | None
+    max_memory_per_process: int | None
     drain: bool
     log_level: str
+    entry_command: list[str] = field(default_factory=list)
+    """The script or `-m` module, with arguments, through which a process starts. It calls `serve_if_launched`."""
     directory: str = field(default_factory=os.getcwd)
     import_path: list[str] = field(default_factory=lambda: list(map(str, sys.path)))
 
@@ -38,13 +41,36 @@ def load(settings: Settings) -> Registry:
     token = worker_is_importing.set(True)
     try:
         app = _find(*settings.target)
+        app._registry.import_tasks()
     finally:
         worker_is_importing.reset(token)
     level = settings.log_level.upper()
     if not logger.hasHandlers():
         logging.basicConfig(level=level, format="%(asctime)s %(levelname)s [%(process)d] %(name)s: %(message)s")
     logging.getLogger("millpond").setLevel(level)
+    enable_logging()
     return app._registry
+
+
+def enable_logging() -> None:
+    """`dictConfig` and `fileConfig` disable existing loggers by default, and these exist before the application."""
+    logger.disabled = logging.getLogger("millpond").disabled = False
+
+
+def green_threads() -> str | None:
+    """Returns the library that has replaced threads with greenlets, if one has."""
+    if (monkey := sys.modules.get("gevent.monkey")) and monkey.is_module_patched("threading"):
+        return "gevent"
+    if (patcher := sys.modules.get("eventlet.patcher")) and patcher.is_monkey_patched("thread"):
+        return "eventlet"
+    return None
+
+
+def refuse_green_threads() -> None:
+    if library := green_threads():
+        raise StartError(
+            f"tasks need real threads, which {library} has patched: apply its patch only in the web server"
+        )
 
 
 def _find(target: str, *arguments: str) -> Millpond:

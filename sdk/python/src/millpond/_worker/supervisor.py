@@ -6,18 +6,21 @@ import signal
 from typing import Any
 
 from .._clock import now
-from .._execution import describe
+from .._connection import is_outage
+from .._context import describe
+from .._errors import MillpondError
 from .._names import check_name
-from .._operation import arun
+from .._operation import Operation, arun
 from .._registry import Registry
 from .fetcher import Fetcher
-from .leases import Leases
+from .leases import Leases, lease_length
 from .link import Link
 from .pool import Pool
-from .process import CANCEL_WAIT
+from .process import INTERRUPT_WAIT
+from .reload import has_lost_reloader
+from .schedules import CHECK_INTERVAL, Schedules
 from .settings import Settings, StartError, logger
-from .setup import set_up
-from .watcher import Watcher
+from .watcher import Source, Watcher
 
 _CHECK_INTERVAL = 0.05
 # How long a stop waits for the server to take back the jobs of interrupted tasks.
@@ -28,8 +31,12 @@ _QUEUES_MAX = 1000
 class Supervisor:
     def __init__(self, registry: Registry, settings: Settings) -> None:
         self._queues = [check_name("--queues", name) for name in dict.fromkeys(settings.queues)] or registry.queues
+        if registry.client.inline:
+            raise StartError("the application has inline=True, so it runs its own tasks and needs no worker")
         if not registry.queues:
-            raise StartError(f"{settings.target[0]} has no tasks: import the modules that define them in its module")
+            raise StartError(
+                f"{settings.target[0]} has no tasks: import their modules in its module, or call autodiscover"
+            )
         if len(self._queues) > _QUEUES_MAX:
             raise StartError(
                 f"the worker has {len(self._queues)} queues, limit {_QUEUES_MAX}: select some with --queues"
@@ -66,6 +73,8 @@ class Supervisor:
                 self._leases.send_heartbeats()
                 if self._settings.drain and self._interrupt_at is None:
                     self._stop_if_drained()
+                if self._interrupt_at is None and has_lost_reloader():
+                    self._stop()
                 self._wake()
                 await asyncio.sleep(_CHECK_INTERVAL)
         finally:
@@ -81,12 +90,37 @@ class Supervisor:
         logger.info("stopped")
 
     async def _start(self) -> None:
-        link, server = self._link, self._registry.client.connection
+        link = self._link
+        schedules = Schedules(self._registry, self._queues, str(link.worker["id"]))
         # Single tries first, so that a server which is down is reported at once.
-        await link.persist(lambda: arun(server.request("GET", "/jobQueues", query={"page_size": 1}, retry=False)))
-        self._fetcher.sources = await link.persist(lambda: arun(set_up(self._registry, self._queues)))
+        await link.persist(lambda: link.get("/jobQueues?page_size=1"))
+        self._fetcher.sources = await link.persist(lambda: arun(self._set_up(schedules)))
         slots = f"--processes {self._settings.processes} --concurrency {self._settings.concurrency}"
         logger.info("working %s with %s", ", ".join(self._queues), slots)
+        await self._keep(schedules)
+
+    def _set_up(self, schedules: Schedules) -> Operation[list[Source]]:
+        """Brings the server's queues and schedules in line with what the application declares."""
+        client = self._registry.client
+        sources = []
+        for name in dict.fromkeys([*client.queue_options, *self._queues]):
+            queue = yield from client.ensure_queue(name, client.queue_options.get(name, {}))
+            if name in self._queues:
+                sources.append(Source(name, self._registry.fetch_options.get(name, {}), lease_length(queue["spec"])))
+        yield from schedules.set_up(can_wait=not self._settings.drain)
+        return sources
+
+    async def _keep(self, schedules: Schedules) -> None:
+        logged = ""
+        while schedules.needs_checks:
+            await asyncio.sleep(CHECK_INTERVAL)
+            if self._interrupt_at is not None:
+                return
+            try:
+                await arun(schedules.check())
+            except MillpondError as error:
+                if not is_outage(error) and str(error) != logged:
+                    logger.error("%s", logged := str(error))
 
     def _wake(self) -> None:
         """Advances once this turn of the loop has read all messages, so that they share requests."""
@@ -127,6 +161,7 @@ class Supervisor:
             or self._leases.stopping
             or not self._watcher.is_acknowledged
             or not fetcher.is_idle
+            or not self._pool.is_idle
             or any(each.is_ready for each in fetcher.sources)
         ):
             return
@@ -142,8 +177,8 @@ class Supervisor:
         if self._interrupt_at is None:
             return False
         if now() >= self._interrupt_at and self._give_up_at == math.inf:
-            self._give_up_at = now() + CANCEL_WAIT + _STOP_MARGIN
+            self._give_up_at = now() + INTERRUPT_WAIT + _STOP_MARGIN
             for process in self._pool.processes:
-                process.interrupt()
+                process.interrupt("the worker is stopping")
         is_busy = self._pool.processes or self._leases.held or self._leases.stopping or not self._fetcher.is_idle
         return now() >= self._give_up_at or not is_busy

@@ -7,29 +7,30 @@ import importlib
 import inspect
 import os
 import threading
-from collections.abc import Mapping, Sequence
+from collections.abc import Awaitable, Callable, Mapping, Sequence
 from contextlib import suppress
-from typing import Any, ParamSpec, TypeVar, Unpack, cast
+from typing import Any, ParamSpec, TypeVar, Unpack
 
 import django
 from asgiref.sync import async_to_sync
 from django.apps import apps
 from django.conf import settings
+from django.core.cache import caches
 from django.core.exceptions import ImproperlyConfigured
 from django.db import DEFAULT_DB_ALIAS, connections, transaction
 from django.utils import timezone
 from django.utils.module_loading import autodiscover_modules
 
 from .._app import Millpond
+from .._client import QUEUE_DEFAULTS, Hooks
 from .._context import cancellable, current_job
 from .._errors import MillpondError, SnoozeError, TerminalError, UnknownTaskError
-from .._execution import check_output
 from .._names import new_id
-from .._options import JobOptions, ScheduleOptions, given, to_wire
+from .._operation import run
+from .._options import Duration, ScheduleOptions, given, schedule_fields
 from .._records import Job
-from .._send import PreparedJob
+from .._send import PreparedJob, Sender
 from .._stored_error import stored_error
-from .._task import argument_names, task_payload
 from ._api import (
     BaseTaskBackend,
     Task,
@@ -37,11 +38,11 @@ from ._api import (
     TaskResult,
     TaskResultDoesNotExist,
     TaskResultStatus,
-    normalize_json,
     signals,
     task_backends,
 )
-from ._results import task_error, task_result, update
+from ._results import find_task, task_error, task_result, update
+from ._task import MillpondTask, options_of, rules_of
 
 P = ParamSpec("P")
 R = TypeVar("R")
@@ -57,24 +58,9 @@ _DRIVER_OPTIONS = {
 
 # Django creates a backend for each thread and async context. They share clients.
 _apps: dict[str, Millpond] = {}
+# By alias, so that they outlast a change of the settings, such as to the test database.
+_hooks: dict[str, Hooks] = {}
 _creating = threading.Lock()
-
-
-@dataclasses.dataclass(frozen=True, kw_only=True, init=False)
-class MillpondTask(Task):  # type: ignore[type-arg]
-    """A task whose `@task` and `using` also take Millpond's job options."""
-
-    job_options: dict[str, Any] = dataclasses.field(compare=False)
-
-    def __init__(self, *, job_options: dict[str, Any] | None = None, **options: Any) -> None:
-        standard = {field.name: options.pop(field.name) for field in dataclasses.fields(Task) if field.name in options}
-        object.__setattr__(self, "job_options", (job_options or {}) | to_wire(options, JobOptions))
-        Task.__init__(self, **standard)
-
-    def using(self, **options: Any) -> MillpondTask:
-        standard = {name: options.pop(name, None) for name in ("priority", "queue_name", "run_after", "backend")}
-        task = cast(MillpondTask, Task.using(self, **standard))
-        return dataclasses.replace(task, job_options=self.job_options | to_wire(options, JobOptions))
 
 
 class MillpondBackend(BaseTaskBackend):
@@ -99,7 +85,7 @@ class MillpondBackend(BaseTaskBackend):
     def app(self) -> Millpond:
         """The client, for the calls that Django's API lacks."""
         options = {name: value for name, value in self.options.items() if name in _CLIENT_OPTIONS}
-        if not self._names_a_store() and not os.environ.get("MILLPOND_URL"):
+        if not self._names_a_store() and not options.get("inline") and not os.environ.get("MILLPOND_URL"):
             # Read on each use, because the test runner renames the database.
             options["database"] = self._database_keywords()
         key = repr((self.alias, sorted(self.queues), self.options, options))
@@ -110,7 +96,7 @@ class MillpondBackend(BaseTaskBackend):
 
     def enqueue(self, task: Task[P, R], args: Any, kwargs: Any) -> TaskResult[P, R]:
         self.validate_task(task)
-        job = _prepare(task, tuple(args), kwargs)
+        job = self._prepare(task, tuple(args), kwargs)
         connection = self._shared_connection()
         if connection is not None and not connection.in_atomic_block and connection.get_autocommit():
             connection = None
@@ -133,9 +119,13 @@ class MillpondBackend(BaseTaskBackend):
         )
 
         def send() -> None:
-            [handle] = self.app.enqueue_all([job], connection=connection)
+            sender = Sender(self.app._client, connection)
+            [handle] = run(sender.store([job]))
             update(result, id=handle.id, enqueued_at=timezone.now())
             signals.task_enqueued.send(type(self), task_result=result)
+            if sender.client.inline:
+                run(sender.run_inline([handle]))
+                result.refresh()
 
         if on_commit:
             transaction.on_commit(send)
@@ -153,24 +143,27 @@ class MillpondBackend(BaseTaskBackend):
                 raise
             self.import_tasks()
             try:
-                return task_result(job, self.alias)
+                result = task_result(job, self.alias)
             except (TerminalError, UnknownTaskError) as error:
                 raise TaskResultDoesNotExist(f"{result_id}: {error}") from None
+            if result.status == TaskResultStatus.SUCCESSFUL:
+                update(result, _return_value=rules_of(result.task, self.options).types.load_result(job.output))
+            return result
         raise TaskResultDoesNotExist(result_id)
 
     def periodic(
         self,
-        expression: str,
+        expression: str | Duration,
         task: Task[..., Any],
         *,
         args: Sequence[object] = (),
         kwargs: Mapping[str, object] | None = None,
         **options: Unpack[ScheduleOptions],
     ) -> None:
-        """Runs a task on a cron or RRULE schedule, which workers set when they start."""
+        """Runs a task on a cron or RRULE schedule, or at an interval, once a worker has started."""
         self.validate_task(task)
-        fields = to_wire(options, ScheduleOptions) | given(expression=expression)
-        self.app._registry.add_schedule(_prepare(task, tuple(args), dict(kwargs or {})), fields)
+        fields = schedule_fields(expression, options)
+        self.app._registry.add_schedule(self._prepare(task, tuple(args), dict(kwargs or {})), fields)
 
     def import_tasks(self) -> None:
         """Imports the `tasks` module of each app, the modules in `imports`, and those that the URLconf uses."""
@@ -203,11 +196,30 @@ class MillpondBackend(BaseTaskBackend):
         for queue in self.queues:
             app.declare_queue(queue, **self.options.get("queue_options", {}).get(queue, {}))
             app.handler(queue)(self._run)
+            app._registry.rule_finders[queue] = lambda path: rules_of(find_task(path), self.options)
+        app._client.hooks = _hooks.setdefault(self.alias, app._client.hooks)
         # Django's API promises no retries, so tasks that were written for it need not be safe to repeat.
         app._client.queue_defaults["retry_limit"] = 0
         if "database" in options and (connection := self._shared_connection()) is not None:
             _close_with_test_database(app, type(connection.creation))
         return app
+
+    def _prepare(self, task: Task[..., Any], args: tuple[object, ...], kwargs: dict[str, object]) -> PreparedJob[Any]:
+        try:
+            payload = rules_of(task, self.options).types.payload(task.module_path, args, kwargs)
+        except MillpondError as error:
+            raise TypeError(str(error)) from None
+        start_at = task.run_after
+        if start_at and timezone.is_naive(start_at):
+            start_at = timezone.make_aware(start_at)
+        fields, rule_options = options_of(task)
+        queue_options = self.app._client.queue_options.get(task.queue_name, {})
+        # Either would have no effect without retries.
+        if rule_options.keys() & {"retry_on", "no_retry_on"} and "retry_limit" not in queue_options:
+            fields = {"retry_limit": QUEUE_DEFAULTS["retry_limit"]} | fields
+        return PreparedJob(
+            task.queue_name, fields | given(priority=int(task.priority), start_at=start_at) | {"data": payload}
+        )
 
     def _run(self, job: Job) -> object:
         if job.retry_count:
@@ -215,18 +227,19 @@ class MillpondBackend(BaseTaskBackend):
             with suppress(MillpondError):
                 job = dataclasses.replace(job, attempts=self.app.job_queue(job.queue).job(job.id).get().attempts)
         result = task_result(job, self.alias)
-        task = result.task
+        task, rules = result.task, rules_of(result.task, self.options)
         signals.task_started.send(type(self), task_result=result)
         try:
             context = [TaskContext(task_result=result)] if task.takes_context else []
-            value = task.func(*context, *result.args, **result.kwargs)
-            value = check_output(_normalize(async_to_sync(cancellable)(value) if inspect.isawaitable(value) else value))
+            args, kwargs = rules.arguments(task.module_path, result.args, result.kwargs)
+            value = task.func(*context, *args, **kwargs)
+            value = rules.types.load_result(rules.output(_wait_for(value) if inspect.isawaitable(value) else value))
         except SnoozeError:
             raise
         except BaseException as error:
             stored = stored_error(error)
             result.errors.append(task_error(stored["name"], stored["stack"]))
-            if job.retry_count >= job.retry_limit or isinstance(error, TerminalError):
+            if job.retry_count >= job.retry_limit or not rules.retries(error):
                 update(result, status=TaskResultStatus.FAILED, finished_at=timezone.now())
             else:
                 update(result, status=TaskResultStatus.READY)
@@ -242,38 +255,25 @@ class MillpondBackend(BaseTaskBackend):
             signals.task_finished.send_robust(type(self), task_result=result)
 
 
-def _normalize(value: object) -> object:
-    """Leaves a value that Django refuses to the SDK's check, whose error says where it is."""
-    try:
-        return normalize_json(value)
-    except (TypeError, ValueError, RecursionError):
-        return value
-
-
-def _prepare(task: Task[..., Any], args: tuple[object, ...], kwargs: dict[str, object]) -> PreparedJob[Any]:
-    skipped = int(task.takes_context)
-    names = argument_names(inspect.signature(task.func), skipped + len(args))[skipped:]
-    try:
-        normalized = {name: _normalize(value) for name, value in kwargs.items()}
-        payload = task_payload(task.module_path, names, tuple(map(_normalize, args)), normalized)
-    except MillpondError as error:
-        raise TypeError(str(error)) from None
-    start_at = task.run_after
-    if start_at and timezone.is_naive(start_at):
-        start_at = timezone.make_aware(start_at)
-    fields = getattr(task, "job_options", {}) | given(priority=int(task.priority), start_at=start_at)
-    return PreparedJob(task.queue_name, fields | {"data": payload})
+def _wait_for(awaitable: Awaitable[object]) -> object:
+    # The coroutine runs on a new thread, which would otherwise open cache connections of its own.
+    with suppress(ImproperlyConfigured, ImportError):
+        caches.all()
+    return async_to_sync(cancellable)(awaitable)
 
 
 def _close_with_test_database(app: Millpond, creation: Any) -> None:
-    """PostgreSQL does not drop a database that the attached server is connected to, and Django sends no signal first."""
-    destroy = creation.destroy_test_db
+    """PostgreSQL cannot copy or drop a database that the attached server uses, and Django sends no signal first."""
 
-    def close_and_destroy(*args: object, **kwargs: object) -> None:
-        app.close()
-        destroy(*args, **kwargs)
+    def after_closing(method: Callable[..., object]) -> Callable[..., object]:
+        def close_and_call(*args: object, **kwargs: object) -> object:
+            app.close()
+            return method(*args, **kwargs)
 
-    creation.destroy_test_db = close_and_destroy
+        return close_and_call
+
+    for name in ("clone_test_db", "destroy_test_db"):
+        setattr(creation, name, after_closing(getattr(creation, name)))
 
 
 def get_backend(alias: str = "default") -> MillpondBackend:

@@ -59,7 +59,7 @@ def task_result(job: Job, alias: str) -> TaskResult[..., Any]:
     attempts = job.retry_count + 1 if job.start_time and job.state != "created" else 0
     # Django reads SUCCESSFUL as having a return value, which would be a wrong None.
     status = "FAILED" if job.output_error else _STATUSES.get(job.state, "FAILED")
-    result = TaskResult(
+    return TaskResult(
         task=task,
         id=job.id,
         status=TaskResultStatus(status),
@@ -73,9 +73,6 @@ def task_result(job: Job, alias: str) -> TaskResult[..., Any]:
         errors=_errors(job),
         worker_ids=[workers.get(number + 1) or _UNKNOWN_WORKER for number in range(attempts)],
     )
-    if job.state == "completed":
-        update(result, _return_value=job.output)
-    return result
 
 
 def _errors(job: Job) -> list[TaskError]:

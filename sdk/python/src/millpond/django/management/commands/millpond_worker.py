@@ -1,13 +1,18 @@
 """`manage.py millpond_worker`."""
 
+import os
 import sys
 from typing import Any
 
 from django.core.exceptions import ImproperlyConfigured
 from django.core.management.base import BaseCommand, CommandError, CommandParser
 
-from ...._worker.command import add_arguments, run_worker
+from ...._worker.command import add_arguments, reload_if_asked, run_worker
+from ...._worker.launch import serve_if_launched
+from ...._worker.settings import green_threads
 from ..._backend import worker_app
+
+_NAME = "millpond_worker"
 
 
 class Command(BaseCommand):
@@ -17,6 +22,12 @@ class Command(BaseCommand):
         parser.add_argument("--backend", default="default", help="the alias in the TASKS setting (default: default)")
         add_arguments(parser)
 
+    def execute(self, *args: Any, **options: Any) -> Any:
+        # Both come before the system checks, which only the supervisor runs.
+        serve_if_launched()
+        reload_if_asked(options, *filter(None, [_project_directory()]))
+        return super().execute(*args, **options)
+
     def handle(self, *args: Any, **options: Any) -> None:
         try:
             known = worker_app(options["backend"])._registry.queues
@@ -24,5 +35,22 @@ class Command(BaseCommand):
             raise CommandError(error) from None
         if unknown := set(options["queues"]) - set(known):
             raise CommandError(f"--queues names {min(unknown)!r}, expected one of the backend's: {', '.join(known)}")
-        if code := run_worker([f"{worker_app.__module__}:worker_app", options["backend"]], options):
+        if code := run_worker([f"{worker_app.__module__}:worker_app", options["backend"]], options, _entry_command()):
             sys.exit(code)
+
+
+def _project_directory() -> str | None:
+    directory, name = os.path.split(getattr(sys.modules["__main__"], "__file__", ""))
+    return directory if name == "manage.py" else None
+
+
+def _entry_command() -> list[str]:
+    """Returns how a process reaches this command through manage.py, which can prepare the settings.
+
+    Another program that calls the command is not run again, and neither is one that applies gevent's patch.
+    """
+    main, is_named = sys.modules["__main__"], _NAME in sys.argv[1:]
+    script = getattr(main, "__file__", "")
+    if not os.path.isfile(script) or not (is_named or _project_directory()) or green_threads():
+        return []
+    return [*(["-m", main.__spec__.name] if main.__spec__ else [script]), *(sys.argv[1:] if is_named else [_NAME])]

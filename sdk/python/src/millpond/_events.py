@@ -1,0 +1,77 @@
+"""The events for attempts whose end the server has stored."""
+
+import asyncio
+import inspect
+from collections.abc import Iterator
+from contextlib import contextmanager
+from dataclasses import dataclass
+from typing import Any
+
+from . import _sentry
+from ._client import EventName
+from ._context import JobContext, describe, task_logger
+from ._operation import wait_for
+from ._records import Wire
+
+
+@dataclass(frozen=True, slots=True)
+class CompletedEvent:
+    job: JobContext
+    output: Any
+    duration: float
+    """How long the task ran, in seconds."""
+
+
+@dataclass(frozen=True, slots=True)
+class FailureEvent:
+    job: JobContext
+    error: BaseException
+    """What the task raised, a `TaskTimeout`, or a `JobFailedError` if its process died."""
+    duration: float
+    """How long the task ran, in seconds."""
+
+
+EVENTS_OF: dict[str, tuple[EventName, ...]] = {
+    "complete": ("completed",),
+    "fail": ("retried", "failed"),
+    "terminal": ("failed",),
+    "release": (),
+}
+"""The events that can follow each settlement."""
+
+
+def event_after(verb: str, attempt: Wire, stored: Wire) -> EventName:
+    """Needs the stored job, because a policy or a cancel can end one that has retries left."""
+    has_ended = stored["retry_count"] == attempt["retry_count"] and stored["state"] in ("failed", "cancelled")
+    return "failed" if verb == "fail" and has_ended else EVENTS_OF[verb][0]
+
+
+class Announcement:
+    """Calls the listeners of one event in order. An error in one is logged, and does not affect the others."""
+
+    def __init__(self, name: EventName, event: CompletedEvent | FailureEvent) -> None:
+        self.event = event
+        self._name = name
+        self._listeners = list(event.job._client.hooks.listeners[name])
+        self.is_async = bool(self._listeners) and all(map(inspect.iscoroutinefunction, self._listeners))
+
+    def run(self, loop: asyncio.AbstractEventLoop | None = None) -> None:
+        for listener in self._listeners:
+            with self._isolated():
+                if inspect.iscoroutine(result := listener(self.event)):
+                    wait_for(result, loop)
+
+    async def arun(self) -> None:
+        for listener in self._listeners:
+            with self._isolated():
+                await listener(self.event)
+
+    @contextmanager
+    def _isolated(self) -> Iterator[None]:
+        job = self.event.job
+        with _sentry.scope(job):
+            try:
+                yield
+            except (Exception, SystemExit) as error:  # noqa: BLE001 - the job is already settled
+                _sentry.capture(error)
+                task_logger().exception("a listener of %s raised for %s", self._name, describe(job._job))

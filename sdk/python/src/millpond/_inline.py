@@ -1,0 +1,85 @@
+"""Runs jobs in the calling process, for inline mode and the test server."""
+
+import asyncio
+import contextvars
+from collections.abc import Iterable
+from concurrent.futures import ThreadPoolExecutor
+from copy import deepcopy
+from dataclasses import dataclass
+
+from ._context import describe, task_logger
+from ._events import Announcement
+from ._execution import Execution, settle_request
+from ._operation import Operation, Sleep
+from ._options import parse_duration
+from ._records import Wire
+from ._registry import Registry
+
+
+@dataclass
+class RunHere:
+    """As in a worker, each call gets a copy of the context variables."""
+
+    work: Execution | Announcement
+
+    def run(self) -> None:
+        context = contextvars.copy_context()
+        if not asyncio._get_running_loop():
+            return context.run(self.work.run)
+        # The caller blocks its loop, and a thread cannot run a second one.
+        with ThreadPoolExecutor(1) as thread:
+            thread.submit(context.run, self.work.run).result()
+
+    async def arun(self) -> None:
+        if self.work.is_async:
+            await asyncio.create_task(self.work.arun())
+        else:
+            await asyncio.to_thread(self.work.run, asyncio.get_running_loop())
+
+
+def settle_unfenced(execution: Execution, verb: str) -> Operation[None]:
+    """There are no heartbeats here, so a lease would end while a task sits in a debugger."""
+    job, fields = execution.context, execution.settlement.fields
+    if verb == "terminal":
+        fields = {"output": fields["output"]}
+    path, body = settle_request(job.queue, verb, [{"id": job.id} | fields])
+    yield from job._client.connection.request(
+        "POST", path, body | {"include_queued": True} if verb == "complete" else body
+    )
+
+
+def run_inline(registry: Registry, paths: Iterable[str]) -> Operation[None]:
+    """Runs these jobs in order. It does not fetch them, because that could return those of another thread."""
+    for path in paths:
+        job = yield from registry.client.connection.request("GET", path)
+        if not registry.can_run(job):
+            registry.import_tasks()
+        if job["state"] == "created" and not job.get("blocked"):
+            if registry.can_run(job):
+                yield from _run_attempts(registry, job)
+            else:
+                task_logger().warning(
+                    "%s cannot run inline: the application has no task or handler for it", describe(job)
+                )
+
+
+def _run_attempts(registry: Registry, job: Wire) -> Operation[None]:
+    def report(kind: str, value: object) -> None:
+        task_logger().info("%s: %s: %s", describe(job), kind, value)
+
+    count = 0
+    while True:
+        attempt = deepcopy(job) | {"state": "active", "retry_count": count, "start_time": job["create_time"]}
+        yield RunHere(execution := Execution(registry, attempt, report))
+        if execution.error is not None and not isinstance(execution.error, Exception | SystemExit):
+            raise execution.error
+        verb, fields, _ = execution.settlement
+        if verb == "release":
+            yield Sleep(parse_duration(fields["delay"]))
+        elif verb == "fail" and count < job["retry_limit"]:
+            count += 1
+            yield RunHere(execution.announcement("retried"))
+        else:
+            yield from settle_unfenced(execution, "terminal" if verb == "fail" else verb)
+            yield RunHere(execution.announcement("completed" if verb == "complete" else "failed"))
+            return

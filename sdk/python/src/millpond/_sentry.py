@@ -1,0 +1,58 @@
+"""Reports failed attempts to Sentry, once the application has initialized sentry-sdk 2 or later."""
+
+import sys
+from collections.abc import Iterator
+from contextlib import ExitStack
+from typing import Any
+
+from ._context import JobContext
+from ._errors import SnoozeError
+from ._tracing import harmless
+
+_FLUSH_TIMEOUT = 2.0
+
+
+def _sdk() -> Any:
+    sdk: Any = sys.modules.get("sentry_sdk")
+    return sdk if hasattr(sdk, "get_client") and sdk.get_client().is_active() else None
+
+
+def is_active() -> bool:
+    return _sdk() is not None
+
+
+def middleware(job: JobContext) -> Iterator[None]:
+    with scope(job):
+        try:
+            yield
+        except BaseException as error:
+            if not isinstance(error, SnoozeError) and not job._is_abandoned:
+                capture(error)
+            raise
+
+
+def scope(job: JobContext) -> ExitStack:
+    """Enters a scope whose user, tags and breadcrumbs do not reach other jobs."""
+    stack = ExitStack()
+    if sdk := _sdk():
+        with harmless("Sentry"):
+            isolated = stack.enter_context(sdk.isolation_scope())
+            isolated.clear_breadcrumbs()
+            isolated.set_new_propagation_context()
+            isolated.set_transaction_name(job.task or job.queue, source="task")
+            isolated.set_tag("millpond.queue", job.queue)
+            isolated.set_context("millpond", {"job_id": job.id, "retry_count": job.retry_count})
+    return stack
+
+
+def capture(error: BaseException) -> None:
+    if sdk := _sdk():
+        with harmless("Sentry"):
+            sdk.capture_exception(error)
+
+
+def flush() -> None:
+    """Waits for the reports, which would be lost if the process were killed."""
+    if sdk := _sdk():
+        with harmless("Sentry"):
+            sdk.flush(_FLUSH_TIMEOUT)

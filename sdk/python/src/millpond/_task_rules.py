@@ -1,0 +1,82 @@
+"""The options of a task that its code applies, and that its jobs do not store."""
+
+from collections.abc import Callable, Sequence
+from typing import Any, TypeAlias
+
+from ._errors import MillpondError, RetryAfterError, TaskTimeout, TerminalError, invalid_field
+from ._json import encode
+from ._options import JobOptions
+from ._typed import Types
+
+ExceptionTypes: TypeAlias = type[BaseException] | Sequence[type[BaseException]]
+
+_OUTPUT_BYTES_MAX = 1 << 20
+
+
+class TaskOptions(JobOptions, total=False):
+    typed: bool
+    """Converts the arguments and the result by their annotations. Default: the application's setting."""
+    retry_on: ExceptionTypes
+    """Retries only these exceptions. Default: all."""
+    no_retry_on: ExceptionTypes
+    """Never retries these exceptions, even if they match `retry_on`."""
+
+
+def take_rule_options(options: Any) -> dict[str, Any]:
+    """Removes and returns the options that are not job options."""
+    return {name: options.pop(name) for name in ("typed", "retry_on", "no_retry_on") if name in options}
+
+
+class TaskRules:
+    def __init__(
+        self,
+        function: Callable[..., object],
+        *,
+        skipped: int = 0,
+        normalize: Callable[[object], object] = lambda value: value,
+        typed: bool = False,
+        retry_on: ExceptionTypes = BaseException,
+        no_retry_on: ExceptionTypes = (),
+    ) -> None:
+        self.types = Types(function, typed, skipped, normalize)
+        self._retry_on = _exception_types("retry_on", retry_on)
+        self._no_retry_on = _exception_types("no_retry_on", no_retry_on)
+        self.retries_timeout = self.retries(TaskTimeout())
+
+    def retries(self, error: BaseException) -> bool:
+        if isinstance(error, TerminalError | RetryAfterError):
+            return not isinstance(error, TerminalError)
+        return _matches(error, self._retry_on) and not _matches(error, self._no_retry_on)
+
+    def arguments(self, task: str, args: list[Any], kwargs: dict[str, Any]) -> tuple[list[Any], dict[str, Any]]:
+        """Returns a stored job's arguments. Invalid ones fail it for good."""
+        try:
+            return self.types.arguments(task, args, kwargs)
+        except MillpondError as error:
+            raise TerminalError(str(error)) from None
+
+    def output(self, result: object) -> object:
+        """A result that cannot be stored fails the job for good, because a retry would only repeat the task's effects."""
+        try:
+            output = self.types.dump_result(result)
+        except Exception as error:  # noqa: BLE001 - a model's own serializer can raise anything
+            raise TerminalError(f"the task ran, but {error}") from None
+        if output is not None and (size := len(encode(output))) > _OUTPUT_BYTES_MAX:
+            raise TerminalError(f"the task ran, but its result has {size} bytes, limit {_OUTPUT_BYTES_MAX}")
+        return output
+
+
+def _exception_types(field: str, value: object) -> tuple[type[BaseException], ...]:
+    types = tuple(value) if isinstance(value, list | tuple | set) else (value,)
+    if not all(isinstance(each, type) and issubclass(each, BaseException) for each in types):
+        raise invalid_field(field, value, "an exception class, or a tuple of them")
+    # A timeout is an ordinary failure, although `except Exception` does not catch it.
+    return (*types, TaskTimeout) if Exception in types else types
+
+
+def _matches(error: BaseException, types: tuple[type[BaseException], ...]) -> bool:
+    members = error.exceptions if isinstance(error, BaseExceptionGroup) else ()
+    return isinstance(error, types) or any(_matches(member, types) for member in members)
+
+
+DEFAULT_RULES = TaskRules(lambda: None)

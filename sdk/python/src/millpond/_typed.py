@@ -1,0 +1,156 @@
+"""Converts a task's arguments and result between JSON and their annotated types, with Pydantic.
+
+Only the function's annotations choose a type. A payload holds plain JSON, and names none.
+"""
+
+import inspect
+import typing
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from contextlib import contextmanager, suppress
+from datetime import datetime
+from types import NoneType, SimpleNamespace
+from typing import Any
+
+from ._errors import MillpondError, invalid_field
+from ._json import copy_json, encode
+
+_PYDANTIC_MIN = (2, 11)
+_RESULT = "return"
+
+
+def require_pydantic() -> None:
+    with suppress(ImportError):
+        import pydantic
+
+        if tuple(map(int, str(pydantic.VERSION).split(".")[:2])) >= _PYDANTIC_MIN:
+            return
+    raise MillpondError("invalid_field", "typed=True needs Pydantic: pip install 'pydantic>=2.11'", field="typed")
+
+
+class Types:
+    """The conversions of one function. Unless it is `typed`, and where it has no annotation, values must be JSON."""
+
+    def __init__(
+        self, function: Callable[..., object], typed: bool, skipped: int, normalize: Callable[[object], object]
+    ) -> None:
+        """`skipped` counts the leading parameters that the caller does not pass. `normalize` prepares untyped values."""
+        if not isinstance(typed, bool):
+            raise invalid_field("typed", typed, "True or False")
+        if typed:
+            require_pydantic()
+        signature = inspect.signature(function)
+        parameters = list(signature.parameters.values())[skipped:]
+        self._positional = [each.name for each in parameters if each.kind <= each.POSITIONAL_OR_KEYWORD]
+        self._keywords = {
+            each.name for each in parameters if each.kind in (each.POSITIONAL_OR_KEYWORD, each.KEYWORD_ONLY)
+        }
+        self._args = next((each.name for each in parameters if each.kind == each.VAR_POSITIONAL), "args")
+        self._kwargs = next((each.name for each in parameters if each.kind == each.VAR_KEYWORD), "")
+        self._nullable = {each.name for each in parameters if each.default is None}
+        annotations = {each.name: each.annotation for each in parameters} | {_RESULT: signature.return_annotation}
+        self._annotations = {name: each for name, each in annotations.items() if typed and each is not signature.empty}
+        self.has_result_type = _RESULT in self._annotations
+        self._globals = getattr(inspect.unwrap(function), "__globals__", {})
+        self._adapters: dict[str, Any] = {}
+        self._normalize = normalize
+
+    def payload(self, task: str, args: Sequence[object], kwargs: Mapping[str, object]) -> dict[str, Any]:
+        # Otherwise a bad annotation would fail the job after it has run.
+        self._adapter(_RESULT)
+        args, kwargs = self._convert_all(self._dump, task, args, kwargs)
+        return {"task": task, "args": args, "kwargs": kwargs}
+
+    def arguments(self, task: str, args: list[Any], kwargs: dict[str, Any]) -> tuple[list[Any], dict[str, Any]]:
+        return self._convert_all(self._load, task, args, kwargs) if self._annotations else (args, kwargs)
+
+    def dump_result(self, value: object) -> object:
+        return self._dump(_RESULT, "its result", value)
+
+    def load_result(self, value: object) -> Any:
+        return self._load(_RESULT, "result", value)
+
+    def _convert_all(
+        self,
+        convert: Callable[[str, str, object], object],
+        task: str,
+        args: Sequence[object],
+        kwargs: Mapping[str, object],
+    ) -> tuple[list[Any], dict[str, Any]]:
+        try:
+            named = [convert(name, name, value) for name, value in zip(self._positional, args, strict=False)]
+            rest = [convert(self._args, f"{self._args}[{at}]", value) for at, value in enumerate(args[len(named) :])]
+            return named + rest, {
+                name: convert(name if name in self._keywords else self._kwargs, name, value)
+                for name, value in kwargs.items()
+            }
+        except MillpondError as error:
+            error.message = f"{task}: the argument {error}"
+            raise error.with_traceback(None) from None
+
+    def _dump(self, parameter: str, field: str, value: object) -> object:
+        if not (adapter := self._adapter(parameter)):
+            return copy_json(field, self._normalize(value), repair=parameter == _RESULT)
+        with _naming(field, value):
+            value = adapter.validate_python(value, by_name=True)
+            dumped = copy_json(field, adapter.dump_python(value, mode="json", round_trip=True, by_alias=False))
+            arriving = adapter.validate_json(encode(dumped), by_name=True)
+            # A SecretStr would arrive as asterisks, and a datetime in a `dict[str, Any]` as a string.
+            if not _is_same(*(adapter.dump_python(each, round_trip=True) for each in (value, arriving))):
+                raise invalid_field(field, value, "a value that its annotation restores from JSON")
+        return dumped
+
+    def _load(self, parameter: str, field: str, value: object) -> object:
+        if not (adapter := self._adapter(parameter)):
+            return value
+        with _naming(field, value):
+            return adapter.validate_json(encode(value), by_name=True)
+
+    def _adapter(self, parameter: str) -> Any:
+        """Resolves an annotation on first use, because it can name a class that is defined after the function."""
+        if parameter in self._annotations and parameter not in self._adapters:
+            self._adapters[parameter] = self._create_adapter(parameter)
+        return self._adapters.get(parameter)
+
+    def _create_adapter(self, parameter: str) -> Any:
+        from pydantic import PydanticUserError, TypeAdapter
+
+        annotation = self._annotations[parameter]
+        try:
+            holder = SimpleNamespace(__annotations__={parameter: annotation})
+            hint = typing.get_type_hints(holder, self._globals, include_extras=True)[parameter]
+            if hint in (Any, object, NoneType, typing.NoReturn, typing.Never):
+                return None
+            adapter: TypeAdapter[Any] = TypeAdapter(hint | None if parameter in self._nullable else hint)
+            adapter.rebuild()
+        except (NameError, PydanticUserError) as error:
+            reason = str(error).splitlines()[0] if isinstance(error, NameError) else "Pydantic does not support it"
+            message = f"{parameter} has the annotation {annotation!r}, which typed=True cannot use: {reason}"
+            raise MillpondError("invalid_field", message, field=parameter) from None
+        return adapter
+
+
+@contextmanager
+def _naming(field: str, value: object) -> Iterator[None]:
+    from pydantic import ValidationError
+
+    try:
+        yield
+    except ValidationError as error:
+        first = error.errors()[0]
+        path = ".".join([field, *map(str, first["loc"])])
+        if first["type"] == "missing":
+            raise MillpondError("invalid_field", f"{path} is missing", field=path) from None
+        raise invalid_field(path, first["input"], f"its annotated type: {first['msg']}") from None
+    except ValueError as error:
+        raise invalid_field(field, value, f"a value that can be written as JSON: {error}") from None
+
+
+def _is_same(sent: object, arriving: object) -> bool:
+    """Compares, except that a tuple may arrive as a list and a time zone as its offset."""
+    if isinstance(sent, dict) and isinstance(arriving, dict):
+        return _is_same(list(sent.items()), list(arriving.items()))
+    if isinstance(sent, list | tuple) and isinstance(arriving, list | tuple):
+        return len(sent) == len(arriving) and all(map(_is_same, sent, arriving))
+    if isinstance(sent, datetime) and isinstance(arriving, datetime):
+        return sent.isoformat() == arriving.isoformat()
+    return sent == arriving or (type(sent) is type(arriving) and type(sent).__eq__ is object.__eq__)

@@ -1,0 +1,89 @@
+"""Turns stored settlements into events for the processes. Those of one job keep their order."""
+
+import asyncio
+from collections import deque
+from collections.abc import Callable
+
+from .. import _sentry
+from .._client import EventName
+from .._context import JobContext
+from .._errors import JobFailedError, MillpondError, TaskTimeout
+from .._events import EVENTS_OF, CompletedEvent, FailureEvent, event_after
+from .._records import Wire
+from .leases import Lease, Leases
+from .link import Link
+
+
+class Announcer:
+    def __init__(self, link: Link, leases: Leases) -> None:
+        self.orphans: deque[Wire] = deque()
+        """The events that their own process cannot take, normally because it has ended."""
+        self._link = link
+        self._pending: dict[str, asyncio.Event] = {}
+        leases.on_substitute = self._follow_substitute
+
+    @property
+    def is_idle(self) -> bool:
+        return not self.orphans and not self._pending
+
+    def follow(self, lease: Lease, deliver: Callable[[Wire | None], bool], *, is_reported: bool) -> None:
+        """Passes the lease's event to `deliver`, which returns whether it took it. `is_reported` refers to Sentry."""
+        id = lease.job["id"]
+        earlier, done = self._pending.get(id), asyncio.Event()
+        self._pending[id] = done
+        lease.was_stored = was_stored = asyncio.get_running_loop().create_future()
+
+        async def announce() -> None:
+            name = await self._event_name(lease, await was_stored)
+            if earlier:
+                await earlier.wait()
+            event = {"name": name, "job": lease.job, "output": lease.entry.get("output")}
+            event |= {"duration": lease.duration, "is_reported": is_reported}
+            if not deliver(event if name else None) and name:
+                self.orphans.append(event)
+            done.set()
+            if self._pending[id] is done:
+                del self._pending[id]
+
+        self._link.spawn(announce())
+
+    def _follow_substitute(self, lease: Lease) -> None:
+        if not lease.was_stored:
+            self.follow(lease, lambda _: False, is_reported=False)
+
+    async def _event_name(self, lease: Lease, was_stored: bool) -> EventName | None:
+        if lease.verb == "release" or not (was_stored or lease.uncertain):
+            return None
+        if was_stored and lease.verb != "fail":
+            return EVENTS_OF[lease.verb][0]
+        try:
+            job = await self._link.persist(lambda: self._link.get(f"/jobQueues/{lease.queue}/jobs/{lease.job['id']}"))
+        except MillpondError:
+            # A job that is deleted so soon has ended.
+            return "failed" if was_stored else None
+        return event_after(lease.verb, lease.job, job) if was_stored or _shows_settlement(job, lease) else None
+
+
+def _shows_settlement(job: Wire, lease: Lease) -> bool:
+    """Returns whether a request whose response was lost has settled the job."""
+    count = lease.job["retry_count"]
+    if lease.verb == "complete":
+        return bool(job["state"] == "completed" and job["retry_count"] == count)
+    return any((each["number"], each["outcome"]) == (count + 1, "failed") for each in job.get("attempts", []))
+
+
+def rebuild_event(job: JobContext, event: Wire) -> CompletedEvent | FailureEvent:
+    """Returns an event from its stored output, and reports a failure to Sentry if no middleware has seen it."""
+    output = event["output"]
+    if event["name"] == "completed":
+        return CompletedEvent(job, output, event["duration"])
+    error: BaseException = TaskTimeout(output["message"])
+    if output["name"] != "TaskTimeout":
+        error = JobFailedError("job_failed", "{name}: {message}".format_map(output), value=job.id)
+        error.output = output
+    if "stack" in output:
+        error.add_note(output["stack"])
+    if not event["is_reported"]:
+        with _sentry.scope(job):
+            _sentry.capture(error)
+    return FailureEvent(job, error, event["duration"])

@@ -1,0 +1,77 @@
+"""`--reload`: runs the worker's own command again, and restarts it whenever a Python file changes."""
+
+import importlib.util
+import os
+import signal
+import subprocess
+import sys
+from contextlib import suppress
+
+_VARIABLE = "MILLPOND_RELOADER_PID"
+_POLL_MILLISECONDS = 200
+# Tasks must not inherit it.
+_reloader = os.environ.pop(_VARIABLE, None)
+
+
+def has_reloader() -> bool:
+    return _reloader is not None
+
+
+def has_lost_reloader() -> bool:
+    return _reloader not in (None, str(os.getppid()))
+
+
+class Reloader:
+    def __init__(self) -> None:
+        self._worker: subprocess.Popen[bytes] | None = None
+        self._is_stopping = False
+
+    def run(self, directories: set[str]) -> int:
+        import watchfiles
+
+        for number in (signal.SIGTERM, signal.SIGINT, signal.SIGHUP):
+            if number != signal.SIGHUP or signal.getsignal(number) is signal.SIG_DFL:
+                signal.signal(number, self._on_signal)
+        watch = watchfiles.watch(
+            *directories,
+            watch_filter=watchfiles.PythonFilter(),
+            rust_timeout=_POLL_MILLISECONDS,
+            yield_on_timeout=True,
+            ignore_permission_denied=True,
+        )
+        # The watch starts first, so that no change during the import is missed.
+        for turn, changes in enumerate(watch):
+            if self._is_stopping:
+                break
+            if changes or not turn:
+                self._restart(sorted(path for _, path in changes))
+            elif self._worker and self._worker.poll() is not None:
+                _say("the worker has exited, and starts again when a Python file changes")
+                self._worker = None
+        return max(self._worker.wait(), 0) if self._worker else 0
+
+    def _restart(self, changed: list[str]) -> None:
+        if self._worker:
+            _say(f"{os.path.relpath(changed[0])} has changed, so the worker restarts")
+            self._worker.terminate()
+            self._worker.wait()
+        for path in changed:
+            # Python would use the old bytecode after an edit in the same second that keeps the file's size.
+            with suppress(OSError):
+                os.remove(importlib.util.cache_from_source(path))
+        if not self._is_stopping:
+            # In its own session, it gets a Ctrl-C only once, from here.
+            self._worker = subprocess.Popen(
+                [sys.executable, *sys.orig_argv[1:]],
+                env=os.environ | {_VARIABLE: str(os.getpid())},
+                start_new_session=True,
+            )
+
+    def _on_signal(self, *_: object) -> None:
+        self._is_stopping = True
+        if self._worker:
+            self._worker.terminate()
+
+
+def _say(text: str) -> None:
+    print(f"millpond: {text}", file=sys.stderr)

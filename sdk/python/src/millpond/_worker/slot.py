@@ -1,0 +1,45 @@
+"""The supervisor's view of one attempt."""
+
+import math
+from dataclasses import dataclass
+
+from .._execution import RELEASE, Settlement
+from .leases import Lease
+
+
+@dataclass(slots=True)
+class Slot:
+    lease: Lease
+    start_by: float
+    started_at: float | None = None
+    retries_timeout: bool = True
+    verdict: Settlement | None = None
+    """The settlement of a task that was asked to end, which is sent once it has."""
+    cause: str = ""
+    """Why it was asked to end."""
+    stack: str | None = None
+    raise_at: float = math.inf
+    """When it gets an exception, unless it has ended."""
+    was_raised: bool = False
+    has_ended: bool = False
+    has_failed: bool = False
+    """Whether its own process has seen it fail."""
+
+    @property
+    def has_started(self) -> bool:
+        return self.started_at is not None
+
+    def end(self, own: Settlement) -> None:
+        """Takes the settlement that the process proposes."""
+        self.has_ended, self.has_failed = True, own.verb in ("fail", "terminal")
+        # A task that finishes its work despite a shutdown need not run again.
+        if not self.verdict or (self.verdict is RELEASE and own.verb == "complete"):
+            self.verdict = own
+        elif self.has_failed:
+            self.stack = self.stack or own.fields["output"].get("stack")
+
+    @property
+    def settlement(self) -> Settlement:
+        if not self.verdict or self.verdict.verb not in ("fail", "terminal") or not self.stack:
+            return self.verdict or RELEASE
+        return self.verdict._replace(fields={"output": self.verdict.fields["output"] | {"stack": self.stack}})

@@ -1,0 +1,84 @@
+"""Django's tasks with Millpond's options."""
+
+from __future__ import annotations
+
+import dataclasses
+import inspect
+import sys
+from collections.abc import Callable
+from typing import Any, TypeVar, Unpack, cast
+
+from .._errors import invalid_field
+from .._options import JobOptions, to_wire
+from .._task_rules import TaskOptions, TaskRules, take_rule_options
+from ._api import Task, normalize_json, require_backport
+
+Function = TypeVar("Function", bound=Callable[..., object])
+
+_ATTRIBUTE = "millpond_options"
+_rules: dict[tuple[object, ...], TaskRules] = {}
+
+
+def task_options(**options: Unpack[TaskOptions]) -> Callable[[Function], Function]:
+    """Gives a task Millpond's options, which other backends ignore. Put it below `@task`."""
+
+    def attach(function: Function) -> Function:
+        if not inspect.isfunction(cast(object, function)):
+            raise invalid_field("the task", function, "a function: put @task_options below @task")
+        if "priority" in options:
+            raise invalid_field("priority", options["priority"], "none here: pass it to @task")
+        setattr(function, _ATTRIBUTE, options)
+        return function
+
+    return attach
+
+
+@dataclasses.dataclass(frozen=True, kw_only=True, init=False)
+class MillpondTask(Task):  # type: ignore[type-arg]
+    """A task whose `@task` and `using` also take Millpond's options."""
+
+    job_options: dict[str, Any] = dataclasses.field(compare=False)
+    rule_options: dict[str, Any] = dataclasses.field(compare=False)
+
+    def __init__(self, **options: Any) -> None:
+        # Old versions of the backport pass this, and they can be installed beside `django.tasks`.
+        if "enqueue_on_commit" in options and "django_tasks" in sys.modules:
+            require_backport()
+        fields = {each.name: options.pop(each.name) for each in dataclasses.fields(self) if each.name in options}
+        if is_new := "job_options" not in fields:
+            options = getattr(fields["func"], _ATTRIBUTE, {}) | options
+        object.__setattr__(self, "rule_options", fields.pop("rule_options", {}) | take_rule_options(options))
+        object.__setattr__(self, "job_options", fields.pop("job_options", {}) | to_wire(options, TaskOptions))
+        Task.__init__(self, **fields)
+        if is_new:
+            # Refuses a bad option at the definition.
+            rules_of(self, self.get_backend().options)
+
+    def using(self, **options: Any) -> MillpondTask:
+        standard = {name: options.pop(name, None) for name in ("priority", "queue_name", "run_after", "backend")}
+        task = cast(MillpondTask, Task.using(self, **standard))
+        return dataclasses.replace(task, job_options=self.job_options | to_wire(options, JobOptions))
+
+
+def options_of(task: Task[..., Any]) -> tuple[dict[str, Any], dict[str, Any]]:
+    """Returns the job options and the others, also of a task that was defined for another backend."""
+    if isinstance(task, MillpondTask):
+        return task.job_options, task.rule_options
+    options = dict(getattr(task.func, _ATTRIBUTE, {}))
+    rule_options = take_rule_options(options)
+    return to_wire(options, TaskOptions), rule_options
+
+
+def rules_of(task: Task[..., Any], backend_options: dict[str, Any]) -> TaskRules:
+    options = {"typed": backend_options.get("typed", False)} | options_of(task)[1]
+    if (key := (task.func, task.takes_context, repr(options))) not in _rules:
+        _rules[key] = TaskRules(task.func, skipped=int(task.takes_context), normalize=_normalize, **options)
+    return _rules[key]
+
+
+def _normalize(value: object) -> object:
+    """Leaves a value that Django refuses to the SDK's check, whose error says where it is."""
+    try:
+        return normalize_json(value)
+    except (TypeError, ValueError, RecursionError):
+        return value

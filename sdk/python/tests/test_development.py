@@ -1,0 +1,91 @@
+"""Inline mode, autodiscovery and `--reload`."""
+
+import asyncio
+import signal
+import threading
+from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
+
+import pytest
+from support import WAIT, eventually, extend_tasks, is_running, runs, started
+
+from millpond import JobFailedError, Millpond, SnoozeError, current_job
+
+
+@pytest.fixture
+def inline():
+    with Millpond(data_dir="production", inline=True) as app:
+        yield app
+    assert not Path("production").exists()
+
+
+def test_an_inline_job_has_ended_when_its_send_returns(inline):
+    @inline.task(delay=1000)
+    def thread():
+        return threading.get_ident()
+
+    @inline.task
+    async def count(depth):
+        return depth and 1 + await (await count.aenqueue(depth - 1)).aresult(0)
+
+    @inline.task
+    def total():
+        return sum(current_job().parent_outputs().values())
+
+    async def blocking_call_on_a_loop():
+        return count.enqueue(2).result(0)
+
+    with ThreadPoolExecutor(4) as pool:
+        assert all(pool.map(lambda _: thread.enqueue().result(0) == threading.get_ident(), range(20)))
+    assert asyncio.run(blocking_call_on_a_loop()) == 2
+    flow = inline.flow()
+    last = flow.add("total", total.prepare(), depends_on=[flow.add(str(n), count.prepare(n)) for n in (1, 2)])
+    flow.enqueue()
+    assert last.result(0) == 3
+
+
+def test_an_inline_job_is_retried_at_once(inline):
+    seen = []
+    inline.on("retried", lambda _: seen.append("retried"))
+    inline.on("failed", lambda _: seen.append("failed"))
+
+    @inline.task(retry_limit=1, retry_delay=1000)
+    def fail():
+        seen.append(current_job().retry_count)
+        raise SnoozeError(0) if seen == [0] else KeyError("k")
+
+    pytest.raises(JobFailedError, fail.enqueue().result, 0).match("KeyError")
+    assert seen == [0, 0, "retried", 1, "failed"]
+
+
+def test_a_test_server_overrides_inline_mode(inline, millpond_server):
+    inline.task(lambda: None).enqueue()
+    assert len(millpond_server.enqueued()) == 1
+
+
+def test_autodiscovery_imports_only_task_modules(tasks, worker):
+    found = ["shop/tasks", "shop/billing/tasks", "shop/mail/tasks/__init__", "shop/mail/tasks/digest"]
+    for name in [*found, "shop/views", "shop/tests/tasks", "shop/mail/tasks/test_digest"]:
+        Path(name).parent.mkdir(parents=True, exist_ok=True)
+        source = f"from tasks import app\napp.task(name={name!r})(lambda: 1)" if name in found else "1 / 0"
+        Path(f"{name}.py").write_text(source)
+    extend_tasks("app.autodiscover('shop')")
+    handles = [tasks.app.job_queue("default").send({"task": name}) for name in found]
+    assert worker("--drain").wait(WAIT) == 0
+    assert [handle.result(0) for handle in handles] == [1] * 4
+
+
+@pytest.mark.parametrize("number", [signal.SIGINT, signal.SIGKILL])
+def test_reload_survives_a_syntax_error_and_leaves_no_process(tasks, worker, number):
+    source = Path("tasks.py").read_text()
+    process = worker("--reload")
+    assert tasks.add.enqueue(2, 3).result(WAIT) == 5
+    if number == signal.SIGINT:
+        extend_tasks("(")
+        eventually(lambda: "the worker has exited" in process.output())
+        Path("tasks.py").write_text(source.replace("a + b", "a * b"))
+        assert tasks.add.enqueue(2, 3).result(WAIT) == 6
+    process.send_signal(number)
+    assert process.wait(WAIT) == (0 if number == signal.SIGINT else -number)
+    started("shutdown")
+    eventually(lambda: not any(map(is_running, runs("startup"))))

@@ -1,0 +1,118 @@
+"""What listeners and Sentry learn from a worker, for every way that an attempt can end."""
+
+import json
+import os
+import signal
+from pathlib import Path
+
+import pytest
+from support import WAIT, eventually, extend_tasks, finish, started
+
+OBSERVERS = """
+    import json, sentry_sdk
+    from sentry_sdk.transport import Transport
+
+    def write(name, *fields):
+        with open(name, "a") as file:
+            file.write(json.dumps(fields) + "\\n")
+
+    class ToFile(Transport):
+        def capture_envelope(self, envelope):
+            if (event := envelope.get_event()) and "exception" in event:
+                id = event["contexts"]["millpond"]["job_id"]
+                state = app.job_queue(event["tags"]["millpond.queue"]).job(id).get().state
+                write("sentry", id, event["exception"]["values"][-1]["type"], event.get("user"), state)
+
+    sentry_sdk.init(transport=ToFile(), auto_enabling_integrations=False)
+
+    def identify(job):
+        if job.task == "tasks.add":
+            sentry_sdk.set_user({"id": "1"})
+        yield
+
+    app.use(attempt=identify)
+    app.on("retried", lambda event: write("events", event.job.id, "retried", type(event.error).__name__))
+    app.on("failed", lambda event: write("events", event.job.id, "failed", type(event.error).__name__))
+
+    @app.on("completed")
+    async def on_completed(event):
+        stored = await app.job_queue(event.job.queue).job(event.job.id).aget()
+        write("events", event.job.id, stored.state, event.output)
+"""
+
+
+@pytest.fixture(autouse=True)
+def observed(tasks):
+    extend_tasks(OBSERVERS)
+    Path("events").touch(), Path("sentry").touch()
+
+
+def written(name, handle):
+    return [tuple(fields) for id, *fields in map(json.loads, Path(name).read_text().splitlines()) if id == handle.id]
+
+
+@pytest.mark.parametrize("concurrency", ["1", "8"])
+def test_ordinary_endings(tasks, worker, concurrency):
+    added, wrong = tasks.add.enqueue(1, 2), tasks.add.using(retry_limit=0).enqueue(1, "2")
+    end = tasks.end.using(retry_delay=0, retry_backoff=False)
+    flaky, unstorable, snoozed = end.enqueue("flaky"), end.enqueue("set"), end.using(queue="other").enqueue("snooze")
+    slow = tasks.sleep.using(expire_in=1, retry_limit=0).enqueue("a")
+    assert worker("--drain", "--concurrency", concurrency).wait(WAIT) == 0
+    assert [written("events", each) for each in (added, wrong, flaky, unstorable, snoozed, slow)] == [
+        [("completed", 3)],
+        [("failed", "TypeError")],
+        [("retried", "ConnectionError"), ("completed", "flaky")],
+        [("failed", "TerminalError")],
+        [],
+        [("failed", "TaskTimeout")],
+    ]
+    assert [written("sentry", each) for each in (added, wrong, flaky, unstorable, snoozed, slow)] == [
+        [],
+        [("TypeError", {"id": "1"}, "active")],
+        [("ConnectionError", None, "active")],
+        [("TerminalError", None, "active")],
+        [],
+        [("TaskTimeout", None, "active")],
+    ]
+
+
+def test_the_next_process_reports_a_crash_or_a_timeout_that_ends_a_process(tasks, worker):
+    crashed = tasks.wait.using(retry_delay=1000).enqueue("a")
+    slow = tasks.wait.using(expire_in=1, retry_limit=0).enqueue("b")
+    process = worker("--drain", "--concurrency", "1")
+    os.kill(started("a"), signal.SIGKILL)
+    assert process.wait(WAIT) == 0
+    assert written("events", crashed) + written("events", slow) == [
+        ("retried", "JobFailedError"),
+        ("failed", "TaskTimeout"),
+    ]
+    assert [kind for each in (crashed, slow) for kind, *_ in written("sentry", each)] == [
+        "JobFailedError",
+        "TaskTimeout",
+    ]
+
+
+def test_a_cancel_and_a_stop_are_silent_and_a_stop_waits_for_listeners(tasks, worker):
+    cancelled, stopped = tasks.sleep.enqueue("a"), tasks.sleep.enqueue("b")
+    last = tasks.report.enqueue("c", "not a count")
+    process = worker("--shutdown-timeout", "1000")
+    started("a"), started("b"), started("c")
+    cancelled.cancel()
+    tasks.app.job_queue("default").cancel_jobs(last, finish_active=True)
+    started("a-end")
+    process.terminate()
+    eventually(lambda: "stopping" in process.output())
+    finish("c")
+    assert eventually(lambda: written("events", last)) == [("failed", "TypeError")]
+    process.terminate()
+    assert process.wait(WAIT) == 0
+    assert not any(written(name, each) for name in ("events", "sentry") for each in (cancelled, stopped))
+
+
+def test_a_lost_response_or_a_refused_output_still_has_its_event(tasks, worker, proxy):
+    proxy.before = lambda _, body: len(body) > 50_000 and (413, b"too large")
+    lost = proxy.lose_once(":fail")
+    failed, large = tasks.end.using(queue="other").enqueue("terminal"), tasks.echo.enqueue("x" * 60_000)
+    assert worker("--drain", "--concurrency", "1", STORE=proxy.url).wait(WAIT) == 0
+    assert lost and written("events", failed) == [("failed", "TerminalError")]
+    assert written("events", large) == [("failed", "JobFailedError")]
