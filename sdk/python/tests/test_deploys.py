@@ -21,6 +21,13 @@ def test_a_job_whose_task_is_unknown_waits_for_a_newer_worker(tasks, worker):
     assert ran_once(handle)
 
 
+def test_a_drain_ends_behind_hundreds_of_them(tasks, worker):
+    tasks.app.enqueue_all([tasks.app.job_queue("default").prepare({"task": "new"})] * 300)
+    known = tasks.add.enqueue(1, 2)
+    assert worker("--drain").wait(WAIT) == 0
+    assert known.result(0) == 3
+
+
 def test_it_fails_after_15_minutes(tasks, worker, server, proxy):
     handle = tasks.app.job_queue("default").send({"task": "new"}, retry_limit=0)
     minutes, delays = [0, 14, 15], []

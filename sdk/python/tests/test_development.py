@@ -54,8 +54,17 @@ def test_an_inline_job_is_retried_at_once(inline):
         seen.append(current_job().retry_count)
         raise SnoozeError(0) if seen == [0] else KeyError("k")
 
-    pytest.raises(JobFailedError, fail.enqueue().result, 0).match("KeyError")
+    pytest.raises(JobFailedError, (handle := fail.enqueue()).result, 0).match("KeyError")
     assert seen == [0, 0, "retried", 1, "failed"]
+    assert handle.retry() and seen[5:] == [2, "failed"]
+
+
+def test_an_inline_task_that_schedules_itself_runs_once(inline):
+    @inline.task(delay=60)
+    def poll():
+        return poll.enqueue().get().state
+
+    assert poll.enqueue().result(0) == "created"
 
 
 def test_a_test_server_overrides_inline_mode(inline, millpond_server):

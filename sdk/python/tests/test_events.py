@@ -92,6 +92,16 @@ def test_the_next_process_reports_a_crash_or_a_timeout_that_ends_a_process(tasks
     ]
 
 
+def test_a_crash_during_a_stop_is_reported(tasks, worker):
+    crashed = tasks.wait.enqueue("a")
+    process = worker("--shutdown-timeout", "1000")
+    started("a"), process.terminate()
+    eventually(lambda: "stopping" in process.output())
+    os.kill(started("a"), signal.SIGKILL)
+    assert process.wait(WAIT) == 0
+    assert (written("events", crashed), crashed.get().state) == ([("retried", "JobFailedError")], "retry")
+
+
 def test_a_cancel_and_a_stop_are_silent_and_a_stop_waits_for_listeners(tasks, worker):
     cancelled, stopped = tasks.sleep.enqueue("a"), tasks.sleep.enqueue("b")
     last = tasks.report.enqueue("c", "not a count")

@@ -8,7 +8,7 @@ import pytest
 from support import WAIT, eventually, extend_tasks, failure, finish, is_running, ran_once, runs, started
 
 MORE = """
-    import gc, signal, threading, weakref
+    import contextlib, gc, signal, threading, weakref
     from millpond import TaskTimeout
 
     gc.disable()
@@ -47,6 +47,8 @@ MORE = """
     @app.task
     def use_signal():
         signal.signal(signal.SIGALRM, signal.SIG_DFL)
+        with contextlib.suppress(RuntimeError):
+            assert not asyncio.get_event_loop().is_running()
         return asyncio.run_coroutine_threadsafe(asyncio.sleep(0, "from the loop"), loops[0]).result()
 
     @app.task

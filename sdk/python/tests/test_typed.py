@@ -1,6 +1,7 @@
 from __future__ import annotations
 
 import enum
+import functools
 import sys
 import threading
 from dataclasses import dataclass
@@ -28,10 +29,17 @@ class Line:
     due: date
 
 
+@dataclass
+class Refund:
+    price: Decimal
+    due: date
+
+
 class Order(BaseModel):
     order_id: UUID = Field(alias="orderId")
     lines: list[Line]
     token: SecretStr | None = None
+    is_trial: bool = Field(False, exclude=True)
 
 
 ORDER = Order(orderId=ID, lines=[Line(Decimal("1.10"), NOON.date())])
@@ -53,7 +61,7 @@ def test_values_travel_as_plain_json_and_arrive_as_their_types(millpond_server, 
     handle = bill.enqueue(ORDER, (1,), NOON, plan=Plan.FREE, user=str(ID))
     [job] = millpond_server.drain()
     line = {"price": "1.10", "due": "2027-01-02"}
-    assert job.data["args"] == [{"order_id": str(ID), "lines": [line], "token": None}, [1], "2027-01-02T12:00:00Z"]
+    assert job.data["args"] == [{"order_id": str(ID), "lines": [line]}, [1], "2027-01-02T12:00:00Z"]
     assert (job.data["kwargs"], job.output) == ({"plan": 1, "user": str(ID)}, line)
     assert received == [ORDER, [1], (NOON,), Plan.FREE, {"user": ID}]
     assert handle.result(0) == bill.job(handle.id).result(0) == ORDER.lines[0]
@@ -85,7 +93,13 @@ def test_flows_and_schedules_are_typed_and_other_tasks_are_not(millpond_server, 
 
 def test_a_value_that_would_not_arrive_is_refused_by_name(millpond_server, app):
     @app.task
-    def take(order: Order = ORDER, extra: dict[str, Any] = (), ratio: float = 0, thread: threading.Thread = 0): ...
+    def take(
+        order: Order = ORDER,
+        extra: dict[str, Any] = (),
+        line: Line | Refund = 0,
+        ratio: float = 0,
+        thread: threading.Thread = 0,
+    ): ...
 
     for kwargs, message in [
         ({"order": {"orderId": "x", "lines": []}}, "order.orderId is 'x'.* valid UUID"),
@@ -93,10 +107,17 @@ def test_a_value_that_would_not_arrive_is_refused_by_name(millpond_server, app):
         ({"order": Order(orderId=ID, lines=[], token="hunter2")}, "order is .* restores from JSON"),
         ({"extra": {"at": NOON}}, "extra is .* restores from JSON"),
         ({"extra": {"it": object()}}, "extra is .* written as JSON"),
+        ({"order": Order(orderId=ID, lines=[], is_trial=True)}, "order is .* restores from JSON"),
+        ({"line": Refund(Decimal(1), NOON.date())}, "line is .* restores from JSON"),
         ({"ratio": float("nan")}, "ratio is nan"),
         ({"thread": 1}, "thread has the annotation"),
     ]:
         pytest.raises(MillpondError, take.enqueue, **kwargs).match(f"take: the argument {message}")
+
+    def charge(session, amount: Decimal): ...
+
+    injected = app.task(functools.wraps(charge)(lambda *args: charge(None, *args)))
+    pytest.raises(TypeError, injected.enqueue, "1").match("pass the others by keyword")
     assert millpond_server.enqueued() == []
 
 

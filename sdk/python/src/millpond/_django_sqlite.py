@@ -2,8 +2,13 @@
 
 from contextlib import suppress
 from typing import Any
+from weakref import WeakSet
 
-_WORKER_BUSY_TIMEOUT_MS = 30_000
+from ._context import JobContext, running
+
+_BUSY_TIMEOUT_MS = 30_000
+
+_has_waited: WeakSet[JobContext] = WeakSet()
 
 
 def prepare_for_web(connection: Any, **_: object) -> None:
@@ -16,11 +21,12 @@ def prepare_for_task(connection: Any, **_: object) -> None:
     if not _is_shared(connection):
         return
     _lock_at_begin(connection)
-    if "timeout" not in connection.settings_dict["OPTIONS"]:
-        connection.connection.execute(f"pragma busy_timeout = {_WORKER_BUSY_TIMEOUT_MS}")
     # The transaction that enqueued the task may still be open. It holds the write lock, so this waits for its rows.
-    with suppress(connection.Database.OperationalError):
-        connection.connection.executescript("begin immediate; rollback")
+    # A second connection of the task could wait for the first.
+    if (job := running.get(None)) and job not in _has_waited:
+        _has_waited.add(job)
+        with suppress(connection.Database.OperationalError):
+            connection.connection.executescript("begin immediate; rollback")
     # The next task has to connect, and wait, again.
     connection.close_at = 0
 
@@ -33,3 +39,5 @@ def _lock_at_begin(connection: Any) -> None:
     """A deferred transaction that reads and then writes cannot wait for another writer: it fails at once."""
     if "transaction_mode" not in connection.settings_dict["OPTIONS"]:
         connection.transaction_mode = "IMMEDIATE"
+    if "timeout" not in connection.settings_dict["OPTIONS"]:
+        connection.connection.execute(f"pragma busy_timeout = {_BUSY_TIMEOUT_MS}")

@@ -84,7 +84,9 @@ class JobHandle(_Connected, Generic[R_co]):
 
     def _retry(self: "JobHandle[Any]") -> Operation[bool]:
         """Runs the job once more if it has failed for good, and returns whether it had."""
-        return self._change("retry")
+        if had_failed := (yield from self._change("retry")):
+            yield from self._client.run_inline([(self.queue, self.id)])
+        return had_failed
 
     get, aget = both(_get)
     why, awhy = both(_why)

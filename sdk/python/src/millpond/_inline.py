@@ -7,12 +7,12 @@ from concurrent.futures import ThreadPoolExecutor
 from copy import deepcopy
 from dataclasses import dataclass
 
-from ._context import describe, task_logger
+from ._context import describe, running, task_logger, task_name
 from ._events import Announcement
 from ._execution import Execution, settle_request
 from ._operation import Operation, Sleep
 from ._options import parse_duration
-from ._records import Wire
+from ._records import Wire, read_job
 from ._registry import Registry
 
 
@@ -54,20 +54,25 @@ def run_inline(registry: Registry, paths: Iterable[str]) -> Operation[None]:
         job = yield from registry.client.connection.request("GET", path)
         if not registry.can_run(job):
             registry.import_tasks()
-        if job["state"] == "created" and not job.get("blocked"):
-            if registry.can_run(job):
-                yield from _run_attempts(registry, job)
-            else:
-                task_logger().warning(
-                    "%s cannot run inline: the application has no task or handler for it", describe(job)
-                )
+        if job["state"] not in ("created", "retry") or job.get("blocked"):
+            continue
+        if not registry.can_run(job):
+            task_logger().warning("%s cannot run inline: the application has no task or handler for it", describe(job))
+        elif (sender := running.get(None)) and sender.task == task_name(job) and _is_delayed(job):
+            task_logger().warning("%s does not run inline: a task that schedules itself would never end", describe(job))
+        else:
+            # A failed job that is retried gets one more attempt.
+            yield from _run_attempts(registry, job, job["retry_limit"] if job["state"] == "retry" else 0)
 
 
-def _run_attempts(registry: Registry, job: Wire) -> Operation[None]:
+def _is_delayed(job: Wire) -> bool:
+    return (read := read_job(job)).start_at > read.create_time
+
+
+def _run_attempts(registry: Registry, job: Wire, count: int) -> Operation[None]:
     def report(kind: str, value: object) -> None:
         task_logger().info("%s: %s: %s", describe(job), kind, value)
 
-    count = 0
     while True:
         attempt = deepcopy(job) | {"state": "active", "retry_count": count, "start_time": job["create_time"]}
         yield RunHere(execution := Execution(registry, attempt, report))

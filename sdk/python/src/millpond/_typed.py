@@ -3,6 +3,8 @@
 Only the function's annotations choose a type. A payload holds plain JSON, and names none.
 """
 
+import dataclasses
+import functools
 import inspect
 import typing
 from collections.abc import Callable, Iterator, Mapping, Sequence
@@ -40,6 +42,7 @@ class Types:
             require_pydantic()
         signature = inspect.signature(function)
         parameters = list(signature.parameters.values())[skipped:]
+        self._signature = signature.replace(parameters=parameters)
         self._positional = [each.name for each in parameters if each.kind <= each.POSITIONAL_OR_KEYWORD]
         self._keywords = {
             each.name for each in parameters if each.kind in (each.POSITIONAL_OR_KEYWORD, each.KEYWORD_ONLY)
@@ -57,6 +60,8 @@ class Types:
     def payload(self, task: str, args: Sequence[object], kwargs: Mapping[str, object]) -> dict[str, Any]:
         # Otherwise a bad annotation would fail the job after it has run.
         self._adapter(_RESULT)
+        if args and self._annotations:
+            self._check_positions(task, args, kwargs)
         args, kwargs = self._convert_all(self._dump, task, args, kwargs)
         return {"task": task, "args": args, "kwargs": kwargs}
 
@@ -68,6 +73,13 @@ class Types:
 
     def load_result(self, value: object) -> Any:
         return self._load(_RESULT, "result", value)
+
+    def _check_positions(self, task: str, args: Sequence[object], kwargs: Mapping[str, object]) -> None:
+        """If a decorator supplies an argument, the position of another does not tell its annotation."""
+        try:
+            self._signature.bind(*args, **kwargs)
+        except TypeError as error:
+            raise TypeError(f"{task}: {error}; if a decorator supplies it, pass the others by keyword") from None
 
     def _convert_all(
         self,
@@ -92,10 +104,10 @@ class Types:
             return copy_json(field, self._normalize(value), repair=parameter == _RESULT)
         with _naming(field, value):
             value = adapter.validate_python(value, by_name=True)
-            dumped = copy_json(field, adapter.dump_python(value, mode="json", round_trip=True, by_alias=False))
-            arriving = adapter.validate_json(encode(dumped), by_name=True)
+            dump = functools.partial(adapter.dump_python, value, mode="json", round_trip=True, by_alias=False)
+            dumped = copy_json(field, _without_unset_nulls(dump(), dump(exclude_unset=True)))
             # A SecretStr would arrive as asterisks, and a datetime in a `dict[str, Any]` as a string.
-            if not _is_same(*(adapter.dump_python(each, round_trip=True) for each in (value, arriving))):
+            if not _is_same(value, adapter.validate_json(encode(dumped), by_name=True)):
                 raise invalid_field(field, value, "a value that its annotation restores from JSON")
         return dumped
 
@@ -145,8 +157,27 @@ def _naming(field: str, value: object) -> Iterator[None]:
         raise invalid_field(field, value, f"a value that can be written as JSON: {error}") from None
 
 
+def _without_unset_nulls(whole: object, given: object) -> object:
+    """Keeps a partial update partial. Other defaults are stored, because a factory could later return another value."""
+    if isinstance(whole, dict) and isinstance(given, dict):
+        kept = (key for key, item in whole.items() if item is not None or key in given)
+        return {key: _without_unset_nulls(whole[key], given.get(key)) for key in kept}
+    if isinstance(whole, list) and isinstance(given, list) and len(whole) == len(given):
+        return list(map(_without_unset_nulls, whole, given))
+    return whole
+
+
+def _field_names(value: Any) -> list[str] | None:
+    if dataclasses.is_dataclass(type(value)):
+        return [each.name for each in dataclasses.fields(value) if each.init]
+    return [*type(value).model_fields, *(value.model_extra or ())] if hasattr(type(value), "model_fields") else None
+
+
 def _is_same(sent: object, arriving: object) -> bool:
-    """Compares, except that a tuple may arrive as a list and a time zone as its offset."""
+    """Compares, except that a tuple may arrive as a list, a time zone as its offset, and a subclass as its base."""
+    if (names := _field_names(arriving)) is not None:
+        pairs = ((getattr(sent, name, None), getattr(arriving, name)) for name in names)
+        return isinstance(sent, type(arriving)) and all(_is_same(*pair) for pair in pairs)
     if isinstance(sent, dict) and isinstance(arriving, dict):
         return _is_same(list(sent.items()), list(arriving.items()))
     if isinstance(sent, list | tuple) and isinstance(arriving, list | tuple):

@@ -63,7 +63,7 @@ class Child:
         self._threads = MainThread(loop) if settings.concurrency == 1 else Threads(loop)
         self._executor = Executor(settings.concurrency)
         self._memory_limit = settings.max_memory_per_process
-        self._unknown = UnknownTasks()
+        self._unknown = UnknownTasks(settings.drain)
         self._running: dict[int, _Attempt] = {}
         self._listening: dict[int, _Attempt | None] = {}
         """The slots that wait for an event or run its listeners. An attempt of another process is None."""

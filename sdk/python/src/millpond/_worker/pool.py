@@ -40,6 +40,8 @@ class Pool:
     @property
     def free(self) -> int:
         """Tasks in retired processes count too, so that the worker never runs more than its concurrency."""
+        if self._is_stopping:
+            return 0
         running = len(self._waiting) + sum(process.busy for process in self.processes)
         total = self._settings.processes * self._settings.concurrency
         return min(sum(process.free for process in self.processes), total - running)
@@ -51,11 +53,14 @@ class Pool:
 
     def announce_orphans(self, reserved: int) -> None:
         """`reserved` counts the free slots for which a fetch is in flight."""
-        while self._announcer.orphans and self.free > reserved:
+        while self._announcer.orphans and (self.free > reserved or self._can_announce_while_stopping()):
             max(self.processes, key=lambda process: process.free).announce(self._announcer.orphans.popleft())
 
+    def _can_announce_while_stopping(self) -> bool:
+        return self._is_stopping and any(process.free for process in self.processes)
+
     def start(self, leases: list[Lease]) -> None:
-        free = {process: process.free for process in self.processes}
+        free = {process: process.free for process in self.processes if not self._is_stopping}
         shares: dict[Process, list[Lease]] = {}
         for lease in leases:
             if lease.job["id"] in self._suspects and self._settings.concurrency > 1:
@@ -87,14 +92,18 @@ class Pool:
             self._suspects |= dict.fromkeys(slot.lease.job["id"] for slot in process.slots.values() if slot.has_started)
             while len(self._suspects) > _SUSPECTS_MAX:
                 self._suspects.popitem(last=False)
-            if not process.is_ready and not self._is_stopping:
-                if not self._has_started:
+            if not process.is_ready:
+                if not self._has_started and not self._is_stopping:
                     raise StartError(process.refusal or "a worker process ended before it could run tasks")
                 if process.refusal:
                     logger.error("%s", process.refusal)
                 self._start_at = now() + _RESTART_DELAY
         serving = sum(not (each.is_reserved or (each.is_retired and each.is_ready)) for each in self.processes)
-        for _ in range(self._settings.processes - serving):
+        # A stopping worker starts a process only for the listeners of an attempt whose own has ended.
+        wanted = min(len(self._announcer.orphans), 1) if self._is_stopping else self._settings.processes
+        if not wanted:
+            self.stop()
+        for _ in range(wanted - serving):
             self._add_process(self._settings)
         self._waiting = deque(lease for lease in self._waiting if not self._run_alone(lease))
 
@@ -114,7 +123,7 @@ class Pool:
         return True
 
     def _add_process(self, settings: Settings) -> Process | None:
-        if self._is_stopping or now() < self._start_at:
+        if now() < self._start_at:
             return None
         try:
             process = Process(settings, self._leases, self._announcer, self._wake)

@@ -37,7 +37,8 @@ class Schedules:
         self._queues = queues
         self._worker_id = worker_id
         self._leftovers: dict[Name, int] = {}
-        """The undeclared schedules of the start, each with the number of checks since its worker went."""
+        """The undeclared schedules of the start, each with the number of checks since its worker went. They stay here
+        after their removal, because another old worker can restore them."""
         self._paused: set[Name] = set()
         self._checked_at = now()
 

@@ -181,4 +181,4 @@ class Supervisor:
             for process in self._pool.processes:
                 process.interrupt("the worker is stopping")
         is_busy = self._pool.processes or self._leases.held or self._leases.stopping or not self._fetcher.is_idle
-        return now() >= self._give_up_at or not is_busy
+        return now() >= self._give_up_at or (not is_busy and self._pool.is_idle)

@@ -87,7 +87,10 @@ class MainThread(Threads):
         self._run_loop()
         if self._has_lent_loop:
             threading.Thread(target=self._borrow_loop, name="millpond-loop", daemon=True).start()
+            # As in any other thread, a `def` that asks for a loop must not get the running one.
+            asyncio.set_event_loop(None)
             self._work()
+            asyncio.set_event_loop(self._loop)
 
     def _borrow_loop(self) -> None:
         while self._has_lent_loop:

@@ -18,12 +18,15 @@ _DELAY_MIN = 2.0
 _DELAY_MAX = 60.0
 # Thousands of such jobs would otherwise return faster than they can be released, and keep other jobs from starting.
 _SPACING = 0.01
+_FEW = 10
 _WARNING_INTERVAL = 60.0
 _NAMES_MAX = 1000
 
 
 class UnknownTasks:
-    def __init__(self) -> None:
+    def __init__(self, is_draining: bool) -> None:
+        self._is_draining = is_draining
+        self._seen: set[str] = set()
         self._last_due = 0.0
         self._warn_at: dict[str | None, float] = {}
 
@@ -41,6 +44,14 @@ class UnknownTasks:
                 self._warn_at.clear()
             self._warn_at[job.task] = now() + _WARNING_INTERVAL
             logger.warning("%s waits up to 15 minutes for another worker: %s", describe(job._job), reason)
+        return Settlement("release", {"delay": duration(self._delay(job.id))})
+
+    def _delay(self, id: str) -> float:
+        if self._is_draining:
+            # A drain ends at a moment without jobs, which never comes while many keep returning.
+            keeps_busy = id in self._seen and len(self._seen) > _FEW
+            self._seen.add(id)
+            return _DELAY_MAX if keeps_busy else _DELAY_MIN
         delay = min(max(self._last_due + _SPACING - now(), _DELAY_MIN), _DELAY_MAX)
         self._last_due = now() + delay
-        return Settlement("release", {"delay": duration(delay)})
+        return delay
