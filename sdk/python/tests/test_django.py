@@ -308,6 +308,12 @@ def test_types_retry_rules_and_events_apply_inline(run):
         @task_options(retry_on=KeyError)
         def next_day(context, day: datetime.date) -> datetime.date:
             return day + datetime.timedelta({3: 1}[context.attempt])
+
+        @task
+        def break_transaction():
+            from django.db import transaction
+            with transaction.atomic(savepoint=False):
+                query.call("nonsense")
     """
     script = """
         failures = []
@@ -316,6 +322,8 @@ def test_types_retry_rules_and_events_apply_inline(run):
         assert next_day.enqueue(datetime.date.max).status == "FAILED"
         assert failures == [(2, OverflowError)]
         pytest.raises(TypeError, next_day.enqueue, "soon").match("the argument day is 'soon'")
+        with transaction.atomic():
+            assert break_transaction.enqueue().status == "FAILED" and not transaction.get_rollback()
     """
     run(script, tasks=tasks, inline=True, typed=True)
     assert Path("signals").read_text().split()[1:14:2] == ["READY", "RUNNING"] * 3 + ["SUCCESSFUL"]

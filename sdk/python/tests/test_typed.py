@@ -39,6 +39,7 @@ class Order(BaseModel):
     order_id: UUID = Field(alias="orderId")
     lines: list[Line]
     token: SecretStr | None = None
+    is_gift: bool = True
     is_trial: bool = Field(False, exclude=True)
 
 
@@ -104,10 +105,10 @@ def test_a_value_that_would_not_arrive_is_refused_by_name(millpond_server, app):
     for kwargs, message in [
         ({"order": {"orderId": "x", "lines": []}}, "order.orderId is 'x'.* valid UUID"),
         ({"order": {"orderId": ID}}, "order.lines is missing"),
-        ({"order": Order(orderId=ID, lines=[], token="hunter2")}, "order is .* restores from JSON"),
-        ({"extra": {"at": NOON}}, "extra is .* restores from JSON"),
+        ({"order": Order(orderId=ID, lines=[], token="hunter2")}, "order.token is .* restores from JSON"),
+        ({"extra": {"at": NOON}}, "extra.at is .* restores from JSON"),
         ({"extra": {"it": object()}}, "extra is .* written as JSON"),
-        ({"order": Order(orderId=ID, lines=[], is_trial=True)}, "order is .* restores from JSON"),
+        ({"order": Order(orderId=ID, lines=[], is_trial=True)}, "order.is_trial is .* restores from JSON"),
         ({"line": Refund(Decimal(1), NOON.date())}, "line is .* restores from JSON"),
         ({"ratio": float("nan")}, "ratio is nan"),
         ({"thread": 1}, "thread has the annotation"),

@@ -3,6 +3,7 @@
 import asyncio
 import inspect
 import logging
+import sys
 from collections.abc import Callable, Iterator
 from contextlib import AbstractContextManager, contextmanager, nullcontext
 from typing import Literal, NamedTuple
@@ -88,8 +89,13 @@ class Execution:
 
     def _enter(self, chain: Chain) -> Wire:
         """Starts the middleware, and returns the job as that has left it."""
-        chain.enter([*self._client.hooks.attempt, _raise_timeout], self.context)
+        chain.enter(self._client.hooks.attempt, self.context)
         return self._job | {"data": self.context.data}
+
+    def _raise_if_timed_out(self) -> None:
+        """However a task ends after its timeout, the middleware sees a `TaskTimeout`."""
+        if self.context._has_timed_out:
+            raise TaskTimeout(self.context._cause).with_traceback(sys.exc_info()[2]) from None
 
     def _complete(self, result: object) -> None:
         if self.context._has_noticed:
@@ -120,7 +126,10 @@ class Execution:
             with _tracing.span(self._client, "process", job["queue"], [job]), Chain("attempt") as outer:
                 outer.enter([_sentry.middleware] if _sentry.is_active() else [], self.context)
                 with Chain("attempt") as chain:
-                    yield chain
+                    try:
+                        yield chain
+                    finally:
+                        self._raise_if_timed_out()
                 self._complete(chain.result)
         except SnoozeError as snooze:
             self.settlement = Settlement("release", {"delay": duration(snooze.delay)}, snooze.hold_queue)
@@ -134,18 +143,6 @@ class Execution:
         finally:
             self._duration = now() - started
             running.reset(token)
-
-
-def _raise_timeout(job: JobContext) -> Iterator[None]:
-    """The innermost middleware. However a task ends after its timeout, the others see a `TaskTimeout`."""
-    try:
-        yield
-    except BaseException as error:
-        if not job._has_timed_out:
-            raise
-        raise TaskTimeout(job._cause).with_traceback(error.__traceback__) from None
-    if job._has_timed_out:
-        raise TaskTimeout(job._cause)
 
 
 def _drop_tracebacks(error: BaseException | None) -> None:

@@ -7,7 +7,7 @@ from contextlib import ExitStack
 from copy import deepcopy
 from dataclasses import dataclass
 from types import TracebackType
-from typing import Any, Literal, TypeAlias, TypeVar, cast
+from typing import Any, Literal, Self, TypeAlias, TypeVar, cast
 
 from ._errors import MillpondError, invalid_field
 from ._json import copy_json
@@ -40,13 +40,22 @@ def check_layer(kind: str, layer: Layer[S]) -> Layer[S]:
     return layer
 
 
-class Chain(ExitStack):
+class Chain:
     """The layers around one call. Its block calls `enter` first, so that a layer's error reaches the outer layers."""
 
     def __init__(self, kind: Literal["send", "attempt"]) -> None:
-        super().__init__()
         self.result: Any = None
         self._kind = kind
+        # Created for the first layer, because most calls have none.
+        self._stack: ExitStack | None = None
+
+    def __enter__(self) -> Self:
+        return self
+
+    def __exit__(
+        self, kind: type[BaseException] | None, error: BaseException | None, frames: TracebackType | None
+    ) -> bool:
+        return bool(self._stack and self._stack.__exit__(kind, error, frames))
 
     def enter(self, layers: Iterable[Layer[S]], subject: S) -> None:
         for layer in layers:
@@ -55,7 +64,8 @@ class Chain(ExitStack):
                 next(steps)
             except StopIteration:
                 raise self._misuse("returned without yielding", "none") from None
-            self.push(functools.partial(self._resume, steps))
+            self._stack = self._stack or ExitStack()
+            self._stack.push(functools.partial(self._resume, steps))
 
     def _resume(
         self, steps: Generator[None, Any, object], _: object, error: BaseException | None, frames: TracebackType | None

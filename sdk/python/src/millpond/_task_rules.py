@@ -57,11 +57,13 @@ class TaskRules:
 
     def output(self, result: object) -> object:
         """A result that cannot be stored fails the job for good, because a retry would only repeat the task's effects."""
+        if result is None and not self.types.has_result_type:
+            return None
         try:
             output = self.types.dump_result(result)
         except Exception as error:  # noqa: BLE001 - a model's own serializer can raise anything
             raise TerminalError(f"the task ran, but {error}") from None
-        if output is not None and (size := len(encode(output))) > _OUTPUT_BYTES_MAX:
+        if (size := len(encode(output))) > _OUTPUT_BYTES_MAX:
             raise TerminalError(f"the task ran, but its result has {size} bytes, limit {_OUTPUT_BYTES_MAX}")
         return output
 

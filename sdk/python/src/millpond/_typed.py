@@ -4,12 +4,12 @@ Only the function's annotations choose a type. A payload holds plain JSON, and n
 """
 
 import dataclasses
-import functools
 import inspect
 import typing
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
 from datetime import datetime
+from enum import Enum
 from types import NoneType, SimpleNamespace
 from typing import Any
 
@@ -104,12 +104,16 @@ class Types:
             return copy_json(field, self._normalize(value), repair=parameter == _RESULT)
         with _naming(field, value):
             value = adapter.validate_python(value, by_name=True)
-            dump = functools.partial(adapter.dump_python, value, mode="json", round_trip=True, by_alias=False)
-            dumped = copy_json(field, _without_unset_nulls(dump(), dump(exclude_unset=True)))
+            whole = copy_json(field, adapter.dump_python(value, mode="json", round_trip=True, by_alias=False))
+            if parameter != _RESULT and (sparse := _without_defaults(value, whole)) != whole:
+                # A union can need a default to tell its members apart.
+                with suppress(ValueError):
+                    if not any(_differences(field, value, adapter.validate_json(encode(sparse), by_name=True))):
+                        return sparse
             # A SecretStr would arrive as asterisks, and a datetime in a `dict[str, Any]` as a string.
-            if not _is_same(value, adapter.validate_json(encode(dumped), by_name=True)):
-                raise invalid_field(field, value, "a value that its annotation restores from JSON")
-        return dumped
+            for path, part in _differences(field, value, adapter.validate_json(encode(whole), by_name=True)):
+                raise invalid_field(path, type(part), "a value that its annotation restores from JSON")
+        return whole
 
     def _load(self, parameter: str, field: str, value: object) -> object:
         if not (adapter := self._adapter(parameter)):
@@ -135,7 +139,7 @@ class Types:
             adapter: TypeAdapter[Any] = TypeAdapter(hint | None if parameter in self._nullable else hint)
             adapter.rebuild()
         except (NameError, PydanticUserError) as error:
-            reason = str(error).splitlines()[0] if isinstance(error, NameError) else "Pydantic does not support it"
+            reason = str(error).splitlines()[0].partition(". ")[0]
             message = f"{parameter} has the annotation {annotation!r}, which typed=True cannot use: {reason}"
             raise MillpondError("invalid_field", message, field=parameter) from None
         return adapter
@@ -157,14 +161,19 @@ def _naming(field: str, value: object) -> Iterator[None]:
         raise invalid_field(field, value, f"a value that can be written as JSON: {error}") from None
 
 
-def _without_unset_nulls(whole: object, given: object) -> object:
-    """Keeps a partial update partial. Other defaults are stored, because a factory could later return another value."""
-    if isinstance(whole, dict) and isinstance(given, dict):
-        kept = (key for key, item in whole.items() if item is not None or key in given)
-        return {key: _without_unset_nulls(whole[key], given.get(key)) for key in kept}
-    if isinstance(whole, list) and isinstance(given, list) and len(whole) == len(given):
-        return list(map(_without_unset_nulls, whole, given))
-    return whole
+def _without_defaults(value: Any, dumped: object) -> object:
+    """Leaves out unset fields, so that a partial update stays partial. A factory could later return another value."""
+    if isinstance(dumped, dict) and (fields := getattr(type(value), "model_fields", None)):
+        constant = {name for name, field in fields.items() if field.default_factory in (None, list, dict, set)}
+        unset = constant - value.model_fields_set
+        return {
+            name: _without_defaults(vars(value).get(name), item) for name, item in dumped.items() if name not in unset
+        }
+    if isinstance(dumped, dict) and isinstance(value, dict) and len(dumped) == len(value):
+        return dict(zip(dumped, map(_without_defaults, value.values(), dumped.values()), strict=True))
+    if isinstance(dumped, list) and isinstance(value, list | tuple) and len(dumped) == len(value):
+        return list(map(_without_defaults, value, dumped))
+    return dumped
 
 
 def _field_names(value: Any) -> list[str] | None:
@@ -173,15 +182,25 @@ def _field_names(value: Any) -> list[str] | None:
     return [*type(value).model_fields, *(value.model_extra or ())] if hasattr(type(value), "model_fields") else None
 
 
+def _differences(path: str, sent: object, arriving: object) -> Iterator[tuple[str, object]]:
+    """Yields the parts that would change. A tuple may arrive as a list, and a subclass as its base."""
+    if (names := _field_names(arriving)) is not None and isinstance(sent, type(arriving)):
+        for name in names:
+            yield from _differences(f"{path}.{name}", getattr(sent, name, None), getattr(arriving, name))
+    elif isinstance(sent, dict) and isinstance(arriving, dict) and sent.keys() == arriving.keys():
+        for key in sent:
+            yield from _differences(f"{path}.{key}", sent[key], arriving[key])
+    elif isinstance(sent, list | tuple) and isinstance(arriving, list | tuple) and len(sent) == len(arriving):
+        for index, item in enumerate(sent):
+            yield from _differences(f"{path}.{index}", item, arriving[index])
+    elif not _is_same(sent, arriving):
+        yield path, sent
+
+
 def _is_same(sent: object, arriving: object) -> bool:
-    """Compares, except that a tuple may arrive as a list, a time zone as its offset, and a subclass as its base."""
-    if (names := _field_names(arriving)) is not None:
-        pairs = ((getattr(sent, name, None), getattr(arriving, name)) for name in names)
-        return isinstance(sent, type(arriving)) and all(_is_same(*pair) for pair in pairs)
-    if isinstance(sent, dict) and isinstance(arriving, dict):
-        return _is_same(list(sent.items()), list(arriving.items()))
-    if isinstance(sent, list | tuple) and isinstance(arriving, list | tuple):
-        return len(sent) == len(arriving) and all(map(_is_same, sent, arriving))
+    """A time zone may arrive as its offset, and an enum as its value, which `use_enum_values` asks for."""
+    if isinstance(sent, Enum):
+        return arriving in (sent, sent.value)
     if isinstance(sent, datetime) and isinstance(arriving, datetime):
         return sent.isoformat() == arriving.isoformat()
     return sent == arriving or (type(sent) is type(arriving) and type(sent).__eq__ is object.__eq__)

@@ -190,7 +190,7 @@ class Child:
                     return future.add_done_callback(lambda _: self._end(number))
         del self._running[number]
         listeners = self._registry.client.hooks.listeners
-        if has_listeners := any(listeners[name] for name in EVENTS_OF[attempt.settlement.verb]):
+        if has_listeners := any(map(listeners.get, EVENTS_OF[attempt.settlement.verb])):
             self._listening[number] = attempt
         else:
             self._free(attempt)

@@ -42,9 +42,10 @@ class Pool:
         """Tasks in retired processes count too, so that the worker never runs more than its concurrency."""
         if self._is_stopping:
             return 0
-        running = len(self._waiting) + sum(process.busy for process in self.processes)
-        total = self._settings.processes * self._settings.concurrency
-        return min(sum(process.free for process in self.processes), total - running)
+        free, unused = 0, self._settings.processes * self._settings.concurrency - len(self._waiting)
+        for process in self.processes:
+            free, unused = free + process.free, unused - process.busy
+        return min(free, unused)
 
     @property
     def is_idle(self) -> bool:

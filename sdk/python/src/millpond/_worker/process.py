@@ -12,6 +12,7 @@ import math
 import os
 import signal
 import socket
+import sys
 from collections.abc import Callable
 from contextlib import suppress
 from typing import cast
@@ -25,7 +26,7 @@ from .announcer import Announcer
 from .channel import Lines
 from .child import interrupt_signal
 from .launch import launch
-from .leases import Lease, Leases
+from .leases import GRACE, Lease, Leases
 from .settings import Settings, logger
 from .slot import Slot
 
@@ -65,7 +66,7 @@ class Process(asyncio.Protocol):
         """The slots that wait for an event or run its listeners, with their deadlines."""
         self._lines = Lines()
         self._transport: asyncio.Transport | None = None
-        self._tasks_left = settings.max_tasks_per_process or math.inf
+        self._tasks_left = settings.max_tasks_per_process or sys.maxsize
         self._is_blocked = False
         self._give_up_at = self._evict_at = self._kill_at = math.inf
         self._warn_at = now() + _IMPORT_WAIT
@@ -86,7 +87,7 @@ class Process(asyncio.Protocol):
     def free(self) -> int:
         if not self.is_ready or self.is_retired or self._is_blocked:
             return 0
-        return int(min(self._settings.concurrency - self.busy, self._tasks_left))
+        return min(self._settings.concurrency - self.busy, self._tasks_left)
 
     def start(self, leases: list[Lease]) -> None:
         start_by = min(now() + _START_WAIT, *(lease.certain_until for lease in leases))
@@ -103,7 +104,7 @@ class Process(asyncio.Protocol):
     def reserve(self, lease: Lease, give_up_at: float) -> None:
         """Makes a new process run only this job, which returns to its queue if it still runs at `give_up_at`."""
         self.is_reserved = self.is_retired = True
-        self.slots[next(_numbers)] = Slot(lease, now() + _IMPORT_WAIT)
+        self.slots[next(_numbers)] = Slot(lease, min(now() + _IMPORT_WAIT, lease.expires_at - GRACE / 2))
         self._give_up_at = give_up_at
 
     def announce(self, event: Wire) -> None:

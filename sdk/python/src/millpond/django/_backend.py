@@ -8,7 +8,7 @@ import inspect
 import os
 import threading
 from collections.abc import Awaitable, Callable, Mapping, Sequence
-from contextlib import suppress
+from contextlib import ExitStack, nullcontext, suppress
 from typing import Any, ParamSpec, TypeVar, Unpack
 
 import django
@@ -232,8 +232,10 @@ class MillpondBackend(BaseTaskBackend):
         try:
             context = [TaskContext(task_result=result)] if task.takes_context else []
             args, kwargs = rules.arguments(task.module_path, result.args, result.kwargs)
-            value = task.func(*context, *args, **kwargs)
-            value = rules.types.load_result(rules.output(_wait_for(value) if inspect.isawaitable(value) else value))
+            with _savepoints() if self.options.get("inline") else nullcontext():
+                value = task.func(*context, *args, **kwargs)
+                value = _wait_for(value) if inspect.isawaitable(value) else value
+            value = rules.types.load_result(rules.output(value))
         except SnoozeError:
             raise
         except BaseException as error:
@@ -253,6 +255,15 @@ class MillpondBackend(BaseTaskBackend):
         # The outcome of an interrupted attempt is not stored.
         if not current_job().cancelled:
             signals.task_finished.send_robust(type(self), task_result=result)
+
+
+def _savepoints() -> ExitStack:
+    """Without them, an inline task's database error would silently roll back its caller's transaction."""
+    stack = ExitStack()
+    for connection in connections.all(initialized_only=True):
+        if connection.in_atomic_block:
+            stack.enter_context(transaction.atomic(connection.alias))
+    return stack
 
 
 def _wait_for(awaitable: Awaitable[object]) -> object:
