@@ -12,6 +12,7 @@ use crate::commands::config::ConfigCommand;
 use crate::commands::dead::DeadCommand;
 use crate::commands::deploy::Deploy;
 use crate::commands::deployment::DeploymentCommand;
+use crate::commands::doctor::Doctor;
 use crate::commands::environment::EnvironmentCommand;
 use crate::commands::event::EventCommand;
 use crate::commands::export::Export;
@@ -74,7 +75,7 @@ pub(crate) enum Command {
     /// Inspect the configuration
     #[command(subcommand)]
     Config(ConfigCommand),
-    /// Serve the dashboard, API and metrics of an application's attached server on loopback
+    /// Serve the dashboard, API and metrics of an application's attached server
     Dashboard(Dashboard),
     /// List dead letters or failed jobs, group them by error, and retry or delete them
     #[command(subcommand)]
@@ -88,6 +89,8 @@ pub(crate) enum Command {
     Deployment(DeploymentCommand),
     #[command(hide = true)]
     Dev(Referral),
+    /// Report what would go wrong on a database, data directory or server, and how to fix it
+    Doctor(Given<Doctor>),
     /// Manage environments
     #[command(subcommand)]
     Environment(EnvironmentCommand),

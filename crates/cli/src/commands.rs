@@ -12,6 +12,7 @@ pub(crate) mod dead;
 mod delete_flags;
 pub(crate) mod deploy;
 pub(crate) mod deployment;
+pub(crate) mod doctor;
 pub(crate) mod environment;
 pub(crate) mod event;
 pub(crate) mod export;

@@ -44,6 +44,9 @@ millpond deploy . --app http://127.0.0.1:3000 --deployment dpl_1 --dry-run
 millpond deployment list
 millpond deployment show dpl_1
 millpond deployment remove dpl_1
+millpond doctor --database-url postgres://app@127.0.0.1/shop
+millpond doctor --data-dir ./data
+millpond doctor --server http://127.0.0.1:8400 --json
 millpond environment create orgs/acme/projects/shop/envs/staging
 millpond environment list
 millpond environment delete orgs/acme/projects/shop/envs/staging --force

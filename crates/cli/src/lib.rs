@@ -68,6 +68,7 @@ pub fn main() -> ExitCode {
         Command::Deploy(command) => run(command.run()),
         Command::Deployment(command) => run(command.run()),
         Command::Dev(_) => Err(npm::refer("dev")),
+        Command::Doctor(command) => command.run(),
         Command::Environment(command) => run(command.run()),
         Command::Event(command) => run(command.run()),
         Command::Export(command) => command.run(),

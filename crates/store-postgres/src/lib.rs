@@ -12,6 +12,7 @@
 //! | `reader`, `scan`, `row`, `snapshot` | Reads, index scans, row decoding and export |
 //! | `watcher`, `external`, `sweep` | Commands sent from SQL, lease claims and their cleanup |
 //! | `upkeep` | Vacuuming |
+//! | `doctor` | The checks of `millpond doctor` |
 //!
 //! Each [`ChangeSet`](millpond_rules::ChangeSet) is one pipelined transaction: the fence, then one statement
 //! with array parameters per kind of row. Only the owner writes these rows, so the statements do not contend
@@ -24,6 +25,7 @@
 
 mod connection;
 mod deletion;
+mod doctor;
 mod error;
 mod external;
 mod factory;
@@ -55,10 +57,12 @@ mod upkeep;
 mod watcher;
 mod write;
 
-pub use connection::{PsqlConnection, database_of};
+pub use connection::{PsqlConnection, database_of, unused_keywords};
+pub use doctor::{Finding, Verdict, examine_database};
 pub use factory::{PostgresFactory, declined_backup};
 pub use member::Member;
 pub use password::with_password;
+pub use pool::CONNECTIONS_MIN;
 pub use relay::{Candidate, Relay, RelayListener, Role};
 pub use settings::PostgresSettings;
 pub use snapshot::PostgresSnapshots;

@@ -11,6 +11,7 @@ mod connecting;
 mod database;
 mod demo;
 mod deploys;
+mod doctor;
 mod documents;
 mod events;
 mod evidence;

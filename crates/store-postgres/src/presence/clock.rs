@@ -21,7 +21,7 @@ pub(super) const CLOCK_SAMPLES_FIRST: usize = 3;
 /// The number of samples kept: one minute's worth.
 const CLOCK_SAMPLES: usize = 60;
 /// Skew above this is logged.
-const SKEW_WARNING: Duration = Duration::from_secs(5);
+pub(crate) const SKEW_WARNING: Duration = Duration::from_secs(5);
 /// The error of two samples from rounding to milliseconds.
 const ROUNDING: Duration = Duration::from_millis(2);
 

@@ -12,11 +12,12 @@ use crate::session::Session;
 
 const CHECK_EVERY: Duration = Duration::from_secs(30);
 /// Younger transactions are not reported.
-const AGE_MIN: Duration = Duration::from_secs(60);
+pub(crate) const AGE_MIN: Duration = Duration::from_secs(60);
 
-/// Returns the holder of the oldest transaction ID, if a table has many dead rows. A transaction precedes the snapshots
-/// that only see it as running. Vacuums and the snapshots of other databases hold nothing back.
-const OLDEST: &str = "select kind, pid, role, name, xid::text, extract(epoch from clock_timestamp() - since)::float8 from (\
+/// Returns the holder of the oldest transaction ID, if a table has many dead rows or `$1` is null. A transaction precedes
+/// the snapshots that only see it as running. Vacuums and the snapshots of other databases hold nothing back.
+pub(crate) const OLDEST: &str = "select kind, pid, role, name, xid::text, \
+     extract(epoch from clock_timestamp() - since)::float8, age(xid) from (\
      select 'session' as kind, a.pid, a.usename::text as role, a.application_name as name, h.xid, h.is_snapshot, \
      a.xact_start as since \
      from pg_stat_activity a, lateral (values (a.backend_xid, false), (a.backend_xmin, true)) h(xid, is_snapshot) \
@@ -24,8 +25,8 @@ const OLDEST: &str = "select kind, pid, role, name, xid::text, extract(epoch fro
      and (not h.is_snapshot or coalesce(a.datname = current_database(), true)) \
      union all select 'prepared_transaction', null, owner::text, gid, transaction, false, prepared from pg_prepared_xacts \
      union all select 'replication_slot', active_pid, null, slot_name::text, xmin, true, null from pg_replication_slots) holder \
-     where xid is not null and exists (select from pg_stat_user_tables \
-     where schemaname = current_schema() and n_dead_tup > $1 + n_live_tup / 5) \
+     where xid is not null and ($1::bigint is null or exists (select from pg_stat_user_tables \
+     where schemaname = current_schema() and n_dead_tup > $1 + n_live_tup / 5)) \
      order by age(xid) desc, is_snapshot, since, pid limit 1";
 
 /// The results of earlier checks. Times come from a monotonic clock that starts with the server.

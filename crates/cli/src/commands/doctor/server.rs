@@ -1,0 +1,83 @@
+//! Examines a running server through its API. No request opens an environment, because that would write to the store.
+
+use std::time::{Duration, Instant};
+
+use millpond_client::servers::ServerList;
+use millpond_client::{Client, Error, ErrorCode};
+
+use crate::wiring::Finding;
+
+/// The number of round trips measured. The shortest counts, because the first also connects.
+const SAMPLES: usize = 5;
+const ROUND_TRIP_WARNING: Duration = Duration::from_millis(20);
+
+pub(super) async fn examine(client: &Client) -> Vec<Finding> {
+    let mut round_trip = Duration::MAX;
+    for _ in 0..SAMPLES {
+        let sent = Instant::now();
+        if let Err(error) = client.health().await {
+            let remedy =
+                "start the server, or correct the URL; for a private certificate authority, pass --ca-file";
+            return vec![Finding::error("server", error.to_string(), remedy)];
+        }
+        round_trip = round_trip.min(sent.elapsed());
+    }
+    let detail = format!("{:.1} ms to the server", round_trip.as_secs_f64() * 1_000.0);
+    let mut findings = vec![if round_trip < ROUND_TRIP_WARNING {
+        Finding::ok("round_trip", detail)
+    } else {
+        Finding::warning(
+            "round_trip",
+            detail,
+            "run clients in the server's region, and send in batches or concurrently",
+        )
+    }];
+    match client.list_servers().await {
+        Ok(list) => {
+            findings.extend(judge_servers(&list));
+            findings.push(match client.list_environments().await {
+                Ok(_) => Finding::ok("server", "the server can read its store"),
+                Err(error) => judge_refusal(&error),
+            });
+        }
+        Err(error) => findings.push(judge_refusal(&error)),
+    }
+    let remedy = "run this on the server's host, with its --database-url or --data-dir";
+    findings.push(Finding::skipped("store", "the API does not show the store's settings", remedy));
+    findings
+}
+
+fn judge_refusal(error: &Error) -> Finding {
+    let (detail, use_key) =
+        (error.to_string(), "set MILLPOND_API_KEY to a key with `admin` on the whole server");
+    match error.code() {
+        Some(ErrorCode::CredentialInvalid) => Finding::error("privileges", detail, use_key),
+        Some(ErrorCode::CredentialScope) => Finding::skipped("owner", detail, use_key),
+        Some(ErrorCode::NotFound) => Finding::skipped("owner", detail, "upgrade the server"),
+        _ => Finding::error("server", detail, "read the server's log, and examine its store"),
+    }
+}
+
+fn judge_servers(list: &ServerList) -> Vec<Finding> {
+    let mut findings = Vec::new();
+    for server in &list.servers {
+        let is_owner = list.owner_id.as_ref() == Some(&server.server_id);
+        if server.state == "overdue" {
+            let role = if is_owner { "the owner" } else { "the server" };
+            findings.push(Finding::late_owner(format!("{role} {} is running late", server.process)));
+        } else if is_owner {
+            findings.push(Finding::ok("owner", format!("{} renews its lease on time", server.process)));
+        }
+    }
+    if list.owner_id.is_none() && !list.servers.is_empty() {
+        let remedy = "run this again after the handover; if it lasts, read the servers' logs";
+        findings.push(Finding::warning("owner", format!("no server owns {}", list.environment), remedy));
+    }
+    let required = list.required_synchronous_standbys;
+    if let Some(standbys) = list.synchronous_standbys.filter(|standbys| *standbys < required) {
+        let detail =
+            format!("the database has {standbys} synchronous standbys, and sends require {required}");
+        findings.push(Finding::error("durability", detail, "restore the standbys, or lower --require-sync"));
+    }
+    findings
+}

@@ -1,0 +1,106 @@
+//! Checks the pooler's mode, and that a server would get its connections.
+//!
+//! SQL does not show a pooler's size, so the connections are opened, but only if PostgreSQL's own limits allow them.
+
+use millpond_store::StoreError;
+
+use super::{CONTEXT, Finding, not_run, one_row, read_only};
+use crate::connection::Target;
+use crate::pool::{CONNECTIONS_DEFAULT, CONNECTIONS_MIN, Pool};
+use crate::row::get;
+use crate::session::Session;
+use crate::settings::PostgresSettings;
+use crate::{pooling, presence};
+
+/// The free connections that a server needs to start, if it only forwards to the owner.
+const CONNECTIONS_TO_FORWARD: usize = 3;
+
+/// Returns the tightest limit and the connections that it leaves, counting this one as free.
+const FREE: &str = "with used as (select datid, usesysid from pg_stat_activity \
+     where datid is not null and usesysid is not null and pid <> pg_backend_pid()) \
+     select setting, free from pg_roles r, pg_database d, lateral (values \
+     ('max_connections', current_setting('max_connections')::int - (select count(*) from used) \
+     - case when r.rolsuper then 0 else current_setting('superuser_reserved_connections')::int end), \
+     ('the connection limit of the role', case when r.rolconnlimit >= 0 and not r.rolsuper \
+     then r.rolconnlimit - (select count(*) from used where usesysid = r.oid) end), \
+     ('the connection limit of the database', case when d.datconnlimit >= 0 and not r.rolsuper \
+     then d.datconnlimit - (select count(*) from used where datid = d.oid) end)) limits (setting, free) \
+     where r.rolname = session_user and d.datname = current_database() order by free limit 1";
+
+pub(super) fn examine(
+    session: &Session,
+    target: &Target,
+    settings: &PostgresSettings,
+    has_owner: bool,
+    connections_max: Option<usize>,
+) -> [Finding; 2] {
+    let tightest = read_only(session, || {
+        let row = one_row(session, FREE)?;
+        Ok((get::<String>(&row, 0)?, usize::try_from(get::<i64>(&row, 1)?).unwrap_or(0)))
+    });
+    let pool = Pool::new(target.clone(), settings.clone(), presence::new_id());
+    let checked = pooling::check_own_connections(&pool);
+    let pooler = judge_pooler(checked.as_ref().err());
+    let (mut limit, mut free) = match tightest {
+        Ok(tightest) => tightest,
+        Err(error) => return [pooler, not_run("connections", &error)],
+    };
+    let of_owner = connections_max.unwrap_or(CONNECTIONS_MIN);
+    let needed = if has_owner { CONNECTIONS_TO_FORWARD } else { of_owner };
+    if free >= needed {
+        // The pool keeps one connection after a successful check.
+        let held = 1 + usize::from(checked.is_ok());
+        let opened = held + count_openable(target, settings, needed.saturating_sub(held));
+        if opened < needed {
+            (limit, free) = ("the pooler's pool size".to_owned(), opened);
+        }
+    }
+    let demand = match connections_max {
+        _ if has_owner => format!("a host needs {needed} to forward to the owner"),
+        Some(_) => format!("the server needs {needed}"),
+        None => format!(
+            "an attached server needs {needed}, and `millpond serve` {CONNECTIONS_DEFAULT} by default"
+        ),
+    };
+    let detail = format!("{free} free under {limit}; {demand}");
+    if free >= needed {
+        return [pooler, Finding::ok("connections", detail)];
+    }
+    let lower = if needed > CONNECTIONS_MIN { ", lower --max-database-connections" } else { "" };
+    [
+        pooler,
+        Finding::error(
+            "connections",
+            detail,
+            &format!("raise {limit}{lower}, or shrink the application's pools"),
+        ),
+    ]
+}
+
+fn judge_pooler(error: Option<&StoreError>) -> Finding {
+    match error {
+        None => Finding::ok("pooler", "a direct connection, or session pooling"),
+        Some(error) if error.detail().contains("pool_mode") => Finding::error(
+            "pooler",
+            "a pooler shares connections between transactions",
+            "give the server the database's direct address (MILLPOND_DIRECT_DATABASE_URL in TypeScript), or use \
+             pool_mode = session; the application can keep this address",
+        ),
+        Some(error) => Finding::error(
+            "pooler",
+            error.detail(),
+            "connect to the primary, directly or through a session pool, with enough free connections",
+        ),
+    }
+}
+
+/// Returns how many connections, up to `most`, can be open at once.
+fn count_openable(target: &Target, settings: &PostgresSettings, most: usize) -> usize {
+    let settings = PostgresSettings { answer_timeout: settings.connect_timeout, ..settings.clone() };
+    // An exhausted pool shows only at the first statement.
+    let open = |_| {
+        Session::connect(target, &settings).ok().filter(|session| session.batch("select", CONTEXT).is_ok())
+    };
+    let sessions: Vec<_> = (0..most).map_while(open).collect();
+    sessions.len()
+}
