@@ -1,11 +1,13 @@
 //! Warns about options that have no effect. Scripts written for a release may pass them, so they are not refused.
 //!
-//! An environment variable is shared by many commands, so only options on the command line count.
+//! An environment variable is shared by many commands, so only options on the command line count. A connection
+//! string is checked wherever it comes from, because no command uses another driver's keywords.
 
 use clap::ArgMatches;
 use clap::parser::ValueSource;
 
 use crate::output::notice;
+use crate::wiring::unused_keywords;
 
 /// Checks the options of the innermost subcommand.
 pub(crate) fn warn(mut matches: &ArgMatches) {
@@ -15,7 +17,9 @@ pub(crate) fn warn(mut matches: &ArgMatches) {
         matches = inner;
     }
     let options = Options(matches);
-    for warning in unused(&words, &options).into_iter().chain(contradiction(&options)) {
+    for warning in
+        unused(&words, &options).into_iter().chain(contradiction(&options)).chain(foreign_keywords(&options))
+    {
         notice(&format!("warning: {warning}"));
     }
 }
@@ -57,6 +61,7 @@ fn unused(command: &[&str], options: &Options<'_>) -> Vec<String> {
         ("server_pid", options.is_given("own"), "with --own"),
         ("directory", command == ["bench"] && options.is_given("server"), "with --server"),
         ("database_schema", !has_database, "without --database-url"),
+        ("max_database_connections", !has_database, "without --database-url"),
         ("trust_database_clock", !has_database, "without --database-url"),
         ("backup_dir", has_database, "with a PostgreSQL database"),
         ("backup_keep", has_database, "with a PostgreSQL database"),
@@ -72,6 +77,14 @@ fn unused(command: &[&str], options: &Options<'_>) -> Vec<String> {
     ];
     let unused = rules.into_iter().filter(|(id, is_unused, _)| *is_unused && options.is_given(id));
     unused.map(|(id, _, when)| format!("--{} has no effect {when}", id.replace('_', "-"))).collect()
+}
+
+fn foreign_keywords(options: &Options<'_>) -> Option<String> {
+    let keywords = unused_keywords(options.values("database_url").first()?);
+    let advice = if keywords.contains(&"schema") { "; --database-schema sets Millpond's schema" } else { "" };
+    (!keywords.is_empty()).then(|| {
+        format!("these keywords of the database URL have no effect: {}{advice}", keywords.join(", "))
+    })
 }
 
 /// Finds a field or label that is both set and removed.

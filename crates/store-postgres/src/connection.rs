@@ -33,6 +33,7 @@ use tokio_postgres::config::ChannelBinding;
 
 use self::connect::Wanted;
 pub(crate) use self::hosts::Endpoint;
+pub use self::keywords::unused_keywords;
 pub(crate) use self::parameters::Parameters;
 pub use self::psql::PsqlConnection;
 pub(crate) use self::syntax::is_url;
@@ -53,7 +54,7 @@ pub(crate) struct Target {
     /// The index of the endpoint that accepted the last connection.
     current: Arc<AtomicUsize>,
     /// `None` if TLS is disabled or every host is a Unix socket.
-    tls: Option<Tls>,
+    tls: Option<Arc<Tls>>,
     wanted: Wanted,
     connect_timeout: Option<Duration>,
     shuffles_addresses: bool,

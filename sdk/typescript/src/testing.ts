@@ -97,7 +97,7 @@ export class TestServer {
       await store.drop?.()
     }
     try {
-      if (database !== undefined) store = await throwawaySchema(database, directory)
+      if (database !== undefined) store = await throwawaySchema(database)
       child = new Child({ socket, ...store.settings }, NOT_INHERITED)
       const result = await child.status
       if (result.status === 'failed') throw cannotStart(result.message)
@@ -219,7 +219,7 @@ function missingWorkers({ registry }: Millpond, isSelected: (queue: string) => b
   return tasks.length > 0 ? [new TaskWorkers(registry, { tasks, handleSignals: false })] : []
 }
 
-async function throwawaySchema(database: string | DatabaseConfig, directory: string): Promise<Store> {
+async function throwawaySchema(database: string | DatabaseConfig): Promise<Store> {
   // node-postgres would fall back to the PG* variables.
   if (!database || !['string', 'object'].includes(typeof database)) {
     throw invalidField('database', database, 'a connection string or node-postgres settings')
@@ -230,7 +230,7 @@ async function throwawaySchema(database: string | DatabaseConfig, directory: str
   const config = typeof database === 'string' ? { connectionString: database } : database
   const schema = `millpond_test_${randomBytes(8).toString('hex')}`
   return {
-    settings: await postgresStore(config, schema, directory).settings('test'),
+    settings: await postgresStore(config, schema).settings('test'),
     drop: () => query(config, `drop schema if exists ${schema} cascade`)
   }
 }

@@ -75,7 +75,7 @@ impl Target {
     pub(crate) async fn connect(&self, default_timeout: Duration) -> Result<Connected, StoreError> {
         let hosts = u32::try_from(self.endpoints.len()).unwrap_or(u32::MAX);
         let timeout = self.connect_timeout.unwrap_or(default_timeout / hosts);
-        let connector = &tls::connector(self.tls.as_ref())?;
+        let connector = &tls::connector(self.tls.as_deref())?;
         let pass = Pass { target: self, connector, timeout, wanted: self.wanted };
         let result = match pass.run().await {
             Err(_) if self.wanted == Wanted::PreferStandby => {
@@ -84,7 +84,7 @@ impl Target {
             result => result,
         };
         result.map_err(|failures| {
-            let context = self.tls.as_ref().map_or("connecting", tls::Tls::context);
+            let context = self.tls.as_deref().map_or("connecting", tls::Tls::context);
             StoreError::new(StoreErrorKind::Unavailable, context).with_source(failures)
         })
     }

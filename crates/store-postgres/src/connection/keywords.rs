@@ -4,6 +4,40 @@ use millpond_store::StoreError;
 
 use super::{Endpoint, Parameters, invalid};
 
+/// Settings of an application's own driver or pool. None affects security, and the server detects a transaction
+/// pooler itself.
+pub(super) const FOREIGN: &[&str] = &[
+    // Prisma.
+    "schema",
+    "connection_limit",
+    "pool_timeout",
+    "socket_timeout",
+    "pgbouncer",
+    "statement_cache_size",
+    "max_connection_lifetime",
+    "max_idle_connection_lifetime",
+    // node-postgres.
+    "uselibpqcompat",
+    "statement_timeout",
+    "query_timeout",
+    "lock_timeout",
+    "idle_in_transaction_session_timeout",
+    // SQLAlchemy, JDBC, pgx, Rails and Supabase.
+    "prepared_statement_cache_size",
+    "currentSchema",
+    "search_path",
+    "pool_max_conns",
+    "pool",
+    "supa",
+];
+
+/// Returns the keywords of a connection string that are meant for another driver, and have no effect.
+#[must_use]
+pub fn unused_keywords(url: &str) -> Vec<&'static str> {
+    let parameters = Parameters::parse(url).unwrap_or_default();
+    FOREIGN.iter().copied().filter(|keyword| parameters.get(keyword).is_some()).collect()
+}
+
 /// Rejects unknown keywords, and those whose request Millpond cannot fulfil.
 pub(super) fn check(parameters: &Parameters, endpoints: &[Endpoint]) -> Result<(), StoreError> {
     parameters.keywords().try_for_each(|keyword| check_one(keyword, parameters, endpoints))
@@ -26,7 +60,7 @@ fn check_one(keyword: &str, parameters: &Parameters, endpoints: &[Endpoint]) -> 
         "keepalives" | "keepalives_idle" | "keepalives_interval" | "keepalives_count" => Ok(()),
         "sslmode" | "ssl" | "requiressl" | "sslnegotiation" | "sslsni" | "channel_binding" => Ok(()),
         "sslrootcert" | "sslcrl" | "sslcert" | "sslkey" | "sslcertmode" => Ok(()),
-        "ssl_min_protocol_version" | "ssl_max_protocol_version" => Ok(()),
+        "ssl_min_protocol_version" | "ssl_max_protocol_version" | "sslaccept" | "ssl_cert_file" => Ok(()),
 
         // The driver always uses UTF-8, and PostgreSQL 14 and later never compress TLS.
         "client_encoding" | "sslcompression" => Ok(()),
@@ -52,7 +86,10 @@ fn check_one(keyword: &str, parameters: &Parameters, endpoints: &[Endpoint]) -> 
         | "oauth_client_id"
         | "oauth_client_secret"
         | "oauth_scope" => unsupported("use a password or a client certificate"),
-        _ => Err(invalid(&format!("the connection string has the unknown keyword {keyword:?}"))),
+        _ if FOREIGN.contains(&keyword) => Ok(()),
+        _ => Err(invalid(&format!(
+            "the connection string has the unknown keyword {keyword:?}: correct or remove it"
+        ))),
     }
 }
 
@@ -108,7 +145,9 @@ mod tests {
             "oauth_client_id=id",
             "oauth_client_secret=swordfish",
             "oauth_scope=all",
-            "pgbouncer=true",
+            "sslidentity=/identity.p12",
+            "sslaccept=maybe",
+            "ssl_cert_file=/authorities sslmode=require",
         ] {
             let error = parse(options).expect_err(options);
             let (keyword, _) = options.split_once('=').expect("a pair");

@@ -2,7 +2,8 @@
 
 use millpond_store::StoreError;
 
-use super::Parameters;
+use super::keywords::FOREIGN;
+use super::{Parameters, tls};
 
 /// The connection of a `psql` session that finds a schema's views without qualification.
 pub struct PsqlConnection {
@@ -24,10 +25,11 @@ impl PsqlConnection {
         let path = format!("\"$user\",public,\"{}\"", schema.replace('"', "\"\""));
         let path = path.replace('\\', r"\\").replace(' ', r"\ ");
         let options = format!("{} -c search_path={path}", given.get("options").unwrap_or(default_options));
-        // libpq knows `ssl` only in URLs. It overrides a weaker `sslmode`.
-        let verifies = given.get("sslmode").is_some_and(|mode| mode.starts_with("verify"));
-        let ssl = given.get("ssl").filter(|_| !verifies).map(|_| ("sslmode", "require"));
-        let kept = given.keywords().filter(|keyword| !["options", "ssl", "sslpassword"].contains(keyword));
+        // libpq does not know other drivers' spellings of the mode. A keyword's last value wins.
+        let ssl = tls::required_mode(&given)?.map(|mode| ("sslmode", mode));
+        let omitted = ["options", "ssl", "sslaccept", "sslpassword"];
+        let kept =
+            given.keywords().filter(|keyword| !omitted.contains(keyword) && !FOREIGN.contains(keyword));
         let kept = kept.filter_map(|keyword| Some((keyword, given.get(keyword)?)));
         let pairs = kept.chain(ssl).chain([("options", options.trim_start())]);
         let pairs = pairs.map(|(keyword, value)| {

@@ -19,8 +19,10 @@ pub(super) fn pairs(text: &str) -> Result<Pairs, StoreError> {
     after_scheme(text).map_or_else(|| words(text), url)
 }
 
+/// The scheme can name a driver, as in SQLAlchemy's `postgresql+psycopg://`.
 fn after_scheme(text: &str) -> Option<&str> {
-    text.strip_prefix("postgres://").or_else(|| text.strip_prefix("postgresql://"))
+    let (scheme, rest) = text.split_once("://")?;
+    matches!(scheme.split('+').next()?, "postgres" | "postgresql").then_some(rest)
 }
 
 pub(super) fn malformed(reason: &str) -> StoreError {

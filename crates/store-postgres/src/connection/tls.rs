@@ -3,7 +3,8 @@
 use std::fmt::Display;
 use std::fs;
 use std::os::unix::fs::MetadataExt as _;
-use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex, PoisonError, Weak};
 
 use millpond_store::StoreError;
 use rustls::crypto::CryptoProvider;
@@ -31,14 +32,19 @@ enum Mode {
     VerifyFull,
 }
 
-const MODES: [(&str, Mode); 6] = [
+const MODES: [(&str, Mode); 7] = [
     ("disable", Mode::Disable),
     ("allow", Mode::Prefer),
     ("prefer", Mode::Prefer),
     ("require", Mode::Require),
     ("verify-ca", Mode::VerifyCa),
     ("verify-full", Mode::VerifyFull),
+    // From node-postgres.
+    ("no-verify", Mode::Require),
 ];
+/// The values of `ssl` beside those of `sslmode`.
+const SWITCHES: [(&str, Mode); 4] =
+    [("true", Mode::Require), ("1", Mode::Require), ("false", Mode::Disable), ("0", Mode::Disable)];
 const NEGOTIATIONS: [(&str, SslNegotiation); 2] =
     [("postgres", SslNegotiation::Postgres), ("direct", SslNegotiation::Direct)];
 /// Protocol versions and their minor numbers.
@@ -46,21 +52,26 @@ const VERSIONS: [(&str, u8); 4] = [("TLSv1", 0), ("TLSv1.1", 1), ("TLSv1.2", 2),
 /// The value of `sslrootcert` that selects the public authorities.
 const SYSTEM: &str = "system";
 
+/// The settings in use. A server parses its string again when it takes over, by when the files may be gone.
+static IN_USE: Mutex<Vec<Weak<Tls>>> = Mutex::new(Vec::new());
+
 /// The TLS settings of a connection string.
-#[derive(Clone)]
 pub(super) struct Tls {
     settings: Settings,
-    /// Built from the files as they were at startup.
-    initial: MakeRustlsConnect,
+    /// Built from the files when they were last readable.
+    latest: Mutex<MakeRustlsConnect>,
+    is_stale: AtomicBool,
 }
 
-#[derive(Clone)]
+#[derive(PartialEq)]
 struct Settings {
     mode: Mode,
     negotiation: SslNegotiation,
     versions: Vec<&'static SupportedProtocolVersion>,
     sends_name: bool,
     roots: Option<String>,
+    /// A file that adds to the public authorities, as `SSL_CERT_FILE` does for OpenSSL.
+    more_roots: Option<String>,
     revocations: Option<String>,
     /// The files of the client's certificate and key.
     identity: Option<(String, String)>,
@@ -68,7 +79,7 @@ struct Settings {
 
 impl Tls {
     /// Validates the settings and reads their files. Returns `None` if no connection would use TLS.
-    pub(super) fn of(parameters: &Parameters, uses_tcp: bool) -> Result<Option<Self>, StoreError> {
+    pub(super) fn of(parameters: &Parameters, uses_tcp: bool) -> Result<Option<Arc<Self>>, StoreError> {
         let mode = mode(parameters)?;
         let settings = Settings {
             mode,
@@ -81,6 +92,7 @@ impl Tls {
                 .get("sslrootcert")
                 .or((mode == Mode::VerifyFull).then_some(SYSTEM))
                 .map(Into::into),
+            more_roots: parameters.get("ssl_cert_file").map(Into::into),
             revocations: parameters.get("sslcrl").map(Into::into),
             identity: identity(parameters)?,
         };
@@ -88,7 +100,18 @@ impl Tls {
             return Ok(None);
         }
         settings.check()?;
-        Ok(Some(Self { initial: settings.load()?, settings }))
+        let mut in_use = IN_USE.lock().unwrap_or_else(PoisonError::into_inner);
+        in_use.retain(|tls| tls.strong_count() > 0);
+        if let Some(tls) = in_use.iter().filter_map(Weak::upgrade).find(|tls| tls.settings == settings) {
+            return Ok(Some(tls));
+        }
+        let tls = Arc::new(Self {
+            latest: Mutex::new(settings.load()?),
+            settings,
+            is_stale: AtomicBool::default(),
+        });
+        in_use.push(Arc::downgrade(&tls));
+        Ok(Some(tls))
     }
 
     /// Configures the driver for a TCP connection.
@@ -121,10 +144,15 @@ pub(super) fn connector(tls: Option<&Tls>) -> Result<MakeRustlsConnect, StoreErr
         let config = builder.with_root_certificates(RootCertStore::empty()).with_no_client_auth();
         return Ok(MakeRustlsConnect::new(config));
     };
-    Ok(tls.settings.load().unwrap_or_else(|error| {
-        tracing::warn!(%error, "connecting with the certificates that were read at startup");
-        tls.initial.clone()
-    }))
+    let loaded = tls.settings.load();
+    let was_stale = tls.is_stale.swap(loaded.is_err(), Ordering::Relaxed);
+    let mut latest = tls.latest.lock().unwrap_or_else(PoisonError::into_inner);
+    match loaded {
+        Ok(connector) => *latest = connector,
+        Err(_) if was_stale => {}
+        Err(error) => tracing::warn!(%error, "connecting with the certificates that were last read"),
+    }
+    Ok(latest.clone())
 }
 
 impl Settings {
@@ -135,6 +163,9 @@ impl Settings {
             }
             (mode, Some(SYSTEM)) if mode != Mode::VerifyFull => {
                 "sslmode is too weak for sslrootcert=system, since anyone can get a public certificate: use verify-full"
+            }
+            (_, roots) if self.more_roots.is_some() && roots != Some(SYSTEM) => {
+                "ssl_cert_file needs sslrootcert=system"
             }
             (_, None) if self.revocations.is_some() => "sslcrl needs sslrootcert",
             (Mode::Prefer, _) if self.negotiation == SslNegotiation::Direct => {
@@ -170,14 +201,18 @@ impl Settings {
     }
 
     fn authorities(&self, roots: &str, provider: &Arc<CryptoProvider>) -> Result<Authorities, StoreError> {
-        let (mut store, mut own) = (RootCertStore::empty(), Vec::new());
-        if roots == SYSTEM {
+        let mut store = RootCertStore::empty();
+        let (keyword, file) = if roots == SYSTEM {
             store.roots = webpki_roots::TLS_SERVER_ROOTS.to_vec();
+            ("ssl_cert_file", self.more_roots.as_deref())
         } else {
-            own = read_pem::<CertificateDer<'static>>("sslrootcert", roots)?;
-        }
+            ("sslrootcert", Some(roots))
+        };
+        let own: Vec<CertificateDer<'static>> =
+            file.map_or(Ok(Vec::new()), |file| read_pem(keyword, file))?;
         for certificate in &own {
-            store.add(certificate.clone()).map_err(|error| unreadable("sslrootcert", roots, error))?;
+            let added = store.add(certificate.clone());
+            added.map_err(|error| unreadable(keyword, file.unwrap_or_default(), error))?;
         }
         let lists = self.revocations.as_deref().map(|file| read_pem("sslcrl", file)).transpose()?;
         // The store is not empty, so only a revocation list can be at fault.
@@ -186,13 +221,20 @@ impl Settings {
     }
 }
 
-/// Returns the effective mode. Unlike in libpq, `ssl` and `requiressl` never weaken `sslmode`.
+/// Returns the effective mode. Unlike in libpq, the other keywords never weaken `sslmode`.
 fn mode(parameters: &Parameters) -> Result<Mode, StoreError> {
     let default = if parameters.get("sslrootcert") == Some(SYSTEM) { Mode::VerifyFull } else { Mode::Prefer };
     let mode = parameters.choice("sslmode", &MODES)?.unwrap_or(default);
-    let ssl = parameters.choice("ssl", &[("true", true)])?;
-    let required = parameters.choice("requiressl", &[("0", false), ("1", true)])?;
-    Ok(if ssl.or(required) == Some(true) { mode.max(Mode::Require) } else { mode })
+    let ssl = parameters.choice("ssl", &[&SWITCHES[..], &MODES[..]].concat())?;
+    let required = parameters.choice("requiressl", &[("0", Mode::Disable), ("1", Mode::Require)])?;
+    let prisma = [("accept_invalid_certs", Mode::Disable), ("strict", Mode::VerifyFull)];
+    Ok([ssl, required, parameters.choice("sslaccept", &prisma)?].into_iter().flatten().fold(mode, Mode::max))
+}
+
+/// Returns libpq's name for the effective mode, if that requires TLS.
+pub(super) fn required_mode(parameters: &Parameters) -> Result<Option<&'static str>, StoreError> {
+    let mode = mode(parameters)?;
+    Ok(MODES.iter().find(|(_, named)| *named == mode && mode >= Mode::Require).map(|(name, _)| *name))
 }
 
 fn versions(parameters: &Parameters) -> Result<Vec<&'static SupportedProtocolVersion>, StoreError> {
@@ -249,9 +291,19 @@ fn read_key(file: &str) -> Result<PrivateKeyDer<'static>, StoreError> {
     key.ok_or_else(|| unreadable("sslkey", file, reason))
 }
 
+/// Returns whether a value is PEM text in place of a file's name. An SDK passes its authorities so, because a
+/// temporary file could be deleted or replaced.
+fn is_inline(file: &str) -> bool {
+    file.contains("-----BEGIN ")
+}
+
 /// Reads all entries of one type from a PEM file, at least one.
 fn read_pem<T: PemObject>(keyword: &str, file: &str) -> Result<Vec<T>, StoreError> {
-    let entries = T::pem_file_iter(file).and_then(Iterator::collect::<Result<Vec<T>, _>>);
+    let entries = if is_inline(file) {
+        T::pem_slice_iter(file.as_bytes()).collect()
+    } else {
+        T::pem_file_iter(file).and_then(Iterator::collect::<Result<Vec<T>, _>>)
+    };
     let entries = entries.map_err(|error| unreadable(keyword, file, error))?;
     if entries.is_empty() {
         return Err(unreadable(keyword, file, "it has no PEM entry of the expected type"));
@@ -260,6 +312,7 @@ fn read_pem<T: PemObject>(keyword: &str, file: &str) -> Result<Vec<T>, StoreErro
 }
 
 fn unreadable(keyword: &str, file: &str, reason: impl Display) -> StoreError {
+    let file = if is_inline(file) { "text" } else { file };
     invalid(&format!("{keyword} {file} cannot be read: {reason}"))
 }
 
@@ -281,6 +334,10 @@ mod tests {
             ("postgres://u@h/d?sslmode=verify-full&ssl=true", Mode::VerifyFull),
             ("sslmode=require requiressl=0", Mode::Require),
             ("requiressl=1", Mode::Require),
+            ("sslmode=no-verify ssl=false", Mode::Require),
+            ("postgresql+asyncpg://u@h/d?ssl=verify-ca", Mode::VerifyCa),
+            ("sslmode=require sslaccept=strict", Mode::VerifyFull),
+            ("sslmode=verify-full sslaccept=accept_invalid_certs ssl=1", Mode::VerifyFull),
         ] {
             assert_eq!(mode(&Parameters::parse(text).expect(text)).expect(text), expected, "{text}");
         }

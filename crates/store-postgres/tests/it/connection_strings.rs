@@ -49,7 +49,7 @@ const ISSUED: Table = &[
     ("postgres://socket@/postgres?host=$DIR&port=$PORT&sslmode=verify-ca", Connects),
     ("postgres://none@127.0.0.1:$SILENT/none?port=$PORT&user=tls&dbname=postgres", Connects),
     ("postgres://$ADDRESS/postgres?user=tls&application_name=a@b", Connects),
-    ("postgres://tls@$ADDRESS/postgres?pgbouncer=true", Fails("pgbouncer")),
+    ("postgres://tls@$ADDRESS/postgres?ssl_mode=require", Fails("ssl_mode")),
     ("hostaddr=127.0.0.1 port=$PORT dbname=postgres user=tls sslmode=require", Connects),
     ("$TCP user=tls client_encoding=LATIN1 sslcompression=0 krbsrvname=k replication=off sslsni=0", Connects),
     ("$TCP user=tls keepalives=1 keepalives_idle=9 keepalives_count=3 tcp_user_timeout=60000", Connects),

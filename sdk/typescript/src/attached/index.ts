@@ -27,7 +27,7 @@ export async function attach(options: ConnectOptions): Promise<Attachment> {
     throw attachFailed(messageOf(error))
   }
   const directory = await socketDirectory()
-  const store = await openStore(options, directory)
+  const store = await openStore(options)
   // This also checks the credentials, which using a running server would not.
   const survey = await store.survey()
 
@@ -60,7 +60,7 @@ export async function attach(options: ConnectOptions): Promise<Attachment> {
   return { server: supervisor, release }
 }
 
-async function openStore(options: ConnectOptions, directory: string): Promise<Store> {
+async function openStore(options: ConnectOptions): Promise<Store> {
   const { database, directDatabaseUrl, dataDir, databaseSchema = 'millpond' } = options
   if (database === undefined) return directoryStore(dataDir as string)
   if (dataDir !== undefined) {
@@ -70,5 +70,5 @@ async function openStore(options: ConnectOptions, directory: string): Promise<St
   }
   if (typeof databaseSchema !== 'string')
     throw invalidField('databaseSchema', databaseSchema, 'a schema name')
-  return postgresStore(await serverConfig(database, directDatabaseUrl), databaseSchema, directory)
+  return postgresStore(await serverConfig(database, directDatabaseUrl), databaseSchema)
 }

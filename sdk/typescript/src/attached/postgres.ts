@@ -3,9 +3,8 @@
  * mean in the application; the result is translated into the server's connection string.
  */
 
-import { createHash, randomUUID } from 'node:crypto'
-import { readFile, rename, writeFile } from 'node:fs/promises'
-import { join } from 'node:path'
+import { createHash } from 'node:crypto'
+import { readFile } from 'node:fs/promises'
 import { rootCertificates, type ConnectionOptions } from 'node:tls'
 import pg from 'pg'
 
@@ -15,7 +14,7 @@ import { SOCKET_NAME, socketName } from './host.js'
 import type { Store } from './store.js'
 
 /** A server that takes over needs no check: it gets the connections of the previous owner. */
-const CONNECTIONS_NEEDED = { owner: 14, forwarder: 3 }
+const CONNECTIONS_NEEDED = { owner: 6, forwarder: 3 }
 
 /** libpq keywords of a URL that are not among node-postgres's resolved settings. The server honours or rejects each. */
 const FORWARDED = [
@@ -73,7 +72,7 @@ interface Resolved {
   ssl: boolean | string | ConnectionOptions
 }
 
-export function postgresStore(config: pg.ClientConfig, schema: string, directory: string): Store {
+export function postgresStore(config: pg.ClientConfig, schema: string): Store {
   const resolved = (new pg.Client(config) as unknown as { connectionParameters: Resolved })
     .connectionParameters
   const forwarded = forwardedParameters(config.connectionString)
@@ -107,9 +106,7 @@ export function postgresStore(config: pg.ClientConfig, schema: string, directory
       storeRefused(`an earlier version of Millpond or an offline command must stop first, and ${reason}`),
 
     async settings(name) {
-      const sslrootcert = sslmode.startsWith('verify')
-        ? await writeAuthorities(resolved, directory, name)
-        : undefined
+      const sslrootcert = sslmode.startsWith('verify') ? await trustedAuthorities(resolved) : undefined
       const all = {
         ...forwarded,
         host,
@@ -163,18 +160,14 @@ function sslMode({ ssl, host }: Resolved, config: pg.ClientConfig, forwarded: Re
   return ssl.rejectUnauthorized === false ? 'require' : anyName ? 'verify-ca' : 'verify-full'
 }
 
-/** Writes the certificate authorities that Node trusts for this connection to a file, and returns its path. */
-async function writeAuthorities({ ssl }: Resolved, directory: string, name: string): Promise<string> {
+/** Returns the authorities that Node trusts for this connection. The server takes PEM text in place of a path. */
+async function trustedAuthorities({ ssl }: Resolved): Promise<string> {
   const own = typeof ssl === 'object' ? ssl.ca : undefined
   const extra = process.env.NODE_EXTRA_CA_CERTS
   // Node also ignores a file that it cannot read.
   const authorities = own
     ? [own].flat()
     : [...rootCertificates, extra ? await readFile(extra).catch(() => '') : '']
-  const path = join(directory, `${name}.pem`)
-  // Renamed into place because another process's server may be reading the file.
-  const draft = `${path}.${randomUUID()}`
-  await writeFile(draft, authorities.join('\n'))
-  await rename(draft, path)
-  return path
+  // Text around the certificates is skipped, but a connection string cannot hold a zero byte.
+  return `${authorities.join('\n')}\n`.replaceAll('\0', '')
 }
