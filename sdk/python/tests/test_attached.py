@@ -3,6 +3,7 @@ import shutil
 import signal
 import socket
 import struct
+import subprocess
 import sys
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
@@ -10,7 +11,7 @@ from pathlib import Path
 
 import psycopg
 import pytest
-from support import ROOT, WAIT, eventually, free_port, is_running, listens, request
+from support import ROOT, WAIT, Postgres, eventually, free_port, is_running, listens, request
 
 from millpond import Millpond, MillpondError
 from millpond._attached.stores import resolve
@@ -158,6 +159,39 @@ def test_a_server_that_cannot_start_says_why(postgres, monkeypatch):
     refused("mode 0700", data_dir="data")
     monkeypatch.setenv("AWS_LAMBDA_FUNCTION_NAME", "f")
     refused("serverless", data_dir="data")
+
+
+def test_authorities_are_found_where_libpq_finds_them(request, monkeypatch, tmp_path):
+    postgres = Postgres()
+    request.addfinalizer(postgres.remove)
+    data = Path(postgres.directory, "data")
+    for name in ("server", "other"):
+        command = f"openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -subj /CN={name}"
+        command += f" -addext subjectAltName=IP:127.0.0.1 -keyout data/{name}.key -out data/{name}.crt"
+        subprocess.run(command.split(), check=True, **postgres.account)
+    postgres.stop()
+    (data / "postgresql.auto.conf").write_text("ssl = on")
+    postgres.start()
+    monkeypatch.setenv("HOME", str(tmp_path))
+
+    def connect(query):
+        with Millpond(database=f"{postgres.url()}?{query}") as app:
+            app.job_queues()
+
+    def refused(query):
+        with pytest.raises(MillpondError, match="invalid peer certificate"):
+            connect(query)
+
+    refused("sslmode=verify-full")
+    monkeypatch.setenv("SSL_CERT_FILE", str(data / "server.crt"))
+    connect("sslmode=verify-full")
+    connect("sslrootcert=system")
+    os.mkdir(".postgresql")
+    shutil.copy(data / "other.crt", ".postgresql/root.crt")
+    refused("sslmode=require")
+    shutil.copy(data / "server.crt", ".postgresql/root.crt")
+    connect("sslmode=verify-ca")
+    refused(f"sslmode=verify-full&sslrootcert={data}/other.crt")
 
 
 @pytest.mark.parametrize(

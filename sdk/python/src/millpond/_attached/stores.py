@@ -60,6 +60,7 @@ def on_directory(data_dir: str | os.PathLike[str]) -> AttachedServer:
 
 def on_database(database: str | Mapping[str, object], schema: str) -> AttachedServer:
     keywords = resolve(database)
+    _add_certificates(keywords)
     port = keywords["port"]
     host = keywords.get("host") or keywords["hostaddr"]
     path = socket_path(host, int(port) if port.isdecimal() else port, keywords["dbname"], schema)
@@ -85,6 +86,24 @@ def resolve(database: str | Mapping[str, object]) -> dict[str, str]:
         local = "/var/run/postgresql"
         keywords["host"] = local if os.path.exists(f"{local}/.s.PGSQL.{port}") else "localhost"
     return keywords
+
+
+def _add_certificates(keywords: dict[str, str]) -> None:
+    """Adds the files that libpq finds by itself, and the server does not."""
+    directory = Path(os.path.expanduser("~/.postgresql"))
+    mode = keywords.get("sslmode")
+
+    def add(keyword: str, path: str | Path) -> None:
+        if os.path.isfile(path) and os.path.getsize(path):
+            keywords.setdefault(keyword, os.path.abspath(path))
+
+    # In a weaker mode, a failed check would only lead to an unencrypted connection.
+    if mode in ("require", "verify-ca", "verify-full"):
+        add("sslrootcert", directory / "root.crt")
+        if keywords.get("sslrootcert", "system") != "system":
+            add("sslcrl", directory / "root.crl")
+    if keywords.get("sslrootcert", "system" if mode == "verify-full" else None) == "system":
+        add("ssl_cert_file", os.environ.get("SSL_CERT_FILE", ""))
 
 
 def _parse(text: str) -> dict[str, str]:
