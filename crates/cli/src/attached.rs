@@ -1,35 +1,41 @@
 //! `millpond serve --attached`: a server that lives as long as its parent keeps stdin open and its store exists.
 //!
 //! Several processes may start one for the same socket at once. A lock file next to the socket elects one of
-//! them, and only the holder of the lock creates or removes the socket.
+//! them.
 
-use std::cell::Cell;
+// Explicit, because the `unflushed` example includes this file by its path.
+#[path = "attached/socket.rs"]
+mod socket;
+
+use std::cell::{OnceCell, RefCell};
 use std::ffi::OsString;
 use std::fmt::{self, Display};
-use std::fs::{self, DirBuilder, File, Permissions, TryLockError};
+use std::fs;
 use std::io::{self, BufRead as _, Read as _, Write as _};
-use std::mem::ManuallyDrop;
 use std::os::unix::ffi::{OsStrExt as _, OsStringExt as _};
-use std::os::unix::fs::{DirBuilderExt as _, FileTypeExt as _, MetadataExt as _, PermissionsExt as _};
 use std::os::unix::net::UnixStream;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, bail, ensure};
-use millpond_server::RawSettings;
 use millpond_server::config::{DEFAULT_SCHEMA, Database};
+use millpond_server::{Listener, RawSettings};
 use serde::{Deserialize, Serialize};
 use tokio::net::UnixListener;
-use tokio::sync::watch;
+use tokio::sync::{mpsc, watch};
+
+use self::socket::SocketFiles;
 
 /// The file in a data directory that holds the path of its attached server's socket.
 const SOCKET_FILE: &str = "attached-socket";
-/// The maximum length of the line of settings.
-const SETTINGS_BYTES_MAX: u64 = 64 << 10;
+/// The maximum length of the line of settings, which can hold all of Node's certificate authorities.
+const SETTINGS_BYTES_MAX: u64 = 4 << 20;
 /// How long to wait for the holder of the lock to listen or to exit.
 const LOCK_WAIT_MAX: Duration = Duration::from_secs(60);
 const LOCK_POLL: Duration = Duration::from_millis(10);
 const STORE_POLL: Duration = Duration::from_millis(250);
+/// How long deleted files stay missing. Creating them at once would fail a removal of their directory.
+const RESTORE_AFTER: Duration = Duration::from_secs(1);
 
 /// The settings on stdin, where other users cannot read the database password.
 #[derive(Deserialize)]
@@ -79,13 +85,11 @@ pub(crate) fn report_failure(error: anyhow::Error) -> anyhow::Error {
 
 /// The exclusive right to listen on a socket. Dropping it removes the socket.
 pub(crate) struct Attachment {
-    socket: PathBuf,
+    files: RefCell<SocketFiles>,
     /// Closed when stdin is.
     parent: watch::Receiver<()>,
-    /// Held until the process exits: a data directory's threads can hold its own lock that long, and the
-    /// next server would fail to open it.
-    lock: ManuallyDrop<File>,
-    is_released: Cell<bool>,
+    /// Moves the listener to a new socket.
+    replacements: OnceCell<mpsc::Sender<UnixListener>>,
 }
 
 impl Attachment {
@@ -94,87 +98,68 @@ impl Attachment {
     pub(crate) fn acquire(settings: &mut RawSettings) -> anyhow::Result<Option<Self>> {
         let socket = read_settings(settings)?;
         let parent = watch_stdin()?;
-        let directory = socket.parent().filter(|_| socket.is_absolute());
-        prepare_directory(
-            directory.with_context(|| format!("socket is {socket:?}, expected an absolute path"))?,
-        )?;
-
-        let path = socket.with_extension("lock");
-        let failed = || format!("cannot lock {}", path.display());
-        let lock = File::options().create(true).append(true).open(&path).with_context(failed)?;
+        let mut files = SocketFiles::new(socket)?;
         let begun = Instant::now();
-        loop {
-            match lock.try_lock() {
-                Ok(()) => {
-                    return Ok(Some(Self {
-                        socket,
-                        parent,
-                        lock: ManuallyDrop::new(lock),
-                        is_released: Cell::default(),
-                    }));
-                }
-                Err(TryLockError::Error(error)) => return Err(error).with_context(failed),
-                Err(TryLockError::WouldBlock) if UnixStream::connect(&socket).is_ok() => return Ok(None),
-                Err(TryLockError::WouldBlock) => std::thread::sleep(LOCK_POLL),
+        while !files.try_lock()? {
+            if UnixStream::connect(&files.path).is_ok() {
+                return Ok(None);
             }
+            std::thread::sleep(LOCK_POLL);
             ensure!(parent.has_changed().is_ok(), "stdin was closed");
             ensure!(
                 begun.elapsed() < LOCK_WAIT_MAX,
                 "the server that holds {} does not listen",
-                path.display()
+                files.lock_path().display()
             );
         }
+        Ok(Some(Self { files: RefCell::new(files), parent, replacements: OnceCell::new() }))
     }
 
-    pub(crate) fn listen(&self) -> anyhow::Result<UnixListener> {
-        let bind = || {
-            self.remove_socket()?;
-            let listener = UnixListener::bind(&self.socket)?;
-            fs::set_permissions(&self.socket, Permissions::from_mode(0o600))?;
-            io::Result::Ok(listener)
-        };
-        bind().with_context(|| format!("cannot listen on {}", self.socket.display()))
+    pub(crate) fn listen(&self) -> anyhow::Result<Listener> {
+        let (listener, replacements) = Listener::replaceable(self.files.borrow_mut().bind()?);
+        self.replacements.set(replacements).expect("a server listens once");
+        Ok(listener)
     }
 
     /// Writes the socket's path into a data directory, for [`socket_of`]. The file lasts as long as the result.
     pub(crate) fn record_in(&self, directory: &Path) -> SocketRecord {
         let path = directory.join(SOCKET_FILE);
-        if let Err(error) = fs::write(&path, self.socket.as_os_str().as_bytes()) {
+        if let Err(error) = fs::write(&path, self.files.borrow().path.as_os_str().as_bytes()) {
             tracing::warn!(%error, path = %path.display(), "cannot record the socket for `millpond dashboard`");
         }
         SocketRecord(path)
     }
 
     /// Waits until stdin closes or the store is removed. A server without a store has to leave the socket to one that
-    /// creates it again.
+    /// creates it again. Meanwhile, restores the socket if it is deleted.
     pub(crate) async fn detached(&self, is_removed: &dyn Fn() -> bool) {
         let mut parent = self.parent.clone();
+        let (mut missing_since, mut has_warned) = (None, false);
         // Nothing is ever sent, so `changed` returns only when the sender is dropped.
-        while tokio::time::timeout(STORE_POLL, parent.changed()).await.is_err() && !is_removed() {}
+        while tokio::time::timeout(STORE_POLL, parent.changed()).await.is_err() && !is_removed() {
+            if self.files.borrow().are_intact() {
+                (missing_since, has_warned) = (None, false);
+            } else if missing_since.get_or_insert_with(Instant::now).elapsed() >= RESTORE_AFTER
+                && let Err(error) = self.restore().await
+                && !std::mem::replace(&mut has_warned, true)
+            {
+                tracing::warn!(error = format!("{error:#}"), "cannot restore the deleted socket");
+            }
+        }
+    }
+
+    async fn restore(&self) -> anyhow::Result<()> {
+        let listener = self.files.borrow_mut().restore()?;
+        if let Some((listener, replacements)) = listener.zip(self.replacements.get()) {
+            replacements.send(listener).await?;
+            tracing::info!("bound the deleted socket again");
+        }
+        Ok(())
     }
 
     /// Leaves the socket to the next server while this one still drains, which only a shared store allows.
     pub(crate) fn release(&self) {
-        if let Err(error) = self.remove_socket().and_then(|()| self.lock.unlock()) {
-            tracing::warn!(%error, socket = %self.socket.display(), "cannot release the socket");
-        }
-        self.is_released.set(true);
-    }
-
-    /// Removes this server's socket, or the one that a crashed server left. Other kinds of files stay.
-    fn remove_socket(&self) -> io::Result<()> {
-        let is_socket = fs::symlink_metadata(&self.socket).is_ok_and(|found| found.file_type().is_socket());
-        if is_socket { fs::remove_file(&self.socket) } else { Ok(()) }
-    }
-}
-
-impl Drop for Attachment {
-    fn drop(&mut self) {
-        if !self.is_released.get()
-            && let Err(error) = self.remove_socket()
-        {
-            tracing::warn!(%error, socket = %self.socket.display(), "cannot remove the socket");
-        }
+        self.files.borrow_mut().release();
     }
 }
 
@@ -225,18 +210,4 @@ fn watch_stdin() -> anyhow::Result<watch::Receiver<()>> {
         .spawn(read)
         .context("cannot start a thread")?;
     Ok(receiver)
-}
-
-/// Creates the socket's directory and checks that no other user can connect to the socket or replace it.
-fn prepare_directory(directory: &Path) -> anyhow::Result<()> {
-    let shown = directory.display();
-    let created = DirBuilder::new().recursive(true).mode(0o700).create(directory);
-    let found = created.and_then(|()| fs::symlink_metadata(directory));
-    let found = found.with_context(|| format!("cannot create the socket directory {shown}"))?;
-    let user = rustix::process::geteuid().as_raw();
-    ensure!(
-        found.is_dir() && found.uid() == user && found.mode() & 0o777 == 0o700,
-        "the socket directory {shown} must be a directory, not a link, that user {user} owns with mode 0700"
-    );
-    Ok(())
 }

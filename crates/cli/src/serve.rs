@@ -126,7 +126,7 @@ pub(crate) async fn serve_until(
     let (location, is_removed) = (store.location.clone(), Arc::clone(&store.is_removed));
     let prepared = Prepared::new(&settings, store, clock).await?;
     let (listener, url) = match attachment {
-        Some(attachment) => (Listener::from(attachment.listen()?), format!("http://{}", settings.listen)),
+        Some(attachment) => (attachment.listen()?, format!("http://{}", settings.listen)),
         None => listen(&settings, tls).await.map(|(listener, _, url)| (listener, url))?,
     };
     let shutdown = Shutdown::default();

@@ -37,7 +37,8 @@ pub struct Listener {
 
 enum Socket {
     Tcp(TcpListener),
-    Unix(UnixListener),
+    /// With the listeners that replace it.
+    Unix(UnixListener, mpsc::Receiver<UnixListener>),
 }
 
 enum Stream {
@@ -46,13 +47,19 @@ enum Stream {
 }
 
 impl Socket {
-    async fn accept(&self) -> io::Result<Stream> {
+    async fn accept(&mut self) -> io::Result<Stream> {
         Ok(match self {
             Self::Tcp(listener) => {
                 let (stream, address) = listener.accept().await?;
                 Stream::Tcp((stream, Client::at(address.ip())))
             }
-            Self::Unix(listener) => Stream::Unix(listener.accept().await?.0),
+            Self::Unix(listener, replacements) => loop {
+                *listener = tokio::select! {
+                    biased;
+                    accepted = listener.accept() => break Stream::Unix(accepted?.0),
+                    Some(next) = replacements.recv() => next,
+                };
+            },
         })
     }
 }
@@ -62,6 +69,13 @@ impl Listener {
     #[must_use]
     pub fn new(tcp: TcpListener, tls: Option<Tls>) -> Self {
         Self { socket: Socket::Tcp(tcp), tls: tls.map(Arc::new) }
+    }
+
+    /// Creates a listener that moves to each socket sent on the returned channel. Open connections stay.
+    #[must_use]
+    pub fn replaceable(unix: UnixListener) -> (Self, mpsc::Sender<UnixListener>) {
+        let (sender, replacements) = mpsc::channel(1);
+        (Self { socket: Socket::Unix(unix, replacements), tls: None }, sender)
     }
 }
 
@@ -73,7 +87,7 @@ impl From<TcpListener> for Listener {
 
 impl From<UnixListener> for Listener {
     fn from(unix: UnixListener) -> Self {
-        Self { socket: Socket::Unix(unix), tls: None }
+        Self::replaceable(unix).0
     }
 }
 
@@ -86,7 +100,7 @@ pub async fn serve(
     shutdown: &Shutdown,
     stop: impl Future<Output = ()>,
 ) {
-    let Listener { socket: listener, tls } = listener.into();
+    let Listener { socket: mut listener, tls } = listener.into();
     let reloading = tls.clone().map(|tls| tokio::spawn(tls.watch()));
     let (alive, mut all_gone) = mpsc::channel::<()>(1);
     let mut stop = std::pin::pin!(stop);
