@@ -12,6 +12,7 @@
 mod audit;
 mod caller;
 mod failures;
+pub(crate) mod gate;
 pub(crate) mod guard;
 mod jwks;
 mod keys;

@@ -31,6 +31,7 @@ mod runtime_cache;
 mod shutdown;
 pub mod text;
 
+pub use access::gate::require_key;
 pub use access::guard::AllowedHosts;
 pub use access::{AUDIT_TARGET, AccessControl, OidcSettings};
 pub use app::{App, app};

@@ -5,6 +5,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use anyhow::ensure;
+use axum::Router;
 use millpond_server::{Dialer, Front, Listener, Settings, Shutdown, Transport, serve};
 use millpond_store::{Owner, ServerEntry, Servers, Standing};
 use tokio::net::UnixStream;
@@ -16,6 +17,7 @@ use crate::descriptors;
 pub(super) async fn serve_directory(
     settings: &Settings,
     directory: PathBuf,
+    router: impl FnOnce(&Arc<Front>) -> Router,
     listen: impl FnOnce(&str) -> anyhow::Result<Listener>,
     stop: impl Future<Output = ()>,
 ) -> anyhow::Result<()> {
@@ -33,7 +35,7 @@ pub(super) async fn serve_directory(
     let servers = Arc::new(Attached(location.clone()));
     let front = Front::new(servers, &settings.default_environment, transport, false, shutdown.watch());
     let connections = front.connections(descriptors::connections_that_fit(settings.max_connections));
-    serve(listen(&location)?, front.router(), &connections, &shutdown, stop).await;
+    serve(listen(&location)?, router(&front), &connections, &shutdown, stop).await;
     Ok(())
 }
 
