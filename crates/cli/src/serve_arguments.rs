@@ -63,6 +63,10 @@ pub(crate) struct ServeArguments {
     #[arg(long, env = "MILLPOND_TRUST_DATABASE_CLOCK")]
     trust_database_clock: bool,
 
+    /// Maximum connections to PostgreSQL, at least 6 [default: 14, or 6 for an attached server]
+    #[arg(long, env = "MILLPOND_MAX_DATABASE_CONNECTIONS", value_name = "COUNT")]
+    max_database_connections: Option<usize>,
+
     #[command(flatten)]
     pub(crate) logging: LogArguments,
 
@@ -275,6 +279,7 @@ impl ServeArguments {
             default_environment: self.default_environment,
             assume_restart: self.assume_restart,
             trust_database_clock: self.trust_database_clock,
+            max_database_connections: self.max_database_connections,
             max_connections: self.max_connections,
             clients: ClientLimits {
                 connections: self.max_client_connections,

@@ -5,6 +5,9 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use axum::Router;
+use axum::extract::Request;
+use axum::middleware::map_request;
 use millpond_server::config::Database;
 use millpond_server::{DRAIN_MAX, Dialer, Front, Listener, Settings, Shutdown, Transport, app, serve};
 use millpond_store::{Outage, Servers as _, Standing};
@@ -18,6 +21,10 @@ use crate::wiring::{IsRemoved, RelayedDatabase, Role};
 const RETRY_AFTER: Duration = Duration::from_secs(1);
 /// How long a dashboard leaves a free lease to an application that may be restarting.
 const DASHBOARD_WAIT: Duration = Duration::from_secs(3);
+/// How long a server leaves a free lease to a fitter one, which may fail to take it.
+const FITTER_WAIT: Duration = Duration::from_secs(3);
+/// The ends of the paths on which workers ask for work.
+const WORKER_PATHS: [&str; 3] = [":fetch", ":lease", "/workers:watch"];
 
 /// Why a server stopped.
 #[derive(PartialEq, Eq)]
@@ -31,6 +38,7 @@ pub(crate) enum Stopped {
 pub(crate) async fn serve_candidate(
     settings: &Settings,
     (database, role): (&Database, Role),
+    router: impl FnOnce(&Arc<Front>) -> Router,
     listen: impl FnOnce(&str) -> anyhow::Result<Listener>,
     stop: impl Future<Output = ()>,
 ) -> anyhow::Result<Stopped> {
@@ -44,17 +52,20 @@ pub(crate) async fn serve_candidate(
     });
     let (servers, environment) = (database.candidate.clone(), &settings.default_environment);
     let front = Front::new(servers, environment, Transport::Relay(dialer), false, shutdown.watch());
-    let mut server = Server { settings, role, database, front: Arc::clone(&front), owner: None };
+    let mut server =
+        Server { settings, role, database, front: Arc::clone(&front), owner: None, yielded_to: Vec::new() };
 
     let mut stopped = Stopped::AsRequested;
     let result = match server.start().await.and_then(|()| listen(&server.database.location)) {
         Ok(listener) => {
             let connections = front.connections(descriptors::connections_that_fit(settings.max_connections));
+            let router = noting_workers(router(&front), &server.database);
             let run = async {
                 stopped = server.run(stop).await;
+                server.database.candidate.withdraw();
                 server.step_down().await;
             };
-            serve(listener, front.router(), &connections, &shutdown, run).await;
+            serve(listener, router, &connections, &shutdown, run).await;
             Ok(stopped)
         }
         Err(error) => {
@@ -66,12 +77,24 @@ pub(crate) async fn serve_candidate(
     result
 }
 
+fn noting_workers(router: Router, database: &RelayedDatabase) -> Router {
+    let candidate = Arc::clone(&database.candidate);
+    router.layer(map_request(move |request: Request| {
+        if WORKER_PATHS.iter().any(|end| request.uri().path().ends_with(end)) {
+            candidate.note_worker();
+        }
+        std::future::ready(request)
+    }))
+}
+
 struct Server<'a> {
     settings: &'a Settings,
     role: Role,
     database: RelayedDatabase,
     front: Arc<Front>,
     owner: Option<Owner>,
+    /// The healthy servers that it has left the lease to since another last served. Trying them again would flap.
+    yielded_to: Vec<String>,
 }
 
 /// The services that run while this server holds the lease.
@@ -86,13 +109,19 @@ impl Server<'_> {
     /// Succeeds if this server can either forward or serve.
     async fn start(&mut self) -> anyhow::Result<()> {
         self.database.candidate.relay().refresh().await;
-        if self.database.candidate.can_forward() { Ok(()) } else { self.compete().await }
+        if !self.database.candidate.can_forward() {
+            self.compete().await?;
+        }
+        if let Some(obstacle) = self.database.candidate.obstacle().filter(|_| self.role == Role::Attached) {
+            let reason = &obstacle.context;
+            tracing::warn!(%reason, "this host cannot take over from the owner; give all hosts the same database role");
+        }
+        Ok(())
     }
 
     /// Takes and yields the lease until it is time to stop. Neither step is interrupted.
     async fn run(&mut self, stop: impl Future<Output = ()>) -> Stopped {
         let (candidate, mut stop) = (Arc::clone(&self.database.candidate), pin!(stop));
-        let wait = if self.role == Role::Dashboard { DASHBOARD_WAIT } else { Duration::ZERO };
         let (begun, mut outage, mut free_since) = (Instant::now(), Outage::default(), None);
         loop {
             tokio::select! {
@@ -107,9 +136,10 @@ impl Server<'_> {
                 tracing::info!("yielding the schema to another server");
                 self.step_down().await;
             }
+            self.yield_if_late().await;
             let is_free = self.owner.is_none() && candidate.should_take();
             free_since = is_free.then(|| free_since.unwrap_or_else(Instant::now));
-            if free_since.is_none_or(|since| since.elapsed() < wait) {
+            if free_since.is_none_or(|since| since.elapsed() < self.wait_for_others()) {
                 continue;
             }
             match self.compete().await {
@@ -124,12 +154,42 @@ impl Server<'_> {
         }
     }
 
+    fn wait_for_others(&self) -> Duration {
+        match self.role {
+            Role::Dashboard => DASHBOARD_WAIT,
+            _ if self.database.candidate.has_fitter_peer() => FITTER_WAIT,
+            _ => Duration::ZERO,
+        }
+    }
+
+    async fn yield_if_late(&mut self) {
+        let candidate = &self.database.candidate;
+        if self.owner.is_none() {
+            if matches!(candidate.owner(""), millpond_store::Owner::Other { .. }) {
+                self.yielded_to.clear();
+            }
+            return;
+        }
+        let relievers = candidate.relievers();
+        if relievers.iter().any(|id| !self.yielded_to.contains(id)) {
+            tracing::warn!(
+                "this host keeps running late, as when its CPU is throttled; yielding to a healthy host"
+            );
+            self.yielded_to.extend(relievers);
+            self.step_down().await;
+        }
+    }
+
     /// Tries to become the owner. Losing to a server that this one can forward to is no failure.
     async fn compete(&mut self) -> anyhow::Result<()> {
         let Err(error) = self.take_over().await else { return Ok(()) };
         self.database.release().await;
         self.database.candidate.relay().refresh().await;
-        if self.database.candidate.can_forward() { Ok(()) } else { Err(error) }
+        match &self.database.candidate {
+            candidate if candidate.can_forward() => Ok(()),
+            candidate if candidate.is_disk_full() => Err(anyhow::anyhow!("the database's disk is full")),
+            _ => Err(error),
+        }
     }
 
     async fn take_over(&mut self) -> anyhow::Result<()> {

@@ -69,13 +69,13 @@ pub(crate) async fn serve_attached(
     let listen = |_: &str| {
         let listener = attachment.listen()?;
         Status::Listening.report().context(CANNOT_ANNOUNCE)?;
-        Ok(listener.into())
+        Ok(listener)
     };
     let detached = async {
         attachment.detached(&|| false).await;
         attachment.release();
     };
-    serve_candidate(settings, (database, Role::Attached), listen, detached).await.map(drop)
+    serve_candidate(settings, (database, Role::Attached), Front::router, listen, detached).await.map(drop)
 }
 
 struct Server<'a> {

@@ -9,11 +9,15 @@ use millpond_runtime::clock::{Clock, Reading, SystemClock};
 use millpond_server::Settings;
 use millpond_server::config::Database;
 use millpond_store::{Backup, Snapshots, StoreError, StoreErrorKind, StoreFactory};
+pub(crate) use millpond_store_postgres::{
+    CONNECTIONS_MIN, Finding, PsqlConnection, Relay, RelayListener, Role, Verdict, declined_backup,
+    examine_database, unused_keywords,
+};
 use millpond_store_postgres::{
     Candidate, Member, PostgresFactory, PostgresSettings, PostgresSnapshots, database_of, with_password,
 };
-pub(crate) use millpond_store_postgres::{PsqlConnection, Relay, RelayListener, Role, declined_backup};
-use millpond_store_sqlite::{SqliteBackup, SqliteFactory, SqliteSettings, SqliteSnapshots};
+pub(crate) use millpond_store_sqlite::SqliteSettings;
+use millpond_store_sqlite::{SqliteBackup, SqliteFactory, SqliteSnapshots};
 
 /// A store and the clock that its environments use.
 pub(crate) struct Opened {
@@ -61,7 +65,7 @@ impl SharedDatabase {
             member.check_replication_is_visible()?;
         }
         Ok(Self {
-            member: Arc::new(member),
+            member: Arc::new(member.with_connections_max(settings.max_database_connections)),
             location: location(database)?,
             is_clock_trusted: settings.trust_database_clock,
         })
@@ -94,7 +98,7 @@ impl RelayedDatabase {
         let candidate =
             Candidate::new(&address(database)?, postgres_settings(database, settings.assume_restart), role)?;
         Ok(Self {
-            candidate: Arc::new(candidate),
+            candidate: Arc::new(candidate.with_connections_max(settings.max_database_connections)),
             location: location(database)?,
             is_clock_trusted: settings.trust_database_clock,
         })
@@ -113,11 +117,11 @@ impl RelayedDatabase {
     }
 }
 
-fn location(database: &Database) -> Result<String, StoreError> {
+pub(crate) fn location(database: &Database) -> Result<String, StoreError> {
     Ok(format!("schema {} of database {}", database.schema, database_of(&database.url)?))
 }
 
-fn postgres_settings(database: &Database, assume_restart: bool) -> PostgresSettings {
+pub(crate) fn postgres_settings(database: &Database, assume_restart: bool) -> PostgresSettings {
     PostgresSettings { schema: database.schema.clone(), assume_restart, ..PostgresSettings::default() }
 }
 
@@ -147,7 +151,7 @@ pub(crate) fn open_database(database: &Database) -> Result<PostgresFactory, Stor
 }
 
 /// Returns the connection settings, including a password from `PGPASSWORD` or the password file, as libpq does.
-fn address(database: &Database) -> Result<String, StoreError> {
+pub(crate) fn address(database: &Database) -> Result<String, StoreError> {
     let variable = |name: &str| std::env::var_os(name).filter(|value| !value.is_empty());
     let given = variable("PGPASSWORD").map(OsString::into_string).transpose();
     let given = given.map_err(|_| StoreError::new(StoreErrorKind::Unavailable, "PGPASSWORD is not UTF-8"))?;

@@ -73,6 +73,8 @@ pub struct RawSettings {
     pub assume_restart: bool,
     /// Whether to start from the database's clock even if this machine's contradicts it.
     pub trust_database_clock: bool,
+    /// The maximum number of connections to PostgreSQL. By default it depends on the kind of server.
+    pub max_database_connections: Option<usize>,
     /// The maximum number of open connections.
     pub max_connections: usize,
     /// Limits per client address.
@@ -174,6 +176,7 @@ impl Default for RawSettings {
             default_environment: DEFAULT_ENVIRONMENT.to_owned(),
             assume_restart: false,
             trust_database_clock: false,
+            max_database_connections: None,
             max_connections: CONNECTIONS,
             clients: ClientLimits::default(),
             metrics_queues: METRICS_QUEUES,
@@ -234,6 +237,8 @@ pub struct Settings {
     pub assume_restart: bool,
     /// Whether to start from the database's clock even if this machine's contradicts it.
     pub trust_database_clock: bool,
+    /// The maximum number of connections to PostgreSQL: 6 to 1,000.
+    pub max_database_connections: Option<usize>,
     /// The maximum number of open connections: 1 to [`CONNECTIONS_MAX`].
     pub max_connections: usize,
     /// Limits per client address.
@@ -350,6 +355,10 @@ impl RawSettings {
             default_environment,
             assume_restart: self.assume_restart,
             trust_database_clock: self.trust_database_clock,
+            max_database_connections: self
+                .max_database_connections
+                .map(check_database_connections)
+                .transpose()?,
             max_connections: check_range("max-connections", self.max_connections, 1, CONNECTIONS_MAX)?,
             clients: self.clients.check()?,
             metrics_queues: check_range("metrics-queues", self.metrics_queues, 0, METRICS_QUEUES_MAX)?,
@@ -376,6 +385,10 @@ fn parse_listen(text: &str) -> Result<SocketAddr, SettingsError> {
         Some(port) => Ok(SocketAddr::from((Ipv4Addr::LOCALHOST, port.parse().map_err(|_| refuse())?))),
         None => text.parse().map_err(|_| refuse()),
     }
+}
+
+fn check_database_connections(most: usize) -> Result<usize, SettingsError> {
+    check_range("max-database-connections", most, 6, 1_000)
 }
 
 fn check_range(name: &'static str, value: usize, least: usize, most: usize) -> Result<usize, SettingsError> {

@@ -142,14 +142,14 @@ impl Peers {
                             return Served::Elsewhere(envelope::refuse(
                                 &self.observer,
                                 &head,
-                                unanswered(&why),
+                                unanswered(&why, self.servers.is_disk_full()),
                             ));
                         }
                     }
                 }
                 _ => {}
             }
-            if Instant::now() >= deadline || self.shutdown.is_draining() {
+            if Instant::now() >= deadline || self.shutdown.is_draining() || self.servers.is_disk_full() {
                 let error = self.no_owner(&owner, cause.as_deref());
                 return Served::Elsewhere(envelope::refuse(
                     &self.observer,
@@ -197,6 +197,7 @@ impl Peers {
             _ if self.shutdown.is_draining() => {
                 return ApiError::new(ErrorCode::ShuttingDown, "the server is shutting down");
             }
+            _ if self.servers.is_disk_full() => return ApiError::new(ErrorCode::StorageFull, DISK_FULL),
             (Owner::Other { url, .. }, _) => (
                 self.unreachable,
                 format!(
@@ -212,6 +213,8 @@ impl Peers {
     }
 }
 
+const DISK_FULL: &str = "the database's disk is full, and even a read needs space there to reach the owner's host: \
+     enlarge the disk, or purge jobs from that host";
 pub(crate) const OTHER_VERSION: &str = "the schema belongs to another version of Millpond, and no server of that version is running: start one, or use that version here";
 pub(crate) const EXCLUDED: &str = "the store is held by a process that accepts no forwarded requests";
 
@@ -221,8 +224,8 @@ pub(crate) fn misdirected() -> ApiError {
     ApiError::retryable(ErrorCode::StorageUnavailable, detail.to_owned())
 }
 
-fn unanswered(cause: &str) -> ApiError {
+fn unanswered(cause: &str, is_disk_full: bool) -> ApiError {
     tracing::info!(cause, "a forwarded request got no response");
     let detail = "the request was forwarded to the environment's owner, which did not respond";
-    ApiError::retryable(ErrorCode::OutcomeUnknown, detail.to_owned())
+    ApiError::retryable(ErrorCode::OutcomeUnknown, if is_disk_full { DISK_FULL } else { detail }.to_owned())
 }

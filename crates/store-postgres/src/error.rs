@@ -54,6 +54,11 @@ pub(crate) fn is_damage(error: &StoreError) -> bool {
     error.source.as_ref().is_some_and(|source| source.to_string().ends_with("(SQLSTATE XX001)"))
 }
 
+/// Returns whether a connection was refused at the limit of the server, the database or the role.
+pub(crate) fn is_too_many_connections(error: &StoreError) -> bool {
+    error.source.as_ref().is_some_and(|source| source.to_string().contains("(SQLSTATE 53300)"))
+}
+
 /// Returns whether PostgreSQL itself rejected the statement, which proves that nothing was committed. An
 /// error that ends the connection, or comes from a pooler that lost its server, leaves the outcome unknown.
 pub(crate) fn is_refusal(error: &Error) -> bool {

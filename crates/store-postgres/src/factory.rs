@@ -19,6 +19,7 @@ use crate::member::SharedRoster;
 use crate::ownership::Ownership;
 use crate::pool::Pool;
 use crate::presence::{self, Busy, Presence};
+use crate::relay::RelayVacuum;
 use crate::row::{self, get, unsigned};
 use crate::session::Session;
 use crate::settings::PostgresSettings;
@@ -87,24 +88,38 @@ impl PostgresFactory {
     /// `Unavailable` if the database is unreachable or read-only, or another server owns the schema;
     /// `Corrupt` if PostgreSQL is too old or the schema is from a newer version of Millpond.
     pub fn open(url: &str, settings: PostgresSettings) -> Result<Self, StoreError> {
-        Ok(Self::open_as(url, settings, presence::new_id(), None)??)
+        Ok(Self::open_as(
+            Self::checked_pool(url, settings, presence::new_id())?,
+            RelayVacuum::default(),
+            None,
+        )??)
+    }
+
+    /// Returns a pool whose connections are not shared by a pooler.
+    pub(crate) fn checked_pool(
+        url: &str,
+        settings: PostgresSettings,
+        server_id: String,
+    ) -> Result<Pool, StoreError> {
+        let target = Target::parse(url)?;
+        check_schema_name(&settings.schema)?;
+        let pool = Pool::new(target, settings, server_id);
+        pooling::check_own_connections(&pool)?;
+        Ok(pool)
     }
 
     /// With `sharing`, the advertised URL and the roster, the lease is shared as soon as the schema is migrated.
     pub(crate) fn open_as(
-        url: &str,
-        settings: PostgresSettings,
-        server_id: String,
+        pool: Pool,
+        relay_vacuum: RelayVacuum,
         sharing: Option<(&str, Arc<SharedRoster>)>,
     ) -> Result<Result<Self, Busy>, StoreError> {
-        let target = Target::parse(url)?;
-        check_schema_name(&settings.schema)?;
-        let pool = Arc::new(Pool::new(target, settings, server_id));
-        pooling::check_own_connections(&pool)?;
+        let pool = Arc::new(pool);
         let session = pool.take()?;
         schema::prepare(&session, &pool.settings().schema)?;
         let (advertised, roster) = sharing.unzip();
         let is_behind = schema::is_behind(&session, &pool.settings().schema)?;
+        pool.give(session);
         let presence = match Presence::take(&pool, advertised.filter(|_| !is_behind))? {
             Ok(presence) => presence,
             Err(busy) => return Ok(Err(busy)),
@@ -125,13 +140,16 @@ impl PostgresFactory {
             upkeep: Arc::default(),
             vacuuming: None,
         };
-        let migrating = is_behind.then(|| shared.pool.connect_for(schema::STATEMENT_TIMEOUT)).transpose()?;
-        schema::migrate(migrating.as_ref().unwrap_or(&session), &shared.pool.settings().schema)?;
-        shared.pool.give(session);
+        let timeout =
+            if is_behind { schema::STATEMENT_TIMEOUT } else { shared.pool.settings().answer_timeout };
+        shared
+            .pool
+            .with_timeout(timeout, |session| schema::migrate(session, &shared.pool.settings().schema))?;
         if let Some(url) = advertised {
             shared.presence.share(&shared.pool, url)?;
         }
-        shared.vacuuming = Some(shared.upkeep.start(Arc::clone(&shared.pool), shared.ownership.clone())?);
+        shared.vacuuming =
+            Some(shared.upkeep.start(Arc::clone(&shared.pool), shared.ownership.clone(), relay_vacuum)?);
         Ok(Ok(Self { shared: Arc::new(shared) }))
     }
 
@@ -418,7 +436,7 @@ fn not_held() -> StoreError {
     StoreError::new(StoreErrorKind::Unavailable, what)
 }
 
-fn check_schema_name(name: &str) -> Result<(), StoreError> {
+pub(crate) fn check_schema_name(name: &str) -> Result<(), StoreError> {
     let fits = (1..=63).contains(&name.len()) && !name.starts_with("pg_") && !name.contains('\0');
     if fits && name != "information_schema" {
         return Ok(());

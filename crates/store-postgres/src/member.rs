@@ -18,9 +18,9 @@ use millpond_store::{Owner, ServerEntry, Servers, Standing, StoreError, StoreErr
 
 use crate::connection::Target;
 use crate::factory::{FactoryState, PostgresFactory};
-use crate::pool::Pool;
+use crate::pool::{CONNECTIONS_DEFAULT, CONNECTIONS_MIN, Pool};
 use crate::presence::{self, RENEWAL_TIMEOUT};
-use crate::relay::{Relay, Role};
+use crate::relay::{Relay, RelayVacuum, Role};
 use crate::settings::PostgresSettings;
 pub(crate) use roster::SharedRoster;
 
@@ -29,6 +29,8 @@ pub(crate) use roster::SharedRoster;
 #[derive(Debug)]
 pub struct Member {
     shared: Arc<Shared>,
+    connections_max: usize,
+    relay_vacuum: RelayVacuum,
     /// Dropping the sender ends the thread.
     watching: OnceLock<(mpsc::Sender<()>, JoinHandle<()>)>,
 }
@@ -61,7 +63,19 @@ impl Member {
             synchronous_standbys: Mutex::default(),
             needs_migration: Mutex::default(),
         };
-        Ok(Self { shared: Arc::new(shared), watching: OnceLock::new() })
+        Ok(Self {
+            shared: Arc::new(shared),
+            connections_max: CONNECTIONS_DEFAULT,
+            relay_vacuum: RelayVacuum::default(),
+            watching: OnceLock::new(),
+        })
+    }
+
+    /// Sets the most database connections that it has, at least 6. Default: 14.
+    #[must_use]
+    pub fn with_connections_max(mut self, most: Option<usize>) -> Self {
+        self.connections_max = most.unwrap_or(self.connections_max).max(CONNECTIONS_MIN);
+        self
     }
 
     /// Joins the schema as the server at `url`, or returns `None` if it has to wait for other processes to stop.
@@ -74,7 +88,10 @@ impl Member {
         let Shared { pool, database_url, roster, factory, .. } = &*self.shared;
         if factory.get().is_none() {
             let (settings, id) = (pool.settings().clone(), pool.server_id().to_owned());
-            match PostgresFactory::open_as(database_url, settings, id, Some((url, Arc::clone(roster))))? {
+            // The relay and the roster have one each.
+            let own =
+                PostgresFactory::checked_pool(database_url, settings, id)?.within(self.connections_max - 2);
+            match PostgresFactory::open_as(own, self.relay_vacuum.clone(), Some((url, Arc::clone(roster))))? {
                 Ok(opened) => drop(factory.set(opened)),
                 Err(busy) if busy.is_unreachable => return Err(busy.into()),
                 Err(_) => {}
@@ -99,7 +116,13 @@ impl Member {
     /// No key can be generated.
     pub fn start_relay(&self) -> Result<Relay, StoreError> {
         let Shared { pool, database_url, .. } = &*self.shared;
-        Relay::start(database_url, pool.settings().clone(), pool.server_id(), Role::Serve)
+        Relay::start(
+            database_url,
+            pool.settings().clone(),
+            pool.server_id(),
+            Role::Serve,
+            self.relay_vacuum.clone(),
+        )
     }
 
     /// Releases the ownership lease permanently. Blocks.

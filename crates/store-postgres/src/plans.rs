@@ -66,8 +66,7 @@ const STATEMENTS: &[&str] = &[
     external::STORE_REACH,
     sweep::MARK,
     sweep::REMOVE,
-    watcher::ENDED,
-    watcher::NEW,
+    watcher::POLL,
     watcher::WAITING,
 ];
 

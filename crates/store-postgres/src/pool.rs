@@ -1,11 +1,16 @@
-//! A pool of idle connections. Its size never exceeds the peak number of threads using it.
+//! A bounded pool of connections, which threads get in the order in which they ask.
+//!
+//! Invariant: a thread holds at most one pooled connection, so waiting for one cannot deadlock.
 
-use std::sync::{Mutex, MutexGuard, PoisonError};
-use std::time::Duration;
+use std::collections::VecDeque;
+use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError, Weak};
+use std::thread::ThreadId;
+use std::time::{Duration, Instant};
 
 use millpond_store::{StoreError, StoreErrorKind};
 
 use crate::connection::Target;
+use crate::error::is_too_many_connections;
 use crate::row::get;
 use crate::session::{Session, preparation};
 use crate::settings::PostgresSettings;
@@ -13,19 +18,65 @@ use crate::settings::PostgresSettings;
 /// The first key of the advisory lock that marks a server's connections: `mlpd` in ASCII.
 const LOCK_CLASS: i32 = 0x6d6c_7064;
 
+/// The fewest connections with which a server can own a schema, and the default of an attached one.
+pub const CONNECTIONS_MIN: usize = 6;
+/// The default of a separate server, with which none of its threads waits for a connection.
+pub(crate) const CONNECTIONS_DEFAULT: usize = 14;
+/// The lease's renewals and the watcher each keep a connection outside the pool.
+const DEDICATED: usize = 2;
+/// How long the pool makes do with what it has after the database has refused a further connection.
+const REFUSED_FOR: Duration = Duration::from_secs(5);
+
 /// The connection pool.
 #[derive(Debug)]
 pub(crate) struct Pool {
     target: Target,
     settings: PostgresSettings,
     server_id: String,
-    free: Mutex<Free>,
+    limit: usize,
+    shared: Arc<Shared>,
 }
 
-/// The idle connections, all from one generation.
 #[derive(Debug, Default)]
-struct Free {
-    sessions: Vec<Session>,
+struct Shared {
+    state: Mutex<State>,
+    changed: Condvar,
+}
+
+impl Shared {
+    fn lock(&self) -> MutexGuard<'_, State> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// A connection's share of the limit. It must not be dropped while the pool is locked.
+pub(crate) struct Permit {
+    shared: Weak<Shared>,
+    generation: u64,
+}
+
+impl Drop for Permit {
+    fn drop(&mut self) {
+        if let Some(shared) = self.shared.upgrade() {
+            shared.lock().open -= 1;
+            shared.changed.notify_all();
+        }
+    }
+}
+
+enum Turn {
+    Idle(Box<Session>),
+    Connect(Permit),
+}
+
+#[derive(Debug, Default)]
+struct State {
+    /// All are from the current generation.
+    idle: Vec<Session>,
+    /// The connections that are idle, in use or being opened.
+    open: usize,
+    waiting: VecDeque<ThreadId>,
+    refused_at: Option<Instant>,
     /// Incremented whenever the idle connections are discarded. Connections from an earlier generation are
     /// not reused.
     generation: u64,
@@ -34,7 +85,12 @@ struct Free {
 impl Pool {
     pub(crate) fn new(target: Target, settings: PostgresSettings, server_id: String) -> Self {
         let target = target.for_writing();
-        Self { target, settings, server_id, free: Mutex::default() }
+        Self { target, settings, server_id, limit: usize::MAX, shared: Arc::default() }
+    }
+
+    /// Limits the connections of a factory, which include two outside the pool.
+    pub(crate) fn within(self, connections: usize) -> Self {
+        Self { limit: connections - DEDICATED, ..self }
     }
 
     pub(crate) fn settings(&self) -> &PostgresSettings {
@@ -45,16 +101,66 @@ impl Pool {
         &self.server_id
     }
 
-    /// Returns an idle connection, or a new one.
+    /// Returns an idle connection or a new one, or at the limit waits for one.
     pub(crate) fn take(&self) -> Result<Session, StoreError> {
-        let free = self.lock_free().sessions.pop();
-        match free.filter(|session| !session.is_closed()) {
-            Some(session) => Ok(session),
-            None => self.connect(),
+        let deadline = Instant::now() + self.settings.answer_timeout;
+        loop {
+            let permit = match self.wait_for_turn(deadline)? {
+                Turn::Idle(session) if session.is_closed() => continue,
+                Turn::Idle(session) => return Ok(*session),
+                Turn::Connect(permit) => permit,
+            };
+            match self.connect() {
+                Ok(mut session) => {
+                    session.permit = Some(permit);
+                    return Ok(session);
+                }
+                Err(error) if is_too_many_connections(&error) && self.shared.lock().open > 1 => {
+                    self.shared.lock().refused_at = Some(Instant::now());
+                }
+                Err(error) => return Err(error),
+            }
         }
     }
 
-    /// Opens a connection. A standby is rejected, because its data may be stale.
+    fn wait_for_turn(&self, deadline: Instant) -> Result<Turn, StoreError> {
+        let (mut state, own) = (self.shared.lock(), std::thread::current().id());
+        state.waiting.push_back(own);
+        let must_wait = |state: &mut State| {
+            let limit =
+                if state.refused_at.is_some_and(|at| at.elapsed() < REFUSED_FOR) { 1 } else { self.limit };
+            state.waiting.front() != Some(&own) || (state.idle.is_empty() && state.open >= limit)
+        };
+        let waited = self.shared.changed.wait_timeout_while(
+            state,
+            deadline.saturating_duration_since(Instant::now()),
+            must_wait,
+        );
+        let (mut state, waited) = waited.unwrap_or_else(PoisonError::into_inner);
+        state.waiting.retain(|thread| *thread != own);
+        self.wake_waiting(&state);
+        if waited.timed_out() {
+            let what = "all database connections are busy: raise MILLPOND_MAX_DATABASE_CONNECTIONS";
+            return Err(StoreError::new(StoreErrorKind::Unavailable, what));
+        }
+        Ok(state
+            .idle
+            .pop()
+            .map_or_else(|| Turn::Connect(self.permit(&mut state)), |idle| Turn::Idle(Box::new(idle))))
+    }
+
+    fn permit(&self, state: &mut State) -> Permit {
+        state.open += 1;
+        Permit { shared: Arc::downgrade(&self.shared), generation: state.generation }
+    }
+
+    fn wake_waiting(&self, state: &State) {
+        if !state.waiting.is_empty() {
+            self.shared.changed.notify_all();
+        }
+    }
+
+    /// Opens a connection outside the pool. A standby is rejected, because its data may be stale.
     pub(crate) fn connect(&self) -> Result<Session, StoreError> {
         self.connect_for(self.settings.answer_timeout)
     }
@@ -66,9 +172,8 @@ impl Pool {
 
     /// Returns a new connection on which nothing has been changed.
     pub(crate) fn connect_unprepared(&self, answer_timeout: Duration) -> Result<Session, StoreError> {
-        let generation = self.lock_free().generation;
         let settings = PostgresSettings { answer_timeout, ..self.settings.clone() };
-        Ok(Session::connect(&self.target, &settings)?.of_generation(generation))
+        Session::connect(&self.target, &settings)
     }
 
     /// Applies the session settings, and refuses a standby.
@@ -98,22 +203,42 @@ impl Pool {
 
     /// Returns a healthy connection to the pool.
     pub(crate) fn give(&self, session: Session) {
-        let mut free = self.lock_free();
-        if session.generation() == free.generation {
-            free.sessions.push(session);
+        let mut state = self.shared.lock();
+        if session.permit.as_ref().is_some_and(|permit| permit.generation == state.generation) {
+            state.idle.push(session);
+            self.wake_waiting(&state);
         }
+        drop(state);
+    }
+
+    /// Adds a connection from outside to a pool that is still empty.
+    pub(crate) fn adopt(&self, mut session: Session) {
+        session.permit = Some(self.permit(&mut self.shared.lock()));
+        self.give(session);
     }
 
     /// Discards the idle connections, and those in use once they are returned. After one fails, the server
     /// that they all share may be gone.
     pub(crate) fn discard_idle(&self) {
-        let mut free = self.lock_free();
-        free.generation += 1;
-        free.sessions.clear();
+        let mut state = self.shared.lock();
+        state.generation += 1;
+        let idle = std::mem::take(&mut state.idle);
+        drop(state);
+        drop(idle);
     }
 
-    fn lock_free(&self) -> MutexGuard<'_, Free> {
-        self.free.lock().unwrap_or_else(PoisonError::into_inner)
+    /// Runs work once, with another statement timeout. After an error, its connection is closed.
+    pub(crate) fn with_timeout(
+        &self,
+        timeout: Duration,
+        work: impl FnOnce(&Session) -> Result<(), StoreError>,
+    ) -> Result<(), StoreError> {
+        let mut session = self.take()?;
+        session.set_timeout(timeout);
+        work(&session)?;
+        session.set_timeout(self.settings.answer_timeout);
+        self.give(session);
+        Ok(())
     }
 
     /// Runs read-only or idempotent work. Retries once on a new connection if the idle one turns out to be broken.
@@ -126,7 +251,7 @@ impl Pool {
             Err(error) if error.kind == StoreErrorKind::Unavailable => {
                 drop(session);
                 self.discard_idle();
-                session = self.connect()?;
+                session = self.take()?;
                 work(&mut session)
             }
             result => result,

@@ -27,7 +27,7 @@ pub(crate) fn check_own_connections(pool: &Pool) -> Result<(), StoreError> {
     let two = pool.connect_unprepared(pool.settings().connect_timeout);
     let two = two.and_then(|two| process_of(&two).map(|_| two)).map_err(|error| {
         let what =
-            "cannot open a second connection: the server needs about 14 (check the pooler's pool_size)";
+            "cannot open a second connection: the server needs at least 6 (check the pooler's pool_size)";
         StoreError::new(error.kind, what).with_source(error)
     })?;
     let context = "comparing connections";
@@ -42,7 +42,7 @@ pub(crate) fn check_own_connections(pool: &Pool) -> Result<(), StoreError> {
             return Err(StoreError::new(StoreErrorKind::Unavailable, what));
         }
     }
-    pool.give(pool.prepare(one)?);
+    pool.adopt(pool.prepare(one)?);
     Ok(())
 }
 

@@ -19,7 +19,7 @@
 //! If the schema is dropped, the lease ends with it. Only a server that starts creates the schema again.
 
 mod acquire;
-mod clock;
+pub(crate) mod clock;
 mod memory;
 mod rows;
 

@@ -2,10 +2,10 @@
 //!
 //! | Module | Purpose |
 //! | --- | --- |
-//! | `driver` | The task that owns the database connection and renews this server's registration |
+//! | `driver`, `term`, `pipeline` | The task that owns the database connection and renews this server's registration |
 //! | `connections`, `frames` | Numbering frames; writing, reading and vacuuming them |
 //! | `stream`, `tls` | One end of a connection, and its encryption |
-//! | `registry` | The running servers, and which of them should hold the ownership lease |
+//! | `registry`, `stalls` | The running servers, and which of them should hold the ownership lease |
 //! | `candidate` | A server that forwards through the relay until it is its turn to hold that lease |
 //!
 //! Invariants:
@@ -16,13 +16,17 @@ mod candidate;
 mod connections;
 mod driver;
 mod frames;
+mod pipeline;
 mod registry;
+mod stalls;
 mod stream;
+mod term;
 mod tls;
 
 use std::io;
-use std::sync::atomic::AtomicBool;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::{Duration, Instant};
 
 use millpond_store::{Standing, StoreError, StoreErrorKind};
 use ring::rand::SystemRandom;
@@ -32,10 +36,18 @@ use tokio::sync::{mpsc, oneshot, watch};
 use crate::connection::Target;
 use crate::settings::PostgresSettings;
 pub use candidate::Candidate;
-use registry::Registry;
+pub(crate) use frames::RelayVacuum;
 pub use registry::Role;
+use registry::{Fitness, Registry};
+use stalls::Stalls;
 use stream::Stream;
 use tls::Key;
+
+/// How long a host counts as having workers after a fetch or a watch. It exceeds the longest poll.
+const WORKERS_FOR: Duration = Duration::from_secs(60);
+/// How long the disk counts as full after an error has said so, unless a write succeeds.
+const FULL_FOR: Duration = Duration::from_secs(5);
+const FULL_LOG_EVERY: Duration = Duration::from_secs(60);
 
 /// A server's end of the relay. Clones share it.
 #[derive(Clone)]
@@ -55,6 +67,43 @@ struct Shared {
     listener: Mutex<Option<mpsc::UnboundedSender<Stream>>>,
     /// The tables existed and no longer do.
     is_dropped: AtomicBool,
+    vacuum: RelayVacuum,
+    stalls: Arc<Mutex<Stalls>>,
+    /// When a worker on this host last asked for work.
+    worked_at: Mutex<Option<Instant>>,
+    /// It is stopping, or could not take over, so no other server should wait for it.
+    has_withdrawn: AtomicBool,
+    full_at: Mutex<Option<Instant>>,
+    /// When a full disk was last logged.
+    full_logged_at: Mutex<Option<Instant>>,
+}
+
+impl Shared {
+    fn fitness(&self) -> Fitness {
+        if self.has_withdrawn.load(Ordering::Acquire) {
+            return Fitness::default();
+        }
+        Fitness {
+            is_late: lock(&self.stalls).is_late(),
+            has_workers: Some(is_within(&self.worked_at, WORKERS_FOR)),
+        }
+    }
+
+    fn note_if_full(&self, error: &StoreError) {
+        if error.kind != StoreErrorKind::Full {
+            return;
+        }
+        *lock(&self.full_at) = Some(Instant::now());
+        self.vacuum.request();
+        if !is_within(&self.full_logged_at, FULL_LOG_EVERY) {
+            *lock(&self.full_logged_at) = Some(Instant::now());
+            tracing::error!(%error, "the database's disk is full, so hosts cannot forward requests or take over");
+        }
+    }
+}
+
+fn is_within(time: &Mutex<Option<Instant>>, age: Duration) -> bool {
+    lock(time).is_some_and(|time| time.elapsed() < age)
 }
 
 /// A request to the driver. They are carried out in order, and dropped while it has no database connection.
@@ -89,6 +138,7 @@ impl Relay {
         settings: PostgresSettings,
         id: &str,
         role: Role,
+        vacuum: RelayVacuum,
     ) -> Result<Self, StoreError> {
         let shared = Arc::new(Shared {
             id: id.to_owned(),
@@ -99,6 +149,12 @@ impl Relay {
             registry: watch::Sender::default(),
             listener: Mutex::default(),
             is_dropped: AtomicBool::default(),
+            vacuum,
+            stalls: Stalls::measure()?,
+            worked_at: Mutex::default(),
+            has_withdrawn: AtomicBool::default(),
+            full_at: Mutex::default(),
+            full_logged_at: Mutex::default(),
         });
         let (commands, received) = mpsc::unbounded_channel();
         tokio::spawn(driver::run(Arc::clone(&shared), commands.downgrade(), received));

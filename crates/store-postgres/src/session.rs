@@ -11,6 +11,7 @@ use std::time::Duration;
 use futures_util::future::{poll_fn, try_join_all};
 use millpond_store::{StoreError, StoreErrorKind};
 use tokio::runtime::{Builder, Handle, Runtime};
+use tokio::sync::Notify;
 use tokio::time::timeout;
 use tokio_postgres::error::Severity;
 use tokio_postgres::types::ToSql;
@@ -18,6 +19,7 @@ use tokio_postgres::{AsyncMessage, Client, Error, Row, Statement, ToStatement};
 
 use crate::connection::Target;
 use crate::error::before_commit;
+use crate::pool::Permit;
 use crate::settings::PostgresSettings;
 
 /// The parameters of a statement.
@@ -28,8 +30,8 @@ pub(crate) type Values<'a> = &'a [&'a (dyn ToSql + Sync)];
 pub(crate) struct AsyncMessages {
     /// Whether PostgreSQL warned that a commit may not have reached its synchronous standbys.
     warned: AtomicBool,
-    /// Whether a notification arrived.
-    notified: AtomicBool,
+    /// Woken by a notification, and by the end of the connection.
+    notified: Notify,
 }
 
 /// One connection, with the statements that it has prepared.
@@ -39,10 +41,10 @@ pub(crate) struct Session {
     statements: HashMap<&'static str, Statement>,
     async_messages: Arc<AsyncMessages>,
     answer_timeout: Duration,
-    /// The pool generation that it belongs to.
-    generation: u64,
     /// `None` only while the session is being dropped.
     runtime: Option<Runtime>,
+    /// Its share of a pool's limit. Declared last, so that the connection closes before another can open.
+    pub(crate) permit: Option<Permit>,
 }
 
 impl Drop for Session {
@@ -78,16 +80,11 @@ impl Session {
         };
         let (statements, runtime) = (HashMap::new(), Some(runtime));
         let answer_timeout = settings.answer_timeout;
-        Ok(Self { client, statements, async_messages, answer_timeout, generation: 0, runtime })
+        Ok(Self { client, statements, async_messages, answer_timeout, runtime, permit: None })
     }
 
-    pub(crate) fn of_generation(mut self, generation: u64) -> Self {
-        self.generation = generation;
-        self
-    }
-
-    pub(crate) fn generation(&self) -> u64 {
-        self.generation
+    pub(crate) fn set_timeout(&mut self, answer_timeout: Duration) {
+        self.answer_timeout = answer_timeout;
     }
 
     /// Runs statements that return no rows.
@@ -151,32 +148,20 @@ impl Session {
         self.async_messages.warned.swap(false, Ordering::Relaxed)
     }
 
-    /// Returns whether a notification has arrived since the last call.
-    pub(crate) fn take_notification(&self) -> bool {
-        self.async_messages.notified.swap(false, Ordering::Relaxed)
-    }
-
     /// Returns whether the connection is known to be closed.
     pub(crate) fn is_closed(&self) -> bool {
         self.client.is_closed()
     }
 
-    /// Waits up to `most` for a notification.
+    /// Waits up to `most` for a notification, unless one has arrived since the last call.
     pub(crate) fn await_notification(&self, most: Duration) {
-        let came = async {
-            while !self.async_messages.notified.load(Ordering::Relaxed) && !self.client.is_closed() {
-                tokio::time::sleep(NOTIFICATION_POLL_EVERY.min(most)).await;
-            }
-        };
         // The caller polls after a notification and after a timeout alike.
         if let Some(runtime) = &self.runtime {
-            let _: Result<(), _> = block_on(runtime, async { timeout(most, came).await });
+            let _: Result<(), _> =
+                block_on(runtime, async { timeout(most, self.async_messages.notified.notified()).await });
         }
     }
 }
-
-/// How often a waiting thread checks whether the driver has received a notification.
-const NOTIFICATION_POLL_EVERY: Duration = Duration::from_millis(2);
 
 /// Runs `work` to its end. Its type is erased, so that the scheduler is compiled once and not for each query.
 fn block_on<T: Send>(runtime: &Runtime, work: impl Future<Output = T> + Send) -> T {
@@ -205,7 +190,7 @@ async fn connect(
     let drive = async move {
         while let Some(Ok(message)) = poll_fn(|context| connection.poll_message(context)).await {
             match message {
-                AsyncMessage::Notification(_) => async_messages.notified.store(true, Ordering::Relaxed),
+                AsyncMessage::Notification(_) => async_messages.notified.notify_one(),
                 AsyncMessage::Notice(notice) if notice.parsed_severity() == Some(Severity::Warning) => {
                     tracing::warn!(message = notice.message(), "database warning");
                     // Other warnings, such as those about transaction ID wraparound, do not concern the commit.
@@ -220,6 +205,7 @@ async fn connect(
                 _ => {}
             }
         }
+        async_messages.notified.notify_one();
     };
     tokio::spawn(drive);
     Ok(client)

@@ -108,7 +108,7 @@ impl Store for PostgresStore {
         self.check_hold()?;
         // The idle connections may lead to a server that is gone.
         self.shared.pool.discard_idle();
-        let session = self.shared.pool.connect()?;
+        let session = self.shared.pool.take()?;
         let was_sent = std::mem::replace(&mut self.claim_sent, true);
         let resolution = claim_number(&session, self.environment, self.epoch, commit)?;
         self.shared.pool.give(session);

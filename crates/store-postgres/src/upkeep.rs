@@ -13,7 +13,7 @@
 //! Truncating a table locks it, so those vacuums leave files at their size. After many removals, the first second without
 //! a commit is used for one that returns the empty end of each large table to the file system.
 
-mod blockers;
+pub(crate) mod blockers;
 
 use std::collections::HashMap;
 use std::sync::atomic::{AtomicBool, AtomicI32, AtomicU64, Ordering};
@@ -26,6 +26,7 @@ use millpond_store::{StoreError, StoreErrorKind, VacuumBlocker};
 
 use crate::ownership::Ownership;
 use crate::pool::Pool;
+use crate::relay::RelayVacuum;
 use crate::row::{get, text};
 use crate::session::{Session, quoted};
 use blockers::Blockers;
@@ -101,12 +102,13 @@ impl Upkeep {
         self: &Arc<Self>,
         pool: Arc<Pool>,
         ownership: Ownership,
+        relay: RelayVacuum,
     ) -> Result<JoinHandle<()>, StoreError> {
         let upkeep = Arc::clone(self);
         let thread = std::thread::Builder::new().name("millpond-upkeep".to_owned());
         let failed =
             |error| StoreError::new(StoreErrorKind::Unavailable, "starting a thread").with_source(error);
-        thread.spawn(move || upkeep.run(&pool, &ownership)).map_err(failed)
+        thread.spawn(move || upkeep.run(&pool, &ownership, &relay)).map_err(failed)
     }
 
     /// Stops the thread and cancels any vacuum in progress.
@@ -135,7 +137,7 @@ impl Upkeep {
         self.blocker.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn run(&self, pool: &Pool, ownership: &Ownership) {
+    fn run(&self, pool: &Pool, ownership: &Ownership, relay: &RelayVacuum) {
         let (begun, mut blockers) = (Instant::now(), Blockers::default());
         let mut last = HashMap::new();
         let mut wait = CHECK_EVERY;
@@ -143,6 +145,12 @@ impl Upkeep {
             wait = CHECK_EVERY;
             if ownership.presence.hold().is_none() {
                 continue;
+            }
+            if relay.take_request()
+                && let Err(error) = self.cancellably(pool, RelayVacuum::run)
+                && !*self.lock_ended()
+            {
+                tracing::warn!(%error, "cannot vacuum the relay's table");
             }
             if blockers.take_turn(begun.elapsed()) {
                 self.find_blocker(pool, &mut blockers, begun.elapsed());
@@ -222,21 +230,23 @@ impl Upkeep {
         })
     }
 
-    /// Runs `work` on a connection of its own, which [`Upkeep::stop`] can cancel.
+    /// Runs `work` with a long timeout, so that [`Upkeep::stop`] can cancel it.
     fn cancellably(
         &self,
         pool: &Pool,
         work: impl FnOnce(&Session) -> Result<(), StoreError>,
     ) -> Result<(), StoreError> {
-        let session = pool.connect_for(STATEMENT_TIMEOUT)?;
-        // Suppresses the warning that a table was skipped because another session is vacuuming it.
-        session.batch("set client_min_messages = error", "preparing a vacuum")?;
-        let rows = session.query("select pg_backend_pid()", &[], "preparing a vacuum")?;
-        let process = rows.first().map_or(Ok(0), |row| get(row, 0))?;
-        self.vacuuming.store(process, Ordering::Release);
-        let result = work(&session);
-        self.vacuuming.store(0, Ordering::Release);
-        result
+        pool.with_timeout(STATEMENT_TIMEOUT, |session| {
+            // Suppresses the warning that a table was skipped because another session is vacuuming it.
+            session.batch("set client_min_messages = error", "preparing a vacuum")?;
+            let rows = session.query("select pg_backend_pid()", &[], "preparing a vacuum")?;
+            let process = rows.first().map_or(Ok(0), |row| get(row, 0))?;
+            self.vacuuming.store(process, Ordering::Release);
+            let result = work(session);
+            self.vacuuming.store(0, Ordering::Release);
+            // Commits on this connection have to see warnings.
+            result.and_then(|()| session.batch("set client_min_messages = warning", "vacuuming"))
+        })
     }
 
     fn vacuum(

@@ -14,12 +14,8 @@ use std::sync::{Arc, Condvar, Mutex, PoisonError};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
-use futures_util::future::join3;
 use millpond_store::{Outage, StoreError, StoreErrorKind, Wake};
-use tokio_postgres::Row;
-use tokio_postgres::types::ToSql;
 
-use crate::error::before_commit;
 use crate::external::{HORIZON, Horizon};
 use crate::lineage::Identity;
 use crate::ownership::Ownership;
@@ -31,7 +27,8 @@ use crate::sweep::Sweep;
 const POLL_EVERY: Duration = Duration::from_millis(10);
 /// The number of consecutive empty polls after which the watcher sleeps.
 const POLLS_BEFORE_SLEEP: u32 = 5;
-const IDLE_POLL_EVERY: Duration = Duration::from_millis(250);
+/// Hosted databases meter statements, and these polls are a third of an idle owner's.
+const IDLE_POLL_EVERY: Duration = Duration::from_millis(400);
 const _: () = assert!(IDLE_POLL_EVERY.as_millis() <= 500, "a lost notification may cost at most a second");
 /// The interval at which environments that still have pending commands are woken again.
 const REMIND_EVERY: Duration = Duration::from_secs(1);
@@ -140,7 +137,6 @@ impl Run {
             }
             if self.watcher.asleep.load(Ordering::Relaxed) {
                 session.await_notification(if sweep.is_in_progress() { POLL_EVERY } else { IDLE_POLL_EVERY });
-                session.take_notification();
                 if self.watcher.wait(Duration::ZERO) {
                     return Ok(());
                 }
@@ -169,11 +165,14 @@ impl Run {
         session: &mut Session,
         horizon: &mut Horizon,
     ) -> Result<(BTreeSet<i32>, bool), StoreError> {
-        let (seen, [new, ended]) = ask(session, horizon)?;
-        *horizon = seen;
+        session.prepare(&[POLL])?;
+        let rows =
+            session.query(session.statement(POLL)?, &[&horizon.next, &PAGE, &horizon.open], CONTEXT)?;
+        *horizon = Horizon::of(&rows)?;
+        let list = |column| rows.first().map_or(Ok(Vec::new()), |row| get::<Vec<i32>>(row, column));
+        let (new, ended) = (list(1)?, list(2)?);
         let is_full = new.len() >= usize::try_from(PAGE).unwrap_or(usize::MAX);
-        let rows = new.iter().chain(&ended);
-        let environments: BTreeSet<i32> = rows.map(|row| get(row, 0)).collect::<Result<_, _>>()?;
+        let environments: BTreeSet<i32> = new.into_iter().chain(ended).collect();
         let names = names(session, &environments)?;
         names.values().for_each(|name| (self.wake)(name));
         Ok((environments, is_full))
@@ -206,14 +205,15 @@ fn forget_reach_of_copies(session: &Session) -> Result<(), StoreError> {
 }
 
 const CONTEXT: &str = "polling the SQL intake";
-/// Finds the environments that transactions from `$1` onwards wrote to.
-pub(crate) const NEW: &str = "select distinct environment, transaction from intake where transaction >= $1::bigint::text::xid8 \
-     order by transaction, environment limit $2";
-/// Finds the environments that the listed transactions wrote to, if they have ended.
-pub(crate) const ENDED: &str = "select r.environment from unnest($1::bigint[]) n(number) cross join lateral \
+/// Returns its snapshot, the environments that transactions from `$1` onwards wrote to, and those that the transactions
+/// in `$3` wrote to, if they have ended.
+pub(crate) const POLL: &str = "select pg_current_snapshot()::text, array(select environment from \
+     (select distinct environment, transaction from intake where transaction >= $1::bigint::text::xid8 \
+     order by transaction, environment limit $2) later), \
+     array(select r.environment from unnest($3::bigint[]) n(number) cross join lateral \
      (select distinct environment, transaction from intake where transaction >= n.number::text::xid8 \
      and transaction <= n.number::text::xid8 order by transaction, environment offset 0) r \
-     where pg_visible_in_snapshot(n.number::text::xid8, pg_current_snapshot())";
+     where pg_visible_in_snapshot(n.number::text::xid8, pg_current_snapshot()))";
 /// Finds which of the listed environments have commands within their stored reach (`external/reach.rs`).
 pub(crate) const WAITING: &str = "select e.number, e.name from unnest($1::integer[]) n(number) \
      cross join lateral (select * from environment e where e.number = n.number offset 0) e \
@@ -222,28 +222,6 @@ pub(crate) const WAITING: &str = "select e.number, e.name from unnest($1::intege
      where exists (select from intake i where i.environment = e.number and i.transaction >= coalesce(r.since, 0)::text::xid8) \
      or exists (select from unnest(r.earlier) n(number) cross join lateral (select from intake i where i.environment = e.number \
      and i.transaction = n.number::text::xid8 limit 1) i where pg_visible_in_snapshot(n.number::text::xid8, pg_current_snapshot()))";
-
-/// Returns a new snapshot's horizon, and the rows that are visible to it but were not at `horizon`.
-fn ask(session: &mut Session, horizon: &Horizon) -> Result<(Horizon, [Vec<Row>; 2]), StoreError> {
-    session.prepare(&[HORIZON, NEW, ENDED])?;
-    let client = session.client();
-    let (seen, new, ended) =
-        (session.statement(HORIZON)?, session.statement(NEW)?, session.statement(ENDED)?);
-    let new_values: [&(dyn ToSql + Sync); 2] = [&horizon.next, &PAGE];
-    let ended_values: [&(dyn ToSql + Sync); 1] = [&horizon.open];
-    let work = join3(
-        client.batch_execute("begin isolation level repeatable read read only"),
-        join3(client.query(seen, &[]), client.query(new, &new_values), client.query(ended, &ended_values)),
-        client.batch_execute("commit"),
-    );
-    let no_answer = || StoreError::new(StoreErrorKind::Unavailable, format!("{CONTEXT}: no response"));
-    let (begun, (seen, new, ended), committed) = session.run(work).ok_or_else(no_answer)?;
-    let failed = || before_commit(CONTEXT);
-    begun.map_err(failed())?;
-    committed.map_err(failed())?;
-    let seen = Horizon::of(&seen.map_err(failed())?)?;
-    Ok((seen, [new.map_err(failed())?, ended.map_err(failed())?]))
-}
 
 fn names(session: &mut Session, environments: &BTreeSet<i32>) -> Result<HashMap<i32, Box<str>>, StoreError> {
     if environments.is_empty() {

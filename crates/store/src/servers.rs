@@ -27,6 +27,11 @@ pub trait Servers: Send + Sync {
     /// Returns the running servers, oldest first.
     fn list(&self) -> Vec<ServerEntry>;
 
+    /// Returns whether a full disk has just kept this server from forwarding through the store, or from taking over.
+    fn is_disk_full(&self) -> bool {
+        false
+    }
+
     /// Returns how many database standbys must confirm a commit and are able to, or `None` if that is unknown.
     fn synchronous_standbys(&self) -> Option<u32>;
 }
@@ -80,7 +85,7 @@ pub struct ServerEntry {
     pub is_joining: bool,
     /// It has no ownership lease, and passes requests on through the store.
     pub is_forwarding: bool,
-    /// It has missed a renewal.
+    /// It has missed a renewal, or keeps running late.
     pub is_overdue: bool,
     /// The number of environments that it has in memory.
     pub open_environments: u32,

@@ -373,7 +373,7 @@ describe('an attached server', () => {
     const database = postgres.url.replace('postgres@', 'limited@')
     await assertRefused(
       { database },
-      /needs 14 database connections and 5 are free: raise the connection limit of the role/,
+      /needs 6 database connections and 5 are free: raise the connection limit of the role/,
       { helps: false }
     )
     await assertRefused(

@@ -32,6 +32,8 @@ const CONNECT_MAX: Duration = Duration::from_secs(2);
 /// Detects a machine that was lost in the middle of a response.
 const KEEPALIVE_AFTER: Duration = Duration::from_secs(30);
 
+/// The owner never closes an idle relayed connection, and opening one takes four round trips to the database.
+const RELAY_IDLE_MAX: Duration = Duration::from_secs(3_600);
 /// A body up to this size is read before a relayed request is sent, so that both fit into one round trip.
 const PREFETCH_BYTES_MAX: u64 = 64 << 10;
 
@@ -56,6 +58,7 @@ impl Forwarder {
             Transport::Network(trust) => Self::Network(client.build(Self::network(trust))),
             Transport::Relay(dialer) => Self::Dialed(
                 client
+                    .pool_idle_timeout(RELAY_IDLE_MAX)
                     .http2_only(true)
                     .http2_initial_stream_window_size(relayed::STREAM_WINDOW)
                     .http2_initial_connection_window_size(relayed::CONNECTION_WINDOW)

@@ -3,22 +3,24 @@
 
 use std::sync::Mutex;
 use std::sync::atomic::Ordering;
+use std::time::Instant;
 
-use millpond_store::{Owner, ServerEntry, Servers, Standing, StoreError};
+use millpond_store::{Owner, ServerEntry, Servers, Standing, StoreError, StoreErrorKind};
 use tokio::time::timeout;
 
-use super::{Command, Relay, Role, lock};
-use crate::connection::Target;
+use super::{Command, FULL_FOR, Relay, RelayVacuum, Role, is_within, lock};
 use crate::factory::PostgresFactory;
-use crate::pool::Pool;
+use crate::pool::{CONNECTIONS_MIN, Pool};
 use crate::presence::{self, RENEW_EVERY};
+use crate::schema;
+use crate::session::Session;
 use crate::settings::PostgresSettings;
-use crate::{pooling, schema};
 
 /// An attached server or a dashboard, among the other servers of its schema.
 pub struct Candidate {
     relay: Relay,
-    database_url: String,
+    connections_max: usize,
+    obstacle: Option<StoreError>,
     /// Set between [`Candidate::take`] and [`Candidate::release`].
     factory: Mutex<Option<PostgresFactory>>,
 }
@@ -30,13 +32,46 @@ impl Candidate {
     /// The database cannot be reached, or is behind a transaction pooler.
     pub fn new(database_url: &str, settings: PostgresSettings, role: Role) -> Result<Self, StoreError> {
         let id = presence::new_id();
-        pooling::check_own_connections(&Pool::new(
-            Target::parse(database_url)?,
-            settings.clone(),
-            id.clone(),
-        ))?;
-        let relay = Relay::start(database_url, settings, &id, role)?;
-        Ok(Self { relay, database_url: database_url.to_owned(), factory: Mutex::default() })
+        let pool = PostgresFactory::checked_pool(database_url, settings.clone(), id.clone())?;
+        let obstacle = check_may_own(&pool.take()?, &settings.schema).err();
+        let relay = Relay::start(database_url, settings, &id, role, RelayVacuum::default())?;
+        relay.shared.has_withdrawn.store(obstacle.is_some(), Ordering::Release);
+        Ok(Self { relay, connections_max: CONNECTIONS_MIN, obstacle, factory: Mutex::default() })
+    }
+
+    /// Sets the most database connections that it has as the owner. The default is also the minimum: 6.
+    #[must_use]
+    pub fn with_connections_max(self, most: Option<usize>) -> Self {
+        Self { connections_max: most.unwrap_or(self.connections_max), ..self }
+    }
+
+    /// Returns why this server's database role could not serve the schema.
+    #[must_use]
+    pub fn obstacle(&self) -> Option<&StoreError> {
+        self.obstacle.as_ref()
+    }
+
+    /// Records that a worker on this host has asked for work.
+    pub fn note_worker(&self) {
+        *lock(&self.relay.shared.worked_at) = Some(Instant::now());
+    }
+
+    /// Keeps other servers from leaving the lease to this one, which is stopping.
+    pub fn withdraw(&self) {
+        self.relay.shared.has_withdrawn.store(true, Ordering::Release);
+        self.relay.send(Command::Announce);
+    }
+
+    /// Returns whether a server that is not late, or has workers, should get the first chance at a free lease.
+    #[must_use]
+    pub fn has_fitter_peer(&self) -> bool {
+        self.relay.shared.registry.borrow().has_fitter_peer(self.own_id())
+    }
+
+    /// Returns the IDs of the healthy servers that could take over, if this one keeps running late.
+    #[must_use]
+    pub fn relievers(&self) -> Vec<String> {
+        self.relay.shared.registry.borrow().relievers(self.own_id())
     }
 
     /// Returns this server's end of the relay.
@@ -82,12 +117,14 @@ impl Candidate {
     /// Those of [`PostgresFactory::open`]. For a dashboard, also a schema that is missing or needs a migration.
     pub fn take(&self) -> Result<PostgresFactory, StoreError> {
         let shared = &self.relay.shared;
-        let (settings, id) = (shared.settings.clone(), shared.id.clone());
+        let pool = Pool::new(shared.target.clone(), shared.settings.clone(), shared.id.clone());
+        // The relay has one.
+        let pool = pool.within(self.connections_max.max(CONNECTIONS_MIN) - 1);
         if shared.role == Role::Dashboard {
-            let session = Pool::new(shared.target.clone(), settings.clone(), id.clone()).connect()?;
-            schema::check_current(&session, &settings.schema)?;
+            schema::check_current(&pool.take()?, &shared.settings.schema)?;
         }
-        let factory = PostgresFactory::open_as(&self.database_url, settings, id, None)??;
+        let opened = PostgresFactory::open_as(pool, shared.vacuum.clone(), None);
+        let factory = opened.inspect_err(|error| shared.note_if_full(error))??;
         *lock(&self.factory) = Some(factory.clone());
         self.relay.send(Command::Announce);
         Ok(factory)
@@ -99,6 +136,17 @@ impl Candidate {
         factory.state().presence.release();
         self.relay.send(Command::Announce);
     }
+}
+
+fn check_may_own(session: &Session, schema: &str) -> Result<(), StoreError> {
+    schema::check_owner(session, schema)?;
+    let sql = "select from pg_roles where rolname = session_user and not rolsuper and rolconnlimit between 0 and $1::int - 1";
+    if session.query(sql, &[&(CONNECTIONS_MIN as i32)], "reading the role's connection limit")?.is_empty() {
+        return Ok(());
+    }
+    let what =
+        format!("the owner needs {CONNECTIONS_MIN} connections: raise the connection limit of the role");
+    Err(StoreError::new(StoreErrorKind::Unavailable, what))
 }
 
 impl Servers for Candidate {
@@ -146,6 +194,10 @@ impl Servers for Candidate {
             (own.is_forwarding, own.open_environments) = (false, u32::try_from(open).unwrap_or(u32::MAX));
         }
         entries
+    }
+
+    fn is_disk_full(&self) -> bool {
+        is_within(&self.relay.shared.full_at, FULL_FOR)
     }
 
     fn synchronous_standbys(&self) -> Option<u32> {

@@ -2,11 +2,15 @@
 //!
 //! A read starts at each connection's next number, so it does not walk over the index entries of deleted frames.
 
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
 use millpond_store::StoreError;
 use tokio_postgres::{Client, Statement};
 
 use crate::error::before_commit;
 use crate::row::get;
+use crate::session::Session;
 
 /// A server listens on this prefix followed by its term.
 pub(super) const CHANNEL: &str = "millpond_relay_";
@@ -17,9 +21,9 @@ const WRITE: &str = "with written as (insert into relay_frame (recipient, sender
      from unnest($2::bigint[], $3::bigint[], $4::bigint[], $5::bytea[]) f(peer, connection, number, data) \
      returning recipient) select pg_notify($6::text || recipient, '') from (select distinct recipient from written) r";
 
-/// One statement stops adding frames at this size, so that on a slow link it ends before the registration expires. For a
-/// read it applies to each connection.
-pub(super) const BATCH_BYTES: usize = 512 << 10;
+/// One statement stops adding frames at this size, so that on a slow link a full pipeline ends before the registration
+/// expires. For a read it applies to each connection.
+pub(super) const BATCH_BYTES: usize = 256 << 10;
 
 const READ: &str = "delete from relay_frame where ctid = any (array(\
      select ctid from relay_frame where recipient = $1 and opens union all \
@@ -43,26 +47,29 @@ pub(super) struct Frame {
 }
 
 /// The statements of one database connection.
+#[derive(Clone)]
 pub(super) struct Frames {
+    client: Arc<Client>,
     write: Statement,
     read: Statement,
 }
 
 impl Frames {
-    pub(super) async fn prepare(client: &Client) -> Result<Self, tokio_postgres::Error> {
-        Ok(Self { write: client.prepare(WRITE).await?, read: client.prepare(READ).await? })
+    pub(super) async fn prepare(client: &Arc<Client>) -> Result<Self, tokio_postgres::Error> {
+        Ok(Self {
+            client: Arc::clone(client),
+            write: client.prepare(WRITE).await?,
+            read: client.prepare(READ).await?,
+        })
     }
 
-    pub(super) async fn write(&self, client: &Client, term: i64, frames: &[Frame]) -> Result<(), StoreError> {
-        if frames.is_empty() {
-            return Ok(());
-        }
+    pub(super) async fn write(&self, term: i64, frames: &[Frame]) -> Result<(), StoreError> {
         let column = |of: fn(&Frame) -> i64| frames.iter().map(of).collect::<Vec<_>>();
         let (peers, connections) = (column(|frame| frame.peer), column(|frame| frame.connection));
         let numbers = column(|frame| frame.number);
         let data: Vec<_> = frames.iter().map(|frame| frame.data.as_deref()).collect();
         let written =
-            client.execute(&self.write, &[&term, &peers, &connections, &numbers, &data, &CHANNEL]).await;
+            self.client.execute(&self.write, &[&term, &peers, &connections, &numbers, &data, &CHANNEL]).await;
         written.map(drop).map_err(before_commit("writing to the relay"))
     }
 
@@ -70,11 +77,10 @@ impl Frames {
     /// If they amount to [`BATCH_BYTES`], more may be waiting.
     pub(super) async fn read(
         &self,
-        client: &Client,
         term: i64,
         (connections, next): (Vec<i64>, Vec<i64>),
     ) -> Result<Vec<Frame>, StoreError> {
-        let rows = client.query(&self.read, &[&term, &connections, &next, &(BATCH_BYTES as i64)]).await;
+        let rows = self.client.query(&self.read, &[&term, &connections, &next, &(BATCH_BYTES as i64)]).await;
         let mut frames = Vec::new();
         for row in &rows.map_err(before_commit("reading from the relay"))? {
             frames.push(Frame {
@@ -89,8 +95,22 @@ impl Frames {
     }
 }
 
-/// Removes what stopped servers left, and reclaims the space of deleted frames. Truncating the file would lock it.
-pub(super) async fn vacuum(client: &Client) -> Result<(), tokio_postgres::Error> {
-    client.batch_execute(SWEEP).await?;
-    client.batch_execute("vacuum (skip_locked, truncate false, parallel 0) relay_frame").await
+/// The relay's request for a vacuum. The owner's upkeep thread carries it out, since the relay must not pause.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct RelayVacuum(Arc<AtomicBool>);
+
+impl RelayVacuum {
+    pub(super) fn request(&self) {
+        self.0.store(true, Ordering::Relaxed);
+    }
+
+    pub(crate) fn take_request(&self) -> bool {
+        self.0.swap(false, Ordering::Relaxed)
+    }
+
+    /// Removes what stopped servers left, and reclaims the space of deleted frames. Truncating the file would lock it.
+    pub(crate) fn run(session: &Session) -> Result<(), StoreError> {
+        session.batch(SWEEP, "vacuuming the relay")?;
+        session.batch("vacuum (skip_locked, truncate false, parallel 0) relay_frame", "vacuuming the relay")
+    }
 }

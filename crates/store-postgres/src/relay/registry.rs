@@ -18,9 +18,29 @@ pub(super) const RENEW: &str = "with renewed as (insert into relay_server \
      registered as (select * from renewed union all select * from relay_server where id <> $1::text::uuid) \
      select (select max(number) from migration), id::text, name, process, \
      abs(extract(epoch from clock_timestamp() - seen_at))::float8, (extract(epoch from started_at) * 1000)::bigint, \
-     (extract(epoch from seen_at) * 1000)::bigint, term, version, migrations, role, public_key, is_serving from (\
-     select id, name, process, started_at, seen_at, term, version, migrations, role, public_key, is_serving from registered \
-     union all select id, name, process, started_at, seen_at, null, null, null, null, null, null from server) s";
+     (extract(epoch from seen_at) * 1000)::bigint, term, version, migrations, role, public_key, is_serving, \
+     (j ->> 'is_late')::boolean, (j ->> 'has_workers')::boolean from (\
+     select id, name, process, started_at, seen_at, term, version, migrations, role, public_key, is_serving, to_jsonb(r) j \
+     from registered r union all \
+     select id, name, process, started_at, seen_at, null, null, null, null, null, null, null from server) s";
+
+/// The migration that adds the columns of [`Fitness`]. A server can run before it, while it forwards to an earlier version.
+const FITNESS_SINCE: i32 = 15;
+
+/// How well a server would do as the owner. One that will not take over, or is of an earlier version, reports neither.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub(super) struct Fitness {
+    /// Also `None` while it is neither late nor known to be healthy.
+    pub(super) is_late: Option<bool>,
+    pub(super) has_workers: Option<bool>,
+}
+
+impl Fitness {
+    /// Higher is better. Workers make most of the calls, and their containers are rarely throttled.
+    fn rank(self) -> Option<(bool, bool)> {
+        Some((self.is_late != Some(true), self.has_workers?))
+    }
+}
 
 /// What a server is for. Later variants take precedence for the ownership lease.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
@@ -69,6 +89,7 @@ pub(super) struct Registration {
     role: Role,
     /// The last migration that it knows.
     migrations: i32,
+    fitness: Fitness,
     pub(super) term: i64,
     pub(super) public_key: Vec<u8>,
 }
@@ -107,6 +128,7 @@ impl Registry {
                         entry,
                         role,
                         migrations,
+                        fitness: Fitness { is_late: get(row, 13)?, has_workers: get(row, 14)? },
                         term,
                         public_key: get(row, 11)?,
                     });
@@ -133,7 +155,43 @@ impl Registry {
     }
 
     pub(super) fn entries(&self) -> Vec<ServerEntry> {
-        self.servers.iter().map(|server| server.entry.clone()).collect()
+        let entry = |server: &Registration| ServerEntry {
+            is_overdue: server.entry.is_overdue || server.fitness.is_late == Some(true),
+            ..server.entry.clone()
+        };
+        self.servers.iter().map(entry).collect()
+    }
+
+    /// Returns the statement that registers this server's fitness, if that has changed.
+    pub(super) fn fitness_update(&self, own_id: &str, fitness: Fitness) -> Option<String> {
+        let is_outdated = self.applied >= FITNESS_SINCE && self.find(own_id)?.fitness != fitness;
+        let [is_late, has_workers] = [fitness.is_late, fitness.has_workers]
+            .map(|value| value.map_or("null".to_owned(), |value| value.to_string()));
+        is_outdated.then(|| {
+            format!("update relay_server set is_late = {is_late}, has_workers = {has_workers} where id = '{own_id}'")
+        })
+    }
+
+    /// Returns whether another server would make a better owner.
+    pub(super) fn has_fitter_peer(&self, own_id: &str) -> bool {
+        self.find(own_id)
+            .is_some_and(|own| self.peers(own).any(|peer| peer.fitness.rank() > own.fitness.rank()))
+    }
+
+    /// Returns the healthy servers that could replace this one, if it is late.
+    pub(super) fn relievers(&self, own_id: &str) -> Vec<String> {
+        let own = self.find(own_id).filter(|own| own.fitness.is_late == Some(true) && self.is_current());
+        let healthy = own
+            .into_iter()
+            .flat_map(|own| self.peers(own))
+            .filter(|peer| peer.fitness.is_late == Some(false));
+        healthy.map(|peer| peer.entry.id.clone()).collect()
+    }
+
+    /// Returns the servers of the same role that would take a free lease.
+    fn peers<'a>(&'a self, own: &'a Registration) -> impl Iterator<Item = &'a Registration> {
+        let running = self.servers.iter().filter(|peer| peer.role == own.role && !peer.entry.is_overdue);
+        running.filter(|peer| self.can_serve(peer) && !self.has_rival(peer))
     }
 
     /// Returns whether some server, possibly this one, accepts requests and renews its lease on time.
@@ -235,7 +293,14 @@ mod tests {
                 is_forwarding: lease.is_none_or(|(holder, _)| holder != index),
                 ..ServerEntry::default()
             };
-            Registration { entry, role, migrations, term: 0, public_key: Vec::new() }
+            Registration {
+                entry,
+                role,
+                migrations,
+                fitness: Fitness::default(),
+                term: 0,
+                public_key: Vec::new(),
+            }
         };
         let lease =
             lease.map(|(holder, age)| Lease { id: holder.to_string(), name: "holder".to_owned(), age });
@@ -257,6 +322,23 @@ mod tests {
         assert_eq!(takers(&[(Dashboard, 10), (Attached, 10), (Serve, 10)], None), [2]);
         assert_eq!(takers(&[(Dashboard, 10), (Attached, 10), (Attached, 10)], None), [1, 2]);
         assert_eq!(takers(&[(Dashboard, 10)], None), [0]);
+    }
+
+    #[test]
+    fn health_and_then_workers_make_a_server_the_better_owner() {
+        let with = |all: &[(Option<bool>, Option<bool>)]| {
+            let mut registry = registry(&vec![(Attached, 10); all.len()], None);
+            for (server, &(is_late, has_workers)) in registry.servers.iter_mut().zip(all) {
+                server.fitness = Fitness { is_late, has_workers };
+            }
+            (registry.has_fitter_peer("0"), registry.relievers("0").join(" "))
+        };
+        let (late_worker, web, new_worker) =
+            ((Some(true), Some(true)), (Some(false), Some(false)), (None, Some(true)));
+        assert_eq!(with(&[late_worker, web, new_worker]), (true, "1".to_owned()));
+        assert_eq!(with(&[web, new_worker]), (true, String::new()));
+        assert_eq!(with(&[web, web, late_worker]), (false, String::new()));
+        assert_eq!(with(&[late_worker, late_worker, (None, None)]), (false, String::new()));
     }
 
     #[test]

@@ -147,8 +147,8 @@ export async function startPostgres(settings = {}) {
   }
 }
 
-/** Starts PgBouncer in transaction mode, and returns its URL for the database at `url`. */
-export async function startPooler(url) {
+/** Starts PgBouncer, by default in transaction mode, and returns its URL for the database at `url`. */
+export async function startPooler(url, options = ['pool_mode = transaction']) {
   const account = unprivileged()
   const pooled = new URL(url)
   const target = `host=127.0.0.1 port=${pooled.port} user=postgres timezone=${POOLER_TIME_ZONE}`
@@ -161,7 +161,7 @@ export async function startPooler(url) {
     `listen_port = ${pooled.port}`,
     'unix_socket_dir =',
     'auth_type = any',
-    'pool_mode = transaction'
+    ...options
   ]
   writeFileSync(join(account.cwd, 'pgbouncer.ini'), `${settings.join('\n')}\n`)
   const env = { PATH: `${process.env.PATH}:/usr/sbin` }
