@@ -63,12 +63,12 @@ export class Fleet {
    * Starts three hosts. `place(database)` says where a new one runs, as `onThisMachine` does. The jobs of a host that
    * crashes are retried after `expireInSeconds`.
    */
-  static async start(t, database, { place = onThisMachine, expireInSeconds = 900 } = {}) {
+  static async start(t, database, { place = onThisMachine, expireInSeconds = 900, program } = {}) {
     await query(database, 'create table sent (id uuid); create table worked (id uuid)')
     const fleet = new Fleet(database, place, expireInSeconds)
     t.after(() => Promise.all([...fleet.hosts].map((host) => fleet.kill(host))))
     // Together, so that they also race to create the schema.
-    await Promise.all([fleet.add(), fleet.add(), fleet.add()])
+    await Promise.all([fleet.add(program), fleet.add(program), fleet.add(program)])
     await fleet.progress()
     return fleet
   }

@@ -1,0 +1,31 @@
+// A rolling deploy from the attached server of 0.3.0, which RELEASED_BINARY names.
+
+import assert from 'node:assert/strict'
+import { test } from 'node:test'
+
+import { checkUndisturbed, stopAndCheck } from '../hosts/checks.mjs'
+import { Fleet } from '../hosts/fleet.mjs'
+import { query, startPostgres } from '../support/postgres.mjs'
+
+const RELEASED_MIGRATIONS = 14
+
+test('each version forwards to the other, and callers see no error', async (t) => {
+  const program = process.env.RELEASED_BINARY
+  assert.ok(program, 'RELEASED_BINARY is not set')
+  const postgres = await startPostgres()
+  t.after(() => postgres.stop())
+  const steps = async () => (await query(postgres.url, 'select from millpond.migration')).length
+  const fleet = await Fleet.start(t, postgres.url, { program })
+  const older = [...fleet.hosts]
+  await fleet.deploy(undefined, async () => {
+    if (older.some((host) => fleet.hosts.includes(host))) assert.equal(await steps(), RELEASED_MIGRATIONS)
+  })
+  assert.ok((await steps()) > RELEASED_MIGRATIONS)
+  const restarted = await fleet.add(program)
+  await fleet.stop(await fleet.owner())
+  await fleet.progress()
+  await fleet.stop(restarted)
+  const jobs = await stopAndCheck(fleet)
+  checkUndisturbed(fleet, jobs)
+  console.log(`soak: ${jobs.length} jobs across an upgrade from 0.3.0`)
+})
