@@ -330,6 +330,8 @@ create unlogged table millpond.relay_server (
     is_serving          boolean not null, -- whether it accepts connections
     started_at          timestamp with time zone not null default clock_timestamp(),
     seen_at             timestamp with time zone not null default clock_timestamp(),
+    is_late             boolean,
+    has_workers         boolean,
     PRIMARY KEY (id)
 );
 

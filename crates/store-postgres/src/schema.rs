@@ -31,6 +31,7 @@ const STEPS: &[Step] = &[
     Step { name: "job_columns", sql: include_str!("../migrations/0012_job_columns.sql") },
     Step { name: "move_jobs", sql: include_str!("../migrations/0013_move_jobs.sql") },
     Step { name: "job_controls", sql: include_str!("../migrations/0014_job_controls.sql") },
+    Step { name: "hosted", sql: include_str!("../migrations/0015_hosted.sql") },
 ];
 
 /// The migrations that take long on a large schema. Each is committed alone, so that earlier locks do not block
@@ -59,9 +60,9 @@ pub(crate) fn check_supported(session: &Session, schema: &str) -> Result<(), Sto
     check_not_later(schema, applied(session, schema)?, known())
 }
 
-/// Returns whether the schema's tables do not exist.
+/// Returns whether the schema's tables have been dropped or truncated.
 pub(crate) fn is_missing(session: &Session, schema: &str) -> Result<bool, StoreError> {
-    Ok(applied(session, schema)? == 0)
+    Ok(recorded(session, schema)?.unwrap_or(0) == 0)
 }
 
 /// Returns whether migrations are missing.
@@ -156,7 +157,7 @@ fn migrate_to(session: &Session, schema: &str, last: i32) -> Result<(), StoreErr
 }
 
 /// Names the remedies, which PostgreSQL's own "permission denied for database" does not.
-fn check_may_create(session: &Session, schema: &str) -> Result<(), StoreError> {
+pub(crate) fn check_may_create(session: &Session, schema: &str) -> Result<(), StoreError> {
     let sql = "select quote_ident(current_user), quote_ident(current_database()), quote_ident($1) \
                where not has_database_privilege(current_database(), 'create')";
     let rows = session.query(sql, &[&schema], "checking the role's privileges")?;
@@ -177,7 +178,7 @@ fn body_quote(schema: &str) -> String {
 
 /// Rejects a schema that another role controls. A role that owns it or can create objects in it could run
 /// code with the privileges of its functions.
-fn check_owner(session: &Session, schema: &str) -> Result<(), StoreError> {
+pub(crate) fn check_owner(session: &Session, schema: &str) -> Result<(), StoreError> {
     let context = "checking the schema's owner";
     let sql = "select o.rolname, o.rolname = current_user or (not u.rolsuper and pg_has_role(o.oid, 'usage')), \
                (select string_agg(distinct case role when 0 then 'everybody' else pg_get_userbyid(role) end, ', ') from ( \
@@ -205,21 +206,38 @@ fn check_owner(session: &Session, schema: &str) -> Result<(), StoreError> {
     Err(StoreError::new(StoreErrorKind::Unavailable, what))
 }
 
-/// Returns the number of the last applied migration, or 0 if there is none.
-fn applied(session: &Session, schema: &str) -> Result<i32, StoreError> {
+/// Returns the number of the last applied migration, or 0 if the tables do not exist.
+///
+/// Truncated tables are an error. Their version is unknown, and a new environment could get the number, and so the
+/// grants, of an old one.
+pub(crate) fn applied(session: &Session, schema: &str) -> Result<i32, StoreError> {
+    let recorded = recorded(session, schema)?;
+    if recorded != Some(0) {
+        return Ok(recorded.unwrap_or(0));
+    }
+    let what = format!(
+        "the table {schema}.migration is empty, as after a truncation or a restore without data: run \
+         `drop schema {} cascade`, which deletes every queue, and start again. Leave this schema out of such resets",
+        quoted(schema)
+    );
+    Err(StoreError::new(StoreErrorKind::Unavailable, what))
+}
+
+/// Returns the highest number in the table `migration`: 0 if it is empty, and `None` if it does not exist.
+fn recorded(session: &Session, schema: &str) -> Result<Option<i32>, StoreError> {
     let context = "reading the schema's version";
     let table = format!("{}.migration", quoted(schema));
     let sql = "select to_regclass($1) is not null";
     let rows = session.query(sql, &[&table], context)?;
     if !rows.first().map_or(Ok(false), |row| get(row, 0))? {
-        return Ok(0);
+        return Ok(None);
     }
     let sql = format!("select coalesce(max(number), 0) from {table}");
     let rows = session.query(sql.as_str(), &[], context)?;
-    rows.first().map_or(Ok(0), |row| get(row, 0))
+    rows.first().map(|row| get(row, 0)).transpose()
 }
 
-fn check_version(session: &Session) -> Result<(), StoreError> {
+pub(crate) fn check_version(session: &Session) -> Result<(), StoreError> {
     let context = "reading the server's version";
     let sql = "select current_setting('server_version_num')::int, current_setting('server_version'), \
                pg_is_in_recovery() or current_setting('transaction_read_only')::boolean, current_setting('fsync')::boolean, \

@@ -9,7 +9,7 @@ begin
     select c.command into latest from pending_changes(target, id::text) c where c.queue = job_has_ended.queue order by c.number desc limit 1;
     if found then
         return latest #>> '{edit,1,action}' is not distinct from 'delete'
-            or is_open and coalesce(latest #>> '{edit,1,action}', latest #>> '{settle,1,action}', '') = 'cancel';
+            or is_open and coalesce(latest #>> '{edit,1,action}', latest #>> '{settle,1,action}', '') in ('cancel', 'complete_queued');
     end if;
     stored := job_delivery(target, number, id);
     if stored is null then

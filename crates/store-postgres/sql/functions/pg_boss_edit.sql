@@ -20,8 +20,11 @@ begin
     if job_has_ended(target, queue, number, id, state) then
         return false;
     end if;
-    perform put_job_command(target, jsonb_build_object('edit', jsonb_build_array(queue,
-        jsonb_build_object('id', id, 'state', state, 'attempts', coalesce(attempts, 0), 'action', action))),
+    perform put_job_command(target, case when action = '"complete_queued"'
+        then jsonb_build_object('settle', jsonb_build_array(queue, jsonb_build_object('action', action,
+            'output', job_payload(new -> 'output', 'output', 1048576), 'jobs', jsonb_build_array(jsonb_build_object('id', id)))))
+        else jsonb_build_object('edit', jsonb_build_array(queue,
+            jsonb_build_object('id', id, 'state', state, 'attempts', coalesce(attempts, 0), 'action', action))) end,
         behind => job_command_ahead(target, number, id));
     return true;
 end $$;

@@ -10,6 +10,8 @@ begin
             'Use createQueue(), updateQueue(), pauseQueue(), resumeQueue() or deleteQueue().');
     elsif tg_table_name = 'schedule' then
         perform pg_boss_refuse(format('%s on %I.schedule', tg_op, tg_table_schema), 'Use schedule() or unschedule().');
+    elsif tg_table_name in ('queue_stats', 'version') then
+        perform pg_boss_refuse(format('%s on %I.%I', tg_op, tg_table_schema, tg_table_name), 'The server maintains it: remove the statement.');
     end if;
     perform set_config('millpond.writes_views', 'on', true);
     if tg_op = 'INSERT' then

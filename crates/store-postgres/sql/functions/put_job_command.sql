@@ -1,7 +1,7 @@
 -- Writes a job command. `delivery` and `generation` are the lease that it has claimed. `behind` is the intake row of a
 -- later transaction that it must follow; the server moves it there, as it does for `cancel`.
 --
--- A command records its time, which is the creation time of a job that is still in the intake. One that edits, cancels
+-- A command records its time, which is the creation time of a job that is still in the intake. One that edits, ends
 -- or deletes a job without holding its lease also records the queue, and the job's ID as `key`. So does a send of one job in a
 -- transaction that writes to a view, which may go on to change that job.
 create or replace function put_job_command(target integer, command jsonb, jobs integer default 1, delivery bigint default null,
@@ -13,7 +13,7 @@ declare
     edited pg_catalog.text;
 begin
     edited := coalesce(command #>> '{edit,1,id}', case when put_job_command.delivery is null
-        and command #>> '{settle,1,action}' in ('cancel', 'delete') then command #>> '{settle,1,jobs,0,id}' end,
+        and command #>> '{settle,1,action}' in ('cancel', 'complete_queued', 'delete') then command #>> '{settle,1,jobs,0,id}' end,
         case when jobs = 1 and current_setting('millpond.writes_views', true) = 'on' then command #>> '{send,1,0,id}' end);
     if command ?| array['send', 'flow', 'publish'] and reads_pending_changes() then
         perform from intake i where i.environment = target and i.kind in (6, 7) and i.key is not null order by i.key limit 1;

@@ -4,7 +4,10 @@ create or replace view allowed_job_edits as
 select i.environment, i.queue, i.key as id, max(i.id) filter (where c.action = '"delete"') as deleted,
        max(array[i.id, i.sent_at]) filter (where c.action = '"cancel"') as cancelled,
        max(array[i.id, c.priority]) filter (where c.priority is not null) as priority,
-       max(array[i.id, c.start_at]) filter (where c.start_at is not null) as start_at
+       max(array[i.id, c.start_at]) filter (where c.start_at is not null) as start_at,
+       max(array[i.id, i.sent_at]) filter (where c.action = '"complete_queued"') as completed,
+       (array_agg(convert_from(i.data, 'UTF8')::jsonb #>> '{settle,1,output}' order by i.id desc)
+           filter (where c.action = '"complete_queued"'))[1] as output
 from intake i
 cross join lateral (select a.action, (a.action #>> '{update,priority}')::bigint as priority, (a.action #>> '{update,start_at}')::bigint as start_at
     from (select jsonb_path_query_first(convert_from(i.data, 'UTF8')::jsonb, '$.*[1].action') as action offset 0) a) c

@@ -1,9 +1,9 @@
 -- Three steps, each behind `offset 0`: queues, their jobs' IDs, and the rest of each job. A condition on `queue` or `id`
 -- saves the later steps.
 --
--- A job stores only the settings that differ from the defaults, which this view and `pg_boss_job` add. Here and in
--- `allowed_pg_boss_ids` the queue is also compared as a range, which the planner takes to be selective. It would otherwise
--- expect a queue of average size, and scan all messages for a small one.
+-- A job stores only the settings that differ from the defaults, which this view and `pg_boss_job` add. The queue is
+-- also compared as a range, which the planner takes to be selective. It would otherwise expect a queue of average size, and
+-- scan all messages for a small one.
 create or replace view jobs with (security_barrier) as
 select q.environment_name as environment, q.name as queue, i.id, j.*
 from allowed_queues q

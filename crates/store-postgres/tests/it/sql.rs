@@ -56,9 +56,9 @@ fn nothing_is_compiled_or_parsed_for_each_message() {
     // A disabled sequential scan has a cost high enough to trigger JIT compilation, which takes 9 ms.
     let compiled = "proconfig @> '{enable_seqscan=off}' and not proconfig @> '{jit=off}'";
     assert_eq!(named(compiled), [""; 0]);
-    // An SQL function with its own settings cannot be inlined. The one exception is used by views.
+    // An SQL function with its own settings cannot be inlined.
     let parsed = "lanname = 'sql' and (proconfig is not null or prosecdef)";
-    assert_eq!(named(parsed), ["allowed_environments"]);
+    assert_eq!(named(parsed), [""; 0]);
     let inherits = "proname = 'send_batch' and proconfig @> '{jit=off}'";
     assert_eq!(named(inherits), ["send_batch"]);
 }

@@ -5,6 +5,7 @@
 
 import { messageOf } from '../errors.js'
 import { warnOfOldTables } from './old-tables.js'
+import { listQueues } from './queues.js'
 import type { Session } from './session.js'
 import { resolveSchema } from './validation/config.js'
 import { Views, type Contents } from './views.js'
@@ -40,6 +41,7 @@ async function provideViews(session: Session, views: Views, contents: Contents):
   if (!contents.exists && session.host.config.createSchema === false) {
     return 'the schema does not exist, and createSchema is false'
   }
+  if (contents.own.length === 0) await warnOfKeptQueues(session, views)
   try {
     await views.create()
   } catch (error) {
@@ -47,4 +49,17 @@ async function provideViews(session: Session, views: Views, contents: Contents):
     if (!(await views.inspect()).complete) return `the views could not be created: ${messageOf(error)}`
   }
   return undefined
+}
+
+/** Dropping the schema resets pg-boss, as test suites do, but here it removes only the views. */
+async function warnOfKeptQueues(session: Session, views: Views): Promise<void> {
+  const queues = await listQueues(session, 1)
+  // A process that started at the same time may have created the views, and then its queues.
+  if (queues.length === 0 || (await views.inspect()).own.length > 0) return
+  const { schema, databaseSchema = 'millpond' } = session.host.config
+  const message =
+    `Schema ${schema} has no views, but its queues exist. Dropping it deletes no queues, jobs or schedules, ` +
+    `because they are stored in schema ${databaseSchema}. To start empty, call deleteQueue() for each queue, ` +
+    `or stop the server and drop schema ${databaseSchema} too`
+  session.alert('pg_boss_queues_kept', message, { schema })
 }

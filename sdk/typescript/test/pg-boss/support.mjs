@@ -17,6 +17,8 @@ export function uniqueSchema() {
   return `s${randomBytes(6).toString('hex')}`
 }
 
+export const environmentOf = (schema) => `orgs/default/projects/default/envs/${schema}`
+
 /** Starts an instance on a new schema and creates `queues`, given as options by name. The test's end stops it. */
 export async function startBoss(t, options, queues = { q: {} }) {
   const boss = new PgBoss({ schema: uniqueSchema(), ...options })

@@ -6,7 +6,7 @@ import { PgBoss } from 'millpond/pg-boss'
 
 import { query, startPostgres } from '../support/postgres.mjs'
 import { startServer, temporaryDirectory } from '../support/server.mjs'
-import { fetchIds, onReference, runImport, stateOf, uniqueSchema } from './support.mjs'
+import { environmentOf, fetchIds, onReference, runImport, stateOf, uniqueSchema } from './support.mjs'
 
 let postgres, server
 before(async () => {
@@ -20,7 +20,6 @@ after(async () => {
 
 const sql = (text, role = 'postgres') => query(urlOf(role), text)
 const urlOf = (role) => postgres.url.replace('postgres@', `${role}@`)
-const environmentOf = (schema) => `orgs/default/projects/default/envs/${schema}`
 
 /** Starts an instance, and returns it with the messages of its warnings. */
 async function start(t, schema, options) {
@@ -54,6 +53,52 @@ test('instances that start at once create the views once, and restore one that w
   assert.deepEqual(await relationsOf('At Once'), VIEWS)
 })
 
+test('a start after the schema was dropped warns once that the queues were kept', async (t) => {
+  const schema = uniqueSchema()
+  const { boss } = await start(t, schema)
+  await boss.createQueue('q')
+  const reset = () => sql(`drop schema ${schema} cascade`).then(() => start(t, schema))
+  assert.match((await reset()).warnings, /deletes no queues.*deleteQueue\(\).*drop schema millpond/)
+  assert.equal((await start(t, schema)).warnings, '')
+  await boss.deleteQueue('q')
+  assert.equal((await reset()).warnings, '')
+})
+
+test('a start after every table was truncated fails with a remedy that works', async (t) => {
+  const database = await postgres.createDatabase()
+  const attach = () => start(t, 'pgboss', { url: undefined, connectionString: database })
+  await (await startServer({ databaseUrl: database })).stop()
+  const tables = await query(database, "select tablename from pg_tables where schemaname = 'millpond'")
+  await query(database, `truncate ${tables.map(({ tablename }) => `millpond.${tablename}`).join()} restart identity`)
+  await assert.rejects(attach(), /millpond.migration is empty.*drop schema "millpond" cascade/)
+  await query(database, 'drop schema "millpond" cascade')
+  assert.equal((await attach()).warnings, '')
+})
+
+test('queue_stats and version are created on request, agree with the API, and are read-only', async (t) => {
+  const schema = uniqueSchema()
+  const { boss } = await start(t, schema, { persistQueueStats: true })
+  await boss.createQueue('a/q')
+  await boss.insert('a/q', [{}, {}])
+  await boss.complete('a/q', await boss.fetch('a/q'))
+  await boss.supervise()
+  const create = `select millpond.create_pg_boss_extra_views('${schema}', '${environmentOf(schema)}')`
+  await sql(`${create}; ${create}; create role monitor login; grant usage on schema ${schema} to monitor;
+    grant select on all tables in schema ${schema} to monitor`)
+  await assert.rejects(sql(`select from ${schema}.queue_stats`, 'monitor'), { code: '42501' })
+  await sql(`select millpond.grant_access('monitor', '${environmentOf(schema)}')`)
+  const [{ capturedOn, completedDelta }] = await boss.getQueueStats('a/q')
+  const [row] = await sql(`select * from ${schema}.queue_stats where captured_on = '${capturedOn.toJSON()}'`, 'monitor')
+  assert.deepEqual([row.name, row.queued_count, row.total_count, row.completed_delta], ['a/q', 1, 2, completedDelta])
+  const version = await boss.schemaVersion()
+  assert.deepEqual(await sql(`select version from ${schema}.version`, 'monitor'), [{ version }])
+  for (const view of ['queue_stats', 'version']) {
+    await assert.rejects(sql(`delete from ${schema}.${view}`), /DELETE on .*The server maintains it/)
+    await assert.rejects(sql(`select from ${schema}.${view} for update`), /FOR UPDATE/)
+  }
+  assert.equal((await start(t, schema)).warnings, '')
+})
+
 test('a view shows one environment, and gives a role no access that it lacks', async (t) => {
   const [own, other] = [uniqueSchema(), uniqueSchema()]
   const [{ boss }, { boss: otherBoss }] = [await start(t, own), await start(t, other)]
@@ -69,6 +114,13 @@ test('a view shows one environment, and gives a role no access that it lacks', a
   ]
   for (const statement of denied) await assert.rejects(sql(statement, 'tenant'), { code: '42501' }, statement)
   assert.deepEqual(await sql('select id from millpond.pg_boss_job', 'tenant'), [{ id }])
+  for (const source of ['allowed_pg_boss_scans', 'pg_boss_scans()']) {
+    const seen = await sql(`select distinct environment_name from millpond.${source}`, 'tenant')
+    assert.deepEqual(seen, [{ environment_name: environmentOf(own) }])
+  }
+  // A send that is not committed stays in the intake.
+  await sql(`begin; insert into ${other}.job (name) values ('q'); set role tenant;
+    do $$ begin assert not exists (select from millpond.allowed_pg_boss_sends); end $$; rollback`)
   await sql(`update ${own}.job set state = 'cancelled'; insert into ${own}.job (name) values ('q')`, 'tenant')
   assert.deepEqual([await stateOf(boss, 'q', id), await fetchIds(otherBoss, 'q')], ['cancelled', [otherId]])
   assert.equal((await fetchIds(boss, 'q')).length, 1)

@@ -9,7 +9,7 @@ import { startPostgres } from '../support/postgres.mjs'
 import { halt } from '../support/processes.mjs'
 import { startServer } from '../support/server.mjs'
 import { eventually } from '../support/wait.mjs'
-import { fetchIds, HOUR, jobIn, like, onReference, startBoss, stateOf, uniqueSchema } from './support.mjs'
+import { environmentOf, fetchIds, HOUR, jobIn, like, onReference, startBoss, stateOf, uniqueSchema } from './support.mjs'
 
 let postgres, server, pool
 before(async () => {
@@ -58,11 +58,13 @@ function camelCase(row) {
 
 test("the views have the columns, types and states of pg-boss's tables", async (t) => {
   const { schema } = await start(t, {})
+  await pool.query('select millpond.create_pg_boss_extra_views($1, $2)', [schema, environmentOf(schema)])
   await onReference('installation', 'writeObstacles', postgres.url, 'genuine')
   const describe = async (name) => {
     const columns = `select table_name, column_name, udt_name, collation_name from information_schema.columns
-      where table_schema = $1 and table_name in ('job', 'queue', 'schedule') order by table_name, ordinal_position`
-    const states = `select enum_range(null::${name}.job_state)::text`
+      where table_schema = $1 and table_name in ('job', 'queue', 'schedule', 'queue_stats', 'version')
+      order by table_name, ordinal_position`
+    const states = `select enum_range(null::${name}.job_state)::text, version from ${name}.version`
     return [(await pool.query(columns, [name])).rows, (await pool.query(states)).rows]
   }
   assert.deepEqual(await describe(schema), await describe('genuine'))
@@ -446,7 +448,8 @@ test('every other write raises an error that names the alternative', async (t) =
   const update = (set, id = waiting) => `update pgboss.job set ${set} where id = '${id}'`
   const insert = (name, value) => `insert into pgboss.job (name, ${name}) values ('q', ${value})`
   const cases = [
-    [update("state = 'completed', completed_on = now()"), /state to "completed".*complete\(\)/],
+    [update("state = 'failed', completed_on = now()"), /state to "failed".*fail\(\)/],
+    [update("state = 'completed', priority = 1"), /priority while completing/],
     [update("state = 'created'", done), /retry\(\) or resume\(\)/],
     [update("state = 'cancelled'", done), /which is completed/],
     [update("state = 'cancelled', output = '{}'"), /output while cancelling/],
@@ -489,7 +492,7 @@ test('a lookup reads no job of another queue, and one by ID no other job', async
   const { boss, sql, begin } = await start(t, { q: {}, big: {} })
   // Only a job with a key has a row in all three tables.
   const others = Array.from({ length: 4000 }, (_, n) => (n % 2 ? { singletonKey: `other-${n}` } : {}))
-  const [inBig] = await boss.insert('big', others, { returnId: true })
+  const [inBig, ...more] = await boss.insert('big', others, { returnId: true })
   const id = await boss.send('q', null, { singletonKey: 'k' })
   await sql('analyze')
   const tx = await begin()
@@ -507,4 +510,6 @@ test('a lookup reads no job of another queue, and one by ID no other job', async
     const rows = column(await tx.sql(read))[0] - before
     assert.ok(rows < 100, `${condition} read ${rows} rows`)
   }
+  const plan = column(await tx.sql('explain select * from pgboss.job where id = any($1)', [more.slice(0, 5)]))
+  assert.match(plan.join('\n'), /Index Cond: .*job_id = ANY/)
 })
