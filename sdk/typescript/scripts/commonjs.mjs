@@ -18,9 +18,7 @@ const inMemory = { ...output, absWorkingDir: sdk, bundle: true, metafile: true, 
 
 /** Writes FILE.cjs beside FILE.js, so that the entry points share their modules and relative paths still apply. */
 async function convert(file) {
-  // File tracers find the binary only through a path that they can evaluate.
-  const source = read(file).replaceAll('fileURLToPath(import.meta.url)', '__filename')
-  const { code } = await transform(source, {
+  const { code } = await transform(read(file), {
     ...output,
     sourcefile: file,
     define: { 'import.meta.url': 'undefined' },

@@ -17,6 +17,7 @@ const EXIT_USAGE = 2
 
 const COMMANDS_HELP = `
 Commands of the npm package:
+  copy-binary     Copy the millpond binary into a build's output
   deploy          Deploy a Workers-style app (without --app)
   dev             Run Workers-style apps or a convex/ folder locally, with their queues
   host            Run the deployed version of a Workers-style app, or a convex/ folder
@@ -109,6 +110,8 @@ function fail(error: unknown): number {
 async function run(all: string[]): Promise<number> {
   const [command = '', ...args] = all
   switch (command) {
+    case 'copy-binary':
+      return (await import('./copy-binary.js')).main(args)
     case 'deploy':
       return deploy(args)
     case 'dev':

@@ -19,9 +19,12 @@ export function isBundled(): boolean {
 /** Returns the paths to try. A bundle can have the binary in a `node_modules` at or above it, or beside it. */
 export function binaryPlaces(): string[] {
   if (process.env.MILLPOND_NEVER_SET) nameForTracers()
-  if (!isBundled()) return inPackage(ownFile())
   const files = [ownFile(), mainFile()]
-  const places = files.flatMap((file) => [...inPackage(file), join(dirname(file), 'millpond')])
+  const beside = (file: string) => join(dirname(file), 'millpond')
+  // A tracer can copy the SDK's files unchanged, and still leave the binary out.
+  const places = isBundled()
+    ? files.flatMap((file) => [...inPackage(file), beside(file)])
+    : [...inPackage(ownFile()), beside(mainFile())]
   // The application itself may be named `millpond`.
   return [...new Set(places)].filter((place) => !files.includes(place))
 }
@@ -84,9 +87,10 @@ function nameForTracers(): void {
   existsSync('../../millpond-linux-arm64/millpond')
   existsSync('../../millpond-darwin-x64/millpond')
   existsSync('../../millpond-darwin-arm64/millpond')
-  // @vercel/nft, in Nitro and in Next.js with webpack.
-  existsSync(join(dirname(fileURLToPath(import.meta.url)), '../../millpond-linux-x64/millpond'))
-  existsSync(join(dirname(fileURLToPath(import.meta.url)), '../../millpond-linux-arm64/millpond'))
-  existsSync(join(dirname(fileURLToPath(import.meta.url)), '../../millpond-darwin-x64/millpond'))
-  existsSync(join(dirname(fileURLToPath(import.meta.url)), '../../millpond-darwin-arm64/millpond'))
+  // @vercel/nft, in Nitro and in Next.js with webpack. It defines `__dirname` in an ES module too, and its older
+  // versions cannot evaluate `fileURLToPath`.
+  existsSync(`${__dirname}/../../millpond-linux-x64/millpond`)
+  existsSync(`${__dirname}/../../millpond-linux-arm64/millpond`)
+  existsSync(`${__dirname}/../../millpond-darwin-x64/millpond`)
+  existsSync(`${__dirname}/../../millpond-darwin-arm64/millpond`)
 }

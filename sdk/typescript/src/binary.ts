@@ -45,7 +45,7 @@ export function binaryPath(): string {
 }
 
 /** Returns the program's version, and what to report if it is not used. Neither is set for other programs. */
-function probe(program: string): { version?: string; problem?: string } {
+export function probe(program: string): { version?: string; problem?: string } {
   if (!existsSync(program) || !statSync(program).isFile()) return {}
   const { status, stdout, error } = spawnSync(program, ['--version'], {
     env: { ...process.env, [PROBING]: '1' },
@@ -65,18 +65,18 @@ function missing(rejected: string): string {
   const binary = `millpond ${VERSION} for ${PLATFORM}`
   const packaged = PACKAGED.includes(PLATFORM)
   const archive = `millpond-${PLATFORM}-${VERSION}.tgz`
+  const copy = 'run `npx --no millpond copy-binary DIR` after the build'
   if (isBundled()) {
-    const source = packaged ? `node_modules/millpond-${PLATFORM}/millpond (from ${archive})` : 'the binary'
     // In its webpack mode, Next.js traces the files of a package only if it does not bundle the package.
     const next = process.env.NEXT_RUNTIME ? "add `serverExternalPackages: ['millpond']` to next.config, or " : ''
     return (
       `this application is bundled without the binary of ${binary}${rejected}: ` +
-      `${next}copy ${source} into ${dirname(mainFile())}, or set MILLPOND_BINARY`
+      `${next}${copy} to copy it into ${dirname(mainFile())}, or set MILLPOND_BINARY`
     )
   }
   return (
     `${binary} is not installed or on the PATH${rejected}: ${packaged ? `install the archive ${archive}, or ` : ''}` +
     `build it with \`cargo install --locked --path crates/cli\` in a checkout of Millpond ${VERSION}, ` +
-    'or set MILLPOND_BINARY'
+    `or set MILLPOND_BINARY. If a bundler left it out, ${copy} to copy it beside the main script`
   )
 }

@@ -3,8 +3,8 @@
 
 import assert from 'node:assert/strict'
 import { execFile } from 'node:child_process'
-import { copyFileSync, cpSync, readFileSync, renameSync, rmSync } from 'node:fs'
-import { join } from 'node:path'
+import { copyFileSync, readFileSync, renameSync, rmSync } from 'node:fs'
+import { dirname, join } from 'node:path'
 import { after, before, describe, test } from 'node:test'
 import { promisify } from 'node:util'
 
@@ -20,6 +20,7 @@ import {
   WORKED
 } from '../support/deployed.mjs'
 import { startMock } from '../support/mock.mjs'
+import { referenceNode } from '../support/node22.mjs'
 import { freePort, startPostgres } from '../support/postgres.mjs'
 import { startCommand, writeProject } from '../support/project.mjs'
 import { temporaryDirectory } from '../support/server.mjs'
@@ -46,16 +47,18 @@ async function run(cwd, program, ...args) {
   return stdout + stderr
 }
 
-function pinnedProject(directory = temporaryDirectory()) {
-  for (const name of ['.npmrc', 'package.json', 'package-lock.json'])
-    copyFileSync(join(import.meta.dirname, 'bundlers', name), join(directory, name))
+const PINS = join(import.meta.dirname, 'bundlers')
+
+function pinnedProject(pins, directory = temporaryDirectory()) {
+  copyFileSync(join(PINS, '.npmrc'), join(directory, '.npmrc'))
+  for (const name of ['package.json', 'package-lock.json']) copyFileSync(join(PINS, pins, name), join(directory, name))
   return directory
 }
 
 let postgres
 const database = async () => ({ connectionString: await postgres.createDatabase() })
 before(async () => {
-  await run(pinnedProject(tools), 'npm', 'ci', '--prefer-offline')
+  await run(pinnedProject('.', tools), 'npm', 'ci', '--prefer-offline')
   postgres = await startPostgres()
 })
 after(() => postgres?.stop())
@@ -67,10 +70,9 @@ const SOURCES = {
     export const POST = async () => Response.json(await sendAndWork())`,
   // With a second route, the SDK moves to a shared chunk.
   'app/other/route.js': "export { POST } from '../jobs/route.js'",
-  'nitro.config.mjs': "export default { srcDir: 'server', compatibilityDate: '2026-01-01' }",
   'server/routes/jobs.post.js': `
     import { sendAndWork } from '../../jobs.mjs'
-    export default defineEventHandler(sendAndWork)`,
+    export default sendAndWork`,
   'webpack.mjs': `
     import webpack from 'webpack'
     const module = process.argv[2] === 'main.mjs'
@@ -91,20 +93,46 @@ const next = (config, ...flags) => ({
   server: 'server.js'
 })
 const webpack = (main) => ({ build: [process.execPath, 'webpack.mjs', main], output: 'out', main })
-const BUILDS = {
-  'Next.js with Turbopack': next("'standalone' }"),
-  'Next.js with Turbopack and the setting': next('serverExternalPackages'),
-  'Next.js with webpack and the setting': next('serverExternalPackages', '--webpack'),
-  Nitro: { build: ['node_modules/.bin/nitropack', 'build'], output: '.output', server: 'server/index.mjs' },
-  'webpack, CommonJS': webpack('main.cjs'),
-  'webpack, ESM': webpack('main.mjs')
+const nitro = (build, settings, base = 'export default {}') => ({
+  files: {
+    'base.mjs': base,
+    'nitro.config.mjs': `
+      import base from './base.mjs'
+      export default { ...base, ${settings}, compatibilityDate: '2026-01-01' }`
+  },
+  build: [...build, 'build'],
+  output: '.output',
+  server: 'server/index.mjs'
+})
+const nitroCandidate = (base) => ({
+  ...nitro([referenceNode(), 'node_modules/nitro/dist/cli/index.mjs'], "serverDir: 'server'", base),
+  node: referenceNode()
+})
+
+/** The builds of each directory in bundlers/. Two versions of a framework cannot share a project. */
+const PROJECTS = {
+  'next-15': {
+    'Next.js 15 with the setting': next('serverExternalPackages'),
+    'Next.js 15 with Turbopack and the setting': next('serverExternalPackages', '--turbopack'),
+    'Next.js 15 after copy-binary': { ...next("'standalone' }"), copy: true }
+  },
+  'nitro-3': { 'Nitro 3.0.0': nitro(['node_modules/.bin/nitro'], "srcDir: 'server'") },
+  'nitro-3-rc': {
+    'Nitro 3 with the setting': nitroCandidate(fromGuide('js', 'traceDeps')),
+    'Nitro 3 after copy-binary': { ...nitroCandidate(), copy: true }
+  },
+  '.': {
+    'Next.js 16 with Turbopack': next("'standalone' }"),
+    'Next.js 16 with Turbopack and the setting': next('serverExternalPackages'),
+    'Next.js 16 with webpack and the setting': next('serverExternalPackages', '--webpack'),
+    'Nitro 2': nitro(['node_modules/.bin/nitropack'], "srcDir: 'server'"),
+    'webpack, CommonJS': webpack('main.cjs'),
+    'webpack, ESM': webpack('main.mjs')
+  }
 }
 
 const INSTALLS = {
-  async npm(project) {
-    cpSync(join(tools, 'node_modules'), join(project, 'node_modules'), { recursive: true, verbatimSymlinks: true })
-    await run(project, 'npm', 'install', '--prefer-offline', ...ARCHIVES)
-  },
+  npm: (project) => run(project, 'npm', 'install', '--prefer-offline', ...ARCHIVES),
   async pnpm(project) {
     await run(project, pnpm, 'import')
     // The bundlers have install scripts of their own.
@@ -112,10 +140,10 @@ const INSTALLS = {
   }
 }
 
-async function assertServes(t, script) {
+async function assertServes(t, script, node = process.execPath) {
   const port = await freePort()
   const settings = { ...deployedEnv(await database()), PORT: port, HOST: '127.0.0.1', HOSTNAME: '127.0.0.1' }
-  const server = startCommand([], { program: script, cwd: temporaryDirectory(), env: settings })
+  const server = startCommand([], { runner: [node], program: script, cwd: temporaryDirectory(), env: settings })
   t.after(() => server.stop('SIGKILL'))
   const post = () => fetch(`http://127.0.0.1:${port}/jobs`, { method: 'POST' }).catch(() => undefined)
   const response = await eventually('the application responds', post)
@@ -123,26 +151,30 @@ async function assertServes(t, script) {
   assert.deepEqual(await response.json(), WORKED)
 }
 
-for (const [manager, install] of Object.entries(INSTALLS)) {
-  describe(`bundles of a project that ${manager} installed`, () => {
+const copyBinary = (project, directory) => run(project, 'node_modules/.bin/millpond', 'copy-binary', directory)
+
+function describeBuilds(manager, pins) {
+  const builds = Object.entries(PROJECTS[pins])
+  describe(`${join('bundlers', pins)}, installed by ${manager}`, () => {
     const deployed = {}
     const binary = join(temporaryDirectory(), 'millpond')
     before(async () => {
-      const project = writeProject(SOURCES, pinnedProject())
-      await install(project)
-      for (const [name, { files = {}, build, output }] of Object.entries(BUILDS)) {
+      const project = writeProject(SOURCES, pinnedProject(pins))
+      await INSTALLS[manager](project)
+      for (const [name, { files = {}, build, output, server, copy }] of builds) {
         writeProject(files, project)
         assert.doesNotMatch(await run(project, ...build), /warning|not found/i, name)
+        if (copy) await copyBinary(project, dirname(join(output, server)))
         deployed[name] = join(temporaryDirectory(), 'app')
         renameSync(join(project, output), deployed[name])
       }
-      copyFileSync(join(project, 'node_modules', platformPackage, 'millpond'), binary)
+      await copyBinary(project, dirname(binary))
       rmSync(project, { recursive: true })
     })
 
-    for (const [name, { server, main }] of Object.entries(BUILDS)) {
+    for (const [name, { server, main, node }] of builds) {
       if (server) {
-        test(`${name} includes the binary`, (t) => assertServes(t, join(deployed[name], server)))
+        test(`${name} includes the binary`, (t) => assertServes(t, join(deployed[name], server), node))
         continue
       }
       test(`${name} asks for a copy of the binary, and works with it`, async () => {
@@ -154,6 +186,8 @@ for (const [manager, install] of Object.entries(INSTALLS)) {
     }
   })
 }
+
+for (const manager of Object.keys(INSTALLS)) for (const pins of Object.keys(PROJECTS)) describeBuilds(manager, pins)
 
 describe('pnpm add', () => {
   const project = writeProject({ ...application('wrapper/index.mjs'), 'package.json': {} })
@@ -220,7 +254,9 @@ describe('Bun', () => {
 })
 
 after(() => {
-  const { dependencies, optionalDependencies } = JSON.parse(readFileSync(join(tools, 'package.json'), 'utf8'))
-  const versions = Object.entries({ ...dependencies, ...optionalDependencies }).filter(([name]) => !/react|arm|aarch/.test(name))
+  const versions = Object.keys(PROJECTS)
+    .map((pins) => JSON.parse(readFileSync(join(PINS, pins, 'package.json'), 'utf8')))
+    .flatMap(({ dependencies, optionalDependencies }) => Object.entries({ ...dependencies, ...optionalDependencies }))
+    .filter(([name]) => !/react|arm|aarch/.test(name))
   console.log(`soak: ${versions.map((pair) => pair.join(' ')).join(', ')}`)
 })

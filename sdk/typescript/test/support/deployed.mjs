@@ -71,7 +71,7 @@ export async function assertWorks(command, options) {
 export async function assertAdvisesCopy(command, directory, detail = '') {
   await assert.rejects(runDeployed(command), ({ code, stderr }) => {
     assert.equal(code, 1, stderr)
-    for (const text of ['is bundled', detail, 'copy node_modules/millpond-linux-', `into ${directory},`])
+    for (const text of ['is bundled', detail, '`npx --no millpond copy-binary DIR`', `into ${directory},`])
       assert.ok(stderr.includes(text), `${text} is not in: ${stderr}`)
     return true
   })
