@@ -1,6 +1,7 @@
 //! An attached server or a dashboard on PostgreSQL. It forwards requests through the database, and runs an engine
 //! only while it holds the ownership lease. Its listener stays open as that changes.
 
+use std::collections::HashMap;
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -23,6 +24,7 @@ const RETRY_AFTER: Duration = Duration::from_secs(1);
 const DASHBOARD_WAIT: Duration = Duration::from_secs(3);
 /// How long a server leaves a free lease to a fitter one, which may fail to take it.
 const FITTER_WAIT: Duration = Duration::from_secs(3);
+const YIELD_AGAIN_AFTER: Duration = Duration::from_secs(300);
 /// The ends of the paths on which workers ask for work.
 const WORKER_PATHS: [&str; 3] = [":fetch", ":lease", "/workers:watch"];
 
@@ -52,8 +54,14 @@ pub(crate) async fn serve_candidate(
     });
     let (servers, environment) = (database.candidate.clone(), &settings.default_environment);
     let front = Front::new(servers, environment, Transport::Relay(dialer), false, shutdown.watch());
-    let mut server =
-        Server { settings, role, database, front: Arc::clone(&front), owner: None, yielded_to: Vec::new() };
+    let mut server = Server {
+        settings,
+        role,
+        database,
+        front: Arc::clone(&front),
+        owner: None,
+        yielded_to: HashMap::new(),
+    };
 
     let mut stopped = Stopped::AsRequested;
     let result = match server.start().await.and_then(|()| listen(&server.database.location)) {
@@ -93,8 +101,8 @@ struct Server<'a> {
     database: RelayedDatabase,
     front: Arc<Front>,
     owner: Option<Owner>,
-    /// The healthy servers that it has left the lease to since another last served. Trying them again would flap.
-    yielded_to: Vec<String>,
+    /// The healthy servers that it has left the lease to since another last served. Trying them again soon would flap.
+    yielded_to: HashMap<String, Instant>,
 }
 
 /// The services that run while this server holds the lease.
@@ -170,12 +178,13 @@ impl Server<'_> {
             }
             return;
         }
+        self.yielded_to.retain(|_, at| at.elapsed() < YIELD_AGAIN_AFTER);
         let relievers = candidate.relievers();
-        if relievers.iter().any(|id| !self.yielded_to.contains(id)) {
+        if relievers.iter().any(|id| !self.yielded_to.contains_key(id)) {
             tracing::warn!(
                 "this host keeps running late, as when its CPU is throttled; yielding to a healthy host"
             );
-            self.yielded_to.extend(relievers);
+            self.yielded_to.extend(relievers.into_iter().map(|id| (id, Instant::now())));
             self.step_down().await;
         }
     }

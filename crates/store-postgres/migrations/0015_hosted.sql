@@ -1,7 +1,7 @@
--- Indexed filters on `state` and completions in pg-boss's view `job`, its views `queue_stats` and `version`, and the health of
--- each server that shares the schema.
+-- Indexed filters on `state` and completions in pg-boss's view `job`, deletions in `schedule`, its views `queue_stats` and
+-- `version`, and the health of each server that shares the schema.
 
--- Readers lock this view before those below it. An attempt ends before PostgreSQL would abort one of them for a deadlock.
+-- Readers lock these views in any order. An attempt ends before PostgreSQL would abort one of them for a deadlock.
 do $$
 declare
     timeout pg_catalog.text := current_setting('lock_timeout');
@@ -10,6 +10,7 @@ begin
     for attempt in 1..20 loop
         begin
             alter view pg_boss_job reset (security_barrier);
+            alter view pg_boss_schedule set (security_barrier);
             exit;
         exception when lock_not_available or deadlock_detected then
             if attempt = 20 then
@@ -65,21 +66,14 @@ group by i.environment, i.key, i.queue;
 -- End of generated text.
 
 -- Generated from sql/views/allowed_pg_boss_scans.sql
--- Granted for `pg_boss_scans`. For each job queue and each state of pg-boss, the keys under which `delivery` has its jobs. `edited`
--- has the queue's IDs in `allowed_job_edits` as its keys. While there are any, an open job may show as completed or cancelled.
+-- Granted for `pg_boss_scans`. For each job queue, the keys under which `delivery` has its jobs, and whether it has any in
+-- `allowed_job_edits`.
 create or replace view allowed_pg_boss_scans with (security_barrier) as
-select q.*, s.shown, s.is_retry, array[q.environment] as environments, array[q.number] as numbers,
-       case when q.edited is not null and s.state in (3, 5) then '{0, 2}'::smallint[] end || s.state::smallint as states,
-       case when q.edited is not null and s.state in (3, 5) or s.state = 0 then array[q.number] end as ready_numbers,
-       9223372036854775807 as time_max
-from (select t.environment, t.environment_name, t.number, t.queue, t.name, t.policy,
-             (select jsonb_object_agg(e.environment || '/' || e.queue, e.ids) from (
-                 select i.environment, i.queue, jsonb_object_agg(i.key, true) as ids from intake i
-                 where i.environment = any (array(select allowed_environments(current_user))) and i.kind in (6, 7) and i.key is not null
-                 group by i.environment, i.queue) e) -> (t.environment || '/' || t.queue) as edited
-      from allowed_pg_boss_queues t offset 0) q
-cross join (values ('created', 0, false), ('retry', 0, true), ('active', 2, null), ('completed', 3, null), ('failed', 4, null),
-    ('cancelled', 5, null)) s(shown, state, is_retry)
+select q.environment, q.environment_name, q.number, q.queue, q.name, q.policy,
+       array[q.environment] as environments, array[q.number] as numbers, 9223372036854775807 as time_max,
+       q.environment || '/' || q.queue = any (array(select distinct i.environment || '/' || i.queue from intake i
+           where i.environment = any (array(select allowed_environments(current_user))) and i.kind in (6, 7) and i.key is not null)) as is_edited
+from allowed_pg_boss_queues q
 offset 0;
 -- End of generated text.
 
@@ -159,8 +153,14 @@ end $$;
 -- - `costly_null` makes every other scan seem dearer still.
 -- - The ranges and `num_nulls` seem selective, which keeps the estimates too low for a hash join or for JIT compilation.
 create or replace view allowed_pg_boss_jobs with (security_barrier) as
-select q.environment, q.environment_name, q.number, q.queue, q.name, q.policy, q.edited, q.shown, j.*
-from (select * from pg_boss_scans() offset 0) q
+select q.environment, q.environment_name, q.number, q.queue, q.name, q.policy, s.shown, j.*
+from (values ('created', 0, false), ('retry', 0, true), ('active', 2, null), ('completed', 3, null), ('failed', 4, null),
+    ('cancelled', 5, null)) s(shown, state, is_retry)
+cross join lateral (
+    -- While a queue has edits in the intake, an open job may show as completed or cancelled.
+    select t.*, case when t.is_edited and s.state in (3, 5) then '{0, 2}'::smallint[] end || s.state::smallint as states,
+           case when t.is_edited and s.state in (3, 5) or s.state = 0 then t.numbers end as ready_numbers
+    from pg_boss_scans() t order by s.state) q
 cross join lateral (
     select m.job_id as id, t.sequence, t.state, t.priority_descending, t.delivery_count, t.sent_at, t.leased_at, t.due_at, t.entered,
            t.job, t.start_at, t.keep_until
@@ -170,7 +170,7 @@ cross join lateral (
                 and t.queue between q.number and coalesce(q.number, costly_null()) and t.due_at between -q.time_max and q.time_max
             or t.state = 1 and t.environment = any (q.environments[:]) and t.queue = any (q.numbers[:]) and t.queue = any (q.ready_numbers)
                 and t.queue between q.ready_numbers[1] and q.ready_numbers[1] and t.order_at between -q.time_max and q.time_max)
-        and (q.is_retry = coalesce(strpos(t.job, '"retrying":') > 0, false)) is not false
+        and (s.is_retry = coalesce(strpos(t.job, '"retrying":') > 0, false)) is not false
     order by q.number) j;
 -- End of generated text.
 
@@ -206,7 +206,7 @@ select i.environment_name as environment, i.id, i.name, coalesce(n.priority[2], 
        r.source_root_id, r.trace_context, null::boolean as upsert_by_key
 from (select unnest('{created, retry, active, completed, cancelled, failed}'::text[]) as state offset 0) w
 cross join lateral (select * from allowed_pg_boss_jobs t where t.shown = w.state order by w.state) i
-left join lateral (select t.* from allowed_job_edits t where i.edited ? i.id::text
+left join lateral (select t.* from allowed_job_edits t where (select ids from allowed_edited_ids) ? i.id::text
     and t.environment = i.environment and t.queue = i.queue and t.id between i.id::text and i.id::text offset 0) n on true
 -- `group by ()` tells the planner that these have one row, so it leaves them out unless the reader needs them.
 left join lateral (select record_json(i.job) as stored group by () offset 0) s on true
@@ -384,6 +384,43 @@ begin
 end $$;
 -- End of generated text.
 
+-- Generated from sql/functions/pg_boss_unschedule.sql
+-- Requests the deletion of a schedule.
+create or replace function pg_boss_unschedule(environment text, queue text, key text) returns void
+language plpgsql volatile strict security definer set search_path = @schema@, pg_temp set enable_seqscan = off set jit = off as $$
+declare
+    target integer := environment_number(environment);
+    named pg_catalog.text := replace(queue, '/', '~');
+begin
+    perform job_queue(target, named, 'queue'), job_text(to_jsonb(nullif(key, '')), 'key', 1024);
+    perform put_job_command(target, jsonb_build_object('unschedule', jsonb_build_array(named, key)));
+end $$;
+-- End of generated text.
+
+-- Generated from sql/views/pg_boss_schedule.sql
+create or replace view pg_boss_schedule with (security_barrier) as
+select distinct on (e.number, s.key)
+       e.name as environment, replace(s.stored ->> 'queue', '~', '/') as name, s.stored #>> '{spec,key}' as key,
+       -- No valid cron expression contains this, and every valid rule does.
+       case when s.stored #>> '{spec,expression}' ~* 'FREQ=' then 'rrule' else 'cron' end as kind,
+       s.stored #>> '{spec,expression}' as cron, s.stored #>> '{spec,time_zone}' as timezone,
+       payload_jsonb(embedded_json(s.stored #>> '{spec,job,data}')::text) as data,
+       coalesce(payload_jsonb(embedded_json(s.stored #>> '{spec,annotations,pg-boss-options}')::text), '{}') as options,
+       at((s.stored ->> 'created_at')::bigint) as created_on, at((s.stored ->> 'updated_at')::bigint) as updated_on,
+       (s.stored ->> 'last_job')::uuid as last_job_id,
+       at(greatest((s.stored ->> 'created_at')::bigint, (s.stored ->> 'last_at')::bigint, (s.stored #>> '{skipped,last_at}')::bigint)) as sent_on
+from environment e
+cross join lateral (select r.key, record_json(r.value) -> 'schedule' as stored from record r
+    where r.environment = e.number and r.key >= 'schedule/' and r.key < 'schedule0' offset 0) s
+where e.number = any (array(select allowed_environments(current_user)))
+    -- Deletions in the intake are shown as if they had been applied.
+    and (e.number, jsonb_build_array(s.stored -> 'queue', s.stored #> '{spec,key}')) not in (
+        select i.environment, convert_from(i.data, 'UTF8')::jsonb -> 'unschedule' from intake i
+        where i.environment = any (array(select allowed_environments(current_user))) and i.kind in (6, 7) and substr(i.data, 3, 4) = 'unsc')
+offset 0;
+comment on view pg_boss_schedule is 'Schedules, with the columns of pg-boss''s table schedule.';
+-- End of generated text.
+
 -- Generated from sql/functions/pg_boss_trigger.sql
 -- The function of all triggers on an application's views. Their argument is the environment. It runs with the caller's
 -- rights, because converting a row to JSON can call casts that the caller has defined.
@@ -395,8 +432,11 @@ begin
     if tg_table_name = 'queue' then
         perform pg_boss_refuse(format('%s on %I.queue', tg_op, tg_table_schema),
             'Use createQueue(), updateQueue(), pauseQueue(), resumeQueue() or deleteQueue().');
+    elsif tg_table_name = 'schedule' and tg_op = 'DELETE' then
+        perform pg_boss_unschedule(tg_argv[0], old.name, old.key);
+        return old;
     elsif tg_table_name = 'schedule' then
-        perform pg_boss_refuse(format('%s on %I.schedule', tg_op, tg_table_schema), 'Use schedule() or unschedule().');
+        perform pg_boss_refuse(format('%s on %I.schedule', tg_op, tg_table_schema), 'Use schedule().');
     elsif tg_table_name in ('queue_stats', 'version') then
         perform pg_boss_refuse(format('%s on %I.%I', tg_op, tg_table_schema, tg_table_name), 'The server maintains it: remove the statement.');
     end if;
@@ -479,7 +519,8 @@ language sql immutable as $$
                  'check_environment(text)', 'command_jobs(bytea)', 'create_pg_boss_views(name, text)', 'payload_jsonb(text)',
                  'pg_boss_edit(text, jsonb, jsonb)', 'pg_boss_insert(text, jsonb)', 'pg_boss_refuse(text, text)', 'pg_boss_seconds(text)',
                  'pg_boss_sent(text, jsonb, jsonb, bigint)', 'pg_boss_trigger()',
-                 'costly_null()', 'create_pg_boss_extra_views(name, text)', 'pg_boss_scans()', 'pg_boss_sends(text)']
+                 'costly_null()', 'create_pg_boss_extra_views(name, text)', 'pg_boss_scans()', 'pg_boss_sends(text)',
+                 'pg_boss_unschedule(text, text, text)']
 $$;
 -- End of generated text.
 
@@ -500,8 +541,8 @@ begin
 end $$;
 -- End of generated text.
 
-revoke all on function costly_null, create_pg_boss_extra_views, pg_boss_scans, pg_boss_sends from public;
-select revoke_defaults('function costly_null, create_pg_boss_extra_views, pg_boss_scans, pg_boss_sends');
+revoke all on function costly_null, create_pg_boss_extra_views, pg_boss_scans, pg_boss_sends, pg_boss_unschedule from public;
+select revoke_defaults('function costly_null, create_pg_boss_extra_views, pg_boss_scans, pg_boss_sends, pg_boss_unschedule');
 select revoke_defaults('allowed_pg_boss_jobs, allowed_pg_boss_scans, allowed_pg_boss_sends, pg_boss_queue_stats, pg_boss_version');
 
 -- Roles that already have access to an environment get the new objects.

@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 use millpond_store::{StoreError, StoreErrorKind};
 
 use crate::connection::Target;
-use crate::error::is_too_many_connections;
+use crate::error::{before_commit, is_too_many_connections};
 use crate::row::get;
 use crate::session::{Session, preparation};
 use crate::settings::PostgresSettings;
@@ -25,7 +25,9 @@ pub(crate) const CONNECTIONS_DEFAULT: usize = 14;
 /// The lease's renewals and the watcher each keep a connection outside the pool.
 const DEDICATED: usize = 2;
 /// How long the pool makes do with what it has after the database has refused a further connection.
-const REFUSED_FOR: Duration = Duration::from_secs(5);
+const REFUSED_FOR: Duration = Duration::from_secs(60);
+const NO_BACKEND: &str =
+    "a new connection gets no response: behind a pooler, its pool_size is probably used up";
 
 /// The connection pool.
 #[derive(Debug)]
@@ -110,12 +112,23 @@ impl Pool {
                 Turn::Idle(session) => return Ok(*session),
                 Turn::Connect(permit) => permit,
             };
-            match self.connect() {
+            // A pooler without a free backend does not refuse a connection, but lets its first statement wait.
+            let has_others = || self.shared.lock().open > 1;
+            let PostgresSettings { connect_timeout, answer_timeout, .. } = self.settings;
+            match self.connect_for(if has_others() {
+                connect_timeout.min(answer_timeout)
+            } else {
+                answer_timeout
+            }) {
                 Ok(mut session) => {
+                    session.set_timeout(answer_timeout);
                     session.permit = Some(permit);
                     return Ok(session);
                 }
-                Err(error) if is_too_many_connections(&error) && self.shared.lock().open > 1 => {
+                Err(error)
+                    if (is_too_many_connections(&error) || error.context == NO_BACKEND) && has_others() =>
+                {
+                    tracing::warn!("the database or its pooler has no free connection; working with fewer");
                     self.shared.lock().refused_at = Some(Instant::now());
                 }
                 Err(error) => return Err(error),
@@ -178,7 +191,9 @@ impl Pool {
 
     /// Applies the session settings, and refuses a standby.
     pub(crate) fn prepare(&self, session: Session) -> Result<Session, StoreError> {
-        session.batch(&preparation(&self.settings.schema), "preparing a connection")?;
+        let prepared = session.run(session.client().batch_execute(&preparation(&self.settings.schema)));
+        let prepared = prepared.ok_or_else(|| StoreError::new(StoreErrorKind::Unavailable, NO_BACKEND))?;
+        prepared.map_err(before_commit("preparing a connection"))?;
         let context = "checking for a standby";
         // The lock blocks nobody. It marks the connection for `Pool::end_stalled_transactions`.
         let sql = "select pg_is_in_recovery(), pg_try_advisory_lock_shared($1, hashtext($2))";
@@ -222,6 +237,7 @@ impl Pool {
     pub(crate) fn discard_idle(&self) {
         let mut state = self.shared.lock();
         state.generation += 1;
+        state.refused_at = None;
         let idle = std::mem::take(&mut state.idle);
         drop(state);
         drop(idle);

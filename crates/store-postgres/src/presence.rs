@@ -185,7 +185,8 @@ impl Presence {
     fn run(&self, pool: &Pool) {
         let _renewing = lock(&self.renewing);
         let mut session: Option<Session> = None;
-        let (mut wait, mut outage) = (RENEW_EVERY, Outage::default());
+        // At once, so that it has its connection before the pool can take the last one.
+        let (mut wait, mut outage) = (Duration::ZERO, Outage::default());
         loop {
             let ended = self.ended.lock().unwrap_or_else(PoisonError::into_inner);
             let until = self.end.wait_timeout_while(ended, wait, |ended| !*ended);

@@ -137,7 +137,8 @@ fn migrate_to(session: &Session, schema: &str, last: i32) -> Result<(), StoreErr
     let applied = match applied(session, schema)? {
         0 => 0,
         _ => {
-            session.batch(&format!("lock table {}.migration", quoted(schema)), context)?;
+            // Readers pass. The relay reads it while it locks `relay_server`, which a migration may have to alter.
+            session.batch(&format!("lock table {}.migration in exclusive mode", quoted(schema)), context)?;
             applied(session, schema)?
         }
     };

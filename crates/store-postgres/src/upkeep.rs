@@ -140,9 +140,8 @@ impl Upkeep {
     fn run(&self, pool: &Pool, ownership: &Ownership, relay: &RelayVacuum) {
         let (begun, mut blockers) = (Instant::now(), Blockers::default());
         let mut last = HashMap::new();
-        let mut wait = CHECK_EVERY;
-        while !self.wait(wait) {
-            wait = CHECK_EVERY;
+        let mut retry_at = begun;
+        while !self.wait(CHECK_EVERY) {
             if ownership.presence.hold().is_none() {
                 continue;
             }
@@ -151,6 +150,9 @@ impl Upkeep {
                 && !*self.lock_ended()
             {
                 tracing::warn!(%error, "cannot vacuum the relay's table");
+            }
+            if Instant::now() < retry_at {
+                continue;
             }
             if blockers.take_turn(begun.elapsed()) {
                 self.find_blocker(pool, &mut blockers, begun.elapsed());
@@ -164,7 +166,7 @@ impl Upkeep {
             {
                 tracing::warn!(%error, "cannot remove the rows of a deleted environment; retrying in a minute");
                 self.note_deletion();
-                wait = RETRY_AFTER;
+                retry_at = Instant::now() + RETRY_AFTER;
             }
             let is_due = |count: &AtomicU64| {
                 let is_due = count.load(Ordering::Relaxed) >= pool.settings().vacuum_after / 2;
@@ -181,7 +183,7 @@ impl Upkeep {
                 && !*self.lock_ended()
             {
                 tracing::warn!(%error, "vacuum failed; relying on autovacuum for the next minute");
-                wait = RETRY_AFTER;
+                retry_at = Instant::now() + RETRY_AFTER;
             }
         }
     }

@@ -96,6 +96,8 @@ pub enum ExternalJob {
     Send(Box<str>, Vec<NewJob>),
     /// As [`JobCommand::Settle`].
     Settle(Box<str>, SettleJobs),
+    /// Deletes the schedule with this queue and key, if it exists.
+    Unschedule(Box<str>, Box<str>),
 }
 
 /// One step of [`JobCommand::Commit`]. The first field is the queue's name.

@@ -43,6 +43,9 @@ impl Core {
         for (queue, before) in writes.cancels {
             self.set_cancel_before(queue, Some(before));
         }
+        for id in writes.unscheduled {
+            self.write_schedule(id, None);
+        }
         self.jobs.skipped_edits.extend(writes.skipped_edits);
         for queue in queues {
             self.refill_ready(queue);

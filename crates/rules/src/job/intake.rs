@@ -107,6 +107,7 @@ impl Transaction<'_> {
                 Ok(_) | Err(Stop::Rejected(_)) => Ok(()),
                 Err(missed) => Err(missed),
             },
+            ExternalJob::Unschedule(name, key) => self.unschedule(name, key),
         }
     }
 

@@ -105,6 +105,8 @@ pub(crate) struct Writes {
     /// The new [`JobQueueRow::cancel_before`] of queues.
     pub(super) cancels: BTreeMap<QueueNumber, Sequence>,
     pub(super) skipped_edits: Vec<SkippedEdit>,
+    /// The IDs of the schedules to delete.
+    pub(super) unscheduled: Vec<Box<str>>,
     pub(crate) next_sequence: Sequence,
 }
 

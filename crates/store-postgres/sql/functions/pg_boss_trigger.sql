@@ -8,8 +8,11 @@ begin
     if tg_table_name = 'queue' then
         perform pg_boss_refuse(format('%s on %I.queue', tg_op, tg_table_schema),
             'Use createQueue(), updateQueue(), pauseQueue(), resumeQueue() or deleteQueue().');
+    elsif tg_table_name = 'schedule' and tg_op = 'DELETE' then
+        perform pg_boss_unschedule(tg_argv[0], old.name, old.key);
+        return old;
     elsif tg_table_name = 'schedule' then
-        perform pg_boss_refuse(format('%s on %I.schedule', tg_op, tg_table_schema), 'Use schedule() or unschedule().');
+        perform pg_boss_refuse(format('%s on %I.schedule', tg_op, tg_table_schema), 'Use schedule().');
     elsif tg_table_name in ('queue_stats', 'version') then
         perform pg_boss_refuse(format('%s on %I.%I', tg_op, tg_table_schema, tg_table_name), 'The server maintains it: remove the statement.');
     end if;

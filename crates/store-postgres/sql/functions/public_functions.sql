@@ -13,5 +13,6 @@ language sql immutable as $$
                  'check_environment(text)', 'command_jobs(bytea)', 'create_pg_boss_views(name, text)', 'payload_jsonb(text)',
                  'pg_boss_edit(text, jsonb, jsonb)', 'pg_boss_insert(text, jsonb)', 'pg_boss_refuse(text, text)', 'pg_boss_seconds(text)',
                  'pg_boss_sent(text, jsonb, jsonb, bigint)', 'pg_boss_trigger()',
-                 'costly_null()', 'create_pg_boss_extra_views(name, text)', 'pg_boss_scans()', 'pg_boss_sends(text)']
+                 'costly_null()', 'create_pg_boss_extra_views(name, text)', 'pg_boss_scans()', 'pg_boss_sends(text)',
+                 'pg_boss_unschedule(text, text, text)']
 $$;

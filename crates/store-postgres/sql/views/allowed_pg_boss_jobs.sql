@@ -12,8 +12,14 @@
 -- - `costly_null` makes every other scan seem dearer still.
 -- - The ranges and `num_nulls` seem selective, which keeps the estimates too low for a hash join or for JIT compilation.
 create or replace view allowed_pg_boss_jobs with (security_barrier) as
-select q.environment, q.environment_name, q.number, q.queue, q.name, q.policy, q.edited, q.shown, j.*
-from (select * from pg_boss_scans() offset 0) q
+select q.environment, q.environment_name, q.number, q.queue, q.name, q.policy, s.shown, j.*
+from (values ('created', 0, false), ('retry', 0, true), ('active', 2, null), ('completed', 3, null), ('failed', 4, null),
+    ('cancelled', 5, null)) s(shown, state, is_retry)
+cross join lateral (
+    -- While a queue has edits in the intake, an open job may show as completed or cancelled.
+    select t.*, case when t.is_edited and s.state in (3, 5) then '{0, 2}'::smallint[] end || s.state::smallint as states,
+           case when t.is_edited and s.state in (3, 5) or s.state = 0 then t.numbers end as ready_numbers
+    from pg_boss_scans() t order by s.state) q
 cross join lateral (
     select m.job_id as id, t.sequence, t.state, t.priority_descending, t.delivery_count, t.sent_at, t.leased_at, t.due_at, t.entered,
            t.job, t.start_at, t.keep_until
@@ -23,5 +29,5 @@ cross join lateral (
                 and t.queue between q.number and coalesce(q.number, costly_null()) and t.due_at between -q.time_max and q.time_max
             or t.state = 1 and t.environment = any (q.environments[:]) and t.queue = any (q.numbers[:]) and t.queue = any (q.ready_numbers)
                 and t.queue between q.ready_numbers[1] and q.ready_numbers[1] and t.order_at between -q.time_max and q.time_max)
-        and (q.is_retry = coalesce(strpos(t.job, '"retrying":') > 0, false)) is not false
+        and (s.is_retry = coalesce(strpos(t.job, '"retrying":') > 0, false)) is not false
     order by q.number) j;

@@ -29,7 +29,7 @@ select i.environment_name as environment, i.id, i.name, coalesce(n.priority[2], 
        r.source_root_id, r.trace_context, null::boolean as upsert_by_key
 from (select unnest('{created, retry, active, completed, cancelled, failed}'::text[]) as state offset 0) w
 cross join lateral (select * from allowed_pg_boss_jobs t where t.shown = w.state order by w.state) i
-left join lateral (select t.* from allowed_job_edits t where i.edited ? i.id::text
+left join lateral (select t.* from allowed_job_edits t where (select ids from allowed_edited_ids) ? i.id::text
     and t.environment = i.environment and t.queue = i.queue and t.id between i.id::text and i.id::text offset 0) n on true
 -- `group by ()` tells the planner that these have one row, so it leaves them out unless the reader needs them.
 left join lateral (select record_json(i.job) as stored group by () offset 0) s on true

@@ -13,5 +13,9 @@ from environment e
 cross join lateral (select r.key, record_json(r.value) -> 'schedule' as stored from record r
     where r.environment = e.number and r.key >= 'schedule/' and r.key < 'schedule0' offset 0) s
 where e.number = any (array(select allowed_environments(current_user)))
+    -- Deletions in the intake are shown as if they had been applied.
+    and (e.number, jsonb_build_array(s.stored -> 'queue', s.stored #> '{spec,key}')) not in (
+        select i.environment, convert_from(i.data, 'UTF8')::jsonb -> 'unschedule' from intake i
+        where i.environment = any (array(select allowed_environments(current_user))) and i.kind in (6, 7) and substr(i.data, 3, 4) = 'unsc')
 offset 0;
 comment on view pg_boss_schedule is 'Schedules, with the columns of pg-boss''s table schedule.';

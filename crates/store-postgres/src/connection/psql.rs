@@ -27,7 +27,7 @@ impl PsqlConnection {
         let options = format!("{} -c search_path={path}", given.get("options").unwrap_or(default_options));
         // libpq does not know other drivers' spellings of the mode. A keyword's last value wins.
         let ssl = tls::required_mode(&given)?.map(|mode| ("sslmode", mode));
-        let omitted = ["options", "ssl", "sslaccept", "sslpassword"];
+        let omitted = ["options", "ssl", "ssl_cert_file", "sslaccept", "sslpassword"];
         let kept =
             given.keywords().filter(|keyword| !omitted.contains(keyword) && !FOREIGN.contains(keyword));
         let kept = kept.filter_map(|keyword| Some((keyword, given.get(keyword)?)));

@@ -125,6 +125,7 @@ impl Candidate {
         }
         let opened = PostgresFactory::open_as(pool, shared.vacuum.clone(), None);
         let factory = opened.inspect_err(|error| shared.note_if_full(error))??;
+        shared.has_withdrawn.store(false, Ordering::Release);
         *lock(&self.factory) = Some(factory.clone());
         self.relay.send(Command::Announce);
         Ok(factory)

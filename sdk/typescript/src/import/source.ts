@@ -165,7 +165,8 @@ export class Source implements Db {
   }
 
   async #hasTable(table: string): Promise<boolean> {
-    const { rows } = await this.#client.query('select where to_regclass($1) is not null', [`${this.#schema}.${table}`])
+    const select = "select from pg_class where oid = to_regclass($1) and relkind in ('r', 'p')"
+    const { rows } = await this.#client.query(select, [`${this.#schema}.${table}`])
     return rows.length > 0
   }
 

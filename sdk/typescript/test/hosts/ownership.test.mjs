@@ -19,6 +19,13 @@ test('a throttled owner yields to the healthy host that has workers, and does no
   const hosts = []
   while (hosts.length < 3) hosts.push(await connectHost(t, { database }))
   const [throttled, web, worker] = hosts
+  // On a slow machine, the other two would not count as healthy.
+  await query(
+    database,
+    `create function healthy() returns trigger language plpgsql as $$ begin new.is_late = false; return new; end $$;
+     create trigger healthy before update on millpond.relay_server for each row
+       when (new.name not like '% ${throttled.server}') execute function healthy()`
+  )
   await web.jobQueue('q').create()
   await worker.jobQueue('q').work(() => 'done')
   const registered = (condition) => query(database, `select from millpond.relay_server where ${condition}`)

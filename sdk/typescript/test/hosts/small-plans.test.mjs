@@ -58,15 +58,25 @@ test('forwarding adds four round trips to a lone send', async (t) => {
   distance.roundTripMs = 0
 })
 
-test('three hosts work through a session pool of 15, of which the application holds 6', async (t) => {
-  const direct = await postgres.createDatabase()
-  const database = await startPooler(direct, ['pool_mode = session', 'default_pool_size = 15'])
-  for (let held = 0; held < 6; held++) {
-    const client = new pg.Client(database)
+/** Returns the URL of a new database behind a session pool of 15, of which the application holds some. */
+async function behindSessionPool(t, held) {
+  const database = await startPooler(await postgres.createDatabase(), ['pool_mode = session', 'default_pool_size = 15'])
+  for (const client of Array.from({ length: held }, () => new pg.Client(database))) {
     t.after(() => client.end())
     await client.connect()
     await client.query('select')
   }
+  return database
+}
+
+test('an owner keeps its lease and works when a session pool has only four connections left', async (t) => {
+  const host = await connectHost(t, { database: await behindSessionPool(t, 11) })
+  await host.jobQueue('q').create()
+  await work(host)
+})
+
+test('three hosts work through a session pool of 15, of which the application holds 6', async (t) => {
+  const database = await behindSessionPool(t, 6)
   const hosts = []
   while (hosts.length < 3) hosts.push(await connectHost(t, { database }))
   await hosts[0].jobQueue('q').create()

@@ -96,6 +96,8 @@ test('queue_stats and version are created on request, agree with the API, and ar
     await assert.rejects(sql(`delete from ${schema}.${view}`), /DELETE on .*The server maintains it/)
     await assert.rejects(sql(`select from ${schema}.${view} for update`), /FOR UPDATE/)
   }
+  const imported = await runImport('--database-url', postgres.url, '--schema', schema, '--url', server.url)
+  assert.match(imported.stderr, /holds no pg-boss installation/)
   assert.equal((await start(t, schema)).warnings, '')
 })
 

@@ -67,6 +67,17 @@ test('a condition on state reads no job in another state, and one on ID no other
   }
 })
 
+test("a read does not hash the transaction's edits again for each job", async (t) => {
+  const { boss, sql } = await start(t)
+  await boss.insert('q', Array(20).fill({}))
+  await sql('begin')
+  await sql('update job set priority = 1')
+  const select = 'select count(*)::int from job where priority = 1'
+  assert.deepEqual(await sql(select), [[20]])
+  // The edited IDs come from an InitPlan. As a column, they would be part of the key of a Memoize node.
+  assert.match((await sql(`explain ${select}`)).join('\n'), /One-Time Filter: \((\$\d+|\(InitPlan \d+\)\.col1) \? /)
+})
+
 test('UPDATE completes open jobs with an output, and releases their dependents', async (t) => {
   const { boss, sql } = await start(t)
   await boss.insert('q', [{}, {}, { startAfter: HOUR }])

@@ -160,6 +160,21 @@ test('DELETE removes jobs in any state, at the commit', async (t) => {
   assert.deepEqual(await boss.findJobs('q'), [])
 })
 
+test('DELETE removes schedules, at the commit', async (t) => {
+  const { boss, begin } = await start(t, { 'a/q': {} })
+  for (const options of [{}, { key: 'gone' }, { key: 'kept' }]) await boss.schedule('a/q', '0 0 29 2 *', null, options)
+  const keys = async () => (await boss.getSchedules()).map(({ key }) => key)
+  const { sql } = await begin()
+  assert.equal((await sql("delete from pgboss.schedule where key <> 'kept'")).rowCount, 2)
+  assert.deepEqual(column(await sql('select key from pgboss.schedule')), ['kept'])
+  assert.deepEqual(await keys(), ['', 'gone', 'kept'])
+  await sql('commit')
+  assert.deepEqual(await keys(), ['kept'])
+  await sql('delete from pgboss.schedule')
+  await boss.schedule('a/q', '0 0 29 2 *', null, { key: 'kept' })
+  assert.deepEqual(await keys(), ['kept'])
+})
+
 test('UPDATE changes the start and priority of a waiting job, and the last assignment wins', async (t) => {
   const { boss, sql, begin } = await start(t)
   const [first, later] = [await boss.send('q'), await boss.send('q', null, { startAfter: HOUR, singletonKey: 'k' })]
@@ -471,7 +486,7 @@ test('every other write raises an error that names the alternative', async (t) =
     ['select from pgboss.schedule for update', /FOR UPDATE/],
     ['update pgboss.queue set retry_limit = 1', /UPDATE on .*queue.*updateQueue\(\)/],
     ["insert into pgboss.queue (name) values ('new')", /createQueue\(\)/],
-    ['delete from pgboss.schedule', /unschedule\(\)/]
+    ["update pgboss.schedule set cron = '* * * * *'", /Use schedule\(\)/]
   ]
   for (const [statement, message] of cases) await assert.rejects(sql(statement), message, statement)
   const tx = await begin()

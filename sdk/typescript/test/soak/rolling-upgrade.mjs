@@ -27,5 +27,6 @@ test('each version forwards to the other, and callers see no error', async (t) =
   await fleet.stop(restarted)
   const jobs = await stopAndCheck(fleet)
   checkUndisturbed(fleet, jobs)
+  assert.deepEqual(await query(postgres.url, 'select from pg_stat_database where deadlocks > 0'), [])
   console.log(`soak: ${jobs.length} jobs across an upgrade from 0.3.0`)
 })

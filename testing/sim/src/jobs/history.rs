@@ -65,6 +65,7 @@ impl Commit<'_> {
         self.check_parent_failures(coverage)?;
         self.check_waiting_children(coverage)?;
         self.check_sql_completions()?;
+        self.check_sql_unschedules()?;
         self.check_totals()
     }
 
@@ -217,6 +218,21 @@ impl Commit<'_> {
         let skipped = missed.count() as u64 + u64::from(new.last_at != Some(latest));
         let count = |row: &ScheduleRow| row.skipped.map_or(0, |skipped| skipped.count);
         demand!(count(new) == count(old) + skipped, "{old:?} skipped {skipped} occurrences, but is {new:?}");
+        Ok(())
+    }
+
+    /// Checks that a schedule which an application deleted is gone, unless a client has set it again.
+    fn check_sql_unschedules(&self) -> Verdict {
+        for command in &self.causes.taken {
+            let ExternalCommand::Job(command, _) = command else { continue };
+            let ExternalJob::Unschedule(queue, key) = &**command else { continue };
+            let sets = |own: &JobCommand| matches!(own, JobCommand::PutSchedule(name, spec) if name == queue && spec.key == *key);
+            let exists = self.after.schedules.values().any(|row| row.queue == *queue && row.spec.key == *key);
+            demand!(
+                !exists || self.causes.commands().any(sets),
+                "the schedule {key} of {queue} was not deleted"
+            );
+        }
         Ok(())
     }
 

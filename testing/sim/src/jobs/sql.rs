@@ -10,7 +10,7 @@ use millpond_rules::{Command, JobCommand, LeaseKey};
 use millpond_store::{AppTransactionError, MemoryAppTransaction};
 
 use super::World;
-use super::commands::EVENTS;
+use super::commands::{EVENTS, SCHEDULES};
 use super::requests::Call;
 use super::stored::Stored;
 use super::workload::{settlement, target};
@@ -119,6 +119,9 @@ impl World {
                 let edit = workload.edit(&self.stored, now);
                 open.has_edit |= edit.is_some();
                 edit.map_or(Ok(()), |edit| open.app.job(edit))
+            }
+            21 if self.stored.schedules.values().any(|row| row.queue == queue) => {
+                open.app.job(ExternalJob::Unschedule(queue, workload.one_of(&SCHEDULES).0.into()))
             }
             _ => self.settle_held(open),
         }

@@ -146,13 +146,8 @@ impl Core {
     }
 
     pub(crate) fn delete_schedule(&mut self, name: &str, key: &str, stamp: &Stamp) -> Step<JobOutcome> {
-        let (queue, id) = (self.job_queue(name)?.queue, ScheduleRow::id_of(name, key));
-        let Some(row) = self.jobs.schedules.get(&id) else { return Ok(JobOutcome::Done) };
-        let paused_until = if row.paused_at.is_some() { Some(stamp.now) } else { row.resumed_at };
-        if let Some(at) = row.handled_at().max(paused_until).filter(|at| *at >= look_back_limit(stamp.now)) {
-            self.transact(stamp, |own| own.remember_occurrence(queue, key, at))?;
-        }
-        self.write_schedule(id, None);
+        self.job_queue(name)?;
+        self.transact(stamp, |own| own.unschedule(name, key))?;
         Ok(JobOutcome::Done)
     }
 
@@ -176,6 +171,19 @@ fn look_back_limit(now: Timestamp) -> Timestamp {
 }
 
 impl Transaction<'_> {
+    /// Deletes a schedule, if it exists.
+    pub(crate) fn unschedule(&mut self, name: &str, key: &str) -> Step<()> {
+        let id = ScheduleRow::id_of(name, key);
+        let Ok(queue) = self.core.job_queue(name) else { return Ok(()) };
+        let Some(row) = self.core.jobs.schedules.get(&id) else { return Ok(()) };
+        let paused_until = if row.paused_at.is_some() { Some(self.now) } else { row.resumed_at };
+        if let Some(at) = row.handled_at().max(paused_until).filter(|at| *at >= look_back_limit(self.now)) {
+            self.remember_occurrence(queue.queue, key, at)?;
+        }
+        self.writes.unscheduled.push(id);
+        Ok(())
+    }
+
     /// Stores the last occurrence of a schedule that is being deleted.
     fn remember_occurrence(&mut self, queue: QueueNumber, key: &str, at: Timestamp) -> Step<()> {
         let first = JobKey::new(queue, "unscheduled", "");
