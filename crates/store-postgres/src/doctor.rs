@@ -8,16 +8,20 @@ mod connections;
 mod finding;
 mod setup;
 
+use std::time::Duration;
+
 use millpond_store::{StoreError, StoreErrorKind};
 use tokio_postgres::Row;
 
 pub use self::finding::{Finding, Verdict};
 use crate::connection::Target;
 use crate::factory::check_schema_name;
+use crate::pool::NO_BACKEND;
 use crate::session::Session;
 use crate::settings::PostgresSettings;
 
 const CONTEXT: &str = "examining the database";
+const STATEMENT_TIMEOUT: Duration = Duration::from_secs(10);
 
 type Findings = Result<Vec<Finding>, StoreError>;
 
@@ -32,8 +36,13 @@ pub fn examine_database(
 ) -> Result<Vec<Finding>, StoreError> {
     let (target, schema) = (Target::parse(url)?.for_writing(), settings.schema.as_str());
     check_schema_name(schema)?;
+    let settings = &PostgresSettings { answer_timeout: STATEMENT_TIMEOUT, ..settings.clone() };
     let session = &Session::connect(&target, settings)?;
-    // This also proves that statements are served, which a pooler that accepts the connection does not.
+    // A pooler accepts a connection even if it has no backend for it.
+    if session.run(session.client().batch_execute("select")).is_none() {
+        let remedy = "raise the pooler's pool size, or shrink the application's pools";
+        return Ok(vec![Finding::error("connections", NO_BACKEND, remedy)]);
+    }
     let mut findings = activity::round_trip_and_clock(session)?;
     let mut run = |check, work: &dyn Fn() -> Findings| {
         findings.extend(read_only(session, work).unwrap_or_else(|error| vec![not_run(check, &error)]));

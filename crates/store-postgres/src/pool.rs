@@ -26,7 +26,7 @@ pub(crate) const CONNECTIONS_DEFAULT: usize = 14;
 const DEDICATED: usize = 2;
 /// How long the pool makes do with what it has after the database has refused a further connection.
 const REFUSED_FOR: Duration = Duration::from_secs(60);
-const NO_BACKEND: &str =
+pub(crate) const NO_BACKEND: &str =
     "a new connection gets no response: behind a pooler, its pool_size is probably used up";
 
 /// The connection pool.

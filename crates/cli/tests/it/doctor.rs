@@ -1,13 +1,11 @@
 //! `millpond doctor` finds each problem, names its remedy, and changes nothing.
 
 use std::fs;
-use std::io::{Read as _, Write as _};
-use std::net::{Shutdown, TcpListener, TcpStream};
 use std::path::Path;
 use std::process::Command;
 use std::time::Duration;
 
-use millpond_test_postgres::{Bouncer, Cluster};
+use millpond_test_postgres::{Bouncer, Cluster, delayed};
 use millpond_test_wait::eventually;
 use serde_json::Value;
 
@@ -58,31 +56,6 @@ fn sql(cluster: &Cluster, text: &str) -> Vec<Vec<Option<String>>> {
 
 fn url_of(role: &str, port: u16) -> String {
     format!("postgres://{role}:swordfish@127.0.0.1:{port}/postgres")
-}
-
-/// Returns the port of a proxy that delays each direction by 3 ms.
-fn delayed(port: u16) -> u16 {
-    fn forward(from: &TcpStream, to: &TcpStream) {
-        let (mut from, mut to, mut buffer) = (from.try_clone().unwrap(), to.try_clone().unwrap(), [0; 8_192]);
-        to.set_nodelay(true).unwrap();
-        std::thread::spawn(move || {
-            while let Ok(length @ 1..) = from.read(&mut buffer) {
-                std::thread::sleep(Duration::from_millis(3));
-                to.write_all(&buffer[..length])?;
-            }
-            to.shutdown(Shutdown::Both)
-        });
-    }
-    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
-    let own = listener.local_addr().unwrap().port();
-    std::thread::spawn(move || {
-        for client in listener.incoming().flatten() {
-            let server = TcpStream::connect(("127.0.0.1", port)).unwrap();
-            forward(&client, &server);
-            forward(&server, &client);
-        }
-    });
-    own
 }
 
 #[test]
@@ -157,7 +130,7 @@ fn one_run_reports_every_problem_of_a_database() {
     let next_transaction = || sql(&cluster, "select pg_snapshot_xmax(pg_current_snapshot())");
     let before = next_transaction();
 
-    Report::of_database(&url_of("app", delayed(cluster.port())))
+    Report::of_database(&url_of("app", delayed(cluster.port(), Duration::from_millis(3)).unwrap()))
         .shows("privileges", "error", "grant create on database postgres to app")
         .shows("connections", "error", "5 free under the connection limit of the role")
         .shows("round_trip", "warning", "region")

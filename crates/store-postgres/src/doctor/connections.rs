@@ -83,14 +83,11 @@ fn judge_pooler(error: Option<&StoreError>) -> Finding {
         Some(error) if error.detail().contains("pool_mode") => Finding::error(
             "pooler",
             "a pooler shares connections between transactions",
-            "give the server the database's direct address (MILLPOND_DIRECT_DATABASE_URL in TypeScript), or use \
-             pool_mode = session; the application can keep this address",
+            "give the server the database's direct address (MILLPOND_DIRECT_DATABASE_URL in TypeScript) and examine \
+             that one, or use pool_mode = session; the application can keep this address",
         ),
-        Some(error) => Finding::error(
-            "pooler",
-            error.detail(),
-            "connect to the primary, directly or through a session pool, with enough free connections",
-        ),
+        // The checks `connections` and `database` report the cause.
+        Some(error) => not_run("pooler", error),
     }
 }
 

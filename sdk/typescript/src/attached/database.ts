@@ -3,10 +3,11 @@
 import pg from 'pg'
 
 import type { DatabaseConfig } from '../connection.js'
-import { invalidField, MillpondError } from '../errors.js'
-import { attachFailed } from './failure.js'
+import { invalidField, messageOf, MillpondError } from '../errors.js'
+import { attachFailed, storeRefused } from './failure.js'
 
 const CONNECT_TIMEOUT_MS = 10_000
+const QUERY_TIMEOUT_MS = 30_000
 
 const DATABASE = `
   select datname || ' ' || oid as name, has_function_privilege('pg_catalog.pg_control_system()', 'execute') as more
@@ -46,12 +47,16 @@ export async function query<Row extends object>(
   text: string,
   ...values: string[]
 ): Promise<Row[]> {
-  const client = new pg.Client(config)
+  const client = new pg.Client({ ...config, query_timeout: QUERY_TIMEOUT_MS })
   // A lost connection also fails the query; without a listener it would end the process.
   client.on('error', () => {})
   try {
     await client.connect()
     return (await client.query<Row>(text, values)).rows
+  } catch (error) {
+    // A pooler accepts a connection even if it has no backend for it.
+    if (!/Query read timeout|query_wait_timeout/.test(messageOf(error))) throw error
+    throw storeRefused("the database does not respond to a query: behind a pooler, its pool_size is probably used up")
   } finally {
     await client.end()
   }

@@ -20,6 +20,8 @@ const HELD_POLL_MS = 500
 const RESTART_INTERVAL_MS = 1000
 /** How both stores report that another server holds them. */
 const HELD = /another (server|process)/
+/** How a server reports a lack of connections, which hosts that start together can cause each other. */
+const CROWDED = /cannot open a second connection|SQLSTATE 53300/
 /** How `Child` reports a binary that cannot run. */
 const NOT_STARTED = / did not start \(/
 const REMOVED = 'the schema or data directory was removed, and only a new client creates it again'
@@ -82,8 +84,9 @@ export class Supervisor {
       await this.#store.checkCapacity()
       for (let failure; (failure = await this.#launch()) !== undefined; await sleep(HELD_POLL_MS)) {
         if (NOT_STARTED.test(failure)) throw attachFailed(failure)
-        if (failure !== REMOVED && !HELD.test(failure)) throw storeRefused(failure)
+        if (failure !== REMOVED && !HELD.test(failure) && !CROWDED.test(failure)) throw storeRefused(failure)
         if (performance.now() >= deadline) {
+          if (CROWDED.test(failure)) throw storeRefused(failure)
           const reason = `after ${HELD_WAIT_MS / 1000} s: ${failure}`
           throw failure === REMOVED
             ? storeRefused(`its previous server still runs ${reason}`)

@@ -120,6 +120,8 @@ export class Lifecycle {
       session.warn('unsupported_option', `The option ${option} has no effect in millpond/pg-boss`, { option })
     }
     await prepareSchema(session)
+    // On a small plan, a host that starts at the same time needs this connection.
+    await this.#pool?.closeIfIdle()
     this.workers = new Workers(session)
     this.host.telemetry.observe(() => listQueues(session))
     const { supervise = true, superviseIntervalSeconds = 60 } = config

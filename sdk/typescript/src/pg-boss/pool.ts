@@ -49,6 +49,10 @@ export class Pool implements Db {
     return transaction
   }
 
+  async closeIfIdle(): Promise<void> {
+    if (this.#pool?.waitingCount === 0 && this.#pool.idleCount === this.#pool.totalCount) await this.close()
+  }
+
   async close(): Promise<void> {
     const pool = this.#pool
     this.#pool = undefined

@@ -4,6 +4,7 @@ import assert from 'node:assert/strict'
 import { spawn } from 'node:child_process'
 import { join } from 'node:path'
 import { after, before, test } from 'node:test'
+import { PgBoss } from 'millpond/pg-boss'
 import pg from 'pg'
 
 import { Distance } from '../support/distance.mjs'
@@ -85,6 +86,19 @@ test('three hosts work through a session pool of 15, of which the application ho
   await query(database, 'select')
   await Promise.all([hosts[0].close(), ...hosts.slice(1).map(work)])
   assert.equal((await hosts[1].jobQueue('q').get()).status.completedCount, 250)
+})
+
+test("the pg-boss adapter keeps no connection from its start, which another host's may need", async (t) => {
+  const connectionString = await postgres.createDatabase()
+  // Otherwise the pool would close an idle connection by itself.
+  t.mock.method(pg.Pool.prototype, 'connect', function (...args) {
+    this.options.idleTimeoutMillis = 0
+    return Object.getPrototypeOf(pg.Pool.prototype).connect.apply(this, args)
+  })
+  const boss = await new PgBoss({ connectionString }).start()
+  t.after(() => boss.stop())
+  const own = "select from pg_stat_activity where application_name = 'pgboss'"
+  await eventually('its connection is closed', async () => (await query(connectionString, own)).length === 0)
 })
 
 test('a separate server keeps to its maximum, and an attached one makes do with fewer than its own', async (t) => {

@@ -17,6 +17,7 @@
 mod account;
 mod bouncer;
 mod cluster;
+mod delay;
 mod guard;
 mod installation;
 mod kind;
@@ -27,6 +28,7 @@ mod schema;
 
 pub use bouncer::Bouncer;
 pub use cluster::{Base, Cluster, Part, RestorePoint};
+pub use delay::delayed;
 pub use installation::BIN;
 pub use kind::Kind;
 pub use namespace::Namespace;

@@ -30,8 +30,11 @@ _NOT_INHERITED = re.compile(
     "MILLPOND_(LISTEN|DATA_DIR|(DIRECT_)?DATABASE_|ADMIN_KEY|TLS_|OIDC_|ALLOW_HOST|ADVERTISE|REQUIRE_SYNC|MAX_CLIENT_"
     "|UNAUTHENTICATED_)"
 )
-# How the server reports a store that another process holds, or a database that is down.
-_TEMPORARY = re.compile("another (server|process)|error connecting|timed out|the database system is|connection closed")
+# How the server reports a store that another process holds, or a database that is down or out of connections.
+_TEMPORARY = re.compile(
+    "another (server|process)|error connecting|timed out|the database system is|connection closed|"
+    "a second connection|SQLSTATE 53300"
+)
 
 _lock = threading.RLock()
 _launched: set["AttachedServer"] = set()
