@@ -160,7 +160,7 @@ cross join lateral (
     -- While a queue has edits in the intake, an open job may show as completed or cancelled.
     select t.*, case when t.is_edited and s.state in (3, 5) then '{0, 2}'::smallint[] end || s.state::smallint as states,
            case when t.is_edited and s.state in (3, 5) or s.state = 0 then t.numbers end as ready_numbers
-    from pg_boss_scans() t order by s.state) q
+    from (select * from pg_boss_scans() offset 0) t order by s.state) q
 cross join lateral (
     select m.job_id as id, t.sequence, t.state, t.priority_descending, t.delivery_count, t.sent_at, t.leased_at, t.due_at, t.entered,
            t.job, t.start_at, t.keep_until
