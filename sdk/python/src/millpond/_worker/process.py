@@ -68,7 +68,7 @@ class Process(asyncio.Protocol):
         self._transport: asyncio.Transport | None = None
         self._tasks_left = settings.max_tasks_per_process or sys.maxsize
         self._is_blocked = False
-        self._give_up_at = self._evict_at = self._kill_at = math.inf
+        self._give_up_at = self._evict_at = self._kill_at = self._exited_at = math.inf
         self._warn_at = now() + _IMPORT_WAIT
         self._was_killed = False
         self._is_closing = False
@@ -127,13 +127,13 @@ class Process(asyncio.Protocol):
 
     def check(self, read_until: float) -> bool:
         """Enforces deadlines, given that the messages sent before `read_until` have been read. Returns whether it lives."""
-        # An exit is handled one check late, so that the last messages are read first.
-        if self._child.returncode is not None:
-            self._on_exit(self._child.returncode)
+        if (status := self._child.poll()) is not None:
+            self.is_retired, self._exited_at = True, min(self._exited_at, now())
+            # Its last messages are read first.
+            if read_until <= self._exited_at:
+                return True
+            self._on_exit(status)
             return False
-        if self._child.poll() is not None:
-            self.is_retired = True
-            return True
         if not self.is_ready and read_until >= self._warn_at:
             logger.warning("process %d is still importing the application or running its lifespan", self._child.pid)
             self._warn_at += _IMPORT_WAIT
