@@ -149,7 +149,7 @@ def test_enqueue_all_keeps_the_order_and_says_how_far_it_got(proxy):
 
 
 def test_find_jobs_filters_and_keeps_its_order_across_pages(app, monkeypatch):
-    monkeypatch.setattr("millpond._job_queue._PAGE_SIZE_MAX", 1)
+    monkeypatch.setattr("millpond._job_queue.PAGE_SIZE_MAX", 1)
     queue = app.job_queue("q")
     app.enqueue_all([queue.prepare("first"), queue.prepare("second"), queue.prepare("later", delay=3600)])
 

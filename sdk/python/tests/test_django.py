@@ -329,6 +329,30 @@ def test_types_retry_rules_and_events_apply_inline(run):
     assert Path("signals").read_text().split()[1:14:2] == ["READY", "RUNNING"] * 3 + ["SUCCESSFUL"]
 
 
+def test_a_queryset_streams_into_a_batch_and_debounce_keys_are_per_task(run, on_postgres):
+    Path("shop/models.py").write_text("from django.db import models\nclass User(models.Model): ...")
+    guide = "".join(block for block in blocks("docs/guides/run-django-tasks.md") if "TASKS" not in block)
+    script = """
+        from shop.models import User
+        with connection.schema_editor() as editor:
+            editor.create_model(User)
+        User.objects.bulk_create([User(), User()])
+        async def send():
+            members = (backend.prepare(echo, user.pk) async for user in User.objects.order_by("pk").aiterator())
+            return await backend.app.asend_batch(members, final=backend.prepare(add, 1, 2))
+        first, second = welcome_all(User.objects), asyncio.run(send())
+        drain()
+        assert (first.result(0), first.status().counts.completed) == (None, 2)
+        assert (second.result(0), [job.output for job in second.members()]) == (3, [1, 2])
+        with transaction.atomic():
+            for each, value in ((query, "a"), (echo, "b"), (query, "c")):
+                each.using(queue_name="default", singleton_key="k", debounce_delay=1000).enqueue(value)
+        waiting = backend.app.job_queue("default").find_jobs(states=["deferred"])
+        assert [job.data["args"] for job in waiting] == [["c"], ["b"]]
+    """
+    run(script, on_postgres, tasks=guide.replace("django.tasks", API))
+
+
 def follow_the_guide(spawn):
     pieces = [block.replace("django.tasks", API) for block in blocks("docs/guides/run-django-tasks.md")]
     defaults = "INSTALLED_APPS = ['shop']\nimport pathlib\nBASE_DIR = pathlib.Path()\n"

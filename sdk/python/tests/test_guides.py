@@ -20,6 +20,8 @@ PAGES = [
     "prevent-duplicate-jobs",
     "schedule-jobs",
     "run-a-flow",
+    "run-a-batch",
+    "serve-many-tenants",
     "run-jobs-in-order",
     "limit-the-rate",
     "report-progress",

@@ -92,3 +92,11 @@ def test_an_error_in_tracing_changes_no_outcome(millpond_server, spans, monkeypa
             good, bad = millpond_server.drain(raise_errors=False)
         assert (good.output, bad.output["name"]) == (3, "ZeroDivisionError"), name
         assert not trace.get_current_span().is_recording()
+
+
+def test_the_jobs_of_a_batch_continue_its_senders_trace(app, spans):
+    queue = app.job_queue("q")
+    app.send_batch([queue.prepare()], final=queue.prepare())
+    [send] = spans()
+    parents = [job.raw["trace_context"]["traceparent"].split("-")[2] for job in queue.find_jobs()]
+    assert parents == [f"{send.context.span_id:016x}"] * 2

@@ -36,6 +36,9 @@ async def main() -> None:
     assert_type(app.enqueue_all([add.prepare(1, 2)]), list[JobHandle[int]])
     assert_type(app.flow().add("a", greet.prepare()).get(), Job)
     assert_type(await app.job_queue("q").afetch(2, min_priority=1), list[Job])
+    batch = app.send_batch([add.prepare(1, 2), greet.prepare()], final=greet.prepare())
+    assert_type(batch.result(), str)
+    assert_type([job async for job in batch.amembers(states=["failed"])], list[Job])
     add.enqueue("1", 2)  # type: ignore[arg-type]
     add.using(dely=1)  # type: ignore[call-arg]
     app.job_queue("q").send(1, priority="high")  # type: ignore[arg-type]

@@ -1,6 +1,7 @@
 """Typed tasks, job queues, plain queues and topics on a Millpond server."""
 
 from ._app import Millpond
+from ._batch import JobBatch
 from ._context import JobContext, current_job
 from ._errors import (
     JobCancelledError,
@@ -21,7 +22,18 @@ from ._job_queue import JobQueue
 from ._middleware import OutgoingJob
 from ._options import Duration, JobOptions, JobQueueOptions, QueueOptions
 from ._queues import ConsumerGroup, Queue, Topic
-from ._records import Attempt, Job, JobOrder, JobQueueInfo, JobState, JobStateFilter, Message
+from ._records import (
+    Attempt,
+    Job,
+    JobBatchStatus,
+    JobGroupStatus,
+    JobOrder,
+    JobQueueInfo,
+    JobState,
+    JobStateFilter,
+    MemberCounts,
+    Message,
+)
 from ._send import PreparedJob
 from ._task import Task
 from ._version import __version__
@@ -34,9 +46,12 @@ __all__ = [
     "FailureEvent",
     "Flow",
     "Job",
+    "JobBatch",
+    "JobBatchStatus",
     "JobCancelledError",
     "JobContext",
     "JobFailedError",
+    "JobGroupStatus",
     "JobHandle",
     "JobOptions",
     "JobOrder",
@@ -45,6 +60,7 @@ __all__ = [
     "JobQueueOptions",
     "JobState",
     "JobStateFilter",
+    "MemberCounts",
     "Message",
     "Millpond",
     "MillpondError",

@@ -7,8 +7,11 @@ import os
 from collections.abc import AsyncGenerator, AsyncIterator, Callable, Coroutine, Iterable, Mapping, Sequence
 from contextlib import asynccontextmanager
 from typing import Any, Literal, ParamSpec, Protocol, Self, TypeVar, Unpack, cast, overload
+from uuid import UUID
 
 from ._attached import TemporaryStore
+from ._batch import JobBatch, start_batch
+from ._batch_send import Members
 from ._client import DEFAULT_SCHEMA, Client, EventName, select_server
 from ._connection import REQUEST_TIMEOUT, Connection
 from ._context import JobContext
@@ -18,10 +21,12 @@ from ._flow import Flow
 from ._handle import JobHandle
 from ._inline import run_inline
 from ._job_queue import JobQueue
+from ._listing import Listing, both_iterators
 from ._middleware import Layer, OutgoingJob, check_layer
 from ._names import check_id, check_name
 from ._operation import Operation, arun, both, run
 from ._options import (
+    BatchOptions,
     Duration,
     GroupLimit,
     JobOptions,
@@ -32,7 +37,7 @@ from ._options import (
     to_wire,
 )
 from ._queues import Queue, Topic
-from ._records import Job, JobQueueInfo, Wire, read_job_queue
+from ._records import Job, JobBatchStatus, JobQueueInfo, Wire, read_batch, read_job_queue
 from ._registry import Registry
 from ._send import PreparedJob, Sender
 from ._task import Task
@@ -250,6 +255,34 @@ class Millpond:
     ) -> list[JobHandle[R]]:
         return await arun(Sender(self._client, connection, request_timeout).send(jobs))
 
+    def send_batch(
+        self, members: Iterable[PreparedJob[Any]], *, final: PreparedJob[R], **options: Unpack[BatchOptions]
+    ) -> JobBatch[R]:
+        """Streams any number of jobs into a batch and seals it, so that `final` runs after them.
+
+        An error cancels the batch, unless `final` has an `id`: the same call then resumes it without duplicates.
+        """
+        return run(start_batch(self._client, members, final, options, seal=True))
+
+    async def asend_batch(
+        self, members: Members, *, final: PreparedJob[R], **options: Unpack[BatchOptions]
+    ) -> JobBatch[R]:
+        return await arun(start_batch(self._client, members, final, options, seal=True))
+
+    def create_batch(self, *, final: PreparedJob[R], **options: Unpack[BatchOptions]) -> JobBatch[R]:
+        """Creates an open batch, whose final job waits until it is sealed."""
+        return run(start_batch(self._client, (), final, options, seal=False))
+
+    async def acreate_batch(self, *, final: PreparedJob[R], **options: Unpack[BatchOptions]) -> JobBatch[R]:
+        return await arun(start_batch(self._client, (), final, options, seal=False))
+
+    def job_batch(self, id: str | UUID) -> JobBatch[Any]:
+        return JobBatch(self._client, check_id(id))
+
+    def _job_batches(self) -> Listing[JobBatchStatus]:
+        """Iterates over the batches, newest first."""
+        return Listing(self._client, "/jobBatches", "batches", read_batch)
+
     def _publish(
         self, event: str, data: object = None, **options: Unpack[JobOptions]
     ) -> Operation[list[JobHandle[Any]]]:
@@ -283,6 +316,7 @@ class Millpond:
 
     publish, apublish = both(_publish)
     job_queues, ajob_queues = both(_job_queues)
+    job_batches, ajob_batches = both_iterators(_job_batches)
     schedules, aschedules = both(_schedules)
     workers, aworkers = both(_workers)
     get_flow, aget_flow = both(_get_flow)

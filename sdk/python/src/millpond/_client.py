@@ -80,6 +80,10 @@ class Client:
     def connection(self) -> Connection:
         return Client.test_server or self.own
 
+    @property
+    def is_inline(self) -> bool:
+        return self.inline is not None and not Client.test_server
+
     def run_inline(self, jobs: Iterable[tuple[str, str]]) -> Operation[None]:
         """In inline mode, runs the jobs with these queues and IDs. A test server leaves them for its `drain`."""
         if self.inline and not Client.test_server:
@@ -99,10 +103,11 @@ class Client:
         if queue:
             return queue
         changes = dict(options)
-        if wanted := changes.pop("policy", None):
-            policy = (yield from self.connection.request("GET", f"/jobQueues/{name}"))["spec"]["policy"]
-            if policy != wanted:
-                raise invalid_field("policy", wanted, f"{policy!r}: the policy of the queue {name} cannot change")
+        for option, noun in (("policy", "policy"), ("fair", "fairness")):
+            if (wanted := changes.pop(option, None)) is not None:
+                actual = (yield from self.connection.request("GET", f"/jobQueues/{name}"))["spec"].get(option, False)
+                if actual != wanted:
+                    raise invalid_field(option, wanted, f"{actual!r}: the {noun} of the queue {name} cannot change")
         return dict((yield from self.connection.request("PATCH", f"/jobQueues/{name}", changes, idempotent=True)))
 
     def _create_queue(

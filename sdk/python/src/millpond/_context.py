@@ -8,6 +8,7 @@ from contextlib import suppress
 from contextvars import ContextVar
 from typing import Any, TypeVar, cast, overload
 
+from ._batch import JobBatch, batch_of
 from ._client import Client
 from ._errors import MillpondError, invalid_field, output_unavailable
 from ._json import copy_json, encode, valid_text
@@ -62,6 +63,8 @@ class JobContext:
         """The task's name, or None for another payload."""
         self.data: Any = job["data"]
         """The payload, which for a task has `args` and `kwargs` as JSON."""
+        self.batch: JobBatch[Any] | None = batch_of(client, job) if "batch_id" in job else None
+        """The batch of which the job is a member or the final job."""
         self._client = client
         self._job = job
         self._report = report

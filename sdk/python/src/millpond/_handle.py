@@ -52,10 +52,12 @@ class JobHandle(_Connected, Generic[R_co]):
     client: InitVar[Client]
     queue: str
     id: str
-    """If the job was refused, this is the ID of the job that it conflicts with."""
+    """If the job was refused or debounced, this is the ID of the existing job."""
     created: bool | None = field(default=None, compare=False)
     """Whether the send created a job. None if that is not known, as in a transaction."""
-    reason: Literal["duplicate_id", "duplicate_key", "policy", "throttled"] | None = field(default=None, compare=False)
+    reason: Literal["duplicate_id", "duplicate_key", "policy", "throttled", "debounced"] | None = field(
+        default=None, compare=False
+    )
 
     def result(self, timeout: Duration | None = None) -> R_co:
         """Waits for the job's output, through its retries and through outages.
@@ -176,7 +178,7 @@ def _summary(output: object) -> str:
 
 def _describe(job: Wire) -> str:
     if job.get("blocked"):
-        return "it waits for a parent in its flow"
+        return "it waits for its batch" if "batch_id" in job else "it waits for a parent in its flow"
     if job["state"] == "created":
         return "it has not started; why() gives the reason, such as that no worker is running"
     failure = f", and an attempt failed with {_summary(job['output'])}" if job.get("output") else ""

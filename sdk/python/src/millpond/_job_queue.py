@@ -10,6 +10,7 @@ from ._client import Client, linked_queues
 from ._errors import MillpondError, invalid_field, seconds
 from ._handle import JobHandle
 from ._json import copy_json
+from ._listing import PAGE_SIZE_MAX, Listing, both_iterators
 from ._middleware import around_send
 from ._names import check_id, check_name, retry_key
 from ._operation import Operation, both
@@ -25,15 +26,24 @@ from ._options import (
     schedule_fields,
     to_wire,
 )
-from ._records import Job, JobOrder, JobQueueInfo, JobState, JobStateFilter, Wire, read_job, read_job_queue
+from ._records import (
+    Job,
+    JobGroupStatus,
+    JobOrder,
+    JobQueueInfo,
+    JobState,
+    JobStateFilter,
+    Wire,
+    read_group,
+    read_job,
+    read_job_queue,
+)
 from ._send import PreparedJob, Sender, check_prepared
 from ._stored_error import stored_error
 
 Target: TypeAlias = Job | JobHandle[Any] | str | UUID
 Targets: TypeAlias = Target | Iterable[Target]
 """One job or up to 1,000. A fetched job fences the call, which then has no effect once that attempt has ended."""
-
-_PAGE_SIZE_MAX = 1000
 
 
 class JobQueue:
@@ -48,7 +58,7 @@ class JobQueue:
         return JobHandle(self._client, self.name, check_id(id))
 
     def prepare(self, data: object = None, **options: Unpack[JobOptions]) -> PreparedJob[Any]:
-        """Returns a job without sending it, for `enqueue_all`, a flow or a schedule."""
+        """Returns a job without sending it, for `enqueue_all`, a flow, a batch or a schedule."""
         return PreparedJob(self.name, to_wire(options, JobOptions) | {"data": copy_json("data", data)})
 
     def _ensure(self, **options: Unpack[JobQueueOptions]) -> Operation[JobQueueInfo]:
@@ -59,6 +69,10 @@ class JobQueue:
     def _get(self) -> Operation[JobQueueInfo]:
         """Returns the queue's options and exact counts."""
         return read_job_queue((yield from self._client.connection.request("GET", self._path)))
+
+    def _groups(self) -> Listing[JobGroupStatus]:
+        """Iterates over the groups that have queued or active jobs, the largest backlog first."""
+        return Listing(self._client, f"{self._path}/groups", "groups", read_group)
 
     def _delete(self) -> Operation[None]:
         """Deletes the queue with its jobs and schedules."""
@@ -115,7 +129,7 @@ class JobQueue:
         return self._change("touch", jobs)
 
     def _release(self, jobs: Targets, *, delay: Duration | None = None) -> Operation[list[str]]:
-        """Returns active jobs to the queue without using an attempt."""
+        """Returns active jobs to the queue without using an attempt. With a `delay`, even 0, they go to its back."""
         return self._change("release", jobs, delay=delay)
 
     def _report(self, job: Job, *, progress: object = None, logs: Sequence[str] = ()) -> Operation[bool]:
@@ -161,6 +175,9 @@ class JobQueue:
         *,
         states: Sequence[JobStateFilter] | None = None,
         singleton_key: str | None = None,
+        group_id: str | None = None,
+        batch_id: str | UUID | None = None,
+        flow_id: str | UUID | None = None,
         data: object = None,
         text: str | None = None,
         created_after: datetime | None = None,
@@ -176,11 +193,12 @@ class JobQueue:
         payload or output, or of a key or the group ID. A period includes its start and excludes its end.
         """
         body = given(states=states, singleton_key=singleton_key, data=data, text=text, order=order)
+        body |= given(group_id=group_id, batch_id=batch_id, flow_id=flow_id)
         body |= given(created_after=created_after, created_before=created_before)
         body |= given(finished_after=finished_after, finished_before=finished_before)
         jobs: list[Job] = []
         while True:
-            body["page_size"] = _PAGE_SIZE_MAX if limit is None else min(limit - len(jobs), _PAGE_SIZE_MAX)
+            body["page_size"] = PAGE_SIZE_MAX if limit is None else min(limit - len(jobs), PAGE_SIZE_MAX)
             if body["page_size"] == 0:
                 return jobs
             page = yield from self._post("find", body, idempotent=True)
@@ -227,6 +245,7 @@ class JobQueue:
 
     ensure, aensure = both(_ensure)
     get, aget = both(_get)
+    groups, agroups = both_iterators(_groups)
     delete, adelete = both(_delete)
     pause, apause = both(_pause)
     resume, aresume = both(_resume)

@@ -63,7 +63,7 @@ class JobChanges(JobSettings, total=False):
     start_at: datetime | None
     """Instead of `delay`. It needs a time zone."""
     group: str | Group | None
-    """The key of group limits and group rate limits, such as a tenant."""
+    """The key of fair queues, group limits and group rate limits, such as a tenant."""
 
 
 class JobUpdate(JobChanges, total=False):
@@ -74,11 +74,15 @@ class JobOptions(JobChanges, total=False):
     id: str | UUID | None
     """A UUID that is unique in the queue. Default: a new UUIDv7."""
     singleton_key: str | None
-    """The key to which the queue's policy and `throttle` apply."""
+    """The key to which the queue's policy, `throttle` and `debounce_delay` apply."""
     throttle: Duration
     """Allows one job per key in each window of this length."""
     debounce: bool
     """Defers a throttled job to the next window."""
+    debounce_delay: Duration | None
+    """Starts the job this long after the last send with its `singleton_key`, and with the payload of that send."""
+    debounce_delay_max: Duration | None
+    """Caps that wait, counted from the first send. Default: no limit."""
     dedup_key: str | None
     """Refuses the job while an unfinished one in the queue has this key."""
     dedup_window: Duration
@@ -90,6 +94,10 @@ class JobOptions(JobChanges, total=False):
 class JobQueueOptions(JobSettings, total=False):
     policy: Literal["standard", "short", "singleton", "stately", "exclusive", "key_strict_fifo"]
     """Limits the jobs that share a `singleton_key`. It cannot change. Default: `standard`."""
+    fair: bool
+    """Serves the groups of a `standard` queue in turn. It cannot change. Default: false."""
+    tier_weights: dict[str, int] | None
+    """The jobs that a group of each tier starts per turn, from 1 to 1,000. Pass it with `fair=True`. Default: 1."""
     rate_limit: RateLimit | None
     """The most jobs that start in any window, across all workers."""
     group_rate_limit: RateLimit | None
@@ -99,6 +107,13 @@ class JobQueueOptions(JobSettings, total=False):
     warning_size: int
     """The backlog above which the queue has a warning. Default: 10,000."""
     annotations: dict[str, str]
+
+
+class BatchOptions(TypedDict, total=False):
+    name: str
+    """Shown in lists. It need not be unique."""
+    on_parent_failure: Literal["block", "cancel", "run"]
+    """The effect on the final job of a member that does not complete. Default: `run`."""
 
 
 class ScheduleOptions(TypedDict, total=False):
@@ -176,7 +191,7 @@ class MessageOptions(TypedDict, total=False):
 _DURATIONS = {
     *("retry_delay", "retry_delay_max", "expire_in", "heartbeat", "retention", "delete_after", "throttle"),
     *("dedup_window", "min_interval", "look_back", "visibility_timeout", "ttl", "wait", "rate_limit.per"),
-    *("group_rate_limit.per", "backoff.initial", "backoff.max"),
+    *("group_rate_limit.per", "backoff.initial", "backoff.max", "debounce_delay", "debounce_delay_max"),
 }
 _TIMES = {"start_at", "created_after", "created_before", "finished_after", "finished_before", "until"}
 _FREQUENCIES = {1: "SECONDLY", 60: "MINUTELY", 3600: "HOURLY"}
@@ -246,7 +261,7 @@ def _convert(name: str, value: object) -> object:
         return value.astimezone(UTC).isoformat(timespec="milliseconds")
     if name in _NESTED and isinstance(value, Mapping):
         return {key: _convert(f"{name}.{key}", item) for key, item in value.items()}
-    if name == "id" and isinstance(value, UUID):
+    if name in ("id", "batch_id", "flow_id") and isinstance(value, UUID):
         return str(value)
     if name == "group" and not isinstance(value, dict):
         if not isinstance(value, str):

@@ -54,6 +54,8 @@ class Job:
     """Every field of the HTTP API."""
     output_error: str | None = None
     """Why a completed job has no output: its worker could not store it."""
+    batch_id: str | None = None
+    """The batch of which it is a member or the final job."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -73,6 +75,55 @@ class JobQueueInfo:
     """Every field of the HTTP API, with the options in `spec`."""
     redriven_count: int = 0
     """The failed jobs that were redriven."""
+
+
+@dataclass(frozen=True, slots=True)
+class JobGroupStatus:
+    """The jobs of one group in a queue."""
+
+    id: str
+    queued_count: int
+    ready_count: int
+    active_count: int
+    ready_oldest_seconds: float | None
+    """The longest wait among its next ready jobs, if it has any and that is known."""
+
+
+@dataclass(frozen=True, slots=True)
+class MemberCounts:
+    """The members of a batch, by outcome."""
+
+    total: int
+    pending: int
+    """Queued or active."""
+    completed: int
+    failed: int
+    cancelled: int
+    deleted: int
+    """Deleted or expired while pending."""
+
+
+@dataclass(frozen=True, slots=True)
+class FinalJob:
+    queue: str
+    id: str
+    state: JobState
+    blocked: bool
+    """Whether it waits for its batch."""
+
+
+@dataclass(frozen=True, slots=True)
+class JobBatchStatus:
+    """A batch as it was when it was read."""
+
+    id: str
+    name: str | None
+    state: Literal["open", "running", "finished", "cancelled"]
+    on_parent_failure: Literal["block", "cancel", "run"]
+    counts: MemberCounts
+    final_job: FinalJob
+    create_time: datetime
+    update_time: datetime
 
 
 @dataclass(frozen=True, slots=True)
@@ -116,7 +167,29 @@ def read_job(job: Wire) -> Job:
         logs=[line["text"] for line in job.get("logs", [])],
         raw=job,
         output_error=job.get("output_error"),
+        batch_id=job.get("batch_id"),
     )
+
+
+def read_group(group: Wire) -> JobGroupStatus:
+    return JobGroupStatus(**_declared(JobGroupStatus, group))
+
+
+def read_counts(counts: Wire) -> MemberCounts:
+    return MemberCounts(**_declared(MemberCounts, counts))
+
+
+def read_batch(batch: Wire) -> JobBatchStatus:
+    fields = _declared(JobBatchStatus, batch)
+    fields["counts"] = read_counts(batch["counts"])
+    fields["final_job"] = FinalJob(**_declared(FinalJob, batch["final_job"]))
+    fields |= {name: datetime.fromisoformat(batch[name]) for name in ("create_time", "update_time")}
+    return JobBatchStatus(**fields)
+
+
+def _declared(record: type, fields: Wire) -> Wire:
+    """Leaves out the fields that a newer server has added."""
+    return {name: fields.get(name) for name in record.__annotations__}
 
 
 def read_job_queue(queue: Wire) -> JobQueueInfo:

@@ -7,6 +7,7 @@ from collections import deque
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import dataclass, field
 from typing import Any, Generic, TypeVar
+from urllib.parse import quote
 
 from . import _tracing
 from ._client import Client, linked_queues
@@ -27,21 +28,22 @@ R = TypeVar("R")
 R_co = TypeVar("R_co", covariant=True)
 
 # Half of the server's limit, which leaves 8 KiB for the trace context of each job.
-_REQUEST_BYTES_MAX = 8 << 20
+REQUEST_BYTES_MAX = 8 << 20
 
 
 @dataclass(frozen=True, slots=True)
 class PreparedJob(Generic[R_co]):
-    """A job that is not sent yet, for `enqueue_all`, a flow or a schedule."""
+    """A job that is not sent yet, for `enqueue_all`, a flow, a batch or a schedule."""
 
     queue: str
     fields: Wire
     _types: Types | None = field(default=None, repr=False, compare=False)
+    _task: str | None = field(default=None, repr=False, compare=False)
 
 
-def check_prepared(job: object) -> None:
+def check_prepared(job: object, name: str = "job") -> None:
     if not isinstance(job, PreparedJob):
-        raise invalid_field("job", job, "the result of prepare()")
+        raise invalid_field(name, job, "the result of prepare()")
 
 
 def with_id(job: PreparedJob[Any]) -> Wire:
@@ -59,7 +61,7 @@ class Sender:
     timeout: Duration | None = None
 
     def __post_init__(self) -> None:
-        if self.client.inline and not Client.test_server:
+        if self.client.is_inline:
             self.connection = None
         if self.connection is None or not Client.test_server:
             return
@@ -81,7 +83,9 @@ class Sender:
         return around_send(self.client.hooks.send, queues, fields, functools.partial(self._send_all, prepared))
 
     def run_inline(self, handles: list[JobHandle[R]]) -> Operation[list[JobHandle[R]]]:
-        yield from self.client.run_inline((handle.queue, handle.id) for handle in handles if handle.created)
+        # A job stays queued while it runs inline, so a debounced send can have replaced one that has already started.
+        stored = (handle for handle in handles if handle.created or handle.reason == "debounced")
+        yield from self.client.run_inline((handle.queue, handle.id) for handle in stored)
         return handles
 
     def send_flow(self, jobs: list[Wire]) -> Operation[None]:
@@ -95,6 +99,7 @@ class Sender:
 
     def _send_all(self, prepared: list[PreparedJob[R]], fields: list[Wire]) -> Operation[list[JobHandle[R]]]:
         handles: list[JobHandle[R]] = []
+        fields = list(map(_with_debounce_key, prepared, fields))
         sizes = deque(_request_sizes(prepared, fields))
         while sizes:
             start, size = len(handles), sizes.popleft()
@@ -104,7 +109,7 @@ class Sender:
                 if error.status == 413 and size > 1:
                     sizes.extendleft([size - size // 2, size // 2])
                     continue
-                _locate(error, start if len(prepared) > 1 else None)
+                locate(error, start if len(prepared) > 1 else None)
                 raise
         return [handle._with_types(job._types) for handle, job in zip(handles, prepared, strict=True)]
 
@@ -113,7 +118,7 @@ class Sender:
         with _tracing.span(self.client, "flow", queues[0] if len(queues) == 1 else None, jobs) as carrier:
             queues += [name for job in jobs for name in linked_queues(job)]
             if self.connection is None:
-                yield from self._post("/jobs:flow", lambda traced: {"jobs": traced}, jobs, carrier, queues)
+                yield from self.post("/jobs:flow", lambda traced: {"jobs": traced}, jobs, carrier, queues)
             else:
                 content = encode(_traced(jobs, carrier))
                 yield from send_in_transaction(
@@ -122,7 +127,7 @@ class Sender:
 
     def _publish(self, event: str, job: Wire) -> Operation[list[JobHandle[Any]]]:
         with _tracing.span(self.client, "publish", event, [job]) as carrier:
-            response = yield from self._post(
+            response = yield from self.post(
                 "/jobs:publish", lambda traced: {"event": event, "job": traced[0]}, [job], carrier, linked_queues(job)
             )
         return [self._handle(result, generated=False) for result in response["results"]]
@@ -138,11 +143,11 @@ class Sender:
                 )
                 return [JobHandle(self.client, queue, job["id"]) for job in jobs]
             path = f"/jobQueues/{queue}:send"
-            response = yield from self._post(path, lambda traced: {"jobs": traced}, jobs, carrier, queues)
+            response = yield from self.post(path, lambda traced: {"jobs": traced}, jobs, carrier, queues)
         results = zip(prepared, response["results"], strict=True)
         return [self._handle(result, generated=job.fields.get("id") is None) for job, result in results]
 
-    def _post(
+    def post(
         self,
         path: str,
         body: Callable[[list[Wire]], Wire],
@@ -152,11 +157,12 @@ class Sender:
     ) -> Operation[Any]:
         """Sends a request, and again after creating a missing queue, or without a context for an older server."""
         server, deadline = self.client.connection, self._deadline()
+        idempotent = "id" in jobs[0] or "repeat" in jobs[0]
         while True:
             carrier = carrier if now() >= server.untraced_until else {}
             content = body(_traced(jobs, carrier))
             try:
-                return (yield from server.request("POST", path, content, idempotent="id" in jobs[0], deadline=deadline))
+                return (yield from server.request("POST", path, content, idempotent=idempotent, deadline=deadline))
             except MillpondError as error:
                 field = (error.field or "").rpartition(".")[2]
                 if carrier and error.code == "unknown_field" and field == "trace_context":
@@ -179,6 +185,15 @@ class Sender:
         return now() + (self.client.own.timeout if self.timeout is None else seconds("request_timeout", self.timeout))
 
 
+def _with_debounce_key(job: PreparedJob[Any], fields: Wire) -> Wire:
+    """Tasks share a queue, so a debounced send would otherwise replace the job of another task with the same key."""
+    if job._task is None or fields.get("debounce_delay") is None:
+        return fields
+    if not isinstance(key := fields.get("singleton_key"), str):
+        raise invalid_field("singleton_key", key, "a string, which debounce_delay needs")
+    return fields | {"singleton_key": f"{quote(job._task)}:{key}"}
+
+
 def _traced(jobs: list[Wire], carrier: _tracing.Carrier) -> list[Wire]:
     return [{"trace_context": carrier} | job for job in jobs] if carrier else jobs
 
@@ -188,7 +203,7 @@ def _request_sizes(prepared: Sequence[PreparedJob[Any]], fields: list[Wire]) -> 
     count = size = 0
     for index, job in enumerate(prepared):
         length = len(encode(fields[index])) if len(prepared) > 1 else 0
-        full = count == JOBS_PER_REQUEST or size + length > _REQUEST_BYTES_MAX
+        full = count == JOBS_PER_REQUEST or size + length > REQUEST_BYTES_MAX
         if count and (full or job.queue != prepared[index - 1].queue):
             yield count
             count = size = 0
@@ -197,7 +212,7 @@ def _request_sizes(prepared: Sequence[PreparedJob[Any]], fields: list[Wire]) -> 
         yield count
 
 
-def _locate(error: MillpondError, sent_count: int | None) -> None:
+def locate(error: MillpondError, sent_count: int | None) -> None:
     """Replaces a job's index in its request with that in the call, or removes it for a single job."""
 
     def renumber(text: str) -> str:

@@ -107,7 +107,7 @@ class Task(Generic[P, R, C]):
         return (await arun(self._sender().send([self._prepare(args, kwargs)])))[0]
 
     def prepare(self, /, *args: P.args, **kwargs: P.kwargs) -> PreparedJob[R]:
-        """Returns the job without sending it, for `enqueue_all` or a flow."""
+        """Returns the job without sending it, for `enqueue_all`, a flow or a batch."""
         if self._connection is not None or self._request_timeout is not None:
             message = "a prepared job has no connection or request_timeout: pass them to the call that sends it"
             raise MillpondError("invalid_field", message, field="connection")
@@ -128,4 +128,4 @@ class Task(Generic[P, R, C]):
             raise TypeError(f"{self.name}: {error}") from None
         types = self._rules.types
         fields = self._options | {"data": types.payload(self.name, args, kwargs)}
-        return PreparedJob(self.queue, fields, types if types.has_result_type else None)
+        return PreparedJob(self.queue, fields, types if types.has_result_type else None, self.name)

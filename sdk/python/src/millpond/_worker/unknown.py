@@ -16,7 +16,8 @@ _WAIT_MAX = timedelta(minutes=15)
 _LOG_LINE = "a worker lacks this task, so the job waits up to 15 minutes for one that has it"
 _DELAY_MIN = 2.0
 _DELAY_MAX = 60.0
-# Thousands of such jobs would otherwise return faster than they can be released, and keep other jobs from starting.
+# Thousands of such jobs would otherwise return faster than they can be released. A snoozed job waits only behind those of
+# its own priority, so no job of a lower one would start.
 _SPACING = 0.01
 _FEW = 10
 _WARNING_INTERVAL = 60.0

@@ -151,6 +151,11 @@ class MillpondBackend(BaseTaskBackend):
             return result
         raise TaskResultDoesNotExist(result_id)
 
+    def prepare(self, task: Task[P, R], /, *args: P.args, **kwargs: P.kwargs) -> PreparedJob[R]:
+        """Returns a job without sending it, for the `send_batch`, `enqueue_all` or `flow` of `app`."""
+        self.validate_task(task)
+        return self._prepare(task, args, kwargs)
+
     def periodic(
         self,
         expression: str | Duration,
@@ -205,8 +210,9 @@ class MillpondBackend(BaseTaskBackend):
         return app
 
     def _prepare(self, task: Task[..., Any], args: tuple[object, ...], kwargs: dict[str, object]) -> PreparedJob[Any]:
+        types = rules_of(task, self.options).types
         try:
-            payload = rules_of(task, self.options).types.payload(task.module_path, args, kwargs)
+            payload = types.payload(task.module_path, args, kwargs)
         except MillpondError as error:
             raise TypeError(str(error)) from None
         start_at = task.run_after
@@ -217,9 +223,8 @@ class MillpondBackend(BaseTaskBackend):
         # Either would have no effect without retries.
         if rule_options.keys() & {"retry_on", "no_retry_on"} and "retry_limit" not in queue_options:
             fields = {"retry_limit": QUEUE_DEFAULTS["retry_limit"]} | fields
-        return PreparedJob(
-            task.queue_name, fields | given(priority=int(task.priority), start_at=start_at) | {"data": payload}
-        )
+        fields = fields | given(priority=int(task.priority), start_at=start_at) | {"data": payload}
+        return PreparedJob(task.queue_name, fields, types if types.has_result_type else None, task.module_path)
 
     def _run(self, job: Job) -> object:
         if job.retry_count:
@@ -288,7 +293,7 @@ def _close_with_test_database(app: Millpond, creation: Any) -> None:
 
 
 def get_backend(alias: str = "default") -> MillpondBackend:
-    """Returns a backend of the TASKS setting, with the type that has `app` and `periodic`."""
+    """Returns a backend of the TASKS setting, with the type that has `app`, `prepare` and `periodic`."""
     backend = task_backends[alias] if alias in task_backends.settings else None
     if not isinstance(backend, MillpondBackend):
         raise ImproperlyConfigured(f"the BACKEND of TASKS[{alias!r}] must be millpond.django.MillpondBackend")

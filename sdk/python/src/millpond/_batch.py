@@ -1,0 +1,143 @@
+"""Any number of jobs, and a final job that runs after them."""
+
+from collections.abc import Sequence
+from contextlib import suppress
+from typing import Any, Generic, TypeVar
+
+from ._batch_send import BatchSender, Members, Repeats
+from ._client import Client
+from ._clock import now
+from ._connection import TRY_TIMEOUT
+from ._errors import MillpondError
+from ._handle import JobHandle
+from ._listing import Listing, both_iterators
+from ._operation import Operation, arun, both, run
+from ._options import BatchOptions, Duration, given, to_wire
+from ._records import Job, JobBatchStatus, JobStateFilter, MemberCounts, Wire, read_batch, read_counts, read_job
+from ._send import PreparedJob, check_prepared, with_id
+
+R = TypeVar("R")
+R_co = TypeVar("R_co", covariant=True)
+
+
+class JobBatch(Generic[R_co]):
+    """A handle to a batch."""
+
+    def __init__(self, client: Client, id: str, final: JobHandle[R_co] | None = None) -> None:
+        self.id = id
+        self.counts: MemberCounts | None = None
+        """In the final job, the counts when its attempt started. Elsewhere, use `status()`."""
+        self._client = client
+        self._path = f"/jobBatches/{id}"
+        self._final = final
+        self._member: Wire | None = None
+        self._repeats: Repeats | None = None
+
+    def __repr__(self) -> str:
+        return f"<JobBatch {self.id}>"
+
+    def __reduce__(self) -> str:
+        raise TypeError("a JobBatch cannot be pickled or copied: keep its id, and call app.job_batch(id)")
+
+    def result(self, timeout: Duration | None = None) -> R_co:
+        """Waits for the final job's output, as `JobHandle.result` does."""
+        return run(self._final_job()).result(timeout)
+
+    async def aresult(self, timeout: Duration | None = None) -> R_co:
+        return await (await arun(self._final_job())).aresult(timeout)
+
+    def _add(self: "JobBatch[Any]", members: Members) -> Operation[None]:
+        """Adds prepared jobs. Once the batch is sealed, only a member's `current_job().batch` can."""
+        return BatchSender(self._client, given(member=self._member), self._repeats, self.id).send(members)
+
+    def _seal(self: "JobBatch[Any]") -> Operation[None]:
+        """Lets the final job run once no member is pending."""
+        yield from self._client.connection.request("POST", f"{self._path}:add", {"seal": True}, idempotent=True)
+        yield from self._finish_inline()
+
+    def _status(self: "JobBatch[Any]") -> Operation[JobBatchStatus]:
+        return read_batch((yield from self._client.connection.request("GET", self._path)))
+
+    def _members(self: "JobBatch[Any]", *, states: Sequence[JobStateFilter] | None = None) -> Listing[Job]:
+        """Iterates over the members, oldest first, with their JSON outputs."""
+        search = given(batch_id=self.id, states=states)
+        return Listing(self._client, "/jobs:find", "jobs", read_job, search)
+
+    def _retry(self: "JobBatch[Any]") -> Operation[int]:
+        """Gives the failed members one more attempt, and returns their number."""
+        count, token = 0, None
+        while token != "":
+            page = yield from self._client.connection.request("POST", f"{self._path}:retry", given(page_token=token))
+            count, token = count + page["affected_count"], page["next_page_token"]
+        retried = self._members(states=["retry"])
+        while self._client.is_inline and retried.token != "":
+            jobs = yield from retried.next_page()
+            yield from self._client.run_inline((job.queue, job.id) for job in jobs)
+        yield from self._finish_inline()
+        return count
+
+    def _cancel(self: "JobBatch[Any]") -> Operation[None]:
+        """Cancels the final job and the pending members."""
+        yield from _cancel_batch(self._client, self.id)
+
+    add, aadd = both(_add)
+    seal, aseal = both(_seal)
+    status, astatus = both(_status)
+    members, amembers = both_iterators(_members)
+    retry, aretry = both(_retry)
+    cancel, acancel = both(_cancel)
+
+    def _final_job(self) -> Operation[JobHandle[R_co]]:
+        if not self._final:
+            final = (yield from self._status()).final_job
+            self._final = JobHandle(self._client, final.queue, final.id)
+        return self._final
+
+    def _finish_inline(self) -> Operation[None]:
+        """In inline mode, runs the final job if it has been released."""
+        if self._client.is_inline:
+            final = yield from self._final_job()
+            yield from self._client.run_inline([(final.queue, final.id)])
+
+
+def batch_of(client: Client, job: Wire) -> JobBatch[Any]:
+    """Returns the handle for one attempt of a member or a final job."""
+    batch: JobBatch[Any] = JobBatch(client, job["batch_id"])
+    if "batch_counts" in job:
+        batch.counts = read_counts(job["batch_counts"])
+    elif "lease_generation" in job:
+        batch._member = {name: job[name] for name in ("queue", "id", "lease_generation")}
+        batch._repeats = Repeats()
+    else:
+        batch._repeats = Repeats(inline_member=job["id"])
+    return batch
+
+
+def start_batch(
+    client: Client, members: Members, final: PreparedJob[R], options: BatchOptions, *, seal: bool
+) -> Operation[JobBatch[R]]:
+    check_prepared(final, "final")
+    final_job = with_id(final) | {"queue": final.queue}
+    can_resume = final.fields.get("id") is not None
+    fields = to_wire(options, BatchOptions) | {"final_job": final_job}
+    sender = BatchSender(client, fields, Repeats() if can_resume else None)
+    try:
+        # An inline member has no lease, so it can add jobs only while the batch is open.
+        yield from sender.send(members, seal=seal and not client.is_inline)
+    except BaseException as error:
+        if sender.id and not can_resume and not isinstance(error, GeneratorExit):
+            # An interrupted caller should not wait for the end of an outage.
+            with suppress(MillpondError):
+                yield from _cancel_batch(
+                    client, sender.id, None if isinstance(error, Exception) else now() + TRY_TIMEOUT
+                )
+        raise
+    handle: JobHandle[R] = JobHandle(client, final.queue, final_job["id"])
+    batch = JobBatch(client, sender.id, handle._with_types(final._types))
+    if seal and client.is_inline:
+        yield from batch._seal()
+    return batch
+
+
+def _cancel_batch(client: Client, id: str, deadline: float | None = None) -> Operation[object]:
+    return client.connection.request("POST", f"/jobBatches/{id}:cancel", {}, idempotent=True, deadline=deadline)
