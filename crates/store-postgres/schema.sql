@@ -174,11 +174,12 @@ create table millpond.delivery (
     job                 text,
     start_at            bigint,
     keep_until          bigint,
+    turn                bigint,
     PRIMARY KEY (environment, sequence)
 ) with (fillfactor=80, autovacuum_vacuum_scale_factor=0.02, autovacuum_analyze_scale_factor=0.2);
 CREATE INDEX delivery_due ON millpond.delivery USING btree (environment, queue, state, due_at, sequence) WHERE (state <> 1);
 CREATE INDEX delivery_expiry ON millpond.delivery USING btree (environment, expires_at, sequence) WHERE (state >= 0);
-CREATE INDEX delivery_listed ON millpond.delivery USING btree (environment, queue, state, priority_descending, entered) WHERE listed;
+CREATE INDEX delivery_listed ON millpond.delivery USING btree (environment, queue, state, priority_descending, COALESCE(turn, entered)) WHERE listed;
 CREATE INDEX delivery_message ON millpond.delivery USING btree (environment, queue, message) WHERE (message IS NOT NULL);
 CREATE INDEX delivery_ready ON millpond.delivery USING btree (environment, queue, priority_descending, retried, order_at, sequence) WHERE (state = 1);
 

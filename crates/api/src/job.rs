@@ -1,5 +1,7 @@
 //! The request bodies of the job API.
 
+pub mod batch;
+
 use crate::limits::{ANNOTATION_VALUE_BYTES_MAX, ANNOTATIONS_MAX, LEASED_MAX, PAGE_TOKEN_BYTES_MAX};
 use crate::shape::Shape::{
     self, Boolean, Counter, Duration, Generation, Integer, Json, List, Map, Object, QueueId, Signed, Text,
@@ -68,7 +70,7 @@ const OPTIONS: &[Field] = &[
 
 const GROUP: Shape = Object(&[&[
     required("id", NAME, "The group, such as a tenant."),
-    optional("tier", NAME, "Selects a limit in the fetch's `group_limit.tiers`."),
+    optional("tier", NAME, "Selects a weight in `tier_weights`, and a limit in a fetch's `group_limit`."),
 ]]);
 
 /// The fields that an update can change, besides the options.
@@ -90,6 +92,16 @@ const AT_SEND: &[Field] = &[
     optional("id", Uuid, "Unique in the queue, so that a send can be retried safely. Default: a new UUIDv7."),
     optional("throttle", Duration(1, CENTURY), "Allows one job per key in each window of this length."),
     optional("debounce", Boolean, "If the throttle window is taken, defers the job to the next one."),
+    optional(
+        "debounce_delay",
+        Duration(0, CENTURY),
+        "Defers the job, or replaces the key's job that has never started and restarts its delay.",
+    ),
+    optional(
+        "debounce_delay_max",
+        Duration(0, CENTURY),
+        "The longest that `debounce_delay` can defer a job, from its first send. Default: no limit.",
+    ),
     optional("dedup_key", KEY, "Refuses the job while another job of the queue holds this key."),
     optional(
         "dedup_window",
@@ -106,6 +118,12 @@ const RATE_LIMIT: Shape = Object(&[&[
 ]]);
 
 const QUEUE: &[Field] = &[
+    optional("fair", Boolean, "Serves the groups of a standard queue in turn. It is fixed at creation."),
+    clearable(
+        "tier_weights",
+        Map(&Integer(1, 1_000), 100),
+        "The jobs that a group of a fair queue starts per turn, by tier. Default: 1. Null clears them.",
+    ),
     clearable("concurrency_max", Integer(1, LEASED_MAX), "The most active jobs. Null clears it."),
     clearable("rate_limit", RATE_LIMIT, "The limit on the starts of all jobs. Null clears it."),
     clearable("group_rate_limit", RATE_LIMIT, "The limit on the starts of each group. Null clears it."),
@@ -302,8 +320,11 @@ const IDS: Field = optional("ids", List(&Uuid, 1, JOBS_MAX), "Only these jobs.")
 const SEARCHED_STATES: &[&str] =
     &["created", "retry", "active", "completed", "cancelled", "failed", "ready", "deferred", "blocked"];
 
-const FINDING: &[Field] = &[
+const MATCHING: &[Field] = &[
     optional("singleton_key", KEY, "Only jobs with this key."),
+    optional("group_id", NAME, "Only jobs of this group."),
+    optional("flow_id", Uuid, "Only the jobs of this flow."),
+    optional("batch_id", Uuid, "Only the members of this batch."),
     optional(
         "states",
         List(&Word(SEARCHED_STATES), 1, SEARCHED_STATES.len()),
@@ -315,6 +336,17 @@ const FINDING: &[Field] = &[
     optional("created_before", Time, "Only jobs created before this time."),
     optional("finished_after", Time, "Only jobs that finished at or after this time."),
     optional("finished_before", Time, "Only jobs that finished before this time."),
+];
+
+const IN_ANY_QUEUE: &[Field] = &[
+    optional("queue", QueueId, "Only this job queue. Default: all."),
+    optional("ids", List(&Uuid, 1, 10), "Only these jobs."),
+];
+
+const PAGE_TOKEN: Field =
+    optional("page_token", Text(0, PAGE_TOKEN_BYTES_MAX), "The `next_page_token` of the previous page.");
+
+const FINDING: &[Field] = &[
     optional(
         "order",
         Word(&["oldest", "newest", "last_finished"]),
@@ -322,24 +354,22 @@ const FINDING: &[Field] = &[
     ),
     optional("include_counts", Boolean, "Also counts all jobs of the searched queues by state."),
     optional("page_size", PAGE, "Default: 50."),
-    optional("page_token", Text(0, PAGE_TOKEN_BYTES_MAX), "The `next_page_token` of the previous page."),
+    PAGE_TOKEN,
 ];
 
 /// `:find`.
 pub const FIND: Shape = Object(&[
     &[IDS],
+    MATCHING,
     FINDING,
     &[optional("after", Uuid, "Only jobs that follow this one in the order. `page_token` takes precedence.")],
 ]);
 
 /// `jobs:find`.
-pub const FIND_ALL: Shape = Object(&[
-    &[
-        optional("queue", QueueId, "Only this job queue. Default: all."),
-        optional("ids", List(&Uuid, 1, 10), "Only these jobs."),
-    ],
-    FINDING,
-]);
+pub const FIND_ALL: Shape = Object(&[IN_ANY_QUEUE, MATCHING, FINDING]);
+
+/// `jobs:cancel` and `jobs:retry`.
+pub const CHANGE_ALL: Shape = Object(&[IN_ANY_QUEUE, MATCHING, &[PAGE_TOKEN]]);
 
 /// `:purge`.
 pub const PURGE: Shape = Object(&[&[required("states", STATE_LIST, "Deletes the jobs in these states.")]]);
@@ -434,8 +464,12 @@ pub const SUPERVISE: Shape = Object(&[&[
 ]]);
 
 /// Every body, by the name of its OpenAPI component.
-pub const BODIES: [(&str, Shape); 23] = [
+pub const BODIES: [(&str, Shape); 27] = [
+    ("JobBatchAddInput", batch::ADD),
+    ("JobBatchInput", batch::CREATE),
+    ("JobBatchRetryInput", batch::RETRY),
     ("JobCancelInput", CANCEL),
+    ("JobChangeAllInput", CHANGE_ALL),
     ("JobCommitInput", COMMIT),
     ("JobCompleteInput", COMPLETE),
     ("JobFailInput", FAIL),

@@ -3,6 +3,7 @@
 //!
 //! An `Option` that is skipped when it is `None` is optional in the schema, and any other is nullable.
 
+mod batch;
 mod flow;
 mod job;
 mod queue;
@@ -18,15 +19,18 @@ use std::io;
 
 use serde::Serialize;
 
-pub use flow::{FlowMember, JobFlow, JobFlowStatus, JobReferences, RelatedJob};
+pub use batch::{FinalJob, JobBatch, JobBatchAdded, JobBatchList, MemberCounts};
+pub use flow::{FlowMember, JobFlow, JobFlowList, JobFlowStatus, JobFlowSummary, JobReferences, RelatedJob};
 pub use job::{
     Attempt, Fetched, FetchedJob, Job, JobCounts, JobList, JobName, JobSource, JobsFetched, LogLine,
 };
 pub use queue::{
-    BlockedKeyList, JobQueue, JobQueueList, JobQueueSpec, JobQueueStatus, JobRateLimit, JobSubscription,
+    BlockedKeyList, JobGroupList, JobGroupStatus, JobQueue, JobQueueList, JobQueueSpec, JobQueueStatus,
+    JobRateLimit, JobSubscription,
 };
 pub use result::{
-    JobsAffected, JobsCommitted, JobsPurged, JobsRedriven, JobsSent, JobsUpdated, RedriveDestination, SentJob,
+    JobsAffected, JobsChanged, JobsCommitted, JobsPurged, JobsRedriven, JobsSent, JobsUpdated,
+    RedriveDestination, SentJob,
 };
 pub use sample::{Percentile, Sample, SampleList};
 pub use schedule::{JobSchedule, JobScheduleList, Occurrence};

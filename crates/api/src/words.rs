@@ -55,12 +55,18 @@ words! {
 }
 
 words! {
+    /// The state of a batch.
+    JobBatchState { Open = "open", Running = "running", Finished = "finished", Cancelled = "cancelled" }
+}
+
+words! {
     /// The reason that a job was not created.
     RefusalReason {
         DuplicateId = "duplicate_id",
         DuplicateKey = "duplicate_key",
         Policy = "policy",
         Throttled = "throttled",
+        Debounced = "debounced",
     }
 }
 

@@ -352,7 +352,12 @@ impl From<inner::JobOutcome> for JobOutcome {
             }
             inner::JobOutcome::Samples(own) => Self::Samples(own),
             inner::JobOutcome::Schedules(own) => Self::Schedules(own),
-            inner::JobOutcome::Searched(_) => unreachable!("the embedding API has no such command"),
+            inner::JobOutcome::Batch(..)
+            | inner::JobOutcome::Batches(..)
+            | inner::JobOutcome::Flows(_)
+            | inner::JobOutcome::Groups(_)
+            | inner::JobOutcome::Searched(_)
+            | inner::JobOutcome::Waits(_) => unreachable!("the embedding API has no such command"),
             inner::JobOutcome::Sent(own) => Self::Sent(own),
         }
     }

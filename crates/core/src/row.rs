@@ -170,6 +170,7 @@ impl From<DeliveryRow> for inner::queue::DeliveryRow {
             dead_letter,
             job: None,
             listed: false,
+            turn: None,
         }
     }
 }

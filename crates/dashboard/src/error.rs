@@ -49,7 +49,9 @@ impl Error {
         let detail = match reason {
             RefusalReason::DuplicateId => format!("job {other} already exists"),
             RefusalReason::DuplicateKey => format!("job {other} holds the same deduplication key"),
-            RefusalReason::Throttled => format!("job {other} was already sent in this throttle window"),
+            RefusalReason::Debounced | RefusalReason::Throttled => {
+                format!("job {other} was already sent in this throttle window")
+            }
             RefusalReason::Policy => {
                 format!("the queue's policy does not allow this job alongside job {other}")
             }

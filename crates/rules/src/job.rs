@@ -6,11 +6,13 @@
 //!
 //! The structs are non-exhaustive: start from `default()`, then set the public fields.
 
+mod batch;
 pub(crate) mod cancel_all;
 pub(crate) mod check;
 mod command;
 pub(crate) mod commit;
 pub(crate) mod dead_letters;
+mod debounce;
 mod dedup;
 pub(crate) mod dispatch;
 pub(crate) mod due;
@@ -20,9 +22,11 @@ mod entry;
 pub(crate) mod fetch;
 pub(crate) mod find;
 pub(crate) mod flow;
+mod groups;
 mod id;
 mod index;
 pub(crate) mod intake;
+mod lanes;
 pub mod limits;
 pub(crate) mod notify;
 mod outcome;
@@ -49,6 +53,10 @@ pub(crate) mod update;
 pub(crate) mod wait;
 pub mod worker;
 
+pub use batch::{
+    AddMembers, BatchPlace, JobBatchRow, JobBatchState, JobBatchView, MemberCounts, NewBatch, NewMember,
+    Verdict,
+};
 pub use command::{
     ExternalJob, Fetch, Find, FlowJob, GroupLimit, JobAction, JobCommand, JobQueueChange, JobStep, JobTarget,
     Matching, NewJob, OutputPage, Redrive, Relation, Selection, SettleJobs, StartTime, Supervise, UpdateJobs,
@@ -57,6 +65,7 @@ pub use dedup::Dedup;
 pub use edit::{EditAction, JobEdit, SkippedEdit};
 pub use entry::{JobEntry, JobKey, JobRange, JobRef, JobValue};
 pub use flow::{FlowMember, FlowPlace, Members, OnParentFailure};
+pub use groups::GroupCounts;
 pub use id::JobId;
 pub use index::{IndexBounds, IndexKey, JobIndex};
 pub use millpond_recurrence::Kind as ScheduleKind;

@@ -8,7 +8,7 @@ use crate::command::WaiterId;
 use crate::evidence::EvidenceOutcome;
 use crate::id::{MessageId, QueueNumber, UploadId};
 use crate::job::worker::WorkerOutcome;
-use crate::job::{JobId, JobOutcome, JobView, Refusal};
+use crate::job::{JobBatchState, JobId, JobOutcome, JobView, Refusal};
 use crate::queue::{
     Browsed, DataView, DeadLetterProblem, DeliveryRow, Grant, LeaseRef, QueueView, Sent, Stale, Tally,
 };
@@ -327,6 +327,10 @@ pub enum Rejection {
     EventConflict(usize),
     /// The worker has abandoned the fetch with this number, or has sent it before.
     FetchRepeated(u64),
+    /// This batch takes no more jobs, because it is in this state.
+    JobBatchClosed(JobId, JobBatchState),
+    /// No batch has this ID.
+    JobBatchNotFound(JobId),
     /// This job conflicts with another.
     JobConflict(JobId, Refusal),
     /// This job is no longer in the attempt that a step names.

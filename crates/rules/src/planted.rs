@@ -160,6 +160,16 @@ mod faults {
         ScheduleProgressLost,
         /// A singleton queue allows several active jobs per key.
         SingletonRunsTwice,
+        /// A debounced send replaces the payload of a job that has already started once.
+        DebounceReplacesStarted,
+        /// Retrying a member of a finished batch blocks its final job, which is then released again.
+        FinalJobReleasedAgain,
+        /// A final job is released before its batch is sealed.
+        FinalJobReleasedEarly,
+        /// A group of a fair queue keeps its turn after it has started its jobs.
+        ServedGroupKeepsTurn,
+        /// A snoozed job returns ahead of the jobs that were ready meanwhile.
+        SnoozeKeepsPlace,
     }
 
     impl PlantedFault {
@@ -213,7 +223,7 @@ mod faults {
             [Self::EventIdentityLost, Self::FanOutForgotten, Self::FanOutProgressLost];
 
         /// The faults that appear only in the simulation of jobs. They are not in [`Self::ALL`].
-        pub const JOBS: [Self; 12] = [
+        pub const JOBS: [Self; 17] = [
             Self::BlockerWithoutChild,
             Self::ChildNotBlocked,
             Self::DedupFreedAtStart,
@@ -226,6 +236,11 @@ mod faults {
             Self::RetryFreesKey,
             Self::ScheduleProgressLost,
             Self::SingletonRunsTwice,
+            Self::DebounceReplacesStarted,
+            Self::FinalJobReleasedAgain,
+            Self::FinalJobReleasedEarly,
+            Self::ServedGroupKeepsTurn,
+            Self::SnoozeKeepsPlace,
         ];
 
         /// The faults that appear only in the simulation of apps. They are not in [`Self::ALL`].

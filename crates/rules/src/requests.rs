@@ -1,7 +1,9 @@
 //! Commands with typed responses. Each constructor pairs a command with the outcome that it produces, so that no caller
 //! has to handle the others.
 
+use std::ops::Range;
 use std::sync::Arc;
+use std::time::Duration;
 
 use crate::alert::{AlertChange, AlertCommand, AlertOutcome, AlertRow, AlertSettings};
 use crate::app::{
@@ -15,9 +17,10 @@ use crate::id::{MessageId, Sequence, UploadId};
 use crate::job::statistics::Sample;
 use crate::job::worker::{Cancellation, Watch, WorkerCommand, WorkerId, WorkerOutcome, WorkerView};
 use crate::job::{
-    Fetch, Find, FlowJob, FlowMember, JobCommand, JobId, JobOutcome, JobQueueChange, JobQueueView, JobStep,
-    JobView, Members, NewJob, NewReport, NewSchedule, OutputPage, Policy, Redrive, Redriven, Relation,
-    ScheduleRow, Search, Searched, SentJob, SettleJobs, Span, StartTime, Supervise, UpdateJobs,
+    AddMembers, Fetch, Find, FlowJob, FlowMember, GroupCounts, JobAction, JobBatchView, JobCommand, JobId,
+    JobOutcome, JobQueueChange, JobQueueView, JobStep, JobView, Members, NewBatch, NewJob, NewReport,
+    NewSchedule, OutputPage, Policy, Redrive, Redriven, Relation, ScheduleRow, Search, Searched, SentJob,
+    SettleJobs, Span, StartTime, Supervise, UpdateJobs,
 };
 use crate::outcome::Outcome;
 use crate::queue::{
@@ -133,9 +136,15 @@ requests! { [Event]
 }
 
 requests! { [Job]
+    add_to_job_batch(batch: JobId, add: AddMembers) -> (JobBatchView, Vec<SentJob>) =
+        JobCommand::AddToBatch(batch, Box::new(add)), JobOutcome::Batch(view, sent) => (*view, sent);
+    await_cancellation(batch: JobId) -> JobBatchView = JobCommand::AwaitCancellation(batch), JobOutcome::Batch(view, _) => *view;
     blocked_keys(queue: Box<str>, after: Option<Box<str>>, limit: usize) -> Vec<Box<str>> =
         JobCommand::BlockedKeys(queue, after, limit), JobOutcome::Keys(keys) => keys;
+    cancel_job_batch(batch: JobId) -> JobBatchView = JobCommand::CancelBatch(batch), JobOutcome::Batch(view, _) => *view;
     commit_jobs(steps: Vec<JobStep>) -> Vec<u64> = JobCommand::Commit(steps), JobOutcome::Committed(counts) => counts;
+    create_job_batch(new: NewBatch, add: AddMembers) -> (JobBatchView, Vec<SentJob>) =
+        JobCommand::CreateBatch(Box::new(new), Box::new(add)), JobOutcome::Batch(view, sent) => (*view, sent);
     create_job_queue(name: Box<str>, policy: Policy, change: JobQueueChange) -> JobQueueView =
         JobCommand::CreateQueue(name, policy, Box::new(change)), JobOutcome::Queue(view) => *view;
     delete_schedule(queue: Box<str>, key: Box<str>) -> () = JobCommand::DeleteSchedule(queue, key), JobOutcome::Done => ();
@@ -144,10 +153,18 @@ requests! { [Job]
     find_jobs(queue: Box<str>, find: Find) -> (Vec<JobView>, Option<Sequence>) =
         JobCommand::Find(queue, find), JobOutcome::Found(jobs, next) => (jobs, next);
     search_jobs(search: Search) -> Searched = JobCommand::Search(Box::new(search)), JobOutcome::Searched(page) => *page;
+    first_flows(ranges: Vec<Range<JobId>>) -> Vec<Option<JobId>> = JobCommand::FirstFlows(ranges), JobOutcome::Flows(ids) => ids;
     get_flow(flow: JobId) -> Vec<FlowMember> = JobCommand::GetFlow(flow), JobOutcome::Members(members) => members.jobs;
+    get_job_batch(batch: JobId) -> JobBatchView = JobCommand::GetBatch(batch), JobOutcome::Batch(view, _) => *view;
     get_job_queue(name: Box<str>) -> JobQueueView = JobCommand::GetQueue(name), JobOutcome::Queue(view) => *view;
+    group_waits(queue: Box<str>, groups: Vec<Box<str>>) -> Vec<Option<Duration>> =
+        JobCommand::GroupWaits(queue, groups), JobOutcome::Waits(waits) => waits;
     hold_job_queue(name: Box<str>, until: Option<StartTime>) -> JobQueueView =
         JobCommand::Hold(name, until), JobOutcome::Queue(view) => *view;
+    list_job_batches(after: Option<JobId>, limit: usize) -> (Vec<JobBatchView>, Option<JobId>) =
+        JobCommand::ListBatches(after, limit), JobOutcome::Batches(views, next) => (views, next);
+    list_job_groups(queue: Box<str>, after: Option<Box<str>>, limit: usize) -> Vec<(Box<str>, GroupCounts)> =
+        JobCommand::ListGroups(queue, after, limit), JobOutcome::Groups(groups) => groups;
     list_job_queues(after: Option<Box<str>>, limit: usize) -> Vec<JobQueueView> =
         JobCommand::ListQueues(after, limit), JobOutcome::Queues(views) => views;
     list_schedules(queue: Option<Box<str>>, after: Option<Box<str>>, limit: usize) -> Vec<Arc<ScheduleRow>> =
@@ -173,6 +190,8 @@ requests! { [Job]
         JobCommand::Send(queue, jobs), JobOutcome::Sent(sent) => sent;
     send_jobs_after(queue: Box<str>, jobs: Vec<NewJob>, after: JobId) -> Vec<SentJob> =
         JobCommand::SendAfter(queue, jobs, after), JobOutcome::Sent(sent) => sent;
+    settle_each_job(jobs: Vec<(Box<str>, JobId, JobAction)>) -> Vec<JobId> =
+        JobCommand::SettleEach(jobs), JobOutcome::Affected(ids, _) => ids;
     settle_jobs(queue: Box<str>, settle: SettleJobs) -> Vec<JobId> =
         JobCommand::Settle(queue, settle), JobOutcome::Affected(ids, _) => ids;
     subscribe_queue(queue: Box<str>, event: Box<str>, wanted: bool) -> JobQueueView =

@@ -212,7 +212,7 @@ impl ApiError {
         self
     }
 
-    fn about(mut self, field: &str) -> Self {
+    pub(crate) fn about(mut self, field: &str) -> Self {
         self.problem.field = Some(field.to_owned());
         self
     }

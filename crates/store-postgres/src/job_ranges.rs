@@ -47,8 +47,8 @@ pub(crate) const LISTED: &str = concat!(
     ", n.place from unnest($2::integer[], $3::bigint[], $4::bigint[], $5::bigint[], $6::bigint[], $7::bigint[], \
      $8::bigint[]) n(place, most, queue, state, priority, entered, last) cross join lateral (select t.* from delivery t \
      where t.environment = $1 and t.queue = n.queue and t.state = n.state and t.listed \
-     and (t.priority_descending, t.entered) >= (n.priority, n.entered) and t.priority_descending <= n.last \
-     order by t.priority_descending, t.entered limit n.most) d"
+     and (t.priority_descending, coalesce(t.turn, t.entered)) >= (n.priority, n.entered) and t.priority_descending <= n.last \
+     order by t.priority_descending, coalesce(t.turn, t.entered) limit n.most) d"
 );
 
 /// The parameters of one statement: for each range its position, its limit, `NUMBERS` integers and `BOUNDS` other values.

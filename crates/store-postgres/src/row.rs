@@ -36,7 +36,7 @@ macro_rules! delivery_columns {
     ($row:literal) => {
         $crate::row::qualified!($row: sequence queue state priority_descending retried order_at due_at leased_at
             lease_generation delivery_count failure_count lost_lease_count expires_at nonce sent_at entered dead_at
-            dead_reason dead_queue size_bytes chunks message hold listed job_id job start_at keep_until)
+            dead_reason dead_queue size_bytes chunks message hold listed job_id job start_at keep_until turn)
     };
 }
 pub(crate) use delivery_columns;
@@ -186,6 +186,7 @@ pub(crate) fn delivery(row: &Row) -> Read<DeliveryRow> {
         dead_letter,
         job: None,
         listed: false,
+        turn: None,
     };
     let Some(id) = get::<Option<Uuid>>(row, 24)? else { return Ok(plain) };
     let job = JobColumns {
@@ -194,6 +195,7 @@ pub(crate) fn delivery(row: &Row) -> Read<DeliveryRow> {
         details: optional_text(row, 25)?.map(String::from),
         start_at_ms: get(row, 26)?,
         keep_until_ms: get(row, 27)?,
+        turn: get(row, 28)?,
     };
     known(25, job.added_to(plain))
 }

@@ -32,11 +32,14 @@ const STEPS: &[Step] = &[
     Step { name: "move_jobs", sql: include_str!("../migrations/0013_move_jobs.sql") },
     Step { name: "job_controls", sql: include_str!("../migrations/0014_job_controls.sql") },
     Step { name: "hosted", sql: include_str!("../migrations/0015_hosted.sql") },
+    Step { name: "turns", sql: include_str!("../migrations/0016_turns.sql") },
+    Step { name: "index_turns", sql: include_str!("../migrations/0017_index_turns.sql") },
+    Step { name: "job_batches", sql: include_str!("../migrations/0018_job_batches.sql") },
 ];
 
-/// The migrations that take long on a large schema. Each is committed alone, so that earlier locks do not block
-/// applications meanwhile, and a later failure does not undo it.
-const LONG_STEPS: [i32; 1] = [13];
+/// The migrations that take long on a large schema, or can wait long for a lock. Each is committed alone, so that earlier
+/// locks do not block applications meanwhile, and a later failure does not undo it.
+const LONG_STEPS: [i32; 3] = [13, 16, 17];
 
 /// The statement timeout of migrations, whose duration depends on the amount of stored data.
 pub(crate) const STATEMENT_TIMEOUT: Duration = Duration::from_secs(24 * 3_600);

@@ -282,7 +282,7 @@ fn columns(kind: RowKind) -> String {
 }
 
 /// The index of the first message column in a delivery's row.
-const MESSAGE: usize = 28;
+const MESSAGE: usize = 29;
 
 /// Returns the SQL for the size of a row's contents, for kinds that have any. It does not read the contents.
 fn lengths(kind: RowKind) -> Option<&'static str> {

@@ -39,6 +39,7 @@ const STEPS: &[Step] = &[
     ),
     jobs::ADD_COLUMNS,
     jobs::MOVE,
+    jobs::ADD_TURNS,
     #[cfg(test)]
     tests::MOVE_ROWS_OUT,
     #[cfg(test)]

@@ -18,7 +18,7 @@ use rusqlite::{Error, Row};
 pub(crate) const DELIVERY_COLUMNS: &str = "sequence, queue, state, priority_descending, retried, order_at, due_at, \
      leased_at, lease_generation, delivery_count, failure_count, lost_lease_count, expires_at, nonce, sent_at, \
      entered, dead_at, dead_reason, dead_queue, size_bytes, chunks, message, hold, job_id, listed, start_at, \
-     keep_until, job";
+     keep_until, job, turn";
 
 /// The columns that [`dedup`] decodes, in order.
 pub(crate) const DEDUP_COLUMNS: &str =
@@ -80,6 +80,7 @@ pub(crate) fn delivery(row: &Row<'_>) -> Result<DeliveryRow, Error> {
         dead_letter,
         job: None,
         listed: false,
+        turn: None,
     };
     let Some(id) = row.get(23)? else { return Ok(plain) };
     let job = JobColumns {
@@ -88,6 +89,7 @@ pub(crate) fn delivery(row: &Row<'_>) -> Result<DeliveryRow, Error> {
         start_at_ms: row.get(25)?,
         keep_until_ms: row.get(26)?,
         details: row.get(27)?,
+        turn: row.get(28)?,
     };
     known(27, job.added_to(plain))
 }

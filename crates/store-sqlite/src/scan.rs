@@ -69,7 +69,7 @@ pub(crate) fn jobs(connection: &Connection, range: &JobRange<IndexKey>) -> Resul
 const JOBS_BY_ID: &str = "delivery_job_id where queue = ?1 and job_id between ?2 and ?3 order by job_id";
 const JOBS_BY_ORDER: &str = "delivery_job_order where queue = ?1 and job_id is not null and entered between ?2 and ?3 order by entered";
 const JOBS_LISTED: &str = "delivery_listed where queue = ?1 and listed = ?2 \
-     and (priority_descending, entered) >= (?3, ?4) and priority_descending <= ?5 order by priority_descending, entered";
+     and (priority_descending, place) >= (?3, ?4) and priority_descending <= ?5 order by priority_descending, place";
 
 fn jobs_sql(from: &str) -> String {
     format!("select {DELIVERY_COLUMNS} from delivery indexed by {from}")
@@ -233,7 +233,7 @@ pub(crate) mod tests {
             (JOBS_BY_ORDER, "delivery_job_order (queue=? AND entered>? AND entered<?)"),
             (
                 JOBS_LISTED,
-                "delivery_listed (queue=? AND listed=? AND (priority_descending,entered)>(?,?) AND priority_descending<?)",
+                "delivery_listed (queue=? AND listed=? AND (priority_descending,place)>(?,?) AND priority_descending<?)",
             ),
         ] {
             assert_eq!(plan(&jobs_sql(from)), format!("SEARCH delivery USING INDEX {search}"));

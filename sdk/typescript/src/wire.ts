@@ -24,6 +24,8 @@ export interface components {
             reason: components["schemas"]["AbortReason"];
         };
         FetchedJob: {
+            batch_counts?: components["schemas"]["MemberCounts"];
+            batch_id?: string;
             data: unknown;
             expire_in: string;
             group?: components["schemas"]["JobGroup"];
@@ -40,6 +42,8 @@ export interface components {
         };
         Job: {
             attempts?: components["schemas"]["Attempt"][];
+            batch_counts?: components["schemas"]["MemberCounts"];
+            batch_id?: string;
             blocked: boolean;
             blocking: boolean;
             create_time: string;
@@ -108,6 +112,8 @@ export interface components {
                     data?: unknown;
                     dead_letter?: string | null;
                     debounce?: boolean | null;
+                    debounce_delay?: string | null;
+                    debounce_delay_max?: string | null;
                     dedup_key?: string | null;
                     dedup_window?: string | null;
                     delay?: string | null;
@@ -193,11 +199,14 @@ export interface components {
         };
         JobFindInput: {
             after?: string | null;
+            batch_id?: string | null;
             created_after?: string | null;
             created_before?: string | null;
             data?: unknown;
             finished_after?: string | null;
             finished_before?: string | null;
+            flow_id?: string | null;
+            group_id?: string | null;
             ids?: string[] | null;
             include_counts?: boolean | null;
             order?: "oldest" | "newest" | "last_finished" | null;
@@ -212,6 +221,8 @@ export interface components {
                 data?: unknown;
                 dead_letter?: string | null;
                 debounce?: boolean | null;
+                debounce_delay?: string | null;
+                debounce_delay_max?: string | null;
                 dedup_key?: string | null;
                 dedup_window?: string | null;
                 delay?: string | null;
@@ -271,6 +282,7 @@ export interface components {
             dead_letter?: string | null;
             delete_after?: string | null;
             expire_in?: string | null;
+            fair?: boolean | null;
             group_rate_limit?: {
                 max: number;
                 per: string;
@@ -289,6 +301,9 @@ export interface components {
             retry_delay_max?: string | null;
             retry_factor_permille?: number | null;
             retry_limit?: number | null;
+            tier_weights?: {
+                [key: string]: number;
+            } | null;
             warning_size?: number | null;
         };
         JobQueueList: {
@@ -303,6 +318,7 @@ export interface components {
             dead_letter?: string;
             delete_after: string;
             expire_in: string;
+            fair?: boolean;
             group_rate_limit?: components["schemas"]["JobRateLimit"];
             heartbeat?: string;
             on_complete?: string;
@@ -315,6 +331,9 @@ export interface components {
             retry_delay_max?: string;
             retry_factor_permille?: number;
             retry_limit: number;
+            tier_weights?: {
+                [key: string]: number;
+            };
             warning_size: number;
         };
         JobQueueStatus: {
@@ -345,6 +364,7 @@ export interface components {
             dead_letter?: string | null;
             delete_after?: string | null;
             expire_in?: string | null;
+            fair?: boolean | null;
             group_rate_limit?: {
                 max: number;
                 per: string;
@@ -362,6 +382,9 @@ export interface components {
             retry_delay_max?: string | null;
             retry_factor_permille?: number | null;
             retry_limit?: number | null;
+            tier_weights?: {
+                [key: string]: number;
+            } | null;
             warning_size?: number | null;
         };
         JobRateLimit: {
@@ -389,6 +412,8 @@ export interface components {
                 data?: unknown;
                 dead_letter?: string | null;
                 debounce?: boolean | null;
+                debounce_delay?: string | null;
+                debounce_delay_max?: string | null;
                 dedup_key?: string | null;
                 dedup_window?: string | null;
                 delay?: string | null;
@@ -440,6 +465,8 @@ export interface components {
                 data?: unknown;
                 dead_letter?: string | null;
                 debounce?: boolean | null;
+                debounce_delay?: string | null;
+                debounce_delay_max?: string | null;
                 dedup_key?: string | null;
                 dedup_window?: string | null;
                 delay?: string | null;
@@ -479,6 +506,8 @@ export interface components {
                 data?: unknown;
                 dead_letter?: string | null;
                 debounce?: boolean | null;
+                debounce_delay?: string | null;
+                debounce_delay_max?: string | null;
                 dedup_key?: string | null;
                 dedup_window?: string | null;
                 delay?: string | null;
@@ -590,6 +619,14 @@ export interface components {
             text: string;
             time: string;
         };
+        MemberCounts: {
+            cancelled: number;
+            completed: number;
+            deleted: number;
+            failed: number;
+            pending: number;
+            total: number;
+        };
         Missed: "skip" | "once";
         Occurrence: {
             job_id?: string;
@@ -624,7 +661,7 @@ export interface components {
             count: number;
             queue: string;
         };
-        RefusalReason: "duplicate_id" | "duplicate_key" | "policy" | "throttled";
+        RefusalReason: "duplicate_id" | "duplicate_key" | "policy" | "throttled" | "debounced";
         Sample: {
             active_count: number;
             backlog_warning: boolean;
@@ -736,6 +773,7 @@ export type JobsRedriven = components['schemas']['JobsRedriven'];
 export type JobsSent = components['schemas']['JobsSent'];
 export type JobsUpdated = components['schemas']['JobsUpdated'];
 export type LogLine = components['schemas']['LogLine'];
+export type MemberCounts = components['schemas']['MemberCounts'];
 export type Missed = components['schemas']['Missed'];
 export type Occurrence = components['schemas']['Occurrence'];
 export type OccurrenceOutcome = components['schemas']['OccurrenceOutcome'];

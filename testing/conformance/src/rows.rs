@@ -57,6 +57,7 @@ pub fn delivery(sequence: u64) -> DeliveryRow {
         dead_letter: None,
         job: None,
         listed: false,
+        turn: None,
     }
 }
 

@@ -6,6 +6,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
+use super::batch::MemberCounts;
 use super::value::{Json, Time, present};
 use crate::words::{JobState, OnParentFailure};
 
@@ -25,6 +26,31 @@ pub struct JobFlowStatus {
     pub id: Uuid,
     /// Its stored jobs.
     pub jobs: Vec<FlowMember>,
+}
+
+/// A page of flows.
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
+pub struct JobFlowList {
+    /// The flows, newest first.
+    pub flows: Vec<JobFlowSummary>,
+    /// The token for the next page. Empty on the last page.
+    pub next_page_token: String,
+}
+
+/// The progress of a flow.
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
+pub struct JobFlowSummary {
+    /// Its ID.
+    pub id: Uuid,
+    /// The `ref` of its last stored job.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub name: Option<String>,
+    /// The queue of that job.
+    pub queue: String,
+    /// When it was created.
+    pub create_time: Time,
+    /// Its stored jobs.
+    pub counts: MemberCounts,
 }
 
 /// A job in a flow.

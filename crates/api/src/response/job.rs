@@ -6,6 +6,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
+use super::batch::MemberCounts;
 use super::settings::{JobGroup, JobSettings};
 use super::value::{Generation, Json, Span, Time, present};
 use crate::words::{AttemptOutcome, JobState, OnParentFailure, Policy};
@@ -34,6 +35,12 @@ pub struct Job {
     /// The fence of an active job's lease.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub lease_generation: Option<Generation>,
+    /// The batch of which it is a member or the final job.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub batch_id: Option<Uuid>,
+    /// The members of that batch, if it is the final job.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub batch_counts: Option<MemberCounts>,
     /// Its options.
     #[serde(flatten)]
     pub settings: JobSettings,
@@ -142,6 +149,12 @@ pub struct FetchedJob {
     /// The fence of an active job's lease.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub lease_generation: Option<Generation>,
+    /// The batch of which it is a member or the final job.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub batch_id: Option<Uuid>,
+    /// The members of that batch, if it is the final job.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub batch_counts: Option<MemberCounts>,
     /// How long an attempt may take.
     pub expire_in: Span,
     /// The longest time between heartbeats.
@@ -153,6 +166,7 @@ pub struct FetchedJob {
 #[derive(Clone, Debug, Serialize, JsonSchema)]
 #[serde(untagged)]
 #[schemars(inline)]
+#[allow(clippy::large_enum_variant, reason = "the larger variant is the usual one")]
 pub enum Fetched {
     /// Without `include_metadata`.
     Brief(FetchedJob),

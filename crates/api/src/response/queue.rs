@@ -39,6 +39,12 @@ pub struct JobQueue {
 pub struct JobQueueSpec {
     /// The restriction on jobs that share a key.
     pub policy: Policy,
+    /// Present if it serves its groups in turn.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub fair: Option<bool>,
+    /// The jobs that a group starts per turn, by tier.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub tier_weights: Option<BTreeMap<String, u32>>,
     /// The default options of its jobs.
     #[serde(flatten)]
     pub settings: JobSettings,
@@ -138,4 +144,31 @@ pub struct BlockedKeyList {
     pub keys: Vec<String>,
     /// The token for the next page. Empty on the last page.
     pub next_page_token: String,
+}
+
+/// A page of the groups that have queued or active jobs.
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
+pub struct JobGroupList {
+    /// The groups, the largest backlog first.
+    pub groups: Vec<JobGroupStatus>,
+    /// Whether the queue has over 100,000 groups, so that only the first by ID were compared.
+    pub truncated: bool,
+    /// The token for the next page. Empty on the last page.
+    pub next_page_token: String,
+}
+
+/// The jobs of one group in a queue.
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
+pub struct JobGroupStatus {
+    /// The group.
+    pub id: String,
+    /// The jobs that are created or in retry.
+    pub queued_count: u64,
+    /// The queued jobs whose start time has come and that wait for no parent.
+    pub ready_count: u64,
+    /// The active jobs.
+    pub active_count: u64,
+    /// The longest wait among its next ready jobs, if it has any and that is known.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub ready_oldest_seconds: Option<f64>,
 }

@@ -54,6 +54,17 @@ pub struct JobsAffected {
     pub ids: Vec<Uuid>,
 }
 
+/// One page of a cancellation or a retry by filter.
+#[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
+pub struct JobsChanged {
+    /// The number of jobs that were changed.
+    pub affected_count: usize,
+    /// The number of jobs that matched, but conflict with another or have changed since.
+    pub skipped_count: usize,
+    /// The token with which to continue. Empty when all jobs have been examined.
+    pub next_page_token: String,
+}
+
 /// The result of a commit.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct JobsCommitted {

@@ -151,6 +151,7 @@ pub(super) fn delivery(line: DeliveryLine) -> Result<(DeliveryRow, Option<Messag
         dead_letter,
         job: None,
         listed: false,
+        turn: None,
     };
     let row = match line.job {
         Some(job) => job.added_to(row).ok_or("job")?,

@@ -102,9 +102,14 @@ impl Core {
 
     fn run_task(&mut self, task: Task, stamp: &Stamp) -> Step<()> {
         match task {
-            Task::Cancel(_) | Task::Schedules if self.space_exhausted => Err(Stop::Watch),
+            Task::Cancel(_) | Task::CountGroups(_) | Task::Schedules if self.space_exhausted => {
+                Err(Stop::Watch)
+            }
             Task::Call(id) => self.run_call(id, stamp),
-            Task::Cancel(queue) => self.cancel_queued_jobs(queue, stamp),
+            Task::Cancel(queue) => {
+                self.cancel_queued_jobs(queue, stamp).and_then(|()| self.cancel_members(queue, stamp))
+            }
+            Task::CountGroups(queue) => self.count_groups(queue, stamp),
             Task::Due(queue) => self.run_due_jobs(queue, stamp),
             Task::Expire => self.expire_jobs(stamp),
             Task::History => match self.write_pending_histories() {

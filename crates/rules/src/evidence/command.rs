@@ -1,10 +1,11 @@
 //! The commands that read evidence or act on failures, and their results.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use super::{Attempt, LastFailure, Loss, LostMessage};
 use crate::id::MessageId;
-use crate::job::{JobId, JobQueueView, JobState, RateLimit, Successor};
+use crate::job::{JobBatchRow, JobId, JobQueueView, JobState, RateLimit, Successor};
 use crate::queue::{DeliveryRow, MessageRef, QueueView};
 use crate::time::Timestamp;
 
@@ -79,6 +80,8 @@ pub struct Trail {
 #[derive(Clone, PartialEq, Eq, Debug)]
 #[non_exhaustive]
 pub enum Blocker {
+    /// The batch of which it is the final job.
+    Batch(Arc<JobBatchRow>),
     /// A parent was deleted before it completed.
     Gone,
     /// This group, which is the job's, has reached its rate limit.

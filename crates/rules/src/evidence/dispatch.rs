@@ -155,7 +155,7 @@ impl Transaction<'_> {
     }
 
     fn resolve(&mut self, row: &DeliveryRow, resolution: Resolution) -> Step<bool> {
-        let seen = DeliveryRow { job: None, listed: false, ..row.clone() };
+        let seen = DeliveryRow { job: None, listed: false, turn: None, ..row.clone() };
         let has_failed = |job: &Job| job.state() == JobState::Failed || job.is_waiting_dead_letter();
         let Some(job) = self.current_job(row)?.filter(|job| job.delivery == seen && has_failed(job)) else {
             return Ok(false);
@@ -166,10 +166,6 @@ impl Transaction<'_> {
         if job.is_waiting_dead_letter() {
             return Ok(matches!(self.redrive_job(&job, &Redrive::default())?, Some(Redriven::Moved(_))));
         }
-        match self.transition(&job, JobAction::Retry, None) {
-            // The queue's policy allows no second job with its key, and nothing was changed.
-            Err(Stop::Rejected(_)) => Ok(false),
-            other => other,
-        }
+        self.transition_unless_conflict(&job, JobAction::Retry)
     }
 }

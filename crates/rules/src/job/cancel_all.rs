@@ -7,20 +7,17 @@ use std::ops::Bound::Included;
 use std::sync::Arc;
 
 use super::end::End;
-use super::transaction::Transaction;
+use super::transaction::{Job, Transaction};
 use crate::apply::{Step, Stop};
 use crate::id::{QueueNumber, Sequence};
 use crate::job::{IndexKey, JobIndex, JobKey, JobQueueRow, JobRef, Policy};
 use crate::outcome::Rejection;
-use crate::record::RecordKey;
 use crate::stamp::Stamp;
 use crate::state::{Core, Task};
 
 impl Core {
     pub(super) fn set_cancel_before(&mut self, queue: QueueNumber, before: Option<Sequence>) {
-        let Some(row) = self.jobs.queues.get_mut(&queue) else { return };
-        Arc::make_mut(row).cancel_before = before;
-        self.batch.records.insert(RecordKey::JobQueue(queue));
+        self.edit_job_queue(queue, |row| row.cancel_before = before);
         if before.is_some() { self.tasks.add(Task::Cancel(queue)) } else { self.recheck_fetches(queue) }
     }
 
@@ -52,12 +49,18 @@ impl Transaction<'_> {
         Ok((counters.ready + counters.delayed).saturating_sub(blocked))
     }
 
+    /// Returns whether a request that is still being carried out applies to a job.
+    pub(super) fn precedes_cancel_all(&self, job: &Job) -> bool {
+        Some(job.delivery.entered)
+            < self.writes.cancels.get(&job.queue.queue).copied().or(job.queue.cancel_before)
+    }
+
     /// Returns the number cancelled. Each cancellation can bring a lane's next job into the ready index.
     fn cancel_page(&mut self, queue: &Arc<JobQueueRow>, before: Sequence, most: usize) -> Step<usize> {
         let mut cancelled = 0;
         for index in [JobIndex::Ready, JobIndex::Deferred] {
             loop {
-                let page = self.indexed_before(queue.queue, index, before, most - cancelled)?;
+                let page = self.indexed_before(queue, index, before, most - cancelled)?;
                 let ended = self.each(page, |own, job| {
                     own.load(queue, job)?.map(|job| own.end(&job, End::Cancelled(None))).transpose()
                 })?;
@@ -72,19 +75,20 @@ impl Transaction<'_> {
 
     fn indexed_before(
         &mut self,
-        queue: QueueNumber,
+        queue: &JobQueueRow,
         index: JobIndex,
         before: Sequence,
         most: usize,
     ) -> Step<Vec<JobRef>> {
-        let mut from = IndexKey::start(queue, index);
+        let mut from = IndexKey::start(queue.queue, index);
+        let is_by_age = !queue.fair || index == JobIndex::Deferred;
         let (end, mut found) = (from.end(), Vec::new());
         while found.len() < most
             && let Some((key, value)) = self.first(Included(&from), &end, most + 1)?
             && let Some(job) = value.job()
         {
             found.extend((job.order < before).then_some(job));
-            from = if job.order < before { key.after() } else { key.end_of_priority() };
+            from = if job.order < before || !is_by_age { key.after() } else { key.end_of_priority() };
         }
         Ok(found)
     }

@@ -4,11 +4,12 @@ use std::collections::BTreeMap;
 
 use crate::job::limits::{
     COPIED_BYTES_MAX, DATA_BYTES_MAX, JOBS_MAX, KEY_BYTES_MAX, LEASE_MAX, NAME_BYTES_MAX, OUTPUT_BYTES_MAX,
-    OUTPUT_ERROR_BYTES_MAX, RETRY_LIMIT_MAX, SPAN_MAX, TRACE_BYTES_MAX, TRACE_ENTRIES_MAX,
-    TRACE_KEY_BYTES_MAX,
+    OUTPUT_ERROR_BYTES_MAX, RETRY_LIMIT_MAX, SPAN_MAX, TIERS_MAX, TRACE_BYTES_MAX, TRACE_ENTRIES_MAX,
+    TRACE_KEY_BYTES_MAX, WEIGHT_MAX,
 };
 use crate::job::{
-    JobAction, JobGroup, JobKey, JobOptions, JobQueueRow, JobTarget, NewJob, Policy, Span, StartTime,
+    JobAction, JobGroup, JobKey, JobOptions, JobQueueChange, JobQueueRow, JobTarget, NewJob, Policy, Span,
+    StartTime,
 };
 use crate::limits::ANNOTATIONS_BYTES_MAX;
 use crate::outcome::Rejection;
@@ -101,6 +102,32 @@ pub(super) fn check_group(group: Option<&JobGroup>) -> Result<(), Rejection> {
     check_text("group.tier", group.and_then(|group| group.tier.as_deref()), NAME_BYTES_MAX)
 }
 
+pub(super) fn check_fairness(queue: &JobQueueRow, change: &JobQueueChange) -> Result<(), Rejection> {
+    if queue.fair && queue.policy != Policy::Standard {
+        let limit =
+            format!("false under the policy {}: only a standard queue can be fair", queue.policy.word());
+        return Err(Rejection::out_of_range("fair", true, limit));
+    }
+    if let Some(fair) = change.fair.filter(|fair| *fair != queue.fair) {
+        return Err(Rejection::out_of_range(
+            "fair",
+            fair,
+            format!("{}: it is fixed when the queue is created", queue.fair),
+        ));
+    }
+    let Some(weights) = change.tier_weights.as_ref().filter(|weights| !weights.is_empty()) else {
+        return Ok(());
+    };
+    if !queue.fair {
+        return Err(Rejection::out_of_range("tier_weights", "set", "none unless the queue is fair"));
+    }
+    check_range("tier_weights", weights.len(), 0, TIERS_MAX)?;
+    weights.iter().try_for_each(|(tier, weight)| {
+        check_text("tier_weights", Some(tier), NAME_BYTES_MAX)?;
+        check_range("tier_weights", *weight, 1, WEIGHT_MAX)
+    })
+}
+
 /// Checks the output and the delay of a job that is settled.
 pub(super) fn check_target(action: JobAction, target: &JobTarget) -> Result<(), Rejection> {
     check_bytes("output", target.output.as_deref(), OUTPUT_BYTES_MAX)?;
@@ -180,6 +207,7 @@ impl Core {
                 "a key, because dedup_window is set",
             ));
         }
+        job.check_debounce(queue.policy)?;
         check_group(job.group.as_ref())?;
         check_trace_context(&job.trace_context)?;
         check_start(job.start, self.environment.stamp)?;

@@ -1,12 +1,13 @@
 //! Job commands and their arguments. The JSON of the serializable types is stored in schedules and in the SQL intake.
 
 use std::collections::BTreeMap;
+use std::ops::Range;
 
 use serde::{Deserialize, Serialize};
 
 use super::{
-    JobEdit, JobGroup, JobId, JobOptions, JobState, NewReport, OnParentFailure, Policy, RateLimit, Search,
-    Span,
+    AddMembers, JobEdit, JobGroup, JobId, JobOptions, JobState, NewBatch, NewReport, OnParentFailure, Policy,
+    RateLimit, Search, Span,
 };
 use crate::id::{LeaseGeneration, MessageId, Sequence};
 use crate::job::NewSchedule;
@@ -17,10 +18,18 @@ use crate::time::Timestamp;
 /// atomic. To delete a job queue, use [`crate::Command::DeleteQueue`].
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum JobCommand {
+    /// Adds jobs to the batch with this ID, or seals it.
+    AddToBatch(JobId, Box<AddMembers>),
+    /// Reads the batch with this ID once its cancellation is done, or after 2 s.
+    AwaitCancellation(JobId),
     /// Lists up to this many keys, after the given one, that a failed job blocks in a FIFO queue.
     BlockedKeys(Box<str>, Option<Box<str>>, usize),
+    /// Cancels the batch with this ID. Later commits cancel its members.
+    CancelBatch(JobId),
     /// Applies up to 10,000 steps in order, in any queues. If one fails, none is applied.
     Commit(Vec<JobStep>),
+    /// Creates a batch with its first members.
+    CreateBatch(Box<NewBatch>, Box<AddMembers>),
     /// Creates a job queue with a policy.
     CreateQueue(Box<str>, Policy, Box<JobQueueChange>),
     /// Deletes the schedule with this key, if it exists.
@@ -29,14 +38,24 @@ pub enum JobCommand {
     Fetch(Box<str>, Fetch),
     /// Reads a page of jobs in creation order.
     Find(Box<str>, Find),
+    /// Finds the lowest ID of a flow in each range.
+    FirstFlows(Vec<Range<JobId>>),
     /// Creates jobs that depend on each other. If any is refused, none is created.
     Flow(Vec<FlowJob>),
+    /// Reads the batch with this ID.
+    GetBatch(JobId),
     /// Lists the stored jobs of the flow with this ID, in creation order.
     GetFlow(JobId),
     /// Reads a job queue.
     GetQueue(Box<str>),
+    /// Finds the longest wait of each of these groups.
+    GroupWaits(Box<str>, Vec<Box<str>>),
     /// Starts no job before this time or that of an earlier hold. `None` ends the hold.
     Hold(Box<str>, Option<StartTime>),
+    /// Lists up to this many batches that are older than the given one.
+    ListBatches(Option<JobId>, usize),
+    /// Lists up to this many groups after the given one, by ID.
+    ListGroups(Box<str>, Option<Box<str>>, usize),
     /// Lists up to this many job queues after the given name.
     ListQueues(Option<Box<str>>, usize),
     /// Lists up to this many schedules, of one queue or all, after the given [`super::ScheduleRow::id`].
@@ -66,6 +85,8 @@ pub enum JobCommand {
     SendAfter(Box<str>, Vec<NewJob>, JobId),
     /// Changes the state of jobs.
     Settle(Box<str>, SettleJobs),
+    /// Changes the state of up to 1,000 jobs in any queues, and skips those that would conflict with another.
+    SettleEach(Vec<(Box<str>, JobId, JobAction)>),
     /// Subscribes to an event, or with `false` unsubscribes.
     Subscribe(Box<str>, Box<str>, bool),
     /// Waits until due work is done.
@@ -129,6 +150,10 @@ pub struct JobQueueChange {
     pub rate_limit: Option<Option<RateLimit>>,
     /// The limit on the starts of each group's jobs.
     pub group_rate_limit: Option<Option<RateLimit>>,
+    /// Whether a standard queue serves its groups in turn. It is fixed at creation. Default: `false`.
+    pub fair: Option<bool>,
+    /// The jobs that a group of a fair queue starts per turn, for up to 100 tiers. Range: 1 to 1,000. Default: 1.
+    pub tier_weights: Option<BTreeMap<Box<str>, u32>>,
 }
 
 /// When a job may start.
@@ -161,6 +186,12 @@ pub struct NewJob {
     pub throttle: Option<Span>,
     /// If the job is refused, tries again in the next throttle window and defers it until then.
     pub debounce: bool,
+    /// Defers the job by this long, or replaces the key's job that has never started and restarts its delay.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub debounce_delay: Option<Span>,
+    /// The longest that sends with `debounce_delay` can defer a job, from its creation. Default: no limit.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub debounce_delay_max: Option<Span>,
     /// Refuses the job while another holds this key; any 1 to 1,024 bytes.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub dedup_key: Option<Box<str>>,

@@ -7,6 +7,7 @@
 //! hands job queues to tasks.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use crate::apply::{Step, Stop};
 use crate::command::WaiterId;
@@ -17,6 +18,9 @@ use crate::outcome::Rejection;
 use crate::stamp::Stamp;
 use crate::state::Core;
 
+/// How long a call waits for the background work that would complete its result.
+const BACKGROUND_WAIT: Duration = Duration::from_secs(2);
+
 impl Core {
     /// Returns `None` for a command that waits.
     pub(crate) fn dispatch_job(
@@ -26,23 +30,37 @@ impl Core {
         stamp: &Stamp,
     ) -> Step<Option<JobOutcome>> {
         let outcome = match command {
+            JobCommand::AddToBatch(batch, add) => self.transact(stamp, |own| own.add_to_batch(*batch, add)),
+            JobCommand::AwaitCancellation(batch) => self.await_cancellation(id, *batch, stamp),
             JobCommand::BlockedKeys(queue, after, limit) => {
                 self.transact(stamp, |own| own.blocked_keys(queue, after.as_deref(), *limit))
             }
+            JobCommand::CancelBatch(batch) => self.cancel_batch(*batch, stamp),
             JobCommand::Commit(steps) => self.transact(stamp, |own| own.run_steps(steps)),
+            JobCommand::CreateBatch(new, add) => self.transact(stamp, |own| own.create_batch(new, add)),
             JobCommand::CreateQueue(name, policy, change) => {
                 self.create_job_queue(name, *policy, change, stamp)
             }
             JobCommand::DeleteSchedule(queue, key) => self.delete_schedule(queue, key, stamp),
-
             JobCommand::Fetch(queue, fetch) => {
                 return self.begin_fetch(id, queue, fetch, stamp).map(|()| None);
             }
             JobCommand::Find(queue, find) => self.transact(stamp, |own| own.find(queue, find)),
+            JobCommand::FirstFlows(ranges) => self.transact(stamp, |own| own.first_flows(ranges)),
             JobCommand::Flow(jobs) => self.transact(stamp, |own| own.send_flow(jobs)),
+            JobCommand::GetBatch(batch) => self
+                .transact(stamp, |own| own.get_batch(*batch))
+                .map(|view| JobOutcome::Batch(Box::new(view), Vec::new())),
             JobCommand::GetFlow(flow) => self.transact(stamp, |own| own.flow_members(*flow)),
             JobCommand::GetQueue(name) => self.get_job_queue(name, stamp),
+            JobCommand::GroupWaits(name, groups) => self.group_waits(name, groups, stamp),
             JobCommand::Hold(name, until) => self.hold_job_queue(name, *until, stamp),
+            JobCommand::ListBatches(after, limit) => {
+                self.transact(stamp, |own| own.list_batches(*after, *limit))
+            }
+            JobCommand::ListGroups(name, after, limit) => {
+                self.list_groups(id, name, after.as_deref(), *limit, stamp)
+            }
             JobCommand::ListQueues(after, limit) => self.list_job_queues(after.as_deref(), *limit, stamp),
             JobCommand::ListSchedules(queue, after, limit) => {
                 Ok(self.list_schedules(queue.as_deref(), after.as_deref(), *limit))
@@ -66,6 +84,7 @@ impl Core {
                 self.transact(stamp, |own| own.send_after(queue, jobs, *after))
             }
             JobCommand::Settle(queue, settle) => self.transact(stamp, |own| own.settle(queue, settle)),
+            JobCommand::SettleEach(jobs) => self.transact(stamp, |own| own.settle_each(jobs)),
             JobCommand::Subscribe(queue, event, wanted) => self.subscribe_queue(queue, event, *wanted, stamp),
             JobCommand::Supervise(supervise) => self.supervise(id, supervise, stamp),
             JobCommand::Update(queue, update) => self.transact(stamp, |own| own.update(queue, update)),
@@ -98,7 +117,7 @@ impl Core {
         work: impl FnOnce(&mut Transaction<'_>) -> Step<T>,
     ) -> Step<T> {
         let mut transaction = Transaction::new(self, stamp);
-        let result = work(&mut transaction);
+        let result = work(&mut transaction).and_then(|value| transaction.write_batches().map(|()| value));
         let writes = transaction.finish()?;
         let value = result?;
         self.commit_jobs(writes, stamp);
@@ -114,6 +133,13 @@ impl Core {
         let mut transaction = Transaction::new(self, stamp);
         let result = work(&mut transaction);
         transaction.finish().and(result)
+    }
+
+    /// Makes a call run again after the next background work, unless it has waited long enough or that work cannot run.
+    pub(super) fn wait_for_background(&self, call: WaiterId, stamp: &Stamp) -> Step<()> {
+        let is_recent =
+            self.tasks.calls.get(&call).is_some_and(|(_, at)| stamp.now.since(*at) < BACKGROUND_WAIT);
+        if is_recent && !self.space_exhausted { Err(Stop::Watch) } else { Ok(()) }
     }
 
     pub(super) fn job_queue(&self, name: &str) -> Result<&Arc<JobQueueRow>, Rejection> {

@@ -1,6 +1,7 @@
 //! Background work on jobs: start times, expired leases, retention, undelivered leases and deleted queues.
 
 use std::ops::Bound::Included;
+use std::ops::Range;
 
 use super::end::End;
 use super::transaction::{Job, Tally, Transaction};
@@ -8,7 +9,7 @@ use crate::apply::{Step, Stop};
 use crate::change::LeaseKey;
 use crate::id::{QueueNumber, Sequence};
 use crate::job::limits::{HELD_WITHOUT_SPACE, RERUNS_MAX};
-use crate::job::{JobKey, JobState};
+use crate::job::{IndexKey, JobKey, JobRef, JobState};
 use crate::queue::claim::next_claim_check;
 use crate::queue::{DeliveryRow, DeliveryState, DueKey, Hold, LeaseRef};
 use crate::record::RecordKey;
@@ -64,7 +65,7 @@ impl Core {
         self.maintain(stamp, |own| own.each(leases, fail)).map(drop)
     }
 
-    /// Deletes a page of a deleted queue's entries, and updates the children in other queues that they name. The core's
+    /// Deletes a page of a deleted queue's entries, and updates the batches and children that they name. The core's
     /// own sweep deletes its deliveries.
     pub(crate) fn sweep_job_entries(&mut self, stamp: &Stamp) -> Step<()> {
         let Some(&queue) = self.jobs.deleted_queues.first() else { return Ok(()) };
@@ -73,7 +74,8 @@ impl Core {
             let page = own.scan(Included(&prefix), &prefix.end(), most)?;
             let keys = page.iter().flat_map(|(key, _)| [Some(key.clone()), key.flow_mirror(queue)]);
             keys.flatten().for_each(|key| own.put(key, None));
-            own.orphan_children_of_queue(queue, &page).map(|()| page.len())
+            let batches = own.remove_queue_from_batches(queue, &page);
+            own.orphan_children_of_queue(queue, &page).and(batches).map(|()| page.len())
         })?;
         if deleted < most {
             self.jobs.deleted_queues.remove(&queue);
@@ -84,6 +86,20 @@ impl Core {
 }
 
 impl Transaction<'_> {
+    /// Returns the jobs for one step through a range of creation order, and where the next step starts.
+    pub(super) fn step_through(
+        &mut self,
+        queue: QueueNumber,
+        orders: &Range<Sequence>,
+    ) -> Step<(Vec<JobRef>, Sequence)> {
+        let (from, most) = (IndexKey::order(queue, orders.start), self.core.step_jobs());
+        let found = self.scan(Included(&from), &from.end(), most)?;
+        let jobs: Vec<_> =
+            found.iter().filter_map(|(_, value)| value.job()).filter(|job| job.order < orders.end).collect();
+        let next = jobs.get(most - 1).map_or(orders.end, |last| last.order.next());
+        Ok((jobs, next))
+    }
+
     fn handle_due(&mut self, sequence: Sequence) -> Step<()> {
         let Some(delivery) = self.delivery(sequence)? else { return Ok(()) };
         let Some(job) = self.job_of(delivery.clone()) else { return self.adopt(delivery) };
@@ -99,6 +115,7 @@ impl Transaction<'_> {
         }
         let mut due = job.clone();
         due.enqueue(self.now);
+        self.end_snooze(&mut due);
         self.replace(&job, &due)
     }
 
@@ -159,7 +176,7 @@ impl Transaction<'_> {
         // A plain message is adopted first, and expires as a job.
         let Some(delivery) = self.delivery(sequence)?.filter(has_expired) else { return Ok(()) };
         let Some(job) = self.job_of(delivery) else { return Ok(()) };
-        if job.is_blocked() && self.keep_for_parents(&job)? || self.keep_for_children(&job)? {
+        if job.is_blocked() && self.keep_for_parents(&job)? || self.keep_for_dependents(&job)? {
             return Ok(());
         }
         if job.state().is_queued() {

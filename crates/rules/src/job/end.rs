@@ -7,6 +7,7 @@
 //! | Its schedule | It records the outcome. |
 //! | Dead-letter and `on_complete` queues | They receive a copy, unless it is deleted. |
 //! | Children | They are released, or follow their `on_parent_failure`. |
+//! | Its batch | Its counts follow from the job's state too, and its final job from them. |
 //! | Its handler | It is aborted if a client other than its worker ended the attempt; see [`Transaction::transition`]. |
 //!
 //! A queue's deletion is one write for any number of jobs. It reaches the same dependents through `forget_jobs_of` and
@@ -70,7 +71,7 @@ impl Transaction<'_> {
                 (DeliveryState::Cancelled, Some(DeadReason::Cancelled), reason)
             }
             End::Completed(output) => {
-                if job.row.in_flow {
+                if job.row.in_flow || job.final_of().is_some() {
                     (next.edit().pending_parents, next.edit().blocking) = (0, false);
                 }
                 self.set_output(&mut next, output);

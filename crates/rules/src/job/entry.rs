@@ -6,14 +6,15 @@
 //!
 //! | Kind | Fields | Value | Present for |
 //! | --- | --- | --- | --- |
-//! | `lane` | lane, order | reference | due jobs that share a key or group; only the head is in the ready index |
+//! | `lane` | lane, turn or order | reference | due jobs that share a key or group; only the head is in the ready index |
 //! | `unique` | class, key | reference | the one job that a policy or throttle window allows |
 //! | `queued`, `started` | key, order | reference | jobs with a singleton key |
 //! | `output`, `source` | order | text | jobs with an output, and dead letters |
 //! | `parent`, `child` | ID, other queue, other ID | edge | each side of a dependency |
 //! | `flow` | flow, order | reference | jobs of a flow; also under [`QueueNumber::NONE`], to list a flow across queues |
 //! | `stuck` | order | reference | blocked jobs with a parent that has failed, or was cancelled or deleted |
-//! | `active` | group | count | a group's active jobs |
+//! | `active` | group | counts | groups with queued or active jobs; version 0.3 stored a count of the active ones |
+//! | `batch` | ID, newest first | batch, or edge | batches, under [`QueueNumber::NONE`]; an edge to it in each of its queues |
 //! | `blocked`, `redriven` | none | count | the queue's blocked jobs; its failed jobs that a redrive has replaced |
 //! | `dedup` | key, end of the window, order | reference | jobs that hold or held a deduplication key |
 //! | `report` | order | report | jobs with progress or a log |
@@ -33,7 +34,7 @@ use serde::{Deserialize, Serialize};
 
 use super::range_cache::RangeKey;
 use super::statistics::Sample;
-use super::{JobId, JobReport, Relation};
+use super::{GroupCounts, JobBatchRow, JobId, JobReport, Relation};
 use crate::evidence::Attempt;
 use crate::id::{QueueNumber, Sequence};
 use crate::time::Timestamp;
@@ -116,6 +117,10 @@ impl JobKey {
         Self(format!("{}{:08x}/{}", Self::edges(own.0, own.1, relation).0, other.0.0, other.1).into())
     }
 
+    pub(crate) fn batch(queue: QueueNumber, batch: JobId) -> Self {
+        Self::new(queue, "batch", format_args!("{:032x}", !batch.0))
+    }
+
     /// Returns the prefix of a flow's jobs.
     pub(crate) fn flow(queue: QueueNumber, flow: JobId) -> Self {
         Self::new(queue, "flow", format_args!("{flow}/"))
@@ -183,10 +188,14 @@ pub struct JobEntry {
 /// The value of an entry. This is a storage type: later versions add variants.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum JobValue {
+    /// A batch.
+    Batch(Arc<JobBatchRow>),
     /// A count above zero.
     Count(u64),
-    /// The other job of a dependency.
+    /// The other job of a dependency, or with [`QueueNumber::NONE`] a batch.
     Edge(QueueNumber, JobId),
+    /// A group's jobs.
+    Group(GroupCounts),
     /// A delivery's unsuccessful attempts, oldest first.
     History(Arc<[Attempt]>),
     /// An index entry.
@@ -228,7 +237,8 @@ impl JobValue {
     #[must_use]
     pub fn held_bytes(&self) -> usize {
         match self {
-            Self::Count(_) | Self::Edge(..) | Self::Ref(_) => 0,
+            Self::Batch(row) => size_of::<JobBatchRow>() + 768 + 24 * row.pending.len(),
+            Self::Count(_) | Self::Edge(..) | Self::Group(_) | Self::Ref(_) => 0,
             Self::History(attempts) => {
                 let text = |own: &Attempt| {
                     own.queue.len()

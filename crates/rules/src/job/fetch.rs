@@ -66,6 +66,8 @@ impl Transaction<'_> {
                         if fetch.outputs { job.size_bytes() - job.delivery.size_bytes } else { 0 };
                     leased.push(job);
                 }
+                // The cancellation of a batch will clear the way sooner than each fetch could.
+                Ok(None) if why == Some(JobWhy::Cancelling) && seen - leased.len() >= PREFETCH => break,
                 Ok(None) => {}
                 Err(missed) => {
                     self.prefetch(queue, candidate, &mut walks, ahead);
@@ -104,7 +106,7 @@ impl Transaction<'_> {
             self.prefetch_save(&job, &active);
             self.prefetch_group_rate(&job);
             let Some(lane) = job.lane().filter(|_| !job.is_fifo()) else { continue };
-            for follower in self.refs(&lane, Some(candidate.order), per_lane).unwrap_or_default() {
+            for follower in self.refs(&lane, Some(job.place()), per_lane).unwrap_or_default() {
                 _ = self.load(queue, follower);
             }
         }
@@ -120,6 +122,10 @@ impl Transaction<'_> {
         let Some(job) = self.load(queue, candidate)?.filter(|job| !self.has_expired(job)) else {
             return Ok(None);
         };
+        if job.awaits_cancellation() {
+            *why = Some(JobWhy::Cancelling);
+            return Ok(None);
+        }
         let places = &self.core.jobs.places;
         if let Some(place) = places.in_queue(queue.queue).find(|place| place.excludes(&job)) {
             why.get_or_insert_with(|| place.why());
@@ -136,7 +142,7 @@ impl Transaction<'_> {
             if let Some(limits) = fetch.group_limit.as_ref().filter(|_| !planted!(GroupLimitIgnored)) {
                 let limit =
                     group.tier.as_ref().and_then(|tier| limits.tiers.get(tier)).unwrap_or(&limits.default);
-                let active = self.count(&JobKey::new(queue.queue, "active", &group.id))?;
+                let active = self.group_counts(queue.queue, &group.id)?.active;
                 let stopping = || places.in_queue(queue.queue).filter(|place| place.is_in(group));
                 if active + stopping().count() as u64 >= u64::from(*limit) {
                     let saturated = || JobWhy::GroupSaturated(group.id.clone(), active);
@@ -163,8 +169,8 @@ impl Transaction<'_> {
         if job.row.settings.heartbeat.is_some() {
             leased.edit().grace = fetch.grace;
         }
-        if job.row.outage_graces > 0 {
-            leased.edit().outage_graces = 0;
+        if job.row.outage_graces > 0 || job.row.snoozed {
+            (leased.edit().outage_graces, leased.edit().snoozed) = (0, false);
         }
         let leased_at =
             self.core.jump.start(self.now, job.row.settings.expire_in.duration() + fetch.grace.duration());

@@ -41,6 +41,7 @@ impl Transaction<'_> {
             |kind, bytes: u64| if outputs && bytes > 0 { self.text(&job.entry(kind)) } else { Ok(None) };
         let (output, source_output) = (text("output", job.row.output_bytes), text("source", source_bytes));
         let report = if outputs { self.report_of(&job)? } else { None };
+        let batch_counts = self.batch_before(&job)?.map(|batch| Box::new(batch.counts()));
         let Job { queue, row, delivery } = job;
         Ok(JobView {
             worker: self.core.jobs.holders.worker_of(delivery.sequence).map(Worker::name),
@@ -51,6 +52,7 @@ impl Transaction<'_> {
             output: output?,
             source_output: source_output?,
             report,
+            batch_counts,
         })
     }
 

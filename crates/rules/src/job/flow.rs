@@ -63,6 +63,7 @@ impl Core {
         }
         let queue_of = |flow: &FlowJob| {
             let queue = self.job_queue(&flow.queue)?;
+            flow.job.refuse_debounce_in("a flow")?;
             check_bytes("ref", flow.name.as_deref(), NAME_BYTES_MAX)?;
             if flow.parents.is_empty() && flow.on_parent_failure != OnParentFailure::Block {
                 let value = flow.on_parent_failure.word();
@@ -270,20 +271,33 @@ impl Transaction<'_> {
     pub(super) fn keep_for_parents(&mut self, job: &Job) -> Step<bool> {
         let parents = self.open_parents(job)?;
         let last = self.each(&parents, Self::could_complete_at)?.into_iter().flatten().max();
+        let last = last.or(self.batch_active_at(job)?);
         let until = last.map(|at| at.plus(job.row.settings.retention.duration()));
         let Some(until) = until.filter(|until| *until > self.now) else { return Ok(false) };
         self.keep_blocked(job, until).map(|()| true)
     }
 
-    /// Postpones the clean-up of a finished job whose children need it, by as long as it has been finished. Returns whether
-    /// that keeps the job.
-    pub(super) fn keep_for_children(&mut self, job: &Job) -> Step<bool> {
-        // Its children may be among the jobs that wait for its key.
+    /// Postpones the clean-up of a finished job that its children or its batch need, by as long as they have needed it.
+    /// Returns whether that keeps the job.
+    pub(super) fn keep_for_dependents(&mut self, job: &Job) -> Step<bool> {
+        // They may be among the jobs that wait for its key.
         let blocks_key = job.is_fifo() && job.state() == JobState::Failed;
-        if !job.row.in_flow || job.state() <= JobState::Active || blocks_key || planted!(ParentCleanedUpEarly)
-        {
+        if job.state() <= JobState::Active || blocks_key || planted!(ParentCleanedUpEarly) {
             return Ok(false);
         }
+        let since = if job.row.in_flow {
+            self.needed_by_children_since(job)?
+        } else {
+            self.needed_by_batch_since(job)?
+        };
+        let Some(since) = since else { return Ok(false) };
+        let delay = self.now.since(since).clamp(RECHECK_MIN, RECHECK_MAX);
+        let mut kept = job.clone();
+        kept.delivery.expires_at = self.core.jump.keep_until(self.now.plus(delay));
+        self.replace(job, &kept).map(|()| true)
+    }
+
+    fn needed_by_children_since(&mut self, job: &Job) -> Step<Option<Timestamp>> {
         // A failed or cancelled child can be queued again. It keeps only a completed parent, because a cancelled chain
         // would otherwise be cleaned up one job at a time.
         let needs_it = |child: &Job| match child.state() {
@@ -291,13 +305,7 @@ impl Transaction<'_> {
             JobState::Cancelled | JobState::Failed => job.state() == JobState::Completed,
             _ => true,
         };
-        if !self.relatives(job, Relation::Children)?.iter().any(needs_it) {
-            return Ok(false);
-        }
-        let delay = self.now.since(job.delivery.due_at).clamp(RECHECK_MIN, RECHECK_MAX);
-        let mut kept = job.clone();
-        kept.delivery.expires_at = self.core.jump.keep_until(self.now.plus(delay));
-        self.replace(job, &kept).map(|()| true)
+        Ok(self.relatives(job, Relation::Children)?.iter().any(needs_it).then_some(job.delivery.due_at))
     }
 
     /// Returns the last time at which a parent was queued or active, or its dead letter was.
@@ -319,6 +327,9 @@ impl Transaction<'_> {
 
     /// Returns what a blocked job waits for, preferably a parent that will not complete by itself.
     pub(crate) fn blocker(&mut self, job: &Job) -> Step<Blocker> {
+        if let Some(batch) = self.batch_before(job)? {
+            return Ok(Blocker::Batch(batch));
+        }
         let mut parents = self.open_parents(job)?;
         parents.retain(|parent| !self.has_expired(parent));
         let are_all_stored = parents.len() >= job.row.pending_parents as usize;
@@ -331,10 +342,14 @@ impl Transaction<'_> {
     /// Returns the first of a queue's jobs that is [stuck](Job::is_stuck).
     pub(crate) fn first_stuck(&mut self, queue: QueueNumber) -> Step<Option<Job>> {
         let prefix = JobKey::new(queue, "stuck", "");
-        // A server of version 0.3 that owns the data during an upgrade leaves these entries behind.
         let first = self.refs(&prefix, None, CHILDREN_CHECKED)?;
-        let rows = self.each(first, |own, job| own.delivery(job.delivery))?;
-        Ok(rows.into_iter().filter_map(|row| self.job_of(row?)).find(Job::is_stuck))
+        let jobs = self.each(first, |own, job| {
+            let Some(job) = own.delivery(job.delivery)?.and_then(|row| own.job_of(row)) else {
+                return Ok(None);
+            };
+            Ok((job.is_stuck() && !own.is_batch_filling(&job)?).then_some(job))
+        })?;
+        Ok(jobs.into_iter().flatten().next())
     }
 
     /// `parent` is the job before it completed.

@@ -21,6 +21,12 @@ impl JobId {
         Self(Self::first_at(stamp.now).0 | 0x7 << 76 | 0b10 << 62 | rest)
     }
 
+    /// Returns a UUIDv7 with the same time, and the rest from `bits`.
+    pub(crate) fn with_random_bits(self, bits: u128) -> Self {
+        const RANDOM: u128 = 0xfff << 64 | ((1 << 62) - 1);
+        Self(self.0 & !RANDOM | bits & RANDOM)
+    }
+
     /// Returns the attributes of the message that a send of this job creates. The text is part of the stored format.
     #[must_use]
     pub fn attributes(self) -> String {
@@ -28,7 +34,8 @@ impl JobId {
     }
 
     /// Returns the lower bound of the IDs that are generated at a time.
-    pub(crate) fn first_at(at: Timestamp) -> Self {
+    #[must_use]
+    pub fn first_at(at: Timestamp) -> Self {
         Self((u128::from(at.as_millis().unsigned_abs()) & ((1 << 48) - 1)) << 80)
     }
 
@@ -39,7 +46,8 @@ impl JobId {
     }
 
     /// Returns when a generated ID was generated.
-    pub(crate) fn generated_at(self) -> Timestamp {
+    #[must_use]
+    pub fn generated_at(self) -> Timestamp {
         Timestamp::from_millis((self.0 >> 80) as i64)
     }
 }

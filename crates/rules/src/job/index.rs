@@ -14,7 +14,7 @@ pub enum JobIndex {
     Id,
     /// Every job, in creation order.
     Order,
-    /// The due jobs that a fetch considers, by priority and order. It omits those behind the head of a lane.
+    /// The due jobs that a fetch considers, by priority and turn or order. It omits those behind the head of a lane.
     Ready,
 }
 
@@ -130,7 +130,9 @@ impl DeliveryRow {
         [
             Some(IndexKey::id(self.queue, job.id)),
             Some(IndexKey::order(self.queue, self.entered)),
-            self.listed.then(|| IndexKey::ranked(self.queue, index, self.priority, self.entered)),
+            self.listed.then(|| {
+                IndexKey::ranked(self.queue, index, self.priority, self.turn.unwrap_or(self.entered))
+            }),
         ]
     }
 

@@ -10,6 +10,12 @@ const DAY: u64 = 24 * 3600;
 pub const JOBS_MAX: usize = 1_000;
 /// The most dependencies in one flow.
 pub const DEPENDENCIES_MAX: usize = 10_000;
+/// The most queues in which a batch can have jobs.
+pub const BATCH_QUEUES_MAX: usize = 1_000;
+/// The most jobs that a group can start in one turn.
+pub const WEIGHT_MAX: u32 = 1_000;
+/// The most tiers with a weight.
+pub const TIERS_MAX: usize = 100;
 /// The most queued jobs of a key from which an update selects.
 pub const UPDATED_MAX: usize = 10_000;
 /// The largest payload.

@@ -46,6 +46,7 @@ impl Transaction<'_> {
             self.put(copy.entry("source"), Some(JobValue::Text(output.into())));
         }
         if state.is_none() {
+            copy.edit().batch = job.row.batch_place().map(Box::new);
             self.copy_history(job, &mut copy)?;
             self.tally(queue.queue, Tally::DeadLetter);
             let mut failed = job.clone();

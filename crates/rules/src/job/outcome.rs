@@ -5,7 +5,8 @@ use std::time::Duration;
 
 use super::statistics::Sample;
 use super::{
-    JobId, JobQueueRow, JobReport, JobRow, JobState, Members, Policy, RateLimit, ScheduleRow, Searched,
+    GroupCounts, JobBatchView, JobId, JobQueueRow, JobReport, JobRow, JobState, MemberCounts, Members,
+    Policy, RateLimit, ScheduleRow, Searched,
 };
 use crate::evidence::Blocker;
 use crate::id::Sequence;
@@ -17,14 +18,22 @@ use crate::time::Timestamp;
 pub enum JobOutcome {
     /// The jobs that were changed or deleted, and the cursor of a purge that has more to examine.
     Affected(Vec<JobId>, Option<Sequence>),
+    /// A batch, and the result for each job that was to be added.
+    Batch(Box<JobBatchView>, Vec<SentJob>),
+    /// Batches, newest first, and the cursor of the next page.
+    Batches(Vec<JobBatchView>, Option<JobId>),
     /// The number of jobs that each step of a commit affected.
     Committed(Vec<u64>),
     /// The command has no result.
     Done,
     /// Leased jobs.
     Fetched(Vec<JobView>),
+    /// The ID of a flow for each range that has one.
+    Flows(Vec<Option<JobId>>),
     /// A page of jobs, and the cursor of the next page.
     Found(Vec<JobView>, Option<Sequence>),
+    /// Groups, sorted by ID.
+    Groups(Vec<(Box<str>, GroupCounts)>),
     /// Singleton keys, sorted.
     Keys(Vec<Box<str>>),
     /// Jobs of a flow.
@@ -43,6 +52,8 @@ pub enum JobOutcome {
     Searched(Box<Searched>),
     /// The result for each job of a send, flow, publish or inserting upsert, in order.
     Sent(Vec<SentJob>),
+    /// The longest wait of each group, if it is known.
+    Waits(Vec<Option<Duration>>),
 }
 
 /// A job as it is returned.
@@ -65,6 +76,8 @@ pub struct JobView {
     pub report: Option<Arc<JobReport>>,
     /// The name of the worker that holds it, if that identified itself. A fetch omits it.
     pub worker: Option<Box<str>>,
+    /// The members of the batch of which it is the final job.
+    pub batch_counts: Option<Box<MemberCounts>>,
 }
 
 impl JobView {
@@ -129,6 +142,8 @@ pub enum RefusalReason {
     Throttled,
     /// Another job holds the deduplication key.
     DuplicateKey,
+    /// The key's waiting job has taken its payload.
+    Debounced,
 }
 
 impl RefusalReason {
@@ -136,6 +151,7 @@ impl RefusalReason {
     #[must_use]
     pub fn word(self) -> &'static str {
         match self {
+            Self::Debounced => "debounced",
             Self::DuplicateId => "duplicate_id",
             Self::DuplicateKey => "duplicate_key",
             Self::Policy => "policy",

@@ -4,11 +4,11 @@ use std::ops::Bound::{Excluded, Included, Unbounded};
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::check::{check_annotations, check_queue_name, check_span, check_text};
+use super::check::{check_annotations, check_fairness, check_queue_name, check_span, check_text};
 use super::transaction::Transaction;
 use crate::apply::Step;
 use crate::evidence::Blocker;
-use crate::id::QueueNumber;
+use crate::id::{QueueNumber, Sequence};
 use crate::job::limits::{EVENTS_MAX, HOLD_MAX, JOBS_MAX, NAME_BYTES_MAX, WARNING_SIZE_DEFAULT};
 use crate::job::statistics::Sample;
 use crate::job::{
@@ -55,7 +55,13 @@ impl Core {
         stamp: &Stamp,
     ) -> Step<JobOutcome> {
         check_queue_name(name)?;
-        let blank = JobQueueRow { queue: self.environment.next_queue, policy, ..JobQueueRow::default() };
+        let blank = JobQueueRow {
+            queue: self.environment.next_queue,
+            policy,
+            fair: change.fair.unwrap_or_default(),
+            groups_counted_to: Sequence::LAST,
+            ..JobQueueRow::default()
+        };
         let row = Arc::new(self.changed(name, &blank, change)?);
         if self.number_of(name).is_some() {
             return Err(Rejection::QueueAlreadyExists { name: name.into() }.into());
@@ -85,7 +91,9 @@ impl Core {
         self.check_job_options(name, &change.options)?;
         change.annotations.as_ref().map_or(Ok(()), check_annotations)?;
         check_range("concurrency_max", change.concurrency_max.flatten().unwrap_or(1), 1, LEASED_MAX)?;
+        check_fairness(row, change)?;
         Ok(JobQueueRow {
+            tier_weights: change.tier_weights.as_ref().unwrap_or(&row.tier_weights).clone(),
             settings: change.options.over(&row.settings),
             warning_size: change.warning_size.unwrap_or(row.warning_size),
             annotations: change.annotations.as_ref().unwrap_or(&row.annotations).clone(),
@@ -152,6 +160,14 @@ impl Core {
         check_range("events", row.events.len(), 0, EVENTS_MAX)?;
         let status = self.transact(stamp, |own| own.status(&row))?;
         self.put_job_queue(row, status, stamp)
+    }
+
+    /// Stores the progress of background work in a queue's row.
+    pub(super) fn edit_job_queue(&mut self, queue: QueueNumber, edit: impl FnOnce(&mut JobQueueRow)) {
+        if let Some(row) = self.jobs.queues.get_mut(&queue) {
+            edit(Arc::make_mut(row));
+            self.batch.records.insert(RecordKey::JobQueue(queue));
+        }
     }
 
     fn put_job_queue(&mut self, row: JobQueueRow, status: Status, stamp: &Stamp) -> Step<JobOutcome> {
@@ -247,6 +263,7 @@ impl Core {
     fn why_held_back(&self, queue: &QueueView) -> Option<JobWhy> {
         let number = queue.queue.number;
         let still_holds = |why: &&JobWhy| match why {
+            JobWhy::Cancelling => self.tasks.has(Task::Cancel(number)),
             JobWhy::FilteredOut => queue.why == Why::Delivering,
             JobWhy::GroupRateLimited(..) => true,
             JobWhy::Stopping(..) => self.jobs.places.in_queue(number).any(|place| place.why() == **why),

@@ -70,10 +70,17 @@ impl Transaction<'_> {
         self.copy_history(job, &mut copy)?;
         let predecessor = failed.unwrap_or(job);
         self.inherit_flow(predecessor, &mut copy)?;
+        self.inherit_batch(predecessor, &mut copy)?;
         let name = self.core.name_of(destination.queue);
         let Some(refusal) = self.admit(&copy, &payload)? else {
             self.hand_over_flow(predecessor, &copy)?;
-            failed.map_or(Ok(()), |failed| self.replace_failed(failed, &copy, keep_blocked))?;
+            let predecessor = self.leave_batch(predecessor)?;
+            let job = if failed.is_some() {
+                self.replace_failed(&predecessor, &copy, keep_blocked)?;
+                job
+            } else {
+                &predecessor
+            };
             return self.end(job, End::Deleted).map(|_| Redriven::Moved(name));
         };
         self.put(JobKey::history(copy.delivery.sequence), None);

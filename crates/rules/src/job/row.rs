@@ -2,11 +2,12 @@
 //! read it: add fields with defaults, and never rename one.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
 
 use serde::{Deserialize, Serialize};
 
 use super::settings::SparseSettings;
-use super::{Dedup, FlowPlace, JobGroup, JobId, JobSettings, Policy, RateLimit, Span};
+use super::{BatchPlace, Dedup, FlowPlace, JobGroup, JobId, JobSettings, Policy, RateLimit, Span};
 use crate::id::{LeaseGeneration, QueueNumber, Sequence};
 use crate::queue::{DeliveryRow, DeliveryState};
 use crate::time::Timestamp;
@@ -158,9 +159,27 @@ pub struct JobRow {
     /// names, which a client's keys must not match.
     #[serde(skip_serializing_if = "is_default")]
     pub trace_context: Option<Box<str>>,
+    /// Whether it was sent with a trailing debounce, so that a later send can replace it.
+    #[serde(skip_serializing_if = "is_default")]
+    pub debounced: bool,
+    /// Whether it takes a new turn when it is due.
+    #[serde(skip_serializing_if = "is_default")]
+    pub snoozed: bool,
+    /// Its position among the ready jobs since its last snooze, in place of its creation order.
+    #[serde(skip_serializing_if = "is_default")]
+    pub turn: Option<Sequence>,
+    /// Its place in a batch, or in a dead letter that of the failed job.
+    #[serde(skip_serializing_if = "is_default")]
+    pub batch: Option<Box<BatchPlace>>,
 }
 
 impl JobRow {
+    /// Returns its place in a batch. A dead letter only keeps the place for a redrive.
+    #[must_use]
+    pub fn batch_place(&self) -> Option<BatchPlace> {
+        self.batch.as_deref().copied().filter(|_| self.source.is_none())
+    }
+
     /// Returns the job that a redrive of its dead letter created. It then cannot be retried.
     #[must_use]
     pub fn redriven_as(&self) -> Option<&Successor> {
@@ -253,6 +272,18 @@ pub struct JobQueueRow {
     /// The end of its last hold, before which no job starts.
     #[serde(default, skip_serializing_if = "is_default")]
     pub held_until: Option<Timestamp>,
+    /// Whether it serves its groups in turn. This never changes.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub fair: bool,
+    /// The jobs that a group starts per turn, by tier.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub tier_weights: BTreeMap<Box<str>, u32>,
+    /// The creation order before which queued jobs are in the counts of their groups.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub groups_counted_to: Sequence,
+    /// The batches that are being cancelled, each with the ranges of creation order that remain.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub cancelled_batches: BTreeMap<JobId, Vec<Range<Sequence>>>,
 }
 
 /// The times of a job queue's subscription to an event.

@@ -2,16 +2,14 @@
 //!
 //! A job's entries are a function of its state, and [`Transaction::save`] writes the difference between two states.
 //! Each policy is a set of unique entries, so no transition can break it.
-//!
-//! Due jobs that a fetch would skip for the same reason share a lane, and only the lane's head is in the ready index.
-//! A fetch therefore steps over a busy key or saturated group once, however long its backlog is.
 
 use std::sync::Arc;
 
+use super::lanes::Listing;
 use super::transaction::{Job, Transaction};
 use crate::apply::Step;
 use crate::id::QueueNumber;
-use crate::job::{JobKey, JobRef, JobState, JobValue, Policy, Refusal, RefusalReason};
+use crate::job::{JobKey, JobState, JobValue, Policy, Refusal, RefusalReason};
 use crate::planted;
 use crate::queue::{DeliveryRow, DeliveryState};
 
@@ -40,27 +38,12 @@ impl Job {
         self.is_blocked() && self.row.failed_parents > 0
     }
 
-    fn is_due(&self) -> bool {
+    pub(super) fn is_due(&self) -> bool {
         self.delivery.state == DeliveryState::Ready
     }
 
     fn is_deferred(&self) -> bool {
         self.delivery.state == DeliveryState::Delayed && !self.is_blocked()
-    }
-
-    /// Returns the prefix of the job's lane, or `None` if no key or group can hold it back.
-    pub(crate) fn lane(&self) -> Option<JobKey> {
-        let (queue, separator) = (self.queue.queue, JobKey::SEPARATOR);
-        if self.is_fifo() {
-            return Some(JobKey::named(queue, "lane", self.key()));
-        }
-        let one_active = matches!(self.queue.policy, Policy::Singleton | Policy::Stately);
-        let group = self.row.group.as_ref();
-        let key = if one_active { self.key() } else { "" };
-        let id = group.map_or("", |group| &group.id);
-        let tier = group.and_then(|group| group.tier.as_deref()).unwrap_or_default();
-        let lane = format_args!("{key}{separator}{id}{separator}{tier}{separator}{}", self.delivery.priority);
-        (one_active || group.is_some()).then(|| JobKey::named(queue, "lane", lane))
     }
 
     /// Returns the classes in which the policy allows no other job with the same key.
@@ -107,7 +90,7 @@ impl Job {
             entries.push((self.entry("stuck"), None));
         }
         if self.is_due() {
-            entries.extend(self.lane().map(|lane| (lane.at(order), None)));
+            entries.extend(self.lane().map(|lane| (lane.at(self.place()), None)));
         }
         entries
     }
@@ -117,11 +100,7 @@ impl Job {
         if self.is_blocked() {
             return Some(JobKey::new(self.queue.queue, "blocked", ""));
         }
-        if self.row.replaced {
-            return Some(JobKey::new(self.queue.queue, "redriven", ""));
-        }
-        let group = self.row.group.as_ref().filter(|_| self.state() == JobState::Active)?;
-        Some(JobKey::new(self.queue.queue, "active", &group.id))
+        self.row.replaced.then(|| JobKey::new(self.queue.queue, "redriven", ""))
     }
 }
 
@@ -133,16 +112,17 @@ impl Transaction<'_> {
         let (before, after) =
             (old.map(Job::entries).unwrap_or_default(), new.map(Job::entries).unwrap_or_default());
         let added = after.iter().filter(|entry| !before.contains(entry));
-        // All three are attempted before any miss is returned, so that one read serves them.
+        // All four are attempted before any miss is returned, so that one read serves them.
         let conflicts = self.each(added, |own, entry| own.conflict(job, entry));
         let counts = self.each([old, new], |own, job| {
             job.and_then(Job::counted_in).map(|key| Ok((own.count(&key)?, key))).transpose()
         });
-        let ready_before = self.ready_among(old, new, old);
+        let (groups, lanes) = (self.recount_groups(&job.queue, old, new), self.touched_lanes(old, new));
         if let Some(conflict) = conflicts?.into_iter().flatten().next() {
             return Ok(Some(conflict));
         }
-        let (counts, ready_before) = (counts?, ready_before?);
+        let (counts, groups, lanes) = (counts?, groups?, lanes?);
+        groups.into_iter().for_each(|(key, value)| self.put(key, value));
         if let [from, to] = &counts[..] {
             self.move_count(from.as_ref(), to.as_ref());
         }
@@ -154,41 +134,30 @@ impl Transaction<'_> {
         for (key, _) in after.iter().filter(|entry| moved || !before.contains(entry)) {
             self.put(key.clone(), value.clone());
         }
-        let ready_after = self.ready_among(old, new, new)?;
-        let others = ready_before.iter().chain(&ready_after).filter(|own| own.order != job.delivery.entered);
-        let others = others.filter(|own| ready_before.contains(own) != ready_after.contains(own));
-        self.each(others, |own, head| own.set_listed(*head, ready_after.contains(head)))?;
+        let Listing { is_listed, turn } = self.relist(&lanes, new)?;
         if let Some(old) =
             old.filter(|old| new.is_none_or(|new| new.delivery.sequence != old.delivery.sequence))
         {
             self.put_delivery(old.delivery.sequence, None);
         }
         if let Some(new) = new {
-            let listed = ready_after.contains(&new.reference()) || new.is_deferred();
-            let row = DeliveryRow { job: Some(Arc::clone(&new.row)), listed, ..new.delivery.clone() };
+            let listed = is_listed || new.is_deferred();
+            let row = DeliveryRow { job: Some(Arc::clone(&new.row)), listed, turn, ..new.delivery.clone() };
             self.put_delivery(row.sequence, Some(row));
         }
-        Ok(None)
+        self.recount_batch(old, new).map(|()| None)
     }
 
     /// Requests the entries that saving a change would read.
     pub(super) fn prefetch_save(&mut self, old: &Job, new: &Job) {
-        let unique = new.unique_classes().iter().map(|class| new.unique(class));
-        unique.chain(new.counted_in()).for_each(|key| _ = self.get(&key));
+        new.unique_classes().iter().for_each(|class| _ = self.get(&new.unique(class)));
+        _ = self.recount_groups(&old.queue, Some(old), Some(new));
         _ = self.head_of_lane(old);
     }
 
     /// Saves a change that adds no unique entry, so it cannot conflict.
     pub(crate) fn replace(&mut self, old: &Job, new: &Job) -> Step<()> {
         self.save(Some(old), Some(new)).map(drop)
-    }
-
-    /// Adds the new head of a lane to the ready index, or removes the old one.
-    pub(super) fn set_listed(&mut self, head: JobRef, listed: bool) -> Step<()> {
-        if let Some(row) = self.delivery(head.delivery)? {
-            self.put_delivery(head.delivery, Some(DeliveryRow { listed, ..row }));
-        }
-        Ok(())
     }
 
     fn conflict(&mut self, job: &Job, (key, reason): &Entry) -> Step<Option<Refusal>> {
@@ -208,35 +177,6 @@ impl Transaction<'_> {
         }
         if let Some((count, key)) = to {
             self.put(key.clone(), Some(JobValue::Count(count + 1)));
-        }
-    }
-
-    /// Returns the jobs in the ready index that a change can affect: the heads of the lanes that it touches, and `current`
-    /// itself if it has no lane.
-    fn ready_among(
-        &mut self,
-        old: Option<&Job>,
-        new: Option<&Job>,
-        current: Option<&Job>,
-    ) -> Step<Vec<JobRef>> {
-        let touching = [old, new].into_iter().flatten().filter(|job| job.is_due() || job.is_fifo());
-        let heads = self.each(touching, |own, job| own.head_of_lane(job))?;
-        let alone = current.filter(|job| job.is_due() && job.lane().is_none()).map(Job::reference);
-        Ok(heads.into_iter().flatten().chain(alone).collect())
-    }
-
-    /// Returns the job that is next in this job's lane. In a FIFO queue, a job that has started keeps the lane
-    /// until it completes.
-    pub(super) fn head_of_lane(&mut self, job: &Job) -> Step<Option<JobRef>> {
-        let Some(lane) = job.lane() else { return Ok(None) };
-        let holder = if job.is_fifo() { self.get_ref(&job.unique("holder")) } else { Ok(None) };
-        match holder {
-            Ok(Some(holder)) => self.get_ref(&lane.at(holder.order)),
-            Ok(None) => match self.is_parked(job) {
-                Ok(true) => Ok(None),
-                unparked => unparked.and(self.first_ref(&lane)),
-            },
-            Err(missed) => self.first_ref(&lane).and(Err(missed)),
         }
     }
 }

@@ -75,6 +75,12 @@ pub struct Search {
     pub ids: Vec<JobId>,
     /// Only jobs with this singleton key.
     pub key: Option<Box<str>>,
+    /// Only jobs of this group.
+    pub group: Option<Box<str>>,
+    /// Only the jobs of this flow.
+    pub flow: Option<JobId>,
+    /// Only the members of this batch.
+    pub batch: Option<JobId>,
     /// Only jobs in one of these states. Default: any.
     pub states: Vec<StateFilter>,
     /// Only jobs created in this period.
@@ -105,6 +111,9 @@ impl Default for Search {
             queue,
             ids,
             key,
+            group: None,
+            flow: None,
+            batch: None,
             states,
             created,
             finished,
@@ -148,6 +157,12 @@ impl Search {
         self.allows(job.delivery.state)
             && (self.states.is_empty() || self.states.iter().any(|own| own.matches(job)))
             && (self.key.is_none() || self.key == job.row.key)
+            && self
+                .group
+                .as_ref()
+                .is_none_or(|id| job.row.group.as_ref().is_some_and(|group| group.id == *id))
+            && self.flow.is_none_or(|id| job.row.flow.as_ref().is_some_and(|flow| flow.id == id))
+            && (self.batch.is_none() || self.batch == job.member_of())
             && self.created.as_ref().is_none_or(|period| period.contains(&job.delivery.sent_at))
             && self.finished.as_ref().is_none_or(|period| period.contains(&job.delivery.due_at))
     }
@@ -201,6 +216,8 @@ pub(crate) struct Searching {
     candidates: BTreeMap<(i64, u64), (DueKey, QueueNumber, JobRef)>,
     /// The first position at which a scan reached its limit. Candidates after it may have gaps.
     edge: Option<DueKey>,
+    /// The last position of the range that is searched, if a batch has members beyond it.
+    span_end: Option<DueKey>,
 }
 
 impl Searching {
@@ -245,7 +262,13 @@ impl Core {
             None => self.jobs.queues.keys().copied().collect(),
         };
         if !searching.is_planned {
-            let range = self.rehearse(stamp, |own| own.range_of(search, searching.end))?;
+            let mut range = self.rehearse(stamp, |own| own.range_of(search, searching.end))?;
+            let mut queues = queues.clone();
+            if let Some(id) = search.batch {
+                let batch = self.rehearse(stamp, |own| own.get_batch(id))?.row;
+                queues.retain(|queue| batch.pending.contains_key(queue));
+                (range, searching.span_end) = batch.next_span(search.order, range);
+            }
             let named = self.rehearse(stamp, |own| own.named_jobs(search, &queues, range.start.sequence))?;
             searching.is_planned = true;
             for row in named.iter().flatten().filter(|row| range.contains(&search.order.position(row))) {
@@ -310,7 +333,12 @@ impl Transaction<'_> {
         }
         check_outputs(&jobs, search.outputs_bytes_max.filter(|_| search.contents))?;
         let jobs = self.each(jobs, |own, job| own.view(job, search.contents))?;
-        Ok(Searched { at: self.now, jobs, next: page.next.filter(|_| has_more), ..page })
+        Ok(Searched {
+            at: self.now,
+            jobs,
+            next: page.next.filter(|_| has_more).or(searching.span_end),
+            ..page
+        })
     }
 
     /// Returns a candidate as it is now. Changing its payload replaces its delivery.

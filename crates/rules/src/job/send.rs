@@ -157,10 +157,12 @@ impl Transaction<'_> {
         row.settings = new.options.over(&queue.settings);
         row.trace_context =
             (!new.trace_context.is_empty()).then(|| serde_json::json!(new.trace_context).to_string().into());
+        row.debounced = new.debounce_delay.is_some();
         row.throttled_at = new.throttle.map(|window| now.floor(window.duration()));
         let until = new.dedup_window.map(|window| self.core.jump.end(now, window.duration()));
         row.dedup = new.dedup_key.clone().map(|key| Box::new(Dedup { key, until }));
-        self.start(&mut job, new.start.map_or(now, |start| self.start_time(start)));
+        let start = new.start.or(new.debounce_delay.map(StartTime::After));
+        self.start(&mut job, start.map_or(now, |start| self.start_time(start)));
         let payload = self.new_message(&mut job, new.data.as_deref());
         (job, payload)
     }
@@ -187,7 +189,7 @@ impl Transaction<'_> {
         Ok(refusal)
     }
 
-    /// Stores a client's job. A debounced one that is refused tries the next window.
+    /// Stores a client's job. With `debounce_delay` it can replace another, and with `debounce` try the next window.
     pub(super) fn admit_or_debounce(
         &mut self,
         job: &Job,
@@ -198,7 +200,10 @@ impl Transaction<'_> {
         if let Ok(Some(_)) = taken {
             return Ok(Some(Refusal { reason: RefusalReason::DuplicateId, existing: job.row.id }));
         }
-        let refusal = self.admit(job, payload)?;
+        let refusal = match self.replace_waiting(&job.queue, new)? {
+            None => self.admit(job, payload)?,
+            replaced => replaced,
+        };
         taken?;
         let window = new.throttle.zip(job.row.throttled_at).filter(|_| new.debounce && refusal.is_some());
         let Some((length, start)) = window else { return Ok(refusal) };
@@ -211,7 +216,10 @@ impl Transaction<'_> {
     /// Cancels a rejected job whose sender cannot receive an error, with the reason as its output.
     pub(super) fn mark_refused(&mut self, job: &mut Job, refusal: Refusal) {
         let (reason, existing) = (refusal.reason.word(), refusal.existing);
-        let message = format!("refused because it conflicts with job {existing}");
+        let message = match refusal.reason {
+            RefusalReason::Debounced => format!("debounced: job {existing} runs with its payload"),
+            _ => format!("refused because it conflicts with job {existing}"),
+        };
         let output = serde_json::json!({ "message": message, "reason": reason, "existing_id": existing });
         self.set_output(job, Some(&output.to_string()));
         self.finish_as(job, DeliveryState::Cancelled, Some(DeadReason::Refused));

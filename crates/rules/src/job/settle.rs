@@ -11,7 +11,7 @@ use crate::apply::{Step, Stop};
 use crate::change::LeaseKey;
 use crate::job::limits::{FACTOR_DELAY_MAX, OUTPUT_BYTES_MAX, RETRY_LIMIT_MAX, SPAN_MAX};
 use crate::job::worker::AbortReason;
-use crate::job::{JobAction, JobOutcome, JobQueueRow, JobState, JobTarget, Refusal, SettleJobs, Span};
+use crate::job::{JobAction, JobId, JobOutcome, JobQueueRow, JobState, JobTarget, Refusal, SettleJobs, Span};
 use crate::limits::RETENTION_MIN;
 use crate::outcome::Rejection;
 use crate::planted;
@@ -54,6 +54,23 @@ impl Transaction<'_> {
         Ok(JobOutcome::Affected(affected.into_iter().flatten().collect(), None))
     }
 
+    pub(super) fn settle_each(&mut self, jobs: &[(Box<str>, JobId, JobAction)]) -> Step<JobOutcome> {
+        check_count("jobs", jobs.len())?;
+        let affected = self.each(jobs, |own, (name, id, action)| {
+            let job = own.core.job_queue(name).map_or(Ok(None), |queue| own.load_id(queue, *id))?;
+            Ok(job.map_or(Ok(false), |job| own.transition_unless_conflict(&job, *action))?.then_some(*id))
+        })?;
+        Ok(JobOutcome::Affected(affected.into_iter().flatten().collect(), None))
+    }
+
+    /// As [`Self::transition`], but skips a job that another keeps from being queued again.
+    pub(crate) fn transition_unless_conflict(&mut self, job: &Job, action: JobAction) -> Step<bool> {
+        match self.transition(job, action, None) {
+            Err(Stop::Rejected(Rejection::JobConflict(..))) => Ok(false),
+            other => other,
+        }
+    }
+
     /// Returns the job that a target names, if it passes the target's fences.
     pub(crate) fn target(&mut self, queue: &Arc<JobQueueRow>, target: &JobTarget) -> Step<Option<Job>> {
         let (void_below, claimed) = (self.core.environment.leases_void_below, self.claimed);
@@ -94,6 +111,8 @@ impl Transaction<'_> {
             // Only a retry holds its FIFO key while it is deferred. This job has just held it, so there is no conflict.
             next.edit().retrying |= job.is_fifo();
             self.start(&mut next, self.core.jump.end(self.now, delay.duration()));
+            next.edit().snoozed = action == JobAction::Release;
+            self.end_snooze(&mut next);
             self.replace(&queued, &next)?;
         }
         Ok(applied)

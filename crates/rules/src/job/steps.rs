@@ -27,6 +27,7 @@ impl Transaction<'_> {
                 let (job, payload) = self.draft(queue, new);
                 match self.admit_or_debounce(&job, &payload, new)? {
                     Some(refusal) if refusal.reason == RefusalReason::DuplicateId => Ok(0),
+                    Some(refusal) if refusal.reason == RefusalReason::Debounced => Ok(1),
                     Some(refusal) => Err(Stop::Rejected(Rejection::JobConflict(job.row.id, refusal))),
                     None => Ok(1),
                 }

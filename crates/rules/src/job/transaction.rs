@@ -12,7 +12,8 @@ use crate::evidence::Attempt;
 use crate::id::{LeaseGeneration, MessageId, QueueNumber, Sequence};
 use crate::job::worker::{AbortReason, Worker};
 use crate::job::{
-    IndexKey, JobId, JobKey, JobQueueRow, JobRange, JobRef, JobRow, JobState, JobValue, SkippedEdit,
+    IndexKey, JobBatchRow, JobId, JobKey, JobQueueRow, JobRange, JobRef, JobRow, JobState, JobValue,
+    SkippedEdit,
 };
 use crate::queue::{DeliveryRow, DeliveryState, MessageContent};
 use crate::stamp::Stamp;
@@ -30,14 +31,14 @@ const READ_AHEAD: usize = 32;
 pub(crate) struct Job {
     pub(crate) queue: Arc<JobQueueRow>,
     pub(crate) row: Arc<JobRow>,
-    /// Without its `job` and `listed`, which [`Transaction::save`] sets.
+    /// Without its `job`, `listed` and `turn`, which [`Transaction::save`] sets.
     pub(crate) delivery: DeliveryRow,
 }
 
 impl Job {
     /// Returns the job of a delivery, or `None` if it is a plain message.
     fn of(queue: &Arc<JobQueueRow>, mut delivery: DeliveryRow) -> Option<Self> {
-        delivery.listed = false;
+        (delivery.listed, delivery.turn) = (false, None);
         Some(Self { queue: Arc::clone(queue), row: delivery.job.take()?, delivery })
     }
 
@@ -104,6 +105,8 @@ pub(crate) struct Writes {
     pub(super) tallies: Vec<(QueueNumber, Tally)>,
     /// The new [`JobQueueRow::cancel_before`] of queues.
     pub(super) cancels: BTreeMap<QueueNumber, Sequence>,
+    /// The batches that have changed and are not yet among the entries.
+    pub(super) batches: BTreeMap<JobId, Arc<JobBatchRow>>,
     pub(super) skipped_edits: Vec<SkippedEdit>,
     /// The IDs of the schedules to delete.
     pub(super) unscheduled: Vec<Box<str>>,
@@ -223,6 +226,9 @@ impl<'a> Transaction<'a> {
         let before = entries(self.known_delivery(sequence).flatten());
         let after = entries(row.as_ref());
         for (old, new) in before.into_iter().zip(after).filter(|(old, new)| old != new) {
+            // The next head of a fair lane may already have taken over the key.
+            let holder = |key: &IndexKey| self.writes.index.get(key)?.as_ref()?.job();
+            let old = old.filter(|(key, job)| holder(key).is_none_or(|holder| holder == *job));
             self.writes.index.extend(old.map(|(key, _)| (key, None)));
             self.writes.index.extend(new.map(|(key, job)| (key, Some(JobValue::Ref(job)))));
         }
@@ -370,9 +376,10 @@ impl<'a> Transaction<'a> {
     }
 
     /// Returns whether a job has expired and awaits deletion. Whether a blocked one is deleted depends on its
-    /// parents, and whether a finished one of a flow is, on its children.
+    /// parents, and whether a finished one is, on its children or its batch.
     pub(crate) fn has_expired(&self, job: &Job) -> bool {
-        let may_be_kept = job.is_blocked() || job.row.in_flow && job.state() > JobState::Active;
+        let may_be_kept = job.is_blocked()
+            || (job.row.in_flow || job.row.batch_place().is_some()) && job.state() > JobState::Active;
         job.state() != JobState::Active && !may_be_kept && job.delivery.expires_at <= self.now
     }
 

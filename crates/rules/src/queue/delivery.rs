@@ -121,6 +121,8 @@ pub struct DeliveryRow {
     pub job: Option<Arc<JobRow>>,
     /// Whether the job is in the ready or the deferred [index](crate::job::JobIndex), according to its state.
     pub listed: bool,
+    /// What replaces `entered` in that index. Set only while the job is listed and ready.
+    pub turn: Option<Sequence>,
 }
 
 impl DeliveryRow {

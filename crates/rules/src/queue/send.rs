@@ -339,5 +339,6 @@ pub(crate) fn first_delivery(
         dead_letter: None,
         job: None,
         listed: false,
+        turn: None,
     }
 }

@@ -30,8 +30,13 @@ impl Core {
                 }
                 Record::Job(_) => {}
                 Record::JobQueue(row) => {
-                    if row.cancel_before.is_some() && !planted!(CancelAllForgotten) {
+                    if row.cancel_before.is_some() && !planted!(CancelAllForgotten)
+                        || !row.cancelled_batches.is_empty()
+                    {
                         self.tasks.add(Task::Cancel(row.queue));
+                    }
+                    if row.has_uncounted_jobs() {
+                        self.tasks.add(Task::CountGroups(row.queue));
                     }
                     if row.has_rate_work() {
                         self.tasks.add(Task::Rates(row.queue));

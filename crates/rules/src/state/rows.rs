@@ -187,6 +187,7 @@ mod tests {
             dead_letter: None,
             job: None,
             listed: false,
+            turn: None,
         }
     }
 

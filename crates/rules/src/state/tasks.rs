@@ -15,8 +15,10 @@ use crate::time::Timestamp;
 pub(crate) enum Task {
     /// A client's command.
     Call(WaiterId),
-    /// A queue's stored request to cancel its queued jobs.
+    /// A queue's stored requests to cancel its queued jobs, or the members of batches.
     Cancel(QueueNumber),
+    /// A queue's jobs that are not yet in the counts of their groups.
+    CountGroups(QueueNumber),
     /// A queue's expired leases and due jobs.
     Due(QueueNumber),
     /// Jobs whose retention has ended.

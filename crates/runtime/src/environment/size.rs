@@ -1,7 +1,7 @@
 //! The size of a command, as counted against `mailbox_bytes` and `batch_bytes`.
 
 use millpond_rules::app::AppCommand;
-use millpond_rules::job::{JobStep, NewJob};
+use millpond_rules::job::{AddMembers, JobStep, NewJob};
 use millpond_rules::queue::{Send, Settlement};
 use millpond_rules::{Command, EventCommand, JobCommand};
 
@@ -34,7 +34,9 @@ pub(crate) fn command_bytes(command: &Command) -> usize {
 fn job_command_bytes(command: &JobCommand) -> usize {
     let text = |text: &Option<Box<str>>| text.as_deref().map_or(0, str::len);
     let job = |job: &NewJob| JOB_BYTES + text(&job.data);
+    let members = |add: &AddMembers| add.jobs.iter().map(|member| job(&member.job)).sum::<usize>();
     match command {
+        JobCommand::AddToBatch(_, add) => members(add),
         JobCommand::Commit(steps) => steps
             .iter()
             .map(|step| match step {
@@ -43,6 +45,7 @@ fn job_command_bytes(command: &JobCommand) -> usize {
                 _ => JOB_BYTES,
             })
             .sum(),
+        JobCommand::CreateBatch(new, add) => job(&new.job) + members(add),
         JobCommand::Flow(jobs) => jobs.iter().map(|flow| job(&flow.job)).sum(),
         JobCommand::Publish(_, new) => job(new),
         JobCommand::Send(_, jobs) | JobCommand::SendAfter(_, jobs, _) => jobs.iter().map(job).sum(),

@@ -9,7 +9,7 @@ use millpond_api::{ErrorCode, time};
 use millpond_rules::Rejection;
 use millpond_rules::app::limits::DAILY_OPERATIONS;
 use millpond_rules::id::MessageId;
-use millpond_rules::job::{JobId, Refusal};
+use millpond_rules::job::{JobBatchState, JobId, Refusal};
 use millpond_rules::queue::DeadLetterProblem;
 use millpond_rules::time::Timestamp;
 use millpond_rules::topic::TriggersOf;
@@ -40,6 +40,8 @@ impl From<Rejection> for ApiError {
             R::EventConflict(index) => event_conflict(index),
             R::FetchRepeated(number) => fetch_repeated(number),
             R::IdempotencyKeyReused { key } => key_reused(&key),
+            R::JobBatchClosed(id, state) => of_state(batch_closed(id, state)),
+            R::JobBatchNotFound(id) => missing(ErrorCode::JobNotFound, "batch", id),
             R::JobConflict(id, refusal) => job_conflict(id, refusal),
             R::JobStale(id) => stale(format!("job {id} is no longer in that attempt")),
             R::LeaseStale { stale } => {
@@ -259,6 +261,16 @@ fn event_conflict(index: usize) -> ApiError {
 fn fetch_repeated(number: u64) -> ApiError {
     let detail = format!("fetch_number {number} was abandoned or used before; give each fetch a new number");
     ApiError::new(ErrorCode::InvalidState, detail).about("fetch_number")
+}
+
+fn batch_closed(id: JobId, state: JobBatchState) -> String {
+    match state {
+        JobBatchState::Cancelled => format!("batch {id} was cancelled, and takes no more jobs"),
+        JobBatchState::Finished => format!("batch {id} has finished, and takes no more jobs"),
+        JobBatchState::Open | JobBatchState::Running => {
+            format!("batch {id} is sealed, so only its active members can add jobs")
+        }
+    }
 }
 
 fn job_conflict(id: JobId, refusal: Refusal) -> ApiError {

@@ -1,13 +1,17 @@
 //! The job API, on a clock that the tests move.
 
 mod bad_input;
+mod batches;
+mod by_filter;
 mod cancellations;
 mod clock;
 mod complete_and_fetch;
 mod dead_letters;
+mod debounce;
 mod dedup;
 mod delays;
 mod endings;
+mod fairness;
 mod flows;
 mod full_disk;
 mod order;

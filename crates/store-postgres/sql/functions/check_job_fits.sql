@@ -7,6 +7,9 @@ declare
 begin
     if policy = 'key_strict_fifo' and not job ? 'key' then
         raise exception using errcode = '22023', message = format('option singleton_key is required in the key_strict_fifo queue %L', queue);
+    elsif job ? 'debounce_delay' and policy not in ('standard', 'singleton', 'key_strict_fifo') then
+        raise exception using errcode = '22023', message = format(
+            'option debounce_delay is not allowed in the %s queue %L: its policy has to be standard, singleton or key_strict_fifo', policy, queue);
     end if;
     foreach field in array array['dead_letter', 'on_complete'] loop
         other := job -> 'options' ->> field;

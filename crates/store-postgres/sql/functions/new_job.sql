@@ -4,6 +4,7 @@ language plpgsql volatile as $$
 declare
     made pg_catalog.jsonb := '{}';
     throttle bigint;
+    debounce bigint;
 begin
     if job ->> 'id' !~ '^[0-9a-fA-F]{8}(-[0-9a-fA-F]{4}){3}-[0-9a-fA-F]{12}$' then
         raise exception using errcode = '22023', message = format('option id is %s: it has to be a UUID', left((job -> 'id')::text, 100));
@@ -17,6 +18,17 @@ begin
         elsif job ->> 'dedup_window' is not null and job ->> 'dedup_key' is null then
             raise exception using errcode = '22023', message = 'option dedup_window requires option dedup_key';
         end if;
+        if job ->> 'debounce_delay' is not null then
+            debounce := job_millis(job, 'debounce_delay', 0, 3155760000);
+            if job ->> 'singleton_key' is null then
+                raise exception using errcode = '22023', message = 'option debounce_delay requires option singleton_key';
+            elsif coalesce(job ->> 'delay', job ->> 'start_at', job ->> 'throttle', job ->> 'dedup_key') is not null then
+                raise exception using errcode = '22023',
+                    message = 'option debounce_delay cannot be combined with delay, start_at, throttle or dedup_key';
+            end if;
+        elsif job ->> 'debounce_delay_max' is not null then
+            raise exception using errcode = '22023', message = 'option debounce_delay_max requires option debounce_delay';
+        end if;
         made := jsonb_strip_nulls(jsonb_build_object(
             'priority', option_integer(job, 'priority', -2147483648, 2147483647),
             'start', case when job ?| array['delay', 'start_at'] then job_start(job) end,
@@ -26,6 +38,8 @@ begin
             'dedup_window', case when job ? 'dedup_window' then job_millis(job, 'dedup_window', 1, 3155760000) end,
             'trace_context', case when job -> 'trace_context' <> 'null' then job_trace_context(job -> 'trace_context') end,
             'debounce', option_boolean(job, 'debounce'),
+            'debounce_delay', debounce,
+            'debounce_delay_max', case when debounce is not null then job_millis(job, 'debounce_delay_max', debounce / 1000.0, 3155760000) end,
             'group', case when job -> 'group' <> 'null' then job_group(job -> 'group') end))
             || jsonb_build_object('options', job_options(job));
     end if;

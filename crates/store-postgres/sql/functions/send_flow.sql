@@ -28,6 +28,8 @@ begin
             queue := job_text(given -> 'queue', 'queue', 255);
             if queue is null then
                 raise exception using errcode = '22023', message = 'queue is required';
+            elsif given ->> 'debounce_delay' is not null then
+                raise exception using errcode = '22023', message = 'option debounce_delay is not allowed in a flow';
             end if;
             job := new_job(given - array['depends_on', 'on_parent_failure', 'queue', 'ref'], new_job_id());
             perform check_job_fits(target, queue, (job_queue(target, queue, 'queue')).policy, job);

@@ -52,7 +52,8 @@ cross join lateral (
                     and o.key = job_key(q.number, 'report', lpad(to_hex(d.entered), 12, '0'))) as progress,
            (r.stored #>> '{flow,id}')::uuid as flow_id, r.stored #>> '{flow,ref}' as ref,
            case when r.stored ? 'flow' then coalesce(r.stored #>> '{flow,on_parent_failure}', 'block') end as on_parent_failure,
-           (r.stored ->> 'trace_context')::jsonb as trace_context
+           (r.stored ->> 'trace_context')::jsonb as trace_context,
+           case when not r.stored ? 'source' then coalesce(r.stored #>> '{batch,member}', r.stored #>> '{batch,final}')::uuid end as batch_id
     from (select t.* from delivery t
         where t.environment = q.environment and t.sequence = i.sequence offset 0) d
     cross join lateral (select t.stored, '{"retry_limit": 2, "retry_delay": 0, "retry_backoff": false, "expire_in": 900000, "retention": 1209600000, "delete_after": 604800000}'

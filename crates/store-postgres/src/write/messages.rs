@@ -88,7 +88,7 @@ macro_rules! job_arrays {
     () => {
         delivery_arrays!(
             ", unnest($25::boolean[]) listed, unnest($26::uuid[]) job_id, unnest($27::text[]) job, \
-             unnest($28::bigint[]) start_at, unnest($29::bigint[]) keep_until"
+             unnest($28::bigint[]) start_at, unnest($29::bigint[]) keep_until, unnest($30::bigint[]) turn"
         )
     };
 }
@@ -116,7 +116,8 @@ pub(crate) const UPDATE_DELIVERIES: &str = concat!(
 /// A plain message that becomes a job also gets the job's keys on its message row.
 pub(crate) const UPDATE_JOBS: &str = concat!(
     update_deliveries!(),
-    ", listed = n.listed, job_id = n.job_id, job = n.job, start_at = n.start_at, keep_until = n.keep_until from ",
+    ", listed = n.listed, job_id = n.job_id, job = n.job, start_at = n.start_at, keep_until = n.keep_until, \
+     turn = n.turn from ",
     job_arrays!(),
     " cross join lateral (select t.ctid as place, case when t.job_id is null then t.sequence end as adopted from delivery t \
      where t.environment = $1 and t.sequence = n.sequence offset 0) t \
@@ -126,7 +127,7 @@ pub(crate) const UPDATE_JOBS: &str = concat!(
     job_attributes!("c.job_id"),
     "), '') from changed c cross join lateral (select t.ctid as place from message t \
      where t.environment = $1 and t.sequence = c.adopted offset 0) t where m.ctid = t.place) \
-     select demand(count(*), $30, 'MP002') from changed"
+     select demand(count(*), $31, 'MP002') from changed"
 );
 
 macro_rules! insert_messages {
@@ -236,6 +237,7 @@ fn write_by_kind(
             steps.add(column(&jobs, |job| job.details.as_deref().map(text_of)));
             steps.add(column(&jobs, |job| job.start_at_ms));
             steps.add(column(&jobs, |job| job.keep_until_ms));
+            steps.add(column(&jobs, |job| job.turn));
         }
         if is_counted {
             steps.add(count_of(&rows));

@@ -48,3 +48,14 @@ delete from record where key > ?1 and key <= ?2 and substr(key, 1, 4) = 'job/'
     }),
     ..Step::of("", "")
 };
+
+/// SQLite can seek by a row value only in an index of columns, so the sort key is a virtual column and not an expression.
+pub(super) const ADD_TURNS: Step = Step::of(
+    "",
+    "
+alter table delivery add column turn integer;
+alter table delivery add column place integer as (coalesce(turn, entered)) virtual;
+drop index delivery_listed;
+create index delivery_listed on delivery (queue, listed, priority_descending, place) where listed is not null;
+",
+);

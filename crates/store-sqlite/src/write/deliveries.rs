@@ -45,18 +45,18 @@ const UPDATE_PLAIN: &str = update!(
 );
 /// For a fetch, heartbeat or promotion of a job.
 const UPDATE_JOB: &str = update!(
-    ", priority_descending = ?4, listed = ?25, start_at = ?26, keep_until = ?27, job = ?28",
+    ", priority_descending = ?4, listed = ?25, start_at = ?26, keep_until = ?27, job = ?28, turn = ?29",
     " and expires_at = ?13 and job_id = ?24"
 );
 /// For any other change of a job.
 const MOVE_JOB: &str = update!(
-    ", priority_descending = ?4, expires_at = ?13, listed = ?25, start_at = ?26, keep_until = ?27, job = ?28",
+    ", priority_descending = ?4, expires_at = ?13, listed = ?25, start_at = ?26, keep_until = ?27, job = ?28, turn = ?29",
     " and job_id = ?24"
 );
 /// For any change.
 const REWRITE: &str = update!(
     ", queue = ?2, priority_descending = ?4, expires_at = ?13, entered = ?16, message = ?22, job_id = ?24, \
-     listed = ?25, start_at = ?26, keep_until = ?27, job = ?28",
+     listed = ?25, start_at = ?26, keep_until = ?27, job = ?28, turn = ?29",
     ""
 );
 
@@ -138,13 +138,14 @@ fn bind_with_job(statement: &mut CachedStatement<'_>, first: usize, row: &Delive
     bind_delivery(statement, first, row)?;
     let first = first + PLAIN_COLUMNS;
     let Some(job) = JobColumns::of(row) else {
-        return (first..first + 5).try_for_each(|column| statement.raw_bind_parameter(column, Null));
+        return (first..first + 6).try_for_each(|column| statement.raw_bind_parameter(column, Null));
     };
     statement.raw_bind_parameter(first, job.id.0.to_be_bytes())?;
     statement.raw_bind_parameter(first + 1, job.listed.then(|| state_code(row.state)))?;
     statement.raw_bind_parameter(first + 2, job.start_at_ms)?;
     statement.raw_bind_parameter(first + 3, job.keep_until_ms)?;
-    statement.raw_bind_parameter(first + 4, job.details)
+    statement.raw_bind_parameter(first + 4, job.details)?;
+    statement.raw_bind_parameter(first + 5, job.turn)
 }
 
 /// Deletes deliveries and messages, with one pair of statements for each range of consecutive sequences.

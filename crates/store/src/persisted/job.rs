@@ -22,6 +22,9 @@ pub struct JobColumns {
     pub keep_until_ms: i64,
     /// The other fields that differ from their defaults, as JSON, if there are any.
     pub details: Option<String>,
+    /// [`DeliveryRow::turn`].
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub turn: Option<i64>,
 }
 
 impl JobColumns {
@@ -38,6 +41,7 @@ impl JobColumns {
             start_at_ms: job.start_at.as_millis(),
             keep_until_ms: job.keep_until.as_millis(),
             details: (rest != JobRow::default()).then(details),
+            turn: row.turn.map(|turn| turn.0.cast_signed()),
         })
     }
 
@@ -49,7 +53,8 @@ impl JobColumns {
         (job.id, job.delivery) = (self.id, row.sequence);
         job.start_at = Timestamp::from_millis(self.start_at_ms);
         job.keep_until = Timestamp::from_millis(self.keep_until_ms);
-        Some(DeliveryRow { job: Some(Arc::new(job)), listed: self.listed, ..row })
+        let turn = self.turn.map(|turn| Sequence(turn.cast_unsigned()));
+        Some(DeliveryRow { job: Some(Arc::new(job)), listed: self.listed, turn, ..row })
     }
 }
 

@@ -10,7 +10,8 @@ use millpond_rules::id::{QueueNumber, Sequence, Uid};
 use millpond_rules::job::statistics::Sample;
 use millpond_rules::job::worker::FetchRow;
 use millpond_rules::job::{
-    JobEntry, JobId, JobKey, JobQueueRow, JobRange, JobRef, JobReport, JobValue, ScheduleRow, Span,
+    GroupCounts, JobBatchRow, JobEntry, JobId, JobKey, JobQueueRow, JobRange, JobRef, JobReport, JobValue,
+    ScheduleRow, Span,
 };
 use millpond_rules::record::{FanOutRow, Record, RecordKey, SubscriptionRow};
 use millpond_rules::time::Timestamp;
@@ -130,8 +131,10 @@ enum StoredRecord<'a> {
 #[derive(Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 enum StoredValue<'a> {
+    Batch(Cow<'a, JobBatchRow>),
     Count(u64),
     Edge(QueueNumber, JobId),
+    Group(GroupCounts),
     History(Cow<'a, [Attempt]>),
     Ref(JobRef),
     Report(Cow<'a, JobReport>),
@@ -142,8 +145,10 @@ enum StoredValue<'a> {
 impl<'a> StoredValue<'a> {
     fn of(value: &'a JobValue) -> Self {
         match value {
+            JobValue::Batch(row) => Self::Batch(Cow::Borrowed(row)),
             JobValue::Count(count) => Self::Count(*count),
             JobValue::Edge(queue, id) => Self::Edge(*queue, *id),
+            JobValue::Group(counts) => Self::Group(*counts),
             JobValue::History(attempts) => Self::History(Cow::Borrowed(attempts)),
             JobValue::Ref(job) => Self::Ref(*job),
             JobValue::Report(report) => Self::Report(Cow::Borrowed(report)),
@@ -156,8 +161,10 @@ impl<'a> StoredValue<'a> {
 impl From<StoredValue<'_>> for JobValue {
     fn from(value: StoredValue<'_>) -> Self {
         match value {
+            StoredValue::Batch(row) => Self::Batch(Arc::new(row.into_owned())),
             StoredValue::Count(count) => Self::Count(count),
             StoredValue::Edge(queue, id) => Self::Edge(queue, id),
+            StoredValue::Group(counts) => Self::Group(counts),
             StoredValue::History(attempts) => Self::History(attempts.into()),
             StoredValue::Ref(job) => Self::Ref(job),
             StoredValue::Report(report) => Self::Report(Arc::new(report.into_owned())),

@@ -35,6 +35,7 @@ fn columns(id: u128, details: Option<&str>) -> JobColumns {
         start_at_ms: -1,
         keep_until_ms: i64::MAX,
         details: details.map(Into::into),
+        turn: None,
     }
 }
 
@@ -90,8 +91,9 @@ pub(super) fn every_field_of_a_job_round_trips(place: &mut dyn Place) {
     owner.commit(|changes| insert(changes, &first));
     assert_eq!(indexed(&mut owner), only(&first, Some(JobIndex::Ready)));
 
-    let detailed = DeliveryRow { priority: i32::MIN, ..job(1, u128::MAX, Some(DETAILS)) };
-    let leased = DeliveryRow { state: DeliveryState::Leased, listed: false, ..detailed.clone() };
+    let detailed =
+        DeliveryRow { priority: i32::MIN, turn: Some(Sequence(9)), ..job(1, u128::MAX, Some(DETAILS)) };
+    let leased = DeliveryRow { state: DeliveryState::Leased, listed: false, turn: None, ..detailed.clone() };
     let deferred = DeliveryRow { state: DeliveryState::Delayed, expires_at: at(9), ..first.clone() };
     let completed = DeliveryRow { state: DeliveryState::Completed, expires_at: at(10), ..leased.clone() };
     for (row, index) in [
@@ -166,7 +168,16 @@ pub(super) fn ranges_of_job_indexes_follow_key_order_and_limits(place: &mut dyn 
     for (number, (id, priority)) in (0..).zip(ids.into_iter().zip(priorities)) {
         let state = if number % 3 == 2 { DeliveryState::Delayed } else { DeliveryState::Ready };
         let entered = Sequence((1 << 47) + number * 5 % 8);
-        rows.push(DeliveryRow { priority, state, entered, listed: number != 7, ..job(number + 1, id, None) });
+        // This puts the first job of the highest priority behind the second.
+        let turn = (number == 1).then_some(Sequence(1 << 57));
+        rows.push(DeliveryRow {
+            priority,
+            state,
+            entered,
+            turn,
+            listed: number != 7,
+            ..job(number + 1, id, None)
+        });
     }
     let factory = place.factory();
     Owner::open_named(&*factory, "orgs/o/projects/p/envs/other")

@@ -1,6 +1,8 @@
 //! Lists the jobs of a flow, and a job's parents or children.
 
 use std::collections::BTreeMap;
+use std::ops::Bound::Included;
+use std::ops::Range;
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
@@ -67,6 +69,20 @@ impl Transaction<'_> {
         let found = self.refs(&JobKey::flow(QueueNumber::NONE, flow), None, usize::MAX)?;
         let rows = self.each(found, |own, job| own.delivery(job.delivery))?;
         Ok(rows.into_iter().filter_map(|row| self.job_of(row?)).collect())
+    }
+
+    /// Returns the lowest ID of a stored flow in each range.
+    pub(in crate::job) fn first_flows(&mut self, ranges: &[Range<JobId>]) -> Step<JobOutcome> {
+        let prefix = JobKey::new(QueueNumber::NONE, "flow", "");
+        let id_in = |key: JobKey| uuid::Uuid::try_parse(key.after(&prefix).split_once('/')?.0).ok();
+        let first = |own: &mut Self, range: &Range<JobId>| {
+            let [from, until] = [range.start, range.end].map(|id| JobKey::flow(QueueNumber::NONE, id));
+            Ok(own
+                .first(Included(&from), &until, 1)?
+                .and_then(|(key, _)| id_in(key))
+                .map(|id| JobId(id.as_u128())))
+        };
+        self.each(ranges, first).map(JobOutcome::Flows)
     }
 
     fn member(&self, job: &Job) -> FlowMember {

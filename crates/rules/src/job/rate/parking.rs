@@ -54,7 +54,7 @@ impl Transaction<'_> {
     pub(super) fn park(&mut self, job: &Job, group: &str) -> Step<()> {
         let Some(mark) = job.parking_mark().filter(|_| !job.queue.is_unparking) else { return Ok(()) };
         if self.marks(&job.queue, group)?.len() < LANES_MAX {
-            self.head_of_lane(job)?.map_or(Ok(()), |head| self.set_listed(head, false))?;
+            self.head_of_lane(job)?.map_or(Ok(()), |head| self.unlist(head))?;
             self.put(mark, Some(JobValue::Count(1)));
         }
         Ok(())
@@ -62,7 +62,8 @@ impl Transaction<'_> {
 
     fn unpark(&mut self, queue: &JobQueueRow, marks: Vec<(JobKey, JobValue)>) -> Step<usize> {
         let unpark = |own: &mut Self, (mark, _)| {
-            own.first_ref(&queue.parse_mark(&mark).1)?.map_or(Ok(()), |head| own.set_listed(head, true))?;
+            let turn = queue.fair.then(|| own.last_turn());
+            own.first_ref(&queue.parse_mark(&mark).1)?.map_or(Ok(()), |head| own.list(head, turn))?;
             own.put(mark, None);
             Ok(())
         };

@@ -127,6 +127,7 @@ impl Core {
     }
 
     fn check_schedule(&self, name: &str, spec: &NewSchedule) -> Result<(), Rejection> {
+        spec.job.refuse_debounce_in("a schedule")?;
         self.check_new_job(self.job_queue(name)?, &spec.job)?;
         check_text("key", Some(&*spec.key).filter(|key| !key.is_empty()), NAME_BYTES_MAX)?;
         check_bytes("job.data", spec.job.data.as_deref(), SCHEDULE_DATA_BYTES_MAX)?;

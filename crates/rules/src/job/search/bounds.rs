@@ -9,8 +9,8 @@ use std::ops::Range;
 use super::Search;
 use crate::apply::Step;
 use crate::id::Sequence;
-use crate::job::JobOrder;
 use crate::job::transaction::Transaction;
+use crate::job::{JobBatchRow, JobOrder};
 use crate::queue::{DeliveryRow, DueKey};
 use crate::time::Timestamp;
 
@@ -32,6 +32,25 @@ impl Search {
             JobOrder::Newest => at < period.start,
             JobOrder::Oldest => at >= period.end,
         })
+    }
+}
+
+impl JobBatchRow {
+    /// Returns the first part of a range that can have members, and the last position of that part if others follow.
+    pub(super) fn next_span(&self, order: JobOrder, range: Range<DueKey>) -> (Range<DueKey>, Option<DueKey>) {
+        if order == JobOrder::LastFinished {
+            return (range, None);
+        }
+        let at = |sequence| DueKey { sequence, ..DueKey::default() };
+        let parts =
+            self.spans.iter().map(|span| at(span.start).max(range.start)..at(span.end).min(range.end));
+        let mut parts = parts.filter(|part| !part.is_empty());
+        let is_forwards = order == JobOrder::Oldest;
+        let Some(part) = (if is_forwards { parts.next() } else { parts.next_back() }) else {
+            return (range.start..range.start, None);
+        };
+        let last = if is_forwards { at(Sequence(part.end.sequence.0 - 1)) } else { part.start };
+        (part, parts.next().map(|_| last))
     }
 }
 

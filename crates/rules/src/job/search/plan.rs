@@ -72,24 +72,28 @@ impl Core {
 }
 
 impl Transaction<'_> {
-    /// Returns the jobs that a search names by ID or key, or `None` if it needs scans. It starts at `first`.
+    /// Returns the jobs that a search names by flow, ID or key, or `None` if it needs scans. It starts at `first`.
     pub(super) fn named_jobs(
         &mut self,
         search: &Search,
         queues: &[QueueNumber],
         first: Sequence,
     ) -> Step<Option<Vec<DeliveryRow>>> {
-        let found: Vec<_> = match (queues, search.ids.is_empty(), &search.key) {
-            ([queue], false, _) => {
+        let found: Vec<_> = match (queues, search.ids.is_empty(), search.flow, &search.key) {
+            ([queue], false, ..) => {
                 self.each(&search.ids, |own, id| own.find_id(*queue, *id))?.into_iter().flatten().collect()
             }
-            (_, true, Some(key)) => {
+            (_, true, Some(flow), _) => {
+                self.refs(&JobKey::flow(QueueNumber::NONE, flow), None, usize::MAX)?
+            }
+            (_, true, _, Some(key)) => {
                 let Some(found) = self.keyed_jobs(search, key, queues, first)? else { return Ok(None) };
                 found
             }
             _ => return Ok(None),
         };
-        Ok(Some(self.each(found, |own, job| own.delivery(job.delivery))?.into_iter().flatten().collect()))
+        let rows = self.each(found, |own, job| own.delivery(job.delivery))?.into_iter().flatten();
+        Ok(Some(rows.filter(|row| queues.binary_search(&row.queue).is_ok()).collect()))
     }
 
     /// Returns the jobs with a key that a page can examine, or `None` if that would read too many.

@@ -79,9 +79,9 @@ fn notes(health: &Health) -> Vec<String> {
         .collect()
 }
 
-/// Renders the response of `:why`.
-pub(crate) fn explanation(health: &Health) -> String {
-    let (why, notes) = (why(health), notes(health));
+/// Renders the response of `:why`. `backlog` is a sentence about the group that holds most of it.
+pub(crate) fn explanation(health: &Health, backlog: Option<String>) -> String {
+    let (why, notes): (_, Vec<_>) = (why(health), backlog.into_iter().chain(notes(health)).collect());
     let sentence =
         if notes.is_empty() { why.detail.clone() } else { format!("{}. {}", why.detail, notes.join(" ")) };
     let loss = |loss: &Loss| {

@@ -1,9 +1,10 @@
 //! Converts the jobs of a flow, and a job's parents or children.
 
 use millpond_api::response::{self, Json};
-use millpond_rules::job::{FlowMember, JobId};
+use millpond_rules::job::{FlowMember, JobId, JobState, MemberCounts, Searched};
 use millpond_rules::time::Timestamp;
 
+use super::job_batch::counts;
 use super::value::{text, time, uuid, variant};
 
 fn name_of(job: &FlowMember) -> Option<String> {
@@ -27,6 +28,22 @@ pub(crate) fn flow(id: JobId, jobs: &[FlowMember], now: Timestamp) -> response::
         }
     };
     response::JobFlowStatus { id: uuid(id), jobs: jobs.iter().map(member).collect() }
+}
+
+/// Summarizes a search for all jobs of a flow, unless it found none.
+pub(crate) fn summary(id: JobId, found: &Searched) -> Option<response::JobFlowSummary> {
+    let last = found.jobs.last()?;
+    let count =
+        |state| found.jobs.iter().filter(|job| job.state().max(JobState::Active) == state).count() as u64;
+    let [pending, completed, failed, cancelled] =
+        [JobState::Active, JobState::Completed, JobState::Failed, JobState::Cancelled].map(count);
+    Some(response::JobFlowSummary {
+        id: uuid(id),
+        name: text(last.row.flow.as_ref()?.name.as_deref()),
+        queue: found.queues.get(&last.delivery.queue)?.to_string(),
+        create_time: time(id.generated_at()),
+        counts: counts(MemberCounts { pending, completed, failed, cancelled, deleted: 0 }),
+    })
 }
 
 pub(crate) fn related(job: &FlowMember) -> response::RelatedJob {

@@ -10,6 +10,7 @@ use millpond_rules::job::{JobState, JobView, LogLine, OnParentFailure, SentJob, 
 use millpond_rules::queue::{Data, DataKind};
 use serde_json::{Map, Value, json};
 
+use super::job_batch::counts;
 use super::job_settings::{group, settings};
 use super::value::{span, text, time, uuid, variant};
 
@@ -61,6 +62,8 @@ pub(crate) fn fetched(queue: &str, view: &JobView, metadata: bool) -> Fetched {
         group: row.group.as_ref().map(group),
         trace_context: trace_context_of(view),
         lease_generation: generation_of(view),
+        batch_id: row.batch_place().map(|place| uuid(place.batch())),
+        batch_counts: view.batch_counts.as_deref().copied().map(counts),
         expire_in: span(row.settings.expire_in),
         heartbeat: row.settings.heartbeat.map(span),
     })
@@ -83,6 +86,8 @@ pub(crate) fn job(queue: &str, view: &JobView) -> response::Job {
         group: row.group.as_ref().map(group),
         trace_context: trace_context_of(view),
         lease_generation: generation_of(view),
+        batch_id: row.batch_place().map(|place| uuid(place.batch())),
+        batch_counts: view.batch_counts.as_deref().copied().map(counts),
         settings: settings(&row.settings),
         message_id: delivery.message_id().to_string(),
         policy: variant(view.policy),

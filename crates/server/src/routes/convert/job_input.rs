@@ -59,7 +59,19 @@ pub(crate) fn queue_change(body: &Parsed<'_>) -> JobQueueChange {
     change.concurrency_max = body.get("concurrency_max").change(Parsed::number);
     change.rate_limit = body.get("rate_limit").change(rate_limit);
     change.group_rate_limit = body.get("group_rate_limit").change(rate_limit);
+    change.fair = body.get("fair").boolean();
+    change.tier_weights = body.get("tier_weights").change(by_tier).map(Option::unwrap_or_default);
     change
+}
+
+fn by_tier(map: &Parsed<'_>) -> Option<BTreeMap<Box<str>, u32>> {
+    map.members()?.iter().map(|(tier, number)| Some((tier.as_str().into(), number.number()?))).collect()
+}
+
+pub(super) fn on_parent_failure(body: &Parsed<'_>) -> Option<OnParentFailure> {
+    OnParentFailure::ALL
+        .into_iter()
+        .find(|choice| body.get("on_parent_failure").text() == Some(choice.word()))
 }
 
 fn rate_limit(value: &Parsed<'_>) -> Option<RateLimit> {
@@ -113,6 +125,8 @@ pub(crate) fn new_job(body: &Parsed<'_>) -> Result<NewJob, ApiError> {
     job.key = body.get("singleton_key").boxed();
     job.throttle = span(body.get("throttle"));
     job.debounce = body.get("debounce").flag();
+    job.debounce_delay = span(body.get("debounce_delay"));
+    job.debounce_delay_max = span(body.get("debounce_delay_max"));
     job.dedup_key = body.get("dedup_key").boxed();
     job.dedup_window = span(body.get("dedup_window"));
     job.group = group(body.get("group"));
@@ -142,9 +156,7 @@ pub(crate) fn flow(jobs: &[Parsed<'_>]) -> Result<Vec<FlowJob>, ApiError> {
         flow.queue = body.get("queue").boxed().unwrap_or_default();
         flow.job = new_job(body)?;
         flow.name = body.get("ref").boxed();
-        let is_chosen =
-            |choice: &OnParentFailure| body.get("on_parent_failure").text() == Some(choice.word());
-        flow.on_parent_failure = OnParentFailure::ALL.into_iter().find(is_chosen).unwrap_or_default();
+        flow.on_parent_failure = on_parent_failure(body).unwrap_or_default();
         flow.parents = body
             .get("depends_on")
             .items()

@@ -34,6 +34,9 @@ fn spec(view: &JobQueueView) -> response::JobQueueSpec {
     let rate = |limit: RateLimit| response::JobRateLimit { max: limit.max, per: span(limit.per) };
     response::JobQueueSpec {
         policy: variant(row.policy),
+        fair: row.fair.then_some(true),
+        tier_weights: (!row.tier_weights.is_empty())
+            .then(|| row.tier_weights.iter().map(|(tier, weight)| (tier.to_string(), *weight)).collect()),
         settings: settings(&row.settings),
         concurrency_max: view.queue.queue.spec.concurrency_max,
         rate_limit: row.rate_limit.map(rate),

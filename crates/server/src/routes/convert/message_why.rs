@@ -88,7 +88,7 @@ impl Located {
         let due = at(row.due_at);
         if let Some(blocker) = trail.blocker.as_deref() {
             return match blocker {
-                Blocker::Parent(..) => ("blocked", waits_for(blocker)),
+                Blocker::Batch(_) | Blocker::Parent(..) => ("blocked", waits_for(blocker)),
                 Blocker::GroupRate(group, limit) => {
                     ("ready", format!("has been ready since {due}, but its group {group} {}", reached(limit)))
                 }

@@ -5,7 +5,7 @@
 use millpond_api::duration::render as show;
 use millpond_api::response::Why;
 use millpond_rules::evidence::Blocker;
-use millpond_rules::job::{JobId, JobQueueView, JobWhy, RateLimit};
+use millpond_rules::job::{JobBatchRow, JobId, JobQueueView, JobWhy, RateLimit, Verdict};
 use millpond_rules::queue::{QueueView, Role, Why as CoreWhy};
 use millpond_rules::time::Timestamp;
 
@@ -145,7 +145,7 @@ pub(crate) fn job_why(view: &JobQueueView) -> Why {
         ),
         (Some(JobWhy::WaitingForParents(count)), _) => {
             let detail =
-                format!("{} waiting for parents in a flow to complete, and none is ready", jobs(*count));
+                format!("{} waiting for parents in a flow or for a batch, and none is ready", jobs(*count));
             because("waiting_for_parents", detail)
         }
         (Some(JobWhy::Stopping(name, job)), _) => {
@@ -193,11 +193,27 @@ fn outlives(worker: &str, job: &JobId) -> String {
 
 /// Describes the parent that a job waits for, as the end of a sentence about the job.
 pub(super) fn waits_for(parent: &Blocker) -> String {
+    if let Blocker::Batch(batch) = parent {
+        return waits_for_batch(batch);
+    }
     let Blocker::Parent(queue, id, state) = parent else {
         return "cannot run because a parent was deleted before it completed".to_owned();
     };
     let state = if state.is_queued() { "queued".to_owned() } else { format!("in state {}", state.word()) };
     format!("waits for its parent {id} in queue {queue}, which is {state}")
+}
+
+fn waits_for_batch(batch: &JobBatchRow) -> String {
+    let (counts, total) = (batch.counts(), batch.counts().total());
+    let state = match batch.verdict {
+        Verdict::Failing => format!("in which {} of {total} members did not complete", counts.unsuccessful()),
+        Verdict::Idle => {
+            format!("which has been idle since {} but is not sealed; seal or cancel it", at(batch.changed_at))
+        }
+        _ if batch.sealed => format!("with {} of {total} members pending", counts.pending),
+        _ => format!("which is not sealed yet, with {} of {total} members pending", counts.pending),
+    };
+    format!("waits for its batch {}, {state}", batch.id)
 }
 
 pub(super) fn reached(limit: &RateLimit) -> String {

@@ -1,7 +1,9 @@
 //! The job API. Each handler converts a request to one of the core's commands, except that searches and bulk
 //! changes page through several.
 
+pub(crate) mod batches;
 pub(crate) mod flows;
+pub(crate) mod groups;
 pub(crate) mod queues;
 pub(crate) mod schedules;
 pub(crate) mod search;
@@ -14,6 +16,8 @@ use std::borrow::Cow;
 use millpond_api::job::JOBS_MAX;
 use millpond_api::name::check_job_queue_id;
 use millpond_api::page;
+use millpond_api::shape::parse_uuid;
+use millpond_rules::job::JobId;
 use millpond_rules::requests::Request;
 
 use super::{read, read_unkeyed};
@@ -27,6 +31,18 @@ pub(super) fn queue_of(target: &Target<'_>) -> Result<Box<str>, ApiError> {
         percent_encoding::percent_decode_str(target.raw("job_queue")).decode_utf8_lossy();
     check_job_queue_id(&name).map_err(|fault| fault.at("queue", &name))?;
     Ok(name.into())
+}
+
+/// Returns the ID of the flow or batch in the path.
+fn id_in(target: &Target<'_>, name: &'static str) -> Result<JobId, ApiError> {
+    let text = target.raw(name);
+    Ok(JobId(parse_uuid(text).map_err(|fault| fault.at(name, text))?))
+}
+
+/// As [`paging`], for a list whose token is the last ID of the previous page.
+fn paging_by_id(query: &Query<'_>, size_max: u32) -> Result<(Option<JobId>, usize), ApiError> {
+    let after = query.text("page_token").map(|token| parse_uuid(token).map_err(|_| page::refuse(token)));
+    Ok((after.transpose()?.map(JobId), page::read_size(query.text("page_size"), size_max)? as usize))
 }
 
 async fn submit<T>(app: &App, target: &Target<'_>, request: Request<T>) -> Result<T, ApiError> {

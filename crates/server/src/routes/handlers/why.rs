@@ -8,8 +8,8 @@ use millpond_rules::evidence::Health;
 use millpond_rules::queue::MessageRef;
 use millpond_rules::requests;
 
-use super::jobs::queue_of;
 use super::jobs::search::{id_of, lookup};
+use super::jobs::{groups, queue_of};
 use super::json;
 use super::messages::named;
 use crate::app::App;
@@ -29,7 +29,12 @@ pub(crate) async fn of_queue(
     _: Body,
 ) -> Result<Response, ApiError> {
     Query::of(&parts.uri, &[])?;
-    Ok(json(explanation(&health(app, path).await?)))
+    let health = health(app, path).await?;
+    let backlog = match &health.jobs {
+        Some(queue) => groups::backlog_note(app, &path.environment, queue).await?,
+        None => None,
+    };
+    Ok(json(explanation(&health, backlog)))
 }
 
 pub(crate) async fn of_message(

@@ -10,20 +10,31 @@ use super::Mount::Environment;
 use super::parameters::or_empty;
 use super::{DELETE, GET, Handler, Operation, PATCH, POST};
 use crate::access::Permission::{self, Consumes, Deploys, Manages, Reads, Sends};
-use crate::routes::handlers::jobs::{flows, queues, schedules, search, send, work, workers};
+use crate::routes::handlers::jobs::{batches, flows, groups, queues, schedules, search, send, work, workers};
 use crate::routes::handlers::statistics;
 
 const JOBS: &str = "jobs";
 const QUEUES: &str = "job queues";
 const WORKERS: &str = "workers";
 const ONE: &str = "jobQueues/{job_queue}";
+const IN_PAGES: &str = "Examines up to 10,000 jobs. Repeat it until `next_page_token` is empty.";
 
 const QUEUE_ERRORS: &[ErrorCode] = &[QueueNotFound, UnsuitedResource];
 const SEND_ERRORS: &[ErrorCode] = &[ByteLimit, DurabilityLost, MessageLimit, MissingField, StorageFull];
 
 pub(super) fn all() -> Vec<Operation> {
-    let sections =
-        [job_queues, sending, working, watching, controlling, searching, flow_listings, scheduling, history];
+    let sections = [
+        job_queues,
+        sending,
+        working,
+        watching,
+        controlling,
+        searching,
+        flow_listings,
+        batching,
+        scheduling,
+        history,
+    ];
     sections.into_iter().flat_map(|section| section()).map(Operation::uses_engine).collect()
 }
 
@@ -122,7 +133,7 @@ fn working() -> Vec<Operation> {
     vec![
         on_queue("jobQueues/{job_queue}:fetch", "fetch_jobs", Consumes, handler!(work::fetch))
             .named(JOBS, "jobQueues.fetch", "Fetch jobs")
-            .description("Leases jobs by descending priority, then in creation order.")
+            .description("Leases jobs by descending priority, then by age, or in a fair queue by turn.")
             .optional_body("JobFetchInput")
             .returns("JobsFetched")
             .codes(&[InvalidState]),
@@ -207,6 +218,13 @@ fn controlling() -> Vec<Operation> {
 }
 
 fn searching() -> Vec<Operation> {
+    let change_all = |path, label, handler| {
+        on_queue(path, label, Manages, handler)
+            .description(IN_PAGES)
+            .body("JobChangeAllInput")
+            .returns("JobsChanged")
+            .codes(&[JobNotFound, PageTokenInvalid, StorageFull])
+    };
     vec![
         on_queue("jobQueues/{job_queue}:find", "find_jobs", Reads, handler!(search::find::in_queue))
             .named(JOBS, "jobQueues.find", "Find jobs")
@@ -219,7 +237,7 @@ fn searching() -> Vec<Operation> {
             .description("Examines up to 10,000 jobs, so a short page is not necessarily the last.")
             .optional_body("JobFindAllInput")
             .returns("JobList")
-            .codes(&[PageTokenInvalid]),
+            .codes(&[JobNotFound, PageTokenInvalid]),
         read("jobQueues/{job_queue}/jobs/{job}", "get_job", handler!(search::get))
             .named(JOBS, "jobs.get", "Get a job")
             .query(
@@ -229,6 +247,20 @@ fn searching() -> Vec<Operation> {
             )
             .returns("Job")
             .codes(&[JobNotFound]),
+        read("jobQueues/{job_queue}/groups", "list_job_groups", handler!(groups::list))
+            .named(QUEUES, "jobQueues.groups", "List a job queue's groups by backlog")
+            .paged("1,000")
+            .returns("JobGroupList"),
+        change_all("jobs:cancel", "cancel_all_jobs", handler!(search::change::cancel)).named(
+            JOBS,
+            "jobs.cancel",
+            "Cancel the jobs that match a filter",
+        ),
+        change_all("jobs:retry", "retry_all_jobs", handler!(search::change::retry)).named(
+            JOBS,
+            "jobs.retry",
+            "Retry the jobs that match a filter",
+        ),
     ]
 }
 
@@ -241,6 +273,11 @@ fn flow_listings() -> Vec<Operation> {
             .codes(&[JobNotFound, PageTokenInvalid])
     };
     vec![
+        Operation::new(GET, Environment, "jobFlows", "list_flows", Reads, handler!(flows::list))
+            .named(JOBS, "jobFlows.list", "List flows and their progress")
+            .description("Newest first.")
+            .paged("50")
+            .returns("JobFlowList"),
         Operation::new(GET, Environment, "jobFlows/{flow}", "get_flow", Reads, handler!(flows::get))
             .named(JOBS, "jobFlows.get", "List the jobs of a flow")
             .description("The jobs that are still stored, in creation order.")
@@ -258,6 +295,51 @@ fn flow_listings() -> Vec<Operation> {
             handler!(flows::related::<false>),
         )
         .named(JOBS, "jobs.children", "List the jobs that wait for a job"),
+    ]
+}
+
+fn batching() -> Vec<Operation> {
+    let on_batch = |method, path, label, permission, handler| {
+        Operation::new(method, Environment, path, label, permission, handler).codes(&[JobNotFound])
+    };
+    vec![
+        Operation::new(GET, Environment, "jobBatches", "list_job_batches", Reads, handler!(batches::list))
+            .named(JOBS, "jobBatches.list", "List batches")
+            .description("Newest first.")
+            .paged("1,000")
+            .returns("JobBatchList"),
+        on_queue("jobBatches", "create_job_batch", Sends, handler!(batches::create))
+            .named(JOBS, "jobBatches.create", "Create a batch with its final job")
+            .body("JobBatchInput")
+            .returns("JobBatchAdded")
+            .codes(SEND_ERRORS)
+            .codes(&[InvalidState, JobConflict]),
+        on_batch(GET, "jobBatches/{job_batch}", "get_job_batch", Reads, handler!(batches::get))
+            .named(JOBS, "jobBatches.get", "Get a batch and its counts")
+            .returns("JobBatch"),
+        on_queue("jobBatches/{job_batch}:add", "add_to_job_batch", Sends, handler!(batches::add))
+            .named(JOBS, "jobBatches.add", "Add jobs to a batch, or seal it")
+            .optional_body("JobBatchAddInput")
+            .returns("JobBatchAdded")
+            .codes(SEND_ERRORS)
+            .codes(&[InvalidState, JobNotFound, LeaseStale]),
+        on_batch(POST, "jobBatches/{job_batch}:retry", "retry_job_batch", Manages, handler!(batches::retry))
+            .named(JOBS, "jobBatches.retry", "Retry the failed members of a batch")
+            .description(IN_PAGES)
+            .optional_body("JobBatchRetryInput")
+            .returns("JobsChanged")
+            .codes(&[PageTokenInvalid]),
+        on_batch(
+            POST,
+            "jobBatches/{job_batch}:cancel",
+            "cancel_job_batch",
+            Manages,
+            handler!(batches::cancel),
+        )
+        .named(JOBS, "jobBatches.cancel", "Cancel a batch's final job and members")
+        .description("The members of a large batch are cancelled in the background. None starts meanwhile.")
+        .optional_body("Empty")
+        .returns("JobBatch"),
     ]
 }
 

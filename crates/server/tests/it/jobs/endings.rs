@@ -104,7 +104,7 @@ impl Jobs {
         }
     }
 
-    async fn overview_of(&self, queue: &str) -> Value {
+    pub(super) async fn overview_of(&self, queue: &str) -> Value {
         self.server.get(&format!("/v1/overview?search={queue}")).await.ok()["items"][0].clone()
     }
 }
@@ -212,5 +212,68 @@ async fn a_schedule_and_why_show_every_end() {
         assert_eq!(jobs.server.get("/v1/queues/q:why").await.json()["why"]["reason"], json!(why), "{way:?}");
         let attention = jobs.overview_of("q").await["attention"].to_string();
         assert_eq!(attention.contains("dead_letters"), why == Some("all_dead"), "{way:?}");
+    }
+}
+
+#[tokio::test]
+async fn a_batch_counts_every_end_of_a_member_and_its_final_job_follows_its_choice() {
+    for Row { way, children, .. } in TABLE {
+        for (choice, expected) in ["block", "cancel", "run"].into_iter().zip(children) {
+            let jobs = Jobs::for_endings(json!({})).await;
+            let (last, member) = (json!({ "queue": "children" }), subject(json!({ "queue": "q" })));
+            let id = jobs
+                .batch(
+                    json!({ "final_job": last, "jobs": [member], "seal": true, "on_parent_failure": choice }),
+                )
+                .await;
+            jobs.begin(way).await;
+            jobs.end(way, &jobs.all("q").await[0]["id"]).await;
+            jobs.pass(0).await;
+            let count = match way {
+                Complete => "completed",
+                Fail | TimeOut => "failed",
+                Cancel => "cancelled",
+                Delete | DeleteQueue | Expire | Purge => "deleted",
+                Redrive => "pending",
+            };
+            let batch = jobs.get_batch(&id).await.ok();
+            assert_eq!(json!([batch["counts"][count], batch["counts"]["total"]]), json!([1, 1]), "{way:?}");
+            let is_stuck = jobs.overview_of("children").await["notes"].to_string().contains(&id);
+            let seen = match batch["final_job"]["blocked"] == true {
+                true if is_stuck => "stuck",
+                true => "blocked",
+                false if batch["final_job"]["state"] == "cancelled" => "cancelled",
+                false => "ready",
+            };
+            assert_eq!(seen, expected, "{way:?} with {choice}");
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_batch_lasts_as_long_as_its_final_job() {
+    for Row { way, caller, .. } in TABLE {
+        let jobs = Jobs::for_endings(json!({})).await;
+        let id = jobs.batch(json!({ "final_job": subject(json!({ "queue": "q" })), "seal": true })).await;
+        jobs.begin(way).await;
+        jobs.end(way, &jobs.all("q").await[0]["id"]).await;
+        let batch = jobs.get_batch(&id).await.json();
+        let seen = batch.get("code").unwrap_or(&batch["final_job"]["state"]);
+        assert_eq!(seen, if way == Redrive { "created" } else { caller }, "{way:?}");
+    }
+}
+
+#[tokio::test]
+async fn a_group_of_a_fair_queue_is_counted_and_served_after_every_end() {
+    for Row { way, .. } in TABLE.into_iter().filter(|row| row.way != DeleteQueue) {
+        let jobs = Jobs::for_endings(json!({ "fair": true })).await;
+        let id = jobs.send(subject(json!({ "group": { "id": "g" }, "data": 1 }))).await;
+        jobs.send(json!({ "group": { "id": "g" }, "data": 2 })).await;
+        jobs.begin(way).await;
+        jobs.end(way, &id).await;
+        let (group, left) =
+            (jobs.groups("").await["groups"][0].take(), if way == Redrive { vec![2, 1] } else { vec![2] });
+        assert_eq!(json!([group["queued_count"], group["active_count"]]), json!([left.len(), 0]), "{way:?}");
+        assert_eq!(jobs.fetch().await, json!(left), "{way:?}");
     }
 }

@@ -5,8 +5,10 @@ use serde_json::{Value, json};
 use super::{World, assert_fields};
 
 /// The fields that the views show under other names.
-const COLUMNS: [(&str, &str); 7] = [
+const COLUMNS: [(&str, &str); 9] = [
     ("debounce", "throttled_at"),
+    ("debounce_delay", "start_at"),
+    ("debounce_delay_max", "start_at"),
     ("dedup_window", "dedup_until"),
     ("delay", "start_at"),
     ("group", "group_id"),
@@ -141,4 +143,32 @@ fn a_flow_keeps_its_refs_choices_and_trace_contexts() {
         "created"
     );
     assert_eq!(world.fetch("q")["trace_context"], context);
+}
+
+#[test]
+fn a_debounced_send_replaces_the_waiting_job() {
+    let mut world = World::new();
+    world.create("short", &json!({"policy": "short"}));
+    let options = json!({"singleton_key": "k", "debounce_delay": "1 hour", "debounce_delay_max": "2 hours"});
+    let send = |queue| {
+        format!("select millpond.send_job('{queue}', to_jsonb(n), '{options}') from generate_series(1, 3) n")
+    };
+    assert!(world.sql.error(&send("short")).contains("debounce_delay is not allowed in the short queue"));
+    assert!(world.sql.error(&send("q").replace("2 hours", "1s")).contains("debounce_delay_max"));
+    let ids = world.sql.run(&send("q"));
+    assert_fields(&world.job("q", &ids[0]), &json!({"state": "created", "data": 3}));
+    assert_fields(&world.job("q", &ids[2])["output"], &json!({"reason": "debounced", "existing_id": ids[0]}));
+}
+
+#[test]
+fn a_completion_from_sql_releases_a_final_job() {
+    let mut world = World::new();
+    let body = json!({"final_job": {"queue": "q"}, "jobs": [{"queue": "q"}], "seal": true});
+    let batch = world.post("jobBatches", &body)["batch"]["id"].take();
+    assert_eq!(world.sql.value("select distinct batch_id from millpond.jobs"), batch);
+    let member = world.fetch("q");
+    let (id, fence) =
+        (member["id"].as_str().expect("an ID"), json!({"lease_generation": member["lease_generation"]}));
+    world.sql.run(&format!("select millpond.complete_job('q', '{id}', null, '{fence}')"));
+    assert_eq!(world.fetch("q")["batch_counts"]["completed"], 1);
 }

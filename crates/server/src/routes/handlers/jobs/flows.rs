@@ -1,21 +1,69 @@
-//! Lists the jobs of a flow, and a job's parents or children.
+//! Lists flows, the jobs of one, and a job's parents or children.
+
+use std::cmp::Reverse;
 
 use axum::body::Body;
 use axum::http::request::Parts;
 use axum::response::Response;
-use millpond_api::response::JobReferences;
+use millpond_api::response::{JobFlowList, JobReferences};
 use millpond_api::shape::parse_uuid;
 use millpond_api::{ErrorCode, page};
-use millpond_rules::job::{JobId, Members, OutputPage, Relation};
+use millpond_rules::job::{JobId, Members, OutputPage, Relation, Search};
 use millpond_rules::requests;
 
 use super::search::id_of;
-use super::{queue_of, submit};
+use super::{cut_page, id_in, paging_by_id, queue_of, submit};
 use crate::app::App;
 use crate::error::ApiError;
 use crate::http::extract::{Query, Target};
 use crate::routes::convert::flow;
 use crate::routes::handlers::respond;
+
+/// The most flows in a page. All their jobs are read.
+const FLOWS_MAX: u32 = 50;
+
+pub(crate) async fn list(
+    app: &App,
+    target: &Target<'_>,
+    parts: &Parts,
+    _: Body,
+) -> Result<Response, ApiError> {
+    let (before, size) = paging_by_id(&Query::of(&parts.uri, &["page_size", "page_token"])?, FLOWS_MAX)?;
+    let mut ids = newest_flows(app, target, before.unwrap_or(JobId(u128::MAX)), size + 1).await?;
+    let next_page_token = cut_page(&mut ids, size, |id| id.to_string().into());
+    let mut flows = Vec::new();
+    for id in ids {
+        let search = Search { flow: Some(id), contents: false, ..Search::default() };
+        flows.extend(flow::summary(id, &submit(app, target, requests::search_jobs(search)).await?));
+    }
+    Ok(respond(&JobFlowList { flows, next_page_token }))
+}
+
+/// Returns the highest IDs below a bound. Flows can only be read in ascending order, so each round finds the first flow of
+/// every range that is still unknown, and halves the rest of that range.
+async fn newest_flows(
+    app: &App,
+    target: &Target<'_>,
+    before: JobId,
+    count: usize,
+) -> Result<Vec<JobId>, ApiError> {
+    let now = JobId::first_at(app.engine.now()).min(before);
+    let (mut unknown, mut found) = (vec![JobId(0)..now, now..before], Vec::new());
+    while !unknown.is_empty() {
+        let firsts = submit(app, target, requests::first_flows(unknown.clone())).await?;
+        for (range, first) in std::mem::take(&mut unknown).into_iter().zip(firsts) {
+            let Some(first) = first else { continue };
+            let next = JobId(first.0 + 1);
+            let middle = JobId(next.0.midpoint(range.end.0));
+            unknown.extend([next..middle, middle..range.end]);
+            found.push(first);
+        }
+        found.sort_unstable_by_key(|id| Reverse(*id));
+        found.truncate(count);
+        unknown.retain(|range| found.get(count - 1).is_none_or(|lowest| range.start > *lowest));
+    }
+    Ok(found)
+}
 
 pub(crate) async fn get(
     app: &App,
@@ -24,8 +72,7 @@ pub(crate) async fn get(
     _: Body,
 ) -> Result<Response, ApiError> {
     Query::of(&parts.uri, &[])?;
-    let text = target.raw("flow");
-    let id = JobId(parse_uuid(text).map_err(|fault| fault.at("flow", text))?);
+    let id = id_in(target, "flow")?;
     let jobs = submit(app, target, requests::get_flow(id)).await?;
     if jobs.is_empty() {
         return Err(ApiError::new(ErrorCode::JobNotFound, format!("no stored job belongs to flow {id}")));

@@ -1,5 +1,6 @@
 //! Reads jobs, and purges or redrives those that match a filter.
 
+pub(crate) mod change;
 mod containment;
 pub(crate) mod find;
 mod pages;

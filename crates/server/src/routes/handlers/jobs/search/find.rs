@@ -29,7 +29,7 @@ use crate::routes::handlers::respond;
 /// The most commands for one response of `:find`. Each examines up to 1,000 jobs.
 const QUEUE_COMMANDS_MAX: usize = 20;
 /// The same for `jobs:find`, each of whose commands can visit every queue.
-const ENVIRONMENT_COMMANDS_MAX: usize = 10;
+pub(super) const ENVIRONMENT_COMMANDS_MAX: usize = 10;
 /// The size from which a response takes no further page. Only its latest page counts against the memory budget.
 const GATHERED_BYTES_MAX: usize = 2 << 20;
 
@@ -41,7 +41,7 @@ fn order(body: &Parsed<'_>) -> JobOrder {
     }
 }
 
-fn states<'a>(body: &'a Parsed<'_>) -> impl Iterator<Item = (&'a str, StateFilter)> {
+pub(super) fn states<'a>(body: &'a Parsed<'_>) -> impl Iterator<Item = (&'a str, StateFilter)> {
     let filter = |name| match name {
         "blocked" => Some(StateFilter::Blocked),
         "deferred" => Some(StateFilter::Deferred),
@@ -66,16 +66,22 @@ fn period(body: &Parsed<'_>, after: &str, before: &str) -> Result<Option<Range<T
     }
 }
 
-fn search_of(queue: Option<Box<str>>, body: &Parsed<'_>) -> Result<Search, ApiError> {
+pub(super) fn search_of(
+    queue: Option<Box<str>>,
+    order: JobOrder,
+    body: &Parsed<'_>,
+) -> Result<Search, ApiError> {
     let search = Search {
         queue,
         ids: body.get("ids").items().iter().filter_map(job_id).collect(),
         key: body.get("singleton_key").boxed(),
+        group: body.get("group_id").boxed(),
+        flow: job_id(body.get("flow_id")),
+        batch: job_id(body.get("batch_id")),
         states: states(body).map(|(_, state)| state).collect(),
         created: period(body, "created_after", "created_before")?,
         finished: period(body, "finished_after", "finished_before")?,
-        order: order(body),
-        counts: body.get("include_counts").flag(),
+        order,
         ..Search::default()
     };
     match states(body).find(|(_, state)| !matches!(state, StateFilter::Is(own) if *own > JobState::Active)) {
@@ -87,6 +93,11 @@ fn search_of(queue: Option<Box<str>>, body: &Parsed<'_>) -> Result<Search, ApiEr
         }
         _ => Ok(search),
     }
+}
+
+pub(super) fn filter_of(body: &Parsed<'_>) -> Result<Filter, ApiError> {
+    let data = body.get("data").text().map(containment::parse).transpose()?;
+    Ok(Filter { data, text: body.get("text").text().map(str::to_lowercase), ..Filter::default() })
 }
 
 pub(crate) async fn in_queue(
@@ -121,11 +132,10 @@ async fn find(
 ) -> Result<Response, ApiError> {
     let list = body.get("order").text().filter(|order| *order != "oldest").unwrap_or("jobs");
     let scope = [list, queue.as_deref().unwrap_or_default()];
-    let mut search = search_of(queue.clone(), body)?;
+    let mut search = search_of(queue.clone(), order(body), body)?;
+    search.counts = body.get("include_counts").flag();
     search.after = start(app, target, &search, &scope, after, body).await?;
-    let data = body.get("data").text().map(containment::parse).transpose()?;
-    let text = body.get("text").text().map(str::to_lowercase);
-    let mut pages = Pages::new(app, target, search, Filter { data, text, ..Filter::default() });
+    let mut pages = Pages::new(app, target, search, filter_of(body)?);
     let size = body.get("page_size").number().unwrap_or(PAGE_SIZE_DEFAULT as usize);
     let (mut jobs, mut bytes, mut examined, mut counts) = (Vec::new(), 0, 0, None);
     for _ in 0..commands_max {
@@ -140,12 +150,9 @@ async fn find(
             break;
         }
     }
-    let token = pages
-        .into_position()
-        .map(|own| page::token(&scope, &format!("{} {}", own.sequence, own.due_at.as_millis())));
     Ok(respond(&JobList {
         jobs,
-        next_page_token: token.unwrap_or_default(),
+        next_page_token: page_token(&scope, pages),
         examined_count: examined,
         counts: counts.map(job_counts),
     }))
@@ -160,9 +167,8 @@ async fn start(
     after: Option<JobId>,
     body: &Parsed<'_>,
 ) -> Result<Option<DueKey>, ApiError> {
-    if let Some(token) = body.get("page_token").text().filter(|token| !token.is_empty()) {
-        let position = parse_position(&page::read_token(scope, token)?, search.order);
-        return Ok(Some(position.ok_or_else(|| page::refuse(token))?));
+    if let Some(position) = read_page_token(scope, search.order, body)? {
+        return Ok(Some(position));
     }
     let Some((queue, id)) = search.queue.as_ref().zip(after) else { return Ok(None) };
     let job = one(app, target, queue, id).await?;
@@ -174,6 +180,22 @@ async fn start(
         ));
     }
     Ok(Some(search.order.position(&job.delivery)))
+}
+
+pub(super) fn page_token(scope: &[&str], pages: Pages<'_>) -> String {
+    let token = |own: DueKey| page::token(scope, &format!("{} {}", own.sequence, own.due_at.as_millis()));
+    pages.into_position().map(token).unwrap_or_default()
+}
+
+pub(super) fn read_page_token(
+    scope: &[&str],
+    order: JobOrder,
+    body: &Parsed<'_>,
+) -> Result<Option<DueKey>, ApiError> {
+    let Some(token) = body.get("page_token").text().filter(|token| !token.is_empty()) else {
+        return Ok(None);
+    };
+    Ok(Some(parse_position(&page::read_token(scope, token)?, order).ok_or_else(|| page::refuse(token))?))
 }
 
 /// Parses a sequence and a time. Creation order ignores the time, which a token from an older server does not have.
