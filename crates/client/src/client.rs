@@ -198,12 +198,8 @@ impl Client {
 
     /// Returns the path of the workers in a job queue's environment, and the queue's ID there.
     pub(crate) fn workers_of<'a>(&self, queue: &'a str) -> (String, &'a str) {
-        match queue.rsplitn(3, '/').collect::<Vec<_>>()[..] {
-            [id, _, environment] if is_member("jobQueues", queue) || is_member("queues", queue) => {
-                (format!("/v1/{}/workers", encode_name(environment)), id)
-            }
-            _ => (self.collection_path("workers"), queue),
-        }
+        let (environment, id) = split_job_queue(queue);
+        (self.collection_in(environment, "workers"), id)
     }
 
     /// Returns the path in `collection` of a resource that can also be given by its full name in `other`.
@@ -227,7 +223,12 @@ impl Client {
     }
 
     pub(crate) fn collection_path(&self, collection: &str) -> String {
-        match &self.shared.environment {
+        self.collection_in(None, collection)
+    }
+
+    /// Returns the path of a collection in `environment`, which defaults to the client's.
+    pub(crate) fn collection_in(&self, environment: Option<&str>, collection: &str) -> String {
+        match environment.or(self.environment_name()) {
             Some(name) => format!("/v1/{}/{collection}", encode_name(name)),
             None => format!("/v1/{collection}"),
         }
@@ -303,6 +304,16 @@ impl Client {
 fn is_member(collection: &str, name: &str) -> bool {
     let rest = name.rsplit_once('/').filter(|(_, id)| !id.is_empty());
     rest.and_then(|(rest, _)| rest.strip_suffix(collection)?.strip_suffix('/')).is_some_and(is_environment)
+}
+
+/// Returns a job queue's environment, if it is given by full name, and its ID.
+pub(crate) fn split_job_queue(queue: &str) -> (Option<&str>, &str) {
+    match queue.rsplitn(3, '/').collect::<Vec<_>>()[..] {
+        [id, _, environment] if is_member("jobQueues", queue) || is_member("queues", queue) => {
+            (Some(environment), id)
+        }
+        _ => (None, queue),
+    }
 }
 
 /// Checks a full environment name and returns it encoded for a path.

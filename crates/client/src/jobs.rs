@@ -1,4 +1,4 @@
-//! Job queues, jobs, flows and schedules.
+//! Job queues, jobs, flows, batches and schedules.
 //!
 //! ```no_run
 //! # async fn example() -> Result<(), Box<dyn std::error::Error>> {
@@ -20,8 +20,8 @@
 //!
 //! | Request | After an unknown outcome |
 //! | --- | --- |
-//! | Reads, queue updates, holds, subscriptions, schedules, `supervise` | Retried, because they are idempotent |
-//! | `send`, `publish`, `flow` | Retried with the same job IDs, so each job is stored once |
+//! | Reads, queue updates, holds, subscriptions, schedules, `supervise`, sealing or cancelling a batch | Retried, because they are idempotent |
+//! | `send`, `publish`, `flow`, creating or adding to a batch | Retried with the same job IDs, so each job is stored once |
 //! | Changes of state whose targets all have a lease generation | Retried, because they are fenced |
 //! | `report` with a `number` | Retried, because the server ignores a repeated number |
 //! | All others | Not retried; [`Error::may_have_happened`] returns `true` |
@@ -30,7 +30,9 @@
 //!
 //! To process jobs continuously, use a [`JobWorker`].
 
+mod batches;
 mod flows;
+mod groups;
 mod input;
 mod job;
 mod limits;
@@ -48,7 +50,12 @@ pub mod worker;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
+pub use self::batches::{
+    BatchJob, FinalJob, JobBatch, JobBatchPage, JobBatchState, JobBatchStatus, MemberCounts, MembersAdded,
+    MembersRetried, NewJobBatch,
+};
 pub use self::flows::{Flow, FlowJob, FlowMember, JobReference, OnParentFailure, ParentOutput, SentFlow};
+pub use self::groups::{JobGroupPage, JobGroupStatus};
 pub use self::input::{JobGroup, JobOptions, NewJob};
 pub use self::job::{Job, JobSettings, JobSource, JobState};
 pub use self::limits::{Hold, RateLimit};

@@ -61,7 +61,8 @@ pub struct JobOptions {
 pub struct JobGroup {
     /// The group, such as a tenant: 1 to 255 bytes.
     pub id: String,
-    /// Selects one of the fetch's [`tiers`](super::GroupLimit::tiers). Default: its default limit.
+    /// Selects one of the fetch's [`tiers`](super::GroupLimit::tiers), and a fair queue's weight.
+    /// Default: the fetch's default limit, and a weight of 1.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub tier: Option<String>,
     /// Unknown fields, which are passed on for the server to accept or reject.
@@ -105,6 +106,13 @@ pub struct NewJob {
     /// Whether to defer the job to the next throttle window if the current one is taken.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub debounce: bool,
+    /// Starts the job after this delay. Until it starts, another such send with its `singleton_key` replaces it and
+    /// restarts the delay. Excludes `start_at`, `delay`, `throttle` and `dedup_key`.
+    #[serde(with = "wire::duration", skip_serializing_if = "Option::is_none")]
+    pub debounce_delay: Option<Duration>,
+    /// The longest that `debounce_delay` postpones a job, from its first send. Default: no limit.
+    #[serde(with = "wire::duration", skip_serializing_if = "Option::is_none")]
+    pub debounce_delay_max: Option<Duration>,
     /// Refuses other jobs with this key until this job finishes, under any policy: 1 to 1,024 bytes.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub dedup_key: Option<String>,

@@ -6,7 +6,7 @@ use std::time::{Duration, SystemTime};
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 
-use super::{JobGroup, JobTarget, LogLine, OnParentFailure, Policy};
+use super::{JobGroup, JobTarget, LogLine, MemberCounts, OnParentFailure, Policy};
 use crate::diagnosis::Attempt;
 use crate::wire;
 use crate::words::words;
@@ -138,7 +138,7 @@ pub struct Job {
     /// When the job was completed, was cancelled or failed.
     #[serde(default, with = "wire::optional_time", skip_serializing_if = "Option::is_none")]
     pub finish_time: Option<SystemTime>,
-    /// Whether it waits for parents in a flow.
+    /// Whether it waits for parents in a flow, or for its batch.
     pub blocked: bool,
     /// Whether other jobs of a flow wait for it.
     pub blocking: bool,
@@ -153,6 +153,12 @@ pub struct Job {
     /// The effect of a parent that does not complete, unless it blocks the job.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub on_parent_failure: Option<OnParentFailure>,
+    /// The batch of which it is a member or the final job.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub batch_id: Option<String>,
+    /// The members of that batch, if it is the final job.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub batch_counts: Option<MemberCounts>,
     /// Its sender's trace context.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub trace_context: BTreeMap<String, String>,

@@ -81,6 +81,12 @@ pub struct JobSubscription {
 pub struct JobQueueSpec {
     /// The restriction on jobs that share a key.
     pub policy: Policy,
+    /// Whether it serves its groups in turn.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub fair: bool,
+    /// The number of jobs that a group starts per turn, by tier.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub tier_weights: BTreeMap<String, u32>,
     /// The defaults for new jobs.
     #[serde(flatten)]
     pub settings: JobSettings,
@@ -107,7 +113,7 @@ pub struct JobQueueStatus {
     pub queued_count: u64,
     /// The number of queued jobs whose start time is in the future.
     pub deferred_count: u64,
-    /// The number of queued jobs that wait for parents in a flow.
+    /// The number of queued jobs that wait for parents in a flow, or for a batch.
     pub blocked_count: u64,
     /// The number of queued jobs that are neither deferred nor blocked.
     pub ready_count: u64,
@@ -152,6 +158,12 @@ pub struct NewJobQueue {
     /// The policy, which cannot be changed later. Default: [`Policy::Standard`].
     #[serde(skip_serializing_if = "Option::is_none")]
     pub policy: Option<Policy>,
+    /// Whether to serve groups in turn. It needs [`Policy::Standard`], and cannot be changed later.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub fair: bool,
+    /// With `fair`, the number of jobs that a group starts per turn, by tier. Range: 1 to 1,000. Default: 1.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub tier_weights: BTreeMap<String, u32>,
     /// The defaults for its jobs.
     #[serde(flatten)]
     pub options: JobOptions,
@@ -190,6 +202,12 @@ pub struct JobQueueUpdate {
     /// The maximum number of active jobs, across all workers. `Some(None)` clears it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub concurrency_max: Option<Option<u32>>,
+    /// Fails the update unless the queue was created with this value, which cannot change.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub fair: Option<bool>,
+    /// Replaces all weights of a fair queue.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub tier_weights: Option<BTreeMap<String, u32>>,
     /// Replaces all annotations.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub annotations: Option<BTreeMap<String, String>>,

@@ -35,6 +35,15 @@ pub struct JobQuery {
     /// Only jobs with this key.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub singleton_key: Option<String>,
+    /// Only jobs of this group.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub group_id: Option<String>,
+    /// Only jobs of this flow.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub flow_id: Option<String>,
+    /// Only members of this batch.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub batch_id: Option<String>,
     /// Only jobs in these states. Default: all states.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub states: Vec<JobState>,

@@ -20,6 +20,8 @@ words! {
         Throttled "throttled",
         /// Another job holds the deduplication key.
         DuplicateKey "duplicate_key",
+        /// The send succeeded by replacing the existing job, as [`NewJob::debounce_delay`] asks.
+        Debounced "debounced",
     }
 }
 
@@ -41,6 +43,7 @@ impl fmt::Display for Refusal {
             RefusalReason::Policy => "already holds this key under the queue's policy",
             RefusalReason::Throttled => "has taken the throttle window",
             RefusalReason::DuplicateKey => "already holds this deduplication key",
+            RefusalReason::Debounced => "was updated instead",
             RefusalReason::Other(_) => "conflicts with it",
         };
         write!(formatter, "job {existing_id} {conflict} ({reason})")
@@ -62,6 +65,17 @@ pub struct SentJob {
     /// Why it was not.
     #[serde(flatten)]
     pub refusal: Option<Refusal>,
+}
+
+impl SentJob {
+    /// Returns the ID of the job that has this send's payload: the new job, or the one that a debounce replaced.
+    /// Returns `None` if the send was refused.
+    pub fn stored_id(&self) -> Option<&str> {
+        match &self.refusal {
+            None => Some(&self.id),
+            Some(refusal) => (refusal.reason == RefusalReason::Debounced).then_some(&refusal.existing_id),
+        }
+    }
 }
 
 #[derive(Serialize)]
@@ -97,7 +111,12 @@ impl Jobs {
         match self.send_into(queue, jobs, &mut results).await {
             Ok(()) => Ok(results),
             Err(error) if results.is_empty() => Err(error),
-            Err(error) => Err(self.partly_sent(error, results.len())),
+            Err(error) => {
+                let count = results.len();
+                let note =
+                    format!("the send was split for a proxy, and the jobs before index {count} were sent");
+                Err(self.partly_sent(error, &note))
+            }
         }
     }
 
@@ -126,9 +145,8 @@ impl Jobs {
         self.client.bounded(requests).await
     }
 
-    /// Returns the error of a send whose first `count` jobs were sent, which must not claim to have had no effect.
-    fn partly_sent(&self, error: Error, count: usize) -> Error {
-        let note = format!("the send was split for a proxy, and the jobs before index {count} were sent");
+    /// Returns the error of a send whose first jobs were sent, which must not claim to have had no effect.
+    pub(super) fn partly_sent(&self, error: Error, note: &str) -> Error {
         let may_have_happened = error.may_have_happened();
         match error {
             Error::Refused(mut problem) => {

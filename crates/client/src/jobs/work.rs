@@ -181,7 +181,7 @@ pub(super) struct Affected {
 /// jobs in another state and stale leases are skipped. If a response is lost, the retry can skip jobs that the
 /// first attempt changed.
 impl Jobs {
-    /// Leases jobs by descending priority, then in creation order.
+    /// Leases jobs by descending priority, then in creation order or, in a fair queue, by group in turn.
     pub async fn fetch(&self, queue: &str, options: &FetchOptions) -> Result<Vec<Job>, Error> {
         let call = self.verb(queue, "fetch", &Fetch { include_metadata: true, options, numbered: None });
         let wait = options.wait.unwrap_or_default().min(crate::call::BULK_RESPONSE_TIMEOUT);

@@ -154,6 +154,13 @@ async fn flows_events_schedules_and_statistics_are_reachable() {
     let mut child = FlowJob::new("child", QUEUE, NewJob::default());
     child.depends_on.push("parent".to_owned());
     let ids = jobs.flow(&[FlowJob::new("parent", QUEUE, keyed("k")), child]).await.unwrap();
+    let mut of_flow = JobQuery::default();
+    for (flow_id, count) in
+        [(jobs.get(QUEUE, &ids["child"]).await.unwrap().flow_id, 2), (Some(new_job_id()), 0)]
+    {
+        of_flow.flow_id = flow_id;
+        assert_eq!(jobs.find(QUEUE, &of_flow).await.unwrap().jobs.len(), count);
+    }
     assert_eq!(jobs.parents(QUEUE, &ids["child"]).await.unwrap()[0].id, ids["parent"]);
     assert_eq!(jobs.children(QUEUE, &ids["parent"]).await.unwrap()[0].id, ids["child"]);
     jobs.complete(QUEUE, &[fetch(&jobs).await.target()]).await.unwrap();

@@ -3,6 +3,7 @@
 mod calls;
 mod combining;
 mod evidence;
+mod job_batches;
 mod job_controls;
 mod job_endings;
 mod job_outputs;

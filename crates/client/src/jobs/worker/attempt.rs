@@ -128,7 +128,8 @@ async fn execute(
     let own_deadline = run.worker.timeout.and_then(|timeout| Instant::now().checked_add(timeout));
     let deadline = own_deadline.map_or(lease.expires_at, |own| own.min(lease.expires_at));
     let signal = Signal::default();
-    let (shared, active) = (Arc::clone(run), ActiveJob { job, signal: signal.clone(), reports });
+    let batch = run.worker.jobs.batch_of(&run.worker.queue, &job).map(Box::new);
+    let (shared, active) = (Arc::clone(run), ActiveJob { job, batch, signal: signal.clone(), reports });
     let subscription = Arc::clone(&lease.subscription);
     handler.spawn(async move {
         let _subscription = subscription;

@@ -9,7 +9,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::reports::Reports;
 use super::verdict::Action;
-use crate::jobs::Job;
+use crate::jobs::{Job, JobBatch};
 
 /// The server's limits on a job's delay and on a hold. A request beyond them would cost the job its attempt.
 const DELAY_MAX: Duration = Duration::from_secs(36_525 * 86_400);
@@ -47,11 +47,21 @@ impl Signal {
 pub struct ActiveJob {
     /// The job to process.
     pub job: Job,
+    pub(super) batch: Option<Box<JobBatch>>,
     pub(super) signal: Signal,
     pub(super) reports: Arc<Reports>,
 }
 
 impl ActiveJob {
+    /// Returns the batch of which the job is a member or the final job. The final job also has
+    /// [`Job::batch_counts`].
+    ///
+    /// A member can [add](JobBatch::add) to its batch after it is sealed. If that fails, return the error instead of
+    /// repeating the call: equal jobs are added twice within one attempt, but not by a later attempt.
+    pub fn batch(&self) -> Option<&JobBatch> {
+        self.batch.as_deref()
+    }
+
     /// Waits until the handler is cancelled. It then has the
     /// [cleanup timeout](super::JobWorker::cleanup_timeout) to return.
     pub async fn cancelled(&self) -> Cancellation {
