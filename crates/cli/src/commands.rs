@@ -79,8 +79,25 @@ impl Common {
     }
 }
 
-/// The page size for listing queues, topics, groups, subscriptions or events.
+/// The page size for lists.
 const PAGE: u32 = 1_000;
+
+/// Returns up to `max` items of a list, and whether more may exist. `page` takes a page's size and token, and returns
+/// its items and the next token.
+async fn first_pages<T>(
+    max: u32,
+    mut page: impl AsyncFnMut(u32, &str) -> Result<(Vec<T>, String), Error>,
+) -> Result<(Vec<T>, bool), Error> {
+    let (mut found, mut token) = (Vec::new(), String::new());
+    loop {
+        let (items, next) = page(PAGE.min(max - found.len() as u32), &token).await?;
+        found.extend(items);
+        if next.is_empty() || found.len() >= max as usize {
+            return Ok((found, !next.is_empty()));
+        }
+        token = next;
+    }
+}
 
 /// The maximum number of attempts of a read-modify-write update.
 const TRIES: u32 = 5;

@@ -67,6 +67,7 @@ millpond import --from shop.jsonl --database-url postgres://millpond@127.0.0.1/s
 millpond job send reports '{"month": "2026-10"}' --priority 5 --singleton-key 2026-10
 millpond job send reports --file months.jsonl --set retry_limit=5
 millpond job send reports '{"month": "2026-10"}' --dedup-key 2026-10 --wait
+millpond job send reindex '{"version": 7}' --singleton-key page-1 --debounce-delay 5s
 millpond job list reports --state failed
 millpond job list --flow FLOW_ID
 millpond job parents reports JOB
@@ -85,10 +86,19 @@ millpond job purge reports --state completed,cancelled
 millpond job redrive reports-dead --from reports
 millpond job publish month.closed '{"month": "2026-10"}'
 millpond job flow flow.jsonl
+millpond job batch create summaries '{"file": "rows.jsonl"}' --name import
+millpond job batch add BATCH rows --file rows.jsonl --group acme
+millpond job batch seal BATCH
+millpond job batch show BATCH
+millpond job batch list
+millpond job batch retry BATCH
+millpond job batch cancel BATCH
 millpond job work reports --concurrency 8 -- ./build-report --pdf
 millpond job work reports --exec './build-report --pdf'
 millpond job-queue create reports --policy stately --set retry_limit=5 --set heartbeat=30s
+millpond job-queue create imports --fair --tier-weights paid=3
 millpond job-queue list
+millpond job-queue groups imports
 millpond job-queue show reports
 millpond job-queue update reports --set expire_in=1h --unset heartbeat
 millpond job-queue update reports --rate-limit 5/1s --concurrency-max none

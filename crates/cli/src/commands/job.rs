@@ -1,5 +1,6 @@
 //! `millpond job`: sends, inspects and processes jobs.
 
+mod batch;
 pub(super) mod bulk;
 mod change;
 pub(super) mod failure;
@@ -23,6 +24,9 @@ use crate::exit::Outcome;
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum JobCommand {
+    /// Run any number of jobs, and a final job after them
+    #[command(subcommand)]
+    Batch(batch::BatchCommand),
     /// Cancel queued or active jobs
     Cancel(change::Targets),
     /// Complete active jobs
@@ -67,6 +71,7 @@ impl JobCommand {
     pub(crate) fn run(&self) -> Outcome {
         use super::{run, run_to_end};
         match self {
+            JobCommand::Batch(command) => run(command.run()),
             JobCommand::Cancel(targets) => run(targets.cancel()),
             JobCommand::Complete(command) => run(command.run()),
             JobCommand::Delete(command) => run(command.run()),

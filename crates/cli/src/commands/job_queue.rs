@@ -1,6 +1,7 @@
 //! `millpond job-queue`: job queue management.
 
 mod configure;
+mod groups;
 mod hold;
 mod limits;
 
@@ -29,6 +30,8 @@ pub(crate) enum JobQueueCommand {
     Create(Create),
     /// Delete a job queue with its jobs and schedules
     Delete(Delete),
+    /// List the groups that have queued or active jobs, the largest backlog first
+    Groups(groups::Groups),
     /// Keep a job queue from starting jobs for a time
     Hold(hold::Hold),
     /// List the job queues of an environment, with their counts
@@ -53,6 +56,7 @@ impl JobQueueCommand {
             JobQueueCommand::BlockedKeys(queue) => queue.blocked_keys().await,
             JobQueueCommand::Create(command) => command.run().await,
             JobQueueCommand::Delete(command) => command.run().await,
+            JobQueueCommand::Groups(command) => command.run().await,
             JobQueueCommand::Hold(command) => command.run().await,
             JobQueueCommand::List(command) => command.run().await,
             JobQueueCommand::Pause(queue) => queue.set_paused(true).await,
@@ -227,7 +231,7 @@ pub(super) fn describe(queue: &JobQueue, more: &[(&str, String)]) -> String {
         ("why", advice::job_sentence(&queue.id, &status.why)),
         ("events", queue.events.join(", ")),
     ];
-    // Rates are shown as their flags accept them, instead of as JSON.
+    // Rates and weights are shown as their flags accept them, instead of as JSON.
     let mut spec = queue.spec.clone();
     let rates = [("rate_limit", spec.rate_limit.take()), ("group_rate_limit", spec.group_rate_limit.take())];
     pairs.extend(
@@ -235,6 +239,9 @@ pub(super) fn describe(queue: &JobQueue, more: &[(&str, String)]) -> String {
             rate.map(|rate| (name, format!("{}/{}", rate.max, duration(rate.per))))
         }),
     );
+    let weights = std::mem::take(&mut spec.tier_weights);
+    let weights: Vec<_> = weights.iter().map(|(tier, weight)| format!("{tier}={weight}")).collect();
+    pairs.push(("tier_weights", weights.join(",")));
     let spec = settings(&spec);
     pairs.extend(spec.iter().map(|(name, value)| (name.as_str(), value.clone())));
     pairs.extend_from_slice(more);

@@ -179,6 +179,9 @@ fn fill_in_job(server: &Server, line: &str) -> String {
     server.run(&["job-queue", "create", "reports-dead"]);
     server.run(&["job-queue", "create", "ledger", "--policy", "key_strict_fifo"]);
     server.run(&["schedule", "set", "reports", "0 0 29 2 *", "--key", "weekly"]).done();
+    if line.contains("BATCH") {
+        return line.replace("BATCH", server.run(&["job", "batch", "create", "reports"]).done().trim_end());
+    }
     if line.contains("FLOW_ID") {
         let sent = server.feed(&["job", "flow", "-", "--json"], r#"{"ref": "a", "queue": "reports"}"#).done();
         return line.replace(

@@ -62,3 +62,19 @@ fn options_are_set_shown_and_cleared() {
     }
     assert_eq!(queue["spec"]["annotations"], json!({ "a": "b" }));
 }
+
+#[test]
+fn a_debounced_send_succeeds_and_stands_for_the_job_that_it_replaced() {
+    let (_directory, server) = server(&[]);
+    let debounce = ["--singleton-key=k", "--debounce-delay=1h", "--debounce-delay-max=2h"];
+    let run = |words: &[&str], input| server.feed(&[words, &debounce].concat(), input);
+    let id = send(&server, &debounce);
+    assert_eq!(run(&["send", QUEUE, "--file", "-"], "1\n2\n").done(), format!("{id}\n{id}\n"));
+    assert_eq!(server.json_one("job-list", &[QUEUE])["data"], 2);
+    assert_eq!(server.json_one("job-send", &[&[QUEUE][..], &debounce].concat())["reason"], "debounced");
+    let error = run(&["job", "send", QUEUE, "--wait", "--wait-timeout=0s"], "").failed(1);
+    assert!(error.contains(&format!("job {id} has not completed")), "{error}");
+    server.json_one("job-queue-subscribe", &[QUEUE, "saved"]);
+    assert_eq!(run(&["job", "publish", "saved"], "").done(), format!("{QUEUE} {id}\n"));
+    assert_eq!(run(&["job", "send", QUEUE, "--delay=1s"], "").code, Some(2));
+}

@@ -11,13 +11,10 @@ use serde_json::value::RawValue;
 
 use super::failure::failed;
 use super::{id, input, show, state};
-use crate::commands::Common;
+use crate::commands::{Common, first_pages};
 use crate::exit::{Exit, Outcome};
 use crate::output::{Table, abbreviated, notice, when};
 use crate::value;
-
-/// The maximum number of jobs in a page.
-const PAGE: usize = 1_000;
 
 #[derive(Debug, Args)]
 pub(crate) struct List {
@@ -27,6 +24,14 @@ pub(crate) struct List {
     /// Only the jobs of this flow, as `job flow` prints it, with their refs and parents
     #[arg(long, value_name = "FLOW_ID", conflicts_with_all = ["after", "order"], value_parser = value::not_blank)]
     flow: Option<String>,
+
+    /// Only the members of this batch
+    #[arg(long, value_name = "BATCH", conflicts_with = "flow", value_parser = value::not_blank)]
+    batch: Option<String>,
+
+    /// Only jobs of this group
+    #[arg(long, value_name = "GROUP")]
+    group: Option<String>,
 
     /// Only jobs in this state; can be repeated or comma-separated [default: all]
     #[arg(long = "state", value_name = "STATE", value_delimiter = ',', value_parser = [&state::QUEUED[..], JobState::NAMES].concat())]
@@ -175,6 +180,7 @@ impl List {
     fn query(&self) -> JobQuery {
         let mut query = JobQuery::default();
         (query.singleton_key, query.data) = (self.singleton_key.clone(), self.contains.clone());
+        (query.batch_id, query.group_id) = (self.batch.clone(), self.group.clone());
         (query.text, query.order) = (self.text.clone(), self.order.clone().map(JobOrder::from));
         (query.created_after, query.created_before) = (self.created_after, self.created_before);
         (query.finished_after, query.finished_before) = (self.finished_after, self.finished_before);
@@ -193,17 +199,14 @@ impl List {
         queue: Option<&str>,
         mut query: JobQuery,
     ) -> Result<(Vec<Job>, bool), Error> {
-        let (max, mut found, mut more) = (self.max as usize, Vec::new(), true);
-        while more && found.len() < max {
-            query.page_size = u32::try_from(PAGE.min(max - found.len())).ok();
+        let listed = first_pages(self.max, async |size, token| {
+            (query.page_size, query.page_token) = (Some(size), token.to_owned());
             let page = match queue {
                 Some(queue) => jobs.find(queue, &query).await?,
                 None => jobs.find_all(&query).await?,
             };
-            more = !page.next_page_token.is_empty();
-            query.page_token = page.next_page_token;
-            found.extend(page.jobs);
-        }
-        Ok((found, more))
+            Ok((page.jobs, page.next_page_token))
+        });
+        listed.await
     }
 }

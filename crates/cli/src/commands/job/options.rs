@@ -124,11 +124,11 @@ pub(super) struct Editable {
     #[arg(long, value_name = "TIME", value_parser = value::time, conflicts_with = "delay")]
     pub(super) start_at: Option<SystemTime>,
 
-    /// Group, such as a tenant, to which the workers' --group-limit and the queue's --group-rate-limit apply
+    /// Group, such as a tenant, to which the workers' --group-limit and the queue's --fair and --group-rate-limit apply
     #[arg(long, value_name = "GROUP")]
     group: Option<String>,
 
-    /// Tier of the group, which selects a --tier-limit
+    /// Tier of the group, which selects a --tier-limit and one of the --tier-weights
     #[arg(long, value_name = "TIER", requires = "group")]
     tier: Option<String>,
 
@@ -162,7 +162,26 @@ impl Trace {
     }
 }
 
-/// Everything about a new job except its ID, payload and trace context.
+/// The trailing debounce. It is not part of a [`Template`], because schedules and batches do not allow it.
+#[derive(Debug, Args)]
+pub(super) struct TrailingDebounce {
+    /// Start after this delay; until the job starts, another such send with its --singleton-key replaces it and restarts the delay
+    #[arg(long, value_name = "DURATION", value_parser = value::duration, requires = "singleton_key")]
+    #[arg(conflicts_with_all = ["delay", "start_at", "throttle", "dedup_key"])]
+    debounce_delay: Option<Duration>,
+
+    /// Longest that --debounce-delay postpones a job, from its first send [default: no limit]
+    #[arg(long, value_name = "DURATION", value_parser = value::duration, requires = "debounce_delay")]
+    debounce_delay_max: Option<Duration>,
+}
+
+impl TrailingDebounce {
+    pub(super) fn apply(&self, job: &mut NewJob) {
+        (job.debounce_delay, job.debounce_delay_max) = (self.debounce_delay, self.debounce_delay_max);
+    }
+}
+
+/// Everything about a new job except its ID, payload, trace context and trailing debounce.
 #[derive(Debug, Args)]
 #[command(next_help_heading = "Job")]
 pub(crate) struct Template {

@@ -10,7 +10,7 @@ use millpond_client::jobs::{NewJob, Refusal, SentJob};
 use serde_json::value::RawValue;
 
 use super::failure::failed;
-use super::options::{Template, Trace};
+use super::options::{Template, Trace, TrailingDebounce};
 use super::{input, wait};
 use crate::commands::Common;
 use crate::exit::{Exit, Failure, Outcome};
@@ -72,7 +72,7 @@ pub(crate) enum Source<'a> {
 }
 
 /// The payload of one job, if it has one.
-type Data = Option<Box<RawValue>>;
+pub(super) type Data = Option<Box<RawValue>>;
 type Payloads = Box<dyn Iterator<Item = io::Result<Data>>>;
 
 impl Source<'_> {
@@ -122,6 +122,9 @@ pub(crate) struct JobFlags {
     pub(crate) template: Template,
 
     #[command(flatten)]
+    debounce: TrailingDebounce,
+
+    #[command(flatten)]
     trace: Trace,
 
     /// Job ID, a UUID; sending it again stores nothing [default: generated]
@@ -159,14 +162,17 @@ impl JobFlags {
             let batch = next_batch(&mut payloads)
                 .map_err(|error| reading::unreadable(&source.name(), &error).detail(tally.progress()))?;
             let mut batch: Vec<NewJob> = batch.into_iter().map(|data| self.template.job(data)).collect();
-            batch.iter_mut().for_each(|job| job.trace_context = self.trace.context());
+            for job in &mut batch {
+                job.trace_context = self.trace.context();
+                self.debounce.apply(job);
+            }
             batch[0].id.clone_from(&self.id);
             let mut results = Vec::new();
             let sent = jobs.send_into(queue, &batch, &mut results).await;
             if let Some(job) = results.first().filter(|job| self.wait && wait::awaited_id(job).is_some()) {
                 return wait::result(&jobs, queue, job, self.wait_timeout, common.format).await;
             }
-            show(common.format, &results, |job| job.id.clone())?;
+            show(common.format, &results, |_, id| id.to_owned())?;
             tally.add(&results);
             sent.map_err(|error| failed(&what, &error).detail(tally.progress()))?;
         }
@@ -178,7 +184,9 @@ impl JobFlags {
 }
 
 /// Takes the payloads that fit in one request, at least one.
-fn next_batch(payloads: &mut Peekable<impl Iterator<Item = io::Result<Data>>>) -> io::Result<Vec<Data>> {
+pub(super) fn next_batch<E>(
+    payloads: &mut Peekable<impl Iterator<Item = Result<Data, E>>>,
+) -> Result<Vec<Data>, E> {
     let (mut batch, mut bytes) = (Vec::new(), 0);
     while batch.len() < BATCH_JOBS {
         if let Some(Ok(Some(data))) = payloads.peek() {
@@ -190,11 +198,12 @@ fn next_batch(payloads: &mut Peekable<impl Iterator<Item = io::Result<Data>>>) -
     Ok(batch)
 }
 
-/// Prints every result as JSON, or a line for each created job. A closed stdout does not stop the send.
-fn show(format: Format, results: &[SentJob], line: impl Fn(&SentJob) -> String) -> Outcome<()> {
-    let mut shown = results.iter().filter(|job| format.json || job.created);
+/// Prints every result as JSON, or a line from the queue and ID of each stored job. A closed stdout does not
+/// stop the send.
+fn show(format: Format, results: &[SentJob], line: impl Fn(&str, &str) -> String) -> Outcome<()> {
+    let mut shown = results.iter().filter(|job| format.json || job.stored_id().is_some());
     shown
-        .try_for_each(|job| format.show(job, || line(job)))
+        .try_for_each(|job| format.show(job, || line(&job.queue, job.stored_id().unwrap_or_default())))
         .or_else(|failure| if failure.is_unread() { Ok(()) } else { Err(failure) })
 }
 
@@ -211,7 +220,7 @@ impl Tally {
     fn add(&mut self, results: &[SentJob]) {
         for job in results {
             self.sent_count += 1;
-            let Some(refusal) = &job.refusal else { continue };
+            let (Some(refusal), None) = (&job.refusal, job.stored_id()) else { continue };
             self.refused_count += 1;
             if self.refusals.len() < REFUSALS_SHOWN {
                 self.refusals.push((self.sent_count, job.queue.clone(), refusal.clone()));
@@ -261,6 +270,9 @@ pub(crate) struct Publish {
     template: Template,
 
     #[command(flatten)]
+    debounce: TrailingDebounce,
+
+    #[command(flatten)]
     trace: Trace,
 
     #[command(flatten)]
@@ -272,8 +284,9 @@ impl Publish {
         let (jobs, what) = (self.common.client()?.jobs(), format!("publish {}", self.event));
         let mut job = self.template.job(self.payload.read().await?);
         (job.id, job.trace_context) = (self.id.clone(), self.trace.context());
+        self.debounce.apply(&mut job);
         let results = jobs.publish(&self.event, &job).await.map_err(|error| failed(&what, &error))?;
-        show(self.common.format, &results, |job| format!("{} {}", job.queue, job.id))?;
+        show(self.common.format, &results, |queue, id| format!("{queue} {id}"))?;
         if results.is_empty() && !self.common.format.json {
             notice("no job queue is subscribed to this event; add one with `millpond job-queue subscribe`");
         }
@@ -291,7 +304,7 @@ mod tests {
     fn a_batch_is_limited_by_count_and_by_size_but_is_never_empty() {
         let first_batch = |count: usize, bytes: usize| {
             let payloads = vec![Some(input::json_or_text(&"x".repeat(bytes))); count];
-            next_batch(&mut payloads.into_iter().map(Ok).peekable()).unwrap().len()
+            next_batch(&mut payloads.into_iter().map(io::Result::Ok).peekable()).unwrap().len()
         };
         assert_eq!(first_batch(BATCH_JOBS + 1, 1), BATCH_JOBS);
         assert_eq!(first_batch(3, BATCH_BYTES / 2 - 2), 2);

@@ -5,7 +5,7 @@ use millpond_client::jobs::{Job, JobReference};
 use serde_json::value::RawValue;
 
 use super::failure::failed;
-use super::state;
+use super::{batch, state};
 use crate::commands::{Common, attempts};
 use crate::exit::{Exit, Outcome};
 use crate::output::{Table, abbreviated, count_of, fields, print, print_bytes, print_json, settings, when};
@@ -72,6 +72,8 @@ fn describe(job: &Job, parents: &[JobReference], children: &[JobReference]) -> S
         ("start at", when(job.start_at)),
         ("started", job.start_time.map(when).unwrap_or_default()),
         ("finished", job.finish_time.map(when).unwrap_or_default()),
+        ("batch", job.batch_id.clone().unwrap_or_default()),
+        ("batch members", job.batch_counts.map(batch::members).unwrap_or_default()),
         ("flow", job.flow_id.clone().unwrap_or_default()),
         ("ref", job.reference.clone().unwrap_or_default()),
         ("on parent failure", job.on_parent_failure.as_ref().map(ToString::to_string).unwrap_or_default()),

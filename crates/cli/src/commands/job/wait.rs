@@ -17,11 +17,11 @@ struct Awaited<'a> {
     job: &'a Job,
 }
 
-/// Returns the job whose result a send stands for: its own, or the one that holds its deduplication key.
+/// Returns the job whose result a send stands for: the one with its payload, or the one that holds its deduplication key.
 pub(super) fn awaited_id(sent: &SentJob) -> Option<&str> {
     match &sent.refusal {
-        None => Some(&sent.id),
-        Some(refusal) => (refusal.reason == RefusalReason::DuplicateKey).then_some(&refusal.existing_id),
+        Some(refusal) if refusal.reason == RefusalReason::DuplicateKey => Some(&refusal.existing_id),
+        _ => sent.stored_id(),
     }
 }
 

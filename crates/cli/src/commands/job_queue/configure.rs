@@ -38,6 +38,8 @@ impl Create {
         let mut new = NewJobQueue::default();
         (new.policy, new.options, new.warning_size) =
             (self.policy.clone(), self.options.build(), self.limits.warning_size);
+        (new.fair, new.tier_weights) =
+            (self.limits.fair, self.limits.tier_weights.clone().unwrap_or_default());
         new.rate_limit = self.limits.rate_limit.flatten();
         new.group_rate_limit = self.limits.group_rate_limit.flatten();
         new.concurrency_max = self.limits.concurrency_max.flatten();
@@ -73,6 +75,8 @@ impl Update {
         let what = format!("update job queue {}", self.queue);
         let mut update = JobQueueUpdate::default();
         (update.options, update.warning_size) = (self.options.build(), self.limits.warning_size);
+        update.fair = self.limits.fair.then_some(true);
+        update.tier_weights.clone_from(&self.limits.tier_weights);
         update.rate_limit = self.limits.rate_limit;
         update.group_rate_limit = self.limits.group_rate_limit;
         update.concurrency_max = self.limits.concurrency_max;

@@ -1,4 +1,6 @@
-//! The flags that set or clear a job queue's limits. The server checks their ranges.
+//! The flags that set or clear a job queue's limits and fairness. The server checks their ranges.
+
+use std::collections::BTreeMap;
 
 use clap::Args;
 use millpond_client::jobs::RateLimit;
@@ -21,6 +23,14 @@ pub(crate) struct Limits {
     /// Maximum number of active jobs, across all workers; none clears it
     #[arg(long, value_name = "COUNT", value_parser = count)]
     pub(super) concurrency_max: Option<Limit<u32>>,
+
+    /// Serve groups, such as tenants, in turn; needs the standard policy, and is fixed at creation, so an update only checks it
+    #[arg(long)]
+    pub(super) fair: bool,
+
+    /// Jobs that a group starts per turn in a fair queue, by tier, such as paid=3,team=2; other tiers have 1; none clears them
+    #[arg(long, value_name = "WEIGHTS", value_parser = weights)]
+    pub(super) tier_weights: Option<BTreeMap<String, u32>>,
 
     /// Backlog above which the queue warns; 0 means the default of 10000
     #[arg(long, value_name = "COUNT")]
@@ -47,4 +57,20 @@ fn rate(text: &str) -> Result<Limit<RateLimit>, &'static str> {
 
 fn count(text: &str) -> Result<Limit<u32>, &'static str> {
     (text != "none").then(|| text.parse().map_err(|_| "expected a positive number, or none")).transpose()
+}
+
+fn weights(text: &str) -> Result<BTreeMap<String, u32>, String> {
+    let mut weights = BTreeMap::new();
+    if text == "none" {
+        return Ok(weights);
+    }
+    for pair in text.split(',') {
+        let parsed =
+            pair.trim().rsplit_once('=').and_then(|(tier, weight)| Some((tier, weight.parse().ok()?)));
+        let (tier, weight) = parsed.ok_or("expected weights like paid=3,team=2, or none")?;
+        if weights.insert(tier.to_owned(), weight).is_some() {
+            return Err(format!("the tier {tier} is given twice"));
+        }
+    }
+    Ok(weights)
 }

@@ -131,7 +131,7 @@ pub(super) fn advice_on_job_queue(queue: &str, reason: &str) -> String {
         "no_consumer" => format!("start a worker, such as `millpond job work {queue} -- COMMAND`"),
         "rate_limited" => format!("wait, or {}", raise("--rate-limit COUNT/DURATION")),
         "waiting_for_parents" => format!(
-            "list them with {}, find their parents with `millpond job show {queue} JOB`, then start the parents' workers, or retry or resume them; a job whose parent was deleted can only be cancelled and sent again",
+            "list them with {}, find their parents or batch with `millpond job show {queue} JOB`, then start the parents' workers, retry or resume them, or seal the batch; a job whose parent was deleted can only be cancelled and sent again",
             list("blocked")
         ),
         "worker_missing" => format!(

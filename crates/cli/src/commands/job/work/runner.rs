@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 
 use millpond_client::CancellationToken;
 use millpond_client::jobs::{ActiveJob, Cancellation, Job, JobFailure, JobWorkerEvent};
+use serde_json::json;
 use serde_json::value::RawValue;
 
 use super::Work;
@@ -110,6 +111,8 @@ impl Runner {
             ("MILLPOND_JOB_GROUP", job.group.as_ref().map(|group| group.id.clone())),
             ("MILLPOND_JOB_FLOW_ID", job.flow_id.clone()),
             ("MILLPOND_JOB_REF", job.reference.clone()),
+            ("MILLPOND_JOB_BATCH_ID", job.batch_id.clone()),
+            ("MILLPOND_JOB_BATCH_COUNTS", job.batch_counts.map(|counts| json!(counts).to_string())),
             ("MILLPOND_EXTENSION_TRACEPARENT", job.trace_context.get("traceparent").cloned()),
             ("MILLPOND_EXTENSION_TRACESTATE", job.trace_context.get("tracestate").cloned()),
         ];
