@@ -3,12 +3,16 @@
 //! After each commit, the stored rows must be consistent (`entries.rs`), and every change must have a cause among the
 //! unanswered requests (`history.rs`) or in a related job (`succession.rs`). Responses must agree with what was stored
 //! (`ledger.rs`). From time to time the clock stops and the server must finish all work that is due
-//! (`liveness.rs`).
+//! (`liveness.rs`). Most runs add requests for batches (`batches.rs`), or for fair queues, snoozes and debounces
+//! (`tenants.rs`).
 //!
 //! It runs on the memory store, or without SQL commands on SQLite with power cuts.
 
+mod batches;
 mod blocked_flows;
+mod cancellations;
 mod commands;
+mod debounces;
 mod edits;
 mod entries;
 mod full_disk;
@@ -24,6 +28,8 @@ mod sql;
 mod statistics;
 mod stored;
 mod succession;
+mod tenants;
+mod turns;
 pub(crate) mod workers;
 mod workload;
 
@@ -86,6 +92,9 @@ impl Simulation for World {
             self.step_with_faults()?;
             if self.driver.streams.faults.chance(15) {
                 self.rest()?;
+                if self.driver.streams.faults.chance(60) {
+                    self.restart_with_uncounted_groups()?;
+                }
             }
             if step.is_multiple_of(CHECK_EVERY) {
                 invariants::check(&self.driver.open.environment, &self.stored.dump, &self.driver.settings)?;
@@ -98,6 +107,7 @@ impl Simulation for World {
     fn check_commit(&mut self) -> Verdict {
         let after = Stored::read(self.driver.dump()?)?;
         entries::check(&after)?;
+        batches::check_entries(&after)?;
         rates::check_entries(&after)?;
         statistics::check(&after)?;
         let causes = Causes::new(self.calls.values(), &self.stored, &after);
@@ -168,9 +178,16 @@ impl World {
                 self.submit(request);
             }
             5 => return self.use_sql(),
+            6 | 7 if self.calls.len() < 16 => self.submit_themed(),
             _ => {}
         }
         Ok(())
+    }
+
+    fn submit_themed(&mut self) {
+        if let Some(command) = self.workload.themed_request(&self.stored, self.driver.now()) {
+            self.submit(Command::Job(command));
+        }
     }
 
     fn submit(&mut self, request: Command) {
@@ -187,6 +204,12 @@ impl World {
         if let Outcome::Evidence(EvidenceOutcome::Overview(overview)) = outcome {
             let now = self.driver.now();
             return blocked_flows::check(&call, overview, &self.stored, now, &mut self.driver.coverage);
+        }
+        if let Outcome::Job(outcome) = outcome
+            && call.since == self.stored.dump.commit
+        {
+            batches::check_read(&call, outcome, &self.stored)?;
+            tenants::check_list(&call, outcome, &self.stored)?;
         }
         self.ledger.response(&call, outcome, &mut self.driver.coverage)?;
         let leases = outcome.leases();

@@ -1,15 +1,21 @@
 //! Checks that an overview names a failed job where one blocks a flow, and only there, and that a job
 //! which is stuck behind any parent is urgent.
 
+use std::time::Duration;
+
 use millpond_rules::Command;
 use millpond_rules::evidence::{Attention, EvidenceCommand, Overview, OverviewQuery};
 use millpond_rules::job::{JobState, OnParentFailure};
 use millpond_rules::time::Timestamp;
 
+use super::batches::is_failing;
 use super::requests::Call;
 use super::stored::{Job, Stored};
 use crate::auditor::{Verdict, demand};
 use crate::driver::EventCounts;
+
+/// How long an open batch can have no pending member before it is urgent.
+const BATCH_IDLE_MAX: Duration = Duration::from_secs(5 * 60);
 
 pub(super) fn overview() -> Command {
     let mut query = OverviewQuery::default();
@@ -35,12 +41,17 @@ pub(super) fn check(
     coverage: &mut EventCounts,
 ) -> Verdict {
     let is_exact = call.since == stored.dump.commit;
+    let may_be_filling = |id| {
+        let batch = &stored.batches[&id];
+        !is_exact || !is_failing(batch) && stored.now().since(batch.changed_at) < BATCH_IDLE_MAX
+    };
     for item in &overview.items {
         let stuck = call.unchanged.iter().find(|job| {
             job.delivery.queue == item.view.queue.number
                 && job.state().is_queued()
                 && job.row.pending_parents > 0
                 && job.row.failed_parents > 0
+                && !job.final_of().is_some_and(may_be_filling)
         });
         demand!(stuck.is_none() || item.urgent.contains(&Attention::Stalled), "{stuck:?} is not urgent");
         let mut unchanged = call.unchanged.iter().filter(|job| job.delivery.queue == item.view.queue.number);

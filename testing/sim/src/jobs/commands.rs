@@ -20,8 +20,8 @@ const KEYS: [&str; 4] = ["k", "k\u{2}", "k/é", "\u{10fffe}"];
 /// The second is what the first becomes in an entry's key.
 const DEDUP_KEYS: [&str; 3] = ["d\u{1}", "d%1;", "d"];
 /// Only the second group has jobs with a tier.
-pub(super) const GROUPS: [&str; 2] = ["g", "g/"];
-const TIER: &str = "gold";
+pub(super) const GROUPS: [&str; 3] = ["g", "g/", "h"];
+pub(super) const TIER: &str = "gold";
 /// The key, expression and period in seconds of each schedule.
 pub(super) const SCHEDULES: [(&str, &str, u64); 2] =
     [("", "*/20 * * * * *", 20), ("slow", "*/2 * * * *", 120)];
@@ -73,9 +73,9 @@ impl Workload {
         JobId(u128::from(self.random.bits()) % FIRST_FRESH_ID)
     }
 
-    fn group(&mut self) -> JobGroup {
+    pub(super) fn group(&mut self) -> JobGroup {
         let mut group = JobGroup::default();
-        group.id = self.one_of(&GROUPS).into();
+        group.id = self.one_of(&GROUPS[..if self.has_tenants { 3 } else { 2 }]).into();
         group.tier = (*group.id == *GROUPS[1] && self.random.chance(500)).then(|| TIER.into());
         group
     }

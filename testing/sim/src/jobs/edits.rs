@@ -65,7 +65,8 @@ impl Commit<'_> {
             let edits: Vec<&JobEdit> = causes.edits(old).collect();
             let [edit] = edits[..] else { continue };
             let is_contested = causes.wipes()
-                || causes.has_update()
+                || causes.updates(old)
+                || self.cancels_in_bulk(old)
                 || causes.redrives(old)
                 || causes.settlements(old).next().is_some()
                 || causes.settles_message(old).next().is_some()

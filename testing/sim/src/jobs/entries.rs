@@ -4,11 +4,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use millpond_rules::id::QueueNumber;
-use millpond_rules::job::{JobId, JobRef, JobState, JobValue, Policy};
+use millpond_rules::job::{GroupCounts, JobId, JobRef, JobState, JobValue, Policy};
 use millpond_rules::record::Record;
 
 use super::rates;
 use super::stored::{Job, Stored};
+use super::tenants::group_counts;
 use crate::auditor::{Breach, Verdict, demand};
 
 #[derive(Default)]
@@ -23,15 +24,27 @@ fn ordered(job: &Job, rest: impl std::fmt::Display) -> String {
     key(job, format_args!("{rest}{:012x}", job.order().0))
 }
 
-fn lane(job: &Job) -> Option<String> {
+pub(super) fn lane(job: &Job) -> Option<String> {
     let group = job.row.group.as_ref();
     let key = match job.policy {
         Policy::KeyStrictFifo => return Some(format!("lane/{}\u{1}", job.key())),
         Policy::Singleton | Policy::Stately => job.key(),
+        _ if job.is_fair => "",
         _ => group.map(|_| "")?,
     };
     let (id, tier) = group.map_or(("", ""), |group| (&group.id, group.tier.as_deref().unwrap_or_default()));
     Some(format!("lane/{key}\u{1}{id}\u{1}{tier}\u{1}{}\u{1}", job.delivery.priority))
+}
+
+pub(super) fn is_parked(job: &Job, stored: &Stored) -> bool {
+    job.group().zip(lane(job)).is_some_and(|(group, lane)| {
+        let mark = key(job, format_args!("parked/{group}\u{1}{}", &lane["lane/".len()..lane.len() - 1]));
+        stored.entries.contains_key(&*mark)
+    })
+}
+
+fn place_in_lane(job: &Job) -> u64 {
+    if job.policy == Policy::KeyStrictFifo { job.order().0 } else { job.place().0 }
 }
 
 /// Returns the classes that allow only one job per key.
@@ -70,6 +83,17 @@ impl Expected {
         }
     }
 
+    fn count_in_group(&mut self, job: &Job, stored: &Stored) {
+        let is_queued = job.state().is_queued() && job.order() < stored.queues[&job.queue].groups_counted_to;
+        let Some(group) = job.group().filter(|_| is_queued || job.lease().is_some()) else { return };
+        let entry = self.0.entry(key(job, format_args!("active/{group}")));
+        if let JobValue::Group(counts) = entry.or_insert(JobValue::Group(GroupCounts::default())) {
+            counts.queued += u64::from(is_queued);
+            counts.ready += u64::from(job.is_ready());
+            counts.active += u64::from(!is_queued);
+        }
+    }
+
     fn add(&mut self, job: &Job, stored: &Stored) -> Verdict {
         let state = job.state();
         let mut is_listed = false;
@@ -104,9 +128,8 @@ impl Expected {
             is_listed = true;
         } else if job.row.redriven_as().is_some() {
             self.count(key(job, "redriven/"));
-        } else if let Some(group) = job.row.group.as_ref().filter(|_| state == JobState::Active) {
-            self.count(key(job, format_args!("active/{}", group.id)));
         }
+        self.count_in_group(job, stored);
         demand!(job.delivery.listed == is_listed, "listed should be {is_listed}: {job:?}");
         let source_bytes = job.row.source.as_ref().map_or(0, |source| source.output_bytes);
         for (kind, bytes) in [("output/", job.row.output_bytes), ("source/", source_bytes)] {
@@ -119,17 +142,15 @@ impl Expected {
         Ok(())
     }
 
-    /// Adds a due job, and returns whether a fetch considers it. Jobs are added in order, so the first of a lane is its
+    /// Adds a due job, and returns whether a fetch considers it. Jobs are added by place, so the first of a lane is its
     /// head, unless a FIFO key is held.
     fn add_ready(&mut self, job: &Job, stored: &Stored) -> Result<bool, Breach> {
         let mut is_head = true;
         if let Some(lane) = lane(job) {
             let prefix = key(job, &lane);
             is_head = self.0.range(prefix.clone()..).next().is_none_or(|(key, _)| !key.starts_with(&prefix));
-            let group = job.row.group.as_ref().map_or("", |group| &group.id);
-            let mark = key(job, format_args!("parked/{group}\u{1}{}", &lane["lane/".len()..lane.len() - 1]));
-            is_head &= !stored.entries.contains_key(&*mark);
-            self.index(ordered(job, lane), job)?;
+            is_head &= !is_parked(job, stored);
+            self.index(format!("{prefix}{:012x}", place_in_lane(job)), job)?;
         }
         if job.policy == Policy::KeyStrictFifo {
             is_head = job.holds_key() || is_head && !stored.sharing_key(job).any(Job::holds_key);
@@ -145,13 +166,16 @@ pub(super) fn check(stored: &Stored) -> Verdict {
         demand!(held.insert((&job.queue, key)), "two jobs hold the deduplication key of {job:?}");
     }
     let mut expected = Expected::default();
-    stored.jobs.values().try_for_each(|job| expected.add(job, stored))?;
+    let mut jobs: Vec<_> = stored.jobs.values().collect();
+    jobs.sort_by_key(|job| place_in_lane(job));
+    jobs.into_iter().try_for_each(|job| expected.add(job, stored))?;
+    check_turns(stored)?;
     let ids: BTreeSet<_> = stored.jobs.values().map(|job| (job.delivery.queue, job.row.id)).collect();
     demand!(ids.len() == stored.jobs.len(), "two jobs of a queue share an ID: {:?}", stored.jobs);
     crate::invariants::check_histories(&stored.dump)?;
     let mirrors = check_flow_mirrors(stored)?;
     for (key, value) in &stored.entries {
-        if matches!(value, JobValue::History(_)) || key.starts_with(&mirrors) {
+        if matches!(value, JobValue::Batch(_) | JobValue::History(_)) || key.starts_with(&mirrors) {
             continue;
         }
         let queue = QueueNumber(u32::from_str_radix(&key[..8], 16).unwrap_or(u32::MAX));
@@ -160,11 +184,14 @@ pub(super) fn check(stored: &Stored) -> Verdict {
             let is_owed = stored.dump.records.contains(&Record::DeletedQueue(queue));
             demand!(is_owed, "{key:?} belongs to a deleted queue and will never be removed");
         } else if let JobValue::Edge(other, id) = value {
-            check_edge(stored, &ids, key, queue, (*other, *id))?;
+            if kind != "batch" {
+                check_edge(stored, &ids, key, queue, (*other, *id))?;
+            }
         } else if !matches!(value, JobValue::Sample(_))
             && kind != "unscheduled"
             && !rates::KINDS.contains(&kind)
         {
+            let value = if kind == "active" { &JobValue::Group(group_counts(value)) } else { value };
             let wanted = expected.0.remove(&**key);
             demand!(wanted.as_ref() == Some(value), "{key:?} is {value:?}, but should be {wanted:?}");
         }
@@ -172,6 +199,20 @@ pub(super) fn check(stored: &Stored) -> Verdict {
     demand!(expected.0.is_empty(), "entries are missing: {:?}", expected.0);
     let orphan = stored.schedules.values().find(|row| !stored.queues.contains_key(&*row.queue));
     demand!(orphan.is_none(), "a schedule has no queue: {orphan:?}");
+    Ok(())
+}
+
+/// Checks that only jobs in the ready index have a turn there: their own, or in a fair queue one that no other lane has.
+fn check_turns(stored: &Stored) -> Verdict {
+    let mut taken = BTreeSet::new();
+    for job in stored.jobs.values() {
+        let is_right = match job.delivery.turn {
+            turn if !(job.is_ready() && job.delivery.listed) => turn.is_none(),
+            turn if job.is_fair => turn.is_some() && taken.insert(turn),
+            turn => turn == job.row.turn,
+        };
+        demand!(is_right, "a job has the wrong turn: {job:?}");
+    }
     Ok(())
 }
 

@@ -29,6 +29,7 @@ impl World {
                 Command::Send(_) => {}
                 request => self.submit(request),
             }
+            self.submit_themed();
             self.driver.clock.pass(Duration::from_secs(2));
             self.run_until_idle()?;
         }

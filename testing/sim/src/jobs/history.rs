@@ -11,6 +11,7 @@ use millpond_rules::queue::DeliveryState;
 use millpond_rules::time::Timestamp;
 
 use super::commands::period_of;
+use super::entries::lane;
 use super::requests::Causes;
 use super::stored::{Job, Stored};
 use crate::auditor::{Breach, Verdict, demand};
@@ -61,6 +62,7 @@ impl Commit<'_> {
             note("schedule occurrences", self.check_schedule(schedule)?);
             self.check_outcomes(schedule)?;
         }
+        self.check_batches(coverage)?;
         self.check_succession(coverage)?;
         self.check_parent_failures(coverage)?;
         self.check_waiting_children(coverage)?;
@@ -74,7 +76,7 @@ impl Commit<'_> {
             (job.row.id, job.row.key.clone(), job.delivery.sent_at, job.row.trace_context.clone())
         };
         demand!(identity(old) == identity(new), "{old:?} became another job: {new:?}");
-        let is_updated = self.causes.has_update();
+        let is_updated = self.causes.updates(old);
         demand!(old.content == new.content || is_updated, "the payload of {old:?} changed to {new:?}");
         let has_cause = match (old.state(), new.state()) {
             (from, to) if from == to => true,
@@ -83,6 +85,7 @@ impl Commit<'_> {
             (_, JobState::Cancelled) => {
                 self.causes.settles(new, &[JobAction::Cancel])
                     || self.parent_cancels(old)
+                    || self.cancels_in_bulk(old)
                     || self.is_superseded(new)
             }
             (JobState::Cancelled, _) => self.causes.settlements(old).any(|(own, _)| own == JobAction::Resume),
@@ -110,18 +113,26 @@ impl Commit<'_> {
             other.is_ready()
                 && other.delivery.expires_at > self.after.now()
                 && self.before.jobs.get(&other.order()) == Some(other)
+                && !self.cancels_batch_of(other)
         };
-        let rank = |job: &Job| (-i64::from(job.delivery.priority), job.order());
+        // A deferred job is in no lane, and has no turn.
+        let takes_deferred = fetches().any(|fetch| fetch.ignore_start);
+        let place = if takes_deferred { job.order() } else { job.place() };
+        let rank = |job: &Job, place| (-i64::from(job.delivery.priority), place);
+        let earlier = || {
+            let of_queue = self.after.jobs.values().filter(|other| other.queue == job.queue);
+            of_queue.filter(|other| rank(other, other.place()) < rank(job, place)).filter(waited)
+        };
         let overtaken = match job.policy {
             Policy::KeyStrictFifo if job.row.retrying => None,
             Policy::KeyStrictFifo => {
                 self.after.sharing_key(job).filter(waited).find(|own| own.order() < job.order())
             }
             Policy::Singleton | Policy::Stately => None,
+            // `turns.rs` checks the order between lanes.
+            _ if job.is_fair => earlier().find(|other| !takes_deferred && lane(other) == lane(job)),
             _ if fetches().any(|fetch| fetch.max_priority < i32::MAX) => None,
-            _ => self.after.jobs.values().filter(waited).find(|other| {
-                other.queue == job.queue && other.row.group.is_none() && rank(other) < rank(job)
-            }),
+            _ => earlier().find(|other| other.row.group.is_none()),
         };
         demand!(overtaken.is_none(), "{job:?} overtook {overtaken:?}");
         Ok(())
@@ -257,6 +268,7 @@ impl Commit<'_> {
     fn check_totals(&self) -> Verdict {
         let may_delete = |command: &JobCommand| match command {
             JobCommand::Settle(_, settle) => matches!(settle.action, JobAction::Delete | JobAction::Retry),
+            JobCommand::SettleEach(jobs) => jobs.iter().any(|(.., action)| *action == JobAction::Retry),
             command => matches!(command, JobCommand::Redrive(..)),
         };
         if self.causes.wipes() || self.causes.commands().any(may_delete) || !self.causes.taken.is_empty() {

@@ -6,18 +6,22 @@ use std::sync::Arc;
 use millpond_rules::external::ExternalCommand;
 use millpond_rules::id::{CommitSequence, LeaseGeneration, QueueNumber, Sequence};
 use millpond_rules::job::{
-    ExternalJob, Fetch, FlowJob, JobAction, JobId, JobState, JobView, NewJob, OnParentFailure, RefusalReason,
-    SentJob,
+    BatchPlace, ExternalJob, Fetch, FlowJob, JobAction, JobId, JobState, JobView, NewJob, OnParentFailure,
+    RefusalReason, SentJob,
 };
 use millpond_rules::queue::{LeaseRef, MessageContent};
 use millpond_rules::time::Timestamp;
 use millpond_rules::{Command, JobCommand, JobOutcome, LeaseKey, Outcome};
 
+use super::batches::REPEATED;
+use super::cancellations::Doomed;
 use super::commands::{SENT, is_reused};
+use super::debounces::Payloads;
 use super::history::{COMPLETIONS, Commit};
 use super::rates::Starts;
 use super::requests::Call;
 use super::stored::{Job, Stored};
+use super::turns::Rounds;
 use crate::auditor::{Verdict, demand};
 use crate::driver::EventCounts;
 
@@ -46,7 +50,12 @@ pub(super) struct Ledger {
     delivered: BTreeSet<LeaseKey>,
     /// The job that each fence was issued for.
     fences: BTreeMap<(QueueNumber, JobId, LeaseGeneration), Sequence>,
+    /// The ID that each payload which a member adds first got.
+    derived_ids: BTreeMap<Vec<u8>, JobId>,
     starts: Starts,
+    rounds: Rounds,
+    debounced: Payloads,
+    pub(super) doomed: Doomed,
 }
 
 fn key_of(lease: &LeaseRef) -> LeaseKey {
@@ -94,6 +103,9 @@ impl Ledger {
                 |new: &Job| new.state() == old.state() && new.delivery.expires_at > old.delivery.expires_at;
             *coverage.entry("kept parents").or_default() +=
                 u64::from(old.state() == JobState::Completed && new.is_some_and(is_kept));
+            if let Some(new) = new.filter(|new| *new != old) {
+                commit.check_snooze(old, new, coverage)?;
+            }
             if let Some(new) = new.filter(|new| new.lease() != old.lease()) {
                 self.check_lease_end(old, new, commit, coverage)?;
             }
@@ -102,6 +114,9 @@ impl Ledger {
         let is_sent = |job: &Job| !before.jobs.contains_key(&job.order()) && !causes.has_redrive();
         changed().try_for_each(|job| self.note_job(job, is_sent(job)))?;
         self.starts.committed(commit, coverage)?;
+        self.rounds.committed(commit, coverage)?;
+        self.debounced.committed(commit, coverage)?;
+        self.doomed.committed(commit, coverage)?;
         self.check_occurrences(after)?;
         commit.check_edits(|job| self.is_held(job, commit), coverage)?;
         after.jobs.values().for_each(|job| self.note_heirs(job, after));
@@ -157,6 +172,10 @@ impl Ledger {
         if is_sent && job.row.root.is_none() && job.data().starts_with(SENT.as_bytes()) {
             let is_first = self.payloads.insert((job.delivery.queue, job.data().to_vec()));
             demand!(is_first, "one send created two jobs: {job:?}");
+        }
+        if is_sent && job.row.root.is_none() && job.data().starts_with(REPEATED.as_bytes()) {
+            let first = *self.derived_ids.entry(job.data().to_vec()).or_insert(job.row.id);
+            demand!(first == job.row.id, "a member added job {first} again: {job:?}");
         }
         if job.state() == JobState::Completed {
             self.completed.insert(job.row.id);
@@ -219,7 +238,9 @@ impl Ledger {
         *coverage.entry("expired leases").or_default() += u64::from(has_expired);
         let is_void = lease.generation < commit.before.dump.environment.leases_void_below;
         let endings = [JobAction::Cancel, JobAction::Fail, JobAction::FailTerminal, JobAction::Release];
-        let is_requested = commit.causes.settles(old, &endings) || commit.causes.settles(old, &COMPLETIONS);
+        let is_requested = commit.causes.settles(old, &endings)
+            || commit.causes.settles(old, &COMPLETIONS)
+            || commit.cancels_batch_of(old);
         demand!(has_expired || is_void || is_requested, "the lease of {old:?} ended early: {new:?}");
         Ok(())
     }
@@ -231,7 +252,10 @@ impl Ledger {
         let payloads: Vec<Box<[u8]>> = match command {
             ExternalCommand::Send(send) => vec![send.content.content.data.held().into()],
             ExternalCommand::Job(command, _) => match &**command {
-                ExternalJob::Send(_, jobs) => jobs.iter().filter_map(data).collect(),
+                // `debounces.rs` checks the payloads that can be replaced.
+                ExternalJob::Send(_, jobs) => {
+                    jobs.iter().filter(|job| job.debounce_delay.is_none()).filter_map(data).collect()
+                }
                 ExternalJob::Flow(jobs) => {
                     self.note_flow(jobs);
                     jobs.iter().filter_map(|flow| data(&flow.job)).collect()
@@ -280,6 +304,17 @@ impl Ledger {
                     reasons.filter(|reason| *reason == RefusalReason::DuplicateKey).count(),
                 );
                 sent.iter().try_for_each(|job| self.check_sent(call, job))?;
+                self.debounced.check_response(call, sent)?;
+            }
+            JobOutcome::Batch(_, sent) => {
+                // A refused member may have been stored by another attempt of the same request.
+                sent.iter()
+                    .filter(|job| job.refusal.is_none())
+                    .try_for_each(|job| self.check_sent(call, job))?;
+            }
+            JobOutcome::Committed(_) => {
+                note("cancelled backlogs", 1);
+                self.doomed.add_backlog(call);
             }
             JobOutcome::Affected(ids, _) => {
                 note("stale fences", call.stale.len());
@@ -324,6 +359,7 @@ impl Ledger {
             && (fetch.ignore_start || job.row.start_at <= job.delivery.leased_at)
             && job.row.group.as_ref().is_none_or(|group| !fetch.ignore_groups.contains(&group.id))
             && job.row.pending_parents == 0
+            && job.batch_counts.is_some() == matches!(job.row.batch_place(), Some(BatchPlace::Final(_)))
             && job.output.is_some() == (fetch.outputs && job.row.output_bytes > 0);
         demand!(is_wanted, "{fetch:?} returned {job:?}");
         Ok(())

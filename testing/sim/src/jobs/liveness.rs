@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use millpond_rules::id::QueueNumber;
+use millpond_rules::id::{QueueNumber, Sequence};
 use millpond_rules::job::{Fetch, JobAction, JobQueueChange, JobState, Span};
 use millpond_rules::queue::DeliveryState;
 use millpond_rules::record::Record;
@@ -61,6 +61,13 @@ impl World {
         demand!(late.is_none(), "at {now:?}, a schedule has not fired: {late:?}");
         let deleted = stored.dump.records.iter().find(|record| matches!(record, Record::DeletedQueue(_)));
         demand!(deleted.is_none(), "the entries of a deleted queue are left: {deleted:?}");
+        let busy = stored.queues.values().find(|row| {
+            row.cancel_before.is_some()
+                || !row.cancelled_batches.is_empty()
+                || row.groups_counted_to < Sequence::LAST
+        });
+        demand!(busy.is_none(), "background work is left in {busy:?}");
+        self.ledger.doomed.check_idle(stored)?;
         super::rates::check_idle(stored, now)
     }
 
@@ -98,18 +105,9 @@ impl World {
         self.run_every_job()?;
 
         if self.driver.streams.faults.chance(500) {
-            for _ in 0..3 {
-                self.driver.clock.pass(Duration::from_secs(30 * 24 * 3600));
-                self.rest()?;
-            }
-            let is_needed = |job: &Job| {
-                let mut children = self.stored.related(job, "child");
-                job.state() == JobState::Completed
-                    && children.any(|child| child.state() != JobState::Completed)
-            };
-            let mut jobs = self.stored.jobs.values();
-            let kept = jobs.find(|job| job.row.settings.delete_after != Span::ZERO && !is_needed(job));
-            demand!(kept.is_none(), "a job outlives its retention: {kept:?}");
+            self.outlast_retention(|job| job.row.batch_place().is_none())?;
+            // A final job's retention starts after its members have ended, and they are kept for it.
+            self.outlast_retention(|_| true)?;
         }
         self.call(QUEUES.into_iter().chain([PLAIN]).map(|queue| delete_queue(queue, true)))?;
         let dump = self.driver.dump()?;
@@ -117,6 +115,22 @@ impl World {
         let left = (row, dump.records.first(), dump.claims.first());
         demand!(left == (None, None, None), "deleting the queues left {left:?}");
         invariants::check(&self.driver.open.environment, &dump, &self.driver.settings)
+    }
+
+    fn outlast_retention(&mut self, is_checked: fn(&Job) -> bool) -> Verdict {
+        for _ in 0..3 {
+            self.driver.clock.pass(Duration::from_secs(30 * 24 * 3600));
+            self.rest()?;
+        }
+        let is_needed = |job: &Job| {
+            let mut children = self.stored.related(job, "child");
+            job.state() == JobState::Completed && children.any(|child| child.state() != JobState::Completed)
+        };
+        let mut jobs =
+            self.stored.jobs.values().filter(|job| is_checked(job) && !self.stored.keeps_member(job));
+        let kept = jobs.find(|job| job.row.settings.delete_after != Span::ZERO && !is_needed(job));
+        demand!(kept.is_none(), "a job outlives its retention: {kept:?}");
+        Ok(())
     }
 
     fn run_every_job(&mut self) -> Verdict {

@@ -45,7 +45,8 @@ impl Commit<'_> {
     /// Checks that each blocked job knows which of its parents can still complete, once deleted queues have been swept.
     pub(super) fn check_waiting_children(&self, coverage: &mut EventCounts) -> Verdict {
         let is_sweeping = self.after.dump.records.iter().any(|own| matches!(own, Record::DeletedQueue(_)));
-        let is_blocked = |job: &&Job| job.state().is_queued() && job.row.pending_parents > 0;
+        let is_blocked =
+            |job: &&Job| job.state().is_queued() && job.row.pending_parents > 0 && job.final_of().is_none();
         for child in self.after.jobs.values().filter(is_blocked).filter(|_| !is_sweeping) {
             let runs_anyway = child.on_parent_failure() == OnParentFailure::Run;
             let can_complete = |parent: &&Job| {

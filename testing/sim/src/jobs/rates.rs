@@ -82,7 +82,7 @@ impl Stored {
         })
     }
 
-    fn is_at_rate(&self, queue: &JobQueueRow, group: &str) -> bool {
+    pub(super) fn is_at_rate(&self, queue: &JobQueueRow, group: &str) -> bool {
         limit_of(queue, group).is_some_and(|limit| {
             self.counts(queue, "rate").any(|(own, count)| own == group && count >= limit.max.into())
         })

@@ -1,6 +1,7 @@
 //! Requests in flight, and the changes that they allow a commit to make.
 
 use std::collections::BTreeSet;
+use std::sync::LazyLock;
 
 use millpond_rules::external::{ExternalCommand, ExternalId};
 use millpond_rules::id::CommitSequence;
@@ -8,6 +9,8 @@ use millpond_rules::job::{EditAction, ExternalJob, Fetch, JobAction, JobId, JobT
 use millpond_rules::{Command, JobCommand};
 
 use super::stored::{Job, Stored};
+
+static UNFENCED: LazyLock<JobTarget> = LazyLock::new(JobTarget::default);
 
 /// A request without a response.
 #[derive(Debug)]
@@ -19,7 +22,7 @@ pub(super) struct Call {
     pub(super) intake: Vec<ExternalId>,
     /// The targets whose lease had already ended by then.
     pub(super) stale: BTreeSet<JobId>,
-    /// For a search or an overview, the jobs that have not changed since then.
+    /// For a search, an overview or a `cancel_all`, the jobs that have not changed since then.
     pub(super) unchanged: Vec<Job>,
     pub(super) abandoned: bool,
 }
@@ -37,8 +40,11 @@ impl Call {
             };
             stale.extend(settle.jobs.iter().filter(is_stale).map(|target| target.id));
         }
-        let is_search = matches!(request, Command::Job(JobCommand::Search(_)) | Command::Evidence(_));
-        let unchanged = stored.jobs.values().take_while(|_| is_search).cloned().collect();
+        let is_broad = matches!(
+            request,
+            Command::Job(JobCommand::Commit(_) | JobCommand::Search(_)) | Command::Evidence(_)
+        );
+        let unchanged = stored.jobs.values().take_while(|_| is_broad).cloned().collect();
         let intake = stored.dump.external.iter().map(|own| own.id).collect();
         Self { request, since: stored.dump.commit, intake, stale, unchanged, abandoned: false }
     }
@@ -78,17 +84,26 @@ impl<'a> Causes<'a> {
             .filter_map(|request| if let Command::Job(own) = request { Some(own) } else { None })
     }
 
+    pub(super) fn sql_commands(&self) -> impl Iterator<Item = &'a ExternalJob> {
+        self.taken
+            .iter()
+            .copied()
+            .filter_map(|own| if let ExternalCommand::Job(own, _) = own { Some(&**own) } else { None })
+    }
+
     /// Iterates over the actions that name a job, with their fences.
     pub(super) fn settlements(&self, job: &Job) -> impl Iterator<Item = (JobAction, &'a JobTarget)> {
+        let across_queues = self.commands().flat_map(|command| match command {
+            JobCommand::SettleEach(jobs) => &jobs[..],
+            _ => &[],
+        });
+        let across_queues = across_queues.filter(|(queue, id, _)| **queue == *job.queue && *id == job.row.id);
         let by_api = self.commands().filter_map(|command| match command {
             JobCommand::Settle(queue, settle) => Some((queue, settle)),
             _ => None,
         });
-        let by_sql = self.taken.iter().filter_map(|command| match command {
-            ExternalCommand::Job(command, _) => match &**command {
-                ExternalJob::Settle(queue, settle) => Some((queue, settle)),
-                _ => None,
-            },
+        let by_sql = self.sql_commands().filter_map(|command| match command {
+            ExternalJob::Settle(queue, settle) => Some((queue, settle)),
             _ => None,
         });
         by_api
@@ -96,6 +111,7 @@ impl<'a> Causes<'a> {
             .filter(|(queue, _)| ***queue == *job.queue)
             .flat_map(|(_, settle)| settle.jobs.iter().map(|target| (settle.action, target)))
             .filter(|(_, target)| target.id == job.row.id)
+            .chain(across_queues.map(|(.., action)| (*action, &*UNFENCED)))
     }
 
     /// Iterates over the actions of message-level SQL commands that name a job's message.
@@ -128,6 +144,17 @@ impl<'a> Causes<'a> {
         self.requests
             .iter()
             .any(|request| matches!(request, Command::DeleteQueue(_) | Command::Job(JobCommand::Purge(..))))
+    }
+
+    /// Returns whether a request may have deleted a job that this commit created or changed.
+    pub(super) fn has_deletion(&self) -> bool {
+        self.wipes()
+            || self
+                .commands()
+                .any(|own| matches!(own, JobCommand::Settle(_, own) if own.action == JobAction::Delete))
+            || self
+                .sql_commands()
+                .any(|own| matches!(own, ExternalJob::Edit(_, own) if own.action == EditAction::Delete))
     }
 
     pub(super) fn has_update(&self) -> bool {

@@ -2,7 +2,7 @@
 
 use std::ops::Range;
 
-use millpond_rules::job::{JobId, JobOrder, JobRow, JobState, Search, Searched, StateFilter};
+use millpond_rules::job::{BatchPlace, JobId, JobOrder, JobRow, JobState, Search, Searched, StateFilter};
 use millpond_rules::queue::{DeliveryRow, DeliveryState};
 use millpond_rules::time::Timestamp;
 
@@ -20,10 +20,14 @@ impl Workload {
         let waits = [StateFilter::Blocked, StateFilter::Deferred, StateFilter::Ready];
         let states = JobState::ALL.map(StateFilter::Is).into_iter().chain(waits);
         let order = self.one_of(&[JobOrder::Oldest, JobOrder::Newest, JobOrder::LastFinished]);
+        let flows: Vec<_> = stored.jobs.values().filter_map(|job| Some(job.row.flow.as_ref()?.id)).collect();
         Search {
             queue: self.maybe(300, |_| queue),
             ids: self.maybe(150, |_| ids).unwrap_or_default(),
             key: self.maybe(150, Self::key),
+            group: self.maybe(150, |own| own.group().id),
+            flow: self.maybe(150, |own| own.random.pick(&flows).copied()).flatten(),
+            batch: None,
             states: self
                 .maybe(600, |own| states.filter(|_| own.random.chance(300)).collect())
                 .unwrap_or_default(),
@@ -53,6 +57,9 @@ fn matches(search: &Search, queue: &str, row: &JobRow, delivery: &DeliveryRow) -
     search.queue.as_deref().is_none_or(|own| own == queue)
         && (search.ids.is_empty() || search.ids.contains(&row.id))
         && (search.key.is_none() || search.key == row.key)
+        && (search.group.is_none() || search.group.as_ref() == row.group.as_ref().map(|group| &group.id))
+        && (search.flow.is_none() || search.flow == row.flow.as_ref().map(|flow| flow.id))
+        && (search.batch.is_none() || search.batch.map(BatchPlace::Member) == row.batch_place())
         && (search.states.is_empty() || search.states.iter().any(has_state))
         && (state > JobState::Active || !search.is_of_finished())
         && is_within(&search.created, delivery.sent_at)
@@ -73,7 +80,9 @@ pub(super) fn check(search: &Search, page: &Searched, unchanged: &[Job]) -> Verd
     }
     for Job { queue, row, delivery, .. } in unchanged {
         // A message that was moved into the queue is older than its place in creation order.
-        let is_excused = search.created.is_some() && delivery.entered != delivery.sequence;
+        let is_excused = search.created.is_some() && delivery.entered != delivery.sequence
+            // A dead letter only keeps a place in its flow for a redrive.
+            || search.flow.is_some() && row.source.is_some();
         let is_owed =
             matches(search, queue, row, delivery) && is_covered(delivery) && delivery.expires_at > page.at;
         demand!(

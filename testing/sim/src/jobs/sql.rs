@@ -120,6 +120,9 @@ impl World {
                 open.has_edit |= edit.is_some();
                 edit.map_or(Ok(()), |edit| open.app.job(edit))
             }
+            19 | 20 if workload.has_tenants => {
+                open.app.job(ExternalJob::Send(queue, workload.debounced_jobs(now)))
+            }
             21 if self.stored.schedules.values().any(|row| row.queue == queue) => {
                 open.app.job(ExternalJob::Unschedule(queue, workload.one_of(&SCHEDULES).0.into()))
             }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use millpond_rules::LeaseKey;
 use millpond_rules::id::{QueueNumber, Sequence};
-use millpond_rules::job::{JobId, JobQueueRow, JobRow, JobState, JobValue, Policy, ScheduleRow};
+use millpond_rules::job::{JobBatchRow, JobId, JobQueueRow, JobRow, JobState, JobValue, Policy, ScheduleRow};
 use millpond_rules::queue::{CountersRow, DeliveryRow, DeliveryState, MessageContent};
 use millpond_rules::record::Record;
 use millpond_rules::time::Timestamp;
@@ -17,6 +17,7 @@ use crate::auditor::{Breach, Verdict, demand};
 pub(super) struct Job {
     pub(super) queue: Arc<str>,
     pub(super) policy: Policy,
+    pub(super) is_fair: bool,
     pub(super) row: Arc<JobRow>,
     pub(super) delivery: DeliveryRow,
     pub(super) content: Arc<MessageContent>,
@@ -37,6 +38,15 @@ impl Job {
 
     pub(super) fn order(&self) -> Sequence {
         self.delivery.entered
+    }
+
+    /// Returns its position among the ready jobs of its priority, or in a fair queue of its lane.
+    pub(super) fn place(&self) -> Sequence {
+        self.row.turn.unwrap_or(self.order())
+    }
+
+    pub(super) fn group(&self) -> Option<&str> {
+        self.row.group.as_ref().map(|group| &*group.id)
     }
 
     pub(super) fn is_ready(&self) -> bool {
@@ -76,6 +86,7 @@ pub(super) struct Stored {
     /// The jobs by their order, which is unique in the environment.
     pub(super) jobs: BTreeMap<Sequence, Job>,
     pub(super) entries: BTreeMap<Arc<str>, JobValue>,
+    pub(super) batches: BTreeMap<JobId, Arc<JobBatchRow>>,
     pub(super) schedules: BTreeMap<Box<str>, Arc<ScheduleRow>>,
 }
 
@@ -84,7 +95,12 @@ impl Stored {
         let mut stored = Self { dump, ..Self::default() };
         for record in &stored.dump.records {
             match record {
-                Record::Job(entry) => _ = stored.entries.insert(entry.key.0.clone(), entry.value.clone()),
+                Record::Job(entry) => {
+                    if let JobValue::Batch(batch) = &entry.value {
+                        stored.batches.insert(batch.id, Arc::clone(batch));
+                    }
+                    stored.entries.insert(entry.key.0.clone(), entry.value.clone());
+                }
                 Record::JobQueue(row) => {
                     let name = stored.name_of(row.queue);
                     let name =
@@ -119,8 +135,8 @@ impl Stored {
             };
             let content = contents.get(&delivery.sequence).filter(|_| row.delivery == delivery.sequence);
             let content = Arc::clone(content.ok_or_else(|| Breach(format!("{row:?} has lost its message")))?);
-            let (queue, policy, row) = (Arc::clone(name), queue.policy, Arc::clone(row));
-            let job = Job { queue, policy, row, delivery: delivery.clone(), content };
+            let (queue, policy, is_fair, row) = (Arc::clone(name), queue.policy, queue.fair, Arc::clone(row));
+            let job = Job { queue, policy, is_fair, row, delivery: delivery.clone(), content };
             demand!(
                 self.jobs.insert(delivery.entered, job).is_none(),
                 "two jobs have the order of {delivery:?}"

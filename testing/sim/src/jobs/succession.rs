@@ -25,7 +25,7 @@ impl Commit<'_> {
                 !is_requeued || new.delivery.expires_at > self.after.now(),
                 "{new:?} can never be fetched"
             );
-            let is_restarted = new.row.start_at > old.row.start_at && !self.causes.has_update();
+            let is_restarted = new.row.start_at > old.row.start_at && !self.causes.updates(old);
             demand!(
                 !is_restarted
                     || new.row.keep_until >= new.row.start_at.plus(new.row.settings.retention.duration()),

@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 
 use millpond_rules::command::WaiterId;
 use millpond_rules::job::{
-    JobAction, JobId, JobQueueChange, JobState, JobTarget, JobValue, JobView, NewReport, Policy, RateLimit,
-    Redrive, Relation, SettleJobs, StartTime, Supervise,
+    AddMembers, JobAction, JobId, JobQueueChange, JobState, JobTarget, JobValue, JobView, NewReport, Policy,
+    RateLimit, Redrive, Relation, SettleJobs, StartTime, Supervise,
 };
 use millpond_rules::queue::spec::{AtLimit, AttemptLimit, Counted, Gone, QueueSpec};
 use millpond_rules::queue::{CreateQueue, DeleteQueue, Lease, LeaseRef, Send};
@@ -14,7 +14,7 @@ use millpond_rules::topic::Reading;
 use millpond_rules::{Command, JobCommand};
 
 use super::blocked_flows::{overview, waiting_children};
-use super::commands::{EVENTS, FIRST_FRESH_ID, GROUPS, SCHEDULES};
+use super::commands::{EVENTS, FIRST_FRESH_ID, GROUPS, SCHEDULES, TIER};
 use super::stored::{Job, Stored};
 use crate::auditor::{Verdict, demand};
 use crate::random::Random;
@@ -39,6 +39,11 @@ pub(super) struct Workload {
     /// The limit that every fetch states, so that it must hold at all times.
     pub(super) group_limit: Option<u32>,
     pub(super) held: Vec<Held>,
+    /// Whether the run has fair queues and debounced sends.
+    pub(super) has_tenants: bool,
+    has_batches: bool,
+    /// The last jobs that a member added, and their batch.
+    pub(super) last_addition: Option<(JobId, Box<AddMembers>)>,
 }
 
 pub(super) fn settlement(action: JobAction, jobs: Vec<JobTarget>) -> SettleJobs {
@@ -62,7 +67,16 @@ pub(super) fn delete_queue(name: &str, force: bool) -> Command {
 impl Workload {
     pub(super) fn new(mut random: Random) -> Self {
         let group_limit = random.chance(700).then(|| random.count(1, 2));
-        Self { random, drawn: FIRST_FRESH_ID, group_limit, held: Vec::new() }
+        let (has_tenants, has_batches) = (random.chance(500), random.chance(500));
+        Self {
+            random,
+            drawn: FIRST_FRESH_ID,
+            group_limit,
+            held: Vec::new(),
+            has_tenants,
+            has_batches,
+            last_addition: None,
+        }
     }
 
     pub(super) fn set_up(&mut self) -> Vec<Command> {
@@ -70,14 +84,20 @@ impl Workload {
     }
 
     fn create(&mut self, name: &str) -> JobCommand {
-        JobCommand::CreateQueue(name.into(), self.one_of(&Policy::ALL), self.queue_change())
+        let is_fair = self.has_tenants && name == QUEUES[0];
+        let policy = if is_fair { Policy::Standard } else { self.one_of(&Policy::ALL) };
+        JobCommand::CreateQueue(name.into(), policy, self.queue_change(is_fair))
     }
 
-    fn queue_change(&mut self) -> Box<JobQueueChange> {
+    fn queue_change(&mut self, is_fair: bool) -> Box<JobQueueChange> {
         let mut change = Box::<JobQueueChange>::default();
         change.options = self.options(800);
         change.rate_limit = self.maybe(300, |own| own.rate_limit(5));
         change.group_rate_limit = self.maybe(500, |own| own.rate_limit(2));
+        if is_fair {
+            change.fair = Some(true);
+            change.tier_weights = self.maybe(800, |own| [(TIER.into(), own.random.count(2, 3))].into());
+        }
         change
     }
 
@@ -158,6 +178,15 @@ impl Workload {
             }
             _ => return self.plain(stored, queue),
         })
+    }
+
+    /// Draws a request for a feature that only some runs use, so that it does not crowd out the others in every run.
+    pub(super) fn themed_request(&mut self, stored: &Stored, now: Timestamp) -> Option<JobCommand> {
+        if self.random.chance(600) {
+            self.has_tenants.then(|| self.tenant_request(stored, now))
+        } else {
+            self.has_batches.then(|| self.batch_request(stored, now))
+        }
     }
 
     /// Holds a queue, pauses a schedule, reports on a job or waits for one.
@@ -294,7 +323,10 @@ impl Workload {
             2 | 3 => JobCommand::DeleteSchedule(queue, self.one_of(&SCHEDULES).0.into()),
             4 | 5 => JobCommand::Subscribe(queue, self.one_of(&EVENTS).into(), self.random.chance(800)),
             6 | 7 => JobCommand::Publish(self.one_of(&EVENTS).into(), Box::new(self.published(now))),
-            8 | 9 => JobCommand::UpdateQueue(queue, self.queue_change()),
+            8 | 9 => {
+                let is_fair = stored.queues.get(&*queue).is_some_and(|row| row.fair);
+                JobCommand::UpdateQueue(queue, self.queue_change(is_fair))
+            }
             _ => {
                 let mut supervise = Supervise::default();
                 (supervise.sample, supervise.queue) = (self.random.chance(700), self.maybe(500, |_| queue));
