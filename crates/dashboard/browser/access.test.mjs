@@ -5,7 +5,9 @@ import { once } from 'node:events'
 import { createServer, get } from 'node:http'
 import { test } from 'node:test'
 
-import { ACTIONS, ADMIN_KEY, click, counts, failingQueue, jobIn, listen, open, shows, signIn, startJob, startServer } from './harness.mjs'
+import {
+  ACTIONS, ADMIN_KEY, click, counts, failingQueue, jobIn, listen, open, sendBatch, shows, signIn, startJob, startServer
+} from './harness.mjs'
 
 const [keyed, keyless] = await Promise.all([startServer(ADMIN_KEY), startServer()])
 for (const server of [keyed, keyless]) await failingQueue(server, 'mail', ['Mailbox full'])
@@ -63,13 +65,14 @@ test('a read-only key is offered no action, and can perform none', async t => {
   assert.deepEqual(await counts(keyed, 'queues/mail'), [0, 1])
 })
 
-test('a read-only key sees jobs, flows, workers and settings, and cannot change them', async t => {
+test('a read-only key sees jobs, flows, batches, workers and settings, and cannot change them', async t => {
   const [{ api }, queue, ids] = [keyed, 'reports', {}]
   await api('jobQueues?queue_id=reports', {})
   for (const state of ['completed', 'failed', 'cancelled', 'deferred']) ids[state] = await jobIn(keyed, queue, state)
   const flow = await api('jobs:flow', { jobs: [{ queue, ref: 'active' }, { queue, ref: 'blocked', depends_on: ['active'] }] })
   await startJob(keyed, queue, 'web')
   Object.assign(ids, flow.ids, { ready: await jobIn(keyed, queue, 'ready') })
+  const batch = await sendBatch(keyed, queue, 1)
   for (const key of ['on', 'off']) await api('jobQueues/reports:schedule', { key, expression: '0 0 29 2 *' })
   await api('jobQueues/reports:pauseSchedule', { key: 'off' })
   await api('topics?topic_id=orders', {})
@@ -88,7 +91,7 @@ test('a read-only key sees jobs, flows, workers and settings, and cannot change 
     ...Object.entries(ids).flatMap(([state, id]) => [[`jobs?state=${state}`, id], [`queues/reports/jobs/${id}`, 'Timeline']]),
     ...['queues/reports', ...Object.values(resources)].map(path => [`${path}/settings`, 'Identity']),
     ...['jobs', 'queues/reports/jobs', 'workers'].map(path => [path, ids.active]),
-    ...[`flows/${flow.flow_id}`, 'search?q=reports', 'schedules'].map(path => [path, queue])
+    ...[`flows/${flow.flow_id}`, `batches/${batch.id}`, 'flows', 'batches', 'queues/reports/groups', 'search?q=reports', 'schedules'].map(path => [path, queue])
   ]) {
     assert.equal((await page.goto(`/ui/${path}`)).status(), 200, path)
     await shows(page, text)
@@ -103,6 +106,13 @@ test('a read-only key sees jobs, flows, workers and settings, and cannot change 
     'release-jobs': selected('active'),
     'cancel-jobs': selected('ready'),
     'delete-jobs': selected('ready'),
+    'retry-matching': { state: 'failed' },
+    'resume-matching': { state: 'cancelled' },
+    'cancel-matching': { state: 'pending' },
+    'retry-flow': { flow_id: flow.flow_id },
+    'cancel-flow': { flow_id: flow.flow_id },
+    'retry-batch': { batch_id: batch.id },
+    'cancel-batch': { batch_id: batch.id },
     'copy-job': { queue, id: ids.completed },
     'edit-job': { queue, id: ids.ready, priority: 9 },
     'edit-job-queue': { queue, rate_limit: '1/1m' },

@@ -7,6 +7,7 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 
 import { ACTIONS, ADMIN_KEY, click, counts, environment, failingQueue, jobIn, open, send, shows, signIn, startServer } from './harness.mjs'
+import { BULK } from './bulk-cases.mjs'
 
 const server = await startServer(ADMIN_KEY)
 const GROUP = 'topics/t/groups/g'
@@ -31,14 +32,15 @@ class Case {
 
   /**
    * Fills in the open form and submits it. `inputs` has `[entered, stored]` for every input, or `[entered]` if both are
-   * the same. `read` returns the stored values by the same names.
+   * the same. `read` returns the stored values by the same names. `excluded` names the inputs that conflict with
+   * these, which the case sets in a second submission.
    */
-  async submit(inputs = {}, read = () => ({})) {
+  async submit(inputs = {}, read = () => ({}), excluded = []) {
     const form = this.page.locator('main form')
-    const values = () => form.evaluate(form => {
-      const visible = [...form.elements].filter(({ name, type }) => name && type !== 'hidden')
+    const values = () => form.evaluate((form, excluded) => {
+      const visible = [...form.elements].filter(({ name, type }) => name && type !== 'hidden' && !excluded.includes(name))
       return Object.fromEntries(visible.map(({ name }) => [name, new FormData(form).getAll(name).join()]))
-    })
+    }, excluded)
     const initial = await values()
     assert.deepEqual(Object.keys(inputs).sort(), Object.keys(initial).sort(), 'the case must set every input')
     for (const [name, [value]] of Object.entries(inputs)) {
@@ -144,6 +146,7 @@ async function failLater(c, error) {
 const PAYLOAD = { data: ['{"to": "ada"}', { to: 'ada' }] }
 const DELIVERY = { max_deliveries: [7], visibility_timeout: ['2m', '120s'], concurrency_max: [3], dead_letter_queue: ['dead'] }
 const RETENTION = { retention: ['2h', '7200s'] }
+const WEIGHTS = { tier_weights: ['{"paid": 3}', { paid: 3 }] }
 const RETRIES = { retry_limit: [7], retry_delay: ['1m', '60s'], expire_in: ['5m', '300s'] }
 
 const MESSAGES = {
@@ -314,15 +317,18 @@ const QUEUES = {
   async 'create-job-queue'(c) {
     await c.jobQueue('dead')
     await c.press('', 'Create job queue')
-    const inputs = { id: ['q'], policy: [{ option: 'stately' }, 'stately'], ...RETRIES, dead_letter_queue: ['dead'] }
-    await c.submit(inputs, () => c.spec('jobQueues/q'))
+    const [shared, fair] = [{ ...RETRIES, dead_letter_queue: ['dead'] }, { fair: [true], ...WEIGHTS }]
+    await c.submit({ id: ['q'], policy: [{ option: 'stately' }, 'stately'], ...shared }, () => c.spec('jobQueues/q'), Object.keys(fair))
+    await c.press('', 'Create job queue')
+    await c.submit({ id: ['fair'], ...fair, ...shared }, () => c.spec('jobQueues/fair'), ['policy'])
   },
   async 'edit-job-queue'(c) {
-    await Promise.all([c.jobQueue('dead'), c.jobQueue('q')])
+    await Promise.all([c.jobQueue('dead'), c.jobQueue('q', { fair: true, tier_weights: { old: 2 } })])
     await c.press('queues/q/settings', 'Edit…')
     const inputs = {
       ...RETRIES,
       ...RETENTION,
+      ...WEIGHTS,
       rate_limit: ['100/1m', { max: 100, per: '60s' }],
       group_rate_limit: ['5 / 10s', { max: 5, per: '10s' }],
       concurrency_max: [3],
@@ -460,7 +466,7 @@ const KEYS = {
   }
 }
 
-const CASES = { ...MESSAGES, ...JOBS, ...QUEUES, ...TOPICS, ...SCHEDULES, ...KEYS }
+const CASES = { ...MESSAGES, ...JOBS, ...BULK, ...QUEUES, ...TOPICS, ...SCHEDULES, ...KEYS }
 
 test('every action has a case', () => {
   assert.deepEqual(Object.keys(CASES).sort(), ACTIONS.toSorted())

@@ -217,6 +217,20 @@ export async function jobIn(server, queue, state, { output, ...job } = {}) {
   return id
 }
 
+/** Fetches the next `count` jobs of a queue, and completes or fails them. */
+export async function finishJobs({ api }, queue, verb, count, output) {
+  const { jobs } = await api(`jobQueues/${queue}:fetch`, { max_jobs: count })
+  assert.equal(jobs.length, count)
+  await api(`jobQueues/${queue}:${verb}`, { jobs: jobs.map(({ id }) => ({ id })), output })
+}
+
+/** Creates a sealed batch whose members and final job are in one queue. Returns it with the IDs of its `members`. */
+export async function sendBatch({ api }, queue, count, options) {
+  const jobs = Array(count).fill({ queue, retry_limit: 0 })
+  const { batch, results } = await api('jobBatches', { final_job: { queue }, jobs, seal: true, ...options })
+  return { ...batch, members: results.map(result => result.id) }
+}
+
 /** Fetches a job as the new worker `HOST:7`. `report` sends progress and logs, and `watch` announces its slots. */
 export async function startJob({ api }, queue, host) {
   const worker = { id: randomUUID(), host, process_id: 7 }

@@ -9,7 +9,9 @@ import { test } from 'node:test'
 
 import axeCore from 'axe-core'
 
-import { ADMIN_KEY, click, eventually, failingQueue, jobIn, listen, open, send, shows, signIn, startJob, startServer } from './harness.mjs'
+import {
+  ADMIN_KEY, click, eventually, failingQueue, finishJobs, jobIn, listen, open, send, sendBatch, shows, signIn, startJob, startServer
+} from './harness.mjs'
 
 const MARKUP = `"'></pre></textarea><img class=injected src=x onerror=alert(1)><script>alert(2)</script>`
 const LARGE_INTEGER = '18446744073709551617'
@@ -68,6 +70,14 @@ async function fillStates() {
   return { jobs: { ...ids, blocked: flow.ids.child, ready: large.ids[MARKUP] }, flow, large }
 }
 
+async function fillBatches() {
+  await api('jobQueues?queue_id=rows', { fair: true, tier_weights: { [MARKUP]: 3 } })
+  const batch = await sendBatch(server, 'rows', 2, { name: MARKUP, on_parent_failure: 'block' })
+  for (const verb of ['complete', 'fail']) await finishJobs(server, 'rows', verb, 1, { message: MARKUP })
+  await api('jobs:flow', { jobs: [{ queue: 'rows', ref: 'first' }, { queue: 'rows', ref: MARKUP, depends_on: ['first'] }] })
+  return { batch, unsealed: await sendBatch(server, 'rows', 0, { seal: false }) }
+}
+
 async function fillTopics() {
   const port = await listen(createServer((_, response) => response.writeHead(500).end(MARKUP)))
   await api('topics?topic_id=orders', {})
@@ -91,6 +101,7 @@ async function fillApp() {
 const messages = await fillQueues()
 const [event] = await Promise.all([fillTopics(), fillApp()])
 const { jobs, flow, large } = await fillStates()
+const { batch, unsealed } = await fillBatches()
 const job = await fillJobs()
 await api('keys', { scopes: ['events:read'], display_name: MARKUP })
 await api('orgs/acme/projects/shop/envs?env_id=empty', {})
@@ -120,6 +131,10 @@ const PAGES = [
   ['job-in-large-flow', `/ui/queues/videos/jobs/${jobs.ready}`, 'Children in its flow'],
   ['flow', `/ui/flows/${flow.flow_id}`, MARKUP],
   ['flow-large', `/ui/flows/${large.flow_id}`, 'too many jobs or dependencies to draw'],
+  ['flows', '/ui/flows', MARKUP],
+  ['batches', '/ui/batches', MARKUP],
+  ['batch', `/ui/batches/${batch.id}`, 'The final job is blocked by 1 member'],
+  ['queue-groups', '/ui/queues/videos/groups', MARKUP],
   ['workers', '/ui/workers', MARKUP],
   ['search', `/ui/search?q=${markup}`, 'Jobs with this singleton key'],
   ['form-edit', '/ui/actions/edit-job-queue?queue=videos', 'Rate limit'],
@@ -154,6 +169,13 @@ const VARIANTS = [
   [`/ui/queues/frames/jobs/${large.ids[0]}`, MARKUP],
   [`/ui/actions/edit-job?queue=videos&id=${jobs.ready}`, 'Edit job'],
   [`/ui/jobs?queue=${markup}&search=${markup}`, 'Filter'],
+  [`/ui/jobs?group=${markup}`, jobs.deferred],
+  [`/ui/actions/cancel-matching?state=pending&group_id=${markup}&text=${markup}`, `Group\n${MARKUP}`],
+  [`/ui/actions/cancel-batch?batch_id=${batch.id}`, MARKUP],
+  [`/ui/batches/${unsealed.id}`, 'until the application seals it'],
+  [`/ui/batches/${job}`, 'job_not_found'],
+  ['/ui/queues/rows/settings', MARKUP],
+  ['/ui/queues/rows/groups', 'No groups'],
   ['/ui/queues/reports/settings', 'key_strict_fifo'],
   ['/ui/queues/reports/failures', 'class=injected'],
   ['/ui/topics/orders/messages', event],
@@ -164,7 +186,7 @@ const VARIANTS = [
   ['/ui/topics/orders/groups/mailer/settings', 'at_limit'],
   ['/ui/queues/missing', 'queue_not_found'],
   ['/?env=acme/shop/missing', 'environment_not_found'],
-  ...['jobs', 'workers', 'failures', 'topics', 'subscriptions', 'deployments', 'schedules', 'pools'].map(page => [`/ui/${page}?env=acme/shop/empty`, 'No '])
+  ...['jobs', 'flows', 'batches', 'workers', 'failures', 'topics', 'subscriptions', 'deployments', 'schedules', 'pools'].map(page => [`/ui/${page}?env=acme/shop/empty`, 'No '])
 ]
 
 async function checkText(page, text) {

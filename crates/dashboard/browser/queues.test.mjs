@@ -39,7 +39,7 @@ test('a feature is under "More features" until it is used', async t => {
     await eventually('the features are known', () => page.goto(env.at('/')).then(() => links.count()))
     return texts(links)
   }
-  assert.deepEqual(await unused(), ['Workers', 'Schedules', 'Topics', 'Subscriptions', 'Deployments', 'Work pools'])
+  assert.deepEqual(await unused(), ['Flows', 'Batches', 'Workers', 'Schedules', 'Topics', 'Subscriptions', 'Deployments', 'Work pools'])
   await navigate(page, 'Topics')
   assert.deepEqual(await texts(page.locator('header [aria-current]:visible')), ['Topics'])
   await env.api('topics?topic_id=orders', {})

@@ -2,6 +2,7 @@
 //!
 //! Hiding an action from a key without its scopes is a courtesy. The API enforces them.
 
+mod bulk;
 mod derive;
 mod edits;
 mod field;
@@ -16,13 +17,13 @@ use axum::response::{IntoResponse, Redirect, Response};
 use serde::Serialize;
 use serde_json::{Value, json};
 
-use crate::api::with_query;
+use crate::api::{parse, with_query};
 use crate::error::{Error, Result};
 use crate::format::counted;
 use crate::json::items;
 use crate::render::page;
 use crate::resource::id;
-use crate::visit::{Parameters, Visit};
+use crate::visit::{NOTICE_PARAMETERS, Parameters, Visit};
 pub(crate) use edits::EDITED_BYTES_MAX;
 use field::{Field, fill};
 use outcome::{Outcome, Returns};
@@ -91,12 +92,20 @@ enum Affects {
     /// One of the [resource's counts](crate::resource::Summary::counts). `$name` selects it by a field.
     Stored(&'static str),
     Failures,
+    /// The jobs that its body matches. `end` is the time field that excludes later ones.
+    Matches {
+        end: Option<&'static str>,
+    },
+    /// One of a batch's counts.
+    Members(&'static str),
     Selection,
     Triggers,
 }
 
 fn all() -> impl Iterator<Item = &'static Action> {
-    messages::ACTIONS.iter().chain(resources::ACTIONS).chain(edits::ACTIONS).chain(selection::ACTIONS)
+    [messages::ACTIONS, resources::ACTIONS, edits::ACTIONS, selection::ACTIONS, bulk::ACTIONS]
+        .into_iter()
+        .flatten()
 }
 
 fn find(name: &str) -> Result<&'static Action> {
@@ -132,7 +141,7 @@ pub(crate) async fn ask(visit: &Visit, name: &str) -> Result<Response> {
         ));
     }
     let mut values = visit.query.clone();
-    values.retain(|name| name != "env");
+    values.retain(|name| name != "env" && !NOTICE_PARAMETERS.contains(&name));
     let action = fit(visit, action, &values).await?;
     edits::prefill(visit, action, &mut values).await?;
     form(visit, action, values, None).await
@@ -154,6 +163,8 @@ async fn form(
             json!({ "count": summary.counts.get(state).ok_or_else(unknown)? })
         }
         Affects::Failures => count_failures(visit, &mut values).await?,
+        Affects::Matches { end } => bulk::count_matches(&visit.api, action, &mut values, end).await?,
+        Affects::Members(state) => bulk::count_members(&visit.api, &values, state).await?,
         Affects::Selection => json!({ "count": selection::selected(&values)?.len() }),
         Affects::Triggers => {
             let deployment = visit.api.get(&format!("deployments/{}", id("id", values.get("id"))?)).await?;
@@ -172,7 +183,7 @@ pub(crate) async fn perform(visit: &Visit, name: &str, mut values: Parameters) -
         Some(single) => selection::repeat(visit, find(single)?, &values).await,
         None => call(visit, action, &mut values).await,
     };
-    let Outcome { changed, skipped, key } = match result {
+    let Outcome { changed, skipped, rest, key } = match result {
         Ok(outcome) => outcome,
         Err(error)
             if error.status() != StatusCode::FORBIDDEN && action.fields.iter().any(Field::is_input) =>
@@ -185,9 +196,10 @@ pub(crate) async fn perform(visit: &Visit, name: &str, mut values: Parameters) -
     if let Some(key) = key {
         return page(visit, "key_created", key);
     }
-    let next = match (action.next, visit.viewer.local(values.get("back"))) {
-        (Some(next), _) => visit.url(&fill(next, action.fields, &values, Field::segment)?),
-        (None, back) => back.map_or_else(|| visit.url(""), str::to_owned),
+    let next = match (rest, action.next) {
+        (Some(token), _) => continuation(visit, action, values, token),
+        (None, Some(next)) => visit.url(&fill(next, action.fields, &values, Field::segment)?),
+        (None, None) => visit.viewer.local(values.get("back")).map_or_else(|| visit.url(""), str::to_owned),
     };
     // The API skips an item that it cannot change, and still succeeds.
     if matches!(action.affects, Affects::One) && changed == Some(0) {
@@ -204,6 +216,13 @@ pub(crate) async fn perform(visit: &Visit, name: &str, mut values: Parameters) -
     Ok(Redirect::to(&with_query(&next, &query)).into_response())
 }
 
+/// Returns the URL of the confirmation that continues an action from the page `token`.
+fn continuation(visit: &Visit, action: &Action, mut values: Parameters, token: String) -> String {
+    values.set("page_token", token);
+    let query: Vec<_> = values.names().map(|name| (name, values.get(name))).collect();
+    with_query(&visit.url(&format!("actions/{}", action.name)), &query)
+}
+
 async fn call(visit: &Visit, action: &Action, values: &mut Parameters) -> Result<Outcome> {
     derive::derive(visit, action, values).await?;
     let (method, path) = action.request.split_once(' ').expect("a test checks every request");
@@ -214,6 +233,10 @@ async fn call(visit: &Visit, action: &Action, values: &mut Parameters) -> Result
     } else {
         fill(action.body, action.fields, values, Field::json)?
     };
+    if matches!(action.returns, Returns::JobsChanged) {
+        return bulk::call_pages(&visit.api, action, &path, parse(body.as_bytes())?, bulk::STEP_TIME_MAX)
+            .await;
+    }
     let response = visit.api.call(method, &path, body).await.map_err(Error::explained)?;
     let outcome = action.returns.read(&response)?;
     if action.edits.is_some() && outcome.changed == Some(0) {
@@ -237,7 +260,8 @@ mod tests {
             let templates = [action.request, action.body].concat();
             assert_eq!(templates.contains("$resource"), !action.kinds.is_empty(), "{}", action.name);
             for field in action.fields {
-                values.set(field.name, if field.name == "resource" { "queues/a" } else { "1" });
+                let value = field.options.first().copied().unwrap_or("1");
+                values.set(field.name, if field.name == "resource" { "queues/a" } else { value });
                 let selects_job = (action.name, field.name) == ("run-schedule", "key")
                     || (action.name, field.name) == ("copy-job", "id");
                 let is_edited = action.edits.is_some() && field.is_input();
@@ -264,7 +288,7 @@ mod tests {
     fn only_the_actions_of_the_job_api_have_typed_responses() {
         for action in all() {
             let is_typed = !matches!(action.returns, Returns::Untyped);
-            assert_eq!(is_typed, action.request.contains("jobQueues"), "{}", action.name);
+            assert_eq!(is_typed, action.request.contains(" job"), "{}", action.name);
         }
     }
 

@@ -13,7 +13,9 @@ mod search;
 
 use axum::response::{IntoResponse, Redirect, Response};
 use futures_util::future::try_join_all;
-use millpond_api::response::{JobSchedule, JobScheduleList, WorkerList};
+use millpond_api::response::{
+    JobBatch, JobBatchList, JobFlowList, JobGroupList, JobSchedule, JobScheduleList, WorkerList,
+};
 use serde_json::{Value, json};
 
 use crate::api::with_query;
@@ -36,7 +38,10 @@ pub(crate) async fn route(visit: &Visit, segments: &[&str]) -> Result<Response> 
     let (template, data) = match *segments {
         [] => ("overview", overview(visit).await?),
         ["failures"] => ("failures_all", failures::of_environment(visit).await?),
-        ["jobs"] => ("jobs", jobs::load(visit, visit.query.get("queue").trim()).await?),
+        ["jobs"] => ("jobs", jobs::load(visit, visit.query.get("queue").trim(), None).await?),
+        ["batches"] => ("batches", json!(api.get_as::<JobBatchList>(&paged(visit, "jobBatches")).await?)),
+        ["batches", id] => ("batch", batch(visit, id).await?),
+        ["flows"] => ("flows", json!(api.get_as::<JobFlowList>(&paged(visit, "jobFlows")).await?)),
         ["flows", flow] => ("flow", flow::load(visit, flow).await?),
         ["search"] => return search::serve(visit).await,
         ["workers"] => ("workers", workers(visit).await?),
@@ -85,7 +90,11 @@ async fn of_resource(visit: &Visit, segments: &[&str]) -> Result<Response> {
         }
         (_, []) => ("activity", activity::load(visit, &summary).await?),
         (Resource::Queue(queue), ["jobs" | "messages"]) if summary.jobs.is_some() => {
-            ("queue_jobs", jobs::load(visit, queue).await?)
+            ("queue_jobs", jobs::load(visit, queue, None).await?)
+        }
+        (Resource::Queue(queue), ["groups"]) => {
+            let path = paged(visit, &format!("jobQueues/{queue}/groups"));
+            ("queue_groups", json!(visit.api.get_as::<JobGroupList>(&path).await?))
         }
         (_, ["messages"]) => ("messages", messages::load(visit, &summary).await?),
         (_, ["messages", message]) => {
@@ -119,6 +128,13 @@ async fn overview(visit: &Visit) -> Result<Value> {
     let filters = [("search", search), ("kind", kind), ("urgent", urgent), ("offset", offset)];
     let mut data = visit.api.get(&with_query(&path, &filters)).await?;
     data["page_size"] = PAGE_SIZE.into();
+    Ok(data)
+}
+
+async fn batch(visit: &Visit, batch: &str) -> Result<Value> {
+    let batch: JobBatch = visit.api.get_as(&format!("jobBatches/{}", id("batch", batch)?)).await?;
+    let mut data = jobs::load(visit, visit.query.get("queue").trim(), Some(batch.id)).await?;
+    data["batch"] = json!(batch);
     Ok(data)
 }
 

@@ -31,10 +31,10 @@ static TEMPLATES: LazyLock<Environment<'static>> = LazyLock::new(|| {
     templates.add_filter("sparkline", chart::sparkline);
     format::add_filters(&mut templates);
     for (name, source) in templates![
-        "action" "activity" "deployments" "environments" "error" "failure_groups" "failures" "failures_all"
-        "flow" "job" "job_list" "job_ui" "jobs" "key_created" "keys" "layout" "message" "messages" "overview"
-        "pools" "queue_jobs" "resource" "schedules" "search" "servers" "settings" "sign_in" "subscriptions"
-        "topic" "topics" "trigger" "ui" "workers"
+        "action" "activity" "batch" "batches" "deployments" "environments" "error" "failure_groups" "failures"
+        "failures_all" "flow" "flows" "job" "job_list" "job_ui" "jobs" "key_created" "keys" "layout" "message"
+        "messages" "overview" "pools" "progress_ui" "queue_groups" "queue_jobs" "resource" "schedules"
+        "search" "servers" "settings" "sign_in" "subscriptions" "topic" "topics" "trigger" "ui" "workers"
     ] {
         templates.add_template(name, source).expect("a test parses every template");
     }
@@ -91,7 +91,10 @@ mod tests {
         const ADDED: [&str; 4] = ["payload", "percent", "preview", "status"];
         let schemas = millpond_api::schema::components();
         for (name, variable, schema) in [
+            ("batch", "batch.", "JobBatch"),
+            ("batches", "batch.", "JobBatch"),
             ("flow", "job.", "FlowMember"),
+            ("flows", "flow.", "JobFlowSummary"),
             ("job", "attempt.", "Attempt"),
             ("job", "item.", "Job"),
             ("job", "item.source.", "JobSource"),
@@ -99,6 +102,9 @@ mod tests {
             ("job", "line.", "LogLine"),
             ("job_list", "found.", "JobList"),
             ("job_ui", "job.", "Job"),
+            ("progress_ui", "counts.", "MemberCounts"),
+            ("progress_ui", "job.", "FinalJob"),
+            ("queue_groups", "group.", "JobGroupStatus"),
             ("schedules", "run.", "Occurrence"),
             ("schedules", "schedule.", "JobSchedule"),
             ("ui", "jobs.spec.", "JobQueueSpec"),

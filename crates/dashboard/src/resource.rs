@@ -163,7 +163,11 @@ fn counts(status: &Value, jobs: Option<&JobQueue>) -> BTreeMap<&'static str, u64
 
 /// Returns the API's job states for one that the dashboard lists.
 pub(crate) fn job_states(state: &str) -> Value {
-    if state == "queued" { json!([JobState::Created, JobState::Retry]) } else { json!([state]) }
+    match state {
+        "queued" => json!([JobState::Created, JobState::Retry]),
+        "pending" => json!([JobState::Created, JobState::Retry, JobState::Active]),
+        _ => json!([state]),
+    }
 }
 
 #[cfg(test)]

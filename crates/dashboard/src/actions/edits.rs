@@ -5,7 +5,7 @@
 use millpond_api::response::{Job, JobQueue};
 use serde_json::{Value, json};
 
-use super::field::{Field, Kind, PAYLOAD, QUEUE, RESOURCE, fill};
+use super::field::{Field, Kind, PAYLOAD, QUEUE, RESOURCE, TIER_WEIGHTS, fill};
 use super::outcome::Returns;
 use super::{ACTION, Action};
 use crate::error::Result;
@@ -47,7 +47,7 @@ const SETTINGS: Action = Action {
 pub(super) const ACTIONS: &[Action] = &[
     Action {
         name: "edit-job-queue",
-        explanation: "The first three limits apply at once. The other settings apply to new jobs.",
+        explanation: "The first three limits and the weights apply at once. The other settings apply to new jobs.",
         edits: Some("jobQueues/$queue"),
         request: "PATCH jobQueues/$queue",
         body: "$changes",
@@ -59,6 +59,7 @@ pub(super) const ACTIONS: &[Action] = &[
                 .of(Kind::Rate),
             Field::input("group_rate_limit", "Group rate limit", "The same, for each group.").of(Kind::Rate),
             CONCURRENCY,
+            TIER_WEIGHTS,
             RETRY_LIMIT,
             duration("retry_delay", "Retry delay", "Such as 30s or 5m."),
             Field::input("retry_backoff", "Exponential backoff", "Doubles the delay with each retry.")

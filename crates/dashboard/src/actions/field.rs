@@ -16,6 +16,10 @@ pub(super) enum Kind {
     Text,
     Number,
     Json,
+    /// JSON on one line.
+    ShortJson,
+    /// An RFC 3339 time.
+    Time,
     Duration,
     /// `COUNT/DURATION`.
     Rate,
@@ -32,6 +36,7 @@ pub(super) enum Kind {
     /// A key's parent, in full or as `ORG[/PROJECT[/ENV]]`.
     Parent,
     Resource,
+    /// One of `options`, if there are any.
     JobState,
 }
 
@@ -42,7 +47,7 @@ pub(super) struct Field {
     /// Empty for a field that the user neither sees nor edits.
     label: &'static str,
     hint: &'static str,
-    options: &'static [&'static str],
+    pub(super) options: &'static [&'static str],
     /// Whether the user enters it. Otherwise it comes from the link or button that starts the action.
     is_input: bool,
     is_required: bool,
@@ -54,6 +59,12 @@ pub(super) const RESOURCE: Field = Field::given("resource", "Resource").of(Kind:
 pub(super) const QUEUE: Field = Field::given("queue", "Job queue");
 pub(super) const PAYLOAD: Field =
     Field::input("data", "Payload", "Any JSON value.").of(Kind::Json).required();
+pub(super) const TIER_WEIGHTS: Field = Field::input(
+    "tier_weights",
+    "Tier weights",
+    r#"In a fair queue, the jobs that a group starts per turn, by tier, such as {"paid": 3}. Default: 1."#,
+)
+.of(Kind::ShortJson);
 
 impl Field {
     pub(super) const fn given(name: &'static str, label: &'static str) -> Self {
@@ -122,7 +133,7 @@ impl Field {
             }
             Kind::Flag => self.is_checked(value)?.into(),
             _ if value.is_empty() => Value::Null,
-            Kind::Json => {
+            Kind::Json | Kind::ShortJson => {
                 let raw = serde_json::from_str::<&RawValue>(value);
                 let raw =
                     raw.map_err(|error| Error::invalid(format!("{name} is not valid JSON: {error}")))?;
@@ -146,8 +157,16 @@ impl Field {
                 rate.map(|(max, per)| serde_json::json!({ "max": max, "per": per })).ok_or_else(invalid)?
             }
             Kind::Parent => full_parent(value).into(),
-            Kind::JobState => job_states(value),
-            Kind::Text | Kind::Duration | Kind::Name | Kind::Select | Kind::Resource => value.into(),
+            Kind::JobState if self.options.is_empty() || self.options.contains(&value) => job_states(value),
+            Kind::JobState => {
+                return Err(Error::invalid(format!(
+                    "{name} is {value:?}, expected {}",
+                    self.options.join(" or ")
+                )));
+            }
+            Kind::Text | Kind::Time | Kind::Duration | Kind::Name | Kind::Select | Kind::Resource => {
+                value.into()
+            }
         };
         Ok(encoded.to_string())
     }

@@ -2,7 +2,9 @@
 //!
 //! The job API reports a refused job in a successful response, which becomes an error here.
 
-use millpond_api::response::{JobsAffected, JobsPurged, JobsRedriven, JobsSent, JobsUpdated, SentJob};
+use millpond_api::response::{
+    JobsAffected, JobsChanged, JobsPurged, JobsRedriven, JobsSent, JobsUpdated, SentJob,
+};
 use serde_json::Value;
 
 use crate::api::parse;
@@ -17,10 +19,12 @@ const RESULT_COUNTS: [&str; 4] = ["affected_count", "purged_count", "redriven_co
 pub(super) enum Returns {
     /// A response that has no type in [`millpond_api::response`].
     Untyped,
-    /// A job queue, a schedule or an empty object, of which the dashboard uses nothing.
+    /// A job queue, a batch, a schedule or an empty object, of which the dashboard uses nothing.
     Unused,
     JobsSent,
     JobsAffected,
+    /// One of several pages.
+    JobsChanged,
     JobsUpdated,
     JobsPurged,
     JobsRedriven,
@@ -32,6 +36,8 @@ pub(super) struct Outcome {
     /// The number of messages or jobs that it changed, if the API reports that.
     pub(super) changed: Option<u64>,
     pub(super) skipped: u64,
+    /// The token of the next page, if it stopped before the last.
+    pub(super) rest: Option<String>,
     /// The access key that it created, with its secret.
     pub(super) key: Option<Value>,
 }
@@ -41,13 +47,18 @@ impl Returns {
         let counted = |changed: usize, skipped: usize| Outcome {
             changed: Some(changed as u64),
             skipped: skipped as u64,
-            key: None,
+            ..Outcome::default()
         };
         Ok(match self {
             Self::Untyped => untyped(parse(body)?),
             Self::Unused => Outcome::default(),
             Self::JobsSent => sent(&parse::<JobsSent>(body)?)?,
             Self::JobsAffected => counted(parse::<JobsAffected>(body)?.ids.len(), 0),
+            Self::JobsChanged => {
+                let page: JobsChanged = parse(body)?;
+                let rest = Some(page.next_page_token).filter(|token| !token.is_empty());
+                Outcome { rest, ..counted(page.affected_count, page.skipped_count) }
+            }
             Self::JobsUpdated => counted(parse::<JobsUpdated>(body)?.updated_count, 0),
             Self::JobsPurged => counted(parse::<JobsPurged>(body)?.deleted_count, 0),
             Self::JobsRedriven => {
@@ -62,7 +73,7 @@ fn untyped(result: Value) -> Outcome {
     let changed = RESULT_COUNTS.iter().find_map(|field| result.get(field)).map(count);
     let skipped = count(&result["skipped_count"]);
     let has_secret = result["secret"].is_string();
-    Outcome { changed, skipped, key: has_secret.then_some(result) }
+    Outcome { changed, skipped, rest: None, key: has_secret.then_some(result) }
 }
 
 /// Reads the result of sending one job.

@@ -2,7 +2,7 @@
 
 use millpond_api::words::Policy;
 
-use super::field::{Field, Kind, PAYLOAD, QUEUE, RESOURCE};
+use super::field::{Field, Kind, PAYLOAD, QUEUE, RESOURCE, TIER_WEIGHTS};
 use super::outcome::Returns;
 use super::{ACTION, Action, Affects};
 
@@ -75,13 +75,20 @@ pub(super) const ACTIONS: &[Action] = &[
         explanation: "A job queue adds stored results, singleton keys, flows and schedules.",
         request: "POST jobQueues?queue_id=$id",
         body: r#"{"policy":$policy,"retry_limit":$retry_limit,"retry_delay":$retry_delay,
-            "expire_in":$expire_in,"dead_letter":$dead_letter_queue}"#,
+            "fair":$fair,"tier_weights":$tier_weights,"expire_in":$expire_in,"dead_letter":$dead_letter_queue}"#,
         returns: Returns::Unused,
         fields: &[
             Field::input("id", "Name", "1 to 255 letters, digits, _, ., ~ and -.").of(Kind::Name).required(),
             Field::input("policy", "Policy", "Limits the jobs that share a singleton key.")
                 .among(Kind::Select, Policy::WORDS)
                 .required(),
+            Field::input(
+                "fair",
+                "Fair",
+                "Serves its groups in turn. It needs the standard policy, and cannot change.",
+            )
+            .of(Kind::Flag),
+            TIER_WEIGHTS,
             Field::input("retry_limit", "Retry limit", "Retries after the first attempt. Default: 2.")
                 .of(Kind::Number),
             Field::input("retry_delay", "Retry delay", "Default: 0s."),

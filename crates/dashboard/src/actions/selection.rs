@@ -104,7 +104,7 @@ pub(super) async fn repeat(visit: &Visit, action: &Action, values: &Parameters) 
             }
         }
     }
-    Ok(Outcome { changed: Some(affected), skipped, key: None })
+    Ok(Outcome { changed: Some(affected), skipped, ..Outcome::default() })
 }
 
 /// Skips a job that has left the state in which it was listed, such as a ready job that has started.

@@ -1,7 +1,8 @@
-//! Lists the jobs of one queue or all, newest first.
+//! Lists the jobs of one queue, one batch or all, newest first.
 
 use millpond_api::{duration, time};
 use serde_json::{Value, json};
+use uuid::Uuid;
 
 use super::PAGE_SIZE;
 use crate::error::{Error, Result};
@@ -12,7 +13,7 @@ use crate::visit::Visit;
 use crate::zone::Zone;
 
 /// An empty `queue` selects all.
-pub(super) async fn load(visit: &Visit, queue: &str) -> Result<Value> {
+pub(super) async fn load(visit: &Visit, queue: &str, batch: Option<Uuid>) -> Result<Value> {
     let given = |name| Some(visit.query.get(name).trim()).filter(|value| !value.is_empty());
     let is_finished = matches!(given("state"), Some("completed" | "failed" | "cancelled"));
     let (order, after, before) = if is_finished {
@@ -38,18 +39,20 @@ pub(super) async fn load(visit: &Visit, queue: &str) -> Result<Value> {
         data["error"] = json!(Error::invalid("Until is before the start of the selected period."));
         return Ok(data);
     }
-    let body = json!({
+    // The actions on all matching jobs take this too, so they select what the list shows.
+    data["matching"] = json!({
         "queue": (!queue.is_empty()).then_some(queue),
-        "states": given("state").map(job_states),
+        "batch_id": batch,
+        "group_id": Some(visit.query.get("group")).filter(|group| !group.is_empty()),
         "singleton_key": given("key").map(|_| visit.query.get("key")),
         "text": given("search"),
         after: from.map(time::render),
         before: until.map(time::render),
-        "order": order,
-        "include_counts": true,
-        "page_size": PAGE_SIZE,
-        "page_token": given("page_token"),
     });
+    let mut body = data["matching"].clone();
+    body["states"] = given("state").map(job_states).into();
+    (body["order"], body["include_counts"]) = (order.into(), batch.is_none().into());
+    (body["page_size"], body["page_token"]) = (PAGE_SIZE.into(), given("page_token").into());
     match visit.api.find_jobs(body).await {
         // A mistyped filter is shown in its form, where it can be corrected.
         Err(error) if matches!(&*error.code, "queue_not_found" | "unsuited_resource" | "invalid_field") => {

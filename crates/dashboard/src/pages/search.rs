@@ -1,7 +1,7 @@
 //! The search box. An ID leads straight to its page. Other text is looked for in names, keys and payloads.
 
 use axum::response::{IntoResponse, Redirect, Response};
-use millpond_api::response::{JobFlowStatus, JobList};
+use millpond_api::response::{JobBatch, JobFlowStatus, JobList};
 use millpond_api::shape::parse_uuid;
 use serde_json::{Value, json};
 
@@ -39,6 +39,7 @@ pub(super) async fn serve(visit: &Visit) -> Result<Response> {
         match found.jobs.as_slice() {
             [job] => return open(&format!("queues/{}/jobs/{}", job.queue, job.id)),
             [] if is_flow(visit, wanted).await? => return open(&format!("flows/{wanted}")),
+            [] if is_batch(visit, wanted).await? => return open(&format!("batches/{wanted}")),
             _ => data["is_id"] = true.into(),
         }
         data["by_id"] = describe_list(found)?;
@@ -59,6 +60,11 @@ async fn jobs(visit: &Visit, mut filter: Value) -> Result<JobList> {
 async fn is_flow(visit: &Visit, id: &str) -> Result<bool> {
     let flow = visit.api.get_as::<JobFlowStatus>(&format!("jobFlows/{id}")).await;
     Ok(optional(flow)?.is_some())
+}
+
+async fn is_batch(visit: &Visit, id: &str) -> Result<bool> {
+    let batch = visit.api.get_as::<JobBatch>(&format!("jobBatches/{id}")).await;
+    Ok(optional(batch)?.is_some())
 }
 
 async fn messages(visit: &Visit, search: &str) -> Result<Value> {
