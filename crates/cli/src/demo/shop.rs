@@ -12,6 +12,7 @@ use super::stream::{Producer, Worker};
 
 const RETENTION: &str = "6h";
 const CUSTOMERS: [&str; 7] = ["ada", "grace", "edsger", "barbara", "donald", "margaret", "alan"];
+const SELLERS: [&str; 5] = ["northwind", "fabrikam", "tailspin", "contoso", "wingtip"];
 
 /// `POST` requests as paths below `/v1/` and bodies.
 type Requests = Vec<(&'static str, Value)>;
@@ -85,6 +86,10 @@ pub(super) fn jobs() -> Requests {
         ("jobQueues/reports:schedule", schedule("inventory", "30 2 * * *")),
         ("jobQueues?queue_id=videos", queue(json!({}))),
         ("jobQueues?queue_id=imports", queue(json!({ "retry_limit": 1 }))),
+        (
+            "jobQueues?queue_id=listings",
+            queue(json!({ "fair": true, "tier_weights": { "paid": 3 }, "retry_limit": 0 })),
+        ),
         ("jobQueues?queue_id=ledger", queue(json!({ "policy": "key_strict_fifo" }))),
         ("jobQueues?queue_id=workpool~failures", queue(json!({}))),
         ("jobQueues?queue_id=ai-summaries~done", queue(json!({}))),
@@ -173,6 +178,8 @@ fn job_producers() -> Vec<Producer> {
             json!({ "data": { "kind": "action", "function": "reviews:summarize", "args": arguments } })
         }),
         Producer::new("jobs:flow", Envelope::None, 0.25, import_flow),
+        Producer::new("jobBatches", Envelope::None, 0.2, catalog_batch),
+        Producer::new("jobQueues/listings:send", List("jobs"), 3.0, |n| listing(n, n % 40)),
     ]
 }
 
@@ -192,6 +199,8 @@ pub(super) fn workers() -> Vec<Worker> {
         Worker::new(App("page-views"), 20.0, 0, errors::PAGE_VIEWS),
         Worker::new(Jobs("reports"), 40.0, 2, errors::REPORTS),
         Worker::new(Jobs("imports"), 40.0, 2, errors::IMPORTS),
+        // Barely faster than the batches arrive, so several sellers have a backlog.
+        Worker::new(Jobs("listings"), 28.0, 2, errors::LISTINGS),
         Worker::new(Jobs("ledger"), 40.0, 0, errors::LEDGER),
         Worker::new(Jobs("ai-summaries"), 40.0, 2, errors::SUMMARIES),
         Worker::new(Jobs("workpool~failures"), 40.0, 0, &[]),
@@ -208,6 +217,28 @@ fn import_flow(number: u64) -> Value {
         job("publish", &["prices", "images"]),
     ];
     json!({ "jobs": jobs })
+}
+
+/// Returns a batch that updates one seller's listings, and then sends a report.
+fn catalog_batch(number: u64) -> Value {
+    let seller = pick(&SELLERS, number);
+    let member = |product| {
+        let mut job = listing(number, product);
+        job["queue"] = "listings".into();
+        job
+    };
+    json!({
+        "name": format!("Catalog of {seller}"),
+        "jobs": (0..40 + number * 67 % 160).map(member).collect::<Value>(),
+        "final_job": { "queue": "reports", "data": { "report": "catalog", "seller": seller } },
+        "seal": true,
+    })
+}
+
+fn listing(seller: u64, product: u64) -> Value {
+    let seller = pick(&SELLERS, seller);
+    let tier = if seller == "fabrikam" { "paid" } else { "free" };
+    json!({ "group": { "id": seller, "tier": tier }, "data": { "sku": format!("{seller}-{product:04}") } })
 }
 
 fn address(number: u64) -> String {

@@ -41,7 +41,10 @@ fn assert_every_feature_has_work(server: &Server) {
     assert_ne!(get(server, "jobQueues/imports")["status"]["blocked_count"], 0);
     assert_eq!(server.json("job-queue-blocked-keys", &["ledger"]).len(), 1);
     assert_eq!(server.json("schedule-list", &[]).len(), 2);
-    assert_eq!(length(&get(server, "workers")["workers"]), 6);
+    assert_eq!(length(&get(server, "workers")["workers"]), 7);
+    assert_eq!(get(server, "jobQueues/listings")["spec"]["fair"], true);
+    let batches = get(server, "jobBatches")["batches"].take();
+    assert_eq!(batches[length(&batches) - 1]["state"], "finished", "{batches}");
     let video = server.json("job-list", &["videos", "--order", "last_finished"]).remove(0);
     assert_eq!(video["progress"]["done"], video["data"]["frames"]);
     assert!(length(&get(server, "app/batches")["batches"]) >= 10);

@@ -90,6 +90,14 @@ pub(super) const IMPORTS: &[Fault] = &[Fault {
                 at parsePrices (src/imports/prices.ts:36:13)",
 }];
 
+pub(super) const LISTINGS: &[Fault] = &[Fault {
+    first: 110,
+    every: 43,
+    attempts: 1,
+    error: "ValidationError: listing {n} has no price\n    \
+                at updateListing (src/listings/update.ts:22:11)",
+}];
+
 /// A failed job blocks its FIFO key.
 pub(super) const LEDGER: &[Fault] = &[Fault {
     first: 40,
