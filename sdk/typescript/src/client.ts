@@ -5,6 +5,8 @@ import { now, until } from './clock.js'
 import { connect, warnIfOverridden, type Connection, type ConnectOptions } from './connection.js'
 import { hasCode, invalidField, MillpondError, refuseUnknown } from './errors.js'
 import type { AttemptEvents, Listener } from './events.js'
+import { createBatch, JobBatch } from './job-batches/handle.js'
+import type { BatchJobs, JobBatchOptions, JobBatchStatus } from './job-batches/types.js'
 import { JobQueue } from './job-queue.js'
 import { LazyConnection, targetOf, type Target } from './lazy-connection.js'
 import { MessageBatcher } from './message-batching.js'
@@ -218,6 +220,30 @@ export class Millpond {
       if (hasCode(error, 'job_not_found')) return undefined
       throw error
     }
+  }
+
+  /**
+   * Sends any number of jobs as a sealed batch, whose final job runs after them. If it fails partway, it tries to cancel
+   * the batch. If the final job has an `id`, the batch stays open instead, and the same call resumes it without duplicates.
+   */
+  sendBatch<Result = unknown>(jobs: BatchJobs, options: JobBatchOptions<Result>): Promise<JobBatch<Result>> {
+    return this.registry.sending(() => createBatch(this.#session, options, { jobs, seal: true }))
+  }
+
+  /** Creates an open batch. Add its members, and then seal it. */
+  createBatch<Result = unknown>(options: JobBatchOptions<Result>): Promise<JobBatch<Result>> {
+    return this.registry.sending(() => createBatch(this.#session, options, { jobs: [], seal: false }))
+  }
+
+  /** Returns a handle to a batch, without a request. The type is not checked at run time. */
+  jobBatch<Result = unknown>(id: string): JobBatch<Result> {
+    segment('id', id)
+    return new JobBatch(this.#session, id)
+  }
+
+  /** Yields the status of every batch, newest first. */
+  jobBatches(): AsyncGenerator<JobBatchStatus, void, undefined> {
+    return pages('batches', (pageToken) => call(this.#connection, 'GET', '/jobBatches', { query: { pageToken } }))
   }
 
   /** Sends a job to every queue that subscribes to `event`, in one commit. With `db`, the result is empty. */

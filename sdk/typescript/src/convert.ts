@@ -9,7 +9,7 @@ import { invalidField, MillpondError } from './errors.js'
 /** Fields whose values, including their keys, belong to the user. */
 const VERBATIM = new Set([
   ...['data', 'output', 'progress', 'annotations', 'tiers', 'extensions'],
-  ...['traceContext', 'trace_context']
+  ...['traceContext', 'trace_context', 'tierWeights', 'tier_weights']
 ])
 const TIME = /^(time|.*_time|start_at|seen_at|started_at|.*_until|since|until)$/
 const DURATIONS = new Set([
@@ -24,7 +24,7 @@ const DURATIONS = new Set([
     'throttle'
   ],
   ...['wait', 'grace', 'min_interval', 'look_back', 'bucket', 'statistics_retention'],
-  ...['visibility_timeout', 'max_wait', 'ttl', 'initial', 'per', 'dedup_window']
+  ...['visibility_timeout', 'max_wait', 'ttl', 'initial', 'per', 'dedup_window', 'debounce_delay', 'debounce_delay_max']
 ])
 
 const DB_REFUSAL =
@@ -127,7 +127,7 @@ export function clientField(key: string, parent?: string): Field {
 
 /** The other fields in a message: a list at its end, or those that it expects. Values such as policies keep their form. */
 const OTHER_FIELDS =
-  /(?<=; known fields: | cannot be used together with )[\w, ]+$|(?<=, expected .{0,80})\b(?:dedup_\w+|singleton_key|depends_on)\b/g
+  /(?<=; known fields: | cannot be used together with )[\w, ]+$|(?<=, expected .{0,80})\b(?:dedup_\w+|debounce_\w+|singleton_key|depends_on)\b/g
 
 /** Rethrows an error with the client's names for its fields, without the part of the path that matches `prefix`. */
 export function rethrowWithClientField(error: unknown, prefix = /^/): never {

@@ -39,7 +39,7 @@ export class MillpondError extends Error {
   readonly effect: Effect
   /** The delay that the server requested before a retry. */
   readonly retryAfterMs: number | undefined
-  /** If `sendAll` failed after its first request: the number of leading jobs that were sent. */
+  /** If `sendAll` or a batch failed after its first request: the number of leading jobs that were sent. */
   readonly sentCount: number | undefined
 
   constructor(code: string, message: string, details: ErrorDetails = {}) {

@@ -2,9 +2,9 @@
 
 import { TerminalError, type Attempt } from './attempt.js'
 import { completeWithHandler, type CompleteOptions } from './completion.js'
-import type { Connection } from './connection.js'
 import { RetryAfterError, SnoozeError } from './delays.js'
 import { invalidField, MillpondError } from './errors.js'
+import { batchOfAttempt, type JobBatch } from './job-batches/handle.js'
 import type { Lease, Settlement } from './lease.js'
 import type { RunningAttempt } from './middleware.js'
 import { readParentOutputs } from './relatives.js'
@@ -39,6 +39,8 @@ export interface JobContext extends HandlerContext {
 
 /** The context that `work` and tasks pass to a handler. */
 export interface WorkContext<Output = unknown> extends JobContext {
+  /** The batch of which the job is a member or the final job. In the final job it has `counts`. */
+  readonly batch?: JobBatch | undefined
   /**
    * Completes the job in the transaction `db`, so that the handler's writes and the completion commit together. After
    * a commit, the handler's result is ignored and its error goes to `onError`. After a rollback, they settle the job as
@@ -62,9 +64,15 @@ export interface BatchHandlerContext extends HandlerContext {
   readonly parentOutputs: <Outputs = Record<string, unknown>>(job: { id: string }) => Promise<Outputs>
 }
 
+/** The context that `workBatches` passes to a handler. */
+export interface BatchWorkContext extends BatchHandlerContext {
+  /** Returns what {@link WorkContext.batch} is for one of the jobs. */
+  readonly batchOf: (job: { id: string }) => JobBatch | undefined
+}
+
 /**
  * Returning completes the job with that output; throwing fails the attempt and stores the error. Give `JobContext`
- * as `Context` to use `progress`, `log` and `parentOutputs`, or `WorkContext` to use `complete` too.
+ * as `Context` to use `progress`, `log` and `parentOutputs`, or `WorkContext` to use `complete` and `batch` too.
  */
 export type Handler<Data, Output, Context = HandlerContext> = (
   job: ActiveJob<Data>,
@@ -94,6 +102,7 @@ export function jobProgram<Data>(
       progress: (value) => lease.reporter?.progress(value),
       log: (line) => lease.reporter?.log(line),
       parentOutputs: () => readParentOutputs(connection, job),
+      batch: batchOfAttempt(session, job),
       complete: (options) => completeWithHandler(session, attempt, lease, options)
     })
     try {
@@ -111,13 +120,13 @@ export function jobProgram<Data>(
 /** @internal */
 export function batchProgram<Data>(
   session: Session,
-  handler: BatchHandler<Data, unknown, BatchHandlerContext>
+  handler: BatchHandler<Data, unknown, BatchWorkContext>
 ): Program {
-  const { connection, middleware } = session
+  const { middleware } = session
   let hasWarned = false
   const run: Program['run'] = async (leases, attempt) => {
     const jobs = leases.map(({ job }) => job as ActiveJob<Data>)
-    const context = batchContextOf(connection, attempt)
+    const context = batchContextOf(session, attempt)
     try {
       const result = await (middleware.attempt.isEmpty
         ? handler(jobs, context)
@@ -151,18 +160,24 @@ function rejection(reason: unknown): Settlement {
   return reason instanceof RetryAfterError ? { ...failure(reason), delayMs: reason.delayMs } : failure(reason)
 }
 
-function batchContextOf(connection: Connection, attempt: Attempt<ActiveJob>): BatchHandlerContext {
+function batchContextOf(session: Session, attempt: Attempt<ActiveJob>): BatchWorkContext {
+  let batches: Map<Lease, JobBatch | undefined> | undefined
   let leases: Map<string, Lease<ActiveJob>> | undefined
   const leaseOf = (job: { id: string }) => {
     const lease = (leases ??= new Map(attempt.leases.map((lease) => [lease.job.id, lease]))).get(job?.id)
     if (!lease) throw invalidField('job', job?.id ?? job, 'a job of this batch')
     return lease
   }
-  return withSignal<BatchHandlerContext>(attempt, {
+  return withSignal<BatchWorkContext>(attempt, {
     signalOf: (job) => attempt.signal(leaseOf(job)),
     progress: (job, value) => leaseOf(job).reporter?.progress(value),
     log: (job, line) => leaseOf(job).reporter?.log(line),
-    parentOutputs: async (job) => readParentOutputs(connection, leaseOf(job).job)
+    parentOutputs: async (job) => readParentOutputs(session.connection, leaseOf(job).job),
+    batchOf: (job) => {
+      // One handle per attempt, because it numbers the equal jobs that it adds.
+      batches ??= new Map(attempt.leases.map((lease) => [lease, batchOfAttempt(session, lease.job)]))
+      return batches.get(leaseOf(job))
+    }
   })
 }
 

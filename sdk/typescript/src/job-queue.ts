@@ -5,7 +5,7 @@ import { createdIds } from './batching.js'
 import { checkRequestTimeout, type Connection } from './connection.js'
 import { fromWire, rethrowWithClientField, toWire } from './convert.js'
 import { hasCode, invalidField, refuseUnknown } from './errors.js'
-import type { BatchHandler, BatchHandlerContext, Handler, WorkContext } from './handler.js'
+import type { BatchHandler, BatchWorkContext, Handler, WorkContext } from './handler.js'
 import { throughMiddleware } from './outgoing.js'
 import { jobQueuePath, segment } from './paths.js'
 import { readRelatives } from './relatives.js'
@@ -47,7 +47,7 @@ export class JobQueue<Data = unknown, Output = unknown> {
     return call(this.#connection, 'POST', '/jobQueues', { query: { queueId: this.name }, body: options })
   }
 
-  /** Creates the queue, or updates the given options of an existing one. Fails if its policy differs. */
+  /** Creates the queue, or updates the given options of an existing one. Fails if `policy` or `fair` differs. */
   async ensure(options: T.JobQueueOptions = {}): Promise<T.JobQueueInfo> {
     try {
       const request = { query: { queueId: this.name }, body: options, idempotent: true }
@@ -55,7 +55,7 @@ export class JobQueue<Data = unknown, Output = unknown> {
     } catch (error) {
       if (!hasCode(error, 'queue_already_exists')) throw error
     }
-    const { policy, ...changes } = options
+    const { policy, fair, ...changes } = options
     const existing = await this.get()
     if (policy !== undefined && policy !== existing.spec.policy) {
       throw invalidField(
@@ -63,6 +63,10 @@ export class JobQueue<Data = unknown, Output = unknown> {
         policy,
         `${existing.spec.policy}, the policy of the existing queue ${this.name}`
       )
+    }
+    const isFair = existing.spec.fair ?? false
+    if (fair !== undefined && fair !== isFair) {
+      throw invalidField('fair', fair, `${isFair}, as in the existing queue ${this.name}; changing it needs a new queue`)
     }
     return Object.keys(changes).length > 0 ? this.update(changes) : existing
   }
@@ -187,7 +191,7 @@ export class JobQueue<Data = unknown, Output = unknown> {
 
   /** Starts a worker that calls `handler` with up to `batchSize` jobs. */
   workBatches(
-    handler: BatchHandler<Data, Output, BatchHandlerContext>,
+    handler: BatchHandler<Data, Output, BatchWorkContext>,
     options: BatchWorkerOptions
   ): Promise<Worker> {
     return Worker.forBatches(this.#session, this.name, handler, options)
@@ -253,7 +257,7 @@ export class JobQueue<Data = unknown, Output = unknown> {
     return this.#settle('touch', jobs, options, [])
   }
 
-  /** Returns active jobs to the queue without using an attempt. They are ready after `delayMs`, or at once. */
+  /** Returns active jobs to the queue without using an attempt. With `delayMs`, even 0, they go to the back. */
   release(jobs: Targets, options: { delayMs?: number } = {}): Promise<string[]> {
     return this.#settle('release', jobs, options, ['delayMs'])
   }
@@ -341,6 +345,13 @@ export class JobQueue<Data = unknown, Output = unknown> {
   /** Returns the jobs that depend on a job of a flow. */
   children(id: string, options: T.RelativesOptions = {}): Promise<T.Relative[]> {
     return readRelatives(this.#connection, { queue: this.name, id }, 'children', options)
+  }
+
+  /** Yields the groups that have queued or active jobs, the largest backlog first. It compares at most 100,000. */
+  groups(): AsyncGenerator<T.GroupStatus, void, undefined> {
+    return pages('groups', (pageToken) =>
+      call(this.#connection, 'GET', `${this.#path}/groups`, { query: { pageSize: 1000, pageToken } })
+    )
   }
 
   /** Yields the keys of a `key_strict_fifo` queue that a failed job blocks. */

@@ -16,14 +16,14 @@ export function throughMiddleware<Job extends { data?: unknown }, Result>(
   if (chain.isEmpty) return send(jobs)
   const outgoing = jobs.map((job, index): OutgoingJob => {
     if (typeof job !== 'object' || job === null || Array.isArray(job)) throw invalidField('options', job, 'an object')
-    const { data, ...options } = copy({ ...job }, new Map()) as NewJob<unknown>
+    const { data, ...options } = copy({ ...job }) as NewJob<unknown>
     return { queue: typeof destination === 'string' ? destination : destination(index), data, options }
   })
   return chain.run([...outgoing], () => send(outgoing.map(({ data, options }) => ({ ...options, data }) as Job)))
 }
 
 /** Copies without a detour through JSON, so that middleware can encode dates, maps and big integers itself. */
-function copy(value: unknown, copies: Map<object, unknown>): unknown {
+export function copy(value: unknown, copies = new Map<object, unknown>()): unknown {
   if (typeof value !== 'object' || value === null) return value
   if (value instanceof Date) return new Date(value)
   // Other built-in objects, and those with their own JSON form, have state that a copy would lose.

@@ -10,6 +10,11 @@ export function segment(field: string, name: string): string {
   return encodeURIComponent(name)
 }
 
+/** Returns the path of a batch. */
+export function jobBatchPath(id: string): string {
+  return `/jobBatches/${segment('id', id)}`
+}
+
 /** Returns the path of a job queue. */
 export function jobQueuePath(queue: string): string {
   return `/jobQueues/${segment('queue', queue)}`

@@ -1,10 +1,12 @@
 /** Waits for a job to finish, with long polls that are repeated through an outage of any length. */
 
+import { call } from './api.js'
 import { now, sleep, TIMER_MAX_MS } from './clock.js'
 import type { Connection } from './connection.js'
 import { duration } from './convert.js'
 import { checkInteger, MillpondError, refuseUnknown } from './errors.js'
-import { jobQueuePath, segment } from './paths.js'
+import type { JobBatchStatus } from './job-batches/types.js'
+import { jobBatchPath, jobQueuePath, segment } from './paths.js'
 import { LONG_POLL_MS } from './request-limits.js'
 import { isOutage, RETRY_MS, TRY_TIMEOUT_MS } from './retry.js'
 import type { ResultOptions, StoredError } from './types.js'
@@ -22,12 +24,12 @@ export async function waitForResult<Output>(
   connection: Connection,
   queue: string,
   id: string,
-  options: ResultOptions
+  options: ResultOptions,
+  startedAt = now()
 ): Promise<Output> {
-  refuseUnknown(options, ['timeoutMs', 'signal'])
+  const end = endOf(options, startedAt)
   // A signal gives a long poll its own connection, so that it does not delay other calls.
   const { timeoutMs, signal = new AbortController().signal } = options
-  const end = timeoutMs === undefined ? Infinity : now() + checkInteger('timeoutMs', timeoutMs, 0, TIMER_MAX_MS)
   const path = `${jobQueuePath(queue)}/jobs/${segment('id', id)}`
   const poller = pollers.get(connection) ?? { longPolls: 0, nextPollAt: 0 }
   pollers.set(connection, poller)
@@ -68,6 +70,39 @@ export async function waitForResult<Output>(
   }
 }
 
+/** Looks up the final job of a batch, and waits for it. One timeout covers both. */
+export async function waitForBatchResult<Output>(
+  connection: Connection,
+  id: string,
+  options: ResultOptions
+): Promise<Output> {
+  const startedAt = now()
+  const end = endOf(options, startedAt)
+  const { timeoutMs, signal } = options
+  let batch: JobBatchStatus | undefined
+  while (!batch) {
+    const deadline = Math.min(connection.deadline(), end + TRY_TIMEOUT_MS)
+    try {
+      batch = await call<JobBatchStatus>(connection, 'GET', jobBatchPath(id), { signal, deadline, retry: false })
+    } catch (cause) {
+      if (!isOutage(cause)) throw cause
+      if (now() >= end) {
+        const message = `no result of batch ${id} within ${timeoutMs} ms: ${cause.message}`
+        throw new MillpondError('result_timeout', message, { value: id, retryable: true, cause })
+      }
+      await sleep(Math.min(Math.max(cause.retryAfterMs ?? 0, RETRY_MS), end - now()), signal)
+    }
+  }
+  return waitForResult(connection, batch.finalJob.queue, batch.finalJob.id, options, startedAt)
+}
+
+/** Checks the options, and returns when the wait times out. */
+function endOf(options: ResultOptions, startedAt: number): number {
+  refuseUnknown(options, ['timeoutMs', 'signal'])
+  const { timeoutMs } = options
+  return timeoutMs === undefined ? Infinity : startedAt + checkInteger('timeoutMs', timeoutMs, 0, TIMER_MAX_MS)
+}
+
 function outputOf({ id, output, output_error: outputError }: Job): unknown {
   if (outputError !== undefined) throw outputNotStored(id, outputError)
   return output
@@ -85,16 +120,18 @@ function jobFailed({ id, output }: Job): MillpondError {
   return new MillpondError('job_failed', message, { value: id, cause: output })
 }
 
-function jobCancelled({ id, output }: Job): MillpondError {
+function jobCancelled({ id, output, batch_id: batchId }: Job): MillpondError {
   const { reason, existing_id: existingId } = (output ?? {}) as { reason?: unknown; existing_id?: string }
   const because = (cause: string) =>
     new MillpondError('job_cancelled', `job ${id} was cancelled because ${cause}`, { value: id, cause: output })
-  if (reason === 'parent_failed') return because('a parent did not complete')
+  if (reason === 'parent_failed') return because(`${batchId ? 'a member of its batch' : 'a parent'} did not complete`)
+  if (reason === 'debounced' && existingId) return because(`it was debounced into job ${existingId}`)
   if (reason === 'superseded' && existingId) return because(`it was superseded by job ${existingId}`)
   // Any other output is the error of an earlier attempt.
   return new MillpondError('job_cancelled', `job ${id} was cancelled`, { value: id })
 }
 
 function stateOf(job: Job | undefined): string {
-  return job?.blocked ? 'it waits for a parent in its flow' : `its state is ${job?.state}`
+  if (!job?.blocked) return `its state is ${job?.state}`
+  return job.batch_id ? 'it waits for its batch' : 'it waits for a parent in its flow'
 }

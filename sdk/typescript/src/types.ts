@@ -69,11 +69,19 @@ export interface SendOptions extends JobOptions {
   throttleMs?: number
   /** Put a throttled job into the next window instead of refusing it. */
   debounce?: boolean
+  /**
+   * A trailing debounce by `singletonKey`: start after this delay. If the key's newest queued job has never started,
+   * replace its payload and options and restart its delay instead. Excludes `startAt`, `delayMs`, `throttleMs` and
+   * `dedupKey`.
+   */
+  debounceDelayMs?: number
+  /** The longest that later sends can delay a debounced job, counted from the first send. Default: no limit. */
+  debounceDelayMaxMs?: number
   /** Refuse the job while an unfinished one in the queue has this key, 1 to 1,024 bytes. */
   dedupKey?: string
   /** Hold `dedupKey` for this long from the send instead, unless the job is cancelled: 1 s to 100 years. */
   dedupWindowMs?: number
-  /** The key that `groupLimit` and `groupRateLimit` count by. */
+  /** The key that `fair`, `groupLimit` and `groupRateLimit` count by. */
   group?: Group
   /**
    * Stored as it is, in place of the active OpenTelemetry context: up to 16 entries and 8,192 bytes, with keys of 1 to
@@ -99,7 +107,7 @@ export type SendResult =
       created: false
       id: string
       reason: RefusalReason
-      /** The job that caused the refusal. */ existingId?: string
+      /** The job that caused the refusal, or that took a debounced send. */ existingId?: string
     }
 
 /**
@@ -137,7 +145,7 @@ export interface Job<Data = unknown, Output = unknown> extends StoredJobOptions 
   startTime?: Date
   heartbeatTime?: Date
   finishTime?: Date
-  /** Whether the job waits for its parents in a flow. */
+  /** Whether the job waits for its parents in a flow, or for the members of its batch. */
   blocked: boolean
   /** Whether the job has children in a flow. */
   blocking: boolean
@@ -145,6 +153,10 @@ export interface Job<Data = unknown, Output = unknown> extends StoredJobOptions 
   /** The job's flow, and its name in that flow. */
   flowId?: string
   ref?: string
+  /** The batch of which the job is a member or the final job. */
+  batchId?: string
+  /** The members of that batch, if this is its final job. */
+  batchCounts?: MemberCounts
   /** Absent if it is `block`. */
   onParentFailure?: ParentFailure
   /** The context that the job was sent with. */
@@ -176,6 +188,19 @@ export interface Job<Data = unknown, Output = unknown> extends StoredJobOptions 
   logs?: LogLine[]
   /** The number of lines that are missing from `logs`. */
   logsDroppedCount?: number
+}
+
+/** The members of a batch, by outcome. */
+export interface MemberCounts {
+  /** The sum of the other counts. */
+  total: number
+  /** Queued or active. */
+  pending: number
+  completed: number
+  failed: number
+  cancelled: number
+  /** Deleted or expired while pending. */
+  deleted: number
 }
 
 export interface LogLine {
@@ -289,6 +314,13 @@ export interface JobQueueChanges extends JobOptions {
   groupRateLimit?: RateLimit | null
   /** Maximum active jobs across all workers, 1 or more; `null` removes it. Default: none. */
   concurrencyMax?: number | null
+  /** Serve the groups in turn. Needs the `standard` policy, and an update can only repeat it. Default: false. */
+  fair?: boolean
+  /**
+   * The jobs that a group of a fair queue starts per turn, by `group.tier`: 1 to 1,000, for up to 100 tiers. It replaces
+   * all weights; `null` removes them. Default: 1 for every tier.
+   */
+  tierWeights?: Record<string, number> | null
   /** Number of queued jobs above which `backlogWarning` is set. Default: 10,000. */
   warningSize?: number
   annotations?: Record<string, string>
@@ -309,6 +341,8 @@ export interface JobQueueInfo {
   updateTime: Date
   spec: StoredJobOptions & {
     policy: Policy
+    fair?: boolean
+    tierWeights?: Record<string, number>
     warningSize: number
     annotations: Record<string, string>
     rateLimit?: RateLimit
@@ -344,6 +378,16 @@ export interface JobQueueInfo {
   }
 }
 
+/** The jobs of one group in a queue. */
+export interface GroupStatus {
+  id: string
+  queuedCount: number
+  readyCount: number
+  activeCount: number
+  /** The longest wait among its next ready jobs, if it has any and that is known. */
+  readyOldestSeconds?: number
+}
+
 /** Which jobs a fetch or a worker takes. */
 export interface JobFilter {
   minPriority?: number
@@ -377,6 +421,10 @@ export type JobOrder = 'oldest' | 'newest' | 'last_finished'
 export interface FindOptions {
   ids?: string[]
   singletonKey?: string
+  groupId?: string
+  flowId?: string
+  /** Only the members of this batch. */
+  batchId?: string
   states?: JobStateFilter[]
   /** Matches jobs whose data contains this value, like PostgreSQL's `@>`. */
   data?: unknown
@@ -503,7 +551,7 @@ export interface ScheduleOptions<Data> {
   /** A new schedule also fires for an occurrence this recent, up to 60 s. Default: 0. */
   lookBackMs?: number
   /** The job to send, with up to 256 KiB of data. */
-  job?: Omit<NewJob<Data>, 'id' | 'traceContext'>
+  job?: Omit<NewJob<Data>, 'id' | 'traceContext' | 'debounceDelayMs' | 'debounceDelayMaxMs'>
   annotations?: Record<string, string>
 }
 

@@ -13,7 +13,7 @@ import { fromWire, rethrowWithClientField, toWire } from './convert.js'
 import { checkInteger, hasCode, invalidField, messageOf, MillpondError, refuseUnknown } from './errors.js'
 import type { Fetched } from './fetcher.js'
 import { batchProgram, failure, jobProgram } from './handler.js'
-import type { BatchHandler, BatchHandlerContext, Handler, WorkContext } from './handler.js'
+import type { BatchHandler, BatchWorkContext, Handler, WorkContext } from './handler.js'
 import { afterRepeats, expectRepeat } from './heartbeat/repeats.js'
 import type { HeartbeatThread } from './heartbeat/thread.js'
 import { GRACE_MS, type Lease, type Settlement } from './lease.js'
@@ -158,7 +158,7 @@ export class Worker {
   static async forBatches<Data>(
     session: Session,
     queue: string,
-    handler: BatchHandler<Data, unknown, BatchHandlerContext>,
+    handler: BatchHandler<Data, unknown, BatchWorkContext>,
     options: BatchWorkerOptions
   ) {
     refuseUnknown(options, [...OPTIONS, 'batchSize'])

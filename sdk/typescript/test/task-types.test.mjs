@@ -34,6 +34,10 @@ const SOURCE = `import { Millpond, type JobHandle } from 'millpond'
     is<number>()(await parent.result())
     is<Record<'a', string>>()(await app.flow([{ ref: 'a', queue: 'a' }]))
     await tick.enqueue()
+    const batch = await app.sendBatch([tick.prepare(), { queue: 'a', data: 1 }], { final: count.prepare({ n: 1 }) })
+    is<number>()(await batch.result())
+    is<unknown>()(await (await app.createBatch({ final: { queue: 'a' } })).result())
+    await tick.run(undefined, { batch: { counts: (await batch.status()).counts } })
     const untyped: import('millpond').JobQueue = app.jobQueue<{ n: number }, string>('typed')
     await app.work({ tasks: [welcome, 'count'] })
   }

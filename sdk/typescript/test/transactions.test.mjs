@@ -245,3 +245,12 @@ test('a role without access is told how to get it', async () => {
   const { id } = await inTransaction(send)
   assert.equal((await queue.getJob(id)).data, 1)
 })
+
+test('a debounced send in a transaction gives its payload to the waiting job', async () => {
+  const queue = await newQueue()
+  const options = { singletonKey: 'page', debounceDelayMs: 3_600_000, debounceDelayMaxMs: 7_200_000 }
+  const first = await queue.send(1, options)
+  const second = await inTransaction((db) => queue.send(2, { ...options, db }))
+  await assert.rejects(queue.result(second.id), { code: 'job_cancelled', message: RegExp(`into job ${first.id}`) })
+  assert.equal((await queue.getJob(first.id)).data, 2)
+})

@@ -15,7 +15,7 @@ export interface Sent {
 }
 
 export class JobHandle<Result = unknown> {
-  /** If a key or policy refused the job, this is the ID of the job that it conflicts with. */
+  /** If the send was debounced, or refused by a key or policy, this is the ID of the existing job. */
   readonly id: string
   readonly queue: string
   /** Whether the send created a job. Undefined in a transaction or a flow, and from `task.job`. */

@@ -30,7 +30,7 @@ const JOB_DEFAULTS: Required<T.JobOptions> = {
 }
 
 /** What a task's queue has for an option that the task does not declare. */
-export const QUEUE_DEFAULTS: Required<Omit<T.JobQueueChanges, 'annotations'>> = {
+export const QUEUE_DEFAULTS: Required<Omit<T.JobQueueChanges, 'annotations' | 'fair' | 'tierWeights'>> = {
   ...JOB_DEFAULTS,
   rateLimit: null,
   groupRateLimit: null,
@@ -39,7 +39,7 @@ export const QUEUE_DEFAULTS: Required<Omit<T.JobQueueChanges, 'annotations'>> = 
 }
 
 const JOB = [...Object.keys(JOB_DEFAULTS), 'priority']
-const QUEUE = [...Object.keys(QUEUE_DEFAULTS), 'policy']
+const QUEUE = [...Object.keys(QUEUE_DEFAULTS), 'policy', 'fair', 'tierWeights']
 const WORKER = ['concurrency', 'timeoutMs', 'groupLimit', 'minPriority', 'maxPriority', 'ignoreGroups']
 const OPTIONS = [...new Set(['schema', 'schedule', 'logFailures', 'retryOn', 'noRetryOn', ...WORKER, ...JOB, ...QUEUE])]
 const SCHEDULE = ['expression', 'intervalMs', 'timeZone', 'input', 'missed']

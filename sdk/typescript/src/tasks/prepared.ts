@@ -6,7 +6,6 @@ import { sendFlow } from '../multi-queue.js'
 import type { InTransaction } from '../transactions/index.js'
 import type * as T from '../types.js'
 import type { JobHandle, Sent } from './handle.js'
-import { linkedQueues } from './queues.js'
 import type { Registry } from './registry.js'
 import { PreparedJob } from './task.js'
 
@@ -111,7 +110,7 @@ function checkPrepared(registry: Registry, job: PreparedJob, field: string): voi
 }
 
 function queuesOf(jobs: readonly PreparedJob[]): string[] {
-  return [...new Set(jobs.flatMap(({ task, job }) => [task.name, ...linkedQueues(job)]))]
+  return [...new Set(jobs.flatMap((job) => job.queueNames))]
 }
 
 /** Makes the error of one task's jobs count from the start of the whole list. */

@@ -9,6 +9,8 @@ import { QUEUE_DEFAULTS } from './options.js'
 
 /** Lists the declared options, which tells one that a deploy has removed from one that an operator has set. */
 const ANNOTATION = 'typescript-task-options'
+/** A queue is not created with a default for `tierWeights`, because servers before 0.4.0 refuse that field. */
+const RESTORABLE = { ...QUEUE_DEFAULTS, tierWeights: null }
 
 /** Returns the queues that receive copies of jobs with these options. */
 export function linkedQueues({ deadLetter, onComplete }: T.JobOptions): string[] {
@@ -50,7 +52,7 @@ export class TaskQueues {
       const { spec } = await queue.get()
       const { annotations } = spec
       const before = annotations[ANNOTATION]?.split(' ') ?? missingSafeguards(spec)
-      const restored = Object.entries(QUEUE_DEFAULTS).filter(([option]) => before.includes(option))
+      const restored = Object.entries(RESTORABLE).filter(([option]) => before.includes(option))
       await queue.ensure({ ...Object.fromEntries(restored), ...this.#declared(name, annotations) })
     }
     this.#known.set(name, true)

@@ -5,6 +5,7 @@ import { hasCode, invalidField, MillpondError } from '../errors.js'
 import { encode } from '../exact-json.js'
 import type { WorkContext } from '../handler.js'
 import { newJobId } from '../ids.js'
+import type { JobBatch } from '../job-batches/handle.js'
 import { JobQueue } from '../job-queue.js'
 import { segment } from '../paths.js'
 import type { InTransaction } from '../transactions/index.js'
@@ -29,7 +30,10 @@ type Arguments<Input, Options> = undefined extends Input
   ? [input?: Input, options?: Options]
   : [input: Input, options?: Options]
 
-/** A job that is not sent yet, for `enqueueAll` or a flow. */
+/** The parts of a running job that a unit test provides. */
+type JobStub = Partial<Omit<TaskJob, 'batch'>> & { batch?: Partial<JobBatch> | undefined }
+
+/** A job that is not sent yet, for `enqueueAll`, a flow or a batch. */
 export class PreparedJob<Result = unknown> {
   /** The queue of its task. */
   readonly queue: JobQueue<unknown, Result>
@@ -43,6 +47,11 @@ export class PreparedJob<Result = unknown> {
     this.queue = task.queue as JobQueue<unknown, Result>
     this.task = task
     this.job = job
+  }
+
+  /** @internal The queues that must exist before it is sent. */
+  get queueNames(): string[] {
+    return [this.task.name, ...linkedQueues(this.job)]
   }
 }
 
@@ -120,11 +129,11 @@ export class Task<Input = void, Output = unknown> {
    * Calls the handler here, without a server, as for a unit test. The input goes through JSON and the schema. The job
    * has an `id`, a `retryCount` of 0, its `retryLimit` and calls that do nothing, unless the second argument replaces them.
    */
-  run(...args: Arguments<Input, Partial<TaskJob>>): Promise<Output>
-  async run(input?: unknown, overrides?: Partial<TaskJob>): Promise<Output> {
+  run(...args: Arguments<Input, JobStub>): Promise<Output>
+  async run(input?: unknown, overrides?: JobStub): Promise<Output> {
     if (!this.#handler) throw new MillpondError('invalid_state', `task ${this.name} has no handler`)
     const data = asJson(input)
-    const job: Partial<TaskJob> = {
+    const job: JobStub = {
       ...{ id: newJobId(), queue: this.name, data, retryCount: 0, signal: new AbortController().signal },
       retryLimit: this.settings.job.retryLimit ?? QUEUE_DEFAULTS.retryLimit,
       ...{ progress() {}, log() {}, complete: ({ output }) => Promise.resolve(output as never) },

@@ -41,6 +41,8 @@ const CHECKS: Record<keyof NewJob<unknown>, Check | undefined> = {
   singletonKey: text(1024),
   throttleMs: between(1000, CENTURY_MS),
   debounce: boolean,
+  debounceDelayMs: between(0, CENTURY_MS),
+  debounceDelayMaxMs: between(0, CENTURY_MS),
   dedupKey: text(1024),
   dedupWindowMs: between(1000, CENTURY_MS),
   group: undefined,
