@@ -70,6 +70,8 @@ async function payloads(jobs) {
 follow('run-jobs')
 follow('retry-with-backoff')
 follow('run-a-flow')
+follow('run-a-batch')
+follow('serve-many-tenants')
 follow('run-cpu-heavy-work')
 
 // The CLI's tests run this page's `sh` blocks.

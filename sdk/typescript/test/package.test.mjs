@@ -25,12 +25,14 @@ const TYPE_CHECKED_GUIDES = [
   'replay-dead-letters',
   'report-progress',
   'retry-with-backoff',
+  'run-a-batch',
   'run-a-flow',
   'run-cpu-heavy-work',
   'run-jobs',
   'run-jobs-in-order',
   'run-workers',
   'schedule-jobs',
+  'serve-many-tenants',
   'switch-from-bullmq'
 ]
 
