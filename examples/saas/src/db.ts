@@ -1,7 +1,7 @@
 // The application's own tables. Millpond keeps its jobs in the schema `millpond` of the same database.
 
 import { drizzle } from 'drizzle-orm/node-postgres'
-import { boolean, integer, pgTable, text, timestamp, uuid } from 'drizzle-orm/pg-core'
+import { boolean, integer, pgTable, primaryKey, text, timestamp, uuid } from 'drizzle-orm/pg-core'
 
 if (!process.env.DATABASE_URL) throw new Error('set DATABASE_URL to the URL of a PostgreSQL database')
 export const databaseUrl = process.env.DATABASE_URL
@@ -24,6 +24,12 @@ export const invoices = pgTable('invoices', {
   overdue: boolean().notNull().default(false)
 })
 
+export const contacts = pgTable(
+  'contacts',
+  { tenantId: uuid('tenant_id').notNull().references(() => tenants.id), email: text().notNull() },
+  ({ tenantId, email }) => [primaryKey({ columns: [tenantId, email] })]
+)
+
 /** Stands in for the migrations of drizzle-kit. */
 export async function createTables() {
   await db.execute(`
@@ -38,5 +44,10 @@ export async function createTables() {
       cents integer not null,
       due_at timestamptz not null,
       overdue boolean not null default false
+    );
+    create table if not exists contacts (
+      tenant_id uuid not null references tenants,
+      email text not null,
+      primary key (tenant_id, email)
     )`)
 }

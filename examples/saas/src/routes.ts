@@ -6,12 +6,13 @@ import { eq } from 'drizzle-orm'
 import { z } from 'zod'
 
 import { db, tenants } from './db.js'
-import { ForTenant, issueInvoice, NewInvoice, welcome } from './tasks.js'
+import { app, ForTenant, importContact, issueInvoice, NewInvoice, summarizeImport, welcome } from './tasks.js'
 
 export type Reply = [status: number, body: object]
 
 const NOT_FOUND: Reply = [404, { error: 'not found' }]
 const NewTenant = z.object({ name: z.string().min(1), email: z.email() })
+const NewImport = z.object({ emails: z.array(z.string()) })
 
 const jobPath = (tenantId: string, job: { queue: string; id: string }) =>
   `/tenants/${tenantId}/jobs/${job.queue}/${job.id}`
@@ -33,11 +34,20 @@ async function bill(tenantId: string, body: unknown): Promise<Reply> {
   return [202, { job: jobPath(tenantId, await issueInvoice.enqueue({ ...invoice, tenantId })) }]
 }
 
+/** Sends one job per row. The response names the summary, which follows them. */
+async function startImport(tenantId: string, body: unknown): Promise<Reply> {
+  const { emails } = NewImport.parse(body)
+  if ((await db.$count(tenants, eq(tenants.id, tenantId))) === 0) return NOT_FOUND
+  const rows = emails.map((email) => importContact.prepare({ tenantId, email }, { group: { id: tenantId } }))
+  const batch = await app.sendBatch(rows, { name: 'contacts', final: summarizeImport.prepare({ tenantId }) })
+  return [202, { job: jobPath(tenantId, (await batch.status()).finalJob) }]
+}
+
 async function showJob(tenantId: string, taskName: string, id: string): Promise<Reply> {
-  const job = await [welcome, issueInvoice].find(({ name }) => name === taskName)?.queue.getJob(id)
+  const job = await [welcome, issueInvoice, summarizeImport].find(({ name }) => name === taskName)?.queue.getJob(id)
   // A tenant sees only its own jobs, and not their errors.
   if (!job || ForTenant.parse(job.data).tenantId !== tenantId) return NOT_FOUND
-  return [200, { state: job.state, result: job.state === 'completed' ? job.output : undefined }]
+  return [200, { state: job.state, rows: job.batchCounts, result: job.state === 'completed' ? job.output : undefined }]
 }
 
 export async function route(request: IncomingMessage): Promise<Reply> {
@@ -45,6 +55,8 @@ export async function route(request: IncomingMessage): Promise<Reply> {
   if (line === 'POST /tenants') return signUp(await json(request))
   const [, billed] = /^POST \/tenants\/([^/]+)\/invoices$/.exec(line) ?? []
   if (billed) return bill(z.uuid().parse(billed), await json(request))
+  const [, importer] = /^POST \/tenants\/([^/]+)\/imports$/.exec(line) ?? []
+  if (importer) return startImport(z.uuid().parse(importer), await json(request))
   const [, tenantId, task, id] = /^GET \/tenants\/([^/]+)\/jobs\/([^/]+)\/([^/]+)$/.exec(line) ?? []
   return tenantId && task && id ? showJob(tenantId, task, z.uuid().parse(id)) : NOT_FOUND
 }

@@ -5,12 +5,13 @@ import { and, eq, lt } from 'drizzle-orm'
 import { Millpond, TerminalError } from 'millpond'
 import { z } from 'zod'
 
-import { databaseUrl, db, invoices, tenants } from './db.js'
+import { contacts, databaseUrl, db, invoices, tenants } from './db.js'
 
 export const app = new Millpond({ database: databaseUrl })
 
 export const ForTenant = z.object({ tenantId: z.uuid() })
 export const NewInvoice = z.object({ cents: z.int32().positive(), dueAt: z.iso.datetime() })
+const Email = z.email()
 
 export const welcome = app.task('welcome', { schema: ForTenant }, async ({ tenantId }) => {
   const [tenant] = await db.select().from(tenants).where(eq(tenants.id, tenantId))
@@ -30,6 +31,24 @@ export const issueInvoice = app.task(
       return job.complete({ db: tx, output: { invoiceId } })
     })
 )
+
+// Tenants take turns, so a large import does not hold up a small one. Repeating the insert is harmless.
+export const importContact = app.task(
+  'import-contact',
+  { schema: ForTenant.extend({ email: z.string() }), fair: true, logFailures: false },
+  async ({ tenantId, email }) => {
+    if (!Email.safeParse(email).success) throw new TerminalError(`${email} is not an email address`)
+    await db.insert(contacts).values({ tenantId, email }).onConflictDoNothing()
+  }
+)
+
+// The final job of an import's batch. It runs once every row has been imported or has failed.
+export const summarizeImport = app.task('summarize-import', { schema: ForTenant }, ({ tenantId }, { batch }) => {
+  if (!batch?.counts) throw new TerminalError('this task must be the final job of a batch')
+  const { total, completed, failed } = batch.counts
+  console.log(`tenant ${tenantId} imported ${completed} of ${total} contacts`)
+  return { total, imported: completed, failed }
+})
 
 export const markOverdue = app.task('mark-overdue', { schedule: '0 * * * *' }, async () => {
   const isLate = and(eq(invoices.overdue, false), lt(invoices.dueAt, new Date()))

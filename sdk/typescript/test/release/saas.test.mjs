@@ -10,7 +10,9 @@ import { Millpond } from 'millpond'
 import pg from 'pg'
 
 import { env, offlineProject, platformArchive, run, sdkArchive } from '../support/archives.mjs'
+import { collect } from '../support/client.mjs'
 import { query, startPostgres } from '../support/postgres.mjs'
+import { halt, serversOf } from '../support/processes.mjs'
 import { repository, temporaryDirectory } from '../support/server.mjs'
 import { eventually } from '../support/wait.mjs'
 
@@ -91,4 +93,40 @@ test('the SaaS example signs up, bills, keeps tenants apart, and finishes a job 
   }
   assert.deepEqual({ exit: await closed, stderr: output.stderr }, { exit: [0, null], stderr: '' })
   assert.deepEqual(await rows('select cents from invoices order by cents'), [{ cents: 100 }, { cents: 4900 }])
+})
+
+test('the SaaS example imports 5,000 rows through a server kill, and serves another tenant meanwhile', async (t) => {
+  const postgres = await startPostgres()
+  const [lock, app] = [new pg.Client(postgres.url), new Millpond({ database: postgres.url })]
+  t.after(() => Promise.all([lock.end(), app.close()]).then(() => postgres.stop()))
+  const { child, output, request, resultOf } = await start(t, postgres.url)
+  const acme = await request('/tenants', { name: 'Acme', email: 'ada@example.com' })
+  const other = await request('/tenants', { name: 'Other', email: 'bob@example.com' })
+  const emails = Array.from({ length: 5000 }, (_, n) => (n % 1000 === 999 ? 'invalid' : `user${n}@example.com`))
+
+  // Uncommitted copies of these rows block every handler, so on any machine the import stays below row 600.
+  await lock.connect()
+  await lock.query('begin')
+  await lock.query('insert into contacts select $1, unnest($2::text[])', [acme.id, emails.slice(500, 600)])
+  const large = await request(`/tenants/${acme.id}/imports`, { emails })
+  await eventually('the import runs', async () => (await request(large.job)).rows.completed > 0)
+  await halt(serversOf(child)[0], 'SIGKILL')
+  const small = await request(`/tenants/${other.id}/imports`, { emails: ['eve@example.com'] })
+  assert.equal((await request(large.job)).state, 'created')
+  await lock.query('rollback')
+
+  assert.deepEqual(await resultOf(small), { total: 1, imported: 1, failed: 0 })
+  const summary = await app.jobQueue('summarize-import').result(large.job.split('/').at(-1), { timeoutMs: 300_000 })
+  assert.deepEqual(summary, { total: 5000, imported: 4995, failed: 5 })
+  assert.deepEqual(await query(postgres.url, 'select count(*)::int from contacts'), [{ count: 4996 }])
+
+  const jobs = await collect(app.jobQueue('import-contact').findJobs({ pageSize: 1000 }))
+  const { startTime } = jobs.find(({ group }) => group.id === other.id)
+  const earlier = jobs.filter((job) => job.startTime < startTime).length
+  assert.ok(earlier < 600, `${earlier} rows started before the other tenant's`)
+
+  const { status } = await app.jobQueue('summarize-import').get()
+  assert.deepEqual([status.totalCount, status.completedCount], [2, 2])
+  const lines = await eventually('the summary is printed', () => output.stdout.match(/imported \d+ of 5000/g))
+  assert.deepEqual(lines, ['imported 4995 of 5000'])
 })
