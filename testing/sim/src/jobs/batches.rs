@@ -63,8 +63,7 @@ impl Commit<'_> {
         let absent = JobBatchRow::default();
         for new in self.after.batches.values() {
             let old = self.before.batches.get(&new.id).map_or(&absent, |old| old);
-            let seals =
-                || self.causes.cancels_batch(new.id) || self.causes.additions(old).any(|add| add.seal);
+            let seals = || self.causes.additions(old).any(|add| add.seal);
             demand!(
                 old.sealed == new.sealed || new.sealed && seals(),
                 "no request turns {old:?} into {new:?}"
@@ -142,6 +141,9 @@ impl Commit<'_> {
                 new.sealed && pending.is_none() && !is_failing(new),
                 "a final job is released early: {new:?}"
             );
+            let has_stopped =
+                self.before.final_job(new).is_some_and(|own| own.is_unsuccessful() && !self.revives(job));
+            demand!(!has_stopped, "a final job is released although it is not queued: {job:?}");
             note("released final jobs", true);
         } else if new.on_parent_failure == OnParentFailure::Cancel && is_failing(new) && !is_failing(old) {
             demand!(!job.state().is_queued() || self.revives(job), "a member did not cancel {job:?}");

@@ -90,13 +90,18 @@ impl Payloads {
     pub(super) fn committed(&mut self, commit: &Commit<'_>, coverage: &mut EventCounts) -> Verdict {
         let Commit { before, after, causes } = commit;
         for (queue, send) in causes.debounces() {
-            let mut of_key =
-                before.jobs.values().filter(|job| *job.queue == *queue && job.row.key == send.key);
-            let is_contested = causes.has_update()
-                || causes.has_redrive()
-                || causes.has_deletion()
+            let mut of_key = before
+                .jobs
+                .values()
+                .filter(|job| *job.queue == *queue && job.row.key == send.key && job.is_replaceable());
+            let is_contested = causes.wipes()
+                || causes.commands().any(|own| matches!(own, JobCommand::Update(own, _) if **own == *queue))
                 || causes.debounces_of(queue, send.key.as_deref()).count() > 1
-                || of_key.any(|job| causes.edit_updates(job) || causes.settlements(job).next().is_some());
+                || of_key.any(|job| {
+                    causes.redrives(job)
+                        || causes.edits(job).next().is_some()
+                        || causes.settlements(job).next().is_some()
+                });
             let holder = after.jobs.values().find(|job| job.has_payload_of(send) && !job.is_refused());
             let is_new = (is_contested || holder.is_some()) && self.0.insert(send.data.clone());
             if let Some(job) = holder.filter(|_| is_new && !is_contested) {

@@ -9,8 +9,9 @@ const SEEDS: u64 = 500;
 /// Returns the seed that last detected a rare fault, where the search starts. A stale seed only costs time.
 fn last_known_seed(fault: PlantedFault) -> u64 {
     match fault {
-        PlantedFault::BlockerWithoutChild => 78,
-        PlantedFault::ParentCountedTwice => 9,
+        PlantedFault::BlockerWithoutChild => 105,
+        PlantedFault::FinalJobReleasedAgain => 13,
+        PlantedFault::ParentCountedTwice => 16,
         PlantedFault::PinIgnored => 82,
         PlantedFault::ReviveKeepsEntered => 50,
         PlantedFault::RunMergeOffByOne => 159,

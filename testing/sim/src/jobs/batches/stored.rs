@@ -99,10 +99,10 @@ fn check_final_job(stored: &Stored, batch: &JobBatchRow) -> Verdict {
     let Some(job) = job.filter(|job| job.row.pending_parents > 0) else { return Ok(()) };
     let is_drained = batch.counts().pending == 0;
     demand!(
-        !(batch.sealed && is_drained) || is_failing(batch),
+        !(batch.sealed && is_drained) || is_failing(batch) || job.is_unsuccessful(),
         "a final job is late: {batch:?} blocks {job:?}"
     );
-    let is_stuck = is_drained || is_failing(batch);
+    let is_stuck = is_drained && !batch.sealed || is_failing(batch);
     demand!(
         job.row.failed_parents == u32::from(is_stuck),
         "stuck should be {is_stuck}: {job:?} of {batch:?}"
