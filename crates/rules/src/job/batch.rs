@@ -5,6 +5,7 @@
 //! the moment at which a job is being replaced.
 //!
 //! Invariant: the final job is released at most once, in the commit that leaves a sealed batch with no pending member.
+//! One that is cancelled then is not released until it is resumed, since its members may be resumed too.
 
 mod add;
 mod cancel;
@@ -100,9 +101,10 @@ impl Transaction<'_> {
         let (from, to) = (counted_as(old), counted_as(new));
         // A member that is deleted after it has finished stays in the counts.
         let is_counted_alike = from == to || new.is_none() && from > Some(JobState::Active);
+        let is_requeued = job.state() > JobState::Active && new.is_some_and(Job::is_blocked);
         match place {
             BatchPlace::Final(_) if new.is_none() => self.delete_batch(id)?,
-            BatchPlace::Final(_) if old.is_none() => {
+            BatchPlace::Final(_) if old.is_none() || is_requeued => {
                 self.edit_batch(id)?.into_iter().for_each(|row| row.final_job = (queue, job.row.id));
             }
             BatchPlace::Member(_) if !is_counted_alike => {
@@ -132,12 +134,23 @@ impl Transaction<'_> {
     pub(super) fn write_batches(&mut self) -> Step<()> {
         let changed = std::mem::take(&mut self.writes.batches);
         let write = |own: &mut Self, (id, mut row): (JobId, Arc<JobBatchRow>)| {
-            let verdict = row.next_verdict();
+            let verdict = own.verdict_on(&row)?;
             let before = std::mem::replace(&mut Arc::make_mut(&mut row).verdict, verdict);
             own.put(JobKey::batch(QueueNumber::NONE, id), Some(JobValue::Batch(Arc::clone(&row))));
             if before == verdict { Ok(()) } else { own.follow_verdict(&row) }
         };
         self.each(changed, write).map(drop)
+    }
+
+    fn verdict_on(&mut self, batch: &JobBatchRow) -> Step<Verdict> {
+        let verdict = batch.next_verdict();
+        let releases = verdict == Verdict::Released && batch.verdict != verdict;
+        let has_stopped = |job: Job| matches!(job.state(), JobState::Cancelled | JobState::Failed);
+        Ok(if releases && self.final_job(batch)?.is_some_and(has_stopped) {
+            Verdict::Waiting
+        } else {
+            verdict
+        })
     }
 
     fn follow_verdict(&mut self, batch: &JobBatchRow) -> Step<()> {

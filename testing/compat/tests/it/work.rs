@@ -15,6 +15,7 @@ pub(crate) use controls::assert_sql_writes_apply;
 pub(crate) use jobs::assert_intake_applies;
 
 pub(crate) fn assert_continues(server: &Server, opening: Opening) {
+    queued_jobs_are_counted_by_group(server);
     jobs::assert_continue(server, opening);
     events_are_deduplicated_and_routed(server);
     dead_letters_replay(server);
@@ -28,6 +29,25 @@ pub(crate) fn assert_continues(server: &Server, opening: Opening) {
         keys_authenticate(server);
     }
     timers::assert_fire(server, opening);
+}
+
+fn queued_jobs_are_counted_by_group(server: &Server) {
+    // A restore or an import queues the active job again.
+    let unfinished = |group: &Value| {
+        json!([
+            group["id"],
+            group["queued_count"].as_u64().unwrap() + group["active_count"].as_u64().unwrap()
+        ])
+    };
+    eventually("the groups have their counts", || {
+        let listed = server.get("jobQueues/active/groups");
+        listed["groups"]
+            .as_array()
+            .unwrap()
+            .iter()
+            .map(unfinished)
+            .eq([json!(["acme", 2]), json!(["zenith", 1])])
+    });
 }
 
 fn event(id: &str, kind: &str) -> Value {

@@ -87,6 +87,16 @@ impl<'a> Transaction<'a> {
         check_text("name", new.name.as_deref(), NAME_BYTES_MAX)?;
         let existing = new.job.id.map_or(Ok(None), |id| self.load_stored(queue, id))?;
         if let Some(id) = existing.and_then(|job| job.final_of()) {
+            let choice = self.get_batch(id)?.row.on_parent_failure;
+            if new.on_parent_failure != choice {
+                let limit = format!("{}, as in batch {id}, which has this final job", choice.word());
+                return Err(Rejection::out_of_range(
+                    "on_parent_failure",
+                    new.on_parent_failure.word(),
+                    limit,
+                )
+                .into());
+            }
             return self.add_to_batch(id, add);
         }
         let id = JobId::generate(self.stamp, self.allocate_sequence());
@@ -129,10 +139,16 @@ impl<'a> Transaction<'a> {
             } else {
                 own.admit_or_debounce(&job, &payload, &member.job)?
             };
+            // The final job would otherwise run without any member, because it holds their key while it waits.
+            if let Some(refusal) =
+                refusal.filter(|refusal| (queue.queue, refusal.existing) == batch.final_job)
+            {
+                return Err(Rejection::JobConflict(job.row.id, refusal).into());
+            }
             Ok(SentJob { queue: member.queue.clone(), id: job.row.id, refusal, flow: None })
         })?;
-        let may_add = batch.state() == JobBatchState::Open || adder.is_some() && !batch.cancelled;
-        if !may_add && sent.iter().any(|job| job.refusal.is_none()) {
+        let may_add = batch.state() == JobBatchState::Open || adder.is_some();
+        if batch.cancelled || !may_add && sent.iter().any(|job| job.refusal.is_none()) {
             return Err(Rejection::JobBatchClosed(id, batch.state()).into());
         }
         if may_add && let Some(row) = self.edit_batch(id)? {

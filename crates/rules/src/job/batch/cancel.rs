@@ -62,7 +62,7 @@ impl Transaction<'_> {
         let batch = self.get_batch(id)?.row;
         let was_unfinished = self.final_job(&batch)?.map_or(Ok(false), |job| self.cancel_or_stop(&job))?;
         if !batch.cancelled && (was_unfinished || !batch.sealed || batch.counts().pending > 0) {
-            self.edit_batch(id)?.into_iter().for_each(|row| (row.cancelled, row.sealed) = (true, true));
+            self.edit_batch(id)?.into_iter().for_each(|row| row.cancelled = true);
         }
         self.write_batches()
     }

@@ -38,7 +38,7 @@ impl BatchPlace {
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Verdict {
-    /// Members are pending.
+    /// Members are pending, or the final job was cancelled or failed before its release.
     #[default]
     Waiting,
     /// No member is pending, but the batch is not sealed.

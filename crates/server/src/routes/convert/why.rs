@@ -206,6 +206,7 @@ pub(super) fn waits_for(parent: &Blocker) -> String {
 fn waits_for_batch(batch: &JobBatchRow) -> String {
     let (counts, total) = (batch.counts(), batch.counts().total());
     let state = match batch.verdict {
+        _ if batch.cancelled && !batch.sealed => "which was cancelled before it was sealed".to_owned(),
         Verdict::Failing => format!("in which {} of {total} members did not complete", counts.unsuccessful()),
         Verdict::Idle => {
             format!("which has been idle since {} but is not sealed; seal or cancel it", at(batch.changed_at))

@@ -17,7 +17,7 @@ const JOBS: &str = "jobs";
 const QUEUES: &str = "job queues";
 const WORKERS: &str = "workers";
 const ONE: &str = "jobQueues/{job_queue}";
-const IN_PAGES: &str = "Examines up to 10,000 jobs. Repeat it until `next_page_token` is empty.";
+const IN_PAGES: &str = "Examines up to 20,000 jobs. Repeat it until `next_page_token` is empty.";
 
 const QUEUE_ERRORS: &[ErrorCode] = &[QueueNotFound, UnsuitedResource];
 const SEND_ERRORS: &[ErrorCode] = &[ByteLimit, DurabilityLost, MessageLimit, MissingField, StorageFull];
@@ -322,13 +322,13 @@ fn batching() -> Vec<Operation> {
             .optional_body("JobBatchAddInput")
             .returns("JobBatchAdded")
             .codes(SEND_ERRORS)
-            .codes(&[InvalidState, JobNotFound, LeaseStale]),
+            .codes(&[InvalidState, JobConflict, JobNotFound, LeaseStale]),
         on_batch(POST, "jobBatches/{job_batch}:retry", "retry_job_batch", Manages, handler!(batches::retry))
             .named(JOBS, "jobBatches.retry", "Retry the failed members of a batch")
             .description(IN_PAGES)
             .optional_body("JobBatchRetryInput")
             .returns("JobsChanged")
-            .codes(&[PageTokenInvalid]),
+            .codes(&[InvalidState, PageTokenInvalid]),
         on_batch(
             POST,
             "jobBatches/{job_batch}:cancel",

@@ -191,3 +191,33 @@ async fn the_dead_letter_of_a_deleted_member_takes_its_place() {
     let counts = jobs.start_one().await["batch_counts"].take();
     assert_eq!((&counts["total"], &counts["completed"]), (&json!(1), &json!(1)));
 }
+
+#[tokio::test]
+async fn a_resumed_final_job_runs_only_if_its_batch_was_sealed() {
+    for (seal, fetched) in [(true, json!(["final"])), (false, json!([]))] {
+        let jobs = Jobs::with(json!({})).await;
+        let id = jobs.batch(json!({ "jobs": members([1]), "seal": seal })).await;
+        let cancelled = jobs.on_batch(&id, "cancel", json!({})).await.ok();
+        assert_eq!(jobs.on_batch(&id, "retry", json!({})).await.status, 409);
+        assert_eq!(jobs.on_batch(&id, "add", json!({ "seal": true })).await.status, 409);
+        assert!(jobs.settle("resume", &cancelled["final_job"]["id"]).await);
+        assert_eq!(jobs.fetch().await, fetched);
+    }
+}
+
+#[tokio::test]
+async fn a_retry_leaves_a_final_job_that_was_cancelled_after_its_release() {
+    let jobs = Jobs::with(json!({})).await;
+    let id = jobs.batch(json!({ "seal": true, "on_parent_failure": "cancel" })).await;
+    jobs.run_one("cancel").await;
+    jobs.on_batch(&id, "retry", json!({})).await.ok();
+    assert_eq!(jobs.fetch().await, json!([]));
+}
+
+#[tokio::test]
+async fn a_member_that_conflicts_with_its_final_job_is_an_error() {
+    let jobs = Jobs::with(json!({ "policy": "short" })).await;
+    let body = json!({ "final_job": { "queue": "q" }, "jobs": members([1]), "seal": true });
+    assert_eq!(jobs.server.post("/v1/jobBatches", body).await.json()["code"], "job_conflict");
+    assert_eq!(jobs.status().await["total_count"], 0);
+}

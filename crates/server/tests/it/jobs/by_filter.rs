@@ -61,3 +61,13 @@ async fn a_retry_skips_conflicts_and_jobs_that_do_not_match() {
     assert_refused(&jobs.server.post("/v1/jobs:cancel", json!({ "states": ["failed"] })).await, "states");
     assert_eq!(field(&jobs.all("q").await, "state"), json!(["failed", "retry", "failed"]));
 }
+
+#[tokio::test]
+async fn cancelling_and_resuming_a_queue_releases_no_final_job() {
+    let jobs = Jobs::with(json!({})).await;
+    // The final job is on another page than some of its members.
+    let id = jobs.batch(json!({ "jobs": vec![json!({ "queue": "q" }); 1_000], "seal": true })).await;
+    assert_eq!(jobs.change_all("cancel", json!({ "queue": "q" })).await, json!([1_001, 0]));
+    assert_eq!(jobs.change_all("retry", json!({ "states": ["cancelled"] })).await, json!([1_001, 0]));
+    assert_eq!(jobs.get_batch(&id).await.ok()["final_job"]["blocked"], true);
+}

@@ -3,6 +3,7 @@
 use axum::body::Body;
 use axum::http::request::Parts;
 use axum::response::Response;
+use millpond_api::ErrorCode;
 use millpond_api::job::{JOBS_MAX, batch as request};
 use millpond_api::response::{JobBatchAdded, JobBatchList};
 use millpond_api::shape::Parsed;
@@ -90,9 +91,14 @@ pub(crate) async fn retry(
     body: Body,
 ) -> Result<Response, ApiError> {
     let (id, body) = (id_in(target, ID)?, read(app, parts, body).await?);
-    let changed = retry_members(app, target, id, &request::RETRY.parse(&body)?).await?;
+    let body = request::RETRY.parse(&body)?;
+    if submit(app, target, requests::get_job_batch(id)).await?.row.cancelled {
+        return Err(ApiError::new(ErrorCode::InvalidState, format!("batch {id} was cancelled")));
+    }
+    let changed = retry_members(app, target, id, &body).await?;
     let JobBatchView { row, queue, .. } = submit(app, target, requests::get_job_batch(id)).await?;
-    if row.on_parent_failure == OnParentFailure::Cancel && row.verdict != Verdict::Failing && !row.cancelled {
+    let can_be_released = matches!(row.verdict, Verdict::Idle | Verdict::Waiting) && !row.cancelled;
+    if row.on_parent_failure == OnParentFailure::Cancel && can_be_released {
         submit(app, target, requests::settle_each_job(vec![(queue, row.final_job.1, JobAction::Resume)]))
             .await?;
     }

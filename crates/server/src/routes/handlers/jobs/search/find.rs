@@ -167,7 +167,9 @@ async fn start(
     after: Option<JobId>,
     body: &Parsed<'_>,
 ) -> Result<Option<DueKey>, ApiError> {
-    if let Some(position) = read_page_token(scope, search.order, body)? {
+    if let Some(position) =
+        read_page_token(scope, search.order, body.get("page_token").text().unwrap_or_default())?
+    {
         return Ok(Some(position));
     }
     let Some((queue, id)) = search.queue.as_ref().zip(after) else { return Ok(None) };
@@ -190,11 +192,11 @@ pub(super) fn page_token(scope: &[&str], pages: Pages<'_>) -> String {
 pub(super) fn read_page_token(
     scope: &[&str],
     order: JobOrder,
-    body: &Parsed<'_>,
+    token: &str,
 ) -> Result<Option<DueKey>, ApiError> {
-    let Some(token) = body.get("page_token").text().filter(|token| !token.is_empty()) else {
+    if token.is_empty() {
         return Ok(None);
-    };
+    }
     Ok(Some(parse_position(&page::read_token(scope, token)?, order).ok_or_else(|| page::refuse(token))?))
 }
 

@@ -21,7 +21,7 @@ use crate::routes::handlers::jobs::submit;
 /// share of memory, so that no holder waits for memory.
 static COMPARING: Semaphore = Semaphore::const_new(4);
 
-#[derive(Default, PartialEq)]
+#[derive(Clone, Default, PartialEq)]
 pub(super) struct Filter {
     pub(super) data: Option<Value>,
     /// In lower case.
