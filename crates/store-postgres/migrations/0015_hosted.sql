@@ -11,6 +11,8 @@ begin
         begin
             alter view pg_boss_job reset (security_barrier);
             alter view pg_boss_schedule set (security_barrier);
+            -- For the next migration, which is in the same transaction.
+            lock table delivery;
             exit;
         exception when lock_not_available or deadlock_detected then
             if attempt = 20 then

@@ -37,9 +37,9 @@ const STEPS: &[Step] = &[
     Step { name: "job_batches", sql: include_str!("../migrations/0018_job_batches.sql") },
 ];
 
-/// The migrations that take long on a large schema, or can wait long for a lock. Each is committed alone, so that earlier
-/// locks do not block applications meanwhile, and a later failure does not undo it.
-const LONG_STEPS: [i32; 3] = [13, 16, 17];
+/// The migrations that take long on a large schema. Each is committed alone, so that earlier locks do not block
+/// applications meanwhile, and a later failure does not undo it.
+const LONG_STEPS: [i32; 2] = [13, 17];
 
 /// The statement timeout of migrations, whose duration depends on the amount of stored data.
 pub(crate) const STATEMENT_TIMEOUT: Duration = Duration::from_secs(24 * 3_600);

@@ -150,7 +150,7 @@ const DROP_LATER_OBJECTS: &str = "do $$ declare first oid := 'millpond.relay_ser
     loop execute 'drop ' || one || ' cascade'; end loop; end $$";
 const DROP_JOB_COLUMNS: &str = "alter table millpond.message drop job_id cascade, drop job_queue, drop job_order; \
     alter table millpond.delivery drop listed cascade, drop job_id cascade, drop job cascade, drop start_at cascade, \
-    drop keep_until cascade";
+    drop keep_until cascade, drop turn cascade";
 
 #[test]
 fn a_server_forwards_to_an_earlier_version_and_migrates_only_after_that_has_stopped() {
