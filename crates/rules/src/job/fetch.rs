@@ -101,6 +101,11 @@ impl Transaction<'_> {
         let per_lane = ahead / candidates.len();
         for candidate in candidates {
             let Ok(Some(job)) = self.load(queue, candidate) else { continue };
+            // Among this many fair lanes, a usual read-ahead would be evicted before its lane's next turn.
+            let is_crowded = queue.fair && per_lane == 1;
+            if is_crowded && job.lane().is_some_and(|lane| self.refs(&lane, None, 2).is_err()) {
+                continue;
+            }
             let mut active = job.clone();
             active.delivery.state = DeliveryState::Leased;
             self.prefetch_save(&job, &active);
