@@ -193,3 +193,11 @@ def test_types_middleware_and_retries_apply_inline(small_pages):
         assert app.task(singleton_key="k", debounce_delay=1000)(lambda: [current_job().batch]).enqueue().result(0) == [
             None
         ]
+
+
+def test_the_result_is_that_of_a_redriven_final_job(app, queue):
+    batch = app.send_batch([], final=queue.prepare(dead_letter="dead"))
+    queue.fail(queue.fetch(), "why", terminal=True)
+    app.job_queue("dead").redrive()
+    queue.complete(queue.fetch(), "done")
+    assert batch.result(WAIT) == "done"

@@ -74,6 +74,14 @@ def test_flows_and_batches_run_after_the_commit(tasks, database, worker):
         second.result(WAIT)
 
 
+def test_a_debounced_send_has_the_result_of_the_job_that_took_its_payload(tasks, database, worker):
+    with psycopg.connect(database) as connection:
+        echo = tasks.echo.using(singleton_key="k", debounce_delay=0, connection=connection)
+        handles = [echo.enqueue(1), echo.enqueue(2)]
+    worker()
+    assert [handle.result(WAIT) for handle in handles] == [2, 2]
+
+
 def test_a_deleted_queue_is_created_again_in_its_schema_and_environment(database):
     environment = "orgs/acme/projects/shop/envs/prod"
     with Millpond(database=database, database_schema="jobs", environment=environment) as app:

@@ -59,7 +59,12 @@ export async function waitForResult<Output>(
     signal.throwIfAborted()
     if (job?.state === 'completed') return outputOf(job) as Output
     if (job?.state === 'failed') throw jobFailed(job)
-    if (job?.state === 'cancelled') throw jobCancelled(job)
+    if (job?.state === 'cancelled') {
+      // A send from a transaction learns only now which job has its payload.
+      const { reason, existing_id: existingId } = (job.output ?? {}) as { reason?: unknown; existing_id?: string }
+      if (reason !== 'debounced' || !existingId) throw jobCancelled(job)
+      return waitForResult(connection, queue, existingId, options, startedAt)
+    }
     if (now() >= end) {
       const message = `no result of job ${id} within ${timeoutMs} ms: ${cause?.message ?? stateOf(job)}`
       throw new MillpondError('result_timeout', message, { value: id, retryable: true, ...(cause && { cause }) })
@@ -70,7 +75,7 @@ export async function waitForResult<Output>(
   }
 }
 
-/** Looks up the final job of a batch, and waits for it. One timeout covers both. */
+/** Looks up the final job of a batch, which a redrive can replace, and waits for it. One timeout covers both. */
 export async function waitForBatchResult<Output>(
   connection: Connection,
   id: string,
@@ -125,7 +130,6 @@ function jobCancelled({ id, output, batch_id: batchId }: Job): MillpondError {
   const because = (cause: string) =>
     new MillpondError('job_cancelled', `job ${id} was cancelled because ${cause}`, { value: id, cause: output })
   if (reason === 'parent_failed') return because(`${batchId ? 'a member of its batch' : 'a parent'} did not complete`)
-  if (reason === 'debounced' && existingId) return because(`it was debounced into job ${existingId}`)
   if (reason === 'superseded' && existingId) return because(`it was superseded by job ${existingId}`)
   // Any other output is the error of an earlier attempt.
   return new MillpondError('job_cancelled', `job ${id} was cancelled`, { value: id })

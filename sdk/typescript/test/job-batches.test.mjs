@@ -164,3 +164,12 @@ test('bad input is refused by name and stores nothing', async (t) => {
   await assert.rejects(client.jobBatch(newJobId()).add([], { db: {} }), { field: 'db' })
   assert.deepEqual(await payloads(queue.findJobs()), [])
 })
+
+test('the result is that of a redriven final job', async (t) => {
+  const [{ client, queue, job }, dead] = [await setUp(t), await fixture.newQueue()]
+  const batch = await client.sendBatch([], { final: job('final', { deadLetter: dead.name }) })
+  await queue.fail(await queue.fetch())
+  await dead.redrive()
+  await queue.complete(await queue.fetch(), { output: 'done' })
+  assert.equal(await batch.result(), 'done')
+})

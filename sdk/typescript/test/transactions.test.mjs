@@ -251,6 +251,7 @@ test('a debounced send in a transaction gives its payload to the waiting job', a
   const options = { singletonKey: 'page', debounceDelayMs: 3_600_000, debounceDelayMaxMs: 7_200_000 }
   const first = await queue.send(1, options)
   const second = await inTransaction((db) => queue.send(2, { ...options, db }))
-  await assert.rejects(queue.result(second.id), { code: 'job_cancelled', message: RegExp(`into job ${first.id}`) })
   assert.equal((await queue.getJob(first.id)).data, 2)
+  await queue.complete(await queue.fetch({ ignoreStartAt: true }), { output: 'done' })
+  assert.equal(await queue.result(second.id), 'done')
 })

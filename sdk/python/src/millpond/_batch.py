@@ -88,10 +88,17 @@ class JobBatch(Generic[R_co]):
     cancel, acancel = both(_cancel)
 
     def _final_job(self) -> Operation[JobHandle[R_co]]:
-        if not self._final:
-            final = (yield from self._status()).final_job
-            self._final = JobHandle(self._client, final.queue, final.id)
-        return self._final
+        """Looks it up each time, because a redrive replaces it. In an outage, it returns the last known one."""
+        known = self._final
+        deadline = now() + TRY_TIMEOUT if known else None
+        try:
+            batch = yield from self._client.connection.request("GET", self._path, deadline=deadline, retry=not known)
+        except MillpondError:
+            if known:
+                return known
+            raise
+        self._final = JobHandle(self._client, batch["final_job"]["queue"], batch["final_job"]["id"])
+        return self._final._with_types(known._types if known else None)
 
     def _finish_inline(self) -> Operation[None]:
         """In inline mode, runs the final job if it has been released."""

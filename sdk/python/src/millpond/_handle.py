@@ -128,6 +128,10 @@ class JobHandle(_Connected, Generic[R_co]):
                         raise
                     reason, interval = str(error), RETRY_INTERVAL
                 else:
+                    if existing_id := _debounced_into(job):
+                        existing: JobHandle[Any] = JobHandle(self._client, self.queue, existing_id)
+                        left = None if timeout is None else max(end - now(), 0)
+                        return (yield from existing._with_types(self._types)._result(left))
                     if job["state"] in ("completed", "failed", "cancelled"):
                         return self._types.load_result(_output(job)) if self._types else _output(job)
                     reason = _describe(job)
@@ -149,6 +153,14 @@ class JobHandle(_Connected, Generic[R_co]):
             deadline = min(now() + server.timeout, end + TRY_TIMEOUT)
             return server.request("GET", self._path, query=query, deadline=deadline)
         return server.request("GET", self._path, query=query, deadline=now() + TRY_TIMEOUT, wait=wait, retry=False)
+
+
+def _debounced_into(job: Wire) -> str | None:
+    """Returns the job that took the payload of a send from a transaction."""
+    output = job.get("output")
+    if job["state"] == "cancelled" and isinstance(output, dict) and output.get("reason") == "debounced":
+        return output.get("existing_id")
+    return None
 
 
 def _output(job: Wire) -> Any:

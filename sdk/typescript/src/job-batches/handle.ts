@@ -5,7 +5,7 @@ import { toWire } from '../convert.js'
 import { refuseUnknown } from '../errors.js'
 import { jobBatchPath } from '../paths.js'
 import { JOBS_PER_REQUEST } from '../request-limits.js'
-import { waitForBatchResult, waitForResult } from '../result.js'
+import { waitForBatchResult } from '../result.js'
 import type { Session } from '../session.js'
 import type * as T from '../types.js'
 import { checkJob } from './pages.js'
@@ -14,7 +14,6 @@ import { Repeats, Upload, type UploadSettings } from './upload.js'
 
 /** What the creator of a handle already knows. */
 interface Known extends Pick<UploadSettings, 'member'> {
-  final?: T.JobAddress
   counts?: T.MemberCounts
 }
 
@@ -85,10 +84,7 @@ export class JobBatch<Result = unknown> {
 
   /** Waits for the output of the final job, as `JobQueue.result` does. */
   result(options: T.ResultOptions = {}): Promise<Result> {
-    const { connection } = this.#session
-    const { final } = this.#known
-    if (!final) return waitForBatchResult(connection, this.id, options)
-    return waitForResult(connection, final.queue, final.id, options)
+    return waitForBatchResult(this.#session.connection, this.id, options)
   }
 }
 
@@ -119,5 +115,5 @@ export async function createBatch<Result>(
     if (upload.batch && !isResumable) await new JobBatch(session, upload.batch.id).cancel().catch(() => {})
     throw error
   }
-  return new JobBatch(session, upload.batch!.id, { final: upload.batch!.finalJob })
+  return new JobBatch(session, upload.batch!.id)
 }

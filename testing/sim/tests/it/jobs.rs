@@ -1,6 +1,6 @@
 //! Runs the simulation of jobs. `SIM_SEED=n` runs one seed and prints the end of its trace on failure.
 
-use millpond_sim::{Trace, run_jobs};
+use millpond_sim::run_jobs;
 
 use crate::driven::{assert_replays, assert_seeds_pass};
 
@@ -58,12 +58,6 @@ pub(crate) const EVENTS: [&str; 46] = [
 #[test]
 fn jobs_keep_their_guarantees_under_faults() {
     assert_seeds_pass(run_jobs, SEEDS_BY_DEFAULT, &EVENTS);
-}
-
-#[test]
-fn a_failed_dead_letter_in_the_place_of_a_parent_is_reported_as_blocking() {
-    let failures: Vec<_> = (24..=26).filter_map(|seed| run_jobs(seed, Trace::default()).err()).collect();
-    assert!(failures.is_empty(), "{}", failures[0]);
 }
 
 #[test]

@@ -180,12 +180,13 @@ impl List {
             jobs.list_batches(size, token).await.map(|page| (page.batches, page.next_page_token))
         });
         let (batches, more) = listed.await.map_err(|error| failed("list batches", &error))?;
-        let mut table = Table::new(&["BATCH", "NAME", "STATE", "CREATED", "MEMBERS"]);
+        let mut table = Table::new(&["BATCH", "NAME", "STATE", "FINAL JOB", "CREATED", "MEMBERS"]);
         for batch in &batches {
             table.row([
                 batch.id.clone(),
                 abbreviated(batch.name.as_deref().unwrap_or_default()),
                 batch.state.to_string(),
+                final_state(batch).to_owned(),
                 when(batch.create_time),
                 members(batch.counts),
             ]);
@@ -215,13 +216,17 @@ fn failed(what: &str, error: &Error) -> Failure {
     }
 }
 
-fn describe(batch: &JobBatchStatus) -> String {
+fn final_state(batch: &JobBatchStatus) -> &str {
     let job = &batch.final_job;
-    let state = match job.state {
+    match job.state {
         JobState::Created | JobState::Retry if job.blocked => "blocked",
         JobState::Created | JobState::Retry => "queued",
         _ => job.state.as_str(),
-    };
+    }
+}
+
+fn describe(batch: &JobBatchStatus) -> String {
+    let (job, state) = (&batch.final_job, final_state(batch));
     fields(&[
         ("id", batch.id.clone()),
         ("name", batch.name.clone().unwrap_or_default()),

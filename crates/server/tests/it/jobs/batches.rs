@@ -118,6 +118,16 @@ async fn a_retry_lets_a_blocked_or_cancelled_final_job_run() {
 }
 
 #[tokio::test]
+async fn a_retry_resumes_the_final_job_after_its_members_have_recovered_otherwise() {
+    let jobs = Jobs::with(json!({ "retry_limit": 0 })).await;
+    let id = jobs.batch(json!({ "jobs": members([1]), "seal": true, "on_parent_failure": "cancel" })).await;
+    assert!(jobs.settle("retry", &jobs.run_one("fail").await["id"]).await);
+    jobs.run_one("complete").await;
+    jobs.on_batch(&id, "retry", json!({})).await.ok();
+    assert_eq!(jobs.fetch().await, json!(["final"]));
+}
+
+#[tokio::test]
 async fn members_among_other_jobs_are_listed_in_either_order_and_cancelled() {
     let jobs = Jobs::with(json!({})).await;
     let id = jobs.batch(json!({ "jobs": members(0..300) })).await;

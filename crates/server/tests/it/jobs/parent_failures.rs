@@ -232,3 +232,15 @@ async fn deleting_a_queue_spares_the_children_of_its_completed_jobs() {
     assert!(jobs.settle("complete", &ids["open"]).await);
     assert_eq!(jobs.fetch().await, json!(["cancel", "run"]));
 }
+
+#[tokio::test]
+async fn a_failed_dead_letter_in_the_place_of_a_parent_is_reported_as_blocking() {
+    let jobs = Jobs::with(json!({ "retry_limit": 0 })).await;
+    jobs.create("dead", json!({ "retry_limit": 0 })).await;
+    let parent = json!({ "ref": "parent", "queue": "q", "dead_letter": "dead" });
+    let ids = jobs.flow([parent, job("child", &["parent"], "block")]).await["ids"].take();
+    assert!(jobs.settle("fail", &ids["parent"]).await && jobs.settle("delete", &ids["parent"]).await);
+    let copy = jobs.all("dead").await[0]["id"].take();
+    jobs.call_on("dead", "fail", json!({ "jobs": [{ "id": copy }] })).await.ok();
+    assert_eq!(jobs.overview_of("dead").await["blocking_job_id"], copy);
+}
