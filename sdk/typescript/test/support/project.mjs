@@ -5,6 +5,7 @@ import { once } from 'node:events'
 import { mkdirSync, renameSync, writeFileSync } from 'node:fs'
 import { dirname, join, resolve } from 'node:path'
 
+import { childrenOf, commandLine } from './processes.mjs'
 import { temporaryDirectory } from './server.mjs'
 import { beforeTimers, eventually } from './wait.mjs'
 
@@ -62,12 +63,26 @@ export function startCommand(args, { program = bin, runner = [process.execPath],
         throw new Error(`${error.message}\n${output.stdout}${output.stderr}`)
       }),
     async stop(signal = 'SIGTERM') {
-      child.kill(signal)
+      if (signal === 'SIGKILL') killWithBundler(child)
+      else child.kill(signal)
       await beforeTimers(ended, STOP_TIMEOUT_MS).catch((cause) => {
         child.kill('SIGKILL')
         throw new Error(`the command did not end after ${signal}\n${output.stdout}${output.stderr}`, { cause })
       })
       return ended
+    }
+  }
+}
+
+/** A watching esbuild can outlive a parent that is killed, and would keep the command's stderr open. */
+function killWithBundler(child) {
+  const bundlers = childrenOf(child.pid).filter((pid) => commandLine(pid).includes('esbuild --service'))
+  if (!child.kill('SIGKILL')) return
+  for (const pid of bundlers) {
+    try {
+      process.kill(pid, 'SIGKILL')
+    } catch {
+      // It has ended by itself.
     }
   }
 }

@@ -167,10 +167,13 @@ fn a_server_forwards_to_an_earlier_version_and_migrates_only_after_that_has_stop
     earlier.signal(Signal::STOP);
     session.batch_execute(DROP_LATER_OBJECTS).expect("they are dropped");
     session.batch_execute(DROP_JOB_COLUMNS).expect("they are dropped");
-    // These views went with those columns.
+    session.batch_execute("drop view millpond.job_queues").expect("its later columns are dropped");
+    // The other views went with those columns.
     let views = include_str!("../../../../../crates/store-postgres/migrations/0003_views.sql");
     let jobs = include_str!("../../../../../crates/store-postgres/migrations/0005_jobs.sql");
-    for (released, name) in [(views, "messages"), (views, "dead_letters"), (jobs, "jobs")] {
+    for (released, name) in
+        [(views, "messages"), (views, "dead_letters"), (jobs, "jobs"), (jobs, "job_queues")]
+    {
         let start = format!("create view {name} ");
         let view = released.split(";\n").find(|sql| sql.contains(&start)).expect("it is there");
         session.batch_execute(&format!("set search_path = millpond; {view}")).expect("it is created");
