@@ -18,7 +18,7 @@ TOPIC = "celery-my__shop-celery"
 
 def setUpModule():
     global pushed
-    pushed = App("celery_shop", "celery_shop", MILLPOND.client_environment())
+    pushed = App("celery_shop", "celery_shop", MILLPOND.receiver_environment())
     MILLPOND.deploy(pushed, "dpl_1")
 
 

@@ -18,7 +18,7 @@ from django_shop import add, add_async, failing, once_failing  # noqa: E402
 
 def setUpModule():
     global pushed
-    pushed = App("django_shop", "django_shop", MILLPOND.client_environment())
+    pushed = App("django_shop", "django_shop", MILLPOND.receiver_environment())
     MILLPOND.deploy(pushed, "dpl_1")
 
 

@@ -18,7 +18,7 @@ from dramatiq_shop import add, failing, later, twice_failing  # noqa: E402  read
 
 def setUpModule():
     global pushed
-    pushed = App("dramatiq_shop", "dramatiq_shop", MILLPOND.client_environment())
+    pushed = App("dramatiq_shop", "dramatiq_shop", MILLPOND.receiver_environment())
     MILLPOND.deploy(pushed, "dpl_1")
 
 

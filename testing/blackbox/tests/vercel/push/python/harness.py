@@ -109,6 +109,11 @@ class Millpond:
             "RUNTIME_CACHE_HEADERS": '{"x-any": "thing"}',
         } | further
 
+    def receiver_environment(self):
+        """Returns the variables with which receiver.py serves ReceivePushes."""
+        path = os.pathsep.join([str(HERE), str(HERE.resolve().parents[5] / "sdk/python/src")])
+        return self.client_environment(PYTHONPATH=path, MILLPOND_SIGNING_SECRET=self.command("signing-secret", "show"))
+
 
 class Notes:
     """Lines of JSON from a pipe, in the order they came."""

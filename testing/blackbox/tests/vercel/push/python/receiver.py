@@ -1,5 +1,5 @@
 """python receiver.py MODULE PORT: the subscribers of a module, behind the very receiver that Vercel puts in front of
-them, served by uvicorn."""
+them, served by uvicorn. With MILLPOND_SIGNING_SECRET, the receiver is ReceivePushes instead."""
 
 import importlib
 import os
@@ -14,9 +14,12 @@ os.environ["VERCEL"] = "1"
 module, port = sys.argv[1:]
 importlib.import_module(module)
 
-from vercel_runtime.workers import bootstrap_queue_service_app  # noqa: E402  reads the environment
+if "MILLPOND_SIGNING_SECRET" in os.environ:
+    from millpond_vercel import ReceivePushes as create_app
+else:
+    from vercel_runtime.workers import bootstrap_queue_service_app as create_app
 
-app = bootstrap_queue_service_app()
+app = create_app()
 
 
 async def noting(scope, receive, send):
