@@ -102,17 +102,17 @@ export class TestApp {
   }
 
   /** Starts a host in this process. */
-  async start(connection = this.connection) {
+  async start(connection = this.connection, options = {}) {
     const { directory, stdout, stderr } = this
-    const host = await startHost({ connection, directory, listen: '127.0.0.1:0', stdout, stderr })
+    const host = await startHost({ connection, directory, listen: '127.0.0.1:0', stdout, stderr, ...options })
     this.#cleanups.push(() => Promise.all([host.stop(), host.stop()]))
     return host
   }
 
   /** Runs `millpond host`. `exited` resolves with the exit code. */
-  spawn({ listen = '127.0.0.1:0', directory = this.directory, env } = {}) {
+  spawn({ listen = '127.0.0.1:0', directory = this.directory, env, args = [] } = {}) {
     const connection = ['--server', this.server.url, '--environment', this.environment]
-    const child = spawn(process.execPath, [BIN, 'host', directory, '--listen', listen, ...connection], {
+    const child = spawn(process.execPath, [BIN, 'host', directory, '--listen', listen, ...connection, ...args], {
       env: { ...process.env, ...env },
       stdio: ['ignore', 'pipe', 'pipe']
     })

@@ -9,6 +9,7 @@ import { Decisions } from './decisions.js'
 import { oneLine, type Log } from './log.js'
 import type { BatchInput, Ending, RuntimeMethods } from './protocol.js'
 import type { Pool } from './thread/pool.js'
+import type { Thread } from './thread/thread.js'
 
 /** How much longer than the handler's timeout a lease lasts. */
 const LEASE_MARGIN_MS = 5000
@@ -18,6 +19,9 @@ const TOO_LATE: Ending = {
   outcome: 'skipped',
   reason: 'the lease may have ended before the handler could start'
 }
+/** The longest load after which the handler's whole timeout still fits into the lease, with time to spare. */
+const LOAD_MARGIN_MS = 2000
+const SLOW_LOAD: Ending = { outcome: 'skipped', reason: 'loading the code took too much of the lease' }
 /** In characters, of up to 3 bytes each. The server accepts 4,096 bytes. */
 const REASON_MAX = 1024
 
@@ -29,6 +33,13 @@ export interface BatchContext {
   redact: (text: string) => string
   /** Aborts when a stopping host no longer waits for handlers. */
   abandoned: AbortSignal
+}
+
+export interface RunOptions {
+  /** A thread of the pool, to which the run returns it. Default: the run takes one. */
+  thread?: Thread<RuntimeMethods>
+  /** Starts the handler's timeout once the code has loaded, and skips the batch if its lease is too short for that. */
+  excludesLoad?: boolean
 }
 
 export class BatchRun {
@@ -52,9 +63,9 @@ export class BatchRun {
   }
 
   /** Runs the handler in a thread of its own, so that ending the thread affects no other batch. */
-  async run(): Promise<Ending> {
+  async run({ thread = this.#context.pool.take(), excludesLoad }: RunOptions): Promise<Ending> {
     const { pool, abandoned } = this.#context
-    const thread = pool.take()
+    const startedAt = now()
     const interrupted = new AbortController()
     const interrupt = (ending: Ending & { reason: string }) => {
       interrupted.abort(ending)
@@ -71,6 +82,8 @@ export class BatchRun {
     let dispatched = false
     try {
       await thread.loaded
+      if (excludesLoad && now() - startedAt > LOAD_MARGIN_MS) return SLOW_LOAD
+      if (excludesLoad) timer.refresh()
       const downloads = await this.#download(interrupted.signal)
       if (now() >= this.#startBy) return TOO_LATE
       dispatched = true

@@ -19,6 +19,8 @@ const RETRY_MS = 1000
 const SYNC_INTERVAL_MS = 60_000
 /** Each run in flight has a thread. */
 const RUNS_MAX = 16
+/** How long an occurrence waits for an app that fails to wake. Without a limit, such occurrences would pile up. */
+const WAKE_TIMEOUT_MS = 60 * MINUTE_MS
 
 /** Resolves once the version is retired and its runs have ended. */
 export async function runCrons(context: ConsumerContext, triggers: Triggers): Promise<void> {
@@ -75,7 +77,7 @@ function startWorker(context: ConsumerContext, triggers: Triggers): Promise<Work
 }
 
 async function run(
-  { api, pool, retired, log, redact }: ConsumerContext,
+  { api, pool, parking, retired, log, redact }: ConsumerContext,
   triggers: Triggers,
   job: ActiveJob<CronJob | null>,
   signal: AbortSignal
@@ -91,11 +93,15 @@ async function run(
   const end = () => thread.end(messageOf(signal.reason))
   signal.addEventListener('abort', end)
   let failure: string | undefined
+  let started = false
   try {
     await thread.loaded
     // Occurrences are on the minute, and the server sends no job that is more than a minute late.
     const scheduledTime = Math.floor(job.createTime.getTime() / MINUTE_MS) * MINUTE_MS
-    failure = await thread.call('scheduled', { cron, scheduledTime })
+    started = true
+    const call = thread.call('scheduled', { cron, scheduledTime })
+    parking?.hold(call)
+    failure = await call
   } catch (error) {
     failure = messageOf(error)
   } finally {
@@ -103,6 +109,12 @@ async function run(
     pool.put(thread)
   }
   if (failure === undefined) return undefined
+  const ageMs = Date.now() - job.createTime.getTime()
+  if (parking && !started && (ageMs < WAKE_TIMEOUT_MS || retired.aborted)) {
+    log(`cron trigger ${JSON.stringify(cron)} is postponed: ${failure}`)
+    // Waiting for as long as the job has existed doubles the delay each time.
+    throw new SnoozeError({ delayMs: Math.min(Math.max(ageMs, RETRY_MS), MINUTE_MS) })
+  }
   log(`cron trigger ${JSON.stringify(cron)} failed: ${failure}`)
   throw new Error(redact(failure))
 }

@@ -34,6 +34,10 @@ export interface HostOptions {
   trustProxy?: boolean
   /** `HOST:PORT` of the `fetch` handler. Port 0 selects a free port. Default: `127.0.0.1:8787`. */
   listen?: string
+  /** How long the app may be idle before it is unloaded. Default: it stays loaded. */
+  parkAfterMs?: number
+  /** A path to which the host responds without calling the app. Default: none. */
+  healthPath?: string
   /** Receive the handlers' output. The host logs to `stderr`. Default: those of the process. */
   stdout?: Writable
   stderr?: Writable
@@ -87,6 +91,7 @@ class RunningHost implements Host {
   readonly url: string
   readonly #project: Project
   readonly #server: Server
+  readonly #healthPath: string | undefined
   readonly #context: InstanceContext
   readonly #stopping = new AbortController()
   /** Earlier versions with work in flight. */
@@ -105,9 +110,11 @@ class RunningHost implements Host {
     this.#project = project
     this.#secrets = options.secrets ?? {}
     this.#server = server
+    this.#healthPath = options.healthPath
     const onOutdated = () => void this.#check()
     const log = createLog(stderr)
-    this.#context = { api, directory, database, output: { stdout, stderr }, log, trustProxy, onOutdated }
+    const { parkAfterMs } = options
+    this.#context = { api, directory, database, output: { stdout, stderr }, log, trustProxy, parkAfterMs, onOutdated }
   }
 
   start(code: VersionWithCode): void {
@@ -119,6 +126,8 @@ class RunningHost implements Host {
   }
 
   serve(request: IncomingMessage, response: ServerResponse): void {
+    const isHealthCheck = this.#healthPath !== undefined && request.url?.split('?')[0] === this.#healthPath
+    if (this.#current && isHealthCheck) return respondWithText(response, 200, this.#current.isParked ? 'parked' : 'ok')
     if (this.#current) return this.#current.serve(request, response)
     response.setHeader('connection', 'close')
     respondWithText(response, 503, 'Service Unavailable')

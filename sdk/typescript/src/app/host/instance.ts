@@ -8,18 +8,21 @@ import type { AppApi, Version, VersionWithCode } from '../api.js'
 import { databaseSecrets, databaseWarning } from '../database.js'
 import type { Database } from '../dev-socket.js'
 import { readManifest } from '../manifest.js'
+import { isCurrent } from '../schedules.js'
 import { Redactor } from '../secrets.js'
 import { consume, type ConsumerContext } from './consumer.js'
 import { runCrons } from './crons.js'
 import type { RequestHead } from './http/body.js'
 import { forward } from './http/server.js'
 import type { Log } from './log.js'
+import { Parking } from './parking.js'
 import type { HostMethods, RuntimeMethods, RuntimeSettings, SendResult } from './protocol.js'
 import { Pool } from './thread/pool.js'
 import { withSourceRoot } from './thread/source-map.js'
 import { Thread, type Output, type ThreadOptions } from './thread/thread.js'
 
 const RUNTIME = new URL('./runtime/index.js', import.meta.url)
+const PARKED = 'the app was parked'
 
 export interface InstanceContext {
   api: AppApi
@@ -28,6 +31,7 @@ export interface InstanceContext {
   output: Output
   log: Log
   trustProxy: boolean
+  parkAfterMs: number | undefined
   onOutdated: () => void
 }
 
@@ -42,6 +46,7 @@ export class Instance {
   readonly #work = new Set<Promise<unknown>>()
   readonly #retired = new AbortController()
   readonly #abandoned = new AbortController()
+  readonly #parking: Parking | undefined
   /** Serves all requests and no batches, so that a queue handler that hangs does not affect them. */
   #fetchThread: Thread<RuntimeMethods>
 
@@ -67,6 +72,8 @@ export class Instance {
     const bundle = withSourceRoot(code.bundle, context.directory)
     const { output } = context
     this.#threadOptions = { runtime: RUNTIME, settings, methods, bundle, output, filterErrors: redactor.bytes }
+    if (host.parkAfterMs !== undefined)
+      this.#parking = new Parking(host.parkAfterMs, this.#retired.signal, () => this.#park())
     this.#fetchThread = this.#startFetchThread()
     this.ready = this.#fetchThread.loaded.catch((error: unknown) => {
       if (!this.#retired.signal.aborted) context.log(`version ${version}: ${messageOf(error)}`)
@@ -76,9 +83,18 @@ export class Instance {
     setMaxListeners(0, retired, abandoned)
     const pool = new Pool(() => this.#startThread())
     const track = (work: Promise<unknown>) => this.#track(work)
-    const shared: ConsumerContext = { ...context, version, pool, retired, abandoned, track, redact: redactor.text }
+    const triggers = { ...this.version, crons: manifest.crons }
+    const shared: ConsumerContext = {
+      ...context,
+      ...{ version, pool, retired, abandoned, track, redact: redactor.text, parking: this.#parking },
+      isCurrent: () => isCurrent(host.api, triggers, retired)
+    }
     for (const consumer of consumers) track(consume(shared, consumer))
-    track(runCrons(shared, { ...this.version, crons: manifest.crons }))
+    track(runCrons(shared, triggers))
+  }
+
+  get isParked(): boolean {
+    return this.#parking?.isParked ?? false
   }
 
   serve(request: IncomingMessage, response: ServerResponse): void {
@@ -86,12 +102,16 @@ export class Instance {
       if (!this.#fetchThread.alive) this.#fetchThread = this.#startFetchThread()
       const thread = this.#fetchThread
       await thread.loaded
-      if (!request.socket.destroyed) await thread.call('fetch', head, [head.port])
+      if (request.socket.destroyed) return
+      const ending = await thread.call('fetch', head, [head.port])
+      if (ending === 'overdue') this.#parking?.hold(thread.call('overdueSettled', undefined))
     }
     // The query is left out because it can contain secrets.
     const log = (error: unknown) =>
       this.#context.log(`${request.method} ${request.url?.split('?')[0]} failed: ${messageOf(error)}`)
-    this.#track(forward(request, response, run, log, this.#context.trustProxy))
+    const served = forward(request, response, run, log, this.#context.trustProxy)
+    this.#parking?.hold(served)
+    this.#track(served)
   }
 
   /** Stops leasing, waits for the work in flight, and ends the threads. */
@@ -107,12 +127,19 @@ export class Instance {
     this.#endThreads('the host stopped')
   }
 
+  #park(): void {
+    this.#endThreads(PARKED)
+    this.#context.log(`parked version ${this.version.version}`)
+  }
+
   #endThreads(reason: string): void {
     for (const thread of this.#threads) thread.end(reason)
   }
 
   #startThread(): Thread<RuntimeMethods> {
     const thread = new Thread<RuntimeMethods>(this.#threadOptions)
+    if (this.isParked) this.#context.log(`waking version ${this.version.version}`)
+    this.#parking?.wake(thread.loaded)
     this.#threads.add(thread)
     void thread.ended.then(() => this.#threads.delete(thread))
     return thread
@@ -123,7 +150,7 @@ export class Instance {
     const supervise = async () => {
       thread.watch()
       const reason = await thread.ended
-      if (!this.#retired.signal.aborted) this.#context.log(`replacing the fetch thread: ${reason}`)
+      if (!this.#retired.signal.aborted && reason !== PARKED) this.#context.log(`replacing the fetch thread: ${reason}`)
     }
     thread.loaded.then(supervise, () => {})
     return thread
@@ -138,6 +165,7 @@ export class Instance {
         return { error: { ...error, message: error.message } }
       }
     )
+    this.#parking?.hold(sent)
     const { signal } = this.#abandoned
     this.#track(
       new Promise<void>((resolve) => {

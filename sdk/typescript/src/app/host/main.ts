@@ -18,8 +18,9 @@ import { loadProject, type Project } from '../config/index.js'
 import { urlProblem } from '../database.js'
 import { findDevVars, readSecrets } from '../secrets.js'
 import { DEFAULT_LISTEN, startHost } from './host.js'
-import { parseAddress } from './http/server.js'
+import { checkHealthPath, parseAddress } from './http/server.js'
 import { createLog } from './log.js'
+import { parseParkAfter } from './parking.js'
 
 const HELP = `Run the deployed version of a Workers-style app, or the functions of a convex/ folder
 
@@ -34,11 +35,13 @@ Arguments:
   [DIR]  Project directory, containing the deployed app's config file, or else convex/ [default: .]
 
 Options:
-      --listen <HOST:PORT>   Address of an app's fetch handler [default: ${DEFAULT_LISTEN}]
-      --env <NAME>           Section of the config file that the app was deployed with, as in [env.NAME]
-      --secrets-file <FILE>  File of NAME=VALUE lines for an app's env, which also has the host's environment
-      --trust-proxy          Take the scheme, host and client address of a request from X-Forwarded-* headers
-  -h, --help                 Print help
+      --listen <HOST:PORT>     Address of an app's fetch handler [default: ${DEFAULT_LISTEN}]
+      --env <NAME>             Section of the config file that the app was deployed with, as in [env.NAME]
+      --secrets-file <FILE>    File of NAME=VALUE lines for an app's env, which also has the host's environment
+      --trust-proxy            Take the scheme, host and client address of a request from X-Forwarded-* headers
+      --park-after <DURATION>  Unload an app that has been idle for this long, 100ms to 24h [default: never]
+      --health-path <PATH>     Respond to this path without calling the app, so that health checks do not wake it
+  -h, --help                   Print help
 
 ${DATABASE_HELP}
 
@@ -46,6 +49,8 @@ ${CONNECTION_HELP}`
 
 const APP_OPTIONS = {
   env: { type: 'string' },
+  'health-path': { type: 'string' },
+  'park-after': { type: 'string' },
   'secrets-file': { type: 'string' },
   'trust-proxy': { type: 'boolean' }
 } as const
@@ -81,8 +86,10 @@ export async function main(args: string[]): Promise<number> {
       return EXIT.done
     }
     // Usage errors are reported even if the server is down.
-    const { listen = DEFAULT_LISTEN, env, 'trust-proxy': trustProxy } = values
+    const { listen = DEFAULT_LISTEN, env, 'trust-proxy': trustProxy, 'health-path': healthPath } = values
     parseAddress(listen)
+    if (healthPath !== undefined) checkHealthPath(healthPath)
+    const parkAfterMs = values['park-after'] === undefined ? undefined : parseParkAfter(values['park-after'])
     // Most apps have no database, and must start whatever the variable is.
     if (process.env.MILLPOND_DATABASE_URL === '') delete process.env.MILLPOND_DATABASE_URL
     const database = await selectDatabase(values)
@@ -92,7 +99,8 @@ export async function main(args: string[]): Promise<number> {
     const secrets = await loadSecrets(app, directory, values['secrets-file'])
 
     connection = await connect(values)
-    const host = await startHost({ connection, directory, listen, env, secrets, database, trustProxy })
+    const options = { directory, listen, env, secrets, database, trustProxy, healthPath, parkAfterMs }
+    const host = await startHost({ connection, ...options })
     const stopped = stopOnSignal(host)
     console.log(`listening on ${host.url}`)
     await stopped

@@ -32,8 +32,10 @@ export interface BatchInput {
 export type Ending = Pick<Settlement, 'outcome' | 'reason'>
 
 export interface RuntimeMethods {
-  /** Resolves when the response has ended and the `waitUntil` promises have settled. */
-  fetch(head: RequestHead): Promise<void>
+  /** Resolves when the response has ended and the `waitUntil` promises have settled, or are overdue after 30 s. */
+  fetch(head: RequestHead): Promise<'settled' | 'overdue'>
+  /** Resolves when the `waitUntil` promises that are now overdue have settled. */
+  overdueSettled(): Promise<void>
   queue(input: BatchInput): Promise<Ending>
   /** Resolves with the reason if the run failed. */
   scheduled(occurrence: Occurrence): Promise<string | undefined>

@@ -36,6 +36,12 @@ export function parseAddress(text: string): Address {
   throw new UsageError(`--listen is ${JSON.stringify(text)}, expected HOST:PORT with a port from 0 to 65535`)
 }
 
+export function checkHealthPath(path: string): void {
+  if (/^\/[!-~]*$/.test(path) && !/[?#]/.test(path)) return
+  const expected = 'a URL path without a query, such as /healthz'
+  throw new UsageError(`--health-path is ${JSON.stringify(path)}, expected ${expected}`)
+}
+
 export async function listen(
   { host, port }: Address,
   handle: (request: IncomingMessage, response: ServerResponse) => void

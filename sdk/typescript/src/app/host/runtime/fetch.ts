@@ -8,7 +8,13 @@ import { createContext } from './context.js'
 /** How long work after the response can keep the thread of a replaced version running. */
 const WAIT_UNTIL_TIMEOUT_MS = 30_000
 
-export async function runFetch(app: ExportedHandler, env: object, head: RequestHead): Promise<void> {
+let overdue = Promise.resolve()
+
+export function overdueSettled(): Promise<void> {
+  return overdue
+}
+
+export async function runFetch(app: ExportedHandler, env: object, head: RequestHead): Promise<'settled' | 'overdue'> {
   const { ctx, settled, enter } = createContext((error) => console.error('millpond: waitUntil failed:', error))
   await handle(head, (request) => {
     if (typeof app.fetch !== 'function')
@@ -19,9 +25,13 @@ export async function runFetch(app: ExportedHandler, env: object, head: RequestH
     return response
   })
   let timer: NodeJS.Timeout | undefined
-  await Promise.race([
-    settled(),
-    new Promise((resolve) => (timer = setTimeout(resolve, WAIT_UNTIL_TIMEOUT_MS)))
+  const work = settled()
+  const isOverdue = await Promise.race([
+    work,
+    new Promise<true>((resolve) => (timer = setTimeout(() => resolve(true), WAIT_UNTIL_TIMEOUT_MS)))
   ])
   clearTimeout(timer)
+  if (!isOverdue) return 'settled'
+  overdue = overdue.then(() => work)
+  return 'overdue'
 }

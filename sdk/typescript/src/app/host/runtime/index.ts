@@ -6,7 +6,7 @@ import type { HostMethods, RuntimeMethods, RuntimeSettings } from '../protocol.j
 import { serve, settings } from '../thread/inside.js'
 import { HANDLERS, handlersOf, provideWorkersModule } from './entrypoint.js'
 import { createEnv } from './env.js'
-import { runFetch } from './fetch.js'
+import { overdueSettled, runFetch } from './fetch.js'
 import { installGlobals } from './globals.js'
 import { runQueue } from './queue.js'
 import { runScheduled } from './scheduled.js'
@@ -15,6 +15,7 @@ let app: ExportedHandler = {}
 
 const methods: RuntimeMethods = {
   fetch: (head) => runFetch(app, env, head),
+  overdueSettled,
   queue: (input) => runQueue(app, env, input),
   scheduled: (occurrence) => runScheduled(app, env, occurrence),
   handlers: () => HANDLERS.filter((name) => typeof app[name] === 'function')
