@@ -84,8 +84,19 @@ async function startLoad(servers) {
 }
 
 async function start(t, { synchronous }) {
-  const cluster = await startCluster({ synchronous })
-  t.after(() => cluster.stop())
+  const cluster = await startCluster(t, {
+    nodeNames: ['a', 'b', 'c'],
+    etcdNames: ['a'],
+    settings: {
+      // Shorter than in production, so that ten failovers take minutes.
+      ttl: 8,
+      loop_wait: 1,
+      retry_timeout: 3,
+      synchronous_mode: synchronous,
+      synchronous_mode_strict: synchronous,
+      maximum_lag_on_failover: 2 ** 40
+    }
+  })
   await cluster.primary()
   const options = {
     databaseUrl: cluster.url,
