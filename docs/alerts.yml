@@ -112,3 +112,12 @@ groups:
         annotations:
           summary: "{{ $labels.environment }}: stored payloads are damaged and were not delivered"
           description: The server log names the messages. Check the disk, and run "millpond check" on a backup or the database.
+
+      - alert: MillpondSendsDeferred
+        expr: millpond_region_deferred_messages > 0
+        for: 10m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $value }} sends for region {{ $labels.region }} are {{ $labels.state }}"
+          description: Run "millpond why" against this server. They are lost if they expire before they are relocated.

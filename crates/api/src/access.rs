@@ -9,10 +9,23 @@ use crate::input_error::{Fault, InputError};
 use crate::limits::{ACCESS_KEY_TTL_MAX, DISPLAY_NAME_BYTES_MAX, RATE_LIMIT_MAX};
 use crate::name::{EnvironmentName, check_id};
 use crate::reader::Node;
+use crate::response::Time;
 
 /// The fields of a request for a new key.
 pub(crate) const KEY_NAMES: &[&str] =
     &["scopes", "parent", "display_name", "ttl", "expire_time", "rate_limit"];
+/// The fields of a [`KeyCopy`].
+pub(crate) const COPY_NAMES: &[&str] = &[
+    "key_id",
+    "sha256",
+    "scopes",
+    "parent",
+    "display_name",
+    "create_time",
+    "expire_time",
+    "revoke_time",
+    "rate_limit",
+];
 /// The shortest lifetime of a key.
 pub(crate) const KEY_TTL_MIN: Duration = Duration::from_secs(1);
 
@@ -145,6 +158,65 @@ impl KeyRequest {
             rate_limit: object.optional("rate_limit", |node| node.integer(1..=RATE_LIMIT_MAX))?,
         })
     }
+}
+
+/// An access key as it is copied between regions.
+#[derive(Clone, Debug, Serialize)]
+pub struct KeyCopy {
+    /// The public ID.
+    pub key_id: String,
+    /// The SHA-256 of its secret, in hexadecimal.
+    pub sha256: String,
+    /// The names of its scopes.
+    pub scopes: Vec<String>,
+    /// What it is bound to.
+    pub parent: String,
+    /// A human-readable description.
+    pub display_name: String,
+    /// When it was created.
+    pub create_time: Time,
+    /// When it expires.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub expire_time: Option<Time>,
+    /// When it was revoked.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub revoke_time: Option<Time>,
+    /// The maximum number of requests per second.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub rate_limit: Option<u32>,
+}
+
+impl KeyCopy {
+    /// Parses a key that another region has exported.
+    pub fn parse(body: &[u8]) -> Result<Self, InputError> {
+        let root = Node::optional_root(body)?;
+        let mut object = root.object(COPY_NAMES)?;
+        let scopes = object.require("scopes")?;
+        let scopes =
+            scopes.list(1..=Scope::ALL.len())?.map(|node| Ok(node.word(&Scope::ALL)?.name().to_owned()));
+        let scopes = scopes.collect::<Result<_, InputError>>()?;
+        Ok(Self {
+            key_id: hexadecimal("key_id", &object.require("key_id")?.string()?, "key_", 16)?,
+            sha256: hexadecimal("sha256", &object.require("sha256")?.string()?, "", 64)?,
+            scopes,
+            parent: Parent::parse("parent", &object.require("parent")?.string()?)?.0,
+            display_name: object.require("display_name")?.string_of(0..=DISPLAY_NAME_BYTES_MAX)?,
+            create_time: Time(object.require("create_time")?.time()?),
+            expire_time: object.optional("expire_time", |node| node.time().map(Time))?,
+            revoke_time: object.optional("revoke_time", |node| node.time().map(Time))?,
+            rate_limit: object.optional("rate_limit", |node| node.integer(1..=RATE_LIMIT_MAX))?,
+        })
+    }
+}
+
+/// Checks that a field is `prefix` followed by this many lower-case hexadecimal digits.
+pub fn hexadecimal(field: &str, text: &str, prefix: &str, digits: usize) -> Result<String, InputError> {
+    let is_digit = |byte: u8| matches!(byte, b'0'..=b'9' | b'a'..=b'f');
+    if text.strip_prefix(prefix).is_some_and(|rest| rest.len() == digits && rest.bytes().all(is_digit)) {
+        return Ok(text.to_owned());
+    }
+    let start = if prefix.is_empty() { String::new() } else { format!("{prefix} and ") };
+    Err(Fault::new(format!("{start}{digits} lower-case hexadecimal digits")).at(field, text))
 }
 
 /// An access key as it is returned.

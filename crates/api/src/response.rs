@@ -4,9 +4,11 @@
 //! An `Option` that is skipped when it is `None` is optional in the schema, and any other is nullable.
 
 mod batch;
+mod demand;
 mod flow;
 mod job;
 mod queue;
+mod region;
 mod result;
 mod sample;
 mod schedule;
@@ -20,6 +22,7 @@ use std::io;
 use serde::Serialize;
 
 pub use batch::{FinalJob, JobBatch, JobBatchAdded, JobBatchList, MemberCounts};
+pub use demand::Demand;
 pub use flow::{FlowMember, JobFlow, JobFlowList, JobFlowStatus, JobFlowSummary, JobReferences, RelatedJob};
 pub use job::{
     Attempt, Fetched, FetchedJob, Job, JobCounts, JobList, JobName, JobSource, JobsFetched, LogLine,
@@ -28,6 +31,7 @@ pub use queue::{
     BlockedKeyList, JobGroupList, JobGroupStatus, JobQueue, JobQueueList, JobQueueSpec, JobQueueStatus,
     JobRateLimit, JobSubscription,
 };
+pub use region::{Region, RegionList};
 pub use result::{
     JobsAffected, JobsChanged, JobsCommitted, JobsPurged, JobsRedriven, JobsSent, JobsUpdated,
     RedriveDestination, SentJob,

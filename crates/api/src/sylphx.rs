@@ -12,14 +12,16 @@ pub const PREFIX: &str = "/sylphx";
 fn codes(code: ErrorCode) -> (&'static str, &'static str) {
     use ErrorCode::*;
     match code {
-        BeyondExpiry | InvalidField | MalformedJson | MissingField | PayloadTooLarge
+        BeyondExpiry | InvalidField | MalformedJson | MissingField | RegionNotFound | PayloadTooLarge
         | RangeNotSatisfiable | TargetNotAllowed | UnsuitedResource | UnsupportedMediaType => {
             ("INVALID_FIELD", "INVALID_ARGUMENT")
         }
         UnknownField => ("UNKNOWN_FIELD", "INVALID_ARGUMENT"),
         PageTokenInvalid => ("PAGE_TOKEN_MISMATCH", "INVALID_ARGUMENT"),
         CredentialInvalid => ("UNAUTHENTICATED", "UNAUTHENTICATED"),
-        CredentialScope | CrossOrigin | HostNotAllowed => ("PERMISSION_DENIED", "PERMISSION_DENIED"),
+        CredentialScope | CrossOrigin | HostNotAllowed | RegionLoop => {
+            ("PERMISSION_DENIED", "PERMISSION_DENIED")
+        }
         DeploymentNotFound | EnvironmentNotFound | EventNotFound | GroupNotFound | JobNotFound
         | KeyNotFound | MessageNotFound | PartitionNotFound | QueueNotFound | SubscriptionNotFound
         | TopicNotFound | TriggerNotFound | ValueNotFound | VersionNotFound => {
@@ -43,14 +45,12 @@ fn codes(code: ErrorCode) -> (&'static str, &'static str) {
         ConcurrencyLimit | RateLimited | ServerOverloaded | UploadLimit => {
             ("RATE_LIMITED", "RESOURCE_EXHAUSTED")
         }
-        DedupLimit | KeyLimit | QueueLimit | QueueOpsCap | RunLimit | SubscriptionLimit | TriggerLimit => {
-            ("PLAN_LIMIT_REACHED", "RESOURCE_EXHAUSTED")
-        }
+        DedupLimit | DeferredLimit | KeyLimit | QueueLimit | QueueOpsCap | RunLimit | SubscriptionLimit
+        | TriggerLimit => ("PLAN_LIMIT_REACHED", "RESOURCE_EXHAUSTED"),
         ByteLimit | MessageLimit => ("SPEND_LIMIT_REACHED", "RESOURCE_EXHAUSTED"),
         RequestTimeout => ("DEADLINE_EXCEEDED", "DEADLINE_EXCEEDED"),
-        DurabilityLost | OutcomeUnknown | ShuttingDown | StorageFull | StorageUnavailable => {
-            ("UNAVAILABLE", "UNAVAILABLE")
-        }
+        DurabilityLost | OutcomeUnknown | RegionUnavailable | ShuttingDown | StorageFull
+        | StorageUnavailable => ("UNAVAILABLE", "UNAVAILABLE"),
         Internal | StorageCorrupt => ("INTERNAL", "INTERNAL"),
     }
 }

@@ -12,6 +12,8 @@ mod attached;
 mod descriptors;
 #[path = "../src/log.rs"]
 mod log;
+#[path = "../src/region_arguments.rs"]
+mod region_arguments;
 #[path = "../src/serve.rs"]
 mod serve;
 #[path = "../src/serve_arguments.rs"]

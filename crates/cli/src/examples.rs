@@ -112,6 +112,7 @@ millpond job-queue delete reports
 millpond key create --scope events:publish --name checkout --ttl 90d
 millpond key create --scope events:write --scope events:read --name mail-worker
 millpond key list
+millpond key copy key_…
 millpond key revoke key_…
 millpond lease mail --max 10 --wait 20s
 millpond lease --topic orders --group billing

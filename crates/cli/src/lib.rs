@@ -19,6 +19,7 @@ mod output;
 mod progress;
 mod reading;
 mod records;
+mod region_arguments;
 mod relaying;
 mod serve;
 mod serve_arguments;

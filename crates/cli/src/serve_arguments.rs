@@ -12,6 +12,7 @@ use millpond_server::{AUDIT_TARGET, CONNECTIONS, DATA_BYTES, METRICS_QUEUES, QUE
 use tracing_subscriber::EnvFilter;
 
 use crate::access_arguments::AccessArguments;
+use crate::region_arguments::RegionArguments;
 
 /// The variable that many programs take their log filter from.
 pub(crate) const RUST_LOG: &str = "RUST_LOG";
@@ -140,6 +141,9 @@ pub(crate) struct ServeArguments {
 
     #[command(flatten)]
     access: AccessArguments,
+
+    #[command(flatten)]
+    regions: RegionArguments,
 }
 
 /// The database that holds the data, in place of a directory.
@@ -295,6 +299,7 @@ impl ServeArguments {
             },
             runtime_cache: self.runtime_cache,
             vercel_regions: self.vercel_region,
+            regions: self.regions.settings(),
             push_allow: self.push_allow,
             push_concurrency: self.push_concurrency,
             mail: self.smtp_url.map(Secret).zip(self.mail_from),

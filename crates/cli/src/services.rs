@@ -1,5 +1,6 @@
 //! Starts what a server runs on its store: the engine, access control, pushes and alerts.
 
+use std::collections::HashMap;
 use std::fmt::{self, Display};
 use std::sync::Arc;
 
@@ -8,6 +9,7 @@ use millpond_push::alerter::Alerter;
 use millpond_push::{PushSettings, Pusher};
 use millpond_runtime::clock::Clock;
 use millpond_runtime::{Engine, EngineSettings};
+use millpond_server::config::RegionSettings;
 use millpond_server::{
     AccessControl, AllowedHosts, App, DRAIN_MAX, OidcSettings, Settings, SettingsError, Shutdown,
 };
@@ -36,11 +38,18 @@ impl Prepared {
         clock: Option<Arc<dyn Clock>>,
     ) -> anyhow::Result<Self> {
         let engine_settings = settings.quotas.apply_to(EngineSettings::default());
-        let engine = Engine::start_with_clock(engine_settings, store.factory, clock.unwrap_or(store.clock));
+        let holding: HashMap<_, _> =
+            settings.regions.iter().map(RegionSettings::holding_environment).collect();
+        let engine = Engine::start_with_overrides(
+            engine_settings,
+            holding.clone(),
+            store.factory,
+            clock.unwrap_or(store.clock),
+        );
         let of_regions = settings.vercel_regions.iter().map(|(_, name)| name);
         let of_tokens = settings.access.oidc.as_ref().and_then(OidcSettings::fixed_environment);
-        for name in std::iter::once(&settings.default_environment).chain(of_regions).chain(&of_tokens) {
-            let name = name.to_string();
+        let names = std::iter::once(&settings.default_environment).chain(of_regions).chain(&of_tokens);
+        for name in names.map(ToString::to_string).chain(holding.into_keys()) {
             engine
                 .create_environment(&name)
                 .await
@@ -77,6 +86,9 @@ impl Prepared {
         if let Some(bytes) = settings.runtime_cache {
             served = served.with_runtime_cache(bytes);
         }
+        if let Some(regions) = &settings.regions {
+            served = served.with_regions(regions, &settings.access.trust);
+        }
         (Services { engine, deliveries: None }, served)
     }
 }
@@ -100,6 +112,10 @@ async fn load_access(engine: &Engine, settings: &Settings) -> anyhow::Result<Acc
             issuer = oidc.issuer,
             "any subject of the OIDC issuer is accepted, and some issuers serve all their customers: pass --oidc-require"
         );
+    }
+    if let Some(Err(error)) = settings.regions.as_ref().map(|own| own.check_keys(access.is_enforced())) {
+        engine.shut_down().await;
+        return Err(error.into());
     }
     let rate_limit = settings.clients.unauthenticated_rate;
     if rate_limit.is_some() && !access.is_enforced() {
@@ -149,7 +165,12 @@ fn push_settings(settings: &Settings) -> anyhow::Result<PushSettings> {
     let mut push = PushSettings::default();
     push.call.allowed = settings.push_allow.clone();
     push.calls = Some(settings.push_concurrency);
-    let regions = settings.vercel_regions.iter();
+    // A handler settles in the region that its push names, so that name must lead back to the same environment here.
+    let is_peer =
+        |name: &str| settings.regions.iter().flat_map(|own| &own.peers).any(|peer| peer.name == name);
+    let own = settings.regions.as_ref().map(|own| own.name.clone());
+    push.default_region = own.filter(|own| settings.vercel_regions.iter().all(|(region, _)| region != own));
+    let regions = settings.vercel_regions.iter().filter(|(region, _)| !is_peer(region));
     push.regions = regions.map(|(region, name)| (name.to_string(), region.clone())).collect();
     if let Some(pem) = settings.access.trust.private_pem() {
         push.call

@@ -131,7 +131,28 @@ impl Client {
     /// # Errors
     /// `key_not_found`.
     pub async fn revoke_key(&self, key: &str) -> Result<Key, Error> {
-        let id = key.strip_prefix("keys/").unwrap_or(key);
-        self.fetch(Call::harmless(&format!("/v1/keys/{}:revoke", encode(id)))).await
+        self.fetch(Call::harmless(&format!("{}:revoke", path_of(key)))).await
     }
+
+    /// Revokes the copy of a key in another region.
+    ///
+    /// # Errors
+    /// `key_not_found`, `region_unavailable`.
+    pub async fn revoke_key_in(&self, region: &str, key: &str) -> Result<Key, Error> {
+        self.fetch(Call::harmless(&format!("/r/{}{}:revoke", encode(region), path_of(key)))).await
+    }
+
+    /// Copies a key to another region, where its secret then works too. Copying it again changes nothing.
+    ///
+    /// # Errors
+    /// `key_not_found`, `region_unavailable`; `credential_scope` without `admin` on the whole server in both regions.
+    pub async fn copy_key_to(&self, region: &str, key: &str) -> Result<Key, Error> {
+        let copy: serde_json::Value = self.fetch(Call::get(&format!("{}:export", path_of(key)))).await?;
+        self.fetch(Call::harmless(&format!("/r/{}/v1/keys:import", encode(region))).json(&copy)).await
+    }
+}
+
+/// Returns the path of a key with this ID or name.
+fn path_of(key: &str) -> String {
+    format!("/v1/keys/{}", encode(key.strip_prefix("keys/").unwrap_or(key)))
 }

@@ -1,4 +1,4 @@
-//! The servers that share a PostgreSQL schema.
+//! The servers that share a PostgreSQL schema, and the regions that they know.
 
 use std::time::SystemTime;
 
@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::call::Call;
 use crate::client::Client;
-use crate::error::Error;
+use crate::error::{Error, ErrorCode};
 use crate::wire;
 
 /// The running servers, and the state of the database's replication.
@@ -52,7 +52,47 @@ pub struct Server {
     pub heartbeat_time: SystemTime,
 }
 
+/// A region, as one server sees it. The optional fields need `events:read` on the whole server.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct Region {
+    /// Its name.
+    pub id: String,
+    /// `local`, `up`, `down` or `unknown`.
+    pub state: String,
+    /// Whether the server defers its sends while it is down.
+    pub defers: bool,
+    /// Its URL, unless it is the local region.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub url: Option<String>,
+    /// What keeps sends from reaching it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub error: Option<String>,
+    /// The number of deferred sends that wait for it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub deferred_count: Option<u64>,
+    /// The number of deferred sends that it refused.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub refused_count: Option<u64>,
+}
+
+#[derive(Deserialize)]
+struct RegionList {
+    regions: Vec<Region>,
+}
+
 impl Client {
+    /// Lists the server's own region and then the others. A server without regions has none, as has an older one.
+    ///
+    /// # Errors
+    /// `credential_invalid`.
+    pub async fn list_regions(&self) -> Result<Vec<Region>, Error> {
+        match self.fetch::<RegionList>(Call::get("/v1/regions")).await {
+            Err(error) if error.code() == Some(&ErrorCode::NotFound) => Ok(Vec::new()),
+            result => result.map(|list| list.regions),
+        }
+    }
+
     /// Lists the running servers, and names the owner of the client's environment.
     ///
     /// # Errors

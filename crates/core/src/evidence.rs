@@ -78,7 +78,9 @@ impl From<EvidenceCommand> for inner::EvidenceCommand {
 impl From<inner::EvidenceOutcome> for EvidenceOutcome {
     fn from(own: inner::EvidenceOutcome) -> Self {
         match own {
-            inner::EvidenceOutcome::Features(_) | inner::EvidenceOutcome::Holder(_) => {
+            inner::EvidenceOutcome::Demand(_)
+            | inner::EvidenceOutcome::Features(_)
+            | inner::EvidenceOutcome::Holder(_) => {
                 unreachable!("the embedding API has no such command")
             }
             inner::EvidenceOutcome::Health(own) => Self::Health(own),

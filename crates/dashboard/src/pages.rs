@@ -14,7 +14,7 @@ mod search;
 use axum::response::{IntoResponse, Redirect, Response};
 use futures_util::future::try_join_all;
 use millpond_api::response::{
-    JobBatch, JobBatchList, JobFlowList, JobGroupList, JobSchedule, JobScheduleList, WorkerList,
+    JobBatch, JobBatchList, JobFlowList, JobGroupList, JobSchedule, JobScheduleList, RegionList, WorkerList,
 };
 use serde_json::{Value, json};
 
@@ -49,10 +49,7 @@ pub(crate) async fn route(visit: &Visit, segments: &[&str]) -> Result<Response> 
         ["subscriptions"] => ("subscriptions", api.get(&paged(visit, "subscriptions")).await?),
         ["schedules"] => ("schedules", schedules(visit).await?),
         ["keys"] => ("keys", api.get(&paged(visit, "/v1/keys")).await?),
-        ["servers"] => {
-            let name = api.base.strip_prefix("/v1/").unwrap_or_default();
-            ("servers", api.get(&crate::api::with_query("/v1/servers", &[("environment", name)])).await?)
-        }
+        ["servers"] => ("servers", servers(visit).await?),
         ["environments"] if visit.has_scope("admin") => {
             ("environments", api.get(&paged(visit, "/v1/environments")).await?)
         }
@@ -135,6 +132,14 @@ async fn batch(visit: &Visit, batch: &str) -> Result<Value> {
     let batch: JobBatch = visit.api.get_as(&format!("jobBatches/{}", id("batch", batch)?)).await?;
     let mut data = jobs::load(visit, visit.query.get("queue").trim(), Some(batch.id)).await?;
     data["batch"] = json!(batch);
+    Ok(data)
+}
+
+async fn servers(visit: &Visit) -> Result<Value> {
+    let name = visit.api.base.strip_prefix("/v1/").unwrap_or_default();
+    let mut data = visit.api.get(&crate::api::with_query("/v1/servers", &[("environment", name)])).await?;
+    // The servers matter most while an owner is unreachable, which can fail this request.
+    data["regions"] = json!(visit.api.get_as::<RegionList>("/v1/regions").await.unwrap_or_default().regions);
     Ok(data)
 }
 

@@ -56,6 +56,8 @@ pub struct PushSettings {
     pub trigger_calls: Option<usize>,
     /// The region of each environment, which is passed to handlers.
     pub regions: HashMap<String, String>,
+    /// The region of the other environments.
+    pub default_region: Option<String>,
 }
 
 /// The service that runs the triggers of all of an engine's environments. Clones share its state.
@@ -232,7 +234,7 @@ impl Shared {
     }
 
     pub(crate) fn region_of(&self, environment: &str) -> Option<&str> {
-        self.settings.regions.get(environment).map(String::as_str)
+        self.settings.regions.get(environment).or(self.settings.default_region.as_ref()).map(String::as_str)
     }
 
     pub(crate) fn is_stopped(&self) -> bool {

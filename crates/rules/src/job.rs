@@ -14,6 +14,7 @@ pub(crate) mod commit;
 pub(crate) mod dead_letters;
 mod debounce;
 mod dedup;
+mod demand;
 pub(crate) mod dispatch;
 pub(crate) mod due;
 mod edit;

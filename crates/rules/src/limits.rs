@@ -49,6 +49,9 @@ pub const RETRY_KEY_WINDOW: Duration = Duration::from_secs(600);
 /// The prefix of the keys that the server derives for a lease, ack or nack. They are kept as long as retry keys, and are
 /// exempt from the limit on keys, so that workers can always drain a queue and never block its producers.
 pub const WORKER_KEY_PREFIX: &str = "\0worker-";
+/// The prefix of the key under which another region passes on one message. It is kept for a day beyond the message's
+/// expiry, because that region may repeat the send until then, by its own clock. It is exempt from the limit on keys.
+pub const SEND_ID_PREFIX: &str = "\0send-";
 /// The maximum length of an idempotency key, in bytes.
 pub const IDEMPOTENCY_KEY_BYTES_MAX: usize = 255;
 /// The maximum backoff, before jitter.

@@ -54,7 +54,7 @@ pub struct SentIds {
 }
 
 impl SentIds {
-    /// Stores one ID in full, for a message from SQL or a published event.
+    /// Stores one ID in full, for a message from SQL or another region, or a published event.
     pub(crate) fn single(message: MessageId) -> Self {
         Self {
             sent_at: message.sent_at,

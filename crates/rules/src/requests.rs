@@ -244,6 +244,7 @@ requests! { [Alert]
 }
 
 requests! { [Evidence]
+    demand(names: Vec<Box<str>>) -> Vec<Option<u64>> = EvidenceCommand::Demand(names), EvidenceOutcome::Demand(all) => all;
     features() -> Vec<&'static str> = EvidenceCommand::Features, EvidenceOutcome::Features(names) => names;
     health(queue: Box<str>) -> Health = EvidenceCommand::Health(queue), EvidenceOutcome::Health(health) => *health;
     holder(message: MessageId) -> Option<Box<str>> = EvidenceCommand::Holder(message), EvidenceOutcome::Holder(name) => name;

@@ -47,7 +47,7 @@ impl DedupKey {
         self.queue.is_some() && !self.is_counted()
     }
 
-    /// Returns whether it counts against the limit on idempotency keys. Those of events and of workers' requests do not.
+    /// Returns whether it counts against the limit on idempotency keys. Those that the server derives do not.
     #[must_use]
     pub fn is_counted(&self) -> bool {
         !self.key.starts_with(Self::DERIVED_PREFIX)

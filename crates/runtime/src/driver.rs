@@ -28,7 +28,7 @@ use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 use tokio::sync::oneshot;
 
 use crate::clock::{Clock, TrustedClock};
-use crate::environment::{PushNotice, command_bytes};
+use crate::environment::{EnvironmentSettings, PushNotice, command_bytes};
 use crate::{Answer, EngineError, EngineSettings};
 pub use backup::BackupProgress;
 use catalogue::Catalogue;
@@ -57,6 +57,8 @@ type Alerter = UnboundedSender<(Box<str>, AlertDispatch)>;
 
 pub(crate) struct Shared {
     pub(crate) settings: EngineSettings,
+    /// The environments that do not use `settings.environment`.
+    overrides: HashMap<String, EnvironmentSettings>,
     pub(crate) factory: Arc<dyn StoreFactory>,
     pub(crate) clock: Arc<dyn Clock>,
     trusted_clock: Mutex<TrustedClock>,
@@ -79,12 +81,14 @@ pub(crate) struct Shared {
 impl Shared {
     pub(crate) fn start(
         settings: EngineSettings,
+        overrides: HashMap<String, EnvironmentSettings>,
         factory: Arc<dyn StoreFactory>,
         clock: Arc<dyn Clock>,
     ) -> Arc<Self> {
         let pools = Pools::new(&settings);
         let shared = Arc::new(Self {
             settings,
+            overrides,
             catalogue: Catalogue::start(&factory),
             factory,
             trusted_clock: Mutex::new(TrustedClock::new(clock.read())),

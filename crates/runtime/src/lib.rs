@@ -23,6 +23,7 @@ mod receipt;
 mod reset_clock;
 mod settings;
 
+use std::collections::HashMap;
 use std::path::Path;
 use std::sync::Arc;
 
@@ -76,7 +77,18 @@ impl Engine {
         factory: Arc<dyn StoreFactory>,
         clock: Arc<dyn Clock>,
     ) -> Self {
-        Self { shared: Shared::start(settings, factory, clock) }
+        Self::start_with_overrides(settings, HashMap::new(), factory, clock)
+    }
+
+    /// Like [`Engine::start_with_clock`], with other settings for the named environments.
+    #[must_use]
+    pub fn start_with_overrides(
+        settings: EngineSettings,
+        overrides: HashMap<String, environment::EnvironmentSettings>,
+        factory: Arc<dyn StoreFactory>,
+        clock: Arc<dyn Clock>,
+    ) -> Self {
+        Self { shared: Shared::start(settings, overrides, factory, clock) }
     }
 
     /// Applies a command to an environment (`orgs/…/projects/…/envs/…`) and waits until the outcome is

@@ -133,6 +133,21 @@ impl AccessControl {
         result
     }
 
+    /// Checks that the caller of a relocated send may still send to `environment`. The neighbour has verified its
+    /// credential, which may have expired since.
+    pub(crate) async fn check_sender(&self, name: &str, environment: &str) -> Result<(), ApiError> {
+        let Some(keyring) = &self.keyring else { return Ok(()) };
+        if name == "admin" || name == "oidc" && self.oidc.is_some() {
+            return Ok(());
+        }
+        let problem = match keyring.find_by_id(name).await?.filter(|key| key.parent.contains(environment)) {
+            Some(key) if key.is_revoked => "was revoked".to_owned(),
+            Some(key) if key.has(Scope::Publish) => return Ok(()),
+            _ => format!("is not a key that may send to {environment}"),
+        };
+        Err(ApiError::field("sender", name, format!("sender {name} {problem}")))
+    }
+
     /// Applies the limit on requests without a valid credential. Returns `None` if there is none.
     fn begin_attempt(&self, app: &App, token: &str) -> Result<Option<Attempt<'_>>, ApiError> {
         let admit =

@@ -1,5 +1,6 @@
 //! The HTTP service and the state that its handlers share.
 
+use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::Arc;
 
@@ -13,6 +14,7 @@ use millpond_store::Servers;
 use crate::access::AccessControl;
 use crate::access::guard::AllowedHosts;
 use crate::backups::{BackupRetention, Backups};
+use crate::config::RegionSettings;
 use crate::error::ApiError;
 use crate::http::bodies::Bodies;
 use crate::http::connections::Connections;
@@ -21,12 +23,13 @@ use crate::http::extract::Environment;
 use crate::http::payloads::Payloads;
 use crate::http::reads::Reads;
 use crate::http::responses::ResponseBudget;
+use crate::http::tls::Trust;
 use crate::metrics::Metrics;
 use crate::peers::Peers;
 use crate::peers::front::Front;
 use crate::pushes::Pushes;
+use crate::regions::Regions;
 use crate::request::Observer;
-use crate::routes::vercel::Regions;
 use crate::runtime_cache::RuntimeCache;
 use crate::shutdown::ShutdownWatch;
 
@@ -58,7 +61,9 @@ pub struct App {
     pub(crate) required_sync: u32,
     pub(crate) shutdown: ShutdownWatch,
     /// The environment of each Vercel region.
-    pub(crate) vercel_regions: Regions,
+    pub(crate) vercel_regions: BTreeMap<String, Arc<Environment>>,
+    /// `None` without `--region`.
+    pub(crate) regions: Option<Regions>,
 }
 
 impl App {
@@ -90,7 +95,8 @@ impl App {
             peers: None,
             required_sync: 0,
             shutdown,
-            vercel_regions: Regions::new(),
+            vercel_regions: BTreeMap::new(),
+            regions: None,
         }
     }
 
@@ -155,6 +161,13 @@ impl App {
         let regions = regions.into_iter();
         self.vercel_regions =
             regions.map(|(region, name)| (region, Arc::new(Environment::new(name)))).collect();
+        self
+    }
+
+    /// Makes this server one of several regions. The engine must have their holding environment.
+    #[must_use]
+    pub fn with_regions(mut self, settings: &RegionSettings, trust: &Trust) -> Self {
+        self.regions = Some(Regions::start(settings, trust, &self.engine, &self.shutdown));
         self
     }
 

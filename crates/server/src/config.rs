@@ -1,6 +1,7 @@
 //! Server configuration: unvalidated input ([`RawSettings`]) and its validated form ([`Settings`]).
 
 mod access;
+mod regions;
 mod sharing;
 
 use std::net::{Ipv4Addr, SocketAddr};
@@ -21,6 +22,7 @@ use crate::metrics::{METRICS_QUEUES, METRICS_QUEUES_MAX};
 use crate::runtime_cache::{RUNTIME_CACHE_BYTES_MAX, RUNTIME_CACHE_BYTES_MIN};
 pub(crate) use access::read_text;
 pub use access::{Access, RawAccess, RawOidc, Secret};
+pub use regions::{HOLDING_ENVIRONMENT, PEER_REGIONS_MAX, PeerRegion, RawRegions, RegionSettings};
 pub use sharing::Sharing;
 
 /// The default PostgreSQL schema.
@@ -89,6 +91,8 @@ pub struct RawSettings {
     pub runtime_cache: Option<usize>,
     /// The environments of Vercel regions, each as `REGION=ENVIRONMENT`.
     pub vercel_regions: Vec<String>,
+    /// This region and the others, if there are regions.
+    pub regions: Option<RawRegions>,
     /// The networks allowed as push targets.
     pub push_allow: Vec<String>,
     /// The maximum number of pushes in flight.
@@ -184,6 +188,7 @@ impl Default for RawSettings {
             quotas: Quotas::default(),
             runtime_cache: None,
             vercel_regions: Vec::new(),
+            regions: None,
             push_allow: ALLOWED_DEFAULT.iter().map(ToString::to_string).collect(),
             push_concurrency: PUSHES,
             mail: None,
@@ -254,6 +259,8 @@ pub struct Settings {
     pub runtime_cache: Option<usize>,
     /// The environment of each region that a Vercel API path may name.
     pub vercel_regions: Vec<(String, EnvironmentName)>,
+    /// This region and the others, if there are regions.
+    pub regions: Option<RegionSettings>,
     /// The networks allowed as push targets.
     pub push_allow: AllowList,
     /// The maximum number of pushes in flight: 1 to [`PUSHES_MAX`].
@@ -317,6 +324,9 @@ pub enum SettingsError {
         /// A description of the valid values.
         expected: String,
     },
+    /// A setting for regions, with a complete message.
+    #[error("{0}")]
+    Regions(String),
     /// A malformed or duplicate region mapping.
     #[error(
         "vercel-region is {0:?}, expected REGION=ENVIRONMENT, each region once, like iad1={DEFAULT_ENVIRONMENT}"
@@ -366,6 +376,7 @@ impl RawSettings {
             quotas: self.quotas.check()?,
             runtime_cache: self.runtime_cache.map(cache_bytes).transpose()?,
             vercel_regions: check_regions(self.vercel_regions)?,
+            regions: self.regions.map(RawRegions::resolve).transpose()?,
             push_allow: check_allowed(&self.push_allow)?,
             push_concurrency: check_range("push-concurrency", self.push_concurrency, 1, PUSHES_MAX)?,
             mailer: self.mail.map(|(url, from)| Mailer::new(&url.0, &from)).transpose()?,

@@ -102,7 +102,7 @@ impl ApiError {
     }
 
     /// Reports that an environment has reached a quota.
-    fn quota(code: ErrorCode, detail: String, limit: u64) -> Self {
+    pub(crate) fn quota(code: ErrorCode, detail: String, limit: impl ToString) -> Self {
         Self::limited(code, detail, limit).retry_after_ms(RETRY_UNAVAILABLE_MS)
     }
 
@@ -162,8 +162,9 @@ impl ApiError {
 
     /// Returns why the server could not serve the request, or `None` if an operator need not know.
     pub(crate) fn cause_to_log(&self) -> Option<&str> {
-        use ErrorCode::{DurabilityLost, ServerOverloaded, StorageFull};
-        let is_in_detail = matches!(self.code(), DurabilityLost | ServerOverloaded | StorageFull);
+        use ErrorCode::{DeferredLimit, DurabilityLost, ServerOverloaded, StorageFull};
+        let is_in_detail =
+            matches!(self.code(), DeferredLimit | DurabilityLost | ServerOverloaded | StorageFull);
         self.cause().or_else(|| is_in_detail.then_some(&*self.problem.detail))
     }
 

@@ -9,6 +9,7 @@
 //! | `access` | authentication, authorization, host and origin checks, rate limits and the audit log |
 //! | `routes`, [`openapi`] | the table of operations, their handlers and the conversion to core types |
 //! | `peers` | forwarding among the servers that share a store |
+//! | `regions` | forwarding to other regions, and holding their sends |
 //! | `app`, `error`, `request` | state shared by handlers, API errors, request ids and logs |
 //! | `backups`, `metrics`, `pushes`, `runtime_cache` | supporting services |
 //! | [`config`], `shutdown` | settings and graceful shutdown |
@@ -25,6 +26,7 @@ mod metrics;
 pub mod openapi;
 mod peers;
 mod pushes;
+mod regions;
 mod request;
 mod routes;
 mod runtime_cache;

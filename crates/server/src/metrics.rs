@@ -24,6 +24,7 @@ mod text;
 use std::sync::Arc;
 
 use millpond_api::access::Parent;
+use millpond_api::response::Region;
 use millpond_runtime::EngineMetrics;
 use millpond_runtime::histogram::HistogramReading;
 use millpond_store::VacuumBlocker;
@@ -63,6 +64,10 @@ impl Metrics {
         let details = Details::survey(&app.engine, queues.environments(), most).await;
         let (engine, http, pushes) = (app.engine.clone(), Arc::clone(&self.http), app.pushes.clone());
         let cache = app.runtime_cache.as_ref().map(|cache| cache.read()).unwrap_or_default();
+        let regions = match app.regions.as_ref().filter(|_| parent.is_server()) {
+            Some(regions) => regions.list(app).await,
+            None => Vec::new(),
+        };
         let parent = parent.clone();
         // Formatting thousands of lines takes milliseconds, which would block an async worker.
         let written = tokio::task::spawn_blocking(move || {
@@ -78,6 +83,7 @@ impl Metrics {
                 text.only(&names::EXTERNAL_SKIPPED, engine.external_skipped());
                 write_vacuum_blocker(engine.vacuum_blocker(), &mut text);
                 write_cache(&cache, &mut text);
+                write_regions(&regions, &mut text);
                 process::write(&mut text);
             }
             text.finish()
@@ -140,6 +146,22 @@ fn write_vacuum_blocker(blocker: Option<VacuumBlocker>, text: &mut Text) {
     let (role, name) = (role.unwrap_or_default(), name.unwrap_or_default());
     let labels = [("kind", &*kind), ("pid", &*pid), ("role", &*role), ("name", &*name)];
     text.sample(&names::VACUUM_BLOCKER_AGE, &labels, age.as_secs());
+}
+
+fn write_regions(regions: &[Region], text: &mut Text) {
+    use names::details::{REGION_DEFERRED, REGION_UP};
+    text.begin(&REGION_UP);
+    for region in regions.iter().filter(|region| matches!(&*region.state, "up" | "down")) {
+        text.sample(&REGION_UP, &[("region", &region.id)], u8::from(region.state == "up"));
+    }
+    text.begin(&REGION_DEFERRED);
+    for region in regions {
+        for (state, count) in [("refused", region.refused_count), ("waiting", region.deferred_count)] {
+            if let Some(count) = count {
+                text.sample(&REGION_DEFERRED, &[("region", &region.id), ("state", state)], count);
+            }
+        }
+    }
 }
 
 fn write_cache(cache: &CacheReading, text: &mut Text) {

@@ -5,7 +5,7 @@
 //! - a request is forwarded at most twice, and only the server that it was meant for accepts it;
 //! - a request is sent again only if no connection was made, so it never takes effect twice.
 
-mod forwarder;
+pub(crate) mod forwarder;
 pub(crate) mod front;
 pub(crate) mod relayed;
 mod transport;
@@ -25,6 +25,7 @@ use crate::app::App;
 use crate::error::ApiError;
 use crate::http::envelope;
 use crate::http::extract::Target;
+use crate::regions::deferred::Deferral;
 use crate::request::Observer;
 use crate::routes::router::ROUTER;
 use crate::shutdown::ShutdownWatch;
@@ -34,9 +35,9 @@ pub use transport::{ByteStream, Dialer, Transport};
 /// The ID of the server that a forwarded request is meant for.
 pub(crate) const FORWARDED_TO: HeaderName = HeaderName::from_static("millpond-forwarded-to");
 /// How often the request has been forwarded.
-const HOPS: HeaderName = HeaderName::from_static("millpond-forwarded-hops");
+pub(crate) const HOPS: HeaderName = HeaderName::from_static("millpond-forwarded-hops");
 /// Present if a forwarding server requires a credential.
-const NEEDS_KEY: HeaderName = HeaderName::from_static("millpond-forwarded-needs-key");
+pub(crate) const NEEDS_KEY: HeaderName = HeaderName::from_static("millpond-forwarded-needs-key");
 
 /// The second hop serves a sender whose list of servers is outdated, or that has not joined yet.
 const HOPS_MAX: u16 = 2;
@@ -47,7 +48,7 @@ const TAKEOVER_POLL: Duration = Duration::from_millis(250);
 /// How long a server that has lost the database waits for a response. It exceeds the longest poll.
 const UNCONFIRMED_MAX: Duration = Duration::from_secs(60);
 /// How long a stopping server waits for responses. It cannot tell a long poll from a slow request.
-const DRAIN_FORWARDS_MAX: Duration = Duration::from_secs(3);
+pub(crate) const DRAIN_FORWARDS_MAX: Duration = Duration::from_secs(3);
 
 pub(crate) struct Peers {
     pub(crate) servers: Arc<dyn Servers>,
@@ -92,7 +93,9 @@ impl Peers {
                 app.access
                     .locate(app, &parts.headers, |caller| {
                         let target = Target::resolve(app, routed.parameters, caller).ok()?;
-                        Some(if operation.uses_cache() {
+                        Some(if operation.counts_deferred() || parts.extensions.get::<Deferral>().is_some() {
+                            Arc::clone(&app.regions.as_ref()?.holding)
+                        } else if operation.uses_cache() {
                             Arc::clone(&app.default_environment)
                         } else {
                             target.environment

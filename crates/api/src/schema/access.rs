@@ -3,7 +3,7 @@
 use serde_json::{Value, json};
 
 use super::queues::next_page_token;
-use crate::access::{KEY_NAMES, KEY_TTL_MIN, Scope};
+use crate::access::{COPY_NAMES, KEY_NAMES, KEY_TTL_MIN, Scope};
 use crate::json_schema::{
     about, answer, answer_with, boolean, component, duration_in, input, integer, list, text, time, words,
 };
@@ -20,6 +20,7 @@ pub(super) fn all() -> Vec<(&'static str, Value)> {
         ("Credential", credential()),
         ("EnvironmentList", page("environments", "Environment")),
         ("Key", key()),
+        ("KeyCopy", key_copy()),
         ("KeyInput", key_input()),
         ("KeyList", page("keys", "Key")),
     ]
@@ -73,6 +74,26 @@ fn key() -> Value {
         ("secret", about(string(), "The bearer token. Only the response that creates the key has it.")),
     ];
     answer_with(always, sometimes)
+}
+
+fn key_copy() -> Value {
+    let hexadecimal = |prefix: &str, digits: usize| {
+        let example = format!("{prefix}{}", "3f".repeat(digits / 2));
+        json!({ "type": "string", "pattern": format!("^{prefix}[0-9a-f]{{{digits}}}$"), "examples": [example] })
+    };
+    let must = vec![
+        ("key_id", hexadecimal("key_", 16)),
+        ("sha256", about(hexadecimal("", 64), "The hash of the secret.")),
+        ("scopes", scopes()),
+        ("parent", parent()),
+        ("display_name", text(0..=DISPLAY_NAME_BYTES_MAX)),
+        ("create_time", time()),
+    ];
+    input(
+        COPY_NAMES,
+        must,
+        vec![("expire_time", time()), ("revoke_time", time()), ("rate_limit", rate_limit())],
+    )
 }
 
 fn key_input() -> Value {

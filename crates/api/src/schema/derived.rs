@@ -10,6 +10,7 @@ use crate::response;
 /// The responses of whole operations. The types within them become components too.
 const RESPONSES: &[fn(&mut SchemaGenerator) -> Schema] = &[
     SchemaGenerator::subschema_for::<response::BlockedKeyList>,
+    SchemaGenerator::subschema_for::<response::Demand>,
     SchemaGenerator::subschema_for::<response::FetchesAbandoned>,
     SchemaGenerator::subschema_for::<response::JobBatchAdded>,
     SchemaGenerator::subschema_for::<response::JobBatchList>,
@@ -29,6 +30,7 @@ const RESPONSES: &[fn(&mut SchemaGenerator) -> Schema] = &[
     SchemaGenerator::subschema_for::<response::JobsRedriven>,
     SchemaGenerator::subschema_for::<response::JobsSent>,
     SchemaGenerator::subschema_for::<response::JobsUpdated>,
+    SchemaGenerator::subschema_for::<response::RegionList>,
     SchemaGenerator::subschema_for::<response::SampleList>,
     SchemaGenerator::subschema_for::<response::WorkerList>,
     SchemaGenerator::subschema_for::<response::WorkerWatchResult>,

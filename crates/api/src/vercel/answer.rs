@@ -10,6 +10,8 @@ pub const JSON: &str = "application/json";
 /// The content type of messages as NDJSON.
 pub const LINES: &str = "application/x-ndjson";
 
+/// The response to a send that a neighbour holds for its region.
+pub const DEFERRED: &str = r#"{"deferred":true}"#;
 /// The response to a successful lease change.
 pub const CHANGED: &str = r#"{"success":true}"#;
 
@@ -70,6 +72,8 @@ pub enum BatchResult {
         /// Its id.
         message_id: String,
     },
+    /// A neighbour holds the message until its region is back.
+    Deferred,
     /// The message was not stored.
     Failed {
         /// The HTTP status that sending it alone would have returned.
@@ -91,6 +95,7 @@ pub fn render_results(results: &[BatchResult]) -> String {
                 writer::push_text_field(out, "status", "sent");
                 writer::push_text_field(out, "messageId", message_id);
             }
+            BatchResult::Deferred => out.push_str(r#""status":"deferred","messageId":null"#),
             BatchResult::Failed { status, error, retryable } => {
                 writer::push_text_field(out, "status", "failed");
                 writer::push_name(out, "statusCode");

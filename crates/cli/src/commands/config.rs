@@ -60,6 +60,7 @@ impl ConfigCommand {
         tls.map(Tls::load).transpose().map_err(|error| refuse(&error))?;
         settings.extend([
             secret("admin-key", ADMIN_KEY, "serve"),
+            secret("region-key", crate::region_arguments::REGION_KEY, "serve"),
             secret("api-key", "MILLPOND_API_KEY", "other commands"),
         ]);
         if command.format.json {

@@ -1,9 +1,9 @@
-//! `millpond key`: creates, lists and revokes access keys.
+//! `millpond key`: creates, lists, copies and revokes access keys.
 
 use std::time::Duration;
 
 use clap::{Args, Subcommand};
-use millpond_client::NewKey;
+use millpond_client::{Client, Error, ErrorCode, NewKey};
 
 use super::Common;
 use crate::exit::{Exit, Failure, Outcome};
@@ -16,7 +16,9 @@ pub(crate) enum KeyCommand {
     Create(Create),
     /// List keys, without their secrets
     List(Common),
-    /// Revoke a key permanently
+    /// Copy a key to other regions, so that its secret works there too
+    Copy(CopyKey),
+    /// Revoke a key permanently, with its copies in other regions
     Revoke(Revoke),
 }
 
@@ -25,6 +27,7 @@ impl KeyCommand {
         match self {
             KeyCommand::Create(command) => command.run().await,
             KeyCommand::List(common) => list(common).await,
+            KeyCommand::Copy(command) => command.run().await,
             KeyCommand::Revoke(command) => command.run().await,
         }
     }
@@ -112,17 +115,84 @@ pub(crate) struct Revoke {
 
 impl Revoke {
     async fn run(&self) -> Outcome {
-        // It would end up in the URL, and so in logs.
-        if self.key.starts_with("mpk_") {
-            return Err(Failure::usage(
-                "cannot revoke the key",
-                "the argument is a secret, expected a key ID",
-            )
-            .advise("find the ID with `millpond key list`"));
+        check_is_id("cannot revoke the key", &self.key)?;
+        let client = self.common.client()?;
+        // First, since the key may be the caller's own.
+        let mut failure = None;
+        let regions = other_regions(&client).await.unwrap_or_else(|own| {
+            failure = Some(own);
+            Vec::new()
+        });
+        let mut revoked = client.revoke_key(&self.key).await;
+        let is_absent = |error: &Error| error.code() == Some(&ErrorCode::KeyNotFound);
+        for region in regions {
+            match client.revoke_key_in(&region, &self.key).await {
+                Ok(copy) => {
+                    notice(&format!("revoked its copy in {region}"));
+                    revoked = revoked.or_else(|error| if is_absent(&error) { Ok(copy) } else { Err(error) });
+                }
+                Err(error) if is_absent(&error) => {}
+                Err(error) => {
+                    notice(&format!("warning: a copy in {region} would still be valid"));
+                    failure = Some(Failure::call(&format!("revoke the key in {region}"), &error));
+                }
+            }
         }
-        let key = self.common.client()?.revoke_key(&self.key).await;
-        let key = key.map_err(|error| Failure::call("revoke the key", &error))?;
+        let key = revoked.map_err(|error| Failure::call("revoke the key", &error))?;
         self.common.format.show(&key, || format!("revoked {}", key.key_id))?;
-        Ok(Exit::Done)
+        failure.map_or(Ok(Exit::Done), Err)
     }
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct CopyKey {
+    /// Key ID, as shown by `key list`
+    key: String,
+
+    /// Region to copy it to; can be repeated [default: all other regions]
+    #[arg(long, value_delimiter = ',', value_name = "REGION")]
+    to: Vec<String>,
+
+    #[command(flatten)]
+    common: Common,
+}
+
+impl CopyKey {
+    async fn run(&self) -> Outcome {
+        check_is_id("cannot copy the key", &self.key)?;
+        let client = self.common.client()?;
+        let others = other_regions(&client).await?;
+        if others.is_empty() {
+            let failure = Failure::usage("cannot copy the key", "the server knows no other region");
+            return Err(failure.advise("start it with --region and --peer-region"));
+        }
+        let mut failure = None;
+        for region in if self.to.is_empty() { &others } else { &self.to } {
+            match client.copy_key_to(region, &self.key).await {
+                Ok(key) => {
+                    let copied =
+                        serde_json::json!({ "key_id": key.key_id, "region": region, "state": key.state });
+                    self.common
+                        .format
+                        .show(&copied, || format!("{} is {} in {region}", key.key_id, key.state))?;
+                }
+                Err(error) => failure = Some(Failure::call(&format!("copy the key to {region}"), &error)),
+            }
+        }
+        failure.map_or(Ok(Exit::Done), Err)
+    }
+}
+
+async fn other_regions(client: &Client) -> Outcome<Vec<String>> {
+    let regions = client.list_regions().await.map_err(|error| Failure::call("list regions", &error))?;
+    Ok(regions.into_iter().filter(|region| region.state != "local").map(|region| region.id).collect())
+}
+
+/// A secret would end up in the URL, and so in logs.
+fn check_is_id(what: &str, key: &str) -> Outcome<()> {
+    if !key.starts_with("mpk_") {
+        return Ok(());
+    }
+    Err(Failure::usage(what, "the argument is a secret, expected a key ID")
+        .advise("find the ID with `millpond key list`"))
 }

@@ -1,16 +1,44 @@
-//! `millpond servers`: lists the servers that share a PostgreSQL schema.
+//! `millpond servers`: lists the servers that share a PostgreSQL schema, and the regions.
 
-use millpond_client::servers::ServerList;
+use millpond_client::servers::{Region, ServerList};
+use serde::Serialize;
 
 use super::Common;
 use crate::exit::{Exit, Failure, Outcome};
-use crate::output::{Table, when};
+use crate::output::{Table, safe, when};
+
+#[derive(Serialize)]
+struct Listing {
+    #[serde(flatten)]
+    servers: ServerList,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    regions: Vec<Region>,
+}
 
 pub(crate) async fn list(common: &Common) -> Outcome {
-    let list =
-        common.client()?.list_servers().await.map_err(|error| Failure::call("list servers", &error))?;
-    common.format.show(&list, || describe(&list))?;
+    let client = common.client()?;
+    let servers = client.list_servers().await.map_err(|error| Failure::call("list servers", &error))?;
+    let regions = client.list_regions().await.map_err(|error| Failure::call("list regions", &error))?;
+    let listing = Listing { servers, regions };
+    common.format.show(&listing, || describe(&listing.servers) + &describe_regions(&listing.regions))?;
     Ok(Exit::Done)
+}
+
+fn describe_regions(regions: &[Region]) -> String {
+    if regions.is_empty() {
+        return String::new();
+    }
+    let mut table = Table::new(&["REGION", "STATE", "URL", "DEFERS", "WAITING", "REFUSED"]);
+    let mut errors = Vec::new();
+    for Region { id, state, url, defers, deferred_count, refused_count, error, .. } in regions.iter().cloned()
+    {
+        let [waiting, refused] =
+            [deferred_count, refused_count].map(|count| count.map(|own| own.to_string()));
+        let defers = url.is_some().then(|| if defers { "yes" } else { "no" }.to_owned());
+        errors.extend(error.map(|error| format!("\n{id}: {}", safe(&error))));
+        table.row([Some(id), Some(state), url, defers, waiting, refused].map(Option::unwrap_or_default));
+    }
+    format!("\n\n{}{}", table.render().trim_end(), errors.concat())
 }
 
 fn describe(list: &ServerList) -> String {

@@ -121,9 +121,17 @@ impl Why {
                 Err(error) => return Err(cannot_diagnose(&reader, &error)),
             }
         }
+        let deferred = attention::deferred_sends(client).await;
+        for line in &deferred {
+            if self.common.format.json {
+                notice(line)
+            } else {
+                self.common.format.show(line, || line.clone())?;
+            }
+        }
         if !found.is_complete {
             notice("more may need attention; search for them in the dashboard, or name a queue");
-        } else if found.items.is_empty() && !self.common.format.json {
+        } else if found.items.is_empty() && deferred.is_empty() && !self.common.format.json {
             notice("no queue or group needs attention");
         }
         Ok(Exit::Done)

@@ -218,3 +218,34 @@ fn the_limits_per_client_apply_over_tcp() {
     drop(first);
     eventually("a connection is accepted", || server.get("/healthz").0 == 200);
 }
+
+#[test]
+fn a_key_is_copied_to_other_regions_and_revoked_in_all() {
+    let directory = tempfile::tempdir().expect("a directory");
+    let fra1 = start(serve(&directory.path().join("fra1")).args(["--region", "fra1"]));
+    let mut command = serve(&directory.path().join("iad1"));
+    command.args([
+        "--region",
+        "iad1",
+        "--peer-region",
+        &format!("fra1=http://{}", fra1.address),
+        "--defer-for",
+        "fra1",
+    ]);
+    assert!(Ran::of(run(&mut command)).failed(2).contains("MILLPOND_REGION_KEY"));
+    let iad1 = start(command.env("MILLPOND_REGION_KEY", ADMIN));
+    let [id, secret] = create_key(&iad1, "events:read");
+    assert_eq!(iad1.json_one("key-copy", &[&id])["region"], "fra1");
+    assert_eq!(fra1.json("key-list", &[]), iad1.json("key-list", &[]));
+    assert_eq!(run_with(&fra1, &secret, &["queue", "list"]).code, Some(0));
+    assert_eq!(iad1.run(&["key", "revoke", &id]).code, Some(0));
+    assert!(run_with(&fra1, &secret, &["queue", "list"]).failed(1).contains("revoked"));
+
+    drop(fra1);
+    eventually("fra1 is down", || iad1.json_one("servers", &[])["regions"][1]["state"] == "down");
+    let repeated = iad1.run(&["key", "revoke", &id]);
+    assert!(repeated.code != Some(0) && repeated.stderr.contains("a copy in fra1"), "{repeated:?}");
+    let topic = format!("http://{}/r/fra1/api/v3/topic/orders", iad1.address);
+    run(Command::new("curl").args(["--oauth2-bearer", ADMIN, "--data", "1", &topic]));
+    assert!(iad1.run(&["why"]).done().starts_with("region fra1 is down, with 1 deferred send waiting"));
+}

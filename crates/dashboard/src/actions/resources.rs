@@ -313,7 +313,7 @@ pub(super) const ACTIONS: &[Action] = &[
     Action {
         name: "revoke-key",
         title: "Revoke access key",
-        explanation: "Requests with this key are refused immediately.",
+        explanation: "Requests with this key are refused immediately. A copy in another region stays valid.",
         scopes: ADMIN,
         request: "POST /v1/keys/$id:revoke",
         fields: &[Field::given("id", "Key")],

@@ -96,6 +96,15 @@ impl Core {
         Some(if is_full { since } else { since.plus(consumer.max_batch_timeout.duration()) })
     }
 
+    /// Returns the number of messages in the batches that may still start, if an app consumes the queue.
+    pub(crate) fn batch_room(&self, queue: &QueueState) -> Option<u64> {
+        let consumer = self.app.consumer(&queue.row.name)?;
+        // The batches of a host that crashed are closed only when another asks for one.
+        let open =
+            if queue.counters.leased > 0 { self.app.open_batches(queue.number()).count() as u64 } else { 0 };
+        Some(u64::from(consumer.max_concurrency).saturating_sub(open) * u64::from(consumer.max_batch_size))
+    }
+
     pub(super) fn is_at_concurrency(&self, queue: QueueNumber, consumer: &Consumer) -> bool {
         self.app.open_batches(queue).count() >= consumer.max_concurrency as usize
     }

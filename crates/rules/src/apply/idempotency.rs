@@ -7,7 +7,8 @@ use crate::apply::Stop;
 use crate::change::RowKey;
 use crate::command::{Command, Idempotency, WaiterId};
 use crate::outcome::{Outcome, Rejection};
-use crate::remembered::Remembered;
+use crate::queue::FinishUpload;
+use crate::remembered::{Remembered, SentIds};
 use crate::row::{DedupKey, DedupRow};
 use crate::stamp::Stamp;
 use crate::state::Core;
@@ -24,6 +25,20 @@ pub(crate) fn window_max(key: &str) -> Duration {
         limits::RETRY_KEY_WINDOW
     } else {
         limits::IDEMPOTENCY_WINDOW_MAX
+    }
+}
+
+/// Returns the response to store under the key of a call, and how long it is kept.
+fn record_of(key: &str, command: &Command, outcome: &Outcome) -> Option<(Remembered, Duration)> {
+    match (command, outcome) {
+        (Command::Send(send) | Command::FinishUpload(FinishUpload { send, .. }), Outcome::Sent(sent))
+            if key.starts_with(limits::SEND_ID_PREFIX) =>
+        {
+            let message = send.messages.first()?;
+            let life = message.delay.unwrap_or_default() + message.time_to_live.unwrap_or_default();
+            Some((Remembered::Sent(SentIds::single(*sent.ids.first()?)), life + window_max(key)))
+        }
+        _ => Some((Remembered::of(command, outcome)?, window_max(key))),
     }
 }
 
@@ -45,8 +60,8 @@ impl Core {
             return Ok(Outcome::Repeated(Box::new(row.answer.outcome())));
         }
         let outcome = self.dispatch(WaiterId(0), command, stamp)?;
-        if let Some(answer) = Remembered::of(command, &outcome) {
-            let expires_at = self.jump.keep_until(stamp.now.plus(window_max(&key.key)));
+        if let Some((answer, window)) = record_of(&key.key, command, &outcome) {
+            let expires_at = self.jump.keep_until(stamp.now.plus(window));
             self.remember(DedupRow { key, digest: idempotency.digest, answer, expires_at });
         }
         Ok(outcome)

@@ -12,6 +12,8 @@ use crate::time::Timestamp;
 /// A request about evidence. Names are those of queues, job queues or groups.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum EvidenceCommand {
+    /// Counts the work that up to 1,000 queues could be running.
+    Demand(Vec<Box<str>>),
     /// Lists the features that the environment uses.
     Features,
     /// Reads the health of a queue.
@@ -41,6 +43,8 @@ pub enum Resolution {
 /// The result of an [`EvidenceCommand`].
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum EvidenceOutcome {
+    /// The demand of each queue, in order, if it exists.
+    Demand(Vec<Option<u64>>),
     /// The names of features.
     Features(Vec<&'static str>),
     /// The health of a queue.

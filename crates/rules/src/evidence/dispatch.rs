@@ -22,6 +22,7 @@ impl Core {
         stamp: &Stamp,
     ) -> Step<EvidenceOutcome> {
         Ok(match command {
+            EvidenceCommand::Demand(names) => EvidenceOutcome::Demand(self.demand_of(names, stamp)?),
             EvidenceCommand::Features => EvidenceOutcome::Features(self.features()),
             EvidenceCommand::Health(name) => {
                 EvidenceOutcome::Health(self.health(self.existing_reader(name)?, stamp)?)

@@ -253,6 +253,12 @@ pub struct GroupLimit {
     pub tiers: BTreeMap<Box<str>, u32>,
 }
 
+impl GroupLimit {
+    pub(super) fn of_tier(&self, tier: Option<&str>) -> u64 {
+        u64::from(*tier.and_then(|tier| self.tiers.get(tier)).unwrap_or(&self.default))
+    }
+}
+
 /// Arguments of [`JobCommand::Fetch`]. Jobs come by descending priority, then in creation order.
 #[derive(Clone, PartialEq, Eq, Debug)]
 #[non_exhaustive]

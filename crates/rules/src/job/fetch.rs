@@ -145,11 +145,9 @@ impl Transaction<'_> {
                 return Ok(None);
             }
             if let Some(limits) = fetch.group_limit.as_ref().filter(|_| !planted!(GroupLimitIgnored)) {
-                let limit =
-                    group.tier.as_ref().and_then(|tier| limits.tiers.get(tier)).unwrap_or(&limits.default);
                 let active = self.group_counts(queue.queue, &group.id)?.active;
                 let stopping = || places.in_queue(queue.queue).filter(|place| place.is_in(group));
-                if active + stopping().count() as u64 >= u64::from(*limit) {
+                if active + stopping().count() as u64 >= limits.of_tier(group.tier.as_deref()) {
                     let saturated = || JobWhy::GroupSaturated(group.id.clone(), active);
                     why.get_or_insert_with(|| stopping().next().map_or_else(saturated, Place::why));
                     return Ok(None);

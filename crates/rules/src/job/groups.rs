@@ -34,7 +34,7 @@ pub struct GroupCounts {
 }
 
 impl GroupCounts {
-    fn of(value: Option<&JobValue>) -> Self {
+    pub(super) fn of(value: Option<&JobValue>) -> Self {
         match value {
             Some(JobValue::Group(counts)) => *counts,
             other => Self { active: other.map_or(0, JobValue::count), ..Self::default() },
@@ -51,7 +51,12 @@ impl GroupCounts {
 }
 
 impl JobKey {
-    fn group(queue: QueueNumber, group: &str) -> Self {
+    /// Returns the prefix of a group's lanes without a singleton key.
+    pub(super) fn lanes_of(queue: QueueNumber, group: &str) -> Self {
+        Self::named(queue, "lane", format_args!("{}{group}", Self::SEPARATOR))
+    }
+
+    pub(super) fn group(queue: QueueNumber, group: &str) -> Self {
         Self::new(queue, "active", group)
     }
 }
@@ -183,7 +188,7 @@ impl Transaction<'_> {
 
     /// Finds only the lanes without a singleton key, because the key comes first in a lane's name.
     fn lanes_ready_since(&mut self, queue: QueueNumber, group: &str) -> Step<Option<Timestamp>> {
-        let mut from = JobKey::named(queue, "lane", format_args!("{}{group}", JobKey::SEPARATOR));
+        let mut from = JobKey::lanes_of(queue, group);
         let (end, mut heads) = (from.end(), Vec::new());
         while heads.len() < LANES_READ
             && let Some((key, value)) = self.first(Included(&from), &end, 1)?

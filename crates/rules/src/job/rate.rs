@@ -140,7 +140,7 @@ impl Core {
 }
 
 impl Transaction<'_> {
-    fn room(&mut self, queue: &JobQueueRow, limit: RateLimit, group: &str) -> Step<u64> {
+    pub(super) fn room(&mut self, queue: &JobQueueRow, limit: RateLimit, group: &str) -> Step<u64> {
         Ok(u64::from(limit.max).saturating_sub(self.count(&queue.total(group))?))
     }
 

@@ -112,7 +112,7 @@ impl Core {
             || queue.cancel_before.is_some()
     }
 
-    /// Records why a fetch skipped jobs, for the queue's `why`.
+    /// Records why a fetch skipped jobs, for the queue's `why` and its demand.
     pub(super) fn note_held_back(
         &mut self,
         queue: QueueNumber,
@@ -120,6 +120,10 @@ impl Core {
         jobs: &[JobView],
         why: Option<JobWhy>,
     ) {
+        if self.jobs.group_limits.get(&queue) != fetch.group_limit.as_ref() {
+            self.jobs.group_limits.remove(&queue);
+            self.jobs.group_limits.extend(fetch.group_limit.clone().map(|limit| (queue, limit)));
+        }
         self.jobs.held_back.remove(&queue);
         let why = why.or((jobs.is_empty() && has_filters(fetch)).then_some(JobWhy::FilteredOut));
         self.jobs.held_back.extend(why.map(|why| (queue, why)));

@@ -42,6 +42,8 @@ pub(crate) struct Jobs {
     pub(crate) resumed_at: Timestamp,
     /// Why each queue's last fetch found nothing although jobs were ready.
     pub(crate) held_back: BTreeMap<QueueNumber, JobWhy>,
+    /// The limit per group of each queue's last fetch.
+    pub(crate) group_limits: BTreeMap<QueueNumber, super::GroupLimit>,
     /// The work of [`Task::Expire`].
     pub(crate) expiring: Vec<Sequence>,
     /// The work of [`Task::Undo`].
@@ -219,6 +221,7 @@ impl Core {
                 own.take_while(|(_, row)| *row.queue == *name).map(|(id, _)| id.clone()).collect();
             own.into_iter().for_each(|id| self.write_schedule(id, None));
             self.jobs.held_back.remove(&queue);
+            self.jobs.group_limits.remove(&queue);
             self.jobs.roster.pollers.remove(&queue);
             self.abort_holders_in(queue);
             self.wake_job_waiters(queue, JobId(0)..=JobId(u128::MAX));

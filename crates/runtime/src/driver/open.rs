@@ -48,7 +48,8 @@ impl Slot {
                 let (trusted, clock) = lock(&shared.trusted_clock).open(opened.environment.stamp, reading);
                 // The generations of a restored copy must exceed all that were granted before.
                 let now = if restored { Timestamp::from_millis(reading.wall_millis) } else { trusted };
-                let mut environment = Environment::new(shared.settings.environment, opened, now);
+                let settings = shared.overrides.get(&*self.name).unwrap_or(&shared.settings.environment);
+                let mut environment = Environment::new(*settings, opened, now);
                 environment.postpone_large_contents();
                 if let Some(key) = last_retry_key {
                     environment.load_last_retry_key(&key);

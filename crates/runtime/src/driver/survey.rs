@@ -218,6 +218,7 @@ impl Engine {
         let mut details = Details::clone(&*self.shared.closed.details(environment)?);
         details.groups.truncate(most);
         details.job_queues.truncate(most);
+        details.queue_demand.truncate(most);
         details.schedules.truncate(most);
         Some(details)
     }

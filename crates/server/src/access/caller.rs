@@ -116,7 +116,17 @@ impl Caller {
         Ok(())
     }
 
-    fn has(&self, scope: Scope) -> bool {
+    /// Returns the name by which another region checks this caller again, or `None` if it would never accept it.
+    pub(crate) fn name_in_other_regions(&self) -> Option<&str> {
+        match self.kind {
+            Kind::Anonymous => Some("anonymous"),
+            Kind::Key if self.id.starts_with("oidc:") => Some("oidc"),
+            Kind::Key => Some(&self.id),
+            Kind::Push => None,
+        }
+    }
+
+    pub(crate) fn has(&self, scope: Scope) -> bool {
         self.scopes.iter().any(|own| *own == scope || *own == Scope::Admin)
     }
 

@@ -39,6 +39,7 @@ pub(crate) struct Keyring {
 #[derive(Default)]
 struct Cache {
     keys: HashMap<SecretHash, (AccessKey, Arc<Caller>)>,
+    by_id: HashMap<String, Arc<Caller>>,
     /// The monotonic time at which the keys were read; `None` if they must be read again.
     read_at: Option<Duration>,
 }
@@ -55,6 +56,16 @@ impl Keyring {
     }
 
     pub(super) async fn find(self: &Arc<Self>, hash: &SecretHash) -> Result<Option<Arc<Caller>>, ApiError> {
+        self.keep_fresh().await?;
+        Ok(self.cache().keys.get(hash).map(|(_, caller)| Arc::clone(caller)))
+    }
+
+    pub(super) async fn find_by_id(self: &Arc<Self>, id: &str) -> Result<Option<Arc<Caller>>, ApiError> {
+        self.keep_fresh().await?;
+        Ok(self.cache().by_id.get(id).cloned())
+    }
+
+    async fn keep_fresh(self: &Arc<Self>) -> Result<(), ApiError> {
         let age = self.age();
         if age >= CACHE_MAX {
             Box::pin(self.refresh_unless(|| self.age() < CACHE_MAX)).await?;
@@ -65,7 +76,7 @@ impl Keyring {
             // A failure is reported by the request that finds the cache too old.
             tokio::spawn(async move { drop((keyring.reload().await, turn)) });
         }
-        Ok(self.cache().keys.get(hash).map(|(_, caller)| Arc::clone(caller)))
+        Ok(())
     }
 
     /// Reads the keys again if `secret` could be one that another server has just created. Unknown keys share these
@@ -92,12 +103,7 @@ impl Keyring {
     ) -> Result<(AccessKey, String), ApiError> {
         let _turn = self.turn.lock().await;
         let now = self.engine.now().as_millis();
-        if self.cache().keys.values().filter(|(key, _)| state_of(key, now) == "active").count()
-            >= ACCESS_KEYS_MAX
-        {
-            let detail = format!("the server has {ACCESS_KEYS_MAX} active keys, which is the limit");
-            return Err(ApiError::limited(ErrorCode::KeyLimit, detail, ACCESS_KEYS_MAX));
-        }
+        self.check_room(now)?;
         let secret = format!("{SECRET_PREFIX}{}", URL_SAFE_NO_PAD.encode(random::<32>()?));
         let mut key = AccessKey::default();
         key.id = format!("key_{}", hex(&random::<8>()?));
@@ -109,6 +115,35 @@ impl Keyring {
             (request.rate_limit, now, request.expire_time);
         self.put(key.clone()).await?;
         Ok((key, secret))
+    }
+
+    /// Stores the key of another region. A stored copy only takes over a revocation, so no import revives it.
+    pub(crate) async fn import(&self, key: AccessKey) -> Result<AccessKey, ApiError> {
+        let _turn = self.turn.lock().await;
+        let key =
+            match self.list().await?.into_iter().find(|own| own.id == key.id || own.sha256 == key.sha256) {
+                None => self.check_room(self.engine.now().as_millis()).map(|()| key)?,
+                Some(mut own) if own.id == key.id && own.sha256 == key.sha256 => {
+                    own.revoked_at_ms = own.revoked_at_ms.or(key.revoked_at_ms);
+                    own
+                }
+                Some(own) => {
+                    let detail =
+                        format!("the access key {} has the same ID or the same secret, but not both", own.id);
+                    return Err(ApiError::new(ErrorCode::InvalidState, detail));
+                }
+            };
+        self.put(key.clone()).await.map(|()| key)
+    }
+
+    fn check_room(&self, now: i64) -> Result<(), ApiError> {
+        if self.cache().keys.values().filter(|(key, _)| state_of(key, now) == "active").count()
+            < ACCESS_KEYS_MAX
+        {
+            return Ok(());
+        }
+        let detail = format!("the server has {ACCESS_KEYS_MAX} active keys, which is the limit");
+        Err(ApiError::limited(ErrorCode::KeyLimit, detail, ACCESS_KEYS_MAX))
     }
 
     /// Revokes the keys that `selects` picks and returns them. A key that was already revoked is unchanged.
@@ -157,10 +192,11 @@ impl Keyring {
             let caller = unchanged.map_or_else(|| caller_of(&key), |(_, caller)| Some(Arc::clone(caller)))?;
             Some((hash, (key, caller)))
         };
-        let keys = stored.into_iter().map(entry).collect::<Option<_>>();
+        let keys = stored.into_iter().map(entry).collect::<Option<HashMap<_, _>>>();
         let keys = keys.ok_or_else(|| EngineError::Corrupt("an access key cannot be decoded".to_owned()))?;
         drop(cache);
-        *self.cache.write().unwrap_or_else(PoisonError::into_inner) = Cache { keys, read_at };
+        let by_id = keys.values().map(|(key, caller)| (key.id.clone(), Arc::clone(caller))).collect();
+        *self.cache.write().unwrap_or_else(PoisonError::into_inner) = Cache { keys, by_id, read_at };
         Ok(())
     }
 

@@ -74,7 +74,10 @@ impl RawAccess {
         let resolve = || {
             let trust = self.ca_file.as_deref().map_or_else(|| Ok(Trust::default()), Trust::with_file)?;
             Ok(Access {
-                admin_key: admin_key(self.admin_key, self.admin_key_file.as_deref())?,
+                admin_key: read_key(
+                    ("MILLPOND_ADMIN_KEY", self.admin_key),
+                    ("admin-key-file", self.admin_key_file.as_deref()),
+                )?,
                 oidc: self.oidc.map(|oidc| oidc.resolve(trust.clone())).transpose()?,
                 tls: self.tls,
                 trust,
@@ -135,15 +138,18 @@ fn split_claims(list: &str) -> Vec<String> {
 }
 
 /// An empty key is an error rather than no key, so that a failed secret lookup cannot leave the server open.
-fn admin_key(given: Option<Secret>, file: Option<&Path>) -> Result<Option<Secret>, String> {
+pub(super) fn read_key(
+    (variable, given): (&str, Option<Secret>),
+    (flag, file): (&str, Option<&Path>),
+) -> Result<Option<Secret>, String> {
     let (source, text) = match (given, file) {
         (None, None) => return Ok(None),
         (Some(_), Some(_)) => {
-            return Err("both MILLPOND_ADMIN_KEY and admin-key-file are set, expected one".to_owned());
+            return Err(format!("both {variable} and {flag} are set, expected one"));
         }
-        (Some(Secret(text)), None) => ("MILLPOND_ADMIN_KEY".to_owned(), text),
+        (Some(Secret(text)), None) => (variable.to_owned(), text),
         (None, Some(path)) => {
-            let source = format!("admin-key-file {}", path.display());
+            let source = format!("{flag} {}", path.display());
             let text = read_text(path).map_err(|error| format!("cannot read {source}: {error}"))?;
             (source, text)
         }
@@ -154,7 +160,7 @@ fn admin_key(given: Option<Secret>, file: Option<&Path>) -> Result<Option<Secret
         _ if !key.bytes().all(|byte| byte.is_ascii_graphic()) => {
             "contains whitespace or non-ASCII characters".to_owned()
         }
-        _ if key.starts_with(['"', '\'']) || key.starts_with("MILLPOND_ADMIN_KEY=") => {
+        _ if key.starts_with(['"', '\'']) || key.starts_with(&format!("{variable}=")) => {
             "starts with a quote or a variable name".to_owned()
         }
         length if !ADMIN_KEY_CHARS.contains(&length) => format!("has {length} characters"),

@@ -22,13 +22,16 @@ impl Sharing {
             Self { require_sync: 1.., .. } if !has_database => {
                 Err(SettingsError::NeedsDatabase("require-sync"))
             }
-            _ => Ok(Self { advertise: self.advertise.map(check_url).transpose()?, ..self }),
+            _ => Ok(Self {
+                advertise: self.advertise.map(check_url).transpose().map_err(SettingsError::Advertise)?,
+                ..self
+            }),
         }
     }
 }
 
-/// Returns the URL without a trailing slash.
-fn check_url(text: String) -> Result<String, SettingsError> {
+/// Returns an origin without its trailing slash, or as an error shows it.
+pub(super) fn check_url(text: String) -> Result<String, String> {
     let origin = text.strip_suffix('/').unwrap_or(&text);
     let is_origin = origin.parse::<Uri>().is_ok_and(|uri| {
         let (Some(scheme @ ("http" | "https")), Some(host)) = (uri.scheme_str(), uri.host()) else {
@@ -40,7 +43,7 @@ fn check_url(text: String) -> Result<String, SettingsError> {
     });
     // The error is printed, so it leaves out a user name and password.
     let shown = || text.rsplit_once('@').map_or_else(|| text.clone(), |(_, rest)| format!("…@{rest}"));
-    if is_origin { Ok(origin.to_owned()) } else { Err(SettingsError::Advertise(shown())) }
+    if is_origin { Ok(origin.to_owned()) } else { Err(shown()) }
 }
 
 #[cfg(test)]

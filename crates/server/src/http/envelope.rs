@@ -14,7 +14,7 @@ use axum::http::header::{
     ACCEPT_ENCODING, ALLOW, CONTENT_RANGE, CONTENT_TYPE, RETRY_AFTER, WWW_AUTHENTICATE,
 };
 use axum::http::request::Parts;
-use axum::http::{HeaderValue, StatusCode};
+use axum::http::{HeaderName, HeaderValue, StatusCode};
 use axum::response::{IntoResponse, Response};
 use http_body::Body as _;
 use millpond_api::{ErrorCode, problem};
@@ -28,14 +28,25 @@ use crate::http::extract::{ResourcePath, Target};
 use crate::http::payloads::{SHARE, take_share};
 use crate::http::preconditions;
 use crate::peers::{self, Served};
+use crate::regions::deferred::Deferral;
+use crate::regions::routing;
 use crate::request::{Observed, Observer, PHASES, Phases, REQUEST_ID};
 use crate::routes::operations::{Handler, Operation};
 use crate::routes::router::{Protocol, ROUTER, Routed};
 use crate::routes::sylphx;
 use crate::routes::vercel::{Call, Refusal, Refused};
 
+/// The code of an error, whatever the format of its body.
+pub(crate) const ERROR_CODE: HeaderName = HeaderName::from_static("millpond-error-code");
+
 /// Serves one request.
 pub(crate) async fn serve(State(app): State<Arc<App>>, mut request: Request) -> Response {
+    if routing::applies(&app, &request) {
+        match Box::pin(routing::route(&app, request)).await {
+            Served::Here(returned) => request = returned,
+            Served::Elsewhere(response) => return response,
+        }
+    }
     if let Some(peers) = app.peers.as_ref().filter(|peers| !peers.servers.is_alone()) {
         match Box::pin(peers.route(&app, request)).await {
             Served::Here(returned) => request = returned,
@@ -55,7 +66,10 @@ pub(crate) async fn serve(State(app): State<Arc<App>>, mut request: Request) -> 
     let mut work = pin!(PHASES.scope(Phases::default(), SHARE.scope(Cell::default(), dispatched)));
     let (result, share) = work.as_mut().instrument(span.clone()).await;
     let _inside = span.enter();
-    let result = result.map_err(|error| error.with_reset(app.engine.now()));
+    let result = result.map_err(|error| match parts.extensions.get::<Deferral>() {
+        Some(deferral) => deferral.explain(error),
+        None => error.with_reset(app.engine.now()),
+    });
     // RFC 9110 allows `Accept-Encoding` in a 415 only if the coding was the cause.
     let refuses_coding = result.as_ref().is_err_and(|error| error.code() == ErrorCode::UnsupportedMediaType)
         && Coding::of(&parts.headers).is_err();
@@ -77,18 +91,17 @@ async fn dispatch(
 ) -> Result<Response, ApiError> {
     let is_public =
         routed.operation.as_ref().is_ok_and(|operation| operation.permission == Permission::Public);
-    let checks_host = !app.access.is_enforced() || app.hosts.is_restricted() && !is_public;
-    // A front removes the header from the requests that are meant for it.
-    if parts.headers.contains_key(peers::FORWARDED_TO) {
-        return Err(peers::misdirected());
-    }
-    guard::check(checks_host.then_some(&app.hosts), parts)?;
+    check_sender(app, parts, is_public)?;
     let caller =
         if is_public { app.access.anonymous() } else { app.access.authenticate(app, &parts.headers).await? };
     let operation = routed.operation?;
     let target = Target::resolve(app, routed.parameters, &caller)?;
     let mut audit = Audit::begin(&caller, operation, &target, parts, id);
-    let result = match caller.authorize(operation, &target) {
+    let authorized = caller.authorize(operation, &target).and_then(|()| match &app.regions {
+        Some(regions) => regions.protect(&target.environment, &caller, operation.permission),
+        None => Ok(()),
+    });
+    let result = match authorized {
         Err(refusal) => Err(refusal),
         Ok(()) if routed.protocol == Protocol::Sylphx => {
             Box::pin(CALLER.scope(Arc::clone(&caller), run_for_sylphx(app, operation, target, parts, body)))
@@ -100,6 +113,16 @@ async fn dispatch(
         audit.status = Some(result.as_ref().map_or_else(ApiError::status, Response::status));
     }
     result
+}
+
+/// Refuses a request that was meant for another server, or that a foreign web page sent.
+pub(crate) fn check_sender(app: &App, parts: &Parts, is_public: bool) -> Result<(), ApiError> {
+    let checks_host = !app.access.is_enforced() || app.hosts.is_restricted() && !is_public;
+    // A front removes the header from the requests that are meant for it.
+    if parts.headers.contains_key(peers::FORWARDED_TO) {
+        return Err(peers::misdirected());
+    }
+    guard::check(checks_host.then_some(&app.hosts), parts)
 }
 
 async fn run_for_sylphx(
@@ -162,9 +185,11 @@ fn finish(
     }
     if let Some(error) = response.extensions_mut().remove::<ApiError>() {
         observed.refused(error.code(), error.cause_to_log());
+        response.headers_mut().insert(ERROR_CODE, HeaderValue::from_static(error.code().as_str()));
         write_error(&mut response, protocol, error, observed.id());
     } else if let Some(Refused { code, cause }) = response.extensions_mut().remove() {
         observed.refused(code, cause.as_deref());
+        response.headers_mut().insert(ERROR_CODE, HeaderValue::from_static(code.as_str()));
     }
     observed.end(response.status().as_u16(), response.body().size_hint().exact(), phases.as_ref());
     response.headers_mut().insert(REQUEST_ID, observed.id.clone());

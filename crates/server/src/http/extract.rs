@@ -47,15 +47,17 @@ pub(crate) struct Target<'a> {
 impl<'a> Target<'a> {
     /// Determines the environment's name, without checking that the environment exists.
     pub(crate) fn resolve(app: &App, parameters: Parameters<'a>, caller: &Caller) -> Result<Self, ApiError> {
+        let is_real = |name| app.regions.as_ref().is_some_and(|regions| regions.contains(name));
         let environment = match ["org", "project", "env", "region"].map(|name| parameters.get(name)) {
             [Some(org), Some(project), Some(env), _] => {
                 Arc::new(Environment::new(EnvironmentName::new(org, project, env)?))
             }
-            [.., Some(region)] if !app.vercel_regions.is_empty() => {
-                app.vercel_regions.get(region).cloned().ok_or_else(|| {
-                    let detail = format!("region {region} has no environment; map it with --vercel-region");
-                    ApiError::field("region", region, detail)
-                })?
+            [.., Some(region)] if app.vercel_regions.contains_key(region) => {
+                Arc::clone(&app.vercel_regions[region])
+            }
+            [.., Some(region)] if !app.vercel_regions.is_empty() && !is_real(region) => {
+                let detail = format!("region {region} has no environment; map it with --vercel-region");
+                return Err(ApiError::field("region", region, detail));
             }
             _ => Arc::clone(caller.environment.as_ref().unwrap_or(&app.default_environment)),
         };

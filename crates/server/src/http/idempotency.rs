@@ -21,6 +21,7 @@ use crate::http::extract;
 
 /// The header that makes a request safe to retry.
 pub(crate) const KEY: &str = "idempotency-key";
+const VERCEL_PREFIX: &str = "vqs_";
 /// The header that marks a replayed response, whose request had no new effect.
 const REPLAY: HeaderName = HeaderName::from_static("millpond-idempotent-replay");
 
@@ -50,11 +51,18 @@ impl Key {
     /// Converts a Vercel key, which may exceed the native length limit. It is hashed, and prefixed so that it
     /// cannot collide with native keys.
     pub(crate) fn of_vercel(given: Option<&[u8]>) -> Self {
-        let digest = |key: &[u8]| {
-            let hex: String = Sha256::digest(key).iter().map(|byte| format!("{byte:02x}")).collect();
-            format!("vqs_{hex}").into()
-        };
-        Self(given.map(digest))
+        Self::of_vercel_hash(
+            given.map(|key| Sha256::digest(key).iter().map(|byte| format!("{byte:02x}")).collect()),
+        )
+    }
+
+    pub(crate) fn of_vercel_hash(hash: Option<String>) -> Self {
+        Self(hash.map(|hash| format!("{VERCEL_PREFIX}{hash}").into()))
+    }
+
+    /// Returns the hash of a Vercel key, in hexadecimal.
+    pub(crate) fn vercel_hash(&self) -> Option<&str> {
+        self.text()?.strip_prefix(VERCEL_PREFIX)
     }
 
     /// Returns the key's text.

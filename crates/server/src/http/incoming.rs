@@ -9,6 +9,7 @@ use axum::body::Body;
 use http_body::Body as _;
 use millpond_api::send::SendOptions;
 use millpond_api::{Event, EventData};
+use millpond_rules::command::Idempotency;
 use millpond_rules::id::UploadId;
 use millpond_rules::limits::{CHUNK_BYTES, WAIT_MAX};
 use millpond_rules::queue::{
@@ -40,6 +41,8 @@ pub(crate) struct Draft<'a> {
     pub(crate) key: Key,
     /// The request's digest, before the body is added. `None` makes the key match any request.
     pub(crate) digest: Option<CallDigest>,
+    /// A second key, under which another region sends the message.
+    pub(crate) once: Option<Idempotency>,
 }
 
 impl Draft<'_> {
@@ -52,13 +55,12 @@ impl Draft<'_> {
         let event = std::mem::replace(&mut self.event, Event { attributes: Vec::new(), data: None });
         let messages = vec![new_message(content_of(event), self.options)];
         let idempotency = self.take_key();
-        Ok(self
-            .submit(app, requests::send(Send { queue: self.queue.clone(), messages, idempotency }))
-            .await?
-            .outcome)
+        let send =
+            requests::send(Send { queue: self.queue.clone(), messages, idempotency }).once(self.once.take());
+        Ok(self.submit(app, send).await?.outcome)
     }
 
-    fn take_key(&mut self) -> Option<millpond_rules::command::Idempotency> {
+    fn take_key(&mut self) -> Option<Idempotency> {
         std::mem::take(&mut self.key).with_digest(self.digest.take())
     }
 }
@@ -152,8 +154,9 @@ impl Upload<'_> {
         draft.digest = pieces.digest;
         let idempotency = draft.take_key();
         let send = Send { queue: draft.queue.clone(), messages: vec![message], idempotency };
-        let sent = draft.submit(app, requests::finish_upload(FinishUpload { upload, send })).await?.outcome;
-        if let Some(receipt) = receipt {
+        let finish = requests::finish_upload(FinishUpload { upload, send }).once(draft.once.take());
+        let Answer { outcome: sent, repeated, .. } = draft.submit(app, finish).await?;
+        if let Some(receipt) = receipt.filter(|_| !repeated) {
             receipt.delivered();
         }
         Ok(sent)

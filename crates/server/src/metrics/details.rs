@@ -5,7 +5,7 @@
 use std::time::Duration;
 
 use millpond_rules::time::Timestamp;
-use millpond_rules::{JobQueueReading, QueueReading, ScheduleReading};
+use millpond_rules::{JobQueueReading, QueueReading, ScheduleReading, requests};
 use millpond_runtime::Engine;
 use tokio::time::{Instant, timeout_at};
 
@@ -28,12 +28,17 @@ impl Details {
     pub(super) async fn survey(engine: &Engine, environments: Vec<Box<str>>, mut room: usize) -> Self {
         let until = Instant::now() + SURVEY_WAIT_MAX;
         let mut seen = Self { now: engine.now(), environments: Vec::new(), missed: 0 };
+        let mut queue_room = room;
         for name in environments {
             let until = until.min(Instant::now() + ENVIRONMENT_WAIT_MAX);
-            let Ok(Some(own)) = timeout_at(until, engine.survey_details(&name, room)).await else {
+            let Ok(Some(mut own)) = timeout_at(until, engine.survey_details(&name, room)).await else {
                 seen.missed += 1;
                 continue;
             };
+            own.queue_demand.truncate(queue_room);
+            queue_room -= own.queue_demand.len();
+            // A demand that is not counted in time has no series in this scrape.
+            let _ = timeout_at(until, count_demand(engine, &name, &mut own.queue_demand)).await;
             room -= own.groups.len().max(own.job_queues.len()).max(own.schedules.len());
             seen.environments.push((name, own));
         }
@@ -43,6 +48,7 @@ impl Details {
     pub(super) fn write(&self, text: &mut Text) {
         self.write_groups(text);
         self.write_jobs(text);
+        self.write_demand(text);
         self.write_schedules(text, &names::SCHEDULE_NEXT, |schedule| schedule.next_at.map(seconds));
         self.write_schedules(text, &names::SCHEDULE_LAST, |schedule| schedule.last_at.map(seconds));
         self.write_schedules(text, &names::SCHEDULE_SKIPPED, |schedule| Some(schedule.skipped as f64));
@@ -86,6 +92,23 @@ impl Details {
         family(&names::GROUP_DEAD, &|group| group.counters.total_dead as f64);
     }
 
+    fn write_demand(&self, text: &mut Text) {
+        text.begin(&names::QUEUE_DEMAND);
+        for (environment, own) in &self.environments {
+            for (queue, demand) in
+                own.queue_demand.iter().filter_map(|(queue, demand)| Some((queue, (*demand)?)))
+            {
+                text.sample(&names::QUEUE_DEMAND, &[("environment", environment), ("queue", queue)], demand);
+            }
+        }
+        text.begin(&names::GROUP_DEMAND);
+        let demand =
+            self.environments.iter().flat_map(|(_, own)| own.group_demand.iter().take(own.groups.len()));
+        self.groups()
+            .zip(demand)
+            .for_each(|((labels, _), demand)| text.sample(&names::GROUP_DEMAND, &labels, demand));
+    }
+
     fn write_jobs(&self, text: &mut Text) {
         let queues = self.environments.iter().flat_map(|(environment, own)| {
             own.job_queues
@@ -114,6 +137,21 @@ impl Details {
             }
         }
     }
+}
+
+/// Fills in the demand of job queues whose keys, groups or rate limits hold jobs back. Each takes a command of its own, so
+/// that other requests run in between.
+async fn count_demand(
+    engine: &Engine,
+    environment: &str,
+    queues: &mut [(Box<str>, Option<u64>)],
+) -> Option<()> {
+    for (name, demand) in queues.iter_mut().filter(|(_, demand)| demand.is_none()) {
+        let request = requests::demand(vec![name.clone()]);
+        let answer = engine.submit(environment, request.command).await.ok()?;
+        *demand = answer.read(request.reader).ok()?.ok()?.outcome.pop()?;
+    }
+    Some(())
 }
 
 fn seconds(time: Timestamp) -> f64 {

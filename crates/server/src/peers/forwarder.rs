@@ -37,12 +37,12 @@ const RELAY_IDLE_MAX: Duration = Duration::from_secs(3_600);
 /// A body up to this size is read before a relayed request is sent, so that both fit into one round trip.
 const PREFETCH_BYTES_MAX: u64 = 64 << 10;
 
-pub(super) enum Forwarder {
+pub(crate) enum Forwarder {
     Network(Client<HttpsConnector<HttpConnector>, LentBody>),
     Dialed(Client<Connector, LentBody>),
 }
 
-pub(super) enum Failure {
+pub(crate) enum Failure {
     /// No connection was made, so the request can be sent elsewhere.
     Unsent(Box<Request>, String),
     /// The request may have taken effect.
@@ -50,7 +50,7 @@ pub(super) enum Failure {
 }
 
 impl Forwarder {
-    pub(super) fn new(transport: Transport<'_>) -> Self {
+    pub(crate) fn new(transport: Transport<'_>) -> Self {
         // Idle connections close here first, so that a request never meets one that the other server is closing.
         let mut client = Client::builder(TokioExecutor::new());
         client.timer(TokioTimer::new()).pool_timer(TokioTimer::new()).pool_idle_timeout(HEAD_READ_MAX / 2);
@@ -86,7 +86,7 @@ impl Forwarder {
 
     /// Forwards `request` to the server `id` at `url` with the headers `marks`, unless `give_up` completes
     /// before the response begins.
-    pub(super) async fn forward(
+    pub(crate) async fn forward(
         &self,
         request: Request,
         (id, url): (&str, &str),
@@ -170,7 +170,7 @@ fn take(slot: &Slot) -> Option<Body> {
 }
 
 /// A request body that stays in its slot until it is first read, so that an unsent request can be restored.
-pub(super) struct LentBody {
+pub(crate) struct LentBody {
     slot: Slot,
     taken: Option<Body>,
     size: SizeHint,

@@ -66,7 +66,7 @@ impl Dialer {
 
 /// Connects to the server whose ID is the URI's host.
 #[derive(Clone)]
-pub(super) struct Connector(pub(super) Dialer);
+pub(crate) struct Connector(pub(super) Dialer);
 
 impl tower::Service<Uri> for Connector {
     type Response = TokioIo<Box<dyn ByteStream>>;

@@ -47,6 +47,7 @@ mod group_messages;
 mod jobs;
 mod parameters;
 mod queues;
+mod regions;
 mod server;
 mod topics;
 mod triggers;
@@ -70,6 +71,7 @@ pub(crate) static OPERATIONS: LazyLock<Vec<Operation>> = LazyLock::new(|| {
         jobs::all,
         app::all,
         triggers::all,
+        regions::all,
         cache::all,
         vercel::all,
     ];
@@ -107,8 +109,13 @@ impl Operation {
         match self.mount {
             Mount::Environment | Mount::Vercel => true,
             Mount::Project => parameters.get("env").is_some(),
-            Mount::Server | Mount::Root => self.uses_cache(),
+            Mount::Server | Mount::Root => self.uses_cache() || self.counts_deferred(),
         }
+    }
+
+    /// Returns whether this reads the holding queues of other regions.
+    pub(crate) fn counts_deferred(&self) -> bool {
+        self.mount == Mount::Server && self.path == "regions"
     }
 
     /// The runtime cache belongs to the default environment, whatever the caller's is.

@@ -6,7 +6,7 @@
 //! | messages from deployment `D` | `topics/T/partitions/D` |
 //! | consumer group `G` | `topics/T/groups/G` |
 //!
-//! Resources are created on first use ([`Call::log_resources`], [`Call::group_resources`]). The wire formats are in
+//! Resources are created on first use ([`log_of`], [`Call::group_resources`]). The wire formats are in
 //! `millpond_api::vercel`.
 
 pub(crate) mod batch;
@@ -17,7 +17,6 @@ mod refusal;
 mod response_body;
 pub(crate) mod send;
 
-use std::collections::BTreeMap;
 use std::hash::{BuildHasher, RandomState};
 use std::sync::Arc;
 
@@ -32,14 +31,12 @@ use millpond_rules::topic::Start;
 use crate::app::App;
 use crate::http::delivery::Deliveries;
 use crate::http::extract::{Environment, Target};
+use crate::regions::deferred::Deferral;
 use crate::routes::router::Parameters;
 use crate::routes::submit::create_command;
 
 pub(crate) use credential::PushToken;
 pub(crate) use refusal::{Refusal, Refused};
-
-/// The environment of each region that a path may name.
-pub(crate) type Regions = BTreeMap<String, Arc<Environment>>;
 
 /// A validated request, without its body.
 pub(crate) struct Call<'a> {
@@ -48,6 +45,8 @@ pub(crate) struct Call<'a> {
     deployment: Option<&'a str>,
     headers: &'a HeaderMap,
     deliveries: Option<Deliveries>,
+    /// Set if a send is to be held for its region.
+    deferral: Option<&'a Deferral>,
 }
 
 impl<'a> Call<'a> {
@@ -64,6 +63,7 @@ impl<'a> Call<'a> {
             deployment: header::deployment(|name| parts.headers.get(name).map(|value| value.as_bytes()))?,
             headers: &parts.headers,
             deliveries: parts.extensions.get().cloned(),
+            deferral: parts.extensions.get(),
         };
         credential::check(app, &call, push_token).await?;
         Ok(call)
@@ -82,25 +82,25 @@ impl<'a> Call<'a> {
         format!("topics/{}/groups/{}", self.names.topic, self.names.group).into()
     }
 
-    /// Returns the resources that a send creates if they are missing.
-    fn log_resources(&self) -> Vec<CreateQueue> {
-        let topic = create_command(self.topic(), Start::default());
-        let partition = self.deployment.map(|_| create_command(self.log(), Start::default()));
-        std::iter::once(topic).chain(partition).collect()
-    }
-
     /// Returns the resources that a receive creates if they are missing.
     fn group_resources(&self, start: Start) -> Vec<CreateQueue> {
         vec![create_command(self.topic(), Start::default()), create_command(self.group(), start)]
     }
 
-    /// Returns the core's name for the deployment's partition, or for the topic if the request has no deployment.
-    fn log(&self) -> Box<str> {
-        match self.deployment {
-            Some(deployment) => format!("topics/{}/partitions/{deployment}", self.names.topic).into(),
-            None => self.topic(),
-        }
+    fn log(&self) -> (Box<str>, Vec<CreateQueue>) {
+        log_of(&self.names.topic, self.deployment)
     }
+}
+
+/// Returns the core's name for the deployment's partition, or else the topic, and the resources that a send to it creates
+/// if they are missing.
+pub(crate) fn log_of(topic: &str, deployment: Option<&str>) -> (Box<str>, Vec<CreateQueue>) {
+    let topic: Box<str> = format!("topics/{topic}").into();
+    let partition: Option<Box<str>> =
+        deployment.map(|deployment| format!("{topic}/partitions/{deployment}").into());
+    let resources = std::iter::once(&topic).chain(&partition);
+    let resources = resources.map(|name| create_command(name.clone(), Start::default())).collect();
+    (partition.unwrap_or(topic), resources)
 }
 
 /// Decodes the names in a path.

@@ -10,6 +10,7 @@ mod dead_letters;
 mod debounce;
 mod dedup;
 mod delays;
+mod demand;
 mod endings;
 mod fairness;
 mod flows;

@@ -196,7 +196,7 @@ async fn alerts_name_metrics_that_exist() {
         let histogram = name.strip_suffix("_bucket").unwrap_or(name);
         assert!(page.types.contains_key(*name) || page.types.get(histogram) == Some(&"histogram"), "{name}");
     }
-    assert_eq!(alerts.matches("- alert: ").count(), 12);
+    assert_eq!(alerts.matches("- alert: ").count(), 13);
     assert!(named.len() >= 5, "{named:?}");
 }
 
@@ -235,6 +235,7 @@ millpond_queue_messages environment=HOME queue=q state=ready 1
 millpond_queue_messages_acked_total environment=HOME queue=q 1
 millpond_queue_messages_delivered_total environment=HOME queue=q 2
 millpond_queue_messages_sent_total environment=HOME queue=q 3
+millpond_queue_demand environment=HOME queue=q 1
 ";
 
 #[tokio::test]

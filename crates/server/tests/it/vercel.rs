@@ -7,6 +7,7 @@ mod large;
 mod leases;
 mod paths;
 mod receives;
+mod regions;
 mod sends;
 
 use std::sync::Arc;

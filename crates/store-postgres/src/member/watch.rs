@@ -48,6 +48,8 @@ impl Shared {
                 }
                 Err(error) => {
                     pause = ALONE_EVERY;
+                    // The next connection may reach another primary, with fewer standbys.
+                    (*super::lock(&self.synchronous_standbys), reported_at) = (None, None);
                     // A server that has joined reports the outage through its ownership lease.
                     if let Some(lasted) = outage.failed(begun.elapsed()).filter(|_| self.joined().is_none()) {
                         tracing::warn!(%error, ?lasted, "cannot read the list of servers");

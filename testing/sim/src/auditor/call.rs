@@ -1,10 +1,10 @@
-//! Checks idempotency keys on requests other than sends: within a day, a repeat returns the first response
+//! Checks idempotency keys on whole requests: within a day, a repeat returns the first response
 //! and has no effect.
 
 use millpond_rules::Outcome;
 use millpond_rules::command::{Command, Idempotency, Once};
 use millpond_rules::id::MessageId;
-use millpond_rules::queue::{Stale, Tally, WhyStale};
+use millpond_rules::queue::{Sent, Stale, Tally, WhyStale};
 use millpond_rules::row::DedupRow;
 use millpond_rules::time::Timestamp;
 use millpond_store::MemoryDump;
@@ -60,6 +60,7 @@ fn remembered(command: &Command, outcome: &Outcome) -> Outcome {
         (Command::Revive(revive), Outcome::Revived { revived, skipped }) => {
             tally(revive.before, revived.len(), skipped)
         }
+        (_, Outcome::Sent(sent)) => Outcome::Sent(Sent { ids: sent.ids.clone(), repeated: true }),
         // The reasons why leases were stale are not stored.
         (_, Outcome::Settled { stale, sent }) => {
             let stale = stale.iter().map(|stale| Stale { why: WhyStale::Over, ..*stale });
@@ -114,7 +115,10 @@ impl Auditor {
         if !is_remembered(&once.command, answered.outcome) {
             return;
         }
-        let until = |stamp: Timestamp| stamp.plus(super::dedup::window_of(&once.idempotency.key));
+        // The ID of a relocated send outlasts its message.
+        let messages = if let Command::Send(send) = &*once.command { &send.messages[..] } else { &[] };
+        let life = messages.iter().flat_map(|message| [message.delay, message.time_to_live]).flatten().sum();
+        let until = |stamp: Timestamp| stamp.plus(life).plus(super::dedup::window_of(&once.idempotency.key));
         let call = RememberedCall {
             digest: once.idempotency.digest,
             answer: remembered(&once.command, answered.outcome),

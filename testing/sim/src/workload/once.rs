@@ -1,13 +1,14 @@
 //! Sends requests with an idempotency key, and repeats them.
 
 use millpond_rules::command::{Idempotency, Once};
+use millpond_rules::limits::SEND_ID_PREFIX;
 use millpond_rules::{Command, Outcome, Rejection};
 
 use super::{Kind, Scene, predict as predict_command};
 use crate::auditor::{Answered, Auditor, Submitted, Verdict, demand};
 
 /// The kinds of command that get a key. Those that are usually rejected appear more often.
-const KINDS: [Kind; 15] = [
+const KINDS: [Kind; 17] = [
     Kind::CreateQueue,
     Kind::DeleteMessage,
     Kind::DeleteMessage,
@@ -20,6 +21,8 @@ const KINDS: [Kind; 15] = [
     Kind::PurgeQueue,
     Kind::ResumeQueue,
     Kind::Revive,
+    Kind::Send,
+    Kind::Send,
     Kind::Settle,
     Kind::Settle,
     Kind::UpdateQueue,
@@ -52,11 +55,15 @@ pub(super) fn generate(scene: &mut Scene<'_>) -> Command {
         return Command::Once(again);
     }
     let kind = scene.random.pick(&KINDS).copied().unwrap_or(Kind::PauseQueue);
-    let command = Box::new(scene.generate(kind));
+    let mut command = Box::new(scene.generate(kind));
     // Digests are unique and even, so adding 1 never gives another request's.
     let digest = u128::from(scene.workload.token()) * 2;
     let key = if scene.random.chance(20) {
         String::new()
+    } else if let Command::Send(send) = &mut *command {
+        // Another region relocates one message at a time.
+        send.messages.truncate(1);
+        format!("{SEND_ID_PREFIX}{}", scene.random.below(KEYS))
     } else if matches!(&*command, Command::Settle(settle) if !settle.sends.is_empty()) {
         // Repeated after a retry key has expired, this would rightly send again, but the model needs unique payloads.
         format!("call {}", scene.random.below(KEYS))

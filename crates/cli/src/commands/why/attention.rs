@@ -2,8 +2,10 @@
 
 use millpond_client::overview::{OverviewItem, OverviewQuery};
 use millpond_client::{Client, Error};
+use millpond_server::config::HOLDING_ENVIRONMENT;
 
 use crate::commands::reader::Reader;
+use crate::output::{count_of, safe};
 
 /// The maximum number of queues and groups that are explained, which is the server's largest page.
 const EXPLAINED_MAX: u32 = 100;
@@ -31,6 +33,28 @@ pub(super) async fn find(client: &Client) -> Result<Found, Error> {
     found.is_complete &= found.items.len() <= EXPLAINED_MAX as usize;
     found.items.truncate(EXPLAINED_MAX as usize);
     Ok(found)
+}
+
+/// Describes the sends that the server holds for other regions, if the key may see them.
+pub(super) async fn deferred_sends(client: &Client) -> Vec<String> {
+    let mut lines = Vec::new();
+    for region in client.list_regions().await.unwrap_or_default() {
+        let (id, sends) = (&region.id, |count| count_of(count, "deferred send"));
+        if let Some(count @ 1..) = region.deferred_count {
+            let cause = region.error.as_deref().unwrap_or("relocation is in progress");
+            lines.push(format!(
+                "region {id} is {}, with {} waiting: {}",
+                region.state,
+                sends(count),
+                safe(cause)
+            ));
+        }
+        if let Some(count @ 1..) = region.refused_count {
+            let command = format!("millpond dead errors {id} --environment {HOLDING_ENVIRONMENT}");
+            lines.push(format!("region {id} refused {}: see `{command}`", sends(count)));
+        }
+    }
+    lines
 }
 
 pub(super) fn reader(item: &OverviewItem) -> Reader {

@@ -178,7 +178,10 @@ pub(crate) fn command(program: &OsStr, environment: &[(&'static str, String)]) -
     for (name, _) in std::env::vars_os().filter(|(name, _)| is_of_one_message(name)) {
         command.env_remove(name);
     }
-    command.env_remove(crate::access_arguments::ADMIN_KEY).envs(environment.iter().cloned());
+    command
+        .env_remove(crate::access_arguments::ADMIN_KEY)
+        .env_remove(crate::region_arguments::REGION_KEY)
+        .envs(environment.iter().cloned());
     command.stdin(Stdio::piped()).stderr(Stdio::piped()).process_group(0).kill_on_drop(true);
     command
 }

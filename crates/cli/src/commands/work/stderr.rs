@@ -99,7 +99,9 @@ async fn release(mut pipe: ChildStderr) {
 fn spawn_cat(pipe: &ChildStderr) -> std::io::Result<std::process::Child> {
     let mut cat = Command::new("cat");
     cat.stdin(pipe.as_fd().try_clone_to_owned()?).stdout(std::io::stderr()).stderr(Stdio::null());
-    cat.env_remove(crate::access_arguments::ADMIN_KEY).process_group(0);
+    cat.env_remove(crate::access_arguments::ADMIN_KEY)
+        .env_remove(crate::region_arguments::REGION_KEY)
+        .process_group(0);
     // Both descriptors share the mode: `cat` needs a blocking pipe, and tokio a non-blocking one.
     rustix::io::ioctl_fionbio(pipe, false)?;
     cat.spawn().or_else(|error| {

@@ -28,7 +28,11 @@ pub(super) struct Watchdog(());
 impl Watchdog {
     pub(super) fn start() -> io::Result<Self> {
         let mut command = Command::new(std::env::current_exe()?);
-        command.arg0(NAME).arg(ARGUMENT).env_remove(crate::access_arguments::ADMIN_KEY);
+        command
+            .arg0(NAME)
+            .arg(ARGUMENT)
+            .env_remove(crate::access_arguments::ADMIN_KEY)
+            .env_remove(crate::region_arguments::REGION_KEY);
         command.stdin(Stdio::piped()).stdout(Stdio::null()).stderr(Stdio::null());
         // It must survive Ctrl-C, and a kill of the worker's process group.
         let child = command.process_group(0).spawn()?;

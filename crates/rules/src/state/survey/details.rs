@@ -28,6 +28,10 @@ const LANE_COST: usize = 4;
 pub struct Details {
     /// Groups, ordered by topic and group. Names are `topics/T/groups/G`, and `ready_since` is not set.
     pub groups: Vec<QueueReading>,
+    /// The demand of each of `groups`.
+    pub group_demand: Vec<u64>,
+    /// The demand of plain and job queues, ordered by name. `None` if it takes a command, which can read the store.
+    pub queue_demand: Vec<(Box<str>, Option<u64>)>,
     /// Job queues, oldest first.
     pub job_queues: Vec<JobQueueReading>,
     /// Schedules, ordered by queue and key.
@@ -100,6 +104,7 @@ impl Core {
         }
         let budget = &mut Budget(STEP_COST);
         self.read_job_queues(details, most, budget)
+            .and_then(|()| self.read_demand(details, most, budget))
             .and_then(|()| self.read_schedules(details, most, budget))
             .and_then(|()| self.read_groups(details, most, budget))
             .is_some()
@@ -114,6 +119,17 @@ impl Core {
             details
                 .job_queues
                 .extend(self.queues.get(number).map(|queue| self.job_queue_reading(queue, row)));
+        }
+        Some(())
+    }
+
+    fn read_demand(&self, details: &mut Details, most: usize, budget: &mut Budget) -> Option<()> {
+        let after = details.queue_demand.last().map_or(Unbounded, |(name, _)| Excluded(&**name));
+        let names = self.names.range::<str, _>((after, Unbounded));
+        for (name, number) in names.take(most.saturating_sub(details.queue_demand.len())) {
+            budget.spend(LANE_COST)?;
+            let demand = self.queues.get(number).and_then(|queue| self.known_demand(queue, &queue.counters));
+            details.queue_demand.push((name.clone(), demand));
         }
         Some(())
     }
@@ -163,10 +179,10 @@ impl Core {
             {
                 budget.spend(cost)?;
                 details.last_group = Some((topic.clone(), id.clone()));
-                details.groups.extend(self.queues.get(number).map(|group| QueueReading {
-                    counters: self.counters_of(group),
-                    ..reading(group, self.waiting_on(group))
-                }));
+                let Some(group) = self.queues.get(number) else { continue };
+                let counters = self.counters_of(group);
+                details.group_demand.push(self.known_demand(group, &counters).unwrap_or_default());
+                details.groups.push(QueueReading { counters, ..reading(group, self.waiting_on(group)) });
             }
         }
         Some(())

@@ -1,4 +1,4 @@
-//! The metrics of groups, jobs, schedules and pushes.
+//! The metrics of groups, jobs, schedules, regions and pushes.
 
 use super::{Counter, Family, Gauge, family};
 
@@ -20,6 +20,27 @@ pub(crate) const GROUP_DEAD: Family = family(
     "millpond_group_messages_dead_total",
     Counter,
     "Messages that reached the group's attempt limit: dead-lettered, moved or dropped.",
+);
+
+// Demand.
+pub(crate) const QUEUE_DEMAND: Family = family(
+    "millpond_queue_demand",
+    Gauge,
+    "Active jobs or messages, plus those that pauses and limits would let start.",
+);
+pub(crate) const GROUP_DEMAND: Family = family(
+    "millpond_group_demand",
+    Gauge,
+    "Leased messages, plus those that pauses and limits would let start.",
+);
+
+// Regions.
+pub(crate) const REGION_UP: Family =
+    family("millpond_region_up", Gauge, "1 if the other region passed its last health check, else 0.");
+pub(crate) const REGION_DEFERRED: Family = family(
+    "millpond_region_deferred_messages",
+    Gauge,
+    "Sends that this region holds for the other, by state.",
 );
 
 // Jobs and schedules.

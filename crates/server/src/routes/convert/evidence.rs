@@ -79,9 +79,11 @@ fn notes(health: &Health) -> Vec<String> {
         .collect()
 }
 
-/// Renders the response of `:why`. `backlog` is a sentence about the group that holds most of it.
-pub(crate) fn explanation(health: &Health, backlog: Option<String>) -> String {
-    let (why, notes): (_, Vec<_>) = (why(health), backlog.into_iter().chain(notes(health)).collect());
+/// Renders the response of `:why`. `known` replaces the queue's own reason, and
+/// `backlog` is a sentence about the group that holds most of it.
+pub(crate) fn explanation(health: &Health, known: Option<Why>, backlog: Option<String>) -> String {
+    let (why, notes): (_, Vec<_>) =
+        (known.unwrap_or_else(|| why(health)), backlog.into_iter().chain(notes(health)).collect());
     let sentence =
         if notes.is_empty() { why.detail.clone() } else { format!("{}. {}", why.detail, notes.join(" ")) };
     let loss = |loss: &Loss| {

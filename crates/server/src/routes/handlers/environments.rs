@@ -80,6 +80,9 @@ async fn delete_environment(app: &App, environment: &Environment, force: bool) -
     if app.configured_environments().any(|own| own.text == *name) {
         return refuse("is the server's default environment or that of a Vercel region");
     }
+    if app.regions.as_ref().is_some_and(|regions| regions.holding.text == *name) {
+        return refuse("holds the sends of other regions");
+    }
     let not_empty = || refuse("has queues or topics; use force to delete them with it");
     // Also fails if it does not exist. The engine checks again, but by then the keys are revoked.
     if !is_empty(app, environment).await? && !force {

@@ -1,4 +1,4 @@
-//! Creates, lists and revokes access keys. A caller sees and manages only the keys within its own parent.
+//! Creates, lists, copies and revokes access keys. A caller sees and manages only the keys within its own parent.
 
 use std::sync::Arc;
 
@@ -7,7 +7,8 @@ use axum::http::HeaderValue;
 use axum::http::header::CACHE_CONTROL;
 use axum::http::request::Parts;
 use axum::response::Response;
-use millpond_api::access::{Key, KeyRequest, Parent};
+use millpond_api::access::{Key, KeyCopy, KeyRequest, Parent};
+use millpond_api::response::Time;
 use millpond_api::{ErrorCode, time};
 use millpond_store::AccessKey;
 use serde_json::json;
@@ -63,8 +64,53 @@ pub(crate) async fn revoke(
     let caller = caller();
     let revoked =
         keyring(app)?.revoke(|key| key.id == id && caller.parent.contains(&key.parent)).await?.pop();
-    let key = revoked.ok_or_else(|| ApiError::new(ErrorCode::KeyNotFound, "no access key has this id"))?;
+    let key = revoked.ok_or_else(not_found)?;
     Ok(json(json!(show(app, key)).to_string()))
+}
+
+pub(crate) async fn export(
+    app: &App,
+    target: &Target<'_>,
+    parts: &Parts,
+    _: Body,
+) -> Result<Response, ApiError> {
+    Query::of(&parts.uri, &[])?;
+    let id = target.id("key_id")?;
+    let key = keyring(app)?.list().await?.into_iter().find(|key| key.id == id).ok_or_else(not_found)?;
+    Ok(super::respond(&KeyCopy {
+        key_id: key.id,
+        sha256: key.sha256,
+        scopes: key.scopes,
+        parent: key.parent,
+        display_name: key.display_name,
+        create_time: Time(key.created_at_ms),
+        expire_time: key.expires_at_ms.map(Time),
+        revoke_time: key.revoked_at_ms.map(Time),
+        rate_limit: key.rate_limit,
+    }))
+}
+
+pub(crate) async fn import(
+    app: &App,
+    _: &Target<'_>,
+    parts: &Parts,
+    body: Body,
+) -> Result<Response, ApiError> {
+    Query::of(&parts.uri, &[])?;
+    let copy = KeyCopy::parse(&body_of(app, parts, body).await?)?;
+    let mut key = AccessKey::default();
+    (key.id, key.sha256, key.display_name) = (copy.key_id, copy.sha256, copy.display_name);
+    (key.parent, key.scopes, key.rate_limit) = (copy.parent, copy.scopes, copy.rate_limit);
+    key.created_at_ms = copy.create_time.0;
+    [key.expires_at_ms, key.revoked_at_ms] = [copy.expire_time, copy.revoke_time].map(|time| Some(time?.0));
+    let key = keyring(app)?.import(key).await?;
+    let scopes = key.scopes.join(" ");
+    tracing::info!(target: AUDIT_TARGET, caller = caller().id, key_id = key.id, parent = key.parent, scopes, "access key imported");
+    Ok(json(json!(show(app, key)).to_string()))
+}
+
+fn not_found() -> ApiError {
+    ApiError::new(ErrorCode::KeyNotFound, "no access key has this id")
 }
 
 /// On an open server a first key would lock out every other client, and any local process could create it.

@@ -47,7 +47,7 @@ pub(crate) async fn send(
         let event = binary::parse_attributes(event_headers(headers), content_type)?;
         let digest = Some(CallDigest::of(parts));
         let environment = &path.environment;
-        let draft = Draft { environment, queue, create_if_missing, event, options, key, digest };
+        let draft = Draft { environment, queue, create_if_missing, event, options, key, digest, once: None };
         return Ok(answer(&incoming::send(app, draft, body).await?));
     }
     let body = app.bodies.read_json(body, CALL_BYTES_MAX).await?;

@@ -34,7 +34,8 @@ pub(crate) async fn of_queue(
         Some(queue) => groups::backlog_note(app, &path.environment, queue).await?,
         None => None,
     };
-    Ok(json(explanation(&health, backlog)))
+    let of_region = app.regions.as_ref().and_then(|regions| regions.why(&path.environment, &health.view));
+    Ok(json(explanation(&health, of_region, backlog)))
 }
 
 pub(crate) async fn of_message(

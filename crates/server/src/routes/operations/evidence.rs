@@ -9,18 +9,28 @@ use super::Mount::Environment;
 use super::parameters::or_empty;
 use super::{GET, Handler, Operation, POST};
 use crate::access::Permission::{Manages, Reads};
-use crate::routes::handlers::{failures, overview, why};
+use crate::routes::handlers::{demand, failures, overview, why};
 
 const FAILURES: &str = "failures";
 const OF_QUEUE: &[ErrorCode] = &[QueueNotFound];
 const OF_GROUP: &[ErrorCode] = &[GroupNotFound];
 
 pub(super) fn all() -> Vec<Operation> {
-    [messages(), of_queues(), of_groups(), vec![overview(), features()]]
+    [messages(), of_queues(), of_groups(), vec![overview(), features(), demand()]]
         .into_iter()
         .flatten()
         .map(Operation::uses_engine)
         .collect()
+}
+
+fn demand() -> Operation {
+    Operation::new(GET, Environment, "demand", "get_demand", Reads, handler!(demand::get))
+        .named("queues", "demand.get", "Count the work that queues could be running")
+        .description("The active jobs or messages, plus those that pauses and limits would let start. Scale workers by it.")
+        .query("queues", json!({ "type": "string" }), "Up to 100 comma-separated queues, job queues or `topics/T/groups/G`.")
+        .required()
+        .returns("Demand")
+        .codes(&[MissingField])
 }
 
 fn messages() -> Vec<Operation> {

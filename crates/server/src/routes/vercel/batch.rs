@@ -9,11 +9,11 @@ use axum::http::HeaderValue;
 use axum::http::header::CONTENT_TYPE;
 use axum::response::Response;
 use bytes::Bytes;
+use futures_util::future::join_all;
 use millpond_api::limits::VERCEL_BATCH_BYTES_MAX;
+use millpond_api::vercel::TRACE_HEADERS;
 use millpond_api::vercel::answer::{BatchResult, JSON, render_results};
-use millpond_api::vercel::header::SendHeaders;
 use millpond_api::vercel::multipart::{self, Part};
-use millpond_api::vercel::{TRACE_HEADERS, event};
 use millpond_api::{EventData, Fault};
 use millpond_rules::limits::CHUNK_BYTES;
 use millpond_rules::queue::{Require, Send, Sent, Settle};
@@ -22,8 +22,9 @@ use millpond_rules::requests;
 use super::send::answered_id;
 use super::{Call, Refusal};
 use crate::app::App;
-use crate::http::idempotency::Key;
+use crate::error::ApiError;
 use crate::http::incoming::{self, Draft};
+use crate::regions::deferred::SEND_ID;
 use crate::routes::convert::message::{content_of, new_message};
 
 /// The size limit for a commit of several messages, which bounds how long other requests wait for it.
@@ -50,12 +51,68 @@ pub(crate) async fn send(app: &App, call: &Call<'_>, body: Body) -> Result<Respo
     };
     let body = app.bodies.read(body, VERCEL_BATCH_BYTES_MAX).await?;
     let parts = multipart::parse(&body, &boundary)?;
-    let orders = parts.iter().map(|part| order_of(call, &body, part));
+    let results = if call.headers.contains_key(SEND_ID) {
+        send_separately(app, call, &body, &parts).await?
+    } else {
+        send_in_commits(app, call, &body, &parts).await?
+    };
+    let mut response = Response::new(Body::from(render_results(&results)));
+    response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static(JSON));
+    Ok(response)
+}
+
+/// Sends the parts of a batch that may be deferred. Each has an ID of its own, because it is relocated alone.
+async fn send_separately(
+    app: &App,
+    call: &Call<'_>,
+    body: &Bytes,
+    parts: &[Part<'_>],
+) -> Result<Vec<BatchResult>, Refusal> {
+    // A chunked part takes several commits, as does the first if it creates the topic. Later parts must not overtake them.
+    let is_quick = |&(at, part): &(usize, &Part<'_>)| at > 0 && part.payload.len() <= CHUNK_BYTES;
+    let numbered: Vec<_> = parts.iter().enumerate().collect();
+    let runs: Vec<_> = numbered.chunk_by(|one, next| is_quick(one) && is_quick(next)).collect();
+    let mut results = Vec::new();
+    for run in runs {
+        results.extend(join_all(run.iter().map(|&(at, part)| send_part(app, call, body, at, part))).await);
+    }
+    let is_stored =
+        |result: &Result<_, _>| matches!(result, Ok(BatchResult::Sent { .. } | BatchResult::Deferred));
+    if let Some(at) = results.iter().position(Result::is_err).filter(|_| !results.iter().any(is_stored)) {
+        results.swap_remove(at)?;
+    }
+    Ok(results.into_iter().map(|result| result.unwrap_or_else(|error| failed(&error.into()))).collect())
+}
+
+/// An invalid part is a result, and a failure to store a valid one is an error.
+async fn send_part(
+    app: &App,
+    call: &Call<'_>,
+    body: &Bytes,
+    at: usize,
+    part: &Part<'_>,
+) -> Result<BatchResult, ApiError> {
+    let draft = match draft_of(call, at, part) {
+        Ok(draft) => draft,
+        Err(invalid) => return Ok(failed(&invalid.into())),
+    };
+    Ok(match call.store(app, draft, Body::from(body.slice_ref(part.payload))).await? {
+        Some(sent) => BatchResult::Sent { message_id: answered_id(&sent)? },
+        None => BatchResult::Deferred,
+    })
+}
+
+async fn send_in_commits(
+    app: &App,
+    call: &Call<'_>,
+    body: &Bytes,
+    parts: &[Part<'_>],
+) -> Result<Vec<BatchResult>, Refusal> {
     let mut batch = Batch { results: Vec::new(), stored: false };
     let mut commit = Commit::default();
-    for (at, order) in orders.enumerate() {
+    for (at, part) in parts.iter().enumerate() {
         batch.results.push(None);
-        match order {
+        match order_of(call, body, at, part) {
             Ok(Order::Together(send)) if commit.takes(&send) => commit.push(at, send),
             Ok(Order::Together(send)) => {
                 batch.store(app, call, std::mem::take(&mut commit)).await?;
@@ -70,26 +127,24 @@ pub(crate) async fn send(app: &App, call: &Call<'_>, body: Body) -> Result<Respo
         }
     }
     batch.store(app, call, commit).await?;
-    let results: Vec<_> = batch.results.into_iter().flatten().collect();
-    let mut response = Response::new(Body::from(render_results(&results)));
-    response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static(JSON));
-    Ok(response)
+    Ok(batch.results.into_iter().flatten().collect())
+}
+
+fn draft_of<'a>(call: &'a Call<'_>, at: usize, part: &Part<'_>) -> Result<Draft<'a>, ApiError> {
+    let of_call = |name: &str| TRACE_HEADERS.contains(&name).then(|| call.header(name)).flatten();
+    call.draft(at, |name| part.header(name).or_else(|| of_call(name)))
 }
 
 /// Converts a part to a send.
-fn order_of<'a>(call: &'a Call<'_>, body: &Bytes, part: &Part<'_>) -> Result<Order<'a>, Refusal> {
-    let SendHeaders { key, options } = SendHeaders::read(|name| part.header(name))?;
-    let of_call = |name: &str| TRACE_HEADERS.contains(&name).then(|| call.header(name)).flatten();
-    let mut event = event(&call.names.topic, |name| part.header(name).or_else(|| of_call(name)))?;
-    let key = Key::of_vercel(key);
+fn order_of<'a>(call: &'a Call<'_>, body: &Bytes, at: usize, part: &Part<'_>) -> Result<Order<'a>, Refusal> {
+    let draft = draft_of(call, at, part)?;
     if part.payload.len() > CHUNK_BYTES {
-        let (environment, queue, create_if_missing) = (&*call.environment, call.log(), call.log_resources());
-        let draft = Draft { environment, queue, create_if_missing, event, options, key, digest: None };
         return Ok(Order::Alone(Box::new(draft), body.slice_ref(part.payload)));
     }
+    let Draft { queue, mut event, options, key, .. } = draft;
     event.data = EventData::from_body(event.text("datacontenttype"), part.payload.to_vec());
     Ok(Order::Together(Send {
-        queue: call.log(),
+        queue,
         messages: vec![new_message(content_of(event), options)],
         idempotency: key.with_digest(None),
     }))
@@ -163,6 +218,6 @@ impl Batch {
 async fn send_together(app: &App, call: &Call<'_>, sends: Vec<Send>) -> Result<Vec<Sent>, Refusal> {
     let settle = Settle { settlements: Vec::new(), sends, require: Require::All };
     let (_, sent) =
-        app.ask_creating(&call.environment, &call.log_resources(), requests::settle(settle)).await??.outcome;
+        app.ask_creating(&call.environment, &call.log().1, requests::settle(settle)).await??.outcome;
     Ok(sent)
 }

@@ -122,7 +122,7 @@ fn no_longer_held(why: WhyStale, action: SettleAction) -> Result<(), Refusal> {
 /// Returns the error for a receipt handle of another group: not in flight if the message exists, otherwise
 /// not found.
 async fn of_another_group(app: &App, call: &Call<'_>, message: MessageId) -> Result<Refusal, Refusal> {
-    let command = requests::get_message(MessageRef { queue: call.log(), message });
+    let command = requests::get_message(MessageRef { queue: call.log().0, message });
     app.ask(&call.environment, command).await??;
     Ok(Refusal::new(ErrorCode::LeaseStale, 409, answer::NOT_IN_FLIGHT))
 }

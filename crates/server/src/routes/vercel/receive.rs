@@ -88,7 +88,7 @@ pub(crate) async fn receive_by_id(app: &App, call: &Call<'_>, _: Body) -> Result
 
 /// Fails if the message does not exist.
 async fn find(app: &App, call: &Call<'_>, message: MessageId) -> Result<(), Refusal> {
-    let command = requests::get_message(MessageRef { queue: call.log(), message });
+    let command = requests::get_message(MessageRef { queue: call.log().0, message });
     app.ask(&call.environment, command).await??;
     Ok(())
 }

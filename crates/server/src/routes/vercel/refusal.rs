@@ -90,7 +90,10 @@ fn status_of(code: ErrorCode) -> u16 {
             403
         }
         // A path names at most a region, so a missing environment is a server misconfiguration.
-        ErrorCode::EnvironmentNotFound | ErrorCode::OutcomeUnknown | ErrorCode::StorageUnavailable => 500,
+        ErrorCode::EnvironmentNotFound
+        | ErrorCode::OutcomeUnknown
+        | ErrorCode::RegionUnavailable
+        | ErrorCode::StorageUnavailable => 500,
         other => other.status(),
     }
 }

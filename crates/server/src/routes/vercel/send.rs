@@ -3,8 +3,8 @@
 use axum::body::Body;
 use axum::http::header::CONTENT_TYPE;
 use axum::http::{HeaderName, HeaderValue, StatusCode};
-use axum::response::Response;
-use millpond_api::vercel::answer::{JSON, render_sent};
+use axum::response::{IntoResponse as _, Response};
+use millpond_api::vercel::answer::{DEFERRED, JSON, render_sent};
 use millpond_api::vercel::event;
 use millpond_api::vercel::handle::duplicate_id;
 use millpond_api::vercel::header::SendHeaders;
@@ -15,30 +15,53 @@ use crate::app::App;
 use crate::error::ApiError;
 use crate::http::idempotency::Key;
 use crate::http::incoming::{self, Draft};
+use crate::regions::deferred::{self, SEND_ID};
 
 const MESSAGE_ID: HeaderName = HeaderName::from_static("vqs-message-id");
 
 pub(crate) async fn send(app: &App, call: &Call<'_>, body: Body) -> Result<Response, Refusal> {
-    let SendHeaders { key, options } = SendHeaders::read(|name| call.header(name))?;
-    let draft = Draft {
-        environment: &call.environment,
-        queue: call.log(),
-        create_if_missing: call.log_resources(),
-        event: event(&call.names.topic, |name| call.header(name))?,
-        options,
-        key: Key::of_vercel(key),
-        digest: None,
+    let json = (CONTENT_TYPE, HeaderValue::from_static(JSON));
+    let Some(sent) = call.store(app, call.draft(0, |name| call.header(name))?, body).await? else {
+        return Ok((StatusCode::ACCEPTED, [json], DEFERRED).into_response());
     };
-    let sent = incoming::send(app, draft, body).await?;
     let id = answered_id(&sent)?;
-    let mut response = Response::new(Body::from(render_sent(&id)));
-    *response.status_mut() = StatusCode::CREATED;
-    let headers = response.headers_mut();
-    headers.insert(CONTENT_TYPE, HeaderValue::from_static(JSON));
-    if let Ok(id) = HeaderValue::try_from(id) {
-        headers.insert(MESSAGE_ID, id);
+    let body = Body::from(render_sent(&id));
+    Ok((StatusCode::CREATED, [json], [(MESSAGE_ID, id)], body).into_response())
+}
+
+impl Call<'_> {
+    /// Reads the headers of the request's message with this index.
+    pub(super) fn draft<'h>(
+        &self,
+        index: usize,
+        header: impl Fn(&str) -> Option<&'h [u8]>,
+    ) -> Result<Draft<'_>, ApiError> {
+        let SendHeaders { key, options } = SendHeaders::read(&header)?;
+        let (queue, create_if_missing) = self.log();
+        let id =
+            self.headers.get(SEND_ID).map(|id| format!("{}-{index}", String::from_utf8_lossy(id.as_bytes())));
+        Ok(Draft {
+            environment: &self.environment,
+            queue,
+            create_if_missing,
+            event: event(&self.names.topic, header)?,
+            options,
+            key: Key::of_vercel(key),
+            digest: None,
+            once: id.map(|id| deferred::key_of("Millpond-Send-Id", &id)).transpose()?,
+        })
     }
-    Ok(response)
+
+    /// Stores a message in its topic, or returns `None` after deferring it.
+    pub(super) async fn store(
+        &self,
+        app: &App,
+        draft: Draft<'_>,
+        body: Body,
+    ) -> Result<Option<Sent>, ApiError> {
+        let Some(deferral) = self.deferral else { return incoming::send(app, draft, body).await.map(Some) };
+        Box::pin(deferral.hold(app, draft, (&self.names.topic, self.deployment), body)).await.map(|()| None)
+    }
 }
 
 /// Returns the message ID for the response. A deduplicated send gets a new ID that encodes the original's.

@@ -44,6 +44,7 @@ async fn a_waiting_host_is_woken_by_the_batch_timeout_counted_from_visibility() 
 async fn concurrency_counts_batches_across_a_restart() {
     let world = World::with(json!({ "max_batch_size": 2, "max_concurrency": 2 })).await;
     world.send(1..=6).await;
+    assert_eq!(world.server.get("/v1/demand?queues=q").await.ok()["demand"], 4);
     let (first, _second) = (world.lease().await, world.lease().await);
     let world = world.restart(1).await;
     assert!(world.is_idle().await);

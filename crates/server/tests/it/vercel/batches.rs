@@ -6,13 +6,13 @@ use serde_json::{Value, json};
 use super::{GROUP, TOPIC, Timed, error, failure};
 use crate::harness::Reply;
 
-const CONTENT_TYPE: (&str, &str) = ("content-type", "multipart/mixed; boundary=vqs-b");
+pub(super) const CONTENT_TYPE: (&str, &str) = ("content-type", "multipart/mixed; boundary=vqs-b");
 
 /// Headers and payload.
 type Part<'a> = (&'a [(&'a str, &'a str)], &'a [u8]);
 
 /// Encodes a body as the real client does.
-fn body(parts: &[Part<'_>]) -> Vec<u8> {
+pub(super) fn body(parts: &[Part<'_>]) -> Vec<u8> {
     let mut body = Vec::new();
     for (headers, payload) in parts {
         body.extend_from_slice(b"--vqs-b\r\n");
