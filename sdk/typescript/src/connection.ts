@@ -29,6 +29,7 @@ const TRANSIENT = new Set([
   'durability_lost',
   'outcome_unknown',
   'rate_limited',
+  'region_unavailable',
   'request_timeout',
   'server_overloaded',
   'shutting_down',

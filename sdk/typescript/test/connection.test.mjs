@@ -96,6 +96,7 @@ test('connect does not retry a certificate that it does not trust', async (t) =>
 test('any call is retried after a failure that stored nothing', async (t) => {
   const failures = [
     [503, 'shutting_down'],
+    [503, 'region_unavailable'],
     [429, 'server_overloaded'],
     [503, 'storage_unavailable']
   ]
@@ -103,7 +104,7 @@ test('any call is retried after a failure that stored nothing', async (t) => {
     failures.length > 0 ? problem(response, ...failures.shift()) : { done: true }
   )
   assert.deepEqual(await connection.request('POST', '/jobs:publish', { body: {} }), { done: true })
-  assert.equal(requests.length, 4)
+  assert.equal(requests.length, 5)
 })
 
 for (const [code, fail] of Object.entries({

@@ -33,6 +33,7 @@ _ENVIRONMENT = re.compile(r"orgs/[\w-]+/projects/[\w-]+/envs/[\w-]+", re.ASCII)
 _TRANSIENT = {
     *("unreachable", "connection_lost", "unexpected_response", "attach_failed", "durability_lost", "outcome_unknown"),
     *("rate_limited", "request_timeout", "server_overloaded", "shutting_down", "storage_unavailable"),
+    "region_unavailable",
 }
 
 
