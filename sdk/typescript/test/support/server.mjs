@@ -54,7 +54,7 @@ export function clockAhead(seconds) {
  * Starts `millpond serve` on a free loopback port, on PostgreSQL if `databaseUrl` is given and else on SQLite.
  * Returns `{ url, dataDir, pid(), stop(signal), restart(moreEnv) }`; `restart` keeps the port and the data.
  */
-export async function startServer({ databaseUrl, args = [], env = {}, program = binary } = {}) {
+export async function startServer({ databaseUrl, args = [], env = {}, program = binary, listen = '127.0.0.1:0' } = {}) {
   const dataDir = databaseUrl ? undefined : temporaryDirectory()
   const store = databaseUrl ? ['--database-url', databaseUrl] : ['--data-dir', dataDir]
   let child, exited
@@ -73,7 +73,7 @@ export async function startServer({ databaseUrl, args = [], env = {}, program = 
     child.kill(signal)
     await exited
   }
-  const url = await start('127.0.0.1:0')
+  const url = await start(listen)
   return {
     url,
     dataDir,
