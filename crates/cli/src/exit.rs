@@ -241,9 +241,7 @@ fn refusal_advice(code: &ErrorCode) -> &'static str {
         ErrorCode::TriggerOverlaps => "use another group, or topics that do not overlap",
         ErrorCode::VersionNotFound => LIST_VERSIONS,
         ErrorCode::QueueOpsCap => "wait until 00:00 UTC, or raise the cap with `millpond app cap COUNT`",
-        ErrorCode::RegionLoop | ErrorCode::RegionNotFound => {
-            "list the regions and their URLs with `millpond servers`"
-        }
+        ErrorCode::RegionLoop | ErrorCode::RegionNotFound => "list the regions with `millpond servers`",
         ErrorCode::RegionUnavailable => "repeat the command when the region is up; see `millpond servers`",
         ErrorCode::DurabilityLost => "restore the database's synchronous standbys; see `millpond servers`",
         ErrorCode::StorageFull => {

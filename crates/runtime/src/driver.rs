@@ -117,6 +117,10 @@ impl Shared {
         shared
     }
 
+    fn settings_of(&self, environment: &str) -> EnvironmentSettings {
+        self.overrides.get(environment).copied().unwrap_or(self.settings.environment)
+    }
+
     pub(crate) async fn submit(
         self: &Arc<Self>,
         environment: &str,

@@ -48,8 +48,7 @@ impl Slot {
                 let (trusted, clock) = lock(&shared.trusted_clock).open(opened.environment.stamp, reading);
                 // The generations of a restored copy must exceed all that were granted before.
                 let now = if restored { Timestamp::from_millis(reading.wall_millis) } else { trusted };
-                let settings = shared.overrides.get(&*self.name).unwrap_or(&shared.settings.environment);
-                let mut environment = Environment::new(*settings, opened, now);
+                let mut environment = Environment::new(shared.settings_of(&self.name), opened, now);
                 environment.postpone_large_contents();
                 if let Some(key) = last_retry_key {
                     environment.load_last_retry_key(&key);
