@@ -74,6 +74,9 @@ pub struct Region {
     /// The number of deferred sends that it refused.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub refused_count: Option<u64>,
+    /// The number of deferred sends that have expired here.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub expired_count: Option<u64>,
 }
 
 #[derive(Deserialize)]

@@ -119,6 +119,7 @@ impl Regions {
             Region {
                 deferred_count: counters.map(|own| own.ready + own.delayed + own.leased),
                 refused_count: counters.map(|own| own.dead),
+                expired_count: counters.map(|own| own.total_expired),
                 ..link.describe()
             }
         });

@@ -31,4 +31,7 @@ pub struct Region {
     /// The deferred sends that it refused, which are dead letters.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub refused_count: Option<u64>,
+    /// The deferred sends that have ever expired before they were relocated.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub expired_count: Option<u64>,
 }

@@ -28,15 +28,18 @@ fn describe_regions(regions: &[Region]) -> String {
     if regions.is_empty() {
         return String::new();
     }
-    let mut table = Table::new(&["REGION", "STATE", "URL", "DEFERS", "WAITING", "REFUSED"]);
+    let mut table = Table::new(&["REGION", "STATE", "URL", "DEFERS", "WAITING", "REFUSED", "EXPIRED"]);
     let mut errors = Vec::new();
-    for Region { id, state, url, defers, deferred_count, refused_count, error, .. } in regions.iter().cloned()
+    for Region { id, state, url, defers, deferred_count, refused_count, expired_count, error, .. } in
+        regions.iter().cloned()
     {
-        let [waiting, refused] =
-            [deferred_count, refused_count].map(|count| count.map(|own| own.to_string()));
+        let [waiting, refused, expired] =
+            [deferred_count, refused_count, expired_count].map(|count| count.map(|own| own.to_string()));
         let defers = url.is_some().then(|| if defers { "yes" } else { "no" }.to_owned());
         errors.extend(error.map(|error| format!("\n{id}: {}", safe(&error))));
-        table.row([Some(id), Some(state), url, defers, waiting, refused].map(Option::unwrap_or_default));
+        table.row(
+            [Some(id), Some(state), url, defers, waiting, refused, expired].map(Option::unwrap_or_default),
+        );
     }
     format!("\n\n{}{}", table.render().trim_end(), errors.concat())
 }

@@ -286,6 +286,7 @@ async fn a_relocated_send_keeps_its_times_its_deployment_and_its_key() {
         assert!(metrics.contains(line), "{line}");
     }
     pair.recover_after(599).await;
+    pair.until("expired_count", 1).await;
     assert!(sent(&pair.post(ADMIN, TOPIC, &headers, "again").await).starts_with("dup_"));
     assert_eq!(pair.receive(&[]).await, []);
     pair.pass(1);
