@@ -87,6 +87,7 @@ export class Attempt<J extends LeasedJob = LeasedJob> {
   #resolve!: (settlementOf: (lease: Lease<J>) => Settlement) => void
   #state: 'starting' | 'running' | 'ended' = 'starting'
   #abortReason: Error | undefined
+  #decision: { settlement: Settlement; reason: unknown } | undefined
   #startedAt = 0
   #timeout: NodeJS.Timeout | undefined
   /** The next timeout. A blocked event loop delays its timer. */
@@ -125,6 +126,30 @@ export class Attempt<J extends LeasedJob = LeasedJob> {
   throwIfEnded(): void {
     this.#timeOutIfOverdue()
     if (this.#state === 'ended') throw this.#abortReason ?? leaseLost((this.leases[0] as Lease<J>).job.id)
+  }
+
+  /** Fixes the settlement, however the handler ends. It has no effect once the attempt has ended. */
+  decide(settlement: Settlement, reason: unknown): void {
+    if (this.#state !== 'ended') this.#decision = { settlement, reason }
+  }
+
+  /** Throws the reason of `decide`, if it was called. */
+  throwIfDecided(): void {
+    if (this.#decision) throw this.#decision.reason
+  }
+
+  /** Ends a decided attempt whose handler will never return. */
+  abandon(): void {
+    this.running = undefined
+    this.#end(() => RELEASE)
+  }
+
+  /** Aborts the handler of a single job whose lease the server has refused, and returns the reason. */
+  abortLost(lease: Lease<J>): Error {
+    lease.loss ??= leaseLost(lease.job.id)
+    this.#rules.onOutlived?.(lease, this)
+    this.#controller(undefined).abort(lease.loss)
+    return lease.loss
   }
 
   /** Aborts a handler that is still running, because a stop's timeout has passed. */
@@ -296,7 +321,8 @@ export class Attempt<J extends LeasedJob = LeasedJob> {
     this.#state = 'ended'
     this.#abortReason = abortReason
     clearTimeout(this.#timeout)
-    this.#resolve(settlementOf)
+    const decided = this.#decision?.settlement
+    this.#resolve(decided ? () => decided : settlementOf)
     if (this.running) for (const lease of this.leases) this.#rules.onOutlived?.(lease, this)
     if (this.#rules.signals === 'job') for (const controller of this.#controllers.values()) controller.abort()
     else if (abortReason) for (const controller of this.#controllers.values()) controller.abort(abortReason)

@@ -30,6 +30,7 @@ export async function completeWithHandler<Output>(
   encode('output', output)
   // The server refuses reports once the job has completed.
   await lease.sendReports()
+  attempt.throwIfDecided()
   attempt.throwIfEnded()
   const earlier = lease.completion
   // Set first, because a heartbeat or a timeout can cross the statement.

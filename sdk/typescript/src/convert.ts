@@ -8,10 +8,10 @@ import { invalidField, MillpondError } from './errors.js'
 
 /** Fields whose values, including their keys, belong to the user. */
 const VERBATIM = new Set([
-  ...['data', 'output', 'progress', 'annotations', 'tiers', 'extensions'],
+  ...['data', 'output', 'result', 'progress', 'annotations', 'tiers', 'extensions'],
   ...['traceContext', 'trace_context', 'tierWeights', 'tier_weights']
 ])
-const TIME = /^(time|.*_time|start_at|seen_at|started_at|.*_until|since|until)$/
+const TIME = /^(time|.*_time|start_at|seen_at|started_at|.*_until|since|until|deadline)$/
 const DURATIONS = new Set([
   ...[
     'retry_delay',

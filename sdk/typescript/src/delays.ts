@@ -7,7 +7,8 @@ import { zeroIfPast } from './convert.js'
 import { invalidField, refuseUnknown, shareBetweenCopies } from './errors.js'
 
 const DAY_MS = 86_400_000
-const DELAY_MAX_MS = 36_500 * DAY_MS
+/** @internal */
+export const DELAY_MAX_MS = 36_500 * DAY_MS
 const HOLD_MAX_MS = 14 * DAY_MS
 
 /** Thrown by a handler, runs the job again after `delayMs` without using an attempt. */
@@ -49,8 +50,9 @@ export class RetryAfterError extends Error {
   }
 }
 
-function checkDelay(given: number, most: number): number {
+/** @internal */
+export function checkDelay(given: number, most: number, field = 'delayMs'): number {
   const delayMs = zeroIfPast(given)
   if (typeof delayMs === 'number' && delayMs >= 0 && delayMs <= most) return delayMs
-  throw invalidField('delayMs', delayMs, `a number of milliseconds from 0 to ${most}`, delayMs < 0 ? 0 : most)
+  throw invalidField(field, delayMs, `a number of milliseconds from 0 to ${most}`, delayMs < 0 ? 0 : most)
 }

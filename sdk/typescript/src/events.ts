@@ -19,8 +19,8 @@ export interface FailureEvent {
 }
 
 /**
- * Each is emitted once the server has stored the attempt's end. A snooze, a stop's release and a lost lease emit none.
- * Listeners are not awaited, and their errors go to the worker's `onError`.
+ * Each is emitted once the server has stored the attempt's end. A snooze, a suspension, a stop's release and a lost
+ * lease emit none. Listeners are not awaited, and their errors go to the worker's `onError`.
  */
 export interface AttemptEvents {
   completed: CompletedEvent

@@ -9,6 +9,9 @@ import type { Lease, Settlement } from './lease.js'
 import type { RunningAttempt } from './middleware.js'
 import { readParentOutputs } from './relatives.js'
 import type { Session } from './session.js'
+import { LeaseJournal } from './steps/journal.js'
+import { stepCalls, StepRunner } from './steps/runner.js'
+import type { Steps } from './steps/types.js'
 import { storedError } from './stored-error.js'
 import type { ActiveJob } from './types.js'
 import type { Program } from './worker.js'
@@ -73,6 +76,7 @@ export interface BatchWorkContext extends BatchHandlerContext {
 /**
  * Returning completes the job with that output; throwing fails the attempt and stores the error. Give `JobContext`
  * as `Context` to use `progress`, `log` and `parentOutputs`, or `WorkContext` to use `complete` and `batch` too.
+ * `WorkContext & Steps` adds `step`, `sleep` and `waitForSignal`.
  */
 export type Handler<Data, Output, Context = HandlerContext> = (
   job: ActiveJob<Data>,
@@ -91,24 +95,36 @@ export type BatchHandler<Data, Output, Context = HandlerContext> = (
 /** @internal `completion` returns the settlement for the handler's result. */
 export function jobProgram<Data>(
   session: Session,
-  handler: Handler<Data, unknown, WorkContext>,
+  handler: Handler<Data, unknown, WorkContext & Steps>,
   completion = (output: unknown): Settlement => ({ verb: 'complete', output })
 ): Program {
   const { connection, middleware } = session
   const run: Program['run'] = async (leases, attempt) => {
     const lease = leases[0] as Lease<ActiveJob<Data>>
     const { job } = lease
-    const context = withSignal<WorkContext>(attempt, {
+    let runner: StepRunner | undefined
+    const steps = stepCalls(() => (runner ??= new StepRunner(new LeaseJournal(session, attempt, rejection))))
+    const context = withSignal<WorkContext & Steps>(attempt, {
+      step: steps.step,
+      sleep: steps.sleep,
+      waitForSignal: steps.waitForSignal,
       progress: (value) => lease.reporter?.progress(value),
       log: (line) => lease.reporter?.log(line),
       parentOutputs: () => readParentOutputs(connection, job),
       batch: batchOfAttempt(session, job),
       complete: (options) => completeWithHandler(session, attempt, lease, options)
     })
+    const handle = async () => {
+      try {
+        const value = await handler(job, context)
+        return runner ? runner.finish({ status: 'fulfilled', value }) : value
+      } catch (reason) {
+        if (!runner) throw reason
+        return runner.finish({ status: 'rejected', reason })
+      }
+    }
     try {
-      const running = middleware.attempt.isEmpty
-        ? handler(job, context)
-        : middleware.attempt.run(subjectOf(attempt, leases), async () => await handler(job, context))
+      const running = middleware.attempt.isEmpty ? handle() : middleware.attempt.run(subjectOf(attempt, leases), handle)
       return [completion(await running)]
     } catch (reason) {
       return [rejection(reason)]

@@ -21,6 +21,8 @@ export {
   type NackOptions,
   type QueueOptions
 } from './queue.js'
+export { SignalTimeoutError, SuspendedError } from './steps/errors.js'
+export type * from './steps/types.js'
 export type { JobHandle } from './tasks/handle.js'
 export type { TaskJob } from './tasks/job.js'
 export type { TaskInterval, TaskOptions, TaskSchedule } from './tasks/options.js'

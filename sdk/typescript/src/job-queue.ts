@@ -12,6 +12,7 @@ import { readRelatives } from './relatives.js'
 import { JOBS_PER_REQUEST } from './request-limits.js'
 import { waitForResult } from './result.js'
 import type { Session } from './session.js'
+import type { JobStep, RetryOptions, SentSignal, SignalOptions, Steps } from './steps/types.js'
 import { isError, storedError } from './stored-error.js'
 import { postJobs, withCarrier } from './tracing/carrier.js'
 import { completeInTransaction, sendInTransaction, type Db, type InTransaction } from './transactions/index.js'
@@ -26,7 +27,7 @@ type NoTransaction = { db?: undefined }
 type SendOptions = T.SendOptions & T.RequestTimeout
 type SettleVerb = 'complete' | 'fail' | 'touch' | 'cancel' | 'resume' | 'retry' | 'delete' | 'release'
 type Targets = T.JobTarget | readonly T.JobTarget[]
-type Target = { id: string; leaseGeneration?: string; abort?: true }
+type Target = { id: string; leaseGeneration?: string; abort?: true; discardSteps?: true }
 
 /** A handle to a job queue. Creating the handle sends no request. */
 export class JobQueue<Data = unknown, Output = unknown> {
@@ -185,8 +186,8 @@ export class JobQueue<Data = unknown, Output = unknown> {
   }
 
   /** Starts a worker that calls `handler` for each job. Fails if the queue is missing or an option is invalid. */
-  work(handler: Handler<Data, Output, WorkContext<Output>>, options: WorkerOptions = {}): Promise<Worker> {
-    return Worker.forJobs(this.#session, this.name, handler as Handler<Data, unknown, WorkContext>, options)
+  work(handler: Handler<Data, Output, WorkContext<Output> & Steps>, options: WorkerOptions = {}): Promise<Worker> {
+    return Worker.forJobs(this.#session, this.name, handler as Handler<Data, unknown, WorkContext & Steps>, options)
   }
 
   /** Starts a worker that calls `handler` with up to `batchSize` jobs. */
@@ -278,13 +279,13 @@ export class JobQueue<Data = unknown, Output = unknown> {
   }
 
   /** Queues cancelled jobs again. */
-  resumeJobs(jobs: Targets, options: NoOptions = {}): Promise<string[]> {
-    return this.#settle('resume', jobs, options, [])
+  resumeJobs(jobs: Targets, options: RetryOptions = {}): Promise<string[]> {
+    return this.#requeue('resume', jobs, options)
   }
 
   /** Queues failed jobs again. */
-  retryJobs(jobs: Targets, options: NoOptions = {}): Promise<string[]> {
-    return this.#settle('retry', jobs, options, [])
+  retryJobs(jobs: Targets, options: RetryOptions = {}): Promise<string[]> {
+    return this.#requeue('retry', jobs, options)
   }
 
   deleteJobs(jobs: Targets, options: NoOptions = {}): Promise<string[]> {
@@ -328,6 +329,16 @@ export class JobQueue<Data = unknown, Output = unknown> {
    */
   result(id: string, options: T.ResultOptions = {}): Promise<Output> {
     return waitForResult(this.#connection, this.name, id, options)
+  }
+
+  /** Sends a signal, which the job keeps until its `waitForSignal` takes it. A finished job rejects with `invalid_state`. */
+  sendSignal(id: string, name: string, data?: unknown, options: SignalOptions = {}): Promise<SentSignal> {
+    return this.#session.steps.signal(this.name, id, name, data, options)
+  }
+
+  /** Returns a job's steps, sleeps, waits and signals, in the order in which they were stored. */
+  steps(id: string): Promise<JobStep[]> {
+    return this.#session.steps.list(this.name, id)
   }
 
   /** Yields matching jobs, by default in the order they were created. */
@@ -409,11 +420,19 @@ export class JobQueue<Data = unknown, Output = unknown> {
     return call(this.#connection, 'POST', `${this.#path}:${verb}`, { ...options, body })
   }
 
+  async #requeue(verb: 'resume' | 'retry', jobs: Targets, options: RetryOptions): Promise<string[]> {
+    refuseUnknown(options, ['discardSteps'])
+    const { discardSteps = false } = options
+    if (typeof discardSteps !== 'boolean') throw invalidField('discardSteps', discardSteps, 'a boolean')
+    return this.#settle(verb, jobs, {}, [], discardSteps ? { discardSteps } : undefined)
+  }
+
   async #settle(
     verb: SettleVerb,
     targets: Targets,
     options: object = {},
-    known?: string[]
+    known?: string[],
+    perJob?: Partial<Target>
   ): Promise<string[]> {
     if (known) refuseUnknown(options, known)
     const given = [targets].flat().map((job) => {
@@ -421,7 +440,7 @@ export class JobQueue<Data = unknown, Output = unknown> {
       if (typeof job?.id !== 'string') throw invalidField('jobs', job, 'job IDs or jobs')
       return job
     })
-    const rest = given.map((job) => targetOf(verb, job))
+    const rest = given.map((job) => Object.assign(targetOf(verb, job), perJob))
     const settles = !['touch', 'resume', 'retry'].includes(verb)
     if (settles && !(options as { finishActive?: boolean }).finishActive) this.#session.noteSettled(this.name, given)
     // Without a fence, a repeated call could hit the job's next attempt.

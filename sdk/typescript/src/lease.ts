@@ -45,6 +45,8 @@ export interface Settlement {
   reason?: unknown
   /** For `fail` and `release`: the time until the job is ready again. */
   delayMs?: number
+  /** For `release`: the numbers of the sleeps and waits that suspend the job. */
+  waitFor?: number[]
   /** How long the worker holds the queue, before it sends the settlement. */
   holdMs?: number
   /** The settlement is sent once this resolves. */
@@ -97,6 +99,7 @@ export class Lease<J extends LeasedJob = LeasedJob> {
   #acceptsReports = true
   #flushed: Promise<void> | undefined
   #uncertain = false
+  #waitFor: number[] | undefined
   #givenUp = false
 
   constructor(holder: Holder, job: J) {
@@ -155,6 +158,7 @@ export class Lease<J extends LeasedJob = LeasedJob> {
     if (this.loss) return this.#endAsLost()
     this.state = 'ending'
     this.#uncertain = uncertain
+    this.#waitFor = settlement.waitFor
     try {
       const flushing = this.flushReports()
       if (flushing) await flushing
@@ -203,7 +207,7 @@ export class Lease<J extends LeasedJob = LeasedJob> {
   async #waitForServer(): Promise<void> {
     await this.renew()
     const job = { id: this.job.id, lease_generation: this.job.leaseGeneration }
-    if (this.loss) await this.#persist(() => this.#holder.session.batcher.settle('touch', this.queue, job, TRY_TIMEOUT_MS))
+    if (this.loss) await this.persist(() => this.#holder.session.batcher.settle('touch', this.queue, job, TRY_TIMEOUT_MS))
   }
 
   async #touch(): Promise<boolean> {
@@ -216,7 +220,7 @@ export class Lease<J extends LeasedJob = LeasedJob> {
       if (touched) this.renewedAt = sentAt
       return touched
     }
-    const held = await this.#persist(touch).catch(falseIfQueueIsGone)
+    const held = await this.persist(touch).catch(falseIfQueueIsGone)
     // A heartbeat that crosses the settlement says nothing about the lease.
     if (!held && this.state === 'held' && !this.committing) this.#endAsLost()
     return held
@@ -256,7 +260,7 @@ export class Lease<J extends LeasedJob = LeasedJob> {
   async #store(verb: Verb, output: unknown, delayMs?: number, outputError?: string): Promise<boolean> {
     const delay = delayMs === undefined ? undefined : duration('delayMs', delayMs)
     const { id, leaseGeneration } = this.job
-    const job = { id, lease_generation: leaseGeneration, output, output_error: outputError, delay }
+    const job = { id, lease_generation: leaseGeneration, output, output_error: outputError, delay, wait_for: this.#waitFor }
     const note = (error: unknown): void => {
       this.#uncertain ||= error instanceof MillpondError && error.effect === 'unknown'
     }
@@ -265,7 +269,7 @@ export class Lease<J extends LeasedJob = LeasedJob> {
     const stored = combined && (await combined.catch(note))
     if (typeof stored === 'boolean') return stored
     const send = () => this.#holder.session.batcher.settle(verb, this.queue, job)
-    return this.#persist(send, note).catch(falseIfQueueIsGone)
+    return this.persist(send, note).catch(falseIfQueueIsGone)
   }
 
   /**
@@ -277,7 +281,7 @@ export class Lease<J extends LeasedJob = LeasedJob> {
     const { leaseGeneration, retryCount } = this.job
     for (;;) {
       try {
-        const job = await this.#persist(() => this.read())
+        const job = await this.persist(() => this.read())
         if (job.state === 'completed' && job.retry_count === retryCount) break
         if (job.state !== 'active' || job.lease_generation !== leaseGeneration) return false
       } catch (error) {
@@ -299,7 +303,7 @@ export class Lease<J extends LeasedJob = LeasedJob> {
     const { retryCount, startTime } = this.job
     let job: Job
     try {
-      job = await this.#persist(() => this.read())
+      job = await this.persist(() => this.read())
     } catch (error) {
       // A finished job can be deleted within a second.
       if (hasCode(error, 'job_not_found')) return true
@@ -319,7 +323,8 @@ export class Lease<J extends LeasedJob = LeasedJob> {
     return record ? record.outcome === 'failed' : job.state === 'cancelled' && isThisAttempt
   }
 
-  #persist<T>(request: () => Promise<T>, onFailure?: (error: MillpondError) => void): Promise<T> {
+  /** Repeats a request through an outage. `onFailure` can throw to stop. */
+  persist<T>(request: () => Promise<T>, onFailure?: (error: MillpondError) => void): Promise<T> {
     let reportAt: number | undefined
     return persist(request, (error) => {
       onFailure?.(error)

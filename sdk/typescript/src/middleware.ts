@@ -32,7 +32,7 @@ export interface Middleware {
   send?: <Result>(jobs: readonly OutgoingJob[], next: () => Promise<Result>) => Promise<Result>
   /**
    * Runs around each call of a handler. Its result or error is treated as the handler's. If it returns `undefined`, the
-   * result or error of `next` applies.
+   * result or error of `next` applies. If a sleep or wait suspends the job, `next` resolves with `undefined`.
    */
   attempt?: (attempt: RunningAttempt, next: () => Promise<unknown>) => Promise<unknown>
 }

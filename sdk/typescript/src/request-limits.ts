@@ -7,5 +7,7 @@ export const BYTES_PER_REQUEST = 16 * 1024 * 1024
 /** The longest wait of a fetch or a watch. */
 export const LONG_POLL_MS = 20_000
 export const LONG_POLL = `${LONG_POLL_MS / 1000}s`
-/** The maximum steps in one `jobs:commit`. */
+/** The maximum steps in one `:step`. */
+export const STEPS_PER_REQUEST = 100
+/** The maximum operations in one `jobs:commit`. */
 export const STEPS_PER_COMMIT = 10_000

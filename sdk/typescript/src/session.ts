@@ -6,6 +6,7 @@ import { Listeners } from './events.js'
 import type { Lease } from './lease.js'
 import { Chains } from './middleware.js'
 import { ReportChannel } from './reporter.js'
+import { StepChannel } from './steps/channel.js'
 import { Instrumentation } from './tracing/instrumentation.js'
 import { TransientMap } from './transient-map.js'
 import { Watchers } from './watcher.js'
@@ -29,6 +30,7 @@ export class Session {
   readonly batcher: JobBatcher
   readonly watchers: Watchers
   readonly reports: ReportChannel
+  readonly steps: StepChannel
   readonly tracing: Instrumentation
   readonly middleware = new Chains()
   readonly listeners = new Listeners()
@@ -42,6 +44,7 @@ export class Session {
     this.batcher = new JobBatcher(connection)
     this.watchers = new Watchers(connection)
     this.reports = new ReportChannel(connection)
+    this.steps = new StepChannel(connection)
   }
 
   /** Notes that the application ends these jobs itself, so that their workers do not report lost leases. */

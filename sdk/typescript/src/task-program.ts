@@ -7,6 +7,7 @@ import { failure, jobProgram, type Handler, type WorkContext } from './handler.j
 import { HeartbeatThread } from './heartbeat/thread.js'
 import { outputErrorOf, type Settlement } from './lease.js'
 import type { Session } from './session.js'
+import type { Steps } from './steps/types.js'
 import type { RetryFilter } from './tasks/retry-filter.js'
 import type { Program } from './worker.js'
 
@@ -19,7 +20,7 @@ export interface FailureSettings {
 /** @internal */
 export function taskProgram(
   session: Session,
-  handler: Handler<unknown, unknown, WorkContext>,
+  handler: Handler<unknown, unknown, WorkContext & Steps>,
   { logFailures, mayRetry }: FailureSettings
 ): Program {
   // Each handler starts in a tick of its own. One that blocks would otherwise use up the timeouts of the others of its

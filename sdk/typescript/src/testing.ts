@@ -11,8 +11,9 @@ import { connectToSocket, type DatabaseConfig } from './connection.js'
 import { checkInteger, hasCode, invalidField, MillpondError, refuseUnknown } from './errors.js'
 import type { FailureEvent } from './events.js'
 import { LazyConnection, type Target } from './lazy-connection.js'
+import type { JobWait } from './steps/types.js'
 import { TaskWorkers } from './tasks/workers.js'
-import type { Job, JobQueueInfo } from './types.js'
+import type { Job, JobAddress, JobQueueInfo } from './types.js'
 
 const NOT_INHERITED = /^MILLPOND_(?!LOG(_FORMAT)?$)/
 const DRAIN_TIMEOUT_MS = 30_000
@@ -163,17 +164,64 @@ export class TestServer {
     }
   }
 
-  /** Makes delayed jobs, snoozed jobs and pending retries ready, and ends holds. `drain` then waits for them. */
+  /**
+   * Makes delayed jobs, snoozed jobs and pending retries ready, and ends holds. `drain` then waits for them. Jobs in a
+   * sleep or a wait stay suspended.
+   */
   async runDeferred(options: QueueSelection = {}): Promise<void> {
     refuseUnknown(options, ['queues'])
     const queues = await this.#select(options)
     // Listed before any of them runs, so that a job which their handlers defer waits for the next call.
     const waiting = await Promise.all(queues.map(({ id }) => this.enqueued(id)))
-    for (const { queue, id, startAt } of waiting.flat()) {
+    for (const { queue, id, startAt, waitingFor } of waiting.flat()) {
+      if (waitingFor) continue
       if (startAt.getTime() > wallTime()) await this.#inspector.jobQueue(queue).updateJobs({ id }, { delayMs: 0 })
     }
     for (const { id, status } of queues) {
       if (status.heldUntil) await this.#inspector.jobQueue(id).clearHold()
+    }
+  }
+
+  /**
+   * Waits up to 30 s until the job is in a sleep, or in the one with this name, and ends it. If its task has no worker,
+   * it gets one until the sleep starts. Rejects with `drain_timeout`, or with `invalid_state` if the job has finished.
+   */
+  skipSleep(job: JobAddress, name?: string): Promise<void> {
+    return this.#wake(job, 'sleep', name)
+  }
+
+  /** Times out a wait for a signal, as `skipSleep` ends a sleep. */
+  timeOutWait(job: JobAddress, name?: string): Promise<void> {
+    return this.#wake(job, 'wait', name)
+  }
+
+  async #wake(job: JobAddress, kind: JobWait['kind'], name: string | undefined): Promise<void> {
+    if (typeof job?.queue !== 'string') throw invalidField('job', job, 'a handle, or an object with queue and id')
+    if (name !== undefined && typeof name !== 'string') throw invalidField('name', name, 'a string')
+    const workers = this.#clients.flatMap((client) => missingWorkers(client, (queue) => queue === job.queue))
+    const stopWorkers = (timeoutMs?: number) => Promise.all(workers.map((each) => each.stop({ timeoutMs })))
+    try {
+      await Promise.all(workers.map((each) => each.start({ close: () => this.stop(), schedules: false })))
+      const pending = await this.#untilPending(job, kind, name)
+      await stopWorkers()
+      await this.#inspector.registry.session.steps.wake(job.queue, job.id, pending)
+    } finally {
+      await stopWorkers(0)
+    }
+  }
+
+  /** Returns the name of the job's first such sleep or wait. */
+  async #untilPending({ queue, id }: JobAddress, kind: JobWait['kind'], name: string | undefined): Promise<string> {
+    const jobs = this.#inspector.jobQueue(queue)
+    const missing = `job ${id} has no pending ${kind}${name === undefined ? '' : ` ${JSON.stringify(name)}`}`
+    for (const deadline = now() + DRAIN_TIMEOUT_MS; ; await sleep(DRAIN_POLL_MS)) {
+      const [job, steps] = await Promise.all([jobs.getJob(id), jobs.steps(id)])
+      if (job && ['completed', 'failed', 'cancelled'].includes(job.state)) {
+        throw new MillpondError('invalid_state', `${missing}: it is ${job.state}`, { cause: job.output })
+      }
+      const found = steps.find((step) => step.state === 'pending' && step.kind === kind && step.name === (name ?? step.name))
+      if (found) return found.name
+      if (now() >= deadline) throw new MillpondError('drain_timeout', `${missing} after ${DRAIN_TIMEOUT_MS} ms`)
     }
   }
 

@@ -1,5 +1,6 @@
 /** Types of the native client. Durations are milliseconds and times are `Date`s. */
 
+import type { JobWait } from './steps/types.js'
 import type { AttemptOutcome, JobState, Policy, RefusalReason } from './wire.js'
 
 export type { AttemptOutcome, JobState, Policy, RefusalReason }
@@ -182,6 +183,12 @@ export interface Job<Data = unknown, Output = unknown> extends StoredJobOptions 
   redrivenAs?: { queue: string; id: string }
   /** The last 10 unsuccessful attempts, oldest first. Only `getJob` returns them, and only if there are any. */
   attempts?: FailedAttempt[]
+  /** Set once the job has stored steps. */
+  stepCount?: number
+  /** What the idempotency keys of its steps derive from, if that is not its ID. */
+  stepScope?: string
+  /** Set while a sleep or a wait for a signal suspends the job. */
+  waitingFor?: JobWait
   /** The last progress that any attempt reported. */
   progress?: unknown
   /** The newest 1,000 lines or 64 KiB, oldest first. Only `getJob` returns them, and only if the job has reported. */

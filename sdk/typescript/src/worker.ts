@@ -22,6 +22,7 @@ import { jobQueuePath } from './paths.js'
 import { JOBS_PER_REQUEST, LONG_POLL } from './request-limits.js'
 import { STOP_MARGIN_MS } from './retry.js'
 import type { Session } from './session.js'
+import type { Steps } from './steps/types.js'
 import { taskProgram, type FailureSettings } from './task-program.js'
 import { TransientMap } from './transient-map.js'
 import type { ActiveJob, JobFilter } from './types.js'
@@ -133,7 +134,7 @@ export class Worker {
   static async forJobs<Data>(
     session: Session,
     queue: string,
-    handler: Handler<Data, unknown, WorkContext>,
+    handler: Handler<Data, unknown, WorkContext & Steps>,
     options: WorkerOptions
   ) {
     refuseUnknown(options, OPTIONS)
@@ -145,7 +146,7 @@ export class Worker {
   static async forTask(
     session: Session,
     queue: string,
-    handler: Handler<unknown, unknown, WorkContext>,
+    handler: Handler<unknown, unknown, WorkContext & Steps>,
     options: WorkerOptions,
     task: FailureSettings
   ) {

@@ -71,6 +71,7 @@ follow('run-jobs')
 follow('retry-with-backoff')
 follow('run-a-flow')
 follow('run-a-batch')
+follow('run-steps')
 follow('serve-many-tenants')
 follow('run-cpu-heavy-work')
 

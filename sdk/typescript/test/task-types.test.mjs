@@ -20,6 +20,13 @@ const SOURCE = `import { Millpond, type JobHandle } from 'millpond'
   app.task('value', (value: Value) => value).enqueue(['a'])
   app.task('poll', { schedule: { intervalMs: 1000 }, retryOn: Error, noRetryOn: [TypeError, z.ZodError] }, () => {})
   app.task('unknown', (value: unknown) => value).enqueue()
+  app.task('steps', async (_, job) => {
+    is<{ at: string }>()(await job.step('a', async () => ({ at: new Date() })))
+    is<string>()(await job.step('b', ({ idempotencyKey }) => idempotencyKey))
+    is<Date>()((await job.waitForSignal('c', { schema, timeoutMs: 1 })).at)
+    is<number>()(await job.waitForSignal<number>('d'))
+  }).run(undefined, { signals: { d: 1 } })
+  app.jobQueue('steps').work((_, { sleep }) => sleep('a', new Date()))
 
   export async function main() {
     is<{ at: string; ids: string[]; days: string[] }>()(await (await welcome.enqueue({ to: '', at: '' })).result())

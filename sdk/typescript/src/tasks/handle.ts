@@ -4,6 +4,7 @@ import { call } from '../api.js'
 import type { Connection } from '../connection.js'
 import type { JobQueue } from '../job-queue.js'
 import { jobQueuePath, segment } from '../paths.js'
+import type { JobStep, RetryOptions, SentSignal, SignalOptions } from '../steps/types.js'
 import type * as T from '../types.js'
 
 /** @internal */
@@ -56,8 +57,18 @@ export class JobHandle<Result = unknown> {
   }
 
   /** Runs the job once more if it has failed for good, and returns whether it had. */
-  async retry(): Promise<boolean> {
-    return (await this.#queue.retryJobs(this.id)).length > 0
+  async retry(options?: RetryOptions): Promise<boolean> {
+    return (await this.#queue.retryJobs(this.id, options)).length > 0
+  }
+
+  /** Sends a signal, as {@link JobQueue.sendSignal} does. */
+  sendSignal(name: string, data?: unknown, options?: SignalOptions): Promise<SentSignal> {
+    return this.#queue.sendSignal(this.id, name, data, options)
+  }
+
+  /** Returns the job's steps, sleeps, waits and signals, in the order in which they were stored. */
+  steps(): Promise<JobStep[]> {
+    return this.#queue.steps(this.id)
   }
 
   #path(): string {

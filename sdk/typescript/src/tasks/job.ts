@@ -2,10 +2,11 @@
 
 import type { WorkContext } from '../handler.js'
 import type { JobQueue } from '../job-queue.js'
+import type { Steps } from '../steps/types.js'
 import type { ActiveJob } from '../types.js'
 
 /** The running job, with the calls that act on it. `data` is the stored JSON, before any schema. */
-export interface TaskJob extends Omit<ActiveJob, 'progress'>, Omit<WorkContext, 'parentOutputs'> {
+export interface TaskJob extends Omit<ActiveJob, 'progress'>, Omit<WorkContext, 'parentOutputs'>, Steps {
   /**
    * Reads the outputs of the job's completed parents by `ref`, as in {@link WorkContext}. With a task, it returns only
    * those of that task's jobs, with their type.

@@ -1,6 +1,7 @@
 /** A task's input: its JSON form, and its check by a Standard Schema validator. */
 
-import { MillpondError } from '../errors.js'
+import { TerminalError } from '../attempt.js'
+import { hasCode, MillpondError } from '../errors.js'
 import { encode } from '../exact-json.js'
 
 const ISSUES_SHOWN = 5
@@ -58,17 +59,23 @@ export function asJson(input: unknown): unknown {
 }
 
 /** Returns the schema's output for a payload, at once if the schema is synchronous. Errors call the payload `field`. */
-export function parse(schema: StandardSchema, data: unknown, task: string, field = 'input'): unknown {
+export function parse(schema: StandardSchema, data: unknown, subject: string, field = 'input'): unknown {
   const standard = schema['~standard']
   return andThen(standard.validate(data), (verdict) => {
     if (!verdict.issues) return verdict.value
-    if (data !== null) throw invalidInput(verdict.issues, task, field)
+    if (data !== null) throw invalidInput(verdict.issues, subject, field)
     // The server does not distinguish a missing payload from null.
     return andThen(standard.validate(undefined), (missing) => {
-      if (missing.issues) throw invalidInput(verdict.issues, task, field)
+      if (missing.issues) throw invalidInput(verdict.issues, subject, field)
       return missing.value
     })
   })
+}
+
+/** A payload that the schema refuses would be refused again. An error of the validator itself is retried. */
+export function rethrowAsTerminal(error: unknown): never {
+  if (!hasCode(error, 'invalid_field')) throw error
+  throw Object.assign(new TerminalError(error.message), { field: error.field })
 }
 
 export function isPromise<T>(value: T | Promise<T>): value is Promise<T> {
@@ -80,7 +87,7 @@ function andThen<T>(value: T | Promise<T>, next: (value: T) => unknown): unknown
   return isPromise(value) ? value.then(next) : next(value)
 }
 
-function invalidInput(issues: readonly Issue[], task: string, root: string): MillpondError {
+function invalidInput(issues: readonly Issue[], subject: string, root: string): MillpondError {
   const pathOf = (issue?: Issue) =>
     Array.from(issue?.path ?? [], (part) => (typeof part === 'object' ? part.key : part)).reduce<string>(
       (path, key) => (typeof key === 'number' ? `${path}[${key}]` : `${path}.${String(key)}`),
@@ -88,6 +95,6 @@ function invalidInput(issues: readonly Issue[], task: string, root: string): Mil
     )
   const shown = [...issues].slice(0, ISSUES_SHOWN).map((issue) => `${pathOf(issue)}: ${issue.message}`)
   if (issues.length > ISSUES_SHOWN) shown.push(`and ${issues.length - ISSUES_SHOWN} more`)
-  const message = `the input of task ${task} does not match its schema: ${shown.join('; ')}`
+  const message = `${subject} does not match its schema: ${shown.join('; ')}`
   return new MillpondError('invalid_field', message, { field: pathOf(issues[0]) })
 }

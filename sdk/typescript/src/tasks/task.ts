@@ -1,13 +1,13 @@
 /** A handler with its own queue. A job's payload is the bare input, so any client can send or work it. */
 
-import { TerminalError } from '../attempt.js'
-import { hasCode, invalidField, MillpondError } from '../errors.js'
+import { invalidField, MillpondError } from '../errors.js'
 import { encode } from '../exact-json.js'
 import type { WorkContext } from '../handler.js'
 import { newJobId } from '../ids.js'
 import type { JobBatch } from '../job-batches/handle.js'
 import { JobQueue } from '../job-queue.js'
 import { segment } from '../paths.js'
+import { runLocally } from '../steps/local.js'
 import type { InTransaction } from '../transactions/index.js'
 import type * as T from '../types.js'
 import { JobHandle, type Sent } from './handle.js'
@@ -15,7 +15,7 @@ import { taskJob, type TaskJob } from './job.js'
 import { QUEUE_DEFAULTS, settingsOf, type Settings, type TaskOptions } from './options.js'
 import { linkedQueues } from './queues.js'
 import type { Registry } from './registry.js'
-import { asJson, isPromise, parse, type Json } from './schema.js'
+import { asJson, isPromise, parse, rethrowAsTerminal, type Json } from './schema.js'
 
 const NAME = /^(?!\.\.?$)[\w.~-]{1,255}$/
 
@@ -31,7 +31,11 @@ type Arguments<Input, Options> = undefined extends Input
   : [input: Input, options?: Options]
 
 /** The parts of a running job that a unit test provides. */
-type JobStub = Partial<Omit<TaskJob, 'batch'>> & { batch?: Partial<JobBatch> | undefined }
+type JobStub = Partial<Omit<TaskJob, 'batch'>> & {
+  batch?: Partial<JobBatch> | undefined
+  /** The data that the first wait for each name receives. Other waits time out at once. */
+  signals?: Record<string, unknown>
+}
 
 /** A job that is not sent yet, for `enqueueAll`, a flow or a batch. */
 export class PreparedJob<Result = unknown> {
@@ -64,6 +68,8 @@ export class Task<Input = void, Output = unknown> {
   settings: Settings
   /** @internal */
   readonly registry: Registry
+  /** What the errors of the schema are about. */
+  readonly #subject: string
   #handler: TaskHandler<unknown, Output> | undefined
 
   /** @internal */
@@ -73,6 +79,7 @@ export class Task<Input = void, Output = unknown> {
     }
     if (handler !== undefined && typeof handler !== 'function') throw invalidField('handler', handler, 'a function')
     this.name = name
+    this.#subject = `the input of task ${name}`
     this.queue = new JobQueue(registry.session, name)
     this.settings = settingsOf(options)
     this.registry = registry
@@ -128,10 +135,12 @@ export class Task<Input = void, Output = unknown> {
   /**
    * Calls the handler here, without a server, as for a unit test. The input goes through JSON and the schema. The job
    * has an `id`, a `retryCount` of 0, its `retryLimit` and calls that do nothing, unless the second argument replaces them.
+   * Steps run, and sleeps return at once.
    */
   run(...args: Arguments<Input, JobStub>): Promise<Output>
   async run(input?: unknown, overrides?: JobStub): Promise<Output> {
-    if (!this.#handler) throw new MillpondError('invalid_state', `task ${this.name} has no handler`)
+    const handler = this.#handler
+    if (!handler) throw new MillpondError('invalid_state', `task ${this.name} has no handler`)
     const data = asJson(input)
     const job: JobStub = {
       ...{ id: newJobId(), queue: this.name, data, retryCount: 0, signal: new AbortController().signal },
@@ -141,14 +150,15 @@ export class Task<Input = void, Output = unknown> {
       ...overrides
     }
     const { schema } = this.settings
-    return this.#handler(schema ? await parse(schema, data, this.name) : data, job as TaskJob)
+    const parsed = schema ? await parse(schema, data, this.#subject) : data
+    return runLocally(String(job.id), job.signals ?? {}, async (steps) => handler(parsed, { ...steps, ...job } as TaskJob))
   }
 
   /** @internal Checks a payload before its send. Returns a promise only if the schema is asynchronous. */
   check(data: unknown, field: string, text?: string): Promise<unknown> | undefined {
     const { schema } = this.settings
     // A validator may change its argument, and the worker would then transform it twice.
-    const parsed = schema && parse(schema, JSON.parse(text ?? JSON.stringify(data)), this.name, field)
+    const parsed = schema && parse(schema, JSON.parse(text ?? JSON.stringify(data)), this.#subject, field)
     return isPromise(parsed) ? parsed : undefined
   }
 
@@ -164,7 +174,7 @@ export class Task<Input = void, Output = unknown> {
     if (!schema) return handle(job.data)
     let input: unknown
     try {
-      input = parse(schema, job.data, this.name)
+      input = parse(schema, job.data, this.#subject)
     } catch (error) {
       rethrowAsTerminal(error)
     }
@@ -178,10 +188,4 @@ export class Task<Input = void, Output = unknown> {
     for (const [name, value] of Object.entries(given)) if (value !== undefined) options[name] = value
     return options
   }
-}
-
-/** A payload that the schema refuses would be refused again. An error of the validator itself is retried. */
-function rethrowAsTerminal(error: unknown): never {
-  if (!hasCode(error, 'invalid_field')) throw error
-  throw Object.assign(new TerminalError(error.message), { field: error.field })
 }

@@ -68,7 +68,7 @@ interface Registry {
   context?: { active(): Context; with<T>(context: Context, run: () => T): T }
 }
 
-export const SPAN_KIND = { client: 2, producer: 3, consumer: 4 }
+export const SPAN_KIND = { internal: 0, client: 2, producer: 3, consumer: 4 }
 export const STATUS_ERROR = 2
 
 const REGISTRY = Symbol.for('opentelemetry.js.api.1')

@@ -1,7 +1,7 @@
-/** The spans of one call of a handler: `process`, and below it one for each kind of settlement. */
+/** The spans of one call of a handler: `process`, and below it one for each step and each kind of settlement. */
 
 import type { Lease, Settlement } from '../lease.js'
-import { withContext } from './api.js'
+import { activeContext, guarded, spanOf, withContext } from './api.js'
 import type { Instrumentation } from './instrumentation.js'
 import type { Operation } from './operation.js'
 
@@ -31,6 +31,13 @@ export class AttemptTrace {
   /** Calls the handler with the `process` span as the active one. */
   run<T>(handler: () => Promise<T>): Promise<T> {
     return withContext(this.#process.context, handler)
+  }
+
+  /** Runs a step below the active span, which can be one of the handler's own. */
+  step<T>(name: string, occurrence: number, run: () => Promise<T>): Promise<T> {
+    const active = activeContext()
+    const parent = guarded(() => spanOf(active)) ? active : this.#process.context
+    return this.#instrumentation.startStep(name, occurrence, parent).run(run)
   }
 
   /** Runs a completion that is part of the handler's transaction. */

@@ -128,6 +128,15 @@ export class Instrumentation {
     return operation
   }
 
+  /** Starts the span of a job's step. It is not a messaging operation, so it has no measurements. */
+  startStep(name: string, occurrence: number, parent: Context): Operation {
+    const attributes = { 'millpond.step.name': name, 'millpond.step.occurrence': occurrence }
+    const options = { kind: SPAN_KIND.internal, links: [], attributes }
+    const span = guarded(() => this.#currentTracer()?.startSpan(`step ${name}`, options, parent))
+    const context = span && guarded(() => withSpan(parent, span))
+    return new Operation(context ?? parent, span, attributes)
+  }
+
   /** Returns the attributes that a span and its measurements share. */
   attributesOf(type: OperationType, name: string, destination: string | undefined): Attributes {
     return {

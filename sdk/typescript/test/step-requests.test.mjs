@@ -1,0 +1,81 @@
+// The requests that steps make, and what happens when they fail.
+
+import assert from 'node:assert/strict'
+import { test } from 'node:test'
+import { Millpond } from 'millpond'
+
+import { useClient } from './support/client.mjs'
+import { problem, startMock } from './support/mock.mjs'
+import { eventually } from './support/wait.mjs'
+
+const fixture = useClient()
+
+async function setUp(t) {
+  const queue = await fixture.newQueue()
+  const { proxy, proxied } = await fixture.throughProxy(t, queue)
+  return { queue, proxy, proxied, count: (end) => proxy.requests.filter(({ url }) => url.endsWith(end)).length }
+}
+
+test('a job without steps makes no request for them, and a retry lists them once', async (t) => {
+  const { queue, proxied, count } = await setUp(t)
+  await proxied.work(async ({ data, retryCount }, { step }) => {
+    for (const name of data) await step(name, () => 1)
+    if (retryCount === 0) throw new Error('again')
+  })
+  await queue.result((await queue.send([])).id)
+  assert.deepEqual([count(':step'), count('/steps')], [0, 0])
+  await queue.result((await queue.send(['a', 'b'])).id)
+  assert.deepEqual([count(':step'), count('/steps')], [2, 1])
+})
+
+test('64 jobs share one request for each step', async (t) => {
+  const { queue, proxied, count } = await setUp(t)
+  const numbers = Array.from({ length: 64 }, (_, index) => index)
+  const sent = await queue.sendAll(numbers.map((data) => ({ data })))
+  await proxied.work(async ({ data }, { step }) => (await step('a', () => data)) + (await step('b', () => 0)), { concurrency: 64 })
+  assert.deepEqual(await Promise.all(sent.map(({ id }) => queue.result(id))), numbers)
+  assert.equal(count(':step'), 2)
+})
+
+test('a result that the server refuses fails only its own job', async (t) => {
+  const { queue, proxied } = await setUp(t)
+  const [bad, good] = await queue.sendAll([{ data: 1000 }, { data: 1 }])
+  const nested = (depth) => JSON.parse('['.repeat(depth) + ']'.repeat(depth))
+  await proxied.work(({ data }, { step }) => step('deep', () => nested(data)).then(() => 'done'), { concurrency: 2 })
+  await assert.rejects(queue.result(bad.id), ({ cause }) => cause.name === 'TerminalError' && /deep/.test(cause.message))
+  assert.equal(await queue.result(good.id), 'done')
+})
+
+test('an outage and a lost response repeat neither a step nor a signal', async (t) => {
+  const { queue, proxy, proxied, count } = await setUp(t)
+  proxy.refuse = ({ url }) => url.endsWith(':step') && count(':step') === 1 && 503
+  proxy.drop = ({ url }) => (url.endsWith(':step') && count(':step') === 2) || (url.endsWith(':signal') && count(':signal') === 1)
+  const { id } = await queue.send(null)
+  assert.equal((await proxied.sendSignal(id, 'go')).created, true)
+  let runs = 0
+  await proxied.work((_, { step }) => step('pay', () => ({ run_count: ++runs })))
+  assert.deepEqual(await queue.result(id), { run_count: 1 })
+  assert.deepEqual([runs, (await queue.steps(id)).map(({ kind }) => kind)], [1, ['signal', 'run']])
+})
+
+test('a stale worker stores nothing, is aborted and starts no further step', async (t) => {
+  const { queue, proxy, proxied } = await setUp(t)
+  // Without its watch, the worker learns of the cancellation only from the step.
+  proxy.refuse = ({ url }) => url.endsWith(':watch') && 503
+  const { id } = await queue.send(null)
+  const seen = []
+  const handler = async (_, { step, signal }) => {
+    await step('a', () => queue.cancelJobs(id)).catch(({ code }) => seen.push(code, signal.aborted))
+    await step('b', () => seen.push('ran')).catch(({ code }) => seen.push(code))
+  }
+  await proxied.work(handler, { onError() {} })
+  await eventually('the handler ends', () => seen.length >= 3)
+  assert.deepEqual([seen, await queue.steps(id)], [['lease_lost', true, 'lease_lost'], []])
+})
+
+test('an older server is named as the cause', async (t) => {
+  const { url } = await startMock(t, (_, response) => problem(response, 404, 'not_found'))
+  const client = await Millpond.connect({ url })
+  t.after(() => client.close())
+  await assert.rejects(client.jobQueue('q').sendSignal('id', 'go'), /does not support steps and signals/)
+})
