@@ -300,6 +300,43 @@ def test_a_discovered_coroutine_of_the_sdk_reconnects(run, on_postgres):
     run(script, on_postgres, tasks=tasks)
 
 
+def test_steps_and_waits_apply_inline_and_in_a_worker(run):
+    tasks = """
+        from millpond import current_job
+
+        @task(takes_context=True, retry_limit=1)
+        def order(context):
+            current_job().step("insert", query.call, "insert into orders values (1)")
+            assert context.attempt == 2
+            return current_job().wait_for_signal("go")
+
+        @task
+        async def review():
+            job = current_job()
+            return await asyncio.gather(job.astep("echo", echo.func, 1), job.await_for_signal("go"))
+    """
+    script = """
+        query.call("create table orders (id int)")
+        with transaction.atomic():
+            result = order.enqueue()
+            assert result.status == "READY"
+            backend.app.job_queue("default").job(result.id).send_signal("go", 7)
+        assert order.get_result(result.id).return_value == 7
+        assert connection.cursor().execute("select * from orders").fetchall() == [(1,)]
+    """
+    run(script, tasks=tasks, inline=True)
+    Path("signals").unlink()
+    script = """
+        result = review.enqueue()
+        drain()
+        backend.app.job_queue("default").job(result.id).send_signal("go", 2)
+        drain()
+        assert review.get_result(result.id).return_value == [1, 2]
+    """
+    run(script, tasks=tasks, data_dir="data")
+    assert Path("signals").read_text().split()[1::2] == ["READY", "RUNNING", "RUNNING", "SUCCESSFUL"]
+
+
 def test_types_retry_rules_and_events_apply_inline(run):
     tasks = """
         import datetime

@@ -9,7 +9,7 @@ from opentelemetry.sdk.trace.export import SimpleSpanProcessor
 from opentelemetry.sdk.trace.export.in_memory_span_exporter import InMemorySpanExporter
 from support import WAIT, extend_tasks, unknown_field
 
-from millpond import Millpond
+from millpond import Millpond, current_job
 
 EXPORT = """
 from opentelemetry import trace
@@ -27,6 +27,25 @@ def spans(monkeypatch):
     provider.add_span_processor(SimpleSpanProcessor(exporter))
     monkeypatch.setattr(trace, "_TRACER_PROVIDER", provider)
     return exporter.get_finished_spans
+
+
+def test_a_step_that_runs_is_a_child_span_and_a_suspension_is_no_error(millpond_server, spans):
+    app = Millpond()
+
+    @app.task
+    def nap():
+        current_job().step("first", int)
+        current_job().sleep("nap", 3600)
+        current_job().step("second", int, "x")
+
+    handle = nap.using(retry_limit=0).enqueue()
+    millpond_server.drain()
+    millpond_server.skip_sleep(handle)
+    millpond_server.drain(raise_errors=False)
+    _, first, suspended, second, failed = spans()
+    assert (first.name, first.parent) == ("step first", suspended.context)
+    assert (second.name, second.parent) == ("step second", failed.context)
+    assert [each.status.is_ok for each in (first, suspended, second, failed)] == [True, True, False, False]
 
 
 def test_every_attempt_continues_the_senders_trace(tasks, worker, spans):

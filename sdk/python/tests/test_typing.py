@@ -4,6 +4,7 @@ from pathlib import Path
 
 # Strict mypy reports an ignore that is not needed, so each one asserts an error.
 PROGRAM = """
+import asyncio
 from collections.abc import Iterator
 from typing import assert_type
 from millpond import FailureEvent, Job, JobContext, JobHandle, Millpond, current_job
@@ -39,6 +40,11 @@ async def main() -> None:
     batch = app.send_batch([add.prepare(1, 2), greet.prepare()], final=greet.prepare())
     assert_type(batch.result(), str)
     assert_type([job async for job in batch.amembers(states=["failed"])], list[Job])
+    assert_type(current_job().step("a", add, 1, b=2), int)
+    assert_type(await current_job().astep("a", greet, name="b"), str)
+    assert_type(await current_job().await_for_signal("a", type=list[int]), list[int])
+    assert_type(await current_job().astep("a", lambda: asyncio.to_thread(add, 1, 2)), int)
+    current_job().step("a", add, "1", 2)  # type: ignore[arg-type]
     add.enqueue("1", 2)  # type: ignore[arg-type]
     add.using(dely=1)  # type: ignore[call-arg]
     app.job_queue("q").send(1, priority="high")  # type: ignore[arg-type]

@@ -6,9 +6,11 @@ from ._context import JobContext, current_job
 from ._errors import (
     JobCancelledError,
     JobFailedError,
+    JobSuspended,
     MillpondError,
     ResultTimeoutError,
     RetryAfterError,
+    SignalTimeoutError,
     SnoozeError,
     TaskInterrupted,
     TaskTimeout,
@@ -31,10 +33,12 @@ from ._records import (
     JobQueueInfo,
     JobState,
     JobStateFilter,
+    JobStep,
     MemberCounts,
     Message,
 )
 from ._send import PreparedJob
+from ._step_call import StepContext, current_step
 from ._task import Task
 from ._version import __version__
 
@@ -60,6 +64,8 @@ __all__ = [
     "JobQueueOptions",
     "JobState",
     "JobStateFilter",
+    "JobStep",
+    "JobSuspended",
     "MemberCounts",
     "Message",
     "Millpond",
@@ -70,7 +76,9 @@ __all__ = [
     "QueueOptions",
     "ResultTimeoutError",
     "RetryAfterError",
+    "SignalTimeoutError",
     "SnoozeError",
+    "StepContext",
     "Task",
     "TaskInterrupted",
     "TaskTimeout",
@@ -79,4 +87,5 @@ __all__ = [
     "UnknownTaskError",
     "__version__",
     "current_job",
+    "current_step",
 ]

@@ -14,6 +14,7 @@ from ._middleware import Layer
 from ._names import check_name
 from ._operation import Operation
 from ._records import Wire
+from ._step_store import InlineSteps
 
 EventName: TypeAlias = Literal["completed", "retried", "failed"]
 
@@ -75,6 +76,8 @@ class Client:
     hooks: Hooks = field(default_factory=Hooks)
     inline: Callable[[Iterable[str]], Operation[None]] | None = None
     """In inline mode, runs the jobs at these paths."""
+    inline_steps: dict[str, InlineSteps] = field(default_factory=dict)
+    """By job ID."""
 
     @property
     def connection(self) -> Connection:

@@ -2,20 +2,26 @@
 
 import asyncio
 import logging
+import sys
+import threading
 from collections import UserDict
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from contextvars import ContextVar
-from typing import Any, TypeVar, cast, overload
+from datetime import datetime
+from typing import Any, ParamSpec, TypeVar, cast, overload
 
 from ._batch import JobBatch, batch_of
 from ._client import Client
 from ._errors import MillpondError, invalid_field, output_unavailable
 from ._json import copy_json, encode, valid_text
 from ._operation import Operation, arun, run
+from ._options import Duration
 from ._records import Wire
+from ._steps import Steps
 from ._task import Task
 
+P = ParamSpec("P")
 R = TypeVar("R")
 
 _PROGRESS_BYTES_MAX = 4096
@@ -23,6 +29,7 @@ _PROGRESS_BYTES_MAX = 4096
 _LINE_LENGTH_MAX = 4097
 
 running: ContextVar["JobContext"] = ContextVar("millpond_job")
+_creating_steps = threading.Lock()
 _logger = logging.getLogger("millpond.task")
 
 
@@ -73,6 +80,10 @@ class JobContext:
         self._cause = ""
         self._has_noticed = False
         self._coroutine: asyncio.Task[Any] | None = None
+        self._is_typed = False
+        self._has_ended = False
+        self._steps: Steps | None = None
+        """Created by the first step, sleep or wait."""
 
     @property
     def cancelled(self) -> bool:
@@ -95,6 +106,41 @@ class JobContext:
     def log(self, line: str) -> None:
         """Appends a line to the job's log. It does not wait for the server."""
         self._report("log", valid_text(str(line)[:_LINE_LENGTH_MAX]))
+
+    def step(self, name: str, function: Callable[P, R], /, *args: P.args, **kwargs: P.kwargs) -> R:
+        """Calls the function and stores its result, or returns the result that an earlier run of the job has stored.
+
+        The result must be JSON, unless the task is typed and the function has a return annotation.
+        """
+        return cast(R, run(self._blocking_steps("step").run(name, function, args, kwargs)))
+
+    async def astep(self, name: str, function: Callable[P, Awaitable[R]], /, *args: P.args, **kwargs: P.kwargs) -> R:
+        return cast(R, await arun(self._use_steps().run(name, function, args, kwargs)))
+
+    def sleep(self, name: str, duration: Duration | datetime) -> None:
+        """Suspends the job, without using a slot or an attempt. The task then runs again from the top."""
+        run(self._blocking_steps("sleep").sleep(name, duration))
+
+    async def asleep(self, name: str, duration: Duration | datetime) -> None:
+        await arun(self._use_steps().sleep(name, duration))
+
+    @overload
+    def wait_for_signal(self, name: str, *, timeout: Duration | None = None, type: type[R]) -> R: ...
+    @overload
+    def wait_for_signal(self, name: str, *, timeout: Duration | None = None, type: object = None) -> Any: ...
+    def wait_for_signal(self, name: str, *, timeout: Duration | None = None, type: object = None) -> Any:
+        """Suspends the job until it has a signal of this name, and returns the data, which Pydantic converts to `type`.
+
+        Raises `SignalTimeoutError` after `timeout`.
+        """
+        return run(self._blocking_steps("wait_for_signal").wait_for_signal(name, timeout, type))
+
+    @overload
+    async def await_for_signal(self, name: str, *, timeout: Duration | None = None, type: type[R]) -> R: ...
+    @overload
+    async def await_for_signal(self, name: str, *, timeout: Duration | None = None, type: object = None) -> Any: ...
+    async def await_for_signal(self, name: str, *, timeout: Duration | None = None, type: object = None) -> Any:
+        return await arun(self._use_steps().wait_for_signal(name, timeout, type))
 
     @overload
     def parent_outputs(self, task: None = None) -> dict[str, Any]: ...
@@ -136,6 +182,28 @@ class JobContext:
         path = f"/jobQueues/{parent['queue']}/jobs/{parent['id']}"
         return task_name((yield from self._client.connection.request("GET", path)))
 
+    def _use_steps(self) -> Steps:
+        with _creating_steps:
+            self._steps = self._steps or Steps(self)
+        return self._steps
+
+    def _blocking_steps(self, method: str) -> Steps:
+        steps = self._use_steps()
+        if self._coroutine and self._coroutine.get_loop() is asyncio._get_running_loop():
+            steps.fail(f"{method}() would block the event loop: use `await job.a{method}()`")
+        return steps
+
+    def _end_steps(self) -> None:
+        """Waits for the steps in flight, and raises their verdict. It belongs in a `finally` around the task."""
+        self._has_ended = True
+        if self._steps:
+            run(self._steps.join())
+            self._raise_verdict()
+
+    def _raise_verdict(self) -> None:
+        if self._steps and not self._has_timed_out:
+            self._steps.raise_verdict(sys.exception())
+
     def _cancel(self, cause: str) -> None:
         self._cause, self._is_cancelled = cause, True
         if coroutine := self._coroutine:
@@ -154,7 +222,9 @@ async def cancellable(awaitable: Awaitable[object]) -> object:
     try:
         return await awaitable
     finally:
-        context._coroutine = None
+        context._coroutine, context._has_ended = None, True
+        if context._steps:
+            await arun(context._steps.join())
 
 
 def current_job() -> JobContext:

@@ -60,6 +60,14 @@ class TerminalError(Exception):
     """Fails the job without its remaining retries."""
 
 
+class SignalTimeoutError(TerminalError):
+    """A wait for a signal has timed out. Uncaught, it fails the job for good, because a retry would replay it."""
+
+
+class JobSuspended(BaseException):
+    """Ends a task's run at a sleep or a wait. The job is suspended even if the task catches this."""
+
+
 class RetryAfterError(Exception):
     """Fails the attempt. If a retry is left, it runs after `delay`."""
 
@@ -117,7 +125,7 @@ def seconds(field: str, value: object) -> float:
     return number
 
 
-def delay_seconds(value: object) -> float:
+def delay_seconds(value: object, field: str = "delay") -> float:
     """A negative delay is 0, because it is often computed from a time that can have just passed."""
     number = value.total_seconds() if isinstance(value, timedelta) else value
-    return 0 if isinstance(number, int | float) and -math.inf < number < 0 else seconds("delay", value)
+    return 0 if isinstance(number, int | float) and -math.inf < number < 0 else seconds(field, value)

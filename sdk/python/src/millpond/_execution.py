@@ -12,7 +12,7 @@ from . import _sentry, _tracing
 from ._client import EventName
 from ._clock import now
 from ._context import JobContext, cancellable, describe, running, task_logger
-from ._errors import RetryAfterError, SnoozeError, TaskTimeout, TerminalError, UnknownTaskError
+from ._errors import JobSuspended, RetryAfterError, SnoozeError, TaskTimeout, TerminalError, UnknownTaskError
 from ._events import Announcement, CompletedEvent, FailureEvent
 from ._middleware import Chain
 from ._operation import wait_for
@@ -25,7 +25,7 @@ from ._stored_error import stored_error
 class Settlement(NamedTuple):
     verb: Literal["complete", "fail", "terminal", "release"]
     fields: Wire
-    """The job's `output` and `delay`."""
+    """The job's `output`, `delay` and `wait_for`."""
     hold_queue: bool = False
 
 
@@ -63,14 +63,18 @@ class Execution:
             # Fails again inside the attempt, where the error is traced, logged and stored like any other.
             runner = Runner(lambda job: registry.resolve(job).call(job))
         self._call, self.is_async, self.rules = runner
+        self.context._is_typed = self.rules.is_typed
 
     def run(self, loop: asyncio.AbstractEventLoop | None = None) -> None:
         """Runs the task in this thread. If it returns a coroutine, as a decorated one can, that runs on `loop`."""
         with self._attempt() as chain:
             job = self._enter(chain)
-            with self.interruptible:
-                output = self._call(job)
-            chain.result = wait_for(cancellable(output), loop) if inspect.isawaitable(output) else output
+            try:
+                with self.interruptible:
+                    output = self._call(job)
+                chain.result = wait_for(cancellable(output), loop) if inspect.isawaitable(output) else output
+            finally:
+                self.context._end_steps()
 
     async def arun(self) -> None:
         with self._attempt() as chain:
@@ -86,6 +90,9 @@ class Execution:
         """Frees the task's variables, which its exception would keep until the next full garbage collection."""
         _drop_tracebacks(self.error)
         self.error = self._result = None
+        if steps := self.context._steps:
+            _drop_tracebacks(steps.verdict)
+            steps.free()
 
     def _enter(self, chain: Chain) -> Wire:
         """Starts the middleware, and returns the job as that has left it."""
@@ -125,18 +132,30 @@ class Execution:
             # Sentry's middleware also sees a result that cannot be stored.
             with _tracing.span(self._client, "process", job["queue"], [job]), Chain("attempt") as outer:
                 outer.enter([_sentry.middleware] if _sentry.is_active() else [], self.context)
-                with Chain("attempt") as chain:
-                    try:
-                        yield chain
-                    finally:
-                        self._raise_if_timed_out()
+                try:
+                    with Chain("attempt") as chain:
+                        try:
+                            yield chain
+                        finally:
+                            self._raise_if_timed_out()
+                            self.context._raise_verdict()
+                finally:
+                    # Middleware cannot overrule it either.
+                    self.context._raise_verdict()
                 self._complete(chain.result)
         except SnoozeError as snooze:
             self.settlement = Settlement("release", {"delay": duration(snooze.delay)}, snooze.hold_queue)
             task_logger().info("%s is snoozed for %g s", describe(job), snooze.delay)
             _drop_tracebacks(snooze)
         except BaseException as error:  # noqa: BLE001 - even `sys.exit()` ends only the task, since its process runs others
-            self._fail(error)
+            steps = self.context._steps
+            if steps and isinstance(error, JobSuspended) and steps.pending:
+                self.settlement = Settlement("release", {"wait_for": sorted(steps.pending)})
+                task_logger().info("%s: %s", describe(job), error)
+            elif steps and steps.is_stale:
+                self.settlement = RELEASE
+            else:
+                self._fail(error)
         else:
             if task_logger().isEnabledFor(logging.INFO) and not self.context._is_cancelled:
                 task_logger().info("%s returned after %.3f s", describe(job), now() - started)

@@ -11,9 +11,11 @@ from ._client import Client
 from ._clock import now
 from ._connection import LONG_POLL, RETRY_INTERVAL, TRY_TIMEOUT, is_outage
 from ._errors import JobCancelledError, JobFailedError, MillpondError, ResultTimeoutError, output_unavailable, seconds
+from ._names import new_id
 from ._operation import Operation, Sleep, arun, both, run
-from ._options import Duration, duration
-from ._records import Job, Wire, read_job
+from ._options import Duration, duration, given
+from ._records import Job, JobStep, Wire, read_job, read_step
+from ._step_store import needing_steps
 from ._typed import Types
 
 R_co = TypeVar("R_co", covariant=True)
@@ -84,23 +86,46 @@ class JobHandle(_Connected, Generic[R_co]):
         """Cancels the job if it is queued or active, and returns whether it was."""
         return self._change("cancel")
 
-    def _retry(self: "JobHandle[Any]") -> Operation[bool]:
+    def _retry(self: "JobHandle[Any]", *, discard_steps: bool = False) -> Operation[bool]:
         """Runs the job once more if it has failed for good, and returns whether it had."""
-        if had_failed := (yield from self._change("retry")):
+        if had_failed := (yield from self._change("retry", discard_steps=discard_steps or None)):
+            if discard_steps and (inline := self._client.inline_steps.get(self.id)):
+                inline.discard()
             yield from self._client.run_inline([(self.queue, self.id)])
         return had_failed
+
+    def _send_signal(
+        self: "JobHandle[Any]", name: str, data: object = None, *, idempotency_key: str | None = None
+    ) -> Operation[bool]:
+        """Sends JSON to the job's next wait of this name. Returns false if it already has a signal with this key."""
+        body = given(name=name, data=data, idempotency_key=new_id() if idempotency_key is None else idempotency_key)
+        sent = yield from needing_steps(
+            self._client.connection.request("POST", f"{self._path}:signal", body, idempotent=True)
+        )
+        if (inline := self._client.inline_steps.get(self.id)) and inline.suspended_attempt is not None:
+            yield from self._client.run_inline([(self.queue, self.id)])
+        # Only an earlier try of this call can have used a generated key.
+        return idempotency_key is None or bool(sent["created"])
+
+    def _steps(self: "JobHandle[Any]") -> Operation[list[JobStep]]:
+        """Returns the job's steps, sleeps, waits and signals, in the order in which they were stored."""
+        inline = self._client.inline_steps.get(self.id)
+        listing = inline.listed() if inline else self._client.connection.pages(f"{self._path}/steps", "steps")
+        return [read_step(step) for step in (yield from needing_steps(listing))]
 
     get, aget = both(_get)
     why, awhy = both(_why)
     cancel, acancel = both(_cancel)
     retry, aretry = both(_retry)
+    send_signal, asend_signal = both(_send_signal)
+    steps, asteps = both(_steps)
 
     @property
     def _path(self) -> str:
         return f"/jobQueues/{self.queue}/jobs/{self.id}"
 
-    def _change(self, verb: str) -> Operation[bool]:
-        body = {"jobs": [{"id": self.id}]}
+    def _change(self, verb: str, **fields: object) -> Operation[bool]:
+        body = {"jobs": [given(id=self.id, **fields)]}
         return bool(
             (yield from self._client.connection.request("POST", f"/jobQueues/{self.queue}:{verb}", body))["ids"]
         )

@@ -7,6 +7,7 @@ from concurrent.futures import ThreadPoolExecutor
 from copy import deepcopy
 from dataclasses import dataclass
 
+from ._batch import JobBatch
 from ._context import describe, running, task_logger, task_name
 from ._events import Announcement
 from ._execution import Execution, settle_request
@@ -42,6 +43,8 @@ def settle_unfenced(execution: Execution, verb: str) -> Operation[None]:
     job, fields = execution.context, execution.settlement.fields
     if verb == "terminal":
         fields = {"output": fields["output"]}
+    if "wait_for" in fields:
+        fields = fields | {"lease_generation": job._job["lease_generation"]}
     path, body = settle_request(job.queue, verb, [{"id": job.id} | fields])
     yield from job._client.connection.request(
         "POST", path, body | {"include_queued": True} if verb == "complete" else body
@@ -58,11 +61,25 @@ def run_inline(registry: Registry, paths: Iterable[str]) -> Operation[None]:
             continue
         if not registry.can_run(job):
             task_logger().warning("%s cannot run inline: the application has no task or handler for it", describe(job))
+        elif (steps := registry.client.inline_steps.get(job["id"])) and steps.suspended_attempt is not None:
+            count, steps.suspended_attempt = steps.suspended_attempt, None
+            yield from _resume(registry, job, count)
         elif (sender := running.get(None)) and sender.task == task_name(job) and _is_delayed(job):
             task_logger().warning("%s does not run inline: a task that schedules itself would never end", describe(job))
         else:
             # A failed job that is retried gets one more attempt.
             yield from _run_attempts(registry, job, job["retry_limit"] if job["state"] == "retry" else 0)
+
+
+def _resume(registry: Registry, job: Wire, count: int) -> Operation[None]:
+    """Continues a job that has got a signal, and then runs those that were blocked by it."""
+    client, flow = registry.client, []
+    if "flow_id" in job:
+        flow = yield from client.connection.pages(f"/jobFlows/{job['flow_id']}", "jobs")
+    yield from _run_attempts(registry, job, count)
+    yield from client.run_inline((each["queue"], each["id"]) for each in flow if each.get("blocked"))
+    if "batch_id" in job and "batch_counts" not in job:
+        yield from JobBatch(client, job["batch_id"])._finish_inline()
 
 
 def _is_delayed(job: Wire) -> bool:
@@ -79,6 +96,9 @@ def _run_attempts(registry: Registry, job: Wire, count: int) -> Operation[None]:
         if execution.error is not None and not isinstance(execution.error, Exception | SystemExit):
             raise execution.error
         verb, fields, _ = execution.settlement
+        if "wait_for" in fields:
+            registry.client.inline_steps[job["id"]].suspended_attempt = count
+            return
         if verb == "release":
             yield Sleep(parse_duration(fields["delay"]))
         elif verb == "fail" and count < job["retry_limit"]:

@@ -140,13 +140,13 @@ class JobQueue:
     def _cancel_jobs(self, jobs: Targets, *, finish_active: bool = False) -> Operation[list[str]]:
         return self._change("cancel", jobs, finish_active=finish_active)
 
-    def _resume_jobs(self, jobs: Targets) -> Operation[list[str]]:
+    def _resume_jobs(self, jobs: Targets, *, discard_steps: bool = False) -> Operation[list[str]]:
         """Queues cancelled jobs again."""
-        return self._change("resume", jobs)
+        return self._change("resume", jobs, discard_steps)
 
-    def _retry_jobs(self, jobs: Targets) -> Operation[list[str]]:
+    def _retry_jobs(self, jobs: Targets, *, discard_steps: bool = False) -> Operation[list[str]]:
         """Gives failed jobs one more attempt."""
-        return self._change("retry", jobs)
+        return self._change("retry", jobs, discard_steps)
 
     def _delete_jobs(self, jobs: Targets) -> Operation[list[str]]:
         return self._change("delete", jobs)
@@ -273,10 +273,10 @@ class JobQueue:
     pause_schedule, apause_schedule = both(_pause_schedule)
     resume_schedule, aresume_schedule = both(_resume_schedule)
 
-    def _change(self, verb: str, jobs: Targets, **fields: object) -> Operation[list[str]]:
+    def _change(self, verb: str, jobs: Targets, discard_steps: bool = False, **fields: object) -> Operation[list[str]]:
         targets = [jobs] if isinstance(jobs, str) or not isinstance(jobs, Iterable) else jobs
         may_abort = verb in ("fail", "release")
-        addresses = [_address(job, may_abort=may_abort) for job in targets]
+        addresses = [_address(job, may_abort=may_abort) | given(discard_steps=discard_steps or None) for job in targets]
         if not addresses:
             return []
         fenced = all("lease_generation" in address for address in addresses)

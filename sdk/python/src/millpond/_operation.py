@@ -31,6 +31,25 @@ class Sleep:
         await asyncio.sleep(self.seconds)
 
 
+@dataclass(slots=True)
+class Shielded:
+    """An operation that finishes before its caller's first cancellation takes effect."""
+
+    operation: Operation[Any]
+
+    def run(self) -> object:
+        return run(self.operation)
+
+    async def arun(self) -> object:
+        task = asyncio.create_task(arun(self.operation))
+        try:
+            await asyncio.wait([task])
+        except asyncio.CancelledError:
+            await asyncio.gather(task, return_exceptions=True)
+            raise
+        return task.result()
+
+
 def run(operation: Operation[T]) -> T:
     try:
         effect = next(operation)

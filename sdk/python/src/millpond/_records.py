@@ -59,6 +59,23 @@ class Job:
 
 
 @dataclass(frozen=True, slots=True)
+class JobStep:
+    """A stored step, sleep or wait of a job, or a signal that was sent to it."""
+
+    number: int
+    kind: Literal["run", "sleep", "wait", "signal"]
+    name: str
+    occurrence: int
+    state: Literal["completed", "pending", "timed_out"]
+    result: Any
+    """As JSON, what a step returned, or the data of a wait's signal or of a pending signal."""
+    start_time: datetime
+    end_time: datetime | None
+    deadline: datetime | None
+    """When a sleep ends or a wait times out."""
+
+
+@dataclass(frozen=True, slots=True)
 class JobQueueInfo:
     name: str
     ready_count: int
@@ -169,6 +186,11 @@ def read_job(job: Wire) -> Job:
         output_error=job.get("output_error"),
         batch_id=job.get("batch_id"),
     )
+
+
+def read_step(step: Wire) -> JobStep:
+    times = {name: datetime.fromisoformat(step[name]) for name in step.keys() & {"start_time", "end_time", "deadline"}}
+    return JobStep(**_declared(JobStep, step | times))
 
 
 def read_group(group: Wire) -> JobGroupStatus:

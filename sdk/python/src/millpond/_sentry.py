@@ -6,7 +6,7 @@ from contextlib import ExitStack
 from typing import Any
 
 from ._context import JobContext
-from ._errors import SnoozeError
+from ._errors import JobSuspended, SnoozeError
 from ._tracing import harmless
 
 _FLUSH_TIMEOUT = 2.0
@@ -26,7 +26,7 @@ def middleware(job: JobContext) -> Iterator[None]:
         try:
             yield
         except BaseException as error:
-            if not isinstance(error, SnoozeError) and not job._is_abandoned:
+            if not isinstance(error, SnoozeError | JobSuspended) and not job._is_abandoned:
                 capture(error)
             raise
 

@@ -3,7 +3,7 @@
 from collections.abc import Callable, Sequence
 from typing import Any, TypeAlias
 
-from ._errors import MillpondError, RetryAfterError, TaskTimeout, TerminalError, invalid_field
+from ._errors import MillpondError, RetryAfterError, SignalTimeoutError, TaskTimeout, TerminalError, invalid_field
 from ._json import encode
 from ._options import JobOptions
 from ._typed import Types
@@ -38,9 +38,10 @@ class TaskRules:
         retry_on: ExceptionTypes = BaseException,
         no_retry_on: ExceptionTypes = (),
     ) -> None:
+        self.is_typed = typed
         self.types = Types(function, typed, skipped, normalize)
         self._retry_on = _exception_types("retry_on", retry_on)
-        self._no_retry_on = _exception_types("no_retry_on", no_retry_on)
+        self._no_retry_on = (*_exception_types("no_retry_on", no_retry_on), SignalTimeoutError)
         self.retries_timeout = self.retries(TaskTimeout())
 
     def retries(self, error: BaseException) -> bool:

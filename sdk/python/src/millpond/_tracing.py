@@ -5,11 +5,11 @@ import sys
 from collections.abc import Generator, Iterator, Sequence
 from contextlib import AbstractContextManager, contextmanager, nullcontext, suppress
 from dataclasses import dataclass
-from typing import TypeAlias
+from typing import Any, TypeAlias
 from urllib.parse import urlsplit
 
 from ._client import Client
-from ._errors import MillpondError, SnoozeError
+from ._errors import JobSuspended, MillpondError, SnoozeError
 from ._records import Wire
 from ._stored_error import stored_error
 from ._version import __version__
@@ -37,12 +37,19 @@ def harmless(library: str = "OpenTelemetry") -> Iterator[None]:
 
 def span(client: Client, operation: str, queue: str | None, jobs: Sequence[Wire]) -> AbstractContextManager[Carrier]:
     """Traces an operation on jobs. A send gets the context to store, and a fetch may add to `jobs` meanwhile."""
+    return _Scope(_span(client, operation, queue, jobs)) if _is_enabled(client) else nullcontext({})
+
+
+def step_span(client: Client, job: Wire, name: str, occurrence: int) -> AbstractContextManager[Carrier]:
+    return _Scope(_step_span(job, name, occurrence)) if _is_enabled(client) else nullcontext({})
+
+
+def _is_enabled(client: Client) -> bool:
     trace = sys.modules.get("opentelemetry.trace")
     if client.tracing and trace:
         with harmless():
-            if not isinstance(trace.get_tracer_provider(), trace.ProxyTracerProvider):
-                return _Scope(_span(client, operation, queue, jobs))
-    return nullcontext({})
+            return not isinstance(trace.get_tracer_provider(), trace.ProxyTracerProvider)
+    return False
 
 
 def suppressed() -> AbstractContextManager[object]:
@@ -93,14 +100,7 @@ def _span(
         carrier: Carrier = {}
         if category == "send":
             propagate.inject(carrier)
-        error = yield _bounded(carrier)
-        if error is None or isinstance(error, SnoozeError):
-            return
-        stored = stored_error(error)
-        current.set_attribute("error.type", error.code if isinstance(error, MillpondError) else stored["name"])
-        current.set_status(trace.StatusCode.ERROR, stored["message"])
-        fields = {"exception.type": "name", "exception.message": "message", "exception.stacktrace": "stack"}
-        current.add_event("exception", {name: stored[field] for name, field in fields.items()})
+        _record_error(current, (yield _bounded(carrier)))
     finally:
         context.detach(token)
         if len(jobs) == 1 and jobs[0].get("id"):
@@ -112,6 +112,28 @@ def _span(
             if job.get("trace_context") and hasattr(current, "add_link"):
                 current.add_link(trace.get_current_span(propagate.extract(job["trace_context"])).get_span_context())
         current.end()
+
+
+def _step_span(job: Wire, name: str, occurrence: int) -> Generator[Carrier, BaseException | None, None]:
+    from opentelemetry import trace
+
+    attributes = {"messaging.message.id": job["id"], "millpond.step.name": name, "millpond.step.occurrence": occurrence}
+    with trace.get_tracer("millpond", __version__).start_as_current_span(
+        f"step {name}", attributes=attributes
+    ) as current:
+        _record_error(current, (yield {}))
+
+
+def _record_error(current: Any, error: BaseException | None) -> None:
+    from opentelemetry import trace
+
+    if error is None or isinstance(error, SnoozeError | JobSuspended):
+        return
+    stored = stored_error(error)
+    current.set_attribute("error.type", error.code if isinstance(error, MillpondError) else stored["name"])
+    current.set_status(trace.StatusCode.ERROR, stored["message"])
+    fields = {"exception.type": "name", "exception.message": "message", "exception.stacktrace": "stack"}
+    current.add_event("exception", {name: stored[field] for name, field in fields.items()})
 
 
 def _server_attributes(client: Client) -> dict[str, str | int]:

@@ -4,6 +4,7 @@ Only the function's annotations choose a type. A payload holds plain JSON, and n
 """
 
 import dataclasses
+import functools
 import inspect
 import typing
 from collections.abc import Callable, Iterator, Mapping, Sequence
@@ -20,13 +21,13 @@ _PYDANTIC_MIN = (2, 11)
 _RESULT = "return"
 
 
-def require_pydantic() -> None:
+def require_pydantic(field: str = "typed", usage: str = "typed=True") -> None:
     with suppress(ImportError):
         import pydantic
 
         if tuple(map(int, str(pydantic.VERSION).split(".")[:2])) >= _PYDANTIC_MIN:
             return
-    raise MillpondError("invalid_field", "typed=True needs Pydantic: pip install 'pydantic>=2.11'", field="typed")
+    raise MillpondError("invalid_field", f"{usage} needs Pydantic: pip install 'pydantic>=2.11'", field=field)
 
 
 class Types:
@@ -143,6 +144,38 @@ class Types:
             message = f"{parameter} has the annotation {annotation!r}, which typed=True cannot use: {reason}"
             raise MillpondError("invalid_field", message, field=parameter) from None
         return adapter
+
+
+_UNTYPED = Types(lambda: None, False, 0, lambda value: value)
+
+
+def result_types(function: Callable[..., object], typed: bool) -> Types:
+    """Returns the conversions of a step's result. A bad annotation fails here, before the function has run."""
+    if not callable(function):
+        raise invalid_field("function", function, "a function, followed by its arguments")
+    while isinstance(function, functools.partial):
+        function = function.func
+    if not typed or _RESULT not in getattr(inspect.unwrap(function), "__annotations__", ()):
+        return _UNTYPED
+    types = Types(function, True, 0, lambda value: value)
+    types._adapter(_RESULT)
+    return types
+
+
+def load_as(field: str, hint: Any) -> Callable[[object], object]:
+    """Returns a conversion from JSON to this type, if there is one."""
+    if hint is None:
+        return lambda value: value
+    require_pydantic("type", "type")
+    from pydantic import TypeAdapter
+
+    adapter = TypeAdapter(hint)
+
+    def load(value: object) -> object:
+        with _naming(field, value):
+            return adapter.validate_json(encode(value), by_name=True)
+
+    return load
 
 
 @contextmanager

@@ -3,7 +3,7 @@
 import asyncio
 import contextvars
 from collections.abc import Mapping
-from typing import Any, Self
+from typing import Any, Protocol, Self
 
 from ._app import Millpond
 from ._attached import TemporaryStore, on_database
@@ -14,9 +14,10 @@ from ._context import task_name
 from ._errors import MillpondError, seconds
 from ._events import event_after
 from ._execution import Execution
+from ._handle import JobHandle
 from ._inline import RunHere, settle_unfenced
 from ._names import new_id
-from ._operation import Operation, both
+from ._operation import Operation, Sleep, both
 from ._options import Duration
 from ._records import Job, Wire, read_job
 from ._registry import Registry, registries
@@ -25,6 +26,14 @@ from ._task import Task
 __all__ = ["TestServer"]
 
 _LINES_MAX = 1000
+_POLL_INTERVAL = 0.05
+
+
+class _Identified(Protocol):
+    """A handle, a job or Django's result."""
+
+    @property
+    def id(self) -> str: ...
 
 
 class TestServer:
@@ -70,9 +79,10 @@ class TestServer:
         return sorted(jobs, key=lambda job: job.create_time)
 
     def run_deferred(self) -> None:
-        """Makes delayed jobs, snoozed jobs and pending retries ready, and ends holds."""
+        """Makes delayed jobs, snoozed jobs and pending retries ready, and ends holds. It leaves sleeps and waits."""
         for job in self.enqueued():
-            self._inspector.job_queue(job.queue).update_jobs(job.id, delay=0)
+            if "waiting_for" not in job.raw:
+                self._inspector.job_queue(job.queue).update_jobs(job.id, delay=0)
         for info in self._inspector.job_queues():
             self._inspector.job_queue(info.name).clear_hold()
 
@@ -91,7 +101,43 @@ class TestServer:
                 raise MillpondError("drain_timeout", f"jobs are still ready after {timeout} s and {len(done)} attempts")
         return done
 
+    def _skip_sleep(self, job: _Identified, name: str | None = None, *, timeout: Duration = 30) -> Operation[None]:
+        """Waits until the job has a pending sleep, of this name if one is given, and ends it."""
+        return self._wake(job.id, "sleep", name, timeout)
+
+    def _time_out_wait(self, job: _Identified, name: str | None = None, *, timeout: Duration = 30) -> Operation[None]:
+        """Waits until the job has a pending wait for a signal, of this name if one is given, and times it out."""
+        return self._wake(job.id, "wait", name, timeout)
+
     drain, adrain = both(_drain)
+    skip_sleep, askip_sleep = both(_skip_sleep)
+    time_out_wait, atime_out_wait = both(_time_out_wait)
+
+    def _wake(self, id: str, kind: str, name: str | None, timeout: Duration) -> Operation[None]:
+        deadline = now() + seconds("timeout", timeout)
+        handle = yield from self._find(id)
+        while not (yield from handle._get()).finish_time:
+            for step in (yield from handle._steps()):
+                if (step.kind, step.state) == (kind, "pending") and name in (None, step.name):
+                    yield from self._connection.request("POST", f"{handle._path}:wake", {"name": step.name})
+                    return
+            if now() >= deadline:
+                break
+            yield Sleep(_POLL_INTERVAL)
+        wanted = kind if name is None else f"{kind} {name!r}"
+        why = yield from handle._why()
+        raise MillpondError("invalid_state", f"drain() or a worker must first run job {id} up to its {wanted}: {why}")
+
+    def _find(self, id: str) -> Operation[JobHandle[Any]]:
+        for info in (yield from self._inspector._job_queues()):
+            handle = self._inspector.job_queue(info.name).job(id)
+            try:
+                yield from handle._get()
+                return handle
+            except MillpondError as error:
+                if error.code != "job_not_found":
+                    raise
+        raise MillpondError("job_not_found", f"the test server has no job {id}", value=id)
 
     def _ready_queues(self) -> Operation[list[str]]:
         return [info.name for info in (yield from self._inspector._job_queues()) if info.ready_count]

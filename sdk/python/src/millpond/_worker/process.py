@@ -248,6 +248,8 @@ class Process(asyncio.Protocol):
             if has_crashed and slot.has_started and not slot.verdict and slot.lease.is_open:
                 if len(running) > 1:
                     slot.lease.on_lost = None
+                    # Its `step_count` is from the fetch, and misses the steps that it has stored since.
+                    slot.lease.job["has_run_under_lease"] = True
                     self.survivors.append(slot.lease)
                     continue
                 slot.verdict = failure("ProcessDied", f"the process that ran the task {how}")

@@ -9,6 +9,7 @@ import os
 import threading
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from contextlib import ExitStack, nullcontext, suppress
+from types import TracebackType
 from typing import Any, ParamSpec, TypeVar, Unpack
 
 import django
@@ -24,12 +25,13 @@ from django.utils.module_loading import autodiscover_modules
 from .._app import Millpond
 from .._client import QUEUE_DEFAULTS, Hooks
 from .._context import cancellable, current_job
-from .._errors import MillpondError, SnoozeError, TerminalError, UnknownTaskError
+from .._errors import JobSuspended, MillpondError, SnoozeError, TerminalError, UnknownTaskError
 from .._names import new_id
 from .._operation import run
 from .._options import Duration, ScheduleOptions, given, schedule_fields
 from .._records import Job
 from .._send import PreparedJob, Sender
+from .._step_store import InlineSteps
 from .._stored_error import stored_error
 from ._api import (
     BaseTaskBackend,
@@ -237,11 +239,14 @@ class MillpondBackend(BaseTaskBackend):
         try:
             context = [TaskContext(task_result=result)] if task.takes_context else []
             args, kwargs = rules.arguments(task.module_path, result.args, result.kwargs)
-            with _savepoints() if self.options.get("inline") else nullcontext():
-                value = task.func(*context, *args, **kwargs)
-                value = _wait_for(value) if inspect.isawaitable(value) else value
+            with _Savepoints() if self.options.get("inline") else nullcontext():
+                try:
+                    value = task.func(*context, *args, **kwargs)
+                    value = _wait_for(value) if inspect.isawaitable(value) else value
+                finally:
+                    current_job()._end_steps()
             value = rules.types.load_result(rules.output(value))
-        except SnoozeError:
+        except (SnoozeError, JobSuspended):
             raise
         except BaseException as error:
             stored = stored_error(error)
@@ -262,13 +267,25 @@ class MillpondBackend(BaseTaskBackend):
             signals.task_finished.send_robust(type(self), task_result=result)
 
 
-def _savepoints() -> ExitStack:
+class _Savepoints:
     """Without them, an inline task's database error would silently roll back its caller's transaction."""
-    stack = ExitStack()
-    for connection in connections.all(initialized_only=True):
-        if connection.in_atomic_block:
-            stack.enter_context(transaction.atomic(connection.alias))
-    return stack
+
+    def __enter__(self) -> None:
+        self._stack = ExitStack()
+        self._aliases = [each.alias for each in connections.all(initialized_only=True) if each.in_atomic_block]
+        for alias in self._aliases:
+            self._stack.enter_context(transaction.atomic(alias))
+
+    def __exit__(
+        self, kind: type[BaseException] | None, error: BaseException | None, frames: TracebackType | None
+    ) -> None:
+        """Keeps or undoes the results of steps together with their writes."""
+        if error is None or isinstance(error, JobSuspended):
+            self._stack.close()
+            return
+        if self._aliases and (steps := current_job()._steps) and isinstance(steps.store, InlineSteps):
+            steps.store.roll_back()
+        self._stack.__exit__(kind, error, frames)
 
 
 def _wait_for(awaitable: Awaitable[object]) -> object:

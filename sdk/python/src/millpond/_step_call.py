@@ -1,0 +1,47 @@
+"""Calls the function of a step, and lets it know which step it is."""
+
+import inspect
+from collections.abc import Callable
+from contextvars import ContextVar
+from dataclasses import dataclass
+
+
+@dataclass(frozen=True, slots=True)
+class StepContext:
+    job_id: str
+    name: str
+    occurrence: int
+    """1 for the first use of the name."""
+    idempotency_key: str
+    """The same whenever this step runs again, until a retry discards the job's steps."""
+
+
+running_step: ContextVar[StepContext | None] = ContextVar("millpond_step", default=None)
+
+
+def current_step() -> StepContext:
+    """Returns the step whose function is calling."""
+    if step := running_step.get():
+        return step
+    raise RuntimeError("current_step() works only in the function of a step")
+
+
+@dataclass(slots=True)
+class StepCall:
+    step: StepContext
+    function: Callable[[], object]
+
+    def run(self) -> object:
+        token = running_step.set(self.step)
+        try:
+            return self.function()
+        finally:
+            running_step.reset(token)
+
+    async def arun(self) -> object:
+        token = running_step.set(self.step)
+        try:
+            result = self.function()
+            return await result if inspect.isawaitable(result) else result
+        finally:
+            running_step.reset(token)

@@ -1,0 +1,325 @@
+"""Steps, sleeps and signals."""
+
+import asyncio
+import gc
+import hashlib
+import json
+import os
+import signal
+import threading
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import suppress
+from datetime import UTC, date, datetime, timedelta
+
+import pytest
+from support import WAIT, eventually, extend_tasks, failure, finish, ran_once, runs, started
+
+from millpond import JobSuspended, Millpond, MillpondError, SignalTimeoutError, current_job, current_step
+
+HOUR = 3600
+AT_ONCE = {"retry_delay": 0, "retry_backoff": False}
+
+
+@pytest.fixture
+def local(millpond_server):
+    return Millpond()
+
+
+@pytest.fixture
+def drain(millpond_server):
+    return lambda: millpond_server.drain(raise_errors=False, timeout=WAIT)
+
+
+def states(handle):
+    return {step.name: step.state for step in handle.steps() if step.kind != "signal"}
+
+
+def test_a_retry_gets_stored_results_until_they_are_discarded(local, drain):
+    keys, results = [], []
+
+    def charge(name):
+        keys.append(current_step().idempotency_key)
+        assert len(keys) > 1
+        return {"z": (name, 1.0), "a": 2**70}
+
+    @local.task(retry_limit=1, **AT_ONCE)
+    def pay():
+        for name in "ab":
+            while True:
+                with suppress(AssertionError):
+                    results.append(repr(current_job().step("charge", charge, name=name)))
+                    break
+        raise KeyError
+
+    handle = pay.enqueue()
+    drain()
+    assert results == [repr({"z": [name, 1.0], "a": 2**70}) for name in "abab"]
+    assert keys == [hashlib.sha256(f"{handle.id}/{count}/charge".encode()).hexdigest()[:32] for count in (1, 1, 2)]
+    assert handle.retry() and drain() and len(keys) == 3
+    assert handle.retry(discard_steps=True) and drain() and len(set(keys)) == 4
+    assert local.job_queue("default").retry_jobs(handle, discard_steps=True) and handle.steps() == []
+
+
+def test_signals_precede_their_waits_and_have_types(local, drain):
+    def next_day(day) -> date:
+        return day + timedelta(1)
+
+    @local.task(typed=True)
+    def plan():
+        job = current_job()
+        return [job.step("next", next_day, job.wait_for_signal("day", type=date)).day for _ in range(2)]
+
+    handle, invalid = plan.enqueue(), plan.enqueue()
+    assert [handle.send_signal("day", "2027-01-01", idempotency_key="k") for _ in range(2)] == [True, False]
+    invalid.send_signal("day", "soon")
+    drain()
+    assert "signal 'day': data is 'soon'" in failure(invalid)["message"]
+    asyncio.run(handle.asend_signal("day", "2027-01-05"))
+    drain()
+    assert handle.result(0) == [2, 6]
+
+
+def test_a_caught_sleep_suspends_and_a_deploy_adds_a_step(local, drain, millpond_server, caplog):
+    names, ran, events = ["old"], [], []
+
+    def swallow(job):
+        try:
+            yield
+        except JobSuspended:
+            return "swallowed"
+
+    @local.task(retry_limit=0)
+    def nap():
+        job = current_job()
+        for name in names:
+            job.step(name, ran.append, name)
+        job.sleep("past", datetime(2020, 1, 1, tzinfo=UTC))
+        with suppress(BaseException):
+            job.sleep("nap", timedelta(hours=1))
+        with suppress(BaseException):
+            job.step("after", ran.append, "after")
+
+    local.use(attempt=swallow)
+    for event in ("completed", "retried", "failed"):
+        local.on(event, events.append)
+    handle = nap.enqueue()
+    drain()
+    millpond_server.run_deferred()
+    assert (drain(), ran, events, caplog.text) == ([], ["old"], [], "")
+    with pytest.raises(MillpondError, match="up to its wait"):
+        millpond_server.time_out_wait(handle, timeout=0)
+    names.insert(0, "new")
+    millpond_server.skip_sleep(handle, "nap")
+    drain()
+    assert ran_once(handle) and ran == ["old", "new", "after"]
+
+
+def test_a_wait_times_out_or_is_cancelled(local, drain, millpond_server):
+    @local.task
+    def approve(catches):
+        with suppress(SignalTimeoutError if catches else KeyError):
+            return current_job().wait_for_signal("approval", timeout=HOUR)
+        return "late"
+
+    caught, uncaught, cancelled = map(approve.enqueue, [True, False, False])
+    drain()
+    assert cancelled.cancel()
+    assert pytest.raises(MillpondError, cancelled.send_signal, "approval").value.code == "invalid_state"
+    for handle in (caught, uncaught):
+        millpond_server.time_out_wait(handle)
+        handle.send_signal("approval", "after the timeout")
+    assert sorted(job.state for job in drain()) == ["completed", "failed"]
+    assert caught.result(0) == "late" and failure(uncaught)["name"].endswith("SignalTimeoutError")
+
+
+async def in_group(*branches):
+    async with asyncio.TaskGroup() as group:
+        for branch in branches:
+            group.create_task(branch)
+
+
+async def in_turn(*branches):
+    for task in [asyncio.create_task(branch) for branch in branches]:
+        await task
+
+
+@pytest.mark.parametrize("together", [asyncio.gather, in_group, in_turn])
+def test_parallel_branches_go_as_far_as_they_can(local, drain, millpond_server, caplog, together):
+    ran = []
+
+    async def work(job):
+        await job.astep("slow", asyncio.to_thread, eventually, lambda: len(handle.steps()) == 2)
+        await job.astep("next", ran.append, "next")
+
+    async def approve(job):
+        await job.astep("approved", ran.append, await job.await_for_signal("go"))
+
+    @local.task
+    async def branch():
+        job = current_job()
+        await together(job.asleep("nap", HOUR), approve(job), work(job))
+
+    handle = branch.enqueue()
+    drain()
+    assert states(handle) == {"nap": "pending", "go": "pending", "slow": "completed", "next": "completed"}
+    handle.send_signal("go", "yes")
+    drain()
+    assert ran == ["next", "yes"]
+    millpond_server.skip_sleep(handle)
+    drain()
+    gc.collect()
+    assert ran_once(handle) and ran == ["next", "yes"] and not caplog.text
+
+
+def test_a_parallel_failure_counts_and_steps_in_flight_are_stored(local, drain):
+    @local.task(retry_limit=0)
+    async def coroutines():
+        job, ended = current_job(), asyncio.Event()
+        try:
+            await asyncio.gather(job.astep("slow", ended.wait), job.asleep("nap", HOUR), job.astep("bad", int, "x"))
+        finally:
+            ended.set()
+
+    @local.task(retry_limit=0)
+    def threads():
+        job, begun = current_job(), threading.Event()
+
+        def bad():
+            begun.set()
+            eventually(threads.job(job.id).steps)
+            raise ValueError
+
+        with ThreadPoolExecutor() as pool:
+            failing = pool.submit(job.step, "bad", bad)
+            begun.wait()
+            pool.submit(job.sleep, "nap", HOUR)
+        failing.result()
+
+    handles = coroutines.enqueue(), threads.enqueue()
+    assert [job.output["name"] for job in drain()] == ["ValueError"] * 2
+    assert states(handles[0])["slow"] == "completed"
+
+
+MISUSES = {
+    "step 'a' ran, but its result is {1}": lambda job: job.step("a", set, [1]),
+    "step 'a' ran, but its result has 1048578 bytes": lambda job: job.step("a", lambda: "x" * 2**20),
+    "expected printable text of 1 to 255 bytes": lambda job: job.step("é" * 128, int),
+    "'b' is inside the step 'a'": lambda job: job.step("a", job.sleep, "b", 1),
+    "step 'a': function is 1": lambda job: job.step("a", 1),
+    "use `await job.astep()`": lambda job: job.step("a", asyncio.sleep, 0),
+    "sleep 'a': duration is '1h'": lambda job: job.sleep("a", "1h"),
+    "embargo": lambda job: job.sleep("embargo", HOUR),
+}
+
+
+def test_misuse_fails_the_job_for_good_even_if_it_is_caught(local, drain):
+    # The server refuses sleeps under this policy.
+    local.declare_queue("default", policy="short")
+
+    @local.task
+    def misuse(message):
+        while True:
+            with suppress(Exception):
+                MISUSES[message](current_job())
+
+    @local.task
+    async def block(message):
+        current_job().sleep("a", 1)
+
+    for task, message in [*((misuse, each) for each in MISUSES), (block, "use `await job.asleep()`")]:
+        task.enqueue(message)
+        [job] = drain()
+        assert job.state == "failed" and message in job.output["message"]
+
+
+def test_no_step_starts_after_the_lease_has_ended(local, drain):
+    ran = []
+
+    @local.task
+    def cancelled():
+        with suppress(BaseException):
+            current_job().step("cancel", handle.cancel)
+        current_job().step("next", ran.append, 1)
+
+    handle = cancelled.enqueue()
+    assert [job.state for job in drain()] == ["cancelled"]
+    assert ran == handle.steps() == []
+
+
+def test_an_inline_job_continues_in_the_call_that_signals_it():
+    ran = []
+    with Millpond(inline=True) as app:
+
+        @app.task
+        def publish():
+            job = current_job()
+            job.step("write", ran.append, "write")
+            assert job.retry_count == 1
+            job.sleep("embargo", HOUR)
+            return [job.wait_for_signal("go", timeout=HOUR) for _ in range(2)]
+
+        @app.task
+        def report():
+            return current_job().parent_outputs()
+
+        flow = app.flow()
+        handle = flow.add("publish", publish.prepare())
+        child = flow.add("report", report.prepare(), depends_on=[handle])
+        flow.enqueue()
+        assert states(handle) == {"write": "completed", "embargo": "completed", "go": "pending"}
+        for data in (1, 2):
+            handle.send_signal("go", data)
+        assert (child.result(0), ran) == ({"publish": [1, 2]}, ["write"])
+
+
+STEPPED = """
+    @app.task
+    def stepped(name):
+        job = current_job()
+        job.step("first", record, f"{name}-step")
+        record(name)
+        while not Path(f"{name}.open").exists():
+            time.sleep(0.02)
+        job.sleep("nap", 0.05)
+        return job.wait_for_signal("go")
+"""
+
+
+def send_stepped(app, name):
+    return app.job_queue("default").send({"task": "tasks.stepped", "args": [name]})
+
+
+def test_a_worker_repeats_lost_requests_and_makes_no_extra_ones(proxy, load_tasks, worker):
+    tasks = load_tasks(url=proxy.url)
+    extend_tasks(STEPPED)
+    worker("--concurrency", "1")
+    assert tasks.add.enqueue(1, 2).result(WAIT) == 3
+    assert not [path for path in proxy.paths if "step" in path]
+
+    proxy.lose_once(":step")
+    handle = send_stepped(tasks.app, "a")
+    started("a")
+    assert [path for path in proxy.paths if "step" in path] == ["/v1/jobQueues/default:step"] * 2
+    finish("a")
+    eventually(lambda: handle.get().raw.get("waiting_for", {}).get("name") == "go")
+    assert tasks.add.enqueue(1, 2).result(WAIT) == 3
+    lost = proxy.lose_once(":signal")
+    assert handle.send_signal("go", 7) and lost
+    assert handle.result(WAIT) == 7 and ran_once(handle) and len(runs("a-step")) == 1
+    assert [step.kind for step in handle.steps()] == ["run", "sleep", "wait", "signal"]
+
+    older = 404, json.dumps({"code": "not_found", "effect": "none"}).encode()
+    proxy.before = lambda path, _: path.endswith(":step") and older
+    assert "upgrade it" in failure(send_stepped(tasks.app, "b"))["message"]
+
+
+def test_jobs_that_shared_a_crashed_process_keep_their_steps(tasks, worker):
+    extend_tasks(STEPPED)
+    handles = {name: send_stepped(tasks.app, name) for name in "ab"}
+    worker()
+    [process] = set(map(started, handles))
+    os.kill(process, signal.SIGKILL)
+    for name, handle in handles.items():
+        finish(name)
+        handle.send_signal("go")
+        assert ran_once(handle) and len(runs(f"{name}-step")) == 1
