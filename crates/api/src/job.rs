@@ -1,6 +1,7 @@
 //! The request bodies of the job API.
 
 pub mod batch;
+pub mod step;
 
 use crate::limits::{ANNOTATION_VALUE_BYTES_MAX, ANNOTATIONS_MAX, LEASED_MAX, PAGE_TOKEN_BYTES_MAX};
 use crate::shape::Shape::{
@@ -252,9 +253,15 @@ pub const FAIL: Shape = Object(&[&[
     optional("delay", Duration(0, CENTURY), "Replaces the delay before this retry. Excludes `terminal`."),
 ]]);
 
+const WAIT_FOR: Field = optional(
+    "wait_for",
+    List(&Integer(0, COUNT_MAX), 1, 1_000),
+    "Suspends the job until one of the steps with these numbers ends. Excludes `delay`.",
+);
+
 /// `:release`.
 pub const RELEASE: Shape = Object(&[&[
-    required("jobs", List(&Object(&[TARGET, &[OWN_DELAY, ABORT]]), 1, JOBS_MAX), "The jobs."),
+    required("jobs", List(&Object(&[TARGET, &[OWN_DELAY, ABORT, WAIT_FOR]]), 1, JOBS_MAX), "The jobs."),
     optional("delay", Duration(0, CENTURY), "How long the jobs wait before they run again. Default: 0s."),
 ]]);
 
@@ -292,6 +299,12 @@ const STEP: Shape = Object(&[&[
 
 /// `jobs:commit`.
 pub const COMMIT: Shape = Object(&[&[required("steps", List(&STEP, 1, 10_000), "The steps, in order.")]]);
+
+const DISCARD_STEPS: Field = optional("discard_steps", Boolean, "Runs the job's steps again.");
+
+/// `:retry` and `:resume`.
+pub const REQUEUE: Shape =
+    Object(&[&[required("jobs", List(&Object(&[TARGET, &[DISCARD_STEPS]]), 1, JOBS_MAX), "The jobs.")]]);
 
 /// The other changes of state.
 pub const TARGETS: Shape = Object(&[&[required("jobs", List(&Object(&[TARGET]), 1, JOBS_MAX), "The jobs.")]]);
@@ -464,7 +477,7 @@ pub const SUPERVISE: Shape = Object(&[&[
 ]]);
 
 /// Every body, by the name of its OpenAPI component.
-pub const BODIES: [(&str, Shape); 27] = [
+pub const BODIES: [(&str, Shape); 31] = [
     ("JobBatchAddInput", batch::ADD),
     ("JobBatchInput", batch::CREATE),
     ("JobBatchRetryInput", batch::RETRY),
@@ -485,11 +498,15 @@ pub const BODIES: [(&str, Shape); 27] = [
     ("JobRedriveInput", REDRIVE),
     ("JobReleaseInput", RELEASE),
     ("JobReportInput", REPORT),
+    ("JobRequeueInput", REQUEUE),
     ("JobScheduleInput", SCHEDULE),
     ("JobSendInput", SEND),
+    ("JobSignalInput", step::SIGNAL),
+    ("JobStepsInput", step::STORE),
     ("JobSubscribeInput", SUBSCRIBE),
     ("JobSuperviseInput", SUPERVISE),
     ("JobTargetsInput", TARGETS),
     ("JobUnscheduleInput", UNSCHEDULE),
     ("JobUpdateInput", UPDATE),
+    ("JobWakeInput", step::WAKE),
 ];

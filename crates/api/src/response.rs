@@ -13,6 +13,7 @@ mod result;
 mod sample;
 mod schedule;
 mod settings;
+mod step;
 mod value;
 mod why;
 mod worker;
@@ -39,6 +40,7 @@ pub use result::{
 pub use sample::{Percentile, Sample, SampleList};
 pub use schedule::{JobSchedule, JobScheduleList, Occurrence};
 pub use settings::{JobGroup, JobSettings, JobTemplate};
+pub use step::{JobSignalSent, JobStep, JobStepList, JobStepResult, JobStepsStored, JobWait};
 pub use value::{Generation, Json, Span, Time};
 pub use why::Why;
 pub use worker::{

@@ -55,6 +55,21 @@ words! {
 }
 
 words! {
+    /// The kind of a step.
+    StepKind { Run = "run", Sleep = "sleep", Wait = "wait", Signal = "signal" }
+}
+
+words! {
+    /// The state of a step. A signal is pending until a wait takes it.
+    StepState { Completed = "completed", Pending = "pending", TimedOut = "timed_out" }
+}
+
+words! {
+    /// What became of a step that was to be stored.
+    StepOutcome { Stored = "stored", Found = "found", Stale = "stale", Refused = "refused" }
+}
+
+words! {
     /// The state of a batch.
     JobBatchState { Open = "open", Running = "running", Finished = "finished", Cancelled = "cancelled" }
 }

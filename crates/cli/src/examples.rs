@@ -81,6 +81,8 @@ millpond job report reports JOB@1048577 --progress 40 --log 'wrote page 5'
 millpond job cancel reports JOB
 millpond job resume reports JOB
 millpond job retry reports JOB
+millpond job steps reports JOB
+millpond job signal reports JOB approval '{"by": "editor"}'
 millpond job delete reports JOB
 millpond job purge reports --state completed,cancelled
 millpond job redrive reports-dead --from reports

@@ -124,6 +124,10 @@ words! {
         Delayed "delayed",
         /// It failed and waits for another attempt.
         Retrying "retrying",
+        /// The job is suspended in a sleep.
+        Sleeping "sleeping",
+        /// The job is suspended until a signal comes or its wait times out.
+        WaitingForSignal "waiting_for_signal",
         /// A worker holds it.
         Leased "leased",
         /// It was processed and is still retained.

@@ -24,6 +24,7 @@
 //! | `send`, `publish`, `flow`, creating or adding to a batch | Retried with the same job IDs, so each job is stored once |
 //! | Changes of state whose targets all have a lease generation | Retried, because they are fenced |
 //! | `report` with a `number` | Retried, because the server ignores a repeated number |
+//! | `send_signal` | Retried with the same key, so the job receives it once |
 //! | All others | Not retried; [`Error::may_have_happened`] returns `true` |
 //!
 //! A request that is known to have had no effect is retried in every case.
@@ -42,6 +43,7 @@ mod roster;
 mod schedules;
 mod search;
 mod send;
+mod steps;
 mod update;
 mod wait;
 mod work;
@@ -68,6 +70,7 @@ pub use self::roster::{HeldJob, WorkerQueue, WorkerState, WorkerStatus};
 pub use self::schedules::{Missed, NewSchedule, Occurrence, OccurrenceOutcome, Schedule, SkipReason};
 pub use self::search::{JobOrder, JobPage, JobQuery, JobRedrive, JobsRedriven, RedriveDestination};
 pub use self::send::{Refusal, RefusalReason, SentJob};
+pub use self::steps::{JobStep, JobWait, NewSignal, SentSignal, StepKind, StepState};
 pub use self::update::{JobChanges, JobUpdate, JobsUpdated, Matching};
 pub use self::work::{FetchOptions, GroupLimit, JobFilters, JobTarget};
 pub use self::worker::{ActiveJob, Cancellation, JobFailure, JobTally, JobWorker, JobWorkerEvent};

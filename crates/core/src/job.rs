@@ -357,6 +357,9 @@ impl From<inner::JobOutcome> for JobOutcome {
             | inner::JobOutcome::Flows(_)
             | inner::JobOutcome::Groups(_)
             | inner::JobOutcome::Searched(_)
+            | inner::JobOutcome::Signalled(_)
+            | inner::JobOutcome::Steps(_)
+            | inner::JobOutcome::StepsStored(_)
             | inner::JobOutcome::Waits(_) => unreachable!("the embedding API has no such command"),
             inner::JobOutcome::Sent(own) => Self::Sent(own),
         }

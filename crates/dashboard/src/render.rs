@@ -100,6 +100,7 @@ mod tests {
             ("job", "item.source.", "JobSource"),
             ("job", "job.", "RelatedJob"),
             ("job", "line.", "LogLine"),
+            ("job", "step.", "JobStep"),
             ("job_list", "found.", "JobList"),
             ("job_ui", "job.", "Job"),
             ("progress_ui", "counts.", "MemberCounts"),

@@ -27,6 +27,7 @@ mod groups;
 mod id;
 mod index;
 pub(crate) mod intake;
+mod journal;
 mod lanes;
 pub mod limits;
 pub(crate) mod notify;
@@ -69,6 +70,10 @@ pub use flow::{FlowMember, FlowPlace, Members, OnParentFailure};
 pub use groups::GroupCounts;
 pub use id::JobId;
 pub use index::{IndexBounds, IndexKey, JobIndex};
+pub use journal::{
+    Journal, NewSignal, NewStep, Signalled, StepKind, StepPage, StepRow, StepState, StepStored, StepView,
+    Suspension,
+};
 pub use millpond_recurrence::Kind as ScheduleKind;
 pub use outcome::{
     JobCounts, JobOutcome, JobQueueView, JobView, JobWhy, Redriven, Refusal, RefusalReason, SentJob,

@@ -136,6 +136,16 @@ mod faults {
         StallUnnoticed,
         /// No other worker is woken if the first does not fetch.
         WakeNotPassedOn,
+        /// A wait does not take a signal that came before it.
+        EarlySignalMissed,
+        /// A signal completes a wait, but its job stays suspended.
+        SignalDoesNotWake,
+        /// A step is stored under any lease.
+        StaleStepStored,
+        /// A repeated step replaces the stored result.
+        StepOverwritten,
+        /// A job is suspended although its signal came just before the release.
+        SuspendedDespiteSignal,
         /// An overview reports a failed parent although no child waits for it.
         BlockerWithoutChild,
         /// A job with unfinished parents can be fetched.
@@ -258,6 +268,15 @@ mod faults {
         /// The faults that appear only in the simulation of workers. They are not in [`Self::ALL`].
         pub const WORKERS: [Self; 4] =
             [Self::GraceForgotten, Self::LateFetchAccepted, Self::StallUnnoticed, Self::WakeNotPassedOn];
+
+        /// The faults that appear only in the simulation of steps. They are not in [`Self::ALL`].
+        pub const STEPS: [Self; 5] = [
+            Self::EarlySignalMissed,
+            Self::SignalDoesNotWake,
+            Self::StaleStepStored,
+            Self::StepOverwritten,
+            Self::SuspendedDespiteSignal,
+        ];
 
         /// Enables a fault on this thread, or with `None` disables it.
         pub fn plant(fault: Option<Self>) {

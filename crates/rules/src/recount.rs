@@ -27,7 +27,7 @@ impl CountersRow {
             DeliveryState::Ready => (&mut self.ready, &mut self.waiting_bytes),
         };
         *number += 1;
-        *bytes = bytes.saturating_add(row.size_bytes);
+        *bytes = bytes.saturating_add(row.counted_bytes());
     }
 
     /// Returns the name of each counter that [`Self::count`] changes, with its value here and in `other`.

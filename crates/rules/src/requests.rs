@@ -19,8 +19,8 @@ use crate::job::worker::{Cancellation, Watch, WorkerCommand, WorkerId, WorkerOut
 use crate::job::{
     AddMembers, Fetch, Find, FlowJob, FlowMember, GroupCounts, JobAction, JobBatchView, JobCommand, JobId,
     JobOutcome, JobQueueChange, JobQueueView, JobStep, JobView, Members, NewBatch, NewJob, NewReport,
-    NewSchedule, OutputPage, Policy, Redrive, Redriven, Relation, ScheduleRow, Search, Searched, SentJob,
-    SettleJobs, Span, StartTime, Supervise, UpdateJobs,
+    NewSchedule, NewSignal, NewStep, OutputPage, Policy, Redrive, Redriven, Relation, ScheduleRow, Search,
+    Searched, SentJob, SettleJobs, Signalled, Span, StartTime, StepPage, StepStored, Supervise, UpdateJobs,
 };
 use crate::outcome::Outcome;
 use crate::queue::{
@@ -194,6 +194,14 @@ requests! { [Job]
         JobCommand::SettleEach(jobs), JobOutcome::Affected(ids, _) => ids;
     settle_jobs(queue: Box<str>, settle: SettleJobs) -> Vec<JobId> =
         JobCommand::Settle(queue, settle), JobOutcome::Affected(ids, _) => ids;
+    signal_job(queue: Box<str>, signal: NewSignal) -> Signalled =
+        JobCommand::Signal(queue, Box::new(signal)), JobOutcome::Signalled(outcome) => outcome;
+    list_steps(queue: Box<str>, job: JobId, from: u32) -> Option<StepPage> =
+        JobCommand::Steps(queue, job, from), JobOutcome::Steps(page) => page;
+    store_steps(queue: Box<str>, steps: Vec<NewStep>) -> Vec<StepStored> =
+        JobCommand::StoreSteps(queue, steps), JobOutcome::StepsStored(outcomes) => outcomes;
+    wake_job(queue: Box<str>, job: JobId, name: Option<Box<str>>) -> Option<StepPage> =
+        JobCommand::Wake(queue, job, name), JobOutcome::Steps(page) => page;
     subscribe_queue(queue: Box<str>, event: Box<str>, wanted: bool) -> JobQueueView =
         JobCommand::Subscribe(queue, event, wanted), JobOutcome::Queue(view) => *view;
     supervise(supervise: Supervise) -> () = JobCommand::Supervise(supervise), JobOutcome::Done => ();

@@ -36,6 +36,8 @@ export interface components {
             queue: string;
             retry_count: number;
             state: components["schemas"]["JobState"];
+            step_count?: number;
+            step_scope?: string;
             trace_context?: {
                 [key: string]: string;
             };
@@ -90,10 +92,13 @@ export interface components {
             start_at: string;
             start_time?: string;
             state: components["schemas"]["JobState"];
+            step_count?: number;
+            step_scope?: string;
             throttle_time?: string;
             trace_context?: {
                 [key: string]: string;
             };
+            waiting_for?: components["schemas"]["JobWait"];
             worker?: string;
         };
         JobCommitInput: {
@@ -588,6 +593,11 @@ export interface components {
             singleton_key?: string | null;
             upsert?: boolean | null;
         };
+        JobWait: {
+            deadline?: string;
+            kind: components["schemas"]["StepKind"];
+            name: string;
+        };
         JobsAffected: {
             ids: string[];
         };
@@ -692,6 +702,7 @@ export interface components {
             reason?: components["schemas"]["RefusalReason"];
         };
         SkipReason: "missed" | "duplicate_key" | "policy" | "throttled";
+        StepKind: "run" | "sleep" | "wait" | "signal";
         Why: {
             detail: string;
             reason: string;
@@ -766,6 +777,7 @@ export type JobState = components['schemas']['JobState'];
 export type JobSubscription = components['schemas']['JobSubscription'];
 export type JobSuperviseInput = components['schemas']['JobSuperviseInput'];
 export type JobUpdateInput = components['schemas']['JobUpdateInput'];
+export type JobWait = components['schemas']['JobWait'];
 export type JobsAffected = components['schemas']['JobsAffected'];
 export type JobsFetched = components['schemas']['JobsFetched'];
 export type JobsPurged = components['schemas']['JobsPurged'];
@@ -788,6 +800,7 @@ export type SampleList = components['schemas']['SampleList'];
 export type ScheduleKind = components['schemas']['ScheduleKind'];
 export type SentJob = components['schemas']['SentJob'];
 export type SkipReason = components['schemas']['SkipReason'];
+export type StepKind = components['schemas']['StepKind'];
 export type Why = components['schemas']['Why'];
 export type WorkerWatchInput = components['schemas']['WorkerWatchInput'];
 export type WorkerWatchResult = components['schemas']['WorkerWatchResult'];

@@ -8,6 +8,7 @@ use uuid::Uuid;
 
 use super::batch::MemberCounts;
 use super::settings::{JobGroup, JobSettings};
+use super::step::JobWait;
 use super::value::{Generation, Json, Span, Time, present};
 use crate::words::{AttemptOutcome, JobState, OnParentFailure, Policy};
 
@@ -32,6 +33,12 @@ pub struct Job {
     /// Its sender's trace context.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub trace_context: Option<BTreeMap<String, String>>,
+    /// The number of its stored steps, if it has any.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub step_count: Option<u32>,
+    /// What the idempotency keys of its steps derive from, unless that is its ID.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub step_scope: Option<String>,
     /// The fence of an active job's lease.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub lease_generation: Option<Generation>,
@@ -60,6 +67,9 @@ pub struct Job {
     /// The end of its `dedup_window`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub dedup_until: Option<Time>,
+    /// What it waits for while it is suspended.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub waiting_for: Option<JobWait>,
     /// The last progress that any attempt reported.
     #[serde(default, deserialize_with = "present", skip_serializing_if = "Option::is_none")]
     pub progress: Option<Json>,
@@ -146,6 +156,12 @@ pub struct FetchedJob {
     /// Its sender's trace context.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub trace_context: Option<BTreeMap<String, String>>,
+    /// The number of its stored steps, if it has any.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub step_count: Option<u32>,
+    /// What the idempotency keys of its steps derive from, unless that is its ID.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub step_scope: Option<String>,
     /// The fence of an active job's lease.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub lease_generation: Option<Generation>,

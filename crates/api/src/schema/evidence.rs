@@ -8,7 +8,7 @@ use crate::json_schema::{
 };
 
 const COUNTS: [&str; 4] = ["ready_count", "delayed_count", "leased_count", "dead_letter_count"];
-const MESSAGE_REASONS: [&str; 14] = [
+const MESSAGE_REASONS: [&str; 16] = [
     "blocked",
     "cancelled",
     "completed",
@@ -23,6 +23,8 @@ const MESSAGE_REASONS: [&str; 14] = [
     "ready",
     "retrying",
     "settled",
+    "sleeping",
+    "waiting_for_signal",
 ];
 
 pub(super) fn all() -> Vec<(&'static str, Value)> {

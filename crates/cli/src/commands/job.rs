@@ -14,6 +14,7 @@ mod report;
 pub(super) mod send;
 mod show;
 pub(super) mod state;
+mod steps;
 mod update;
 mod wait;
 pub(super) mod work;
@@ -54,13 +55,17 @@ pub(crate) enum JobCommand {
     /// Store the progress or log lines of an active job
     Report(report::Report),
     /// Queue cancelled jobs again
-    Resume(change::Targets),
+    Resume(change::Requeue),
     /// Queue failed jobs again
-    Retry(change::Targets),
+    Retry(change::Requeue),
     /// Send jobs to a job queue
     Send(send::Send),
     /// Show a job's state, options, payload, output, progress, logs and failed attempts
     Show(show::Show),
+    /// Send a signal to a job, which keeps it until it waits for that name
+    Signal(steps::Signal),
+    /// List a job's steps, sleeps, waits and signals
+    Steps(steps::Steps),
     /// Change queued jobs, or send one if none matches
     Update(update::Update),
     /// Run a command for each job
@@ -89,6 +94,8 @@ impl JobCommand {
             JobCommand::Retry(targets) => run(targets.retry()),
             JobCommand::Send(command) => run(command.run()),
             JobCommand::Show(command) => run(command.run()),
+            JobCommand::Signal(command) => run(command.run()),
+            JobCommand::Steps(command) => run(command.run()),
             JobCommand::Update(command) => run(command.run()),
             JobCommand::Work(command) => run_to_end(command.run()),
         }

@@ -6,7 +6,7 @@ use std::time::{Duration, SystemTime};
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 
-use super::{JobGroup, JobTarget, LogLine, MemberCounts, OnParentFailure, Policy};
+use super::{JobGroup, JobTarget, JobWait, LogLine, MemberCounts, OnParentFailure, Policy};
 use crate::diagnosis::Attempt;
 use crate::wire;
 use crate::words::words;
@@ -162,6 +162,12 @@ pub struct Job {
     /// Its sender's trace context.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub trace_context: BTreeMap<String, String>,
+    /// The number of its stored steps, if it has any.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub step_count: Option<u32>,
+    /// What it waits for while it is suspended.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub waiting_for: Option<JobWait>,
     /// The result or error of the latest attempt.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub output: Option<Box<RawValue>>,

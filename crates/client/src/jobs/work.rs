@@ -112,6 +112,9 @@ pub struct JobTarget {
     /// it, and so do servers before 0.4.
     #[serde(skip)]
     pub abort: bool,
+    /// Whether the job runs its steps again. Only for [`Jobs::retry`] and [`Jobs::resume`].
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub discard_steps: bool,
 }
 
 impl JobTarget {
@@ -125,6 +128,7 @@ impl JobTarget {
             output_error: None,
             delay: None,
             abort: false,
+            discard_steps: false,
         }
     }
 }

@@ -157,6 +157,43 @@ pub(super) const ACTIONS: &[Action] = &[
         ..ON_JOB
     },
     Action {
+        name: "restart-job",
+        title: "Retry job from the start",
+        explanation: "Its stored steps are deleted, so each runs again with a new idempotency key.",
+        is_destructive: true,
+        request: "POST jobQueues/$queue:retry",
+        body: r#"{"jobs":[{"id":$id,"discard_steps":true}]}"#,
+        done: "Retried",
+        ..ON_JOB
+    },
+    Action {
+        name: "signal-job",
+        title: "Send signal",
+        explanation: "The job keeps it until it waits for this name.",
+        scopes: PUBLISH,
+        request: "POST jobQueues/$queue/jobs/$id:signal",
+        body: r#"{"name":$name,"data":$data}"#,
+        returns: Returns::Unused,
+        fields: &[
+            QUEUE,
+            Field::given("id", "Job"),
+            Field::input("name", "Name", "The name for which the job waits.").required(),
+            Field::input("data", "Data", "Any JSON value. The wait returns it.").of(Kind::Json),
+        ],
+        done: "Sent the signal",
+        ..ACTION
+    },
+    Action {
+        name: "wake-job",
+        title: "Stop waiting",
+        request: "POST jobQueues/$queue/jobs/$id:wake",
+        body: r#"{"name":$name}"#,
+        returns: Returns::Unused,
+        fields: &[QUEUE, Field::given("id", "Job"), Field::given("name", "Step")],
+        done: "Ended the wait",
+        ..ACTION
+    },
+    Action {
         name: "resume-job",
         title: "Resume job",
         request: "POST jobQueues/$queue:resume",

@@ -19,7 +19,7 @@ const RESULT_COUNTS: [&str; 4] = ["affected_count", "purged_count", "redriven_co
 pub(super) enum Returns {
     /// A response that has no type in [`millpond_api::response`].
     Untyped,
-    /// A job queue, a batch, a schedule or an empty object, of which the dashboard uses nothing.
+    /// A response of the job API of which the dashboard uses nothing.
     Unused,
     JobsSent,
     JobsAffected,

@@ -2,7 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use millpond_api::response::{Job, JobReferences, Json, RelatedJob};
+use millpond_api::response::{Job, JobReferences, JobStepList, Json, RelatedJob};
+use millpond_api::words::StepKind;
 use serde_json::value::RawValue;
 use serde_json::{Value, json};
 
@@ -19,6 +20,8 @@ use crate::visit::Visit;
 const RELATIVES_MAX: usize = 20;
 /// The largest flow whose graph is on the page of each of its jobs.
 const DRAWN_MAX: usize = 12;
+/// The most characters of a step's result that the page shows.
+const RESULT_CHARS_MAX: usize = 2_000;
 
 /// Loads a job's page. A removed job still has one, which shows what its `why` knows.
 pub(super) async fn load(visit: &Visit, queue: &str, job: &str) -> Result<Value> {
@@ -35,6 +38,7 @@ pub(super) async fn load(visit: &Visit, queue: &str, job: &str) -> Result<Value>
     let source_output = item.source.as_ref().and_then(|source| source.output.as_ref());
     data["output"] = json!(item.output.as_ref().map(|output| show_output(output, &item)));
     data["source_output"] = json!(source_output.map(|output| show_output(output, &item)));
+    data["steps"] = steps(visit, &path).await?.into();
     if item.worker.is_some() {
         data["abandoned"] = json!(abandoned(&visit.api, queue).await?);
     }
@@ -54,6 +58,30 @@ pub(super) async fn load(visit: &Visit, queue: &str, job: &str) -> Result<Value>
         }
     }
     Ok(data)
+}
+
+/// Lists a job's steps. A signal that a wait has taken appears as that wait's result.
+async fn steps(visit: &Visit, job: &str) -> Result<Vec<Value>> {
+    let (mut steps, mut path) = (Vec::new(), format!("{job}/steps"));
+    while let Some(page) = optional(visit.api.get_as::<JobStepList>(&path).await)? {
+        for mut step in
+            page.steps.into_iter().filter(|own| own.kind != StepKind::Signal || own.end_time.is_none())
+        {
+            let result =
+                step.result.take().map(|json| match json.text().char_indices().nth(RESULT_CHARS_MAX) {
+                    Some((end, _)) => format!("{}…", &json.text()[..end]),
+                    None => json.text().to_owned(),
+                });
+            let mut shown = json!(step);
+            shown["result"] = result.into();
+            steps.push(shown);
+        }
+        if page.next_page_token.is_empty() {
+            break;
+        }
+        path = format!("{job}/steps?page_token={}", page.next_page_token);
+    }
+    Ok(steps)
 }
 
 fn show_output(output: &Json, job: &Job) -> Shown {

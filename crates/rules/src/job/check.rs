@@ -128,7 +128,7 @@ pub(super) fn check_fairness(queue: &JobQueueRow, change: &JobQueueChange) -> Re
     })
 }
 
-/// Checks the output and the delay of a job that is settled.
+/// Checks the options of a job that is settled.
 pub(super) fn check_target(action: JobAction, target: &JobTarget) -> Result<(), Rejection> {
     check_bytes("output", target.output.as_deref(), OUTPUT_BYTES_MAX)?;
     check_bytes("output_error", target.output_error.as_deref(), OUTPUT_ERROR_BYTES_MAX)?;
@@ -139,6 +139,20 @@ pub(super) fn check_target(action: JobAction, target: &JobTarget) -> Result<(), 
     }
     if target.delay.is_some() && !matches!(action, JobAction::Fail | JobAction::Release) {
         return Err(Rejection::out_of_range("delay", "set", "none, because the job does not run again"));
+    }
+    if !target.wait_for.is_empty() && (action != JobAction::Release || target.delay.is_some()) {
+        return Err(Rejection::out_of_range(
+            "wait_for",
+            "set",
+            "none, unless the job is released without a delay",
+        ));
+    }
+    if target.discard_steps && !matches!(action, JobAction::Resume | JobAction::Retry) {
+        return Err(Rejection::out_of_range(
+            "discard_steps",
+            true,
+            "false, unless the job is retried or resumed",
+        ));
     }
     check_span("delay", target.delay, Span::ZERO, SPAN_MAX)
 }

@@ -6,8 +6,8 @@ use std::ops::Range;
 use serde::{Deserialize, Serialize};
 
 use super::{
-    AddMembers, JobEdit, JobGroup, JobId, JobOptions, JobState, NewBatch, NewReport, OnParentFailure, Policy,
-    RateLimit, Search, Span,
+    AddMembers, JobEdit, JobGroup, JobId, JobOptions, JobState, NewBatch, NewReport, NewSignal, NewStep,
+    OnParentFailure, Policy, RateLimit, Search, Span,
 };
 use crate::id::{LeaseGeneration, MessageId, Sequence};
 use crate::job::NewSchedule;
@@ -87,6 +87,12 @@ pub enum JobCommand {
     Settle(Box<str>, SettleJobs),
     /// Changes the state of up to 1,000 jobs in any queues, and skips those that would conflict with another.
     SettleEach(Vec<(Box<str>, JobId, JobAction)>),
+    /// Sends a signal to a job.
+    Signal(Box<str>, Box<NewSignal>),
+    /// Lists a page of a job's steps, from this number.
+    Steps(Box<str>, JobId, u32),
+    /// Stores steps of active jobs.
+    StoreSteps(Box<str>, Vec<NewStep>),
     /// Subscribes to an event, or with `false` unsubscribes.
     Subscribe(Box<str>, Box<str>, bool),
     /// Waits until due work is done.
@@ -97,6 +103,8 @@ pub enum JobCommand {
     UpdateQueue(Box<str>, Box<JobQueueChange>),
     /// Waits for up to 20 s until a job has finished or does not exist.
     Wait(Box<str>, JobId, Span),
+    /// Ends a job's sleeps and times out its waits, or only those with this name.
+    Wake(Box<str>, JobId, Option<Box<str>>),
 }
 
 /// A job command that an application committed from SQL. Jobs that are refused are stored as cancelled.
@@ -355,6 +363,10 @@ pub struct JobTarget {
     pub output_error: Option<Box<str>>,
     /// When the job runs again after a failure or a release, instead of after its retry delay or at once.
     pub delay: Option<Span>,
+    /// The numbers of the sleeps and waits for which a released job is suspended, until one of them ends.
+    pub wait_for: Vec<u32>,
+    /// Whether a job that is retried or resumed runs its steps again.
+    pub discard_steps: bool,
 }
 
 impl JobTarget {

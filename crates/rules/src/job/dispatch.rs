@@ -29,67 +29,66 @@ impl Core {
         command: &JobCommand,
         stamp: &Stamp,
     ) -> Step<Option<JobOutcome>> {
+        use JobCommand as C;
         let outcome = match command {
-            JobCommand::AddToBatch(batch, add) => self.transact(stamp, |own| own.add_to_batch(*batch, add)),
-            JobCommand::AwaitCancellation(batch) => self.await_cancellation(id, *batch, stamp),
-            JobCommand::BlockedKeys(queue, after, limit) => {
+            C::AddToBatch(batch, add) => self.transact(stamp, |own| own.add_to_batch(*batch, add)),
+            C::AwaitCancellation(batch) => self.await_cancellation(id, *batch, stamp),
+            C::BlockedKeys(queue, after, limit) => {
                 self.transact(stamp, |own| own.blocked_keys(queue, after.as_deref(), *limit))
             }
-            JobCommand::CancelBatch(batch) => self.cancel_batch(*batch, stamp),
-            JobCommand::Commit(steps) => self.transact(stamp, |own| own.run_steps(steps)),
-            JobCommand::CreateBatch(new, add) => self.transact(stamp, |own| own.create_batch(new, add)),
-            JobCommand::CreateQueue(name, policy, change) => {
-                self.create_job_queue(name, *policy, change, stamp)
-            }
-            JobCommand::DeleteSchedule(queue, key) => self.delete_schedule(queue, key, stamp),
-            JobCommand::Fetch(queue, fetch) => {
+            C::CancelBatch(batch) => self.cancel_batch(*batch, stamp),
+            C::Commit(steps) => self.transact(stamp, |own| own.run_steps(steps)),
+            C::CreateBatch(new, add) => self.transact(stamp, |own| own.create_batch(new, add)),
+            C::CreateQueue(name, policy, change) => self.create_job_queue(name, *policy, change, stamp),
+            C::DeleteSchedule(queue, key) => self.delete_schedule(queue, key, stamp),
+            C::Fetch(queue, fetch) => {
                 return self.begin_fetch(id, queue, fetch, stamp).map(|()| None);
             }
-            JobCommand::Find(queue, find) => self.transact(stamp, |own| own.find(queue, find)),
-            JobCommand::FirstFlows(ranges) => self.transact(stamp, |own| own.first_flows(ranges)),
-            JobCommand::Flow(jobs) => self.transact(stamp, |own| own.send_flow(jobs)),
-            JobCommand::GetBatch(batch) => self
+            C::Find(queue, find) => self.transact(stamp, |own| own.find(queue, find)),
+            C::FirstFlows(ranges) => self.transact(stamp, |own| own.first_flows(ranges)),
+            C::Flow(jobs) => self.transact(stamp, |own| own.send_flow(jobs)),
+            C::GetBatch(batch) => self
                 .transact(stamp, |own| own.get_batch(*batch))
                 .map(|view| JobOutcome::Batch(Box::new(view), Vec::new())),
-            JobCommand::GetFlow(flow) => self.transact(stamp, |own| own.flow_members(*flow)),
-            JobCommand::GetQueue(name) => self.get_job_queue(name, stamp),
-            JobCommand::GroupWaits(name, groups) => self.group_waits(name, groups, stamp),
-            JobCommand::Hold(name, until) => self.hold_job_queue(name, *until, stamp),
-            JobCommand::ListBatches(after, limit) => {
-                self.transact(stamp, |own| own.list_batches(*after, *limit))
-            }
-            JobCommand::ListGroups(name, after, limit) => {
-                self.list_groups(id, name, after.as_deref(), *limit, stamp)
-            }
-            JobCommand::ListQueues(after, limit) => self.list_job_queues(after.as_deref(), *limit, stamp),
-            JobCommand::ListSchedules(queue, after, limit) => {
+            C::GetFlow(flow) => self.transact(stamp, |own| own.flow_members(*flow)),
+            C::GetQueue(name) => self.get_job_queue(name, stamp),
+            C::GroupWaits(name, groups) => self.group_waits(name, groups, stamp),
+            C::Hold(name, until) => self.hold_job_queue(name, *until, stamp),
+            C::ListBatches(after, limit) => self.transact(stamp, |own| own.list_batches(*after, *limit)),
+            C::ListGroups(name, after, limit) => self.list_groups(id, name, after.as_deref(), *limit, stamp),
+            C::ListQueues(after, limit) => self.list_job_queues(after.as_deref(), *limit, stamp),
+            C::ListSchedules(queue, after, limit) => {
                 Ok(self.list_schedules(queue.as_deref(), after.as_deref(), *limit))
             }
-            JobCommand::PauseSchedule(queue, key, paused) => self.pause_schedule(queue, key, *paused, stamp),
-            JobCommand::Publish(event, job) => self.transact(stamp, |own| own.publish(event, job)),
-            JobCommand::Purge(queue, find) => self.transact(stamp, |own| own.purge(queue, find)),
-            JobCommand::PutSchedule(..) if self.space_exhausted => Err(Rejection::StorageFull.into()),
-            JobCommand::PutSchedule(queue, spec) => self.put_schedule(queue, spec, stamp),
-            JobCommand::Redrive(queue, redrive) => self.transact(stamp, |own| own.redrive(queue, redrive)),
-            JobCommand::Related(queue, job, relation, page) => {
+            C::PauseSchedule(queue, key, paused) => self.pause_schedule(queue, key, *paused, stamp),
+            C::Publish(event, job) => self.transact(stamp, |own| own.publish(event, job)),
+            C::Purge(queue, find) => self.transact(stamp, |own| own.purge(queue, find)),
+            C::PutSchedule(..) if self.space_exhausted => Err(Rejection::StorageFull.into()),
+            C::PutSchedule(queue, spec) => self.put_schedule(queue, spec, stamp),
+            C::Redrive(queue, redrive) => self.transact(stamp, |own| own.redrive(queue, redrive)),
+            C::Related(queue, job, relation, page) => {
                 self.transact(stamp, |own| own.related(queue, *job, *relation, page.as_ref()))
             }
-            JobCommand::Report(queue, report) => self.transact(stamp, |own| own.report(queue, report)),
-            JobCommand::Samples(name, from, to, limit) => {
+            C::Report(queue, report) => self.transact(stamp, |own| own.report(queue, report)),
+            C::Samples(name, from, to, limit) => {
                 self.transact(stamp, |own| own.samples(name, *from, *to, *limit))
             }
-            JobCommand::Search(search) => self.search(id, search, stamp),
-            JobCommand::Send(queue, jobs) => self.transact(stamp, |own| own.send(queue, jobs)),
-            JobCommand::SendAfter(queue, jobs, after) => {
+            C::Search(search) => self.search(id, search, stamp),
+            C::Send(queue, jobs) => self.transact(stamp, |own| own.send(queue, jobs)),
+            C::SendAfter(queue, jobs, after) => {
                 self.transact(stamp, |own| own.send_after(queue, jobs, *after))
             }
-            JobCommand::Settle(queue, settle) => self.transact(stamp, |own| own.settle(queue, settle)),
-            JobCommand::SettleEach(jobs) => self.transact(stamp, |own| own.settle_each(jobs)),
-            JobCommand::Subscribe(queue, event, wanted) => self.subscribe_queue(queue, event, *wanted, stamp),
-            JobCommand::Supervise(supervise) => self.supervise(id, supervise, stamp),
-            JobCommand::Update(queue, update) => self.transact(stamp, |own| own.update(queue, update)),
-            JobCommand::UpdateQueue(name, change) => self.update_job_queue(name, change, stamp),
-            JobCommand::Wait(queue, job, wait) => return self.wait_for_job(id, queue, *job, *wait, stamp),
+            C::Settle(queue, settle) => self.transact(stamp, |own| own.settle(queue, settle)),
+            C::SettleEach(jobs) => self.transact(stamp, |own| own.settle_each(jobs)),
+            C::Signal(queue, new) => self.transact(stamp, |own| own.signal(queue, new)),
+            C::Steps(name, job, at) => self.transact(stamp, |own| own.list_steps(name, *job, *at)),
+            C::StoreSteps(queue, steps) => self.transact(stamp, |own| own.store_steps(queue, steps)),
+            C::Subscribe(queue, event, wanted) => self.subscribe_queue(queue, event, *wanted, stamp),
+            C::Supervise(supervise) => self.supervise(id, supervise, stamp),
+            C::Update(queue, update) => self.transact(stamp, |own| own.update(queue, update)),
+            C::UpdateQueue(name, change) => self.update_job_queue(name, change, stamp),
+            C::Wait(queue, job, wait) => return self.wait_for_job(id, queue, *job, *wait, stamp),
+            C::Wake(queue, job, name) => self.transact(stamp, |own| own.wake(queue, *job, name.as_deref())),
         };
         outcome.map(Some)
     }

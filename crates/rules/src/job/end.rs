@@ -107,6 +107,7 @@ impl Transaction<'_> {
         for (kind, _) in stored.into_iter().filter(|(_, bytes)| *bytes > 0) {
             self.put(job.entry(kind), None);
         }
+        self.erase_journals(job);
         if job.state() <= JobState::Active {
             self.announce(job, Some(JobState::Cancelled));
         }

@@ -18,6 +18,7 @@
 //! | `blocked`, `redriven` | none | count | the queue's blocked jobs; its failed jobs that a redrive has replaced |
 //! | `dedup` | key, end of the window, order | reference | jobs that hold or held a deduplication key |
 //! | `report` | order | report | jobs with progress or a log |
+//! | `journal`, `source_journal` | order, `step` or `result`, number | step, or text | jobs with steps or signals, and their dead letters |
 //! | `rate` | group, or none | count | the starts in the window of a rate limit |
 //! | `starts`, `group_starts` | time, group | count | the same starts, by time |
 //! | `parked` | group, lane | count of 1 | lanes that a rate limit keeps out of the ready index |
@@ -34,7 +35,7 @@ use serde::{Deserialize, Serialize};
 
 use super::range_cache::RangeKey;
 use super::statistics::Sample;
-use super::{GroupCounts, JobBatchRow, JobId, JobReport, Relation};
+use super::{GroupCounts, JobBatchRow, JobId, JobReport, Relation, StepRow};
 use crate::evidence::Attempt;
 use crate::id::{QueueNumber, Sequence};
 use crate::time::Timestamp;
@@ -204,7 +205,9 @@ pub enum JobValue {
     Report(Arc<JobReport>),
     /// A queue's statistics for one interval.
     Sample(Arc<Sample>),
-    /// An output, as JSON.
+    /// A step or a signal.
+    Step(Arc<StepRow>),
+    /// An output or a result, as JSON.
     Text(Arc<str>),
 }
 
@@ -248,6 +251,7 @@ impl JobValue {
             }
             Self::Report(report) => report.size_bytes(),
             Self::Sample(_) => size_of::<Sample>() + 768,
+            Self::Step(step) => size_of::<StepRow>() + step.text_bytes(),
             Self::Text(text) => text.len(),
         }
     }

@@ -169,6 +169,7 @@ impl Transaction<'_> {
 
     fn leased(&self, job: &Job, fetch: &Fetch) -> Job {
         let mut leased = job.clone();
+        leased.forget_suspension(self.now);
         if job.row.settings.heartbeat.is_some() {
             leased.edit().grace = fetch.grace;
         }

@@ -94,7 +94,7 @@ impl Transaction<'_> {
                 next = jobs.last().map(|last| last.delivery.entered);
                 break;
             }
-            bytes += job.size_bytes();
+            bytes += job.size_bytes() + job.row.journal_bytes();
             jobs.push(job);
         }
         Ok((jobs, next))

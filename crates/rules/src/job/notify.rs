@@ -41,6 +41,7 @@ impl Transaction<'_> {
             output_bytes: output.map_or(0, str::len) as u64,
             output_error: job.row.output_error.clone(),
             retried: false,
+            journal: None,
         }));
         if let Some(output) = output {
             self.put(copy.entry("source"), Some(JobValue::Text(output.into())));
@@ -48,6 +49,7 @@ impl Transaction<'_> {
         if state.is_none() {
             copy.edit().batch = job.row.batch_place().map(Box::new);
             self.copy_history(job, &mut copy)?;
+            self.keep_journal(job, &mut copy)?;
             self.tally(queue.queue, Tally::DeadLetter);
             let mut failed = job.clone();
             let successor = Successor { queue: name.into(), id: copy.row.id, redriven: false };

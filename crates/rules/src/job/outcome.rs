@@ -6,7 +6,7 @@ use std::time::Duration;
 use super::statistics::Sample;
 use super::{
     GroupCounts, JobBatchView, JobId, JobQueueRow, JobReport, JobRow, JobState, MemberCounts, Members,
-    Policy, RateLimit, ScheduleRow, Searched,
+    Policy, RateLimit, ScheduleRow, Searched, Signalled, StepPage, StepStored,
 };
 use crate::evidence::Blocker;
 use crate::id::Sequence;
@@ -52,6 +52,12 @@ pub enum JobOutcome {
     Searched(Box<Searched>),
     /// The result for each job of a send, flow, publish or inserting upsert, in order.
     Sent(Vec<SentJob>),
+    /// The result of a signal.
+    Signalled(Signalled),
+    /// Steps of a job, or `None` if there is no such job.
+    Steps(Option<StepPage>),
+    /// The result for each step that was to be stored.
+    StepsStored(Vec<StepStored>),
     /// The longest wait of each group, if it is known.
     Waits(Vec<Option<Duration>>),
 }

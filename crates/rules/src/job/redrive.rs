@@ -68,6 +68,7 @@ impl Transaction<'_> {
     ) -> Step<Redriven> {
         let (mut copy, payload) = self.draft_copy(destination, job);
         self.copy_history(job, &mut copy)?;
+        self.inherit_journal(job, &mut copy)?;
         let predecessor = failed.unwrap_or(job);
         self.inherit_flow(predecessor, &mut copy)?;
         self.inherit_batch(predecessor, &mut copy)?;
@@ -84,6 +85,7 @@ impl Transaction<'_> {
             return self.end(job, End::Deleted).map(|_| Redriven::Moved(name));
         };
         self.put(JobKey::history(copy.delivery.sequence), None);
+        self.erase_journals(&copy);
         let output = serde_json::json!({
             "message": format!("not redriven because it conflicts with job {} in queue {name}", refusal.existing),
             "reason": "redrive_conflict",

@@ -7,7 +7,7 @@ use std::ops::Range;
 use serde::{Deserialize, Serialize};
 
 use super::settings::SparseSettings;
-use super::{BatchPlace, Dedup, FlowPlace, JobGroup, JobId, JobSettings, Policy, RateLimit, Span};
+use super::{BatchPlace, Dedup, FlowPlace, JobGroup, JobId, JobSettings, Journal, Policy, RateLimit, Span};
 use crate::id::{LeaseGeneration, QueueNumber, Sequence};
 use crate::queue::{DeliveryRow, DeliveryState};
 use crate::time::Timestamp;
@@ -171,6 +171,9 @@ pub struct JobRow {
     /// Its place in a batch, or in a dead letter that of the failed job.
     #[serde(skip_serializing_if = "is_default")]
     pub batch: Option<Box<BatchPlace>>,
+    /// Its steps and signals, which are separate rows.
+    #[serde(skip_serializing_if = "is_default")]
+    pub journal: Option<Box<Journal>>,
 }
 
 impl JobRow {
@@ -223,6 +226,9 @@ pub struct Source {
     /// Whether that job has been retried, so that this dead letter cannot be redriven.
     #[serde(default, skip_serializing_if = "is_default")]
     pub retried: bool,
+    /// A copy of that job's steps and signals, for a redrive.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub journal: Option<Box<Journal>>,
 }
 
 /// The dead letter of a failed job, or the job that replaced that dead letter in a redrive.

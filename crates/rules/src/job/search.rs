@@ -325,7 +325,7 @@ impl Transaction<'_> {
                     has_more = true;
                     break;
                 }
-                bytes += job.size_bytes();
+                bytes += job.size_bytes() + job.row.journal_bytes();
                 page.queues.entry(job.queue.queue).or_insert_with(|| self.core.name_of(job.queue.queue));
                 jobs.push(job);
             }

@@ -103,19 +103,34 @@ impl Transaction<'_> {
         } else {
             self.transition(&job, action, output)?
         };
-        if let Some(delay) = target.delay.filter(|_| applied)
+        let has_more = target.delay.is_some() || !target.wait_for.is_empty() || target.discard_steps;
+        if applied
+            && has_more
             && let Some(queued) =
                 self.load(&job.queue, job.reference())?.filter(|own| own.state().is_queued())
         {
-            let mut next = queued.clone();
-            // Only a retry holds its FIFO key while it is deferred. This job has just held it, so there is no conflict.
-            next.edit().retrying |= job.is_fifo();
-            self.start(&mut next, self.core.jump.end(self.now, delay.duration()));
-            next.edit().snoozed = action == JobAction::Release;
-            self.end_snooze(&mut next);
-            self.replace(&queued, &next)?;
+            if target.discard_steps {
+                self.discard_steps(&queued)?;
+            } else {
+                self.postpone(&queued, action, target)?;
+            }
         }
         Ok(applied)
+    }
+
+    /// Defers a job that has just failed or been released, by the target's delay or until its wait ends.
+    fn postpone(&mut self, job: &Job, action: JobAction, target: &JobTarget) -> Step<()> {
+        let mut next = job.clone();
+        let start_at = match target.delay {
+            Some(delay) => self.core.jump.end(self.now, delay.duration()),
+            None => self.suspend(&mut next, &target.wait_for)?,
+        };
+        // Only a retry holds its FIFO key while it is deferred. This job has just held it, so there is no conflict.
+        next.edit().retrying |= job.is_fifo();
+        self.start(&mut next, start_at);
+        next.edit().snoozed = action == JobAction::Release;
+        self.end_snooze(&mut next);
+        self.replace(job, &next)
     }
 
     /// Applies an action, and aborts the handler if that ends its attempt early. Returns whether the job was in a state

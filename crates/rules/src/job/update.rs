@@ -38,6 +38,10 @@ impl Transaction<'_> {
             };
             return self.send(name, &[job]);
         }
+        if let Some(job) = jobs.iter().find(|job| update.data.is_some() && job.row.step_count() > 0) {
+            let limit = format!("none, because job {} has stored steps that used its data", job.row.id);
+            return Err(Rejection::out_of_range("job.data", "set", limit).into());
+        }
         check_copies("data", update.data.as_ref().and_then(Option::as_deref), jobs.len())?;
         let ids = self.each(jobs, |own, job| own.update_one(&job, update).map(|()| job.row.id))?;
         self.check_quotas()?;

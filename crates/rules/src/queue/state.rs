@@ -186,7 +186,7 @@ impl QueueState {
     /// Counts a row and adds it to the index of its state. Returns its due time if it is delayed or leased.
     pub(crate) fn link(&mut self, row: &DeliveryRow) -> Option<Timestamp> {
         *self.count_mut(row.state) += 1;
-        *self.bytes_mut(row.state) += row.size_bytes;
+        *self.bytes_mut(row.state) += row.counted_bytes();
         match row.state {
             DeliveryState::Ready => {
                 match &mut self.part {
@@ -215,8 +215,13 @@ impl QueueState {
         assert!(*count > 0, "count of {:?} in queue {} goes below zero", row.state, row.queue);
         *count -= 1;
         let bytes = self.bytes_mut(row.state);
-        assert!(*bytes >= row.size_bytes, "bytes of {:?} in queue {} go below zero", row.state, row.queue);
-        *bytes -= row.size_bytes;
+        assert!(
+            *bytes >= row.counted_bytes(),
+            "bytes of {:?} in queue {} go below zero",
+            row.state,
+            row.queue
+        );
+        *bytes -= row.counted_bytes();
         match row.state {
             DeliveryState::Ready => match &mut self.part {
                 Part::Log(log) => log.remove(row.log_number()),

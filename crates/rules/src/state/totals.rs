@@ -22,7 +22,7 @@ impl Totals {
         if row.is_progress() {
             return Self::default();
         }
-        Self { messages: 1, bytes: row.size_bytes }
+        Self { messages: 1, bytes: row.counted_bytes() }
     }
 
     pub(crate) fn of_content(content: &MessageContent) -> Self {

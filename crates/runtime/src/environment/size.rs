@@ -53,6 +53,10 @@ fn job_command_bytes(command: &JobCommand) -> usize {
             text(&settle.output)
                 + settle.jobs.iter().map(|target| JOB_BYTES + text(&target.output)).sum::<usize>()
         }
+        JobCommand::Signal(_, signal) => JOB_BYTES + signal.data.as_deref().map_or(0, str::len),
+        JobCommand::StoreSteps(_, steps) => {
+            steps.iter().map(|step| JOB_BYTES + step.result.as_deref().map_or(0, str::len)).sum()
+        }
         JobCommand::Update(_, update) => update.data.as_ref().map_or(0, text),
         _ => 0,
     }

@@ -10,6 +10,7 @@ pub(crate) mod job_batch;
 pub(crate) mod job_input;
 pub(crate) mod job_queue;
 mod job_settings;
+pub(crate) mod job_step;
 pub(crate) mod message;
 pub(crate) mod message_why;
 pub(crate) mod name;

@@ -11,7 +11,7 @@ use millpond_rules::job::statistics::Sample;
 use millpond_rules::job::worker::FetchRow;
 use millpond_rules::job::{
     GroupCounts, JobBatchRow, JobEntry, JobId, JobKey, JobQueueRow, JobRange, JobRef, JobReport, JobValue,
-    ScheduleRow, Span,
+    ScheduleRow, Span, StepRow,
 };
 use millpond_rules::record::{FanOutRow, Record, RecordKey, SubscriptionRow};
 use millpond_rules::time::Timestamp;
@@ -139,6 +139,7 @@ enum StoredValue<'a> {
     Ref(JobRef),
     Report(Cow<'a, JobReport>),
     Sample(Cow<'a, Sample>),
+    Step(Cow<'a, StepRow>),
     Text(Cow<'a, str>),
 }
 
@@ -153,6 +154,7 @@ impl<'a> StoredValue<'a> {
             JobValue::Ref(job) => Self::Ref(*job),
             JobValue::Report(report) => Self::Report(Cow::Borrowed(report)),
             JobValue::Sample(sample) => Self::Sample(Cow::Borrowed(sample)),
+            JobValue::Step(step) => Self::Step(Cow::Borrowed(step)),
             JobValue::Text(text) => Self::Text(Cow::Borrowed(text)),
         }
     }
@@ -169,6 +171,7 @@ impl From<StoredValue<'_>> for JobValue {
             StoredValue::Ref(job) => Self::Ref(job),
             StoredValue::Report(report) => Self::Report(Arc::new(report.into_owned())),
             StoredValue::Sample(sample) => Self::Sample(Arc::new(sample.into_owned())),
+            StoredValue::Step(step) => Self::Step(Arc::new(step.into_owned())),
             StoredValue::Text(text) => Self::Text(text.into()),
         }
     }

@@ -55,16 +55,6 @@ impl Targets {
         self.change(&wording, self.jobs.clone(), async |api, jobs| api.cancel(&self.queue, jobs).await).await
     }
 
-    pub(super) async fn resume(&self) -> Outcome {
-        let wording = Wording { verb: "resume", done: "resumed", states: "cancelled" };
-        self.change(&wording, self.jobs.clone(), async |api, jobs| api.resume(&self.queue, jobs).await).await
-    }
-
-    pub(super) async fn retry(&self) -> Outcome {
-        let wording = Wording { verb: "retry", done: "retried", states: "failed and not yet redriven" };
-        self.change(&wording, self.jobs.clone(), async |api, jobs| api.retry(&self.queue, jobs).await).await
-    }
-
     async fn with_output(&self, output: Option<&str>) -> Outcome<Vec<JobTarget>> {
         let (mut jobs, output) = (self.jobs.clone(), input::payload(output).await?);
         let bytes = output.as_ref().map_or(0, |json| json.get().len()) * jobs.len();
@@ -109,6 +99,36 @@ impl Targets {
         let why = format!("the job must be {states}, and its lease, if given, must be current");
         let advice = format!("check the state with `millpond job show {} {first}`", self.queue);
         Err(Failure::new(Exit::Refused, what, why).detail(skipped.into_iter().cloned()).advise(advice))
+    }
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct Requeue {
+    /// Delete the stored steps, so that the jobs run from the start
+    #[arg(long)]
+    discard_steps: bool,
+
+    #[command(flatten)]
+    targets: Targets,
+}
+
+impl Requeue {
+    pub(super) async fn resume(&self) -> Outcome {
+        let wording = Wording { verb: "resume", done: "resumed", states: "cancelled" };
+        let queue = &self.targets.queue;
+        self.targets.change(&wording, self.jobs(), async |api, jobs| api.resume(queue, jobs).await).await
+    }
+
+    pub(super) async fn retry(&self) -> Outcome {
+        let wording = Wording { verb: "retry", done: "retried", states: "failed and not yet redriven" };
+        let queue = &self.targets.queue;
+        self.targets.change(&wording, self.jobs(), async |api, jobs| api.retry(queue, jobs).await).await
+    }
+
+    fn jobs(&self) -> Vec<JobTarget> {
+        let mut jobs = self.targets.jobs.clone();
+        jobs.iter_mut().for_each(|job| job.discard_steps = self.discard_steps);
+        jobs
     }
 }
 

@@ -62,6 +62,11 @@ fn describe(job: &Job, parents: &[JobReference], children: &[JobReference]) -> S
         ("state", state::name(job).to_owned()),
         ("lease", job.lease_generation.map(|_| lease(job)).unwrap_or_default()),
         ("progress", json(job.progress.as_deref())),
+        ("steps", job.step_count.map(|count| count.to_string()).unwrap_or_default()),
+        (
+            "waiting for",
+            job.waiting_for.as_ref().map(|own| format!("{} ({})", own.name, own.kind)).unwrap_or_default(),
+        ),
         ("priority", job.priority.to_string()),
         ("retries", job.retry_count.to_string()),
         ("singleton key", job.singleton_key.clone().unwrap_or_default()),

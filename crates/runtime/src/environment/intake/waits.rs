@@ -41,7 +41,7 @@ fn job_awaits(core: &Core, command: &JobCommand) -> Awaits {
     };
     match command {
         JobCommand::Commit(steps) => steps.iter().map(of_step).max().unwrap_or(Awaits::Nothing),
-        JobCommand::CreateQueue(..) | JobCommand::Report(..) => Awaits::Nothing,
+        JobCommand::CreateQueue(..) | JobCommand::Report(..) | JobCommand::StoreSteps(..) => Awaits::Nothing,
         JobCommand::Fetch(..) if planted!(FetchMissesSql) => Awaits::Nothing,
         JobCommand::Flow(jobs) if !jobs.iter().any(|own| may_conflict(core, &own.queue, &own.job)) => {
             Awaits::Nothing

@@ -256,7 +256,7 @@ pub(crate) fn step(index: usize, body: &Parsed<'_>) -> Result<JobStep, ApiError>
 }
 
 pub(crate) fn settle(body: &Parsed<'_>, action: JobAction) -> SettleJobs {
-    use JobAction::{Complete, CompleteQueued, Fail, FailTerminal, Release};
+    use JobAction::{Complete, CompleteQueued, Fail, FailTerminal, Release, Resume, Retry};
     let has_outputs = matches!(action, Complete | CompleteQueued | Fail | FailTerminal);
     let output = |object: &Parsed<'_>| if has_outputs { object.get("output").boxed() } else { None };
     let mut settle = SettleJobs::default();
@@ -264,11 +264,15 @@ pub(crate) fn settle(body: &Parsed<'_>, action: JobAction) -> SettleJobs {
     let completes = matches!(action, Complete | CompleteQueued);
     let target = |job| if completes { completion(job) } else { target(job, output(job)) };
     settle.jobs = body.get("jobs").items().iter().map(target).collect();
-    if matches!(action, Fail | FailTerminal | Release) {
-        for (target, job) in settle.jobs.iter_mut().zip(body.get("jobs").items()) {
+    for (target, job) in settle.jobs.iter_mut().zip(body.get("jobs").items()) {
+        if matches!(action, Fail | FailTerminal | Release) {
             target.delay = span(job.get("delay")).or(span(body.get("delay")));
             target.abort = job.get("abort").flag();
         }
+        if action == Release {
+            target.wait_for = job.get("wait_for").items().iter().filter_map(Parsed::number).collect();
+        }
+        target.discard_steps = matches!(action, Resume | Retry) && job.get("discard_steps").flag();
     }
     settle
 }

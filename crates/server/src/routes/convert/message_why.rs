@@ -2,7 +2,7 @@
 
 use millpond_rules::evidence::{Attempt, Blocker, Health, LossKind, Trail, Whereabouts};
 use millpond_rules::id::MessageId;
-use millpond_rules::job::JobId;
+use millpond_rules::job::{JobId, StepKind, Suspension};
 use millpond_rules::queue::{DeadReason, DeliveryRow, DeliveryState};
 
 use super::evidence::{attempt, describe_loss, why};
@@ -85,6 +85,9 @@ impl Located {
     }
 
     fn waiting(&self, row: &DeliveryRow, trail: &Trail) -> (&'static str, String) {
+        if let Some(suspension) = row.job.as_ref().and_then(|job| job.suspension(row)) {
+            return suspended(suspension);
+        }
         let due = at(row.due_at);
         if let Some(blocker) = trail.blocker.as_deref() {
             return match blocker {
@@ -135,6 +138,14 @@ impl Located {
         let kinds: Vec<&LossKind> = losses.map(|loss| &loss.kind).collect();
         let fates = kinds.iter().map(|kind| format!(", or it {}", describe_loss(kind, false).1));
         format!("it was acknowledged or deleted{}", fates.collect::<String>())
+    }
+}
+
+fn suspended(Suspension { kind, name, deadline, .. }: &Suspension) -> (&'static str, String) {
+    let until = deadline.map_or("with no timeout".to_owned(), |deadline| format!("until {}", at(deadline)));
+    match kind {
+        StepKind::Sleep => ("sleeping", format!("sleeps in step {name:?} {until}")),
+        _ => ("waiting_for_signal", format!("waits for the signal {name:?} {until}")),
     }
 }
 

@@ -8,6 +8,7 @@ pub(crate) mod queues;
 pub(crate) mod schedules;
 pub(crate) mod search;
 pub(crate) mod send;
+pub(crate) mod steps;
 pub(crate) mod work;
 pub(crate) mod workers;
 

@@ -9,8 +9,10 @@ use serde_json::json;
 use super::Mount::Environment;
 use super::parameters::or_empty;
 use super::{DELETE, GET, Handler, Operation, PATCH, POST};
-use crate::access::Permission::{self, Consumes, Deploys, Manages, Reads, Sends};
-use crate::routes::handlers::jobs::{batches, flows, groups, queues, schedules, search, send, work, workers};
+use crate::access::Permission::{self, Consumes, Deploys, Downloads, Manages, Reads, Sends};
+use crate::routes::handlers::jobs::{
+    batches, flows, groups, queues, schedules, search, send, steps, work, workers,
+};
 use crate::routes::handlers::statistics;
 
 const JOBS: &str = "jobs";
@@ -27,6 +29,7 @@ pub(super) fn all() -> Vec<Operation> {
         job_queues,
         sending,
         working,
+        stepping,
         watching,
         controlling,
         searching,
@@ -166,6 +169,42 @@ fn working() -> Vec<Operation> {
     ]
 }
 
+fn stepping() -> Vec<Operation> {
+    vec![
+        on_queue("jobQueues/{job_queue}:step", "store_steps", Consumes, handler!(steps::store))
+            .named(JOBS, "jobQueues.step", "Store steps of active jobs")
+            .description("A step that is already stored is returned unchanged.")
+            .body("JobStepsInput")
+            .returns("JobStepsStored")
+            .codes(&[ByteLimit, StorageFull]),
+        Operation::new(
+            GET,
+            Environment,
+            "jobQueues/{job_queue}/jobs/{job}/steps",
+            "list_steps",
+            Downloads,
+            handler!(steps::list),
+        )
+        .named(JOBS, "jobs.steps", "List a job's steps and signals")
+        .description("A page has up to 1 MiB of results.")
+        .query("page_token", json!({ "type": "string" }), "The `next_page_token` of the previous page.")
+        .returns("JobStepList")
+        .codes(QUEUE_ERRORS)
+        .codes(&[JobNotFound, PageTokenInvalid]),
+        on_queue("jobQueues/{job_queue}/jobs/{job}:signal", "signal_job", Sends, handler!(steps::signal))
+            .named(JOBS, "jobs.signal", "Send a signal to a job")
+            .description("It is kept until the job waits for its name.")
+            .body("JobSignalInput")
+            .returns("JobSignalSent")
+            .codes(&[ByteLimit, InvalidState, JobNotFound, StorageFull]),
+        on_queue("jobQueues/{job_queue}/jobs/{job}:wake", "wake_job", Manages, handler!(steps::wake))
+            .named(JOBS, "jobs.wake", "End a job's sleeps and time out its waits")
+            .optional_body("JobWakeInput")
+            .returns("JobStepList")
+            .codes(&[JobNotFound]),
+    ]
+}
+
 fn watching() -> Vec<Operation> {
     vec![
         Operation::new(GET, Environment, "workers", "list_workers", Reads, handler!(workers::list))
@@ -209,8 +248,8 @@ fn watching() -> Vec<Operation> {
 fn controlling() -> Vec<Operation> {
     vec![
         on_queue("jobQueues/{job_queue}:cancel", "cancel_jobs", Manages, handler!(work::cancel)).named(JOBS, "jobQueues.cancel", "Cancel queued or active jobs").body("JobCancelInput").returns("JobsAffected"),
-        on_queue("jobQueues/{job_queue}:resume", "resume_jobs", Manages, handler!(work::resume)).named(JOBS, "jobQueues.resume", "Resume cancelled jobs").body("JobTargetsInput").returns("JobsAffected").codes(&[JobConflict]),
-        on_queue("jobQueues/{job_queue}:retry", "retry_jobs", Manages, handler!(work::retry)).named(JOBS, "jobQueues.retry", "Retry failed jobs").description("Raises each job's `retry_limit` by one.").body("JobTargetsInput").returns("JobsAffected").codes(&[JobConflict]),
+        on_queue("jobQueues/{job_queue}:resume", "resume_jobs", Manages, handler!(work::resume)).named(JOBS, "jobQueues.resume", "Resume cancelled jobs").body("JobRequeueInput").returns("JobsAffected").codes(&[JobConflict]),
+        on_queue("jobQueues/{job_queue}:retry", "retry_jobs", Manages, handler!(work::retry)).named(JOBS, "jobQueues.retry", "Retry failed jobs").description("Raises each job's `retry_limit` by one.").body("JobRequeueInput").returns("JobsAffected").codes(&[JobConflict]),
         on_queue("jobQueues/{job_queue}:delete", "delete_jobs", Manages, handler!(work::delete)).named(JOBS, "jobQueues.deleteJobs", "Delete jobs in any state").body("JobTargetsInput").returns("JobsAffected"),
         on_queue("jobQueues/{job_queue}:purge", "purge_jobs", Manages, handler!(search::purge)).named(JOBS, "jobQueues.purge", "Delete all jobs in some states").description("Commits up to 1,000 jobs at a time, so an error can leave it partly done.").body("JobPurgeInput").returns("JobsPurged"),
         on_queue("jobQueues/{job_queue}:redrive", "redrive_jobs", Manages, handler!(search::redrive)).named(JOBS, "jobQueues.redrive", "Replace dead letters with new jobs").description("A job that its destination's policy refuses fails in place. Commits up to 1,000 jobs at a time.").optional_body("JobRedriveInput").returns("JobsRedriven"),

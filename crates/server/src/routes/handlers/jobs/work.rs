@@ -147,7 +147,7 @@ pub(crate) async fn commit(
 
 /// Defines the handlers of actions that take only a list of jobs.
 macro_rules! actions {
-    ($($name:ident => $action:ident),+) => {$(
+    ($($name:ident($body:ident) => $action:ident),+) => {$(
         pub(crate) async fn $name(
             app: &App,
             target: &Target<'_>,
@@ -155,9 +155,9 @@ macro_rules! actions {
             body: Body,
         ) -> Result<Response, ApiError> {
             let body = read(app, parts, body).await?;
-            settle(app, target, &request::TARGETS.parse(&body)?, JobAction::$action).await
+            settle(app, target, &request::$body.parse(&body)?, JobAction::$action).await
         }
     )+};
 }
 
-actions!(delete => Delete, resume => Resume, retry => Retry, touch => Touch);
+actions!(delete(TARGETS) => Delete, resume(REQUEUE) => Resume, retry(REQUEUE) => Retry, touch(TARGETS) => Touch);

@@ -1,0 +1,152 @@
+//! The steps that a job has stored, and the signals for which it waits.
+
+use std::time::SystemTime;
+
+use serde::{Deserialize, Deserializer, Serialize};
+use serde_json::value::RawValue;
+
+use super::{AfterUnknown, Jobs};
+use crate::call::Call;
+use crate::error::Error;
+use crate::wire;
+use crate::words::words;
+
+words! {
+    /// The kind of a step.
+    StepKind {
+        /// Code that has run.
+        Run "run",
+        /// A wait for a time.
+        Sleep "sleep",
+        /// A wait for a signal.
+        Wait "wait",
+        /// A signal that was sent to the job.
+        Signal "signal",
+    }
+}
+
+words! {
+    /// The state of a step.
+    StepState {
+        /// It has run, slept, received its signal or been received.
+        Completed "completed",
+        /// It has not ended.
+        Pending "pending",
+        /// No signal came before the deadline.
+        TimedOut "timed_out",
+    }
+}
+
+/// A step, a sleep, a wait or a signal.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct JobStep {
+    /// Its position in the job's list, from 0.
+    pub number: u32,
+    /// Its kind.
+    pub kind: StepKind,
+    /// Its name.
+    pub name: String,
+    /// Which use of that kind and name it is, from 1.
+    pub occurrence: u32,
+    /// Its state.
+    pub state: StepState,
+    /// What a run returned, or the data of a wait's signal or of a pending signal.
+    #[serde(default, deserialize_with = "keep_null", skip_serializing_if = "Option::is_none")]
+    pub result: Option<Box<RawValue>>,
+    /// When it started.
+    #[serde(with = "wire::time")]
+    pub start_time: SystemTime,
+    /// When it ended.
+    #[serde(default, with = "wire::optional_time", skip_serializing_if = "Option::is_none")]
+    pub end_time: Option<SystemTime>,
+    /// When a sleep ends or a wait times out.
+    #[serde(default, with = "wire::optional_time", skip_serializing_if = "Option::is_none")]
+    pub deadline: Option<SystemTime>,
+}
+
+fn keep_null<'de, D: Deserializer<'de>>(from: D) -> Result<Option<Box<RawValue>>, D::Error> {
+    Deserialize::deserialize(from).map(Some)
+}
+
+/// The sleep or wait of a suspended job that ends first.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct JobWait {
+    /// A sleep or a wait.
+    pub kind: StepKind,
+    /// Its name.
+    pub name: String,
+    /// When it ends. A wait without a timeout has none.
+    #[serde(default, with = "wire::optional_time", skip_serializing_if = "Option::is_none")]
+    pub deadline: Option<SystemTime>,
+}
+
+/// A signal to send.
+#[derive(Clone, Debug, Serialize)]
+#[non_exhaustive]
+pub struct NewSignal {
+    /// The name for which the job waits: 1 to 255 bytes.
+    pub name: String,
+    /// What the wait returns: any JSON of up to 1 MiB.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub data: Option<Box<RawValue>>,
+    /// Skips the signal if the job has one with this name and key. Default: a new key for each call.
+    pub idempotency_key: Option<String>,
+}
+
+impl NewSignal {
+    /// Creates a signal without data.
+    pub fn new(name: impl Into<String>) -> Self {
+        Self { name: name.into(), data: None, idempotency_key: None }
+    }
+}
+
+/// The result of [`Jobs::send_signal`].
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct SentSignal {
+    /// False if the job already had a signal with this name and idempotency key.
+    pub created: bool,
+    /// The queue of the job that has the signal.
+    pub queue: String,
+    /// That job. After a redrive it is the new one.
+    pub id: String,
+}
+
+#[derive(Deserialize)]
+struct Page {
+    steps: Vec<JobStep>,
+    next_page_token: String,
+}
+
+impl Jobs {
+    /// Sends a signal, which is kept until the job waits for its name. A finished job refuses it with `invalid_state`.
+    pub async fn send_signal(&self, queue: &str, id: &str, signal: &NewSignal) -> Result<SentSignal, Error> {
+        let mut keyed = signal.clone();
+        keyed.idempotency_key.get_or_insert_with(crate::new_idempotency_key);
+        let call = Call::harmless(&format!("{}:signal", self.job_path(queue, id))).json(&keyed);
+        let mut sent: SentSignal = self.attempt(call, AfterUnknown::Retry).await.finish()?;
+        // Only an earlier attempt of this call can have used a new key.
+        sent.created |= signal.idempotency_key.is_none();
+        Ok(sent)
+    }
+
+    /// Returns a job's steps and signals, in the order in which they were stored.
+    pub async fn steps(&self, queue: &str, id: &str) -> Result<Vec<JobStep>, Error> {
+        let first = Call::get(&format!("{}/steps", self.job_path(queue, id)));
+        // `fetch_all` would not keep the exact text of the results.
+        let pages = async {
+            let (mut steps, mut call) = (Vec::new(), first.clone());
+            loop {
+                let page: Page = self.client.fetch(call).await?;
+                steps.extend(page.steps);
+                if page.next_page_token.is_empty() {
+                    return Ok(steps);
+                }
+                call = first.clone().query("page_token", &page.next_page_token);
+            }
+        };
+        self.client.bounded(pages).await
+    }
+}

@@ -1,0 +1,159 @@
+//! A job's journal: its steps, sleeps, waits and signals, numbered in the order in which they were stored.
+//!
+//! The job's row holds the length, so a job without a journal costs no read. Each result is an entry of its own, so finding
+//! a step loads none. A suspended job is an ordinary deferred job that starts at its first deadline.
+
+mod carry;
+mod row;
+mod signal;
+mod store;
+mod suspend;
+
+use std::ops::Bound::Included;
+use std::sync::Arc;
+
+pub use row::{Journal, StepKind, StepRow, StepState, Suspension};
+pub use signal::{NewSignal, Signalled};
+pub use store::{NewStep, StepStored};
+
+use super::transaction::{Job, Transaction};
+use crate::apply::Step;
+use crate::id::Sequence;
+use crate::job::limits::OUTPUT_BYTES_MAX;
+use crate::job::{JobId, JobKey, JobOutcome, JobValue};
+use crate::outcome::Rejection;
+use crate::state::Totals;
+
+/// A step as it is returned.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct StepView {
+    /// Its position in the journal.
+    pub number: u32,
+    /// The step.
+    pub row: Arc<StepRow>,
+    /// Its result or its signal's data, as JSON.
+    pub result: Option<Arc<str>>,
+}
+
+/// Some of a job's steps.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct StepPage {
+    /// The steps, in order.
+    pub steps: Vec<StepView>,
+    /// The number at which the next page starts.
+    pub next: Option<u32>,
+}
+
+/// The prefix of a journal's entries.
+struct Place(JobKey);
+
+impl Place {
+    fn own(job: &Job) -> Self {
+        Self(job.entry("journal"))
+    }
+
+    /// Where a dead letter keeps the journal of the failed job, apart from that of its own handler.
+    fn source(job: &Job) -> Self {
+        Self(job.entry("source_journal"))
+    }
+
+    fn steps(&self) -> JobKey {
+        self.0.with("/step/")
+    }
+
+    fn step(&self, number: u32) -> JobKey {
+        self.steps().at(Sequence(number.into()))
+    }
+
+    fn result(&self, number: u32) -> JobKey {
+        self.0.with("/result/").at(Sequence(number.into()))
+    }
+}
+
+impl Job {
+    fn journal_mut(&mut self) -> &mut Journal {
+        self.edit().journal.get_or_insert_default()
+    }
+}
+
+impl Transaction<'_> {
+    /// Returns a journal's steps without their results.
+    fn steps_at(&mut self, place: &Place, length: u32) -> Step<Vec<StepView>> {
+        let (mut steps, end) = (Vec::new(), place.steps().end());
+        // A scan would need a read to learn that nothing lies between the steps that this server has just written.
+        for number in 0..length {
+            let found = self.first(Included(&place.step(number)), &end, (length - number) as usize)?;
+            if let Some((_, JobValue::Step(row))) = found {
+                steps.push(StepView { number, row, result: None });
+            }
+        }
+        Ok(steps)
+    }
+
+    /// Returns a job's steps without their results. It stores the end of those that are past their deadline, so that an
+    /// outcome that anyone has seen stands even if the clock goes back.
+    fn steps_of(&mut self, job: &Job) -> Step<Vec<StepView>> {
+        let length = job.row.journal.as_ref().map_or(0, |journal| journal.length);
+        let mut steps = self.steps_at(&Place::own(job), length)?;
+        for step in steps.iter_mut().filter(|step| step.row.is_waiting()) {
+            if let Some(deadline) = step.row.deadline.filter(|deadline| *deadline <= self.now) {
+                Arc::make_mut(&mut step.row).time_out(deadline);
+                self.put_step(&Place::own(job), step);
+            }
+        }
+        Ok(steps)
+    }
+
+    fn with_result(&mut self, place: &Place, step: StepView) -> Step<StepView> {
+        let result = if step.row.result_bytes > 0 { self.text(&place.result(step.number))? } else { None };
+        Ok(StepView { result, ..step })
+    }
+
+    /// Writes a step, and its result if the view has it.
+    fn put_step(&mut self, place: &Place, step: &StepView) {
+        self.put(place.step(step.number), Some(JobValue::Step(Arc::clone(&step.row))));
+        if let Some(result) = &step.result {
+            self.put(place.result(step.number), Some(JobValue::Text(Arc::clone(result))));
+        }
+    }
+
+    /// Adds a step to a job's journal. The caller saves the job.
+    fn append(&mut self, job: &mut Job, row: StepRow, result: Option<Arc<str>>) -> StepView {
+        let journal = job.journal_mut();
+        let number = journal.length;
+        journal.length += 1;
+        journal.signals += u32::from(row.kind == StepKind::Signal);
+        journal.bytes += row.size_bytes();
+        let step = StepView { number, row: Arc::new(row), result };
+        self.put_step(&Place::own(job), &step);
+        step
+    }
+
+    /// Checks that the environment has room for journals to grow by this much.
+    fn check_growth(&self, bytes: u64) -> Result<(), Rejection> {
+        if bytes == 0 {
+            return Ok(());
+        }
+        if self.core.space_exhausted {
+            return Err(Rejection::StorageFull);
+        }
+        self.core.check_room(Totals { messages: 0, ..self.core.totals }, Totals { messages: 0, bytes })
+    }
+
+    pub(super) fn list_steps(&mut self, name: &str, id: JobId, from: u32) -> Step<JobOutcome> {
+        let Some(job) = self.load_id(self.core.job_queue(name)?, id)? else {
+            return Ok(JobOutcome::Steps(None));
+        };
+        let (mut page, mut bytes, mut next) = (Vec::new(), 0, None);
+        for step in self.steps_of(&job)?.into_iter().skip(from as usize) {
+            bytes += step.row.result_bytes as usize;
+            if bytes > OUTPUT_BYTES_MAX && !page.is_empty() {
+                next = Some(step.number);
+                break;
+            }
+            page.push(step);
+        }
+        let steps = self.each(page, |own, step| own.with_result(&Place::own(&job), step))?;
+        Ok(JobOutcome::Steps(Some(StepPage { steps, next })))
+    }
+}

@@ -1,0 +1,72 @@
+//! Carries a journal through a dead letter and its redrive, and deletes it.
+
+use std::sync::Arc;
+
+use super::{Journal, Place, StepKind};
+use crate::apply::Step;
+use crate::job::transaction::{Job, Transaction};
+
+impl Transaction<'_> {
+    /// Copies a failed job's journal to its dead letter, which can outlive it.
+    pub(in crate::job) fn keep_journal(&mut self, failed: &Job, letter: &mut Job) -> Step<()> {
+        let Some(journal) = &failed.row.journal else { return Ok(()) };
+        let kept = self.copy_journal(journal, &Place::own(failed), &Place::source(letter))?;
+        if let Some(source) = &mut letter.edit().source {
+            source.journal = Some(kept);
+        }
+        Ok(())
+    }
+
+    /// Gives the heir of a redriven job the journal that a dead letter has kept, or that of any other job.
+    pub(in crate::job) fn inherit_journal(&mut self, job: &Job, heir: &mut Job) -> Step<()> {
+        let (journal, place) = if job.row.source.is_some() {
+            (job.row.source_journal(), Place::source(job))
+        } else {
+            (job.row.journal.as_deref(), Place::own(job))
+        };
+        if let Some(journal) = journal {
+            heir.edit().journal = Some(self.copy_journal(journal, &place, &Place::own(heir))?);
+        }
+        Ok(())
+    }
+
+    fn copy_journal(&mut self, journal: &Journal, from: &Place, to: &Place) -> Step<Box<Journal>> {
+        let steps = self.steps_at(from, journal.length)?;
+        for step in self.each(steps, |own, step| own.with_result(from, step))? {
+            self.put_step(to, &step);
+        }
+        Ok(Box::new(Journal { suspension: None, ..journal.clone() }))
+    }
+
+    /// Makes a queued job start over. It keeps the signals that no wait has taken.
+    pub(in crate::job) fn discard_steps(&mut self, job: &Job) -> Step<()> {
+        let (place, mut steps) = (Place::own(job), self.steps_of(job)?);
+        steps.retain(|step| step.row.kind == StepKind::Signal && step.row.is_pending());
+        let signals = self.each(steps, |own, step| own.with_result(&place, step))?;
+        let mut next = job.clone();
+        self.end_suspension(&mut next);
+        let old = std::mem::take(next.journal_mut());
+        self.erase_steps(&place, old.length);
+        next.journal_mut().resets = old.resets.saturating_add(1);
+        for signal in signals {
+            self.append(&mut next, Arc::unwrap_or_clone(signal.row), signal.result);
+        }
+        self.replace(job, &next)
+    }
+
+    pub(in crate::job) fn erase_journals(&mut self, job: &Job) {
+        if let Some(journal) = &job.row.journal {
+            self.erase_steps(&Place::own(job), journal.length);
+        }
+        if let Some(journal) = job.row.source_journal() {
+            self.erase_steps(&Place::source(job), journal.length);
+        }
+    }
+
+    fn erase_steps(&mut self, place: &Place, length: u32) {
+        for number in 0..length {
+            self.put(place.step(number), None);
+            self.put(place.result(number), None);
+        }
+    }
+}

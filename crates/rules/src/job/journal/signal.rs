@@ -1,0 +1,122 @@
+//! Signals. Whichever of a signal and its wait is stored second pairs the two, so no name ever has both pending.
+
+use std::sync::Arc;
+
+use super::{Place, StepKind, StepRow, StepView};
+use crate::apply::Step;
+use crate::job::check::{check_bytes, check_text};
+use crate::job::limits::{NAME_BYTES_MAX, OUTPUT_BYTES_MAX};
+use crate::job::transaction::{Job, Transaction};
+use crate::job::{JobId, JobOutcome, JobState};
+use crate::outcome::Rejection;
+use crate::planted;
+
+/// Arguments of [`crate::JobCommand::Signal`].
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+pub struct NewSignal {
+    /// The job.
+    pub id: JobId,
+    /// The signal's name.
+    pub name: Box<str>,
+    /// Its data, as JSON; at most 1 MiB.
+    pub data: Option<Arc<str>>,
+    /// Makes a repeat under the same name do nothing.
+    pub idempotency_key: Option<Box<str>>,
+}
+
+/// The outcome of a signal.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub enum Signalled {
+    /// The job has finished in this state.
+    Finished(JobState),
+    /// The job has no room, for this reason.
+    Full(String),
+    /// There is no such job.
+    Missing,
+    /// A job has the signal: the one that was named, or the one that continues it after a redrive.
+    Sent {
+        /// That job's queue.
+        queue: Box<str>,
+        /// Its ID.
+        id: JobId,
+        /// Whether the signal is new.
+        created: bool,
+    },
+}
+
+impl Transaction<'_> {
+    pub(in crate::job) fn signal(&mut self, name: &str, new: &NewSignal) -> Step<JobOutcome> {
+        let queue = self.core.job_queue(name)?;
+        check_text("name", Some(&new.name), NAME_BYTES_MAX)?;
+        check_text("idempotency_key", new.idempotency_key.as_deref(), NAME_BYTES_MAX)?;
+        check_bytes("data", new.data.as_deref(), OUTPUT_BYTES_MAX)?;
+        let job = self.load_id(queue, new.id)?;
+        job.map_or(Ok(Signalled::Missing), |job| self.add_signal(job, new)).map(JobOutcome::Signalled)
+    }
+
+    fn add_signal(&mut self, job: Job, new: &NewSignal) -> Step<Signalled> {
+        let job = self.last_heir(job)?;
+        let queue = self.core.name_of(job.queue.queue);
+        let sent = |created| Signalled::Sent { queue, id: job.row.id, created };
+        let steps = self.steps_of(&job)?;
+        let earlier = || steps.iter().map(|step| &step.row).filter(|row| row.is(StepKind::Signal, &new.name));
+        // The first send may have let the job finish, so a repeat is recognised before that is an error.
+        if new.idempotency_key.is_some() && earlier().any(|row| row.idempotency_key == new.idempotency_key) {
+            return Ok(sent(false));
+        }
+        if job.state() > JobState::Active {
+            return Ok(Signalled::Finished(job.state()));
+        }
+        let row = StepRow {
+            kind: StepKind::Signal,
+            name: new.name.clone(),
+            occurrence: earlier().next_back().map_or(1, |row| row.occurrence.saturating_add(1)),
+            started_at: self.now,
+            result_bytes: new.data.as_deref().map_or(0, str::len) as u32,
+            idempotency_key: new.idempotency_key.clone(),
+            ..StepRow::default()
+        };
+        let mut next = job.clone();
+        if let Some(reason) = next.journal_mut().limit_passed_by(&row) {
+            return Ok(Signalled::Full(reason));
+        }
+        if self.core.space_low {
+            return Err(Rejection::StorageFull.into());
+        }
+        self.check_growth(row.size_bytes())?;
+        let signal = self.append(&mut next, row, new.data.clone());
+        let waits =
+            steps.into_iter().filter(|step| step.row.is(StepKind::Wait, &new.name) && step.row.is_pending());
+        if let Some(mut wait) = waits.min_by_key(|step| step.row.occurrence) {
+            self.deliver(&Place::own(&job), signal, &mut wait);
+            if !planted!(SignalDoesNotWake) {
+                self.end_suspension(&mut next);
+            }
+        }
+        self.replace(&job, &next).map(|()| sent(true))
+    }
+
+    /// Follows a job through its redrives. Each heir is newer than the last, which rules out a cycle of reused IDs.
+    fn last_heir(&mut self, mut job: Job) -> Step<Job> {
+        while let Some(successor) = job.row.redriven_as()
+            && let Ok(queue) = self.core.job_queue(&successor.queue)
+            && let Some(heir) = self.load_id(queue, successor.id)?
+            && heir.delivery.entered > job.delivery.entered
+        {
+            job = heir;
+        }
+        Ok(job)
+    }
+
+    /// Completes a signal and a wait. The data moves to the wait, so the journal's size stays the same.
+    pub(super) fn deliver(&mut self, place: &Place, mut signal: StepView, wait: &mut StepView) {
+        let (from, to) = (Arc::make_mut(&mut signal.row), Arc::make_mut(&mut wait.row));
+        from.complete(self.now);
+        to.complete(self.now);
+        to.result_bytes = std::mem::take(&mut from.result_bytes);
+        wait.result = signal.result.take();
+        self.put(place.result(signal.number), None);
+        self.put_step(place, &signal);
+        self.put_step(place, wait);
+    }
+}

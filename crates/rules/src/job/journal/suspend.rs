@@ -1,0 +1,72 @@
+//! Suspends a job until one of its sleeps or waits ends, and wakes it.
+
+use std::sync::Arc;
+
+use super::{Place, StepPage, Suspension};
+use crate::apply::Step;
+use crate::job::limits::SPAN_MAX;
+use crate::job::transaction::{Job, Transaction};
+use crate::job::{JobId, JobOutcome, JobState};
+use crate::outcome::Rejection;
+use crate::planted;
+use crate::time::Timestamp;
+
+impl Job {
+    /// Forgets its last suspension, along with the start time if that came from it and has not passed.
+    pub(in crate::job) fn forget_suspension(&mut self, now: Timestamp) {
+        if self.row.journal.is_some()
+            && let Some(last) = self.journal_mut().suspension.take()
+            && last.until == self.row.start_at
+        {
+            self.edit().start_at = last.until.min(now);
+        }
+    }
+}
+
+impl Transaction<'_> {
+    /// Notes that a released job waits for these steps, and returns its start time. That is now if one of them has
+    /// ended since the worker saw it pending.
+    pub(in crate::job) fn suspend(&mut self, job: &mut Job, numbers: &[u32]) -> Step<Timestamp> {
+        let steps = self.steps_of(job)?;
+        let mut awaited = Vec::new();
+        for number in numbers {
+            let limit = || format!("the number of one of the job's {} steps", steps.len());
+            let step = steps.get(*number as usize);
+            awaited.push(&step.ok_or_else(|| Rejection::out_of_range("wait_for", number, limit()))?.row);
+        }
+        let must_wait = awaited.iter().all(|row| row.is_waiting()) || planted!(SuspendedDespiteSignal);
+        let first = awaited.into_iter().min_by_key(|row| row.deadline.unwrap_or(Timestamp::NEVER));
+        let Some(first) = first.filter(|_| must_wait) else { return Ok(self.now) };
+        let until = first.deadline.unwrap_or_else(|| self.now.plus(SPAN_MAX.duration()));
+        job.journal_mut().suspension =
+            Some(Suspension { kind: first.kind, name: first.name.clone(), deadline: first.deadline, until });
+        Ok(until)
+    }
+
+    /// Makes a job ready if it is suspended. The caller saves it.
+    pub(super) fn end_suspension(&mut self, job: &mut Job) {
+        if job.row.suspension(&job.delivery).is_some() {
+            self.start(job, self.now);
+            self.end_snooze(job);
+        }
+    }
+
+    /// Ends a job's sleeps and waits as their deadlines would, or only those with a name.
+    pub(in crate::job) fn wake(&mut self, queue: &str, id: JobId, name: Option<&str>) -> Step<JobOutcome> {
+        let Some(job) = self.load_id(self.core.job_queue(queue)?, id)? else {
+            return Ok(JobOutcome::Steps(None));
+        };
+        let mut steps = if job.state() <= JobState::Active { self.steps_of(&job)? } else { Vec::new() };
+        steps.retain(|step| step.row.is_waiting() && name.is_none_or(|name| *step.row.name == *name));
+        for step in &mut steps {
+            Arc::make_mut(&mut step.row).time_out(self.now);
+            self.put_step(&Place::own(&job), step);
+        }
+        if !steps.is_empty() {
+            let mut next = job.clone();
+            self.end_suspension(&mut next);
+            self.replace(&job, &next)?;
+        }
+        Ok(JobOutcome::Steps(Some(StepPage { steps, next: None })))
+    }
+}

@@ -1,0 +1,79 @@
+//! Stores and lists a job's steps, and ends its waits.
+
+use axum::body::Body;
+use axum::http::request::Parts;
+use axum::response::Response;
+use millpond_api::job::step as request;
+use millpond_api::response::{JobSignalSent, JobStepsStored};
+use millpond_api::{ErrorCode, page};
+use millpond_rules::job::Signalled;
+use millpond_rules::requests;
+
+use super::search::{id_of, missing};
+use super::{queue_of, read, submit};
+use crate::app::App;
+use crate::error::ApiError;
+use crate::http::extract::{Query, Target};
+use crate::routes::convert::job_step;
+use crate::routes::convert::value::uuid;
+use crate::routes::handlers::respond;
+
+pub(crate) async fn store(
+    app: &App,
+    target: &Target<'_>,
+    parts: &Parts,
+    body: Body,
+) -> Result<Response, ApiError> {
+    let body = read(app, parts, body).await?;
+    let steps = request::STORE.parse(&body)?.get("steps").items().iter().map(job_step::new_step).collect();
+    let outcomes = submit(app, target, requests::store_steps(queue_of(target)?, steps)).await?;
+    Ok(respond(&JobStepsStored { results: outcomes.into_iter().map(job_step::result).collect() }))
+}
+
+pub(crate) async fn list(
+    app: &App,
+    target: &Target<'_>,
+    parts: &Parts,
+    _: Body,
+) -> Result<Response, ApiError> {
+    let query = Query::of(&parts.uri, &["page_token"])?;
+    let from =
+        query.text("page_token").map_or(Ok(0), |token| token.parse().map_err(|_| page::refuse(token)))?;
+    let (queue, id) = (queue_of(target)?, id_of(app, target).await?);
+    let page = submit(app, target, requests::list_steps(queue.clone(), id, from)).await?;
+    Ok(respond(&job_step::list(&page.ok_or_else(|| missing(&queue, id))?)))
+}
+
+pub(crate) async fn signal(
+    app: &App,
+    target: &Target<'_>,
+    parts: &Parts,
+    body: Body,
+) -> Result<Response, ApiError> {
+    let body = read(app, parts, body).await?;
+    let (queue, id) = (queue_of(target)?, id_of(app, target).await?);
+    let signal = job_step::new_signal(id, &request::SIGNAL.parse(&body)?);
+    let refused =
+        |why| ApiError::new(ErrorCode::InvalidState, format!("job {id} takes no more signals: {why}"));
+    match submit(app, target, requests::signal_job(queue.clone(), signal)).await? {
+        Signalled::Finished(state) => Err(refused(format!("its state is {}", state.word()))),
+        Signalled::Full(reason) => Err(refused(reason)),
+        Signalled::Missing => Err(missing(&queue, id)),
+        Signalled::Sent { queue, id, created } => {
+            Ok(respond(&JobSignalSent { created, queue: queue.into(), id: uuid(id) }))
+        }
+    }
+}
+
+pub(crate) async fn wake(
+    app: &App,
+    target: &Target<'_>,
+    parts: &Parts,
+    body: Body,
+) -> Result<Response, ApiError> {
+    let body = read(app, parts, body).await?;
+    let name = request::WAKE.parse(&body)?.get("name").boxed();
+    let (queue, id) = (queue_of(target)?, id_of(app, target).await?);
+    let ended = submit(app, target, requests::wake_job(queue.clone(), id, name)).await?;
+    Ok(respond(&job_step::list(&ended.ok_or_else(|| missing(&queue, id))?)))
+}
