@@ -24,6 +24,13 @@ export const invoices = pgTable('invoices', {
   overdue: boolean().notNull().default(false)
 })
 
+export const refunds = pgTable('refunds', {
+  key: text().primaryKey(),
+  tenantId: uuid('tenant_id').notNull().references(() => tenants.id),
+  cents: integer().notNull(),
+  approvedBy: text('approved_by').notNull()
+})
+
 export const contacts = pgTable(
   'contacts',
   { tenantId: uuid('tenant_id').notNull().references(() => tenants.id), email: text().notNull() },
@@ -44,6 +51,12 @@ export async function createTables() {
       cents integer not null,
       due_at timestamptz not null,
       overdue boolean not null default false
+    );
+    create table if not exists refunds (
+      key text primary key,
+      tenant_id uuid not null references tenants,
+      cents integer not null,
+      approved_by text not null
     );
     create table if not exists contacts (
       tenant_id uuid not null references tenants,

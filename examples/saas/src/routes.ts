@@ -3,10 +3,13 @@
 import type { IncomingMessage } from 'node:http'
 import { json } from 'node:stream/consumers'
 import { eq } from 'drizzle-orm'
+import { MillpondError } from 'millpond'
 import { z } from 'zod'
 
 import { db, tenants } from './db.js'
-import { app, ForTenant, importContact, issueInvoice, NewInvoice, summarizeImport, welcome } from './tasks.js'
+import {
+  app, Decision, ForTenant, importContact, issueInvoice, NewInvoice, NewRefund, refund, summarizeImport, welcome
+} from './tasks.js'
 
 export type Reply = [status: number, body: object]
 
@@ -34,6 +37,26 @@ async function bill(tenantId: string, body: unknown): Promise<Reply> {
   return [202, { job: jobPath(tenantId, await issueInvoice.enqueue({ ...invoice, tenantId })) }]
 }
 
+async function requestRefund(tenantId: string, body: unknown): Promise<Reply> {
+  const { cents } = NewRefund.parse(body)
+  if ((await db.$count(tenants, eq(tenants.id, tenantId))) === 0) return NOT_FOUND
+  return [202, { job: jobPath(tenantId, await refund.enqueue({ tenantId, cents })) }]
+}
+
+/** The first decision counts. A real service would allow only its own staff here. */
+async function decideRefund(tenantId: string, id: string, body: unknown): Promise<Reply> {
+  const decision = Decision.parse(body)
+  const job = await refund.queue.getJob(id)
+  if (!job || ForTenant.parse(job.data).tenantId !== tenantId) return NOT_FOUND
+  try {
+    await refund.queue.sendSignal(id, 'approval', decision)
+    return [202, { job: jobPath(tenantId, job) }]
+  } catch (error) {
+    if (error instanceof MillpondError && error.code === 'invalid_state') return [409, { error: 'this refund is closed' }]
+    throw error
+  }
+}
+
 /** Sends one job per row. The response names the summary, which follows them. */
 async function startImport(tenantId: string, body: unknown): Promise<Reply> {
   const { emails } = NewImport.parse(body)
@@ -44,10 +67,11 @@ async function startImport(tenantId: string, body: unknown): Promise<Reply> {
 }
 
 async function showJob(tenantId: string, taskName: string, id: string): Promise<Reply> {
-  const job = await [welcome, issueInvoice, summarizeImport].find(({ name }) => name === taskName)?.queue.getJob(id)
+  const job = await [welcome, issueInvoice, refund, summarizeImport].find(({ name }) => name === taskName)?.queue.getJob(id)
   // A tenant sees only its own jobs, and not their errors.
   if (!job || ForTenant.parse(job.data).tenantId !== tenantId) return NOT_FOUND
-  return [200, { state: job.state, rows: job.batchCounts, result: job.state === 'completed' ? job.output : undefined }]
+  const result = job.state === 'completed' ? job.output : undefined
+  return [200, { state: job.state, rows: job.batchCounts, waitingFor: job.waitingFor?.name, result }]
 }
 
 export async function route(request: IncomingMessage): Promise<Reply> {
@@ -55,6 +79,10 @@ export async function route(request: IncomingMessage): Promise<Reply> {
   if (line === 'POST /tenants') return signUp(await json(request))
   const [, billed] = /^POST \/tenants\/([^/]+)\/invoices$/.exec(line) ?? []
   if (billed) return bill(z.uuid().parse(billed), await json(request))
+  const [, refunded] = /^POST \/tenants\/([^/]+)\/refunds$/.exec(line) ?? []
+  if (refunded) return requestRefund(z.uuid().parse(refunded), await json(request))
+  const [, owner, refundId] = /^POST \/tenants\/([^/]+)\/jobs\/refund\/([^/]+)\/approval$/.exec(line) ?? []
+  if (owner && refundId) return decideRefund(owner, z.uuid().parse(refundId), await json(request))
   const [, importer] = /^POST \/tenants\/([^/]+)\/imports$/.exec(line) ?? []
   if (importer) return startImport(z.uuid().parse(importer), await json(request))
   const [, tenantId, task, id] = /^GET \/tenants\/([^/]+)\/jobs\/([^/]+)\/([^/]+)$/.exec(line) ?? []

@@ -2,16 +2,19 @@
 
 import { randomUUID } from 'node:crypto'
 import { and, eq, lt } from 'drizzle-orm'
-import { Millpond, TerminalError } from 'millpond'
+import { Millpond, SignalTimeoutError, TerminalError } from 'millpond'
 import { z } from 'zod'
 
-import { contacts, databaseUrl, db, invoices, tenants } from './db.js'
+import { contacts, databaseUrl, db, invoices, refunds, tenants } from './db.js'
 
 export const app = new Millpond({ database: databaseUrl })
 
 export const ForTenant = z.object({ tenantId: z.uuid() })
 export const NewInvoice = z.object({ cents: z.int32().positive(), dueAt: z.iso.datetime() })
+export const NewRefund = NewInvoice.pick({ cents: true })
+export const Decision = z.object({ approved: z.boolean(), by: z.string().min(1) })
 const Email = z.email()
+const DAY_MS = 86_400_000
 
 export const welcome = app.task('welcome', { schema: ForTenant }, async ({ tenantId }) => {
   const [tenant] = await db.select().from(tenants).where(eq(tenants.id, tenantId))
@@ -31,6 +34,21 @@ export const issueInvoice = app.task(
       return job.complete({ db: tx, output: { invoiceId } })
     })
 )
+
+// The wait holds no worker and survives a restart. The handler then runs from the top, and skips the stored step.
+export const refund = app.task('refund', { schema: NewRefund.extend(ForTenant.shape) }, async ({ tenantId, cents }, job) => {
+  await job.step('ask', () => console.log(`to finance: Approve refund ${job.id} of ${cents} cents?`))
+  const decision = await job.waitForSignal('approval', { schema: Decision, timeoutMs: 3 * DAY_MS }).catch((error) => {
+    if (!(error instanceof SignalTimeoutError)) throw error
+  })
+  if (!decision) return { outcome: 'expired' }
+  if (!decision.approved) return { outcome: 'rejected' }
+  // A crash can repeat a step, so its key keeps it from paying twice.
+  await job.step('pay', async ({ idempotencyKey }) => {
+    await db.insert(refunds).values({ key: idempotencyKey, tenantId, cents, approvedBy: decision.by }).onConflictDoNothing()
+  })
+  return { outcome: 'paid' }
+})
 
 // Tenants take turns, so a large import does not hold up a small one. Repeating the insert is harmless.
 export const importContact = app.task(

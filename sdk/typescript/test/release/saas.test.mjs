@@ -130,3 +130,30 @@ test('the SaaS example imports 5,000 rows through a server kill, and serves anot
   const lines = await eventually('the summary is printed', () => output.stdout.match(/imported \d+ of 5000/g))
   assert.deepEqual(lines, ['imported 4995 of 5000'])
 })
+
+test('the SaaS example pays only an approved refund, and does not ask again after a restart', async (t) => {
+  const postgres = await startPostgres()
+  t.after(() => postgres.stop())
+  const first = await start(t, postgres.url)
+  const acme = await first.request('/tenants', { name: 'Acme', email: 'ada@example.com' })
+  const other = await first.request('/tenants', { name: 'Other', email: 'bob@example.com' })
+  const [small, large] = await Promise.all([900, 90_000].map((cents) => first.request(`/tenants/${acme.id}/refunds`, { cents })))
+  for (const { job } of [small, large]) {
+    await eventually('the refund waits', async () => (await first.request(job)).waitingFor === 'approval')
+  }
+  first.child.kill('SIGTERM')
+  assert.deepEqual(await first.closed, [0, null])
+  assert.equal(first.output.stdout.match(/to finance/g).length, 2)
+
+  const { child, closed, output, request, resultOf } = await start(t, postgres.url)
+  const decide = async (job, approved) => (await request(`${job}/approval`, { approved, by: 'Grace' })).status
+  assert.equal(await decide(large.job.replace(acme.id, other.id), true), 404)
+  assert.equal(await decide(large.job, 'yes'), 400)
+  assert.deepEqual([await decide(small.job, true), await decide(large.job, false)], [202, 202])
+  assert.deepEqual([await resultOf(small), await resultOf(large)], [{ outcome: 'paid' }, { outcome: 'rejected' }])
+  assert.equal(await decide(large.job, true), 409)
+  assert.deepEqual(await query(postgres.url, 'select cents, approved_by from refunds'), [{ cents: 900, approved_by: 'Grace' }])
+  child.kill('SIGTERM')
+  await closed
+  assert.doesNotMatch(output.stdout, /to finance/)
+})
