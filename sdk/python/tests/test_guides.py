@@ -21,6 +21,7 @@ PAGES = [
     "schedule-jobs",
     "run-a-flow",
     "run-a-batch",
+    "run-steps",
     "serve-many-tenants",
     "run-jobs-in-order",
     "limit-the-rate",
