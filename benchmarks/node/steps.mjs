@@ -1,0 +1,144 @@
+// Compares steps per second with DBOS on one PostgreSQL, and prints a Markdown table. Each of 64 callers starts a job
+// of STEPS steps and waits for its result. DBOS runs a workflow in its caller, without a queue, so only Millpond's rate
+// includes delivery. Each ratio is that of two adjacent runs, whose order alternates between rounds.
+//
+// With ONLY=memory, prints the server's peak memory on SQLite while MESSAGES jobs go to sleep.
+
+import assert from 'node:assert/strict'
+import { once } from 'node:events'
+import { readFileSync } from 'node:fs'
+import { createRequire } from 'node:module'
+import { isMainThread, parentPort, Worker, workerData } from 'node:worker_threads'
+
+import { Millpond } from '../../sdk/typescript/dist/index.js'
+import { startPostgres } from '../../sdk/typescript/test/support/postgres.mjs'
+import { startServer } from '../../sdk/typescript/test/support/server.mjs'
+import { rounds, spread } from './measure.mjs'
+
+const CALLERS = 64
+const STEPS = Number(process.env.STEPS ?? 10)
+const SECONDS_EACH = Number(process.env.SECONDS_EACH ?? 3)
+const MESSAGES = Number(process.env.MESSAGES ?? 1_000_000)
+const JOBS_PER_REQUEST = 1000
+const STEPS_PER_REQUEST = 100
+const text = 'x'.repeat(256 - '{"text":""}'.length)
+
+const inParallel = (length, run) => Promise.all(Array.from({ length }, (_, index) => run(index)))
+
+async function runSteps(step) {
+  let length = 0
+  for (let number = 0; number < STEPS; number++) length += (await step(`step-${number}`, async () => ({ text }))).text.length
+  return length
+}
+
+async function millpond({ databaseUrl }) {
+  const server = await startServer({ databaseUrl })
+  const app = new Millpond({ url: server.url })
+  const task = app.task('steps', { concurrency: CALLERS }, (_, job) => runSteps((name, run) => job.step(name, run)))
+  await app.work()
+  return { runJob: async () => (await task.enqueue()).result(), stop: () => app.close().then(() => server.stop()) }
+}
+
+async function dbos({ databaseUrl, poolSize }) {
+  // These variables could connect it to a hosted service.
+  for (const name of Object.keys(process.env)) if (name.startsWith('DBOS')) delete process.env[name]
+  const { DBOS } = createRequire(new URL('../peers/dbos/', import.meta.url))('@dbos-inc/dbos-sdk')
+  const runJob = DBOS.registerWorkflow(() => runSteps((name, run) => DBOS.runStep(run, { name })), { name: 'steps' })
+  const quiet = { enableOTLP: false, tracingEnabled: false, logLevel: 'error' }
+  DBOS.setConfig({ name: 'bench', systemDatabaseUrl: databaseUrl, systemDatabasePoolSize: poolSize, ...quiet })
+  await DBOS.launch()
+  return { runJob, stop: () => DBOS.shutdown() }
+}
+
+async function stepsPerSecond(runJob, seconds) {
+  const start = performance.now()
+  let jobs = 0
+  await inParallel(CALLERS, async () => {
+    for (; performance.now() - start < seconds * 1000; jobs++) assert.equal(await runJob(), STEPS * text.length)
+  })
+  return (jobs * STEPS * 1000) / (performance.now() - start)
+}
+
+async function compare() {
+  const postgres = await startPostgres({ fsync: 'on' })
+  // Each run has a new thread, because one library's AsyncLocalStorage would slow down the other's promises.
+  async function rate(subject) {
+    const workerData = { ...subject, databaseUrl: await postgres.createDatabase() }
+    const thread = new Worker(import.meta.filename, { workerData })
+    const [[result]] = await Promise.all([once(thread, 'message'), once(thread, 'exit')])
+    return result
+  }
+  const subjects = [{ system: 'dbos' }, { system: 'millpond' }, { system: 'dbos', poolSize: CALLERS }]
+  async function round(number) {
+    const rates = []
+    for (const index of number % 2 ? [2, 1, 0] : [0, 1, 2]) rates[index] = await rate(subjects[index])
+    return rates
+  }
+  try {
+    const [results] = await rounds([round])
+    console.log("| DBOS's connections | DBOS, steps/s | Millpond, steps/s | Ratio |\n| --- | ---: | ---: | ---: |")
+    for (const [label, peer] of [['10, its default', 0], [CALLERS, 2]]) {
+      const columns = [(rates) => rates[peer], (rates) => rates[1], (rates) => rates[1] / rates[peer]]
+      console.log(`| ${label} | ${columns.map((column) => spread(results.map(column))).join(' | ')} |`)
+    }
+  } finally {
+    await postgres.stop()
+  }
+}
+
+/** Sends `count` jobs, and suspends as many for a day with the requests of a worker. */
+async function putToSleep(call, count) {
+  await call('/sleepers:send', { jobs: Array(count).fill({ data: { text } }) })
+  for (let left = count; left > 0; ) {
+    const { jobs } = await call('/sleepers:fetch', { max_jobs: left, wait: '20s' })
+    left -= jobs.length
+    await inParallel(Math.ceil(jobs.length / STEPS_PER_REQUEST), async () => {
+      const leases = jobs.splice(0, STEPS_PER_REQUEST).map(({ id, lease_generation }) => ({ id, lease_generation }))
+      const steps = leases.map((lease) => ({ ...lease, kind: 'sleep', name: 'pause', duration: '86400s' }))
+      const { results } = await call('/sleepers:step', { steps })
+      await call('/sleepers:release', { jobs: leases.map((lease, at) => ({ ...lease, wait_for: [results[at].step.number] })) })
+    })
+  }
+}
+
+async function memory() {
+  const server = await startServer()
+  async function call(path, body) {
+    const request = body && { method: 'POST', headers: { 'content-type': 'application/json' }, body: JSON.stringify(body) }
+    const response = await fetch(`${server.url}/v1/jobQueues${path}`, request)
+    if (!response.ok) throw new Error(`${path}: ${await response.text()}`)
+    return response.json()
+  }
+  try {
+    await call('?queue_id=sleepers', {})
+    console.log('| Sleeping jobs | Peak memory, MB | Seconds |\n| ---: | ---: | ---: |')
+    const start = performance.now()
+    for (let sent = 0, quarter = 1; quarter <= 4; quarter++) {
+      const goal = Math.ceil((MESSAGES * quarter) / 4)
+      await inParallel(4, async () => {
+        while (sent < goal) {
+          const count = Math.min(JOBS_PER_REQUEST, goal - sent)
+          sent += count
+          await putToSleep(call, count)
+        }
+      })
+      assert.equal((await call('/sleepers')).status.deferred_count, goal)
+      const peak = /VmHWM:\s*(\d+)/.exec(readFileSync(`/proc/${server.pid()}/status`, 'utf8'))[1]
+      console.log(`| ${goal} | ${Math.round((peak * 1024) / 1e6)} | ${Math.round((performance.now() - start) / 1000)} |`)
+    }
+  } finally {
+    await server.stop()
+  }
+}
+
+if (isMainThread) {
+  const { ONLY } = process.env
+  assert.ok(!ONLY || ONLY === 'memory', `ONLY must be memory, not ${ONLY}`)
+  await (ONLY ? memory() : compare())
+} else {
+  const { runJob, stop } = await { millpond, dbos }[workerData.system](workerData)
+  // Warms up the JIT compiler and the connections.
+  await stepsPerSecond(runJob, SECONDS_EACH / 2)
+  parentPort.postMessage(await stepsPerSecond(runJob, SECONDS_EACH))
+  await stop()
+}
