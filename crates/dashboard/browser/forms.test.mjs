@@ -8,6 +8,7 @@ import { test } from 'node:test'
 
 import { ACTIONS, ADMIN_KEY, click, counts, environment, failingQueue, jobIn, open, send, shows, signIn, startServer } from './harness.mjs'
 import { BULK } from './bulk-cases.mjs'
+import { STEPS } from './step-cases.mjs'
 
 const server = await startServer(ADMIN_KEY)
 const GROUP = 'topics/t/groups/g'
@@ -466,7 +467,7 @@ const KEYS = {
   }
 }
 
-const CASES = { ...MESSAGES, ...JOBS, ...BULK, ...QUEUES, ...TOPICS, ...SCHEDULES, ...KEYS }
+const CASES = { ...MESSAGES, ...JOBS, ...BULK, ...STEPS, ...QUEUES, ...TOPICS, ...SCHEDULES, ...KEYS }
 
 test('every action has a case', () => {
   assert.deepEqual(Object.keys(CASES).sort(), ACTIONS.toSorted())

@@ -242,3 +242,15 @@ export async function startJob({ api }, queue, host) {
     watch: slots => api('workers:watch', { worker, number: ++number, queues: [{ queue, slots, max_jobs: 1 }] })
   }
 }
+
+/** Sends a job to a queue without ready jobs, stores its steps, and returns its ID. It waits if one is pending, and else fails. */
+export async function jobWithSteps(server, queue, steps) {
+  const call = (verb, body) => server.api(`jobQueues/${queue}:${verb}`, body)
+  await jobIn(server, queue, 'ready')
+  const [{ id, lease_generation }] = (await call('fetch', {})).jobs
+  const { results } = await call('step', { steps: steps.map(step => ({ id, lease_generation, ...step })) })
+  const wait_for = results.filter(({ step }) => step.state === 'pending').map(({ step }) => step.number)
+  if (wait_for.length) await call('release', { jobs: [{ id, lease_generation, wait_for }] })
+  else await call('fail', { jobs: [{ id }] })
+  return id
+}

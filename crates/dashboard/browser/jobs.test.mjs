@@ -4,7 +4,8 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 
 import {
-  click, environment, eventually, jobIn, listedJobs, navigate, open, openLive, refreshUntil, sendJobs, shows, startJob, startServer, texts
+  click, environment, eventually, jobIn, jobWithSteps, listedJobs, navigate, open, openLive, refreshUntil, sendJobs, shows, startJob,
+  startServer, texts
 } from './harness.mjs'
 
 const server = await startServer()
@@ -249,4 +250,20 @@ test('workers are listed with their queues, slots and running jobs', async t => 
   await click(page, id)
   await click(page, 'web:7')
   assert.deepEqual(await texts(page.locator('main h2')), ['web:7'])
+})
+
+test("a job's page lists its steps, and offers only the actions that apply to them", async t => {
+  const [env, page] = [await withQueues('steps'), await open(t, server)]
+  const steps = [{ name: 'write', duration: '2s', result: { title: 'Ponds' } }, { name: 'check', duration: '0.25s', result: false }]
+  const section = page.locator('section[data-key=steps]')
+  const actionsOf = async id => {
+    await page.goto(env.at(`/ui/queues/videos/jobs/${id}`))
+    return texts(page.locator('main').locator('a, button').filter({ hasText: /Send signal|Stop waiting|Retry from the start/ }))
+  }
+  assert.deepEqual(await actionsOf(await jobIn(env, 'videos', 'failed')), [])
+  assert.equal(await section.count(), 0)
+  assert.deepEqual(await actionsOf(await jobWithSteps(env, 'videos', steps)), ['Retry from the start…'])
+  const waiting = await jobWithSteps(env, 'videos', [...steps, { kind: 'wait', name: 'approval' }])
+  assert.deepEqual((await actionsOf(waiting)).sort(), ['Send signal…', 'Stop waiting'])
+  assert.match((await texts(section))[0], /write.*2(\.0+)? s.*"title": ?"Ponds".*check.*250 ms.*false.*approval/)
 })

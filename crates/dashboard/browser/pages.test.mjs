@@ -10,7 +10,8 @@ import { test } from 'node:test'
 import axeCore from 'axe-core'
 
 import {
-  ADMIN_KEY, click, eventually, failingQueue, finishJobs, jobIn, listen, open, send, sendBatch, shows, signIn, startJob, startServer
+  ADMIN_KEY, click, eventually, failingQueue, finishJobs, jobIn, jobWithSteps, listen, open, send, sendBatch, shows, signIn,
+  startJob, startServer
 } from './harness.mjs'
 
 const MARKUP = `"'></pre></textarea><img class=injected src=x onerror=alert(1)><script>alert(2)</script>`
@@ -78,6 +79,18 @@ async function fillBatches() {
   return { batch, unsealed: await sendBatch(server, 'rows', 0, { seal: false }) }
 }
 
+async function fillSteps() {
+  await api('jobQueues?queue_id=articles', {})
+  const id = await jobWithSteps(server, 'articles', [
+    { name: MARKUP, duration: '2s', result: { html: MARKUP } },
+    { name: 'x'.repeat(255), result: 'x'.repeat(5000) },
+    { kind: 'sleep', name: 'embargo', duration: '2d' },
+    { kind: 'wait', name: MARKUP, duration: '1d' }
+  ])
+  await api(`jobQueues/articles/jobs/${id}:signal`, { name: 'early', data: MARKUP })
+  return id
+}
+
 async function fillTopics() {
   const port = await listen(createServer((_, response) => response.writeHead(500).end(MARKUP)))
   await api('topics?topic_id=orders', {})
@@ -102,6 +115,7 @@ const messages = await fillQueues()
 const [event] = await Promise.all([fillTopics(), fillApp()])
 const { jobs, flow, large } = await fillStates()
 const { batch, unsealed } = await fillBatches()
+const waiting = await fillSteps()
 const job = await fillJobs()
 await api('keys', { scopes: ['events:read'], display_name: MARKUP })
 await api('orgs/acme/projects/shop/envs?env_id=empty', {})
@@ -128,6 +142,7 @@ const PAGES = [
   ['job-active', `/ui/queues/videos/jobs/${jobs.active}`, `#1 ${MARKUP}`],
   ['job-failed', `/ui/queues/videos/jobs/${jobs.failed}`, `on ${MARKUP}:7`],
   ['job-blocked', `/ui/queues/videos/jobs/${jobs.blocked}`, `Open ${MARKUP}, which failed`],
+  ['job-waiting', `/ui/queues/articles/jobs/${waiting}`, MARKUP],
   ['job-in-large-flow', `/ui/queues/videos/jobs/${jobs.ready}`, 'Children in its flow'],
   ['flow', `/ui/flows/${flow.flow_id}`, MARKUP],
   ['flow-large', `/ui/flows/${large.flow_id}`, 'too many jobs or dependencies to draw'],
@@ -169,6 +184,7 @@ const VARIANTS = [
   [`/ui/queues/frames/jobs/${large.ids[0]}`, MARKUP],
   [`/ui/actions/edit-job?queue=videos&id=${jobs.ready}`, 'Edit job'],
   [`/ui/jobs?queue=${markup}&search=${markup}`, 'Filter'],
+  ['/ui/jobs?queue=articles&state=deferred', waiting],
   [`/ui/jobs?group=${markup}`, jobs.deferred],
   [`/ui/actions/cancel-matching?state=pending&group_id=${markup}&text=${markup}`, `Group\n${MARKUP}`],
   [`/ui/actions/cancel-batch?batch_id=${batch.id}`, MARKUP],
