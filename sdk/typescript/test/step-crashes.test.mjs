@@ -18,7 +18,7 @@ test('a job of five steps finishes although its worker is killed after each and 
     t.after(() => child.kill('SIGKILL'))
     return { child, ran: text(child.stdout) }
   }
-  const handle = await millpond.task('five', { heartbeatMs: 1000, retryLimit: 50, retryDelayMs: 1 }).enqueue()
+  const handle = await millpond.task('five', { heartbeatMs: 1000, retryLimit: 50, retryBackoff: false, retryDelayMs: 0 }).enqueue()
   const pids = []
   for (const name of ['a', 'b', 'c', 'd', 'e']) {
     const { child, ran } = startWorker()

@@ -11,9 +11,13 @@ import { jobQueuePath, segment } from '../paths.js'
 import { BYTES_PER_REQUEST, STEPS_PER_REQUEST } from '../request-limits.js'
 import { tryTimeoutMs } from '../retry.js'
 import type { JobStep, SentSignal, SignalOptions } from './types.js'
-type JobStepsStored = { results: { outcome: string; step?: JobStep; error?: string }[] }
 
-type Outcome = JobStepsStored['results'][number]
+/** The parts of a result of `:step` that a worker reads. */
+interface Outcome {
+  outcome: 'stored' | 'found' | 'stale' | 'refused'
+  step?: Pick<JobStep, 'number' | 'state' | 'result'>
+  error?: string
+}
 
 export class StepChannel {
   readonly #connection: Connection
@@ -58,7 +62,7 @@ export class StepChannel {
   async #post(queue: string, steps: Item[]): Promise<Outcome[]> {
     const json = bodyOf('steps', steps)
     const request = { json, deadline: now() + tryTimeoutMs(json.length), retry: false, untraced: true }
-    const posting = this.#connection.request<JobStepsStored>('POST', `${jobQueuePath(queue)}:step`, request)
+    const posting = this.#connection.request<{ results: Outcome[] }>('POST', `${jobQueuePath(queue)}:step`, request)
     return (await posting.catch(explain)).results
   }
 }
