@@ -300,7 +300,7 @@ def test_a_discovered_coroutine_of_the_sdk_reconnects(run, on_postgres):
     run(script, on_postgres, tasks=tasks)
 
 
-def test_steps_and_waits_apply_inline_and_in_a_worker(run):
+def test_steps_and_waits_apply_inline_and_on_a_server(run):
     tasks = """
         from millpond import current_job
 
@@ -313,7 +313,7 @@ def test_steps_and_waits_apply_inline_and_in_a_worker(run):
         @task
         async def review():
             job = current_job()
-            return await asyncio.gather(job.astep("echo", echo.func, 1), job.await_for_signal("go"))
+            return await asyncio.gather(job.astep("echo", echo.func, 1), job.asleep("nap", 3600))
     """
     script = """
         query.call("create table orders (id int)")
@@ -323,17 +323,17 @@ def test_steps_and_waits_apply_inline_and_in_a_worker(run):
             backend.app.job_queue("default").job(result.id).send_signal("go", 7)
         assert order.get_result(result.id).return_value == 7
         assert connection.cursor().execute("select * from orders").fetchall() == [(1,)]
+
+        from millpond.testing import TestServer
+        os.remove("signals")
+        with TestServer() as server:
+            result = review.enqueue()
+            server.drain()
+            server.skip_sleep(result)
+            server.drain()
+            assert review.get_result(result.id).return_value == [1, None]
     """
     run(script, tasks=tasks, inline=True)
-    Path("signals").unlink()
-    script = """
-        result = review.enqueue()
-        drain()
-        backend.app.job_queue("default").job(result.id).send_signal("go", 2)
-        drain()
-        assert review.get_result(result.id).return_value == [1, 2]
-    """
-    run(script, tasks=tasks, data_dir="data")
     assert Path("signals").read_text().split()[1::2] == ["READY", "RUNNING", "RUNNING", "SUCCESSFUL"]
 
 

@@ -313,6 +313,32 @@ def test_a_worker_repeats_lost_requests_and_makes_no_extra_ones(proxy, load_task
     assert "upgrade it" in failure(send_stepped(tasks.app, "b"))["message"]
 
 
+def test_a_coroutine_stores_its_step_after_a_server_restart(server, tasks, worker):
+    extend_tasks("""
+        async def held():
+            record("held")
+            while not Path("held.open").exists():
+                await asyncio.sleep(0.02)
+            record("returned")
+            return 1
+
+        @app.task
+        async def stepped(name):
+            job = current_job()
+            return await asyncio.gather(job.astep(name, held), job.await_for_signal("go"))
+    """)
+    worker()
+    handle = send_stepped(tasks.app, "a")
+    started("held")
+    server.kill()
+    finish("held")
+    started("returned")
+    server.start()
+    eventually(lambda: "waiting_for" in handle.get().raw)
+    handle.send_signal("go", 2)
+    assert handle.result(WAIT) == [1, 2] and ran_once(handle) and len(runs("held")) == 1
+
+
 def test_jobs_that_shared_a_crashed_process_keep_their_steps(tasks, worker):
     extend_tasks(STEPPED)
     handles = {name: send_stepped(tasks.app, name) for name in "ab"}

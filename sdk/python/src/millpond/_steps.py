@@ -106,7 +106,7 @@ class Steps:
         """Overrules the task's result or `error`, unless that is the failure of a step from before a suspension."""
         if isinstance(self.verdict, JobSuspended) and self._is_step_failure(error):
             self.verdict = None
-        if self.verdict and self.verdict is not error:
+        if self.verdict:
             raise self.verdict
 
     def fail(self, message: str) -> NoReturn:
