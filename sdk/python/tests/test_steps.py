@@ -42,7 +42,7 @@ def test_a_retry_gets_stored_results_until_they_are_discarded(local, drain):
         assert len(keys) > 1
         return {"z": (name, 1.0), "a": 2**70}
 
-    @local.task(retry_limit=1, **AT_ONCE)
+    @local.task(retry_limit=2, **AT_ONCE)
     def pay():
         for name in "ab":
             while True:
@@ -58,6 +58,59 @@ def test_a_retry_gets_stored_results_until_they_are_discarded(local, drain):
     assert handle.retry() and drain() and len(keys) == 3
     assert handle.retry(discard_steps=True) and drain() and len(set(keys)) == 4
     assert local.job_queue("default").retry_jobs(handle, discard_steps=True) and handle.steps() == []
+
+
+@pytest.mark.parametrize("error", [ValueError, asyncio.CancelledError])
+def test_a_name_that_is_repeated_after_an_error_fails_the_attempt(local, drain, error):
+    calls, caught = [], []
+
+    async def pay(item):
+        calls.append((item, current_step().idempotency_key))
+        if len(calls) == 2:
+            raise error("busy")
+        return item
+
+    @local.task(**AT_ONCE)
+    async def pay_all():
+        paid = []
+        for item in "abc":
+            try:
+                paid.append(await current_job().astep("pay", pay, item))
+            except (error, MillpondError) as each:
+                caught.append(each)
+        return paid
+
+    handle = pay_all.enqueue()
+    drain()
+    assert handle.result(0) == [*"abc"] and handle.get().retry_count == 1
+    assert [item for item, _ in calls] == [*"abbc"] and len({key for _, key in calls}) == 3
+    assert "busy); give each item its own name" in str(caught[1]) and caught[1].__cause__ is caught[0]
+
+
+def test_an_error_spares_started_steps_of_its_name_and_wins_if_it_is_passed_on(local, drain):
+    @local.task(retry_limit=0)
+    async def pay():
+        job = current_job()
+        error, _ = await asyncio.gather(*(job.astep("pay", int, each) for each in "x2"), return_exceptions=True)
+        with suppress(MillpondError):
+            await job.astep("pay", int, "3")
+        raise error
+
+    handle = pay.enqueue()
+    assert [job.output["name"] for job in drain()] == ["ValueError"]
+    assert [(step.occurrence, step.result) for step in handle.steps()] == [(2, 2)]
+
+
+def test_a_step_that_a_suspension_leaves_behind_is_logged(local, drain, caplog):
+    @local.task
+    async def approve():
+        job = current_job()
+        await asyncio.wait([asyncio.create_task(job.await_for_signal("ok"))])
+        await job.astep("mail", int)
+
+    handle = approve.enqueue()
+    drain()
+    assert f"job {handle.id}: step 'mail' did not run" in caplog.text
 
 
 def test_signals_precede_their_waits_and_have_types(local, drain):
@@ -311,6 +364,22 @@ def test_a_worker_repeats_lost_requests_and_makes_no_extra_ones(proxy, load_task
     older = 404, json.dumps({"code": "not_found", "effect": "none"}).encode()
     proxy.before = lambda path, _: path.endswith(":step") and older
     assert "upgrade it" in failure(send_stepped(tasks.app, "b"))["message"]
+
+
+def test_an_error_of_the_store_fails_the_attempt_even_if_it_is_caught(proxy, load_tasks, worker):
+    tasks = load_tasks(url=proxy.url)
+    extend_tasks("""
+        @app.task
+        def stepped(name):
+            try:
+                return current_job().step(name, lambda: current_job().retry_count)
+            except BaseException:
+                return "caught"
+    """)
+    replies = [(507, json.dumps({"code": "storage_full", "effect": "none"}).encode())]
+    proxy.before = lambda path, _: path.endswith(":step") and replies and replies.pop()
+    worker()
+    assert send_stepped(tasks.app, "a").result(WAIT) == 1
 
 
 def test_a_coroutine_stores_its_step_after_a_server_restart(server, tasks, worker):

@@ -541,6 +541,11 @@ export interface components {
                 } | null;
             }[];
         };
+        JobSignalSent: {
+            created: boolean;
+            id: string;
+            queue: string;
+        };
         JobSource: {
             create_time: string;
             id: string;
@@ -551,6 +556,25 @@ export interface components {
             state?: components["schemas"]["JobState"];
         };
         JobState: "created" | "retry" | "active" | "completed" | "cancelled" | "failed";
+        JobStep: {
+            deadline?: string;
+            end_time?: string;
+            kind: components["schemas"]["StepKind"];
+            name: string;
+            number: number;
+            occurrence: number;
+            result?: unknown;
+            start_time: string;
+            state: components["schemas"]["StepState"];
+        };
+        JobStepResult: {
+            error?: string;
+            outcome: components["schemas"]["StepOutcome"];
+            step?: components["schemas"]["JobStep"];
+        };
+        JobStepsStored: {
+            results: components["schemas"]["JobStepResult"][];
+        };
         JobSubscription: {
             create_time: string;
             event: string;
@@ -703,6 +727,8 @@ export interface components {
         };
         SkipReason: "missed" | "duplicate_key" | "policy" | "throttled";
         StepKind: "run" | "sleep" | "wait" | "signal";
+        StepOutcome: "stored" | "found" | "stale" | "refused";
+        StepState: "completed" | "pending" | "timed_out";
         Why: {
             detail: string;
             reason: string;
@@ -772,8 +798,12 @@ export type JobRedriveInput = components['schemas']['JobRedriveInput'];
 export type JobSchedule = components['schemas']['JobSchedule'];
 export type JobScheduleInput = components['schemas']['JobScheduleInput'];
 export type JobSendInput = components['schemas']['JobSendInput'];
+export type JobSignalSent = components['schemas']['JobSignalSent'];
 export type JobSource = components['schemas']['JobSource'];
 export type JobState = components['schemas']['JobState'];
+export type JobStep = components['schemas']['JobStep'];
+export type JobStepResult = components['schemas']['JobStepResult'];
+export type JobStepsStored = components['schemas']['JobStepsStored'];
 export type JobSubscription = components['schemas']['JobSubscription'];
 export type JobSuperviseInput = components['schemas']['JobSuperviseInput'];
 export type JobUpdateInput = components['schemas']['JobUpdateInput'];
@@ -801,6 +831,8 @@ export type ScheduleKind = components['schemas']['ScheduleKind'];
 export type SentJob = components['schemas']['SentJob'];
 export type SkipReason = components['schemas']['SkipReason'];
 export type StepKind = components['schemas']['StepKind'];
+export type StepOutcome = components['schemas']['StepOutcome'];
+export type StepState = components['schemas']['StepState'];
 export type Why = components['schemas']['Why'];
 export type WorkerWatchInput = components['schemas']['WorkerWatchInput'];
 export type WorkerWatchResult = components['schemas']['WorkerWatchResult'];

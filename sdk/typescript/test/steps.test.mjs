@@ -46,17 +46,52 @@ test('every run gets the JSON of the first result, until a retry discards the st
   assert.equal(new Set(keys).size, 2)
 })
 
-test('a step that the handler retries is not run again after a sleep', async () => {
-  let runs = 0
-  const handle = await enqueue(async (job) => {
-    const pay = () => job.step('pay', () => (++runs === 1 ? Promise.reject(new Error('busy')) : runs))
-    const paid = await pay().catch(pay)
+test('a name that is repeated after a throw fails the attempt, and each item keeps its key and result', async () => {
+  const [calls, caught] = [[], []]
+  const handler = async (job) => {
+    const paid = []
+    for (const item of 'abc') {
+      const pay = ({ idempotencyKey }) => (calls.push([item, idempotencyKey]) === 2 ? assert.fail('busy') : item)
+      paid.push(await job.step('pay', pay).catch((error) => caught.push(error)))
+    }
     await job.sleep('past', new Date(0))
     await job.sleep('rest', 20)
     return paid
-  })
-  await eventually('the sleep ends', async () => (await drained(handle)).finishTime)
-  assert.deepEqual([await handle.result(), runs], [2, 2])
+  }
+  const handle = await enqueue(handler, { retryDelayMs: 0, retryBackoff: false })
+  await eventually('the job ends', async () => (await drained(handle)).finishTime)
+  assert.deepEqual([await handle.result(), (await handle.get()).retryCount], [[...'abc'], 1])
+  assert.deepEqual([calls.map(([item]) => item), new Set(calls.map(([, key]) => key)).size], [[...'abbc'], 3])
+  assert.match(caught[1].message, /"pay".*busy.*own name, or retry inside the step/)
+  assert.equal(caught[1].cause, caught[0])
+})
+
+test('a throw spares the steps of its name that have started or are stored, and wins if it is passed on', async () => {
+  const seen = []
+  const handler = async ({ step }) => {
+    const bad = step('pay', () => assert.fail('busy'))
+    if (seen.length > 0) await bad.catch(() => {})
+    seen.push(await step('pay', () => 'second'), await step('pay', () => 'third').catch(({ code }) => code))
+    await bad
+  }
+  const handle = await enqueue(handler, { retryLimit: 0 })
+  assert.equal((await drained(handle)).output.message, 'busy')
+  await handle.retry()
+  await drained(handle)
+  assert.deepEqual(seen, ['second', 'invalid_state', 'second', 'invalid_state'])
+})
+
+test('a step that a suspension leaves behind is reported, unlike one in a finally', async (t) => {
+  const warnings = []
+  const handle = await enqueue(() => {})
+  const handler = (_, { step, waitForSignal }) => {
+    const suspended = eventually('the job waits', async () => (await handle.get()).waitingFor)
+    return Promise.all([waitForSignal('ok').finally(() => step('close', () => {})), suspended.then(() => step('mail', () => {}))])
+  }
+  const worker = await server.client.jobQueue(handle.queue).work(handler, { onError: (error) => warnings.push(error.message) })
+  t.after(() => worker.stop())
+  await eventually('the warning', () => warnings.length > 0)
+  assert.match(warnings[0], new RegExp(`${handle.id}: step "mail".*may await only steps`))
 })
 
 test('signals before and after their waits arrive in order, through the schema', async () => {

@@ -20,6 +20,8 @@ const SCHEMAS = [
   'JobSchedule',
   'JobScheduleInput',
   'JobSendInput',
+  'JobSignalSent',
+  'JobStepsStored',
   'JobSuperviseInput',
   'JobUpdateInput',
   'JobsAffected',

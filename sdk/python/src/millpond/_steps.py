@@ -7,12 +7,14 @@ import asyncio
 import functools
 import hashlib
 import inspect
-import itertools
 import json
+import logging
 import re
+import sys
 import threading
-from collections.abc import Callable
-from contextlib import suppress
+from collections import Counter
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager, suppress
 from datetime import UTC, datetime
 from typing import TYPE_CHECKING, Any, NoReturn, TypeVar
 
@@ -46,6 +48,8 @@ _RESULT_BYTES_MAX = 1 << 20
 # Branches can be on any thread or loop, so they poll for each other.
 _POLL_INTERVAL = 0.005
 
+_logger = logging.getLogger("millpond")
+
 
 class Steps:
     def __init__(self, context: "JobContext") -> None:
@@ -65,10 +69,16 @@ class Steps:
         self._lock = threading.RLock()
         self._stored: dict[StepKey, Wire] | None = None
         self._loading = threading.Lock()
-        self._used: set[StepKey] = set()
+        self._stored_keys: set[StepKey] = set()
+        self._counts: Counter[tuple[str, str]] = Counter()
         self._in_flight: dict[StepKey, asyncio.Task[Any] | None] = {}
         self._ended_count = 0
         self._failures: list[BaseException] = []
+        self._raised: dict[str, BaseException] = {}
+        """What the steps of each name have raised last, which can be a cancellation."""
+        self._yields_to_step_failure = False
+        self._suspended_branches: set[object] = set()
+        self._has_warned = False
 
     def run(self, name: str, function: Callable[..., object], args: Any, kwargs: Any) -> Operation[Any]:
         types = self._checked(f"step {name!r}:", lambda: result_types(function, self._context._is_typed))
@@ -103,8 +113,8 @@ class Steps:
                         task.get_loop().call_soon_threadsafe(task.cancel)
 
     def raise_verdict(self, error: BaseException | None) -> None:
-        """Overrules the task's result or `error`, unless that is the failure of a step from before a suspension."""
-        if isinstance(self.verdict, JobSuspended) and self._is_step_failure(error):
+        """Overrules the task's result or `error`, unless a step raised that before a suspension or its repeat."""
+        if self._yields_to_step_failure and self._is_step_failure(error):
             self.verdict = None
         if self.verdict:
             raise self.verdict
@@ -117,7 +127,42 @@ class Steps:
         _stop_branch(self.verdict)
 
     def free(self) -> None:
-        self._stored, self._failures = {}, []
+        self._stored, self._failures, self._raised = {}, [], {}
+        self._suspended_branches.clear()
+
+    def _refuse_repeat(self, name: str, cause: BaseException) -> NoReturn:
+        """A retry needs the failed call's occurrence and a loop's next item needs its own, but they look the same."""
+        reason = f"{type(cause).__name__}: {cause}".removesuffix(": ")
+        remedy = "give each item its own name, or retry inside the step"
+        error = MillpondError("invalid_state", f"step {name!r} was called again after it raised ({reason}); {remedy}")
+        error.__cause__ = cause
+        with self._lock:
+            self._check_open()
+            self.verdict, self._yields_to_step_failure = error, True
+        _stop_branch(error)
+
+    @contextmanager
+    def _using_store(self) -> Iterator[None]:
+        """An error of the store fails the attempt. The task must not take it for a failure of the step's function."""
+        try:
+            yield
+        except Exception as error:
+            with self._lock:
+                if not self.verdict and not self._context._is_cancelled:
+                    self.verdict = error
+                self._check_open()
+            raise
+
+    def _warn_if_left_behind(self, key: StepKey) -> None:
+        is_unwinding = _current_branch() in self._suspended_branches or sys.exception() is self.verdict
+        if not (is_unwinding or self._has_warned or key in self._stored_keys):
+            self._has_warned = True
+            _logger.warning(
+                "job %s: step %r did not run, because the job was already suspended; "
+                "a branch beside a sleep or wait may await only steps",
+                self._context.id,
+                key[1],
+            )
 
     def _is_step_failure(self, error: BaseException | None) -> bool:
         members = error.exceptions if isinstance(error, BaseExceptionGroup) else ()
@@ -132,6 +177,7 @@ class Steps:
     def _check_open(self) -> None:
         """Raises no `Exception`, because a loop that retries a step would never end."""
         if isinstance(self.verdict, JobSuspended):
+            self._suspended_branches.add(_current_branch())
             _stop_branch(self.verdict)
         if self.verdict:
             _stop_branch(TaskInterrupted(str(self.verdict)))
@@ -147,12 +193,18 @@ class Steps:
         if (outer := running_step.get()) and outer.job_id == self._context.id:
             self.fail(f"{name!r} is inside the step {outer.name!r}, which cannot contain a step, sleep or wait")
         with self._lock:
+            self._counts[kind, name] += 1
+            key = kind, name, self._counts[kind, name]
+            if kind == "run" and isinstance(self.verdict, JobSuspended):
+                self._warn_if_left_behind(key)
             self._check_open()
-            key = next(each for count in itertools.count(1) if (each := (kind, name, count)) not in self._used)
-            self._used.add(key)
+            raised = self._raised.get(name) if kind == "run" else None
             self._in_flight[key] = _current_task()
         try:
-            step = (yield from self._load()).get(key)
+            with self._using_store():
+                step = (yield from self._load()).get(key)
+            if not step and raised is not None:
+                self._refuse_repeat(name, raised)
             if not step or step["state"] == "pending":
                 step = yield from create({"kind": kind, "name": name, "occurrence": key[2]})
             if step["state"] == "pending":
@@ -167,10 +219,9 @@ class Steps:
         with self._lock:
             self._ended_count += 1
             del self._in_flight[key]
-            # A replay does not repeat a failure, so the call that succeeds must get the same occurrence.
             if error is not None and key[0] == "run":
-                self._used.remove(key)
-            if isinstance(error, Exception):
+                self._raised[key[1]] = error
+            if isinstance(error, Exception) and error is not self.verdict:
                 self._failures.append(error)
 
     def _load(self) -> Operation[dict[StepKey, Wire]]:
@@ -180,6 +231,7 @@ class Steps:
                 continue
             try:
                 self._stored = {key_of(step): step for step in (yield from self.store.load())}
+                self._stored_keys = set(self._stored)
             finally:
                 self._loading.release()
         return self._stored
@@ -191,7 +243,12 @@ class Steps:
         key = hashlib.sha256(f"{self._scope}/{occurrence}/{name}".encode()).hexdigest()[:32]
         with _tracing.step_span(context._client, context._job, name, occurrence):
             started = now()
-            result = yield StepCall(StepContext(context.id, name, occurrence, key), function)
+            try:
+                result = yield StepCall(StepContext(context.id, name, occurrence, key), function)
+            except Exception:
+                # The other steps of a `gather` must start first, even if this one has never awaited.
+                yield Sleep(0)
+                raise
             step["duration"] = duration(now() - started)
             if inspect.iscoroutine(result):
                 result.close()
@@ -205,7 +262,9 @@ class Steps:
             if text != b"null":
                 step["result"] = json.loads(text)
             # A TaskGroup that cancels this branch must not lose the result of a function that has run.
-            return self._accept(step, (yield Shielded(self.store.store(step))))
+            with self._using_store():
+                reply = yield Shielded(self.store.store(step))
+            return self._accept(step, reply)
 
     def _accept(self, step: Wire, reply: Wire) -> Wire:
         if reply["outcome"] == "refused":
@@ -220,7 +279,9 @@ class Steps:
 
     def _wait(self, kind: str, name: str, fields: Wire) -> Operation[Wire]:
         def start(step: Wire) -> Operation[Wire]:
-            return self._accept(step, (yield from self.store.store(step | fields)))
+            with self._using_store():
+                reply = yield from self.store.store(step | fields)
+            return self._accept(step, reply)
 
         step = yield from self._once(kind, name, start)
         if step["state"] != "pending":
@@ -234,7 +295,8 @@ class Steps:
                     self._check_open()
                     if not self._in_flight and ended_count == self._ended_count:
                         self.verdict = JobSuspended(f"the job is suspended at the {kind} {name!r}")
-                        _stop_branch(self.verdict)
+                        self._yields_to_step_failure = True
+                        self._check_open()
         finally:
             # The task has cancelled this branch, such as the loser of a race.
             if not self.verdict:
@@ -253,8 +315,12 @@ def _current_task() -> asyncio.Task[Any] | None:
     return asyncio.current_task() if asyncio._get_running_loop() else None
 
 
+def _current_branch() -> object:
+    return _current_task() or threading.current_thread()
+
+
 def _stop_branch(error: BaseException) -> NoReturn:
     """The task may end without awaiting this branch, which asyncio would log as an error."""
     if task := _current_task():
         task.add_done_callback(lambda done: done.cancelled() or done.exception())
-    raise error from None
+    raise error from error.__cause__

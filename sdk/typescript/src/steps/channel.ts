@@ -10,18 +10,12 @@ import { newJobId } from '../ids.js'
 import { jobQueuePath, segment } from '../paths.js'
 import { BYTES_PER_REQUEST, STEPS_PER_REQUEST } from '../request-limits.js'
 import { tryTimeoutMs } from '../retry.js'
+import type * as wire from '../wire.js'
 import type { JobStep, SentSignal, SignalOptions } from './types.js'
-
-/** The parts of a result of `:step` that a worker reads. */
-interface Outcome {
-  outcome: 'stored' | 'found' | 'stale' | 'refused'
-  step?: Pick<JobStep, 'number' | 'state' | 'result'>
-  error?: string
-}
 
 export class StepChannel {
   readonly #connection: Connection
-  readonly #steps: Coalescer<Item, Outcome>
+  readonly #steps: Coalescer<Item, wire.JobStepResult>
   #count = 0
 
   constructor(connection: Connection) {
@@ -31,7 +25,7 @@ export class StepChannel {
   }
 
   /** Tries once to store a step, given as JSON text. */
-  store(queue: string, json: string): Promise<Outcome> {
+  store(queue: string, json: string): Promise<wire.JobStepResult> {
     return this.#steps.add(queue, { id: String(++this.#count), json })
   }
 
@@ -59,10 +53,10 @@ export class StepChannel {
     await call(this.#connection, 'POST', `${jobPath(queue, id)}:wake`, { body: { name } })
   }
 
-  async #post(queue: string, steps: Item[]): Promise<Outcome[]> {
+  async #post(queue: string, steps: Item[]): Promise<wire.JobStepResult[]> {
     const json = bodyOf('steps', steps)
     const request = { json, deadline: now() + tryTimeoutMs(json.length), retry: false, untraced: true }
-    const posting = this.#connection.request<{ results: Outcome[] }>('POST', `${jobQueuePath(queue)}:step`, request)
+    const posting = this.#connection.request<wire.JobStepsStored>('POST', `${jobQueuePath(queue)}:step`, request)
     return (await posting.catch(explain)).results
   }
 }

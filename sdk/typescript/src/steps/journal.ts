@@ -67,6 +67,11 @@ export class LeaseJournal implements Journal {
     this.#attempt.abandon()
   }
 
+  warn(message: string): void {
+    const { id } = this.#lease.job
+    this.#attempt.report(new MillpondError('invalid_state', `job ${id}: ${message}`, { value: id }))
+  }
+
   async #list(): Promise<Map<string, StoredStep>> {
     const { queue, job } = this.#lease
     const steps = await this.#persist(() => this.#session.steps.list(queue, job.id, { retry: false, untraced: true }))

@@ -23,6 +23,7 @@ export function runLocally<T>(scope: string, signals: Record<string, unknown>, h
       store: (...step) => Promise.resolve().then(() => outcomeOf(...step)),
       trace: (_, run) => run(),
       decide() {},
+      warn() {},
       abandon: reject
     })
     Promise.allSettled([handler(stepCalls(() => runner))])

@@ -7,7 +7,7 @@ import { AsyncLocalStorage } from 'node:async_hooks'
 import { createHash } from 'node:crypto'
 
 import { now, setImmediate } from '../clock.js'
-import { invalidField, MillpondError } from '../errors.js'
+import { invalidField, messageOf, MillpondError } from '../errors.js'
 import { parse, rethrowAsTerminal } from '../tasks/schema.js'
 import { checkName, refusal, resultJson, sleepMs, waitMs } from './checks.js'
 import { SignalTimeoutError, SuspendedError } from './errors.js'
@@ -35,6 +35,8 @@ export interface Journal {
   decide(reason: unknown, waitFor?: number[]): void
   /** Ends the attempt without waiting for its handler. */
   abandon(reason: unknown): void
+  /** Reports a warning about the job. */
+  warn(message: string): void
 }
 
 /** The step whose function is the caller. Only the async context tells that from a parallel branch. */
@@ -47,9 +49,15 @@ export class StepRunner {
   /** Rejects each pending sleep and wait, by its number. */
   readonly #pending = new Map<number, (reason: unknown) => void>()
   readonly #stepErrors = new Set<unknown>()
+  /** What the steps of each name have thrown last. */
+  readonly #thrown = new Map<string, { cause: unknown }>()
   #inFlight = 0
   #onIdle: (() => void) | undefined
-  #halted: { reason: unknown } | undefined
+  /** With `yieldsToStepError`, the error of a step counts instead if the handler passes it on. */
+  #halted: { reason: unknown; yieldsToStepError?: boolean } | undefined
+  /** Whether the code that runs is the handler's immediate reaction to the suspension. */
+  #isUnwinding = false
+  #hasWarned = false
   #hasEnded = false
   #refusedCalls = 0
 
@@ -59,13 +67,17 @@ export class StepRunner {
 
   step(name: string, run: (step: StepContext) => unknown): Promise<unknown> {
     return this.#call(async () => {
+      if (this.#halted?.reason instanceof SuspendedError) await this.#warnIfLeftBehind(name)
       const key = this.#nextKey('run', name)
+      const thrown = this.#thrown.get(name)
       if (typeof run !== 'function') this.#halt(refusal(name, invalidField('run', run, 'a function')))
       this.#inFlight += 1
       try {
         const finding = this.#journal.find(key)
         const found = finding && (await finding.catch(this.#halt))
         if (finding) this.#throwIfHalted()
+        // A retry needs the failed call's occurrence and a loop's next item needs its own, but they look the same.
+        if (thrown && !found) this.#halt(repeatedAfterError(name, thrown.cause), true)
         return (found ?? (await this.#journal.trace(key, () => this.#runAndStore(key, run)))).result
       } finally {
         this.#land()
@@ -102,9 +114,12 @@ export class StepRunner {
     await this.#idle()
     if (this.#pending.size > 0) this.#rejectPending(this.#halted?.reason ?? handlerEnded())
     if (this.#halted) {
-      if (!(this.#halted.reason instanceof SuspendedError)) throw this.#halted.reason
-      if (outcome.status === 'fulfilled' || !this.#stepErrors.has(outcome.reason)) return undefined
-      // A parallel step had failed first, and the handler took longer to pass that on.
+      const { reason, yieldsToStepError } = this.#halted
+      if (!yieldsToStepError || outcome.status === 'fulfilled' || !this.#stepErrors.has(outcome.reason)) {
+        if (reason instanceof SuspendedError) return undefined
+        throw reason
+      }
+      // A step had failed first, and the handler took longer to pass that on.
       this.#journal.decide(outcome.reason)
     }
     if (outcome.status === 'rejected') throw outcome.reason
@@ -136,22 +151,34 @@ export class StepRunner {
     if (outer?.runner === this) {
       this.#halt(refusal(name, `it was called inside step ${JSON.stringify(outer.name)}; call it from the handler`))
     }
+    return this.#count(kind, name)
+  }
+
+  #count(kind: StepKey['kind'], name: string): StepKey {
     const occurrence = (this.#counts.get(`${kind} ${name}`) ?? 0) + 1
     this.#counts.set(`${kind} ${name}`, occurrence)
     return { kind, name, occurrence }
   }
 
+  async #warnIfLeftBehind(name: string): Promise<void> {
+    if (this.#isUnwinding || (await this.#journal.find(this.#count('run', name))) || this.#hasWarned) return
+    this.#hasWarned = true
+    const rule = 'a branch beside a sleep or wait may await only steps'
+    this.#journal.warn(`step ${JSON.stringify(name)} did not run, because the job was already suspended; ${rule}`)
+  }
+
   async #runAndStore(key: StepKey, run: (step: StepContext) => unknown): Promise<StoredStep> {
-    const { kind, name, occurrence } = key
+    const { name, occurrence } = key
     const hash = createHash('sha256').update(`${this.#journal.scope}/${occurrence}/${name}`)
     const scope = { runner: this as StepRunner | undefined, name }
     const startedAt = now()
     let result: unknown
     try {
-      result = await enclosing.run(scope, run, { idempotencyKey: hash.digest('hex').slice(0, 32) })
+      const context = { idempotencyKey: hash.digest('hex').slice(0, 32) }
+      // The promise defers a synchronous throw until the other steps of a `Promise.all` have started.
+      result = await new Promise((resolve) => resolve(enclosing.run(scope, run, context)))
     } catch (error) {
-      // A retry in the handler must store its result where the first call of the job's next run looks for it.
-      if (this.#counts.get(`${kind} ${name}`) === occurrence) this.#counts.set(`${kind} ${name}`, occurrence - 1)
+      this.#thrown.set(name, { cause: error })
       this.#stepErrors.add(error)
       throw error
     } finally {
@@ -191,8 +218,11 @@ export class StepRunner {
   #suspendIfIdle(): void {
     if (this.#inFlight > 0 || this.#hasEnded) return
     if (!this.#halted) {
-      this.#halted = { reason: new SuspendedError('the job is suspended until its sleep or wait ends') }
+      this.#halted = { reason: new SuspendedError('the job is suspended until its sleep or wait ends'), yieldsToStepError: true }
       this.#journal.decide(this.#halted.reason, [...this.#pending.keys()])
+      this.#isUnwinding = true
+      // A tick that a microtask queues runs after all microtasks, and before any timer or I/O.
+      queueMicrotask(() => process.nextTick(() => (this.#isUnwinding = false)))
     }
     this.#rejectPending(this.#halted.reason)
   }
@@ -219,9 +249,9 @@ export class StepRunner {
     }
   }
 
-  readonly #halt: (reason: unknown) => never = (reason) => {
+  readonly #halt: (reason: unknown, yieldsToStepError?: boolean) => never = (reason, yieldsToStepError) => {
     if (!this.#halted) this.#journal.decide(reason)
-    this.#halted ??= { reason }
+    this.#halted ??= { reason, yieldsToStepError }
     throw reason
   }
 }
@@ -233,6 +263,11 @@ export function stepCalls(runner: () => StepRunner): Steps {
     sleep: (name, until) => runner().sleep(name, until),
     waitForSignal: (name: string, options?: WaitOptions) => runner().waitForSignal(name, options)
   }
+}
+
+function repeatedAfterError(name: string, cause: unknown): MillpondError {
+  const problem = `step ${JSON.stringify(name)} was called again after it threw (${messageOf(cause)})`
+  return new MillpondError('invalid_state', `${problem}; give each item its own name, or retry inside the step`, { cause })
 }
 
 function handlerEnded(): MillpondError {

@@ -1,12 +1,13 @@
 /** The public types of steps, sleeps and signals. */
 
 import type { Json, OutputOf, StandardSchema } from '../tasks/schema.js'
+import type { JobSignalSent, StepKind, StepState } from '../wire.js'
 
 /** The calls with which a job resumes where it stopped. A name has 1 to 255 bytes. */
 export interface Steps {
   /**
    * Calls `run` and stores its result, which must be JSON of up to 1 MiB. Later runs of the job return that result
-   * without calling it. If `run` throws, nothing is stored, and the next step of that name counts as its retry.
+   * without calling it. If `run` throws, nothing is stored, and a further step of that name fails the attempt.
    */
   step<Result>(this: void, name: string, run: (step: StepContext) => Result): Promise<Json<Awaited<Result>>>
   /** Suspends the job for a number of milliseconds, or until a time. The handler then runs again from the top. */
@@ -38,12 +39,11 @@ export interface SignalOptions {
   idempotencyKey?: string
 }
 
-export interface SentSignal {
+export interface SentSignal extends JobSignalSent {
   /** False if the job already had a signal with this `idempotencyKey`. */
   created: boolean
   /** The job that has the signal, which after a redrive is the new one. */
   queue: string
-  id: string
 }
 
 export interface RetryOptions {
@@ -55,12 +55,12 @@ export interface RetryOptions {
 export interface JobStep {
   /** Its position in the job's list, from 0. */
   number: number
-  kind: 'run' | 'sleep' | 'wait' | 'signal'
+  kind: StepKind
   name: string
   /** 1 for the first use of the name. */
   occurrence: number
   /** A signal is pending until a wait takes it. */
-  state: 'completed' | 'pending' | 'timed_out'
+  state: StepState
   /** What a `run` returned, or the data of a wait's signal or of a pending signal. */
   result?: unknown
   startTime: Date
