@@ -26,6 +26,7 @@ mod requests;
 mod searches;
 mod sql;
 mod statistics;
+pub(crate) mod steps;
 mod stored;
 mod succession;
 mod tenants;

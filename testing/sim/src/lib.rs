@@ -150,6 +150,14 @@ pub fn run_repeated_leases(seed: u64, trace: Trace) -> Result<(EventCounts, Trac
     simulate::<repeated_leases::World>(seed, trace, "repeated_leases")
 }
 
+/// Runs the simulation of steps and signals for a seed.
+///
+/// # Errors
+/// The first check that fails.
+pub fn run_steps(seed: u64, trace: Trace) -> Result<(EventCounts, Trace), Box<Failure>> {
+    simulate::<jobs::steps::World>(seed, trace, "steps")
+}
+
 /// Runs the simulation of redrives to a group for a seed.
 ///
 /// # Errors

@@ -146,3 +146,35 @@ fn a_schedule_is_paused_and_resumed_and_lists_its_outcomes() {
     assert!(server.json_one("schedule-resume", &[QUEUE, "--key=k"])["next_time"].is_string());
     assert!(server.run(&["schedule", "pause", QUEUE]).failed(1).contains("millpond schedule list"));
 }
+
+#[test]
+fn a_waiting_job_is_explained_signalled_and_retried_from_the_start() {
+    let (_directory, server) = server(&[]);
+    let (id, lease) = (send(&server, &[]), fetch(&server, &[]));
+    let generation = lease.split_once('@').expect("a lease").1;
+    let post =
+        |verb: &str, body| assert_eq!(server.post(&format!("/v1/jobQueues/{QUEUE}:{verb}"), &body).0, 200);
+    post(
+        "step",
+        json!({ "steps": [{ "id": id, "lease_generation": generation, "kind": "wait", "name": "approval" }] }),
+    );
+    post("release", json!({ "jobs": [{ "id": id, "wait_for": [0] }] }));
+    assert_eq!(show(&server, &id)["waiting_for"]["name"], "approval");
+    assert!(
+        server.run(&["why", QUEUE, &id]).done().contains("waits for the signal \"approval\" with no timeout")
+    );
+    assert!(server.json_one("why", &[QUEUE]).to_string().contains("such as for a signal"));
+
+    for created in [true, false] {
+        let sent = server
+            .json_one("job-signal", &[QUEUE, &id, "approval", "18446744073709551617", "--idempotency-key=k"]);
+        assert_eq!(sent["created"], created);
+    }
+    assert_eq!(server.json("job-steps", &[QUEUE, &id])[0]["state"], "completed");
+    assert!(server.run(&["job", "steps", QUEUE, &id]).done().contains("18446744073709551617"));
+
+    server.json_one("job-fail", &[QUEUE, &fetch(&server, &[]), "--terminal"]);
+    assert!(server.run(&["job", "signal", QUEUE, &id, "approval"]).failed(1).contains("its state is failed"));
+    server.json_one("job-retry", &[QUEUE, &id, "--discard-steps"]);
+    assert!(server.json("job-steps", &[QUEUE, &id]).is_empty());
+}

@@ -8,7 +8,7 @@ use super::transaction::{Job, Tally, Transaction};
 use crate::apply::{Step, Stop};
 use crate::change::LeaseKey;
 use crate::id::{QueueNumber, Sequence};
-use crate::job::limits::{HELD_WITHOUT_SPACE, RERUNS_MAX};
+use crate::job::limits::{HELD_WITHOUT_SPACE, PAGE_BYTES, RERUNS_MAX};
 use crate::job::{IndexKey, JobKey, JobRef, JobState};
 use crate::queue::claim::next_claim_check;
 use crate::queue::{DeliveryRow, DeliveryState, DueKey, Hold, LeaseRef};
@@ -36,16 +36,19 @@ impl Core {
         let mut due: Vec<DueKey> =
             queue.delayed.iter().take_while(is_due).take(most).chain(leases).copied().collect();
         due.sort_unstable();
-        let is_share = due.len() >= most;
-        self.maintain(stamp, |own| own.each(due, |own, key| own.handle_due(key.sequence)))?;
-        if is_share { Err(Stop::Yield) } else { Ok(()) }
+        let due: Vec<_> = due.iter().map(|key| key.sequence).collect();
+        let done = self.maintain(stamp, |own| own.each_that_fits(&due, Transaction::handle_due))?;
+        if due.len() >= most || done < due.len() { Err(Stop::Yield) } else { Ok(()) }
     }
 
     /// Deletes the jobs that the expiry sweep found, and lets the sweep continue.
     pub(crate) fn expire_jobs(&mut self, stamp: &Stamp) -> Step<()> {
         let sequences = self.jobs.expiring.clone();
-        self.maintain(stamp, |own| own.each(sequences, |own, sequence| own.expire(sequence)))?;
-        self.jobs.expiring.clear();
+        let done = self.maintain(stamp, |own| own.each_that_fits(&sequences, Transaction::expire))?;
+        self.jobs.expiring.drain(..done);
+        if done < sequences.len() {
+            return Err(Stop::Yield);
+        }
         self.sweeps.expiry.scanning = false;
         Ok(())
     }
@@ -98,6 +101,24 @@ impl Transaction<'_> {
             found.iter().filter_map(|(_, value)| value.job()).filter(|job| job.order < orders.end).collect();
         let next = jobs.get(most - 1).map_or(orders.end, |last| last.order.next());
         Ok((jobs, next))
+    }
+
+    /// Runs `work` on deliveries until their journals, which it may copy or delete, fill a page. Returns their number.
+    fn each_that_fits(
+        &mut self,
+        sequences: &[Sequence],
+        work: fn(&mut Self, Sequence) -> Step<()>,
+    ) -> Step<usize> {
+        let (mut bytes, mut done) = (0, 0);
+        self.each(sequences, |own, &sequence| {
+            if bytes >= PAGE_BYTES {
+                return Ok(());
+            }
+            bytes += own.delivery(sequence)?.and_then(|row| row.job).map_or(0, |job| job.journal_bytes());
+            done += 1;
+            work(own, sequence)
+        })?;
+        Ok(done)
     }
 
     fn handle_due(&mut self, sequence: Sequence) -> Step<()> {

@@ -84,17 +84,19 @@ impl Transaction<'_> {
         let mut next = selected.get(examined - 1).map(|job| job.order).filter(|_| selected.len() > examined);
         selected.truncate(examined);
         let loaded = self.each(selected, |own, job| own.load(queue, job))?;
-        let (mut jobs, mut bytes) = (Vec::<Job>::new(), 0);
+        // A purge deletes the journals of a page in one commit, and a redrive copies them.
+        let (mut jobs, mut bytes, mut journal_bytes) = (Vec::<Job>::new(), 0, 0);
         for job in loaded
             .into_iter()
             .flatten()
             .filter(|job| find.states.contains(&job.state()) && !self.has_expired(job))
         {
-            if jobs.len() == find.limit || bytes >= most_bytes {
+            if jobs.len() == find.limit || bytes >= most_bytes || journal_bytes >= PAGE_BYTES {
                 next = jobs.last().map(|last| last.delivery.entered);
                 break;
             }
-            bytes += job.size_bytes() + job.row.journal_bytes();
+            bytes += job.size_bytes();
+            journal_bytes += job.row.journal_bytes();
             jobs.push(job);
         }
         Ok((jobs, next))

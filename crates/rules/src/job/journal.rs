@@ -21,8 +21,6 @@ use crate::apply::Step;
 use crate::id::Sequence;
 use crate::job::limits::OUTPUT_BYTES_MAX;
 use crate::job::{JobId, JobKey, JobOutcome, JobValue};
-use crate::outcome::Rejection;
-use crate::state::Totals;
 
 /// A step as it is returned.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -127,17 +125,6 @@ impl Transaction<'_> {
         let step = StepView { number, row: Arc::new(row), result };
         self.put_step(&Place::own(job), &step);
         step
-    }
-
-    /// Checks that the environment has room for journals to grow by this much.
-    fn check_growth(&self, bytes: u64) -> Result<(), Rejection> {
-        if bytes == 0 {
-            return Ok(());
-        }
-        if self.core.space_exhausted {
-            return Err(Rejection::StorageFull);
-        }
-        self.core.check_room(Totals { messages: 0, ..self.core.totals }, Totals { messages: 0, bytes })
     }
 
     pub(super) fn list_steps(&mut self, name: &str, id: JobId, from: u32) -> Step<JobOutcome> {

@@ -36,8 +36,10 @@ impl Transaction<'_> {
     /// dead letter of a job that has been retried.
     pub(crate) fn redrive_job(&mut self, job: &Job, redrive: &Redrive) -> Step<Option<Redriven>> {
         let job = &self.swept(job)?;
-        // Taking a job from behind a held FIFO key would let it overtake the holder.
+        // Taking a job from behind a held FIFO key would let it overtake the holder, and a suspended job must keep the
+        // ID to which its signal will be sent.
         if !job.state().is_queued()
+            || job.row.suspension(&job.delivery).is_some()
             || job.is_fifo()
                 && self.get_ref(&job.unique("holder"))?.is_some_and(|holder| holder != job.reference())
         {

@@ -72,7 +72,9 @@ impl Transaction<'_> {
             found.drain(..found.len().saturating_sub(1));
         }
         let jobs = self.each(found, |own, job| own.load(queue, job))?;
-        Ok(jobs.into_iter().flatten().filter(|job| !self.has_expired(job)).collect())
+        // A job that has stored steps is under way, so new data is for the next job of its key.
+        let is_under_way = |job: &Job| update.data.is_some() && job.row.step_count() > 0;
+        Ok(jobs.into_iter().flatten().filter(|job| !self.has_expired(job) && !is_under_way(job)).collect())
     }
 
     pub(super) fn update_one(&mut self, job: &Job, update: &UpdateJobs) -> Step<()> {

@@ -32,6 +32,7 @@ mod schedules;
 mod search;
 mod search_order;
 mod statistics;
+mod steps;
 mod trace_context;
 mod workers;
 

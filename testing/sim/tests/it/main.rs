@@ -18,6 +18,7 @@ mod repeated_leases;
 mod seeds;
 mod server;
 mod slow_reads;
+mod steps;
 mod transactions;
 mod warm;
 mod workers;

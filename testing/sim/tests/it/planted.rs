@@ -1,7 +1,9 @@
 //! Tests the simulator itself: it must detect each planted fault within a bounded number of seeds.
 
 use millpond_rules::planted::PlantedFault;
-use millpond_sim::{Trace, run, run_apps, run_fan_out, run_jobs, run_pools, run_transactions, run_workers};
+use millpond_sim::{
+    Trace, run, run_apps, run_fan_out, run_jobs, run_pools, run_steps, run_transactions, run_workers,
+};
 
 /// The number of seeds within which a fault must be detected.
 const SEEDS: u64 = 500;
@@ -35,6 +37,8 @@ fn first_seed_that_fails(fault: PlantedFault) -> Option<(u64, String)> {
             run_pools(seed, Trace::default()).err()
         } else if PlantedFault::WORKERS.contains(&fault) {
             run_workers(seed, Trace::default()).err()
+        } else if PlantedFault::STEPS.contains(&fault) {
+            run_steps(seed, Trace::default()).err()
         } else if in_transactions {
             run_transactions(seed, Trace::default()).err()
         } else {
@@ -68,6 +72,11 @@ fn every_planted_fault_of_pools_is_found() {
 #[test]
 fn every_planted_fault_of_workers_is_found() {
     assert_found(&PlantedFault::WORKERS);
+}
+
+#[test]
+fn every_planted_fault_of_steps_is_found() {
+    assert_found(&PlantedFault::STEPS);
 }
 
 fn assert_found(faults: &[PlantedFault]) {

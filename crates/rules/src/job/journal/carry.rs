@@ -19,13 +19,18 @@ impl Transaction<'_> {
 
     /// Gives the heir of a redriven job the journal that a dead letter has kept, or that of any other job.
     pub(in crate::job) fn inherit_journal(&mut self, job: &Job, heir: &mut Job) -> Step<()> {
-        let (journal, place) = if job.row.source.is_some() {
+        let is_dead_letter = job.row.source.as_ref().is_some_and(|source| source.state.is_none());
+        let (journal, place) = if is_dead_letter {
             (job.row.source_journal(), Place::source(job))
         } else {
             (job.row.journal.as_deref(), Place::own(job))
         };
         if let Some(journal) = journal {
             heir.edit().journal = Some(self.copy_journal(journal, &place, &Place::own(heir))?);
+            // The idempotency keys of its steps must stay the same.
+            if !is_dead_letter {
+                heir.edit().root = job.row.root.filter(|_| job.row.source.is_none()).or(Some(job.row.id));
+            }
         }
         Ok(())
     }

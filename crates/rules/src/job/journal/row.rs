@@ -184,7 +184,8 @@ impl JobRow {
     }
 
     /// Returns the size of its journal, and of the one that it keeps as a dead letter.
-    pub(crate) fn journal_bytes(&self) -> u64 {
+    #[must_use]
+    pub fn journal_bytes(&self) -> u64 {
         self.journal.as_deref().into_iter().chain(self.source_journal()).map(|journal| journal.bytes).sum()
     }
 }

@@ -10,6 +10,7 @@ use crate::job::transaction::{Job, Transaction};
 use crate::job::{JobId, JobOutcome, JobState};
 use crate::outcome::Rejection;
 use crate::planted;
+use crate::state::Totals;
 
 /// Arguments of [`crate::JobCommand::Signal`].
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
@@ -80,20 +81,28 @@ impl Transaction<'_> {
         if let Some(reason) = next.journal_mut().limit_passed_by(&row) {
             return Ok(Signalled::Full(reason));
         }
-        if self.core.space_low {
-            return Err(Rejection::StorageFull.into());
-        }
-        self.check_growth(row.size_bytes())?;
-        let signal = self.append(&mut next, row, new.data.clone());
         let waits =
             steps.into_iter().filter(|step| step.row.is(StepKind::Wait, &new.name) && step.row.is_pending());
-        if let Some(mut wait) = waits.min_by_key(|step| step.row.occurrence) {
+        let wait = waits.min_by_key(|step| step.row.occurrence);
+        self.check_room_for(&row, wait.is_some())?;
+        let signal = self.append(&mut next, row, new.data.clone());
+        if let Some(mut wait) = wait {
             self.deliver(&Place::own(&job), signal, &mut wait);
             if !planted!(SignalDoesNotWake) {
                 self.end_suspension(&mut next);
             }
         }
         self.replace(&job, &next).map(|()| sent(true))
+    }
+
+    /// A signal is refused as a send would be, unless its job needs it to go on.
+    fn check_room_for(&self, signal: &StepRow, is_awaited: bool) -> Result<(), Rejection> {
+        if self.core.space_exhausted || self.core.space_low && !is_awaited {
+            return Err(Rejection::StorageFull);
+        }
+        let (held, more) =
+            (Totals { messages: 0, ..self.core.totals }, Totals { messages: 0, bytes: signal.size_bytes() });
+        if is_awaited { Ok(()) } else { self.core.check_room(held, more) }
     }
 
     /// Follows a job through its redrives. Each heir is newer than the last, which rules out a cycle of reused IDs.

@@ -77,13 +77,10 @@ impl Transaction<'_> {
         let queue = self.core.job_queue(name)?;
         check_count("steps", steps.len())?;
         steps.iter().try_for_each(NewStep::check)?;
-        let mut grown = 0;
-        let outcomes = self.each(steps, |own, new| own.store_step(queue, new, &mut grown))?;
-        self.check_growth(grown)?;
-        Ok(JobOutcome::StepsStored(outcomes))
+        self.each(steps, |own, new| own.store_step(queue, new)).map(JobOutcome::StepsStored)
     }
 
-    fn store_step(&mut self, queue: &Arc<JobQueueRow>, new: &NewStep, grown: &mut u64) -> Step<StepStored> {
+    fn store_step(&mut self, queue: &Arc<JobQueueRow>, new: &NewStep) -> Step<StepStored> {
         let generation = (!planted!(StaleStepStored)).then_some(new.generation);
         let Some(job) = self.target(queue, &JobTarget { id: new.id, generation, ..JobTarget::default() })?
         else {
@@ -107,7 +104,10 @@ impl Transaction<'_> {
         });
         let signal = signal.filter(|_| !planted!(EarlySignalMissed));
         let signal = signal.map(|signal| self.with_result(&place, signal)).transpose()?;
-        *grown += row.size_bytes();
+        // The quota does not apply: the step has had its effect, and only jobs that finish can free room.
+        if self.core.space_exhausted {
+            return Err(Rejection::StorageFull.into());
+        }
         let mut next = job.clone();
         let mut step = StepView { result: None, ..self.append(&mut next, row, new.result.clone()) };
         if let Some(signal) = signal {

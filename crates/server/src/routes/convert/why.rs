@@ -5,6 +5,7 @@
 use millpond_api::duration::render as show;
 use millpond_api::response::Why;
 use millpond_rules::evidence::Blocker;
+use millpond_rules::job::limits::SPAN_MAX;
 use millpond_rules::job::{JobBatchRow, JobId, JobQueueView, JobWhy, RateLimit, Verdict};
 use millpond_rules::queue::{QueueView, Role, Why as CoreWhy};
 use millpond_rules::time::Timestamp;
@@ -33,6 +34,14 @@ impl Terms {
 /// Returns the `why` of a queue's status, with its sentence in `detail`.
 pub(crate) fn why_of(view: &QueueView) -> Why {
     explain(view, &MESSAGES)
+}
+
+fn all_delayed(view: &QueueView, detail: String, until: Option<Timestamp>) -> Why {
+    // A wait without a timeout defers its job by the longest span, and that date would only puzzle.
+    let is_endless = until >= Some(view.queue.created_at.plus(SPAN_MAX.duration()));
+    let endless = is_endless.then(|| format!("{detail}; each waits indefinitely, such as for a signal"));
+    let why = because("all_delayed", detail).until(until, "the first is due");
+    Why { detail: endless.unwrap_or(why.detail), ..why }
 }
 
 fn explain(view: &QueueView, terms: &Terms) -> Why {
@@ -83,7 +92,7 @@ fn explain(view: &QueueView, terms: &Terms) -> Why {
                 0 => format!("{delayed} and none is ready"),
                 count => format!("{}, {delayed} and none is ready", leased(count)),
             };
-            because("all_delayed", detail).until(*until, "the first is due")
+            all_delayed(view, detail, *until)
         }
         CoreWhy::AllLeased { until } => {
             because("all_leased", format!("{} and none is ready", leased(counts.leased)))

@@ -11,6 +11,7 @@ use millpond_api::Fault;
 use millpond_api::failures::{ERROR_ID_BYTES, EXAMINED_DEFAULT, EXAMINED_MAX, SELECTION};
 use millpond_rules::command::WaiterId;
 use millpond_rules::evidence::{Health, Resolution, Trail};
+use millpond_rules::job::limits::PAGE_BYTES;
 use millpond_rules::queue::{Browse, Cursor, DeliveryRow, DeliveryState};
 use millpond_rules::requests;
 use millpond_rules::time::Timestamp;
@@ -146,11 +147,13 @@ pub(crate) async fn resolve<const DELETE: bool>(
         let is_wanted = |trail: &Trail| wanted.as_ref().is_none_or(|id| error_id(trail) == *id);
         let rows: Vec<_> =
             failures.into_iter().filter_map(|(row, trail)| is_wanted(&trail).then_some(row)).collect();
-        if rows.is_empty() {
-            continue;
-        }
         selected += rows.len() as u64;
-        affected += app.submit(&path.environment, requests::resolve(rows, resolution)).await?.outcome;
+        // A commit copies or deletes the journals of its jobs.
+        let largest = rows.iter().filter_map(|row| Some(row.job.as_ref()?.journal_bytes())).fold(1, u64::max);
+        for rows in rows.chunks(PAGE_BYTES.div_ceil(largest) as usize) {
+            affected +=
+                app.submit(&path.environment, requests::resolve(rows.to_vec(), resolution)).await?.outcome;
+        }
     }
     Ok(json(
         Object::default().put("affected_count", affected).put("skipped_count", selected - affected).end(),

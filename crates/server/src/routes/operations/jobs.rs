@@ -176,7 +176,7 @@ fn stepping() -> Vec<Operation> {
             .description("A step that is already stored is returned unchanged.")
             .body("JobStepsInput")
             .returns("JobStepsStored")
-            .codes(&[ByteLimit, StorageFull]),
+            .codes(&[StorageFull]),
         Operation::new(
             GET,
             Environment,

@@ -277,3 +277,33 @@ async fn a_group_of_a_fair_queue_is_counted_and_served_after_every_end() {
         assert_eq!(jobs.fetch().await, json!(left), "{way:?}");
     }
 }
+
+#[tokio::test]
+async fn steps_last_as_long_as_their_job_and_only_a_redriven_job_takes_signals_after_its_end() {
+    for Row { way, caller, .. } in TABLE {
+        let jobs = Jobs::for_endings(json!({})).await;
+        let id = jobs.send(subject(json!({}))).await;
+        jobs.signal(&id, "early").await.ok();
+        jobs.begin(way).await;
+        if way != Expire {
+            jobs.store_step(&jobs.get(&id).await, json!({ "name": "pay", "result": "paid" })).await;
+        }
+        jobs.end(way, &id).await;
+        let late = jobs.signal(&id, "late").await.json();
+        match way {
+            DeleteQueue => assert_eq!(late["code"], "queue_not_found"),
+            Redrive => {
+                assert_eq!(jobs.results(&late["id"]).await, json!(["early", "paid", "late"]));
+                assert_eq!(jobs.get(&late["id"]).await["step_scope"], id);
+            }
+            _ if caller == GONE => {
+                assert_eq!(late["code"], GONE, "{way:?}");
+                assert_eq!(jobs.results(&jobs.send(json!({ "id": id })).await).await, json!([]), "{way:?}");
+            }
+            _ => {
+                assert_eq!(late["code"], "invalid_state", "{way:?}");
+                assert_eq!(jobs.results(&id).await, json!(["early", "paid"]), "{way:?}");
+            }
+        }
+    }
+}

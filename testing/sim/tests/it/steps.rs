@@ -1,0 +1,22 @@
+//! Runs the simulation of steps and signals. `SIM_SEED=n` runs one seed and prints the end of its trace on failure.
+
+use millpond_sim::run_steps;
+
+use crate::driven::assert_seeds_pass;
+
+#[test]
+fn steps_and_signals_survive_faults() {
+    assert_seeds_pass(
+        run_steps,
+        16,
+        &[
+            "crashes",
+            "discards",
+            "redrives",
+            "repeated signals",
+            "repeated steps",
+            "stale steps",
+            "suspensions",
+        ],
+    );
+}
