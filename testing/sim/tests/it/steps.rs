@@ -8,7 +8,7 @@ use crate::driven::assert_seeds_pass;
 fn steps_and_signals_survive_faults() {
     assert_seeds_pass(
         run_steps,
-        16,
+        64,
         &[
             "crashes",
             "discards",
