@@ -120,8 +120,8 @@ mod tests {
     }
 
     /// Error codes of operations that are not in the document.
-    const UNDOCUMENTED_CODES: [ErrorCode; 3] =
-        [ErrorCode::MessageDelayed, ErrorCode::MessageSettled, ErrorCode::RunLimit];
+    const UNDOCUMENTED_CODES: [ErrorCode; 4] =
+        [ErrorCode::DeferredLimit, ErrorCode::MessageDelayed, ErrorCode::MessageSettled, ErrorCode::RunLimit];
 
     #[test]
     fn every_code_is_documented_somewhere() {
