@@ -127,7 +127,7 @@ export function jobProgram<Data>(
       const running = middleware.attempt.isEmpty ? handle() : middleware.attempt.run(subjectOf(attempt, leases), handle)
       return [completion(await running)]
     } catch (reason) {
-      return [rejection(reason)]
+      return [{ ...rejection(reason), failedStep: runner?.waitThatThrew(reason) }]
     }
   }
   return { ...NATIVE, run }

@@ -47,6 +47,8 @@ export interface Settlement {
   delayMs?: number
   /** For `release`: the numbers of the sleeps and waits that suspend the job. */
   waitFor?: number[]
+  /** For `fail` and `terminal`: the number of the wait that threw `reason`, which the next run repeats. */
+  failedStep?: number
   /** How long the worker holds the queue, before it sends the settlement. */
   holdMs?: number
   /** The settlement is sent once this resolves. */
@@ -99,7 +101,7 @@ export class Lease<J extends LeasedJob = LeasedJob> {
   #acceptsReports = true
   #flushed: Promise<void> | undefined
   #uncertain = false
-  #waitFor: number[] | undefined
+  #stepFields: { wait_for?: number[]; failed_step?: number } | undefined
   #givenUp = false
 
   constructor(holder: Holder, job: J) {
@@ -158,7 +160,7 @@ export class Lease<J extends LeasedJob = LeasedJob> {
     if (this.loss) return this.#endAsLost()
     this.state = 'ending'
     this.#uncertain = uncertain
-    this.#waitFor = settlement.waitFor
+    this.#stepFields = { wait_for: settlement.waitFor, failed_step: settlement.failedStep }
     try {
       const flushing = this.flushReports()
       if (flushing) await flushing
@@ -260,7 +262,7 @@ export class Lease<J extends LeasedJob = LeasedJob> {
   async #store(verb: Verb, output: unknown, delayMs?: number, outputError?: string): Promise<boolean> {
     const delay = delayMs === undefined ? undefined : duration('delayMs', delayMs)
     const { id, leaseGeneration } = this.job
-    const job = { id, lease_generation: leaseGeneration, output, output_error: outputError, delay, wait_for: this.#waitFor }
+    const job = { id, lease_generation: leaseGeneration, output, output_error: outputError, delay, ...this.#stepFields }
     const note = (error: unknown): void => {
       this.#uncertain ||= error instanceof MillpondError && error.effect === 'unknown'
     }

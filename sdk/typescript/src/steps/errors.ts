@@ -12,7 +12,7 @@ export class SuspendedError extends Error {
   override readonly name: string = 'SuspendedError'
 }
 
-/** A wait has timed out. Unless the handler catches it, the job fails for good, because a retry would time out too. */
+/** A wait has timed out. Unless the handler catches it, the job fails for good. A manual retry waits again. */
 export class SignalTimeoutError extends TerminalError {
   static {
     shareBetweenCopies(this, 'SignalTimeoutError')

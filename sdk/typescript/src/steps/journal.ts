@@ -75,7 +75,7 @@ export class LeaseJournal implements Journal {
   async #list(): Promise<Map<string, StoredStep>> {
     const { queue, job } = this.#lease
     const steps = await this.#persist(() => this.#session.steps.list(queue, job.id, { retry: false, untraced: true }))
-    return new Map(steps.map((step) => [textOf(step), step]))
+    return new Map(steps.filter((step) => !step.superseded).map((step) => [textOf(step), step]))
   }
 
   async #persist<T>(request: () => Promise<T>): Promise<T> {

@@ -6,9 +6,10 @@
 import { AsyncLocalStorage } from 'node:async_hooks'
 import { createHash } from 'node:crypto'
 
+import { TerminalError } from '../attempt.js'
 import { now, setImmediate } from '../clock.js'
 import { invalidField, messageOf, MillpondError } from '../errors.js'
-import { parse, rethrowAsTerminal } from '../tasks/schema.js'
+import { parse, rethrowAsTerminal, type StandardSchema } from '../tasks/schema.js'
 import { checkName, refusal, resultJson, sleepMs, waitMs } from './checks.js'
 import { SignalTimeoutError, SuspendedError } from './errors.js'
 import type { JobStep, StepContext, Steps, WaitOptions } from './types.js'
@@ -51,6 +52,8 @@ export class StepRunner {
   readonly #stepErrors = new Set<unknown>()
   /** What the steps of each name have thrown last. */
   readonly #thrown = new Map<string, { cause: unknown }>()
+  /** The number of the wait that threw each timeout or schema mismatch. */
+  readonly #waitErrors = new Map<unknown, number>()
   #inFlight = 0
   #onIdle: (() => void) | undefined
   /** With `yieldsToStepError`, the error of a step counts instead if the handler passes it on. */
@@ -93,19 +96,21 @@ export class StepRunner {
 
   waitForSignal(name: string, options: WaitOptions = {}): Promise<unknown> {
     return this.#call(async () => {
-      const { state, result } = await this.#wait(this.#nextKey('wait', name), this.#checked(name, waitMs, options))
-      if (state === 'timed_out') throw new SignalTimeoutError(name)
-      if (!options.schema) return result
-      // An asynchronous schema must end before another branch suspends the job.
-      this.#inFlight += 1
+      const step = await this.#wait(this.#nextKey('wait', name), this.#checked(name, waitMs, options))
       try {
-        return await parse(options.schema, result, `the data of signal ${JSON.stringify(name)}`, 'data')
+        if (step.state === 'timed_out') throw new SignalTimeoutError(name)
+        return options.schema ? await this.#parseSignal(name, options.schema, step.result) : step.result
       } catch (error) {
-        rethrowAsTerminal(error)
-      } finally {
-        this.#land()
+        // Any other error is the validator's own, and the automatic retry needs the same signal.
+        if (error instanceof TerminalError) this.#waitErrors.set(error, step.number)
+        throw error
       }
     })
+  }
+
+  /** Returns the number of the wait whose timeout or schema mismatch is `error`. */
+  waitThatThrew(error: unknown): number | undefined {
+    return this.#waitErrors.get(error)
   }
 
   /** Takes the handler's outcome, waits for the steps in flight, and returns the job's. A suspension has no result. */
@@ -195,6 +200,18 @@ export class StepRunner {
       return step.state === 'pending' ? new Promise((_, reject) => this.#pending.set(step.number, reject)) : step
     } catch (error) {
       this.#halt(error)
+    } finally {
+      this.#land()
+    }
+  }
+
+  async #parseSignal(name: string, schema: StandardSchema, data: unknown): Promise<unknown> {
+    // An asynchronous schema must end before another branch suspends the job.
+    this.#inFlight += 1
+    try {
+      return await parse(schema, data, `the data of signal ${JSON.stringify(name)}`, 'data')
+    } catch (error) {
+      rethrowAsTerminal(error)
     } finally {
       this.#land()
     }

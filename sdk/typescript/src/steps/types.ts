@@ -67,6 +67,8 @@ export interface JobStep {
   endTime?: Date
   /** When a sleep ends or a wait times out. */
   deadline?: Date
+  /** True for a wait whose timeout or signal failed the job. The next run waits again. */
+  superseded?: boolean
 }
 
 /** The sleep or wait of a suspended job that ends first. */
