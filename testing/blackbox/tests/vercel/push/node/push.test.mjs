@@ -311,14 +311,26 @@ describe('a target of any kind', { concurrency: 16 }, () => {
 
   test('a call that says 2xx and settles nothing leaves the lease as it is', async (t) => {
     const own = await serve(t, (_, response) => response.writeHead(204).end())
-    const topic = await triggered(own.url, { visibility_timeout: '4s', retry_after: '1s' })
+    const topic = await triggered(own.url, { visibility_timeout: '3600s', retry_after: '1s' })
     const { messageId } = await client().send(topic, {})
     await own.replies.count(1)
+    await passed(t, 2)
     assert.equal(await fate(topic, messageId), 'not_available')
+    assert.equal(own.requests.length, 1)
+    assert.equal(await reschedule(own.requests[0], 1), 200)
     const [first, second] = await own.requests.count(2).then(() => own.requests)
-    assert.ok(second.at >= Date.parse(first.headers['ce-vqsvisibilitydeadline']), 'not before the lease was over')
     assert.equal(await settle('DELETE', first), 409)
     assert.equal(await settle('DELETE', second), 204)
+  })
+
+  test('a call that says 2xx and settles nothing is repeated when its lease expires', async (t) => {
+    const own = await serve(t, (_, response) => response.writeHead(204).end())
+    const topic = await triggered(own.url, { visibility_timeout: '4s', retry_after: '1s' })
+    await client().send(topic, {})
+    const [first, second] = await own.requests.count(2).then(() => own.requests)
+    assert.ok(second.at >= Date.parse(first.headers['ce-vqsvisibilitydeadline']), 'not before the lease was over')
+    // Only cleans up: on a slow machine this lease may have expired too.
+    await settle('DELETE', second)
   })
 
   test('a call that ends with the work handed over is acknowledged later', async (t) => {
