@@ -1,105 +1,82 @@
-// Runs the same work on BullMQ and on the SDK with SQLite, in turns, and prints a Markdown table. A job counts when its
-// send or completion is stored. BASELINE_BINARY and BASELINE_SDK add another build, as in workers.mjs.
+// Runs the same work on BullMQ and on the SDK, in turns, and prints a Markdown table. ../README.md has the method and
+// the variables. BASELINE_BINARY and BASELINE_SDK add another build, as in workers.mjs.
 
-import { spawn } from 'node:child_process'
+import assert from 'node:assert/strict'
+import { fork } from 'node:child_process'
 import { once } from 'node:events'
-import { createRequire } from 'node:module'
-import { availableParallelism } from 'node:os'
 import { join } from 'node:path'
-import { createInterface } from 'node:readline'
-import { pathToFileURL } from 'node:url'
 
-import * as current from '../../sdk/typescript/dist/index.js'
-import { freePort } from '../../sdk/typescript/test/support/postgres.mjs'
-import { binary, startServer, temporaryDirectory } from '../../sdk/typescript/test/support/server.mjs'
-import { cpuTime, median, rounds, spread } from './measure.mjs'
-import { batch, data } from './workloads.mjs'
+import { binary, repository } from '../../sdk/typescript/test/support/server.mjs'
+import { ROWS } from './bullmq/rows.mjs'
+import { startBullmq, startCluster, startMillpond } from './bullmq/servers.mjs'
+import { median, rounds, spread } from './measure.mjs'
 
-const { Queue, Worker } = createRequire(new URL('../peers/bullmq/', import.meta.url))('bullmq')
-const { BASELINE_BINARY, BASELINE_SDK, MESSAGES = 30_000, ONLY = '' } = process.env
-const CALLERS = 64
+const { BASELINE_BINARY, BASELINE_SDK, ONLY = '', SYSTEMS = '' } = process.env
+const SECONDS_EACH = Number(process.env.SECONDS_EACH ?? 1.5)
+const SDK = join(repository, 'sdk/typescript/dist')
 
-async function bullmq() {
-  const connection = { host: '127.0.0.1', port: await freePort() }
-  const settings = { bind: connection.host, port: connection.port, appendonly: 'yes', appendfsync: 'always', save: '' }
-  const args = Object.entries(settings).flatMap(([name, value]) => [`--${name}`, value])
-  const redis = spawn('redis-server', args, { cwd: temporaryDirectory() })
-  for await (const line of createInterface(redis.stdout)) if (line.includes('Ready to accept')) break
-  const queue = new Queue('bench', { connection })
-  return {
-    pid: redis.pid,
-    send: () => queue.add('job', data),
-    sendAll: (count) => queue.addBulk(Array.from({ length: count }, () => ({ name: 'job', data }))),
-    async work(left) {
-      const worker = new Worker('bench', async () => {}, { connection, concurrency: CALLERS })
-      await new Promise((resolve) => worker.on('completed', () => --left === 0 && resolve()))
-      await worker.close()
-    },
-    stop: () => queue.close().then(() => redis.kill('SIGKILL') && once(redis, 'exit'))
+function select(items, pattern) {
+  const selected = items.filter(({ name }) => new RegExp(pattern, 'i').test(name))
+  assert.ok(selected.length > 0, `${pattern} matches none of:\n${items.map(({ name }) => name).join('\n')}`)
+  return selected
+}
+
+/** Starts a system's client process for a row. Two trial runs warm up its JIT compiler and size the measurements. */
+async function prepare(system, row, cluster) {
+  const load = fork(join(import.meta.dirname, 'bullmq/load.mjs'))
+  load.on('exit', (code) => assert.equal(code, 0, `the client of ${system.name} failed`))
+  async function run(jobs) {
+    const { target, pids, stop } = await system.start(cluster)
+    load.send({ row, target, pids, jobs })
+    const [result] = await once(load, 'message')
+    await stop()
+    return result
   }
+  let jobs = (200 + 20 * row.width) * SECONDS_EACH
+  for (let trial = 0; trial < 2; trial++) jobs = (await run(jobs)).rate * SECONDS_EACH
+  return { name: system.name, measure: () => run(jobs), stop: () => load.disconnect() }
 }
 
-const millpond = (sdk, program) => async () => {
-  const server = await startServer({ program })
-  const client = await sdk.Millpond.connect({ url: server.url })
-  const queue = client.jobQueue('bench')
-  await queue.ensure()
-  return {
-    pid: server.pid(),
-    send: () => queue.send(data),
-    sendAll: (count) => queue.sendAll(batch(count)),
-    async work(left) {
-      let worker
-      await new Promise((resolve) => (worker = queue.work(() => void (--left === 0 && resolve()), { concurrency: CALLERS })))
-      // This waits for the completions.
-      await (await worker).stop()
-    },
-    stop: () => client.close().then(() => server.stop('SIGKILL'))
+/** Returns each round's results by system. The order of the systems alternates between rounds. */
+async function compare(systems, row, cluster) {
+  const subjects = []
+  for (const system of systems) subjects.push(await prepare(system, row, cluster))
+  async function round(number) {
+    const results = {}
+    for (const { name, measure } of number % 2 ? subjects.toReversed() : subjects) results[name] = await measure()
+    return results
   }
+  const [results] = await rounds([round])
+  for (const subject of subjects) subject.stop()
+  return results
 }
 
-async function senders(system, left) {
-  const loop = async () => {
-    while (left-- > 0) await system.send()
-  }
-  await Promise.all(Array.from({ length: CALLERS }, loop))
+function figures(results, name, references) {
+  const own = results.map((round) => round[name])
+  const ratio = (other) => (other === name ? '' : spread(results.map((round) => round[name].rate / round[other].rate)))
+  const cpu = (part) => (part in own[0] ? Math.round(median(own.map((result) => result[part]))) : '–')
+  return [spread(own.map(({ rate }) => rate)), ...references.map(ratio), ['client', 'server', 'database'].map(cpu).join(' / ')]
 }
 
-const bulk = (size) => async (system, left) => {
-  for (; left > 0; left -= size) await system.sendAll(Math.min(left, size))
+const available = [
+  { name: 'BullMQ', start: startBullmq },
+  { name: 'Millpond', start: (cluster) => startMillpond(cluster, binary, SDK) }
+]
+if (BASELINE_BINARY || BASELINE_SDK) {
+  available.push({ name: 'Baseline', start: (cluster) => startMillpond(cluster, BASELINE_BINARY ?? binary, BASELINE_SDK ?? SDK) })
 }
+const [systems, rows] = [select(available, SYSTEMS), select(ROWS, ONLY)]
+const references = systems.map(({ name }) => name).filter((name) => name !== 'Millpond')
+const columns = ['Jobs/s', ...references.map((name) => `Ratio to ${name}`), 'CPU µs per job: client / server / database']
+const print = (...cells) => console.log(`| ${cells.join(' | ')} |`)
 
-const WORKLOADS = {
-  '64 senders': [senders],
-  'Bulk sends of 1,000': [bulk(1000)],
-  'Bulk sends of 10,000': [bulk(10_000)],
-  'A worker with 64 slots': [(system, count) => system.work(count), bulk(1000)]
+// The exit handlers stop the servers and remove their data.
+for (const signal of ['SIGINT', 'SIGTERM']) process.once(signal, () => process.exit(1))
+print('Work', 'System', ...columns)
+print('---', '---', ...columns.map(() => '---:'))
+let cluster
+for (const row of rows) {
+  const results = await compare(systems, row, row.store === 'PostgreSQL' ? (cluster ??= await startCluster()) : undefined)
+  for (const { name } of systems) print(row.name, name, ...figures(results, name, references))
 }
-
-/** Returns the rate, and the shares of the machine that the client and the server used. */
-async function measure(start, count, run, prepare) {
-  const system = await start()
-  await prepare?.(system, count)
-  const [server, client, began] = [cpuTime(system.pid), process.cpuUsage(), performance.now()]
-  await run(system, count)
-  const [micros, own] = [(performance.now() - began) * 1000, process.cpuUsage(client)]
-  const used = [own.user + own.system, cpuTime(system.pid) - server]
-  await system.stop()
-  return { rate: (count * 1e6) / micros, shares: used.map((time) => time / micros / availableParallelism()) }
-}
-
-const systems = [['BullMQ', bullmq], ['Millpond', millpond(current, binary)]]
-if (BASELINE_SDK) {
-  systems.push(['Baseline', millpond(await import(pathToFileURL(join(BASELINE_SDK, 'index.js')).href), BASELINE_BINARY)])
-}
-console.log('| Work | System | Jobs/s | Ratio | Client / server / idle, % |\n| --- | --- | ---: | ---: | ---: |')
-for (const [work, steps] of Object.entries(WORKLOADS).filter(([name]) => name.includes(ONLY))) {
-  for (const [, start] of systems) await measure(start, 5000, ...steps)
-  const results = await rounds(systems.map(([, start]) => () => measure(start, Number(MESSAGES), ...steps)))
-  for (const [index, own] of results.entries()) {
-    const ratios = own.map(({ rate }, round) => rate / results[0][round].rate)
-    const [client, server] = [0, 1].map((part) => Math.round(100 * median(own.map(({ shares }) => shares[part]))))
-    const figures = [spread(own.map(({ rate }) => rate)), spread(ratios), `${client} / ${server} / ${100 - client - server}`]
-    console.log(`| ${work} | ${systems[index][0]} | ${figures.join(' | ')} |`)
-  }
-}
+await cluster?.stop()
