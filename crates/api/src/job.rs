@@ -245,9 +245,19 @@ pub const COMPLETE: Shape = Object(&[&[
     optional("include_queued", Boolean, "Completes queued jobs too."),
 ]]);
 
+const FAILED_STEP: Field = optional(
+    "failed_step",
+    Integer(0, COUNT_MAX),
+    "The number of the wait whose outcome fails the job, so that its next run waits again. Needs a fence.",
+);
+
 /// `:fail`.
 pub const FAIL: Shape = Object(&[&[
-    required("jobs", List(&Object(&[TARGET, &[OWN_OUTPUT, OWN_DELAY, ABORT]]), 1, JOBS_MAX), "The jobs."),
+    required(
+        "jobs",
+        List(&Object(&[TARGET, &[OWN_OUTPUT, OWN_DELAY, ABORT, FAILED_STEP]]), 1, JOBS_MAX),
+        "The jobs.",
+    ),
     SHARED_OUTPUT,
     optional("terminal", Boolean, "Skips the remaining retries."),
     optional("delay", Duration(0, CENTURY), "Replaces the delay before this retry. Excludes `terminal`."),

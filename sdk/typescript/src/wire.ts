@@ -164,6 +164,7 @@ export interface components {
             jobs: {
                 abort?: boolean | null;
                 delay?: string | null;
+                failed_step?: number | null;
                 id: string;
                 lease_generation?: string | number | null;
                 output?: unknown;
@@ -566,6 +567,7 @@ export interface components {
             result?: unknown;
             start_time: string;
             state: components["schemas"]["StepState"];
+            superseded?: boolean;
         };
         JobStepResult: {
             error?: string;

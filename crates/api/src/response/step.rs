@@ -31,6 +31,9 @@ pub struct JobStep {
     /// When a sleep ends or a wait times out.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub deadline: Option<Time>,
+    /// Whether the outcome of this wait has failed the job, so that its next run waits again.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub superseded: Option<bool>,
 }
 
 /// A page of a job's steps.

@@ -51,6 +51,9 @@ pub struct JobStep {
     pub occurrence: u32,
     /// Its state.
     pub state: StepState,
+    /// Whether the outcome of this wait has failed the job, so that its next run waits again.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub superseded: bool,
     /// What a run returned, or the data of a wait's signal or of a pending signal.
     #[serde(default, deserialize_with = "keep_null", skip_serializing_if = "Option::is_none")]
     pub result: Option<Box<RawValue>>,

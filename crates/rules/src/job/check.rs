@@ -147,6 +147,15 @@ pub(super) fn check_target(action: JobAction, target: &JobTarget) -> Result<(), 
             "none, unless the job is released without a delay",
         ));
     }
+    if let Some(number) = target.failed_step
+        && !(target.is_fenced() && matches!(action, JobAction::Fail | JobAction::FailTerminal))
+    {
+        return Err(Rejection::out_of_range(
+            "failed_step",
+            number,
+            "none, unless the job fails with a fence",
+        ));
+    }
     if target.discard_steps && !matches!(action, JobAction::Resume | JobAction::Retry) {
         return Err(Rejection::out_of_range(
             "discard_steps",

@@ -365,6 +365,8 @@ pub struct JobTarget {
     pub delay: Option<Span>,
     /// The numbers of the sleeps and waits for which a released job is suspended, until one of them ends.
     pub wait_for: Vec<u32>,
+    /// The number of the wait whose outcome fails the job. The next run waits again.
+    pub failed_step: Option<u32>,
     /// Whether a job that is retried or resumed runs its steps again.
     pub discard_steps: bool,
 }

@@ -97,6 +97,9 @@ impl Transaction<'_> {
         if target.output_error.is_some() {
             job.edit().output_error.clone_from(&target.output_error);
         }
+        if let Some(number) = target.failed_step {
+            self.supersede_wait(&job, number)?;
+        }
         let aborts = target.abort || matches!(action, JobAction::Cancel | JobAction::Delete);
         let applied = if target.is_fenced() && !aborts {
             self.transition_by_holder(&job, action, output)?

@@ -168,11 +168,11 @@ impl Core {
                 }
                 queue.forget_aside(row);
             }
-            // A finished job would otherwise stay for having been leased, and a busy queue would fill the cache with them.
-            let is_finished_job = row.job.is_some() && row.state > DeliveryState::Leased;
+            // A finished or deferred job would otherwise stay for having been leased, and a busy queue would fill the cache.
+            let is_dormant_job = row.job.is_some() && row.state != DeliveryState::Ready;
             if self.rows.worth_caching(row, self.settings.cached_rows) {
                 self.rows.cache(sequence);
-            } else if !resident.cached || is_finished_job {
+            } else if !resident.cached || is_dormant_job {
                 self.rows.forget(sequence);
             }
         }

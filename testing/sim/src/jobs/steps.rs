@@ -32,6 +32,8 @@ struct Held {
     generation: LeaseGeneration,
     /// The steps that it has seen pending.
     pending: Vec<u32>,
+    /// The last wait whose outcome it has seen.
+    ended_wait: Option<u32>,
 }
 
 pub(crate) struct World {
@@ -85,7 +87,12 @@ impl Simulation for World {
         match (command, outcome) {
             (_, JobOutcome::Fetched(jobs)) => {
                 let leases = jobs.iter().map(|job| (job.row.id, job.delivery.lease_generation));
-                self.held.extend(leases.map(|(id, generation)| Held { id, generation, pending: Vec::new() }));
+                self.held.extend(leases.map(|(id, generation)| Held {
+                    id,
+                    generation,
+                    pending: Vec::new(),
+                    ended_wait: None,
+                }));
                 self.held.drain(..self.held.len().saturating_sub(3));
             }
             (JobCommand::Signal(_, signal), JobOutcome::Signalled(Signalled::Sent { id, created, .. })) => {
@@ -132,7 +139,11 @@ impl World {
         };
         let Held { id, generation, .. } = *held;
         match random.below(20) {
-            0 => return settle(JobAction::Fail, id, |target| target.generation = Some(generation)),
+            0 => {
+                return settle(JobAction::Fail, id, |target| {
+                    (target.generation, target.failed_step) = (Some(generation), held.ended_wait);
+                });
+            }
             1..6 => {
                 return settle(JobAction::Release, id, |target| {
                     (target.generation, target.wait_for) = (Some(generation), held.pending.clone());
@@ -211,7 +222,8 @@ impl World {
     /// Checks that the outcome of a step is durable when it is returned.
     fn check_returned(&self, id: JobId, step: &StepView) -> Verdict {
         let stored = self.journal(id).filter(|_| step.row.state != StepState::Pending);
-        demand!(stored.as_ref().is_none_or(|steps| steps.contains(step)), "{step:?} is not among {stored:?}");
+        let has_it = |steps: &Vec<_>| steps.contains(step) || steps.contains(&journals::superseded(step));
+        demand!(stored.as_ref().is_none_or(has_it), "{step:?} is not among {stored:?}");
         Ok(())
     }
 
@@ -227,9 +239,12 @@ impl World {
         self.driver.note(event);
         let Some(step) = step else { return Ok(()) };
         let held = self.held.iter_mut().find(|held| (held.id, held.generation) == (new.id, new.generation));
-        if let Some(held) = held.filter(|_| step.row.state == StepState::Pending) {
-            held.pending.push(step.number);
+        match held {
+            Some(held) if step.row.state == StepState::Pending => held.pending.push(step.number),
+            Some(held) if step.row.kind == StepKind::Wait => held.ended_wait = Some(step.number),
+            _ => {}
         }
+        demand!(!step.row.superseded, "a worker was given {step:?}");
         self.check_returned(new.id, &step)
     }
 }

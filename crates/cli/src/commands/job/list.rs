@@ -110,7 +110,7 @@ impl List {
             table.row([
                 job.queue.clone(),
                 job.id.clone(),
-                state::name(job).to_owned(),
+                state::cell(job),
                 when(job.create_time),
                 job.finish_time.map(when).unwrap_or_default(),
                 abbreviated(job.data.get()),
@@ -154,7 +154,7 @@ impl List {
                 member.reference.clone().unwrap_or_default(),
                 member.queue.clone(),
                 member.id.clone(),
-                state::name(&job).to_owned(),
+                state::cell(&job),
                 member.depends_on.join(", "),
                 abbreviated(job.data.get()),
             ]);

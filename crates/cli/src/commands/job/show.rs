@@ -55,6 +55,7 @@ fn describe(job: &Job, parents: &[JobReference], children: &[JobReference]) -> S
     });
     let trace: Vec<_> = job.trace_context.iter().map(|(key, value)| format!("{key}={value}")).collect();
     let source = job.source.as_ref();
+    let start_at = job.waiting_for.as_ref().map_or(Some(job.start_at), |wait| wait.deadline);
     let mut pairs = vec![
         ("id", job.id.clone()),
         ("message id", job.message_id.clone()),
@@ -74,7 +75,7 @@ fn describe(job: &Job, parents: &[JobReference], children: &[JobReference]) -> S
         ("dedup until", job.dedup_until.map(when).unwrap_or_default()),
         ("group", group.unwrap_or_default()),
         ("created", when(job.create_time)),
-        ("start at", when(job.start_at)),
+        ("start at", start_at.map(when).unwrap_or_default()),
         ("started", job.start_time.map(when).unwrap_or_default()),
         ("finished", job.finish_time.map(when).unwrap_or_default()),
         ("batch", job.batch_id.clone().unwrap_or_default()),

@@ -3,7 +3,7 @@
 use std::time::SystemTime;
 
 use millpond_client::MessageState;
-use millpond_client::jobs::{Job, JobQueueStatus, JobState};
+use millpond_client::jobs::{Job, JobQueueStatus, JobState, StepKind};
 
 /// The names into which the API's `created` and `retry` are divided.
 pub(super) const QUEUED: [&str; 3] = ["ready", "deferred", "blocked"];
@@ -17,6 +17,15 @@ pub(crate) fn name(job: &Job) -> &str {
         JobState::Created | JobState::Retry if is_deferred => "deferred",
         JobState::Created | JobState::Retry => "ready",
         state => state.as_str(),
+    }
+}
+
+/// Returns a job's state for a table, with what it waits for.
+pub(super) fn cell(job: &Job) -> String {
+    match &job.waiting_for {
+        Some(wait) if wait.kind == StepKind::Wait => format!("{} (signal {:?})", name(job), wait.name),
+        Some(wait) => format!("{} ({} {:?})", name(job), wait.kind, wait.name),
+        None => name(job).to_owned(),
     }
 }
 

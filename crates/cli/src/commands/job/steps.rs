@@ -36,7 +36,7 @@ impl Steps {
                     step.name.clone()
                 },
                 step.kind.to_string(),
-                step.state.to_string(),
+                format!("{}{}", step.state, if step.superseded { " (superseded)" } else { "" }),
                 when(step.start_time),
                 length(step),
                 abbreviated(step.result.as_deref().map_or("", RawValue::get)),

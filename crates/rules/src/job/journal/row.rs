@@ -117,6 +117,9 @@ pub struct StepRow {
     /// A signal's idempotency key.
     #[serde(skip_serializing_if = "is_default")]
     pub idempotency_key: Option<Box<str>>,
+    /// Whether its outcome has failed the job, so that later runs do not get it.
+    #[serde(skip_serializing_if = "is_default")]
+    pub superseded: bool,
 }
 
 impl StepRow {
@@ -132,7 +135,7 @@ impl StepRow {
     }
 
     pub(super) fn is(&self, kind: StepKind, name: &str) -> bool {
-        self.kind == kind && *self.name == *name
+        self.kind == kind && *self.name == *name && !self.superseded
     }
 
     pub(super) fn is_pending(&self) -> bool {

@@ -28,8 +28,8 @@ pub struct NewSignal {
 /// The outcome of a signal.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Signalled {
-    /// The job has finished in this state.
-    Finished(JobState),
+    /// The job, or the one that continues it after a redrive, has finished in this state.
+    Finished(JobId, JobState),
     /// The job has no room, for this reason.
     Full(String),
     /// There is no such job.
@@ -66,7 +66,7 @@ impl Transaction<'_> {
             return Ok(sent(false));
         }
         if job.state() > JobState::Active {
-            return Ok(Signalled::Finished(job.state()));
+            return Ok(Signalled::Finished(job.row.id, job.state()));
         }
         let row = StepRow {
             kind: StepKind::Signal,

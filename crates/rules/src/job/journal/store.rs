@@ -119,6 +119,23 @@ impl Transaction<'_> {
         self.replace(&job, &next).map(|()| StepStored::Stored(step))
     }
 
+    /// Lets a job's next run repeat a wait. With the same timeout or invalid signal, every retry would fail.
+    pub(in crate::job) fn supersede_wait(&mut self, job: &Job, number: u32) -> Step<()> {
+        let step = self.steps_of(job)?.into_iter().nth(number as usize);
+        let Some(mut wait) = step.filter(|step| step.row.kind == StepKind::Wait && !step.row.is_pending())
+        else {
+            return Err(Rejection::out_of_range(
+                "failed_step",
+                number,
+                "the number of a wait that has ended",
+            )
+            .into());
+        };
+        Arc::make_mut(&mut wait.row).superseded = true;
+        self.put_step(&Place::own(job), &wait);
+        Ok(())
+    }
+
     fn step_row(&self, new: &NewStep) -> StepRow {
         let mut row = StepRow {
             kind: new.kind,

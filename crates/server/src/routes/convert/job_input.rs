@@ -269,6 +269,9 @@ pub(crate) fn settle(body: &Parsed<'_>, action: JobAction) -> SettleJobs {
             target.delay = span(job.get("delay")).or(span(body.get("delay")));
             target.abort = job.get("abort").flag();
         }
+        if matches!(action, Fail | FailTerminal) {
+            target.failed_step = job.get("failed_step").number();
+        }
         if action == Release {
             target.wait_for = job.get("wait_for").items().iter().filter_map(Parsed::number).collect();
         }

@@ -48,6 +48,7 @@ fn step(StepView { number, row, result }: &StepView) -> JobStep {
         start_time: time(row.started_at),
         end_time: row.ended_at.map(time),
         deadline: row.deadline.map(time),
+        superseded: row.superseded.then_some(true),
     }
 }
 

@@ -138,6 +138,41 @@ async fn signals_arrive_once_and_in_order_whenever_they_are_sent() {
 }
 
 #[tokio::test]
+async fn a_wait_that_failed_its_job_is_repeated_after_a_retry_or_a_redrive() {
+    for redrives in [false, true] {
+        let jobs = Jobs::with(json!({})).await;
+        jobs.create("dead", json!({})).await;
+        jobs.send(json!({ "dead_letter": "dead" })).await;
+        let job = jobs.next_job().await;
+        let fail = async |step: u32| {
+            let target = fenced(&job, json!({ "failed_step": step }));
+            jobs.call("fail", json!({ "terminal": true, "jobs": [target] })).await
+        };
+        jobs.store_step(&job, json!({ "name": "pay" })).await;
+        jobs.store_step(&job, approval()).await;
+        for not_an_ended_wait in 0..3 {
+            assert_refused(&fail(not_an_ended_wait).await, "failed_step");
+        }
+        jobs.signal(&job["id"], "invalid").await.ok();
+        fail(1).await.ok();
+        if redrives {
+            jobs.server.post("/v1/jobQueues/dead:redrive", json!({})).await.ok();
+        } else {
+            assert!(jobs.settle("retry", &job["id"]).await);
+        }
+
+        let again = jobs.next_job().await;
+        assert_eq!(jobs.store_step(&again, json!({ "name": "pay" })).await["outcome"], "found");
+        jobs.suspend(&again, approval()).await;
+        jobs.signal(&job["id"], "valid").await.ok();
+        assert_eq!(jobs.store_step(&jobs.next_job().await, approval()).await["step"]["result"], "valid");
+        assert!(jobs.settle("complete", &again["id"]).await);
+        let refusal = String::from_utf8(jobs.signal(&job["id"], "late").await.body).expect("text");
+        assert!(refusal.contains(again["id"].as_str().expect("an ID")), "{refusal}");
+    }
+}
+
+#[tokio::test]
 async fn a_resumed_job_waits_on_unless_its_steps_are_discarded() {
     let jobs = Jobs::with(json!({})).await;
     let job = jobs.started_job().await;

@@ -40,6 +40,13 @@ pub(super) fn copies(steps: &[StepView], data: Option<&str>) -> usize {
     steps.iter().filter(|step| step.result.as_deref() == data).count()
 }
 
+/// Returns a step as it is once it has failed its job, which only a wait can.
+pub(super) fn superseded(step: &StepView) -> StepView {
+    let mut step = step.clone();
+    Arc::make_mut(&mut step.row).superseded = step.row.kind == StepKind::Wait;
+    step
+}
+
 fn is_pending(step: &StepView, kind: StepKind) -> bool {
     step.row.kind == kind && step.row.state == StepState::Pending
 }
@@ -56,7 +63,7 @@ pub(super) fn check(before: &Stored, after: &Stored, driver: &mut Driver) -> Ver
         let Some(was) = before.jobs.get(&job.order()) else { continue };
         let old = steps(before, was);
         if resets(was) == resets(job) {
-            check_change(was, &old, &new)?;
+            check_change(was, job, &old, &new)?;
         } else if was.lease().is_none() {
             driver.note("discards");
             demand!(new.iter().all(|step| is_pending(step, StepKind::Signal)), "a discard has left {new:?}");
@@ -92,10 +99,13 @@ fn check_journal(job: &Job, steps: &[StepView]) -> Verdict {
     Ok(())
 }
 
-fn check_change(was: &Job, old: &[StepView], new: &[StepView]) -> Verdict {
+fn check_change(was: &Job, job: &Job, old: &[StepView], new: &[StepView]) -> Verdict {
+    let generation = |job: &Job| job.lease().map(|lease| lease.generation);
+    let attempt_ended = generation(was).is_some() && generation(was) != generation(job);
     for step in old {
         let now = new.get(step.number as usize);
         let is_same = now == Some(step)
+            || attempt_ended && now == Some(&superseded(step))
             || step.row.state == StepState::Pending
                 && now.is_some_and(|now| now.row.deadline == step.row.deadline);
         demand!(is_same, "a stored step has changed from {step:?} to {now:?}");

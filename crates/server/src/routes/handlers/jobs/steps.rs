@@ -56,7 +56,10 @@ pub(crate) async fn signal(
     let refused =
         |why| ApiError::new(ErrorCode::InvalidState, format!("job {id} takes no more signals: {why}"));
     match submit(app, target, requests::signal_job(queue.clone(), signal)).await? {
-        Signalled::Finished(state) => Err(refused(format!("its state is {}", state.word()))),
+        Signalled::Finished(heir, state) if heir != id => {
+            Err(refused(format!("it was redriven as job {heir}, whose state is {}", state.word())))
+        }
+        Signalled::Finished(_, state) => Err(refused(format!("its state is {}", state.word()))),
         Signalled::Full(reason) => Err(refused(reason)),
         Signalled::Missing => Err(missing(&queue, id)),
         Signalled::Sent { queue, id, created } => {
