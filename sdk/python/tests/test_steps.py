@@ -196,6 +196,41 @@ async def in_turn(*branches):
         await task
 
 
+@pytest.mark.parametrize("together", [in_turn, in_group])
+@pytest.mark.parametrize(("inline", "times_out"), [(False, False), (False, True), (True, False)])
+def test_a_retry_repeats_only_the_wait_that_failed_the_job(request, together, inline, times_out):
+    # A test server turns inline mode off.
+    ran, work = [], (lambda: None) if inline else request.getfixturevalue("drain")
+    with Millpond(inline=inline) as app:
+
+        @app.task(retry_limit=0)
+        async def approve():
+            job = current_job()
+            await job.astep("pay", ran.append, "pay")
+            with suppress(SignalTimeoutError):
+                await job.await_for_signal("caught", timeout=0)
+            await together(job.await_for_signal("go", timeout=HOUR, type=int))
+
+        handle = approve.enqueue()
+        work()
+        if times_out:
+            request.getfixturevalue("millpond_server").time_out_wait(handle)
+        else:
+            handle.send_signal("go", "no number")
+        work()
+        assert failure(handle) and handle.retry()
+        work()
+        assert states(handle)["go"] == "pending"
+        handle.send_signal("go", 7)
+        work()
+        assert handle.result(0) is None and ran == ["pay"]
+        assert [(step.name, step.superseded, step.result) for step in handle.steps() if step.kind == "wait"] == [
+            ("caught", False, None),
+            ("go", True, None if times_out else "no number"),
+            ("go", False, 7),
+        ]
+
+
 @pytest.mark.parametrize("together", [asyncio.gather, in_group, in_turn])
 def test_parallel_branches_go_as_far_as_they_can(local, drain, millpond_server, caplog, together):
     ran = []

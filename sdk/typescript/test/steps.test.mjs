@@ -119,6 +119,30 @@ test('a timeout is stored, and fails the job for good unless it is caught', asyn
   await assert.rejects(server.skipSleep(handle), /no pending sleep: it is failed/)
 })
 
+test('a retry repeats the wait that failed the job, unless the handler threw its own error', async () => {
+  for (const endWait of [(handle) => handle.sendSignal('go', 'no number'), (handle) => server.timeOutWait(handle)]) {
+    let [payments, throwsOwn] = [0, true]
+    const handler = async (job) => {
+      await job.step('pay', () => ++payments)
+      return job.waitForSignal('go', { schema: z.number(), timeoutMs: HOUR }).catch((error) => {
+        throw throwsOwn ? new Error('own') : error
+      })
+    }
+    const handle = await enqueue(handler, { retryLimit: 0 })
+    const superseded = async () => (await handle.steps()).filter(({ kind }) => kind === 'wait').map((wait) => !!wait.superseded)
+    await drained(handle)
+    await endWait(handle)
+    assert.deepEqual([(await drained(handle)).state, await superseded()], ['failed', [false]])
+    throwsOwn = false
+    await handle.retry()
+    assert.deepEqual([(await drained(handle)).state, await superseded()], ['failed', [true]])
+    await handle.retry()
+    assert.equal((await drained(handle)).waitingFor.name, 'go')
+    await handle.sendSignal('go', 7)
+    assert.deepEqual([(await drained(handle)).output, payments, await superseded()], [7, 1, [true, false]])
+  }
+})
+
 test('a catch around a sleep does not keep the job running', async () => {
   const seen = []
   const handle = await enqueue(async (job) => {

@@ -61,7 +61,7 @@ class TerminalError(Exception):
 
 
 class SignalTimeoutError(TerminalError):
-    """A wait for a signal has timed out. Uncaught, it fails the job for good, because a retry would replay it."""
+    """A wait for a signal has timed out. Uncaught, it fails the job for good. A manual retry waits again."""
 
 
 class JobSuspended(BaseException):

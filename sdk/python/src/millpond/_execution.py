@@ -25,7 +25,7 @@ from ._stored_error import stored_error
 class Settlement(NamedTuple):
     verb: Literal["complete", "fail", "terminal", "release"]
     fields: Wire
-    """The job's `output`, `delay` and `wait_for`."""
+    """The job's `output`, `delay`, `wait_for` and `failed_step`."""
     hold_queue: bool = False
 
 
@@ -117,6 +117,8 @@ class Execution:
         fields: Wire = {"output": stored_error(error)}
         if isinstance(error, RetryAfterError):
             fields["delay"] = duration(error.delay)
+        if steps := self.context._steps:
+            fields |= steps.supersede_wait(error)
         self.settlement = Settlement("fail" if self.rules.retries(error) else "terminal", fields)
         if not self.context._is_abandoned:
             number = self.context.retry_count + 1

@@ -42,8 +42,8 @@ def settle_unfenced(execution: Execution, verb: str) -> Operation[None]:
     """There are no heartbeats here, so a lease would end while a task sits in a debugger."""
     job, fields = execution.context, execution.settlement.fields
     if verb == "terminal":
-        fields = {"output": fields["output"]}
-    if "wait_for" in fields:
+        fields = {name: value for name, value in fields.items() if name != "delay"}
+    if "wait_for" in fields or "failed_step" in fields:
         fields = fields | {"lease_generation": job._job["lease_generation"]}
     path, body = settle_request(job.queue, verb, [{"id": job.id} | fields])
     yield from job._client.connection.request(

@@ -73,6 +73,8 @@ class JobStep:
     end_time: datetime | None
     deadline: datetime | None
     """When a sleep ends or a wait times out."""
+    superseded: bool
+    """True for a wait whose timeout or signal failed the job. The next run waits again."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -190,7 +192,7 @@ def read_job(job: Wire) -> Job:
 
 def read_step(step: Wire) -> JobStep:
     times = {name: datetime.fromisoformat(step[name]) for name in step.keys() & {"start_time", "end_time", "deadline"}}
-    return JobStep(**_declared(JobStep, step | times))
+    return JobStep(**_declared(JobStep, {"superseded": False} | step | times))
 
 
 def read_group(group: Wire) -> JobGroupStatus:

@@ -65,6 +65,10 @@ class ServerSteps:
             return {"outcome": "refused", "error": f"step {step['name']!r} cannot be stored: {error}"}
         return dict(reply["results"][0])
 
+    def supersede(self, wait: Wire) -> Wire:
+        """Returns the fields with which the job's failure supersedes the wait."""
+        return {"failed_step": wait["number"]}
+
     def _persist(self, request: Callable[[], Operation[T]]) -> Operation[T]:
         while True:
             try:
@@ -114,6 +118,13 @@ class InlineSteps:
             step["end_time"] = end.isoformat()
         self._steps[key_of(step)] = deepcopy(step)
         return {"outcome": "stored", "step": step}
+
+    def supersede(self, wait: Wire) -> Wire:
+        """Keeps the wait in the list, under a key that no call finds. The server needs no fields for that."""
+        old, unused = key_of(wait), ("wait", new_id(), 0)
+        self._steps[old]["superseded"] = True
+        self._steps = {unused if key == old else key: step for key, step in self._steps.items()}
+        return {}
 
     def discard(self) -> None:
         self._steps, self.scope = {}, new_id()

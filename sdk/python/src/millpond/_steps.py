@@ -76,6 +76,8 @@ class Steps:
         self._failures: list[BaseException] = []
         self._raised: dict[str, BaseException] = {}
         """What the steps of each name have raised last, which can be a cancellation."""
+        self._failed_waits: list[tuple[TerminalError, Wire]] = []
+        """Each timeout or type mismatch, with the wait that raised it."""
         self._yields_to_step_failure = False
         self._suspended_branches: set[object] = set()
         self._has_warned = False
@@ -94,11 +96,18 @@ class Steps:
         load = self._checked(f"wait {name!r}:", lambda: load_as("data", type))
         step = yield from self._wait("wait", name, fields)
         if step["state"] == "timed_out":
-            raise SignalTimeoutError(f"the signal {name!r} did not arrive in time")
+            self._fail_wait(step, SignalTimeoutError(f"the signal {name!r} did not arrive in time"))
         try:
             return load(step.get("result"))
         except MillpondError as error:
-            raise TerminalError(f"signal {name!r}: {error}") from None
+            self._fail_wait(step, TerminalError(f"signal {name!r}: {error}"))
+
+    def supersede_wait(self, error: BaseException) -> Wire:
+        """Has the next run repeat the wait that raised `error`, if one did. Returns fields for the job's failure."""
+        for raised, step in self._failed_waits:
+            if _contains(error, raised):
+                return self.store.supersede(step)
+        return {}
 
     def join(self) -> Operation[None]:
         """Lets the steps in flight finish and be stored, unless the attempt is cancelled."""
@@ -114,7 +123,7 @@ class Steps:
 
     def raise_verdict(self, error: BaseException | None) -> None:
         """Overrules the task's result or `error`, unless a step raised that before a suspension or its repeat."""
-        if self._yields_to_step_failure and self._is_step_failure(error):
+        if self._yields_to_step_failure and any(_contains(error, each) for each in self._failures):
             self.verdict = None
         if self.verdict:
             raise self.verdict
@@ -128,7 +137,12 @@ class Steps:
 
     def free(self) -> None:
         self._stored, self._failures, self._raised = {}, [], {}
+        self._failed_waits.clear()
         self._suspended_branches.clear()
+
+    def _fail_wait(self, step: Wire, error: TerminalError) -> NoReturn:
+        self._failed_waits.append((error, step))
+        raise error from None
 
     def _refuse_repeat(self, name: str, cause: BaseException) -> NoReturn:
         """A retry needs the failed call's occurrence and a loop's next item needs its own, but they look the same."""
@@ -163,10 +177,6 @@ class Steps:
                 self._context.id,
                 key[1],
             )
-
-    def _is_step_failure(self, error: BaseException | None) -> bool:
-        members = error.exceptions if isinstance(error, BaseExceptionGroup) else ()
-        return any(error is each for each in self._failures) or any(map(self._is_step_failure, members))
 
     def _checked(self, subject: str, convert: Callable[[], T]) -> T:
         try:
@@ -230,7 +240,8 @@ class Steps:
                 yield Sleep(_POLL_INTERVAL)
                 continue
             try:
-                self._stored = {key_of(step): step for step in (yield from self.store.load())}
+                steps = yield from self.store.load()
+                self._stored = {key_of(step): step for step in steps if not step.get("superseded")}
                 self._stored_keys = set(self._stored)
             finally:
                 self._loading.release()
@@ -301,6 +312,11 @@ class Steps:
             # The task has cancelled this branch, such as the loser of a race.
             if not self.verdict:
                 self.pending.discard(step["number"])
+
+
+def _contains(error: BaseException | None, wanted: BaseException) -> bool:
+    members = error.exceptions if isinstance(error, BaseExceptionGroup) else ()
+    return error is wanted or any(_contains(member, wanted) for member in members)
 
 
 def _length(field: str, value: Duration | datetime) -> Wire:
