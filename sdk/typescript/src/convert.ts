@@ -36,7 +36,7 @@ function isDuration(key: string, parent?: string): boolean {
   return DURATIONS.has(key) || (key === 'max' && parent === 'backoff')
 }
 
-interface Field {
+export interface Field {
   name: string
   kind: 'verbatim' | 'time' | 'duration' | 'other'
   /** The last time or duration of this field, which the jobs of one response often share. */
@@ -100,19 +100,21 @@ export function fromWire<T>(body: unknown): T {
   if (Array.isArray(body)) return body.map(fromWire) as T
   if (typeof body !== 'object' || body === null) return body as T
   const result: Record<string, unknown> = {}
-  for (const key of Object.keys(body)) {
-    const value = (body as Record<string, unknown>)[key]
-    let field = clientFields.get(key)
-    if (!field) clientFields.set(key, (field = clientField(key)))
-    if (field.kind === 'verbatim' || value === null) result[field.name] = value
-    else if (field.kind === 'time') result[field.name] = new Date(milliseconds(field, value as string))
-    else if (field.kind === 'duration') result[field.name] = milliseconds(field, value as string)
-    else result[field.name] = fromWire(value)
-  }
+  for (const key of Object.keys(body)) convertField(result, key, (body as Record<string, unknown>)[key])
   return result as T
 }
 
-function milliseconds(field: Field, text: string): number {
+/** Adds one field of a response to `result`. */
+export function convertField(result: Record<string, unknown>, key: string, value: unknown): void {
+  let field = clientFields.get(key)
+  if (!field) clientFields.set(key, (field = clientField(key)))
+  if (field.kind === 'verbatim' || value === null) result[field.name] = value
+  else if (field.kind === 'time') result[field.name] = new Date(milliseconds(field, value as string))
+  else if (field.kind === 'duration') result[field.name] = milliseconds(field, value as string)
+  else result[field.name] = fromWire(value)
+}
+
+export function milliseconds(field: Field, text: string): number {
   if (field.last && field.last.text === text) return field.last.ms
   const ms = field.kind === 'time' ? new Date(text).getTime() : Math.round(parseFloat(text) * 1000)
   field.last = { text, ms }

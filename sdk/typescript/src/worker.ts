@@ -3,13 +3,14 @@
  * fetches can be in flight that each fill half of the slots.
  */
 
+import { activeJobOf } from './active-job.js'
 import { Announcer } from './announcer.js'
 import { call } from './api.js'
 import { Attempt, type Rules, type Task } from './attempt.js'
 import { JOB_LIMITS, type FencedJob } from './batching.js'
 import { defer, endOfTick, now, sleep, TIMER_MAX_MS, until } from './clock.js'
 import { countThatFits } from './coalescer.js'
-import { fromWire, rethrowWithClientField, toWire } from './convert.js'
+import { rethrowWithClientField, toWire } from './convert.js'
 import { checkInteger, hasCode, invalidField, messageOf, MillpondError, refuseUnknown } from './errors.js'
 import type { Fetched } from './fetcher.js'
 import { batchProgram, failure, jobProgram } from './handler.js'
@@ -335,7 +336,8 @@ export class Worker {
   }
 
   async #completeAndFetch(completions: Completion[]): Promise<void> {
-    const request = { ...this.#request, max_jobs: this.#maxJobs() }
+    // A spread that adds a property is slower.
+    const request = Object.assign({}, this.#request, { max_jobs: this.#maxJobs() })
     const texts = completions.map(({ json }) => json)
     let fetched: Fetched
     const release = this.#reserve(request.max_jobs)
@@ -400,6 +402,8 @@ export class Worker {
   #interrupt(): void {
     this.#watch.wake(false)
     this.#wake?.()
+    // Resolving a promise a second time calls into Node's rejection tracking, which is slow.
+    this.#wake = undefined
   }
 
   #fetchesMax(): number {
@@ -424,7 +428,7 @@ export class Worker {
       return
     }
     this.#overlap.noteResponse(fetched.length, this.#program.afterStarts)
-    let jobs = fromWire<ActiveJob[]>(fetched)
+    let jobs = fetched.map(activeJobOf)
     this.#backlog = jobs.length === maxJobs
     if (overtaking.length > 0) {
       const cancelled = new Set(overtaking)
