@@ -8,11 +8,10 @@ import { now } from './clock.js'
 import { bodyOf, Coalescer, type Item, type Limits } from './coalescer.js'
 import type { Connection } from './connection.js'
 import { hasCode } from './errors.js'
-import { PROBE_INTERVAL_MS } from './fetcher.js'
 import { newJobId } from './ids.js'
 import { jobQueuePath } from './paths.js'
 import { BYTES_PER_REQUEST, JOBS_PER_REQUEST } from './request-limits.js'
-import { tryTimeoutMs } from './retry.js'
+import { PROBE_INTERVAL_MS, tryTimeoutMs } from './retry.js'
 import { sendWithFallback, withoutCarrier } from './tracing/carrier.js'
 import type { JobInput, JobReference, SendOutcome } from './wire-parts.js'
 import type { JobsAffected, JobsSent } from './wire.js'
@@ -25,7 +24,7 @@ const OVERLAP_LENGTH_MAX = 2 << 20
 export type Verb = 'complete' | 'fail' | 'terminal' | 'release' | 'touch'
 
 /** A job in one attempt. The fence makes it safe to repeat the settlement. */
-export type FencedJob = JobReference & { lease_generation: string }
+export type FencedJob = JobReference & { lease_generation: string; report?: object }
 
 interface NewJob extends Item {
   /** Whether it has a key or the caller's ID. It can then exist already, or be refused and then stored by a retry. */
@@ -34,7 +33,7 @@ interface NewJob extends Item {
   hasContext: boolean
 }
 
-interface Report extends Item {
+interface Settling extends Item {
   verb: Verb
   queue: string
   timeoutMs: number | undefined
@@ -43,7 +42,9 @@ interface Report extends Item {
 export class JobBatcher {
   readonly #connection: Connection
   readonly #sends: Coalescer<NewJob, SendOutcome>
-  readonly #reports: Coalescer<Report, boolean>
+  readonly #settlements: Coalescer<Settling, boolean>
+  /** Kept apart, because an older server refuses every one of them. */
+  readonly #settlementsWithReports: Coalescer<Settling, boolean>
   /** Until when the server is assumed to predate `after`. */
   #unorderedUntil = -Infinity
 
@@ -53,11 +54,9 @@ export class JobBatcher {
     const post = this.#postSend.bind(this)
     const ordering = { post, allows: (jobs: NewJob[]) => this.#mayOverlap(jobs) }
     this.#sends = new Coalescer({ limits, regroups: true, post, ordering })
-    this.#reports = new Coalescer({
-      limits,
-      regroups: false,
-      post: (_, reports) => this.#postReports(reports)
-    })
+    const settling = { limits, regroups: false, post: (_: string, items: Settling[]) => this.#postSettlements(items) }
+    this.#settlements = new Coalescer(settling)
+    this.#settlementsWithReports = new Coalescer({ ...settling, failsTogether: true })
   }
 
   /** Sends one job. Leave `id` unset to get a generated one, which makes retries after a lost response exact. */
@@ -85,7 +84,8 @@ export class JobBatcher {
 
   /** Tries once to settle or touch one attempt. Returns false if that attempt is not active. */
   async settle(verb: Verb, queue: string, job: FencedJob, timeoutMs?: number): Promise<boolean> {
-    return this.#reports.add(`${verb} ${queue}`, {
+    const coalescer = job.report ? this.#settlementsWithReports : this.#settlements
+    return coalescer.add(`${verb} ${queue}`, {
       id: job.id,
       json: JSON.stringify(job),
       verb,
@@ -127,18 +127,18 @@ export class JobBatcher {
     )
   }
 
-  async #postReports(reports: Report[]): Promise<boolean[]> {
-    const { verb, queue } = reports[0] as Report
-    const jobs = bodyOf('jobs', reports)
+  async #postSettlements(items: Settling[]): Promise<boolean[]> {
+    const { verb, queue } = items[0] as Settling
+    const jobs = bodyOf('jobs', items)
     const json = verb === 'terminal' ? `{"terminal":true,${jobs.slice(1)}` : jobs
-    const timeoutMs = reports.reduce(
+    const timeoutMs = items.reduce(
       (least, own) => Math.min(least, own.timeoutMs ?? least),
       tryTimeoutMs(json.length)
     )
     const path = `${jobQueuePath(queue)}:${verb === 'terminal' ? 'fail' : verb}`
     const request = { json, deadline: now() + timeoutMs, retry: false, untraced: true }
     const settled = new Set((await this.#connection.request<JobsAffected>('POST', path, request)).ids)
-    return reports.map(({ id }) => settled.has(id))
+    return items.map(({ id }) => settled.has(id))
   }
 }
 

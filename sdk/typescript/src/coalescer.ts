@@ -76,6 +76,8 @@ export interface CoalescerSettings<I, Result> {
   limits: Limits
   /** Whether an item whose outcome is unknown can be sent again in another request. */
   regroups: boolean
+  /** Whether a refusal fails all calls of a request, since they have another way. Default: only the call at fault. */
+  failsTogether?: boolean
   post(key: string, items: I[], deadline: number): Promise<Result[]>
   /** Lets a request leave while another is in flight. It needs `regroups`. */
   ordering?: Ordering<I, Result>
@@ -189,7 +191,7 @@ export class Coalescer<I extends Item, Result> {
       resolveAll(lane, calls, await this.#settings.post(lane.key, itemsOf(calls), deadline))
       return []
     } catch (error) {
-      if (calls.length > 1 && mayConcernOneItem(error)) {
+      if (calls.length > 1 && !this.#settings.failsTogether && mayConcernOneItem(error)) {
         // One invalid item fails a whole request. Bisecting confines the error to its caller and keeps the order.
         const half = calls.length >> 1
         const again = await this.#submit(lane, calls.slice(0, half))

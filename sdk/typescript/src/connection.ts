@@ -2,6 +2,7 @@
 
 import type { Attachment } from './attached/index.js'
 import { now, sleep, TIMER_MAX_MS } from './clock.js'
+import { combinableTarget, Combiner, type Target } from './combiner.js'
 import { checkInteger, hasCode, invalidField, messageOf, MillpondError } from './errors.js'
 import { decode } from './response.js'
 import { RETRY_MS } from './retry.js'
@@ -265,6 +266,7 @@ class HttpConnection implements Connection {
   readonly #onWarning: ConnectOptions['onWarning']
   readonly #attachment: Attachment | undefined
   readonly #transport: Transport
+  readonly #combiner: Combiner
   readonly #base: string
   readonly #root: string
   readonly #prefix: string
@@ -294,6 +296,7 @@ class HttpConnection implements Connection {
     this.#base = base
     this.#root = `${base}/v1`
     this.#prefix = environment === undefined ? this.#root : `${this.#root}/${environment}`
+    this.#combiner = new Combiner(transport, this.#prefix)
     this.#headers = apiKey === undefined ? HEADERS : { ...HEADERS, authorization: `Bearer ${apiKey}` }
     this.#jsonHeaders = { ...this.#headers, 'content-type': 'application/json' }
   }
@@ -312,7 +315,9 @@ class HttpConnection implements Connection {
   }
 
   request<T>(method: Method, path: string, options: RequestOptions = {}): Promise<T> {
-    return this.#call(method, this.#prefix + path, options)
+    const { signal, query, idempotencyKey, raw, json, body } = options
+    const isPlain = method === 'POST' && (json ?? body) && !signal && !query && !raw && idempotencyKey === undefined
+    return this.#call(method, this.#prefix + path, options, isPlain ? combinableTarget(path) : undefined)
   }
 
   download(dataUrl: string, signal?: AbortSignal): Promise<Buffer> {
@@ -332,6 +337,7 @@ class HttpConnection implements Connection {
   }
 
   close(): Promise<void> {
+    this.#combiner.flush()
     this.#transport.close()
     return (this.#closing ??= this.#attachment?.release() ?? Promise.resolve())
   }
@@ -340,7 +346,13 @@ class HttpConnection implements Connection {
     return this.deadline(this.requestTimeoutMs ?? SLOW_TIMEOUT_MS)
   }
 
-  async #call<T>(method: Method, path: string, options: RequestOptions): Promise<T> {
+  async #sendOnce(request: Request, deadline: number, { signal, raw }: RequestOptions): Promise<unknown> {
+    const response = await this.#transport.send(request, deadline, signal)
+    return raw && response.status < 300 ? response.body : decode(response)
+  }
+
+  /** With a `target`, each try can share a request with other calls. */
+  async #call<T>(method: Method, path: string, options: RequestOptions, target?: Target): Promise<T> {
     const { signal, idempotencyKey } = options
     const idempotent = options.idempotent ?? (method === 'GET' || idempotencyKey !== undefined)
     const body = options.json ?? (options.body === undefined ? undefined : JSON.stringify(options.body))
@@ -349,14 +361,14 @@ class HttpConnection implements Connection {
     const request: Request = { method, path: path + queryString(options.query), headers, body }
 
     const deadline = options.deadline ?? (SLOW.test(path) ? this.#slowDeadline() : this.deadline())
-    const send = () => this.#transport.send(request, deadline, signal)
+    const send = () =>
+      target ? this.#combiner.send(target, request, deadline, !options.untraced) : this.#sendOnce(request, deadline, options)
     let uncertain = false
     for (let delay = RETRY_DELAY_MIN_MS; ; delay = Math.min(delay * 2, RETRY_DELAY_MAX_MS)) {
       signal?.throwIfAborted()
       if (this.#closing) throw closed(uncertain)
       try {
-        const response = await (options.untraced ? withoutTracing(send) : send())
-        return (options.raw && response.status < 300 ? response.body : decode(response)) as T
+        return (await (options.untraced ? withoutTracing(send) : send())) as T
       } catch (error) {
         signal?.throwIfAborted()
         if (!(error instanceof MillpondError)) throw error

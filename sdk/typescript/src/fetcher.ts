@@ -12,12 +12,10 @@ import { hasCode, MillpondError } from './errors.js'
 import { FetchTimeouts } from './fetch-timeouts.js'
 import type { HeartbeatThread } from './heartbeat/thread.js'
 import { jobQueuePath } from './paths.js'
-import { isOutage, pauseBeforeRetry, proxyDelayMs, RETRY_MS, TRY_TIMEOUT_MS, tryTimeoutMs } from './retry.js'
+import { isOutage, pauseBeforeRetry, PROBE_INTERVAL_MS, proxyDelayMs, RETRY_MS, TRY_TIMEOUT_MS, tryTimeoutMs } from './retry.js'
 import type { WorkerIdentity } from './wire-parts.js'
 import type { FetchedJob, JobFetchInput, JobQueue, JobsFetched } from './wire.js'
 
-/** How long a server without the worker protocol is not asked again. */
-export const PROBE_INTERVAL_MS = 60_000
 const NUMBERS_PER_REQUEST = 1000
 const HOST_LENGTH_MAX = 63
 /** How long a fetch waits before it reads the heartbeat of an unknown queue. It is half of the shortest heartbeat. */

@@ -9,7 +9,7 @@ import { duration } from './convert.js'
 import { errorText } from './error-text.js'
 import { hasCode, isQueueGone, messageOf, MillpondError } from './errors.js'
 import { jobQueuePath } from './paths.js'
-import { Reporter } from './reporter.js'
+import { Reporter, type Report } from './reporter.js'
 import { pauseBeforeRetry, persist, TRY_TIMEOUT_MS } from './retry.js'
 import type { Session } from './session.js'
 import { briefError } from './stored-error.js'
@@ -99,7 +99,7 @@ export class Lease<J extends LeasedJob = LeasedJob> {
   #renewal: Promise<boolean> | undefined
   #reporter: Reporter | undefined
   #acceptsReports = true
-  #flushed: Promise<void> | undefined
+  #flushed: Promise<unknown> | undefined
   #uncertain = false
   #stepFields: { wait_for?: number[]; failed_step?: number } | undefined
   #givenUp = false
@@ -125,7 +125,7 @@ export class Lease<J extends LeasedJob = LeasedJob> {
   }
 
   /** Sends the last report, if there is one. A settlement does that itself, unless the lease is lost. */
-  flushReports(): Promise<void> | undefined {
+  flushReports(): Promise<unknown> | undefined {
     this.#acceptsReports = false
     return (this.#flushed ??= this.#reporter?.flush(() => this.#waitForServer()))
   }
@@ -162,7 +162,8 @@ export class Lease<J extends LeasedJob = LeasedJob> {
     this.#uncertain = uncertain
     this.#stepFields = { wait_for: settlement.waitFor, failed_step: settlement.failedStep }
     try {
-      const flushing = this.flushReports()
+      this.#acceptsReports = false
+      const flushing = verb === 'none' || verb === 'refused' ? this.flushReports() : this.#flushed
       if (flushing) await flushing
       if (verb === 'none') return
       this.stored = verb !== 'refused' && (await this.#storeOrShorten(verb, output, delayMs))
@@ -266,12 +267,27 @@ export class Lease<J extends LeasedJob = LeasedJob> {
     const note = (error: unknown): void => {
       this.#uncertain ||= error instanceof MillpondError && error.effect === 'unknown'
     }
+    if (this.#reporter && !this.#flushed) {
+      const carry = (report: Report) => this.#storeOnce(verb, Object.assign({ report }, job), note)
+      const carried = await (this.#flushed = this.#reporter.flushWith(carry, () => this.#waitForServer()))
+      if (carried !== undefined) return carried
+    }
     const combined = verb === 'complete' ? this.#holder.completeWithFetch?.(job) : undefined
     // If the combined request fails, the separate one finds out what is wrong.
     const stored = combined && (await combined.catch(note))
     if (typeof stored === 'boolean') return stored
     const send = () => this.#holder.session.batcher.settle(verb, this.queue, job)
     return this.persist(send, note).catch(falseIfQueueIsGone)
+  }
+
+  async #storeOnce(verb: Verb, job: FencedJob, onFailure: (error: unknown) => void): Promise<boolean> {
+    try {
+      const stored = verb === 'complete' ? await this.#holder.completeWithFetch?.(job) : undefined
+      return stored ?? (await this.#holder.session.batcher.settle(verb, this.queue, job))
+    } catch (error) {
+      onFailure(error)
+      throw error
+    }
   }
 
   /**

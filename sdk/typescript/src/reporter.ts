@@ -1,15 +1,16 @@
 /**
- * Buffers the progress and log lines of one attempt, and sends them in numbered reports, one at a time. A report that
- * cannot be stored is given up, so that it never costs the job its attempt. Reports go on after the lease is lost,
- * because the server stores those of a handler that another client has aborted, until the job starts again.
+ * Buffers the progress and log lines of one attempt, and sends them in numbered reports, one at a time. The last one goes
+ * with the settlement. A report that cannot be stored is given up, so that it never costs the job its attempt. Reports go
+ * on after the lease is lost, because the server stores those of a handler that another client has aborted, until the job
+ * starts again.
  */
 
-import { endOfTick, now, setTimer, sleep, until } from './clock.js'
+import { clearTimeout, endOfTick, now, setTimer, until } from './clock.js'
 import type { Connection } from './connection.js'
-import { invalidField, isQueueGone, messageOf, MillpondError } from './errors.js'
+import { hasCode, invalidField, isQueueGone, messageOf, MillpondError } from './errors.js'
 import type { Holder, LeasedJob } from './lease.js'
 import { jobQueuePath } from './paths.js'
-import { isOutage, STOP_MARGIN_MS, TRY_TIMEOUT_MS } from './retry.js'
+import { isOutage, PROBE_INTERVAL_MS, STOP_MARGIN_MS, TRY_TIMEOUT_MS } from './retry.js'
 import { wellFormedJson } from './well-formed.js'
 
 const INTERVAL_MS = 500
@@ -26,23 +27,43 @@ const PROGRESS_BYTES_MAX = 4096
 const LINE_BYTES_MAX = 4096
 const LOG_BYTES_MAX = 64 * 1024
 const LOG_LINES_MAX = 1000
+/** A longer log gets its own request, which can be given up if it delays the settlement. */
+const CARRIED_LOG_BYTES_MAX = 8 * 1024
+
+export interface Report {
+  number: number
+  progress: unknown
+  logs: string[] | undefined
+  dropped_count: number | undefined
+}
 
 /** Sends the reports of one client. */
 export class ReportChannel {
   readonly #connection: Connection
   readonly #waiting: (() => void)[] = []
   #free = IN_FLIGHT_MAX
+  #separateUntil = -Infinity
 
   constructor(connection: Connection) {
     this.#connection = connection
   }
 
-  /** Tries once, unless `closed` aborts before the report's turn. */
-  async send(queue: string, body: object, closed: AbortSignal): Promise<void> {
+  /** Whether the server is assumed to accept a report in a settlement. */
+  get joinsSettlements(): boolean {
+    return now() >= this.#separateUntil
+  }
+
+  /** Recognizes an older server by the error of a settlement with a report. */
+  noteFailure(error: unknown): void {
+    if (hasCode(error, 'unknown_field') && error.field?.endsWith('.report')) this.#separateUntil = now() + PROBE_INTERVAL_MS
+  }
+
+  /** Tries once, unless the reporter has closed before the report's turn. */
+  async send(queue: string, body: object, isClosed: () => boolean): Promise<void> {
     if (this.#free > 0) this.#free -= 1
     else await new Promise<void>((resolve) => this.#waiting.push(resolve))
     try {
-      if (closed.aborted) return
+      if (isClosed()) return
       const path = `${jobQueuePath(queue)}:report`
       const request = { body, deadline: now() + TRY_TIMEOUT_MS, retry: false, untraced: true }
       await this.#connection.request('POST', path, request)
@@ -57,19 +78,24 @@ export class ReportChannel {
 export class Reporter {
   readonly #holder: Holder
   readonly #job: LeasedJob
-  /** Aborts when the buffer no longer waits for the interval. */
-  #flushing = new AbortController()
-  readonly #closed = new AbortController()
+  /** `reserved`: the buffer is kept for the settlement. */
+  #state: 'open' | 'reserved' | 'closed' = 'open'
+  /** The callers that wait for the buffer, which then does not wait for the interval. */
+  #waiters = 0
   /** JSON text, so that later changes to the handler's object are not sent. */
   #progress: string | undefined
   #lines: string[] = []
   #bytes = 0
   #droppedCount = 0
   #number = 0
+  /** The report that has left the buffer, until it is stored or given up. */
+  #current: Report | undefined
   #sending: Promise<void> | undefined
+  #endPause: (() => void) | undefined
   /** Why the current report is being repeated. */
   #outage: MillpondError | undefined
   #endFlush: (() => void) | undefined
+  #isOutOfTime = false
   #warned = false
 
   constructor(holder: Holder, job: LeasedJob) {
@@ -104,79 +130,131 @@ export class Reporter {
   /** Sends the buffer without waiting for the interval, and stays open. It never rejects. */
   async sendNow(): Promise<void> {
     if (!this.#sending) return
-    this.#flushing.abort()
+    this.#waiters += 1
+    this.#endPause?.()
     await until(now() + FLUSH_MS, this.#sending)
-    if (!this.#endFlush && !this.#closed.signal.aborted) this.#flushing = new AbortController()
+    this.#waiters -= 1
   }
 
   /** Sends the rest of the buffer and closes. `heartbeat` lasts as long as an outage. It never rejects. */
   async flush(heartbeat: () => Promise<unknown>): Promise<void> {
-    this.#flushing.abort()
+    if (this.#hasUnsent()) {
+      this.#state = 'open'
+      this.#sending ??= this.#run()
+      await this.#finishSending(heartbeat)
+    }
+    this.close()
+  }
+
+  /**
+   * Like `flush`, but first tries once to send the last report with `settle`. Returns that call's result, or undefined if
+   * the job has yet to be settled. A report keeps its number, so the server ignores the repeat after a lost response.
+   */
+  async flushWith<T>(settle: (report: Report) => Promise<T>, heartbeat: () => Promise<unknown>): Promise<T | undefined> {
+    const { reports } = this.#holder.session
+    if (this.#hasUnsent() && this.#bytes <= CARRIED_LOG_BYTES_MAX && reports.joinsSettlements) {
+      this.#state = 'reserved'
+      // The server would ignore a report that the last one had overtaken.
+      if (this.#current) await this.#finishSending(heartbeat)
+      try {
+        const result = this.#hasUnsent() ? await settle((this.#current = this.#takeBuffer())) : undefined
+        this.close()
+        return result
+      } catch (error) {
+        reports.noteFailure(error)
+      }
+    }
+    await this.flush(heartbeat)
+    return undefined
+  }
+
+  /** Ends the flush in time for a stopping worker to settle the job. */
+  hurry(): void {
+    setTimer(now() + STOP_MARGIN_MS / 2, () => {
+      this.#isOutOfTime = true
+      this.#endFlush?.()
+    }).unref()
+  }
+
+  close(): void {
+    this.#state = 'closed'
+    this.#endPause?.()
+  }
+
+  #hasUnsent(): boolean {
+    return this.#state !== 'closed' && (this.#current !== undefined || this.#progress !== undefined || this.#lines.length > 0)
+  }
+
+  /** Waits until `#run` has ended, and closes if that takes too long. */
+  async #finishSending(heartbeat: () => Promise<unknown>): Promise<void> {
+    this.#waiters += 1
+    this.#endPause?.()
     const ended = Promise.race([this.#sending, new Promise<void>((resolve) => (this.#endFlush = resolve))])
-    if (!(await until(now() + FLUSH_MS, ended))) {
+    if (!this.#isOutOfTime && !(await until(now() + FLUSH_MS, ended))) {
       // While a heartbeat cannot be stored, neither could the settlement, so waiting does not delay it.
       const checkedAt = now()
       await Promise.race([ended, heartbeat().catch(() => {})])
       // A server that is recovering is slow.
       await until(now() + LAST_TRY_MS + Math.min(now() - checkedAt, TRY_TIMEOUT_MS), ended)
     }
-    if (this.#sending) this.#warn(this.#outage ?? new Error('the server did not respond in time'))
+    this.#waiters -= 1
+    if (!this.#sending) return
+    this.#warn(this.#outage ?? new Error('the server did not respond in time'))
     this.close()
-  }
-
-  /** Ends the flush in time for a stopping worker to settle the job. */
-  hurry(): void {
-    setTimer(now() + STOP_MARGIN_MS / 2, () => this.#endFlush?.()).unref()
-  }
-
-  close(): void {
-    this.#flushing.abort()
-    this.#closed.abort()
   }
 
   async #run(): Promise<void> {
     await endOfTick()
-    while (!this.#closed.signal.aborted && (this.#progress !== undefined || this.#lines.length > 0)) {
-      await this.#sendBuffer()
-      await sleep(INTERVAL_MS, this.#flushing.signal)
+    while (this.#state === 'open' && this.#hasUnsent()) {
+      await this.#send((this.#current ??= this.#takeBuffer()))
+      this.#current = this.#outage = undefined
+      if (this.#waiters === 0) await this.#pause()
     }
     this.#sending = undefined
   }
 
-  async #sendBuffer(): Promise<void> {
-    const { session, queue } = this.#holder
-    const body = {
-      id: this.#job.id,
-      lease_generation: this.#job.leaseGeneration,
+  /** Waits for the interval. It uses no `AbortSignal`, which costs more than a short job. */
+  async #pause(): Promise<void> {
+    if (this.#state === 'closed') return
+    let timer: NodeJS.Timeout | undefined
+    await new Promise<void>((resolve) => (timer = setTimer(now() + INTERVAL_MS, (this.#endPause = resolve))))
+    clearTimeout(timer)
+  }
+
+  #takeBuffer(): Report {
+    const report = {
       number: ++this.#number,
       progress: this.#progress && (JSON.parse(this.#progress) as unknown),
-      logs: this.#lines,
-      dropped_count: this.#droppedCount
+      logs: this.#lines.length > 0 ? this.#lines : undefined,
+      dropped_count: this.#droppedCount || undefined
     }
     this.#progress = undefined
     this.#lines = []
     this.#bytes = this.#droppedCount = 0
+    return report
+  }
+
+  async #send(report: Report): Promise<void> {
+    const { session, queue } = this.#holder
+    const body = { id: this.#job.id, lease_generation: this.#job.leaseGeneration, ...report }
     for (;;) {
       try {
-        await session.reports.send(queue, body, this.#closed.signal)
-        break
+        return await session.reports.send(queue, body, () => this.#state === 'closed')
       } catch (error) {
         if (isQueueGone(error)) return this.close()
         if (!isOutage(error)) {
-          this.#droppedCount += body.dropped_count + body.logs.length
-          this.#warn(error)
-          break
+          this.#droppedCount += (report.dropped_count ?? 0) + (report.logs?.length ?? 0)
+          return this.#warn(error)
         }
         this.#outage = error
-        await sleep(INTERVAL_MS, this.#closed.signal)
+        await this.#pause()
       }
     }
-    this.#outage = undefined
   }
 
   /** Warns once per attempt, because a handler may report in a loop. */
   #warn(cause: unknown): void {
-    if (this.#warned || this.#closed.signal.aborted) return
+    if (this.#warned || this.#state === 'closed') return
     this.#warned = true
     const message = `dropped progress or logs of job ${this.#job.id}: ${messageOf(cause)}`
     this.#holder.report(new MillpondError('report_dropped', message, { value: this.#job.id, cause }))

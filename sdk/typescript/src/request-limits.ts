@@ -9,5 +9,7 @@ export const LONG_POLL_MS = 20_000
 export const LONG_POLL = `${LONG_POLL_MS / 1000}s`
 /** The maximum steps in one `:step`. */
 export const STEPS_PER_REQUEST = 100
+/** The maximum calls in one `jobs:combine`. */
+export const CALLS_PER_REQUEST = 100
 /** The maximum operations in one `jobs:commit`. */
 export const STEPS_PER_COMMIT = 10_000

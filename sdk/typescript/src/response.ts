@@ -19,10 +19,22 @@ export function decode(response: Response): unknown {
     body = undefined
   }
   if (status < 300 && body !== undefined) return body
+  throw serverError(status, body) ?? proxyError(response, text)
+}
+
+/** Returns the outcome of each of the `count` calls of a `jobs:combine`, and throws if the whole request failed. */
+export function decodeCombined(response: Response, count: number): { body?: unknown; error?: MillpondError }[] {
+  const results = (decode(response) as { results?: { status: number; body: unknown }[] } | null)?.results
+  const unexpected = () => proxyError(response, response.body.toString())
+  if (!Array.isArray(results) || results.length !== count) throw unexpected()
+  return results.map(({ status, body }) => (status < 300 ? { body } : { error: serverError(status, body) ?? unexpected() }))
+}
+
+function serverError(status: number, body: unknown): MillpondError | undefined {
   const problem = body as Partial<Problem> | null | undefined
   // The errors of API gateways have a `code` too.
-  if (typeof problem?.code !== 'string' || problem.effect === undefined) throw proxyError(response, text)
-  throw new MillpondError(problem.code, problem.detail ?? problem.code, {
+  if (typeof problem?.code !== 'string' || problem.effect === undefined) return undefined
+  return new MillpondError(problem.code, problem.detail ?? problem.code, {
     status,
     field: problem.field,
     value: problem.value,

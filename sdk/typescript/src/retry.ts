@@ -9,6 +9,8 @@ export const RETRY_MS = 250
 export const TRY_TIMEOUT_MS = 5000
 /** How long a stop waits past its timeout for the server to take back the jobs of aborted handlers. */
 export const STOP_MARGIN_MS = 1000
+/** How long a server that lacks a route or a field is not asked again. */
+export const PROBE_INTERVAL_MS = 60_000
 
 /** Returns the timeout of one try with a body of this length, which allows for 100 kB per second. */
 export function tryTimeoutMs(bodyLength: number, baseMs = TRY_TIMEOUT_MS): number {

@@ -38,6 +38,9 @@ export interface Response {
   body: Buffer
 }
 
+/** Receives the timeout of a request that was sent, and returns a later deadline to keep waiting. */
+type Extend = (error: MillpondError) => number | undefined
+
 /** A connection that serves one cancellable request at a time. */
 interface Dedicated {
   client: Client
@@ -106,6 +109,12 @@ export class Transport {
     return this.#dispatch(this.#shared, request, deadline)
   }
 
+  /** Like `send`, for a request whose calls have different deadlines. It is never sent after the first of them. */
+  sendShared(request: Request, firstDeadline: number, extend: Extend): Promise<Response> {
+    if (globalTimersAreFake()) return this.send(request, firstDeadline)
+    return this.#dispatch(this.#shared, request, firstDeadline, { extend })
+  }
+
   /** Closes all connections, which fails the requests in flight. */
   close(): void {
     for (const dispatcher of [this.#shared, ...this.#dedicated.map(({ client }) => client)])
@@ -132,10 +141,11 @@ export class Transport {
     }
     signal?.addEventListener('abort', cancel)
     try {
-      const response = await this.#dispatch(connection.client, request, deadline, (abort) => {
+      const onSend = (abort: () => void) => {
         if (signal?.aborted) abort()
         else sent = true
-      })
+      }
+      const response = await this.#dispatch(connection.client, request, deadline, { onSend })
       reusable = !request.reset && !signal?.aborted
       return response
     } finally {
@@ -166,7 +176,7 @@ export class Transport {
     dispatcher: Dispatcher,
     request: Request,
     deadline: number,
-    onSend?: (abort: () => void) => void
+    { onSend, extend }: { onSend?: (abort: () => void) => void; extend?: Extend } = {}
   ): Promise<Response> {
     return new Promise((resolve, reject) => {
       const chunks: Buffer[] = []
@@ -175,11 +185,18 @@ export class Transport {
       let expired: Error | undefined
       /** Set once the request is being written. */
       let cancel: ((cause?: Error) => void) | undefined
-      const clearDeadline = setDeadline(deadline, () => {
+      const expire = () => {
         expired = new Error('the call timed out')
-        reject(this.#failure(expired, cancel !== undefined))
+        const error = this.#failure(expired, cancel !== undefined)
+        const later = cancel && extend?.(error)
+        if (later !== undefined) {
+          clearDeadline = setDeadline(later, expire)
+          return
+        }
+        reject(error)
         cancel?.(expired)
-      })
+      }
+      let clearDeadline = setDeadline(deadline, expire)
       dispatcher.dispatch(request, {
         onConnect(abort) {
           if (expired) return abort(expired)

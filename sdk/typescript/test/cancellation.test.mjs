@@ -61,7 +61,7 @@ describe('cancelling a job', () => {
     const { proxy, proxied } = await throughProxy(t, queue)
     const handled = []
     await proxied.work(({ data }) => void handled.push(data))
-    proxy.delay = ({ url }, body) => url.endsWith(':fetch') && body.includes('doomed') && untilNotified(proxy)
+    proxy.delay = ({ verbs }, body) => verbs.includes('fetch') && body.includes('doomed') && untilNotified(proxy)
     const [doomed, next] = await queue.sendAll([{ data: 'doomed' }, { data: 'next' }])
     await untilState(queue, doomed.id, 'active')
     await queue.cancelJobs(doomed.id)
@@ -174,7 +174,7 @@ describe('a handler that outlives its lease', () => {
       const { id } = await queue.send({})
       const { proxy, worker, calls, errors } = await workByHand(t, queue)
       const { log, progress, signal, finish } = await eventually('it starts', () => calls[0])
-      const isReport = ({ url }) => url.endsWith(':report')
+      const isReport = ({ verbs }) => verbs.includes('report')
       proxy.refuse = (seen) => isReport(seen) && eventually('it is aborted', () => signal.aborted).then(() => {})
       log('in flight')
       await eventually('a report is sent', () => proxy.requests.some(isReport))
@@ -198,7 +198,7 @@ describe('a handler that outlives its lease', () => {
     await queue.cancelJobs(id)
     await untilStopping(id)
     let heartbeatsLeft = 8
-    proxy.refuse = ({ url }) => (url.endsWith(':touch') ? heartbeatsLeft-- : heartbeatsLeft) > 0 && 503
+    proxy.refuse = ({ verbs }) => (verbs.includes('touch') ? heartbeatsLeft-- : heartbeatsLeft) > 0 && 503
     calls[0].progress('last')
     calls[0].finish()
     await eventually('it is stored', async () => (await queue.getJob(id)).progress)

@@ -138,7 +138,7 @@ describe('job options', () => {
     proxy.refuse = ({ url }) => url.endsWith(':hold') && ++holds < 3 && 503
     await proxied.work(() => Promise.reject(new SnoozeError({ delayMs: HOUR, holdQueue: true })))
     await untilState(queue, id, 'created')
-    const verbs = proxy.requests.flatMap(({ url }) => /:(fetch|hold|release)$/.exec(url)?.[1] ?? [])
+    const verbs = proxy.requests.flatMap(({ verbs }) => verbs).filter((verb) => /^(fetch|hold|release)$/.test(verb))
     assert.deepEqual(verbs.slice(0, 4), ['fetch', 'hold', 'hold', 'hold'])
     assert.equal(await fetchCount(queue), 0)
   })

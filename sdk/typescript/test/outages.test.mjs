@@ -12,7 +12,7 @@ import { startServer, uniqueEnvironment } from './support/server.mjs'
 import { beforeTimers, eventually } from './support/wait.mjs'
 import { WORKERS } from './support/workers.mjs'
 
-const isCompletion = ({ url, body }) => url.endsWith(':complete') || body.startsWith('{"complete"')
+const isCompletion = ({ verbs, body }) => verbs.includes('complete') || body.includes('{"complete":')
 
 /** Returns a handler that counts its runs and returns once `finish()` is called. */
 function gatedHandler() {
@@ -60,7 +60,7 @@ describe('behind a proxy', () => {
       let runs = 0
       const { proxy, worker, reports, queue } = await setUp(t, connect, () => void runs++)
       let dropped = 0
-      proxy.drop = ({ url }, response) => url.endsWith(':fetch') && response.includes('"id"') && dropped++ < 2
+      proxy.drop = ({ verbs }, response) => verbs.includes('fetch') && response.includes('"id"') && dropped++ < 2
       await worker.start()
       const job = await untilState(queue, await worker.send(), 'completed')
       assert.deepEqual([dropped, runs, job.retryCount, job.attempts, reports], [3, 1, 0, undefined, []])
@@ -87,7 +87,7 @@ describe('behind a proxy', () => {
       // The proxy keeps its watch open, as it does for a frozen process.
       proxy.refuse = () => 503
       await eventually('no earlier fetch is in flight', () =>
-        proxy.requests.every(({ url, isPending }) => !isPending || !url.endsWith(':fetch'))
+        proxy.requests.every(({ verbs, isPending }) => !isPending || !verbs.includes('fetch'))
       )
       const { id } = await queue.send({})
       assert.deepEqual(
@@ -98,7 +98,7 @@ describe('behind a proxy', () => {
       proxy.refuse = () => {}
       await worker.stop(60_000)
       await eventually('the worker is not listed', async () => (await collect(direct.workers())).length === 0)
-      assert.ok(proxy.requests.every(({ url, body }) => !url.endsWith(':fetch') || !body.includes('"wait"')))
+      assert.ok(proxy.requests.every(({ verbs, body }) => !verbs.includes('fetch') || !body.includes('"wait"')))
     })
 
     test(`${name} keeps trying to complete a job after the timeout of a call`, async (t) => {
@@ -124,7 +124,7 @@ describe('behind a proxy', () => {
     const queue = millpond.jobQueue((await fixture.newQueue({ retryLimit: 0 })).name)
     const { id } = await queue.send({})
     let fetches = 0
-    proxy.drop = ({ url }) => url.endsWith(':fetch') && fetches++ === 0
+    proxy.drop = ({ verbs }) => verbs.includes('fetch') && fetches++ === 0
     const job = await eventually('the job is fetched', async () => (await queue.fetch())[0])
     assert.deepEqual([job.id, job.retryCount], [id, 0])
   })
@@ -177,7 +177,7 @@ describe('behind a proxy', () => {
       Promise.reject(new Error('no'))
     )
     let failures = 0
-    proxy.drop = ({ url }) => url.endsWith(':fail') && failures++ === 0
+    proxy.drop = ({ verbs }) => verbs.includes('fail') && failures++ === 0
     await worker.start()
     await untilState(queue, await worker.send(), 'failed')
     await worker.stop(60_000)

@@ -82,7 +82,7 @@ test('two fetches share the free slots, and a stop waits for both', async (t) =>
   await queue.sendAll(numbers(500).map((data) => ({ data })))
   let [fetches, open] = [0]
   const gate = new Promise((resolve) => (open = resolve))
-  proxy.delay = ({ url }) => url.endsWith(':fetch') && ++fetches > 1 && gate
+  proxy.delay = ({ verbs }) => verbs.includes('fetch') && ++fetches > 1 && gate
   const worker = await proxied.work(() => {}, { concurrency: 64 })
   await eventually('two fetches are in flight', () => fetches >= 3)
   await untilCount('completedCount', 64)
@@ -98,8 +98,8 @@ test('with two fetches, each job runs once and within the concurrency although r
   const { queue, proxy, proxied, untilCount } = await setUp(t)
   await queue.sendAll(numbers(1500).map((data) => ({ data })))
   let [requests, responses, running, most] = [0, 0, 0, 0]
-  proxy.refuse = ({ url }) => url.endsWith(':fetch') && ++requests % 11 === 0 && 503
-  proxy.drop = ({ url }) => url.endsWith(':fetch') && ++responses % 13 === 0
+  proxy.refuse = ({ verbs }) => verbs.includes('fetch') && ++requests % 11 === 0 && 503
+  proxy.drop = ({ verbs }) => verbs.includes('fetch') && ++responses % 13 === 0
   const [handled, errors] = [[], []]
   const handle = async ({ data }) => {
     most = Math.max(most, ++running)

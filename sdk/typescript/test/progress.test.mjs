@@ -2,11 +2,13 @@ import assert from 'node:assert/strict'
 import { once } from 'node:events'
 import { describe, test } from 'node:test'
 import { setImmediate } from 'node:timers/promises'
+import { SnoozeError, TerminalError } from 'millpond'
 
 import { untilState, useClient } from './support/client.mjs'
 import { eventually } from './support/wait.mjs'
 
-const isReport = ({ url }) => url.endsWith(':report')
+const isReport = ({ verbs }) => verbs.includes('report')
+const carriesReport = ({ body }) => body.includes('"report":')
 const texts = (job) => job.logs.map(({ text }) => text)
 
 describe('progress and logs', () => {
@@ -20,7 +22,7 @@ describe('progress and logs', () => {
     const { id } = await queue.send({})
     const errors = []
     await proxied.work(handler, { onError: ({ code }) => errors.push(code) })
-    return { job: await untilState(queue, id, 'completed'), errors, reports: proxy.requests.filter(isReport) }
+    return { job: await untilState(queue, id, 'completed'), errors, proxy, reports: proxy.requests.filter(isReport) }
   }
 
   test('are readable during the run, and are kept across a stop and a failure', async () => {
@@ -58,9 +60,74 @@ describe('progress and logs', () => {
       finish()
     }
     const faults = { delay: (seen) => isReport(seen) && finished, drop: (seen) => isReport(seen) && ++count === 1 }
-    const { job, errors, reports } = await run(t, handler, faults)
+    const { job, errors, proxy, reports } = await run(t, handler, faults)
     assert.deepEqual([job.progress, texts(job).at(-1), job.logs.length + job.logsDroppedCount], [3000, '3000', 3000])
-    assert.deepEqual([errors, [...new Set(reports.map(({ body }) => JSON.parse(body).logs.length))]], [[], [1, 1000]])
+    assert.deepEqual([errors, [...new Set(reports.map(({ body }) => JSON.parse(body).logs.length))]], [[], [1]])
+    const last = proxy.requests.filter(carriesReport).map(({ body }) => JSON.parse(/"logs":(\[.*?\])/.exec(body)[1]))
+    assert.deepEqual(last.map((lines) => lines.length), [1000])
+  })
+
+  for (const [ending, end, state, verb] of [
+    ['completion, on the next fetch', () => {}, 'completed', 'fetch'],
+    ['failure', () => Promise.reject(new Error('no')), 'failed', 'fail'],
+    ['terminal failure', () => Promise.reject(new TerminalError('no')), 'failed', 'fail'],
+    ['snooze', () => Promise.reject(new SnoozeError({ delayMs: 3_600_000 })), 'created', 'release'],
+    ['completion whose output is not JSON', () => NaN, 'completed', 'fetch']
+  ]) {
+    for (const lacks of [undefined, 'report']) {
+      test(lacks ? `reach an older server before a ${ending}` : `go with a ${ending}`, async (t) => {
+        const queue = await fixture.newQueue({ retryLimit: 0 })
+        const { proxy, proxied } = await fixture.throughProxy(t, queue)
+        proxy.lacks = lacks
+        proxy.refuse = ({ url }) => lacks && url.endsWith('/jobs:combine') && 404
+        const handler = (_, { progress, log }) => {
+          progress(100)
+          log('last')
+          return end()
+        }
+        await proxied.work(handler, { onError() {} })
+        for (let round = 0; round < 2; round++) {
+          const { id } = await queue.send({})
+          await eventually('it reports', async () => (await queue.getJob(id)).progress === 100)
+          assert.deepEqual(texts(await untilState(queue, id, state)), ['last'])
+        }
+        const routed = proxy.requests.filter((seen) => !proxy.refuse(seen))
+        const carriers = routed.filter(carriesReport)
+        assert.deepEqual([carriers.length, routed.filter(isReport).length], lacks ? [1, 2] : [2, 0])
+        assert.ok(carriers.every(({ verbs }) => verbs.includes(verb)))
+      })
+    }
+  }
+
+  for (const [ending, timeoutMs, state] of [['timeout', 50, 'failed'], ['stop', undefined, 'created']]) {
+    test(`go with the settlement after a ${ending}`, async (t) => {
+      const queue = await fixture.newQueue({ retryLimit: 0 })
+      const { proxy, proxied } = await fixture.throughProxy(t, queue)
+      const { id } = await queue.send({})
+      const handler = (_, { log, signal }) => new Promise(() => signal.addEventListener('abort', () => log('aborted')))
+      const worker = await proxied.work(handler, { timeoutMs })
+      if (ending === 'stop') await worker.stop({ timeoutMs: 0 })
+      assert.deepEqual([texts(await untilState(queue, id, state)), proxy.requests.filter(isReport)], [['aborted'], []])
+    })
+  }
+
+  test('are stored once if the response to their settlement is lost', async (t) => {
+    const queue = await fixture.newQueue({ retryLimit: 0 })
+    const { proxy, proxied } = await fixture.throughProxy(t, queue)
+    proxy.drop = carriesReport
+    const [{ id }, errors] = [await queue.send({}), []]
+    const worker = await proxied.work((_, { log }) => log('once'), { onError: (error) => errors.push(error) })
+    await untilState(queue, id, 'completed')
+    await worker.stop()
+    assert.deepEqual([texts(await queue.getJob(id)), errors], [['once'], []])
+  })
+
+  test('do not cost a job its output if the server refuses them', async (t) => {
+    const { job, errors } = await run(t, (_, { progress }) => {
+      progress(Array(500).fill().reduce((inner) => [inner], 0))
+      return 'kept'
+    })
+    assert.deepEqual([job.output, errors], ['kept', ['report_dropped']])
   })
 
   test('cost no request unless they are used', async (t) => {
@@ -78,7 +145,8 @@ describe('progress and logs', () => {
 
   for (const status of [404, 503]) {
     test(`do not fail the job if every report gets status ${status}`, async (t) => {
-      const { errors } = await run(t, (_, { log }) => log('lost'), { refuse: (seen) => isReport(seen) && status })
+      const refuse = (seen) => (isReport(seen) || carriesReport(seen)) && status
+      const { errors } = await run(t, (_, { log }) => log('lost'), { refuse })
       assert.deepEqual(errors, ['report_dropped'])
     })
   }
@@ -90,7 +158,7 @@ describe('progress and logs', () => {
       progress('last')
       log('last')
     }
-    const refuse = ({ url }) => (url.endsWith(':touch') ? heartbeatsLeft-- : heartbeatsLeft) > 0 && 503
+    const refuse = ({ verbs }) => (verbs.includes('touch') ? heartbeatsLeft-- : heartbeatsLeft) > 0 && 503
     const { job, errors } = await run(t, handler, { refuse })
     assert.deepEqual([job.progress, texts(job), errors], ['last', ['last'], []])
   })

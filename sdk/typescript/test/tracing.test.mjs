@@ -198,17 +198,17 @@ describe('tracing', () => {
     }
     subscribe('undici:request:create', instrument)
     t.after(() => unsubscribe('undici:request:create', instrument))
-    const sent = (verb) => eventually(`the worker sends ${verb}`, () => proxy.requests.some(({ url }) => url.endsWith(verb)))
+    const sent = (verb) => eventually(`the worker sends ${verb}`, () => proxy.requests.some(({ verbs }) => verbs.includes(verb)))
     let runs = 0
     const handler = async (_, { progress }) => {
       if (++runs > 1) return proxied.get()
       progress(1)
-      await sent(':touch')
+      await sent('touch')
       throw new SnoozeError({ delayMs: 1, holdQueue: true })
     }
     await inSpan('start-up', () => proxied.work(handler))
     await untilState(queue, (await queue.send({})).id, 'completed')
-    await Promise.all([':watch', ':fetch', ':report', ':hold', ':release'].map(sent))
+    await Promise.all(['watch', 'fetch', 'report', 'hold', 'release'].map(sent))
     await proxied.fetch()
     assert.deepEqual(recorded, [`/v1/jobQueues/${queue.name}`, `/v1/jobQueues/${queue.name}:fetch`])
   })

@@ -14,7 +14,7 @@ async function withJobs(t, jobs) {
   const proxy = await startProxy(t, start.url)
   const boss = await start(t, { q: {} }, { url: proxy.url })
   const ids = await boss.insert('q', jobs, { returnId: true })
-  return { boss, ids, proxy, count: (verb) => proxy.requests.filter(({ url }) => url.endsWith(`:${verb}`)).length }
+  return { boss, ids, proxy, count: (verb) => proxy.requests.flatMap(({ verbs }) => verbs).filter((own) => own === verb).length }
 }
 
 test('twenty callers share one fetch and one completion', async (t) => {
@@ -55,9 +55,9 @@ test('a request that hangs delays no later call', async (t) => {
   let open
   const gate = new Promise((resolve) => (open = resolve))
   const held = []
-  proxy.delay = (request) => /:(fetch|complete)$/.test(request.url) && held.push(request) <= 2 && gate
+  proxy.delay = ({ verbs }) => verbs.some((verb) => /^(fetch|complete)$/.test(verb)) && held.push(...verbs) <= 2 && gate
   const hanging = [boss.complete('q', first), boss.fetch('q')]
-  await eventually('both requests hang', () => held.length >= 2)
+  await eventually('both calls hang', () => held.length >= 2)
   assert.equal((await boss.complete('q', await boss.fetch('q'))).affected, 1)
   assert.equal(count('complete'), 2)
   open()

@@ -2,6 +2,11 @@ import { once } from 'node:events'
 import { createServer, request } from 'node:http'
 import { buffer } from 'node:stream/consumers'
 
+function verbsOf(url, body) {
+  if (url.endsWith('/jobs:combine')) return JSON.parse(body).calls.map(({ verb }) => verb)
+  return /:(\w+)$/.exec(url)?.slice(1) ?? []
+}
+
 /**
  * Starts an HTTP proxy in front of `target` that lasts for the test `t`. Like HAProxy by default, it keeps a request
  * open after its client has left. Set these members to inject faults:
@@ -12,7 +17,8 @@ import { buffer } from 'node:stream/consumers'
  * - `delay({ url, body }, responseBody)` returns a promise that the response waits for.
  * - `lacks` names a request field to refuse as unknown, as an older server does.
  *
- * `requests` lists what arrived. One that was forwarded is `isPending` until the server has responded.
+ * `requests` lists what arrived. One that was forwarded is `isPending` until the server has responded. Its `verbs`
+ * are the one in its path, such as `fetch`, or those of its calls if it is a `jobs:combine`.
  */
 export async function startProxy(t, target) {
   const proxy = { requests: [], refuse() {}, drop() {}, delay() {} }
@@ -20,7 +26,7 @@ export async function startProxy(t, target) {
   async function forward(incoming, response) {
     const { method, url, headers } = incoming
     const body = await buffer(incoming)
-    const seen = { url, body: body.toString() }
+    const seen = { url, body: body.toString(), verbs: verbsOf(url, body) }
     proxy.requests.push(seen)
     const status = await proxy.refuse(seen)
     if (status) return response.writeHead(status).end('<html>')
