@@ -18,6 +18,10 @@ const CALL_LENGTH_MAX = 32 * 1024
 const REQUEST_LENGTH_MAX = 96 * 1024
 const RESULT_LENGTH_MAX = 128 * 1024
 const SEPARATE_PATHS_MAX = 10_000
+/** After this many sends or fetches in a row on one queue, the next does not wait for other calls. */
+const REPEATS_MIN = 8
+/** The fewest calls that are divided between two requests, so that the server parses one while it commits the other. */
+const HALVED_CALLS_MIN = 16
 
 /** The queue, as a path segment, and the verb of a call. */
 export interface Target {
@@ -51,6 +55,9 @@ export class Combiner {
   readonly #separateUntil = new Map<string, number>()
   #unsupportedUntil = -Infinity
   #waiting: Call[] = []
+  #combinedInFlight = 0
+  #lastPath = ''
+  #repeats = 0
 
   /** `prefix` is the path of the environment. */
   constructor(transport: Transport, prefix: string) {
@@ -60,12 +67,15 @@ export class Combiner {
 
   /** Tries a call once, and returns the body of its response. */
   send(target: Target, request: Request, deadline: number, isTraced: boolean): Promise<unknown> {
+    this.#repeats = request.path === this.#lastPath ? this.#repeats + 1 : 0
+    this.#lastPath = request.path
+    const isLone = this.#repeats >= REPEATS_MIN && overlaps(target) && this.#waiting.length === 0
+    // A fake `setImmediate` never fires.
+    if (isLone || now() < this.#unsupportedUntil || globalTimersAreFake()) return this.#exchange(request, deadline)
     return new Promise((resolve, reject) => {
       const scope = new AsyncResource('MillpondCall')
       const call = { target, request, deadline, isTraced, scope, hasExpired: false, resolve, reject }
-      // A fake `setImmediate` never fires.
-      if (now() < this.#unsupportedUntil || globalTimersAreFake()) this.#sendAlone(call)
-      else if (this.#waiting.push(call) === 1) setImmediate(() => this.flush())
+      if (this.#waiting.push(call) === 1) setImmediate(() => this.flush())
     })
   }
 
@@ -82,6 +92,8 @@ export class Combiner {
 
   /** Divides calls into requests. */
   #group(calls: Call[]): Call[][] {
+    const halves = this.#combinedInFlight === 0 && calls.length >= HALVED_CALLS_MIN
+    const callsMax = Math.min(halves ? Math.ceil(calls.length / 2) : calls.length, CALLS_PER_REQUEST)
     const groups: Call[][] = []
     const open = new Map<number | 'touch', { calls: Call[]; length: number }>()
     const counts = new Map<string, number>()
@@ -91,13 +103,12 @@ export class Combiner {
         groups.push([call])
         continue
       }
-      // A queue's second send or fetch is meant to overlap its first, and heartbeats must not wait for other work.
-      const { verb } = call.target
       const earlier = counts.get(path) ?? 0
-      if (verb === 'send' || verb === 'fetch') counts.set(path, earlier + 1)
-      const key = verb === 'touch' ? verb : earlier
+      if (overlaps(call.target)) counts.set(path, earlier + 1)
+      // Heartbeats must not wait for other work.
+      const key = call.target.verb === 'touch' ? 'touch' : earlier
       let group = open.get(key)
-      if (!group || group.calls.length === CALLS_PER_REQUEST || group.length + body.length > REQUEST_LENGTH_MAX) {
+      if (!group || group.calls.length === callsMax || group.length + body.length > REQUEST_LENGTH_MAX) {
         open.set(key, (group = { calls: [], length: 0 }))
         groups.push(group.calls)
       }
@@ -107,25 +118,32 @@ export class Combiner {
     return groups
   }
 
-  #sendAlone(call: Call): void {
-    const read = (response: Response) => {
-      if (response.body.length > RESULT_LENGTH_MAX) this.#separate(call, PROBE_INTERVAL_MS)
+  #sendAlone({ scope, request, deadline, resolve, reject }: Call): void {
+    scope.runInAsyncScope(() => this.#exchange(request, deadline)).then(resolve, reject)
+  }
+
+  async #exchange(request: Request, deadline: number): Promise<unknown> {
+    try {
+      const response = await this.#transport.send(request, deadline)
+      if (response.body.length > RESULT_LENGTH_MAX) this.#separate(request, PROBE_INTERVAL_MS)
       return decode(response)
+    } catch (error) {
+      this.#noteFailure(request, error)
+      throw error
     }
-    const sending = call.scope.runInAsyncScope(() => this.#transport.send(call.request, call.deadline))
-    sending.then(read).then(call.resolve, (error: unknown) => this.#fail(call, error))
   }
 
   async #sendTogether(calls: Call[]): Promise<void> {
     const body = `{"calls":[${calls.map(entryOf).join()}]}`
     const request = { ...(calls[0] as Call).request, path: this.#path, body }
+    this.#combinedInFlight += 1
     try {
       const response = await this.#transport.sendShared(request, firstDeadline(calls), (error) => this.#expire(calls, error))
       const mayBeLarge = response.body.length > RESULT_LENGTH_MAX
       decodeCombined(response, calls.length).forEach((result, index) => {
         const call = calls[index] as Call
         if (result.error) return this.#fail(call, result.error)
-        if (mayBeLarge && JSON.stringify(result.body).length > RESULT_LENGTH_MAX) this.#separate(call, PROBE_INTERVAL_MS)
+        if (mayBeLarge && JSON.stringify(result.body).length > RESULT_LENGTH_MAX) this.#separate(call.request, PROBE_INTERVAL_MS)
         call.resolve(result.body)
       })
     } catch (error) {
@@ -135,6 +153,8 @@ export class Combiner {
         if (isRefused) this.#sendAlone(call)
         else this.#fail(call, copyOf(error))
       }
+    } finally {
+      this.#combinedInFlight -= 1
     }
   }
 
@@ -150,14 +170,18 @@ export class Combiner {
     return rest.length > 0 ? firstDeadline(rest) : undefined
   }
 
-  /** After a timeout or a server error the retry goes alone, so that one queue cannot keep failing the others. */
   #fail(call: Call, error: unknown): void {
-    if (error instanceof MillpondError && (error.effect === 'unknown' || (error.status ?? 0) >= 500))
-      this.#separate(call, TRY_TIMEOUT_MS)
+    this.#noteFailure(call.request, error)
     call.reject(error)
   }
 
-  #separate({ request: { path } }: Call, durationMs: number): void {
+  /** After a timeout or a server error the retry goes alone, so that one queue cannot keep failing the others. */
+  #noteFailure(request: Request, error: unknown): void {
+    if (error instanceof MillpondError && (error.effect === 'unknown' || (error.status ?? 0) >= 500))
+      this.#separate(request, TRY_TIMEOUT_MS)
+  }
+
+  #separate({ path }: Request, durationMs: number): void {
     if (this.#separateUntil.size >= SEPARATE_PATHS_MAX) this.#separateUntil.clear()
     this.#separateUntil.set(path, Math.max(this.#separateUntil.get(path) ?? 0, now() + durationMs))
   }
@@ -166,6 +190,11 @@ export class Combiner {
     const until = this.#separateUntil.get(path)
     return until !== undefined && now() < until
   }
+}
+
+/** Returns whether two such calls on one queue get separate requests, so that the client and the server work at once. */
+function overlaps({ verb }: Target): boolean {
+  return verb === 'send' || verb === 'fetch'
 }
 
 function entryOf({ target: { queue, verb }, request }: Call): string {

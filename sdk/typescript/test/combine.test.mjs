@@ -120,10 +120,20 @@ test('large sends, fetches of large jobs and heartbeats stay apart from other ca
   assert.deepEqual(takeVerbs(proxy), ['combine', 'fetch', 'touch'])
 })
 
-test('a request has at most 100 calls', async (t) => {
+test('many calls get two requests, or more of at most 100 calls', async (t) => {
   const { proxy, client } = await setUp(t, 1)
-  const codes = await codesOf(numbers(101).map((number) => client.jobQueue(`missing-${number}`).send(1)))
-  assert.deepEqual([[...new Set(codes)], takeVerbs(proxy)], [['queue_not_found'], ['combine', 'send']])
+  for (const [count, sizes] of [[32, [16, 16]], [202, [2, 100, 100]]]) {
+    const codes = await codesOf(numbers(count).map((number) => client.jobQueue(`missing-${number}`).send(1)))
+    assert.deepEqual([...new Set(codes)], ['queue_not_found'])
+    assert.deepEqual(proxy.requests.splice(0).filter(isCombined).map(({ verbs }) => verbs.length).sort((a, b) => a - b), sizes)
+  }
+})
+
+test('a client that has kept to one queue combines again once it uses another', async (t) => {
+  const { proxy, queues } = await setUp(t, 2)
+  for (const data of numbers(10)) await queues[0].send(data)
+  for (const data of [10, 11]) await sendToEach(queues, data)
+  assert.deepEqual(takeVerbs(proxy), ['combine', ...Array(12).fill('send')])
 })
 
 test('a request is created in the async context of its first caller', async (t) => {
