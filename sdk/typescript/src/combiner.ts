@@ -10,7 +10,7 @@ import { MillpondError } from './errors.js'
 import { CALLS_PER_REQUEST } from './request-limits.js'
 import { decode, decodeCombined } from './response.js'
 import { PROBE_INTERVAL_MS, TRY_TIMEOUT_MS } from './retry.js'
-import type { Request, Response, Transport } from './transport.js'
+import type { Request, Transport } from './transport.js'
 
 const COMBINABLE = /^\/jobQueues\/([^/]+):(send|fetch|complete|fail|release|touch|report|step)$/
 /** Larger bodies gain little from sharing, and would use up the timeouts of other calls on a slow link. */
