@@ -236,7 +236,17 @@ const ABORT: Field =
 const SHARED_OUTPUT: Field =
     optional("output", OUTPUT, "The output of jobs that have none of their own: any JSON of up to 1 MiB.");
 
-const TARGETS_WITH_OUTPUTS: Shape = List(&Object(&[TARGET, &[OWN_OUTPUT, OUTPUT_ERROR]]), 1, JOBS_MAX);
+const REPORTED: &[Field] = &[
+    optional("number", Counter, "Increases with each report under a lease, so that a retry adds nothing."),
+    optional("progress", Json(4 << 10), "Replaces the progress: any JSON of up to 4 KiB."),
+    optional("logs", List(&Text(0, BODY_BYTES_MAX), 0, 1_000), "Lines to append, truncated at 4 KiB."),
+    optional("dropped_count", Integer(0, COUNT_MAX), "The lines that the worker dropped before these."),
+];
+const LAST_REPORT: Field =
+    optional("report", Object(&[REPORTED]), "Progress and logs to store first. Needs `lease_generation`.");
+
+const TARGETS_WITH_OUTPUTS: Shape =
+    List(&Object(&[TARGET, &[OWN_OUTPUT, OUTPUT_ERROR, LAST_REPORT]]), 1, JOBS_MAX);
 
 /// `:complete`.
 pub const COMPLETE: Shape = Object(&[&[
@@ -255,7 +265,7 @@ const FAILED_STEP: Field = optional(
 pub const FAIL: Shape = Object(&[&[
     required(
         "jobs",
-        List(&Object(&[TARGET, &[OWN_OUTPUT, OWN_DELAY, ABORT, FAILED_STEP]]), 1, JOBS_MAX),
+        List(&Object(&[TARGET, &[OWN_OUTPUT, OWN_DELAY, ABORT, FAILED_STEP, LAST_REPORT]]), 1, JOBS_MAX),
         "The jobs.",
     ),
     SHARED_OUTPUT,
@@ -271,23 +281,26 @@ const WAIT_FOR: Field = optional(
 
 /// `:release`.
 pub const RELEASE: Shape = Object(&[&[
-    required("jobs", List(&Object(&[TARGET, &[OWN_DELAY, ABORT, WAIT_FOR]]), 1, JOBS_MAX), "The jobs."),
+    required(
+        "jobs",
+        List(&Object(&[TARGET, &[OWN_DELAY, ABORT, WAIT_FOR, LAST_REPORT]]), 1, JOBS_MAX),
+        "The jobs.",
+    ),
     optional("delay", Duration(0, CENTURY), "How long the jobs wait before they run again. Default: 0s."),
 ]]);
 
 /// `:report`.
-pub const REPORT: Shape = Object(&[&[
-    required("id", Uuid, "The job."),
-    required(
-        "lease_generation",
-        Generation,
-        "Skips the job unless it is active under this lease, or was aborted in it.",
-    ),
-    optional("number", Counter, "Increases with each report under a lease, so that a retry adds nothing."),
-    optional("progress", Json(4 << 10), "Replaces the progress: any JSON of up to 4 KiB."),
-    optional("logs", List(&Text(0, BODY_BYTES_MAX), 0, 1_000), "Lines to append, truncated at 4 KiB."),
-    optional("dropped_count", Integer(0, COUNT_MAX), "The lines that the worker dropped before these."),
-]]);
+pub const REPORT: Shape = Object(&[
+    &[
+        required("id", Uuid, "The job."),
+        required(
+            "lease_generation",
+            Generation,
+            "Skips the job unless it is active under this lease, or was aborted in it.",
+        ),
+    ],
+    REPORTED,
+]);
 
 /// `:cancel`.
 pub const CANCEL: Shape = Object(&[&[
@@ -309,6 +322,19 @@ const STEP: Shape = Object(&[&[
 
 /// `jobs:commit`.
 pub const COMMIT: Shape = Object(&[&[required("steps", List(&STEP, 1, 10_000), "The steps, in order.")]]);
+
+const CALL: Shape = Object(&[&[
+    required("queue", QueueId, "The job queue."),
+    required(
+        "verb",
+        Word(&["send", "fetch", "complete", "fail", "release", "touch", "report", "step"]),
+        "The operation on that queue.",
+    ),
+    required("body", Shape::Body, "The operation's request body. A fetch cannot have `wait`."),
+]]);
+
+/// `jobs:combine`.
+pub const COMBINE: Shape = Object(&[&[required("calls", List(&CALL, 1, 100), "The calls.")]]);
 
 const DISCARD_STEPS: Field = optional("discard_steps", Boolean, "Runs the job's steps again.");
 
@@ -487,12 +513,13 @@ pub const SUPERVISE: Shape = Object(&[&[
 ]]);
 
 /// Every body, by the name of its OpenAPI component.
-pub const BODIES: [(&str, Shape); 31] = [
+pub const BODIES: [(&str, Shape); 32] = [
     ("JobBatchAddInput", batch::ADD),
     ("JobBatchInput", batch::CREATE),
     ("JobBatchRetryInput", batch::RETRY),
     ("JobCancelInput", CANCEL),
     ("JobChangeAllInput", CHANGE_ALL),
+    ("JobCombineInput", COMBINE),
     ("JobCommitInput", COMMIT),
     ("JobCompleteInput", COMPLETE),
     ("JobFailInput", FAIL),

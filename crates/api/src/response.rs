@@ -34,8 +34,8 @@ pub use queue::{
 };
 pub use region::{Region, RegionList};
 pub use result::{
-    JobsAffected, JobsChanged, JobsCommitted, JobsPurged, JobsRedriven, JobsSent, JobsUpdated,
-    RedriveDestination, SentJob,
+    JobCallResult, JobCallResults, JobsAffected, JobsChanged, JobsCommitted, JobsPurged, JobsRedriven,
+    JobsSent, JobsUpdated, RedriveDestination, SentJob,
 };
 pub use sample::{Percentile, Sample, SampleList};
 pub use schedule::{JobSchedule, JobScheduleList, Occurrence};

@@ -15,6 +15,8 @@ const COUNTER_MAX: i64 = (1 << 53) - 1;
 /// The type and limits of a value.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Shape {
+    /// The body of another request, which its own shape checks.
+    Body,
     /// `true` or `false`.
     Boolean,
     /// An integer from 1 to 2^53 - 1, which JavaScript holds exactly.
@@ -181,6 +183,7 @@ impl Shape {
     fn read<'a>(&self, node: &Node<'_, 'a>) -> Result<Parsed<'a>, InputError> {
         let refuse = |fault| node.refuse(fault);
         Ok(match *self {
+            Self::Body => Parsed::Json(node.text()),
             Self::Boolean => Parsed::Boolean(node.boolean()?),
             Self::Counter => {
                 let value = node.text().parse().ok().filter(|value| (1..=COUNTER_MAX).contains(value));
@@ -235,7 +238,7 @@ impl Shape {
             }
             Self::Generation => json_schema::count_input(),
             Self::Integer(least, most) => json_schema::integer(least..=most),
-            Self::Json(_) => json!({}),
+            Self::Body | Self::Json(_) => json!({}),
             Self::List(item, least, most) => json_schema::list(item.schema(), least..=most),
             Self::Map(member, most) => {
                 json!({ "type": "object", "additionalProperties": member.schema(), "maxProperties": most })

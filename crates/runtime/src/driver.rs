@@ -2,12 +2,14 @@
 //!
 //! Each environment has a slot (`driver/slot.rs`) that one thread at a time can run. A thread that submits
 //! work to an idle slot runs it immediately. Otherwise the thread already running the slot picks the work up.
+//! One caller at a time can also do its own I/O (`driver/in_place.rs`).
 
 mod backup;
 mod catalogue;
 mod clock_check;
 mod conditions;
 mod counters;
+mod in_place;
 mod open;
 mod pools;
 mod run;
@@ -36,6 +38,7 @@ use clock_check::ClockCheck;
 pub use clock_check::{CLOCKS_DISAGREE, agrees_with_reference};
 use counters::Counters;
 pub use counters::{EngineMetrics, EngineStats, ExternalRefused, Failures};
+pub use in_place::Round;
 pub(crate) use open::finished;
 use pools::{Pools, WriteJob};
 pub(crate) use pools::{ReadJob, ReadWork};
@@ -75,6 +78,8 @@ pub(crate) struct Shared {
     timer: Timer,
     pushers: Mutex<Vec<Pusher>>,
     alerter: Mutex<Option<Alerter>>,
+    /// Held by the caller that does its own I/O. With only one, stalled stores cannot use up the callers' threads.
+    in_place: Mutex<()>,
     closing: AtomicBool,
 }
 
@@ -104,6 +109,7 @@ impl Shared {
             timer: Timer::default(),
             pushers: Mutex::default(),
             alerter: Mutex::default(),
+            in_place: Mutex::default(),
             closing: AtomicBool::new(false),
         });
         pools.spawn(&settings);
@@ -128,7 +134,7 @@ impl Shared {
     ) -> Result<Answer, EngineError> {
         let slot = self.serving_slot(environment).await?;
         let (pending, waiting) = self.enqueue(&slot, command)?;
-        slot.poke(waiting);
+        slot.poke_or_gather(waiting);
         pending.response().await
     }
 
@@ -142,7 +148,7 @@ impl Shared {
         let slot = self.serving_slot(environment).await?;
         let (first, waiting) = self.enqueue(&slot, first)?;
         let second = self.enqueue(&slot, second);
-        slot.poke(second.as_ref().map_or(waiting, |(_, waiting)| *waiting));
+        slot.poke_or_gather(second.as_ref().map_or(waiting, |(_, waiting)| *waiting));
         Ok((first.response().await?, async { second?.0.response().await }.await))
     }
 

@@ -43,7 +43,7 @@ pub use commit::{CommitFailure, commit};
 use driver::Shared;
 pub use driver::{
     BackupProgress, CLOCKS_DISAGREE, Conditions, EngineMetrics, EngineStats, ExternalRefused, Failures,
-    Survey, SurveyPage, agrees_with_reference,
+    Round, Survey, SurveyPage, agrees_with_reference,
 };
 pub use environment::PushNotice;
 pub use error::EngineError;

@@ -2,6 +2,7 @@
 
 pub(crate) mod bodies;
 pub(crate) mod client;
+pub(crate) mod combined;
 pub(crate) mod connection;
 pub(crate) mod connections;
 pub(crate) mod content_coding;

@@ -2,6 +2,7 @@
 
 pub(crate) mod convert;
 pub(crate) mod handlers;
+pub(crate) mod in_place;
 pub(crate) mod operations;
 pub(crate) mod router;
 pub(crate) mod submit;

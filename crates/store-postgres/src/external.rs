@@ -19,12 +19,13 @@ use millpond_rules::LeaseKey;
 use millpond_rules::external::{
     External, ExternalAction, ExternalCommand, ExternalId, ExternalSend, ExternalSettle,
 };
-use millpond_rules::id::{LeaseGeneration, MessageId, Sequence};
+use millpond_rules::id::{CommitSequence, LeaseGeneration, MessageId, Sequence};
 use millpond_rules::queue::{LeaseRef, MessageContent, MessageRef, NewMessage};
 use millpond_store::StoreError;
 use millpond_store::persisted::{data_kind_of, external_job_from_json};
 use tokio_postgres::Row;
 
+use crate::lineage::Seen;
 use crate::row::{get, known, time, unsigned};
 
 mod claims;
@@ -75,11 +76,14 @@ macro_rules! intake_columns {
 }
 pub(crate) use intake_columns;
 
-/// Reads the commands of transactions from [`Reach::since`] onwards.
+/// Reads the commands of transactions from [`Reach::since`] onwards. Each row ends with the columns of a [`Head`], and an
+/// empty page is one row that has only those.
 pub(crate) const PAGE: &str = concat!(
-    "select ",
+    "select p.*, h.* from (select commit_seq, epoch, transaction::text::bigint, pg_current_snapshot()::text from head \
+     where environment = $1 order by commit_seq desc limit 1) h left join (select ",
     intake_columns!(in_order "order by i.transaction, id"),
-    " from intake i where environment = $1 and transaction >= $2::bigint::text::xid8 order by i.transaction, id limit $3"
+    " from intake i where environment = $1 and transaction >= $2::bigint::text::xid8 order by i.transaction, id limit $3) p \
+     on true"
 );
 /// Reads the commands of the transactions in [`Reach::earlier`] that have ended. Open ones are skipped,
 /// because they may have written any number of rows.
@@ -91,9 +95,6 @@ pub(crate) const EARLIER: &str = concat!(
     " offset 0) r where pg_visible_in_snapshot(n.number::text::xid8, pg_current_snapshot()) limit $3"
 );
 
-/// Reads the transaction ID of the owner's last commit.
-pub(crate) const DURABLE: &str =
-    "select transaction::text::bigint from head where environment = $1 order by commit_seq desc limit 1";
 /// Reads the [`Reach`] that the previous owner stored.
 pub(crate) const REACHED: &str =
     "select since, earlier from intake_reach where environment = $1 order by since desc limit 1";
@@ -114,6 +115,26 @@ pub(crate) const REORDER_EARLY_CANCELS: &str = "update intake c set kind = case 
      where s.id >= c.sequence and s.id <= c.sequence order by s.id), c.transaction) \
      where ctid = any(array(select t.place from unnest($1::bigint[]) n(id) cross join lateral \
      (select t.ctid as place, t.kind from intake t where t.id >= n.id and t.id <= n.id order by t.id offset 0) t where t.kind = 6))";
+
+/// The state of an environment in the snapshot of a [`PAGE`].
+pub(crate) struct Head {
+    pub(crate) seen: Seen,
+    /// It ends at the owner's last commit.
+    pub(crate) horizon: Horizon,
+}
+
+impl Head {
+    /// Decodes it, and leaves only commands in the page. Returns `None` if the environment is gone.
+    pub(crate) fn take(page: &mut Vec<Row>) -> Result<Option<Self>, StoreError> {
+        let Some(row) = page.first() else { return Ok(None) };
+        let seen = Seen { commit: CommitSequence(unsigned(row, 21)?), epoch: get(row, 22)? };
+        let horizon = Horizon::read(get(row, 24)?)?.up_to(get(row, 23)?);
+        if get::<Option<i64>>(row, 0)?.is_none() {
+            page.clear();
+        }
+        Ok(Some(Self { seen, horizon }))
+    }
+}
 
 /// Returns the IDs of a page's early cancellations, for [`REORDER_EARLY_CANCELS`].
 pub(crate) fn early_cancels(rows: &[Row]) -> Result<Vec<i64>, StoreError> {

@@ -52,7 +52,7 @@ macro_rules! put_newest {
             $arrays,
             ") n(",
             $columns,
-            ")), changed as (update ",
+            ")), replaced as (update ",
             $table,
             " c set ",
             $set,

@@ -6,11 +6,18 @@ use std::sync::LazyLock;
 use millpond_test_postgres::Cluster;
 
 use crate::session::preparation;
-use crate::write::{chunks, dedup, messages, one_row, queues};
+use crate::write::{chunks, dedup, messages, one_row, one_statement, queues};
 use crate::{external, job_ranges, job_scans, reader, scan, sweep, watcher, write};
 
 /// Statements that scan an index over a whole environment, but read no more rows than they return.
 const WALKS: &[&str] = &[scan::EXPIRY, scan::UPLOADS];
+
+/// Every part that can be joined, as it is for many rows and for one.
+static JOINED: LazyLock<[String; 2]> = LazyLock::new(|| {
+    let for_one =
+        |sql| one_row::FORMS.iter().find(|(own, _)| *own == sql).map_or(sql, |(_, form)| form.as_str());
+    [one_statement::PARTS, one_statement::PARTS.map(for_one)].map(|parts| one_statement::join(&parts))
+});
 
 /// Statements that may use the expiry indexes, which span all queues.
 const BY_EXPIRY: &[&str] = &[scan::DEDUP_EXPIRY, scan::EXPIRY, scan::EXPIRY_AFTER];
@@ -58,7 +65,6 @@ const STATEMENTS: &[&str] = &[
     external::CLAIMED,
     external::PAGE,
     external::REORDER_EARLY_CANCELS,
-    external::DURABLE,
     external::EARLIER,
     external::REACHED,
     external::REST,
@@ -171,6 +177,8 @@ fn faults(statement: &str, plan: &str, indexes: &Indexes) -> Vec<String> {
             || (line.contains("_expiry on ") && !BY_EXPIRY.contains(&statement))
             || (line.starts_with("Filter:")
                 && !is_of_one_row(statement)
+                // The fence of a joined statement.
+                && *line != "Filter: (epoch = $2)"
                 // This filter applies only to the requested transactions.
                 && !line.starts_with("Filter: pg_visible_in_snapshot(")
                 && *line != "Filter: (place IS NULL)")
@@ -195,7 +203,7 @@ fn is_of_one_row(statement: &str) -> bool {
 fn check(cluster: &Cluster, database: &str, state: &str) {
     let indexes = indexes(cluster, database);
     let mut bad = Vec::new();
-    let forms = one_row::FORMS.iter().map(|(_, form)| &**form);
+    let forms = one_row::FORMS.iter().map(|(_, form)| form).chain(&*JOINED).map(String::as_str);
     for statement in
         STATEMENTS.iter().copied().chain(forms).chain(MERGES.iter().map(|(merge, _)| merge.as_str()))
     {

@@ -16,8 +16,8 @@ use tokio_postgres::types::ToSql;
 
 use crate::error::{before_commit, is_damage};
 use crate::external::{
-    self, Claims, DURABLE, EARLIER, HORIZON, Horizon, PAGE, REACHED, REORDER_EARLY_CANCELS, REST, REST_MAX,
-    Reach, Reached, SIZE,
+    self, Claims, EARLIER, Head, Horizon, PAGE, REACHED, REORDER_EARLY_CANCELS, REST, REST_MAX, Reach,
+    Reached, SIZE,
 };
 use crate::factory::FactoryState;
 use crate::job_ranges::{self, JobRanges};
@@ -62,10 +62,18 @@ impl PostgresReader {
         queries: &[Query<'_>],
         context: &'static str,
     ) -> Result<(CommitSequence, Vec<Vec<Row>>), StoreError> {
+        self.fenced(context, |session| in_snapshot(session, self.environment, queries, context))
+    }
+
+    /// Runs a read, and checks that it has seen this owner's commits.
+    fn fenced<T>(
+        &self,
+        context: &'static str,
+        read: impl Fn(&mut Session) -> Result<(Seen, T), StoreError>,
+    ) -> Result<(CommitSequence, T), StoreError> {
         self.shared.check_held()?;
         let durable = self.durable.load(Ordering::Acquire);
-        let (Seen { epoch, commit }, results) =
-            self.shared.pool.with(|session| in_snapshot(session, self.environment, queries, context))?;
+        let (Seen { epoch, commit }, results) = self.shared.pool.with(read)?;
         if epoch != self.epoch || commit.0 < durable {
             self.shared.pool.discard_idle();
             let what = format!("{context}: commit {commit} of epoch {epoch} is not the latest stored commit");
@@ -80,7 +88,7 @@ impl PostgresReader {
     fn add_rest(&self, rows: &mut Vec<Row>) -> Result<(), StoreError> {
         let Some(last) = rows.last() else { return Ok(()) };
         let (id, transaction): (i64, i64) = (get(last, 0)?, get(last, 1)?);
-        let (context, environment) = ("reading the SQL intake", self.environment);
+        let (context, environment) = (READING_INTAKE, self.environment);
         let behind = || vec![&environment as &(dyn ToSql + Sync), &transaction, &id, &REST_MAX];
         let (_, size) = self.ask(&[(SIZE, behind())], context)?;
         if size.iter().flatten().next().map_or(Ok(false), external::fits)? {
@@ -96,6 +104,31 @@ impl PostgresReader {
         let Some(row) = results.iter().flatten().next() else { return Ok(Reach::default()) };
         Ok(Reach { since: get(row, 0)?, earlier: get(row, 1)? })
     }
+}
+
+fn gone() -> StoreError {
+    StoreError::new(StoreErrorKind::Unavailable, "the environment no longer exists")
+}
+
+const READING_INTAKE: &str = "reading the SQL intake";
+
+/// Reads a page of the intake. Most requests wait for this, and it is usually one statement, which needs no transaction.
+fn read_intake(
+    session: &mut Session,
+    environment: i32,
+    reach: &Reach,
+    limit: i64,
+) -> Result<(Seen, (Horizon, Vec<Row>)), StoreError> {
+    let latest: Query<'_> = (PAGE, vec![&environment, &reach.since, &limit]);
+    let mut parts = if reach.earlier.is_empty() {
+        session.prepare(&[PAGE])?;
+        vec![session.query(session.statement(PAGE)?, &latest.1, READING_INTAKE)?]
+    } else {
+        let earlier: Query<'_> = (EARLIER, vec![&environment, &reach.earlier, &limit]);
+        in_snapshot(session, environment, &[earlier, latest], READING_INTAKE)?.1
+    };
+    let Head { seen, horizon } = parts.last_mut().map_or(Ok(None), Head::take)?.ok_or_else(gone)?;
+    Ok((seen, (horizon, parts.into_iter().flatten().collect())))
 }
 
 fn in_snapshot(
@@ -125,7 +158,6 @@ fn in_snapshot(
     let results: Vec<Vec<Row>> =
         results.into_iter().collect::<Result<_, _>>().map_err(before_commit(context))?;
     ended.map_err(before_commit(context))?;
-    let gone = || StoreError::new(StoreErrorKind::Unavailable, "the environment no longer exists");
     let number = number.first().ok_or_else(gone)?;
     let seen = Seen { commit: CommitSequence(row::unsigned(number, 0)?), epoch: get(number, 1)? };
     Ok((seen, results))
@@ -300,24 +332,13 @@ impl StoreReader for PostgresReader {
     fn external(&mut self, limit: usize) -> Result<ExternalPage, StoreError> {
         let reach = self.reached.get().map_or_else(|| self.stored_reach(), Ok)?;
         let one_more = i64::try_from(limit).unwrap_or(i64::MAX).saturating_add(1);
-        let environment = self.environment;
-        let mut queries: Vec<Query<'_>> = vec![
-            (HORIZON, Vec::new()),
-            (DURABLE, vec![&environment]),
-            (PAGE, vec![&environment, &reach.since, &one_more]),
-        ];
-        if !reach.earlier.is_empty() {
-            queries.insert(2, (EARLIER, vec![&environment, &reach.earlier, &one_more]));
-        }
-        let (snapshot, mut results) = self.ask(&queries, "reading the SQL intake")?;
-        let horizon = Horizon::of(&results.remove(0))?;
-        let durable = results.remove(0).first().map_or(Ok(0), |row| get(row, 0))?;
-        let mut rows: Vec<Row> = results.into_iter().flatten().collect();
+        let (snapshot, (horizon, mut rows)) =
+            self.fenced(READING_INTAKE, |session| read_intake(session, self.environment, &reach, one_more))?;
         let limit = limit.min(external::fitting(&rows)?);
         let more = rows.len() > limit;
         rows.truncate(limit);
         let transactions: Vec<i64> = rows.iter().map(|row| get(row, 1)).collect::<Result<_, _>>()?;
-        self.reached.note(reach.after(&horizon.up_to(durable), &transactions, more));
+        self.reached.note(reach.after(&horizon, &transactions, more));
         if more {
             self.add_rest(&mut rows)?;
         }

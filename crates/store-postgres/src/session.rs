@@ -172,7 +172,7 @@ fn block_on<T: Send>(runtime: &Runtime, work: impl Future<Output = T> + Send) ->
 
 /// Blocks on this thread or, if it belongs to another runtime, on a new one.
 fn block_on_erased(runtime: &Runtime, work: Pin<&mut (dyn Future<Output = ()> + Send)>) {
-    if Handle::try_current().is_err() {
+    if Handle::try_current().is_err() || millpond_store::blocking::is_allowed() {
         return runtime.block_on(work);
     }
     if let Err(panic) = std::thread::scope(|scope| scope.spawn(|| runtime.block_on(work)).join()) {

@@ -2,12 +2,13 @@
 //! `commit`. Results arrive in order. The first error is the cause, and turns the commit into a rollback.
 //!
 //! Each statement takes one array per column and checks its own preconditions (`demand` in `migrations/`), so
-//! no round trip is needed between statements.
+//! no round trip is needed between statements. A small commit of jobs is a single statement (`one_statement.rs`).
 
 pub(crate) mod chunks;
 pub(crate) mod dedup;
 pub(crate) mod messages;
 pub(crate) mod one_row;
+pub(crate) mod one_statement;
 pub(crate) mod queues;
 
 use std::future::Future as _;
@@ -99,19 +100,27 @@ pub(crate) fn commit(
     if let Some(importing) = extra_writes.importing {
         step!(steps, IMPORTING, environment, importing);
     }
-    let (texts, values): (Vec<_>, Vec<_>) =
+    let (mut texts, mut values): (Vec<_>, Vec<_>) =
         steps.steps.iter().map(|step| one_row::choose(step.sql, &step.values)).unzip();
+    let joined = one_statement::choose(changes, &steps.steps, &texts);
+    if let Some(joined) = joined {
+        (texts, values) = (vec![joined], vec![values.concat()]);
+    }
     session.prepare(&texts)?;
     session.take_warning();
     let results = {
         let mut sent: Vec<BoxFuture<'_, Result<(), Error>>> = Vec::new();
         let client = session.client();
-        sent.push(Box::pin(client.batch_execute("begin")));
+        if joined.is_none() {
+            sent.push(Box::pin(client.batch_execute("begin")));
+        }
         for (text, values) in texts.into_iter().zip(values) {
             let statement = session.statement(text)?;
             sent.push(Box::pin(async move { client.execute(statement, &values).await.map(drop) }));
         }
-        sent.push(Box::pin(client.batch_execute("commit")));
+        if joined.is_none() {
+            sent.push(Box::pin(client.batch_execute("commit")));
+        }
         session.run(run_pipeline(sent))
     };
     let unknown = |why: &str| StoreError::new(StoreErrorKind::Unknown, format!("committing: {why}"));

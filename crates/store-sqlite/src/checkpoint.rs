@@ -18,6 +18,10 @@ use rusqlite::{Connection, Error};
 use crate::connection::{BUSY_TIMEOUT, Database};
 use crate::settings::SqliteSettings;
 
+/// The writer also resets the WAL after this many commits. Flushing blocks that a file already has takes about half as long
+/// as flushing new ones, and small commits would otherwise extend the file thousands of times.
+const RESET_EVERY_COMMITS: u64 = 128;
+
 thread_local! {
     /// The number of WAL frames after this thread's last commit. The WAL hook is a plain function without
     /// state, and runs inside COMMIT on the committing thread, so it uses a thread-local.
@@ -45,6 +49,8 @@ pub(crate) struct Log {
     /// The number of frames in the WAL, and how many of them are checkpointed.
     frames: AtomicU64,
     moved: AtomicU64,
+    /// The number of commits since the WAL was reset.
+    commits: AtomicU64,
     /// Whether a background checkpoint has been requested and has not finished.
     is_asked: AtomicBool,
     /// The thread's connection; dropped with the store.
@@ -58,6 +64,7 @@ impl Log {
             page_bytes,
             frames: AtomicU64::new(0),
             moved: AtomicU64::new(0),
+            commits: AtomicU64::new(0),
             is_asked: AtomicBool::new(false),
             connection: Mutex::new(None),
         })
@@ -153,9 +160,12 @@ impl Checkpointer {
         let frames = FRAMES.get();
         if frames < log.frames.swap(frames, Ordering::Relaxed) {
             log.moved.store(0, Ordering::Relaxed);
+            log.commits.store(0, Ordering::Relaxed);
         }
+        let commits = log.commits.fetch_add(1, Ordering::Relaxed) + 1;
+        let must_reset = log.bytes() >= self.inline_bytes || commits.is_multiple_of(RESET_EVERY_COMMITS);
         let moved = log.moved.load(Ordering::Relaxed).min(frames);
-        if (frames - moved) * log.page_bytes < self.wake_bytes && log.bytes() < self.inline_bytes {
+        if (frames - moved) * log.page_bytes < self.wake_bytes && !must_reset {
             return Ok(());
         }
         let Some((sender, _)) = &self.thread else {
@@ -164,7 +174,7 @@ impl Checkpointer {
         if log.is_asked.load(Ordering::Acquire) {
             return Ok(());
         }
-        if log.bytes() >= self.inline_bytes {
+        if must_reset {
             return log.checkpoint(connection).map(drop);
         }
         log.is_asked.store(true, Ordering::Release);

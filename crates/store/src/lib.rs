@@ -42,6 +42,7 @@
 
 mod access_key;
 mod backup;
+pub mod blocking;
 pub mod checksum;
 mod error;
 mod memory;

@@ -65,6 +65,22 @@ pub struct JobsChanged {
     pub next_page_token: String,
 }
 
+/// The results of combined calls.
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
+pub struct JobCallResults {
+    /// One for each call, in order.
+    pub results: Vec<JobCallResult>,
+}
+
+/// What a call would have returned as a request of its own.
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
+pub struct JobCallResult {
+    /// The HTTP status.
+    pub status: u16,
+    /// The response, or a problem if the call failed.
+    pub body: super::Json,
+}
+
 /// The result of a commit.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct JobsCommitted {

@@ -156,6 +156,9 @@ pub(super) fn check_target(action: JobAction, target: &JobTarget) -> Result<(), 
             "none, unless the job fails with a fence",
         ));
     }
+    if target.report.is_some() && target.generation.is_none() {
+        return Err(Rejection::out_of_range("report", "set", "none, unless lease_generation is set"));
+    }
     if target.discard_steps && !matches!(action, JobAction::Resume | JobAction::Retry) {
         return Err(Rejection::out_of_range(
             "discard_steps",

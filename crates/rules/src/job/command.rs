@@ -367,6 +367,9 @@ pub struct JobTarget {
     pub wait_for: Vec<u32>,
     /// The number of the wait whose outcome fails the job. The next run waits again.
     pub failed_step: Option<u32>,
+    /// The attempt's last report, which is stored first. It is dropped if the disk is full.
+    #[serde(skip)]
+    pub report: Option<Box<NewReport>>,
     /// Whether a job that is retried or resumed runs its steps again.
     pub discard_steps: bool,
 }

@@ -54,7 +54,9 @@ impl Transaction<'_> {
         let Some((prefix, _)) = job.dedup_claim().filter(|(_, until)| *until > self.now) else {
             return Ok(None);
         };
-        let found = self.first(Included(&prefix.timed(self.now).end()), &prefix.end(), 1)?;
-        Ok(found.and_then(|(_, value)| value.job()))
+        // A miss reads on to the next stored keys, so that new keys between them need no read of their own.
+        let end = JobKey::new(job.queue.queue, "dedup", "").end();
+        let found = self.first(Included(&prefix.timed(self.now).end()), &end, 1)?;
+        Ok(found.filter(|(key, _)| *key < prefix.end()).and_then(|(_, value)| value.job()))
     }
 }

@@ -11,7 +11,7 @@ use crate::apply::Step;
 use crate::evidence::truncated;
 use crate::id::LeaseGeneration;
 use crate::job::limits::{LOG_BYTES_MAX, LOG_LINE_BYTES_MAX, LOG_LINES_MAX, PROGRESS_BYTES_MAX};
-use crate::job::{JobId, JobOutcome, JobState, JobValue};
+use crate::job::{JobId, JobOutcome, JobQueueRow, JobState, JobValue};
 use crate::queue::create::check_range;
 use crate::time::Timestamp;
 
@@ -90,12 +90,18 @@ fn shortened(line: &str) -> Box<str> {
 
 impl Transaction<'_> {
     pub(super) fn report(&mut self, name: &str, new: &NewReport) -> Step<JobOutcome> {
-        let queue = self.core.job_queue(name)?;
+        let is_active = self.store_report(self.core.job_queue(name)?, new)?;
+        // An empty result tells the worker that its lease has ended.
+        Ok(JobOutcome::Affected(Vec::from_iter(is_active.then_some(new.id)), None))
+    }
+
+    /// Returns whether the job is still active under the report's lease.
+    pub(super) fn store_report(&mut self, queue: &Arc<JobQueueRow>, new: &NewReport) -> Step<bool> {
         check_bytes("progress", new.progress.as_deref(), PROGRESS_BYTES_MAX)?;
         check_range("logs", new.lines.len(), 0, LOG_LINES_MAX)?;
         let Some(job) = self.load_id(queue, new.id)?.filter(|job| self.takes_report(job, new.generation))
         else {
-            return Ok(JobOutcome::Affected(Vec::new(), None));
+            return Ok(false);
         };
         let mut report = self.report_of(&job)?.unwrap_or_default();
         if new.number.is_none_or(|number| (new.generation, number) > report.last) {
@@ -107,8 +113,7 @@ impl Transaction<'_> {
             self.put(job.entry("report"), Some(JobValue::Report(report)));
             self.replace(&job, &next)?;
         }
-        // An empty result tells the worker that its lease has ended.
-        Ok(JobOutcome::Affected(Vec::from_iter((job.state() == JobState::Active).then_some(new.id)), None))
+        Ok(job.state() == JobState::Active)
     }
 
     /// Returns whether a lease is the job's latest, and has not ended unless by an abort. A worker hears of that too late

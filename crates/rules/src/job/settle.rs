@@ -44,6 +44,9 @@ impl Transaction<'_> {
         settle.jobs.iter().try_for_each(|target| check_target(settle.action, target))?;
         let mut settled = BTreeSet::new();
         let affected = self.each(&settle.jobs, |own, target| {
+            if let Some(report) = target.report.as_ref().filter(|_| !own.core.space_exhausted) {
+                own.store_report(queue, report)?;
+            }
             let Some(job) = own.target(queue, target)?.filter(|_| settled.insert(target.id)) else {
                 return Ok(None);
             };

@@ -26,6 +26,15 @@ pub(crate) struct WriteJob {
     pub(crate) work: WriteWork,
 }
 
+impl WriteJob {
+    /// Writes, and leaves the result for the slot's next turn.
+    pub(super) fn run(self) {
+        let slot = Arc::clone(&self.slot);
+        contain(&slot, self.opening, || run_write(self));
+        slot.enough.store(0, Ordering::SeqCst);
+    }
+}
+
 pub(crate) enum WriteWork {
     Commit {
         changes: Box<ChangeSet>,
@@ -42,6 +51,15 @@ pub(crate) struct ReadJob {
     pub(crate) slot: Arc<Slot>,
     pub(crate) opening: u64,
     pub(crate) work: ReadWork,
+}
+
+impl ReadJob {
+    /// Reads, and returns whether the slot needs a turn.
+    pub(super) fn run(self) -> bool {
+        let slot = Arc::clone(&self.slot);
+        let brings = !matches!(self.work, ReadWork::Chunk(..));
+        contain(&slot, self.opening, || run_read(self)) || brings
+    }
 }
 
 pub(crate) enum ReadWork {
@@ -86,8 +104,8 @@ impl Pools {
             start("writer", move || {
                 for job in &receiver {
                     let slot = Arc::clone(&job.slot);
-                    contain(&slot, job.opening, || run_write(job));
-                    slot.enough.store(0, Ordering::SeqCst);
+                    slot.write_kept();
+                    job.run();
                     // If another commit is waiting, leave the turn to an apply thread.
                     if receiver.is_empty() { slot.run_here() } else { slot.queue() }
                 }
@@ -104,9 +122,7 @@ impl Pools {
 fn read_all(jobs: &Receiver<ReadJob>) {
     for job in jobs {
         let slot = Arc::clone(&job.slot);
-        let brings = !matches!(job.work, ReadWork::Chunk(..));
-        let panicked = contain(&slot, job.opening, || run_read(job));
-        if brings || panicked {
+        if job.run() {
             slot.run_here();
         }
     }
@@ -257,7 +273,7 @@ fn on<T>(
     }
 }
 
-/// Returns an idle or new reader for the given opening. There is at most one per reader or claim thread.
+/// Returns an idle or new reader for the given opening. There is at most one per reader or claim thread, and one for a caller.
 fn take_reader(slot: &Slot, wanted: u64) -> Result<Box<dyn StoreReader>, StoreError> {
     let mut readers = lock(&slot.readers);
     // A download may ask for an opening that has ended, so keep the readers of later ones.

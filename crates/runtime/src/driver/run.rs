@@ -217,6 +217,11 @@ impl Slot {
         for action in actions.drain(..) {
             let slot = Arc::clone(self);
             let read = |work| shared.read(ReadJob { slot: Arc::clone(&slot), opening, work });
+            let mut read_or_keep = |work| {
+                if let Some(job) = state.kept.offer_read(ReadJob { slot: Arc::clone(&slot), opening, work }) {
+                    shared.read(job);
+                }
+            };
             match action {
                 Action::Answer(ticket, answer) => {
                     if let Some(sender) = take_load(state, ticket) {
@@ -231,19 +236,26 @@ impl Slot {
                     }
                 }
                 Action::Commit(changes) => {
-                    let commands = match &state.phase {
-                        Phase::Open(open) => open.environment.commands_under_way(),
-                        Phase::Closed | Phase::Failed(_) => 0,
+                    let (commands, is_oldest) = match &state.phase {
+                        Phase::Open(open) => {
+                            let own = &open.environment;
+                            (own.commands_under_way(), own.durable().0 + 1 == changes.commit.0)
+                        }
+                        Phase::Closed | Phase::Failed(_) => (0, false),
                     };
                     let handed_over_at = shared.clock.read().monotonic;
                     let work = WriteWork::Commit { changes, commands, handed_over_at };
-                    shared.write(self, WriteJob { slot, opening, work });
+                    let job = WriteJob { slot, opening, work };
+                    let left = if is_oldest { state.kept.offer_commit(self, job) } else { Some(job) };
+                    if let Some(job) = left {
+                        shared.write(self, job);
+                    }
                 }
                 Action::Push(notice) => shared.notify_pushers(&self.name, notice),
                 Action::Alert(dispatch) => shared.dispatch_alert(&self.name, dispatch),
                 Action::Contents(id, messages) => read(ReadWork::Contents(id, messages)),
-                Action::Rows(id, keys) => read(ReadWork::Rows(id, keys)),
-                Action::External(id, limit) => read(ReadWork::External(id, limit)),
+                Action::Rows(id, keys) => read_or_keep(ReadWork::Rows(id, keys)),
+                Action::External(id, limit) => read_or_keep(ReadWork::External(id, limit)),
                 Action::Scan(id, scan) => read(ReadWork::Scan(id, scan)),
             }
         }

@@ -22,7 +22,8 @@ use crate::clock::StampClock;
 use crate::commit::CommitFailure;
 use crate::driver::backup::CopyJob;
 use crate::driver::conditions::Space;
-use crate::driver::pools::ReadJob;
+use crate::driver::in_place::Kept;
+use crate::driver::pools::{ReadJob, WriteJob};
 use crate::driver::survey::{Asked, Seen};
 use crate::driver::turn::Turn;
 use crate::driver::{WeakShared, lock};
@@ -114,6 +115,7 @@ pub(crate) struct State {
     /// When the latest alarm fires, on the monotonic clock. Stamps would not do: while they run slower, an
     /// alarm fires before its work is due and must be set again.
     pub(crate) armed: Option<Duration>,
+    pub(crate) kept: Kept,
 }
 
 pub(crate) struct Caller {
@@ -165,6 +167,8 @@ pub(crate) struct Slot {
     pub(crate) inbox: Mutex<Inbox>,
     pub(crate) state: Mutex<State>,
     pub(crate) store: Mutex<Option<(u64, Box<dyn Store>)>>,
+    /// The commit that a caller is about to write itself. It stays locked until the commit has ended.
+    pub(crate) kept_commit: Mutex<Option<WriteJob>>,
     pub(crate) readers: Mutex<Vec<(u64, Box<dyn StoreReader>)>>,
     /// The bytes stored since free space was last measured.
     unmeasured: AtomicUsize,
@@ -207,6 +211,7 @@ impl Slot {
             space_exhausted: Outage::default(),
             last_work: Duration::ZERO,
             armed: None,
+            kept: Kept::Refused,
         };
         Self {
             name: name.into(),
@@ -215,6 +220,7 @@ impl Slot {
             inbox: Mutex::new(Inbox::default()),
             state: Mutex::new(state),
             store: Mutex::new(None),
+            kept_commit: Mutex::new(None),
             readers: Mutex::new(Vec::new()),
             unmeasured: AtomicUsize::new(0),
             turn: Turn::new(),
@@ -364,13 +370,31 @@ impl Slot {
         }
     }
 
+    /// As [`Slot::run_here`], and returns the I/O that the caller must do.
+    pub(super) fn run_keeping(self: &Arc<Self>) -> Kept {
+        if !self.turn.take() {
+            return Kept::Refused;
+        }
+        lock(&self.state).kept = Kept::Offered;
+        self.run_turn();
+        let kept = std::mem::take(&mut lock(&self.state).kept);
+        if !self.turn.end() {
+            self.run_turns();
+        }
+        kept
+    }
+
+    fn run_turn(self: &Arc<Self>) {
+        if let Some(shared) = self.shared.upgrade()
+            && catch_unwind(AssertUnwindSafe(|| self.run(&shared))).is_err()
+        {
+            self.survive_panic(&shared);
+        }
+    }
+
     fn run_turns(self: &Arc<Self>) {
         loop {
-            if let Some(shared) = self.shared.upgrade()
-                && catch_unwind(AssertUnwindSafe(|| self.run(&shared))).is_err()
-            {
-                self.survive_panic(&shared);
-            }
+            self.run_turn();
             if self.turn.end() {
                 return;
             }

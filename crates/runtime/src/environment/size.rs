@@ -1,7 +1,7 @@
 //! The size of a command, as counted against `mailbox_bytes` and `batch_bytes`.
 
 use millpond_rules::app::AppCommand;
-use millpond_rules::job::{AddMembers, JobStep, NewJob};
+use millpond_rules::job::{AddMembers, JobStep, JobTarget, NewJob, NewReport};
 use millpond_rules::queue::{Send, Settlement};
 use millpond_rules::{Command, EventCommand, JobCommand};
 
@@ -34,6 +34,9 @@ pub(crate) fn command_bytes(command: &Command) -> usize {
 fn job_command_bytes(command: &JobCommand) -> usize {
     let text = |text: &Option<Box<str>>| text.as_deref().map_or(0, str::len);
     let job = |job: &NewJob| JOB_BYTES + text(&job.data);
+    let report =
+        |new: &NewReport| text(&new.progress) + new.lines.iter().map(|line| line.len()).sum::<usize>();
+    let target = |own: &JobTarget| JOB_BYTES + text(&own.output) + own.report.as_deref().map_or(0, report);
     let members = |add: &AddMembers| add.jobs.iter().map(|member| job(&member.job)).sum::<usize>();
     match command {
         JobCommand::AddToBatch(_, add) => members(add),
@@ -41,7 +44,7 @@ fn job_command_bytes(command: &JobCommand) -> usize {
             .iter()
             .map(|step| match step {
                 JobStep::Send(_, new) => job(new),
-                JobStep::Settle(_, _, target) => JOB_BYTES + text(&target.output),
+                JobStep::Settle(_, _, own) => target(own),
                 _ => JOB_BYTES,
             })
             .sum(),
@@ -49,10 +52,7 @@ fn job_command_bytes(command: &JobCommand) -> usize {
         JobCommand::Flow(jobs) => jobs.iter().map(|flow| job(&flow.job)).sum(),
         JobCommand::Publish(_, new) => job(new),
         JobCommand::Send(_, jobs) | JobCommand::SendAfter(_, jobs, _) => jobs.iter().map(job).sum(),
-        JobCommand::Settle(_, settle) => {
-            text(&settle.output)
-                + settle.jobs.iter().map(|target| JOB_BYTES + text(&target.output)).sum::<usize>()
-        }
+        JobCommand::Settle(_, settle) => text(&settle.output) + settle.jobs.iter().map(target).sum::<usize>(),
         JobCommand::Signal(_, signal) => JOB_BYTES + signal.data.as_deref().map_or(0, str::len),
         JobCommand::StoreSteps(_, steps) => {
             steps.iter().map(|step| JOB_BYTES + step.result.as_deref().map_or(0, str::len)).sum()

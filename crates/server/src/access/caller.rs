@@ -69,7 +69,7 @@ impl Caller {
     }
 
     /// Checks that the credential is still valid and within its rate limit.
-    pub(super) fn admit(&self, engine: &Engine) -> Result<(), ApiError> {
+    pub(crate) fn admit(&self, engine: &Engine) -> Result<(), ApiError> {
         self.check(engine)?;
         self.rate_limit.as_ref().map_or(Ok(()), |limit| limit.take(engine.monotonic()))
     }

@@ -14,6 +14,8 @@ pub(crate) enum Permission {
     Sends,
     /// Leases or settles messages.
     Consumes,
+    /// Carries calls that send or consume, each of which is checked again.
+    Combines,
     /// Downloads a payload, which both readers and workers do.
     Downloads,
     /// Changes resources.
@@ -34,6 +36,7 @@ impl Permission {
             Self::Reads => &[&[Read]],
             Self::Sends => &[&[Publish]],
             Self::Consumes | Self::Manages => &[&[Write]],
+            Self::Combines => &[&[Publish], &[Write]],
             Self::Downloads => &[&[Read], &[Write]],
             Self::Deploys => &[&[Write, Publish]],
             Self::Administers | Self::AdministersServer => &[&[Admin]],

@@ -114,14 +114,22 @@ impl Deliveries {
 #[derive(Debug)]
 pub(crate) struct ReceiptBody {
     bytes: Bytes,
-    receipt: Option<Receipt>,
+    receipts: Vec<Receipt>,
+    shares: Vec<OwnedSemaphorePermit>,
     /// `None` if the router is called without a connection. Reading the body then confirms the receipt.
     deliveries: Option<Deliveries>,
 }
 
 impl ReceiptBody {
     pub(crate) fn new(bytes: Bytes, receipt: Receipt, deliveries: Option<Deliveries>) -> Self {
-        Self { bytes, receipt: Some(receipt), deliveries }
+        Self { bytes, receipts: vec![receipt], shares: Vec::new(), deliveries }
+    }
+
+    /// Takes over the receipts and memory reservations of the responses that `bytes` contains.
+    pub(crate) fn combining(bytes: Bytes, collected: &Deliveries, deliveries: Option<Deliveries>) -> Self {
+        let Open { receipts, shares, .. } = std::mem::take(&mut *collected.open());
+        let receipts = receipts.into_iter().map(|(_, receipt)| receipt).collect();
+        Self { bytes, receipts, shares: shares.into_iter().map(|(_, share)| share).collect(), deliveries }
     }
 }
 
@@ -134,11 +142,12 @@ impl Body for ReceiptBody {
         _: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Bytes>, Self::Error>>> {
         let bytes = std::mem::take(&mut self.bytes);
-        if let Some(receipt) = self.receipt.take() {
-            match &self.deliveries {
-                Some(deliveries) => deliveries.begin(bytes.len(), receipt),
-                None => receipt.delivered(),
+        match self.deliveries.take() {
+            Some(deliveries) => {
+                self.receipts.drain(..).for_each(|receipt| deliveries.begin(bytes.len(), receipt));
+                self.shares.drain(..).for_each(|share| deliveries.hold(bytes.len(), share));
             }
+            None => self.receipts.drain(..).for_each(Receipt::delivered),
         }
         Poll::Ready((!bytes.is_empty()).then(|| Ok(Frame::data(bytes))))
     }

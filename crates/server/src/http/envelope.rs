@@ -20,7 +20,7 @@ use http_body::Body as _;
 use millpond_api::{ErrorCode, problem};
 use tracing::Instrument as _;
 
-use crate::access::{Audit, CALLER, Permission, guard};
+use crate::access::{Audit, CALLER, Caller, Permission, guard};
 use crate::app::App;
 use crate::error::ApiError;
 use crate::http::content_coding::{self, Coding};
@@ -97,11 +97,7 @@ async fn dispatch(
     let operation = routed.operation?;
     let target = Target::resolve(app, routed.parameters, &caller)?;
     let mut audit = Audit::begin(&caller, operation, &target, parts, id);
-    let authorized = caller.authorize(operation, &target).and_then(|()| match &app.regions {
-        Some(regions) => regions.protect(&target.environment, &caller, operation.permission),
-        None => Ok(()),
-    });
-    let result = match authorized {
+    let result = match authorize(app, &caller, operation, &target) {
         Err(refusal) => Err(refusal),
         Ok(()) if routed.protocol == Protocol::Sylphx => {
             Box::pin(CALLER.scope(Arc::clone(&caller), run_for_sylphx(app, operation, target, parts, body)))
@@ -113,6 +109,19 @@ async fn dispatch(
         audit.status = Some(result.as_ref().map_or_else(ApiError::status, Response::status));
     }
     result
+}
+
+pub(super) fn authorize(
+    app: &App,
+    caller: &Caller,
+    operation: &Operation,
+    target: &Target<'_>,
+) -> Result<(), ApiError> {
+    caller.authorize(operation, target)?;
+    match &app.regions {
+        Some(regions) => regions.protect(&target.environment, caller, operation.permission),
+        None => Ok(()),
+    }
 }
 
 /// Refuses a request that was meant for another server, or that a foreign web page sent.
@@ -136,7 +145,7 @@ async fn run_for_sylphx(
     sylphx::translate(operation, run(app, operation, target, parts, body).await?).await
 }
 
-async fn run(
+pub(super) async fn run(
     app: &App,
     operation: &Operation,
     target: Target<'_>,
@@ -172,12 +181,8 @@ pub(crate) fn refuse(observer: &Arc<Observer>, head: &Parts, error: ApiError) ->
     finish(&mut Observed::begin(observer, head, routed.label), routed.protocol, error.into_response(), None)
 }
 
-fn finish(
-    observed: &mut Observed,
-    protocol: Protocol,
-    mut response: Response,
-    phases: Option<Phases>,
-) -> Response {
+/// Counts and logs the error of a response, and writes its body.
+pub(super) fn render_error(observed: &Observed, protocol: Protocol, mut response: Response) -> Response {
     if protocol == Protocol::Vercel
         && let Some(error) = response.extensions_mut().remove::<ApiError>()
     {
@@ -191,6 +196,16 @@ fn finish(
         observed.refused(code, cause.as_deref());
         response.headers_mut().insert(ERROR_CODE, HeaderValue::from_static(code.as_str()));
     }
+    response
+}
+
+fn finish(
+    observed: &mut Observed,
+    protocol: Protocol,
+    response: Response,
+    phases: Option<Phases>,
+) -> Response {
+    let mut response = render_error(observed, protocol, response);
     observed.end(response.status().as_u16(), response.body().size_hint().exact(), phases.as_ref());
     response.headers_mut().insert(REQUEST_ID, observed.id.clone());
     if protocol == Protocol::Sylphx {

@@ -46,6 +46,7 @@ use serde::Serialize;
 
 use crate::app::App;
 use crate::error::ApiError;
+use crate::http::combined::is_combined;
 use crate::http::extract::{self, Query};
 use crate::http::idempotency::Key;
 
@@ -66,6 +67,10 @@ fn respond(body: &impl Serialize) -> Response {
 
 /// Reads the body of a request that takes neither query parameters nor an idempotency key.
 async fn read(app: &App, parts: &Parts, body: Body) -> Result<Bytes, ApiError> {
+    if is_combined() {
+        // The combined request has been checked and counted.
+        return extract::read_body(body, BODY_BYTES_MAX, |_| Ok(())).await;
+    }
     Query::of(&parts.uri, &[])?;
     read_unkeyed(app, parts, body).await
 }

@@ -13,7 +13,7 @@ use tokio::task::JoinSet;
 
 use crate::harness::{Server, content_length, event, lease_request, split_head};
 
-async fn listen(server: &Server) -> std::net::SocketAddr {
+pub(crate) async fn listen(server: &Server) -> std::net::SocketAddr {
     let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
     let address = listener.local_addr().expect("an address");
     let (router, shutdown) = (server.router.clone(), server.shutdown.watch());

@@ -27,8 +27,12 @@ pub(crate) struct Horizon {
 impl Horizon {
     /// Decodes the result of [`HORIZON`].
     pub(crate) fn of(answer: &[Row]) -> Result<Self, StoreError> {
-        let text: String = answer.first().map_or_else(|| Ok(String::new()), |row| get(row, 0))?;
-        let parsed = Self::parse(&text);
+        Self::read(answer.first().map_or(Ok(""), |row| get(row, 0))?)
+    }
+
+    /// Decodes the text of a snapshot.
+    pub(crate) fn read(text: &str) -> Result<Self, StoreError> {
+        let parsed = Self::parse(text);
         parsed.ok_or_else(|| StoreError::new(StoreErrorKind::Corrupt, format!("invalid snapshot {text:?}")))
     }
 

@@ -248,7 +248,8 @@ pub(super) fn put_triggers(steps: &mut Steps, environment: i32, changes: &Change
 
 pub(crate) const REMOVE_RECORDS: &str = delete_keyed!("record", "unnest($2::text[]) n(key)", "t.key = n.key");
 /// Cheaper than [`PUT_RECORDS`], which looks each key up before it inserts.
-const INSERT_RECORDS: &str = "insert into record select $1, unnest($2::text[]), unnest($3::text[])";
+pub(super) const INSERT_RECORDS: &str =
+    "insert into record select $1, unnest($2::text[]), unnest($3::text[])";
 pub(crate) const PUT_RECORDS: &str = "insert into record select $1, unnest($2::text[]), unnest($3::text[]) \
      on conflict (environment, key) do update set value = excluded.value";
 

@@ -224,6 +224,11 @@ impl Workload {
         let action =
             self.maybe(200, |own| own.one_of(&[Release, Touch])).unwrap_or_else(|| self.one_of(&actions));
         target.delay = self.maybe(300, |own| own.span(10)).filter(|_| matches!(action, Fail | Release));
+        if let Some(generation) = target.generation.filter(|generation| generation.0.is_multiple_of(3)) {
+            let lines = vec!["last".into()];
+            target.report =
+                Some(Box::new(NewReport { id: held.id, generation, lines, ..NewReport::default() }));
+        }
         if action == Touch {
             self.held.push(held.clone());
         }

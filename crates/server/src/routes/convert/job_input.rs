@@ -87,10 +87,11 @@ pub(crate) fn hold(body: &Parsed<'_>) -> Result<Option<StartTime>, ApiError> {
     }
 }
 
-pub(crate) fn report(body: &Parsed<'_>) -> NewReport {
+/// Converts the report in `body`, of the job and lease in `job`.
+pub(crate) fn report(job: &Parsed<'_>, body: &Parsed<'_>) -> NewReport {
     NewReport {
-        id: job_id(body.get("id")).unwrap_or_default(),
-        generation: LeaseGeneration(body.get("lease_generation").number().unwrap_or_default()),
+        id: job_id(job.get("id")).unwrap_or_default(),
+        generation: LeaseGeneration(job.get("lease_generation").number().unwrap_or_default()),
         number: body.get("number").number(),
         progress: body.get("progress").boxed(),
         lines: body.get("logs").items().iter().filter_map(Parsed::boxed).collect(),
@@ -216,7 +217,15 @@ pub(crate) fn completions(body: &Parsed<'_>, fetch: &Fetch) -> Result<Option<Set
     let mut settle = SettleJobs::default();
     settle.action = JobAction::Complete;
     settle.jobs = jobs.iter().map(completion).collect();
+    add_reports(&mut settle, jobs);
     Ok(Some(settle))
+}
+
+fn add_reports(settle: &mut SettleJobs, jobs: &[Parsed<'_>]) {
+    for (target, job) in settle.jobs.iter_mut().zip(jobs) {
+        let given = Some(job.get("report")).filter(|given| **given != Parsed::Absent);
+        target.report = given.map(|given| Box::new(report(job, given)));
+    }
 }
 
 fn target(job: &Parsed<'_>, output: Option<Box<str>>) -> JobTarget {
@@ -264,6 +273,9 @@ pub(crate) fn settle(body: &Parsed<'_>, action: JobAction) -> SettleJobs {
     let completes = matches!(action, Complete | CompleteQueued);
     let target = |job| if completes { completion(job) } else { target(job, output(job)) };
     settle.jobs = body.get("jobs").items().iter().map(target).collect();
+    if has_outputs || action == Release {
+        add_reports(&mut settle, body.get("jobs").items());
+    }
     for (target, job) in settle.jobs.iter_mut().zip(body.get("jobs").items()) {
         if matches!(action, Fail | FailTerminal | Release) {
             target.delay = span(job.get("delay")).or(span(body.get("delay")));

@@ -2,6 +2,7 @@
 //! changes page through several.
 
 pub(crate) mod batches;
+pub(crate) mod combine;
 pub(crate) mod flows;
 pub(crate) mod groups;
 pub(crate) mod queues;
@@ -25,6 +26,7 @@ use super::{read, read_unkeyed};
 use crate::app::App;
 use crate::error::ApiError;
 use crate::http::extract::{Query, Target};
+use crate::routes::in_place::in_place;
 
 /// Returns the name of the queue in the path. Some clients percent-encode `~`.
 pub(super) fn queue_of(target: &Target<'_>) -> Result<Box<str>, ApiError> {
@@ -48,6 +50,10 @@ fn paging_by_id(query: &Query<'_>, size_max: u32) -> Result<(Option<JobId>, usiz
 
 async fn submit<T>(app: &App, target: &Target<'_>, request: Request<T>) -> Result<T, ApiError> {
     Ok(app.submit(&target.environment, request).await?.outcome)
+}
+
+async fn submit_in_place<T>(app: &App, target: &Target<'_>, request: Request<T>) -> Result<T, ApiError> {
+    in_place(submit(app, target, request)).await
 }
 
 /// Returns `page_token` and `page_size`. In these lists a token is the last name of the previous page.

@@ -9,9 +9,9 @@ use serde_json::json;
 use super::Mount::Environment;
 use super::parameters::or_empty;
 use super::{DELETE, GET, Handler, Operation, PATCH, POST};
-use crate::access::Permission::{self, Consumes, Deploys, Downloads, Manages, Reads, Sends};
+use crate::access::Permission::{self, Combines, Consumes, Deploys, Downloads, Manages, Reads, Sends};
 use crate::routes::handlers::jobs::{
-    batches, flows, groups, queues, schedules, search, send, steps, work, workers,
+    batches, combine, flows, groups, queues, schedules, search, send, steps, work, workers,
 };
 use crate::routes::handlers::statistics;
 
@@ -106,6 +106,19 @@ fn sending() -> Vec<Operation> {
             .returns("JobsCommitted")
             .codes(SEND_ERRORS)
             .codes(&[JobConflict, LeaseStale]),
+        Operation::new(
+            POST,
+            Environment,
+            "jobs:combine",
+            "combine_job_calls",
+            Combines,
+            handler!(combine::combine),
+        )
+        .named(JOBS, "jobs.combine", "Make several calls in one request")
+        .description("Not atomic: each call has its own result, and needs the scope of its own operation.")
+        .body("JobCombineInput")
+        .returns("JobCallResults")
+        .codes(&[MissingField]),
         on_queue("jobs:publish", "publish_job", Sends, handler!(send::publish))
             .named(JOBS, "jobs.publish", "Send a job to every subscribed queue")
             .body("JobPublishInput")

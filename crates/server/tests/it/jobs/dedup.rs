@@ -41,3 +41,18 @@ async fn a_window_outlasts_its_job_and_ends_even_if_the_job_is_queued() {
     jobs.send(job()).await;
     assert_refused(&jobs.call("send", json!({ "jobs": [{ "dedup_window": "1s" }] })).await, "dedup_key");
 }
+
+#[tokio::test]
+async fn a_key_is_not_taken_for_its_neighbours_after_a_restart() {
+    let mut jobs = Jobs::with(json!({})).await;
+    let mut sent = Vec::new();
+    for keys in [["b", "bb", "d", "f"], ["ba", "a", "g", "e"]] {
+        for key in keys {
+            sent.push((key, jobs.send(json!({ "dedup_key": key })).await));
+        }
+        for (key, id) in &sent {
+            assert_eq!(jobs.try_send(json!({ "dedup_key": key })).await["existing_id"], *id);
+        }
+        jobs = jobs.restart(0).await;
+    }
+}

@@ -79,3 +79,18 @@ async fn a_schedule_waits_for_space() {
     jobs.pass(0).await;
     assert_eq!(field(&jobs.all("q").await, "state"), json!(["created"]));
 }
+
+#[tokio::test]
+async fn a_report_that_has_no_room_does_not_fail_its_settlement() {
+    let disk = MemoryDisk::default();
+    let jobs = on_disk(&disk).await;
+    jobs.call_on("done", "send", json!({ "jobs": [{}] })).await.ok();
+    let job = jobs.call_on("done", "fetch", json!({})).await.ok()["jobs"][0].take();
+    set_exhausted(&jobs, &disk, true).await;
+    let target =
+        json!({ "id": job["id"], "lease_generation": job["lease_generation"], "report": { "progress": 1 } });
+    assert_eq!(
+        jobs.call_on("done", "complete", json!({ "jobs": [target] })).await.ok()["ids"],
+        json!([job["id"]])
+    );
+}

@@ -71,3 +71,31 @@ async fn the_last_report_of_an_attempt_that_another_client_ended_is_stored() {
         );
     }
 }
+
+#[tokio::test]
+async fn a_settlement_stores_its_report_once_even_after_an_abort() {
+    for (verb, list, state) in [
+        ("complete", "jobs", "completed"),
+        ("fetch", "complete", "completed"),
+        ("fail", "jobs", "failed"),
+        ("release", "jobs", "created"),
+        ("complete", "jobs", "cancelled"),
+    ] {
+        let jobs = Jobs::with(json!({ "retry_limit": 0 })).await;
+        let (id, active) = (jobs.send(json!({})).await, start(&jobs).await);
+        let mut target = json!({ "id": id, "report": { "number": 1, "progress": 100, "logs": ["done"] } });
+        assert_refused(&jobs.call(verb, json!({ list: [target] })).await, "report");
+        if state == "cancelled" {
+            assert!(jobs.settle("cancel", &id).await);
+        }
+        target["lease_generation"] = active["lease_generation"].clone();
+        for _ in 0..2 {
+            jobs.call(verb, json!({ list: [target] })).await.ok();
+        }
+        let job = jobs.restart(0).await.get(&id).await;
+        assert_eq!(
+            json!([job["state"], job["progress"], field(&job["logs"], "text")]),
+            json!([state, 100, ["done"]])
+        );
+    }
+}

@@ -9,7 +9,7 @@ use millpond_api::response::{JobFlow, JobsSent, JobsUpdated};
 use millpond_rules::job::SentJob;
 use millpond_rules::requests;
 
-use super::{queue_of, read, submit};
+use super::{queue_of, read, submit, submit_in_place};
 use crate::access::caller;
 use crate::app::App;
 use crate::error::ApiError;
@@ -36,9 +36,9 @@ pub(crate) async fn send(
     };
     let queue = queue_of(target)?;
     let Some(after) = after else {
-        return Ok(results(&submit(app, target, requests::send_jobs(queue, jobs)).await?));
+        return Ok(results(&submit_in_place(app, target, requests::send_jobs(queue, jobs)).await?));
     };
-    let sent = submit(app, target, requests::send_jobs_after(queue.clone(), jobs, after)).await?;
+    let sent = submit_in_place(app, target, requests::send_jobs_after(queue.clone(), jobs, after)).await?;
     if sent.is_empty() { Err(super::search::missing(&queue, after)) } else { Ok(results(&sent)) }
 }
 

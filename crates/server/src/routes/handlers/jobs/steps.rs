@@ -10,7 +10,7 @@ use millpond_rules::job::Signalled;
 use millpond_rules::requests;
 
 use super::search::{id_of, missing};
-use super::{queue_of, read, submit};
+use super::{queue_of, read, submit, submit_in_place};
 use crate::app::App;
 use crate::error::ApiError;
 use crate::http::extract::{Query, Target};
@@ -26,7 +26,7 @@ pub(crate) async fn store(
 ) -> Result<Response, ApiError> {
     let body = read(app, parts, body).await?;
     let steps = request::STORE.parse(&body)?.get("steps").items().iter().map(job_step::new_step).collect();
-    let outcomes = submit(app, target, requests::store_steps(queue_of(target)?, steps)).await?;
+    let outcomes = submit_in_place(app, target, requests::store_steps(queue_of(target)?, steps)).await?;
     Ok(respond(&JobStepsStored { results: outcomes.into_iter().map(job_step::result).collect() }))
 }
 

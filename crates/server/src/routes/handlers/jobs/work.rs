@@ -12,16 +12,18 @@ use millpond_api::shape::Parsed;
 use millpond_rules::job::{JobAction, JobStep};
 use millpond_rules::requests;
 
-use super::{queue_of, read, submit};
+use super::{queue_of, read, submit, submit_in_place};
 use crate::access::caller;
 use crate::app::App;
 use crate::error::ApiError;
+use crate::http::combined::is_combined;
 use crate::http::delivery::{Deliveries, ReceiptBody};
 use crate::http::extract::Target;
 use crate::request::Phases;
 use crate::routes::convert::value::uuids;
 use crate::routes::convert::{job, job_input};
 use crate::routes::handlers::{JSON, json, respond};
+use crate::routes::in_place::in_place;
 
 pub(crate) async fn fetch(
     app: &App,
@@ -36,14 +38,24 @@ pub(crate) async fn fetch(
     let (completed, answer) = if let Some(settle) = job_input::completions(&body, &fetch)? {
         let (settle, fetch) =
             (requests::settle_jobs(queue.clone(), settle), requests::fetch_jobs(queue.clone(), fetch));
-        let (ids, answer) = app.submit_both(&target.environment, settle, fetch).await?;
+        let (ids, answer) = in_place(app.submit_both(&target.environment, settle, fetch)).await?;
         (Some(ids), answer)
+    } else if wait.is_zero() {
+        (
+            None,
+            Some(
+                in_place(app.submit(&target.environment, requests::fetch_jobs(queue.clone(), fetch))).await?,
+            ),
+        )
+    } else if is_combined() {
+        let detail = "wait must be 0s in a combined call, because it would delay the others";
+        return Err(ApiError::field("wait", format!("{}s", wait.as_secs_f64()), detail));
     } else {
         Phases::may_wait(wait);
         tokio::select! {
             biased;
             answer = app.submit(&target.environment, requests::fetch_jobs(queue.clone(), fetch)) => (None, Some(answer?)),
-            () = shutdown.draining(), if !wait.is_zero() => (None, None),
+            () = shutdown.draining() => (None, None),
         }
     };
     let jobs =
@@ -62,8 +74,12 @@ async fn settle(
     body: &Parsed<'_>,
     action: JobAction,
 ) -> Result<Response, ApiError> {
-    let ids = submit(app, target, requests::settle_jobs(queue_of(target)?, job_input::settle(body, action)))
-        .await?;
+    let ids = submit_in_place(
+        app,
+        target,
+        requests::settle_jobs(queue_of(target)?, job_input::settle(body, action)),
+    )
+    .await?;
     Ok(respond(&JobsAffected { ids: uuids(ids) }))
 }
 
@@ -109,8 +125,9 @@ pub(crate) async fn report(
     body: Body,
 ) -> Result<Response, ApiError> {
     let body = read(app, parts, body).await?;
-    let report = job_input::report(&request::REPORT.parse(&body)?);
-    let ids = submit(app, target, requests::report_job(queue_of(target)?, report)).await?;
+    let body = request::REPORT.parse(&body)?;
+    let report = job_input::report(&body, &body);
+    let ids = submit_in_place(app, target, requests::report_job(queue_of(target)?, report)).await?;
     Ok(respond(&JobsAffected { ids: uuids(ids) }))
 }
 

@@ -1,0 +1,63 @@
+//! Serves independent calls on several job queues in one request.
+
+use axum::body::{Body, to_bytes};
+use axum::http::header::CONTENT_TYPE;
+use axum::http::request::Parts;
+use axum::http::{HeaderValue, Request};
+use axum::response::Response;
+use futures_util::future::join_all;
+use millpond_api::job as request;
+
+use super::read;
+use crate::app::App;
+use crate::error::ApiError;
+use crate::http::combined::{self, Call};
+use crate::http::delivery::{Deliveries, ReceiptBody};
+use crate::http::extract::Target;
+use crate::request::Phases;
+use crate::routes::handlers::{JSON, json};
+use crate::routes::in_place::in_place;
+
+pub(crate) async fn combine(
+    app: &App,
+    target: &Target<'_>,
+    parts: &Parts,
+    body: Body,
+) -> Result<Response, ApiError> {
+    let bytes = read(app, parts, body).await?;
+    let body = request::COMBINE.parse(&bytes)?;
+    let collected = Deliveries::default();
+    let (mut head, ()) = Request::new(()).into_parts();
+    head.method = parts.method.clone();
+    head.headers.insert(CONTENT_TYPE, HeaderValue::from_static(JSON));
+    head.extensions.insert(collected.clone());
+
+    let mut calls = Vec::new();
+    for call in body.get("calls").items() {
+        let [queue, verb, body] =
+            ["queue", "verb", "body"].map(|name| call.get(name).text().unwrap_or_default());
+        let (path, body) = (format!("/v1/jobQueues/{queue}:{verb}"), bytes.slice_ref(body.as_bytes()).into());
+        calls.push(Box::pin(combined::serve(
+            app,
+            target,
+            &head,
+            Call { path, body, is_first: calls.is_empty() },
+        )));
+    }
+    let text = render(Phases::engine(in_place(join_all(calls))).await).await?;
+    Ok(json(Body::new(ReceiptBody::combining(text.into(), &collected, parts.extensions.get().cloned()))))
+}
+
+/// Renders a [`millpond_api::response::JobCallResults`] without parsing the bodies again.
+async fn render(responses: Vec<Response>) -> Result<Vec<u8>, ApiError> {
+    let mut text = br#"{"results":["#.to_vec();
+    for (index, response) in responses.into_iter().enumerate() {
+        let (comma, status) = (if index == 0 { "" } else { "," }, response.status().as_u16());
+        let body = to_bytes(response.into_body(), usize::MAX).await;
+        text.extend_from_slice(format!(r#"{comma}{{"status":{status},"body":"#).as_bytes());
+        text.extend_from_slice(&body.map_err(|error| ApiError::internal(error.to_string()))?);
+        text.push(b'}');
+    }
+    text.extend_from_slice(b"]}");
+    Ok(text)
+}
