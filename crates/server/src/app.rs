@@ -17,6 +17,7 @@ use crate::backups::{BackupRetention, Backups};
 use crate::config::RegionSettings;
 use crate::error::ApiError;
 use crate::http::bodies::Bodies;
+use crate::http::combined;
 use crate::http::connections::Connections;
 use crate::http::envelope;
 use crate::http::extract::Environment;
@@ -51,6 +52,7 @@ pub struct App {
     /// `None` if push delivery is disabled.
     pub(crate) pushes: Option<Arc<dyn Pushes>>,
     pub(crate) reads: Reads,
+    pub(crate) combined: combined::Results,
     /// The default environment's runtime cache, or `None` if it is disabled.
     pub(crate) runtime_cache: Option<Arc<RuntimeCache>>,
     /// Whether alerts can have mail recipients.
@@ -90,6 +92,7 @@ impl App {
             payloads: Payloads::default(),
             pushes: None,
             reads: Reads::default(),
+            combined: combined::Results::default(),
             runtime_cache: None,
             sends_mail: false,
             peers: None,

@@ -77,7 +77,7 @@ macro_rules! intake_columns {
 pub(crate) use intake_columns;
 
 /// Reads the commands of transactions from [`Reach::since`] onwards. Each row ends with the columns of a [`Head`], and an
-/// empty page is one row that has only those.
+/// empty page is one row that has only those. The join keeps the order because it is a nested loop, as `plans.rs` checks.
 pub(crate) const PAGE: &str = concat!(
     "select p.*, h.* from (select commit_seq, epoch, transaction::text::bigint, pg_current_snapshot()::text from head \
      where environment = $1 order by commit_seq desc limit 1) h left join (select ",

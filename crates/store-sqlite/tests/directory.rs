@@ -67,6 +67,18 @@ fn the_wal_stays_bounded_under_continuous_commits() {
 }
 
 #[test]
+fn small_commits_reuse_the_start_of_the_wal() {
+    let directory = new_directory();
+    let factory = open(directory.path());
+    let mut owner = Owner::open(&factory);
+    let sizes = [1..=150, 151..=450].map(|numbers| {
+        numbers.for_each(|number| owner.send([delivery(number)]));
+        log_bytes(directory.path())
+    });
+    assert!(sizes[1] < sizes[0] * 3 / 2, "{sizes:?}");
+}
+
+#[test]
 fn a_closed_environment_is_one_file_and_a_dropped_store_loses_nothing() {
     let directory = new_directory();
     let factory = open(directory.path());

@@ -209,7 +209,7 @@ function firstDeadline(calls: Call[]): number {
 function isRefusal(error: unknown): error is MillpondError {
   if (!(error instanceof MillpondError)) return false
   const { status = 0 } = error
-  return status >= 300 && status < 500 && status !== 408 && status !== 429
+  return status === 501 || (status >= 300 && status < 500 && status !== 408 && status !== 429)
 }
 
 /** Recognizes an older server and a proxy's rules, as opposed to one call's JSON or a missing environment. */

@@ -100,7 +100,7 @@ test('workers share requests, and a lost response costs no attempt and repeats n
   assert.deepEqual([handled.sort(), errors], [sent.flat().map(({ id }) => id).sort(), []])
 })
 
-for (const status of [403, 404, 413]) {
+for (const status of [403, 404, 413, 501]) {
   test(`calls go separately once an older server or a proxy has returned ${status}`, async (t) => {
     const { proxy, queues } = await setUp(t, 2)
     proxy.refuse = (request) => isCombined(request) && status

@@ -9,9 +9,12 @@ use serde::{Deserialize, Serialize};
 
 use super::transaction::{Job, Transaction};
 use crate::apply::Step;
+use crate::id::QueueNumber;
 use crate::job::{JobKey, JobRef, JobState};
 use crate::planted;
 use crate::time::Timestamp;
+
+const PREFETCHED_KEYS: usize = 2_000;
 
 /// A job's deduplication key.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
@@ -49,14 +52,19 @@ impl Job {
 }
 
 impl Transaction<'_> {
+    /// Requests a queue's first keys. If that is all of them, new keys need no read for as long as the cache holds the rest.
+    /// It is one range, because on PostgreSQL each would step over the dead rows of every finished job.
+    pub(super) fn prefetch_dedup_keys(&mut self, queue: QueueNumber) {
+        let prefix = JobKey::new(queue, "dedup", "");
+        _ = self.first(Included(&prefix), &prefix.end(), PREFETCHED_KEYS);
+    }
+
     /// Returns the job that holds the key which `job` is about to take.
     pub(super) fn dedup_holder(&mut self, job: &Job) -> Step<Option<JobRef>> {
         let Some((prefix, _)) = job.dedup_claim().filter(|(_, until)| *until > self.now) else {
             return Ok(None);
         };
-        // A miss reads on to the next stored keys, so that new keys between them need no read of their own.
-        let end = JobKey::new(job.queue.queue, "dedup", "").end();
-        let found = self.first(Included(&prefix.timed(self.now).end()), &end, 1)?;
-        Ok(found.filter(|(key, _)| *key < prefix.end()).and_then(|(_, value)| value.job()))
+        let found = self.first(Included(&prefix.timed(self.now).end()), &prefix.end(), 1)?;
+        Ok(found.and_then(|(_, value)| value.job()))
     }
 }

@@ -73,6 +73,9 @@ impl Transaction<'_> {
             // The read also finds the end of a short ready index, so that fetching what follows needs no other.
             let rank = |priority| IndexKey::ranked(queue.queue, JobIndex::Ready, priority, Sequence(0));
             _ = self.first(Included(&rank(i32::MAX)), &rank(i32::MIN).end_of_priority(), 0);
+            if jobs.iter().any(|job| job.dedup_key.is_some()) {
+                self.prefetch_dedup_keys(queue.queue);
+            }
         }
         sent
     }

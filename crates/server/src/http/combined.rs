@@ -1,19 +1,29 @@
 //! Serves one call of a combined request with the checks, handler, metrics and errors of a request of its own.
 
 use std::cell::Cell;
+use std::time::Duration;
 
-use axum::body::Body;
+use axum::body::Bytes;
 use axum::http::request::Parts;
 use axum::response::{IntoResponse as _, Response};
 use tracing::Instrument as _;
 
 use crate::access::caller;
 use crate::app::App;
+use crate::error::ApiError;
 use crate::http::envelope;
 use crate::http::extract::Target;
 use crate::http::payloads::{SHARE, take_share};
+use crate::http::pool::{Pool, Share};
 use crate::request::{Observed, PHASES, Phases};
 use crate::routes::router::{Protocol, ROUTER};
+
+const SERVER_KIB: usize = 64 << 10;
+const ENVIRONMENT_KIB: usize = 32 << 10;
+const WAIT_MAX: Duration = Duration::from_secs(10);
+/// The most that a fetch, or any other call, can return without a reservation of its own.
+const FETCH_KIB: usize = 128;
+const CALL_KIB: usize = 16;
 
 tokio::task_local! {
     static COMBINED: ();
@@ -24,10 +34,30 @@ pub(crate) fn is_combined() -> bool {
     COMBINED.try_with(|()| ()).is_ok()
 }
 
+/// The memory budget for combined results. Other budgets exempt small responses, but one request can have a hundred. It is
+/// reserved before any call runs, because a later refusal would hide their effects.
+pub(crate) struct Results(Pool);
+
+impl Default for Results {
+    fn default() -> Self {
+        Self(Pool::new(SERVER_KIB, ENVIRONMENT_KIB, WAIT_MAX))
+    }
+}
+
+impl Results {
+    pub(crate) async fn reserve(&self, environment: &str, calls: &[Call]) -> Result<Share, ApiError> {
+        let kib =
+            calls.iter().map(|call| if call.path.ends_with(":fetch") { FETCH_KIB } else { CALL_KIB }).sum();
+        self.0.reserve(environment, kib).await.map_err(|limit| {
+            ApiError::overloaded("too many bytes are reserved for combined calls".to_owned(), limit)
+        })
+    }
+}
+
 pub(crate) struct Call {
     /// Its short path. The environment is that of the combined request.
     pub(crate) path: String,
-    pub(crate) body: Body,
+    pub(crate) body: Bytes,
     /// The first call counts towards the key's rate limit as the request itself.
     pub(crate) is_first: bool,
 }
@@ -43,7 +73,7 @@ pub(crate) async fn serve(app: &App, request: &Target<'_>, parts: &Parts, call: 
         }
         let target = Target { environment: request.environment.clone(), parameters: routed.parameters };
         envelope::authorize(app, &caller, operation, &target)?;
-        let response = envelope::run(app, operation, target, parts, call.body).await?;
+        let response = envelope::run(app, operation, target, parts, call.body.into()).await?;
         app.responses.hold(response, take_share(), parts.extensions.get())
     };
     let scoped = COMBINED.scope((), PHASES.scope(Phases::default(), SHARE.scope(Cell::default(), handled)));

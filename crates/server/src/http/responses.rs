@@ -26,9 +26,9 @@ const SMALL_BYTES: u64 = 16 << 10;
 /// The number of bytes per semaphore permit, as in a [`Share`].
 const UNIT_BYTES: u64 = 1 << 10;
 
-/// A response extension that marks a streamed body.
+/// A response extension for a body that makes its own reservations: a stream, or combined results.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Streamed;
+pub(crate) struct SelfReserved;
 
 /// The response memory budget.
 #[derive(Debug)]
@@ -58,7 +58,7 @@ impl ResponseBudget {
         deliveries: Option<&Deliveries>,
     ) -> Result<Response, ApiError> {
         let bytes = response.body().size_hint().exact().unwrap_or(0);
-        if bytes <= SMALL_BYTES || response.extensions().get::<Streamed>().is_some() {
+        if bytes <= SMALL_BYTES || response.extensions().get::<SelfReserved>().is_some() {
             return Ok(response);
         }
         let share = self.share_of(bytes)?;
@@ -160,7 +160,7 @@ mod tests {
     async fn a_stream_reserves_no_memory_and_a_closed_connection_releases_its_reservation() {
         let responses = ResponseBudget::bounded(BIG);
         let mut streamed = answer(BIG);
-        streamed.extensions_mut().insert(Streamed);
+        streamed.extensions_mut().insert(SelfReserved);
         responses.hold(streamed, None, None).expect("it takes none");
         assert_eq!(responses.units.available_permits(), 32);
         let deliveries = Deliveries::default();

@@ -24,7 +24,7 @@ use crate::access::caller;
 use crate::app::App;
 use crate::error::ApiError;
 use crate::http::extract::{Query, ResourcePath};
-use crate::http::responses::Streamed;
+use crate::http::responses::SelfReserved;
 use crate::http::stream::DataStream;
 use crate::routes::convert::message::content_type_of;
 
@@ -71,7 +71,7 @@ pub(crate) async fn get(
     };
     let mut response = Response::new(body);
     if matches!(content.data, Data::Chunked { .. }) {
-        response.extensions_mut().insert(Streamed);
+        response.extensions_mut().insert(SelfReserved);
     }
     let headers = response.headers_mut();
     headers.insert(ACCEPT_RANGES, HeaderValue::from_static("bytes"));

@@ -24,7 +24,7 @@ use tokio::sync::OwnedSemaphorePermit;
 use super::random;
 use crate::error::ApiError;
 use crate::http::delivery::Deliveries;
-use crate::http::responses::{ResponseBudget, Streamed};
+use crate::http::responses::{ResponseBudget, SelfReserved};
 use crate::http::stream::DataStream;
 use crate::routes::convert::message::content_type_of;
 
@@ -156,7 +156,7 @@ impl Writer {
         let body = AnswerBody { pieces, deliveries, left: bytes, _share: share };
         let mut response = Response::new(Body::new(body));
         if self.streams {
-            response.extensions_mut().insert(Streamed);
+            response.extensions_mut().insert(SelfReserved);
         }
         let media_type = match self.form {
             ResponseFormat::Lines => Ok(HeaderValue::from_static(LINES)),

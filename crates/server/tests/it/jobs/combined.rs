@@ -2,13 +2,14 @@
 
 use axum::body::Body;
 use axum::http::Request;
+use futures_util::FutureExt as _;
 use millpond_test_wait::eventually_async;
 use serde_json::{Value, json};
 use tower::ServiceExt as _;
 
 use super::{Jobs, assert_refused, field};
 use crate::access::{ADMIN, Locked};
-use crate::harness::Reply;
+use crate::harness::{HOME, Reply};
 
 const PATH: &str = "/v1/jobs:combine";
 
@@ -98,4 +99,21 @@ async fn each_call_needs_its_own_scope_and_counts_towards_the_rate_limit() {
     assert_eq!(combine(json!({ "scopes": ["events:publish"] }), other).await.code(), "environment_not_found");
     let there = combine(json!({ "scopes": ["admin"], "parent": "*" }), other).await.ok();
     assert_eq!(field(&there["results"], "status"), json!([404, 404, 404]));
+}
+
+#[tokio::test]
+async fn a_request_waits_for_memory_before_any_of_its_calls_runs() {
+    let (jobs, disk, _) = super::stalled_disk::start().await;
+    let held = disk.hold(HOME);
+    let fetches = || vec![call("q", "fetch", json!({ "max_jobs": 0 })); 99];
+    let mut requests =
+        [1, 2, 3].map(|number| Box::pin(jobs.combine([fetches(), vec![send("q", number)]].concat())));
+    // The first two hold most of the environment's budget.
+    requests.iter_mut().for_each(|request| assert!(request.now_or_never().is_none()));
+    assert!(jobs.server.engine.metrics().commands_waiting <= 200);
+    drop(held);
+    for request in requests {
+        assert_eq!(request.await.ok()["results"][99]["status"], 200);
+    }
+    assert_eq!(jobs.fetch().await, json!([1, 2, 3]));
 }

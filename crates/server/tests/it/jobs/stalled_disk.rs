@@ -17,7 +17,7 @@ use crate::harness::{HOME, ManualClock, Server, read_answer};
 
 const OTHER: &str = "orgs/o/projects/p/envs/other";
 
-async fn start() -> (Jobs, GatedDisk, SocketAddr) {
+pub(super) async fn start() -> (Jobs, GatedDisk, SocketAddr) {
     let (disk, clock) = (GatedDisk::default(), Arc::<ManualClock>::default());
     let engine = Engine::start_with_clock(EngineSettings::default(), Arc::new(disk.clone()), clock.clone());
     let jobs = Jobs { server: Server::over(engine).await, clock, store: new_store() };

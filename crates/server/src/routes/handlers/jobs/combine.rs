@@ -14,6 +14,7 @@ use crate::error::ApiError;
 use crate::http::combined::{self, Call};
 use crate::http::delivery::{Deliveries, ReceiptBody};
 use crate::http::extract::Target;
+use crate::http::responses::SelfReserved;
 use crate::request::Phases;
 use crate::routes::handlers::{JSON, json};
 use crate::routes::in_place::in_place;
@@ -36,16 +37,21 @@ pub(crate) async fn combine(
     for call in body.get("calls").items() {
         let [queue, verb, body] =
             ["queue", "verb", "body"].map(|name| call.get(name).text().unwrap_or_default());
-        let (path, body) = (format!("/v1/jobQueues/{queue}:{verb}"), bytes.slice_ref(body.as_bytes()).into());
-        calls.push(Box::pin(combined::serve(
-            app,
-            target,
-            &head,
-            Call { path, body, is_first: calls.is_empty() },
-        )));
+        let (path, body) = (format!("/v1/jobQueues/{queue}:{verb}"), bytes.slice_ref(body.as_bytes()));
+        calls.push(Call { path, body, is_first: calls.is_empty() });
     }
-    let text = render(Phases::engine(in_place(join_all(calls))).await).await?;
-    Ok(json(Body::new(ReceiptBody::combining(text.into(), &collected, parts.extensions.get().cloned()))))
+    let share = app.combined.reserve(&target.environment.text, &calls).await?;
+    let served: Vec<_> =
+        calls.into_iter().map(|call| Box::pin(combined::serve(app, target, &head, call))).collect();
+    let text = render(Phases::engine(in_place(join_all(served))).await).await?;
+    for mut permit in share {
+        drop(permit.split(permit.num_permits().saturating_sub(text.len().div_ceil(1 << 10))));
+        collected.hold(text.len(), permit);
+    }
+    let body = ReceiptBody::combining(text.into(), &collected, parts.extensions.get().cloned());
+    let mut response = json(Body::new(body));
+    response.extensions_mut().insert(SelfReserved);
+    Ok(response)
 }
 
 /// Renders a [`millpond_api::response::JobCallResults`] without parsing the bodies again.
