@@ -10,7 +10,7 @@ import { errorText } from './error-text.js'
 import { hasCode, isQueueGone, messageOf, MillpondError } from './errors.js'
 import { jobQueuePath } from './paths.js'
 import { Reporter, type Report } from './reporter.js'
-import { pauseBeforeRetry, persist, TRY_TIMEOUT_MS } from './retry.js'
+import { isOutage, pauseBeforeRetry, persist, TRY_TIMEOUT_MS } from './retry.js'
 import type { Session } from './session.js'
 import { briefError } from './stored-error.js'
 import type { TraceContext } from './types.js'
@@ -24,6 +24,8 @@ export const SQL_RENEWALS_MAX = 3
 /** How long requests fail before that is reported. */
 const OUTAGE_REPORT_MS = 30_000
 const TOUCH_TIMEOUT_MIN_MS = 1000
+/** After this many failures a settlement goes without its report. A restart of the server explains the first. */
+const CARRY_FAILURES_MAX = 2
 /** The server's limit. */
 const OUTPUT_ERROR_BYTES_MAX = 1024
 
@@ -264,13 +266,23 @@ export class Lease<J extends LeasedJob = LeasedJob> {
     const delay = delayMs === undefined ? undefined : duration('delayMs', delayMs)
     const { id, leaseGeneration } = this.job
     const job = { id, lease_generation: leaseGeneration, output, output_error: outputError, delay, ...this.#stepFields }
-    const note = (error: unknown): void => {
-      this.#uncertain ||= error instanceof MillpondError && error.effect === 'unknown'
-    }
     if (this.#reporter && !this.#flushed) {
-      const carry = (report: Report) => this.#storeOnce(verb, Object.assign({ report }, job), note)
+      const carry = (report: Report) => this.#send(verb, Object.assign({ report }, job))
       const carried = await (this.#flushed = this.#reporter.flushWith(carry, () => this.#waitForServer()))
       if (carried !== undefined) return carried
+    }
+    return this.#send(verb, job)
+  }
+
+  /** Sends a settlement, and repeats it through an outage unless its report may be the cause. */
+  async #send(verb: Verb, job: FencedJob): Promise<boolean> {
+    let failures = 0
+    const note = (error: unknown): void => {
+      this.#uncertain ||= error instanceof MillpondError && error.effect === 'unknown'
+      if (!('report' in job)) return
+      if (!isOutage(error)) throw error
+      const mayConcernBody = error.code !== 'unreachable' && error.status !== 429
+      if (mayConcernBody && ++failures >= CARRY_FAILURES_MAX) throw error
     }
     const combined = verb === 'complete' ? this.#holder.completeWithFetch?.(job) : undefined
     // If the combined request fails, the separate one finds out what is wrong.
@@ -278,16 +290,6 @@ export class Lease<J extends LeasedJob = LeasedJob> {
     if (typeof stored === 'boolean') return stored
     const send = () => this.#holder.session.batcher.settle(verb, this.queue, job)
     return this.persist(send, note).catch(falseIfQueueIsGone)
-  }
-
-  async #storeOnce(verb: Verb, job: FencedJob, onFailure: (error: unknown) => void): Promise<boolean> {
-    try {
-      const stored = verb === 'complete' ? await this.#holder.completeWithFetch?.(job) : undefined
-      return stored ?? (await this.#holder.session.batcher.settle(verb, this.queue, job))
-    } catch (error) {
-      onFailure(error)
-      throw error
-    }
   }
 
   /**

@@ -147,17 +147,18 @@ export class Reporter {
   }
 
   /**
-   * Like `flush`, but first tries once to send the last report with `settle`. Returns that call's result, or undefined if
+   * Like `flush`, but first tries to send the last report with `settle`. Returns that call's result, or undefined if
    * the job has yet to be settled. A report keeps its number, so the server ignores the repeat after a lost response.
    */
   async flushWith<T>(settle: (report: Report) => Promise<T>, heartbeat: () => Promise<unknown>): Promise<T | undefined> {
     const { reports } = this.#holder.session
-    if (this.#hasUnsent() && this.#bytes <= CARRIED_LOG_BYTES_MAX && reports.joinsSettlements) {
+    const bytes = (this.#current?.logs ?? []).reduce((sum, line) => sum + Buffer.byteLength(line), this.#bytes)
+    if (this.#hasUnsent() && bytes <= CARRIED_LOG_BYTES_MAX && reports.joinsSettlements) {
       this.#state = 'reserved'
       // The server would ignore a report that the last one had overtaken.
-      if (this.#current) await this.#finishSending(heartbeat)
+      if (this.#current && this.#hasBuffered()) await this.#finishSending(heartbeat)
       try {
-        const result = this.#hasUnsent() ? await settle((this.#current = this.#takeBuffer())) : undefined
+        const result = this.#hasUnsent() ? await settle((this.#current ??= this.#takeBuffer())) : undefined
         this.close()
         return result
       } catch (error) {
@@ -182,10 +183,14 @@ export class Reporter {
   }
 
   #hasUnsent(): boolean {
-    return this.#state !== 'closed' && (this.#current !== undefined || this.#progress !== undefined || this.#lines.length > 0)
+    return this.#state !== 'closed' && (this.#current !== undefined || this.#hasBuffered())
   }
 
-  /** Waits until `#run` has ended, and closes if that takes too long. */
+  #hasBuffered(): boolean {
+    return this.#progress !== undefined || this.#lines.length > 0
+  }
+
+  /** Waits until `#run` has ended, and gives up the current report if that takes too long. */
   async #finishSending(heartbeat: () => Promise<unknown>): Promise<void> {
     this.#waiters += 1
     this.#endPause?.()
@@ -200,14 +205,16 @@ export class Reporter {
     this.#waiters -= 1
     if (!this.#sending) return
     this.#warn(this.#outage ?? new Error('the server did not respond in time'))
-    this.close()
+    this.#progress ??= JSON.stringify(this.#current?.progress)
+    this.#current = undefined
   }
 
   async #run(): Promise<void> {
     await endOfTick()
     while (this.#state === 'open' && this.#hasUnsent()) {
-      await this.#send((this.#current ??= this.#takeBuffer()))
-      this.#current = this.#outage = undefined
+      const report = (this.#current ??= this.#takeBuffer())
+      await this.#send(report)
+      if (this.#current === report) this.#current = this.#outage = undefined
       if (this.#waiters === 0) await this.#pause()
     }
     this.#sending = undefined
@@ -234,18 +241,28 @@ export class Reporter {
     return report
   }
 
+  /** Returns a report that was not stored to the buffer, so that the settlement carries both. */
+  #putBack({ progress, logs = [], dropped_count = 0 }: Report): void {
+    this.#progress ??= JSON.stringify(progress)
+    this.#lines.unshift(...logs)
+    this.#droppedCount += dropped_count + this.#lines.splice(0, this.#lines.length - LOG_LINES_MAX).length
+  }
+
   async #send(report: Report): Promise<void> {
     const { session, queue } = this.#holder
     const body = { id: this.#job.id, lease_generation: this.#job.leaseGeneration, ...report }
+    let mayBeStored = false
     for (;;) {
       try {
-        return await session.reports.send(queue, body, () => this.#state === 'closed')
+        return await session.reports.send(queue, body, () => this.#state === 'closed' || this.#current !== report)
       } catch (error) {
         if (isQueueGone(error)) return this.close()
         if (!isOutage(error)) {
           this.#droppedCount += (report.dropped_count ?? 0) + (report.logs?.length ?? 0)
           return this.#warn(error)
         }
+        mayBeStored ||= error.effect === 'unknown'
+        if (!mayBeStored && this.#current === report && this.#state === 'reserved' && this.#hasBuffered()) return this.#putBack(report)
         this.#outage = error
         await this.#pause()
       }

@@ -155,6 +155,12 @@ export interface components {
                 lease_generation?: string | number | null;
                 output?: unknown;
                 output_error?: string | null;
+                report?: {
+                    dropped_count?: number | null;
+                    logs?: string[] | null;
+                    number?: number | null;
+                    progress?: unknown;
+                } | null;
                 retry_count?: number | null;
             }[];
             output?: unknown;
@@ -168,6 +174,12 @@ export interface components {
                 id: string;
                 lease_generation?: string | number | null;
                 output?: unknown;
+                report?: {
+                    dropped_count?: number | null;
+                    logs?: string[] | null;
+                    number?: number | null;
+                    progress?: unknown;
+                } | null;
                 retry_count?: number | null;
             }[];
             output?: unknown;
@@ -179,6 +191,12 @@ export interface components {
                 lease_generation?: string | number | null;
                 output?: unknown;
                 output_error?: string | null;
+                report?: {
+                    dropped_count?: number | null;
+                    logs?: string[] | null;
+                    number?: number | null;
+                    progress?: unknown;
+                } | null;
                 retry_count?: number | null;
             }[] | null;
             fetch_number?: number | null;

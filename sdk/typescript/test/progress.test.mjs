@@ -163,6 +163,21 @@ describe('progress and logs', () => {
     assert.deepEqual([job.progress, texts(job), errors], ['last', ['last'], []])
   })
 
+  for (const lines of [['first'], ['first', 'last']]) {
+    test(`stay with the settlement through a rate limit: ${lines}`, async (t) => {
+      let [refusedReports, refusedSettlements] = [0, 0]
+      const handler = async (_, { progress, log }) => {
+        progress(50)
+        log('first')
+        await eventually('the report is refused', () => refusedReports > 0)
+        lines.slice(1).forEach((line) => log(line))
+      }
+      const refuse = (seen) => (isReport(seen) ? ++refusedReports : carriesReport(seen) && ++refusedSettlements < 4) && 429
+      const { job, errors } = await run(t, handler, { refuse })
+      assert.deepEqual([job.progress, texts(job), errors], [50, lines, []])
+    })
+  }
+
   test('belong to one job of a batch', async () => {
     const queue = await fixture.newQueue()
     const sent = await queue.sendAll(Array(40).fill({}))
