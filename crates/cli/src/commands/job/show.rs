@@ -123,7 +123,7 @@ pub(super) fn table(jobs: &[Job], name: impl Fn(&Job) -> String) -> Table {
     for job in jobs {
         table.row([
             name(job),
-            state::name(job).to_owned(),
+            state::cell(job),
             job.priority.to_string(),
             job.retry_count.to_string(),
             abbreviated(job.singleton_key.as_deref().unwrap_or_default()),
