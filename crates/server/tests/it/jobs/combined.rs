@@ -50,13 +50,17 @@ async fn an_invalid_list_of_calls_stores_nothing() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn calls_are_applied_in_order_and_share_commits() {
+async fn calls_are_applied_in_order_and_share_a_commit() {
     let jobs = Jobs::with(json!({})).await;
-    let before = jobs.server.engine.stats().commits;
-    jobs.combine((0..100).map(|number| send("q", number))).await.ok();
-    // A turn that another thread was taking can split them.
-    assert!(jobs.server.engine.stats().commits - before < 10);
-    assert_eq!(jobs.fetch().await, Value::from_iter(0..100));
+    // A turn that another thread happens to be taking can split them.
+    eventually_async("the calls share one commit", async || {
+        let before = jobs.server.engine.stats().commits;
+        jobs.combine((0..100).map(|number| send("q", number))).await.ok();
+        let commits = jobs.server.engine.stats().commits - before;
+        assert_eq!(jobs.fetch().await, Value::from_iter(0..100));
+        commits == 1
+    })
+    .await;
 }
 
 #[tokio::test]
