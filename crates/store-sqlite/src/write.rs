@@ -5,7 +5,6 @@
 //! statement.
 
 mod deliveries;
-mod insert;
 
 use std::collections::BTreeSet;
 use std::sync::LazyLock;
@@ -20,7 +19,6 @@ use millpond_store::persisted::{answer_to_text, queue_spec_to_text, role_columns
 use millpond_store::{StoreError, StoreErrorKind};
 use rusqlite::{Connection, Error, OptionalExtension, params};
 
-use self::insert::Insert;
 use crate::error::before_commit;
 use crate::row::{CONTENT_COLUMNS, queue_of};
 use crate::{chunk, record, segment, trigger};
@@ -148,17 +146,33 @@ fn put_counters(connection: &Connection, rows: &[CountersRow]) -> Result<(), Err
     Ok(())
 }
 
+fn insert_sql(table: &str, columns: &str) -> String {
+    let values = vec!["?"; columns.split(',').count()].join(", ");
+    // `or fail` needs no statement journal. After an error the whole transaction is rolled back.
+    format!("insert or fail into {table} ({columns}) values ({values})")
+}
+
+static INSERT_MESSAGE: LazyLock<String> =
+    LazyLock::new(|| insert_sql("message", &format!("sequence, {CONTENT_COLUMNS}")));
+
 fn insert_messages(connection: &Connection, rows: &[MessageRow]) -> Result<(), Error> {
-    INSERT_MESSAGES.run(connection, rows, |statement, first, row| {
+    if rows.is_empty() {
+        return Ok(());
+    }
+    let mut statement = connection.prepare_cached(&INSERT_MESSAGE)?;
+    for row in rows {
         let columns = MessageColumns::of(row);
-        statement.raw_bind_parameter(first, row.sequence.0.cast_signed())?;
-        statement.raw_bind_parameter(first + 1, &*row.content.attributes)?;
-        statement.raw_bind_parameter(first + 2, columns.data_kind)?;
-        statement.raw_bind_parameter(first + 3, columns.data_bytes)?;
-        statement.raw_bind_parameter(first + 4, columns.chunks)?;
-        statement.raw_bind_parameter(first + 5, columns.data)?;
-        statement.raw_bind_parameter(first + 6, checksum::of_message(row))
-    })
+        statement.execute(params![
+            row.sequence.0.cast_signed(),
+            &*row.content.attributes,
+            columns.data_kind,
+            columns.data_bytes,
+            columns.chunks,
+            columns.data,
+            checksum::of_message(row),
+        ])?;
+    }
+    Ok(())
 }
 
 /// Copies messages. It runs before any deletion, because a commit can both copy and delete a message.
@@ -175,9 +189,6 @@ fn copy_messages(connection: &Connection, copies: &[MessageCopy]) -> Result<bool
     }
     Ok(true)
 }
-
-static INSERT_MESSAGES: LazyLock<Insert> =
-    LazyLock::new(|| Insert::into("message", &format!("sequence, {CONTENT_COLUMNS}")));
 
 fn put_dedup(connection: &Connection, rows: &[DedupRow]) -> Result<(), Error> {
     if rows.is_empty() {

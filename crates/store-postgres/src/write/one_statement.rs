@@ -9,7 +9,7 @@ use std::sync::{Mutex, PoisonError};
 use millpond_rules::ChangeSet;
 
 use super::messages::{INSERT_JOB_MESSAGES, INSERT_JOBS, UPDATE_JOBS};
-use super::queues::{INSERT_RECORDS, PUT_COUNTERS, PUT_RECORDS, REMOVE_RECORDS};
+use super::queues::{PUT_COUNTERS, PUT_RECORDS, REMOVE_RECORDS};
 use super::{FENCE, Step};
 
 const ROWS_MAX: usize = 8;
@@ -17,16 +17,8 @@ const ROWS_MAX: usize = 8;
 const FORMS_MAX: usize = 32;
 
 /// The statements that can be joined. Their `with` queries have distinct names, and their strings no `$` or parenthesis.
-pub(crate) const PARTS: [&str; 8] = [
-    FENCE,
-    PUT_COUNTERS,
-    REMOVE_RECORDS,
-    PUT_RECORDS,
-    INSERT_RECORDS,
-    UPDATE_JOBS,
-    INSERT_JOB_MESSAGES,
-    INSERT_JOBS,
-];
+pub(crate) const PARTS: [&str; 7] =
+    [FENCE, PUT_COUNTERS, REMOVE_RECORDS, PUT_RECORDS, UPDATE_JOBS, INSERT_JOB_MESSAGES, INSERT_JOBS];
 
 static FORMS: Mutex<Vec<(Vec<&str>, &str)>> = Mutex::new(Vec::new());
 

@@ -247,9 +247,6 @@ pub(super) fn put_triggers(steps: &mut Steps, environment: i32, changes: &Change
 }
 
 pub(crate) const REMOVE_RECORDS: &str = delete_keyed!("record", "unnest($2::text[]) n(key)", "t.key = n.key");
-/// Cheaper than [`PUT_RECORDS`], which looks each key up before it inserts.
-pub(super) const INSERT_RECORDS: &str =
-    "insert into record select $1, unnest($2::text[]), unnest($3::text[])";
 pub(crate) const PUT_RECORDS: &str = "insert into record select $1, unnest($2::text[]), unnest($3::text[]) \
      on conflict (environment, key) do update set value = excluded.value";
 
@@ -263,12 +260,10 @@ pub(super) fn put_records(steps: &mut Steps, environment: i32, changes: &ChangeS
             column(&changes.records_removed, |key| text_of(&record_key_to_text(key)))
         );
     }
-    let (old, new) = changes.records_put.split_at(changes.records_put.len() - changes.records_new);
-    for (sql, rows) in [(PUT_RECORDS, old), (INSERT_RECORDS, new)] {
-        if !rows.is_empty() {
-            let keys = column(rows, |record| text_of(&record_key_to_text(&record.key())));
-            step!(steps, sql, environment, keys, column(rows, |record| text_of(&record_to_text(record))));
-        }
+    let rows = &changes.records_put;
+    if !rows.is_empty() {
+        let keys = column(rows, |record| text_of(&record_key_to_text(&record.key())));
+        step!(steps, PUT_RECORDS, environment, keys, column(rows, |record| text_of(&record_to_text(record))));
     }
 }
 

@@ -12,17 +12,17 @@ use millpond_store::persisted::{JobColumns, dead_reason_code, hold_code, state_c
 use rusqlite::types::Null;
 use rusqlite::{CachedStatement, Connection, Error};
 
-use super::insert::Insert;
+use super::insert_sql;
 use crate::row::DELIVERY_COLUMNS;
 
 /// The number of columns that a plain message uses. The job columns follow them.
 const PLAIN_COLUMNS: usize = 23;
 
-static INSERT_PLAIN: LazyLock<Insert> = LazyLock::new(|| {
+static INSERT_PLAIN: LazyLock<String> = LazyLock::new(|| {
     let names: Vec<_> = DELIVERY_COLUMNS.split(',').take(PLAIN_COLUMNS).collect();
-    Insert::into("delivery", &names.join(","))
+    insert_sql("delivery", &names.join(","))
 });
-static INSERT_JOBS: LazyLock<Insert> = LazyLock::new(|| Insert::into("delivery", DELIVERY_COLUMNS));
+static INSERT_JOB: LazyLock<String> = LazyLock::new(|| insert_sql("delivery", DELIVERY_COLUMNS));
 
 macro_rules! update {
     ($set:literal, $condition:literal) => {
@@ -73,9 +73,17 @@ pub(super) fn write(connection: &Connection, changes: &[DeliveryChange]) -> Resu
     }
     removed.sort_unstable();
     let fits = remove_runs(connection, &removed)? && update_all(connection, &updated)?;
-    INSERT_PLAIN.run(connection, &plain, |statement, first, row| bind_delivery(statement, first, row))?;
-    INSERT_JOBS.run(connection, &jobs, |statement, first, row| bind_with_job(statement, first, row))?;
+    insert_all(connection, &INSERT_PLAIN, &plain)?;
+    insert_all(connection, &INSERT_JOB, &jobs)?;
     Ok(fits)
+}
+
+fn insert_all(connection: &Connection, sql: &str, rows: &[&DeliveryRow]) -> Result<(), Error> {
+    if rows.is_empty() {
+        return Ok(());
+    }
+    let mut statement = connection.prepare_cached(sql)?;
+    rows.iter().try_for_each(|row| execute(&mut statement, row).map(drop))
 }
 
 fn update_all(connection: &Connection, rows: &[&DeliveryRow]) -> Result<bool, Error> {
@@ -88,10 +96,7 @@ fn update_all(connection: &Connection, rows: &[&DeliveryRow]) -> Result<bool, Er
                 Some(statement) => statement,
                 None => prepared.insert(connection.prepare_cached(sql)?),
             };
-            let bind =
-                if statement.parameter_count() > PLAIN_COLUMNS { bind_with_job } else { bind_delivery };
-            bind(statement, 1, row)?;
-            Ok(statement.raw_execute()? == 1)
+            Ok(execute(statement, row)? == 1)
         };
         let is_updated = match row.job {
             None => run(plain)?,
@@ -104,39 +109,47 @@ fn update_all(connection: &Connection, rows: &[&DeliveryRow]) -> Result<bool, Er
     Ok(true)
 }
 
-/// Binds the columns of a plain message, in table order.
-fn bind_delivery(statement: &mut CachedStatement<'_>, first: usize, row: &DeliveryRow) -> Result<(), Error> {
-    let dead_letter = row.dead_letter.as_deref();
-    statement.raw_bind_parameter(first, row.sequence.0.cast_signed())?;
-    statement.raw_bind_parameter(first + 1, row.queue.0)?;
-    statement.raw_bind_parameter(first + 2, state_code(row.state))?;
-    statement.raw_bind_parameter(first + 3, -i64::from(row.priority))?;
-    statement.raw_bind_parameter(first + 4, row.retried)?;
-    statement.raw_bind_parameter(first + 5, row.order_at.as_millis())?;
-    statement.raw_bind_parameter(first + 6, row.due_at.as_millis())?;
-    statement.raw_bind_parameter(first + 7, row.leased_at.as_millis())?;
-    statement.raw_bind_parameter(first + 8, row.lease_generation.0.cast_signed())?;
-    statement.raw_bind_parameter(first + 9, row.delivery_count)?;
-    statement.raw_bind_parameter(first + 10, row.failure_count)?;
-    statement.raw_bind_parameter(first + 11, row.lost_lease_count)?;
-    statement.raw_bind_parameter(first + 12, row.expires_at.as_millis())?;
-    statement.raw_bind_parameter(first + 13, row.nonce.cast_signed())?;
-    statement.raw_bind_parameter(first + 14, row.sent_at.as_millis())?;
-    statement.raw_bind_parameter(first + 15, row.entered.0.cast_signed())?;
-    statement.raw_bind_parameter(first + 16, dead_letter.map(|dead| dead.at.as_millis()))?;
-    statement.raw_bind_parameter(first + 17, dead_letter.map(|dead| dead_reason_code(dead.reason)))?;
-    statement.raw_bind_parameter(first + 18, dead_letter.map(|dead| &*dead.queue))?;
-    statement.raw_bind_parameter(first + 19, row.size_bytes.cast_signed())?;
-    statement.raw_bind_parameter(first + 20, row.chunks)?;
-    let message = row.is_progress().then_some(row.message.0.cast_signed());
-    statement.raw_bind_parameter(first + 21, message)?;
-    statement.raw_bind_parameter(first + 22, hold_code(row.hold))
+/// Runs a statement on the columns that it takes, and returns the number of rows written.
+fn execute(statement: &mut CachedStatement<'_>, row: &DeliveryRow) -> Result<usize, Error> {
+    bind_delivery(statement, row)?;
+    if statement.parameter_count() > PLAIN_COLUMNS {
+        bind_job(statement, row)?;
+    }
+    statement.raw_execute()
 }
 
-/// Binds every column, in table order.
-fn bind_with_job(statement: &mut CachedStatement<'_>, first: usize, row: &DeliveryRow) -> Result<(), Error> {
-    bind_delivery(statement, first, row)?;
-    let first = first + PLAIN_COLUMNS;
+/// Binds the columns of a plain message, in table order.
+fn bind_delivery(statement: &mut CachedStatement<'_>, row: &DeliveryRow) -> Result<(), Error> {
+    let dead_letter = row.dead_letter.as_deref();
+    statement.raw_bind_parameter(1, row.sequence.0.cast_signed())?;
+    statement.raw_bind_parameter(2, row.queue.0)?;
+    statement.raw_bind_parameter(3, state_code(row.state))?;
+    statement.raw_bind_parameter(4, -i64::from(row.priority))?;
+    statement.raw_bind_parameter(5, row.retried)?;
+    statement.raw_bind_parameter(6, row.order_at.as_millis())?;
+    statement.raw_bind_parameter(7, row.due_at.as_millis())?;
+    statement.raw_bind_parameter(8, row.leased_at.as_millis())?;
+    statement.raw_bind_parameter(9, row.lease_generation.0.cast_signed())?;
+    statement.raw_bind_parameter(10, row.delivery_count)?;
+    statement.raw_bind_parameter(11, row.failure_count)?;
+    statement.raw_bind_parameter(12, row.lost_lease_count)?;
+    statement.raw_bind_parameter(13, row.expires_at.as_millis())?;
+    statement.raw_bind_parameter(14, row.nonce.cast_signed())?;
+    statement.raw_bind_parameter(15, row.sent_at.as_millis())?;
+    statement.raw_bind_parameter(16, row.entered.0.cast_signed())?;
+    statement.raw_bind_parameter(17, dead_letter.map(|dead| dead.at.as_millis()))?;
+    statement.raw_bind_parameter(18, dead_letter.map(|dead| dead_reason_code(dead.reason)))?;
+    statement.raw_bind_parameter(19, dead_letter.map(|dead| &*dead.queue))?;
+    statement.raw_bind_parameter(20, row.size_bytes.cast_signed())?;
+    statement.raw_bind_parameter(21, row.chunks)?;
+    let message = row.is_progress().then_some(row.message.0.cast_signed());
+    statement.raw_bind_parameter(22, message)?;
+    statement.raw_bind_parameter(23, hold_code(row.hold))
+}
+
+/// Binds the job columns, in table order.
+fn bind_job(statement: &mut CachedStatement<'_>, row: &DeliveryRow) -> Result<(), Error> {
+    let first = PLAIN_COLUMNS + 1;
     let Some(job) = JobColumns::of(row) else {
         return (first..first + 6).try_for_each(|column| statement.raw_bind_parameter(column, Null));
     };
