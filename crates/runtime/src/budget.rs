@@ -7,7 +7,7 @@ use crate::EngineError;
 
 /// The size of payloads and outputs up to which a response needs no reservation. Its contents are then read along with
 /// those of its round, while the commit is in flight.
-pub(crate) const UNRESERVED_BYTES_MAX: u64 = 128 << 10;
+pub const UNRESERVED_BYTES_MAX: u64 = 128 << 10;
 
 /// The wait for a reservation.
 pub type Reserving<'a> = Pin<Box<dyn Future<Output = Result<(), EngineError>> + Send + 'a>>;

@@ -35,8 +35,7 @@ use millpond_store::{AccessKey, BackedUp, StoreFactory, VacuumBlocker};
 use tokio::sync::mpsc::UnboundedReceiver;
 
 pub use answer::Answer;
-use budget::UNRESERVED_BYTES_MAX;
-pub use budget::{Budget, Reserving};
+pub use budget::{Budget, Reserving, UNRESERVED_BYTES_MAX};
 pub use bulk::{BulkDone, BulkStep, BulkWalk, Which};
 use clock::{Clock, SystemClock};
 pub use commit::{CommitFailure, commit};

@@ -6,6 +6,7 @@ use std::time::Duration;
 use axum::body::Bytes;
 use axum::http::request::Parts;
 use axum::response::{IntoResponse as _, Response};
+use millpond_runtime::UNRESERVED_BYTES_MAX;
 use tracing::Instrument as _;
 
 use crate::access::caller;
@@ -15,6 +16,7 @@ use crate::http::envelope;
 use crate::http::extract::Target;
 use crate::http::payloads::{SHARE, take_share};
 use crate::http::pool::{Pool, Share};
+use crate::http::responses::SMALL_BYTES;
 use crate::request::{Observed, PHASES, Phases};
 use crate::routes::router::{Protocol, ROUTER};
 
@@ -22,8 +24,8 @@ const SERVER_KIB: usize = 64 << 10;
 const ENVIRONMENT_KIB: usize = 32 << 10;
 const WAIT_MAX: Duration = Duration::from_secs(10);
 /// The most that a fetch, or any other call, can return without a reservation of its own.
-const FETCH_KIB: usize = 128;
-const CALL_KIB: usize = 16;
+const FETCH_KIB: usize = (UNRESERVED_BYTES_MAX >> 10) as usize;
+const CALL_KIB: usize = (SMALL_BYTES >> 10) as usize;
 
 tokio::task_local! {
     static COMBINED: ();

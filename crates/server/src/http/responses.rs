@@ -22,7 +22,7 @@ use crate::http::pool::Share;
 /// The total size of the responses that are being written at once, excluding small ones.
 pub const RESPONSES_BYTES_MAX: usize = 256 << 20;
 /// The largest response that is exempt from the budget.
-const SMALL_BYTES: u64 = 16 << 10;
+pub(super) const SMALL_BYTES: u64 = 16 << 10;
 /// The number of bytes per semaphore permit, as in a [`Share`].
 const UNIT_BYTES: u64 = 1 << 10;
 

@@ -41,6 +41,18 @@ async fn each_call_has_its_own_result() {
 }
 
 #[tokio::test]
+async fn calls_run_in_the_environment_of_the_request() {
+    const OTHER: &str = "orgs/o/projects/p/envs/other";
+    let jobs = Jobs::with(json!({})).await;
+    jobs.server.engine.create_environment(OTHER).await.expect("it is created");
+    jobs.server.post(&format!("/v1/{OTHER}/jobQueues?queue_id=q"), json!({})).await.ok();
+    jobs.server.post(&format!("/v1/{OTHER}/jobs:combine"), json!({ "calls": [send("q", 1)] })).await.ok();
+    assert_eq!(jobs.fetch().await, json!([]));
+    let fetched = jobs.server.post(&format!("/v1/{OTHER}/jobQueues/q:fetch"), json!({})).await.ok();
+    assert_eq!(field(&fetched["jobs"], "data"), json!([1]));
+}
+
+#[tokio::test]
 async fn an_invalid_list_of_calls_stores_nothing() {
     let jobs = Jobs::with(json!({})).await;
     assert_refused(&jobs.combine([send("q", 1), call("q", "purge", json!({}))]).await, "calls[1].verb");

@@ -2,6 +2,7 @@
 
 use std::net::SocketAddr;
 use std::sync::Arc;
+use std::time::{Duration, Instant};
 
 use millpond_runtime::{Engine, EngineSettings};
 use millpond_test_stores::new_store;
@@ -81,4 +82,21 @@ async fn separate_clients_share_the_next_commits_in_their_order() {
     let commits = engine.stats().commits - before;
     assert!(commits <= 3, "two fill the pipeline and one takes the rest, but there were {commits}");
     assert_eq!(jobs.fetch().await, Value::from_iter(0..CLIENTS));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn a_worker_that_disconnects_during_its_commit_keeps_no_job() {
+    let (jobs, disk, address) = start().await;
+    let id = jobs.send(json!({ "data": 1 })).await;
+    let held = disk.hold(HOME);
+    let worker = begin(address, "POST /v1/jobQueues/q:fetch", "{}").await;
+    disk.begun(HOME).await;
+    let begun = Instant::now();
+    drop(worker);
+    // Once a later request has been served, the runtime has seen the disconnect.
+    assert_succeeds(begin(address, "GET /healthz", "").await).await;
+    eventually_async("the commit counts as slow", async || begun.elapsed() > Duration::from_millis(10)).await;
+    drop(held);
+    eventually_async("the lease is revoked", async || jobs.get(&id).await["state"] == "created").await;
+    assert_eq!(jobs.fetch().await, json!([1]));
 }
