@@ -61,8 +61,11 @@ pub(super) fn generate(scene: &mut Scene<'_>) -> Command {
     let key = if scene.random.chance(20) {
         String::new()
     } else if let Command::Send(send) = &mut *command {
-        // Another region relocates one message at a time.
+        // Another region relocates one message at a time, and its own key has no digest.
         send.messages.truncate(1);
+        if let Some(idempotency) = &mut send.idempotency {
+            idempotency.digest = 0;
+        }
         format!("{SEND_ID_PREFIX}{}", scene.random.below(KEYS))
     } else if matches!(&*command, Command::Settle(settle) if !settle.sends.is_empty()) {
         // Repeated after a retry key has expired, this would rightly send again, but the model needs unique payloads.

@@ -53,7 +53,8 @@ pub(super) fn draw(scene: &mut Scene<'_>) -> Send {
     let random = &mut *scene.random;
     let idempotency = random.chance(400).then(|| Idempotency {
         key: idempotency_key("key", random.below(12)).into(),
-        digest: u128::from(random.below(2)),
+        // 0 stands for no digest, which the server gives only to a send of one message.
+        digest: u128::from(random.below(2) == 1 || count > 1),
     });
     let mut send = Send { queue, messages: Vec::new(), idempotency };
     let too_long = vec![b'.'; scene.auditor.settings.chunk_bytes + 1];
