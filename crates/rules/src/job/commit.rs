@@ -94,7 +94,11 @@ impl Core {
             }
             Tally::Prolonged(lease, since) => self.claims.note_held(lease, number, since),
             Tally::Scheduled(job, state) => self.note_scheduled_end(number, &job, state),
-            Tally::Sent => counters.total_sent += 1,
+            Tally::Sent => {
+                counters.total_sent += 1;
+                // A job that the same command deletes changes no row, so nothing else would store its counts.
+                self.touch_counters_of(number);
+            }
             Tally::Undone => counters.total_undone += 1,
         }
     }

@@ -2,7 +2,8 @@
 
 use millpond_rules::job::limits::OUTAGE_GRACES_MAX;
 use millpond_rules::job::{
-    Fetch, Find, JobAction, JobQueueChange, JobState, JobStep, JobTarget, JobValue, NewJob, Policy, Span,
+    Fetch, Find, JobAction, JobId, JobQueueChange, JobState, JobStep, JobTarget, JobValue, NewJob, Policy,
+    Span,
 };
 use millpond_rules::record::Record;
 use millpond_rules::{Command, JobCommand};
@@ -35,6 +36,20 @@ fn a_job_that_one_command_fails_and_deletes_leaves_no_history() {
             assert_eq!(histories.count(), kept);
         });
     }
+}
+
+#[test]
+fn a_job_that_one_command_sends_and_deletes_is_counted_in_its_commit() {
+    for_each_read_order(|server| {
+        let (mut target, mut job) = (start_job(server), NewJob::default());
+        (target.id, job.id) = (JobId(1), Some(JobId(1)));
+        let send = JobStep::Send("q".into(), job.into());
+        let delete = JobStep::Settle("q".into(), JobAction::Delete, target);
+        server.submit(Command::Job(JobCommand::Commit(vec![send, delete])));
+        server.apply();
+        let stored = server.commits().flat_map(|commit| &commit.counters).last();
+        assert_eq!(stored.map(|counters| counters.total_sent), Some(2));
+    });
 }
 
 #[test]
