@@ -1,4 +1,4 @@
-//! Other database clients use up all connections, or lock the server's tables in the opposite order. Requests
+//! Other database clients use up all connections, or deadlock with the server. Requests
 //! fail with retryable errors, and the server recovers once those clients are gone.
 
 use std::time::Instant;
@@ -50,31 +50,37 @@ fn a_server_recovers_from_connection_exhaustion() {
     assert_eq!(client.counts(QUEUE).expect("counts"), Counts::default());
 }
 
+/// Makes a commit take two advisory locks while it holds `head`. A table lock would not do: a connection can meet it
+/// while it prepares its statements, and holds nothing then.
+const GATES: &str = "create function public.gates() returns trigger language plpgsql as $$ begin \
+     perform pg_advisory_xact_lock(1); perform pg_advisory_xact_lock(2); return null; end $$; \
+     create trigger gates after insert on millpond.delivery execute function public.gates()";
+
 #[test]
 fn a_deadlocked_commit_is_retried_or_reported_as_failed() {
-    // Gives the other session time to request the second table, so that the server's session detects the
-    // deadlock and is aborted.
-    let cluster = Cluster::start_with(&[("deadlock_timeout", "3s")]).expect("PostgreSQL is installed");
-    let (world, server) = World::with_queue_on(cluster);
+    let (world, server) = World::with_queue_on(Cluster::start().expect("PostgreSQL is installed"));
     let mut client = server.client();
-    let deadlocks = "select deadlocks from pg_stat_database where datname = current_database()";
-    let mut session = world.session();
-    session.batch_execute("set deadlock_timeout = '1h'").expect("it is set");
-    let mut open = session.transaction().expect("it begins");
-    open.batch_execute("lock table millpond.delivery in share row exclusive mode").expect("it is locked");
     std::thread::scope(|scope| {
-        let mut own = server.client();
-        let sent = scope.spawn(move || own.send(QUEUE, &[event("in between", "in between")], None));
-        let waits = format!("select count(*) {OWN} and wait_event_type = 'Lock' and query like '%delivery%'");
-        let mut other = world.session();
-        eventually("the server waits for the lock", || number(&mut other, &waits) != 0);
-        open.batch_execute("lock table millpond.head in share row exclusive mode")
-            .expect("the server gives way");
-        eventually("the deadlock is counted", || number(&mut other, deadlocks) != 0);
-        open.commit().expect("it commits");
+        let (mut observer, mut rival, mut sender) = (world.session(), world.session(), server.client());
+        observer.batch_execute(&format!("{GATES}; select pg_advisory_lock(1)")).expect("it is locked");
+        // Only the server's session looks for the deadlock, so it is the one that is aborted.
+        rival
+            .batch_execute("set deadlock_timeout = '1h'; begin; select pg_advisory_xact_lock(2)")
+            .expect("it is locked");
+        let sent = scope.spawn(move || sender.send(QUEUE, &[event("in between", "in between")], None));
+        let waits = format!("select count(*) {OWN} and wait_event = 'advisory'");
+        eventually("the server waits", || number(&mut observer, &waits) != 0);
+        let lock = "lock table millpond.head in share row exclusive mode; commit";
+        let locked = scope.spawn(move || rival.batch_execute(lock));
+        let waits = "select count(*) from pg_locks where mode = 'ShareRowExclusiveLock' and not granted";
+        eventually("the rival waits for the server", || number(&mut observer, waits) != 0);
+        observer.batch_execute("select pg_advisory_unlock(1)").expect("it is unlocked");
+        locked.join().expect("it locks").expect("the server gives way");
         if let Err(error) = sent.join().expect("it sends") {
             assert_retryable(&error);
         }
+        let deadlocks = "select deadlocks from pg_stat_database where datname = current_database()";
+        eventually("the deadlock is counted", || number(&mut observer, deadlocks) != 0);
     });
     retry_until_response(|| client.send(QUEUE, &[event("after", "after")], None));
     let came = drain(&mut client);
