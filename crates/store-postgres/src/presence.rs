@@ -177,6 +177,11 @@ impl Presence {
         lock(&self.renewed).0 == *identity
     }
 
+    /// Returns the time of the last renewal, in microseconds by the database's clock.
+    pub(crate) fn renewed_at(&self) -> i64 {
+        lock(&self.renewed).1
+    }
+
     /// Returns the ID of this server's row.
     pub(crate) fn id(&self) -> &str {
         &self.id

@@ -45,11 +45,17 @@ fn take_over_in_transaction(
     let context = "taking ownership of an environment";
     session.batch("begin", context)?;
     let sql = "select number, system, timeline, database, pg_current_xact_id()::text::bigint, \
-               exists (select from server where id = $2::text::uuid) from environment where name = $1 for no key update";
-    let rows = session.query(sql, &[&text::stored(name), &shared.presence.id()], context)?;
+               exists (select from server where id = $2::text::uuid and (extract(epoch from seen_at) * 1000000)::bigint >= $3) \
+               from environment where name = $1 for no key update";
+    let rows = session.query(
+        sql,
+        &[&text::stored(name), &shared.presence.id(), &shared.presence.renewed_at()],
+        context,
+    )?;
     let gone = || StoreError::new(StoreErrorKind::Corrupt, "the environment is missing");
     let known = rows.first().ok_or_else(gone)?;
-    // The lease may be one of a schema that has been dropped and created again since its last renewal.
+    // Since the last renewal, the schema may have been created again or the database restored. The next renewal would
+    // then close the environment, and fail its requests a second time.
     if !get::<bool>(known, 5)? {
         return Err(not_held());
     }

@@ -224,3 +224,15 @@ fn number(cluster: &Cluster, query: &str) -> u64 {
     let rows = sql(cluster, query);
     rows[0][0].as_deref().and_then(|number| number.parse().ok()).expect("it is a number")
 }
+
+#[test]
+fn an_environment_opens_only_after_the_ownership_lease_has_seen_the_restore() {
+    let cluster = cluster();
+    let factory = factory(&cluster.url(DATABASE));
+    let rewind = "alter table millpond.server add constraint no_renewals check (seen_at < started_at) not valid; \
+                  update millpond.server set seen_at = started_at - interval '1 second'";
+    sql(&cluster, rewind);
+    assert_eq!(factory.open(ENVIRONMENT).err().map(|error| error.kind), Some(StoreErrorKind::Unavailable));
+    sql(&cluster, "alter table millpond.server drop constraint no_renewals");
+    assert_eq!(lineage(&factory, ENVIRONMENT), Lineage::New);
+}
