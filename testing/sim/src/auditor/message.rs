@@ -158,6 +158,8 @@ pub struct Message {
     pub changed: u64,
     /// When it was dead-lettered, if it is known to be in its queue's dead-letter set.
     pub dead_at: Option<Timestamp>,
+    /// The index of the peek's response that showed it had died, and its expiry until then.
+    pub seen_dying: Option<(u64, (Timestamp, Timestamp))>,
     /// The queue that it is known to have been dead-lettered from.
     pub home: Option<Box<str>>,
     /// Leases up to this generation ended before its last replay or move.
@@ -200,6 +202,7 @@ impl Message {
             revived: false,
             changed: index,
             dead_at: None,
+            seen_dying: None,
             home: None,
             floor: LeaseGeneration(0),
             unsure: LeaseGeneration(0),

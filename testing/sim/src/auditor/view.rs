@@ -53,6 +53,14 @@ impl Auditor {
             return Ok(());
         }
         let doubt = Doubt::about(&[], self);
+        let is_dead = row.state == DeliveryState::Dead;
+        // The response waited for contents, and that of a peek after the message's death overtook it.
+        if let Some((index, expires)) = message.seen_dying
+            && index >= answered.submitted.index
+            && !is_dead
+        {
+            return self.check_row(&Message { expires, dead_at: None, ..message.clone() }, row, &doubt);
+        }
         self.check_row(message, row, &doubt)?;
         let home = row.dead_letter.as_ref().map(|dead| dead.queue.clone());
         let queue = self.queues.get(&number);
@@ -64,8 +72,11 @@ impl Auditor {
         if let Some(message) = self.by_id.get(&id).and_then(|token| self.messages.get_mut(token))
             && message.queue == row.queue
         {
-            message.dead_at = (row.state == DeliveryState::Dead).then_some(row.due_at);
-            if message.dead_at.is_some() {
+            if is_dead && message.dead_at.is_none() {
+                message.seen_dying = Some((answered.index, message.expires));
+            }
+            message.dead_at = is_dead.then_some(row.due_at);
+            if is_dead {
                 message.expires = (row.expires_at, row.expires_at);
             }
             message.home = home.filter(|home| Some(home) != name.as_ref());

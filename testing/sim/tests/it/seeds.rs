@@ -72,6 +72,7 @@ fn a_seed_replays_the_same_run() {
 #[test]
 fn seeds_with_rare_interleavings_pass() {
     let seeds = [
+        (1_237, "a peek at a dead letter overtakes one from before its death"),
         (7_032, "a message returns to a dead-letter queue after an unacknowledged redrive"),
         (11_815, "a rescheduled lease is extended after a restore"),
         (17_371, "a group dead-letters a message before its creation is acknowledged"),
