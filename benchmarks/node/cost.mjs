@@ -98,7 +98,8 @@ for (const store of ['SQLite', 'PostgreSQL']) {
       const server = await startServer({ program, databaseUrl })
       const connection = await connect({ url: server.url })
       const result = await measure({
-        post: (path, body, query) => connection.request('POST', path, { body, query }),
+        // A query, even an empty one, keeps the SDK from combining the requests.
+        post: (path, body, query = {}) => connection.request('POST', path, { body, query }),
         cpu: () => cpuTime(server.pid()) + (databaseUrl ? cpuTime(postmaster) : 0),
         bytes: (hasDeadTuples) => (databaseUrl ? tableBytes(databaseUrl, hasDeadTuples) : fileBytes(server))
       })
