@@ -48,7 +48,7 @@ test:
 soak:
 	@scripts/soak
 
-# The figures of docs/benchmarks.md, on an otherwise idle machine.
+# Run the benchmarks on an otherwise idle machine; see benchmarks/README.md.
 bench:
 	@benchmarks/run engine
 
