@@ -53,6 +53,16 @@ async fn calls_run_in_the_environment_of_the_request() {
 }
 
 #[tokio::test]
+async fn calls_run_under_the_sylphx_prefix() {
+    let jobs = Jobs::with(json!({})).await;
+    let calls = json!({ "calls": [send("q", 1), send("missing", 2), call("q", "fetch", json!({}))] });
+    let results = jobs.server.post(&format!("/sylphx{PATH}"), calls).await.ok()["results"].take();
+    assert_eq!(field(&results, "status"), json!([200, 404, 200]));
+    assert_eq!(field(&results[2]["body"]["jobs"], "data"), json!([1]));
+    assert_eq!(jobs.status().await["active_count"], 1);
+}
+
+#[tokio::test]
 async fn an_invalid_list_of_calls_stores_nothing() {
     let jobs = Jobs::with(json!({})).await;
     assert_refused(&jobs.combine([send("q", 1), call("q", "purge", json!({}))]).await, "calls[1].verb");
