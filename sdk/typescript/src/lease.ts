@@ -73,6 +73,8 @@ export interface Holder {
   refusedCompletion?: (refusal: unknown) => Settlement
   /** Sends heartbeats for a lease from outside the event loop, until the result is called. */
   keep?: (job: LeasedJob) => () => void
+  /** Counts a finished job against the worker's concurrency, until the result is called. */
+  keepSlot?: () => () => void
 }
 
 export class Lease<J extends LeasedJob = LeasedJob> {

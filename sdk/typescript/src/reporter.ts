@@ -58,12 +58,13 @@ export class ReportChannel {
     if (hasCode(error, 'unknown_field') && error.field?.endsWith('.report')) this.#separateUntil = now() + PROBE_INTERVAL_MS
   }
 
-  /** Tries once, unless the reporter has closed before the report's turn. */
-  async send(queue: string, body: object, isClosed: () => boolean): Promise<void> {
+  /** Waits for a turn, and then tries once to send what `takeBody` returns, if anything. */
+  async send(queue: string, takeBody: () => object | undefined): Promise<void> {
     if (this.#free > 0) this.#free -= 1
     else await new Promise<void>((resolve) => this.#waiting.push(resolve))
     try {
-      if (isClosed()) return
+      const body = takeBody()
+      if (!body) return
       const path = `${jobQueuePath(queue)}:report`
       const request = { body, deadline: now() + TRY_TIMEOUT_MS, retry: false, untraced: true }
       await this.#connection.request('POST', path, request)
@@ -192,6 +193,7 @@ export class Reporter {
 
   /** Waits until `#run` has ended, and gives up the current report if that takes too long. */
   async #finishSending(heartbeat: () => Promise<unknown>): Promise<void> {
+    const releaseSlot = this.#holder.keepSlot?.()
     this.#waiters += 1
     this.#endPause?.()
     const ended = Promise.race([this.#sending, new Promise<void>((resolve) => (this.#endFlush = resolve))])
@@ -203,6 +205,7 @@ export class Reporter {
       await until(now() + LAST_TRY_MS + Math.min(now() - checkedAt, TRY_TIMEOUT_MS), ended)
     }
     this.#waiters -= 1
+    releaseSlot?.()
     if (!this.#sending) return
     this.#warn(this.#outage ?? new Error('the server did not respond in time'))
     this.#progress ??= JSON.stringify(this.#current?.progress)
@@ -212,9 +215,7 @@ export class Reporter {
   async #run(): Promise<void> {
     await endOfTick()
     while (this.#state === 'open' && this.#hasUnsent()) {
-      const report = (this.#current ??= this.#takeBuffer())
-      await this.#send(report)
-      if (this.#current === report) this.#current = this.#outage = undefined
+      await this.#sendNext()
       if (this.#waiters === 0) await this.#pause()
     }
     this.#sending = undefined
@@ -248,25 +249,38 @@ export class Reporter {
     this.#droppedCount += dropped_count + this.#lines.splice(0, this.#lines.length - LOG_LINES_MAX).length
   }
 
-  async #send(report: Report): Promise<void> {
+  /** Sends one report, and repeats it through an outage. */
+  async #sendNext(): Promise<void> {
     const { session, queue } = this.#holder
-    const body = { id: this.#job.id, lease_generation: this.#job.leaseGeneration, ...report }
+    let report = this.#current
+    const takeBody = () => {
+      // Until its turn the report stays in the buffer, where it can grow or leave with the settlement.
+      if (this.#state === 'open') report ??= this.#current ??= this.#takeBuffer()
+      if (!report || this.#state === 'closed' || this.#current !== report) return undefined
+      return { id: this.#job.id, lease_generation: this.#job.leaseGeneration, ...report }
+    }
     let mayBeStored = false
     for (;;) {
       try {
-        return await session.reports.send(queue, body, () => this.#state === 'closed' || this.#current !== report)
+        await session.reports.send(queue, takeBody)
+        break
       } catch (error) {
         if (isQueueGone(error)) return this.close()
         if (!isOutage(error)) {
-          this.#droppedCount += (report.dropped_count ?? 0) + (report.logs?.length ?? 0)
-          return this.#warn(error)
+          this.#droppedCount += (report?.dropped_count ?? 0) + (report?.logs?.length ?? 0)
+          this.#warn(error)
+          break
         }
         mayBeStored ||= error.effect === 'unknown'
-        if (!mayBeStored && this.#current === report && this.#state === 'reserved' && this.#hasBuffered()) return this.#putBack(report)
+        if (report && !mayBeStored && this.#current === report && this.#state === 'reserved' && this.#hasBuffered()) {
+          this.#putBack(report)
+          break
+        }
         this.#outage = error
         await this.#pause()
       }
     }
+    if (this.#current === report) this.#current = this.#outage = undefined
   }
 
   /** Warns once per attempt, because a handler may report in a loop. */

@@ -116,6 +116,8 @@ export class Worker {
   readonly #overlapping = new Set<Promise<void>>()
   /** The slots that have no handler, and for which no fetch is in flight. */
   #freeSlots: number
+  /** The finished jobs that wait for a report to be stored. */
+  #reportingJobs = 0
   /** Whether the last fetch returned all that it asked for, so that more jobs are likely. */
   #backlog = false
   #wake: (() => void) | undefined
@@ -191,6 +193,7 @@ export class Worker {
       stopped: (job) => program.stopped?.(job) ?? { verb: 'release' },
       completeWithFetch: (job) => this.#completeWithFetch(job),
       hold: (delayMs) => this.#hold(delayMs),
+      keepSlot: () => this.#keepSlot(),
       report: (error) =>
         defer(() =>
           onError ? onError(error) : process.emitWarning(`worker of ${queue}: ${messageOf(error)}`)
@@ -375,6 +378,15 @@ export class Worker {
     this.#holds.delete(holding)
   }
 
+  /** Keeps the worker from finishing jobs faster than their reports are stored, which would then time out. */
+  #keepSlot(): () => void {
+    this.#reportingJobs += 1
+    return () => {
+      this.#reportingJobs -= 1
+      this.#interrupt()
+    }
+  }
+
   #onCancelled(cancelled: Cancellation[]): void {
     const own = cancelled.filter(({ queue }) => queue === this.#rules.queue)
     if (own.length === 0) return
@@ -411,13 +423,17 @@ export class Worker {
     return isWide && this.#backlog && this.#overlap.pays ? 2 : 1
   }
 
+  #slotsToFill(): number {
+    return this.#freeSlots - Math.ceil(this.#reportingJobs / this.#batchSize)
+  }
+
   #mayFetch(): boolean {
-    return this.#freeSlots > 0 && this.#overlapping.size < this.#fetchesMax()
+    return this.#slotsToFill() > 0 && this.#overlapping.size < this.#fetchesMax()
   }
 
   #maxJobs(): number {
     const share = Math.ceil(this.#concurrency / this.#fetchesMax())
-    return Math.min(this.#freeSlots, share, Math.floor(JOBS_PER_REQUEST / this.#batchSize)) * this.#batchSize
+    return Math.min(this.#slotsToFill(), share, Math.floor(JOBS_PER_REQUEST / this.#batchSize)) * this.#batchSize
   }
 
   #beginAll({ jobs: fetched, sentAt, isAbandoned }: Fetched, maxJobs: number, overtaking: string[]): void {

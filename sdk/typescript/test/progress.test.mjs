@@ -178,6 +178,52 @@ describe('progress and logs', () => {
     })
   }
 
+  test('go with their settlements while they wait behind the reports of other jobs', async (t) => {
+    const [slow, quick, errors] = [await fixture.newQueue(), await fixture.newQueue(), []]
+    const { proxy, proxied, client } = await fixture.throughProxy(t, slow)
+    proxy.delay = (seen) => isReport(seen) && new Promise(() => {})
+    await slow.sendAll(Array(100).fill({}))
+    const occupy = (_, { log, signal }) => {
+      log('held')
+      return once(signal, 'abort')
+    }
+    await proxied.work(occupy, { concurrency: 100, onError() {} })
+    await eventually('reports are in flight', () => proxy.requests.some(isReport))
+
+    const { id } = await quick.send({})
+    const handler = async (_, { log }) => {
+      log('first')
+      await setImmediate()
+      log('last')
+    }
+    await client.jobQueue(quick.name).work(handler, { onError: ({ code }) => errors.push(code) })
+    assert.deepEqual([texts(await untilState(quick, id, 'completed')), errors], [['first', 'last'], []])
+  })
+
+  for (const batchSize of [1, 3]) {
+    test(`keep a slot while a settlement waits for them, in batches of ${batchSize}`, async (t) => {
+      const queue = await fixture.newQueue()
+      const { proxy, proxied } = await fixture.throughProxy(t, queue)
+      const sent = await queue.sendAll(Array(2 * batchSize).fill({}))
+      const [longLog, events] = [Array(3).fill('x'.repeat(4000)), []]
+      // A fetch that shared a request with a report would be delayed with it.
+      proxy.refuse = ({ url }) => url.endsWith('/jobs:combine') && 404
+      // The round trips give the worker time to fetch, if it would.
+      proxy.delay = async (seen) => {
+        if (!isReport(seen)) return
+        for (let trip = 0; trip < 3; trip++) await proxied.getJob(sent[0].id)
+        events.push('reported')
+      }
+      const handler = (jobs, { log }) => {
+        events.push('started')
+        for (const job of jobs) longLog.forEach((line) => log(job, line))
+      }
+      await proxied.workBatches(handler, { batchSize })
+      for (const { id } of sent) assert.deepEqual(texts(await untilState(queue, id, 'completed')), longLog)
+      assert.deepEqual(events.slice(0, 2), ['started', 'reported'])
+    })
+  }
+
   test('belong to one job of a batch', async () => {
     const queue = await fixture.newQueue()
     const sent = await queue.sendAll(Array(40).fill({}))
