@@ -99,7 +99,7 @@ export class Attempt<J extends LeasedJob = LeasedJob> {
   constructor(rules: Rules<J>, jobs: J[], fetchedAt: number, task?: Task<J>) {
     this.#rules = rules
     this.#task = task ?? { run: () => Promise.resolve([]) }
-    this.leases = jobs.map((job) => new Lease(rules, job))
+    this.leases = jobs.map((job) => new Lease(rules, job, fetchedAt))
     this.#heartbeatMs = jobs.reduce((least, job) => Math.min(least, job.heartbeatMs ?? least), Infinity)
     const ended = new Promise<(lease: Lease<J>) => Settlement>((resolve) => (this.#resolve = resolve))
     this.handled = ended

@@ -230,6 +230,7 @@ export class JobQueue<Data = unknown, Output = unknown> {
       throw invalidField('jobs', job, 'fetched jobs, because db can complete only a known attempt')
     })
     await this.#session.tracing.settle('complete', this.name, jobs, async () => {
+      await this.#session.sendReports(jobs)
       for (const { id, leaseGeneration } of jobs) {
         await completeInTransaction(this.#session, db, { queue: this.name, id, leaseGeneration }, options.output)
       }
@@ -446,6 +447,8 @@ export class JobQueue<Data = unknown, Output = unknown> {
     // Without a fence, a repeated call could hit the job's next attempt.
     const idempotent = rest.every((job) => job.leaseGeneration !== undefined)
     const post = async () => {
+      const reporting = ['complete', 'fail', 'release'].includes(verb) && this.#session.sendReports(given)
+      if (reporting) await reporting
       const ids: string[] = []
       while (rest.length > 0) {
         ids.push(...(await this.#postTargets(verb, options, rest.splice(0, JOBS_PER_REQUEST), idempotent)))

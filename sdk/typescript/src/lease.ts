@@ -73,7 +73,7 @@ export interface Holder {
   refusedCompletion?: (refusal: unknown) => Settlement
   /** Sends heartbeats for a lease from outside the event loop, until the result is called. */
   keep?: (job: LeasedJob) => () => void
-  /** Counts a finished job against the worker's concurrency, until the result is called. */
+  /** Counts a finished job against the worker's concurrency while reports have a backlog, until the result is called. */
   keepSlot?: () => () => void
 }
 
@@ -99,6 +99,7 @@ export class Lease<J extends LeasedJob = LeasedJob> {
   /** When the last heartbeat that the server accepted was sent. */
   renewedAt = -Infinity
   readonly #holder: Holder
+  readonly #fetchedAt: number
   readonly #stopKeeping: (() => void) | undefined
   #renewal: Promise<boolean> | undefined
   #reporter: Reporter | undefined
@@ -108,8 +109,9 @@ export class Lease<J extends LeasedJob = LeasedJob> {
   #stepFields: { wait_for?: number[]; failed_step?: number } | undefined
   #givenUp = false
 
-  constructor(holder: Holder, job: J) {
+  constructor(holder: Holder, job: J, fetchedAt: number) {
     this.#holder = holder
+    this.#fetchedAt = fetchedAt
     this.job = job
     holder.session.leases.set(job.id, this)
     this.#stopKeeping = holder.keep?.(job)
@@ -125,7 +127,7 @@ export class Lease<J extends LeasedJob = LeasedJob> {
 
   /** The buffer of progress and logs, created on first use. It is undefined once it has been flushed. */
   get reporter(): Reporter | undefined {
-    return this.#acceptsReports ? (this.#reporter ??= new Reporter(this.#holder, this.job)) : undefined
+    return this.#acceptsReports ? (this.#reporter ??= new Reporter(this.#holder, this.job, this.#fetchedAt)) : undefined
   }
 
   /** Sends the last report, if there is one. A settlement does that itself, unless the lease is lost. */

@@ -20,6 +20,8 @@ const INTERVAL_MS = 500
  */
 const FLUSH_MS = 3000
 const LAST_TRY_MS = 1000
+/** The most such waits for one report, while a backlog of reports is being stored. */
+const WAITS_MAX = 8
 /** Half of the shared connections, so that reports cannot hold up heartbeats and settlements. */
 const IN_FLIGHT_MAX = 32
 /** The server's limits. It would drop whatever a larger buffer held. */
@@ -39,6 +41,8 @@ export interface Report {
 
 /** Sends the reports of one client. */
 export class ReportChannel {
+  /** When a report was last stored while others waited for their turn. */
+  advancedAt = -Infinity
   readonly #connection: Connection
   readonly #waiting: (() => void)[] = []
   #free = IN_FLIGHT_MAX
@@ -51,6 +55,10 @@ export class ReportChannel {
   /** Whether the server is assumed to accept a report in a settlement. */
   get joinsSettlements(): boolean {
     return now() >= this.#separateUntil
+  }
+
+  get hasBacklog(): boolean {
+    return this.#waiting.length > 0
   }
 
   /** Recognizes an older server by the error of a settlement with a report. */
@@ -68,6 +76,7 @@ export class ReportChannel {
       const path = `${jobQueuePath(queue)}:report`
       const request = { body, deadline: now() + TRY_TIMEOUT_MS, retry: false, untraced: true }
       await this.#connection.request('POST', path, request)
+      if (this.hasBacklog) this.advancedAt = now()
     } finally {
       const next = this.#waiting.shift()
       if (next) next()
@@ -79,6 +88,8 @@ export class ReportChannel {
 export class Reporter {
   readonly #holder: Holder
   readonly #job: LeasedJob
+  /** The earliest time at which the lease's grace can begin. */
+  readonly #expiresAt: number
   /** `reserved`: the buffer is kept for the settlement. */
   #state: 'open' | 'reserved' | 'closed' = 'open'
   /** The callers that wait for the buffer, which then does not wait for the interval. */
@@ -99,9 +110,10 @@ export class Reporter {
   #isOutOfTime = false
   #warned = false
 
-  constructor(holder: Holder, job: LeasedJob) {
+  constructor(holder: Holder, job: LeasedJob, fetchedAt: number) {
     this.#holder = holder
     this.#job = job
+    this.#expiresAt = fetchedAt + job.expireInMs
   }
 
   progress(value: unknown): void {
@@ -197,19 +209,27 @@ export class Reporter {
     this.#waiters += 1
     this.#endPause?.()
     const ended = Promise.race([this.#sending, new Promise<void>((resolve) => (this.#endFlush = resolve))])
-    if (!this.#isOutOfTime && !(await until(now() + FLUSH_MS, ended))) {
-      // While a heartbeat cannot be stored, neither could the settlement, so waiting does not delay it.
-      const checkedAt = now()
-      await Promise.race([ended, heartbeat().catch(() => {})])
-      // A server that is recovering is slow.
-      await until(now() + LAST_TRY_MS + Math.min(now() - checkedAt, TRY_TIMEOUT_MS), ended)
-    }
+    if (!this.#isOutOfTime) await this.#waitFor(ended, heartbeat)
     this.#waiters -= 1
     releaseSlot?.()
     if (!this.#sending) return
     this.#warn(this.#outage ?? new Error('the server did not respond in time'))
     this.#progress ??= JSON.stringify(this.#current?.progress)
     this.#current = undefined
+  }
+
+  /** Waits for `ended` for a limited time, which an outage or a backlog of reports extends. */
+  async #waitFor(ended: Promise<void>, heartbeat: () => Promise<unknown>): Promise<void> {
+    for (let waits = 0; waits < WAITS_MAX; waits++) {
+      const begunAt = now()
+      if (await until(begunAt + FLUSH_MS, ended)) return
+      // While a heartbeat cannot be stored, neither could the settlement, so waiting does not delay it.
+      const checkedAt = now()
+      await Promise.race([ended, heartbeat().catch(() => {})])
+      // A server that is recovering is slow.
+      if (await until(now() + LAST_TRY_MS + Math.min(now() - checkedAt, TRY_TIMEOUT_MS), ended)) return
+      if (this.#holder.session.reports.advancedAt < begunAt || now() + FLUSH_MS >= this.#expiresAt) return
+    }
   }
 
   async #run(): Promise<void> {

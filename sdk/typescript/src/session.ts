@@ -60,6 +60,12 @@ export class Session {
     }
   }
 
+  /** Sends what the handlers of these jobs have reported, if anything. The server refuses that once a job is settled. */
+  sendReports(jobs: readonly { id: string }[]): Promise<unknown> | undefined {
+    const sending = jobs.flatMap(({ id }) => this.leases.get(id.toLowerCase())?.sendReports() ?? [])
+    return sending.length > 0 ? Promise.all(sending) : undefined
+  }
+
   /** Waits for the sends made so far, and until abandoned fetches are reported. */
   async drain(): Promise<void> {
     await Promise.all([this.batcher.drain(), this.watchers.drain()])

@@ -424,6 +424,7 @@ export class Worker {
   }
 
   #slotsToFill(): number {
+    if (!this.#rules.session.reports.hasBacklog) return this.#freeSlots
     return this.#freeSlots - Math.ceil(this.#reportingJobs / this.#batchSize)
   }
 

@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict'
 import { once } from 'node:events'
 import { describe, test } from 'node:test'
-import { setImmediate } from 'node:timers/promises'
+import { setImmediate, setTimeout } from 'node:timers/promises'
 import { SnoozeError, TerminalError } from 'millpond'
 
 import { untilState, useClient } from './support/client.mjs'
@@ -9,6 +9,8 @@ import { eventually } from './support/wait.mjs'
 
 const isReport = ({ verbs }) => verbs.includes('report')
 const carriesReport = ({ body }) => body.includes('"report":')
+/** Too long to go with a settlement. */
+const LONG_LOG = Array(3).fill('x'.repeat(4000))
 const texts = (job) => job.logs.map(({ text }) => text)
 
 describe('progress and logs', () => {
@@ -200,27 +202,55 @@ describe('progress and logs', () => {
     assert.deepEqual([texts(await untilState(quick, id, 'completed')), errors], [['first', 'last'], []])
   })
 
-  for (const batchSize of [1, 3]) {
-    test(`keep a slot while a settlement waits for them, in batches of ${batchSize}`, async (t) => {
-      const queue = await fixture.newQueue()
-      const { proxy, proxied } = await fixture.throughProxy(t, queue)
-      const sent = await queue.sendAll(Array(2 * batchSize).fill({}))
-      const [longLog, events] = [Array(3).fill('x'.repeat(4000)), []]
-      // A fetch that shared a request with a report would be delayed with it.
-      proxy.refuse = ({ url }) => url.endsWith('/jobs:combine') && 404
+  /** Works jobs with long logs, holding each report's response for `delay`, and checks that every line is stored. */
+  async function workLongLogs(t, count, options, delay) {
+    const queue = await fixture.newQueue()
+    const { proxy, proxied } = await fixture.throughProxy(t, queue)
+    const [sent, errors, started] = [await queue.sendAll(Array(count).fill({})), [], []]
+    // A fetch that shared a request with a report would be delayed with it.
+    proxy.refuse = ({ url }) => url.endsWith('/jobs:combine') && 404
+    proxy.delay = (seen) => isReport(seen) && delay(started, proxied)
+    const handler = (jobs, { log }) => {
+      started.push(...jobs)
+      for (const job of jobs) LONG_LOG.forEach((line) => log(job, line))
+    }
+    await proxied.workBatches(handler, { ...options, onError: ({ code }) => errors.push(code) })
+    for (const { id } of sent) assert.deepEqual(texts(await untilState(queue, id, 'completed')), LONG_LOG)
+    assert.deepEqual(errors, [])
+  }
+
+  for (const [concurrency, batchSize] of [[40, 1], [1, 40]]) {
+    test(`hold back fetches while they have a backlog, in batches of ${batchSize}`, async (t) => {
       // The round trips give the worker time to fetch, if it would.
-      proxy.delay = async (seen) => {
-        if (!isReport(seen)) return
-        for (let trip = 0; trip < 3; trip++) await proxied.getJob(sent[0].id)
-        events.push('reported')
+      async function countLater(started, queue) {
+        for (let trip = 0; trip < 15; trip++) await queue.getJob(started[0].id)
+        return started.length
       }
-      const handler = (jobs, { log }) => {
-        events.push('started')
-        for (const job of jobs) longLog.forEach((line) => log(job, line))
-      }
-      await proxied.workBatches(handler, { batchSize })
-      for (const { id } of sent) assert.deepEqual(texts(await untilState(queue, id, 'completed')), longLog)
-      assert.deepEqual(events.slice(0, 2), ['started', 'reported'])
+      let counted
+      await workLongLogs(t, 120, { concurrency, batchSize }, (...args) => (counted ??= countLater(...args)))
+      assert.ok((await counted) <= 80, 'only the fetch that was already due goes ahead')
+    })
+  }
+
+  test('do not hold back fetches without a backlog', async (t) => {
+    await workLongLogs(t, 3, { batchSize: 1 }, (started) => eventually('all start', () => started.length === 3))
+  })
+
+  test('outlast the wait for a report while their backlog is being stored', async (t) => {
+    await workLongLogs(t, 200, { batchSize: 200 }, () => setTimeout(700))
+  })
+
+  for (const [verb, state] of [['complete', 'completed'], ['fail', 'failed']]) {
+    test(`are stored if the handler itself calls ${verb}`, async () => {
+      const queue = await fixture.newQueue({ retryLimit: 0 })
+      const { id } = await queue.send({})
+      await queue.work(async (job, { log }) => {
+        log('first')
+        await setImmediate()
+        log('last')
+        await queue[verb](job)
+      })
+      assert.deepEqual(texts(await untilState(queue, id, state)), ['first', 'last'])
     })
   }
 
