@@ -155,7 +155,7 @@ impl Server<'_> {
                 }
                 Err(error) => {
                     if let Some(lasted) = outage.failed(begun.elapsed()) {
-                        tracing::warn!(%error, ?lasted, "cannot join the schema");
+                        tracing::warn!(error = error.detail(), ?lasted, "cannot join the schema");
                     }
                     sleep(RETRY_AFTER).await;
                 }

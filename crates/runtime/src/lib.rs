@@ -286,6 +286,12 @@ impl Engine {
         self.shared.external_skipped()
     }
 
+    /// Returns the ID by which SQL clients distinguish the store's database from a copy.
+    #[must_use]
+    pub fn database_id(&self) -> Option<String> {
+        self.shared.factory.database_id()
+    }
+
     /// Returns what keeps the store's database from removing dead rows, if anything has for long.
     #[must_use]
     pub fn vacuum_blocker(&self) -> Option<VacuumBlocker> {

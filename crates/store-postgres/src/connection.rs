@@ -67,6 +67,11 @@ impl std::fmt::Debug for Target {
 }
 
 impl Target {
+    /// Returns the hosts and ports, for logs.
+    pub(crate) fn hosts(&self) -> String {
+        self.endpoints.iter().map(ToString::to_string).collect::<Vec<_>>().join(",")
+    }
+
     /// Validates a connection string and reads the files that it names.
     pub(crate) fn parse(url: &str) -> Result<Self, StoreError> {
         let parameters = Parameters::parse(url)?;

@@ -57,10 +57,11 @@ pub(crate) fn remove_rows(session: &Session, stop: impl Fn() -> bool) -> Result<
                 }
             }
         }
-        // The type holds the environment's grants; see `grant_access`.
-        let granted = session.query("select environment_type($1)::text", &[&number], context)?;
-        if let Some(name) = granted.first().map_or(Ok(None), |row| get::<Option<String>>(row, 0))? {
-            session.batch(&format!("drop type {name}"), context)?;
+        // The types hold the environment's grants; see `grant_environment`.
+        let sql = "select nullif(concat_ws(', ', environment_type($1), sender_type($1)), '')";
+        let granted = session.query(sql, &[&number], context)?;
+        if let Some(names) = granted.first().map_or(Ok(None), |row| get::<Option<String>>(row, 0))? {
+            session.batch(&format!("drop type {names}"), context)?;
         }
         session.query("delete from deleted_environment where number = $1", &[&number], context)?;
     }

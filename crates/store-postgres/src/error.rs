@@ -20,6 +20,12 @@ pub(crate) fn before_commit(context: &'static str) -> impl FnOnce(Error) -> Stor
     }
 }
 
+/// Logs why a connection ended. Its next statement reports only that it is closed.
+pub(crate) fn log_lost_connection(error: Error) {
+    let error = before_commit("reading from the database")(error);
+    tracing::info!(error = error.detail(), "a database connection ended");
+}
+
 /// Returns PostgreSQL's own message if there is one, without the driver's wrapper.
 fn source_of(error: Error) -> Box<dyn std::error::Error + Send + Sync> {
     match error.as_db_error() {

@@ -26,7 +26,7 @@ use crate::settings::PostgresSettings;
 use crate::store::PostgresStore;
 use crate::upkeep::Upkeep;
 use crate::watcher::Watcher;
-use crate::{deletion, pooling, schema, text};
+use crate::{deletion, pooling, schema, sequences, text};
 use take_over::{read_all, take_over};
 
 /// The reason for declining a backup. Released CLIs match this text.
@@ -145,6 +145,7 @@ impl PostgresFactory {
         shared
             .pool
             .with_timeout(timeout, |session| schema::migrate(session, &shared.pool.settings().schema))?;
+        shared.pool.with(|session| sequences::advance(session))?;
         if let Some(url) = advertised {
             shared.presence.share(&shared.pool, url)?;
         }
@@ -288,6 +289,10 @@ impl StoreFactory for PostgresFactory {
         self.shared.upkeep.blocker().clone()
     }
 
+    fn database_id(&self) -> Option<String> {
+        self.shared.pool.database_id()
+    }
+
     fn hold(&self) -> Option<u64> {
         self.shared.presence.hold()
     }
@@ -305,7 +310,7 @@ impl StoreFactory for PostgresFactory {
         self.shared.wake.get_or_init(|| Waker(Arc::clone(&wake)));
         match self.shared.start_watching(wake) {
             Ok(thread) => *watching = Some(thread),
-            Err(error) => tracing::error!(%error, "cannot poll the SQL intake"),
+            Err(error) => tracing::error!(error = error.detail(), "cannot poll the SQL intake"),
         }
     }
 

@@ -47,6 +47,7 @@ mod relay;
 mod row;
 mod scan;
 mod schema;
+mod sequences;
 mod session;
 mod settings;
 mod snapshot;

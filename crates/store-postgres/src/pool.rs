@@ -18,6 +18,10 @@ use crate::settings::PostgresSettings;
 /// The first key of the advisory lock that marks a server's connections: `mlpd` in ASCII.
 const LOCK_CLASS: i32 = 0x6d6c_7064;
 
+/// Identifies a database in one run of PostgreSQL. A physical copy shares every stored identifier with its source, but not
+/// its start time. The SDKs evaluate the same expression, so it must never change.
+const DATABASE_ID: &str = "md5(extract(epoch from pg_postmaster_start_time()) || ' ' || current_database())";
+
 /// The fewest connections with which a server can own a schema, and the default of an attached one.
 pub const CONNECTIONS_MIN: usize = 6;
 /// The default of a separate server, with which none of its threads waits for a connection.
@@ -79,6 +83,7 @@ struct State {
     open: usize,
     waiting: VecDeque<ThreadId>,
     refused_at: Option<Instant>,
+    database_id: Option<String>,
     /// Incremented whenever the idle connections are discarded. Connections from an earlier generation are
     /// not reused.
     generation: u64,
@@ -101,6 +106,15 @@ impl Pool {
 
     pub(crate) fn server_id(&self) -> &str {
         &self.server_id
+    }
+
+    /// Returns the [`DATABASE_ID`] of the newest connection.
+    pub(crate) fn database_id(&self) -> Option<String> {
+        self.shared.lock().database_id.clone()
+    }
+
+    pub(crate) fn hosts(&self) -> String {
+        self.target.hosts()
     }
 
     /// Returns an idle connection or a new one, or at the limit waits for one.
@@ -128,7 +142,11 @@ impl Pool {
                 Err(error)
                     if (is_too_many_connections(&error) || error.context == NO_BACKEND) && has_others() =>
                 {
-                    tracing::warn!("the database or its pooler has no free connection; working with fewer");
+                    tracing::warn!(
+                        host = self.hosts(),
+                        error = error.detail(),
+                        "the database or its pooler has no free connection; working with fewer"
+                    );
                     self.shared.lock().refused_at = Some(Instant::now());
                 }
                 Err(error) => return Err(error),
@@ -196,12 +214,15 @@ impl Pool {
         prepared.map_err(before_commit("preparing a connection"))?;
         let context = "checking for a standby";
         // The lock blocks nobody. It marks the connection for `Pool::end_stalled_transactions`.
-        let sql = "select pg_is_in_recovery(), pg_try_advisory_lock_shared($1, hashtext($2))";
-        let rows = session.query(sql, &[&LOCK_CLASS, &self.server_id], context)?;
+        let sql = format!(
+            "select pg_is_in_recovery(), {DATABASE_ID}, pg_try_advisory_lock_shared($1, hashtext($2))"
+        );
+        let rows = session.query(sql.as_str(), &[&LOCK_CLASS, &self.server_id], context)?;
         if rows.first().map_or(Ok(true), |row| get(row, 0))? {
             let what = "the database is read-only: it is a standby";
             return Err(StoreError::new(StoreErrorKind::Unavailable, what));
         }
+        self.shared.lock().database_id = rows.first().map(|row| get(row, 1)).transpose()?;
         Ok(session)
     }
 
@@ -265,6 +286,7 @@ impl Pool {
         let mut session = self.take()?;
         let result = match work(&mut session) {
             Err(error) if error.kind == StoreErrorKind::Unavailable => {
+                tracing::debug!(error = error.detail(), "retrying on a new connection");
                 drop(session);
                 self.discard_idle();
                 session = self.take()?;

@@ -208,7 +208,7 @@ impl Presence {
                     session = Some(connected);
                     wait = if self.hold().is_some() { RENEW_EVERY } else { RETRY_AFTER };
                     if let Some(lasted) = self.hold().and_then(|_| outage.over(self.begun.elapsed())) {
-                        tracing::info!(?lasted, "ownership lease reacquired");
+                        tracing::warn!(host = pool.hosts(), ?lasted, "ownership lease reacquired");
                     }
                 }
                 Err(error) => {
@@ -219,17 +219,26 @@ impl Presence {
                     if self.hold().is_none()
                         && let Some(lasted) = outage.failed(self.begun.elapsed())
                     {
-                        tracing::warn!(%error, ?lasted, "ownership lease not held");
+                        tracing::warn!(
+                            host = pool.hosts(),
+                            error = error.detail(),
+                            ?lasted,
+                            "ownership lease not held"
+                        );
                     }
                     wait = RETRY_AFTER.mul_f64(0.5 + fastrand::f64());
                 }
             }
         }
         self.held_until.store(0, Ordering::Release);
-        if let Ok(session) = session.map_or_else(|| pool.connect_for(RENEWAL_TIMEOUT), Ok) {
-            let sql = "update server set process = $2 where id = $1::text::uuid";
-            // A lease that is not released expires.
-            let _: Result<_, StoreError> = session.query(sql, &[&self.id, &STOPPED], "leaving");
+        let session = session.map_or_else(|| pool.connect_for(RENEWAL_TIMEOUT), Ok);
+        let sql = "update server set process = $2 where id = $1::text::uuid";
+        let released = session.and_then(|session| session.query(sql, &[&self.id, &STOPPED], "leaving"));
+        if let Err(error) = released {
+            tracing::info!(
+                error = error.detail(),
+                "cannot release the ownership lease; it expires within five seconds"
+            );
         }
     }
 

@@ -97,7 +97,10 @@ impl Shared {
         self.vacuum.request();
         if !is_within(&self.full_logged_at, FULL_LOG_EVERY) {
             *lock(&self.full_logged_at) = Some(Instant::now());
-            tracing::error!(%error, "the database's disk is full, so hosts cannot forward requests or take over");
+            tracing::error!(
+                error = error.detail(),
+                "the database's disk is full, so hosts cannot forward requests or take over"
+            );
         }
     }
 }

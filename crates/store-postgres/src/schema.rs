@@ -2,6 +2,9 @@
 //!
 //! Functions and views are edited in `sql/`, and `make generate` copies them into the new migration (`sql/README.md`).
 
+pub(crate) mod empty_copy;
+pub(crate) mod row_security;
+
 use std::time::Duration;
 
 use millpond_store::{StoreCause, StoreError, StoreErrorKind};
@@ -35,11 +38,16 @@ const STEPS: &[Step] = &[
     Step { name: "turns", sql: include_str!("../migrations/0016_turns.sql") },
     Step { name: "index_turns", sql: include_str!("../migrations/0017_index_turns.sql") },
     Step { name: "job_batches", sql: include_str!("../migrations/0018_job_batches.sql") },
+    Step { name: "send_access", sql: include_str!("../migrations/0019_send_access.sql") },
 ];
 
 /// The migrations that take long on a large schema. Each is committed alone, so that earlier locks do not block
 /// applications meanwhile, and a later failure does not undo it.
 const LONG_STEPS: [i32; 2] = [13, 17];
+
+/// The tables that each migration locks with a timeout too short for autovacuum to yield.
+const LOCKED_TABLES: [(i32, &str); 5] =
+    [(12, "delivery"), (12, "message"), (13, "record"), (15, "relay_server"), (16, "delivery")];
 
 /// The statement timeout of migrations, whose duration depends on the amount of stored data.
 pub(crate) const STATEMENT_TIMEOUT: Duration = Duration::from_secs(24 * 3_600);
@@ -48,13 +56,16 @@ pub(crate) const STATEMENT_TIMEOUT: Duration = Duration::from_secs(24 * 3_600);
 const VERSION_MIN: i32 = 140_000;
 const VERSION_TESTED: i32 = 189_999;
 
-/// Checks that this version can serve the schema, and creates it if it is missing. An existing schema is left as it is,
+/// Checks that this version can serve the schema, and creates it if it is missing. An existing schema is not migrated,
 /// since a server of an earlier version may be using it.
 pub(crate) fn prepare(session: &Session, schema: &str) -> Result<(), StoreError> {
     check_version(session)?;
+    check_owner(session, schema)?;
+    row_security::check_policies(session, schema)?;
+    empty_copy::adopt(session, schema)?;
     match applied(session, schema)? {
         0 => migrate(session, schema),
-        applied => check_not_later(schema, applied, known()).and_then(|()| check_owner(session, schema)),
+        applied => check_not_later(schema, applied, known()),
     }
 }
 
@@ -87,7 +98,10 @@ pub(crate) fn migrate(session: &Session, schema: &str) -> Result<(), StoreError>
             .flat_map(|long| [long - 1, long])
             .find(|last| (1..*last).contains(&before));
         let Err(error) = migrate_to(session, schema, last.unwrap_or(known)) else { continue };
-        session.batch("rollback", "finishing a migration")?;
+        if session.batch("rollback", "finishing a migration").is_err() {
+            // The connection is lost, and only the first error says why.
+            return Err(error);
+        }
         // If several servers start at once, those that lose the race get an error, and then find the
         // migration applied.
         if applied(session, schema)? == before {
@@ -98,6 +112,7 @@ pub(crate) fn migrate(session: &Session, schema: &str) -> Result<(), StoreError>
 
 /// Checks that the schema has exactly this version's migrations, without changing it.
 pub(crate) fn check_current(session: &Session, schema: &str) -> Result<(), StoreError> {
+    row_security::check_policies(session, schema)?;
     let (applied, known) = (applied(session, schema)?, known());
     check_not_later(schema, applied, known)?;
     let what = match applied {
@@ -145,6 +160,11 @@ fn migrate_to(session: &Session, schema: &str, last: i32) -> Result<(), StoreErr
             applied(session, schema)?
         }
     };
+    for (number, table) in LOCKED_TABLES {
+        if applied > 0 && (applied + 1..=last).contains(&number) {
+            interrupt_autovacuum(session, table)?;
+        }
+    }
     for (step, number) in STEPS.iter().zip(1..=last) {
         if number > applied {
             tracing::info!(schema, step = step.name, "applying a schema migration");
@@ -158,6 +178,19 @@ fn migrate_to(session: &Session, schema: &str, last: i32) -> Result<(), StoreErr
         }
     }
     session.batch("commit", context)
+}
+
+/// Keeps autovacuum off a table, if it exists yet, until the transaction ends. Autovacuum yields only to a lock request
+/// that has waited for `deadlock_timeout`. This one can wait that long, because it blocks no reads or writes.
+fn interrupt_autovacuum(session: &Session, table: &str) -> Result<(), StoreError> {
+    let sql = format!(
+        "do $$ declare usual text := current_setting('lock_timeout'); begin \
+         perform set_config('lock_timeout', least(sum(setting::bigint), 2147483647)::text, true) \
+         from pg_settings where name in ('deadlock_timeout', 'lock_timeout'); \
+         if to_regclass('{table}') is not null then lock table {table} in share update exclusive mode; end if; \
+         perform set_config('lock_timeout', usual, true); end $$"
+    );
+    session.batch(&sql, "waiting for a vacuum or a table lock before migrating the schema")
 }
 
 /// Names the remedies, which PostgreSQL's own "permission denied for database" does not.
@@ -212,18 +245,23 @@ pub(crate) fn check_owner(session: &Session, schema: &str) -> Result<(), StoreEr
 
 /// Returns the number of the last applied migration, or 0 if the tables do not exist.
 ///
-/// Truncated tables are an error. Their version is unknown, and a new environment could get the number, and so the
-/// grants, of an old one.
+/// An empty table `migration` is an error, until [`empty_copy::adopt`] has filled it.
 pub(crate) fn applied(session: &Session, schema: &str) -> Result<i32, StoreError> {
     let recorded = recorded(session, schema)?;
     if recorded != Some(0) {
         return Ok(recorded.unwrap_or(0));
     }
-    let what = format!(
-        "the table {schema}.migration is empty, as after a truncation or a restore without data: run \
-         `drop schema {} cascade`, which deletes every queue, and start again. Leave this schema out of such resets",
-        quoted(schema)
-    );
+    let what = if empty_copy::version(session, schema)?.is_some() {
+        format!(
+            "the schema {schema} has no rows, as after a truncation or a schema-only copy: start a server on it"
+        )
+    } else {
+        format!(
+            "the table {schema}.migration is empty, as during a restore or after a partial truncation: finish the \
+             restore, or run `drop schema {} cascade`, which deletes every queue, and start again",
+            quoted(schema)
+        )
+    };
     Err(StoreError::new(StoreErrorKind::Unavailable, what))
 }
 
@@ -238,7 +276,11 @@ fn recorded(session: &Session, schema: &str) -> Result<Option<i32>, StoreError> 
     }
     let sql = format!("select coalesce(max(number), 0) from {table}");
     let rows = session.query(sql.as_str(), &[], context)?;
-    rows.first().map(|row| get(row, 0)).transpose()
+    let recorded = rows.first().map(|row| get(row, 0)).transpose()?;
+    if recorded == Some(0) {
+        row_security::check_inactive(session, schema)?;
+    }
+    Ok(recorded)
 }
 
 pub(crate) fn check_version(session: &Session) -> Result<(), StoreError> {
@@ -359,6 +401,41 @@ mod tests {
         let (cluster, mut session) = before_job_columns();
         migrate_during_reads(&cluster, &mut session, 12, ["millpond.message", "millpond.delivery"]);
         assert_eq!(applied(&session, "millpond").unwrap(), 12);
+    }
+
+    #[test]
+    fn a_migration_makes_autovacuum_yield() {
+        let (cluster, session) = before_job_columns();
+        let run = |sql: &str| cluster.sql("postgres", sql).unwrap();
+        migrate_to(&session, "millpond", 14).unwrap();
+        // At this rate, the vacuum takes many minutes.
+        run("alter table millpond.delivery set (fillfactor = 10, autovacuum_vacuum_threshold = 0, \
+             autovacuum_vacuum_cost_delay = 100, autovacuum_vacuum_cost_limit = 1)");
+        run("begin; insert into millpond.delivery select r.* from (table millpond.delivery limit 1) d, \
+             generate_series(1, 10000) n, jsonb_populate_record(null::millpond.delivery, \
+             to_jsonb(d) || jsonb_build_object('sequence', 1000000 + n)) r; rollback");
+        run("alter system set autovacuum_naptime = 1");
+        run("select pg_reload_conf()");
+        let vacuuming = "select 1 from pg_stat_progress_vacuum where relid = 'millpond.delivery'::regclass";
+        eventually("autovacuum runs", || !run(vacuuming).is_empty());
+        migrate(&session, "millpond").unwrap();
+    }
+
+    #[test]
+    fn the_version_of_an_empty_copy_is_recognized() {
+        let cluster = Cluster::start().unwrap();
+        let target = Target::parse(&cluster.url("postgres")).unwrap();
+        let session = Pool::new(target, PostgresSettings::default(), String::new()).connect().unwrap();
+        for number in [3, 9, 12, 13, 14].into_iter().chain(16..=known()) {
+            migrate_to(&session, "millpond", number).unwrap();
+            session.batch("truncate migration", "").unwrap();
+            prepare(&session, "millpond").unwrap();
+            assert_eq!(applied(&session, "millpond").unwrap(), number, "update schema_version.sql");
+        }
+        let later =
+            "truncate migration; create or replace function schema_version() returns integer return 9999";
+        session.batch(later, "").unwrap();
+        assert_eq!(prepare(&session, "millpond").unwrap_err().known_cause(), Some(StoreCause::NewerVersion));
     }
 
     #[test]

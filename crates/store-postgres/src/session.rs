@@ -18,7 +18,7 @@ use tokio_postgres::types::ToSql;
 use tokio_postgres::{AsyncMessage, Client, Error, Row, Statement, ToStatement};
 
 use crate::connection::Target;
-use crate::error::before_commit;
+use crate::error::{before_commit, log_lost_connection};
 use crate::pool::Permit;
 use crate::settings::PostgresSettings;
 
@@ -188,7 +188,8 @@ async fn connect(
     let (client, mut connection) = target.connect(settings.connect_timeout).await?;
     let async_messages = Arc::clone(async_messages);
     let drive = async move {
-        while let Some(Ok(message)) = poll_fn(|context| connection.poll_message(context)).await {
+        while let Some(message) = poll_fn(|context| connection.poll_message(context)).await {
+            let Ok(message) = message.map_err(log_lost_connection) else { break };
             match message {
                 AsyncMessage::Notification(_) => async_messages.notified.notify_one(),
                 AsyncMessage::Notice(notice) if notice.parsed_severity() == Some(Severity::Warning) => {

@@ -121,7 +121,7 @@ impl Upkeep {
                 session.query("select pg_cancel_backend($1)", &[&process], "cancelling a vacuum").map(drop)
             };
             if let Err(error) = pool.with(cancel) {
-                tracing::warn!(%error, "cannot cancel the vacuum; it will run to completion");
+                tracing::warn!(error = error.detail(), "cannot cancel the vacuum; it will run to completion");
             }
         }
     }
@@ -149,7 +149,7 @@ impl Upkeep {
                 && let Err(error) = self.cancellably(pool, RelayVacuum::run)
                 && !*self.lock_ended()
             {
-                tracing::warn!(%error, "cannot vacuum the relay's table");
+                tracing::warn!(error = error.detail(), "cannot vacuum the relay's table");
             }
             if Instant::now() < retry_at {
                 continue;
@@ -164,7 +164,10 @@ impl Upkeep {
                 && let Err(error) =
                     pool.with(|session| crate::deletion::remove_rows(session, || *self.lock_ended()))
             {
-                tracing::warn!(%error, "cannot remove the rows of a deleted environment; retrying in a minute");
+                tracing::warn!(
+                    error = error.detail(),
+                    "cannot remove the rows of a deleted environment; retrying in a minute"
+                );
                 self.note_deletion();
                 retry_at = Instant::now() + RETRY_AFTER;
             }
@@ -182,7 +185,10 @@ impl Upkeep {
             if let Err(error) = result
                 && !*self.lock_ended()
             {
-                tracing::warn!(%error, "vacuum failed; relying on autovacuum for the next minute");
+                tracing::warn!(
+                    error = error.detail(),
+                    "vacuum failed; relying on autovacuum for the next minute"
+                );
                 retry_at = Instant::now() + RETRY_AFTER;
             }
         }
@@ -193,7 +199,7 @@ impl Upkeep {
         let dead_rows = (pool.settings().vacuum_after / 10).cast_signed();
         match pool.with(|session| blockers.check(session, dead_rows, now)) {
             Ok(found) => *self.blocker() = found,
-            Err(error) => tracing::debug!(%error, "cannot look for what blocks vacuum"),
+            Err(error) => tracing::debug!(error = error.detail(), "cannot look for what blocks vacuum"),
         }
     }
 

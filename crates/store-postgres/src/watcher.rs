@@ -21,6 +21,7 @@ use crate::lineage::Identity;
 use crate::ownership::Ownership;
 use crate::pool::Pool;
 use crate::row::{get, text};
+use crate::sequences;
 use crate::session::Session;
 use crate::sweep::Sweep;
 
@@ -94,7 +95,12 @@ impl Run {
             if let Err(error) = watched
                 && let Some(lasted) = self.outage.failed(self.begun.elapsed())
             {
-                tracing::warn!(%error, ?lasted, "cannot poll the SQL intake");
+                tracing::warn!(
+                    host = self.pool.hosts(),
+                    error = error.detail(),
+                    ?lasted,
+                    "cannot poll the SQL intake"
+                );
             }
             wait = IDLE_POLL_EVERY.mul_f64(0.5 + fastrand::f64());
         }
@@ -104,7 +110,9 @@ impl Run {
     fn watch(&mut self, session: &mut Session) -> Result<(), StoreError> {
         session.batch(&format!("listen {}", self.channel), "listening")?;
         self.set_asleep(session, false)?;
+        // A running server can reconnect to a copy.
         forget_reach_of_copies(session)?;
+        sequences::advance(session)?;
         // The horizon is per connection, because a crash lets PostgreSQL reuse the IDs of transactions that
         // left nothing durable.
         let mut horizon = Horizon::of(&session.query(HORIZON, &[], CONTEXT)?)?;
@@ -113,7 +121,7 @@ impl Run {
         loop {
             let (found, is_full) = self.poll_intake(session, &mut horizon)?;
             if let Some(lasted) = self.outage.over(self.begun.elapsed()) {
-                tracing::info!(?lasted, "SQL intake polling recovered");
+                tracing::warn!(host = self.pool.hosts(), ?lasted, "SQL intake polling recovered");
             }
             let asleep = self.watcher.asleep.load(Ordering::Relaxed);
             empty_polls = if found.is_empty() { empty_polls + 1 } else { 0 };

@@ -391,6 +391,11 @@ pub trait StoreFactory: Send + Sync {
     /// `Unavailable`.
     fn due_environments(&self, now: i64, limit: usize) -> Result<Vec<String>, StoreError>;
 
+    /// Returns the ID by which SQL clients distinguish the store's database from a copy, from memory.
+    fn database_id(&self) -> Option<String> {
+        None
+    }
+
     /// Returns what blocked vacuum at the last check, from memory.
     fn vacuum_blocker(&self) -> Option<VacuumBlocker> {
         None

@@ -119,7 +119,7 @@ impl Slot {
         failed.error = unavailable(error);
         if let Some(lasted) = failed.outage.failed(now) {
             let attempts = failed.attempts;
-            tracing::error!(target: LOG_TARGET, environment = %self.name, %error, attempts, ?lasted, "cannot open the store");
+            tracing::error!(target: LOG_TARGET, environment = %self.name, error = error.detail(), kind = %error.kind, attempts, ?lasted, "cannot open the store");
         }
         state.phase = Phase::Failed(Box::new(failed));
         self.set_failed(true);
@@ -149,7 +149,7 @@ impl Slot {
             self.note_full(now);
         }
         if error.kind != StoreErrorKind::Full || state.commit_full.failed(now).is_some() {
-            tracing::error!(target: LOG_TARGET, environment = %self.name, %error, unknown, "store failed; reopening the environment");
+            tracing::error!(target: LOG_TARGET, environment = %self.name, error = error.detail(), kind = %error.kind, unknown, "store failed; reopening the environment");
         }
         // The failure was logged above. Failed reopens count as part of the same outage.
         let mut outage = Outage::default();
@@ -220,12 +220,12 @@ impl Slot {
         let next_due = open.environment.next_due_when_closed().map(Timestamp::as_millis);
         // Saved before closing: a closed environment without a saved time counts as due immediately.
         if let Err(error) = shared.factory.set_next_due(&self.name, next_due) {
-            tracing::warn!(target: LOG_TARGET, environment = %self.name, %error, "cannot save the due time of a closed environment");
+            tracing::warn!(target: LOG_TARGET, environment = %self.name, error = error.detail(), "cannot save the due time of a closed environment");
         }
         if let Some((_, store)) = lock(&self.store).take()
             && let Err(error) = store.close()
         {
-            tracing::warn!(target: LOG_TARGET, environment = %self.name, %error, "cannot close the store cleanly");
+            tracing::warn!(target: LOG_TARGET, environment = %self.name, error = error.detail(), "cannot close the store cleanly");
         }
     }
 }

@@ -218,13 +218,13 @@ fn measure(slot: &Slot, store: &mut dyn Store) -> Option<Event> {
     match slot.measure_space(store, now) {
         Ok(space) => {
             if let Some(lasted) = outage.over(now) {
-                tracing::info!(target: LOG_TARGET, environment = %slot.name, ?lasted, "free space check recovered");
+                tracing::warn!(target: LOG_TARGET, environment = %slot.name, ?lasted, "free space check recovered");
             }
             Some(Event::Space(space))
         }
         Err(error) => {
             if let Some(lasted) = outage.failed(now) {
-                tracing::warn!(target: LOG_TARGET, environment = %slot.name, %error, ?lasted, "cannot check free space");
+                tracing::warn!(target: LOG_TARGET, environment = %slot.name, error = error.detail(), ?lasted, "cannot check free space");
             }
             None
         }

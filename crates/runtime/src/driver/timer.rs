@@ -177,7 +177,7 @@ fn open_due(shared: &Arc<Shared>, now: Reading) {
     match due {
         Ok(due) => {
             if let Some(lasted) = outage.over(now.monotonic) {
-                tracing::info!(target: LOG_TARGET, ?lasted, "listing due environments recovered");
+                tracing::warn!(target: LOG_TARGET, ?lasted, "listing due environments recovered");
             }
             for environment in due {
                 if let Ok(slot) = shared.slot_blocking(&environment)
@@ -189,7 +189,7 @@ fn open_due(shared: &Arc<Shared>, now: Reading) {
         }
         Err(error) => {
             if let Some(lasted) = outage.failed(now.monotonic) {
-                tracing::warn!(target: LOG_TARGET, %error, ?lasted, "cannot list due environments");
+                tracing::warn!(target: LOG_TARGET, error = error.detail(), ?lasted, "cannot list due environments");
             }
         }
     }

@@ -4,6 +4,10 @@ declare
     target integer;
 begin
     perform check_options(options, array['environment']);
+    -- A missing value must not cancel the jobs of the default environment.
+    if options -> 'environment' = 'null' then
+        raise exception using errcode = '22023', message = 'option environment is null: name an environment, or omit the option';
+    end if;
     target := environment_number(options ->> 'environment');
     if (job_queue(target, queue, 'queue')).policy <> 'standard' then
         raise exception using errcode = '22023', message = format('queue %L has another policy than standard', queue);

@@ -17,7 +17,7 @@ begin
                 hint = 'The server makes its default environment when it starts, and those of its regions.';
         end if;
         raise exception using errcode = '42501', message = format('role %s may not use environment %s', coalesce(caller(), current_setting('role')), wanted),
-            hint = format('The owner of the schema can allow it: select %I.grant_access(role, environment).', @name@);
+            hint = format('The owner of the schema can allow it: select %I.grant_access(role, environment), or grant_send for sends only.', @name@);
     end if;
     if is_importing and not even_importing then
         raise exception using errcode = '55000', message = format('environment %s is being imported', wanted),

@@ -8,7 +8,7 @@ begin
     if is_operator(caller()) and not exists (select from environment e where e.name = environment_name(options ->> 'environment')) then
         return null;
     end if;
-    target := environment_number(options ->> 'environment', even_importing => true);
+    target := send_environment(options ->> 'environment', even_importing => true);
     return (select queue_uid(q.uid) from queue q
         join record r on r.environment = q.environment and r.key = 'job_queue/' || lpad(to_hex(q.number), 8, '0')
         where q.environment = target and q.name = job_queue_uid.queue and not q.deleted);

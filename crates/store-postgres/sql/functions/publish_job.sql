@@ -8,7 +8,7 @@ declare
     ids pg_catalog.jsonb := '{}';
 begin
     perform check_options(options, array['environment']);
-    target := environment_number(options ->> 'environment');
+    target := send_environment(options ->> 'environment');
     perform job_text(to_jsonb(coalesce(event, '')), 'event', 255);
     perform check_job_fields(job, '{}');
     made := new_job(job, null);

@@ -10,6 +10,9 @@ begin
     if environment_type(target) is not null then
         execute format('revoke usage on type environment_%s from %I', target, role);
     end if;
+    if sender_type(target) is not null then
+        execute format('revoke usage on type %s from %I', sender_type(target), role);
+    end if;
 end $$;
 comment on function revoke_access(name, text) is
 'A role may not use an environment by SQL any more. Only for the owner of the schema.';

@@ -43,7 +43,7 @@ begin
     if fault is not null then
         raise exception using errcode = '22023', message = fault;
     end if;
-    made := put_message(environment_number(options ->> 'environment'), send.queue, null, 1::smallint, convert_to(written, 'UTF8'), options);
+    made := put_message(send_environment(options ->> 'environment'), send.queue, null, 1::smallint, convert_to(written, 'UTF8'), options);
     perform wake();
     return made;
 end $$;

@@ -10,7 +10,7 @@ begin
     if options ? 'idempotency_key' and cardinality(data) > 1 then
         raise exception using errcode = '22023', message = 'option idempotency_key goes with one message';
     end if;
-    target := environment_number(options ->> 'environment');
+    target := send_environment(options ->> 'environment');
     if data is null then
         raise exception using errcode = '22023', message = 'data is null: it has to be an array';
     end if;

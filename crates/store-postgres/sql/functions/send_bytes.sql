@@ -5,7 +5,7 @@ declare
 begin
     perform check_options(options, array['content_type', 'delay', 'environment', 'id', 'idempotency_key', 'partition', 'priority',
                                          'source', 'subject', 'time_to_live', 'type', 'visible_at']);
-    id := put_message(environment_number(options ->> 'environment'), send_bytes.queue, null, 3::smallint, coalesce(data, ''),
+    id := put_message(send_environment(options ->> 'environment'), send_bytes.queue, null, 3::smallint, coalesce(data, ''),
                       '{"content_type": "application/octet-stream"}' || jsonb_strip_nulls(options));
     perform wake();
     return id;

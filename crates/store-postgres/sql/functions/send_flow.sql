@@ -14,7 +14,7 @@ declare
     in_cycle integer;
 begin
     perform check_options(options, array['environment']);
-    target := environment_number(options ->> 'environment');
+    target := send_environment(options ->> 'environment');
     perform check_job_count(jobs, 1);
     positions := flow_positions(jobs);
     select sum(jsonb_array_length(j -> 'depends_on')) into dependencies from jsonb_array_elements(jobs) j

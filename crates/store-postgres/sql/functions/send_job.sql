@@ -5,7 +5,7 @@ declare
     job pg_catalog.jsonb;
 begin
     perform check_options(options, array['environment'] || job_fields());
-    target := environment_number(options ->> 'environment');
+    target := send_environment(options ->> 'environment');
     job := new_job(options - 'environment' || jsonb_build_object('data', data), new_job_id());
     perform check_job_fits(target, queue, (job_queue(target, queue, 'queue')).policy, job);
     perform put_job_command(target, jsonb_build_object('send', jsonb_build_array(queue, jsonb_build_array(job))));

@@ -7,7 +7,7 @@ declare
     made pg_catalog.jsonb[] := '{}';
 begin
     perform check_options(options, array['environment']);
-    target := environment_number(options ->> 'environment');
+    target := send_environment(options ->> 'environment');
     policy := (job_queue(target, queue, 'queue')).policy;
     perform check_job_count(jobs, 0);
     begin

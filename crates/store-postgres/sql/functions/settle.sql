@@ -15,6 +15,9 @@ declare
 begin
     target := environment_number(options ->> 'environment');
     part := read_message_id(message_id);
+    if settle.lease_generation is null then
+        raise exception using errcode = '22023', message = 'lease_generation is null: it has to be the generation of a lease';
+    end if;
     wanted := coalesce(option_integer(options, 'delivery', 0, 9223372036854775807), part.sequence);
     if octet_length(output::text) > 65536 then
         raise exception using errcode = '22023', message = format('output has %s bytes: at most 65536', octet_length(output::text));

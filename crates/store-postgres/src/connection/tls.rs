@@ -150,7 +150,9 @@ pub(super) fn connector(tls: Option<&Tls>) -> Result<MakeRustlsConnect, StoreErr
     match loaded {
         Ok(connector) => *latest = connector,
         Err(_) if was_stale => {}
-        Err(error) => tracing::warn!(%error, "connecting with the certificates that were last read"),
+        Err(error) => {
+            tracing::warn!(error = error.detail(), "connecting with the certificates that were last read")
+        }
     }
     Ok(latest.clone())
 }

@@ -10,7 +10,6 @@ use super::{CONTEXT, Finding, Findings, no_result, or_passed, setup};
 use crate::presence::clock::SKEW_WARNING;
 use crate::presence::{FREE_AFTER, OVERDUE_AFTER, has_ended};
 use crate::row::get;
-use crate::schema;
 use crate::session::{Session, quoted};
 use crate::upkeep::blockers::{AGE_MIN, OLDEST};
 
@@ -126,7 +125,7 @@ impl Owner {
 
 pub(super) fn owners(session: &Session, schema: &str) -> Result<Vec<Owner>, StoreError> {
     let name = quoted(schema);
-    let is_late = match schema::applied(session, schema)? {
+    let is_late = match super::setup::schema_version(session, schema)? {
         0 => return Ok(Vec::new()),
         1..RELAY_MIGRATION => "false".to_owned(),
         // Older schemas lack the column.

@@ -1,5 +1,7 @@
 //! Checks how the database is set up: its version and settings, the role's privileges, and the schemas in it.
 
+use millpond_store::StoreError;
+
 use super::{CONTEXT, Finding, Findings, one_row, or_passed, rolled_back};
 use crate::row::get;
 use crate::schema;
@@ -52,11 +54,11 @@ pub(super) fn privileges(session: &Session, schema: &str) -> Findings {
 }
 
 pub(super) fn migrations(session: &Session, schema: &str) -> Findings {
-    let (applied, known) = match schema::applied(session, schema) {
-        Ok(applied) => (applied, schema::known()),
+    let known = schema::known();
+    let applied = match schema_version(session, schema) {
+        Ok(applied) => applied,
         Err(error) => {
-            let remedy =
-                "connect as the schema's owner; if its tables were emptied, restore a backup or drop it";
+            let remedy = "fix this, and run the check again as the schema's owner";
             return Ok(vec![Finding::error("schema", error.detail(), remedy)]);
         }
     };
@@ -71,6 +73,12 @@ pub(super) fn migrations(session: &Session, schema: &str) -> Findings {
         }
         _ => Finding::ok("schema", "the schema is up to date"),
     }])
+}
+
+/// Returns the number of migrations that a starting server would find.
+pub(super) fn schema_version(session: &Session, schema: &str) -> Result<i32, StoreError> {
+    schema::row_security::check_policies(session, schema)?;
+    schema::empty_copy::version(session, schema)?.map_or_else(|| schema::applied(session, schema), Ok)
 }
 
 pub(super) fn durability(session: &Session) -> Findings {

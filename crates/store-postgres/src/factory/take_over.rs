@@ -10,7 +10,7 @@ use super::{FactoryState, not_held};
 use crate::lineage::{Identity, Stored, judge};
 use crate::row::{self, QUEUE_COLUMNS, get, newest_counters, unsigned};
 use crate::session::Session;
-use crate::text;
+use crate::{sequences, text};
 
 /// The result of a takeover.
 pub(super) struct Taken {
@@ -75,6 +75,7 @@ fn take_over_in_transaction(
         session.query(sql, &[&number], context)?;
         session.query("delete from intake_reach where environment = $1", &[&number], context)?;
     }
+    sequences::renumber_colliding_sends(session, number)?;
     let lineage = match judged {
         Lineage::Restored if shared.pool.settings().assume_restart => Lineage::Restarted,
         judged => judged,

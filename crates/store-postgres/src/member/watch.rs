@@ -38,7 +38,13 @@ impl Shared {
             {
                 Ok(connected) => {
                     session = Some(connected);
-                    let _: Option<Duration> = outage.over(begun.elapsed());
+                    if let Some(lasted) = outage.over(begun.elapsed()).filter(|_| self.joined().is_none()) {
+                        tracing::warn!(
+                            host = self.pool.hosts(),
+                            ?lasted,
+                            "reading the list of servers recovered"
+                        );
+                    }
                     let roster = self.roster.read();
                     pause = match roster.settled.is_some() && !roster.has_peers() {
                         true => ALONE_EVERY,
@@ -52,7 +58,12 @@ impl Shared {
                     (*super::lock(&self.synchronous_standbys), reported_at) = (None, None);
                     // A server that has joined reports the outage through its ownership lease.
                     if let Some(lasted) = outage.failed(begun.elapsed()).filter(|_| self.joined().is_none()) {
-                        tracing::warn!(%error, ?lasted, "cannot read the list of servers");
+                        tracing::warn!(
+                            host = self.pool.hosts(),
+                            error = error.detail(),
+                            ?lasted,
+                            "cannot read the list of servers"
+                        );
                     }
                 }
             }

@@ -198,7 +198,7 @@ impl Presence {
 
 fn end_transactions(pool: &Pool, server: &str) {
     if let Err(error) = pool.end_stalled_transactions(server) {
-        tracing::warn!(%error, "cannot end the previous server's transactions");
+        tracing::warn!(error = error.detail(), "cannot end the previous server's transactions");
     }
 }
 

@@ -4,9 +4,9 @@
 //! its last statement is unknown, and when its registration is about to expire. So a server that was frozen does not
 //! execute requests whose senders have given up on it.
 
+use std::convert::Infallible;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::time::Duration;
 
 use millpond_store::Outage;
 use tokio::sync::mpsc;
@@ -35,11 +35,14 @@ pub(super) async fn run(
                 had_tables = true;
                 shared.is_dropped.store(false, Ordering::Release);
                 term.refreshes = std::mem::take(&mut refreshes);
-                let Err(error) = term.run(&mut commands).await else { return };
+                let ended = tokio::select! {
+                    ended = term.run(&mut commands) => ended,
+                    never = log_recovery(&shared, &mut outage, begun) => match never {},
+                };
+                let Err(error) = ended else { return };
                 shared.note_if_full(&error);
                 if shared.registry.borrow().was_read() {
-                    let _: Option<Duration> = outage.over(begun.elapsed());
-                    tracing::info!(%error, "the relay's connections have ended");
+                    tracing::info!(error = error.detail(), "the relay's connections have ended");
                     None
                 } else {
                     // The database accepts connections but no registration, as when it is read-only.
@@ -60,7 +63,12 @@ pub(super) async fn run(
         if let Some(error) = error.filter(|_| had_tables && lock(&shared.listener).is_none())
             && let Some(lasted) = outage.failed(begun.elapsed())
         {
-            tracing::warn!(%error, ?lasted, "cannot reach the relay");
+            tracing::warn!(
+                host = shared.target.hosts(),
+                error = error.detail(),
+                ?lasted,
+                "cannot reach the relay"
+            );
         }
         let retry_at = Instant::now() + pause.mul_f64(0.5 + fastrand::f64());
         while let Ok(command) = timeout_at(retry_at, commands.recv()).await {
@@ -73,4 +81,13 @@ pub(super) async fn run(
             break;
         }
     }
+}
+
+/// Ends an outage once the term has registered. Never returns.
+async fn log_recovery(shared: &Shared, outage: &mut Outage, begun: Instant) -> Infallible {
+    let has_registered = shared.registry.subscribe().wait_for(Registry::was_read).await.is_ok();
+    if has_registered && let Some(lasted) = outage.over(begun.elapsed()) {
+        tracing::warn!(host = shared.target.hosts(), ?lasted, "the relay recovered");
+    }
+    std::future::pending().await
 }

@@ -21,7 +21,7 @@ use super::pipeline::{Pipeline, Purpose};
 use super::registry::{RENEW, Registry};
 use super::stream::Stream;
 use super::{Command, Shared, lock, random};
-use crate::error::{before_commit, is_undefined_table};
+use crate::error::{before_commit, is_undefined_table, log_lost_connection};
 use crate::presence::{HELD_FOR, RENEW_EVERY};
 use crate::row::get;
 use crate::session::{Values, preparation, quoted};
@@ -101,7 +101,7 @@ pub(super) struct Term<'a> {
 }
 
 impl<'a> Term<'a> {
-    /// Connects and listens. Returns `None` if the schema has no relay.
+    /// Connects and listens. Returns `None` if the schema has no relay, or no rows.
     pub(super) async fn begin(
         shared: &'a Arc<Shared>,
         handle: &'a mpsc::WeakUnboundedSender<Command>,
@@ -114,8 +114,10 @@ impl<'a> Term<'a> {
             Err(error) if is_undefined_table(&error) => return Ok(None),
             prepared => prepared.map_err(before_commit(context))?,
         };
-        let digest = client.query_one("select md5($1)", &[&shared.settings.schema]).await;
-        let everyone = format!("{CHANNEL}{}", get::<&str>(&digest.map_err(before_commit(context))?, 0)?);
+        let sql = "select md5($1) where exists (select from migration) or row_security_active('migration')";
+        let digest = client.query_opt(sql, &[&shared.settings.schema]).await;
+        let Some(digest) = digest.map_err(before_commit(context))? else { return Ok(None) };
+        let everyone = format!("{CHANNEL}{}", get::<&str>(&digest, 0)?);
         let listen = format!("listen {}; listen {}", quoted(&own), quoted(&everyone));
         client.batch_execute(&listen).await.map_err(before_commit(context))?;
         let now = Instant::now();
@@ -371,7 +373,8 @@ async fn connect(
     let (client, mut connection) = shared.target.connect(shared.settings.connect_timeout).await?;
     let mut socket = JoinSet::new();
     socket.spawn(async move {
-        while let Some(Ok(message)) = poll_fn(|context| connection.poll_message(context)).await {
+        while let Some(message) = poll_fn(|context| connection.poll_message(context)).await {
+            let Ok(message) = message.map_err(log_lost_connection) else { break };
             let AsyncMessage::Notification(notification) = message else { continue };
             if notification.channel() == own {
                 notifications.frames_arrived();

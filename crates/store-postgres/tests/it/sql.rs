@@ -80,7 +80,7 @@ pub(crate) fn job_queue(number: u32) -> Record {
     Record::JobQueue(row.into())
 }
 
-fn with_job_queue() -> (Cluster, PostgresFactory, Owner) {
+pub(crate) fn with_job_queue() -> (Cluster, PostgresFactory, Owner) {
     let cluster = Cluster::start().expect("PostgreSQL is installed");
     let factory = factory(&cluster.url("postgres"));
     let mut owner = Owner::open_named(&factory, DEFAULT);

@@ -4,7 +4,7 @@ import assert from 'node:assert/strict'
 import { after, before, test } from 'node:test'
 import { PgBoss } from 'millpond/pg-boss'
 
-import { query, startPostgres } from '../support/postgres.mjs'
+import { copyDatabase, query, startPostgres } from '../support/postgres.mjs'
 import { startServer, temporaryDirectory } from '../support/server.mjs'
 import { environmentOf, fetchIds, onReference, runImport, stateOf, uniqueSchema } from './support.mjs'
 
@@ -64,15 +64,22 @@ test('a start after the schema was dropped warns once that the queues were kept'
   assert.equal((await reset()).warnings, '')
 })
 
-test('a start after every table was truncated fails with a remedy that works', async (t) => {
+test('a schema-only copy, and a schema whose tables were truncated, start empty and keep their views', async (t) => {
   const database = await postgres.createDatabase()
-  const attach = () => start(t, 'pgboss', { url: undefined, connectionString: database })
-  await (await startServer({ databaseUrl: database })).stop()
+  const sendOne = async (connectionString, { isFirst } = {}) => {
+    const { boss, warnings } = await start(t, 'pgboss', { url: undefined, connectionString })
+    await boss.createQueue('q')
+    const id = await boss.send('q')
+    if (isFirst) await query(connectionString, 'create view ids as select id from pgboss.job')
+    assert.deepEqual(await query(connectionString, 'table ids'), [{ id }])
+    assert.doesNotMatch(warnings, /view/)
+    await boss.stop()
+  }
+  await sendOne(database, { isFirst: true })
+  await sendOne(await copyDatabase(database, await postgres.createDatabase(), '--schema-only'))
   const tables = await query(database, "select tablename from pg_tables where schemaname = 'millpond'")
   await query(database, `truncate ${tables.map(({ tablename }) => `millpond.${tablename}`).join()} restart identity`)
-  await assert.rejects(attach(), /millpond.migration is empty.*drop schema "millpond" cascade/)
-  await query(database, 'drop schema "millpond" cascade')
-  assert.equal((await attach()).warnings, '')
+  await sendOne(database)
 })
 
 test('queue_stats and version are created on request, agree with the API, and are read-only', async (t) => {

@@ -58,6 +58,14 @@ export async function query(url, text, values) {
   }
 }
 
+/** Loads a dump of the database at `from` into the one at `to`, and returns `to`. `options` go to pg_dump. */
+export async function copyDatabase(from, to, ...options) {
+  const file = join(temporaryDirectory(), 'dump.sql')
+  await run(program('pg_dump'), [...options, '--file', file, from])
+  await run(program('psql'), ['--set=ON_ERROR_STOP=1', '--file', file, to])
+  return to
+}
+
 /** Drops the schema under a running server. PostgreSQL may abort the drop to end a deadlock with that server. */
 export async function dropSchema(url) {
   for (;;) {

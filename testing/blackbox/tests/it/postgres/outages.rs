@@ -7,12 +7,14 @@ use std::time::{Duration, Instant};
 
 use millpond_blackbox::client::{CallError, Client, Counts, Lease, event};
 use millpond_blackbox::journal::Pulse;
+use millpond_blackbox::server::Launch;
 use millpond_test_postgres::Cluster;
+use millpond_test_wait::eventually;
 use serde_json::json;
 
 use super::ledger::assert_retryable;
 use super::notifications::until_asleep;
-use super::{LONG, QUEUE, WAIT_SECONDS, World, number, send, take};
+use super::{LONG, QUEUE, SCHEMA, WAIT_SECONDS, World, number, send, take};
 
 const SENDERS: u64 = 3;
 /// Successful requests between two outages.
@@ -209,4 +211,25 @@ fn an_outage_is_logged_at_its_start_and_end_and_not_on_each_retry() {
         assert!(told(attempt) <= 1, "{attempt}: {log}");
     }
     assert_eq!((told("requests are failing"), told("request failed")), (1, 0), "{log}");
+}
+
+#[test]
+fn a_refused_login_is_logged_with_its_host_its_cause_and_its_end() {
+    let world = World::new();
+    let sql = |text: &str| world.cluster.sql("postgres", text).expect(text);
+    sql("create role app login; grant create on database postgres to app");
+    let url = world.cluster.url("postgres").replace("postgres@", "app@");
+    let file = tempfile::NamedTempFile::new().expect("a temporary file");
+    let redirect = ["sh", "-c", r#"exec "$@" 2> "$0""#, file.path().to_str().expect("it is UTF-8")];
+    let _server = Launch::on_database(&url, SCHEMA).run_by(&redirect).start();
+    let log = || std::fs::read_to_string(&file).expect("the log can be read");
+    sql("alter role app nologin");
+    let host = format!("127.0.0.1:{}", world.cluster.port());
+    let has_line = |text: &str| log().lines().any(|line| line.contains(text) && line.contains(&host));
+    eventually("the cause is logged", || {
+        sql("select pg_terminate_backend(pid) from pg_stat_activity where usename = 'app'");
+        has_line("is not permitted to log in") && has_line("ownership lease not held")
+    });
+    sql("alter role app login");
+    eventually("the recovery is logged", || has_line("ownership lease reacquired"));
 }

@@ -1,0 +1,509 @@
+-- Send-only roles, checks of null arguments, and a version that a schema-only copy keeps. It locks no view and no table of jobs.
+
+-- Generated from sql/functions/schema_version.sql
+-- Returns the number of the last migration. A schema-only copy keeps this, but not the rows of `migration`.
+create or replace function schema_version() returns integer
+language sql immutable
+return 19;
+-- End of generated text.
+
+-- Generated from sql/functions/sender_type.sql
+-- Returns the type whose `usage` privilege lets a role only send to an environment, or null if that was never granted.
+create or replace function sender_type(environment integer) returns regtype
+language sql stable as $$
+    select to_regtype(quote_ident(@name@) || '.environment_' || environment || '_send')
+$$;
+-- End of generated text.
+
+-- Generated from sql/functions/send_environment.sql
+-- As `environment_number`, but also accepts a caller that may only send.
+create or replace function send_environment(given text, even_importing boolean default false) returns integer
+language plpgsql volatile as $$
+declare
+    wanted pg_catalog.text := environment_name(given);
+    target integer;
+    is_importing boolean;
+    may_send boolean;
+begin
+    -- See environment_number.
+    unlisten "millpond: nobody";
+    select e.number, e.importing into target, is_importing from environment e where e.name = wanted;
+    may_send := is_operator(caller()) or is_granted(caller(), target);
+    if may_send is not true then
+        may_send := has_type_privilege(caller(), sender_type(target), 'usage') and not has_type_privilege('public', sender_type(target), 'usage');
+    end if;
+    if target is null or may_send is not true then
+        -- Raises the error.
+        return environment_number(given, even_importing);
+    elsif is_importing and not even_importing then
+        raise exception using errcode = '55000', message = format('environment %s is being imported', wanted),
+            hint = 'It can be used once the import has finished.';
+    end if;
+    return target;
+end $$;
+-- End of generated text.
+
+-- Generated from sql/functions/grant_environment.sql
+-- Grants the type that stands for full or send-only access to an environment, and creates it if necessary.
+create or replace function grant_environment(role name, environment text, send_only boolean) returns void
+language plpgsql volatile as $$
+declare
+    target integer;
+    type_name pg_catalog.text;
+begin
+    if not is_operator(caller()) then
+        raise exception using errcode = '42501', message = 'only the owner of the schema may do this';
+    end if;
+    if role = 'public' then
+        raise exception using errcode = '22023', message = 'role public is everybody: access is granted to roles';
+    end if;
+    target := environment_number(environment, even_importing => true);
+    type_name := 'environment_' || target || case when send_only then '_send' else '' end;
+    -- Objects restored from a dump without privileges are open to PUBLIC.
+    execute format('revoke all on all functions in schema %I from public', @name@);
+    execute format('revoke all on all tables in schema %I from public', @name@);
+    if to_regtype(format('%I.%I', @name@, type_name)) is null then
+        execute format('create domain %I as boolean', type_name);
+        perform revoke_defaults('type ' || type_name);
+        execute format('comment on domain %I is %L', type_name, format('A role with usage of this type may %s environment %s from SQL.',
+            case when send_only then 'send to' else 'use' end, environment_name(environment)));
+    end if;
+    execute format('revoke all on type %I from public', type_name);
+    execute format('grant usage on type %I to %I', type_name, role);
+end $$;
+-- End of generated text.
+
+-- Generated from sql/functions/grant_send.sql
+create or replace function grant_send(role name, environment text default null) returns void
+language plpgsql volatile security definer set search_path = @schema@, pg_temp set enable_seqscan = off set jit = off as $$
+begin
+    perform grant_environment(role, environment, send_only => true);
+    execute format('grant usage on schema %I to %I', @name@, role);
+    execute format('grant execute on function send, send_bytes, send_batch, send_job, send_jobs, send_flow, publish_job, job_queue_uid to %I', role);
+end $$;
+comment on function grant_send(name, text) is
+'Lets a role send messages and jobs to an environment (the default one, unless another is named), but not read, settle or cancel them. Only for the owner of the schema.';
+-- End of generated text.
+
+revoke all on function schema_version, sender_type, send_environment, grant_environment, grant_send from public;
+select revoke_defaults('function schema_version, sender_type, send_environment, grant_environment, grant_send');
+
+-- Generated from sql/functions/environment_number.sql
+-- The number of an environment, if the caller may use it.
+create or replace function environment_number(given text, even_importing boolean default false) returns integer
+language plpgsql volatile as $$
+declare
+    wanted pg_catalog.text := environment_name(given);
+    found_number integer;
+    is_importing boolean;
+    may_all boolean := is_operator(caller());
+begin
+    -- Refused while PostgreSQL looks after somebody's table or index, and runs what that calls: whoever logged in, it is not who wrote that.
+    -- Nobody listens on this channel, so it does nothing else.
+    unlisten "millpond: nobody";
+    select e.number, e.importing into found_number, is_importing from environment e where e.name = wanted;
+    if found_number is null or not coalesce(may_all or is_granted(caller(), found_number), false) then
+        if found_number is null and may_all then
+            raise exception using errcode = '42704', message = format('there is no environment %s', wanted),
+                hint = 'The server makes its default environment when it starts, and those of its regions.';
+        end if;
+        raise exception using errcode = '42501', message = format('role %s may not use environment %s', coalesce(caller(), current_setting('role')), wanted),
+            hint = format('The owner of the schema can allow it: select %I.grant_access(role, environment), or grant_send for sends only.', @name@);
+    end if;
+    if is_importing and not even_importing then
+        raise exception using errcode = '55000', message = format('environment %s is being imported', wanted),
+            hint = 'It can be used once the import has come to its end.';
+    end if;
+    return found_number;
+end $$;
+-- End of generated text.
+
+-- Generated from sql/functions/grant_access.sql
+create or replace function grant_access(role name, environment text default null) returns void
+language plpgsql volatile security definer set search_path = @schema@, pg_temp set enable_seqscan = off set jit = off as $$
+begin
+    perform grant_environment(role, environment, send_only => false);
+    perform grant_objects(role);
+end $$;
+comment on function grant_access(name, text) is
+'Lets a role use an environment (the default one, unless another is named) by SQL: grants it the functions and the views of this schema, and a type that stands for the environment. Only for the owner of the schema.';
+-- End of generated text.
+
+-- Generated from sql/functions/revoke_access.sql
+create or replace function revoke_access(role name, environment text default null) returns void
+language plpgsql volatile security definer set search_path = @schema@, pg_temp set enable_seqscan = off set jit = off as $$
+declare
+    target integer;
+begin
+    if not is_operator(caller()) then
+        raise exception using errcode = '42501', message = 'only the owner of the schema may do this';
+    end if;
+    target := environment_number(environment, even_importing => true);
+    if environment_type(target) is not null then
+        execute format('revoke usage on type environment_%s from %I', target, role);
+    end if;
+    if sender_type(target) is not null then
+        execute format('revoke usage on type %s from %I', sender_type(target), role);
+    end if;
+end $$;
+comment on function revoke_access(name, text) is
+'A role may not use an environment by SQL any more. Only for the owner of the schema.';
+-- End of generated text.
+
+-- Generated from sql/functions/send.sql
+-- With no options all checks are part of the insert: each further statement, also within a function, costs about as much as that. What the
+-- insert does not take is looked at step by step, to say what is wrong with it. The tables that are read are small, and are walked over as
+-- long as they are. Whoever has the rights of this function's owner has those of the tables.
+create or replace function send(queue text, data jsonb, options jsonb default '{}') returns text
+language plpgsql volatile security definer set search_path = @schema@, pg_temp as $$
+#variable_conflict use_column
+declare
+    written pg_catalog.text := coalesce(send.data, 'null');
+    fault pg_catalog.text;
+    made pg_catalog.text;
+begin
+    if options = '{}' then
+        declare
+            own pg_catalog.xid8 := pg_current_xact_id();
+            made_at bigint := now_millis();
+            drawn bigint := nextval('external_sequence');
+            random_part bigint := (random() * 68719476735)::bigint;
+            is_asleep boolean;
+        begin
+            -- See environment_number.
+            unlisten "millpond: nobody";
+            made := message_id(made_at, drawn, random_part);
+            insert into intake (id, environment, transaction, kind, queue, sequence, sent_at, nonce, attributes, data_kind, data, priority)
+            select drawn, e.number, own, 0, q.name, drawn, made_at, random_part, plain_attributes(made), 1, convert_to(written, 'UTF8'), 0
+                from environment e join queue q on q.environment = e.number
+                where e.name = environment_name(null)
+                    and not e.importing and q.name = send.queue and not q.deleted and q.role <= 2 and octet_length(written) <= 262144
+                    and not may_be_odd(send.data, written)
+                    and (pg_has_role(caller(), current_user, 'usage') or is_granted(caller(), e.number))
+                returning exists (select from watcher where asleep) into is_asleep;
+            if found then
+                if is_asleep then
+                    perform wake();
+                end if;
+                return made;
+            end if;
+        end;
+    else
+        perform check_options(options, array['delay', 'environment', 'id', 'idempotency_key', 'partition', 'priority', 'source', 'subject',
+                                             'time_to_live', 'type', 'visible_at']);
+    end if;
+    fault := data_fault(send.data);
+    if fault is not null then
+        raise exception using errcode = '22023', message = fault;
+    end if;
+    made := put_message(send_environment(options ->> 'environment'), send.queue, null, 1::smallint, convert_to(written, 'UTF8'), options);
+    perform wake();
+    return made;
+end $$;
+comment on function send(text, jsonb, jsonb) is
+'Sends one message to a queue or topic, as part of this transaction. Answers its id. See send_batch.';
+-- End of generated text.
+
+-- Generated from sql/functions/send_bytes.sql
+create or replace function send_bytes(queue text, data bytea, options jsonb default '{}') returns text
+language plpgsql volatile security definer set search_path = @schema@, pg_temp set enable_seqscan = off set jit = off as $$
+declare
+    id pg_catalog.text;
+begin
+    perform check_options(options, array['content_type', 'delay', 'environment', 'id', 'idempotency_key', 'partition', 'priority',
+                                         'source', 'subject', 'time_to_live', 'type', 'visible_at']);
+    id := put_message(send_environment(options ->> 'environment'), send_bytes.queue, null, 3::smallint, coalesce(data, ''),
+                      '{"content_type": "application/octet-stream"}' || jsonb_strip_nulls(options));
+    perform wake();
+    return id;
+end $$;
+comment on function send_bytes(text, bytea, jsonb) is
+'Sends one message of any bytes, as send does. Option content_type says what they are: application/octet-stream unless another is given.';
+-- End of generated text.
+
+-- Generated from sql/functions/send_batch.sql
+create or replace function send_batch(queue text, data jsonb[], options jsonb default '{}') returns setof text
+language plpgsql volatile security definer set search_path = @schema@, pg_temp set enable_seqscan = off set jit = off as $$
+declare
+    target integer;
+    item pg_catalog.jsonb;
+    fault pg_catalog.text;
+begin
+    perform check_options(options, array['delay', 'environment', 'id', 'idempotency_key', 'partition', 'priority', 'source', 'subject',
+                                         'time_to_live', 'type', 'visible_at']);
+    if options ? 'idempotency_key' and cardinality(data) > 1 then
+        raise exception using errcode = '22023', message = 'option idempotency_key goes with one message';
+    end if;
+    target := send_environment(options ->> 'environment');
+    if data is null then
+        raise exception using errcode = '22023', message = 'data is null: it has to be an array';
+    end if;
+    foreach item in array data loop
+        fault := data_fault(item);
+        if fault is not null then
+            raise exception using errcode = '22023', message = fault;
+        end if;
+        return next put_message(target, send_batch.queue, null, 1::smallint, convert_to(coalesce(item, 'null')::text, 'UTF8'), options);
+    end loop;
+    perform wake();
+end $$;
+comment on function send_batch(text, jsonb[], jsonb) is
+'Sends messages to a queue or topic, as part of this transaction: rolled back, they never existed; once it is committed the server takes them in within milliseconds, all of one transaction together and in order, behind those of transactions that committed before this one began.
+queue: name of a queue, or topics/NAME. data: JSON, at most 256 KiB each. options: environment (full name; the default one otherwise), delay and time_to_live (seconds, or an interval), visible_at (a time), priority, idempotency_key (1 to 255 bytes, for a single message), partition (of a topic), and the CloudEvents attributes id, source, subject, type.
+Answers the message ids. What cannot be known here is decided when the message is taken in and is never silent: it keeps its id and is found as cancelled, with the reason. Quotas do not refuse what is committed.';
+-- End of generated text.
+
+-- Generated from sql/functions/send_job.sql
+create or replace function send_job(queue text, data jsonb, options jsonb default '{}') returns uuid
+language plpgsql volatile security definer set search_path = @schema@, pg_temp set enable_seqscan = off set jit = off as $$
+declare
+    target integer;
+    job pg_catalog.jsonb;
+begin
+    perform check_options(options, array['environment'] || job_fields());
+    target := send_environment(options ->> 'environment');
+    job := new_job(options - 'environment' || jsonb_build_object('data', data), new_job_id());
+    perform check_job_fits(target, queue, (job_queue(target, queue, 'queue')).policy, job);
+    perform put_job_command(target, jsonb_build_object('send', jsonb_build_array(queue, jsonb_build_array(job))));
+    return job ->> 'id';
+end $$;
+comment on function send_job(text, jsonb, jsonb) is
+'Sends a job when this transaction commits, and returns its ID. options: environment, and the fields of a job. A job that the queue''s policy refuses is stored as cancelled.';
+-- End of generated text.
+
+-- Generated from sql/functions/send_jobs.sql
+create or replace function send_jobs(queue text, jobs jsonb, options jsonb default '{}') returns setof uuid
+language plpgsql volatile security definer set search_path = @schema@, pg_temp set enable_seqscan = off set jit = off as $$
+declare
+    target integer;
+    policy pg_catalog.text;
+    job pg_catalog.jsonb;
+    made pg_catalog.jsonb[] := '{}';
+begin
+    perform check_options(options, array['environment']);
+    target := send_environment(options ->> 'environment');
+    policy := (job_queue(target, queue, 'queue')).policy;
+    perform check_job_count(jobs, 0);
+    begin
+        for job in select jsonb_array_elements(jobs) loop
+            perform check_job_fields(job, '{}');
+            job := new_job(job, new_job_id());
+            perform check_job_fits(target, queue, policy, job);
+            made := array_append(made, job);
+            return next job ->> 'id';
+        end loop;
+    exception when invalid_parameter_value or undefined_object then
+        raise exception using errcode = sqlstate, message = format('jobs[%s]: %s', cardinality(made), sqlerrm);
+    end;
+    if cardinality(made) > 0 then
+        perform put_job_command(target, jsonb_build_object('send', jsonb_build_array(queue, made)), cardinality(made));
+    end if;
+end $$;
+comment on function send_jobs(text, jsonb, jsonb) is
+'Sends a JSON array of up to 1,000 jobs when this transaction commits, and returns their IDs in order. options: environment.';
+-- End of generated text.
+
+-- Generated from sql/functions/send_flow.sql
+create or replace function send_flow(jobs jsonb, options jsonb default '{}') returns jsonb
+language plpgsql volatile security definer set search_path = @schema@, pg_temp set enable_seqscan = off set jit = off as $$
+declare
+    target integer;
+    positions pg_catalog.jsonb;
+    given pg_catalog.jsonb;
+    queue pg_catalog.text;
+    job pg_catalog.jsonb;
+    parents pg_catalog.jsonb;
+    choice pg_catalog.text;
+    flow pg_catalog.jsonb[] := '{}';
+    dependencies bigint;
+    twice pg_catalog.text;
+    in_cycle integer;
+begin
+    perform check_options(options, array['environment']);
+    target := send_environment(options ->> 'environment');
+    perform check_job_count(jobs, 1);
+    positions := flow_positions(jobs);
+    select sum(jsonb_array_length(j -> 'depends_on')) into dependencies from jsonb_array_elements(jobs) j
+        where jsonb_typeof(j -> 'depends_on') = 'array';
+    if dependencies > 10000 then
+        raise exception using errcode = '22023', message = format('depends_on has %s refs in total: at most 10000', dependencies);
+    end if;
+    begin
+        for given in select jsonb_array_elements(jobs) loop
+            perform check_job_fields(given, array['depends_on', 'on_parent_failure', 'queue', 'ref']);
+            queue := job_text(given -> 'queue', 'queue', 255);
+            if queue is null then
+                raise exception using errcode = '22023', message = 'queue is required';
+            elsif given ->> 'debounce_delay' is not null then
+                raise exception using errcode = '22023', message = 'option debounce_delay is not allowed in a flow';
+            end if;
+            job := new_job(given - array['depends_on', 'on_parent_failure', 'queue', 'ref'], new_job_id());
+            perform check_job_fits(target, queue, (job_queue(target, queue, 'queue')).policy, job);
+            parents := flow_parents(given -> 'depends_on', positions);
+            choice := coalesce(given ->> 'on_parent_failure', 'block');
+            if choice not in ('block', 'cancel', 'run') then
+                raise exception using errcode = '22023', message = format(
+                    'on_parent_failure is %s: it has to be block, cancel or run', left((given -> 'on_parent_failure')::text, 100));
+            elsif choice <> 'block' and parents = '[]' then
+                raise exception using errcode = '22023', message = 'on_parent_failure requires depends_on';
+            end if;
+            flow := array_append(flow, jsonb_build_object(
+                'queue', queue, 'job', job, 'parents', parents, 'ref', given ->> 'ref', 'on_parent_failure', choice));
+        end loop;
+    exception when invalid_parameter_value or undefined_object then
+        raise exception using errcode = sqlstate, message = format('jobs[%s]: %s', cardinality(flow), sqlerrm);
+    end;
+    select f #>> '{job,id}' into twice from unnest(flow) f group by f ->> 'queue', f #>> '{job,id}' having count(*) > 1 limit 1;
+    if twice is not null then
+        raise exception using errcode = '22023', message = format('id %s is used twice in one queue', twice);
+    end if;
+    in_cycle := flow_cycle(flow);
+    if in_cycle is not null then
+        raise exception using errcode = '22023', message = format('depends_on has a cycle through ref %L', jobs -> in_cycle ->> 'ref');
+    end if;
+    perform put_job_command(target, jsonb_build_object('flow', flow), cardinality(flow));
+    return (select jsonb_object_agg(p.key, flow[p.value::integer + 1] #> '{job,id}') from jsonb_each(positions) p);
+end $$;
+comment on function send_flow(jsonb, jsonb) is
+'Sends jobs that depend on each other when this transaction commits, and returns their IDs by ref. Each job also has ref, queue and, optionally, depends_on and on_parent_failure. If one is refused, all are stored as cancelled. options: environment.';
+-- End of generated text.
+
+-- Generated from sql/functions/publish_job.sql
+-- Each subscriber's job gets its ID here, so that it can be selected and changed while it is in the intake.
+create or replace function publish_job(event text, job jsonb, options jsonb default '{}') returns void
+language plpgsql volatile security definer set search_path = @schema@, pg_temp set enable_seqscan = off set jit = off as $$
+declare
+    target integer;
+    made pg_catalog.jsonb;
+    subscriber pg_catalog.record;
+    ids pg_catalog.jsonb := '{}';
+begin
+    perform check_options(options, array['environment']);
+    target := send_environment(options ->> 'environment');
+    perform job_text(to_jsonb(coalesce(event, '')), 'event', 255);
+    perform check_job_fields(job, '{}');
+    made := new_job(job, null);
+    for subscriber in select q.name, r.stored ->> 'policy' as policy
+        from (select record_json(t.value) -> 'job_queue' as stored from record t
+            where t.environment = target and t.key >= 'job_queue/' and t.key < 'job_queue0' offset 0) r
+        join queue q on q.environment = target and q.number = (r.stored -> 'queue')::bigint
+        where r.stored -> 'events' ? event and not q.deleted
+    loop
+        perform check_job_fits(target, subscriber.name, subscriber.policy, made);
+        ids := ids || jsonb_build_object(subscriber.name, coalesce((made ->> 'id')::uuid, new_job_id()));
+    end loop;
+    perform put_job_command(target, jsonb_build_object('publish', jsonb_build_array(event, made, ids)));
+end $$;
+comment on function publish_job(text, jsonb, jsonb) is
+'Sends a job to every queue that subscribes to the event when this transaction commits. options: environment.';
+-- End of generated text.
+
+-- Generated from sql/functions/job_queue_uid.sql
+create or replace function job_queue_uid(queue text, options jsonb default '{}') returns text
+language plpgsql volatile security definer set search_path = @schema@, pg_temp set enable_seqscan = off set jit = off as $$
+declare
+    target integer;
+begin
+    perform check_options(options, array['environment']);
+    -- Other roles must not learn which environments exist, so they get the usual 42501.
+    if is_operator(caller()) and not exists (select from environment e where e.name = environment_name(options ->> 'environment')) then
+        return null;
+    end if;
+    target := send_environment(options ->> 'environment', even_importing => true);
+    return (select queue_uid(q.uid) from queue q
+        join record r on r.environment = q.environment and r.key = 'job_queue/' || lpad(to_hex(q.number), 8, '0')
+        where q.environment = target and q.name = job_queue_uid.queue and not q.deleted);
+end $$;
+comment on function job_queue_uid(text, jsonb) is
+'Returns the uid of a job queue, or null if there is none. Compare it with the HTTP API''s to verify that the server uses this database. options: environment.';
+-- End of generated text.
+
+-- Generated from sql/functions/cancel_all_jobs.sql
+create or replace function cancel_all_jobs(queue text, options jsonb default '{}') returns void
+language plpgsql volatile security definer set search_path = @schema@, pg_temp set enable_seqscan = off set jit = off as $$
+declare
+    target integer;
+begin
+    perform check_options(options, array['environment']);
+    -- A missing value must not cancel the jobs of the default environment.
+    if options -> 'environment' = 'null' then
+        raise exception using errcode = '22023', message = 'option environment is null: name an environment, or omit the option';
+    end if;
+    target := environment_number(options ->> 'environment');
+    if (job_queue(target, queue, 'queue')).policy <> 'standard' then
+        raise exception using errcode = '22023', message = format('queue %L has another policy than standard', queue);
+    end if;
+    perform put_job_command(target, jsonb_build_object('cancel_all', queue));
+end $$;
+comment on function cancel_all_jobs(text, jsonb) is
+'Cancels the queued jobs of a standard queue when this transaction commits. options: environment.';
+-- End of generated text.
+
+-- Generated from sql/functions/settle.sql
+-- Ends a lease: the part that complete and fail share.
+create or replace function settle(message_id text, lease_generation bigint, kind smallint, output jsonb, delay bigint, options jsonb) returns void
+language plpgsql volatile as $$
+#variable_conflict use_column
+declare
+    own pg_catalog.xid8 := pg_current_xact_id();
+    target integer;
+    part pg_catalog.record;
+    wanted bigint;
+    held pg_catalog.record;
+    is_held boolean;
+    has_one_snapshot boolean := current_setting('transaction_isolation') in ('repeatable read', 'serializable');
+    seen_at bigint := case when has_one_snapshot then (extract(epoch from transaction_timestamp()) * 1000)::bigint else now_millis() end;
+    number bigint;
+begin
+    target := environment_number(options ->> 'environment');
+    part := read_message_id(message_id);
+    if settle.lease_generation is null then
+        raise exception using errcode = '22023', message = 'lease_generation is null: it has to be the generation of a lease';
+    end if;
+    wanted := coalesce(option_integer(options, 'delivery', 0, 9223372036854775807), part.sequence);
+    if octet_length(output::text) > 65536 then
+        raise exception using errcode = '22023', message = format('output has %s bytes: at most 65536', octet_length(output::text));
+    end if;
+    select d.state, d.lease_generation, d.due_at, d.nonce, d.sent_at, coalesce(d.message, d.sequence) as message,
+           coalesce(g.name, q.name) as queue, coalesce(g.settled_by_sql, q.settled_by_sql) as allowed,
+           coalesce(g.deleted, q.deleted) as deleted, h.leases_void_below
+        into held
+        from delivery d cross join lateral (select n.leases_void_below from head n where n.environment = d.environment
+            order by n.commit_seq desc limit 1) h
+        join queue q on q.environment = d.environment and q.number = d.queue
+        left join queue g on q.role = 4 and g.environment = d.environment and g.number = q.parent
+        where d.environment = target and d.sequence = wanted;
+    -- One snapshot sees no heartbeat that came after it. It can tell that a lease was over when it began; from then on the key decides.
+    is_held := found and held.state = 2 and held.message = part.sequence and held.nonce = part.nonce
+        and held.sent_at = part.sent_at and held.lease_generation = settle.lease_generation
+        and held.lease_generation >= held.leases_void_below and held.due_at > seen_at and not held.deleted;
+    if not is_held then
+        if has_one_snapshot and (held.lease_generation is null or held.lease_generation < settle.lease_generation or held.state <> 2) then
+            raise exception using errcode = 'MP011', message = format(
+                'this transaction does not see lease %s of %s', settle.lease_generation, message_id),
+                hint = 'Its snapshot may be older than the lease: begin the transaction after taking the message.';
+        end if;
+        raise exception using errcode = 'MP010', message = format('lease %s of %s is not held any more', settle.lease_generation, message_id);
+    end if;
+    if not held.allowed then
+        raise exception using errcode = 'MP012', message = format('leases of %s may not be ended by SQL', held.queue),
+            hint = format('Once, ahead: select %I.allow_sql_settle(%L). It takes effect when the server has taken it in.', @name@, held.queue);
+    end if;
+    -- Who inserts the key first ends the lease. The server does the same before it gives one up, and waits for nobody.
+    insert into settlement (environment, delivery, generation, owner) values (target, wanted, settle.lease_generation, false)
+        on conflict do nothing;
+    if not found then
+        raise exception using errcode = 'MP010', message = format('lease %s of %s is not held any more', settle.lease_generation, message_id);
+    end if;
+    -- Once more: the lease may have ended between, and its key may have been removed since.
+    perform from (select t.state, t.lease_generation from delivery t where t.environment = target and t.sequence = wanted offset 0) d
+        where d.state = 2 and d.lease_generation = settle.lease_generation;
+    if not found then
+        raise exception using errcode = 'MP010', message = format('lease %s of %s is not held any more', settle.lease_generation, message_id);
+    end if;
+    number := nextval('external_sequence');
+    insert into intake (id, environment, transaction, kind, sequence, sent_at, nonce, delivery, generation, output, delay)
+    values (number, target, own, kind, part.sequence, part.sent_at, part.nonce, wanted, settle.lease_generation, output::text, delay);
+    perform wake();
+end $$;
+-- End of generated text.
