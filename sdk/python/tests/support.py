@@ -158,6 +158,12 @@ class Postgres:
             connection.execute(f"create database test_{self.count}")
         return self.url(f"test_{self.count}")
 
+    def copy_database(self, url):
+        copy = self.create_database()
+        dump = subprocess.check_output([self.program("pg_dump"), url])
+        subprocess.check_output([self.program("psql"), copy], input=dump)
+        return copy
+
     def stop(self):
         self.process.send_signal(signal.SIGQUIT)
         self.process.wait()

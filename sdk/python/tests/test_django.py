@@ -8,7 +8,7 @@ from pathlib import Path
 
 import django
 import pytest
-from support import ROOT, WAIT, blocks
+from support import ROOT, WAIT, Server, blocks
 
 # The fixtures hide the certificates that an install needs.
 ENVIRONMENT = dict(os.environ)
@@ -179,6 +179,18 @@ def test_on_postgres_a_rollback_enqueues_nothing(run, on_postgres):
 
 def test_another_store_can_wait_for_the_commit(run):
     run(ROLLBACK, data_dir="data", enqueue_on_commit=True)
+
+
+def test_a_transaction_on_a_copy_of_the_servers_database_is_refused(run, on_postgres, postgres, database, request):
+    server = Server("--database-url", database)
+    request.addfinalizer(server.kill)
+    options = {"url": server.url, "database_alias": "default"}
+    run(ROLLBACK, on_postgres, **options)
+    script = """
+        with pytest.raises(Exception, match="copy or branch"), transaction.atomic():
+            add.enqueue(3, 4)
+    """
+    run(script, on_postgres | {"NAME": postgres.copy_database(database).rpartition("/")[2]}, **options)
 
 
 def test_djangos_tests_use_and_drop_their_own_database(run, on_postgres, database):

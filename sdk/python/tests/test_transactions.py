@@ -5,9 +5,10 @@ import psycopg
 import psycopg2
 import pytest
 import sqlalchemy
+from psycopg.rows import dict_row
 from sqlalchemy.ext.asyncio import AsyncSession, create_async_engine
 from sqlalchemy.orm import Session
-from support import WAIT, eventually
+from support import WAIT, Server, eventually
 
 from millpond import JobCancelledError, Millpond, MillpondError
 
@@ -103,3 +104,33 @@ def test_jobs_are_never_written_where_the_server_does_not_read_them(app, tasks, 
     assert stored(tasks) == []
     with pytest.raises(MillpondError, match="not to sqlite"):
         tasks.echo.using(connection=Session(sqlalchemy.create_engine("sqlite://"))).enqueue(1)
+
+
+def test_a_send_to_a_copy_of_the_database_is_refused(tasks, database, postgres):
+    tasks.echo.enqueue(1)
+    copy = postgres.copy_database(database)
+    for connection in (psycopg.connect(copy), Session(engine(copy))):
+        with closing(connection), pytest.raises(MillpondError, match="copy or branch"):
+            tasks.echo.using(connection=connection).enqueue(2)
+
+
+def test_sends_continue_after_the_database_restarts_with_or_without_the_server(database, postgres, request):
+    server = Server("--database-url", database)
+    request.addfinalizer(server.kill)
+
+    def restart_and_send(queue, connect):
+        postgres.stop()
+        postgres.start()
+        with closing(connect()) as connection:
+            queue.send(connection=connection)
+            connection.commit()
+
+    with Millpond(url=server.url) as app:
+        queue = app.job_queue("q")
+        with psycopg.connect(database) as connection:
+            queue.send(connection=connection)
+        restart_and_send(queue, lambda: Session(engine(database)))
+        server.kill()
+        restart_and_send(queue, lambda: psycopg.connect(database, row_factory=dict_row))
+        server.start()
+        assert len(list(queue.find_jobs())) == 3

@@ -344,6 +344,8 @@ export interface JobQueueInfo {
   /** The queue's name. */
   id: string
   uid: string
+  /** On PostgreSQL, distinguishes the server's database from its copies. It changes with a restart or a failover. */
+  databaseId?: string
   createTime: Date
   updateTime: Date
   spec: StoredJobOptions & {

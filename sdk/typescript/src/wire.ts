@@ -289,6 +289,7 @@ export interface components {
         };
         JobQueue: {
             create_time: string;
+            database_id?: string;
             events: string[];
             id: string;
             name: string;

@@ -20,6 +20,9 @@ pub struct JobQueue {
     pub id: String,
     /// A unique ID that is never reused, even if a queue is recreated with the same name.
     pub uid: String,
+    /// On PostgreSQL, distinguishes the server's database from its copies. It changes when PostgreSQL restarts or fails over.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub database_id: Option<String>,
     /// When it was created.
     pub create_time: Time,
     /// When it was last changed.

@@ -8,6 +8,7 @@ from urllib.parse import urlencode, urlsplit
 
 from ._attached import AttachedServer
 from ._clock import now
+from ._database_id import KnownDatabases
 from ._errors import MillpondError, invalid_field
 from ._json import encode
 from ._operation import Operation, Sleep
@@ -75,6 +76,7 @@ class Connection:
         self.transport, self._base = _parse(server.url if isinstance(server, AttachedServer) else server)
         self.sql_queues: dict[str, Wire] = {}
         """The job queues that SQL sends have read."""
+        self.databases = KnownDatabases()
         self.untraced_until = 0.0
         self.awaited_results: set[object] = set()
         self._prefix = f"/v1/{environment}" if environment else "/v1"

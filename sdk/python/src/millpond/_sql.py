@@ -3,23 +3,27 @@
 import inspect
 import re
 import sys
+from collections.abc import Mapping
 from dataclasses import dataclass
 from typing import Any, Literal
 
 from ._client import Client
+from ._clock import now
+from ._database_id import CONFIRM_TIMEOUT, DATABASE_ID
 from ._errors import MillpondError
 from ._json import encode
 from ._operation import Operation
+from ._records import Wire
 
 _CALLS = {"send_jobs": "send_jobs(q, jobs, options)", "send_flow": "send_flow(jobs, options)"}
-# Nothing is sent unless the database holds this very queue, so jobs are never written where no server reads them.
+# Nothing is sent unless this is the server's database and holds this very queue. Otherwise no server would read it.
 # Parameters and results are text, the one type that all drivers treat alike.
 _STATEMENT = """
     select cast("{schema}".{call} as text)
     from (values (
         cast(:queue as text), cast(cast(:jobs as text) as jsonb), cast(cast(:options as text) as jsonb)
     )) as input (q, jobs, options)
-    where "{schema}".job_queue_uid(q, options) = cast(:uid as text)"""
+    where "{schema}".job_queue_uid(q, options) = cast(:uid as text) and cast(:database as text) in ('', {database_id})"""
 _UNDEFINED_SCHEMA = "3F000"
 _OTHER_DATABASE = "must lead to the PostgreSQL database of the Millpond server"
 _REMEDY = "Otherwise enqueue after the commit, without connection"
@@ -39,7 +43,7 @@ def send_in_transaction(
         raise _invalid(f"{_OTHER_DATABASE}, but this client has a data_dir. {_REMEDY}")
     if b"\\u0000" in jobs.replace(b"\\\\", b""):
         raise MillpondError("invalid_field", "a job that is sent in a transaction cannot contain U+0000", field="data")
-    text = _STATEMENT.format(schema=server.schema, call=_CALLS[function])
+    text = _STATEMENT.format(schema=server.schema, call=_CALLS[function], database_id=DATABASE_ID)
     # A queue may have been deleted or replaced since it was read.
     for fresh in (False, True):
         for name in dict.fromkeys(queues):
@@ -49,7 +53,7 @@ def send_in_transaction(
         options = encode({"environment": queue["name"].rpartition("/jobQueues/")[0]})
         parameters = {"queue": queue["id"], "jobs": jobs.decode(), "options": options.decode(), "uid": queue["uid"]}
         try:
-            if (yield _Statement(connection, text, parameters)):
+            if (yield from _execute(client, connection, queue, text, parameters)):
                 return
         except Exception as error:
             # The next call reads the queues again, in case one of them is what the statement missed.
@@ -59,7 +63,34 @@ def send_in_transaction(
             if _UNDEFINED_SCHEMA in states:
                 raise _invalid(f"{_OTHER_DATABASE}, but it has no schema {server.schema}. {_REMEDY}") from error
             raise
-    raise _invalid(f"{_OTHER_DATABASE}, with a snapshot that includes the queue {queues[0]}. {_REMEDY}")
+    raise _invalid(
+        f"{_OTHER_DATABASE}, not to a copy or branch, with a snapshot that includes the queue {queues[0]}. {_REMEDY}"
+    )
+
+
+def _execute(client: Client, connection: object, queue: Wire, text: str, parameters: dict[str, str]) -> Operation[bool]:
+    """Returns whether the statement sent its jobs. Repeats it if the server's database has a new ID."""
+    server = client.connection
+    expected = server.databases.expected(queue)
+    if (yield _Statement(connection, text, parameters | {"database": expected})):
+        return True
+    [row] = yield _Statement(connection, f"select {DATABASE_ID} as id", {})
+    found = _id_column(row)
+    if expected in ("", found):
+        return False
+    read_queue = server.request("GET", f"/jobQueues/{queue['id']}", deadline=now() + CONFIRM_TIMEOUT)
+    if not (yield from server.databases.accept(found, read_queue)):
+        return False
+    return bool((yield _Statement(connection, text, parameters | {"database": found})))
+
+
+def _id_column(row: Any) -> str:
+    """Returns a row's only column, whichever row factory the application has set."""
+    if isinstance(row, Mapping):
+        return str(row["id"])
+    if isinstance(row, tuple | list):
+        return str(row[0])
+    return str(getattr(row, "id", row))
 
 
 def _read_queue(client: Client, name: str, deadline: float) -> Operation[Any]:

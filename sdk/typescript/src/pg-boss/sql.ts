@@ -10,7 +10,8 @@ import { unsupported } from './unsupported.js'
 
 const UNDEFINED_SCHEMA = '3F000'
 const OTHER_DATABASE =
-  'db must be a connection to the PostgreSQL database that the Millpond server uses, with a snapshot that includes the queue'
+  'db must be a connection to the PostgreSQL database that the Millpond server uses, with a snapshot that includes the queue, ' +
+  'and not to a copy or branch of it'
 
 /** Makes a call for each of `items`, of which there must be at least one, and returns the results in order. */
 export async function runSql(
@@ -20,7 +21,8 @@ export async function runSql(
   queue: wire.JobQueue,
   items: unknown[]
 ): Promise<string[]> {
-  const target = { schema: schemaOf(session), environment: session.connection.environment }
+  const { connection } = session
+  const target = { connection, schema: schemaOf(session), environment: connection.environment }
   const run = async (current: wire.JobQueue): Promise<string[]> => {
     try {
       return await callSql(db, { ...target, queue: current }, call, items)

@@ -6,6 +6,7 @@
 import { randomUUID } from 'node:crypto'
 import type { Connection } from '../connection.js'
 import { jobQueuePath } from '../paths.js'
+import { isOtherDatabase } from '../transactions/sql.js'
 import type * as wire from '../wire.js'
 import { quoteIdentifier } from './names.js'
 import type { Db } from './types/index.js'
@@ -119,7 +120,8 @@ export class Views {
     await this.#select(`select (${call})::text as result`, [this.schema, this.#environment])
   }
 
-  async #holds({ id, uid }: wire.JobQueue): Promise<boolean> {
+  async #holds({ id, uid, database_id }: wire.JobQueue): Promise<boolean> {
+    if (await isOtherDatabase(this.#db, database_id)) return false
     const call = `${quoteIdentifier(this.#serverSchema)}.job_queue_uid($1::text, $2::text::jsonb)`
     const options = JSON.stringify({ environment: this.#environment })
     return (await this.#select(`select ${call} as result`, [id, options])) === uid

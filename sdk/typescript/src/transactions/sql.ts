@@ -7,6 +7,7 @@ import type { Connection } from '../connection.js'
 import { BYTES_PER_REQUEST, JOBS_PER_REQUEST } from '../request-limits.js'
 import { isRefused, noteRefusal } from '../tracing/carrier.js'
 import type * as wire from '../wire.js'
+import { acceptDatabase, DATABASE_ID, expectedDatabase } from './database-id.js'
 
 /** The form to which every library's transaction is converted. */
 export interface SqlExecutor {
@@ -43,6 +44,7 @@ const HAS_TRACING = `
   where n.nspname = $1::text and c.relname = 'jobs' and a.attname = 'trace_context'`
 
 export interface SqlTarget {
+  connection: Connection
   schema: string
   environment: string | undefined
   queue: wire.JobQueue
@@ -52,10 +54,34 @@ export interface SqlTarget {
 
 /**
  * Makes a call for each of `items`, and returns the results in order. The statement does nothing and returns no
- * results unless the database holds this very queue, so work is never written where no server reads it.
+ * results unless this is the server's database and holds this very queue, so no work is written where it is never read.
  */
 export async function callSql(db: SqlExecutor, target: SqlTarget, call: SqlCall, items: unknown[]): Promise<string[]> {
-  const { schema, environment, queue, transactionId } = target
+  const { connection, queue } = target
+  const expected = expectedDatabase(connection, queue)
+  const results = await execute(db, { ...target, databaseId: expected }, call, items)
+  if (results.length > 0 || expected === undefined) return results
+  const databaseId = await readDatabaseId(db)
+  if (databaseId === expected || !(await acceptDatabase(connection, queue, databaseId))) return []
+  return execute(db, { ...target, databaseId }, call, items)
+}
+
+/** Returns whether a database differs from the one that the server has just reported, if it reported one. */
+export async function isOtherDatabase(db: SqlExecutor, databaseId: string | undefined): Promise<boolean> {
+  return databaseId !== undefined && databaseId !== (await readDatabaseId(db))
+}
+
+async function readDatabaseId(db: SqlExecutor): Promise<string> {
+  const { rows } = await db.executeSql(`select ${DATABASE_ID} as result`, [])
+  return (rows[0] as { result: string }).result
+}
+
+async function execute(
+  db: SqlExecutor,
+  { schema, environment, queue, transactionId, databaseId }: SqlTarget & { databaseId: string | undefined },
+  call: SqlCall,
+  items: unknown[]
+): Promise<string[]> {
   let text = `
     select (${CALLS[call]})::text as result from jsonb_array_elements($3::text::jsonb) as item
     where MILLPOND.job_queue_uid($1::text, $2::text::jsonb) = $4::text`
@@ -63,6 +89,10 @@ export async function callSql(db: SqlExecutor, target: SqlTarget, call: SqlCall,
   if (transactionId !== undefined) {
     text += ` and ${TRANSACTION_ID} = $5::text`
     values.push(transactionId)
+  }
+  if (databaseId !== undefined) {
+    values.push(databaseId)
+    text += ` and ${DATABASE_ID} = $${values.length}::text`
   }
   const { rows } = await db.executeSql(text.replaceAll('MILLPOND', () => quoteIdentifier(schema)), values)
   return (rows as { result: string }[]).map((row) => row.result)

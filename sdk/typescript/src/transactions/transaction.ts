@@ -76,7 +76,7 @@ export class Transaction {
       await this.check()
       // An access key or the server's default can select the environment, and SQL knows neither.
       const environment = queue.name.slice(0, queue.name.lastIndexOf('/jobQueues/'))
-      const target = { schema: this.#schema, environment, queue, transactionId: this.#id }
+      const target = { connection: this.#connection, schema: this.#schema, environment, queue, transactionId: this.#id }
       const [result] = await callSql(this.#db, target, call, [item]).catch((error: unknown) => {
         this.#queues.clear()
         throw fromSqlError(error, pathOf)
@@ -84,7 +84,7 @@ export class Transaction {
       if (result !== undefined) return result
       if ((await this.#probe()) !== this.#id) throw notInTransaction()
     }
-    throw this.#otherDatabase(`its snapshot does not have this server's queue ${name}`)
+    throw this.#otherDatabase(`it is on a copy or branch, or its snapshot does not have this server's queue ${name}`)
   }
 
   async #probe(): Promise<string> {

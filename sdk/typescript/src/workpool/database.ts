@@ -9,6 +9,7 @@ import { MillpondError } from '../errors.js'
 import { quoteIdentifier } from '../pg-boss/names.js'
 import { Pool, type PoolTransaction } from '../pg-boss/pool.js'
 import type { Db } from '../pg-boss/types/index.js'
+import { isOtherDatabase } from '../transactions/sql.js'
 import type { CommitStep } from '../wire-parts.js'
 import { FAILURE_QUEUE, type Pools } from './pools.js'
 
@@ -62,11 +63,11 @@ export class Database {
 
   /** Fails unless the server uses this database. Otherwise tasks would be written where no server reads them. */
   async verify(): Promise<void> {
-    const { name, uid } = await this.#pools.ensureCompanion(FAILURE_QUEUE)
+    const { name, uid, databaseId } = await this.#pools.ensureCompanion(FAILURE_QUEUE)
     // The server's default environment, or the key's, may not be the default of the SQL functions.
     this.#options = JSON.stringify({ environment: name.split('/').slice(0, 6).join('/') })
     try {
-      if (await this.sees(this.#pool, FAILURE_QUEUE, uid)) return
+      if ((await this.sees(this.#pool, FAILURE_QUEUE, uid)) && !(await isOtherDatabase(this.#pool, databaseId))) return
     } catch (error) {
       if ((error as { code?: string }).code !== UNDEFINED_SCHEMA) throw error
     }

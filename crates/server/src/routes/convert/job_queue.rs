@@ -9,7 +9,11 @@ use super::value::{span, time, variant};
 use super::why::job_why;
 use crate::http::extract::Environment;
 
-pub(crate) fn queue(view: &JobQueueView, environment: &Environment) -> response::JobQueue {
+pub(crate) fn queue(
+    view: &JobQueueView,
+    environment: &Environment,
+    database_id: Option<String>,
+) -> response::JobQueue {
     let (queue, row) = (&view.queue.queue, &view.row);
     let subscription = |event: &str| {
         let times = row.event_times.get(event).map(|times| [times.created_at, times.updated_at]);
@@ -20,6 +24,7 @@ pub(crate) fn queue(view: &JobQueueView, environment: &Environment) -> response:
         name: format!("{}/jobQueues/{}", environment.text, queue.name),
         id: queue.name.to_string(),
         uid: queue.uid.to_string(),
+        database_id,
         create_time: time(queue.created_at),
         update_time: time(queue.updated_at),
         spec: spec(view),

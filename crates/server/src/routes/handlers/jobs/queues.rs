@@ -20,7 +20,8 @@ use crate::routes::convert::{job_input, job_queue};
 use crate::routes::handlers::{json, respond};
 
 async fn show(app: &App, target: &Target<'_>, request: Request<JobQueueView>) -> Result<Response, ApiError> {
-    Ok(respond(&job_queue::queue(&submit(app, target, request).await?, &target.environment)))
+    let view = submit(app, target, request).await?;
+    Ok(respond(&job_queue::queue(&view, &target.environment, app.engine.database_id())))
 }
 
 pub(crate) async fn create(
@@ -58,7 +59,10 @@ pub(crate) async fn list(
     let (after, size) = paging(&Query::of(&parts.uri, &["page_size", "page_token"])?, PAGE_TOKEN_BYTES_MAX)?;
     let mut views = submit(app, target, requests::list_job_queues(after, size + 1)).await?;
     let next_page_token = cut_page(&mut views, size, |view| view.queue.queue.name.clone());
-    let job_queues = views.iter().map(|view| job_queue::queue(view, &target.environment)).collect();
+    let job_queues = views
+        .iter()
+        .map(|view| job_queue::queue(view, &target.environment, app.engine.database_id()))
+        .collect();
     Ok(respond(&JobQueueList { job_queues, next_page_token }))
 }
 
