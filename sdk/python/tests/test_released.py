@@ -1,16 +1,19 @@
-"""The API of 0.3.0 still exists, and the tasks that it stored still run."""
+"""The API of each release still exists, and the tasks that it stored still run."""
 
 import os
 import subprocess
 import sys
+from pathlib import Path
+from urllib.request import Request, urlopen
 
 import pytest
 from support import BINARY, ROOT, WAIT, Server
 
 from millpond import JobFailedError, Millpond
 
-RECORDERS = ROOT / "testing/compat/fixtures/record"
-RELEASE = ROOT / "testing/compat/fixtures/db819ce7"
+FIXTURES = ROOT / "testing/compat/fixtures"
+RECORDERS = FIXTURES / "record"
+RELEASES = ["db819ce7", "9cddc695"]
 
 
 def breaks(released: str, current: str) -> list[str]:
@@ -31,7 +34,8 @@ def breaks(released: str, current: str) -> list[str]:
 
 def test_every_released_name_parameter_and_flag_still_exists() -> None:
     current = subprocess.check_output([sys.executable, RECORDERS / "python_api.py"], text=True)
-    assert breaks((RELEASE / "python.txt").read_text(), current) == []
+    for release in RELEASES:
+        assert breaks((FIXTURES / release / "python.txt").read_text(), current) == [], release
 
 
 def test_losses_break_programs_and_additions_do_not() -> None:
@@ -40,12 +44,24 @@ def test_losses_break_programs_and_additions_do_not() -> None:
     assert found == ["f has lost a=1", "f requires a.key", "f requires b", "g is gone"]
 
 
-@pytest.mark.parametrize("store", ["sqlite", "postgres"])
-def test_tasks_that_the_release_stored_run(store: str, request: pytest.FixtureRequest) -> None:
+def serve(export: Path, store: str, request: pytest.FixtureRequest) -> Server:
+    assert b"://" not in export.read_bytes(), "the server would deliver to an address in the export"
     flags = ["--data-dir", "data"] if store == "sqlite" else ["--database-url", request.getfixturevalue("database")]
-    subprocess.run([BINARY, "import", *flags, "--from", RELEASE / "python-export.jsonl"], check=True)
+    subprocess.run([BINARY, "import", *flags, "--from", export], check=True)
     server = Server(*flags)
     request.addfinalizer(server.kill)
+    return server
+
+
+def drain(server: Server, application: str) -> None:
+    command = [sys.executable, "-B", "-m", "millpond", "worker", application, "--drain"]
+    subprocess.run(command, cwd=RECORDERS, env=os.environ | {"MILLPOND_URL": server.url}, check=True, timeout=WAIT)
+
+
+@pytest.mark.parametrize("release", RELEASES)
+@pytest.mark.parametrize("store", ["sqlite", "postgres"])
+def test_tasks_that_the_release_stored_run(release: str, store: str, request: pytest.FixtureRequest) -> None:
+    server = serve(FIXTURES / release / "python-export.jsonl", store, request)
     with Millpond(url=server.url) as app:
         queue = app.job_queue("default")
         completed, failed, waiting, total = (
@@ -58,8 +74,36 @@ def test_tasks_that_the_release_stored_run(store: str, request: pytest.FixtureRe
         assert queue.send(None, dedup_key="once").id == waiting.id
         assert len(app.schedules()) == 1
 
-        command = [sys.executable, "-B", "-m", "millpond", "worker", "python_tasks:app", "--drain"]
-        subprocess.run(command, cwd=RECORDERS, env=os.environ | {"MILLPOND_URL": server.url}, check=True, timeout=WAIT)
+        drain(server, "python_tasks:app")
         assert (waiting.result(WAIT), total.result(WAIT)) == (42, 10)
         # The worker recognizes the release's periodic task, which `app` does not declare.
         assert app.schedules() == []
+
+
+@pytest.mark.parametrize("store", ["sqlite", "postgres"])
+def test_jobs_that_0_4_suspended_resume_without_repeating_a_step(store: str, request: pytest.FixtureRequest) -> None:
+    server = serve(FIXTURES / "9cddc695/python-steps-export.jsonl", store, request)
+    with Millpond(url=server.url) as app:
+        queue = app.job_queue("default")
+        keys = ("sleeping", "waiting", "timed-out", "failed", "parallel", "typed", "page", "summary")
+        stored = {key: queue.find_jobs(singleton_key=key)[0] for key in keys}
+        jobs = {key: queue.job(job.id) for key, job in stored.items()}
+        assert all(stored[key].raw["waiting_for"] for key in ("sleeping", "waiting", "parallel", "typed", "page"))
+        for key in ("timed-out", "failed"):
+            assert stored[key].state == "failed"
+            jobs[key].retry()
+        for key in ("waiting", "timed-out", "parallel", "typed", "page"):
+            jobs[key].send_signal("approval", "yes")
+        for key in ("sleeping", "parallel"):
+            url = f"{server.url}/v1/jobQueues/default/jobs/{jobs[key].id}:wake"
+            urlopen(Request(url, b'{"name": "pause"}', {"content-type": "application/json"}), timeout=WAIT).close()
+
+        drain(server, "python_steps:app")
+        # The step that failed raised its idempotency key, and now returns it.
+        idempotency_key = stored["failed"].output["message"]
+        before = [None, "old 1", "old 2", "timed out", "taken"]
+        for key, outcome in {"sleeping": None, "waiting": "yes", "timed-out": "yes", "failed": idempotency_key}.items():
+            assert jobs[key].result(WAIT) == {"before": before, "outcome": outcome, "after": ["pending", "new 3"]}
+        assert jobs["parallel"].result(WAIT) == ["old slow", "old fast", "yes", "new last"]
+        assert jobs["typed"].result(WAIT) == "old 2020"
+        assert jobs["summary"].result(WAIT) == 3, "the member adds its two jobs once"

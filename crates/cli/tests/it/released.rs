@@ -18,10 +18,17 @@ fn every_flag_of_0_3_is_still_there() {
 }
 
 #[test]
-fn commands_exit_with_the_codes_of_0_3() {
+fn every_flag_of_0_4_is_still_there() {
+    assert_declared("9cddc695");
+}
+
+#[test]
+fn commands_exit_with_the_codes_of_0_3_and_0_4() {
+    let codes = fixture("9cddc695", "exit-codes.txt");
+    assert!(codes.starts_with(&fixture("db819ce7", "exit-codes.txt")));
     let directory = tempfile::tempdir().unwrap();
     let server = Server::start(directory.path());
-    for line in fixture("db819ce7", "exit-codes.txt").lines() {
+    for line in codes.lines() {
         let words: Vec<_> = line.split(' ').collect();
         let ran = server.run(&words[1..]);
         assert_eq!(ran.code, Some(words[0].parse().unwrap()), "{line}: {ran:?}");

@@ -96,6 +96,7 @@ fn released_steps_are_unchanged() {
         (7, "60d6417e9003be2abb39fcd65ea1842c0ce9e2f891eb4615aa6d317f4fd5ac44"),
         (8, "192edd26774cbaa518da293fb65ea668c93bfaf451e40788c56ec60f0cdef65f"),
         (9, "db2d67d01c497d05236997d9f3dbbe46dbcc7e774c09f2552c86b02b34589230"),
+        (10, "411fe41758b1cb97af565bc3b471d4adf0eb2231db24c405662a7736820f6ce7"),
     ];
     let checksum = |step: &Step| {
         let pages = step.pages.as_ref().map(|pages| pages.keys.to_owned() + &pages.statements.concat());

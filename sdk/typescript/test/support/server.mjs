@@ -52,11 +52,14 @@ export function clockAhead(seconds) {
 
 /**
  * Starts `millpond serve` on a free loopback port, on PostgreSQL if `databaseUrl` is given and else on SQLite.
+ * `from` is an export to import first.
  * Returns `{ url, dataDir, pid(), stop(signal), restart(moreEnv) }`; `restart` keeps the port and the data.
  */
-export async function startServer({ databaseUrl, args = [], env = {}, program = binary, listen = '127.0.0.1:0' } = {}) {
+export async function startServer(options = {}) {
+  const { databaseUrl, args = [], env = {}, program = binary, listen = '127.0.0.1:0', from } = options
   const dataDir = databaseUrl ? undefined : temporaryDirectory()
   const store = databaseUrl ? ['--database-url', databaseUrl] : ['--data-dir', dataDir]
+  if (from) execFileSync(program, ['import', ...store, '--from', from], { stdio: 'pipe' })
   let child, exited
   async function start(listen, moreEnv) {
     child = spawn(program, ['serve', '--listen', listen, ...store, ...args], {

@@ -15,7 +15,7 @@ pub(crate) enum Opening {
     Restart,
     /// Invalidates leases.
     Restore,
-    /// Invalidates leases, and has no access keys.
+    /// Invalidates leases, and has no access keys and only the default environment.
     Import,
 }
 
@@ -27,6 +27,10 @@ impl Opening {
     pub(crate) fn keeps_keys(self) -> bool {
         self != Self::Import
     }
+
+    pub(crate) fn keeps_environments(self) -> bool {
+        self != Self::Import
+    }
 }
 
 /// Repeats the recorded calls.
@@ -36,6 +40,7 @@ pub(crate) fn assert_reads(server: &Server, opening: Opening) {
         match call["needs"].as_str() {
             Some("leases") if !opening.keeps_leases() => continue,
             Some("keys") if !opening.keeps_keys() => continue,
+            Some("environments") if !opening.keeps_environments() => continue,
             _ => {}
         }
         let [method, path, body, key] =

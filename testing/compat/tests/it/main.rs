@@ -1,6 +1,7 @@
 //! Programs and data of released versions keep working. The scripts in `fixtures` record a release. Released flags, the
 //! router and the SDKs are checked in the tests of the CLI, the server and each SDK.
 
+mod addresses;
 mod contents;
 mod interfaces;
 mod pinned;
@@ -36,6 +37,16 @@ mod released {
         mod embedding_traits;
         mod embedding_types;
     }
+
+    /// Only what is new or has grown since 0.3.0.
+    mod v0_4 {
+        mod client_functions;
+        mod client_traits;
+        mod client_types;
+        mod embedding_functions;
+        mod embedding_traits;
+        mod embedding_types;
+    }
 }
 
 /// A release, whose fixtures are in a directory named after its commit.
@@ -44,10 +55,11 @@ enum Release {
     V0_1,
     V0_2,
     V0_3,
+    V0_4,
 }
 
 impl Release {
-    const ALL: [Self; 3] = [Self::V0_1, Self::V0_2, Self::V0_3];
+    const ALL: [Self; 4] = [Self::V0_1, Self::V0_2, Self::V0_3, Self::V0_4];
     /// The releases whose schemas and SQL objects are recorded.
     const WITH_SCHEMAS: &[Self] = Self::ALL.split_at(1).1;
 
@@ -56,6 +68,7 @@ impl Release {
             Self::V0_1 => "09e60e5",
             Self::V0_2 => "4facaf1",
             Self::V0_3 => "db819ce7",
+            Self::V0_4 => "9cddc695",
         };
         format!("{}/fixtures/{commit}/{name}", env!("CARGO_MANIFEST_DIR"))
     }

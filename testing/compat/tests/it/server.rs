@@ -36,13 +36,21 @@ impl Clock for ManualClock {
     }
 }
 
+/// Returns a service without a pusher, an alerter or peers, which would connect to the addresses in the fixture.
+pub(crate) async fn without_deliveries(engine: &Engine, shutdown: &Shutdown) -> App {
+    let access = AccessControl::load(engine, None, None).await.unwrap();
+    let hosts = AllowedHosts::new(([127, 0, 0, 1], 8400).into(), Vec::new());
+    let home = EnvironmentName::parse("home", DEFAULT_ENVIRONMENT).unwrap();
+    App::new(engine.clone(), hosts, home, shutdown.watch()).with_access(access)
+}
+
 pub(crate) struct Server {
     pub(crate) release: Release,
     /// The recorded calls, and values such as leases and secrets.
     pub(crate) expected: Value,
     clock: Arc<ManualClock>,
     runtime: Runtime,
-    engine: Engine,
+    pub(crate) engine: Engine,
     router: Router,
     _shutdown: Shutdown,
 }
@@ -55,11 +63,8 @@ impl Server {
         let clock = Arc::new(ManualClock { start_millis, elapsed_millis: AtomicU64::new(0) });
         let engine = Engine::start_with_clock(EngineSettings::default(), Arc::new(factory), clock.clone());
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
-        let access = runtime.block_on(AccessControl::load(&engine, None, None)).unwrap();
-        let hosts = AllowedHosts::new(([127, 0, 0, 1], 8400).into(), Vec::new());
-        let home = EnvironmentName::parse("home", DEFAULT_ENVIRONMENT).unwrap();
         let shutdown = Shutdown::default();
-        let router = app(App::new(engine.clone(), hosts, home, shutdown.watch()).with_access(access));
+        let router = app(runtime.block_on(without_deliveries(&engine, &shutdown)));
         Self { release, expected, clock, runtime, engine, router, _shutdown: shutdown }
     }
 

@@ -14,6 +14,7 @@ use millpond_test_postgres::Cluster;
 use serde_json::json;
 use tempfile::TempDir;
 
+use crate::addresses::StandIn;
 use crate::contents::{Opening, assert_messages_flow, assert_reads};
 use crate::server::Server;
 use crate::{Release, interfaces, work};
@@ -40,6 +41,7 @@ macro_rules! test_release {
 test_release!(v0_1, crate::Release::V0_1);
 test_release!(v0_2, crate::Release::V0_2);
 test_release!(v0_3, crate::Release::V0_3);
+test_release!(v0_4, crate::Release::V0_4);
 
 fn unpack(release: Release) -> TempDir {
     let root = tempfile::tempdir().unwrap();
@@ -103,9 +105,13 @@ fn a_postgresql_dump_opens_whole(release: Release) {
     let root = unpack(release);
     let cluster = Cluster::start().unwrap();
     cluster.sql("postgres", "create role app").unwrap();
-    cluster.load_file("postgres", &root.path().join("dump.sql")).unwrap();
-    let server = Server::start(postgres(&cluster), release, "postgres.json");
+    let dump = root.path().join("dump.sql");
+    let stand_in = StandIn::replace_addresses(release, &dump);
+    cluster.load_file("postgres", &dump).unwrap();
+    let mut server = Server::start(postgres(&cluster), release, "postgres.json");
+    stand_in.expect_in(&mut server);
     assert_reads(&server, Opening::Restart);
+    stand_in.queue_a_push(&server);
     interfaces::assert_sql_objects(&cluster);
     assert_eq!(server.lease("queues/intake", &json!({}))["event"]["data"], "sent while no server ran");
     if release >= Release::V0_2 {
@@ -115,7 +121,11 @@ fn a_postgresql_dump_opens_whole(release: Release) {
     if release >= Release::V0_3 {
         work::assert_sql_writes_apply(&server, &cluster);
     }
+    if release >= Release::V0_4 {
+        work::assert_sql_sends_are_debounced(&server);
+    }
     assert_work_continues(&server, Opening::Restart);
+    stand_in.assert_unused();
 }
 
 fn an_export_imports_whole_into_sqlite(release: Release) {

@@ -1,7 +1,11 @@
 //! Continues the work that a release left in its fixtures. Reads alone would not notice a lost index, lock or timer.
 
+mod batches;
 mod controls;
 mod jobs;
+mod journals;
+mod ordering;
+mod regions;
 mod timers;
 
 use millpond_test_wait::eventually;
@@ -13,6 +17,7 @@ use crate::server::Server;
 
 pub(crate) use controls::assert_sql_writes_apply;
 pub(crate) use jobs::assert_intake_applies;
+pub(crate) use ordering::assert_sql_sends_are_debounced;
 
 pub(crate) fn assert_continues(server: &Server, opening: Opening) {
     queued_jobs_are_counted_by_group(server);
@@ -23,6 +28,11 @@ pub(crate) fn assert_continues(server: &Server, opening: Opening) {
     if server.release >= Release::V0_3 {
         controls::assert_continue(server, opening);
         a_shared_app_continues(server);
+    }
+    if server.release >= Release::V0_4 {
+        journals::assert_continue(server, opening);
+        batches::assert_continue(server);
+        ordering::groups_keep_their_turns(server);
     }
     alerts_are_raised_once(server);
     if opening.keeps_keys() {
@@ -123,6 +133,7 @@ fn alerts_are_raised_once(server: &Server) {
         Some(server.get("alerts")["alerts"].take()).filter(|alerts| alerts[0]["subject"] == "quiet")
     });
     assert_contains(&alerts, &json!([{"kind": "backlog"}, {"subject": "crowded"}]));
+    assert_eq!(alerts[0]["deliveries"][0]["attempts"], 0, "the stored webhook was called");
 }
 
 fn status_as(server: &Server, key: &str, method: &str, path: &str) -> u16 {

@@ -77,6 +77,15 @@ fn a_role_uses_only_the_environments_that_it_was_granted() {
     assert_eq!(app.run("select environment from millpond.jobs"), [OTHER; 4]);
 }
 
+/// Deletes the push targets of a release's dump, because any program on this machine could be listening there.
+fn remove_addresses(owner: &mut Session) {
+    owner.run("delete from millpond.trigger");
+    for table in owner.run("select tablename from pg_tables where schemaname = 'millpond'") {
+        let rows = owner.run(&format!("select t::text from millpond.{table} t where t::text like '%://%'"));
+        assert!(rows.is_empty(), "{table} has an address: {rows:?}");
+    }
+}
+
 #[test]
 fn an_upgrade_grants_the_new_objects_only_to_roles_that_had_access() {
     let (cluster, release) =
@@ -87,6 +96,7 @@ fn an_upgrade_grants_the_new_objects_only_to_roles_that_had_access() {
     cluster.load_file("postgres", &release.path().join("dump.sql")).expect("the dump loads");
     let mut owner = Session::of(&cluster, "postgres");
     assert_eq!(owner.value("select max(number) from millpond.migration"), "3");
+    remove_addresses(&mut owner);
     owner.run(
         "create role app login; create role report; select millpond.grant_access('app'); \
          alter default privileges grant all on functions to app, report; \

@@ -41,6 +41,15 @@ impl Queue<'_> {
         assert_eq!(names, expected, "in {}", self.1);
     }
 
+    /// Asserts which jobs are available, and completes them.
+    #[track_caller]
+    pub(super) fn assert_completes(&self, expected: &[&str]) {
+        self.assert_fetches(expected);
+        for name in expected {
+            self.act("complete", name);
+        }
+    }
+
     #[track_caller]
     pub(super) fn act(&self, verb: &str, name: &str) {
         let id = self.job(name)["id"].take();

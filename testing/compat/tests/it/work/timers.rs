@@ -4,7 +4,7 @@ use millpond_test_wait::eventually;
 use serde_json::{Value, json};
 
 use super::jobs::Queue;
-use super::{controls, status_as};
+use super::{controls, journals, ordering, regions, status_as};
 use crate::Release;
 use crate::contents::{Opening, assert_contains};
 use crate::server::Server;
@@ -16,6 +16,9 @@ pub(super) fn assert_fire(server: &Server, opening: Opening) {
     deadlines_pass(server, opening);
     if server.release >= Release::V0_3 {
         controls::windows_end(server);
+    }
+    if server.release >= Release::V0_4 {
+        delays_end(server, opening);
     }
     schedules_fire(server);
     samples_keep_their_retention(server);
@@ -47,6 +50,23 @@ fn deadlines_pass(server: &Server, opening: Opening) {
     assert_eq!(server.lease("queues/mail", &json!({}))["event"]["id"], "delayed");
     if opening.keeps_keys() {
         assert_eq!(status_as(server, "read_key", "GET", "queues/mail"), 401);
+    }
+}
+
+/// Sleeps, timeouts and the delays of debounced and deferred sends end 5,000 seconds after they were recorded.
+fn delays_end(server: &Server, opening: Opening) {
+    advance_to(server, 4_700);
+    Queue(server, "suspended").assert_fetches(&[]);
+    ordering::a_send_replaces_a_debounced_job(server);
+    if opening.keeps_environments() {
+        regions::deferred_sends_are_relocated(server);
+    }
+
+    advance_to(server, 5_100);
+    journals::assert_waits_have_ended(server);
+    Queue(server, "debounced").assert_completes(&["settled", "edited"]);
+    if opening.keeps_environments() {
+        regions::assert_receives(server, "delayed");
     }
 }
 
