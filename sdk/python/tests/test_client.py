@@ -343,3 +343,16 @@ def test_the_status_counts_redriven_jobs(app):
     queue.fail(queue.fetch(), terminal=True)
     assert queue.get().redriven_count == 0
     assert app.job_queue("dead").redrive() == queue.get().redriven_count == 1
+
+
+def test_a_redrive_refuses_a_filter_without_a_value_and_warns_of_what_it_leaves(app, caplog):
+    queue = app.job_queue("unroutable")
+    queue.send({"tenant": None})
+    for name in ("source_queue", "data", "created_before", "ids"):
+        for value in (None, [], {}, {"args": [], "kwargs": {}}):
+            with pytest.raises(MillpondError, match=f"^{name} is"):
+                queue.redrive(**{name: value})
+    with pytest.raises(MillpondError, match="key is None"):
+        queue.unschedule(None)
+    assert queue.redrive(data={"tenant": None}, destination=None) == 0
+    assert "could not move 1 of" in caplog.text

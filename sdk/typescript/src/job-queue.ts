@@ -5,6 +5,7 @@ import { createdIds } from './batching.js'
 import { checkRequestTimeout, type Connection } from './connection.js'
 import { fromWire, rethrowWithClientField, toWire } from './convert.js'
 import { hasCode, invalidField, refuseUnknown } from './errors.js'
+import { checkFilters } from './filters.js'
 import type { BatchHandler, BatchWorkContext, Handler, WorkContext } from './handler.js'
 import { throughMiddleware } from './outgoing.js'
 import { jobQueuePath, segment } from './paths.js'
@@ -378,8 +379,9 @@ export class JobQueue<Data = unknown, Output = unknown> {
     return (await this.#post<{ deletedCount: number }>('purge', { states })).deletedCount
   }
 
-  /** Moves jobs from this dead-letter queue back to their source queues. */
-  redrive(options: T.RedriveOptions = {}): Promise<T.RedriveResult> {
+  /** Moves jobs from this dead-letter queue back to their source queues. Refuses an undefined or empty filter. */
+  async redrive(options: T.RedriveOptions = {}): Promise<T.RedriveResult> {
+    checkFilters(options, ['sourceQueue', 'data', 'createdBefore', 'ids'])
     return this.#post('redrive', options)
   }
 
@@ -398,6 +400,7 @@ export class JobQueue<Data = unknown, Output = unknown> {
   }
 
   async unschedule(key?: string): Promise<void> {
+    if (key !== undefined) checkFilters({ key }, ['key'])
     await this.#post('unschedule', { key }, { idempotent: true })
   }
 

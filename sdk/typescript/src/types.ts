@@ -499,6 +499,10 @@ export interface RedriveResult {
   destinations: { queue: string; count: number; conflictCount: number }[]
   unroutableCount: number
   conflictCount: number
+  /** Jobs that stay because they are suspended, wait for a FIFO key, were retried or have changed. */
+  skippedCount?: number
+  /** Whether it stopped at `limit`, so that more jobs may match. A server before 0.5.0 omits this and `skippedCount`. */
+  limitReached?: boolean
 }
 
 /** What happens to a job if a parent fails for good, is cancelled, or is deleted before it completes. */

@@ -247,6 +247,21 @@ describe('the native client', () => {
     assert.equal((await queue.fetch())[0].data, 'payload')
   })
 
+  test('a redrive refuses a filter without a value, and reports its limit', async () => {
+    const dead = await newQueue()
+    const queue = await newQueue({ retryLimit: 0, deadLetter: dead.name })
+    for (const tenant of ['a', 'b', null]) await queue.fail((await queue.send({ kind: 'mail', tenant })).id)
+    const refuses = (options, field) => assert.rejects(dead.redrive(options), { code: 'invalid_field', field })
+    for (const field of ['sourceQueue', 'data', 'createdBefore', 'ids']) {
+      for (const value of [undefined, null, [], {}]) await refuses({ [field]: value }, field)
+    }
+    await refuses({ data: { kind: 'mail', tenant: undefined } }, 'data.tenant')
+    await refuses({ data: { kind: 'mail', tenant: () => 'a' } }, 'data')
+    await assert.rejects(queue.unschedule(null), { field: 'key' })
+    assert.equal((await dead.redrive({ data: { tenant: null }, destination: undefined })).redrivenCount, 1)
+    assert.equal((await dead.redrive({ limit: 1 })).limitReached, true)
+  })
+
   test('a child in a flow waits for its parent', async () => {
     const queue = await newQueue()
     const ids = await fixture.millpond.flow([

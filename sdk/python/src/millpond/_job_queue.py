@@ -1,5 +1,6 @@
 """The calls on one job queue, for payloads of any shape."""
 
+import logging
 from collections.abc import Iterable, Sequence
 from datetime import datetime
 from typing import Any, TypeAlias, Unpack
@@ -8,6 +9,7 @@ from uuid import UUID
 from . import _tracing
 from ._client import Client, linked_queues
 from ._errors import MillpondError, invalid_field, seconds
+from ._filters import check_filters
 from ._handle import JobHandle
 from ._json import copy_json
 from ._listing import PAGE_SIZE_MAX, Listing, both_iterators
@@ -40,6 +42,8 @@ from ._records import (
 )
 from ._send import PreparedJob, Sender, check_prepared
 from ._stored_error import stored_error
+
+_logger = logging.getLogger("millpond")
 
 Target: TypeAlias = Job | JobHandle[Any] | str | UUID
 Targets: TypeAlias = Target | Iterable[Target]
@@ -212,8 +216,18 @@ class JobQueue:
         return int((yield from self._post("purge", given(states=states)))["deleted_count"])
 
     def _redrive(self, **options: Unpack[RedriveOptions]) -> Operation[int]:
-        """Moves this queue's dead letters back, and returns their number."""
-        return int((yield from self._post("redrive", to_wire(options, RedriveOptions)))["redriven_count"])
+        """Moves up to `limit` dead letters back, 1,000 by default, and returns their number.
+
+        Refuses a filter that is None or empty, and logs a warning if it leaves jobs that match.
+        """
+        body = check_filters(to_wire(options, RedriveOptions), "source_queue", "data", "created_before", "ids")
+        result = yield from self._post("redrive", body)
+        if not body.get("validate_only"):
+            if left := result["conflict_count"] + result["unroutable_count"] + result.get("skipped_count", 0):
+                _logger.warning("the redrive of %s could not move %d of the matching jobs", self.name, left)
+            if result.get("limit_reached") and body.get("limit") is None:
+                _logger.warning("the redrive of %s stopped at its default limit; repeat it or pass limit", self.name)
+        return int(result["redriven_count"])
 
     def _subscribe(self, event: str) -> Operation[None]:
         """Receives the jobs that are published under this name."""
@@ -235,13 +249,13 @@ class JobQueue:
         yield from self._post("schedule", body, idempotent=True)
 
     def _unschedule(self, key: str = "") -> Operation[None]:
-        yield from self._post("unschedule", given(key=key), idempotent=True)
+        yield from self._post("unschedule", _schedule_key(key), idempotent=True)
 
     def _pause_schedule(self, key: str = "") -> Operation[None]:
-        yield from self._post("pauseSchedule", given(key=key), idempotent=True)
+        yield from self._post("pauseSchedule", _schedule_key(key), idempotent=True)
 
     def _resume_schedule(self, key: str = "") -> Operation[None]:
-        yield from self._post("resumeSchedule", given(key=key), idempotent=True)
+        yield from self._post("resumeSchedule", _schedule_key(key), idempotent=True)
 
     ensure, aensure = both(_ensure)
     get, aget = both(_get)
@@ -294,6 +308,10 @@ class JobQueue:
 
     def _post(self, verb: str, body: Wire, *, idempotent: bool = False, wait: float = 0) -> Operation[Any]:
         return self._client.connection.request("POST", f"{self._path}:{verb}", body, idempotent=idempotent, wait=wait)
+
+
+def _schedule_key(key: str) -> Wire:
+    return given(**check_filters({"key": key}, "key"))
 
 
 def _address(job: Target, *, may_abort: bool = False) -> Wire:

@@ -74,6 +74,8 @@ export async function unschedule(
   options: ConnectionOptions
 ): Promise<void> {
   refuseDb('unschedule', options)
+  // pg-boss compares the key in SQL, where null matches nothing.
+  if (key === null) return
   await unless(['queue_not_found'], session.post(name, 'unschedule', { key }, true))
 }
 

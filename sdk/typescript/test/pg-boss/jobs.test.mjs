@@ -127,6 +127,17 @@ test('previewRedrive and redrive take the same filters', async (t) => {
   )
 })
 
+test('undefined, empty and null filters select what they do in pg-boss', async (t) => {
+  const boss = await start(t, { dead: {}, q: { retryLimit: 0, deadLetter: 'dead' } })
+  for (const data of [{ n: 1 }, null]) await boss.fail('q', await boss.send('q', data))
+  const filter = { data: {}, sourceName: undefined }
+  assert.equal((await boss.previewRedrive('dead', filter)).total, 1)
+  assert.equal(await boss.redrive('dead', filter), 1)
+  await boss.schedule('q', '0 0 1 1 *')
+  await boss.unschedule('q', null)
+  assert.equal((await boss.getSchedules('q')).length, 1)
+})
+
 test('a job starts as soon as its last dependency completes, even if that is then deleted', async (t) => {
   const boss = await start(t, { 'a/1': {}, b: {} })
   const ids = await boss.flow([

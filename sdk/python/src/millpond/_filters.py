@@ -1,0 +1,26 @@
+"""Checks the filters of destructive calls. An older server takes a null or empty one to match every job."""
+
+from ._errors import invalid_field
+from ._records import Wire
+
+_ADVICE = "omit a filter that should not apply"
+
+
+def check_filters(body: Wire, *filters: str) -> Wire:
+    """Returns `body`, unless it has one of the `filters` without a value."""
+    for name in filters:
+        if name not in body:
+            continue
+        if body[name] is None:
+            raise invalid_field(name, None, f"a value; {_ADVICE}")
+        if not _has_scalar(body[name]):
+            raise invalid_field(name, body[name], f"a value to compare; {_ADVICE}")
+    return body
+
+
+def _has_scalar(value: object) -> bool:
+    if isinstance(value, dict):
+        return any(map(_has_scalar, value.values()))
+    if isinstance(value, list):
+        return any(map(_has_scalar, value))
+    return True
