@@ -11,7 +11,7 @@ use crate::{page, time, writer};
 
 /// The query parameters of a list request.
 pub const DEAD_LETTERS_PARAMETERS: &[&str] = &["end_time", "page_size", "page_token", "start_time"];
-/// Fields of a replay.
+/// Fields of a replay, which are also the filters of a redrive.
 pub(crate) const REPLAY_NAMES: &[&str] = &["start_time", "end_time", "message_ids"];
 /// Fields of a redrive.
 pub(crate) const REDRIVE_NAMES: &[&str] = &["destination", "start_time", "end_time", "message_ids"];
@@ -118,8 +118,18 @@ pub struct RedriveRequest {
 impl ReplayRequest {
     /// Parses a request body. An empty body replays all dead letters.
     pub fn parse(body: &[u8]) -> Result<ReplayRequest, InputError> {
+        Self::read(body, REPLAY_NAMES)
+    }
+
+    /// Parses a body of Sylphx's API. It is ProtoJSON, in which a null time is an omitted one.
+    pub fn parse_sylphx(body: &[u8]) -> Result<ReplayRequest, InputError> {
+        Self::read(body, &["message_ids"])
+    }
+
+    fn read(body: &[u8], never_null: &[&str]) -> Result<ReplayRequest, InputError> {
         let root = Node::optional_root(body)?;
         let mut object = root.object(REPLAY_NAMES)?;
+        object.check_filters(never_null)?;
         Ok(ReplayRequest { selection: read_selection(&mut object)? })
     }
 }
@@ -129,6 +139,7 @@ impl RedriveRequest {
     pub fn parse(body: &[u8]) -> Result<RedriveRequest, InputError> {
         let root = Node::optional_root(body)?;
         let mut object = root.object(REDRIVE_NAMES)?;
+        object.check_filters(REPLAY_NAMES)?;
         let destination =
             object.optional("destination", |node| QueueReference::parse(&node.path(), &node.string()?))?;
         Ok(RedriveRequest { destination, selection: read_selection(&mut object)? })

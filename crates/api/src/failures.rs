@@ -1,7 +1,7 @@
 //! The request bodies and limits of the operations on failures.
 
 use crate::shape::Shape::{self, Boolean, Object, Text, Time};
-use crate::shape::optional;
+use crate::shape::{filters, optional};
 
 /// The number of failures that a listing examines by default.
 pub const EXAMINED_DEFAULT: u32 = 1_000;
@@ -15,7 +15,7 @@ pub const EXCLUDE_COPIES: &str =
     "Leaves out the dead letters of jobs that their own queue still lists as failures. Default: false.";
 
 /// Selects the failures to retry or delete.
-pub const SELECTION: Shape = Object(&[&[
+pub const SELECTION: Shape = Object(&[&filters([
     optional(
         "error_id",
         Text(ERROR_ID_BYTES, ERROR_ID_BYTES),
@@ -23,7 +23,7 @@ pub const SELECTION: Shape = Object(&[&[
     ),
     optional("end_time", Time, "Only those that failed at or before this time. Default: now."),
     optional("exclude_copies", Boolean, EXCLUDE_COPIES),
-]]);
+])]);
 
 /// Every body, by the name of its OpenAPI component.
 pub const BODIES: [(&str, Shape); 1] = [("FailureSelectionInput", SELECTION)];

@@ -8,7 +8,7 @@ use crate::shape::Shape::{
     self, Boolean, Counter, Duration, Generation, Integer, Json, List, Map, Object, QueueId, Signed, Text,
     Time, Uuid, Word,
 };
-use crate::shape::{Field, clearable, optional, required};
+use crate::shape::{Field, clearable, filters, optional, required};
 use crate::words::{JobState, Missed, OnParentFailure, Policy};
 
 /// The largest request body.
@@ -369,7 +369,7 @@ const IDS: Field = optional("ids", List(&Uuid, 1, JOBS_MAX), "Only these jobs.")
 const SEARCHED_STATES: &[&str] =
     &["created", "retry", "active", "completed", "cancelled", "failed", "ready", "deferred", "blocked"];
 
-const MATCHING: &[Field] = &[
+const MATCHING: [Field; 11] = [
     optional("singleton_key", KEY, "Only jobs with this key."),
     optional("group_id", NAME, "Only jobs of this group."),
     optional("flow_id", Uuid, "Only the jobs of this flow."),
@@ -387,7 +387,7 @@ const MATCHING: &[Field] = &[
     optional("finished_before", Time, "Only jobs that finished before this time."),
 ];
 
-const IN_ANY_QUEUE: &[Field] = &[
+const IN_ANY_QUEUE: [Field; 2] = [
     optional("queue", QueueId, "Only this job queue. Default: all."),
     optional("ids", List(&Uuid, 1, 10), "Only these jobs."),
 ];
@@ -409,31 +409,39 @@ const FINDING: &[Field] = &[
 /// `:find`.
 pub const FIND: Shape = Object(&[
     &[IDS],
-    MATCHING,
+    &MATCHING,
     FINDING,
     &[optional("after", Uuid, "Only jobs that follow this one in the order. `page_token` takes precedence.")],
 ]);
 
 /// `jobs:find`.
-pub const FIND_ALL: Shape = Object(&[IN_ANY_QUEUE, MATCHING, FINDING]);
+pub const FIND_ALL: Shape = Object(&[&IN_ANY_QUEUE, &MATCHING, FINDING]);
 
 /// `jobs:cancel` and `jobs:retry`.
-pub const CHANGE_ALL: Shape = Object(&[IN_ANY_QUEUE, MATCHING, &[PAGE_TOKEN]]);
+pub const CHANGE_ALL: Shape = Object(&[&filters(IN_ANY_QUEUE), &filters(MATCHING), &[PAGE_TOKEN]]);
 
 /// `:purge`.
 pub const PURGE: Shape = Object(&[&[required("states", STATE_LIST, "Deletes the jobs in these states.")]]);
 
 /// `:redrive`.
-pub const REDRIVE: Shape = Object(&[&[
-    optional("destination", QueueId, "The queue for the new jobs. Default: each job's source queue."),
-    optional("source_queue", QueueId, "Only dead letters from this queue."),
-    CONTAINED,
-    optional("created_before", Time, "Only jobs that arrived before this time."),
-    IDS,
-    optional("limit", Integer(1, LIMIT_MAX), "The most jobs to move, oldest first. Default: 1,000."),
-    optional("keep_blocked", Boolean, "Lets each failed job go on blocking its FIFO key, as in pg-boss."),
-    optional("validate_only", Boolean, "Reports the result without changing anything."),
-]]);
+pub const REDRIVE: Shape = Object(&[
+    &[optional("destination", QueueId, "The queue for the new jobs. Default: each job's source queue.")],
+    &filters([
+        optional("source_queue", QueueId, "Only dead letters from this queue."),
+        CONTAINED,
+        optional("created_before", Time, "Only jobs that arrived before this time."),
+        IDS,
+    ]),
+    &[
+        optional("limit", Integer(1, LIMIT_MAX), "The most jobs to move, oldest first. Default: 1,000."),
+        optional(
+            "keep_blocked",
+            Boolean,
+            "As in pg-boss, lets each failed job go on blocking its FIFO key, and accepts an empty `data`.",
+        ),
+        optional("validate_only", Boolean, "Reports the result without changing anything."),
+    ],
+]);
 
 const IN_FLOW: &[Field] = &[
     required("ref", NAME, "Names the job within its flow."),
@@ -499,7 +507,7 @@ pub const SCHEDULE: Shape = Object(&[&[
 ]]);
 
 /// `:unschedule`, `:pauseSchedule` and `:resumeSchedule`.
-pub const UNSCHEDULE: Shape = Object(&[&[SCHEDULE_KEY]]);
+pub const UNSCHEDULE: Shape = Object(&[&filters([SCHEDULE_KEY])]);
 
 /// `jobs:supervise`.
 pub const SUPERVISE: Shape = Object(&[&[

@@ -37,6 +37,7 @@ impl PurgeRequest {
     pub fn parse(body: &[u8]) -> Result<PurgeRequest, InputError> {
         let root = Node::optional_root(body)?;
         let mut object = root.object(PURGE_NAMES)?;
+        object.check_filters(PURGE_NAMES)?;
         let target = object.optional("target", |node| node.word(&TARGETS))?;
         Ok(PurgeRequest { target: target.unwrap_or_default() })
     }

@@ -108,6 +108,12 @@ impl<'p, 'a> Node<'p, 'a> {
         fault.at(self.path(), self.text())
     }
 
+    /// A null filter is usually a variable that was never set. Treating it as omitted would make a destructive call
+    /// change what its caller did not select.
+    pub(crate) fn refuse_null_filter(&self) -> InputError {
+        self.refuse(Fault::new("a value; omit a filter that should not apply"))
+    }
+
     fn expect<T>(&self, value: Option<T>, expected: &str) -> Result<T, InputError> {
         value.ok_or_else(|| self.refuse(Fault::new(expected)))
     }
@@ -287,6 +293,12 @@ impl<'p, 'a> Object<'p, 'a> {
         read: impl FnOnce(Node<'p, 'a>) -> Result<T, InputError>,
     ) -> Result<Option<T>, InputError> {
         self.take(name).map(read).transpose()
+    }
+
+    /// Refuses null in these fields, which are the filters of a destructive call.
+    pub(crate) fn check_filters(&self, names: &[&str]) -> Result<(), InputError> {
+        let null = self.rest().find(|(name, node)| names.contains(name) && node.is_null());
+        null.map_or(Ok(()), |(_, node)| Err(node.refuse_null_filter()))
     }
 
     /// Returns the remaining fields in the order sent, including nulls.

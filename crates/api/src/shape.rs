@@ -57,6 +57,8 @@ enum Presence {
     Optional,
     /// Null clears the value.
     Clearable,
+    /// Null is refused.
+    Filter,
     Required,
 }
 
@@ -79,6 +81,16 @@ pub(crate) const fn clearable(name: &'static str, shape: Shape, description: &'s
 
 pub(crate) const fn required(name: &'static str, shape: Shape, description: &'static str) -> Field {
     Field { presence: Presence::Required, ..optional(name, shape, description) }
+}
+
+/// Makes optional fields the filters of a destructive call, which can be omitted but not null.
+pub(crate) const fn filters<const N: usize>(mut fields: [Field; N]) -> [Field; N] {
+    let mut index = 0;
+    while index < N {
+        fields[index].presence = Presence::Filter;
+        index += 1;
+    }
+    fields
 }
 
 /// A validated value. Each accessor returns `None` or nothing for a value of another shape.
@@ -275,6 +287,7 @@ fn read_object<'a>(
             (_, Some(own)) if !own.is_null() => field.shape.read(&own)?,
             (Presence::Required, _) => return Err(InputError::missing(node.path_of(field.name))),
             (Presence::Clearable, Some(_)) => Parsed::Null,
+            (Presence::Filter, Some(own)) => return Err(own.refuse_null_filter()),
             _ => continue,
         };
         present.push((field.name, value));
@@ -288,10 +301,11 @@ fn object_schema(tables: &'static [&'static [Field]]) -> Value {
         let range = own.get("description").and_then(Value::as_str).unwrap_or_default();
         let description = format!("{} {range}", field.description);
         let own = about(own, description.trim_end());
-        (
-            field.name.to_owned(),
-            if field.presence == Presence::Required { own } else { json_schema::nullable(own) },
-        )
+        let own = match field.presence {
+            Presence::Optional | Presence::Clearable => json_schema::nullable(own),
+            Presence::Filter | Presence::Required => own,
+        };
+        (field.name.to_owned(), own)
     };
     let properties: Map<_, _> = fields(tables).map(property).collect();
     let mut object = json!({ "type": "object", "properties": properties, "additionalProperties": false });

@@ -85,6 +85,16 @@ test('an action on a filter covers every page, and is refused without its filter
     const response = await page.request.post(env.at(`/ui/actions/${action}`), { form, headers: { origin: server.url } })
     assert.equal(response.status(), 400, action)
   }
+  for (const [action, filter, others] of [
+    ['cancel-matching', 'group_id', { state: 'ready' }],
+    ['retry-matching', 'queue', { state: 'failed' }],
+    ['delete-failures', 'error_id', { resource: 'queues/q' }]
+  ]) {
+    const form = { ...others, [filter]: '' }
+    const response = await page.request.post(env.at(`/ui/actions/${action}`), { form, headers: { origin: server.url } })
+    assert.equal(response.status(), 400, action)
+    assert.match(await response.text(), new RegExp(`${filter} is empty`, 'i'))
+  }
   // The address to which an action redirects at its time limit.
   await page.goto(env.at('/ui/actions/cancel-matching?state=active&page_token=next&done=cancel-matching&count=7'))
   for (const text of ['Cancelled 7 jobs.', 'time limit before the end']) await shows(page, text)

@@ -25,7 +25,7 @@ use crate::render::page;
 use crate::resource::id;
 use crate::visit::{NOTICE_PARAMETERS, Parameters, Visit};
 pub(crate) use edits::EDITED_BYTES_MAX;
-use field::{Field, fill};
+use field::{Field, fill, fill_body};
 use outcome::{Outcome, Returns};
 use target::{count_failures, fit, resource_of};
 
@@ -228,11 +228,8 @@ async fn call(visit: &Visit, action: &Action, values: &mut Parameters) -> Result
     let (method, path) = action.request.split_once(' ').expect("a test checks every request");
     let method = Method::try_from(method).map_err(Error::internal)?;
     let path = fill(path, action.fields, values, Field::segment)?;
-    let body = if method == Method::DELETE {
-        String::new()
-    } else {
-        fill(action.body, action.fields, values, Field::json)?
-    };
+    let body =
+        if method == Method::DELETE { String::new() } else { fill_body(action.body, action.fields, values)? };
     if matches!(action.returns, Returns::JobsChanged) {
         return bulk::call_pages(&visit.api, action, &path, parse(body.as_bytes())?, bulk::STEP_TIME_MAX)
             .await;

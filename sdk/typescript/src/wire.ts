@@ -417,13 +417,13 @@ export interface components {
             per: string;
         };
         JobRedriveInput: {
-            created_before?: string | null;
+            created_before?: string;
             data?: unknown;
             destination?: string | null;
-            ids?: string[] | null;
+            ids?: string[];
             keep_blocked?: boolean | null;
             limit?: number | null;
-            source_queue?: string | null;
+            source_queue?: string;
             validate_only?: boolean | null;
         };
         JobSchedule: {
@@ -652,11 +652,14 @@ export interface components {
         };
         JobsPurged: {
             deleted_count: number;
+            skipped_count: number;
         };
         JobsRedriven: {
             conflict_count: number;
             destinations: components["schemas"]["RedriveDestination"][];
+            limit_reached: boolean;
             redriven_count: number;
+            skipped_count: number;
             unroutable_count: number;
         };
         JobsSent: {

@@ -2,7 +2,7 @@
 
 use super::{BODY_BYTES_MAX, CENTURY, COUNT_MAX, NAME, OUTPUT};
 use crate::shape::Shape::{self, Duration, Generation, Integer, Json, List, Object, Text, Uuid, Word};
-use crate::shape::{clearable, optional, required};
+use crate::shape::{clearable, filters, optional, required};
 
 // The core checks the limits on a name and a result, so that one job's fault does not fail the steps of others.
 const STEP: Shape = Object(&[&[
@@ -31,4 +31,5 @@ pub const SIGNAL: Shape = Object(&[&[
 ]]);
 
 /// `:wake`.
-pub const WAKE: Shape = Object(&[&[optional("name", NAME, "Only the sleeps and waits with this name.")]]);
+pub const WAKE: Shape =
+    Object(&[&filters([optional("name", NAME, "Only the sleeps and waits with this name.")])]);

@@ -93,10 +93,13 @@ pub struct JobsCommitted {
 pub struct JobsPurged {
     /// The number of jobs that were deleted.
     pub deleted_count: usize,
+    /// The number of jobs that changed state during the purge, or that a SQL transaction is settling.
+    #[serde(default)]
+    pub skipped_count: usize,
 }
 
 /// The result of a redrive, or with `validate_only` the result that it would have.
-#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
 pub struct JobsRedriven {
     /// The number of jobs that were moved.
     pub redriven_count: usize,
@@ -104,6 +107,12 @@ pub struct JobsRedriven {
     pub conflict_count: usize,
     /// The number of jobs that have no destination.
     pub unroutable_count: usize,
+    /// The number of jobs that stay because they are suspended, wait for a FIFO key, were retried or have changed.
+    #[serde(default)]
+    pub skipped_count: usize,
+    /// Whether the redrive stopped at its `limit`, so that more jobs may match.
+    #[serde(default)]
+    pub limit_reached: bool,
     /// The counts by destination.
     pub destinations: Vec<RedriveDestination>,
 }

@@ -35,7 +35,7 @@ pub(super) fn all() -> Fields {
         ("Purged", answer(vec![("purged_count", count())])),
         ("RedriveInput", redrive_input()),
         ("Redriven", redriven()),
-        ("ReplayInput", by_time_or_id(input(REPLAY_NAMES, Vec::new(), selection()))),
+        ("ReplayInput", by_time_or_id(filtered(REPLAY_NAMES, selection(), Vec::new()))),
         ("Replayed", answer(vec![("replayed_count", count())])),
         ("SendInput", send_input()),
         ("Sent", answer(vec![("message_ids", list(json!({ "type": "string" }), 0..=EVENTS_PER_CALL_MAX))])),
@@ -294,10 +294,17 @@ fn topic_peek_input() -> Value {
     peek_input(TOPIC_PEEK_NAMES, &TOPIC_PEEK_STATES, vec![("partition", partition)])
 }
 
+/// Describes the body of a destructive call, whose filters can be omitted but not null.
+fn filtered(names: &[&str], filters: Fields, options: Fields) -> Value {
+    let mut schema = input(names, filters, options);
+    schema.as_object_mut().map(|schema| schema.remove("required"));
+    schema
+}
+
 fn purge_input() -> Value {
     let target = words(TARGETS.map(|(word, _)| word));
     let target = about(target, "The messages to remove. Default `waiting`: ready and delayed messages.");
-    input(PURGE_NAMES, Vec::new(), vec![("target", target)])
+    filtered(PURGE_NAMES, vec![("target", target)], Vec::new())
 }
 
 fn selection() -> Fields {
@@ -312,8 +319,7 @@ fn selection() -> Fields {
 fn redrive_input() -> Value {
     let destination = json!({ "type": "string", "pattern": name::QUEUE_REFERENCE_PATTERN });
     let destination = about(destination, "The destination queue. Default: each message's source queue.");
-    let fields = selection().into_iter().chain([("destination", destination)]).collect();
-    by_time_or_id(input(REDRIVE_NAMES, Vec::new(), fields))
+    by_time_or_id(filtered(REDRIVE_NAMES, selection(), vec![("destination", destination)]))
 }
 
 /// Makes the time range and the message IDs mutually exclusive.

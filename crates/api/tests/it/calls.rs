@@ -276,7 +276,7 @@ fn a_settle_call_has_bounds() {
 #[test]
 fn a_purge_has_a_target() {
     let target = |body: &str| PurgeRequest::parse(body.as_bytes()).map(|purge| purge.target);
-    for body in ["", "{}", r#"{"target":null}"#, r#"{"target":"waiting"}"#] {
+    for body in ["", "{}", r#"{"target":"waiting"}"#] {
         assert_eq!(target(body), Ok(PurgeTarget::Waiting), "{body}");
     }
     assert_eq!(target(r#"{"target":"dead_letters"}"#), Ok(PurgeTarget::DeadLetters));
@@ -285,6 +285,7 @@ fn a_purge_has_a_target() {
         PurgeRequest::parse,
         &[
             (r#"{"target":"leased"}"#, "target is \"leased\", expected one of all, dead_letters, waiting"),
+            (r#"{"target":null}"#, "target is null, expected a value"),
             (r#"{"force":true}"#, "force is not a field"),
         ],
     );

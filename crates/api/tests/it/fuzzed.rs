@@ -32,7 +32,7 @@ const VALID: &[&str] = &[
     r#"{"max_messages":10,"min_messages":2,"visibility_timeout":"30s","wait":"20s"}"#,
     r#"{"leases":[{"message_id":"m","lease_generation":"18446744073709551615"}],"delay":"1.5s"}"#,
     r#"{"acks":[{"message_id":"m","lease_generation":1}],"nacks":[{"message_id":"n","lease_generation":2,"delay":"1s"}],"sends":[{"queue":"next","events":[{"id":"1","source":"/s","type":"t"}],"priority":-1,"ttl":"60s"}],"require":"all"}"#,
-    r#"{"destination":"next","start_time":"2026-10-07T12:30:00Z","end_time":"2027-10-07T12:30:00Z","message_ids":null}"#,
+    r#"{"destination":"next","start_time":"2026-10-07T12:30:00Z","end_time":"2027-10-07T12:30:00Z"}"#,
     r#"{"max_messages":10,"state":"dead"}"#,
     r#"{"name":"orgs/a/projects/b/envs/c/queues/d","meta":{"labels":{"a":"b"}},"spec":{"max_deliveries":5,"dead_letter_queue":"dead","backoff":{"initial":"1s","factor":1.5,"jitter_min":0.5,"jitter_max":1.5},"lost_lease":{"in_a_row_max":10},"order":"sent"}}"#,
     r#"{"topic":"a*","group":"g","target":"http://h/","retry_after":"60s","max_deliveries":5,"dead_letter_queue":"dead","visibility_timeout":"30s"}"#,

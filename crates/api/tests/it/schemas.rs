@@ -233,8 +233,8 @@ fn make_consistent(body: &mut Value) {
     if body.get("end_time").is_some() {
         body["end_time"] = json!("2027-01-01T00:00:00Z");
     }
-    if let Some(ids) = body.get_mut("message_ids") {
-        *ids = Value::Null;
+    if let Some(fields) = body.as_object_mut() {
+        fields.remove("message_ids");
     }
 }
 
@@ -322,4 +322,14 @@ fn schema_violations_are_rejected() {
         });
     }
     assert!(tried > 300, "{tried}");
+}
+
+/// The samples above have a time range, which excludes these.
+#[test]
+fn message_ids_that_violate_their_schema_are_rejected() {
+    for (name, parse) in bodies().filter(|(name, _)| matches!(*name, "RedriveInput" | "ReplayInput")) {
+        for value in broken(&components()[name]["properties"]["message_ids"]) {
+            assert!(!takes(&parse, &json!({ "message_ids": value })), "{name} takes {value}");
+        }
+    }
 }

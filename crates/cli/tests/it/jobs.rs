@@ -134,6 +134,37 @@ fn a_job_goes_through_its_states_and_a_skipped_one_fails_the_command() {
 }
 
 #[test]
+fn an_empty_filter_is_refused_and_a_redrive_reports_what_it_left() {
+    let (_directory, server) = server(&["--set", "retry_limit=0"]);
+    server.json_one("job-queue-create", &["dead"]);
+    for _ in 0..2 {
+        server.json_one("job-fail", &[QUEUE, &send(&server, &["{}", "--set", "dead_letter=dead"])]);
+    }
+    for (command, option, exit, name) in [
+        ("job redrive", "--from=", 1, "source_queue"),
+        ("job redrive", "--job=", 1, "ids"),
+        ("job redrive", "--contains={}", 1, "data"),
+        ("job redrive", "--contains=null", 1, "data"),
+        ("job redrive", "--contains=", 2, "--contains"),
+        ("job redrive", "--until=", 2, "--until"),
+        ("job purge", "--state=", 2, "--state"),
+        ("queue purge", "--target=", 2, "--target"),
+        ("queue redrive", "--message=", 1, "ids"),
+        ("queue replay", "--since=", 2, "--since"),
+        ("dead delete", "--error=", 2, "--error"),
+        ("dead retry", "--message=", 2, "--message"),
+    ] {
+        let arguments: Vec<_> = command.split(' ').chain(["dead", option, "--yes"]).collect();
+        let ran = server.run(&arguments);
+        assert!(ran.code == Some(exit) && ran.stderr.contains(name), "{command} {option}: {ran:?}");
+    }
+    for is_reached in [true, false] {
+        let result = server.json_one("job-redrive", &["dead", "--max", "1", "--yes"]);
+        assert_eq!(json!([result["redriven_count"], result["limit_reached"]]), json!([1, is_reached]));
+    }
+}
+
+#[test]
 fn a_published_job_is_dead_lettered_and_redriven() {
     let (_directory, server) = server(&["--set", "retry_limit=0"]);
     server.json_one("job-queue-create", &["dead"]);

@@ -128,6 +128,21 @@ pub struct JobsRedriven {
     pub conflict_count: u64,
 }
 
+/// The result of a redrive, with the matching jobs that it left. A server before 0.5.0 does not report those.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct RedriveReport {
+    /// The jobs that it moved or tried to move.
+    #[serde(flatten)]
+    pub result: JobsRedriven,
+    /// The number of jobs that stay because they are suspended, wait for a FIFO key, were retried or have changed.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub skipped_count: Option<u64>,
+    /// Whether it stopped at its `limit`, so that more jobs may match.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub limit_reached: Option<bool>,
+}
+
 /// The jobs that a redrive moved to one queue.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
@@ -186,6 +201,15 @@ impl Jobs {
 
     /// Replaces the queued jobs of a dead-letter queue with new jobs. An interrupted redrive may be partial.
     pub async fn redrive(&self, queue: &str, redrive: &JobRedrive) -> Result<JobsRedriven, Error> {
+        Ok(self.redrive_with_report(queue, redrive).await?.result)
+    }
+
+    /// As [`Jobs::redrive`], and also reports the matching jobs that remain.
+    pub async fn redrive_with_report(
+        &self,
+        queue: &str,
+        redrive: &JobRedrive,
+    ) -> Result<RedriveReport, Error> {
         self.at_most_once(self.verb(queue, "redrive", redrive).within(BULK_RESPONSE_TIMEOUT)).await
     }
 

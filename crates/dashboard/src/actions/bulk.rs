@@ -30,16 +30,16 @@ const BATCH: Field = Field::given("batch_id", "Batch");
 
 const fn filters(states: &'static [&'static str]) -> [Field; 11] {
     [
-        Field::given("queue", "Job queue"),
-        BATCH,
+        Field::filter("queue", "Job queue"),
+        Field::filter("batch_id", "Batch"),
         Field::given("state", "State").among(Kind::JobState, states).required(),
-        Field::given("group_id", "Group"),
-        Field::given("singleton_key", "Singleton key"),
-        Field::given("text", "Text"),
-        Field::given("created_after", "Created from").of(Kind::Time),
-        Field::given("created_before", "Created before").of(Kind::Time),
-        Field::given("finished_after", "Finished from").of(Kind::Time),
-        Field::given("finished_before", "Finished before").of(Kind::Time),
+        Field::filter("group_id", "Group"),
+        Field::filter("singleton_key", "Singleton key"),
+        Field::filter("text", "Text"),
+        Field::filter("created_after", "Created from").of(Kind::Time),
+        Field::filter("created_before", "Created before").of(Kind::Time),
+        Field::filter("finished_after", "Finished from").of(Kind::Time),
+        Field::filter("finished_before", "Finished before").of(Kind::Time),
         PAGE_TOKEN,
     ]
 }

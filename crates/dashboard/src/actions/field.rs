@@ -3,9 +3,10 @@
 //! Invariant: a value becomes exactly one validated name in a path, or one JSON value in a body.
 
 use serde::Serialize;
-use serde_json::Value;
 use serde_json::value::RawValue;
+use serde_json::{Map, Value};
 
+use crate::api::parse;
 use crate::error::{Error, Result};
 use crate::resource::{Resource, id, job_states};
 use crate::visit::Parameters;
@@ -14,6 +15,8 @@ use crate::visit::Parameters;
 #[serde(rename_all = "snake_case")]
 pub(super) enum Kind {
     Text,
+    /// Text for which the empty string is a value.
+    Key,
     Number,
     Json,
     /// JSON on one line.
@@ -51,6 +54,8 @@ pub(super) struct Field {
     /// Whether the user enters it. Otherwise it comes from the link or button that starts the action.
     is_input: bool,
     is_required: bool,
+    /// Whether it narrows what the action changes. It can be omitted, but not empty.
+    pub(super) is_filter: bool,
     /// Whether the server computes it, so that no form has it.
     pub(super) is_derived: bool,
 }
@@ -71,6 +76,10 @@ impl Field {
         Self { is_input: false, ..Self::input(name, label, "") }
     }
 
+    pub(super) const fn filter(name: &'static str, label: &'static str) -> Self {
+        Self { is_filter: true, ..Self::given(name, label) }
+    }
+
     pub(super) const fn derived(name: &'static str) -> Self {
         Self { is_derived: true, ..Self::given(name, "") }
     }
@@ -84,6 +93,7 @@ impl Field {
             options: &[],
             is_input: true,
             is_required: false,
+            is_filter: false,
             is_derived: false,
         }
     }
@@ -132,6 +142,7 @@ impl Field {
                 return Err(Error::invalid(format!("{name} is required")));
             }
             Kind::Flag => self.is_checked(value)?.into(),
+            Kind::Key => value.into(),
             _ if value.is_empty() => Value::Null,
             Kind::Json | Kind::ShortJson => {
                 let raw = serde_json::from_str::<&RawValue>(value);
@@ -202,6 +213,17 @@ pub(super) fn fill(
         filled += rest;
     }
     Ok(filled)
+}
+
+/// Fills the template of a body, without the filters that were omitted: the API refuses a null one.
+pub(super) fn fill_body(template: &str, fields: &[Field], values: &Parameters) -> Result<String> {
+    let body = fill(template, fields, values, Field::json)?;
+    if !fields.iter().any(|field| field.is_filter) {
+        return Ok(body);
+    }
+    let mut members: Map<String, Value> = parse(body.as_bytes())?;
+    members.retain(|_, value| !value.is_null());
+    Ok(Value::Object(members).to_string())
 }
 
 #[cfg(test)]

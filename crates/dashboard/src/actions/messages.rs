@@ -7,7 +7,7 @@ use super::{ACTION, Action, Affects};
 const PUBLISH: &[&str] = &["events:publish"];
 const MESSAGE: Field = Field::given("id", "Message");
 const DELAY: Field = Field::input("delay", "Delay", "Such as 30s or 5m.");
-const END_TIME: Field = Field::given("end_time", "");
+const END_TIME: Field = Field::filter("end_time", "");
 const DESTINATION: Field = Field::input(
     "destination",
     "Destination queue",
@@ -24,7 +24,7 @@ const ON_FAILURES: Action = Action {
     body: r#"{"error_id":$error_id,"end_time":$end_time,"exclude_copies":$exclude_copies}"#,
     fields: &[
         RESOURCE,
-        Field::given("error_id", ""),
+        Field::filter("error_id", ""),
         END_TIME,
         Field::given("exclude_copies", "").of(Kind::Flag),
     ],
@@ -189,7 +189,7 @@ pub(super) const ACTIONS: &[Action] = &[
         request: "POST jobQueues/$queue/jobs/$id:wake",
         body: r#"{"name":$name}"#,
         returns: Returns::Unused,
-        fields: &[QUEUE, Field::given("id", "Job"), Field::given("name", "Step")],
+        fields: &[QUEUE, Field::given("id", "Job"), Field::filter("name", "Step")],
         done: "Ended the wait",
         ..ACTION
     },

@@ -60,10 +60,14 @@ impl Returns {
                 Outcome { rest, ..counted(page.affected_count, page.skipped_count) }
             }
             Self::JobsUpdated => counted(parse::<JobsUpdated>(body)?.updated_count, 0),
-            Self::JobsPurged => counted(parse::<JobsPurged>(body)?.deleted_count, 0),
+            Self::JobsPurged => {
+                let result: JobsPurged = parse(body)?;
+                counted(result.deleted_count, result.skipped_count)
+            }
             Self::JobsRedriven => {
                 let result: JobsRedriven = parse(body)?;
-                counted(result.redriven_count, result.conflict_count + result.unroutable_count)
+                let skipped = result.conflict_count + result.unroutable_count + result.skipped_count;
+                counted(result.redriven_count, skipped)
             }
         })
     }

@@ -8,7 +8,7 @@ use super::{ACTION, Action, Affects};
 
 const ADMIN: &[&str] = &["admin"];
 const NAME: Field = Field::input("id", "Name", "Letters, digits, _ and -.").of(Kind::Name).required();
-const SCHEDULE_KEY: Field = Field::given("key", "Key");
+const SCHEDULE_KEY: Field = Field::given("key", "Key").of(Kind::Key);
 const SUBSCRIPTION: Field = Field::given("id", "Subscription");
 const DEAD_LETTER_QUEUE: Field = Field::input(
     "dead_letter_queue",

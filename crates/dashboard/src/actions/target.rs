@@ -33,6 +33,10 @@ pub(super) async fn fit(
             accepted.join(", ")
         )));
     }
+    let is_filter = |name: &str| action.fields.iter().any(|field| field.is_filter && field.name == name);
+    if let Some(name) = values.names().find(|name| is_filter(name) && values.get(name).is_empty()) {
+        return Err(Error::invalid(format!("{name} is empty; omit a filter that should not apply")));
+    }
     if !action.kinds.is_empty() {
         let path = values.get("resource");
         if !action.kinds.contains(&Resource::parse(path)?.kind()) {

@@ -7,6 +7,7 @@ mod cache;
 mod connections;
 mod dead_letters;
 mod deployments;
+mod destructive;
 mod documented;
 mod encodings;
 mod errors;

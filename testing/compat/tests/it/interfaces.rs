@@ -9,6 +9,7 @@ use millpond_test_postgres::Cluster;
 use serde_json::{Map, Value};
 
 use crate::contents::compare;
+use crate::corrections::corrected;
 use crate::shape::{Direction, Shape, words};
 use crate::{Release, repository};
 
@@ -108,8 +109,10 @@ fn released_routes_keep_their_fields_and_error_codes() {
 }
 
 fn assert_routes(release: Release) {
-    let routes =
-        Routes { released: release.json("routes.json"), current: millpond_server::openapi::document() };
+    let routes = Routes {
+        released: corrected(release.json("routes.json")),
+        current: millpond_server::openapi::document(),
+    };
     let [old, new] = [&routes.released, &routes.current["components"]].map(|all| &all["schemas"]["Problem"]);
     let mut breaks = routes.schema(old, new, Direction::Output, "Problem");
     for old in routes.released["operations"].as_array().unwrap() {

@@ -3,6 +3,7 @@
 
 mod addresses;
 mod contents;
+mod corrections;
 mod interfaces;
 mod pinned;
 mod server;

@@ -3,7 +3,7 @@
 use std::time::SystemTime;
 
 use clap::Args;
-use millpond_client::jobs::{JobRedrive, JobState, JobsRedriven};
+use millpond_client::jobs::{JobRedrive, JobState, RedriveReport};
 use serde_json::json;
 use serde_json::value::RawValue;
 
@@ -65,10 +65,11 @@ pub(crate) async fn purge(
 }
 
 /// Describes the jobs that a redrive did not move.
-pub(crate) fn leftovers(refused: u64, unroutable: u64) -> impl Iterator<Item = String> {
+pub(crate) fn leftovers(refused: u64, unroutable: u64, skipped: u64) -> impl Iterator<Item = String> {
     let kinds = [
         (refused, "refused by a policy, which fail in place"),
         (unroutable, "without a source queue (use --to QUEUE)"),
+        (skipped, "skipped (suspended, waiting for a FIFO key, already retried or no longer queued)"),
     ];
     kinds.into_iter().filter(|(count, _)| *count > 0).map(|(count, why)| format!("{count} {why}"))
 }
@@ -129,8 +130,8 @@ impl Redrive {
             ids.push(id::uuid(&jobs, &self.queue, job).await.map_err(|error| failed(&what, &error))?);
         }
         let redrive = async |validate_only| {
-            let result =
-                spinning("redriving", jobs.redrive(&self.queue, &self.request(&ids, validate_only))).await;
+            let request = self.request(&ids, validate_only);
+            let result = spinning("redriving", jobs.redrive_with_report(&self.queue, &request)).await;
             result.map_err(|error| failed(&what, &error))
         };
         if !self.validate_only && !self.confirm.is_given() {
@@ -153,12 +154,15 @@ impl Redrive {
         request
     }
 
-    fn summary(&self, result: &JobsRedriven, verb: &str) -> String {
+    fn summary(&self, report: &RedriveReport, verb: &str) -> String {
+        let result = &report.result;
         let mut parts = vec![format!("{verb} {}", count_of(result.redriven_count, "job"))];
         let reached = result.destinations.iter().filter(|destination| destination.count > 0);
         parts.extend(reached.map(|destination| format!("{} to {}", destination.count, destination.queue)));
-        parts.extend(leftovers(result.conflict_count, result.unroutable_count));
-        if result.redriven_count + result.conflict_count >= u64::from(self.max) {
+        let skipped = report.skipped_count.unwrap_or_default();
+        parts.extend(leftovers(result.conflict_count, result.unroutable_count, skipped));
+        let is_at_max = result.redriven_count + result.conflict_count >= u64::from(self.max);
+        if report.limit_reached.unwrap_or(is_at_max) {
             parts.push("--max was reached, so more may remain".to_owned());
         }
         parts.join("; ")

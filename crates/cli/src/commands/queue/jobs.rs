@@ -160,11 +160,11 @@ pub(super) async fn redrive(
     if ids.len() == REDRIVE_MAX {
         notice(&format!("one run moves at most {REDRIVE_MAX} jobs; run it again for the rest"));
     }
-    let skipped = refused + unroutable;
+    let skipped = ids.len() as u64 - moved;
     let result = json!({ "redriven_count": moved.to_string(), "skipped_count": skipped.to_string() });
     common.format.show(&result, || {
         let mut parts = vec![format!("moved {}", count_of(moved, "job"))];
-        parts.extend(bulk::leftovers(refused, unroutable));
+        parts.extend(bulk::leftovers(refused, unroutable, skipped - refused - unroutable));
         parts.join("; ")
     })?;
     Ok(Exit::Done)

@@ -10,7 +10,7 @@ use millpond_api::dead_letters::{
     DEAD_LETTERS_PARAMETERS, ListDeadLettersRequest, RedriveRequest, ReplayRequest, Selection, TimeSpan,
     render_dead_letters, render_redriven, render_replayed,
 };
-use millpond_api::page;
+use millpond_api::{page, sylphx};
 use millpond_rules::command::WaiterId;
 use millpond_rules::queue::{Browse, DeliveryState};
 use millpond_rules::time::Timestamp;
@@ -64,7 +64,9 @@ pub(crate) async fn replay(
 ) -> Result<Response, ApiError> {
     Query::of(&parts.uri, &[])?;
     let (body, key) = keyed_body(app, parts, body).await?;
-    let selected = select(ReplayRequest::parse(&body)?.selection);
+    let is_sylphx = parts.uri.path().starts_with(sylphx::PREFIX);
+    let request = if is_sylphx { ReplayRequest::parse_sylphx(&body)? } else { ReplayRequest::parse(&body)? };
+    let selected = select(request.selection);
     let environment = &path.environment.text;
     let queue = path.queue()?;
     let work = app.engine.replay(environment, &queue, selected.which, key);

@@ -263,7 +263,7 @@ async fn an_upsert_and_a_redrive_leave_a_suspended_job_alone() {
     let id = jobs.send(json!({ "singleton_key": "k", "data": 1 })).await;
     jobs.suspend(&jobs.next_job().await, approval()).await;
     jobs.call("update", json!({ "singleton_key": "k", "upsert": true, "job": { "data": 2 } })).await.ok();
-    jobs.call("redrive", json!({ "destination": "other" })).await.ok();
+    assert_eq!(jobs.call("redrive", json!({ "destination": "other" })).await.ok()["skipped_count"], 1);
     assert_eq!(field(&jobs.all("other").await, "data"), json!([2]));
     jobs.signal(&id, "yes").await.ok();
     jobs.call("redrive", json!({ "destination": "other" })).await.ok();

@@ -5,7 +5,6 @@ mod containment;
 pub(crate) mod find;
 mod pages;
 
-use std::collections::BTreeMap;
 use std::fmt::Display;
 use std::time::Duration;
 
@@ -132,6 +131,7 @@ pub(crate) async fn purge(
     let mut find = Find::default();
     find.states = job_input::states(request::PURGE.parse(&body)?.get("states"));
     let mut pages = Pages::new(app, target, in_states(&queue, &find.states), Filter::default());
+    let mut selected = 0;
     let mut deleted = 0;
     while let Some(page) = pages.next(JOBS_MAX).await? {
         if page.jobs.is_empty() {
@@ -139,9 +139,18 @@ pub(crate) async fn purge(
         }
         // The purge checks the states again, because a job can have changed since the search.
         find.selection = Selection::Orders(page.jobs.iter().map(|job| job.delivery.entered).collect());
-        deleted += submit(app, target, requests::purge_jobs(queue.clone(), find.clone())).await?.0.len();
+        selected += page.jobs.len();
+        // A commit is also limited in bytes, so one page can take several.
+        loop {
+            let (ids, next) = submit(app, target, requests::purge_jobs(queue.clone(), find.clone())).await?;
+            deleted += ids.len();
+            find.after = next;
+            if next.is_none() {
+                break;
+            }
+        }
     }
-    Ok(respond(&JobsPurged { deleted_count: deleted }))
+    Ok(respond(&JobsPurged { deleted_count: deleted, skipped_count: selected - deleted }))
 }
 
 pub(crate) async fn redrive(
@@ -169,44 +178,51 @@ pub(crate) async fn redrive(
     (redrive.destination, redrive.validate_only) =
         (body.get("destination").boxed(), body.get("validate_only").flag());
     redrive.keep_blocked = body.get("keep_blocked").flag();
+    // pg-boss accepts an empty filter, and every request of its adapter has one of these options.
+    if !redrive.keep_blocked && !redrive.validate_only {
+        containment::check_selective(filter.data.as_ref())?;
+    }
     // A redriven job that fails again comes back at the end of this queue, and must not be redriven twice.
     let began = app.engine.now();
     let mut pages = Pages::new(app, target, search, filter);
-    let (mut destinations, mut moved, mut conflicts, mut unroutable) =
-        (BTreeMap::<_, (usize, usize)>::new(), 0, 0, 0);
-    while moved + conflicts < limit
-        && let Some(page) = pages.next((limit - moved - conflicts).min(JOBS_MAX)).await?
+    let mut total = JobsRedriven::default();
+    let mut left = limit;
+    while left > 0
+        && let Some(page) = pages.next(left.min(JOBS_MAX)).await?
     {
-        let is_old = |job: &&JobView| moved == 0 || job.delivery.sent_at <= began;
+        let is_old = |job: &&JobView| total.redriven_count == 0 || job.delivery.sent_at <= began;
         redrive.ids = page.jobs.iter().filter(is_old).map(|job| job.row.id).collect();
         if redrive.ids.is_empty() {
             continue;
         }
         let results = submit(app, target, requests::redrive_jobs(queue.clone(), redrive.clone())).await?;
-
-        for result in results {
-            match result {
-                Redriven::Moved(name) => {
-                    moved += 1;
-                    destinations.entry(name).or_default().0 += 1;
-                }
-                Redriven::Conflict(name) => {
-                    conflicts += 1;
-                    destinations.entry(name).or_default().1 += 1;
-                }
-                _ => unroutable += 1,
-            }
-        }
+        total.skipped_count += redrive.ids.len() - results.len();
+        results.iter().for_each(|result| count_redriven(&mut total, result));
+        left = limit - total.redriven_count - total.conflict_count;
     }
-    let destination = |(queue, (count, conflict_count)): (Box<str>, _)| RedriveDestination {
-        queue: queue.into(),
-        count,
-        conflict_count,
-    };
-    Ok(respond(&JobsRedriven {
-        redriven_count: moved,
-        conflict_count: conflicts,
-        unroutable_count: unroutable,
-        destinations: destinations.into_iter().map(destination).collect(),
-    }))
+    total.limit_reached = pages.into_position().is_some();
+    Ok(respond(&total))
+}
+
+fn count_redriven(total: &mut JobsRedriven, result: &Redriven) {
+    match result {
+        Redriven::Moved(queue) => {
+            total.redriven_count += 1;
+            destination(&mut total.destinations, queue).count += 1;
+        }
+        Redriven::Conflict(queue) => {
+            total.conflict_count += 1;
+            destination(&mut total.destinations, queue).conflict_count += 1;
+        }
+        _ => total.unroutable_count += 1,
+    }
+}
+
+/// Returns a queue's entry in a sorted list, adding it if it is missing.
+fn destination<'a>(list: &'a mut Vec<RedriveDestination>, queue: &str) -> &'a mut RedriveDestination {
+    let index = list.binary_search_by(|own| own.queue.as_str().cmp(queue)).unwrap_or_else(|index| {
+        list.insert(index, RedriveDestination { queue: queue.to_owned(), count: 0, conflict_count: 0 });
+        index
+    });
+    &mut list[index]
 }

@@ -17,6 +17,7 @@ use millpond_rules::job::{
 use millpond_rules::queue::DeadReason;
 use millpond_rules::requests;
 
+use super::containment::check_selective;
 use super::find::{ENVIRONMENT_COMMANDS_MAX, filter_of, page_token, read_page_token, search_of, states};
 use super::pages::{Filter, Pages};
 use crate::app::App;
@@ -122,6 +123,7 @@ impl Change {
     async fn by_request(&self, app: &App, target: &Target<'_>, body: &[u8]) -> Result<Response, ApiError> {
         let body = request::CHANGE_ALL.parse(body)?;
         let (search, filter) = (search_of(body.get("queue").boxed(), self.order, &body)?, filter_of(&body)?);
+        check_selective(filter.data.as_ref())?;
         if search == (Search { order: self.order, ..Search::default() }) && filter == Filter::default() {
             let detail = format!("jobs:{} needs at least one filter, such as queue", self.name);
             return Err(ApiError::new(ErrorCode::MissingField, detail).about("queue"));

@@ -6,6 +6,7 @@
 use std::collections::BTreeSet;
 use std::fmt;
 
+use millpond_api::input_error::{Fault, InputError};
 use serde::de::{self, DeserializeSeed, IgnoredAny, MapAccess, SeqAccess, Visitor};
 use serde_json::{Number, Value};
 
@@ -24,6 +25,26 @@ pub(super) fn parse(text: &str) -> Result<Value, ApiError> {
         return Err(refuse(format!("data has {values} values, but a filter can have at most {VALUES_MAX}")));
     }
     serde_json::from_str(text).map_err(|error| refuse(format!("data cannot be used as a filter: {error}")))
+}
+
+/// Refuses, for a destructive call, a filter that compares no value. Every object contains `{}`, which is also what
+/// JavaScript sends for `{ tenant: undefined }`.
+pub(super) fn check_selective(filter: Option<&Value>) -> Result<(), InputError> {
+    match filter {
+        Some(filter) if !has_scalar(filter) => {
+            let fault = Fault::new("JSON with a value to compare; omit a filter that should not apply");
+            Err(fault.at("data", &filter.to_string()))
+        }
+        _ => Ok(()),
+    }
+}
+
+fn has_scalar(filter: &Value) -> bool {
+    match filter {
+        Value::Array(items) => items.iter().any(has_scalar),
+        Value::Object(members) => members.values().any(has_scalar),
+        _ => true,
+    }
 }
 
 /// Counts the places where a member of an array or object can begin.
