@@ -2,15 +2,17 @@
 //!
 //! Invariant: a job starts after the last send, with its payload.
 
+use std::ops::Bound::Included;
 use std::sync::Arc;
 
 use super::check::check_span;
 use super::transaction::{Job, Transaction};
 use crate::apply::Step;
-use crate::id::LeaseGeneration;
-use crate::job::limits::{SPAN_MAX, UPDATED_MAX};
+use crate::id::{LeaseGeneration, Sequence};
+use crate::job::limits::SPAN_MAX;
 use crate::job::{
-    JobKey, JobQueueRow, JobState, NewJob, Policy, Refusal, RefusalReason, Span, StartTime, UpdateJobs,
+    JobKey, JobQueueRow, JobRef, JobState, NewJob, Policy, Refusal, RefusalReason, Span, StartTime,
+    UpdateJobs,
 };
 use crate::outcome::Rejection;
 use crate::planted;
@@ -68,10 +70,10 @@ impl Transaction<'_> {
         new: &NewJob,
     ) -> Step<Option<Refusal>> {
         let (Some(delay), Some(key)) = (new.debounce_delay, &new.key) else { return Ok(None) };
-        let queued = self.refs(&JobKey::named(queue.queue, "queued", key), None, UPDATED_MAX + 1)?;
-        let Some(newest) = queued.last().filter(|_| queued.len() <= UPDATED_MAX) else { return Ok(None) };
+        let queued = JobKey::named(queue.queue, "queued", key);
+        let Some(newest) = self.last_ref(&queued)? else { return Ok(None) };
         let Some(job) = self
-            .load(queue, *newest)?
+            .load(queue, newest)?
             .filter(|job| job.is_replaceable() && !self.has_expired(job) && !self.precedes_cancel_all(job))
         else {
             return Ok(None);
@@ -91,5 +93,23 @@ impl Transaction<'_> {
         plain.edit().settings = queue.settings.clone();
         self.update_one(&plain, &update)?;
         Ok(Some(Refusal { reason: RefusalReason::Debounced, existing: job.row.id }))
+    }
+
+    /// Returns the newest job with a prefix. Stores read only forwards, so this is a binary search with at most one probe for
+    /// each bit of an order. The probes are round numbers, which the next send finds in the cache.
+    fn last_ref(&mut self, prefix: &JobKey) -> Step<Option<JobRef>> {
+        let (Some(mut last), end) = (self.first_ref(prefix)?, prefix.end()) else { return Ok(None) };
+        if self.refs(prefix, Some(last.order), 1)?.is_empty() {
+            return Ok(Some(last));
+        }
+        for bit in (0..=self.writes.next_sequence.0.ilog2()).rev() {
+            // The newest order agrees with `last` in all higher bits.
+            let probe = Sequence(((last.order.0 >> bit) | 1) << bit);
+            if probe > last.order {
+                let found = self.first(Included(&prefix.at(probe)), &end, 1)?;
+                last = found.and_then(|(_, value)| value.job()).unwrap_or(last);
+            }
+        }
+        Ok(Some(last))
     }
 }
