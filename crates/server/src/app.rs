@@ -31,6 +31,7 @@ use crate::peers::front::Front;
 use crate::pushes::Pushes;
 use crate::regions::Regions;
 use crate::request::Observer;
+use crate::routes::handlers::jobs::groups;
 use crate::runtime_cache::RuntimeCache;
 use crate::shutdown::ShutdownWatch;
 
@@ -44,6 +45,7 @@ pub struct App {
     /// The maximum payload size in binary mode.
     pub(crate) data_bytes_max: usize,
     pub(crate) engine: Engine,
+    pub(crate) group_listings: groups::Listings,
     pub(crate) hosts: AllowedHosts,
     pub(crate) default_environment: Arc<Environment>,
     pub(crate) metrics: Metrics,
@@ -85,6 +87,7 @@ impl App {
             bodies: Bodies::new(Arc::clone(&metrics.http)),
             data_bytes_max: BINARY_BODY_BYTES_MAX,
             engine,
+            group_listings: groups::Listings::default(),
             hosts,
             default_environment: Arc::new(Environment::new(default_environment)),
             metrics,

@@ -139,3 +139,32 @@ async fn groups_are_listed_by_backlog_and_why_names_the_largest() {
         json!(["b", null])
     );
 }
+
+#[tokio::test]
+async fn listing_all_groups_reads_each_twice_however_many_pages_there_are() {
+    let mut jobs = Jobs::with(json!({})).await;
+    let ids: Vec<_> = (0..200).map(|number| format!("{number:03}")).collect();
+    let sends: Vec<_> = ids.iter().map(|id| json!({ "group": { "id": id } })).collect();
+    jobs.call("send", json!({ "jobs": sends })).await.ok();
+    let commands_before = jobs.server.engine.stats().commands;
+    let mut pages = vec![jobs.groups("page_size=10").await];
+    let after = |page: &Value| {
+        format!("page_size=10&page_token={}", page["next_page_token"].as_str().expect("a token"))
+    };
+    for last in 0..19 {
+        pages.push(jobs.groups(&after(&pages[last])).await);
+    }
+    let groups = pages.iter().flat_map(|page| page["groups"].as_array().expect("a list"));
+    assert_eq!(json!(groups.map(|group| &group["id"]).collect::<Vec<_>>()), json!(ids));
+    // One command reads all the groups, and one the waits of a page.
+    let commands = jobs.server.engine.stats().commands - commands_before;
+    assert!(commands < 2 + 20 + 2, "{commands} commands");
+
+    // A token outlasts its ranking, and then gets the current counts.
+    jobs.groups(&after(&pages[0])).await;
+    jobs.send(json!({ "group": { "id": "020" } })).await;
+    jobs.pass(61).await;
+    assert_eq!(jobs.groups(&after(&pages[1])).await["groups"][0]["id"], "021");
+    jobs = jobs.restart(0).await;
+    assert_eq!(jobs.groups(&after(&pages[5])).await["groups"][0]["id"], "060");
+}

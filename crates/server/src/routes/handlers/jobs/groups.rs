@@ -1,12 +1,12 @@
-//! Lists a job queue's groups by backlog. They are stored by ID, so each request compares them all.
+//! Lists a job queue's groups by backlog.
+
+mod ranking;
 
 use std::cmp::Reverse;
-use std::collections::BTreeMap;
 
 use axum::body::Body;
 use axum::http::request::Parts;
 use axum::response::Response;
-use millpond_api::job::JOBS_MAX;
 use millpond_api::page;
 use millpond_api::response::{JobGroupList, JobGroupStatus};
 use millpond_rules::job::{GroupCounts, JobQueueView};
@@ -17,39 +17,11 @@ use crate::app::App;
 use crate::error::ApiError;
 use crate::http::extract::{Environment, Query, Target};
 use crate::routes::handlers::respond;
+pub(crate) use ranking::Listings;
+use ranking::{Rank, Ranking, largest, page_after};
 
-/// The most groups that a request compares.
-const GROUPS_MAX: usize = 100_000;
 /// The smallest backlog whose largest group `why` names.
 const BACKLOG_MIN: u64 = 10;
-
-/// A group's backlog and ID.
-type Rank = (Reverse<u64>, Box<str>);
-
-/// Returns the first `count` groups after a rank, and whether there were too many to compare.
-async fn largest(
-    app: &App,
-    environment: &Environment,
-    queue: &str,
-    after: Option<&Rank>,
-    count: usize,
-) -> Result<(Vec<(Rank, GroupCounts)>, bool), ApiError> {
-    let (mut largest, mut last) = (BTreeMap::new(), None);
-    for _ in 0..GROUPS_MAX / JOBS_MAX {
-        let page =
-            app.submit(environment, requests::list_job_groups(queue.into(), last, JOBS_MAX)).await?.outcome;
-        last = page.get(JOBS_MAX - 1).map(|(id, _)| id.clone());
-        let ranked = page.into_iter().map(|(id, counts)| ((Reverse(counts.queued), id), counts));
-        largest.extend(ranked.filter(|(rank, _)| Some(rank) > after));
-        while largest.len() > count {
-            largest.pop_last();
-        }
-        if last.is_none() {
-            break;
-        }
-    }
-    Ok((largest.into_iter().collect(), last.is_some()))
-}
 
 pub(crate) async fn list(
     app: &App,
@@ -67,8 +39,9 @@ pub(crate) async fn list(
             .and_then(|(queued, id)| Some((Reverse(queued.parse().ok()?), id.into())));
         rank.ok_or_else(|| page::refuse(&token))
     });
-    let (mut found, truncated) =
-        largest(app, &target.environment, &queue, after.transpose()?.as_ref(), size + 1).await?;
+    let Ranking { groups, truncated } =
+        page_after(app, &target.environment, &queue, after.transpose()?, size).await?;
+    let mut found = Vec::from(groups);
     let next_page_token = cut_page(&mut found, size, |((queued, id), _)| {
         page::token(&scope, &format!("{} {id}", queued.0)).into()
     });
@@ -94,7 +67,7 @@ pub(in crate::routes::handlers) async fn backlog_note(
     if all < BACKLOG_MIN {
         return Ok(None);
     }
-    let first = largest(app, environment, &queue.queue.queue.name, None, 1).await?.0.pop();
+    let first = largest(app, environment, &queue.queue.queue.name, None, 1).await?.groups.pop_front();
     let note = |((_, id), counts): (Rank, GroupCounts)| {
         format!("Group {id} holds {} of the {all} queued jobs.", counts.queued.min(all))
     };
