@@ -24,6 +24,7 @@ mod relaying;
 mod serve;
 mod serve_arguments;
 mod serve_candidate;
+mod serve_paused;
 mod serve_shared;
 mod services;
 mod spool;

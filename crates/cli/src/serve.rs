@@ -12,7 +12,8 @@ use millpond_server::{Listener, Settings, SettingsError, Shutdown, StopSignals, 
 use tokio::runtime::Runtime;
 
 use crate::attached::{Attachment, Status, report_failure};
-use crate::serve_arguments::ServeArguments;
+use crate::serve_arguments::{ArgumentError, ServeArguments};
+use crate::serve_paused::serve_paused;
 use crate::services::{Prepared, cannot_serve};
 use crate::{descriptors, log, serve_shared, wiring};
 
@@ -59,9 +60,17 @@ impl Serve {
         if !attached {
             let settings = settings.resolve()?;
             return match &settings.database {
+                Some(database) if settings.paused => {
+                    runtime.block_on(serve_paused(&settings, database, signals))
+                }
                 Some(database) => runtime.block_on(serve_shared::serve_shared(&settings, database, signals)),
                 None => runtime.block_on(serve_until_stopped(settings, signals, None)),
             };
+        }
+        if settings.paused {
+            // It may only forward to a server that delivers.
+            let refusal = "an attached server cannot be paused: set --paused or MILLPOND_PAUSED only on a separate `millpond serve`";
+            return Err(ArgumentError(refusal.to_owned()).into());
         }
         let Some(attachment) = Attachment::acquire(&mut settings)? else {
             return Ok(Status::Served.report()?);

@@ -60,6 +60,10 @@ pub(crate) struct ServeArguments {
     #[arg(long, env = "MILLPOND_ASSUME_RESTART")]
     assume_restart: bool,
 
+    /// Deliver, push, schedule, alert and expire nothing, to inspect a copy of the data; the pause is not stored
+    #[arg(long, env = "MILLPOND_PAUSED")]
+    paused: bool,
+
     /// Start from the database's clock even if this machine's differs by over an hour; messages can expire
     #[arg(long, env = "MILLPOND_TRUST_DATABASE_CLOCK")]
     trust_database_clock: bool,
@@ -248,6 +252,11 @@ impl ServeArguments {
     /// Runs the checks that depend on a value's source, which only the command's own `matches` record.
     pub(crate) fn check(&self, matches: &ArgMatches) -> Result<(), ArgumentError> {
         check_not_empty(matches)?;
+        if self.paused && self.require_sync > 0 {
+            return Err(ArgumentError(
+                "a paused server does not count standbys: omit --require-sync".to_owned(),
+            ));
+        }
         self.check_location(matches)
     }
 
@@ -282,6 +291,7 @@ impl ServeArguments {
             allow_hosts: self.allow_host,
             default_environment: self.default_environment,
             assume_restart: self.assume_restart,
+            paused: self.paused,
             trust_database_clock: self.trust_database_clock,
             max_database_connections: self.max_database_connections,
             max_connections: self.max_connections,

@@ -47,13 +47,7 @@ pub(crate) async fn serve_candidate(
     let database =
         RelayedDatabase::new(database, settings, role).map_err(|error| cannot_serve(settings, error))?;
     let shutdown = Shutdown::default();
-    let relay = database.candidate.relay().clone();
-    let dialer = Dialer::new(move |id| {
-        let relay = relay.clone();
-        async move { relay.connect(&id).await }
-    });
-    let (servers, environment) = (database.candidate.clone(), &settings.default_environment);
-    let front = Front::new(servers, environment, Transport::Relay(dialer), false, shutdown.watch());
+    let front = relayed_front(settings, &database, &shutdown);
     let mut server = Server {
         settings,
         role,
@@ -83,6 +77,20 @@ pub(crate) async fn serve_candidate(
     };
     server.database.candidate.relay().leave().await;
     result
+}
+
+pub(crate) fn relayed_front(
+    settings: &Settings,
+    database: &RelayedDatabase,
+    shutdown: &Shutdown,
+) -> Arc<Front> {
+    let relay = database.candidate.relay().clone();
+    let dialer = Dialer::new(move |id| {
+        let relay = relay.clone();
+        async move { relay.connect(&id).await }
+    });
+    let (servers, environment) = (database.candidate.clone(), &settings.default_environment);
+    Front::new(servers, environment, Transport::Relay(dialer), false, shutdown.watch())
 }
 
 fn noting_workers(router: Router, database: &RelayedDatabase) -> Router {

@@ -8,7 +8,7 @@ use anyhow::{Context as _, anyhow};
 use millpond_push::alerter::Alerter;
 use millpond_push::{PushSettings, Pusher};
 use millpond_runtime::clock::Clock;
-use millpond_runtime::{Engine, EngineSettings};
+use millpond_runtime::{Engine, EngineSettings, Overrides};
 use millpond_server::config::RegionSettings;
 use millpond_server::{
     AccessControl, AllowedHosts, App, DRAIN_MAX, OidcSettings, Settings, SettingsError, Shutdown,
@@ -42,10 +42,15 @@ impl Prepared {
             settings.regions.iter().map(RegionSettings::holding_environment).collect();
         let engine = Engine::start_with_overrides(
             engine_settings,
-            holding.clone(),
+            Overrides { environments: holding.clone(), paused: settings.paused },
             store.factory,
             clock.unwrap_or(store.clock),
         );
+        if settings.paused {
+            tracing::warn!(
+                "the server is paused: it delivers, schedules and expires nothing until it restarts without --paused"
+            );
+        }
         let of_regions = settings.vercel_regions.iter().map(|(_, name)| name);
         let of_tokens = settings.access.oidc.as_ref().and_then(OidcSettings::fixed_environment);
         let names = std::iter::once(&settings.default_environment).chain(of_regions).chain(&of_tokens);

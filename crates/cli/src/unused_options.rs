@@ -63,6 +63,7 @@ fn unused(command: &[&str], options: &Options<'_>) -> Vec<String> {
         ("database_schema", !has_database, "without --database-url"),
         ("max_database_connections", !has_database, "without --database-url"),
         ("trust_database_clock", !has_database, "without --database-url"),
+        ("advertise", options.is_given("paused"), "with --paused"),
         ("backup_dir", has_database, "with a PostgreSQL database"),
         ("backup_keep", has_database, "with a PostgreSQL database"),
         ("server", is_offline, "with --data-dir"),

@@ -5,6 +5,7 @@
 //! source queue may be processed before validation, since it would have happened without the command.
 
 pub(crate) mod idempotency;
+mod pause;
 mod space;
 pub(crate) mod take_external;
 mod tasks;

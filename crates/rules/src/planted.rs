@@ -176,6 +176,8 @@ mod faults {
         FinalJobReleasedAgain,
         /// A final job is released before its batch is sealed.
         FinalJobReleasedEarly,
+        /// Leases and delays end while the server is paused.
+        PausedTimersRun,
         /// A group of a fair queue keeps its turn after it has started its jobs.
         ServedGroupKeepsTurn,
         /// A snoozed job returns ahead of the jobs that were ready meanwhile.
@@ -233,7 +235,7 @@ mod faults {
             [Self::EventIdentityLost, Self::FanOutForgotten, Self::FanOutProgressLost];
 
         /// The faults that appear only in the simulation of jobs. They are not in [`Self::ALL`].
-        pub const JOBS: [Self; 17] = [
+        pub const JOBS: [Self; 18] = [
             Self::BlockerWithoutChild,
             Self::ChildNotBlocked,
             Self::DedupFreedAtStart,
@@ -249,6 +251,7 @@ mod faults {
             Self::DebounceReplacesStarted,
             Self::FinalJobReleasedAgain,
             Self::FinalJobReleasedEarly,
+            Self::PausedTimersRun,
             Self::ServedGroupKeepsTurn,
             Self::SnoozeKeepsPlace,
         ];

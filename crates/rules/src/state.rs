@@ -106,6 +106,7 @@ pub struct Core {
     pub(crate) claims: Claims,
     /// Whether lease expiry is suspended until the external commands from before this opening are applied.
     pub(crate) defer_leases: bool,
+    pub(crate) server_paused_at: Option<Timestamp>,
     pub(crate) space_low: bool,
     pub(crate) space_exhausted: bool,
     pub(crate) jump: ClockJump,

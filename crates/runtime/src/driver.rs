@@ -25,13 +25,14 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use crossbeam_channel::Sender;
 use millpond_rules::Command;
 use millpond_rules::alert::AlertDispatch;
+use millpond_rules::time::Timestamp;
 use millpond_store::{StoreError, StoreErrorKind, StoreFactory};
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 use tokio::sync::oneshot;
 
 use crate::clock::{Clock, TrustedClock};
 use crate::environment::{EnvironmentSettings, PushNotice, command_bytes};
-use crate::{Answer, EngineError, EngineSettings};
+use crate::{Answer, EngineError, EngineSettings, Overrides};
 pub use backup::BackupProgress;
 use catalogue::Catalogue;
 use clock_check::ClockCheck;
@@ -62,6 +63,7 @@ pub(crate) struct Shared {
     pub(crate) settings: EngineSettings,
     /// The environments that do not use `settings.environment`.
     overrides: HashMap<String, EnvironmentSettings>,
+    pub(crate) paused_at: Option<Timestamp>,
     pub(crate) factory: Arc<dyn StoreFactory>,
     pub(crate) clock: Arc<dyn Clock>,
     trusted_clock: Mutex<TrustedClock>,
@@ -86,14 +88,15 @@ pub(crate) struct Shared {
 impl Shared {
     pub(crate) fn start(
         settings: EngineSettings,
-        overrides: HashMap<String, EnvironmentSettings>,
+        overrides: Overrides,
         factory: Arc<dyn StoreFactory>,
         clock: Arc<dyn Clock>,
     ) -> Arc<Self> {
         let pools = Pools::new(&settings);
         let shared = Arc::new(Self {
             settings,
-            overrides,
+            overrides: overrides.environments,
+            paused_at: overrides.paused.then(|| Timestamp::from_millis(clock.read().wall_millis)),
             catalogue: Catalogue::start(&factory),
             factory,
             trusted_clock: Mutex::new(TrustedClock::new(clock.read())),

@@ -286,6 +286,11 @@ impl Environment {
         self.core.environment().stamp
     }
 
+    /// See [`Core::pause`].
+    pub fn pause(&mut self, since: Timestamp) {
+        self.core.pause(since);
+    }
+
     /// See [`Core::expect_jump`].
     pub fn expect_jump(&mut self, jump: ClockJump) {
         self.core.expect_jump(jump);

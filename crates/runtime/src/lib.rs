@@ -23,7 +23,6 @@ mod receipt;
 mod reset_clock;
 mod settings;
 
-use std::collections::HashMap;
 use std::path::Path;
 use std::sync::Arc;
 
@@ -48,7 +47,7 @@ pub use environment::PushNotice;
 pub use error::EngineError;
 pub use receipt::{Pin, Receipt};
 pub use reset_clock::reset_clock;
-pub use settings::EngineSettings;
+pub use settings::{EngineSettings, Overrides};
 
 /// The target of this crate's log lines, which users name in filters.
 const LOG_TARGET: &str = "millpond_engine";
@@ -76,14 +75,14 @@ impl Engine {
         factory: Arc<dyn StoreFactory>,
         clock: Arc<dyn Clock>,
     ) -> Self {
-        Self::start_with_overrides(settings, HashMap::new(), factory, clock)
+        Self::start_with_overrides(settings, Overrides::default(), factory, clock)
     }
 
-    /// Like [`Engine::start_with_clock`], with other settings for the named environments.
+    /// Like [`Engine::start_with_clock`], with a server's settings.
     #[must_use]
     pub fn start_with_overrides(
         settings: EngineSettings,
-        overrides: HashMap<String, environment::EnvironmentSettings>,
+        overrides: Overrides,
         factory: Arc<dyn StoreFactory>,
         clock: Arc<dyn Clock>,
     ) -> Self {
@@ -296,6 +295,12 @@ impl Engine {
     #[must_use]
     pub fn vacuum_blocker(&self) -> Option<VacuumBlocker> {
         self.shared.factory.vacuum_blocker()
+    }
+
+    /// Returns whether it was started with [`Overrides::paused`].
+    #[must_use]
+    pub fn is_paused(&self) -> bool {
+        self.shared.paused_at.is_some()
     }
 
     /// Returns the current wall-clock time.

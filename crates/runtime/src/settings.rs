@@ -1,5 +1,6 @@
 //! Engine settings: thread pools, backpressure limits and timeouts.
 
+use std::collections::HashMap;
 use std::time::Duration;
 
 use crate::environment::EnvironmentSettings;
@@ -29,6 +30,15 @@ pub struct EngineSettings {
     pub idle_close: Duration,
     /// How long commands wait for an unavailable store before they fail. Default: 5 s.
     pub unavailable_wait: Duration,
+}
+
+/// The settings that only a server has, because [`EngineSettings`] is part of the embedding API.
+#[derive(Clone, Debug, Default)]
+pub struct Overrides {
+    /// The environments that do not use [`EngineSettings::environment`].
+    pub environments: HashMap<String, EnvironmentSettings>,
+    /// Whether every environment opens [paused](millpond_rules::Core::pause).
+    pub paused: bool,
 }
 
 impl Default for EngineSettings {

@@ -73,6 +73,8 @@ pub struct RawSettings {
     pub default_environment: String,
     /// Whether to treat this start as a restart even if the store looks like a restored copy.
     pub assume_restart: bool,
+    /// Whether to deliver, schedule and expire nothing.
+    pub paused: bool,
     /// Whether to start from the database's clock even if this machine's contradicts it.
     pub trust_database_clock: bool,
     /// The maximum number of connections to PostgreSQL. By default it depends on the kind of server.
@@ -179,6 +181,7 @@ impl Default for RawSettings {
             allow_hosts: Vec::new(),
             default_environment: DEFAULT_ENVIRONMENT.to_owned(),
             assume_restart: false,
+            paused: false,
             trust_database_clock: false,
             max_database_connections: None,
             max_connections: CONNECTIONS,
@@ -240,6 +243,8 @@ pub struct Settings {
     pub default_environment: EnvironmentName,
     /// Whether to treat this start as a restart even if the store looks like a restored copy.
     pub assume_restart: bool,
+    /// Whether to deliver, schedule and expire nothing.
+    pub paused: bool,
     /// Whether to start from the database's clock even if this machine's contradicts it.
     pub trust_database_clock: bool,
     /// The maximum number of connections to PostgreSQL: 6 to 1,000.
@@ -364,6 +369,7 @@ impl RawSettings {
             allow_hosts,
             default_environment,
             assume_restart: self.assume_restart,
+            paused: self.paused,
             trust_database_clock: self.trust_database_clock,
             max_database_connections: self
                 .max_database_connections

@@ -27,7 +27,7 @@ use millpond_api::ErrorCode;
 use millpond_api::access::Scope;
 use millpond_api::name::EnvironmentName;
 use millpond_api::response::{Region, Why};
-use millpond_rules::queue::{Listed, QueueView};
+use millpond_rules::queue::{Listed, QueueView, Why as CoreWhy};
 use millpond_rules::requests;
 use millpond_runtime::Engine;
 
@@ -130,7 +130,7 @@ impl Regions {
     /// Returns why a queue's messages wait, if it is the holding queue of a region that does not take them.
     pub(crate) fn why(&self, environment: &Environment, view: &QueueView) -> Option<Why> {
         let (name, count) = (&*view.queue.name, view.counters.ready + view.counters.leased);
-        if environment.text != self.holding.text || count == 0 || view.queue.paused_at.is_some() {
+        if environment.text != self.holding.text || count == 0 || matches!(view.why, CoreWhy::Paused { .. }) {
             return None;
         }
         let error = match self.links.get(name) {

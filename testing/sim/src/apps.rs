@@ -20,16 +20,17 @@ mod workload;
 use std::collections::BTreeMap;
 
 use millpond_rules::app::{AppCommand, AppOutcome};
+use millpond_rules::job::Span;
 use millpond_rules::{Command, Outcome};
 use millpond_runtime::environment::{Action, Ticket};
 
 use crate::auditor::{Breach, Verdict};
-use crate::driver::{Backup, Driver, Simulation};
+use crate::driver::{Backup, Driver, Simulation, pause_server};
 use crate::invariants;
 use crate::random::Random;
 use alerts::Receiver;
 use calls::{Call, app};
-use hosts::{HOSTS, Hosts};
+use hosts::{HOSTS, Hosts, lease};
 use model::{Commit, Model};
 use stored::Stored;
 use workload::{QUEUES, Workload};
@@ -87,6 +88,14 @@ impl Simulation for World {
                 invariants::check(&self.driver.open.environment, &self.stored.dump, &self.driver.settings)?;
             }
         }
+        self.stop_faults()?;
+        self.run_until_idle()?;
+        let poll = |queue: &'static str| {
+            let consuming = self.stored.current().find(|row| row.declaration.consumer(queue).is_some())?;
+            Some(app(AppCommand::Lease(lease(queue, consuming.number, Span::seconds(1)))))
+        };
+        let polls: Vec<_> = QUEUES.into_iter().filter_map(poll).collect();
+        pause_server(self, &polls)?;
         self.drain()
     }
 

@@ -1,5 +1,6 @@
 //! The driver of every simulation: one environment on a faulty store, with a simulated clock and delayed I/O.
 
+mod pause;
 mod simulation;
 
 use std::collections::BTreeMap;
@@ -26,6 +27,7 @@ use crate::settings::draw_settings;
 use crate::trace::Trace;
 use crate::workload::Theme;
 
+pub(crate) use pause::pause_server;
 pub(crate) use simulation::Simulation;
 
 /// How often each event of interest happened in a run.
@@ -53,6 +55,8 @@ pub(crate) struct Driver {
     /// Whether the store has a wake-up that the server has not received.
     wake: Arc<AtomicBool>,
     next_ticket: Ticket,
+    /// The number of polls without a response, while the server is paused.
+    paused_polls: Option<usize>,
 }
 
 fn draw_tight_settings(random: &mut Random) -> EnvironmentSettings {
@@ -103,6 +107,7 @@ impl Driver {
             checked: CommitSequence::default(),
             wake,
             next_ticket: 1,
+            paused_polls: None,
         })
     }
 

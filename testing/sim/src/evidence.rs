@@ -22,7 +22,7 @@ use millpond_rules::{Command, Outcome};
 use millpond_runtime::environment::{Action, Ticket};
 
 use crate::auditor::{Breach, Verdict, demand};
-use crate::driver::{Driver, Simulation};
+use crate::driver::{Driver, Simulation, pause_server};
 use crate::invariants;
 use crate::redrive::{content_of, lease};
 
@@ -71,7 +71,10 @@ impl Simulation for World {
             let pause = self.driver.streams.workload.one_of(&[0, 0, 35, 50]);
             self.driver.clock.pass(Duration::from_secs(pause));
         }
-        Ok(())
+        self.call(Command::Tick)?;
+        pause_server(self, &READERS.map(lease))?;
+        self.call(Command::Tick)?;
+        READERS.into_iter().try_for_each(|reader| self.check_reader(reader))
     }
 
     fn check_commit(&mut self) -> Verdict {

@@ -38,18 +38,18 @@ use std::collections::BTreeMap;
 
 use millpond_rules::evidence::EvidenceOutcome;
 use millpond_rules::job::JobAction;
-use millpond_rules::{Command, Outcome};
+use millpond_rules::{Command, JobCommand, Outcome};
 use millpond_runtime::environment::{Action, Ticket};
 
 use crate::auditor::{Breach, Verdict, demand};
-use crate::driver::{Backup, Driver, Simulation};
+use crate::driver::{Backup, Driver, Simulation, pause_server};
 use crate::invariants;
 use history::Commit;
 use ledger::Ledger;
 use requests::{Call, Causes};
 use sql::Transaction;
 use stored::Stored;
-use workload::Workload;
+use workload::{QUEUES, Workload};
 
 /// The number of steps with faults.
 const STEPS: u64 = 1_500;
@@ -101,6 +101,9 @@ impl Simulation for World {
                 invariants::check(&self.driver.open.environment, &self.stored.dump, &self.driver.settings)?;
             }
         }
+        let fetches =
+            QUEUES.map(|queue| Command::Job(JobCommand::Fetch(queue.into(), self.workload.fetch())));
+        pause_server(self, &fetches)?;
         self.exhaust_space()?;
         self.drain()
     }

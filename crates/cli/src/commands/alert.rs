@@ -105,8 +105,9 @@ impl Test {
     async fn run(&self) -> Outcome {
         let client = self.common.client()?;
         let alert = client.alerts().test().await;
+        let advice = format!("{SET_RECIPIENT}, on a server that is not paused");
         let mut alert =
-            alert.map_err(|error| Failure::call_in_state("send a test alert", &error, SET_RECIPIENT))?;
+            alert.map_err(|error| Failure::call_in_state("send a test alert", &error, &advice))?;
         let started = Instant::now();
         while alert.deliveries.iter().any(|delivery| state(delivery) == "pending")
             && started.elapsed() < self.wait

@@ -35,6 +35,9 @@ impl Core {
 
     /// Evaluates the rules and dispatches the deliveries that are due. Runs at the end of each batch.
     pub(crate) fn run_alerts(&mut self, stamp: &Stamp) {
+        if self.is_server_paused() {
+            return;
+        }
         self.check_daily_usage(stamp);
         self.check_retry_depths(stamp);
         self.check_backlogs(stamp);

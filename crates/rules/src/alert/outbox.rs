@@ -27,7 +27,8 @@ impl Core {
     ) -> Option<Arc<AlertRow>> {
         let today = stamp.now.day();
         let is_repeat = || self.alerts.raised.get(&(kind, subject.into())) == Some(&today);
-        if !self.alerts.is_on() || kind != AlertKind::Test && is_repeat() && !planted!(AlertRepeated) {
+        let is_on = self.alerts.is_on() && !self.is_server_paused();
+        if !is_on || kind != AlertKind::Test && is_repeat() && !planted!(AlertRepeated) {
             return None;
         }
         let number = self.alerts.rows.last_key_value().map_or(1, |(last, _)| last + 1);

@@ -112,6 +112,9 @@ impl Core {
     /// Returns whether a host can lease a batch now. If only the batch timeout is pending, schedules a
     /// wake-up for it.
     pub(crate) fn is_batch_due(&mut self, number: QueueNumber, consumer: &Consumer, stamp: &Stamp) -> bool {
+        if self.is_server_paused() {
+            return false;
+        }
         self.run_due(number, stamp);
         self.close_orphaned_batches(number);
         self.refill_ready(number);

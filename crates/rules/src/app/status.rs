@@ -78,7 +78,7 @@ impl Core {
             || self.jobs.roster.has_connected(queue.number(), stamp.now)
             || queue.polled_at.is_some_and(|at| stamp.now.since(at) < HOST_ABSENT_AFTER);
         match consumer {
-            _ if queue.row.paused_at.is_some() => AppWhy::Paused,
+            _ if self.is_paused(queue) => AppWhy::Paused,
             _ if counters.ready == 0 && counters.leased > 0 => AppWhy::Delivering,
             _ if counters.ready == 0 && counters.delayed > 0 => AppWhy::AllDelayed,
             _ if counters.ready == 0 => AppWhy::Empty,

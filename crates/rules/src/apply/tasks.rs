@@ -105,6 +105,7 @@ impl Core {
             Task::Cancel(_) | Task::CountGroups(_) | Task::Schedules if self.space_exhausted => {
                 Err(Stop::Watch)
             }
+            Task::Schedules if self.is_server_paused() => Err(Stop::Watch),
             Task::Call(id) => self.run_call(id, stamp),
             Task::Cancel(queue) => {
                 self.cancel_queued_jobs(queue, stamp).and_then(|()| self.cancel_members(queue, stamp))

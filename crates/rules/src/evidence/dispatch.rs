@@ -94,7 +94,8 @@ impl Core {
     }
 
     fn resolve_message(&mut self, row: &DeliveryRow, resolution: Resolution, stamp: &Stamp) -> bool {
-        let is_shown = self.queues.get(&row.queue).is_some_and(|queue| queue.shows(row, stamp.now));
+        let is_shown =
+            self.queues.get(&row.queue).is_some_and(|queue| queue.shows(row, self.elapsed_to(stamp.now)));
         if !is_shown || !is_dead_letter(row) || self.rows.live(row.sequence) != Some(row) {
             return false;
         }

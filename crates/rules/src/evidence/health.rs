@@ -190,7 +190,7 @@ impl Core {
             (Attention::Failing, is_failing && waiting + counters.leased > 0),
             (Attention::DeadLetters, counters.dead > jobs.redriven || receives_dead_letters && waiting > 0),
             (Attention::Lost, has_lost),
-            (Attention::Paused, queue.row.paused_at.is_some()),
+            (Attention::Paused, self.is_paused(queue)),
         ];
         reasons.into_iter().filter_map(|(reason, applies)| applies.then_some(reason))
     }

@@ -47,7 +47,7 @@ impl Core {
     fn within_concurrency(&self, queue: &QueueState, counters: &CountersRow) -> u64 {
         let is_cancelling =
             self.jobs.queues.get(&queue.number()).is_some_and(|row| row.cancel_before.is_some());
-        if queue.row.paused_at.is_some() || is_cancelling {
+        if self.is_paused(queue) || is_cancelling {
             return 0;
         }
         let room = self.group_limit(queue).saturating_sub(counters.leased);

@@ -31,7 +31,7 @@ impl Core {
     pub(crate) fn run_due_jobs(&mut self, number: QueueNumber, stamp: &Stamp) -> Step<()> {
         let Some(queue) = self.queues.get(&number) else { return Ok(()) };
         let most = self.step_jobs();
-        let is_due = |key: &&DueKey| key.due_at <= stamp.now;
+        let is_due = |key: &&DueKey| key.due_at <= self.elapsed_to(stamp.now);
         let leases = queue.leased.iter().take_while(is_due).take(if self.defer_leases { 0 } else { most });
         let mut due: Vec<DueKey> =
             queue.delayed.iter().take_while(is_due).take(most).chain(leases).copied().collect();

@@ -43,7 +43,7 @@ pub(crate) type Fetched = (Vec<JobView>, Option<JobWhy>);
 
 impl Transaction<'_> {
     pub(crate) fn fetch(&mut self, queue: &Arc<JobQueueRow>, fetch: &Fetch) -> Step<Fetched> {
-        let open = self.core.queues.get(&queue.queue).filter(|queue| queue.row.paused_at.is_none());
+        let open = self.core.queues.get(&queue.queue).filter(|queue| !self.core.is_paused(queue));
         let (free, places) =
             (open.map_or(0, QueueState::room), || self.core.jobs.places.in_queue(queue.queue));
         let room = free.saturating_sub(places().count() as u64);

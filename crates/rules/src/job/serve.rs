@@ -144,7 +144,7 @@ impl Core {
         unread
             || self.defer_leases
             || self.tasks.has(Task::Rates(number))
-            || queue.first_due(true).is_some_and(|due| due <= now)
+            || queue.first_due(true).is_some_and(|due| due <= self.elapsed_to(now))
     }
 }
 

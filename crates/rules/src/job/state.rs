@@ -207,7 +207,7 @@ impl Core {
         let arrives = || self.rows.live(row.sequence).is_none_or(|old| old.queue != row.queue);
         if self.jobs.is_job_queue(row.queue) && arrives() {
             (row.state, row.order_at, row.due_at) =
-                (DeliveryState::Delayed, row.due_at, self.environment.stamp);
+                (DeliveryState::Delayed, row.due_at, self.elapsed_to(self.environment.stamp));
         }
     }
 

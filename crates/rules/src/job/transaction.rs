@@ -380,7 +380,9 @@ impl<'a> Transaction<'a> {
     pub(crate) fn has_expired(&self, job: &Job) -> bool {
         let may_be_kept = job.is_blocked()
             || (job.row.in_flow || job.row.batch_place().is_some()) && job.state() > JobState::Active;
-        job.state() != JobState::Active && !may_be_kept && job.delivery.expires_at <= self.now
+        job.state() != JobState::Active
+            && !may_be_kept
+            && job.delivery.expires_at <= self.core.elapsed_to(self.now)
     }
 
     /// Returns whether the owner may end a job's lease, which it may not while a SQL transaction is settling it.

@@ -223,7 +223,7 @@ impl Core {
         let queue = self.queues.get(&browsing.source.queue);
         let cursor = browsing.source.cursor.and_then(|cursor| self.queues.get(&cursor));
         let is_wanted = |row: &DeliveryRow| {
-            queue.is_some_and(|queue| browsing.is_wanted(row, queue, stamp.now))
+            queue.is_some_and(|queue| browsing.is_wanted(row, queue, self.elapsed_to(stamp.now)))
                 && !cursor.is_some_and(|cursor| cursor.has_passed(row.log_number()))
         };
         let mut wanted: Vec<_> = rows.into_values().filter(is_wanted).collect();

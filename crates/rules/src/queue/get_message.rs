@@ -73,7 +73,7 @@ impl Core {
         let key = self.progress_key_of(reader, row);
         let cursor = key.and_then(|key| self.queues.get(&key.cursor));
         if let Some(own) = key.and_then(|key| self.rows.progress(&key)?) {
-            return cursor?.shows(own, now).then_some(own);
+            return cursor?.shows(own, self.elapsed_to(now)).then_some(own);
         }
         let has_passed = |cursor: &QueueState| cursor.has_passed(row.log_number());
         let is_ahead = row.state == DeliveryState::Ready && !cursor.is_some_and(has_passed);
@@ -101,6 +101,6 @@ impl Core {
         let row = self.rows.live(message.sequence).filter(|row| row.message_id() == message)?;
         let queue = self.queues.get(&row.queue)?;
         let within = row.queue == number || queue.row.role == Role::Partition { topic: number };
-        (within && queue.shows(row, now)).then_some(row)
+        (within && queue.shows(row, self.elapsed_to(now))).then_some(row)
     }
 }

@@ -47,7 +47,8 @@ impl Core {
         if !self.run_due_for(number, stamp) {
             self.serve_again(number);
         }
-        if let Some(limit) = lease.reading.in_flight_max {
+        // The leases that a paused server keeps would otherwise turn every poll into an error.
+        if let Some(limit) = lease.reading.in_flight_max.filter(|_| !self.is_server_paused()) {
             let in_flight = self.group_leased(number);
             if in_flight >= u64::from(limit) {
                 return Err(Rejection::ConcurrencyReached { in_flight, limit }.into());
@@ -170,7 +171,7 @@ impl Core {
         if queue.group().is_some() {
             return self.group_may_get_messages(number, reading);
         }
-        if queue.row.paused_at.is_some() || queue.room() == 0 {
+        if self.is_paused(queue) || queue.room() == 0 {
             return false;
         }
         let unread = |complete: bool, len: usize| !complete && len == 0;
@@ -209,7 +210,7 @@ impl Core {
             }
             let available = queue.room().min(u64::try_from(queue.ready.len()).unwrap_or(u64::MAX));
             let available = u32::try_from(available).unwrap_or(u32::MAX);
-            let paused = queue.row.paused_at.is_some();
+            let paused = self.is_paused(queue);
             let id = queue.waiters.first_served_by(available).filter(|_| !paused);
             let Some(id) = id else { break };
             let Some(waiter) = queue.waiters.get(id).cloned() else { break };
@@ -256,9 +257,9 @@ impl Core {
         if self.queues.get(&number).is_none_or(|queue| queue.waiters.is_empty()) {
             return;
         }
-        let something = self.has_leasable_message(number, now);
+        let is_paused = self.queues.get(&number).is_some_and(|queue| self.is_paused(queue));
+        let grantable = !is_paused && self.has_leasable_message(number, now);
         let Some(queue) = self.queues.get_mut(&number) else { return };
-        let grantable = queue.row.paused_at.is_none() && something;
         queue.waiters.watch(grantable, now);
         if let Some(filled) = queue.waiters.filled_at() {
             self.note_wake(number, filled);
@@ -343,7 +344,7 @@ impl Core {
     fn candidates(&mut self, number: QueueNumber, waiter: &Waiter, stamp: &Stamp) -> Option<Vec<ReadyKey>> {
         loop {
             let queue = self.queues.get(&number)?;
-            if queue.row.paused_at.is_some() {
+            if self.is_paused(queue) {
                 return None;
             }
             let most = queue.room().min(u64::from(waiter.max_messages));

@@ -45,7 +45,7 @@ impl Core {
         let number = self.number_of(queue);
         let held: Vec<_> =
             earlier.iter().filter_map(|lease| self.held(lease, number?, stamp.now)).cloned().collect();
-        if held.is_empty() {
+        if held.is_empty() || self.is_server_paused() {
             if !granted.is_empty() {
                 let expires_at = self.jump.keep_until(stamp.now.plus(window_max(&key.key)));
                 self.remember(DedupRow {

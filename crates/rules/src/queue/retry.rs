@@ -114,9 +114,9 @@ impl Core {
 
     /// Deletes a message that was purged or expired while leased. Returns whether it did.
     pub(super) fn erase_if_purged_or_expired(&mut self, row: &DeliveryRow, now: Timestamp) -> bool {
+        let expired = row.expires_at <= self.elapsed_to(now);
         let Some(queue) = self.queues.get_mut(&row.queue) else { return false };
         let purged = row.entered <= queue.row.purged_through;
-        let expired = row.expires_at <= now;
         if expired && !purged {
             queue.counters.total_expired += 1;
             self.note_expired(row);
@@ -283,6 +283,9 @@ impl Core {
     pub(crate) fn run_due(&mut self, number: QueueNumber, stamp: &Stamp) -> bool {
         if self.jobs.is_job_queue(number) {
             self.tasks.add(Task::Due(number));
+            return true;
+        }
+        if self.is_server_paused() {
             return true;
         }
         let claims = self.is_settled_by_sql(number);

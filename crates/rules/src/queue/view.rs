@@ -66,7 +66,7 @@ impl Core {
 impl Core {
     /// Returns the delivery status: the first reason that applies, from a pause down to an empty queue.
     pub(crate) fn why(&self, queue: &QueueState, counters: &CountersRow, stamp: &Stamp) -> Why {
-        if let Some(since) = queue.row.paused_at {
+        if let Some(since) = self.paused_since(queue) {
             return Why::Paused { since };
         }
         let first = |window: fn(&QueueState) -> Option<Timestamp>| {

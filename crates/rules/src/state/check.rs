@@ -159,7 +159,7 @@ impl Core {
         let now = self.environment.stamp;
         for queue in self.queues.values() {
             let number = queue.number();
-            if self.more_due || self.serve_next_batch.contains(&number) || queue.row.paused_at.is_some() {
+            if self.more_due || self.serve_next_batch.contains(&number) || self.is_paused(queue) {
                 continue;
             }
             for (id, waiter) in queue.waiters.iter() {

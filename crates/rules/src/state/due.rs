@@ -35,6 +35,7 @@ impl Core {
 
     /// Recomputes a queue's wake time from its windows, and refills those that are empty while the store has rows.
     pub(crate) fn refresh_wake(&mut self, number: QueueNumber) {
+        let last_reachable = self.elapsed_to(Timestamp::NEVER);
         let Some(queue) = self.queues.get_mut(&number) else { return };
         if let Some(known) = queue.next_wake.take() {
             self.wakes.remove(&(known, number));
@@ -43,7 +44,9 @@ impl Core {
             return;
         }
         // A job queue's task sets the time again when it finishes.
-        if let Some(due) = queue.first_due(!self.defer_leases).filter(|_| !self.tasks.has(Task::Due(number)))
+        if let Some(due) = queue.first_due(!self.defer_leases)
+            && due <= last_reachable
+            && !self.tasks.has(Task::Due(number))
         {
             queue.next_wake = Some(due);
             self.wakes.insert((due, number));
@@ -68,7 +71,7 @@ impl Core {
             retirement,
             self.uploads.next_due(),
             self.jobs.next_due(&self.tasks),
-            self.alerts.next_due(),
+            self.alerts.next_due().filter(|_| !self.is_server_paused()),
         ]
         .into_iter()
         .flatten()
@@ -79,6 +82,10 @@ impl Core {
     /// while it is open.
     #[must_use]
     pub fn next_due_when_closed(&self) -> Option<Timestamp> {
+        // The next server has to find the work that a paused one has left.
+        if self.is_server_paused() {
+            return Some(Timestamp::ZERO);
+        }
         let wake = self.wakes.first().map(|(due, _)| *due);
         // No request drives pushes: they long-poll, which needs the environment to be open.
         let at_once = (self.has_triggered_topics() || !self.fan_outs.is_empty()).then_some(Timestamp::ZERO);

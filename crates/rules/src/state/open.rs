@@ -105,6 +105,7 @@ impl Core {
             uploads: Uploads::new(),
             claims: Claims::default(),
             defer_leases: false,
+            server_paused_at: None,
             space_low: false,
             space_exhausted: false,
             jump: ClockJump::default(),

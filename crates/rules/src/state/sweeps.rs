@@ -148,6 +148,12 @@ impl Sweeps {
         self.begin(queue, QueueSweepKind::Void, &[DeliveryState::Leased], CommitSequence::default());
     }
 
+    /// Leaves expired messages and void leases to the next opening.
+    pub(crate) fn keep_expired_and_void(&mut self) {
+        self.expiry.pause_before(Timestamp::NEVER);
+        self.owed.retain(|owed| owed.kind != QueueSweepKind::Void);
+    }
+
     pub(crate) fn pending_sweeps(&self) -> usize {
         self.owed.len()
     }

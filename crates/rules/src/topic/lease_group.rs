@@ -39,7 +39,7 @@ impl Core {
         stamp: &Stamp,
     ) -> Vec<Grant> {
         let Some(group) = self.queues.get(&number) else { return Vec::new() };
-        if group.row.paused_at.is_some() {
+        if self.is_paused(group) {
             return Vec::new();
         }
         let order = group.row.spec.order;
@@ -254,7 +254,7 @@ impl Core {
     /// request with these options.
     pub(crate) fn group_may_get_messages(&self, number: QueueNumber, reading: &Reading) -> bool {
         let Some(group) = self.queues.get(&number) else { return false };
-        if group.row.paused_at.is_some() || self.group_room(number, reading.in_flight_max) == 0 {
+        if self.is_paused(group) || self.group_room(number, reading.in_flight_max) == 0 {
             return false;
         }
         let unread = |part: &QueueState| {

@@ -30,6 +30,10 @@ impl Core {
             check_duration("visibility_timeout", timeout, limits::LEASE_MIN, limits::LEASE_MAX)?;
         }
         check_reading(&lease.reading)?;
+        // Even a peek by ID would end the message's overdue lease.
+        if self.is_server_paused() {
+            return Err(Rejection::Paused { name: lease.queue.clone() }.into());
+        }
         let message = lease.message;
         let not_found = || Stop::Rejected(Rejection::MessageNotFound { message });
         self.demand_messages(std::slice::from_ref(&message))?;

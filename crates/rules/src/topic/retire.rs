@@ -57,7 +57,9 @@ impl Core {
         let topics: Vec<_> = topics.map(|(name, number)| (name.clone(), *number)).collect();
         let mut unused = Vec::new();
         for (name, topic) in topics {
-            unused.extend(self.unused_parts(topic, stamp.now).take(REMOVED_PER_BATCH - unused.len()));
+            unused.extend(
+                self.unused_parts(topic, self.elapsed_to(stamp.now)).take(REMOVED_PER_BATCH - unused.len()),
+            );
             if unused.len() >= REMOVED_PER_BATCH {
                 break;
             }

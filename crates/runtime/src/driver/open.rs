@@ -48,8 +48,7 @@ impl Slot {
                 let (trusted, clock) = lock(&shared.trusted_clock).open(opened.environment.stamp, reading);
                 // The generations of a restored copy must exceed all that were granted before.
                 let now = if restored { Timestamp::from_millis(reading.wall_millis) } else { trusted };
-                let mut environment = Environment::new(shared.settings_of(&self.name), opened, now);
-                environment.postpone_large_contents();
+                let mut environment = self.new_environment(shared, opened, now);
                 if let Some(key) = last_retry_key {
                     environment.load_last_retry_key(&key);
                 }
@@ -96,6 +95,15 @@ impl Slot {
             }
         }
         true
+    }
+
+    fn new_environment(&self, shared: &Shared, opened: Opened, now: Timestamp) -> Environment {
+        let mut environment = Environment::new(shared.settings_of(&self.name), opened, now);
+        environment.postpone_large_contents();
+        if let Some(since) = shared.paused_at {
+            environment.pause(since);
+        }
+        environment
     }
 
     fn open_store(&self, shared: &Shared) -> Result<(Box<dyn Store>, Opened), StoreError> {

@@ -167,7 +167,9 @@ pub(super) fn look_after_slots(shared: &Arc<Shared>) {
         }
     }
     shared.closed.forget_lost(&*shared.factory);
-    open_due(shared, now);
+    if shared.paused_at.is_none() {
+        open_due(shared, now);
+    }
 }
 
 /// Opens the closed environments that have due work.

@@ -165,6 +165,11 @@ async fn forward(
     body: Body,
     too_late: impl Future<Output = ()>,
 ) -> Result<Response, ApiError> {
+    // A copy that is started with its original's options must not change the other regions, or lease from them.
+    if app.engine.is_paused() {
+        let detail = format!("this server is paused, and forwards nothing to region {}", link.peer.name);
+        return Err(ApiError::retryable(ErrorCode::RegionUnavailable, detail));
+    }
     let mut request = Request::new(body);
     *request.method_mut() = parts.method.clone();
     *request.uri_mut() = parts.uri.path_and_query().cloned().map(Uri::from).unwrap_or_default();

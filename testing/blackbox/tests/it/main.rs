@@ -18,6 +18,7 @@ mod large_jobs;
 mod left_out;
 mod nothing_lost;
 mod openapi;
+mod paused;
 mod postgres;
 mod python;
 mod real_senders;

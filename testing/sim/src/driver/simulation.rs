@@ -8,7 +8,7 @@ use millpond_runtime::CommitFailure;
 use millpond_runtime::environment::{Action, Ticket};
 use millpond_store::{Lineage, StoreErrorKind};
 
-use super::{Backup, Driver};
+use super::{Backup, Driver, pause};
 use crate::auditor::{Breach, Verdict, demand};
 use crate::faults::draw_commit_fault;
 use crate::io::Event;
@@ -155,9 +155,14 @@ pub(crate) trait Simulation: Sized {
     }
 
     fn carry_out(&mut self, actions: Vec<Action>) -> Verdict {
-        actions
-            .into_iter()
-            .try_for_each(|action| self.driver().start_io(action).map_or(Ok(()), |other| self.receive(other)))
+        for action in actions {
+            let Some(other) = self.driver().start_io(action) else { continue };
+            match &mut self.driver().paused_polls {
+                Some(polls) => pause::receive(&other, polls)?,
+                None => self.receive(other)?,
+            }
+        }
+        Ok(())
     }
 
     /// Kills the server after some of its commits are written. No request gets a response.

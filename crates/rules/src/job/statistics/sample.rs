@@ -54,6 +54,9 @@ impl Core {
     }
 
     fn has_due_work(&mut self, queues: &[QueueNumber], since: Timestamp) -> bool {
+        if self.is_server_paused() {
+            return false;
+        }
         let is_swept = self.jobs.swept_at >= since;
         if !is_swept && !self.sweeps.expiry.scanning {
             self.sweeps.expiry.next_check = Timestamp::ZERO;
@@ -124,7 +127,7 @@ impl Transaction<'_> {
     /// Returns the key of the newest sample that has outlived the retention at a time.
     fn first_outdated(&self, queue: QueueNumber, at: Timestamp) -> JobKey {
         let retention = self.core.jobs.statistics.retention().0.cast_signed();
-        JobKey::sample(queue, Timestamp::from_millis(at.as_millis() - retention))
+        JobKey::sample(queue, Timestamp::from_millis(self.core.elapsed_to(at).as_millis() - retention))
     }
 
     /// Writes a sample, unless the queue is deleted or was sampled in this millisecond. Returns whether it did.

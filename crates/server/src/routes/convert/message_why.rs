@@ -81,7 +81,11 @@ impl Located {
             }
             _ => String::new(),
         };
-        (reason, format!("the {noun} {state}{}{worker}", last_error(error)))
+        let of_queue = why(&self.health);
+        let has_deadline = matches!(row.state, DeliveryState::Delayed | DeliveryState::Leased);
+        let is_held = has_deadline && of_queue.reason == "server_paused";
+        let pause = if is_held { format!(" ({})", of_queue.detail) } else { String::new() };
+        (reason, format!("the {noun} {state}{pause}{}{worker}", last_error(error)))
     }
 
     fn waiting(&self, row: &DeliveryRow, trail: &Trail) -> (&'static str, String) {

@@ -36,6 +36,16 @@ pub(crate) fn why_of(view: &QueueView) -> Why {
     explain(view, &MESSAGES)
 }
 
+fn paused(view: &QueueView, since: Timestamp) -> Why {
+    let why = match view.queue.paused_at {
+        Some(_) => because("paused", format!("paused since {}", at(since))),
+        None => {
+            because("server_paused", "the server is paused until it restarts without --paused".to_owned())
+        }
+    };
+    why.since(Some(since))
+}
+
 fn all_delayed(view: &QueueView, detail: String, until: Option<Timestamp>) -> Why {
     // A wait without a timeout defers its job by the longest span, and that date would only puzzle.
     let is_endless = until >= Some(view.queue.created_at.plus(SPAN_MAX.duration()));
@@ -49,9 +59,7 @@ fn explain(view: &QueueView, terms: &Terms) -> Why {
     let numbered = |count, state| format!("{} {state}", terms.count(count));
     let (ready, leased) = (numbered(counts.ready, "ready"), |count| numbered(count, terms.leased));
     match &view.why {
-        CoreWhy::Paused { since } => {
-            because("paused", format!("paused since {}", at(*since))).since(Some(*since))
-        }
+        CoreWhy::Paused { since } => paused(view, *since),
         CoreWhy::ConcurrencyFull { limit, until } => {
             let detail = format!("{ready}, but concurrency_max is reached: {}", leased((*limit).into()));
             because("concurrency_full", detail).until(*until, "the first lease expires")

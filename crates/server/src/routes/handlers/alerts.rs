@@ -79,5 +79,8 @@ pub(crate) async fn test(
     body: Body,
 ) -> Result<Response, ApiError> {
     request::TEST.parse(&read(app, parts, body).await?)?;
+    if app.engine.is_paused() {
+        return Err(ApiError::new(ErrorCode::InvalidState, "the server is paused, and sends no alerts"));
+    }
     Ok(json(convert::alert(&app.submit(&target.environment, requests::test_alert()).await?.outcome)))
 }

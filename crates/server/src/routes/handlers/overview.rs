@@ -54,6 +54,7 @@ pub(crate) async fn features(
     _: Body,
 ) -> Result<Response, ApiError> {
     Query::of(&parts.uri, &[])?;
-    let features = app.submit(&target.environment, requests::features()).await?.outcome;
+    let mut features = app.submit(&target.environment, requests::features()).await?.outcome;
+    features.extend(app.engine.is_paused().then_some("server_paused"));
     Ok(json(serde_json::json!({ "features": features }).to_string()))
 }

@@ -66,7 +66,7 @@ async fn region(
     settings.environment.core.messages = messages.unwrap_or(u64::MAX);
     let engine = Engine::start_with_overrides(
         settings,
-        [regions.holding_environment()].into(),
+        millpond_runtime::Overrides { environments: [regions.holding_environment()].into(), paused: false },
         Arc::new(new_store()),
         clock,
     );
