@@ -108,6 +108,7 @@ impl Transaction<'_> {
             self.put(job.entry(kind), None);
         }
         self.erase_journals(job);
+        self.erase_step_index(job)?;
         if job.state() <= JobState::Active {
             self.announce(job, Some(JobState::Cancelled));
         }

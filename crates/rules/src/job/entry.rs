@@ -19,6 +19,7 @@
 //! | `dedup` | key, end of the window, order | reference | jobs that hold or held a deduplication key |
 //! | `report` | order | report | jobs with progress or a log |
 //! | `journal`, `source_journal` | order, `step` or `result`, number | step, or text | jobs with steps or signals, and their dead letters |
+//! | `step_index` | order, name, search | count: the step's number plus 1 | jobs with long journals |
 //! | `rate` | group, or none | count | the starts in the window of a rate limit |
 //! | `starts`, `group_starts` | time, group | count | the same starts, by time |
 //! | `parked` | group, lane | count of 1 | lanes that a rate limit keeps out of the ready index |

@@ -4,12 +4,14 @@
 //! a step loads none. A suspended job is an ordinary deferred job that starts at its first deadline.
 
 mod carry;
+mod index;
 mod row;
 mod signal;
 mod store;
 mod suspend;
 
 use std::ops::Bound::Included;
+use std::ops::Range;
 use std::sync::Arc;
 
 pub use row::{Journal, StepKind, StepRow, StepState, Suspension};
@@ -69,6 +71,10 @@ impl Place {
 }
 
 impl Job {
+    fn journal_length(&self) -> u32 {
+        self.row.journal.as_ref().map_or(0, |journal| journal.length)
+    }
+
     fn journal_mut(&mut self) -> &mut Journal {
         self.edit().journal.get_or_insert_default()
     }
@@ -76,11 +82,11 @@ impl Job {
 
 impl Transaction<'_> {
     /// Returns a journal's steps without their results.
-    fn steps_at(&mut self, place: &Place, length: u32) -> Step<Vec<StepView>> {
+    fn steps_at(&mut self, place: &Place, numbers: Range<u32>) -> Step<Vec<StepView>> {
         let (mut steps, end) = (Vec::new(), place.steps().end());
         // A scan would need a read to learn that nothing lies between the steps that this server has just written.
-        for number in 0..length {
-            let found = self.first(Included(&place.step(number)), &end, (length - number) as usize)?;
+        for number in numbers.clone() {
+            let found = self.first(Included(&place.step(number)), &end, (numbers.end - number) as usize)?;
             if let Some((_, JobValue::Step(row))) = found {
                 steps.push(StepView { number, row, result: None });
             }
@@ -88,13 +94,26 @@ impl Transaction<'_> {
         Ok(steps)
     }
 
-    /// Returns a job's steps without their results. It stores the end of those that are past their deadline, so that an
-    /// outcome that anyone has seen stands even if the clock goes back.
+    /// Returns a job's steps without their results.
     fn steps_of(&mut self, job: &Job) -> Step<Vec<StepView>> {
-        let length = job.row.journal.as_ref().map_or(0, |journal| journal.length);
-        let mut steps = self.steps_at(&Place::own(job), length)?;
+        self.steps_from(job, 0)
+    }
+
+    fn steps_from(&mut self, job: &Job, first: u32) -> Step<Vec<StepView>> {
+        self.current_steps(job, first..job.journal_length())
+    }
+
+    fn step_of(&mut self, job: &Job, number: u32) -> Step<Option<StepView>> {
+        Ok(self.current_steps(job, number..job.journal_length().min(number.saturating_add(1)))?.pop())
+    }
+
+    /// Stores the end of the steps that are past their deadline, so that an outcome that anyone has seen stands even if
+    /// the clock goes back.
+    fn current_steps(&mut self, job: &Job, numbers: Range<u32>) -> Step<Vec<StepView>> {
+        let elapsed = self.core.elapsed_to(self.now);
+        let mut steps = self.steps_at(&Place::own(job), numbers)?;
         for step in steps.iter_mut().filter(|step| step.row.is_waiting()) {
-            if let Some(deadline) = step.row.deadline.filter(|deadline| *deadline <= self.now) {
+            if let Some(deadline) = step.row.deadline.filter(|deadline| *deadline <= elapsed) {
                 Arc::make_mut(&mut step.row).time_out(deadline);
                 self.put_step(&Place::own(job), step);
             }
@@ -132,7 +151,7 @@ impl Transaction<'_> {
             return Ok(JobOutcome::Steps(None));
         };
         let (mut page, mut bytes, mut next) = (Vec::new(), 0, None);
-        for step in self.steps_of(&job)?.into_iter().skip(from as usize) {
+        for step in self.steps_from(&job, from)? {
             bytes += step.row.result_bytes as usize;
             if bytes > OUTPUT_BYTES_MAX && !page.is_empty() {
                 next = Some(step.number);

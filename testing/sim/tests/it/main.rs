@@ -15,6 +15,7 @@ mod pools;
 mod power_cuts;
 mod redrive;
 mod repeated_leases;
+mod rows_read;
 mod seeds;
 mod server;
 mod slow_reads;

@@ -13,7 +13,7 @@ fn last_known_seed(fault: PlantedFault) -> u64 {
     match fault {
         PlantedFault::BlockerWithoutChild => 105,
         PlantedFault::FinalJobReleasedAgain => 13,
-        PlantedFault::ParentCountedTwice => 16,
+        PlantedFault::ParentCountedTwice => 43,
         PlantedFault::PinIgnored => 82,
         PlantedFault::ReviveKeepsEntered => 50,
         PlantedFault::RunMergeOffByOne => 159,

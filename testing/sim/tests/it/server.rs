@@ -29,6 +29,8 @@ pub(super) struct Server {
     read_messages: BTreeSet<Sequence>,
     /// The number of reads for which a command has waited.
     pub(super) row_reads: usize,
+    /// The number of job entries that those reads have returned.
+    pub(super) entries_read: usize,
     responses: BTreeMap<Ticket, EnvironmentAnswer>,
     last_ticket: Ticket,
     now: Timestamp,
@@ -74,6 +76,7 @@ impl Server {
             content_reads: Vec::new(),
             read_messages: BTreeSet::new(),
             row_reads: 0,
+            entries_read: 0,
             responses: BTreeMap::new(),
             last_ticket: 0,
             now: START,
@@ -175,7 +178,9 @@ impl Server {
                 Action::Rows(id, keys) => {
                     self.row_reads += 1;
                     self.now = self.now.plus(self.read_time);
-                    environment.rows_read(id, reader.read(&keys).expect("rows"));
+                    let rows = reader.read(&keys).expect("rows");
+                    self.entries_read += rows.jobs.iter().map(|(_, entries)| entries.len()).sum::<usize>();
+                    environment.rows_read(id, rows);
                 }
                 Action::Scan(id, scan) => environment.page_read(id, reader.scan(&scan).expect("page")),
                 Action::External(id, limit) => {

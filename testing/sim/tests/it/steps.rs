@@ -12,6 +12,7 @@ fn steps_and_signals_survive_faults() {
         &[
             "crashes",
             "discards",
+            "indexed steps",
             "redrives",
             "repeated signals",
             "repeated steps",

@@ -36,11 +36,11 @@ impl Transaction<'_> {
     }
 
     fn copy_journal(&mut self, journal: &Journal, from: &Place, to: &Place) -> Step<Box<Journal>> {
-        let steps = self.steps_at(from, journal.length)?;
+        let steps = self.steps_at(from, 0..journal.length)?;
         for step in self.each(steps, |own, step| own.with_result(from, step))? {
             self.put_step(to, &step);
         }
-        Ok(Box::new(Journal { suspension: None, ..journal.clone() }))
+        Ok(Box::new(Journal { suspension: None, indexed: 0, ..journal.clone() }))
     }
 
     /// Makes a queued job start over. It keeps the signals that no wait has taken.
@@ -51,6 +51,7 @@ impl Transaction<'_> {
         let mut next = job.clone();
         self.end_suspension(&mut next);
         let old = std::mem::take(next.journal_mut());
+        self.erase_step_index(job)?;
         self.erase_steps(&place, old.length);
         next.journal_mut().resets = old.resets.saturating_add(1);
         for signal in signals {

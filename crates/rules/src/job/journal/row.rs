@@ -20,6 +20,9 @@ pub struct Journal {
     pub signals: u32,
     /// Their size.
     pub bytes: u64,
+    /// How many of the first steps are in the job's index.
+    #[serde(skip_serializing_if = "is_default")]
+    pub indexed: u32,
     /// How often the steps have been discarded.
     #[serde(skip_serializing_if = "is_default")]
     pub resets: u32,

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use super::index::Wanted;
 use super::{Place, StepKind, StepRow, StepView};
 use crate::apply::Step;
 use crate::job::check::{check_bytes, check_text};
@@ -59,7 +60,9 @@ impl Transaction<'_> {
         let job = self.last_heir(job)?;
         let queue = self.core.name_of(job.queue.queue);
         let sent = |created| Signalled::Sent { queue, id: job.row.id, created };
-        let steps = self.steps_of(&job)?;
+        let repeat = new.idempotency_key.as_deref().map(Wanted::Keyed);
+        let wanted = [repeat, Some(Wanted::LastSignal), Some(Wanted::FirstPending(StepKind::Wait))];
+        let steps = self.candidate_steps(&job, &new.name, &wanted)?;
         let earlier = || steps.iter().map(|step| &step.row).filter(|row| row.is(StepKind::Signal, &new.name));
         // The first send may have let the job finish, so a repeat is recognised before that is an error.
         if new.idempotency_key.is_some() && earlier().any(|row| row.idempotency_key == new.idempotency_key) {
@@ -85,6 +88,7 @@ impl Transaction<'_> {
             steps.into_iter().filter(|step| step.row.is(StepKind::Wait, &new.name) && step.row.is_pending());
         let wait = waits.min_by_key(|step| step.row.occurrence);
         self.check_room_for(&row, wait.is_some())?;
+        self.extend_index(&mut next)?;
         let signal = self.append(&mut next, row, new.data.clone());
         if let Some(mut wait) = wait {
             self.deliver(&Place::own(&job), signal, &mut wait);

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use super::index::Wanted;
 use super::{Place, StepKind, StepRow, StepView};
 use crate::apply::Step;
 use crate::id::LeaseGeneration;
@@ -86,7 +87,9 @@ impl Transaction<'_> {
         else {
             return Ok(StepStored::Stale);
         };
-        let (place, steps) = (Place::own(&job), self.steps_of(&job)?);
+        let early_signal = (new.kind == StepKind::Wait).then_some(Wanted::FirstPending(StepKind::Signal));
+        let wanted = [Some(Wanted::Occurrence(new.kind, new.occurrence)), early_signal];
+        let (place, steps) = (Place::own(&job), self.candidate_steps(&job, &new.name, &wanted)?);
         let is_same =
             |step: &&StepView| step.row.is(new.kind, &new.name) && step.row.occurrence == new.occurrence;
         if let Some(found) = steps.iter().find(is_same) {
@@ -109,6 +112,7 @@ impl Transaction<'_> {
             return Err(Rejection::StorageFull.into());
         }
         let mut next = job.clone();
+        self.extend_index(&mut next)?;
         let mut step = StepView { result: None, ..self.append(&mut next, row, new.result.clone()) };
         if let Some(signal) = signal {
             self.deliver(&place, signal, &mut step);
@@ -121,7 +125,7 @@ impl Transaction<'_> {
 
     /// Lets a job's next run repeat a wait. With the same timeout or invalid signal, every retry would fail.
     pub(in crate::job) fn supersede_wait(&mut self, job: &Job, number: u32) -> Step<()> {
-        let step = self.steps_of(job)?.into_iter().nth(number as usize);
+        let step = self.step_of(job, number)?;
         let Some(mut wait) = step.filter(|step| step.row.kind == StepKind::Wait && !step.row.is_pending())
         else {
             return Err(Rejection::out_of_range(

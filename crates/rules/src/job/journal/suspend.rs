@@ -27,12 +27,11 @@ impl Transaction<'_> {
     /// Notes that a released job waits for these steps, and returns its start time. That is now if one of them has
     /// ended since the worker saw it pending.
     pub(in crate::job) fn suspend(&mut self, job: &mut Job, numbers: &[u32]) -> Step<Timestamp> {
-        let steps = self.steps_of(job)?;
+        let steps = self.each(numbers, |own, number| own.step_of(job, *number))?;
         let mut awaited = Vec::new();
-        for number in numbers {
-            let limit = || format!("the number of one of the job's {} steps", steps.len());
-            let step = steps.get(*number as usize);
-            awaited.push(&step.ok_or_else(|| Rejection::out_of_range("wait_for", number, limit()))?.row);
+        for (number, step) in numbers.iter().zip(steps) {
+            let limit = || format!("the number of one of the job's {} steps", job.journal_length());
+            awaited.push(step.ok_or_else(|| Rejection::out_of_range("wait_for", number, limit()))?.row);
         }
         let must_wait = awaited.iter().all(|row| row.is_waiting()) || planted!(SuspendedDespiteSignal);
         let first = awaited.into_iter().min_by_key(|row| row.deadline.unwrap_or(Timestamp::NEVER));

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use millpond_rules::id::Sequence;
 use millpond_rules::job::{JobValue, Journal, StepKind, StepState, StepView};
 
 use super::{NAMES, QUEUE};
@@ -77,6 +78,21 @@ pub(super) fn check(before: &Stored, after: &Stored, driver: &mut Driver) -> Ver
     }
     let stored = after.entries.keys().filter(|key| key.contains("journal/")).count();
     demand!(stored == entries, "{stored} entries of journals are stored, but jobs own {entries}");
+    check_indexes(after, driver)
+}
+
+/// Checks that every entry of an index names a step of a stored job.
+fn check_indexes(stored: &Stored, driver: &mut Driver) -> Verdict {
+    for (key, value) in stored.entries.iter().filter(|(key, _)| key.contains("/step_index/")) {
+        let is_owner = |job: &Job| {
+            let indexed = u64::from(journal(job).0.indexed);
+            matches!(value, JobValue::Count(position) if *position <= indexed)
+        };
+        let order = key.split('/').nth(2).and_then(|order| u64::from_str_radix(order, 16).ok());
+        let job = order.and_then(|order| stored.jobs.get(&Sequence(order)));
+        demand!(job.is_some_and(is_owner), "{key:?} is {value:?}, which is no step of {job:?}");
+        driver.note("indexed steps");
+    }
     Ok(())
 }
 

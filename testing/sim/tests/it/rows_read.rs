@@ -1,0 +1,97 @@
+//! Calls that read few rows however much is stored, on a server without a cache.
+
+use std::time::Duration;
+
+use millpond_rules::job::{
+    Fetch, JobId, NewJob, NewSignal, NewStep, Policy, SentJob, Signalled, Span, StepKind, StepStored,
+};
+use millpond_rules::{Command, JobCommand, JobOutcome, Outcome};
+
+use crate::server::Server;
+
+/// The most entries that a step or a signal may read.
+const STEP_ENTRIES_MAX: usize = 20;
+const SIGNALS: u32 = 120;
+
+fn server() -> Server {
+    let mut server = Server::uncached(Duration::ZERO);
+    server.call(Command::Job(JobCommand::CreateQueue("q".into(), Policy::Standard, Default::default())));
+    server
+}
+
+fn call(server: &mut Server, command: JobCommand, entries_max: usize) -> JobOutcome {
+    server.entries_read = 0;
+    let outcome = server.call(Command::Job(command));
+    assert!(server.entries_read <= entries_max, "{} entries were read for {outcome:?}", server.entries_read);
+    let Outcome::Job(outcome) = outcome else { panic!("{outcome:?}") };
+    outcome
+}
+
+/// Returns the result of the last job.
+fn send(server: &mut Server, jobs: Vec<NewJob>) -> SentJob {
+    match call(server, JobCommand::Send("q".into(), jobs), 100) {
+        JobOutcome::Sent(mut sent) => sent.pop().expect("a result"),
+        other => panic!("{other:?}"),
+    }
+}
+
+/// Returns whether the signal is new.
+fn signal(server: &mut Server, id: JobId, number: u32) -> bool {
+    let text = number.to_string();
+    let new = NewSignal {
+        id,
+        name: "s".into(),
+        data: Some(text.as_str().into()),
+        idempotency_key: Some(text.into()),
+    };
+    match call(server, JobCommand::Signal("q".into(), new.into()), STEP_ENTRIES_MAX) {
+        JobOutcome::Signalled(Signalled::Sent { created, .. }) => created,
+        other => panic!("{other:?}"),
+    }
+}
+
+#[test]
+fn signals_and_waits_are_paired_in_order_without_reading_the_others() {
+    let server = &mut server();
+    let id = send(server, vec![NewJob::default()]).id;
+    let generation =
+        server.call(Command::Job(JobCommand::Fetch("q".into(), Fetch::default()))).leases()[0].generation;
+    let wait = |server: &mut Server, occurrence| {
+        let step = NewStep {
+            id,
+            generation,
+            kind: StepKind::Wait,
+            name: "s".into(),
+            occurrence,
+            ..NewStep::default()
+        };
+        match call(server, JobCommand::StoreSteps("q".into(), vec![step]), STEP_ENTRIES_MAX) {
+            JobOutcome::StepsStored(mut stored) => stored.remove(0),
+            other => panic!("{other:?}"),
+        }
+    };
+    // Half of the signals come before their waits, and half after.
+    assert!((1..=SIGNALS / 2).all(|number| signal(server, id, number)));
+    assert!((1..=SIGNALS).all(|number| matches!(wait(server, number), StepStored::Stored(_))));
+    for number in 1..=SIGNALS {
+        assert_eq!(signal(server, id, number), number > SIGNALS / 2);
+        let StepStored::Found(step) = wait(server, number) else { panic!("wait {number} is lost") };
+        assert_eq!(step.result, Some(number.to_string().into()));
+    }
+}
+
+#[test]
+fn a_debounce_holds_behind_any_backlog_of_its_key() {
+    let server = &mut server();
+    let mut plain = NewJob::default();
+    plain.key = Some("k".into());
+    let mut debounced = plain.clone();
+    debounced.debounce_delay = Some(Span::seconds(60));
+    for more in [1, 2, 30].into_iter().chain([1_000; 10]) {
+        send(server, vec![plain.clone(); more]);
+        let first = send(server, vec![debounced.clone()]);
+        assert_eq!(first.refusal, None);
+        let second = send(server, vec![debounced.clone()]);
+        assert_eq!(second.refusal.map(|refusal| refusal.existing), Some(first.id));
+    }
+}
