@@ -16,8 +16,8 @@ pub(crate) use millpond_store_postgres::{
 use millpond_store_postgres::{
     Candidate, Member, PostgresFactory, PostgresSettings, PostgresSnapshots, database_of, with_password,
 };
-pub(crate) use millpond_store_sqlite::SqliteSettings;
 use millpond_store_sqlite::{SqliteBackup, SqliteFactory, SqliteSnapshots};
+pub(crate) use millpond_store_sqlite::{SqliteSettings, has_catalogue};
 
 /// A store and the clock that its environments use.
 pub(crate) struct Opened {

@@ -165,6 +165,14 @@ impl Client {
         self.fetch::<Value>(Call::get("/healthz")).await.map(drop)
     }
 
+    /// Checks that the server can also use its store.
+    ///
+    /// # Errors
+    /// As [`Client::health`], and `storage_unavailable` if it cannot.
+    pub async fn ready(&self) -> Result<(), Error> {
+        self.fetch::<Value>(Call::get("/readyz")).await.map(drop)
+    }
+
     pub(crate) fn combiners(&self) -> &(Combiner<Events>, Combiner<Acks>) {
         &self.shared.combiners
     }

@@ -25,9 +25,15 @@ pub fn commit(store: &mut dyn Store, changes: &ChangeSet) -> Result<(), CommitFa
         return Err(CommitFailure { unknown: false, error });
     }
     match store.resolve(changes.commit) {
-        Ok(Resolution::Happened) => Ok(()),
+        Ok(Resolution::Happened) => {
+            tracing::warn!(target: crate::LOG_TARGET, error = %error.detail(), "a commit succeeded despite an error");
+            Ok(())
+        }
         Ok(Resolution::Lost) => Err(CommitFailure { unknown: false, error }),
         Err(_) if planted!(UnknownTakenForDone) => Ok(()),
-        Err(_) => Err(CommitFailure { unknown: true, error }),
+        Err(unresolved) => {
+            tracing::warn!(target: crate::LOG_TARGET, error = %unresolved.detail(), "cannot find out whether a commit succeeded");
+            Err(CommitFailure { unknown: true, error })
+        }
     }
 }

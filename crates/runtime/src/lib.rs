@@ -273,6 +273,12 @@ impl Engine {
         self.shared.stats()
     }
 
+    /// Returns whether the store of any environment keeps failing to open, although it is neither full nor corrupt.
+    #[must_use]
+    pub fn has_unavailable_store(&self) -> bool {
+        self.shared.slots().iter().any(|slot| slot.is_unavailable())
+    }
+
     /// Returns detailed metrics for monitoring.
     #[must_use]
     pub fn metrics(&self) -> EngineMetrics {

@@ -21,7 +21,7 @@ use sha2::{Digest as _, Sha256};
 use crate::connection::{Database, set, sync_directory};
 use crate::copying::Copying;
 use crate::directory::create_private;
-use crate::error::{before_commit, of_file, opening};
+use crate::error::{before_commit, log_removal, of_file, opening};
 use crate::factory::FactoryState;
 use crate::migrate::{self, LAYOUT, Schema};
 use crate::snapshot;
@@ -180,7 +180,7 @@ impl Backup for NewBackup {
 impl Drop for NewBackup {
     fn drop(&mut self) {
         // A finished backup has been renamed. If removal fails, the suffix still marks the directory as incomplete.
-        let _: std::io::Result<()> = fs::remove_dir_all(&self.unfinished);
+        log_removal(&self.unfinished, fs::remove_dir_all(&self.unfinished));
     }
 }
 

@@ -4,28 +4,33 @@
 //! `opened` is set before an environment is first served. A file that is missing after that is reported as lost instead of
 //! being silently created again.
 
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use millpond_store::{AccessKey, StoreError, StoreErrorKind};
 use rusqlite::config::DbConfig;
-use rusqlite::{Connection, OptionalExtension, params};
+use rusqlite::{Connection, Error, OptionalExtension, params};
 
-use crate::connection::{Database, Missing, set};
-use crate::error::before_commit;
-use crate::migrate::Schema;
-use crate::recovery::{WalFiles, make_wal_durable};
+use crate::checkpoint::Log;
+use crate::connection::{Database, Missing, get, set};
+use crate::error::{before_commit, is_full};
+use crate::migrate::{LAYOUT, Schema};
+use crate::recovery::{WalFiles, make_names_durable, make_wal_durable};
 use crate::row::known;
 
 /// The catalogue's page cache size.
 const CACHE_KIB: u32 = 512;
 
-/// The WAL size, in pages, that triggers a checkpoint.
-const CHECKPOINT_PAGES: i64 = 1_000;
+/// The WAL size that triggers a checkpoint.
+const CHECKPOINT_BYTES: u64 = 1 << 20;
 
 /// The catalogue database.
 #[derive(Debug)]
 pub(crate) struct Catalogue {
     connection: Mutex<Connection>,
+    log: Arc<Log>,
+    /// Whether the WAL may end in a commit that was reported as failed.
+    has_failed_commit: AtomicBool,
 }
 
 /// An environment's entry in the catalogue.
@@ -45,12 +50,14 @@ impl Catalogue {
     ) -> Result<Self, StoreError> {
         make_wal_durable(database, missing, wal_files)?;
         let connection = database.open(missing, CACHE_KIB, Schema::Catalogue)?;
-        // Writes to the catalogue are rare, so SQLite's automatic checkpoints are acceptable.
         let context = "opening the catalogue";
-        set(&connection, "wal_autocheckpoint", CHECKPOINT_PAGES).map_err(before_commit(context))?;
+        let page_bytes = get(&connection, "page_size").map_err(before_commit(context))?;
+        let log = Log::new(database.clone(), page_bytes.cast_unsigned());
+        make_names_durable(database, wal_files)?;
+        // If the checkpoint on closing fails, SQLite keeps the WAL.
         let checkpoint_is_off = DbConfig::SQLITE_DBCONFIG_NO_CKPT_ON_CLOSE;
         connection.set_db_config(checkpoint_is_off, false).map_err(before_commit(context))?;
-        Ok(Self { connection: Mutex::new(connection) })
+        Ok(Self { connection: Mutex::new(connection), log, has_failed_commit: AtomicBool::new(false) })
     }
 
     /// Adds an environment. Returns `false` if it already exists.
@@ -95,8 +102,7 @@ impl Catalogue {
         files: &[(&str, &str)],
         keys: &[&AccessKey],
     ) -> Result<Vec<String>, StoreError> {
-        let mut connection = self.lock();
-        let mut replace = || {
+        self.commit(|connection| {
             let transaction = connection.transaction()?;
             let mut before = Vec::new();
             for (name, file) in files {
@@ -112,8 +118,7 @@ impl Catalogue {
             }
             transaction.commit()?;
             Ok(before)
-        };
-        replace().map_err(before_commit("writing the catalogue"))
+        })
     }
 
     pub(crate) fn delete(&self, name: &str) -> Result<(), StoreError> {
@@ -160,9 +165,32 @@ impl Catalogue {
     }
 
     fn write(&self, sql: &str, values: impl rusqlite::Params) -> Result<usize, StoreError> {
-        let connection = self.lock();
-        let write = || connection.prepare_cached(sql)?.execute(values);
-        write().map_err(before_commit("writing the catalogue"))
+        self.commit(|connection| connection.prepare_cached(sql)?.execute(values))
+    }
+
+    fn commit<T>(&self, write: impl FnOnce(&mut Connection) -> Result<T, Error>) -> Result<T, StoreError> {
+        let mut connection = self.lock();
+        let result = self.erase_failed_commit(&connection).and_then(|()| write(&mut connection));
+        match &result {
+            Ok(_) => self.log.limit_to(&connection, CHECKPOINT_BYTES),
+            Err(error) if is_full(error) => {}
+            Err(_) => {
+                self.has_failed_commit.store(true, Ordering::Relaxed);
+                // The next write tries again, and reports the error.
+                let _: Result<(), Error> = self.erase_failed_commit(&connection);
+            }
+        }
+        result.map_err(before_commit("writing the catalogue"))
+    }
+
+    /// Overwrites a failed commit with one that changes nothing. A restart would otherwise recover it, and could delete
+    /// an environment that has acknowledged sends since.
+    fn erase_failed_commit(&self, connection: &Connection) -> Result<(), Error> {
+        if self.has_failed_commit.load(Ordering::Relaxed) {
+            set(connection, "user_version", LAYOUT)?;
+            self.has_failed_commit.store(false, Ordering::Relaxed);
+        }
+        Ok(())
     }
 
     fn lock(&self) -> MutexGuard<'_, Connection> {

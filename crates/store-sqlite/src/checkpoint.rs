@@ -3,19 +3,23 @@
 //! Under continuous writes the thread never fully catches up, so the WAL would grow without bound. At a
 //! second threshold the writer therefore checkpoints the small remainder between two commits, and the next
 //! commit resets the WAL.
+//!
+//! After a failed checkpoint, the writer repeats it from the first frame (`backfill.rs`) before it commits again.
 
 use std::cell::Cell;
 use std::os::raw::c_int;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::mpsc::{Receiver, Sender, channel};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::mpsc::{Sender, channel};
+use std::sync::{Arc, Mutex, PoisonError, TryLockError};
 use std::thread::JoinHandle;
 use std::time::Duration;
 
 use rusqlite::hooks::Wal;
 use rusqlite::{Connection, Error};
 
+use crate::backfill::{self, Mode, Progress};
 use crate::connection::{BUSY_TIMEOUT, Database};
+use crate::error::is_full;
 use crate::settings::SqliteSettings;
 
 /// The writer also resets the WAL after this many commits. Flushing blocks that a file already has takes about half as long
@@ -33,15 +37,7 @@ fn note_frames(_: &mut Wal, frames: c_int) -> Result<(), Error> {
     Ok(())
 }
 
-/// What to do with the WAL file when the WAL is emptied.
-#[derive(Clone, Copy, Debug)]
-pub(crate) enum LogFile {
-    /// Later commits reuse its blocks.
-    Keep,
-    Truncate,
-}
-
-/// The WAL of one open store.
+/// The WAL of one open database.
 #[derive(Debug)]
 pub(crate) struct Log {
     database: Database,
@@ -53,8 +49,19 @@ pub(crate) struct Log {
     commits: AtomicU64,
     /// Whether a background checkpoint has been requested and has not finished.
     is_asked: AtomicBool,
-    /// The thread's connection; dropped with the store.
-    connection: Mutex<Option<Connection>>,
+    /// Whether a checkpoint has failed since the last complete one.
+    has_failed: AtomicBool,
+    /// Whether the last checkpoint failed. Locked during a checkpoint, so that none starts before it knows.
+    must_rewind: Mutex<bool>,
+    connection: Mutex<BackgroundConnection>,
+}
+
+#[derive(Debug)]
+enum BackgroundConnection {
+    Unopened,
+    Open(Connection),
+    /// The store is gone, and could not repair a checkpoint that failed now.
+    Closed,
 }
 
 impl Log {
@@ -66,7 +73,9 @@ impl Log {
             moved: AtomicU64::new(0),
             commits: AtomicU64::new(0),
             is_asked: AtomicBool::new(false),
-            connection: Mutex::new(None),
+            has_failed: AtomicBool::new(false),
+            must_rewind: Mutex::new(false),
+            connection: Mutex::new(BackgroundConnection::Unopened),
         })
     }
 
@@ -80,74 +89,127 @@ impl Log {
         self.frames.load(Ordering::Relaxed) * self.page_bytes
     }
 
-    /// Closes the checkpoint thread's connection, so that the writer's is the last.
-    pub(crate) fn close(&self) {
-        self.connection.lock().unwrap_or_else(PoisonError::into_inner).take();
+    pub(crate) fn has_failed(&self) -> bool {
+        self.has_failed.load(Ordering::Acquire)
     }
 
-    /// Checkpoints the whole log and restarts it, unless a reader uses it. Returns whether it did.
-    pub(crate) fn empty(&self, connection: &Connection, file: LogFile) -> Result<bool, Error> {
-        let sql = match file {
-            LogFile::Keep => "pragma wal_checkpoint(restart)",
-            LogFile::Truncate => "pragma wal_checkpoint(truncate)",
-        };
+    /// Checkpoints the whole log and restarts it, unless it is in use. Returns whether it did.
+    pub(crate) fn empty(&self, connection: &Connection, mode: Mode) -> Result<bool, Error> {
         connection.busy_timeout(Duration::ZERO)?;
-        let emptied = connection.query_row(sql, [], |row| row.get(0));
+        let emptied = self.checkpoint(connection, mode);
         connection.busy_timeout(BUSY_TIMEOUT)?;
-        let busy: i64 = emptied?;
-        if busy == 0 {
+        if emptied == Ok(true) {
             self.frames.store(0, Ordering::Relaxed);
             self.moved.store(0, Ordering::Relaxed);
         }
-        Ok(busy == 0)
+        emptied
     }
 
-    fn run_on_own_connection(&self) {
+    /// Repeats a checkpoint that failed. A full disk is no error, since only commits can free space.
+    pub(crate) fn repair(&self, connection: &Connection) -> Result<(), Error> {
+        if !self.has_failed() {
+            return Ok(());
+        }
+        // Linux reports a failure once to each descriptor, so the first attempt can get the background thread's again.
+        let attempt = || self.checkpoint(connection, Mode::Passive);
+        match attempt().or_else(|_| attempt()) {
+            Err(error) if !is_full(&error) => Err(error),
+            _ => Ok(()),
+        }
+    }
+
+    /// Checkpoints if the WAL has reached this size.
+    pub(crate) fn limit_to(&self, connection: &Connection, bytes: u64) {
+        match Progress::read(connection) {
+            Ok(progress) if progress.frames * self.page_bytes < bytes => {}
+            _ => self.try_checkpoint(connection),
+        }
+    }
+
+    pub(crate) fn checkpoint_in_background(&self) {
         let mut own = self.connection.lock().unwrap_or_else(PoisonError::into_inner);
-        if own.is_none() {
-            *own = self.database.open_checkpointer().ok();
+        if matches!(*own, BackgroundConnection::Unopened) {
+            match self.database.open_checkpointer() {
+                Ok(connection) => *own = BackgroundConnection::Open(connection),
+                Err(error) => self.note_failure(&error),
+            }
         }
-        // Errors are ignored: whatever breaks a checkpoint also breaks the next commit, which reports it to a
-        // caller. Until then the WAL only grows.
-        if let Some(connection) = own.as_ref() {
-            let _: Result<bool, Error> = self.checkpoint(connection);
+        if let BackgroundConnection::Open(connection) = &*own {
+            self.try_checkpoint(connection);
         }
+        self.is_asked.store(false, Ordering::Release);
     }
 
-    /// Checkpoints the frames that no reader needs. Returns `true` if that was all of them, in which case the
-    /// next commit resets the WAL.
-    pub(crate) fn checkpoint(&self, connection: &Connection) -> Result<bool, Error> {
-        let mut statement = connection.prepare_cached("pragma wal_checkpoint(passive)")?;
-        let (busy, frames, moved) = statement
-            .query_row([], |row| Ok((row.get::<_, i64>(0)?, row.get::<_, i64>(1)?, row.get::<_, i64>(2)?)))?;
-        if busy == 0 {
-            self.moved.store(u64::try_from(moved).unwrap_or(0), Ordering::Relaxed);
+    /// Checkpoints for a caller whose commit is durable either way. A failure is left to [`Self::repair`].
+    fn try_checkpoint(&self, connection: &Connection) {
+        let _: Result<bool, Error> = self.checkpoint(connection, Mode::Passive);
+    }
+
+    /// Checkpoints the frames that no reader needs, and returns whether that was all of them. Records and logs a failure.
+    pub(crate) fn checkpoint(&self, connection: &Connection, mode: Mode) -> Result<bool, Error> {
+        let mut must_rewind = match self.must_rewind.try_lock() {
+            Ok(must_rewind) => must_rewind,
+            Err(TryLockError::Poisoned(poisoned)) => poisoned.into_inner(),
+            Err(TryLockError::WouldBlock) => return Ok(false),
+        };
+        if *must_rewind {
+            backfill::rewind(connection)?;
+            *must_rewind = false;
         }
-        Ok(busy == 0 && frames == moved)
+        let progress = backfill::checkpoint(connection, mode).inspect_err(|error| {
+            if !is_full(error) {
+                *must_rewind = true;
+                self.note_failure(error);
+            }
+        })?;
+        if !progress.is_blocked {
+            self.moved.store(progress.copied, Ordering::Relaxed);
+        }
+        if progress.is_complete() && self.has_failed.swap(false, Ordering::AcqRel) {
+            // A warning, so that the default log level shows the end of the failure.
+            tracing::warn!(file = %self.database.path.display(), "checkpoints have recovered");
+        }
+        Ok(progress.is_complete())
+    }
+
+    fn note_failure(&self, error: &Error) {
+        #[cfg(feature = "power-cut")]
+        if crate::power_cut::ignores_checkpoint_errors() {
+            return;
+        }
+        if !self.has_failed.swap(true, Ordering::AcqRel) {
+            tracing::error!(
+                %error,
+                file = %self.database.path.display(),
+                "a checkpoint failed; the write-ahead log is kept until all of it is written again. Check the disk"
+            );
+        }
     }
 }
 
-/// The checkpoint thread and its thresholds.
+/// Where background checkpoints run. The simulator uses the notifications to interleave them with commits.
+pub(crate) trait Background: Send + Sync + std::fmt::Debug {
+    /// Schedules [`Log::checkpoint_in_background`]. Returns `false` if it cannot.
+    fn start(&self, log: Arc<Log>) -> bool;
+    fn after_commit(&self) {}
+    fn before_close(&self) {}
+}
+
+/// The schedule of checkpoints.
 #[derive(Debug)]
 pub(crate) struct Checkpointer {
     wake_bytes: u64,
     inline_bytes: u64,
-    thread: Option<(Sender<Arc<Log>>, JoinHandle<()>)>,
+    background: Box<dyn Background>,
 }
 
 impl Checkpointer {
-    /// Starts a checkpointer with a background thread.
-    pub(crate) fn start(settings: &SqliteSettings) -> std::io::Result<Self> {
-        let (sender, logs) = channel();
-        let thread = std::thread::Builder::new().name("checkpoint".into()).spawn(move || serve(&logs))?;
-        Ok(Self { thread: Some((sender, thread)), ..Self::inline(settings) })
-    }
-
-    /// Creates a deterministic checkpointer without a thread. The writer runs every checkpoint, at the lower
-    /// threshold.
-    pub(crate) fn inline(settings: &SqliteSettings) -> Self {
-        let (wake_bytes, inline_bytes) = (settings.checkpoint_wake_bytes, settings.checkpoint_inline_bytes);
-        Self { wake_bytes, inline_bytes, thread: None }
+    pub(crate) fn new(settings: &SqliteSettings, background: impl Background + 'static) -> Self {
+        Self {
+            wake_bytes: settings.checkpoint_wake_bytes,
+            inline_bytes: settings.checkpoint_inline_bytes,
+            background: Box::new(background),
+        }
     }
 
     /// Called by the writer before COMMIT.
@@ -156,7 +218,8 @@ impl Checkpointer {
     }
 
     /// Called by the writer after COMMIT, on the same thread.
-    pub(crate) fn after_commit(&self, log: &Arc<Log>, connection: &Connection) -> Result<(), Error> {
+    pub(crate) fn after_commit(&self, log: &Arc<Log>, connection: &Connection) {
+        self.background.after_commit();
         let frames = FRAMES.get();
         if frames < log.frames.swap(frames, Ordering::Relaxed) {
             log.moved.store(0, Ordering::Relaxed);
@@ -165,39 +228,51 @@ impl Checkpointer {
         let commits = log.commits.fetch_add(1, Ordering::Relaxed) + 1;
         let must_reset = log.bytes() >= self.inline_bytes || commits.is_multiple_of(RESET_EVERY_COMMITS);
         let moved = log.moved.load(Ordering::Relaxed).min(frames);
-        if (frames - moved) * log.page_bytes < self.wake_bytes && !must_reset {
-            return Ok(());
-        }
-        let Some((sender, _)) = &self.thread else {
-            return log.checkpoint(connection).map(drop);
-        };
-        if log.is_asked.load(Ordering::Acquire) {
-            return Ok(());
+        let is_due = must_reset || (frames - moved) * log.page_bytes >= self.wake_bytes;
+        if !is_due || log.is_asked.load(Ordering::Acquire) || log.has_failed() {
+            return;
         }
         if must_reset {
-            return log.checkpoint(connection).map(drop);
+            return log.try_checkpoint(connection);
         }
         log.is_asked.store(true, Ordering::Release);
-        if sender.send(Arc::clone(log)).is_err() {
+        if !self.background.start(Arc::clone(log)) {
             log.is_asked.store(false, Ordering::Release);
         }
-        Ok(())
+    }
+
+    /// Waits for a running background checkpoint of a log, cancels a queued one, and closes their connection.
+    pub(crate) fn close(&self, log: &Log) {
+        self.background.before_close();
+        *log.connection.lock().unwrap_or_else(PoisonError::into_inner) = BackgroundConnection::Closed;
     }
 }
 
-impl Drop for Checkpointer {
+/// The checkpoint thread. `None` only while it is dropped.
+#[derive(Debug)]
+pub(crate) struct Thread(Option<(Sender<Arc<Log>>, JoinHandle<()>)>);
+
+impl Thread {
+    pub(crate) fn spawn() -> std::io::Result<Self> {
+        let (sender, logs) = channel::<Arc<Log>>();
+        let serve = move || logs.iter().for_each(|log| log.checkpoint_in_background());
+        let thread = std::thread::Builder::new().name("checkpoint".into()).spawn(serve)?;
+        Ok(Self(Some((sender, thread))))
+    }
+}
+
+impl Background for Thread {
+    fn start(&self, log: Arc<Log>) -> bool {
+        self.0.as_ref().is_some_and(|(sender, _)| sender.send(log).is_ok())
+    }
+}
+
+impl Drop for Thread {
     fn drop(&mut self) {
-        if let Some((sender, thread)) = self.thread.take() {
+        if let Some((sender, thread)) = self.0.take() {
             drop(sender);
             // If the thread panicked, there is nothing to clean up.
             let _: std::thread::Result<()> = thread.join();
         }
-    }
-}
-
-fn serve(logs: &Receiver<Arc<Log>>) {
-    for log in logs {
-        log.run_on_own_connection();
-        log.is_asked.store(false, Ordering::Release);
     }
 }

@@ -124,6 +124,8 @@ impl Database {
         set(connection, "journal_mode", "wal").map_err(failed)?;
         set(connection, "synchronous", self.synchronous_text()).map_err(failed)?;
         set(connection, "cache_size", -i64::from(cache_kib)).map_err(failed)?;
+        // The previous writer may have stopped between a failed checkpoint and its repair.
+        crate::backfill::rewind(connection).map_err(failed)?;
         schema.migrate(connection, layout)
     }
 
@@ -147,7 +149,8 @@ pub(crate) fn get(connection: &Connection, pragma: &str) -> Result<i64, Error> {
 
 /// Sets a pragma.
 pub(crate) fn set(connection: &Connection, pragma: &str, value: impl rusqlite::ToSql) -> Result<(), Error> {
-    connection.pragma_update(None, pragma, value)
+    // `journal_mode` commits after it has returned its row, so `pragma_update` would discard a failed flush.
+    connection.pragma(None, pragma, value, |_| Ok(()))
 }
 
 #[cfg(test)]

@@ -15,6 +15,7 @@ use millpond_store::CopyProgress;
 use rusqlite::{Connection, Error, OpenFlags, ffi};
 
 use crate::connection::set;
+use crate::error::of_code;
 
 /// A copy in progress.
 ///
@@ -50,7 +51,7 @@ impl Copying {
         match NonNull::new(handle) {
             Some(handle) => Ok(Self { handle, _to: to }),
             // SAFETY: the handle belongs to an open connection.
-            None => Err(failure(unsafe { ffi::sqlite3_errcode(to.handle()) })),
+            None => Err(of_code(unsafe { ffi::sqlite3_errcode(to.handle()) })),
         }
     }
 
@@ -62,7 +63,7 @@ impl Copying {
         match code {
             // If the database is briefly locked, the next step retries.
             ffi::SQLITE_OK | ffi::SQLITE_DONE | ffi::SQLITE_BUSY | ffi::SQLITE_LOCKED => {}
-            code => return Err(failure(code)),
+            code => return Err(of_code(code)),
         }
         // SAFETY: as above.
         let (pages, left) = unsafe {
@@ -83,10 +84,6 @@ impl Drop for Copying {
         // SAFETY: as above, and the handle is not used again. The result only repeats that of the last step.
         unsafe { ffi::sqlite3_backup_finish(self.handle.as_ptr()) };
     }
-}
-
-fn failure(code: i32) -> Error {
-    Error::SqliteFailure(ffi::Error::new(code), None)
 }
 
 #[cfg(test)]

@@ -5,13 +5,14 @@
 
 use std::fs::{self, DirBuilder, File, TryLockError};
 use std::io::Write as _;
-use std::os::unix::fs::DirBuilderExt as _;
+use std::os::unix::fs::{DirBuilderExt as _, FileExt as _};
 use std::path::Path;
 
 use millpond_store::{StoreCause, StoreError, StoreErrorKind};
 
 use crate::connection::sync_directory;
 use crate::error::of_file;
+use crate::migrate::APPLICATION_ID;
 
 /// The contents of the file `format`. Increment the number when the directory layout changes.
 const FORMAT: &str = "millpond data directory, sqlite, layout 1\n";
@@ -23,6 +24,27 @@ const HARMLESS: [&str; 4] = ["backups", "format.new", "lock", "lost+found"];
 /// Subdirectories created before `format`. If empty, they are also leftovers of an interrupted creation.
 const FOLDERS: [&str; 2] = ["environments", "lineage"];
 
+/// The offset of `application_id` in the header of a SQLite database.
+const APPLICATION_ID_OFFSET: u64 = 68;
+
+/// Returns whether a directory has Millpond's catalogue. That makes it a data directory even without its other files,
+/// which tools such as Litestream do not restore.
+///
+/// The calling process must not have the directory open, because reading the catalogue drops SQLite's locks on it.
+#[must_use]
+pub fn has_catalogue(path: &Path) -> bool {
+    let mut id = [0; 4];
+    let catalogue = File::open(path.join("catalogue.sqlite"));
+    if catalogue.and_then(|file| file.read_exact_at(&mut id, APPLICATION_ID_OFFSET)).is_err() {
+        return false;
+    }
+    match i64::from(u32::from_be_bytes(id)) {
+        // Until the first checkpoint, the ID is only in the WAL.
+        0 => path.join("catalogue.sqlite-wal").exists() && path.join("environments").is_dir(),
+        id => id == APPLICATION_ID,
+    }
+}
+
 /// Creates a directory that only its owner can access, because it will hold messages and signing secrets. An
 /// existing directory is left unchanged.
 pub(crate) fn create_private(path: &Path) -> std::io::Result<()> {
@@ -33,12 +55,12 @@ pub(crate) fn create_private(path: &Path) -> std::io::Result<()> {
 pub(crate) fn take(path: &Path) -> Result<File, StoreError> {
     let context = |what: &str| format!("{what} {}", path.display());
     create_private(path).map_err(of_file(context("creating the data directory")))?;
-    let is_new = !path.join("format").exists();
-    if is_new {
+    let has_format = path.join("format").try_exists().map_err(of_file(context("reading")))?;
+    if !has_format && !has_catalogue(path) {
         refuse_foreign(path)?;
     }
     let lock = lock(path)?;
-    if is_new {
+    if !has_format {
         create(path).map_err(of_file(context("creating the data directory")))?;
     }
     let format =
@@ -47,12 +69,13 @@ pub(crate) fn take(path: &Path) -> Result<File, StoreError> {
         let context = format!("{} has an unsupported format: {:?}", path.display(), format.trim_end());
         return Err(StoreError::new(StoreErrorKind::Corrupt, context));
     }
+    fs::create_dir_all(path.join("lineage")).map_err(of_file(context("creating `lineage` in")))?;
     Ok(lock)
 }
 
 /// Locks a data directory that must already exist.
 pub(crate) fn take_existing(path: &Path) -> Result<File, StoreError> {
-    if path.join("format").exists() {
+    if path.join("format").exists() || has_catalogue(path) {
         return take(path);
     }
     let context = format!("{} is not a Millpond data directory", path.display());

@@ -53,6 +53,25 @@ pub(crate) fn is_damage(error: &Error) -> bool {
     error.sqlite_error_code() == Some(ErrorCode::DatabaseCorrupt)
 }
 
+/// Returns whether a write was refused for lack of space.
+pub(crate) fn is_full(error: &Error) -> bool {
+    error.sqlite_error_code() == Some(ErrorCode::DiskFull)
+}
+
+/// Converts a result code of SQLite's C interface.
+pub(crate) fn of_code(code: i32) -> Error {
+    Error::SqliteFailure(ffi::Error::new(code), None)
+}
+
+/// Logs the failed removal of something that is no longer used.
+pub(crate) fn log_removal(path: &std::path::Path, result: std::io::Result<()>) {
+    if let Err(error) = result
+        && error.kind() != std::io::ErrorKind::NotFound
+    {
+        tracing::warn!(%error, path = %path.display(), "cannot remove unused data; delete it by hand");
+    }
+}
+
 fn kind_of(code: ErrorCode) -> StoreErrorKind {
     match code {
         ErrorCode::DiskFull => StoreErrorKind::Full,

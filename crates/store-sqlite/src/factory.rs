@@ -15,14 +15,15 @@ use millpond_rules::time::Timestamp;
 use millpond_store::{AccessKey, Backup, Lineage, Opened, Store, StoreError, StoreErrorKind, StoreFactory};
 use rusqlite::{Connection, params};
 
+use crate::backfill::{self, Mode};
 use crate::backup::NewBackup;
 use crate::catalogue::{Catalogue, Entry};
-use crate::checkpoint::Checkpointer;
-use crate::connection::{Database, Missing, sync_directory};
-use crate::error::{before_commit, of_file};
+use crate::checkpoint::{Checkpointer, Thread};
+use crate::connection::{Database, Missing};
+use crate::error::{before_commit, is_full, log_removal, of_file};
 use crate::lineage::{MISSING_COMMITS_ADVICE, Mark, MarkerFiles, MarkerStore, judge, missing_commits};
 use crate::migrate::Schema;
-use crate::recovery::{FileSystem, WalFiles, make_wal_durable};
+use crate::recovery::{FileSystem, WalFiles, make_names_durable, make_wal_durable};
 use crate::row::{QUEUE_COLUMNS, queue_with_counters};
 use crate::settings::SqliteSettings;
 use crate::space::{FileSpace, Space, with_reserve};
@@ -47,11 +48,11 @@ pub(crate) struct FactoryState {
     pub(crate) environments: PathBuf,
     pub(crate) vfs: Option<String>,
     pub(crate) open: Mutex<OpenStores>,
-    /// Connections kept after an unresolved commit or a failed takeover, by file. A failed flush may have
-    /// lost frames that the page cache still shows. While such a connection is open, the WAL index is not
-    /// rebuilt to include those frames, and the next takeover overwrites them.
+    /// Connections kept after an unresolved commit or a failed takeover or checkpoint, by file. A failed flush
+    /// may have lost frames that the page cache still shows. While such a connection is open, the WAL
+    /// index is not rebuilt to include those frames, and the next takeover overwrites them.
     pub(crate) unresolved: Mutex<HashMap<String, Connection>>,
-    /// The files whose WAL holds nothing that an earlier process left unflushed.
+    /// The files whose WAL holds nothing that a failure or an earlier process left unflushed.
     pub(crate) recovered: Mutex<HashSet<String>>,
     pub(crate) _lock: Option<File>,
 }
@@ -86,12 +87,12 @@ impl SqliteFactory {
         let missing = catalogue_missing(&catalogue.path, &environments)?;
         let space = FileSpace::new(path.to_owned(), &settings);
         let catalogue = with_reserve(&space, || Catalogue::open(&catalogue, missing, &FileSystem))?;
+        let thread = Thread::spawn().map_err(of_file("starting the checkpoint thread"))?;
         let shared = FactoryState {
             marker_store: Box::new(MarkerFiles::new(path.join("lineage"))),
             space: Box::new(space),
             wal_files: Box::new(FileSystem),
-            checkpointer: Checkpointer::start(&settings)
-                .map_err(of_file("starting the checkpoint thread"))?,
+            checkpointer: Checkpointer::new(&settings, thread),
             catalogue,
             environments,
             vfs: None,
@@ -125,7 +126,7 @@ impl SqliteFactory {
         self.shared.recovered().remove(file);
         let databases = ["", "-wal", "-shm"].map(|end| environments.join(format!("{file}.sqlite{end}")));
         for path in databases.into_iter().chain([environments.with_file_name("lineage").join(file)]) {
-            let _: std::io::Result<()> = std::fs::remove_file(path);
+            log_removal(&path, std::fs::remove_file(&path));
         }
     }
 
@@ -175,11 +176,10 @@ impl SqliteFactory {
                 "acknowledged commits are missing. {MISSING_COMMITS_ADVICE}"
             );
         }
+        make_names_durable(&database, &*shared.wal_files)?;
+        shared.check_recovery(&entry.file, &connection)?;
         let mark = Mark { lineage: taken.lineage, commit: taken.opened.commit };
         let marker = shared.marker_store.begin(&entry.file, &mark)?;
-        if entry.missing == Missing::Create && shared.vfs.is_none() {
-            sync_directory(&shared.environments).map_err(of_file("flushing the directory"))?;
-        }
         shared.unresolved.lock().unwrap_or_else(PoisonError::into_inner).remove(&entry.file);
         shared.catalogue.note_open(name)?;
         let store = SqliteStore::new(open, database, connection, taken.epoch, entry.file, marker)?;
@@ -264,9 +264,26 @@ impl FactoryState {
     pub(crate) fn keep_until_reopened(&self, file: &str, connection: Connection) {
         let mut unresolved = self.unresolved.lock().unwrap_or_else(PoisonError::into_inner);
         unresolved.insert(file.to_owned(), connection);
+        self.distrust_wal(file);
     }
 
-    /// Makes an environment's WAL durable, the first time that this process opens it.
+    /// Records that a WAL may end in frames that are readable but not durable.
+    pub(crate) fn distrust_wal(&self, file: &str) {
+        self.recovered().remove(file);
+    }
+
+    /// Keeps an environment that has failed closed until its database can be written, and not only its WAL.
+    fn check_recovery(&self, file: &str, connection: &Connection) -> Result<(), StoreError> {
+        if !self.unresolved.lock().unwrap_or_else(PoisonError::into_inner).contains_key(file) {
+            return Ok(());
+        }
+        match backfill::checkpoint(connection, Mode::Passive) {
+            Err(error) if !is_full(&error) => Err(before_commit("checkpointing after a failure")(error)),
+            _ => Ok(()),
+        }
+    }
+
+    /// Makes an environment's WAL durable, the first time that this process opens it and after a failure.
     fn recover_once(&self, database: &Database, entry: &Entry) -> Result<(), StoreError> {
         if self.recovered().contains(&entry.file) {
             return Ok(());

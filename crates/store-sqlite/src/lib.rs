@@ -19,6 +19,7 @@
 #![warn(missing_docs)]
 #![cfg_attr(not(test), warn(clippy::unwrap_used, clippy::panic, clippy::indexing_slicing))]
 
+mod backfill;
 mod backup;
 mod catalogue;
 mod checkpoint;
@@ -52,6 +53,7 @@ mod usage;
 mod write;
 
 pub use backup::UNFINISHED;
+pub use directory::has_catalogue;
 pub use factory::SqliteFactory;
 pub use restore::SqliteBackup;
 pub use settings::{SqliteSettings, Synchronous};

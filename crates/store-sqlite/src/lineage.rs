@@ -4,17 +4,18 @@
 //! known to be durable, and the marker's own inode and creation time, which a copy cannot preserve.
 //!
 //! - A database restored alone is behind the marker's commit.
-//! - A marker restored with it has a different file identity or, if overwritten in place, a change time that
-//!   differs from the one it records.
+//! - A marker restored with it records another file identity. That holds even if it was overwritten in place with its
+//!   times preserved, because the marker is replaced by a new file soon after each commit.
 //!
 //! A database is also behind its marker if SQLite's recovery stopped at damage in the write-ahead log, which is the only
 //! sign of that loss. The marker is therefore written after every commit, but without a flush, so after a power failure it
 //! can lag. A recent copy may then look like a restart. That is safe, because lease generations are not reused in either case.
 
 use std::fs::{File, Metadata};
+use std::io::{self, ErrorKind};
 use std::os::unix::fs::{FileExt as _, MetadataExt as _};
-use std::path::PathBuf;
-use std::time::{SystemTime, UNIX_EPOCH};
+use std::path::{Path, PathBuf};
+use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use millpond_rules::id::CommitSequence;
 use millpond_store::{Lineage, StoreError};
@@ -22,9 +23,11 @@ use millpond_store::{Lineage, StoreError};
 use crate::connection::sync_directory;
 use crate::error::of_file;
 
-/// The tolerance between the write time that a marker records and its file's change time. After a power
+/// The tolerance between the write time that a marker records and that of its file. After a power
 /// failure, the contents and the inode can be from different moments.
 const WRITING_SECONDS: u64 = 60;
+/// The minimum age at which a marker that has recorded commits is replaced by a new file.
+const RENEW_AFTER: Duration = Duration::from_secs(10);
 
 /// The contents of a marker, which is stored outside its database.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -45,7 +48,11 @@ pub(crate) trait MarkerStore: Send + Sync + std::fmt::Debug {
 /// The open marker of one environment.
 pub(crate) trait Marker: Send + std::fmt::Debug {
     /// Records a durable commit. A failure only makes the marker lag, which is safe.
-    fn note(&self, commit: CommitSequence);
+    fn note(&mut self, commit: CommitSequence);
+    /// Invalidates the copies of this marker that lack a commit.
+    fn renew(&mut self) {}
+    /// Calls [`Marker::renew`], at a limited rate.
+    fn renew_if_due(&mut self) {}
 }
 
 pub(crate) const MISSING_COMMITS_ADVICE: &str = "This is expected if you put an older copy of the database in place. \
@@ -79,29 +86,88 @@ impl MarkerFiles {
 
 #[derive(Debug)]
 struct MarkerFile {
+    path: PathBuf,
     file: File,
-    lineage: String,
     identity: String,
+    mark: Mark,
+    /// The commit that the file was created with.
+    first_commit: CommitSequence,
+    renew_at: Instant,
+    has_logged_failure: bool,
 }
 
 impl MarkerFile {
-    fn write(&self, commit: CommitSequence) -> std::io::Result<()> {
+    /// Replaces a marker with a new file. Until the directory is flushed, a power failure can bring back the old one.
+    fn create(path: &Path, mark: &Mark) -> io::Result<Self> {
+        let begun = path.with_extension("new");
+        let file = File::create(&begun)?;
+        let marker = Self {
+            path: path.to_owned(),
+            identity: identity(&file.metadata()?),
+            file,
+            mark: mark.clone(),
+            first_commit: mark.commit,
+            renew_at: Instant::now() + RENEW_AFTER,
+            has_logged_failure: false,
+        };
+        marker.write()?;
+        marker.file.sync_all()?;
+        std::fs::rename(begun, path)?;
+        Ok(marker)
+    }
+
+    fn write(&self) -> io::Result<()> {
         let written = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_secs();
-        let text = format!("{} {:020} {written:020} {}\n", self.lineage, commit.0, self.identity);
+        let Mark { lineage, commit } = &self.mark;
+        let text = format!("{lineage} {:020} {written:020} {}\n", commit.0, self.identity);
         self.file.write_all_at(text.as_bytes(), 0)
+    }
+
+    /// Returns `false` if another owner has replaced the marker, or the environment was deleted.
+    fn is_current(&self) -> bool {
+        std::fs::metadata(&self.path).is_ok_and(|found| identity(&found) == self.identity)
+    }
+
+    fn log_failure(&mut self, error: &io::Error) {
+        if !std::mem::replace(&mut self.has_logged_failure, true) {
+            tracing::warn!(%error, path = %self.path.display(), "cannot update the marker that detects restores");
+        }
     }
 }
 
 impl Marker for MarkerFile {
-    fn note(&self, commit: CommitSequence) {
-        let _: std::io::Result<()> = self.write(commit);
+    fn note(&mut self, commit: CommitSequence) {
+        self.mark.commit = commit;
+        if let Err(error) = self.write() {
+            self.log_failure(&error);
+        }
+    }
+
+    fn renew(&mut self) {
+        if self.mark.commit == self.first_commit || !self.is_current() {
+            return;
+        }
+        self.renew_at = Instant::now() + RENEW_AFTER;
+        match Self::create(&self.path, &self.mark) {
+            Ok(renewed) => *self = renewed,
+            Err(error) => self.log_failure(&error),
+        }
+    }
+
+    fn renew_if_due(&mut self) {
+        if Instant::now() >= self.renew_at {
+            self.renew();
+        }
     }
 }
 
-/// Returns whether the file's change time matches the time that it records. A copy cannot set the change time.
+/// Returns whether the file was last written at the time that it records.
+///
+/// `chmod` and `chown` set the change time, so it counts only without a creation time. There, nothing else reveals a copy
+/// that has preserved its times and reused an inode.
 fn is_written_at(file: &Metadata, written: u64) -> bool {
-    let changed = u64::try_from(file.ctime()).unwrap_or(0);
-    changed.abs_diff(written) <= WRITING_SECONDS
+    let changed = if file.created().is_ok() { file.mtime() } else { file.ctime() };
+    changed.abs_diff(written.cast_signed()) <= WRITING_SECONDS
 }
 
 /// Returns a file's identity. Inodes are reused, so it includes the creation time where available.
@@ -113,24 +179,23 @@ fn identity(file: &Metadata) -> String {
 impl MarkerStore for MarkerFiles {
     fn load(&self, file: &str) -> Option<Mark> {
         let path = self.directory.join(file);
-        let text = std::fs::read_to_string(&path).ok()?;
+        let log = |error: &io::Error| {
+            if error.kind() != ErrorKind::NotFound {
+                tracing::warn!(%error, path = %path.display(), "cannot read the marker that detects restores");
+            }
+        };
+        let text = std::fs::read_to_string(&path).inspect_err(log).ok()?;
         let (lineage, rest) = text.strip_suffix('\n')?.split_once(' ')?;
         let (commit, rest) = rest.split_once(' ')?;
         let (written, itself) = rest.split_once(' ')?;
         let mark = Mark { lineage: lineage.to_owned(), commit: CommitSequence(commit.parse().ok()?) };
-        let found = std::fs::metadata(&path).ok()?;
+        let found = std::fs::metadata(&path).inspect_err(log).ok()?;
         (itself == identity(&found) && is_written_at(&found, written.parse().ok()?)).then_some(mark)
     }
 
     fn begin(&self, file: &str, mark: &Mark) -> Result<Box<dyn Marker>, StoreError> {
         let write = || {
-            let (path, begun) = (self.directory.join(file), self.directory.join(format!("{file}.new")));
-            let file = File::create(&begun)?;
-            let marker =
-                MarkerFile { identity: identity(&file.metadata()?), file, lineage: mark.lineage.clone() };
-            marker.write(mark.commit)?;
-            marker.file.sync_all()?;
-            std::fs::rename(begun, path)?;
+            let marker = MarkerFile::create(&self.directory.join(file), mark)?;
             sync_directory(&self.directory).map(|()| marker)
         };
         Ok(Box::new(write().map_err(of_file("writing a lineage"))?))
@@ -150,7 +215,7 @@ mod tests {
         let directory = tempfile::tempdir().expect("a directory can be made");
         let marker_store = MarkerFiles::new(directory.path().to_owned());
         assert_eq!(marker_store.load("a"), None);
-        let marker = marker_store.begin("a", &mark(0)).expect("it is written");
+        let mut marker = marker_store.begin("a", &mark(0)).expect("it is written");
         marker.note(CommitSequence(u64::MAX));
         assert_eq!(marker_store.load("a"), Some(mark(u64::MAX)));
         marker.note(CommitSequence(7));
@@ -171,6 +236,26 @@ mod tests {
         marker_store.begin("a", &mark(2)).expect("it is written");
         std::fs::write(directory.path().join("a"), older).expect("it is written over");
         assert_eq!(marker_store.load("a"), None);
+    }
+
+    #[test]
+    fn a_marker_invalidates_its_copies_soon_after_a_commit_unless_it_was_replaced() {
+        let directory = tempfile::tempdir().unwrap();
+        let marker_store = MarkerFiles::new(directory.path().to_owned());
+        let path = directory.path().join("a");
+        let mut marker = MarkerFile::create(&path, &mark(1)).unwrap();
+        let older = std::fs::read(&path).unwrap();
+        marker.note(CommitSequence(2));
+        marker.renew_at = Instant::now();
+        marker.renew_if_due();
+        assert_eq!(marker_store.load("a"), Some(mark(2)));
+        std::fs::write(&path, older).unwrap();
+        assert_eq!(marker_store.load("a"), None);
+
+        marker.note(CommitSequence(3));
+        marker_store.begin("a", &mark(4)).unwrap();
+        marker.renew();
+        assert_eq!(marker_store.load("a"), Some(mark(4)));
     }
 
     #[test]

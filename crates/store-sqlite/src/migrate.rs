@@ -16,12 +16,13 @@ use std::time::{Duration, Instant};
 use millpond_store::{StoreCause, StoreError, StoreErrorKind};
 use rusqlite::{Connection, Error, Transaction, TransactionBehavior};
 
+use crate::backfill::{self, Mode};
 use crate::connection::{get, set};
 use crate::error::{before_commit, opening};
 use crate::schema;
 
 /// The `application_id` of Millpond's databases: "mpnd".
-const APPLICATION_ID: i64 = 0x6d70_6e64;
+pub(crate) const APPLICATION_ID: i64 = 0x6d70_6e64;
 
 /// The layout that the first step creates. Earlier ones were never released.
 const FIRST_LAYOUT: i64 = 5;
@@ -91,7 +92,7 @@ impl Pages {
                 transaction.execute(sql, [&after, &last])?;
             }
             transaction.commit()?;
-            connection.query_row("pragma wal_checkpoint(passive)", [], |_| Ok(()))?;
+            backfill::checkpoint(connection, Mode::Passive)?;
             (after, done) = (last, done + keys);
             if Instant::now() >= log_at || done >= total {
                 // A warning, so that the pause is explained at the default log level.

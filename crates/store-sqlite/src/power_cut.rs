@@ -4,12 +4,15 @@
 //! durable contents and its unflushed writes. A power cut keeps an arbitrary subset of those writes, sector
 //! by sector and in any order. File creation and deletion are equally uncertain until flushed.
 //!
-//! On one thread it is deterministic: the caller supplies the randomness, and checkpoints run on the writer.
+//! Single writes and flushes can also fail (`fault.rs`). With one calling thread it is deterministic: the caller supplies
+//! the randomness, and background checkpoints take turns with commits (`background.rs`).
 //!
-//! Not modelled: bad sectors, writes that reach the disk before they are requested, and flushes that falsely
-//! report success.
+//! Not modelled: bad sectors, eviction from the page cache, writes that reach the disk before they are requested,
+//! and flushes that falsely report success.
 
+mod background;
 mod dump;
+mod fault;
 mod handle;
 mod image;
 mod locks;
@@ -17,6 +20,7 @@ mod medium;
 mod shared_memory;
 mod vfs;
 
+use std::cell::Cell;
 use std::collections::BTreeMap;
 use std::io;
 use std::path::Path;
@@ -35,7 +39,23 @@ use crate::recovery::WalFiles;
 use crate::settings::SqliteSettings;
 use crate::space::{Known, Space};
 
+use background::Lockstep;
+pub use fault::{Fault, Files, Operation};
 use medium::{Failure, Medium};
+
+thread_local! {
+    static IGNORES_CHECKPOINT_ERRORS: Cell<bool> = const { Cell::new(false) };
+}
+
+/// Plants or removes a bug in this thread's stores, to prove that a test finds it: as in version 0.4.0, a failed checkpoint
+/// is neither recorded nor rewound.
+pub fn ignore_checkpoint_errors(is_planted: bool) {
+    IGNORES_CHECKPOINT_ERRORS.set(is_planted);
+}
+
+pub(crate) fn ignores_checkpoint_errors() -> bool {
+    IGNORES_CHECKPOINT_ERRORS.get()
+}
 
 /// An in-memory disk. Clones share the same data.
 #[derive(Clone, Debug)]
@@ -76,7 +96,7 @@ impl Disk {
             marker_store: Box::new(self.clone()),
             space: Box::new(self.clone()),
             wal_files: Box::new(self.clone()),
-            checkpointer: Checkpointer::inline(&settings),
+            checkpointer: Checkpointer::new(&settings, Lockstep::new(self.clone())),
             catalogue: Catalogue::open(&catalogue, Missing::Create, self)?,
             environments: format!("/{}/environments", self.number).into(),
             vfs: Some(vfs::NAME.to_owned()),
@@ -110,16 +130,25 @@ impl Disk {
         self.medium().operations_left == Some(0)
     }
 
-    /// Makes the next `count` flushes fail. Their writes may or may not be durable and, as on Linux, a later
-    /// flush does not retry them.
-    pub fn fail_flushes(&self, count: u64) {
-        self.medium().failing_flushes = count;
+    /// Schedules I/O errors, in place of any that are pending.
+    pub fn fail(&self, fault: Fault) {
+        self.medium().fault = Some(fault);
     }
 
-    /// Returns the number of flushes that are still to fail.
+    /// Makes the next `count` flushes of any file fail.
+    pub fn fail_flushes(&self, count: u64) {
+        self.fail(Fault { operation: Operation::Flush, files: Files::All, after: 0, times: count });
+    }
+
+    /// Cancels the pending I/O errors.
+    pub fn heal(&self) {
+        self.medium().fault = None;
+    }
+
+    /// Returns the number of operations that are still to fail.
     #[must_use]
-    pub fn failing_flushes(&self) -> u64 {
-        self.medium().failing_flushes
+    pub fn pending_errors(&self) -> u64 {
+        self.medium().fault.map_or(0, |fault| fault.times)
     }
 
     /// Sets the capacity in bytes. `None` means unlimited.
@@ -188,7 +217,8 @@ impl MarkerStore for Disk {
     }
 
     fn begin(&self, file: &str, mark: &Mark) -> Result<Box<dyn Marker>, StoreError> {
-        let marker = DiskMarker { disk: self.clone(), file: file.to_owned(), lineage: mark.lineage.clone() };
+        let mut marker =
+            DiskMarker { disk: self.clone(), file: file.to_owned(), lineage: mark.lineage.clone() };
         marker.note(mark.commit);
         Ok(Box::new(marker))
     }
@@ -202,7 +232,7 @@ struct DiskMarker {
 }
 
 impl Marker for DiskMarker {
-    fn note(&self, commit: CommitSequence) {
+    fn note(&mut self, commit: CommitSequence) {
         self.disk.medium().marks.insert(self.file.clone(), (self.lineage.clone(), commit.0));
     }
 }
@@ -213,12 +243,20 @@ impl WalFiles for Disk {
     }
 
     fn rewrite(&self, wal: &Path) -> io::Result<()> {
-        self.medium().rewrite(&wal.to_string_lossy()).map_err(|failure| {
-            io::Error::from(match failure {
-                Failure::Full => io::ErrorKind::StorageFull,
-                Failure::Io => io::ErrorKind::Other,
-                Failure::NotFound => io::ErrorKind::NotFound,
-            })
+        Ok(self.medium().rewrite(&wal.to_string_lossy())?)
+    }
+
+    fn flush_directory_of(&self, file: &Path) -> io::Result<()> {
+        Ok(self.medium().flush_directory_of(file)?)
+    }
+}
+
+impl From<Failure> for io::Error {
+    fn from(failure: Failure) -> Self {
+        Self::from(match failure {
+            Failure::Full => io::ErrorKind::StorageFull,
+            Failure::Io => io::ErrorKind::Other,
+            Failure::NotFound => io::ErrorKind::NotFound,
         })
     }
 }
@@ -241,7 +279,7 @@ impl Space for Disk {
         medium.capacity.is_some() && medium.reserve == 0
     }
 
-    fn is_tight(&self, _: &Known) -> bool {
-        false
+    fn is_tight(&self, known: &Known) -> bool {
+        self.is_low(known)
     }
 }

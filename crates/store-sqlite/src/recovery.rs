@@ -13,7 +13,7 @@ use std::path::Path;
 
 use millpond_store::StoreError;
 
-use crate::connection::{Database, Missing};
+use crate::connection::{Database, Missing, sync_directory};
 use crate::error::{of_file, opening};
 use crate::settings::Synchronous;
 
@@ -26,6 +26,16 @@ pub(crate) trait WalFiles: Send + Sync + std::fmt::Debug {
     fn may_exist(&self, wal: &Path) -> bool;
     /// Writes a file's contents over themselves, and flushes them.
     fn rewrite(&self, wal: &Path) -> io::Result<()>;
+    /// Flushes the directory that contains a file.
+    fn flush_directory_of(&self, file: &Path) -> io::Result<()> {
+        sync_directory(&file.with_file_name("."))
+    }
+}
+
+/// Makes the directory entries of an open database and its WAL durable. SQLite ignores a failure of its own attempt.
+pub(crate) fn make_names_durable(database: &Database, files: &dyn WalFiles) -> Result<(), StoreError> {
+    let context = format!("flushing the directory of {}", database.path.display());
+    files.flush_directory_of(&database.path).map_err(of_file(context))
 }
 
 /// Rewrites and flushes a database's WAL, if it has one. A clean stop leaves none.

@@ -17,7 +17,7 @@ use rusqlite::{Connection, OpenFlags, params};
 use crate::SqliteFactory;
 use crate::backup::{Entry, Manifest, check, digest, manifest, open_copy};
 use crate::connection::{set, sync_directory};
-use crate::error::{before_commit, of_file};
+use crate::error::{before_commit, log_removal, of_file};
 
 /// A backup and its manifest.
 #[derive(Debug)]
@@ -125,7 +125,8 @@ impl NewFiles {
 impl Drop for NewFiles {
     fn drop(&mut self) {
         for file in &self.files {
-            let _: std::io::Result<()> = fs::remove_file(self.directory.join(format!("{file}.sqlite")));
+            let path = self.directory.join(format!("{file}.sqlite"));
+            log_removal(&path, fs::remove_file(&path));
         }
     }
 }

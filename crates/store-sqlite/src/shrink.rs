@@ -5,9 +5,10 @@
 
 use std::time::{Duration, Instant};
 
-use rusqlite::{Connection, Error, ErrorCode};
+use rusqlite::{Connection, Error};
 
 use crate::connection::{get, set};
+use crate::error::is_full;
 use crate::usage::Usage;
 
 /// Shrinking starts when this much is free, and more than is in use. A backlog that only fluctuates keeps its space.
@@ -41,18 +42,14 @@ impl Shrinker {
     }
 
     /// Takes a step if one is due. No transaction may be open.
-    pub(crate) fn run(&mut self, usage: &Usage<'_>, is_low: bool) {
+    pub(crate) fn run(&mut self, usage: &Usage<'_>, is_low: bool) -> Result<(), Error> {
         if self.not_before.is_some_and(|at| Instant::now() < at) {
-            return;
+            return Ok(());
         }
-        let rest = self.step(usage, is_low).map_or_else(
-            |error| {
-                tracing::warn!(%error, "cannot return free space to the file system; retrying in a minute");
-                RETRY_AFTER
-            },
-            |()| REST,
-        );
+        let result = self.step(usage, is_low);
+        let rest = if result.is_ok() { REST } else { RETRY_AFTER };
         self.not_before = Some(Instant::now() + rest);
+        result
     }
 
     fn step(&mut self, usage: &Usage<'_>, is_low: bool) -> Result<(), Error> {
@@ -85,9 +82,7 @@ fn release_urgently(usage: &Usage<'_>) -> Result<(), Error> {
     let until = Instant::now() + IDLE_STEP;
     while usage.bytes("freelist_count")? > 0 && Instant::now() < until {
         match release_pages(usage.connection, IDLE_STEP, TRANSACTION_WHEN_LOW_PAGES) {
-            Err(error)
-                if error.sqlite_error_code() == Some(ErrorCode::DiskFull)
-                    && usage.space.give_up_reserve() => {}
+            Err(error) if is_full(&error) && usage.space.give_up_reserve() => {}
             result => result?,
         }
         if !usage.recycle_log()? {

@@ -132,7 +132,7 @@ impl FileSpace {
         if bytes > 0 && truncate().is_ok() {
             return bytes;
         }
-        // It may not exist.
+        // It may not exist. If it cannot be changed, `replenish` logs that.
         let _: io::Result<()> = fs::remove_file(self.path());
         0
     }

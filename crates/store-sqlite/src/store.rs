@@ -13,6 +13,7 @@ use millpond_store::{CopyProgress, Resolution, Store, StoreError, StoreErrorKind
 use rusqlite::config::DbConfig;
 use rusqlite::{Connection, Error, params};
 
+use crate::backfill::Mode;
 use crate::checkpoint::{Checkpointer, Log};
 use crate::connection::{Database, Missing, get};
 use crate::copying::Copying;
@@ -86,6 +87,15 @@ impl SqliteStore {
         self.connection.as_ref().ok_or_else(|| StoreError::new(StoreErrorKind::Closed, "the store is closed"))
     }
 
+    fn check_resolved(&self) -> Result<(), StoreError> {
+        let Some(commit) = self.unresolved else { return Ok(()) };
+        Err(StoreError::new(StoreErrorKind::Unavailable, format!("commit {commit} has to be resolved first")))
+    }
+
+    fn repair_checkpoint(&self) -> Result<(), StoreError> {
+        self.log.repair(self.connection()?).map_err(before_commit("repeating a failed checkpoint"))
+    }
+
     fn try_commit(&self, changes: &ChangeSet) -> Result<(), StoreError> {
         let connection = self.connection()?;
         begin(connection)?;
@@ -111,9 +121,7 @@ impl SqliteStore {
         self.shrinker.note_commit();
         let shared = &self.open.shared;
         if let Some(connection) = &self.connection {
-            // The commit is durable even if the checkpoint fails, and the checkpoint is retried after the
-            // next commit.
-            let _: Result<(), Error> = shared.checkpointer.after_commit(&self.log, connection);
+            shared.checkpointer.after_commit(&self.log, connection);
         }
     }
 
@@ -161,6 +169,7 @@ impl SqliteStore {
             Err(error) if error.kind == StoreErrorKind::Full => {}
             result => return result,
         }
+        // The log records a failed checkpoint.
         let _: Result<bool, Error> = self.usage()?.relieve();
         with_reserve(&*self.open.shared.space, || self.try_commit(changes))
     }
@@ -168,10 +177,8 @@ impl SqliteStore {
 
 impl Store for SqliteStore {
     fn commit(&mut self, changes: &ChangeSet) -> Result<(), StoreError> {
-        if let Some(commit) = self.unresolved {
-            let context = format!("commit {commit} has to be resolved first");
-            return Err(StoreError::new(StoreErrorKind::Unavailable, context));
-        }
+        self.check_resolved()?;
+        self.repair_checkpoint()?;
         let result = self.commit_making_room(changes);
         match &result {
             Ok(()) => self.after_commit(changes.commit),
@@ -215,13 +222,19 @@ impl Store for SqliteStore {
     }
 
     fn stats(&mut self) -> Result<StoreStats, StoreError> {
+        self.marker.renew_if_due();
+        self.repair_checkpoint()?;
         let mut shrinker = self.shrinker;
         let usage = self.usage()?;
         let known = || usage.known().map_err(before_commit("counting pages"));
-        // If a reader uses the log right now, the next call tries again.
+        // If a reader uses the log right now, the next call tries again. The log records a failed checkpoint.
         let _: Result<bool, Error> = usage.relieve();
-        if self.copying.is_none() && self.unresolved.is_none() {
-            shrinker.run(&usage, usage.space.is_low(&known()?));
+        if self.copying.is_none()
+            && self.unresolved.is_none()
+            && let Err(error) = shrinker.run(&usage, usage.space.is_low(&known()?))
+        {
+            tracing::warn!(%error, "cannot return free space to the file system; retrying in a minute");
+            self.open.shared.distrust_wal(&self.file);
         }
         let known = known()?;
         let size_bytes = usage.bytes("page_count").map_err(before_commit("counting pages"))?;
@@ -259,12 +272,14 @@ impl Store for SqliteStore {
 
     fn close(mut self: Box<Self>) -> Result<(), StoreError> {
         self.copying = None;
-        self.log.close();
-        let Some(connection) = self.connection.take() else { return Ok(()) };
+        self.open.shared.checkpointer.close(&self.log);
+        self.marker.renew();
+        self.check_resolved()?;
         let context = "closing a database";
         // Closing the last connection checkpoints and removes the WAL. Readers may still be open, so
         // checkpoint here.
-        self.log.checkpoint(&connection).map_err(before_commit(context))?;
+        self.log.checkpoint(self.connection()?, Mode::Passive).map_err(before_commit(context))?;
+        let Some(connection) = self.connection.take() else { return Ok(()) };
         let checkpoint_is_off = DbConfig::SQLITE_DBCONFIG_NO_CKPT_ON_CLOSE;
         connection.set_db_config(checkpoint_is_off, false).map_err(before_commit(context))?;
         connection.close().map_err(|(_, error)| before_commit(context)(error))
@@ -274,7 +289,8 @@ impl Store for SqliteStore {
 impl Drop for SqliteStore {
     fn drop(&mut self) {
         self.copying = None;
-        if self.unresolved.is_some()
+        self.open.shared.checkpointer.close(&self.log);
+        if (self.unresolved.is_some() || self.log.has_failed())
             && let Some(connection) = self.connection.take()
         {
             self.open.shared.keep_until_reopened(&self.file, connection);

@@ -4,7 +4,8 @@ use std::path::Path;
 
 use rusqlite::{Connection, Error};
 
-use crate::checkpoint::{Log, LogFile};
+use crate::backfill::Mode;
+use crate::checkpoint::Log;
 use crate::connection::get;
 use crate::space::{Known, Space};
 
@@ -44,7 +45,7 @@ impl Usage<'_> {
         // A log that cannot be checkpointed only grows.
         self.space.make_room(known.owed_bytes);
         let keeps = known.log_bytes <= LOG_KEPT_BYTES && self.space.is_exhausted(&known);
-        self.log.empty(self.connection, if keeps { LogFile::Keep } else { LogFile::Truncate })
+        self.log.empty(self.connection, if keeps { Mode::Restart } else { Mode::Truncate })
     }
 
     /// Empties the log if space is tight and that would help. Returns whether it did.

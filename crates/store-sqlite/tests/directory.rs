@@ -1,8 +1,9 @@
 //! Tests the data directory: WAL size, many environments, copies, lost files and locking.
 
 use std::fs;
+use std::os::unix::fs::PermissionsExt as _;
 use std::path::Path;
-use std::time::Duration;
+use std::time::{Duration, UNIX_EPOCH};
 
 use millpond_rules::{RowKey, id::Sequence};
 use millpond_store::{Lineage, StoreErrorKind, StoreFactory};
@@ -242,15 +243,7 @@ fn an_older_copy_written_over_the_directory_in_place_is_a_restore() {
     owner.close();
     drop(factory);
     copy_all(&data, &copy);
-    // As if the copy had been made an hour ago.
-    for (name, _) in files(&copy.join("lineage")) {
-        let path = copy.join("lineage").join(name);
-        let text = fs::read_to_string(&path).expect("it is there");
-        let mut words: Vec<String> = text.split(' ').map(str::to_owned).collect();
-        let written: u64 = words[2].parse().expect("it is a time");
-        words[2] = format!("{:020}", written - 3_600);
-        fs::write(&path, words.join(" ")).expect("it is written");
-    }
+    age_markers(&copy);
 
     let factory = open(&data);
     let mut owner = Owner::open(&factory);
@@ -264,6 +257,77 @@ fn an_older_copy_written_over_the_directory_in_place_is_a_restore() {
     assert_eq!((owner.opened.lineage, owner.opened.commit.0), (Lineage::Restored, 1));
     owner.close();
     assert_eq!(Owner::open(&factory).opened.lineage, Lineage::Restarted, "the mark is its own again");
+}
+
+#[test]
+fn a_copy_of_only_the_sqlite_files_is_a_restore() {
+    for is_stopped in [true, false] {
+        let (data, copy) = (new_directory(), new_directory());
+        let factory = open(data.path());
+        let mut owner = Owner::open(&factory);
+        owner.send([delivery(1)]);
+        if is_stopped {
+            owner.close();
+            drop(factory);
+        }
+        copy_all(data.path(), copy.path());
+        fs::remove_dir_all(copy.path().join("lineage")).unwrap();
+        for name in ["format", "lock"] {
+            fs::remove_file(copy.path().join(name)).unwrap();
+        }
+        let factory = SqliteFactory::open_existing(copy.path(), settings()).unwrap();
+        let mut restored = Owner::open(&factory);
+        assert_eq!((restored.opened.lineage, restored.delivery(1)), (Lineage::Restored, Some(delivery(1))));
+    }
+}
+
+#[test]
+fn the_catalogue_of_another_program_is_rejected_untouched() {
+    let directory = new_directory();
+    let catalogue = directory.path().join("catalogue.sqlite");
+    rusqlite::Connection::open(catalogue).unwrap().execute_batch("create table book (title)").unwrap();
+    let before = files(directory.path());
+    assert_fails(SqliteFactory::open(directory.path(), settings()), StoreErrorKind::Corrupt);
+    assert_eq!(files(directory.path()), before);
+}
+
+/// Makes the markers look as if they were written an hour ago, and had their mode or times set just now.
+fn age_markers(data: &Path) {
+    for (name, _) in files(&data.join("lineage")) {
+        let path = data.join("lineage").join(name);
+        let text = fs::read_to_string(&path).unwrap();
+        let mut words: Vec<String> = text.split(' ').map(str::to_owned).collect();
+        let written = words[2].parse::<u64>().unwrap() - 3_600;
+        words[2] = format!("{written:020}");
+        fs::write(&path, words.join(" ")).unwrap();
+        let file = fs::File::open(&path).unwrap();
+        file.set_modified(UNIX_EPOCH + Duration::from_secs(written)).unwrap();
+        file.set_permissions(fs::Permissions::from_mode(0o660)).unwrap();
+    }
+}
+
+#[test]
+fn a_chmod_long_after_a_crash_is_a_restart() {
+    let directory = new_directory();
+    Owner::open(&open(directory.path())).send([delivery(1)]);
+    age_markers(directory.path());
+    let has_creation_times = directory.path().metadata().unwrap().created().is_ok();
+    let expected = if has_creation_times { Lineage::Restarted } else { Lineage::Restored };
+    assert_eq!(Owner::open(&open(directory.path())).opened.lineage, expected);
+}
+
+#[test]
+fn a_snapshot_of_the_last_run_written_back_in_place_with_its_times_is_a_restore() {
+    let (data, copy) = (new_directory(), new_directory());
+    let mut owner = Owner::open(&open(data.path()));
+    owner.send([delivery(1)]);
+    copy_all(data.path(), copy.path());
+    owner.send([delivery(2)]);
+    owner.close();
+    copy_all(copy.path(), data.path());
+    age_markers(data.path());
+    let owner = Owner::open(&open(data.path()));
+    assert_eq!((owner.opened.lineage, owner.opened.commit.0), (Lineage::Restored, 1));
 }
 
 #[test]

@@ -1,6 +1,9 @@
 //! Disk faults under the real SQLite: acknowledged commits survive a power cut, a failed flush can be
 //! resolved, and deletes still work on a full disk.
 
+#[path = "power_cut/io_errors.rs"]
+mod io_errors;
+
 use millpond_rules::id::{CommitSequence, Sequence};
 use millpond_rules::queue::{DeliveryState, Hold};
 use millpond_rules::topic::TriggerRow;
@@ -252,7 +255,7 @@ fn reopening_after_a_failed_flush_builds_only_on_durable_commits() {
     for seed in 0..200 {
         let (disk, mut random) = (new_disk(), SplitMix(seed));
         let (factory, owner, _) = fail_a_flush(&disk, &mut random);
-        disk.fail_flushes(0);
+        disk.heal();
         drop(owner);
         let mut owner = Owner::open(&factory);
         let happened = owner.delivery(100).is_some();
@@ -272,7 +275,7 @@ fn a_new_process_builds_only_on_durable_commits_after_a_failed_flush() {
     for seed in 0..40 {
         let (disk, mut random) = (new_disk(), SplitMix(seed));
         let (factory, owner, _) = fail_a_flush(&disk, &mut random);
-        disk.fail_flushes(0);
+        disk.heal();
         disk.kill_process();
         drop((owner, factory));
 
@@ -328,8 +331,8 @@ fn no_commit_builds_on_an_open_whose_flush_failed() {
             Owner::open(&factory).send([delivery(1)]);
         }
         disk.fail_flushes(1 + random.below(4));
-        while disk.failing_flushes() > 0 {
-            // Each attempt hits at least one failing flush. In a new file, SQLite tolerates some failures.
+        while disk.pending_errors() > 0 {
+            // Each attempt hits at least one failing flush.
             let _: Result<_, StoreError> = factory.open(ENVIRONMENT);
         }
         let mut owner = Owner::open(&factory);

@@ -16,7 +16,7 @@ use crate::opening::ENVIRONMENT;
 #[cfg(feature = "power-cut")]
 pub(crate) use power_cut::PowerCutDisk;
 
-/// The maximum number of attempts to open an environment while flushes fail.
+/// The maximum number of attempts to open an environment while writes or flushes fail.
 const OPEN_ATTEMPTS_MAX: usize = 5;
 
 /// The disk of one run. It has its own random stream.
@@ -67,26 +67,26 @@ pub(crate) trait Disk {
         false
     }
 
-    /// Sometimes makes the next flushes fail, and returns whether it did.
-    fn fail_flushes(&mut self) -> bool {
+    /// Sometimes makes later writes or flushes fail, and returns whether it did.
+    fn schedule_errors(&mut self) -> bool {
         false
     }
 
-    /// Returns whether flush failures are pending.
-    fn flushes_fail(&self) -> bool {
+    /// Returns whether I/O errors are pending.
+    fn has_pending_errors(&self) -> bool {
         false
     }
 
-    /// Cancels pending flush failures.
-    fn heal_flushes(&mut self) {}
+    /// Cancels pending I/O errors.
+    fn heal(&mut self) {}
 }
 
-/// Calls `open`, and retries after a failed flush as the engine's driver does. Any other error is returned.
+/// Calls `open`, and retries after an injected error as the engine's driver does. Any other error is returned.
 pub(crate) fn retry_open<T>(disk: &dyn Disk, open: impl Fn() -> Result<T, Breach>) -> Result<T, Breach> {
     let mut attempts = 0;
     loop {
         attempts += 1;
-        let may_fail = disk.flushes_fail() && attempts < OPEN_ATTEMPTS_MAX;
+        let may_fail = disk.has_pending_errors() && attempts < OPEN_ATTEMPTS_MAX;
         match open() {
             Err(_) if may_fail && !disk.has_failed() => {}
             other => return other,

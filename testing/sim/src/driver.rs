@@ -249,7 +249,7 @@ impl Driver {
         let opening = retry_open(disk, || {
             start(disk.open(), &self.next_fault, &self.clock, self.settings, self.features)
         })?;
-        self.disk.heal_flushes();
+        self.disk.heal();
         self.trace.note(|| format!("opened as {:?} at {:?}", opening.lineage, opening.environment.stamp()));
         Ok(std::mem::replace(&mut self.open, opening).environment.fail(Doubt::First))
     }

@@ -33,8 +33,8 @@ pub enum Fault {
     CommitUnresolvedLost,
     /// The process crashed and lost its unwritten commits.
     Crash,
-    /// A flush failed. Its writes may or may not be durable.
-    FlushFailed,
+    /// A write or flush failed. Its data may or may not be durable.
+    IoFailed,
     /// The power was cut during a write or flush.
     PowerLost,
     /// A backup was restored.
@@ -65,7 +65,7 @@ impl Fault {
     ];
 
     /// The kinds that only occur on SQLite.
-    pub const OF_DISK: [Self; 2] = [Self::FlushFailed, Self::PowerLost];
+    pub const OF_DISK: [Self; 2] = [Self::IoFailed, Self::PowerLost];
 }
 
 /// The faults of a commit.

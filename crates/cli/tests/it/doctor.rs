@@ -226,6 +226,9 @@ fn a_directory_is_judged_as_a_server_would_and_left_unchanged() {
     assert_eq!(files(), before);
 
     let format = data.join("format");
+    fs::remove_file(&format).unwrap();
+    Report::of_directory(&data).shows("directory", "ok", "restored");
+    drop(Server::start(&data));
     fs::write(&format, "layout 9").unwrap();
     for (path, text) in [(root.path(), "contains new"), (&data, "layout 9"), (&format, "cannot be read")] {
         Report::of_directory(path).shows("directory", "error", text);

@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use millpond_rules::Command;
-use millpond_store::{Outage, Store, StoreError};
+use millpond_store::{Outage, Store};
 
 use crate::LOG_TARGET;
 use crate::clock::Reading;
@@ -26,10 +26,24 @@ pub(crate) struct Space {
 }
 
 impl Slot {
-    pub(super) fn measure_space(&self, store: &mut dyn Store, now: Duration) -> Result<Space, StoreError> {
-        let is_low = store.stats()?.space_low;
+    /// Measures free space, or logs why it cannot.
+    pub(super) fn measure_space(&self, store: &mut dyn Store, now: Duration) -> Option<Space> {
+        let stats = store.stats();
+        let mut outage = lock(&self.unmeasurable);
+        let is_low = match stats {
+            Ok(stats) => stats.space_low,
+            Err(error) => {
+                if let Some(lasted) = outage.failed(now) {
+                    tracing::warn!(target: LOG_TARGET, environment = %self.name, error = error.detail(), ?lasted, "cannot check free space");
+                }
+                return None;
+            }
+        };
+        if let Some(lasted) = outage.over(now) {
+            tracing::warn!(target: LOG_TARGET, environment = %self.name, ?lasted, "free space check recovered");
+        }
         let is_exhausted = store.is_space_exhausted() || now < *lock(&self.full_until);
-        Ok(Space { is_low, is_exhausted, measured_at: now })
+        Some(Space { is_low, is_exhausted, measured_at: now })
     }
 
     pub(super) fn note_full(&self, now: Duration) {

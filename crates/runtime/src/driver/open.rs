@@ -123,6 +123,7 @@ impl Slot {
             error: EngineError::ShuttingDown,
         });
         failed.attempts += 1;
+        self.set_unavailable(failed.attempts > 1 && error.kind == StoreErrorKind::Unavailable);
         failed.retry_at = now + reopen_wait(failed.attempts, now);
         failed.error = unavailable(error);
         if let Some(lasted) = failed.outage.failed(now) {

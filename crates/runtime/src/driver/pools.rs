@@ -214,21 +214,7 @@ fn timed_commit(
 
 fn measure(slot: &Slot, store: &mut dyn Store) -> Option<Event> {
     let now = slot.shared.upgrade()?.clock.read().monotonic;
-    let mut outage = lock(&slot.unmeasurable);
-    match slot.measure_space(store, now) {
-        Ok(space) => {
-            if let Some(lasted) = outage.over(now) {
-                tracing::warn!(target: LOG_TARGET, environment = %slot.name, ?lasted, "free space check recovered");
-            }
-            Some(Event::Space(space))
-        }
-        Err(error) => {
-            if let Some(lasted) = outage.failed(now) {
-                tracing::warn!(target: LOG_TARGET, environment = %slot.name, error = error.detail(), ?lasted, "cannot check free space");
-            }
-            None
-        }
-    }
+    slot.measure_space(store, now).map(Event::Space)
 }
 
 fn run_read(job: ReadJob) {

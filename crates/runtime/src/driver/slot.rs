@@ -180,6 +180,7 @@ pub(crate) struct Slot {
     pub(crate) enough: AtomicUsize,
     open: AtomicBool,
     failed: AtomicBool,
+    unavailable: AtomicBool,
     /// The environment is being deleted, or has been. Opening it would create it again.
     deleted: AtomicBool,
     /// The environment has passed to another server, and takes no commands until it has been closed.
@@ -229,6 +230,7 @@ impl Slot {
             enough: AtomicUsize::new(0),
             open: AtomicBool::new(false),
             failed: AtomicBool::new(false),
+            unavailable: AtomicBool::new(false),
             deleted: AtomicBool::new(false),
             leaving: AtomicBool::new(false),
             copies: Arc::default(),
@@ -446,6 +448,18 @@ impl Slot {
 
     pub(crate) fn set_failed(&self, failed: bool) {
         self.failed.store(failed, Ordering::Release);
+        if !failed {
+            self.set_unavailable(false);
+        }
+    }
+
+    pub(crate) fn set_unavailable(&self, unavailable: bool) {
+        self.unavailable.store(unavailable, Ordering::Release);
+    }
+
+    /// Returns whether the store keeps failing to open, although it is neither full nor corrupt.
+    pub(crate) fn is_unavailable(&self) -> bool {
+        self.unavailable.load(Ordering::Acquire)
     }
 
     /// Returns whether the store has failed and has not been reopened.

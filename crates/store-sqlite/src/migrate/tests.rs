@@ -228,6 +228,33 @@ fn a_power_cut_while_jobs_move_loses_nothing() {
     assert_survives_power_cuts(&Released::of("4facaf1"), 7, millpond_test_wait::short_or_full(11, 3));
 }
 
+#[cfg(feature = "power-cut")]
+#[test]
+fn a_failed_flush_during_a_migration_loses_nothing() {
+    use crate::power_cut::{Disk, Fault, Files, Operation};
+
+    let disk = Disk::new().unwrap();
+    let files = disk.read_directory(&Released::of("4facaf1").data).unwrap();
+    let start =
+        || disk.factory(SqliteSettings { assume_restart: true, ..SqliteSettings::default() }).unwrap();
+    let mut first_dump = None;
+    for after in (0..).step_by(millpond_test_wait::short_or_full(3, 1)) {
+        disk.restore(&files);
+        let factory = start();
+        disk.fail(Fault { operation: Operation::Flush, files: Files::All, after, times: 1 });
+        let (store, _) = factory.open(NAME).or_else(|_| factory.open(NAME)).unwrap();
+        let has_struck = disk.pending_errors() == 0;
+        disk.heal();
+        store.close().unwrap();
+        disk.power_cut(&mut || 0);
+        let dump = start().dump(NAME).unwrap();
+        assert!(*first_dump.get_or_insert_with(|| dump.clone()) == dump, "rows differ after flush {after}");
+        if !has_struck {
+            break;
+        }
+    }
+}
+
 /// Cuts the power at every `stride`th disk operation of a migration from `layout`.
 #[cfg(feature = "power-cut")]
 fn assert_survives_power_cuts(released: &Released, layout: i64, stride: usize) {

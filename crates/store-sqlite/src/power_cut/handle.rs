@@ -9,6 +9,7 @@ use std::sync::{Arc, Mutex, PoisonError, Weak};
 
 use rusqlite::ffi::{self, sqlite3_file, sqlite3_io_methods};
 
+use super::background::before_operation;
 use super::lock;
 use super::locks::{EXCLUSIVE, SLOTS};
 use super::medium::{Failure, File, Medium};
@@ -112,6 +113,7 @@ unsafe extern "C" fn write(file: *mut sqlite3_file, data: *const c_void, count: 
         (opened(file), std::slice::from_raw_parts(data.cast::<u8>(), usize::try_from(count).unwrap_or(0)))
     };
     let offset = usize::try_from(offset).unwrap_or(0);
+    before_operation();
     code(lock(&open.medium).write(open.generation, open.file, offset, data), ffi::SQLITE_IOERR_WRITE)
 }
 
@@ -119,12 +121,14 @@ unsafe extern "C" fn truncate(file: *mut sqlite3_file, length: i64) -> c_int {
     // Safety: SQLite passes an open file.
     let open = unsafe { opened(file) };
     let length = usize::try_from(length).unwrap_or(0);
+    before_operation();
     code(lock(&open.medium).truncate(open.generation, open.file, length), ffi::SQLITE_IOERR_TRUNCATE)
 }
 
 unsafe extern "C" fn sync(file: *mut sqlite3_file, _: c_int) -> c_int {
     // Safety: SQLite passes an open file.
     let open = unsafe { opened(file) };
+    before_operation();
     code(lock(&open.medium).flush(open.generation, open.file), ffi::SQLITE_IOERR_FSYNC)
 }
 

@@ -1,8 +1,10 @@
 //! One simulated disk: its files, its directory and its scheduled faults.
 
 use std::collections::BTreeMap;
+use std::path::Path;
 use std::sync::Weak;
 
+use super::fault::{Fault, Operation};
 use super::image::Image;
 use super::locks::FileLocks;
 use super::shared_memory::SharedMemory;
@@ -28,7 +30,7 @@ pub(super) struct Medium {
     pub(super) generation: u64,
     pub(super) operations: u64,
     pub(super) operations_left: Option<u64>,
-    pub(super) failing_flushes: u64,
+    pub(super) fault: Option<Fault>,
     pub(super) capacity: Option<u64>,
     pub(super) reserve: u64,
     /// Lineage and commit of each database (`lineage.rs`).
@@ -76,6 +78,9 @@ impl Medium {
         self.step()?;
         self.names.remove(name).ok_or(Failure::NotFound)?;
         if flush {
+            if self.strikes(Operation::Flush, None) {
+                return Err(Failure::Io);
+            }
             self.durable_names.remove(name);
         }
         Ok(())
@@ -106,21 +111,30 @@ impl Medium {
             return Err(Failure::Full);
         }
         self.step()?;
+        if self.strikes(Operation::Write, Some(number)) {
+            let (written, _) = data.split_at(data.len() / 2);
+            self.file(generation, number)?.image.write(offset, written);
+            return Err(Failure::Io);
+        }
         self.file(generation, number)?.image.write(offset, data);
         Ok(())
     }
 
     pub(super) fn truncate(&mut self, generation: u64, number: u64, length: usize) -> Result<(), Failure> {
+        self.file(generation, number)?;
         self.step()?;
+        if self.strikes(Operation::Write, Some(number)) {
+            return Err(Failure::Io);
+        }
         self.file(generation, number)?.image.truncate(length);
         Ok(())
     }
 
     /// Flushes a file and, as Linux file systems do, its directory entry.
     pub(super) fn flush(&mut self, generation: u64, number: u64) -> Result<(), Failure> {
+        self.file(generation, number)?;
         self.step()?;
-        if self.failing_flushes > 0 {
-            self.failing_flushes -= 1;
+        if self.strikes(Operation::Flush, Some(number)) {
             let mut seed = self.operations;
             let mut random = || {
                 seed = seed.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
@@ -136,6 +150,24 @@ impl Medium {
             }
         }
         Ok(())
+    }
+
+    pub(super) fn flush_directory_of(&mut self, file: &Path) -> Result<(), Failure> {
+        self.step()?;
+        if self.strikes(Operation::Flush, None) {
+            return Err(Failure::Io);
+        }
+        let is_inside = |name: &String| Path::new(name).parent() == file.parent();
+        self.durable_names.retain(|name, _| !is_inside(name));
+        self.durable_names.extend(self.names.clone().into_iter().filter(|(name, _)| is_inside(name)));
+        Ok(())
+    }
+
+    /// Returns whether an operation on a file, or on a directory for `None`, is scheduled to fail.
+    fn strikes(&mut self, operation: Operation, file: Option<u64>) -> bool {
+        let Some(fault) = &mut self.fault else { return false };
+        let entry = self.names.iter().find(|(_, number)| Some(**number) == file);
+        fault.strikes(operation, entry.map_or("", |(name, _)| name))
     }
 
     /// Writes a file's visible contents over themselves, and flushes them.
@@ -158,7 +190,7 @@ impl Medium {
     pub(super) fn power_cut(&mut self, random: &mut dyn FnMut() -> u64) {
         self.close_all();
         self.operations_left = None;
-        self.failing_flushes = 0;
+        self.fault = None;
         let seen = std::mem::take(&mut self.names);
         let durable = std::mem::take(&mut self.durable_names);
         let all: std::collections::BTreeSet<&String> = seen.keys().chain(durable.keys()).collect();

@@ -11,6 +11,7 @@ mod fencing;
 mod files;
 mod flush;
 mod hang_ups;
+mod io_errors;
 mod jobs_sql;
 mod killed_workers;
 mod large_bodies;

@@ -1,10 +1,12 @@
 //! The real SQLite store on a simulated disk that loses power, which exposes missing flushes.
 //!
-//! Every crash is a power cut, either immediate or during a later write or flush. Flushes sometimes fail,
-//! leaving a commit in doubt. The lineage ID is random and must not appear in a trace.
+//! Every crash is a power cut, either immediate or during a later write or flush. Single writes and flushes
+//! also fail, in commits and in the checkpoints that commits overtake.
+//!
+//! The lineage ID is random and must not appear in a trace.
 
 use millpond_store::{MemoryDump, Opened, Store, StoreError, StoreErrorKind, StoreFactory};
-use millpond_store_sqlite::power_cut::{Backup, Disk as Medium};
+use millpond_store_sqlite::power_cut::{Backup, Disk as Medium, Fault, Files, Operation};
 use millpond_store_sqlite::{SqliteFactory, SqliteSettings, Synchronous};
 
 use super::Disk;
@@ -14,8 +16,8 @@ use crate::random::Random;
 
 /// The maximum number of writes and flushes before a scheduled cut: a few commits.
 const OPERATIONS_AHEAD: u64 = 150;
-/// The probability per step that flushes start to fail.
-const FLUSH_FAULT_PERMILLE: u64 = 12;
+/// The probability per step that I/O errors are scheduled.
+const IO_FAULT_PERMILLE: u64 = 12;
 /// Checkpoint thresholds, from after every commit to never.
 const CHECKPOINT_BYTES: [u64; 4] = [0, 20_000, 200_000, u64::MAX / 2];
 
@@ -75,7 +77,7 @@ impl Disk for PowerCutDisk {
     fn restore(&mut self, copy: usize) -> Verdict {
         self.copies.truncate(copy + 1);
         if let Some(copy) = self.copies.last() {
-            self.medium.fail_flushes(0);
+            self.medium.heal();
             self.medium.restore(copy);
         }
         self.begin()
@@ -108,19 +110,27 @@ impl Disk for PowerCutDisk {
         self.medium.has_failed()
     }
 
-    fn fail_flushes(&mut self) -> bool {
-        if !self.random.chance(FLUSH_FAULT_PERMILLE) {
+    fn schedule_errors(&mut self) -> bool {
+        if !self.random.chance(IO_FAULT_PERMILLE) {
             return false;
         }
-        self.medium.fail_flushes(self.random.between(1, 2));
+        // Without checkpoints, a fault of the database file would stay pending and keep others away.
+        let has_checkpoints = self.settings.checkpoint_wake_bytes < self.settings.checkpoint_inline_bytes;
+        let files = if has_checkpoints && self.random.chance(500) { Files::Databases } else { Files::All };
+        let (operation, after) = if self.random.chance(250) {
+            (Operation::Write, self.random.below(20))
+        } else {
+            (Operation::Flush, self.random.below(2))
+        };
+        self.medium.fail(Fault { operation, files, after, times: self.random.between(1, 2) });
         true
     }
 
-    fn flushes_fail(&self) -> bool {
-        self.medium.failing_flushes() > 0
+    fn has_pending_errors(&self) -> bool {
+        self.medium.pending_errors() > 0
     }
 
-    fn heal_flushes(&mut self) {
-        self.medium.fail_flushes(0);
+    fn heal(&mut self) {
+        self.medium.heal();
     }
 }

@@ -55,9 +55,9 @@ pub(crate) trait Simulation: Sized {
     /// Injects a fault now and then, advances the clock, and takes a step.
     fn step_with_faults(&mut self) -> Verdict {
         let driver = self.driver();
-        if !driver.disk.flushes_fail() && driver.disk.fail_flushes() {
-            driver.trace.note(|| "the next flushes will fail".to_owned());
-            driver.note("flush faults");
+        if !driver.disk.has_pending_errors() && driver.disk.schedule_errors() {
+            driver.trace.note(|| "writes or flushes will fail".to_owned());
+            driver.note("I/O faults");
         }
         let can_back_up = driver.can_back_up();
         let random = &mut driver.streams.faults;
@@ -101,7 +101,7 @@ pub(crate) trait Simulation: Sized {
     fn stop_faults(&mut self) -> Verdict {
         let driver = self.driver();
         driver.next_fault.set(None);
-        driver.disk.heal_flushes();
+        driver.disk.heal();
         self.finish_power_cut()
     }
 

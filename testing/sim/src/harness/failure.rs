@@ -70,7 +70,7 @@ impl World {
         self.faults_on = false;
         self.driver.next_fault.set(None);
         self.pending_fault = None;
-        self.driver.disk.heal_flushes();
+        self.driver.disk.heal();
         if self.driver.disk.is_armed() || self.is_fenced { self.crash() } else { Ok(()) }
     }
 

@@ -35,7 +35,7 @@ impl World {
             self.trusts_clock = false;
             let survived = match self.pending_fault {
                 Some(Fault::CommitUnknownHappened) => true,
-                Some(Fault::FlushFailed) => !self.driver.disk.flushes_fail(),
+                Some(Fault::IoFailed) => !self.driver.disk.has_pending_errors(),
                 _ => false,
             };
             if survived && let Some(fault) = self.pending_fault.take() {
@@ -68,9 +68,9 @@ impl World {
             self.pending_fault = draw_commit_fault(random);
             self.driver.next_fault.set(self.pending_fault);
         }
-        if self.pending_fault.is_none() && self.driver.disk.fail_flushes() {
-            self.driver.trace.note(|| "flushes are to fail".to_owned());
-            self.pending_fault = Some(Fault::FlushFailed);
+        if self.pending_fault.is_none() && self.driver.disk.schedule_errors() {
+            self.driver.trace.note(|| "writes or flushes will fail".to_owned());
+            self.pending_fault = Some(Fault::IoFailed);
         }
         if !self.trusts_clock && random.chance(14) {
             self.coverage.fault(match self.driver.clock.disturb(random) {

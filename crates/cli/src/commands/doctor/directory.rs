@@ -8,7 +8,7 @@ use std::path::Path;
 use rustix::fs::{Access, access, statvfs};
 use walkdir::WalkDir;
 
-use crate::wiring::{Finding, SqliteSettings};
+use crate::wiring::{Finding, SqliteSettings, has_catalogue};
 
 const FORMAT: &str = "millpond data directory, sqlite, layout 1\n";
 /// The entries that a server accepts in a directory without a format, and those that it accepts if they are empty.
@@ -41,6 +41,7 @@ fn contents(path: &Path) -> io::Result<Finding> {
         }
         Err(error) if error.kind() != ErrorKind::NotFound => return Err(error),
         Err(_) if !path.exists() => return Ok(Finding::ok("directory", "the first start creates it")),
+        Err(_) if has_catalogue(path) => return Ok(Finding::ok("directory", "restored Millpond databases")),
         Err(_) => {}
     }
     for entry in fs::read_dir(path)? {

@@ -32,16 +32,22 @@ pub(super) async fn examine(client: &Client) -> Vec<Finding> {
             "run clients in the server's region, and send in batches or concurrently",
         )
     }];
+    // Servers before 0.2.0 lack this route, and the next request reports any other failure.
+    let unready =
+        client.ready().await.err().filter(|error| error.code() == Some(&ErrorCode::StorageUnavailable));
     match client.list_servers().await {
         Ok(list) => {
             findings.extend(judge_servers(&list));
-            findings.push(match client.list_environments().await {
-                Ok(_) => Finding::ok("server", "the server can read its store"),
-                Err(error) => judge_refusal(&error),
-            });
+            if unready.is_none() {
+                findings.push(match client.list_environments().await {
+                    Ok(_) => Finding::ok("server", "the server can read its store"),
+                    Err(error) => judge_refusal(&error),
+                });
+            }
         }
         Err(error) => findings.push(judge_refusal(&error)),
     }
+    findings.extend(unready.as_ref().map(judge_refusal));
     let remedy = "run this on the server's host, with its --database-url or --data-dir";
     findings.push(Finding::skipped("store", "the API does not show the store's settings", remedy));
     findings

@@ -17,7 +17,13 @@ pub(crate) async fn get(app: &App, _: &Target<'_>, _: &Parts, _: Body) -> Result
 }
 
 pub(crate) async fn ready(app: &App, _: &Target<'_>, _: &Parts, _: Body) -> Result<Response, ApiError> {
-    readiness(&app.shutdown, app.servers())
+    let ready = readiness(&app.shutdown, app.servers())?;
+    // Servers that share a database are judged by their standing.
+    if app.servers().is_none() && app.engine.has_unavailable_store() {
+        let detail = "the server cannot write to the store of an environment";
+        return Err(ApiError::retryable(ErrorCode::StorageUnavailable, detail.to_owned()));
+    }
+    Ok(ready)
 }
 
 pub(crate) fn liveness(shutdown: &ShutdownWatch) -> Result<Response, ApiError> {

@@ -20,7 +20,7 @@ pub(super) fn all() -> Vec<Operation> {
             .codes(&[ShuttingDown]),
         Operation::new(GET, Root, "readyz", "ready", Public, handler!(health::ready))
             .named(SERVER, "ready", "Check readiness")
-            .description("Also fails while a PostgreSQL server can neither handle nor forward requests.")
+            .description("Also fails while SQLite has lasting I/O errors, or a PostgreSQL server can neither handle nor forward requests.")
             .returns("Health")
             .codes(&[ShuttingDown, StorageUnavailable]),
         Operation::new(GET, Server, "servers", "list_servers", AdministersServer, handler!(servers::list))

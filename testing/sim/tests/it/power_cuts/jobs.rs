@@ -18,7 +18,7 @@ const CUTS_MIN: u64 = 3;
 const SEEDS_UNFLUSHED: u64 = 8;
 
 const DISK_EVENTS: [&str; 4] =
-    ["flush faults", "interrupted commits kept", "interrupted commits lost", "power cuts during a write"];
+    ["I/O faults", "interrupted commits kept", "interrupted commits lost", "power cuts during a write"];
 
 fn run(seed: u64, trace: Trace) -> Result<(EventCounts, Trace), Box<Failure>> {
     let (events, trace) = run_jobs_with_power_cuts(seed, trace, Synchronous::Full)?;
