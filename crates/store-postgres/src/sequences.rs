@@ -15,6 +15,14 @@ const HIGHEST_STORED: &str = "greatest( \
      (select sequence from delivery where environment = e.number \
      and sequence between 140737488355328 and 281474976710655 order by sequence desc limit 1))";
 
+/// Renumbers the sends `$1` and their cancellations, which the nonce distinguishes from those of the stored message. An
+/// early cancellation (kind 6) finds its send by the old number, so it is also moved behind that send.
+const RENUMBER: &str = "with sent as (update intake set sequence = nextval('external_sequence') where id = any($1) \
+     returning id, transaction, sequence, sent_at, nonce) \
+     update intake c set sequence = s.sequence, kind = 4, transaction = greatest(c.transaction, s.transaction) \
+     from sent s where c.environment = $2 and c.kind in (4, 6) \
+     and (c.sequence, c.sent_at, c.nonce) = (s.id, s.sent_at, s.nonce)";
+
 /// Advances each sequence that is behind its rows. The margins keep it from moving backwards under concurrent callers.
 pub(crate) fn advance(session: &Session) -> Result<(), StoreError> {
     let sql = format!(
@@ -49,8 +57,7 @@ pub(crate) fn renumber_colliding_sends(session: &Session, environment: i32) -> R
         return Ok(());
     }
     advance(session)?;
-    let sql = "update intake set sequence = nextval('external_sequence') where id = any($1)";
-    session.query(sql, &[&ids], CONTEXT)?;
+    session.query(RENUMBER, &[&ids, &environment], CONTEXT)?;
     tracing::warn!(count = ids.len(), "gave new IDs to messages that were sent while a sequence was behind");
     Ok(())
 }

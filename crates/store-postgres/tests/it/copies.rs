@@ -1,5 +1,6 @@
 //! Copies of a database that lack sequences or rows, or that share all stored identifiers with their source.
 
+use millpond_rules::external::ExternalCommand::{Cancel, Send};
 use millpond_rules::id::Sequence;
 use millpond_rules::queue::QueueRow;
 use millpond_store::StoreFactory as _;
@@ -8,6 +9,7 @@ use millpond_store_postgres::{PostgresFactory, PostgresSettings};
 
 use crate::factory;
 use crate::failures::{DATABASE, ENVIRONMENT, cluster, sql};
+use crate::sql::taken;
 
 #[test]
 fn a_copy_without_its_sequences_reuses_no_key() {
@@ -39,6 +41,32 @@ fn a_copy_without_its_sequences_reuses_no_key() {
     drop(copy);
     drop(factory(&url));
     assert_eq!(positions(), before, "a restart advances nothing");
+}
+
+#[test]
+fn a_renumbered_message_keeps_its_cancellation() {
+    let cluster = cluster();
+    let url = cluster.url(DATABASE);
+    Owner::open_named(&factory(&url), ENVIRONMENT).commit(|changes| {
+        changes.queues_put.push(QueueRow { name: "q".into(), ..queue(1) });
+        (0..4).for_each(|offset| insert(changes, delivery(Sequence::FIRST_EXTERNAL.0 + offset)));
+    });
+    sql(&cluster, "alter sequence millpond.external_sequence restart");
+    let send_and_cancel = "select millpond.cancel('q', millpond.send('q', '1'))";
+    sql(&cluster, send_and_cancel);
+    // As if the cancelling transaction had begun before the sending one.
+    sql(&cluster, "update millpond.intake set transaction = pg_current_xact_id() where kind = 0");
+    sql(&cluster, "update millpond.intake set kind = 6 where kind = 4");
+    sql(&cluster, send_and_cancel);
+
+    let copy = factory(&url);
+    let commands = taken(&mut Owner::open_named(&copy, ENVIRONMENT), 9);
+    assert_eq!(commands.len(), 4);
+    for pair in commands.chunks(2) {
+        let [Send(send), Cancel(cancel)] = pair else { panic!("out of order: {commands:?}") };
+        assert!(send.message.sequence.0 >= Sequence::FIRST_EXTERNAL.0 + 4, "it has a new ID");
+        assert_eq!(cancel.message, send.message);
+    }
 }
 
 #[test]
