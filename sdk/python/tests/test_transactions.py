@@ -1,4 +1,5 @@
 import asyncio
+import time
 from contextlib import closing
 
 import psycopg
@@ -134,3 +135,47 @@ def test_sends_continue_after_the_database_restarts_with_or_without_the_server(d
         restart_and_send(queue, lambda: psycopg.connect(database, row_factory=dict_row))
         server.start()
         assert len(list(queue.find_jobs())) == 3
+
+
+def send_to(url, app, queue="q"):
+    with psycopg.connect(url) as connection:
+        app.job_queue(queue).send(connection=connection)
+
+
+def test_clients_notice_that_the_server_has_moved(database, postgres, request, monkeypatch):
+    server = Server("--database-url", database)
+    request.addfinalizer(server.kill)
+    with Millpond(url=server.url) as app, Millpond(url=server.url) as reader:
+        send_to(database, app)
+        send_to(database, reader)
+        server.kill()
+        monkeypatch.setattr("millpond._clock._CLOCK", (lambda: time.monotonic() + 61,))
+        send_to(database, app)
+        send_to(database, reader)
+        moved = postgres.copy_database(database)
+        server.command[-1] = moved
+        server.start()
+        send_to(moved, reader, "unread")
+        with pytest.raises(MillpondError, match="copy or branch"):
+            send_to(database, reader)
+        monkeypatch.setattr("millpond._clock._CLOCK", (lambda: time.monotonic() + 122,))
+        with pytest.raises(MillpondError, match="copy or branch"):
+            send_to(database, app)
+        send_to(moved, app)
+
+
+def test_a_client_that_never_matched_refuses_an_unconfirmed_database(database, postgres, request, monkeypatch):
+    server = Server("--database-url", database)
+    request.addfinalizer(server.kill)
+    with Millpond(url=server.url) as app:
+        app.job_queue("q").send()
+        # This caches the queue.
+        with pytest.raises(MillpondError, match="no schema"):
+            send_to(postgres.url(), app)
+        copy = postgres.copy_database(database)
+        server.kill()
+        monkeypatch.setattr("millpond._clock._CLOCK", (lambda: time.monotonic() * 100,))
+        with pytest.raises(MillpondError) as refusal:
+            send_to(copy, app)
+        assert refusal.value.code in ("unreachable", "timeout")
+        send_to(database, app)

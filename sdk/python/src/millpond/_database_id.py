@@ -4,7 +4,8 @@ The ID also changes with a restart or a failover, so only the server can say whe
 """
 
 import math
-from typing import Any
+from collections.abc import Callable
+from typing import Any, Literal
 
 from ._clock import now
 from ._errors import MillpondError
@@ -13,34 +14,69 @@ from ._records import Wire
 
 DATABASE_ID = "md5(extract(epoch from pg_postmaster_start_time()) || ' ' || current_database())"
 """The expression whose value the server reports as a queue's `database_id`, from 0.5.0 on."""
-CONFIRM_TIMEOUT = 2.0
+_CONFIRM_TIMEOUT = 2.0
 """Short, because the caller's transaction is open."""
+# How often the server is asked about a database that it has confirmed, and about one that it has not.
+_CONFIRMED_FOR = 60.0
 _UNCONFIRMED_FOR = 10.0
+
+_Request = Callable[..., Operation[Any]]
+_Response = Literal["reported", "no queue", "down"]
 
 
 class KnownDatabases:
-    """The last database that was accepted for one server, and the last that was refused."""
+    """What one client knows about its server's database."""
 
     def __init__(self) -> None:
-        self._accepted = ("", -math.inf)
-        self._refused = ""
+        self.expected = ""
+        """The ID that the database should have, which is empty with a server that reports none."""
+        self.has_matched = False
+        """Whether this client has ever written to the server's database."""
+        self._refused: set[str] = set()
+        self._asked_at = -math.inf
+        self._interval = _CONFIRMED_FOR
 
-    def expected(self, queue: Wire) -> str:
-        """Returns the ID that the database should have, which is empty with a server that reports none."""
-        accepted, until = self._accepted
-        return accepted if now() < until else str(queue.get("database_id", ""))
+    def update(self, queue: Wire) -> None:
+        """Takes the ID from a queue that the server has just returned."""
+        database_id = queue.get("database_id", "")
+        self._refused = (self._refused | {self.expected}) - {database_id}
+        self._expect(database_id, _CONFIRMED_FOR)
 
-    def accept(self, database_id: str, read_queue: Operation[Any]) -> Operation[bool]:
-        """Asks the server whether it uses this database. While it is down, only a known copy is refused."""
-        try:
-            queue = yield from read_queue
-        except MillpondError as error:
-            if error.code == "queue_not_found" or database_id == self._refused:
-                return False
-            self._accepted = (database_id, now() + _UNCONFIRMED_FOR)
+    def refresh(self, request: _Request, queue: Wire) -> Operation[bool]:
+        """Asks the server again if that is due, since it may have moved. Returns False if the queue is gone."""
+        if not self.expected or now() < self._asked_at + self._interval:
             return True
-        actual: str = queue.get("database_id", database_id)
-        self._accepted = (actual, math.inf)
-        if actual != database_id:
-            self._refused = database_id
-        return actual == database_id
+        self._asked_at = now()
+        return (yield from self._ask(request, queue, retry=False)) != "no queue"
+
+    def accept(self, request: _Request, queue: Wire, database_id: str) -> Operation[bool]:
+        """Asks whether the server uses this database. While it is down, a client that has matched assumes a restart."""
+        response = yield from self._ask(request, queue, retry=True)
+        if response == "no queue":
+            return False
+        if self.expected in ("", database_id):
+            return True
+        if response == "reported":
+            self._refused.add(database_id)
+            return False
+        if not self.has_matched or database_id in self._refused:
+            return False
+        self._expect(database_id, _UNCONFIRMED_FOR)
+        return True
+
+    def _expect(self, database_id: str, interval: float) -> None:
+        self.expected = database_id
+        self._asked_at = now()
+        self._interval = interval
+
+    def _ask(self, request: _Request, queue: Wire, *, retry: bool) -> Operation[_Response]:
+        """The server reads its database before it responds, so it never reports the ID from before a restart."""
+        deadline = now() + _CONFIRM_TIMEOUT
+        try:
+            self.update((yield from request("GET", f"/jobQueues/{queue['id']}", deadline=deadline, retry=retry)))
+        except MillpondError as error:
+            if error.code != "queue_not_found":
+                return "down"
+            self._asked_at = -math.inf
+            return "no queue"
+        return "reported"

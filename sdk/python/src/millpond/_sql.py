@@ -8,8 +8,7 @@ from dataclasses import dataclass
 from typing import Any, Literal
 
 from ._client import Client
-from ._clock import now
-from ._database_id import CONFIRM_TIMEOUT, DATABASE_ID
+from ._database_id import DATABASE_ID
 from ._errors import MillpondError
 from ._json import encode
 from ._operation import Operation
@@ -49,6 +48,7 @@ def send_in_transaction(
         for name in dict.fromkeys(queues):
             if fresh or name not in server.sql_queues:
                 server.sql_queues[name] = yield from _read_queue(client, name, deadline)
+                server.databases.update(server.sql_queues[name])
         queue = server.sql_queues[queues[0]]
         options = encode({"environment": queue["name"].rpartition("/jobQueues/")[0]})
         parameters = {"queue": queue["id"], "jobs": jobs.decode(), "options": options.decode(), "uid": queue["uid"]}
@@ -71,17 +71,21 @@ def send_in_transaction(
 def _execute(client: Client, connection: object, queue: Wire, text: str, parameters: dict[str, str]) -> Operation[bool]:
     """Returns whether the statement sent its jobs. Repeats it if the server's database has a new ID."""
     server = client.connection
-    expected = server.databases.expected(queue)
-    if (yield _Statement(connection, text, parameters | {"database": expected})):
-        return True
-    [row] = yield _Statement(connection, f"select {DATABASE_ID} as id", {})
-    found = _id_column(row)
-    if expected in ("", found):
+    if not (yield from server.databases.refresh(server.request, queue)):
         return False
-    read_queue = server.request("GET", f"/jobQueues/{queue['id']}", deadline=now() + CONFIRM_TIMEOUT)
-    if not (yield from server.databases.accept(found, read_queue)):
-        return False
-    return bool((yield _Statement(connection, text, parameters | {"database": found})))
+    expected = server.databases.expected
+    rows = yield _Statement(connection, text, parameters | {"database": expected})
+    if not expected:
+        return bool(rows)
+    if not rows:
+        [row] = yield _Statement(connection, f"select {DATABASE_ID} as id", {})
+        found = _id_column(row)
+        if found == expected or not (yield from server.databases.accept(server.request, queue, found)):
+            return False
+        rows = yield _Statement(connection, text, parameters | {"database": found})
+    if rows:
+        server.databases.has_matched = True
+    return bool(rows)
 
 
 def _id_column(row: Any) -> str:

@@ -6,6 +6,7 @@ import { hasCode } from '../errors.js'
 import { newJobId } from '../ids.js'
 import { JOBS_PER_REQUEST } from '../request-limits.js'
 import { postJobs, withCarrier } from '../tracing/carrier.js'
+import { knownDatabases } from '../transactions/database-id.js'
 import { statementChunks } from '../transactions/sql.js'
 import type { TraceContext } from '../types.js'
 import type { JobInput, SendOutcome } from '../wire-parts.js'
@@ -129,7 +130,10 @@ export async function publish(
       query: { page_size: 1 }
     })
     const body = { event, job: withCarrier(job, await carrierForSql(session, options.db, carrier)) }
-    for (const queue of page.job_queues) await runSql(session, options.db, 'publish', queue, [body])
+    for (const queue of page.job_queues) {
+      knownDatabases(session.connection).update(queue)
+      await runSql(session, options.db, 'publish', queue, [body])
+    }
     return { results: [] }
   }
   const { results } = await session.tracing.send({ name: 'publish', destination: event, jobs: [] }, run)

@@ -4,6 +4,7 @@ import assert from 'node:assert'
 import type { EventEmitter } from 'node:events'
 import { connect, type Connection } from '../connection.js'
 import { Session as ClientSession } from '../session.js'
+import { knownDatabases } from '../transactions/database-id.js'
 import type * as wire from '../wire.js'
 import { CombinedCalls } from './combined.js'
 import { environmentOf, queuePath } from './names.js'
@@ -83,6 +84,7 @@ export class Session extends ClientSession {
   remember(name: string, queue: wire.JobQueue): wire.JobQueue {
     const { queueCacheIntervalSeconds = 60 } = this.host.config
     this.#queues.set(name, { queue, expires: performance.now() + queueCacheIntervalSeconds * 1000 })
+    knownDatabases(this.connection).update(queue)
     return queue
   }
 

@@ -14,31 +14,74 @@ export const DATABASE_ID = "md5(extract(epoch from pg_postmaster_start_time()) |
 
 /** Short, because the caller's transaction is open. */
 const CONFIRM_TIMEOUT_MS = 2000
-/** How long a database is accepted after the server has failed to respond. */
+/** How often the server is asked about a database that it has confirmed, and about one that it has not. */
+const CONFIRMED_MS = 60_000
 const UNCONFIRMED_MS = 10_000
 
-const accepted = new WeakMap<Connection, { id: string; until: number }>()
-const refused = new WeakMap<Connection, string>()
+/** What one client knows about its server's database. */
+class KnownDatabases {
+  /** The ID that the database should have, or nothing with a server that reports none. */
+  expected: string | undefined
+  /** Whether this client has ever written to the server's database. */
+  hasMatched = false
+  readonly #connection: Connection
+  readonly #refused = new Set<string>()
+  #askedAt = -Infinity
+  #intervalMs = CONFIRMED_MS
 
-/** Returns the ID that the database should have, or nothing with a server that reports none. */
-export function expectedDatabase(connection: Connection, queue: wire.JobQueue): string | undefined {
-  const latest = accepted.get(connection)
-  return latest && now() < latest.until ? latest.id : queue.database_id
-}
+  constructor(connection: Connection) {
+    this.#connection = connection
+  }
 
-/** Asks the server whether it uses this database. Sends must work while it is down, so then only a known copy fails. */
-export async function acceptDatabase(connection: Connection, queue: wire.JobQueue, id: string): Promise<boolean> {
-  let current: wire.JobQueue
-  try {
-    const deadline = connection.deadline(CONFIRM_TIMEOUT_MS)
-    current = await connection.request<wire.JobQueue>('GET', jobQueuePath(queue.id), { deadline })
-  } catch (error) {
-    if (hasCode(error, 'queue_not_found') || refused.get(connection) === id) return false
-    accepted.set(connection, { id, until: now() + UNCONFIRMED_MS })
+  /** Takes the ID from a queue that the server has just returned. */
+  update({ database_id: id }: wire.JobQueue): void {
+    if (this.expected !== undefined) this.#refused.add(this.expected)
+    if (id !== undefined) this.#refused.delete(id)
+    this.#expect(id, CONFIRMED_MS)
+  }
+
+  /** Asks the server again if that is due, since it may have moved. Returns false if it no longer has the queue. */
+  async refresh(queue: wire.JobQueue): Promise<boolean> {
+    if (this.expected === undefined || now() < this.#askedAt + this.#intervalMs) return true
+    this.#askedAt = now()
+    return (await this.#ask(queue, { retry: false })) !== 'no queue'
+  }
+
+  /** Asks the server whether it uses this database. While it is down, a client that has matched assumes a restart. */
+  async accept(queue: wire.JobQueue, id: string): Promise<boolean> {
+    const response = await this.#ask(queue, { retry: true })
+    if (response === 'no queue') return false
+    if (this.expected === undefined || this.expected === id) return true
+    if (response === 'reported') this.#refused.add(id)
+    if (!this.hasMatched || this.#refused.has(id)) return false
+    this.#expect(id, UNCONFIRMED_MS)
     return true
   }
-  const actual = current.database_id ?? id
-  accepted.set(connection, { id: actual, until: Infinity })
-  if (actual !== id) refused.set(connection, id)
-  return actual === id
+
+  #expect(id: string | undefined, intervalMs: number): void {
+    this.expected = id
+    this.#askedAt = now()
+    this.#intervalMs = intervalMs
+  }
+
+  /** The server reads its database before it responds, so it never reports the ID from before a restart. */
+  async #ask(queue: wire.JobQueue, { retry }: { retry: boolean }): Promise<'reported' | 'no queue' | 'down'> {
+    try {
+      const deadline = this.#connection.deadline(CONFIRM_TIMEOUT_MS)
+      this.update(await this.#connection.request('GET', jobQueuePath(queue.id), { deadline, retry }))
+      return 'reported'
+    } catch (error) {
+      if (!hasCode(error, 'queue_not_found')) return 'down'
+      this.#askedAt = -Infinity
+      return 'no queue'
+    }
+  }
+}
+
+const known = new WeakMap<Connection, KnownDatabases>()
+
+export function knownDatabases(connection: Connection): KnownDatabases {
+  const databases = known.get(connection) ?? new KnownDatabases(connection)
+  known.set(connection, databases)
+  return databases
 }

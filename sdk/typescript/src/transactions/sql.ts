@@ -7,7 +7,7 @@ import type { Connection } from '../connection.js'
 import { BYTES_PER_REQUEST, JOBS_PER_REQUEST } from '../request-limits.js'
 import { isRefused, noteRefusal } from '../tracing/carrier.js'
 import type * as wire from '../wire.js'
-import { acceptDatabase, DATABASE_ID, expectedDatabase } from './database-id.js'
+import { DATABASE_ID, knownDatabases } from './database-id.js'
 
 /** The form to which every library's transaction is converted. */
 export interface SqlExecutor {
@@ -58,12 +58,18 @@ export interface SqlTarget {
  */
 export async function callSql(db: SqlExecutor, target: SqlTarget, call: SqlCall, items: unknown[]): Promise<string[]> {
   const { connection, queue } = target
-  const expected = expectedDatabase(connection, queue)
-  const results = await execute(db, { ...target, databaseId: expected }, call, items)
-  if (results.length > 0 || expected === undefined) return results
-  const databaseId = await readDatabaseId(db)
-  if (databaseId === expected || !(await acceptDatabase(connection, queue, databaseId))) return []
-  return execute(db, { ...target, databaseId }, call, items)
+  const databases = knownDatabases(connection)
+  if (!(await databases.refresh(queue))) return []
+  const { expected } = databases
+  let results = await execute(db, { ...target, databaseId: expected }, call, items)
+  if (expected === undefined) return results
+  if (results.length === 0) {
+    const databaseId = await readDatabaseId(db)
+    if (databaseId === expected || !(await databases.accept(queue, databaseId))) return []
+    results = await execute(db, { ...target, databaseId }, call, items)
+  }
+  if (results.length > 0) databases.hasMatched = true
+  return results
 }
 
 /** Returns whether a database differs from the one that the server has just reported, if it reported one. */

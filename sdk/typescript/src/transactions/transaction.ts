@@ -5,6 +5,7 @@ import { clientField } from '../convert.js'
 import { messageOf, MillpondError } from '../errors.js'
 import { jobQueuePath } from '../paths.js'
 import type * as wire from '../wire.js'
+import { knownDatabases } from './database-id.js'
 import { executorOf, invalidDb, notInTransaction, type Db } from './db.js'
 import { acceptsContexts, callSql, DEFAULT_SCHEMA, TRANSACTION_ID, type SqlCall, type SqlExecutor } from './sql.js'
 
@@ -54,6 +55,7 @@ export class Transaction {
     if (!queue) {
       queue = await this.#connection.request<wire.JobQueue>('GET', jobQueuePath(name), { deadline: this.#deadline })
       this.#queues.set(name, queue)
+      knownDatabases(this.#connection).update(queue)
     }
     return queue
   }
