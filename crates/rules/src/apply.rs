@@ -27,6 +27,8 @@ pub struct Needs(pub Vec<RowKey>);
 /// The reason a command or task has not finished.
 #[derive(Debug)]
 pub(crate) enum Stop {
+    /// It needs a share of memory of this size.
+    Memory(u64),
     /// It needs these rows.
     Needs(Vec<RowKey>),
     Rejected(Rejection),
@@ -59,7 +61,7 @@ impl Core {
             Ok(outcome) => Ok(outcome),
             Err(Stop::Rejected(rejection)) => Ok(Outcome::Rejected(rejection)),
             Err(Stop::Needs(keys)) => Err(Needs(keys)),
-            Err(Stop::Watch | Stop::Yield) => Ok(Outcome::Waiting),
+            Err(Stop::Memory(_) | Stop::Watch | Stop::Yield) => Ok(Outcome::Waiting),
         }
     }
 

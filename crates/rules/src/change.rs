@@ -237,7 +237,7 @@ pub struct Rows {
     pub progress: Vec<(ProgressKey, Option<DeliveryRow>)>,
     /// The requested claims.
     pub claims: Vec<(LeaseKey, Claim)>,
-    /// The job entries of each range, in key order.
+    /// The job entries of each range, in key order, up to [`JobRange::BYTES_MAX`].
     pub jobs: Vec<(JobRange, Vec<JobEntry>)>,
     /// The deliveries in each range of a job index, in key order.
     pub indexed: Vec<(JobRange<IndexKey>, Vec<DeliveryRow>)>,

@@ -175,17 +175,6 @@ impl Command {
         }
     }
 
-    /// Sets the size of outputs above which a read of jobs loads none, and is rejected with
-    /// [`Rejection::OutputsTooLarge`](crate::Rejection::OutputsTooLarge). Its caller can then reserve memory and retry.
-    pub fn limit_outputs(&mut self, bytes_max: Option<u64>) {
-        match self {
-            Self::Job(JobCommand::Find(_, find)) => find.outputs_bytes_max = bytes_max,
-            Self::Job(JobCommand::Related(.., Some(page))) => page.outputs_bytes_max = bytes_max,
-            Self::Job(JobCommand::Search(search)) => search.outputs_bytes_max = bytes_max,
-            _ => {}
-        }
-    }
-
     /// Returns the queue from which it leases jobs or a batch.
     pub(crate) fn fetches_from(&self) -> Option<&str> {
         match self {

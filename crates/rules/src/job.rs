@@ -8,6 +8,7 @@
 
 mod batch;
 pub(crate) mod cancel_all;
+mod charge;
 pub(crate) mod check;
 mod command;
 pub(crate) mod commit;

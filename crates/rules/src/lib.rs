@@ -34,6 +34,7 @@ mod recount;
 pub mod remembered;
 pub mod requests;
 pub mod row;
+mod split;
 mod stamp;
 pub mod topic;
 pub use stamp::mix;
@@ -54,6 +55,6 @@ pub use limits::CoreSettings;
 pub use outcome::{Effect, Outcome, Rejection};
 pub use stamp::Stamp;
 pub use state::{
-    Core, Details, JobQueueReading, OpenState, QueueReading, ScanTicket, ScheduleReading, Violation,
-    WantedScan,
+    Core, Details, JobQueueReading, MemoryLimits, OpenState, QueueReading, ScanTicket, ScheduleReading,
+    Violation, WantedScan,
 };

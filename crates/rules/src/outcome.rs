@@ -339,7 +339,10 @@ pub enum Rejection {
     NoAlert,
     /// The environment's app has this other name.
     OtherApp(Box<str>),
-    /// The outputs of a read exceed its `outputs_bytes_max`. With its payloads, it would load this many bytes.
+    /// The command would load or write too much at once. This many of its first items fit; see
+    /// [`Command::split_off`](crate::Command::split_off).
+    MustSplit(usize),
+    /// The caller has to reserve this many bytes for the response, and submit the command again.
     OutputsTooLarge(u64),
     /// A subscription with this ID already exists.
     SubscriptionAlreadyExists(Box<str>),

@@ -142,6 +142,8 @@ mod faults {
         SignalDoesNotWake,
         /// A step is stored under any lease.
         StaleStepStored,
+        /// A task loads and writes entries without a share of memory.
+        MemoryNotCharged,
         /// A repeated step replaces the stored result.
         StepOverwritten,
         /// A job is suspended although its signal came just before the release.
@@ -273,8 +275,9 @@ mod faults {
             [Self::GraceForgotten, Self::LateFetchAccepted, Self::StallUnnoticed, Self::WakeNotPassedOn];
 
         /// The faults that appear only in the simulation of steps. They are not in [`Self::ALL`].
-        pub const STEPS: [Self; 5] = [
+        pub const STEPS: [Self; 6] = [
             Self::EarlySignalMissed,
+            Self::MemoryNotCharged,
             Self::SignalDoesNotWake,
             Self::StaleStepStored,
             Self::StepOverwritten,

@@ -1,7 +1,9 @@
 //! The response to a command, as an [`Outcome`] or as the type that its request names.
 
 use std::sync::Arc;
+use std::time::Duration;
 
+use millpond_rules::job::JobView;
 use millpond_rules::queue::{Grant, MessageContent};
 use millpond_rules::requests::Reader;
 use millpond_rules::{Outcome, Rejection};
@@ -43,7 +45,12 @@ impl Answer {
         let Some(Unloaded { slot, opening, bytes }) = self.unloaded.take() else { return Ok(self) };
         if let Some(budget) = budget {
             // A lease that expired during the wait would use an attempt, and still be delivered.
-            budget.reserve(&slot.name, bytes, self.outcome.shortest_lease().map(|lease| lease / 2)).await?;
+            let timeout = self.outcome.shortest_lease().map(|lease| lease / 2);
+            let held: u64 = self.outcome.jobs().iter().map(JobView::outputs_bytes).sum();
+            let room = slot.waiting_outputs.try_acquire_many(held.try_into().unwrap_or(u32::MAX));
+            budget
+                .reserve(&slot.name, bytes, if room.is_ok() { timeout } else { Some(Duration::ZERO) })
+                .await?;
         }
         let closed =
             |_| EngineError::Unavailable("the environment closed before the payloads were read".to_owned());

@@ -9,6 +9,10 @@ use crate::EngineError;
 /// those of its round, while the commit is in flight.
 pub const UNRESERVED_BYTES_MAX: u64 = 128 << 10;
 
+/// The most outputs that an environment's responses can hold while they wait for reservations. A fetch has loaded its
+/// outputs by then.
+pub(crate) const WAITING_BYTES_MAX: usize = 32 << 20;
+
 /// The wait for a reservation.
 pub type Reserving<'a> = Pin<Box<dyn Future<Output = Result<(), EngineError>> + Send + 'a>>;
 

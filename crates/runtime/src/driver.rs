@@ -134,9 +134,10 @@ impl Shared {
         self: &Arc<Self>,
         environment: &str,
         command: Arc<Command>,
+        reserved_bytes: u64,
     ) -> Result<Answer, EngineError> {
         let slot = self.serving_slot(environment).await?;
-        let (pending, waiting) = self.enqueue(&slot, command)?;
+        let (pending, waiting) = self.enqueue(&slot, command, reserved_bytes)?;
         slot.poke_or_gather(waiting);
         pending.response().await
     }
@@ -149,8 +150,8 @@ impl Shared {
         second: Arc<Command>,
     ) -> Result<(Answer, Result<Answer, EngineError>), EngineError> {
         let slot = self.serving_slot(environment).await?;
-        let (first, waiting) = self.enqueue(&slot, first)?;
-        let second = self.enqueue(&slot, second);
+        let (first, waiting) = self.enqueue(&slot, first, 0)?;
+        let second = self.enqueue(&slot, second, 0);
         slot.poke_or_gather(second.as_ref().map_or(waiting, |(_, waiting)| *waiting));
         Ok((first.response().await?, async { second?.0.response().await }.await))
     }
@@ -174,10 +175,11 @@ impl Shared {
         &self,
         slot: &'a Arc<Slot>,
         command: Arc<Command>,
+        reserved_bytes: u64,
     ) -> Result<(Pending<'a>, usize), EngineError> {
         let (sender, receiver) = oneshot::channel();
         let bytes = command_bytes(&command);
-        let taken = slot.push(Mail { command, sender, bytes }, &self.settings);
+        let taken = slot.push(Mail { command, sender, bytes, reserved_bytes }, &self.settings);
         let (ticket, waiting) = taken.inspect_err(|error| self.counters.refused(error))?;
         Ok((Pending { slot, ticket: Some(ticket), receiver }, waiting))
     }

@@ -429,6 +429,7 @@ impl Environment {
         let Some(done) = self.commits.pop_front() else { return };
         assert_eq!(done.commit, commit, "commits finish in order");
         self.durable = commit;
+        self.core.committed(commit);
         self.contents.forget_sources(commit);
         self.intake.forget_taken(commit);
         self.settle();

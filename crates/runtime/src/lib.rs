@@ -19,6 +19,7 @@ mod driver;
 pub mod environment;
 mod error;
 pub mod histogram;
+mod oversized;
 mod receipt;
 mod reset_clock;
 mod settings;
@@ -29,7 +30,7 @@ use std::sync::Arc;
 use millpond_rules::alert::AlertDispatch;
 use millpond_rules::command::Idempotency;
 use millpond_rules::time::Timestamp;
-use millpond_rules::{Command, Outcome, QueueReading, Rejection};
+use millpond_rules::{Command, QueueReading, Rejection};
 use millpond_store::{AccessKey, BackedUp, StoreFactory, VacuumBlocker};
 use tokio::sync::mpsc::UnboundedReceiver;
 
@@ -93,10 +94,11 @@ impl Engine {
     /// durable.
     ///
     /// Dropping the future cancels a long poll and revokes any leases granted to it. Other commands may still
-    /// be applied.
+    /// be applied. A command on many jobs with large steps or outputs takes several commits.
     ///
     /// # Errors
-    /// See [`EngineError`]. A command that breaks a queue rule returns `Ok` with [`Outcome::Rejected`].
+    /// See [`EngineError`]. A command that breaks a queue rule returns `Ok` with
+    /// [`Outcome::Rejected`](millpond_rules::Outcome::Rejected).
     pub async fn submit(&self, environment: &str, command: Command) -> Result<Answer, EngineError> {
         self.submit_within(environment, command, None).await
     }
@@ -108,21 +110,13 @@ impl Engine {
     pub async fn submit_within(
         &self,
         environment: &str,
-        mut command: Command,
+        command: Command,
         budget: Option<&dyn Budget>,
     ) -> Result<Answer, EngineError> {
-        command.limit_outputs(budget.is_some().then_some(UNRESERVED_BYTES_MAX));
-        let mut command = Arc::new(command);
+        let command = Arc::new(command);
         for _ in 0..READS_MAX {
-            let answer = self.shared.submit(environment, Arc::clone(&command)).await?;
-            if let Outcome::Rejected(Rejection::OutputsTooLarge(bytes)) = answer.outcome
-                && let Some(budget) = budget
-            {
-                budget.reserve(environment, bytes, None).await?;
-                Arc::make_mut(&mut command).limit_outputs(None);
-                continue;
-            }
-            let answer = answer.load(budget).await?;
+            let answer = self.shared.submit(environment, Arc::clone(&command), 0).await?;
+            let answer = self.finish(environment, &command, answer, budget).await?;
             if answer.outcome.jobs().iter().all(|job| job.content.is_some()) {
                 return Ok(answer);
             }
@@ -155,10 +149,12 @@ impl Engine {
         second: Command,
         budget: Option<&dyn Budget>,
     ) -> Result<(Answer, Result<Answer, EngineError>), EngineError> {
-        let (first, second) = self.shared.submit_both(environment, first.into(), second.into()).await?;
-        let first = first.load(budget).await?;
+        let (one, other) = (Arc::new(first), Arc::new(second));
+        let (first, second) =
+            self.shared.submit_both(environment, Arc::clone(&one), Arc::clone(&other)).await?;
+        let first = self.finish(environment, &one, first, budget).await?;
         let second = match second {
-            Ok(second) => second.load(budget).await,
+            Ok(second) => self.finish(environment, &other, second, budget).await,
             Err(error) => Err(error),
         };
         Ok((first, second))

@@ -1,7 +1,7 @@
 //! Reads ranges of job entries and of the job indexes. One statement serves all ranges of a kind, and each row ends
 //! with the position of its range among the keys of the read.
 
-use millpond_rules::job::IndexBounds;
+use millpond_rules::job::{IndexBounds, JobRange};
 use millpond_rules::{RowKey, Rows};
 use millpond_store::StoreError;
 use millpond_store::persisted::{job_entry_from_text, job_range_to_text, state_code};
@@ -13,10 +13,12 @@ use crate::reader::Query;
 use crate::row::{self, delivery_columns, get, known, text};
 use crate::text::stored;
 
-pub(crate) const JOB_ENTRIES: &str = "select t.value, n.place from unnest($2::integer[], $3::bigint[], $4::text[], \
-     $5::text[]) n(place, most, first, until) cross join lateral (select t.value from record t \
+pub(crate) const JOB_ENTRIES: &str = "select t.value, t.bytes, n.place from unnest($2::integer[], $3::bigint[], $4::text[], \
+     $5::text[]) n(place, most, first, until) cross join lateral (select t.value, sum(octet_length(t.value)) \
+     over (order by t.key rows unbounded preceding) as bytes from record t \
      where t.environment = $1 and t.key >= n.first collate \"C\" and t.key < n.until collate \"C\" \
-     order by t.key limit n.most) t";
+     order by t.key limit n.most) t where t.bytes - octet_length(t.value) < 4194304";
+const _: () = assert!(JobRange::BYTES_MAX == 4_194_304);
 
 /// Reads an index on a column of the messages.
 macro_rules! by_message {
@@ -138,16 +140,23 @@ pub(crate) fn add_results<'a>(
     found: impl Fn(&'static str) -> &'a [Row],
     rows: &mut Rows,
 ) -> Result<(), StoreError> {
-    fn result_for<'r, R, T>(row: &Row, results: &'r mut [(R, Vec<T>)]) -> Result<&'r mut Vec<T>, StoreError> {
+    fn result_for<'r, R, T>(
+        row: &Row,
+        results: &'r mut [(R, Vec<T>)],
+    ) -> Result<&'r mut (R, Vec<T>), StoreError> {
         let column = row.len() - 1;
         let place = usize::try_from(get::<i32>(row, column)?).ok();
-        known(column, place.and_then(|place| results.get_mut(place))).map(|(_, found)| found)
+        known(column, place.and_then(|place| results.get_mut(place)))
     }
     for row in found(JOB_ENTRIES) {
-        result_for(row, &mut rows.jobs)?.push(known(0, job_entry_from_text(&text(row, 0)?))?);
+        let (range, entries) = result_for(row, &mut rows.jobs)?;
+        entries.push(known(0, job_entry_from_text(&text(row, 0)?))?);
+        if get::<i64>(row, 1)? >= JobRange::BYTES_MAX as i64 {
+            range.limit = entries.len();
+        }
     }
     for row in [BY_ID, BY_ORDER, LISTED].into_iter().flat_map(found) {
-        result_for(row, &mut rows.indexed)?.push(row::delivery(row)?);
+        result_for(row, &mut rows.indexed)?.1.push(row::delivery(row)?);
     }
     Ok(())
 }

@@ -72,9 +72,7 @@ impl StoreReader for SqliteReader {
                         let found = progress.query_row(values, row::delivery).optional()?;
                         rows.progress.push((*key, found));
                     }
-                    RowKey::Jobs(range) => {
-                        rows.jobs.push((range.clone(), crate::record::job_entries(connection, range)?))
-                    }
+                    RowKey::Jobs(range) => rows.jobs.push(crate::record::job_entries(connection, range)?),
                     RowKey::JobIndex(range) => {
                         rows.indexed.push((range.clone(), scan::jobs(connection, range)?))
                     }

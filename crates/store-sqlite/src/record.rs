@@ -33,12 +33,18 @@ pub(crate) fn loaded(connection: &Connection) -> Result<Vec<Record>, Error> {
     connection.prepare(sql)?.query_map([], record)?.collect()
 }
 
-pub(crate) fn job_entries(connection: &Connection, range: &JobRange) -> Result<Vec<JobEntry>, Error> {
+pub(crate) fn job_entries(
+    connection: &Connection,
+    range: &JobRange,
+) -> Result<(JobRange, Vec<JobEntry>), Error> {
     // Binding a limit would make SQLite prepare the statement again each time.
     let mut statement =
         connection.prepare_cached("select value from record where key >= ?1 and key < ?2 order by key")?;
-    let entry = |row: &Row<'_>| known(0, job_entry_from_text(row.get_ref(0)?.as_str()?));
-    statement.query_map(job_range_to_text(range), entry)?.take(range.limit).collect()
+    let entry = |row: &Row<'_>| {
+        let text = row.get_ref(0)?.as_str()?;
+        Ok((known(0, job_entry_from_text(text))?, text.len()))
+    };
+    range.take(statement.query_map(job_range_to_text(range), entry)?)
 }
 
 #[cfg(feature = "power-cut")]

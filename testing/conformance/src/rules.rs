@@ -131,6 +131,7 @@ rules! { OWNER_RULES false:
         a_deleted_environment_is_empty_when_it_is_created_again;
     job_entries:
         ranges_of_job_entries_follow_byte_order_and_limits,
+        a_range_of_large_job_entries_ends_early_and_says_so,
         job_entries_are_replaced_removed_and_read_with_other_rows,
         job_records_are_restored_and_only_entries_are_left_out_at_open,
         snapshots_hold_job_records_in_their_stored_format;

@@ -1,5 +1,6 @@
 //! Opens a simulation's environment as the engine's driver does.
 
+use millpond_rules::MemoryLimits;
 use millpond_rules::time::Timestamp;
 use millpond_rules::topic::{SecretRow, TriggerRow};
 use millpond_runtime::clock::StampClock;
@@ -32,6 +33,11 @@ pub(crate) enum Features {
     Statistics,
 }
 
+/// Returns limits under which only one transaction at a time can use any memory.
+pub(crate) fn scarce_memory() -> MemoryLimits {
+    MemoryLimits { exempt_bytes: 0, ordinary_bytes: 0, pool_bytes: 1, ..MemoryLimits::default() }
+}
+
 /// Starts an environment from the result of opening any store.
 pub(crate) fn start(
     store: Result<(Box<dyn Store>, Opened), StoreError>,
@@ -49,6 +55,9 @@ pub(crate) fn start(
     let stamps = StampClock::new(opened.environment.stamp, reading);
     let (lineage, triggers) = (opened.lineage, (opened.triggers.clone(), opened.secret.clone()));
     let mut environment = Environment::new(settings, opened, Timestamp::from_millis(reading.wall_millis));
+    if settings.core.cached_rows % 2 == 1 {
+        environment.limit_memory(scarce_memory());
+    }
     if let Some(key) = last_retry_key {
         environment.load_last_retry_key(&key);
     }

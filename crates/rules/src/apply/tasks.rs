@@ -45,6 +45,7 @@ impl Core {
         self.set_stamp(stamp);
         self.add_timed_tasks(stamp);
         self.tasks.resume_yielded();
+        self.tasks.resume_admitted();
         self.run_runnable(stamp);
         self.tasks.resume_watching();
         self.run_runnable(stamp);
@@ -75,12 +76,17 @@ impl Core {
     }
 
     fn advance(&mut self, task: Task, stamp: &Stamp) {
+        // Requests wait for the intake, so it must not queue behind them. It applies one bounded page at a time.
+        self.tasks.memory.payer = Some(task).filter(|task| self.tasks.direct_command(*task).is_none());
         let step = self.run_task(task, stamp);
+        self.tasks.memory.payer = None;
         if !matches!(step, Err(Stop::Needs(_))) {
             self.claims.note_progress(task);
+            self.tasks.memory.release(task);
         }
         match step {
             Ok(()) => self.tasks.finish(task),
+            Err(Stop::Memory(bytes)) => self.tasks.wait_for_memory(task, bytes),
             Err(Stop::Needs(rows)) => self.suspend(task, rows),
             Err(Stop::Rejected(rejection)) => unreachable!("background work was rejected: {rejection:?}"),
             Err(Stop::Watch) => self.tasks.watch(task),
@@ -121,6 +127,7 @@ impl Core {
             Task::Rates(queue) => self.slide_rate_windows(queue, stamp),
             Task::Sample => self.sample_changed(stamp),
             Task::Schedules => self.fire_schedules(stamp),
+            Task::Serve(_) if self.jobs.is_intake_partial => Err(Stop::Watch),
             Task::Serve(queue) if self.awaits_batch(queue) => self.serve_batches(queue, stamp),
             Task::Serve(queue) => self.serve_fetches(queue, stamp),
             Task::Stopping => {

@@ -88,7 +88,8 @@ impl Core {
             return Err(Stop::Needs(keys));
         }
         let (jobs, plain): (Vec<_>, Vec<_>) = rows.iter().partition(|row| self.jobs.is_job_queue(row.queue));
-        let jobs = self.transact(stamp, |own| own.each(jobs, |own, row| own.resolve(row, resolution)))?;
+        let jobs =
+            self.transact(stamp, |own| own.each_or_split(jobs, |own, row| own.resolve(row, resolution)))?;
         let plain = plain.into_iter().map(|row| self.resolve_message(row, resolution, stamp));
         Ok(plain.chain(jobs).map(u64::from).sum())
     }

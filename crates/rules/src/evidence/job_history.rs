@@ -25,7 +25,8 @@ impl Transaction<'_> {
             return Ok(Vec::new());
         }
         let pending = self.core.histories.pending.get(&row.sequence);
-        let stored = self.get(&JobKey::history(pending.map_or(row.sequence, |own| own.source)))?;
+        let key = JobKey::history(pending.map_or(row.sequence, |own| own.source));
+        let stored = self.get_large(&key, super::HISTORY_ERROR_BYTES_MAX as u64)?;
         Ok(extended(
             stored.as_ref().map_or(&[], JobValue::attempts),
             pending.map_or(&[], |own| &own.attempts),

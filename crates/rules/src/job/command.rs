@@ -238,8 +238,6 @@ pub struct FlowJob {
 pub struct OutputPage {
     /// The queue and ID of the previous page's last job.
     pub after: Option<(Box<str>, JobId)>,
-    /// See [`crate::Command::limit_outputs`].
-    pub outputs_bytes_max: Option<u64>,
 }
 
 /// A side of a dependency.
@@ -464,14 +462,12 @@ pub struct Find {
     pub after: Option<Sequence>,
     /// The most jobs to return. Range: 1 to 1,000. Default: 1,000.
     pub limit: usize,
-    /// See [`crate::Command::limit_outputs`].
-    pub(crate) outputs_bytes_max: Option<u64>,
 }
 
 impl Default for Find {
     fn default() -> Self {
         let (states, limit) = (JobState::ALL.to_vec(), super::limits::JOBS_MAX);
-        Self { selection: Selection::All, states, after: None, limit, outputs_bytes_max: None }
+        Self { selection: Selection::All, states, after: None, limit }
     }
 }
 

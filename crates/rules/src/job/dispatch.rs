@@ -117,8 +117,15 @@ impl Core {
     ) -> Step<T> {
         let mut transaction = Transaction::new(self, stamp);
         let result = work(&mut transaction).and_then(|value| transaction.write_batches().map(|()| value));
-        let writes = transaction.finish()?;
+        let charge = transaction.charge;
+        let finished = transaction.finish();
+        if let Err(Stop::Needs(_)) = finished {
+            self.tasks.memory.acquire(charge.peak())?;
+        }
+        let writes = finished?;
         let value = result?;
+        self.tasks.memory.acquire(charge.kept())?;
+        self.tasks.memory.spend(charge.kept());
         self.commit_jobs(writes, stamp);
         Ok(value)
     }

@@ -1,6 +1,6 @@
 //! Background work on jobs: start times, expired leases, retention, undelivered leases and deleted queues.
 
-use std::ops::Bound::Included;
+use std::ops::Bound::{Excluded, Included};
 use std::ops::Range;
 
 use super::end::End;
@@ -8,8 +8,8 @@ use super::transaction::{Job, Tally, Transaction};
 use crate::apply::{Step, Stop};
 use crate::change::LeaseKey;
 use crate::id::{QueueNumber, Sequence};
-use crate::job::limits::{HELD_WITHOUT_SPACE, PAGE_BYTES, RERUNS_MAX};
-use crate::job::{IndexKey, JobKey, JobRef, JobState};
+use crate::job::limits::{HELD_WITHOUT_SPACE, RERUNS_MAX};
+use crate::job::{IndexKey, JobKey, JobRef, JobState, JobValue};
 use crate::queue::claim::next_claim_check;
 use crate::queue::{DeliveryRow, DeliveryState, DueKey, Hold, LeaseRef};
 use crate::record::RecordKey;
@@ -37,16 +37,18 @@ impl Core {
             queue.delayed.iter().take_while(is_due).take(most).chain(leases).copied().collect();
         due.sort_unstable();
         let due: Vec<_> = due.iter().map(|key| key.sequence).collect();
-        let done = self.maintain(stamp, |own| own.each_that_fits(&due, Transaction::handle_due))?;
+        let done = self
+            .maintain(stamp, |own| own.each_that_fits(due.iter().copied(), Transaction::handle_due))?
+            .len();
         if due.len() >= most || done < due.len() { Err(Stop::Yield) } else { Ok(()) }
     }
 
     /// Deletes the jobs that the expiry sweep found, and lets the sweep continue.
     pub(crate) fn expire_jobs(&mut self, stamp: &Stamp) -> Step<()> {
         let sequences = self.jobs.expiring.clone();
-        let done = self.maintain(stamp, |own| own.each_that_fits(&sequences, Transaction::expire))?;
+        let done = self.maintain(stamp, |own| own.each_that_fits(sequences, Transaction::expire))?.len();
         self.jobs.expiring.drain(..done);
-        if done < sequences.len() {
+        if !self.jobs.expiring.is_empty() {
             return Err(Stop::Yield);
         }
         self.sweeps.expiry.scanning = false;
@@ -60,27 +62,27 @@ impl Core {
         Ok(())
     }
 
-    pub(crate) fn fail_damaged_jobs(&mut self, leases: Vec<LeaseRef>, stamp: &Stamp) -> Step<()> {
+    /// Fails the jobs among the first leases, and returns the number of those leases.
+    pub(crate) fn fail_damaged_jobs(&mut self, leases: Vec<LeaseRef>, stamp: &Stamp) -> Step<usize> {
         let fail = |own: &mut Transaction<'_>, lease: LeaseRef| match own.job_of_lease(&lease)? {
             Some(job) => own.end(&job, End::Failed(Some(DAMAGED))),
             None => Ok(false),
         };
-        self.maintain(stamp, |own| own.each(leases, fail)).map(drop)
+        self.maintain(stamp, |own| own.each_that_fits(leases, fail)).map(|done| done.len())
     }
 
     /// Deletes a page of a deleted queue's entries, and updates the batches and children that they name. The core's
     /// own sweep deletes its deliveries.
     pub(crate) fn sweep_job_entries(&mut self, stamp: &Stamp) -> Step<()> {
         let Some(&queue) = self.jobs.deleted_queues.first() else { return Ok(()) };
-        let (prefix, most) = (JobKey::queue(queue), self.step_jobs());
-        let deleted = self.maintain(stamp, |own| {
-            let page = own.scan(Included(&prefix), &prefix.end(), most)?;
+        let is_swept = self.maintain(stamp, |own| {
+            let (page, is_last) = own.first_entries(&JobKey::queue(queue))?;
             let keys = page.iter().flat_map(|(key, _)| [Some(key.clone()), key.flow_mirror(queue)]);
             keys.flatten().for_each(|key| own.put(key, None));
             let batches = own.remove_queue_from_batches(queue, &page);
-            own.orphan_children_of_queue(queue, &page).and(batches).map(|()| page.len())
+            own.orphan_children_of_queue(queue, &page).and(batches).map(|()| is_last)
         })?;
-        if deleted < most {
+        if is_swept {
             self.jobs.deleted_queues.remove(&queue);
             self.batch.records.insert(RecordKey::DeletedQueue(queue));
         }
@@ -103,22 +105,16 @@ impl Transaction<'_> {
         Ok((jobs, next))
     }
 
-    /// Runs `work` on deliveries until their journals, which it may copy or delete, fill a page. Returns their number.
-    fn each_that_fits(
-        &mut self,
-        sequences: &[Sequence],
-        work: fn(&mut Self, Sequence) -> Step<()>,
-    ) -> Step<usize> {
-        let (mut bytes, mut done) = (0, 0);
-        self.each(sequences, |own, &sequence| {
-            if bytes >= PAGE_BYTES {
-                return Ok(());
-            }
-            bytes += own.delivery(sequence)?.and_then(|row| row.job).map_or(0, |job| job.journal_bytes());
-            done += 1;
-            work(own, sequence)
-        })?;
-        Ok(done)
+    /// Returns the first entries with a prefix, which can be of any size, and whether they are all.
+    fn first_entries(&mut self, prefix: &JobKey) -> Step<(Vec<(JobKey, JobValue)>, bool)> {
+        let (end, most) = (prefix.end(), self.core.step_jobs());
+        let mut page: Vec<(JobKey, JobValue)> = Vec::new();
+        while page.len() < most && !self.is_full() {
+            let from = page.last().map_or(Included(prefix), |(key, _)| Excluded(key));
+            let Some(entry) = self.first(from, &end, most - page.len() + 1)? else { return Ok((page, true)) };
+            page.push(entry);
+        }
+        Ok((page, false))
     }
 
     fn handle_due(&mut self, sequence: Sequence) -> Step<()> {

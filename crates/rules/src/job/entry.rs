@@ -178,6 +178,32 @@ pub struct JobRange<K = JobKey> {
     pub limit: usize,
 }
 
+impl JobRange {
+    /// The size of entries at which a store ends a range early. It then lowers the `limit` in its result to the number
+    /// that it returns.
+    pub const BYTES_MAX: usize = 4 << 20;
+
+    /// Returns the result of reading this range, given its entries in order, each with its stored size.
+    ///
+    /// # Errors
+    /// The first error among the entries that it takes.
+    pub fn take<E>(
+        &self,
+        entries: impl Iterator<Item = Result<(JobEntry, usize), E>>,
+    ) -> Result<(Self, Vec<JobEntry>), E> {
+        let (mut found, mut bytes) = (Vec::new(), 0);
+        for entry in entries.take(self.limit) {
+            let (entry, size) = entry?;
+            found.push(entry);
+            bytes += size;
+            if bytes >= Self::BYTES_MAX {
+                return Ok((Self { limit: found.len(), ..self.clone() }, found));
+            }
+        }
+        Ok((self.clone(), found))
+    }
+}
+
 /// A stored entry.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct JobEntry {

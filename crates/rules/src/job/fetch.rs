@@ -64,6 +64,7 @@ impl Transaction<'_> {
                     bytes += job.size_bytes();
                     output_bytes +=
                         if fetch.outputs { job.size_bytes() - job.delivery.size_bytes } else { 0 };
+                    self.charge.written += job.row.held_bytes();
                     leased.push(job);
                 }
                 // The cancellation of a batch will clear the way sooner than each fetch could.

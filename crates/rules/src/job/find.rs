@@ -24,22 +24,14 @@ impl Job {
     }
 }
 
-/// Checks the size of jobs' outputs and reports before they are loaded.
-pub(super) fn check_outputs(jobs: &[Job], bytes_max: Option<u64>) -> Result<(), Rejection> {
-    let bytes: u64 = jobs.iter().map(Job::size_bytes).sum();
-    let payloads: u64 = jobs.iter().map(|job| job.delivery.size_bytes).sum();
-    if bytes_max.is_some_and(|most| bytes - payloads > most) {
-        return Err(Rejection::OutputsTooLarge(bytes));
-    }
-    Ok(())
-}
-
 impl Transaction<'_> {
     pub(crate) fn view(&mut self, job: Job, outputs: bool) -> Step<JobView> {
         let source_bytes = job.row.source.as_ref().map_or(0, |source| source.output_bytes);
         let mut text =
-            |kind, bytes: u64| if outputs && bytes > 0 { self.text(&job.entry(kind)) } else { Ok(None) };
+            |kind, bytes| if outputs && bytes > 0 { self.text(&job.entry(kind), bytes) } else { Ok(None) };
         let (output, source_output) = (text("output", job.row.output_bytes), text("source", source_bytes));
+        self.charge.attached += job.delivery.size_bytes + job.row.held_bytes();
+        self.charge.returned += if outputs { job.row.report_bytes.into() } else { 0 };
         let report = if outputs { self.report_of(&job)? } else { None };
         let batch_counts = self.batch_before(&job)?.map(|batch| Box::new(batch.counts()));
         let Job { queue, row, delivery } = job;
@@ -58,17 +50,18 @@ impl Transaction<'_> {
 
     pub(crate) fn find(&mut self, name: &str, find: &Find) -> Step<JobOutcome> {
         let (jobs, next) = self.page(name, find, PAGE_BYTES)?;
-        check_outputs(&jobs, find.outputs_bytes_max)?;
         Ok(JobOutcome::Found(self.each(jobs, |own, job| own.view(job, true))?, next))
     }
 
     pub(crate) fn purge(&mut self, name: &str, find: &Find) -> Step<JobOutcome> {
         let (jobs, next) = self.page(name, find, u64::MAX)?;
-        let deleted = self.each(jobs, |own, job| {
+        let deleted = self.each_that_fits(&jobs, |own, job| {
             // Deleting a parent may have changed it since the page was read.
             let Some(job) = own.load(&job.queue, job.reference())? else { return Ok(None) };
             Ok(own.transition(&job, JobAction::Delete, None)?.then_some(job.row.id))
         })?;
+        let (done, rest) = jobs.split_at(deleted.len());
+        let next = if rest.is_empty() { next } else { done.last().map(|last| last.delivery.entered) };
         Ok(JobOutcome::Affected(deleted.into_iter().flatten().collect(), next))
     }
 
@@ -84,19 +77,17 @@ impl Transaction<'_> {
         let mut next = selected.get(examined - 1).map(|job| job.order).filter(|_| selected.len() > examined);
         selected.truncate(examined);
         let loaded = self.each(selected, |own, job| own.load(queue, job))?;
-        // A purge deletes the journals of a page in one commit, and a redrive copies them.
-        let (mut jobs, mut bytes, mut journal_bytes) = (Vec::<Job>::new(), 0, 0);
+        let (mut jobs, mut bytes) = (Vec::<Job>::new(), 0);
         for job in loaded
             .into_iter()
             .flatten()
             .filter(|job| find.states.contains(&job.state()) && !self.has_expired(job))
         {
-            if jobs.len() == find.limit || bytes >= most_bytes || journal_bytes >= PAGE_BYTES {
+            if jobs.len() == find.limit || bytes >= most_bytes {
                 next = jobs.last().map(|last| last.delivery.entered);
                 break;
             }
             bytes += job.size_bytes();
-            journal_bytes += job.row.journal_bytes();
             jobs.push(job);
         }
         Ok((jobs, next))

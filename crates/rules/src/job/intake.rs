@@ -13,11 +13,17 @@ use crate::change::{LeaseKey, RowKey};
 use crate::external::{External, ExternalAction, ExternalCommand, ExternalId};
 use crate::id::QueueNumber;
 use crate::job::{ExternalJob, FlowJob, JobAction, JobQueueRow, NewJob, RefusalReason};
+use crate::outcome::Rejection;
 use crate::queue::{DeadLetter, DeadReason, DeliveryState, LeaseRef};
 use crate::stamp::Stamp;
 use crate::state::Core;
 
 impl Core {
+    /// Holds back waiting fetches between the parts of a page, which can divide a transaction.
+    pub fn set_intake_partial(&mut self, is_partial: bool) {
+        self.jobs.is_intake_partial = is_partial;
+    }
+
     /// Returns the commands that it has applied. The caller applies the others, for which it needs `claims`.
     pub(crate) fn take_external_jobs(
         &mut self,
@@ -36,7 +42,7 @@ impl Core {
         let take = |own: &mut Transaction<'_>, external: &External| {
             Ok(own.take(&external.command)?.then_some(external.id))
         };
-        match self.maintain(stamp, |own| own.each(in_call_order, take)) {
+        match self.maintain(stamp, |own| own.each_or_split(in_call_order, take)) {
             Ok(taken) => Ok(taken.into_iter().flatten().collect()),
             Err(Stop::Needs(mut rows)) => {
                 // Claims that are not free last for one batch, so the page needs all of them from one read.
@@ -46,6 +52,7 @@ impl Core {
 
                 Err(Stop::Needs(rows))
             }
+            Err(split @ Stop::Rejected(Rejection::MustSplit(_))) => Err(split),
             Err(other) => unreachable!("a transaction only waits for rows: {other:?}"),
         }
     }
@@ -93,6 +100,7 @@ impl Transaction<'_> {
             ExternalJob::Flow(jobs) => self.take_flow(jobs),
             ExternalJob::Publish(event, job, ids) => {
                 let queues = self.core.jobs.queues.values().filter(|queue| queue.events.contains(event));
+                self.charge_copies(job.data.as_deref(), queues.clone().count());
                 let mut job = NewJob::clone(job);
                 let given = job.id;
                 let send = |own: &mut Self, queue: &Arc<JobQueueRow>| {

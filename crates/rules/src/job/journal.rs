@@ -18,11 +18,15 @@ pub use row::{Journal, StepKind, StepRow, StepState, Suspension};
 pub use signal::{NewSignal, Signalled};
 pub use store::{NewStep, StepStored};
 
+use super::charge::ENTRY_BYTES;
 use super::transaction::{Job, Transaction};
 use crate::apply::Step;
 use crate::id::Sequence;
-use crate::job::limits::OUTPUT_BYTES_MAX;
+use crate::job::limits::{OUTPUT_BYTES_MAX, STEP_OVERHEAD_BYTES};
 use crate::job::{JobId, JobKey, JobOutcome, JobValue};
+
+/// The memory of a usual step without its result.
+const STEP_BYTES: u64 = ENTRY_BYTES + STEP_OVERHEAD_BYTES;
 
 /// A step as it is returned.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -86,7 +90,9 @@ impl Transaction<'_> {
         let (mut steps, end) = (Vec::new(), place.steps().end());
         // A scan would need a read to learn that nothing lies between the steps that this server has just written.
         for number in numbers.clone() {
-            let found = self.first(Included(&place.step(number)), &end, (numbers.end - number) as usize)?;
+            let left = numbers.end - number;
+            let found = self.first(Included(&place.step(number)), &end, left as usize);
+            let found = found.inspect_err(|_| self.charge.loaded += u64::from(left) * STEP_BYTES)?;
             if let Some((_, JobValue::Step(row))) = found {
                 steps.push(StepView { number, row, result: None });
             }
@@ -122,7 +128,7 @@ impl Transaction<'_> {
     }
 
     fn with_result(&mut self, place: &Place, step: StepView) -> Step<StepView> {
-        let result = if step.row.result_bytes > 0 { self.text(&place.result(step.number))? } else { None };
+        let result = self.text(&place.result(step.number), step.row.result_bytes.into())?;
         Ok(StepView { result, ..step })
     }
 

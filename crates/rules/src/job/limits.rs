@@ -105,3 +105,5 @@ pub const JOURNAL_STEPS_MAX: u32 = 1_000;
 pub const JOURNAL_BYTES_MAX: u64 = 16 << 20;
 /// What a step or a signal adds to that size besides its name and its result.
 pub const STEP_OVERHEAD_BYTES: u64 = 128;
+/// The most memory for the earlier steps that one command reads in order to store new ones.
+pub const STEPS_LOADED_BYTES_MAX: u64 = 64 << 20;

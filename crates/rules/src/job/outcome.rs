@@ -105,6 +105,13 @@ impl JobView {
         (self.delivery.delivery_count > 0).then_some(self.delivery.leased_at)
     }
 
+    /// Returns the size of the outputs and the report that it holds.
+    #[must_use]
+    pub fn outputs_bytes(&self) -> u64 {
+        let outputs = [&self.output, &self.source_output].into_iter().flatten().map(|text| text.len() as u64);
+        outputs.chain(self.report.as_ref().map(|_| self.row.report_bytes.into())).sum()
+    }
+
     /// Returns its current or last lease.
     #[must_use]
     pub fn lease(&self) -> LeaseRef {

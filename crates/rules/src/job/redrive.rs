@@ -22,7 +22,7 @@ impl Transaction<'_> {
             )
             .into());
         }
-        let results = self.each(&redrive.ids, |own, id| match own.load_id(queue, *id)? {
+        let results = self.each_or_split(&redrive.ids, |own, id| match own.load_id(queue, *id)? {
             Some(job) => own.redrive_job(&job, redrive),
             None => Ok(None),
         })?;

@@ -126,7 +126,8 @@ impl Transaction<'_> {
     }
 
     pub(super) fn report_of(&mut self, job: &Job) -> Step<Option<Arc<JobReport>>> {
-        let stored = if job.row.report_bytes > 0 { self.get(&job.entry("report"))? } else { None };
+        let bytes = job.row.report_bytes.into();
+        let stored = if bytes > 0 { self.get_large(&job.entry("report"), bytes)? } else { None };
         Ok(if let Some(JobValue::Report(report)) = stored { Some(report) } else { None })
     }
 }

@@ -177,6 +177,16 @@ pub struct JobRow {
 }
 
 impl JobRow {
+    /// The [size](Self::held_bytes) of a job without a key or a trace context.
+    pub(crate) const PLAIN_BYTES: u64 = 640;
+
+    /// Returns its approximate size, in memory or in a response.
+    #[must_use]
+    pub fn held_bytes(&self) -> u64 {
+        let texts = [&self.key, &self.output_error, &self.trace_context].into_iter().flatten();
+        Self::PLAIN_BYTES + texts.map(|text| text.len() as u64).sum::<u64>()
+    }
+
     /// Returns its place in a batch. A dead letter only keeps the place for a redrive.
     #[must_use]
     pub fn batch_place(&self) -> Option<BatchPlace> {

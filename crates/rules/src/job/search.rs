@@ -11,7 +11,6 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 
 use super::check::{check_count, check_text};
-use super::find::check_outputs;
 use super::limits::{JOBS_MAX, KEY_BYTES_MAX, PAGE_BYTES};
 use super::transaction::{Job, Transaction};
 use super::{IndexKey, JobId, JobKey, JobOrder, JobOutcome, JobRef, JobScan, JobState, JobView};
@@ -99,8 +98,6 @@ pub struct Search {
     pub counts: bool,
     /// Whether to return payloads, outputs and reports, and to end the page at 16 MiB of them. Default: true.
     pub contents: bool,
-    /// See [`crate::Command::limit_outputs`].
-    pub outputs_bytes_max: Option<u64>,
 }
 
 impl Default for Search {
@@ -123,7 +120,6 @@ impl Default for Search {
             examined_max,
             counts,
             contents: true,
-            outputs_bytes_max: None,
         }
     }
 }
@@ -325,13 +321,12 @@ impl Transaction<'_> {
                     has_more = true;
                     break;
                 }
-                bytes += job.size_bytes() + job.row.journal_bytes();
+                bytes += job.size_bytes();
                 page.queues.entry(job.queue.queue).or_insert_with(|| self.core.name_of(job.queue.queue));
                 jobs.push(job);
             }
             (page.next, page.examined) = (Some(position), page.examined + 1);
         }
-        check_outputs(&jobs, search.outputs_bytes_max.filter(|_| search.contents))?;
         let jobs = self.each(jobs, |own, job| own.view(job, search.contents))?;
         Ok(Searched {
             at: self.now,

@@ -93,6 +93,7 @@ impl Transaction<'_> {
             self.core.jobs.queues.values().filter(|queue| queue.events.contains(event)).collect();
         queues.iter().try_for_each(|queue| self.core.check_new_job(queue, job))?;
         check_copies("data", job.data.as_deref(), queues.len())?;
+        self.charge_copies(job.data.as_deref(), queues.len());
         self.send_each(queues.into_iter().map(|queue| (queue, job)))
     }
 

@@ -43,7 +43,7 @@ impl Transaction<'_> {
         check_copies("output", settle.output.as_deref(), settle.jobs.len())?;
         settle.jobs.iter().try_for_each(|target| check_target(settle.action, target))?;
         let mut settled = BTreeSet::new();
-        let affected = self.each(&settle.jobs, |own, target| {
+        let affected = self.each_or_split(&settle.jobs, |own, target| {
             if let Some(report) = target.report.as_ref().filter(|_| !own.core.space_exhausted) {
                 own.store_report(queue, report)?;
             }
@@ -59,7 +59,7 @@ impl Transaction<'_> {
 
     pub(super) fn settle_each(&mut self, jobs: &[(Box<str>, JobId, JobAction)]) -> Step<JobOutcome> {
         check_count("jobs", jobs.len())?;
-        let affected = self.each(jobs, |own, (name, id, action)| {
+        let affected = self.each_or_split(jobs, |own, (name, id, action)| {
             let job = own.core.job_queue(name).map_or(Ok(None), |queue| own.load_id(queue, *id))?;
             Ok(job.map_or(Ok(false), |job| own.transition_unless_conflict(&job, *action))?.then_some(*id))
         })?;

@@ -64,6 +64,8 @@ pub(crate) struct Jobs {
     pub(crate) skips: Vec<(Box<str>, Box<str>, Skipped)>,
     /// The result of [`Core::take_skipped_edits`].
     pub(crate) skipped_edits: Vec<SkippedEdit>,
+    /// See [`Core::set_intake_partial`].
+    pub(crate) is_intake_partial: bool,
     pub(crate) statistics: Statistics,
 }
 

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::ops::Bound::{self, Excluded, Included};
 use std::sync::Arc;
 
+use super::charge::{Charge, ENTRY_BYTES, check_reservation};
 use super::dead_letters::Arrivals;
 use super::range_cache::{RangeCache, RangeKey};
 use crate::apply::{Step, Stop};
@@ -15,6 +16,7 @@ use crate::job::{
     IndexKey, JobBatchRow, JobId, JobKey, JobQueueRow, JobRange, JobRef, JobRow, JobState, JobValue,
     SkippedEdit,
 };
+use crate::outcome::Rejection;
 use crate::queue::{DeliveryRow, DeliveryState, MessageContent};
 use crate::stamp::Stamp;
 use crate::state::Core;
@@ -169,6 +171,9 @@ pub(crate) struct Transaction<'a> {
     pub(crate) claimed: Option<LeaseKey>,
     /// The searches for dead letters so far, by queue and time. `None` if rows were missing.
     pub(super) arrivals: BTreeMap<(QueueNumber, Timestamp), Option<Arrivals>>,
+    pub(super) charge: Charge,
+    /// Whether [`Self::each_or_split`] has begun.
+    pub(super) is_within_item: bool,
     needs: Vec<RowKey>,
     claims: Vec<RowKey>,
 }
@@ -176,15 +181,35 @@ pub(crate) struct Transaction<'a> {
 impl<'a> Transaction<'a> {
     pub(crate) fn new(core: &'a Core, stamp: &'a Stamp) -> Self {
         let writes = Writes { next_sequence: core.environment.next_sequence, ..Writes::default() };
-        let (arrivals, needs, claims) = Default::default();
-        Self { core, stamp, now: stamp.now, writes, claimed: None, arrivals, needs, claims }
+        let (arrivals, charge, needs, claims) = Default::default();
+        Self {
+            core,
+            stamp,
+            now: stamp.now,
+            writes,
+            claimed: None,
+            arrivals,
+            charge,
+            is_within_item: false,
+            needs,
+            claims,
+        }
     }
 
     /// Returns the writes, or the rows to read first. Claims lock out SQL, so they are requested last.
     pub(super) fn finish(self) -> Step<Writes> {
+        check_reservation(&self)?;
         let lacks_claim = self.claims.iter().any(|key| self.core.lacks(key));
         let needs = if self.needs.is_empty() && lacks_claim { self.claims } else { self.needs };
         if needs.is_empty() { Ok(self.writes) } else { Err(Stop::Needs(needs)) }
+    }
+
+    /// Rejects the transaction without reading the rows that it has missed.
+    pub(super) fn reject_unread(&mut self, rejection: Rejection) -> Stop {
+        self.needs.clear();
+        self.claims.clear();
+        self.charge = Charge::default();
+        rejection.into()
     }
 
     /// Runs `work` on every item, continuing after a miss in order to find all the rows that are needed.
@@ -215,6 +240,7 @@ impl<'a> Transaction<'a> {
     }
 
     pub(crate) fn put(&mut self, key: JobKey, value: Option<JobValue>) {
+        self.charge.written += value.as_ref().map_or(ENTRY_BYTES, Charge::of);
         self.writes.entries.insert(key, value);
     }
 
@@ -250,6 +276,7 @@ impl<'a> Transaction<'a> {
     fn lookup<K: KeySpace>(&mut self, key: &K, until: impl FnOnce() -> K) -> Step<Option<JobValue>> {
         let written = K::written(&self.writes).get(key).map(Option::as_ref);
         if let Some(value) = written.or_else(|| K::cached(self.core).get(key)) {
+            self.charge.loaded += value.map_or(0, Charge::of);
             return Ok(value.cloned());
         }
         self.needs.push(K::read(JobRange { from: key.clone(), until: until(), limit: 1 }));
@@ -266,10 +293,6 @@ impl<'a> Transaction<'a> {
 
     pub(crate) fn count(&mut self, key: &JobKey) -> Step<u64> {
         Ok(self.get(key)?.map_or(0, |value| value.count()))
-    }
-
-    pub(crate) fn text(&mut self, key: &JobKey) -> Step<Option<Arc<str>>> {
-        Ok(if let Some(JobValue::Text(text)) = self.get(key)? { Some(text) } else { None })
     }
 
     /// Looks up an ID. A miss also reads the gap up to the next ID, so that ascending IDs need no further reads.
@@ -296,7 +319,10 @@ impl<'a> Transaction<'a> {
         };
         let written = entries.range((from, end)).find_map(|(key, value)| Some((key, value.as_ref()?)));
         match written.map_or(cached, |written| Ok(Some(written))) {
-            Ok(found) => Ok(found.map(|(key, value)| (key.clone(), value.clone()))),
+            Ok(found) => {
+                self.charge.loaded += found.map_or(0, |(_, value)| Charge::of(value));
+                Ok(found.map(|(key, value)| (key.clone(), value.clone())))
+            }
             Err(from) => {
                 let range = JobRange { from: from.clone(), until: until.clone(), limit: ahead.max(2) };
                 self.needs.push(K::read(range));

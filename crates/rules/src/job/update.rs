@@ -42,7 +42,9 @@ impl Transaction<'_> {
             let limit = format!("none, because job {} has stored steps that used its data", job.row.id);
             return Err(Rejection::out_of_range("job.data", "set", limit).into());
         }
-        check_copies("data", update.data.as_ref().and_then(Option::as_deref), jobs.len())?;
+        let data = update.data.as_ref().and_then(Option::as_deref);
+        check_copies("data", data, jobs.len())?;
+        self.charge_copies(data, jobs.len());
         let ids = self.each(jobs, |own, job| own.update_one(&job, update).map(|()| job.row.id))?;
         self.check_quotas()?;
         Ok(JobOutcome::Affected(ids, None))

@@ -42,9 +42,8 @@ impl Core {
         let mut rows: Vec<DeliveryRow> = self.jobs.damaged.iter().filter_map(held).collect();
         rows.sort_unstable_by_key(|row| row.sequence);
         rows.dedup();
-        let jobs = rows.iter().filter(|row| self.jobs.is_job_queue(row.queue));
-        self.fail_damaged_jobs(jobs.map(DeliveryRow::lease).collect(), stamp)?;
-        self.jobs.damaged.clear();
+        let done = self.fail_damaged_jobs(rows.iter().map(DeliveryRow::lease).collect(), stamp)?;
+        self.jobs.damaged = rows.drain(done..).map(|row| row.lease()).collect();
         self.jobs.quarantined += rows.len() as u64;
         for row in rows {
             let name = self.name_of(self.reader_of(row.queue));
@@ -57,7 +56,7 @@ impl Core {
                 self.quarantine_message(row, name, stamp);
             }
         }
-        Ok(())
+        if self.jobs.damaged.is_empty() { Ok(()) } else { Err(Stop::Yield) }
     }
 
     fn quarantine_message(&mut self, mut row: DeliveryRow, queue: Box<str>, stamp: &Stamp) {

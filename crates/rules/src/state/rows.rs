@@ -9,11 +9,14 @@ use std::collections::{BTreeSet, VecDeque};
 
 use crate::change::ProgressKey;
 use crate::id::{CommitSequence, Sequence};
+use crate::job::JobRow;
 use crate::queue::{DeliveryRow, DeliveryState};
 use crate::state::hash::NumberMap;
 
 /// Ready jobs are kept while the cache is below this fraction of its capacity.
 const READY_JOBS_SHARE: usize = 5;
+/// The number of rows over which their size is averaged.
+const RECENT_ROWS: u64 = 4_096;
 
 #[derive(Debug)]
 pub(crate) struct Resident {
@@ -48,6 +51,8 @@ pub(crate) struct Rows {
     pub(crate) pinned_from: Option<u64>,
     /// The last commit that is durable and visible to every read in flight.
     pub(crate) settled: CommitSequence,
+    /// The size of [`RECENT_ROWS`] recently cached jobs, as an exponential moving sum.
+    recent_bytes: u64,
 }
 
 impl Rows {
@@ -65,8 +70,20 @@ impl Rows {
         self.map.get(&sequence)?.row.as_ref()
     }
 
+    pub(crate) fn note_size(&mut self, row: &DeliveryRow) {
+        if let Some(job) = &row.job {
+            self.recent_bytes = self.recent_bytes - self.recent_bytes / RECENT_ROWS + job.held_bytes();
+        }
+    }
+
+    /// Returns how many rows fit in the memory of this many plain ones. A trace context can make a job ten times as large.
+    pub(crate) fn fitting(&self, plain_rows: usize) -> usize {
+        plain_rows / (self.recent_bytes / RECENT_ROWS / JobRow::PLAIN_BYTES).max(1) as usize
+    }
+
     /// Caches the result of a read, unless the row is already cached.
     pub(crate) fn admit(&mut self, sequence: Sequence, row: Option<DeliveryRow>) {
+        row.iter().for_each(|row| self.note_size(row));
         let Entry::Vacant(vacant) = self.map.entry(sequence) else { return };
         let progress = row.as_ref().and_then(DeliveryRow::progress_key);
         if let Some(key) = progress {
@@ -129,7 +146,9 @@ impl Rows {
     pub(crate) fn worth_caching(&self, row: &DeliveryRow, capacity: usize) -> bool {
         match row.state {
             DeliveryState::Leased => true,
-            DeliveryState::Ready => row.job.is_some() && self.map.len() <= capacity / READY_JOBS_SHARE,
+            DeliveryState::Ready => {
+                row.job.is_some() && self.map.len() <= self.fitting(capacity) / READY_JOBS_SHARE
+            }
             _ => false,
         }
     }

@@ -64,10 +64,13 @@ impl Core {
         self.evict_cached();
         self.evict_looked_up();
         if changes.row_count() == 0 && !batch.environment_touched && !entries_touched {
+            self.tasks.memory.seal(self.sealed);
+            self.tasks.memory.settle(self.rows.settled);
             return None;
         }
         changes.environment = self.environment.clone();
         self.sealed = commit;
+        self.tasks.memory.seal(commit);
         #[cfg(feature = "planted-faults")]
         self.finish_moves();
         Some(changes)
@@ -149,6 +152,7 @@ impl Core {
             return;
         }
         self.rows.settled = settled;
+        self.tasks.memory.settle(settled);
         while let Some(&(commit, sequence)) = self.rows.unsettled.front() {
             if commit > settled {
                 break;
@@ -185,10 +189,11 @@ impl Core {
     /// Evicts rows to keep the cache within its limit.
     fn evict_cached(&mut self) {
         self.evict_job_entries();
-        if self.rows.cached_len() > self.settings.cached_rows {
+        let capacity = self.rows.fitting(self.settings.cached_rows);
+        if self.rows.cached_len() > capacity {
             let queues = &self.queues;
             let held = |row: &DeliveryRow| queues.get(&row.queue).is_some_and(|queue| queue.holds(row));
-            self.rows.evict(self.settings.cached_rows, held);
+            self.rows.evict(capacity, held);
         }
     }
 

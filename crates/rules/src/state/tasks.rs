@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
+use super::memory::Memory;
 use crate::change::RowKey;
 use crate::command::{Command, WaiterId};
 use crate::id::QueueNumber;
@@ -77,6 +78,7 @@ pub(crate) struct Tasks {
     /// Unfinished commands, with their arrival times.
     pub(crate) calls: BTreeMap<WaiterId, (Arc<Command>, Timestamp)>,
     pub(crate) outcomes: Vec<(WaiterId, Outcome)>,
+    pub(crate) memory: Memory,
 }
 
 impl Tasks {
@@ -127,11 +129,12 @@ impl Tasks {
     pub(crate) fn has_runnable(&self) -> bool {
         !self.runnable.is_empty()
             || !self.yielded.is_empty()
+            || self.memory.open_pool().is_some()
             || self.resumed.iter().any(|&task| self.direct_command(task).is_none())
     }
 
     /// Returns the command of a call that does not [run as a task](Command::is_task).
-    fn direct_command(&self, task: Task) -> Option<&Command> {
+    pub(crate) fn direct_command(&self, task: Task) -> Option<&Command> {
         let Task::Call(id) = task else { return None };
         self.calls.get(&id).map(|(command, _)| &**command).filter(|command| !command.is_task())
     }
@@ -142,6 +145,7 @@ impl Tasks {
 
     pub(crate) fn finish(&mut self, task: Task) {
         self.pending.remove(&task);
+        self.memory.forget_reservation(task);
     }
 
     pub(crate) fn yield_to_next_batch(&mut self, task: Task) {
@@ -152,6 +156,15 @@ impl Tasks {
     pub(crate) fn watch(&mut self, task: Task) {
         self.unpin(task);
         self.watching.push(task);
+    }
+
+    pub(crate) fn wait_for_memory(&mut self, task: Task, bytes: u64) {
+        self.unpin(task);
+        self.memory.enqueue(task, bytes);
+    }
+
+    pub(crate) fn resume_admitted(&mut self) {
+        self.runnable.extend(std::iter::from_fn(|| self.memory.admit()));
     }
 
     pub(crate) fn resume_yielded(&mut self) {

@@ -54,6 +54,7 @@ impl Core {
     /// Trims the windows of the queues that the batch touched, or of all queues when it is time to resize them.
     pub(super) fn cut_windows(&mut self) {
         let budget = (self.settings.cached_rows / 2).max(self.settings.window_entries.saturating_mul(2));
+        let budget = self.rows.fitting(budget);
         self.window_sizes.rows_seen += self.batch.rows.len();
         let numbers = if self.window_sizes.rows_seen > (budget / RESIZES_PER_BUDGET).max(self.queues.len()) {
             self.resize_windows(budget);

@@ -181,7 +181,7 @@ impl Shared {
         let slot = self.slot(name).await?;
         let open = KeptOpen::new(&slot);
         // Any command opens the environment. No queue can have this name.
-        self.submit(name, Command::GetQueue { queue: "".into() }.into()).await?;
+        self.submit(name, Command::GetQueue { queue: "".into() }.into(), 0).await?;
         let (progress_sender, steps) = unbounded_channel();
         lock(&slot.inbox).brought.copies.push(CopyJob {
             to,

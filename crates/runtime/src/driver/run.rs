@@ -35,7 +35,7 @@ impl Slot {
         let mut commands = Vec::with_capacity(inbox.mails.len());
         for (ticket, mail) in inbox.mails {
             state.callers.insert(ticket, Caller { sender: mail.sender, bytes: mail.bytes });
-            commands.push((ticket, mail.command));
+            commands.push((ticket, mail.command, mail.reserved_bytes));
         }
         let woken = inbox.woken && !shared.is_closing() && !self.is_deleted() && !self.is_leaving();
         let wanted = woken || !commands.is_empty() || !inbox.notices.iter().all(is_about_memory);
@@ -50,8 +50,8 @@ impl Slot {
                 open.environment.wake_external();
             }
             left_before.iter().for_each(|&ticket| open.environment.abandon(ticket));
-            for (ticket, command) in commands {
-                open.environment.submit(ticket, command);
+            for (ticket, command, reserved_bytes) in commands {
+                open.environment.submit_reserved(ticket, command, reserved_bytes);
             }
             for command in inbox.notices {
                 open.environment.notify(command);
@@ -128,13 +128,13 @@ impl Slot {
     fn keep_for_later(
         &self,
         state: &mut State,
-        commands: Vec<(Ticket, Arc<Command>)>,
+        commands: Vec<(Ticket, Arc<Command>, u64)>,
         notices: Vec<Command>,
         abandoned: &[Ticket],
     ) {
         if let Phase::Failed(failed) = &mut state.phase {
             abandoned.iter().for_each(|&ticket| failed.left.abandon(ticket));
-            for (ticket, command) in commands {
+            for (ticket, command, _) in commands {
                 failed.left.keep(Some(ticket), command);
             }
             for command in notices {

@@ -37,6 +37,8 @@ pub(crate) struct Mail {
     pub(crate) command: Arc<Command>,
     pub(crate) sender: Reply,
     pub(crate) bytes: usize,
+    /// The memory that its caller has reserved for the response.
+    pub(crate) reserved_bytes: u64,
 }
 
 /// An I/O result, or a request that is valid for only one opening. Each is tagged with its opening, and
@@ -191,6 +193,8 @@ pub(crate) struct Slot {
     pub(crate) unmeasurable: Mutex<Outage>,
     /// The time until which space counts as exhausted, regardless of measurements.
     pub(crate) full_until: Mutex<Duration>,
+    /// One permit for each byte of outputs that responses can hold while they wait for a reservation.
+    pub(crate) waiting_outputs: tokio::sync::Semaphore,
 }
 
 impl fmt::Debug for Slot {
@@ -236,6 +240,7 @@ impl Slot {
             copies: Arc::default(),
             unmeasurable: Mutex::default(),
             full_until: Mutex::default(),
+            waiting_outputs: tokio::sync::Semaphore::new(crate::budget::WAITING_BYTES_MAX),
         }
     }
 

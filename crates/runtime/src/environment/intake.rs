@@ -62,6 +62,8 @@ pub(super) struct Intake {
     reading: Option<ReadId>,
     /// The new commands of a page that the next round applies.
     page: Option<Vec<External>>,
+    /// The parts that follow it, last first, if the page would load or write too much at once.
+    later_parts: Vec<Vec<External>>,
     /// Whether a page is being applied. It may be waiting for rows.
     applying: bool,
     /// Whether the latest page is the last known one.
@@ -89,6 +91,7 @@ impl Intake {
             wanted: true,
             reading: None,
             page: None,
+            later_parts: Vec::new(),
             applying: false,
             last: false,
             taken: BTreeMap::new(),
@@ -162,6 +165,14 @@ impl Intake {
             self.awaiting_current_read.append(&mut self.awaiting_next_read);
         }
         page.commands.into_iter().filter(|external| !self.taken.contains_key(&external.id)).collect()
+    }
+
+    /// Replaces the page that was being applied with its first `count` commands in call order, and then the others.
+    pub(super) fn split(&mut self, mut page: Vec<External>, count: usize) {
+        page.sort_by_key(|external| external.id);
+        self.later_parts.push(page.split_off(count));
+        self.page = Some(page);
+        self.applying = false;
     }
 
     /// Stops tracking commands whose consumption is durable, since no future read returns them.
@@ -272,6 +283,11 @@ impl Environment {
         let is_stalled = page.is_empty() && !self.intake.last;
         self.intake.awaits_commits = is_stalled || payload_bytes(page) > OVERLAP_BYTES_MAX;
         self.intake.applying = false;
+        self.intake.page = self.intake.later_parts.pop();
+        self.core.set_intake_partial(self.intake.page.is_some());
+        if self.intake.page.is_some() {
+            return;
+        }
         self.release_deferred();
         if self.intake.last {
             self.let_leases_end();

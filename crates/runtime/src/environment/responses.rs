@@ -5,11 +5,12 @@
 use std::sync::Arc;
 
 use millpond_rules::app::AppOutcome;
+use millpond_rules::command::WaiterId;
 use millpond_rules::id::Sequence;
 use millpond_rules::job::JobView;
 use millpond_rules::outcome::Rejection;
 use millpond_rules::queue::{DeliveryRow, LeaseRef, MessageContent};
-use millpond_rules::{Command, JobOutcome, Outcome};
+use millpond_rules::{Command, JobOutcome, MemoryLimits, Outcome};
 
 use crate::budget::UNRESERVED_BYTES_MAX;
 use crate::environment::reads::ContentRead;
@@ -73,8 +74,7 @@ fn content_bytes(row: &DeliveryRow) -> u64 {
 }
 
 fn job_bytes(job: &JobView) -> u64 {
-    let outputs: usize = [&job.output, &job.source_output].into_iter().flatten().map(|text| text.len()).sum();
-    content_bytes(&job.delivery) + outputs as u64
+    content_bytes(&job.delivery) + job.outputs_bytes()
 }
 
 /// Gives jobs and batches their contents, and returns those of other messages. A message that has since been deleted is
@@ -121,6 +121,20 @@ impl Environment {
     /// Leaves the contents of large responses for [`Self::load`].
     pub(crate) fn postpone_large_contents(&mut self) {
         self.postpones_contents = true;
+        self.limit_memory(MemoryLimits { unreserved_bytes: UNRESERVED_BYTES_MAX, ..MemoryLimits::default() });
+    }
+
+    /// Submits a command whose caller has reserved memory for the response.
+    pub(crate) fn submit_reserved(&mut self, ticket: Ticket, command: Arc<Command>, bytes: u64) {
+        if bytes > 0 {
+            self.core.note_reservation(WaiterId(ticket), bytes);
+        }
+        self.submit(ticket, command);
+    }
+
+    /// Replaces the limits on the memory of tasks. Call it before the first command.
+    pub fn limit_memory(&mut self, limits: MemoryLimits) {
+        self.core.limit_memory(limits);
     }
 
     /// Returns the size of a response whose contents are postponed. Call it before the round is sealed.
@@ -129,13 +143,17 @@ impl Environment {
         bytes.filter(|bytes| *bytes > UNRESERVED_BYTES_MAX)
     }
 
-    /// Returns the size of the contents that [`carried`] names, and of their jobs' outputs.
+    /// Returns the size of the contents that [`carried`] names, and of their jobs' rows and outputs.
     fn carried_bytes(&self, outcome: &Outcome) -> u64 {
         // Only a group's peek can name a row that is not in memory.
         let unknown = self.settings.core.inline_bytes as u64;
         let of = |delivery: Sequence| self.core.cached_row(delivery).map_or(unknown, content_bytes);
         match outcome {
             Outcome::App(_) => outcome.batch_messages().iter().map(|own| content_bytes(&own.delivery)).sum(),
+            Outcome::Job(JobOutcome::Fetched(jobs)) => {
+                jobs.iter().map(|job| job_bytes(job) + job.row.held_bytes()).sum()
+            }
+            // A postponed page is read again if one of its jobs is deleted meanwhile, so rows alone postpone none.
             Outcome::Job(_) => outcome.jobs().iter().map(job_bytes).sum(),
             Outcome::Browsed(page) if page.contents => page.deliveries.iter().map(content_bytes).sum(),
             Outcome::Data(view) if view.pin.is_none() => of(view.message.sequence),

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use millpond_rules::command::WaiterId;
 use millpond_rules::job::worker::WorkerOutcome;
-use millpond_rules::{ChangeSet, Command, DeliveryChange, Effect, Outcome, Stamp, planted};
+use millpond_rules::{ChangeSet, Command, DeliveryChange, Effect, Outcome, Rejection, Stamp, planted};
 
 use super::responses::Wanted;
 use super::{
@@ -160,7 +160,10 @@ impl Environment {
             {
                 self.calls.remove(waiter);
             }
-            Command::TakeExternal(page) => self.external_applied(page),
+            Command::TakeExternal(page) => match outcome {
+                Outcome::Rejected(Rejection::MustSplit(count)) => self.intake.split(page.clone(), count),
+                _ => self.external_applied(page),
+            },
             _ => {}
         }
         let Some(ticket) = mail.ticket else { return };

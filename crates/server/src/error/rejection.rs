@@ -58,7 +58,7 @@ impl From<Rejection> for ApiError {
             }
             R::OtherApp(name) => other_app(&name),
             R::OutOfRange { field, value, limit } => out_of_range(field, value, limit),
-            R::OutputsTooLarge(_) => Self::internal("a read of large outputs was not retried"),
+            R::MustSplit(_) | R::OutputsTooLarge(_) => Self::internal("a large command was not retried"),
             R::Paused { name } => of_state(format!("{} is paused", called(&name).1)),
             R::QueueAlreadyExists { name } => already_exists(&name),
             R::QueueInUse { by } => of_state(in_use(&by)),

@@ -23,17 +23,29 @@ use crate::routes::router::{Protocol, ROUTER};
 const SERVER_KIB: usize = 64 << 10;
 const ENVIRONMENT_KIB: usize = 32 << 10;
 const WAIT_MAX: Duration = Duration::from_secs(10);
-/// The most that a fetch, or any other call, can return without a reservation of its own.
+const FETCHED_JOBS_MAX: usize = 10_000;
+/// The most that a fetch or a step, or any other call, can return without a reservation of its own.
 const FETCH_KIB: usize = (UNRESERVED_BYTES_MAX >> 10) as usize;
 const CALL_KIB: usize = (SMALL_BYTES >> 10) as usize;
 
 tokio::task_local! {
-    static COMBINED: ();
+    /// The most jobs that each fetch of the combined request can return.
+    static COMBINED: usize;
 }
 
 /// Returns whether the running handler serves one call of a combined request.
 pub(crate) fn is_combined() -> bool {
-    COMBINED.try_with(|()| ()).is_ok()
+    COMBINED.try_with(|_| ()).is_ok()
+}
+
+/// Returns how many of the jobs that the running fetch asks for it can have.
+pub(crate) fn jobs_allowed(max_jobs: usize) -> usize {
+    COMBINED.try_with(|allowed| max_jobs.min(*allowed)).unwrap_or(max_jobs)
+}
+
+/// Returns the most jobs for each fetch among the calls. All their results are held until the last is ready.
+pub(crate) fn jobs_per_fetch(calls: &[Call]) -> usize {
+    FETCHED_JOBS_MAX / calls.iter().filter(|call| call.is(":fetch")).count().max(1)
 }
 
 /// The memory budget for combined results. Other budgets exempt small responses, but one request can have a hundred. It is
@@ -48,8 +60,10 @@ impl Default for Results {
 
 impl Results {
     pub(crate) async fn reserve(&self, environment: &str, calls: &[Call]) -> Result<Share, ApiError> {
-        let kib =
-            calls.iter().map(|call| if call.path.ends_with(":fetch") { FETCH_KIB } else { CALL_KIB }).sum();
+        let kib = calls
+            .iter()
+            .map(|call| if call.is(":fetch") || call.is(":step") { FETCH_KIB } else { CALL_KIB })
+            .sum();
         self.0.reserve(environment, kib).await.map_err(|limit| {
             ApiError::overloaded("too many bytes are reserved for combined calls".to_owned(), limit)
         })
@@ -64,7 +78,19 @@ pub(crate) struct Call {
     pub(crate) is_first: bool,
 }
 
-pub(crate) async fn serve(app: &App, request: &Target<'_>, parts: &Parts, call: Call) -> Response {
+impl Call {
+    fn is(&self, verb: &str) -> bool {
+        self.path.ends_with(verb)
+    }
+}
+
+pub(crate) async fn serve(
+    app: &App,
+    request: &Target<'_>,
+    parts: &Parts,
+    call: Call,
+    jobs_per_fetch: usize,
+) -> Response {
     let routed = ROUTER.route(&parts.method, &call.path);
     let mut observed = Observed::begin(&app.observer, parts, routed.label);
     let span = observed.span.clone();
@@ -78,7 +104,8 @@ pub(crate) async fn serve(app: &App, request: &Target<'_>, parts: &Parts, call: 
         let response = envelope::run(app, operation, target, parts, call.body.into()).await?;
         app.responses.hold(response, take_share(), parts.extensions.get())
     };
-    let scoped = COMBINED.scope((), PHASES.scope(Phases::default(), SHARE.scope(Cell::default(), handled)));
+    let scoped = COMBINED
+        .scope(jobs_per_fetch, PHASES.scope(Phases::default(), SHARE.scope(Cell::default(), handled)));
     let result = scoped.instrument(span.clone()).await.map_err(|error| error.with_reset(app.engine.now()));
     let _inside = span.enter();
     let response = envelope::render_error(&observed, Protocol::Native, result.into_response());

@@ -11,12 +11,12 @@ use crate::both_stores::on_both_stores;
 
 const JOBS: usize = 1_600;
 const JOBS_PER_SEND: usize = 16;
-const PAYLOAD_BYTES: usize = 200_000;
+pub(crate) const PAYLOAD_BYTES: usize = 200_000;
 const WORKERS: usize = 64;
 const SLOTS: usize = 50;
 const SEARCHES: usize = 32;
 /// Runs the server with an `RLIMIT_DATA` of 512 MiB.
-const CAPPED: [&str; 4] = ["sh", "-c", r#"ulimit -d 524288 && exec "$@""#, "sh"];
+pub(crate) const CAPPED: [&str; 4] = ["sh", "-c", r#"ulimit -d 524288 && exec "$@""#, "sh"];
 
 #[test]
 fn searches_and_workers_read_large_jobs_from_a_server_capped_at_512_mib() {
@@ -75,7 +75,7 @@ fn whole_jobs(response: &Value) -> &[Value] {
 }
 
 /// Returns the response with `whole` in place of each payload, which a debug build would take long to parse.
-fn post(client: &mut Client, path: &str, body: &str) -> Value {
+pub(crate) fn post(client: &mut Client, path: &str, body: &str) -> Value {
     let (target, headers) = (format!("/v1/{path}"), [("content-type", "application/json")]);
     let request = Request { method: "POST", target: &target, headers: &headers, body: body.as_bytes() };
     let response = client.exchange(&request).expect("the server responds");

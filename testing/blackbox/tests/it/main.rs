@@ -16,6 +16,7 @@ mod jobs_sql;
 mod killed_workers;
 mod large_bodies;
 mod large_jobs;
+mod large_steps;
 mod left_out;
 mod nothing_lost;
 mod openapi;

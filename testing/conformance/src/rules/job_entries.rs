@@ -168,3 +168,14 @@ pub(super) fn snapshots_hold_job_records_in_their_stored_format(place: &mut dyn 
     let found: Vec<_> = pages.flatten().filter_map(text).collect();
     assert_eq!(found, STORED.map(|(key, text)| (key.to_owned(), text.to_owned())));
 }
+
+pub(super) fn a_range_of_large_job_entries_ends_early_and_says_so(place: &mut dyn Place) {
+    let value = JobValue::Text("x".repeat(JobRange::BYTES_MAX / 2).into());
+    let entries = ["1/a", "1/b", "1/c"].map(|key| JobEntry { key: JobKey(key.into()), value: value.clone() });
+    let mut owner = Owner::open(&*place.factory());
+    owner.commit(|changes| changes.records_put = entries.clone().map(Record::Job).into());
+    let found = read(&mut owner, &[range("1/", "2/", 100), range("1/c", "2/", 100)]);
+    let sizes: Vec<_> = found.iter().map(|(range, found)| (range.limit, found.len())).collect();
+    assert_eq!(sizes, [(2, 2), (100, 1)]);
+    assert!(found.into_iter().flat_map(|(_, found)| found).eq(entries));
+}

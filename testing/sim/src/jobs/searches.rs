@@ -39,7 +39,6 @@ impl Workload {
             examined_max: self.one_of(&[1, 5, 1_000]),
             counts: self.random.chance(300),
             contents: self.random.chance(800),
-            outputs_bytes_max: None,
         }
     }
 }

@@ -1,7 +1,8 @@
 //! A simulation of workers that store steps, often under leases that have ended, while clients signal, retry and redrive
 //! their jobs.
 //!
-//! A stored result never changes, a stale worker stores none, and no signal is lost.
+//! A stored result never changes, a stale worker stores none, and no signal is lost. Where memory is scarce, a commit
+//! adds to the journal of at most one job, and every call still gets its response.
 
 mod journals;
 
@@ -12,13 +13,14 @@ use millpond_rules::job::{
     Fetch, JobAction, JobId, JobQueueChange, JobState, JobTarget, NewJob, NewSignal, NewStep, Policy,
     Redrive, SettleJobs, Signalled, Span, StepKind, StepState, StepStored, StepView,
 };
-use millpond_rules::{Command, JobCommand, JobOutcome, Outcome};
+use millpond_rules::{Command, JobCommand, JobOutcome, MemoryLimits, Outcome, Rejection};
 use millpond_runtime::environment::{Action, Ticket};
 
 use super::stored::Stored;
 use crate::auditor::{Verdict, demand};
 use crate::driver::{Driver, Simulation};
 use crate::invariants;
+use crate::opening::scarce_memory;
 
 const QUEUE: &str = "q";
 const DEAD: &str = "dead";
@@ -54,6 +56,7 @@ impl Simulation for World {
     }
 
     fn run(&mut self) -> Verdict {
+        self.limit_memory();
         for (name, dead_letter) in [(DEAD, None), (QUEUE, Some(DEAD.into()))] {
             let mut change = JobQueueChange::default();
             (change.options.dead_letter, change.options.retry_limit) = (Some(dead_letter), Some(1));
@@ -77,12 +80,19 @@ impl Simulation for World {
 
     fn check_commit(&mut self) -> Verdict {
         let before = std::mem::replace(&mut self.stored, Stored::read(self.driver.dump()?)?);
+        if self.is_memory_scarce() {
+            journals::check_one_grew(&before, &self.stored)?;
+        }
         journals::check(&before, &self.stored, &mut self.driver)
     }
 
     fn receive(&mut self, action: Action) -> Verdict {
         let Action::Answer(ticket, answer) = action else { return Ok(()) };
         let command = self.driver.end_call(&mut self.calls, ticket, &answer.outcome)?;
+        if let Outcome::Rejected(Rejection::MustSplit(count)) = answer.outcome {
+            self.submit_parts(command, count);
+            return Ok(());
+        }
         let Outcome::Job(outcome) = answer.outcome else { return Ok(()) };
         match (command, outcome) {
             (_, JobOutcome::Fetched(jobs)) => {
@@ -112,6 +122,7 @@ impl Simulation for World {
     }
 
     fn reopened(&mut self, is_lost: impl Fn(Ticket) -> bool) -> Verdict {
+        self.limit_memory();
         self.calls.retain(|ticket, _| !is_lost(*ticket));
         self.stored = Stored::read(self.driver.dump()?)?;
         Ok(())
@@ -129,6 +140,26 @@ fn settle(action: JobAction, id: JobId, complete: impl FnOnce(&mut JobTarget)) -
 impl World {
     fn submit(&mut self, command: JobCommand) {
         self.calls.insert(self.driver.submit(Command::Job(command.clone())), command);
+    }
+
+    fn is_memory_scarce(&self) -> bool {
+        self.driver.settings.core.cached_rows % 2 == 1
+    }
+
+    fn limit_memory(&mut self) {
+        if self.is_memory_scarce() {
+            self.driver.open.environment.limit_memory(MemoryLimits { part_bytes: 0, ..scarce_memory() });
+        }
+    }
+
+    fn submit_parts(&mut self, command: JobCommand, count: usize) {
+        self.driver.note("splits");
+        let mut first = Command::Job(command);
+        let rest = first.split_off(count);
+        for part in std::iter::once(first).chain(rest) {
+            let Command::Job(part) = part else { unreachable!("a part is of its command's kind") };
+            self.submit(part);
+        }
     }
 
     /// Draws a worker's request.
@@ -188,7 +219,7 @@ impl World {
         match (random.below(30), job.state()) {
             _ if *job.queue == *DEAD => {
                 let mut redrive = Redrive::default();
-                redrive.ids = vec![id];
+                redrive.ids = jobs.iter().filter(|own| *own.queue == *DEAD).map(|own| own.row.id).collect();
                 JobCommand::Redrive(DEAD.into(), redrive)
             }
             (0, _) | (3..10, JobState::Failed) => settle(JobAction::Delete, id, |_| {}),
@@ -199,6 +230,10 @@ impl World {
                 settle(JobAction::Resume, id, |target| target.discard_steps = discards)
             }
             (1, _) => settle(JobAction::Cancel, id, |_| {}),
+            (2, _) if discards => {
+                let fail = |id| (QUEUE.into(), id, JobAction::FailTerminal);
+                JobCommand::SettleEach(jobs.iter().take(2).map(|own| fail(own.row.id)).collect())
+            }
             (2, _) => settle(JobAction::FailTerminal, id, |_| {}),
             (3..7, _) => JobCommand::Wake(QUEUE.into(), id, random.chance(500).then(|| name.into())),
             (7..18, _) => JobCommand::Steps(QUEUE.into(), id, 0),

@@ -16,6 +16,7 @@ fn steps_and_signals_survive_faults() {
             "redrives",
             "repeated signals",
             "repeated steps",
+            "splits",
             "stale steps",
             "suspensions",
         ],

@@ -14,7 +14,6 @@ use crate::job::limits::PAGE_BYTES;
 use crate::job::row::is_default;
 use crate::job::transaction::{Job, Transaction};
 use crate::job::{JobId, JobKey, JobOutcome, JobRow, JobState, OutputPage, Relation};
-use crate::outcome::Rejection;
 
 /// A job's place in its flow.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
@@ -126,17 +125,13 @@ impl Transaction<'_> {
         let deleted_outputs =
             expected.saturating_sub(jobs.iter().filter(|job| job.has_result()).count() as u32);
         jobs.retain(|job| Some(position(job)) > page.after);
-        let outputs_bytes: u64 = jobs.iter().map(|job| job.row.output_bytes).sum();
-        if page.outputs_bytes_max.is_some_and(|most| outputs_bytes > most) {
-            return Err(Rejection::OutputsTooLarge(outputs_bytes.min(PAGE_BYTES)).into());
-        }
         let mut bytes = 0;
         let fitting = jobs.iter().take_while(|job| {
             bytes += job.row.output_bytes;
             bytes <= PAGE_BYTES
         });
         let members = self.each(fitting, |own, job| {
-            let output = if job.row.output_bytes > 0 { own.text(&job.entry("output"))? } else { None };
+            let output = own.text(&job.entry("output"), job.row.output_bytes)?;
             Ok(FlowMember { output, ..own.member(job) })
         })?;
         let has_more = members.len() < jobs.len();

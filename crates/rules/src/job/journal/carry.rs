@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use super::{Journal, Place, StepKind};
+use super::{Journal, Place, StepKind, StepView};
 use crate::apply::Step;
 use crate::job::transaction::{Job, Transaction};
 
@@ -37,22 +37,29 @@ impl Transaction<'_> {
 
     fn copy_journal(&mut self, journal: &Journal, from: &Place, to: &Place) -> Step<Box<Journal>> {
         let steps = self.steps_at(from, 0..journal.length)?;
-        for step in self.each(steps, |own, step| own.with_result(from, step))? {
+        for step in self.load_results(from, steps)? {
             self.put_step(to, &step);
         }
         Ok(Box::new(Journal { suspension: None, indexed: 0, ..journal.clone() }))
+    }
+
+    fn load_results(&mut self, place: &Place, steps: Vec<StepView>) -> Step<Vec<StepView>> {
+        self.each(steps, |own, step| {
+            let result = own.text_to_copy(&place.result(step.number), step.row.result_bytes.into())?;
+            Ok(StepView { result, ..step })
+        })
     }
 
     /// Makes a queued job start over. It keeps the signals that no wait has taken.
     pub(in crate::job) fn discard_steps(&mut self, job: &Job) -> Step<()> {
         let (place, mut steps) = (Place::own(job), self.steps_of(job)?);
         steps.retain(|step| step.row.kind == StepKind::Signal && step.row.is_pending());
-        let signals = self.each(steps, |own, step| own.with_result(&place, step))?;
+        let signals = self.load_results(&place, steps)?;
         let mut next = job.clone();
         self.end_suspension(&mut next);
         let old = std::mem::take(next.journal_mut());
+        self.erase_steps(&place, &old);
         self.erase_step_index(job)?;
-        self.erase_steps(&place, old.length);
         next.journal_mut().resets = old.resets.saturating_add(1);
         for signal in signals {
             self.append(&mut next, Arc::unwrap_or_clone(signal.row), signal.result);
@@ -62,15 +69,17 @@ impl Transaction<'_> {
 
     pub(in crate::job) fn erase_journals(&mut self, job: &Job) {
         if let Some(journal) = &job.row.journal {
-            self.erase_steps(&Place::own(job), journal.length);
+            self.erase_steps(&Place::own(job), journal);
         }
         if let Some(journal) = job.row.source_journal() {
-            self.erase_steps(&Place::source(job), journal.length);
+            self.erase_steps(&Place::source(job), journal);
         }
     }
 
-    fn erase_steps(&mut self, place: &Place, length: u32) {
-        for number in 0..length {
+    fn erase_steps(&mut self, place: &Place, journal: &Journal) {
+        // The results are not loaded, but deleting gigabytes in one commit would stall the store.
+        self.charge.written += journal.bytes / 4;
+        for number in 0..journal.length {
             self.put(place.step(number), None);
             self.put(place.result(number), None);
         }

@@ -7,6 +7,7 @@ use std::ops::Bound::Included;
 
 use super::{Journal, StepKind, StepRow, StepView};
 use crate::apply::Step;
+use crate::job::charge::ENTRY_BYTES;
 use crate::job::check::check_text;
 use crate::job::limits::NAME_BYTES_MAX;
 use crate::job::transaction::{Job, Transaction};
@@ -130,6 +131,7 @@ impl Transaction<'_> {
         }
         for step in self.steps_from(job, indexed)? {
             for key in job.index_keys(&step.row) {
+                self.charge.written += ENTRY_BYTES;
                 self.put(key, Some(JobValue::Count(u64::from(step.number) + 1)));
             }
         }

@@ -77,7 +77,9 @@ impl Core {
                 changed.into_iter().flat_map(|part| self.sampled_with(part)).collect();
         }
         let share: Vec<_> = self.jobs.statistics.sampling.iter().copied().take(self.step_jobs()).collect();
-        if let Err(unfinished @ (Stop::Needs(_) | Stop::Watch | Stop::Yield)) = self.sample(&share, stamp) {
+        if let Err(unfinished @ (Stop::Memory(_) | Stop::Needs(_) | Stop::Watch | Stop::Yield)) =
+            self.sample(&share, stamp)
+        {
             return Err(unfinished);
         }
         share.iter().for_each(|queue| _ = self.jobs.statistics.sampling.remove(queue));

@@ -11,7 +11,6 @@ use millpond_api::Fault;
 use millpond_api::failures::{ERROR_ID_BYTES, EXAMINED_DEFAULT, EXAMINED_MAX, SELECTION};
 use millpond_rules::command::WaiterId;
 use millpond_rules::evidence::{Health, Resolution, Trail};
-use millpond_rules::job::limits::PAGE_BYTES;
 use millpond_rules::queue::{Browse, Cursor, DeliveryRow, DeliveryState};
 use millpond_rules::requests;
 use millpond_rules::time::Timestamp;
@@ -148,11 +147,8 @@ pub(crate) async fn resolve<const DELETE: bool>(
         let rows: Vec<_> =
             failures.into_iter().filter_map(|(row, trail)| is_wanted(&trail).then_some(row)).collect();
         selected += rows.len() as u64;
-        // A commit copies or deletes the journals of its jobs.
-        let largest = rows.iter().filter_map(|row| Some(row.job.as_ref()?.journal_bytes())).fold(1, u64::max);
-        for rows in rows.chunks(PAGE_BYTES.div_ceil(largest) as usize) {
-            affected +=
-                app.submit(&path.environment, requests::resolve(rows.to_vec(), resolution)).await?.outcome;
+        if !rows.is_empty() {
+            affected += app.submit(&path.environment, requests::resolve(rows, resolution)).await?.outcome;
         }
     }
     Ok(json(

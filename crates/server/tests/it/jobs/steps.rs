@@ -284,3 +284,17 @@ async fn jobs_whose_journals_exceed_one_commit_all_time_out_and_expire() {
     jobs.pass(DAY).await;
     assert_eq!(jobs.status().await["failed_count"], 0);
 }
+
+#[tokio::test]
+async fn a_settlement_that_takes_several_commits_applies_once_to_each_job() {
+    let jobs = Jobs::with(json!({ "retry_limit": 1 })).await;
+    let mut ids = Vec::new();
+    for _ in 0..(PAGE_BYTES >> 20) + 2 {
+        ids.push(jobs.started_job().await["id"].take());
+    }
+    let targets: Vec<_> = ids.iter().chain(&ids[..1]).map(|id| json!({ "id": id })).collect();
+    let output = "x".repeat((1 << 20) - 2);
+    let failed = jobs.call("fail", json!({ "jobs": targets, "output": output })).await;
+    assert_eq!(failed.ok()["ids"], json!(ids));
+    assert_eq!(jobs.status().await["failed_count"], 0);
+}

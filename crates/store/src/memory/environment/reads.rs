@@ -1,5 +1,6 @@
 //! Point reads and index scans.
 
+use std::convert::Infallible;
 use std::ops::Bound::{Excluded, Unbounded};
 use std::sync::Arc;
 
@@ -27,9 +28,11 @@ impl Environment {
                         .records
                         .range(RecordKey::Job(range.from.clone())..RecordKey::Job(range.until.clone()));
                     let entry = |(_, record): (_, &Record)| {
-                        if let Record::Job(entry) = record { Some(entry.clone()) } else { None }
+                        let Record::Job(entry) = record else { return None };
+                        Some((entry.clone(), entry.value.held_bytes()))
                     };
-                    rows.jobs.push((range.clone(), found.filter_map(entry).take(range.limit).collect()));
+                    let Ok(taken) = range.take::<Infallible>(found.filter_map(entry).map(Ok));
+                    rows.jobs.push(taken);
                 }
                 RowKey::JobIndex(range) => {
                     let found = self.jobs.range((range.from, Sequence(0))..(range.until, Sequence(0)));

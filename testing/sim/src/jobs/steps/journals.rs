@@ -96,6 +96,15 @@ fn check_indexes(stored: &Stored, driver: &mut Driver) -> Verdict {
     Ok(())
 }
 
+/// Checks that a commit has copied or extended at most one journal.
+pub(super) fn check_one_grew(before: &Stored, after: &Stored) -> Verdict {
+    let length = |job: &Job| journal(job).0.length;
+    let has_grown = |job: &&Job| length(job) > before.jobs.get(&job.order()).map_or(0, length);
+    let grown: Vec<_> = after.jobs.values().filter(has_grown).collect();
+    demand!(grown.len() <= 1, "one commit exceeds its memory with the steps of {grown:?}");
+    Ok(())
+}
+
 fn check_journal(job: &Job, steps: &[StepView]) -> Verdict {
     let (Journal { length, bytes, .. }, _) = journal(job);
     let size: u64 = steps.iter().map(|step| step.row.size_bytes()).sum();

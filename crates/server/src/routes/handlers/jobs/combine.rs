@@ -1,6 +1,6 @@
 //! Serves independent calls on several job queues in one request.
 
-use axum::body::{Body, to_bytes};
+use axum::body::{Body, HttpBody as _, to_bytes};
 use axum::http::header::CONTENT_TYPE;
 use axum::http::request::Parts;
 use axum::http::{HeaderValue, Request};
@@ -18,6 +18,9 @@ use crate::http::responses::SelfReserved;
 use crate::request::Phases;
 use crate::routes::handlers::{JSON, json};
 use crate::routes::in_place::in_place;
+
+/// Room for the JSON around the body of a result.
+const RESULT_OVERHEAD_BYTES: usize = 40;
 
 pub(crate) async fn combine(
     app: &App,
@@ -41,8 +44,11 @@ pub(crate) async fn combine(
         calls.push(Call { path, body, is_first: calls.is_empty() });
     }
     let share = app.combined.reserve(&target.environment.text, &calls).await?;
-    let served: Vec<_> =
-        calls.into_iter().map(|call| Box::pin(combined::serve(app, target, &head, call))).collect();
+    let jobs_per_fetch = combined::jobs_per_fetch(&calls);
+    let served: Vec<_> = calls
+        .into_iter()
+        .map(|call| Box::pin(combined::serve(app, target, &head, call, jobs_per_fetch)))
+        .collect();
     let text = render(Phases::engine(in_place(join_all(served))).await).await?;
     for mut permit in share {
         drop(permit.split(permit.num_permits().saturating_sub(text.len().div_ceil(1 << 10))));
@@ -56,7 +62,10 @@ pub(crate) async fn combine(
 
 /// Renders a [`millpond_api::response::JobCallResults`] without parsing the bodies again.
 async fn render(responses: Vec<Response>) -> Result<Vec<u8>, ApiError> {
-    let mut text = br#"{"results":["#.to_vec();
+    // Growing the buffer would take up to three times its size.
+    let size = |response: &Response| response.body().size_hint().lower() as usize + RESULT_OVERHEAD_BYTES;
+    let mut text = Vec::with_capacity(responses.iter().map(size).sum());
+    text.extend_from_slice(br#"{"results":["#);
     for (index, response) in responses.into_iter().enumerate() {
         let (comma, status) = (if index == 0 { "" } else { "," }, response.status().as_u16());
         let body = to_bytes(response.into_body(), usize::MAX).await;

@@ -100,7 +100,7 @@ pub(crate) async fn related<const PARENTS: bool>(
             .and_then(|(queue, id)| Some((queue.into(), JobId(parse_uuid(id).ok()?))));
         after.filter(|_| has_outputs).ok_or_else(|| page::refuse(token))
     });
-    let page = OutputPage { after: after.transpose()?, ..OutputPage::default() };
+    let page = OutputPage { after: after.transpose()? };
     let request = requests::related_jobs(queue, id, relation, has_outputs.then_some(page));
     let Members { jobs, has_more, deleted_outputs } = submit(app, target, request).await?;
     let last = jobs.last().filter(|_| has_more);

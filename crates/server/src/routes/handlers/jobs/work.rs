@@ -16,7 +16,7 @@ use super::{queue_of, read, submit, submit_in_place};
 use crate::access::caller;
 use crate::app::App;
 use crate::error::ApiError;
-use crate::http::combined::is_combined;
+use crate::http::combined::{is_combined, jobs_allowed};
 use crate::http::delivery::{Deliveries, ReceiptBody};
 use crate::http::extract::Target;
 use crate::request::Phases;
@@ -33,7 +33,8 @@ pub(crate) async fn fetch(
 ) -> Result<Response, ApiError> {
     let (queue, body) = (queue_of(target)?, read(app, parts, body).await?);
     let body = request::FETCH.parse(&body)?;
-    let fetch = job_input::fetch(&body)?;
+    let mut fetch = job_input::fetch(&body)?;
+    fetch.max_jobs = jobs_allowed(fetch.max_jobs);
     let (wait, metadata, mut shutdown) = (fetch.wait.duration(), fetch.outputs, app.shutdown.clone());
     let (completed, answer) = if let Some(settle) = job_input::completions(&body, &fetch)? {
         let (settle, fetch) =
