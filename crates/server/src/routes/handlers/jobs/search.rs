@@ -178,7 +178,7 @@ pub(crate) async fn redrive(
     (redrive.destination, redrive.validate_only) =
         (body.get("destination").boxed(), body.get("validate_only").flag());
     redrive.keep_blocked = body.get("keep_blocked").flag();
-    // pg-boss accepts an empty filter, and every request of its adapter has one of these options.
+    // pg-boss accepts an empty filter, and since 0.4.0 every request of its adapter has one of these options.
     if !redrive.keep_blocked && !redrive.validate_only {
         containment::check_selective(filter.data.as_ref())?;
     }
