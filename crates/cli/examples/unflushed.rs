@@ -37,6 +37,10 @@ fn main() -> anyhow::Result<()> {
     command.run(&matches)
 }
 
+mod serve_paused {
+    pub(crate) use crate::serve_shared::serve_shared as serve_paused;
+}
+
 mod serve_shared {
     //! Replaces the product's PostgreSQL mode.
 
