@@ -122,8 +122,9 @@ impl Session {
 
     /// Prepares the statements that are not prepared yet, in one pipeline.
     pub(crate) fn prepare(&mut self, texts: &[&'static str]) -> Result<(), StoreError> {
-        let missing: Vec<_> =
+        let mut missing: Vec<_> =
             texts.iter().copied().filter(|text| !self.statements.contains_key(text)).collect();
+        missing.dedup();
         if missing.is_empty() {
             return Ok(());
         }

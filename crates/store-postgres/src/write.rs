@@ -1,4 +1,4 @@
-//! Writes a change set as one pipelined transaction: `begin`, the fence, one statement per kind of row,
+//! Writes a change set as one pipelined transaction: `begin`, the fence, the statements for each kind of row,
 //! `commit`. Results arrive in order. The first error is the cause, and turns the commit into a rollback.
 //!
 //! Each statement takes one array per column and checks its own preconditions (`demand` in `migrations/`), so
@@ -24,6 +24,11 @@ use crate::error::{before_commit, is_refusal};
 use crate::external::{Reach, STORE_REACH};
 use crate::session::Session;
 use crate::text::stored;
+
+/// The size at which rows continue in another statement. A connection's buffers keep the size of its largest one.
+const STATEMENT_BYTES: usize = 1 << 20;
+/// The most statements that are encoded and await their results. A usual commit has fewer.
+const IN_FLIGHT_MAX: usize = 24;
 
 type Value = Box<dyn Parameter>;
 
@@ -59,6 +64,20 @@ use step;
 /// Collects one column's values for an array parameter.
 fn column<R, T>(rows: &[R], value: impl FnMut(&R) -> T) -> Vec<T> {
     rows.iter().map(value).collect()
+}
+
+/// Divides rows among statements, given the size of each. No rows need no statement.
+fn by_statement<R>(mut rows: &[R], bytes: impl Fn(&R) -> usize) -> impl Iterator<Item = &[R]> {
+    std::iter::from_fn(move || {
+        let mut total = 0;
+        let fitting = rows.iter().take_while(|row| {
+            total += bytes(row);
+            total <= STATEMENT_BYTES
+        });
+        let (first, rest) = rows.split_at_checked(fitting.count().max(1))?;
+        rows = rest;
+        Some(first)
+    })
 }
 
 fn text_of(text: &str) -> String {
@@ -163,6 +182,9 @@ async fn run_pipeline(
             None => sent.push(statement),
             Some(Err(error)) => return Err(error),
             Some(Ok(())) => {}
+        }
+        if let Some(oldest) = sent.iter_mut().nth_back(IN_FLIGHT_MAX) {
+            oldest.as_mut().await;
         }
     }
     let mut results = Vec::new();

@@ -26,10 +26,7 @@ impl Core {
         for (sequence, row) in writes.deliveries {
             queues.extend(row.as_ref().or_else(|| self.rows.live(sequence)).map(|row| row.queue));
             match row {
-                Some(row) => {
-                    self.rows.note_size(&row);
-                    self.put_row(row);
-                }
+                Some(row) => self.put_row(row),
                 None => self.erase_row(sequence, true),
             }
         }

@@ -3,7 +3,7 @@
 use millpond_rules::ChangeSet;
 use millpond_store::checksum;
 
-use super::{Step, Steps, Value, column, step};
+use super::{Step, Steps, Value, by_statement, column, step};
 use crate::keyed::delete_keyed;
 
 pub(crate) const INSERT_CHUNKS: &str =
@@ -24,15 +24,15 @@ pub(crate) const REMOVE_UPLOADS: &str =
 
 pub(super) fn write_chunks(steps: &mut Steps, environment: i32, changes: &ChangeSet) {
     let chunks: Vec<_> = checksum::new_chunks(changes).collect();
-    if !chunks.is_empty() {
+    for chunks in by_statement(&chunks, |(.., data, _)| data.len()) {
         step!(
             steps,
             INSERT_CHUNKS,
             environment,
-            column(&chunks, |(sequence, ..)| sequence.0.cast_signed()),
-            column(&chunks, |(_, number, ..)| i64::from(*number)),
-            column(&chunks, |(.., data, _)| data.to_vec()),
-            column(&chunks, |(.., checksum)| *checksum),
+            column(chunks, |(sequence, ..)| sequence.0.cast_signed()),
+            column(chunks, |(_, number, ..)| i64::from(*number)),
+            column(chunks, |(.., data, _)| data.to_vec()),
+            column(chunks, |(.., checksum)| *checksum),
         );
     }
     let ranges = &changes.chunks_removed;

@@ -10,7 +10,7 @@ use millpond_store::persisted::{JobColumns, data_kind_code, dead_reason_code, ho
 use millpond_store::{StoreError, StoreErrorKind};
 use uuid::Uuid;
 
-use super::{Step, Steps, Value, column, count_of, small, step, text_of};
+use super::{Step, Steps, Value, by_statement, column, count_of, small, step, text_of};
 use crate::keyed::{delete_keyed, lookup};
 use crate::row::{content_columns, job_attributes};
 
@@ -202,20 +202,22 @@ fn insert_messages(steps: &mut Steps, environment: i32, changes: &ChangeSet) {
             (&*row.content.attributes, jobs.get(&row.sequence).and_then(|row| row.job.as_ref()));
         text_of(if job.is_some_and(|job| job.id.attributes() == text) { "" } else { text })
     };
-    step!(
-        steps,
-        if jobs.is_empty() { INSERT_MESSAGES } else { INSERT_JOB_MESSAGES },
-        environment,
-        column(messages, |row| row.sequence.0.cast_signed()),
-        column(messages, attributes),
-        column(messages, |row| small(data_kind_code(row.content.data_kind))),
-        column(messages, |row| row.content.data.size_bytes().cast_signed()),
-        column(messages, |row| i64::from(row.chunks)),
-        column(messages, |row| MessageColumns::of(row).data.to_vec()),
-        column(messages, checksum::of_message),
-    );
-    if !jobs.is_empty() {
-        add_job_keys(steps, &jobs, messages.iter().map(|row| row.sequence));
+    for messages in by_statement(messages, |row| MessageColumns::of(row).data.len()) {
+        step!(
+            steps,
+            if jobs.is_empty() { INSERT_MESSAGES } else { INSERT_JOB_MESSAGES },
+            environment,
+            column(messages, |row| row.sequence.0.cast_signed()),
+            column(messages, attributes),
+            column(messages, |row| small(data_kind_code(row.content.data_kind))),
+            column(messages, |row| row.content.data.size_bytes().cast_signed()),
+            column(messages, |row| i64::from(row.chunks)),
+            column(messages, |row| MessageColumns::of(row).data.to_vec()),
+            column(messages, checksum::of_message),
+        );
+        if !jobs.is_empty() {
+            add_job_keys(steps, &jobs, messages.iter().map(|row| row.sequence));
+        }
     }
 }
 
@@ -227,9 +229,11 @@ fn write_by_kind(
     rows: &[&DeliveryRow],
     is_counted: bool,
 ) {
-    let (plain, jobs): (Vec<_>, Vec<_>) = rows.iter().partition(|row| row.job.is_none());
-    for (sql, rows) in statements.into_iter().zip([plain, jobs]).filter(|(_, rows)| !rows.is_empty()) {
-        step_of_deliveries(steps, sql, environment, &rows);
+    let (plain, jobs): (Vec<&DeliveryRow>, Vec<_>) = rows.iter().partition(|row| row.job.is_none());
+    let bytes = |row: &&DeliveryRow| row.job.as_ref().map_or(0, |job| job.held_bytes() as usize);
+    let kinds = statements.into_iter().zip([&plain, &jobs]);
+    for (sql, rows) in kinds.flat_map(|(sql, rows)| by_statement(rows, bytes).map(move |rows| (sql, rows))) {
+        step_of_deliveries(steps, sql, environment, rows);
         let jobs: Vec<_> = rows.iter().filter_map(|row| JobColumns::of(row)).collect();
         if !jobs.is_empty() {
             steps.add(column(&jobs, |job| job.listed));
@@ -240,7 +244,7 @@ fn write_by_kind(
             steps.add(column(&jobs, |job| job.turn));
         }
         if is_counted {
-            steps.add(count_of(&rows));
+            steps.add(count_of(rows));
         }
     }
 }

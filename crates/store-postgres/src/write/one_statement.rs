@@ -27,6 +27,7 @@ pub(super) fn choose(changes: &ChangeSet, steps: &[Step], texts: &[&'static str]
     let is_joinable = changes.row_count() <= ROWS_MAX
         && !changes.deliveries.is_empty()
         && steps.iter().all(|step| PARTS.contains(&step.sql))
+        && steps.chunk_by(|one, next| one.sql == next.sql).count() == steps.len()
         && !changes.records_put.iter().any(|record| changes.records_removed.contains(&record.key()));
     if !is_joinable {
         return None;

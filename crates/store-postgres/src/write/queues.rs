@@ -1,6 +1,7 @@
 //! Statements that write queues, counters, segments, runs, triggers, records and the signing secret.
 
 use millpond_rules::ChangeSet;
+use millpond_rules::record::Record;
 use millpond_store::persisted::{
     live_to_bytes, queue_spec_to_text, record_key_to_text, record_to_text, role_columns, trigger_spec_to_text,
 };
@@ -8,7 +9,7 @@ use millpond_store::persisted::{
 use crate::keyed::{delete_keyed, put_newest};
 use crate::row::order_columns;
 
-use super::{Step, Steps, Value, column, small, step, text_of};
+use super::{Step, Steps, Value, by_statement, column, small, step, text_of};
 
 pub(crate) const PUT_QUEUES: &str = "insert into queue \
      select $1, n.* from unnest($2::bigint[], $3::text[], $4::bytea[], $5::bigint[], $6::bigint[], $7::bigint[], \
@@ -260,8 +261,11 @@ pub(super) fn put_records(steps: &mut Steps, environment: i32, changes: &ChangeS
             column(&changes.records_removed, |key| text_of(&record_key_to_text(key)))
         );
     }
-    let rows = &changes.records_put;
-    if !rows.is_empty() {
+    let bytes = |record: &Record| match record {
+        Record::Job(entry) => entry.key.0.len() + entry.value.held_bytes(),
+        _ => 0,
+    };
+    for rows in by_statement(&changes.records_put, bytes) {
         let keys = column(rows, |record| text_of(&record_key_to_text(&record.key())));
         step!(steps, PUT_RECORDS, environment, keys, column(rows, |record| text_of(&record_to_text(record))));
     }

@@ -40,7 +40,7 @@ fn searches_and_workers_read_large_jobs_from_a_server_capped_at_512_mib() {
 }
 
 /// Runs clients that all begin together, and returns the sum of their results.
-fn at_once(server: &Server, clients: usize, run: impl Fn(&mut Client) -> usize + Sync) -> usize {
+pub(crate) fn at_once(server: &Server, clients: usize, run: impl Fn(&mut Client) -> usize + Sync) -> usize {
     let (barrier, address) = (Barrier::new(clients), server.address());
     let one = || {
         barrier.wait();

@@ -1,4 +1,4 @@
-//! A server with little memory copies, returns and deletes more steps than it can hold.
+//! A server with little memory copies, returns and deletes more steps and payloads than it can hold.
 
 use millpond_blackbox::client::Client;
 use millpond_blackbox::server::Launch;
@@ -8,7 +8,7 @@ use postgres::NoTls;
 use serde_json::{Value, json};
 
 use crate::both_stores::on_both_stores;
-use crate::large_jobs::{CAPPED, PAYLOAD_BYTES, post};
+use crate::large_jobs::{CAPPED, PAYLOAD_BYTES, at_once, post};
 
 /// The number of results in 15 MB.
 const STEPS: usize = 75;
@@ -92,6 +92,23 @@ fn one_sql_transaction_fails_more_jobs_than_one_commit_can_copy() {
     });
     assert_redriven(&mut client, count);
     server.stop();
+}
+
+#[test]
+fn concurrent_publishes_of_the_largest_size_fit_in_512_mib() {
+    on_both_stores(|launch| {
+        let server = launch.run_by(&CAPPED).start();
+        let mut client = server.client();
+        for number in 0..64 {
+            post(&mut client, &format!("jobQueues?queue_id=q{number}"), "{}");
+            post(&mut client, &format!("jobQueues/q{number}:subscribe"), r#"{"event": "e"}"#);
+        }
+        let body = format!(r#"{{"event": "e", "job": {{"data": "{}"}}}}"#, "x".repeat(1_000_000));
+        let publish = |client: &mut Client| list(&post(client, "jobs:publish", &body)["results"]).len();
+        let clients = short_or_full(3, 10);
+        assert_eq!(at_once(&server, clients, publish), 64 * clients);
+        server.stop();
+    });
 }
 
 #[test]
