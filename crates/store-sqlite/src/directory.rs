@@ -90,8 +90,9 @@ fn refuse_foreign(path: &Path) -> Result<(), StoreError> {
         let is_empty = || fs::read_dir(entry.path()).is_ok_and(|mut entries| entries.next().is_none());
         let is_unfinished = FOLDERS.iter().any(|folder| name == *folder) && is_empty();
         if !is_unfinished && !HARMLESS.iter().any(|harmless| name == *harmless) {
+            let lacking = if name == "environments" { ", but no catalogue.sqlite" } else { "" };
             let context = format!(
-                "{} is not a Millpond data directory and not empty: it contains {}",
+                "{} is not a Millpond data directory and not empty: it contains {}{lacking}",
                 path.display(),
                 name.to_string_lossy()
             );

@@ -14,6 +14,12 @@ pub(crate) fn before_commit(context: &'static str) -> impl FnOnce(Error) -> Stor
             Error::SqliteFailure(failure, _) => kind_of(failure.code),
             _ => StoreErrorKind::Corrupt,
         };
+        if error.sqlite_error_code() == Some(ErrorCode::ReadOnly) {
+            let context = format!(
+                "{context}: its file is read-only; check the owner and mode of the data directory's files"
+            );
+            return StoreError::new(kind, context).with_source(error);
+        }
         StoreError::new(kind, context).with_source(error)
     }
 }
