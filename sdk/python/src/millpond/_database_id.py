@@ -44,7 +44,7 @@ class KnownDatabases:
 
     def refresh(self, request: _Request, queue: Wire) -> Operation[bool]:
         """Asks the server again if that is due, since it may have moved. Returns False if the queue is gone."""
-        if not self.expected or now() < self._asked_at + self._interval:
+        if now() < self._asked_at + self._interval:
             return True
         self._asked_at = now()
         return (yield from self._ask(request, queue, retry=False)) != "no queue"

@@ -40,9 +40,9 @@ class KnownDatabases {
     this.#expect(id, CONFIRMED_MS)
   }
 
-  /** Asks the server again if that is due, since it may have moved. Returns false if it no longer has the queue. */
+  /** Asks the server again if that is due, since it may have moved or been upgraded. Returns false if the queue is gone. */
   async refresh(queue: wire.JobQueue): Promise<boolean> {
-    if (this.expected === undefined || now() < this.#askedAt + this.#intervalMs) return true
+    if (now() < this.#askedAt + this.#intervalMs) return true
     this.#askedAt = now()
     return (await this.#ask(queue, { retry: false })) !== 'no queue'
   }
