@@ -177,14 +177,17 @@ pub struct JobRow {
 }
 
 impl JobRow {
-    /// The [size](Self::held_bytes) of a job without a key or a trace context.
-    pub(crate) const PLAIN_BYTES: u64 = 640;
-
     /// Returns its approximate size, in memory or in a response.
     #[must_use]
     pub fn held_bytes(&self) -> u64 {
+        const FIXED_BYTES: u64 = 640;
+        FIXED_BYTES + self.text_bytes()
+    }
+
+    /// Returns the size of its texts that can be long.
+    pub(crate) fn text_bytes(&self) -> u64 {
         let texts = [&self.key, &self.output_error, &self.trace_context].into_iter().flatten();
-        Self::PLAIN_BYTES + texts.map(|text| text.len() as u64).sum::<u64>()
+        texts.map(|text| text.len() as u64).sum()
     }
 
     /// Returns its place in a batch. A dead letter only keeps the place for a redrive.

@@ -17,6 +17,8 @@ use crate::state::hash::NumberMap;
 const READY_JOBS_SHARE: usize = 5;
 /// The number of rows over which their size is averaged.
 const RECENT_ROWS: u64 = 4_096;
+/// The size of a job's texts that counts as another row.
+const TEXT_BYTES_PER_ROW: u64 = 200;
 
 #[derive(Debug)]
 pub(crate) struct Resident {
@@ -51,7 +53,7 @@ pub(crate) struct Rows {
     pub(crate) pinned_from: Option<u64>,
     /// The last commit that is durable and visible to every read in flight.
     pub(crate) settled: CommitSequence,
-    /// The size of [`RECENT_ROWS`] recently cached jobs, as an exponential moving sum.
+    /// The size of the texts in [`RECENT_ROWS`] recently cached rows, as an exponential moving sum.
     recent_bytes: u64,
 }
 
@@ -71,14 +73,13 @@ impl Rows {
     }
 
     pub(crate) fn note_size(&mut self, row: &DeliveryRow) {
-        if let Some(job) = &row.job {
-            self.recent_bytes = self.recent_bytes - self.recent_bytes / RECENT_ROWS + job.held_bytes();
-        }
+        let bytes = row.job.as_deref().map_or(0, JobRow::text_bytes);
+        self.recent_bytes = self.recent_bytes - self.recent_bytes / RECENT_ROWS + bytes;
     }
 
-    /// Returns how many rows fit in the memory of this many plain ones. A trace context can make a job ten times as large.
+    /// Returns how many rows to keep in place of this many plain ones. A trace context can make a job ten times as large.
     pub(crate) fn fitting(&self, plain_rows: usize) -> usize {
-        plain_rows / (self.recent_bytes / RECENT_ROWS / JobRow::PLAIN_BYTES).max(1) as usize
+        plain_rows / (1 + self.recent_bytes / RECENT_ROWS / TEXT_BYTES_PER_ROW) as usize
     }
 
     /// Caches the result of a read, unless the row is already cached.

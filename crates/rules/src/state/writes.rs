@@ -20,6 +20,7 @@ impl Core {
         if row.state != DeliveryState::Leased && !row.is_rescheduled() {
             row.hold = Hold::Granted;
         }
+        self.rows.note_size(&row);
         let next = self.next_commit();
         let sequence = row.sequence;
         let resident = self.rows.map.entry(sequence).or_insert_with(|| Resident {

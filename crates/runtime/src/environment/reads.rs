@@ -143,8 +143,10 @@ impl Environment {
             self.wake_external();
         }
         self.core.absorb_rows(rows);
-        if let Some(task_read) = read.task_read {
-            self.core.read_finished(task_read);
+        match read.task_read {
+            Some(task_read) => self.core.read_finished(task_read),
+            // No round need follow, and a task may be waiting for the memory that this read has held.
+            None => self.settle(),
         }
     }
 

@@ -33,7 +33,8 @@ pub(crate) fn command_bytes(command: &Command) -> usize {
 
 fn job_command_bytes(command: &JobCommand) -> usize {
     let text = |text: &Option<Box<str>>| text.as_deref().map_or(0, str::len);
-    let job = |job: &NewJob| JOB_BYTES + text(&job.data);
+    let trace = |job: &NewJob| job.trace_context.values().map(String::len).sum::<usize>();
+    let job = |job: &NewJob| JOB_BYTES + text(&job.data) + text(&job.key) + trace(job);
     let report =
         |new: &NewReport| text(&new.progress) + new.lines.iter().map(|line| line.len()).sum::<usize>();
     let target = |own: &JobTarget| JOB_BYTES + text(&own.output) + own.report.as_deref().map_or(0, report);
