@@ -13,11 +13,13 @@ use crate::reader::Query;
 use crate::row::{self, delivery_columns, get, known, text};
 use crate::text::stored;
 
-pub(crate) const JOB_ENTRIES: &str = "select t.value, t.bytes, n.place from unnest($2::integer[], $3::bigint[], $4::text[], \
+/// Omits the values after those that reach [`JobRange::BYTES_MAX`].
+pub(crate) const JOB_ENTRIES: &str = "select case when t.bytes - octet_length(t.value) < 4194304 then t.value end, \
+     t.bytes, n.place from unnest($2::integer[], $3::bigint[], $4::text[], \
      $5::text[]) n(place, most, first, until) cross join lateral (select t.value, sum(octet_length(t.value)) \
      over (order by t.key rows unbounded preceding) as bytes from record t \
      where t.environment = $1 and t.key >= n.first collate \"C\" and t.key < n.until collate \"C\" \
-     order by t.key limit n.most) t where t.bytes - octet_length(t.value) < 4194304";
+     order by t.key limit n.most) t";
 const _: () = assert!(JobRange::BYTES_MAX == 4_194_304);
 
 /// Reads an index on a column of the messages.
@@ -150,6 +152,9 @@ pub(crate) fn add_results<'a>(
     }
     for row in found(JOB_ENTRIES) {
         let (range, entries) = result_for(row, &mut rows.jobs)?;
+        if entries.len() == range.limit {
+            continue;
+        }
         entries.push(known(0, job_entry_from_text(&text(row, 0)?))?);
         if get::<i64>(row, 1)? >= JobRange::BYTES_MAX as i64 {
             range.limit = entries.len();

@@ -60,7 +60,7 @@ fn assert_redriven(client: &mut Client, count: usize) {
 
 #[test]
 fn jobs_with_15_mb_of_steps_fail_together_and_are_redriven_and_purged_within_512_mib() {
-    let count = short_or_full(24, 64);
+    let count = short_or_full(4, 64);
     on_both_stores(|launch| {
         let server = launch.run_by(&CAPPED).start();
         let mut client = server.client();
@@ -105,7 +105,7 @@ fn concurrent_publishes_of_the_largest_size_fit_in_512_mib() {
         }
         let body = format!(r#"{{"event": "e", "job": {{"data": "{}"}}}}"#, "x".repeat(1_000_000));
         let publish = |client: &mut Client| list(&post(client, "jobs:publish", &body)["results"]).len();
-        let clients = short_or_full(3, 10);
+        let clients = short_or_full(2, 10);
         assert_eq!(at_once(&server, clients, publish), 64 * clients);
         server.stop();
     });

@@ -32,6 +32,8 @@ pub(super) fn compose(called: &str, why: &Reason, advice: &str) -> String {
     }
 }
 
+const ON_SERVER_PAUSED: &str = "cancel or purge what must not run, then restart it";
+
 /// Returns the advice; empty for a reason that is newer than this program.
 pub(super) fn advice(reader: &Reader, why: &Reason) -> String {
     match reader {
@@ -61,6 +63,7 @@ fn advice_on_group(reader: &Reader, topic: &str, why: &Reason) -> String {
             safe(deployment_in(&why.detail).unwrap_or("ID"))
         ),
         "paused" => format!("resume delivery with `{}`", reader.command("resume")),
+        "server_paused" => ON_SERVER_PAUSED.to_owned(),
         "target_down" => "start the target; pushes resume automatically".to_owned(),
         "trigger_starts" => "wait for the initial delay to pass".to_owned(),
         _ => String::new(),
@@ -92,6 +95,7 @@ fn advice_on_queue(queue: &str, reason: &str) -> String {
         ),
         "no_consumer" => format!("start a worker, such as `millpond work {queue} --exec CMD`"),
         "paused" => format!("resume delivery with `millpond queue resume {queue}`"),
+        "server_paused" => ON_SERVER_PAUSED.to_owned(),
         _ => String::new(),
     }
 }
