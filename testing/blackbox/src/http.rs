@@ -7,8 +7,10 @@ use std::io::{self, BufRead as _, BufReader, Read as _, Write as _};
 use std::net::{Shutdown, SocketAddr, TcpStream};
 use std::time::Duration;
 
-/// The response timeout, which also covers long polls.
-const RESPONSE_TIMEOUT: Duration = Duration::from_secs(60);
+/// Returns the response timeout, which also covers long polls. In a long run, one call can copy a gigabyte.
+fn response_timeout() -> Duration {
+    Duration::from_secs(millpond_test_wait::short_or_full(60, 600))
+}
 
 /// A request; `Host` and `Content-Length` are added.
 #[derive(Clone, Debug)]
@@ -53,7 +55,7 @@ impl Connection {
     pub fn open(address: SocketAddr) -> io::Result<Self> {
         let stream = TcpStream::connect(address)?;
         stream.set_nodelay(true)?;
-        stream.set_read_timeout(Some(RESPONSE_TIMEOUT))?;
+        stream.set_read_timeout(Some(response_timeout()))?;
         Ok(Self { stream: BufReader::new(stream), host: address.to_string() })
     }
 
