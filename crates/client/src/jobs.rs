@@ -69,7 +69,7 @@ pub use self::report::{JobReport, LogLine};
 pub use self::roster::{HeldJob, WorkerQueue, WorkerState, WorkerStatus};
 pub use self::schedules::{Missed, NewSchedule, Occurrence, OccurrenceOutcome, Schedule, SkipReason};
 pub use self::search::{
-    JobOrder, JobPage, JobQuery, JobRedrive, JobsRedriven, RedriveDestination, RedriveReport,
+    JobOrder, JobPage, JobQuery, JobRedrive, JobsRedriven, PurgeReport, RedriveDestination, RedriveReport,
 };
 pub use self::send::{Refusal, RefusalReason, SentJob};
 pub use self::steps::{JobStep, JobWait, NewSignal, SentSignal, StepKind, StepState};

@@ -25,6 +25,9 @@ pub struct ServerList {
     pub synchronous_standbys: Option<u32>,
     /// With fewer synchronous standbys than this, sends are refused.
     pub required_synchronous_standbys: u32,
+    /// Whether the server was started with `--paused`.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub paused: bool,
 }
 
 /// A running server.

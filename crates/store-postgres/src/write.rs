@@ -180,7 +180,11 @@ async fn run_pipeline(
         .await;
         match statement.as_mut().take_output() {
             None => sent.push(statement),
-            Some(Err(error)) => return Err(error),
+            Some(Err(unsent)) => {
+                // An earlier statement may have received the reason why the connection closed.
+                let earlier = sent.iter_mut().find_map(|statement| statement.as_mut().take_output()?.err());
+                return Err(earlier.unwrap_or(unsent));
+            }
             Some(Ok(())) => {}
         }
         if let Some(oldest) = sent.iter_mut().nth_back(IN_FLIGHT_MAX) {

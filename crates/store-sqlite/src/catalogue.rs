@@ -170,6 +170,7 @@ impl Catalogue {
 
     fn commit<T>(&self, write: impl FnOnce(&mut Connection) -> Result<T, Error>) -> Result<T, StoreError> {
         let mut connection = self.lock();
+        self.log.repair(&connection).map_err(before_commit("checkpointing the catalogue"))?;
         let result = self.erase_failed_commit(&connection).and_then(|()| write(&mut connection));
         match &result {
             Ok(_) => self.log.limit_to(&connection, CHECKPOINT_BYTES),

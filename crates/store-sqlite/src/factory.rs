@@ -87,6 +87,7 @@ impl SqliteFactory {
         let missing = catalogue_missing(&catalogue.path, &environments)?;
         let space = FileSpace::new(path.to_owned(), &settings);
         let catalogue = with_reserve(&space, || Catalogue::open(&catalogue, missing, &FileSystem))?;
+        with_reserve(&space, || mark_lost_as_due(&catalogue, &environments))?;
         let thread = Thread::spawn().map_err(of_file("starting the checkpoint thread"))?;
         let shared = FactoryState {
             marker_store: Box::new(MarkerFiles::new(path.join("lineage"))),
@@ -352,6 +353,20 @@ fn catalogue_missing(catalogue: &Path, environments: &Path) -> Result<Missing, S
         return Err(StoreError::new(StoreErrorKind::Corrupt, context));
     }
     Ok(Missing::IsLost)
+}
+
+/// Marks the first environment whose file is missing as due, so that the server reports it without waiting for a
+/// request. Such an environment stays due, so many of them would crowd out the others.
+fn mark_lost_as_due(catalogue: &Catalogue, environments: &Path) -> Result<(), StoreError> {
+    let is_lost = |entry: Entry| {
+        entry.missing == Missing::IsLost && !environments.join(format!("{}.sqlite", entry.file)).exists()
+    };
+    for name in catalogue.names()? {
+        if catalogue.find(&name)?.is_some_and(is_lost) {
+            return catalogue.note_open(&name);
+        }
+    }
+    Ok(())
 }
 
 /// The result of a takeover.

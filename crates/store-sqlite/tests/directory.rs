@@ -343,6 +343,19 @@ fn a_missing_file_is_corruption_and_not_a_new_environment() {
     }
     assert_fails(factory.open(ENVIRONMENT).map(drop), StoreErrorKind::Corrupt);
     assert_eq!(files(&environments), []);
+    factory.set_next_due(ENVIRONMENT, None).expect("it is known");
+    drop(factory);
+    assert_eq!(open(directory.path()).due_environments(0, 10).expect("it is read"), [ENVIRONMENT]);
+}
+
+#[test]
+fn a_restore_without_the_catalogue_names_it() {
+    let directory = new_directory();
+    let environments = directory.path().join("environments");
+    fs::create_dir(&environments).expect("it is created");
+    fs::write(environments.join("a.sqlite"), "").expect("it is written");
+    let error = SqliteFactory::open(directory.path(), settings()).map(drop).expect_err("it is incomplete");
+    assert!(error.to_string().contains("environments, but no catalogue.sqlite"), "{error}");
 }
 
 #[test]

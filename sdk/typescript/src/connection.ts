@@ -81,8 +81,8 @@ export interface ConnectOptions {
   /** @internal Whether an unreachable `url` fails `connect` without a retry. */
   failsFast?: boolean
   /**
-   * Called when the attached server or the heartbeat thread crashes or cannot be started, and when `MILLPOND_URL`
-   * overrides an option. Default: a process warning.
+   * Called when the attached server or the heartbeat thread crashes or cannot be started, when `MILLPOND_URL`
+   * overrides an option, and when a purge skips jobs. Default: a process warning.
    */
   onWarning?: (message: string, data: Record<string, unknown>) => void
 }

@@ -33,3 +33,8 @@ function refuseUndefined(path: string, value: unknown): void {
 function hasScalar(json: unknown): boolean {
   return typeof json !== 'object' || json === null || Object.values(json).some(hasScalar)
 }
+
+/** Returns the warning for a purge that left jobs which it had selected. */
+export function purgeSkipped(queue: string, count: number): string {
+  return `the purge of ${queue} skipped ${count} of its jobs, which changed state or are being settled in a SQL transaction`
+}

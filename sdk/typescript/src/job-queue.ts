@@ -5,7 +5,7 @@ import { createdIds } from './batching.js'
 import { checkRequestTimeout, type Connection } from './connection.js'
 import { fromWire, rethrowWithClientField, toWire } from './convert.js'
 import { hasCode, invalidField, refuseUnknown } from './errors.js'
-import { checkFilters } from './filters.js'
+import { checkFilters, purgeSkipped } from './filters.js'
 import type { BatchHandler, BatchWorkContext, Handler, WorkContext } from './handler.js'
 import { throughMiddleware } from './outgoing.js'
 import { jobQueuePath, segment } from './paths.js'
@@ -374,9 +374,17 @@ export class JobQueue<Data = unknown, Output = unknown> {
     )
   }
 
-  /** Deletes all jobs in these states and returns their number. */
+  /** Deletes all jobs in these states and returns their number. Warns if it skips any. */
   async purge(states: readonly T.JobState[]): Promise<number> {
-    return (await this.#post<{ deletedCount: number }>('purge', { states })).deletedCount
+    const result = await this.#post<{ deletedCount: number; skippedCount?: number }>('purge', { states })
+    const { skippedCount } = result
+    if (skippedCount) {
+      const message = purgeSkipped(this.name, skippedCount)
+      const { onWarning } = await this.#connection.route()
+      if (onWarning) onWarning(message, { type: 'purge_skipped', queue: this.name, skippedCount })
+      else process.emitWarning(message)
+    }
+    return result.deletedCount
   }
 
   /** Moves jobs from this dead-letter queue back to their source queues. Refuses an undefined or empty filter. */

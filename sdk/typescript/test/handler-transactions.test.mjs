@@ -66,6 +66,20 @@ for (const [end, name, finish, state, events, errors] of [
   })
 }
 
+test('a purge warns of a job that an open transaction is completing', async (t) => {
+  const warnings = []
+  const operator = await Millpond.connect({ url: server.url, onWarning: (_, data) => warnings.push(data) })
+  t.after(() => operator.close())
+  const { job } = await run(t, ({ complete }, _, queue) =>
+    transaction('commit', async (db) => {
+      await complete({ db })
+      assert.equal(await operator.jobQueue(queue.name).purge(['active']), 0)
+    })
+  )
+  assert.equal(job.state, 'completed')
+  assert.deepEqual(warnings, [{ type: 'purge_skipped', queue: job.queue, skippedCount: 1 }])
+})
+
 test('a heartbeat after the commit does not abort the handler', async (t) => {
   let reason
   const handler = async (context) => {

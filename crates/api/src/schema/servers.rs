@@ -41,5 +41,9 @@ fn list() -> Value {
     let standbys = "The number of database standbys that confirm each commit. Absent if it is unknown.";
     let owner =
         about(json!({ "type": "string" }), "The id of the environment's owner. Absent if it has none.");
-    answer_with(always, vec![("owner_id", owner), ("synchronous_standbys", about(count(), standbys))])
+    let paused = about(json!({ "type": "boolean" }), "Present if the server was started with `--paused`.");
+    answer_with(
+        always,
+        vec![("owner_id", owner), ("paused", paused), ("synchronous_standbys", about(count(), standbys))],
+    )
 }

@@ -248,12 +248,13 @@ fn a_server_is_examined_through_its_api() {
     let text = server.run(&["doctor", "--data-dir", directory.path().to_str().unwrap()]).done();
     assert!(text.contains("a Millpond data directory"), "an option overrides a variable: {text}");
 
-    const LATE: &str = r#"{"environment": "e", "owner_id": "1", "synchronous_standbys": 0,
+    const LATE: &str = r#"{"environment": "e", "owner_id": "1", "synchronous_standbys": 0, "paused": true,
         "required_synchronous_standbys": 1, "servers": [{"server_id": "1", "process": "web", "url": "relay:1",
         "version": "1", "state": "overdue", "open_environments": 1, "start_time": "2026-01-01T00:00:00Z",
         "heartbeat_time": "2026-01-01T00:00:00Z"}]}"#;
     Report::of(&["--server", &mock::serve(|_| (200, LATE))])
         .shows("owner", "warning", "the owner web is running late")
+        .shows("server", "warning", "without --paused")
         .shows("durability", "error", "--require-sync");
     Report::of(&["--server", &mock::serve(|_| (404, ""))]).shows("server", "error", "correct the URL");
 }

@@ -155,9 +155,15 @@ pub struct RedriveDestination {
     pub conflict_count: u64,
 }
 
-#[derive(Deserialize)]
-struct Purged {
-    deleted_count: u64,
+/// The result of a purge.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct PurgeReport {
+    /// The number of jobs that were deleted.
+    pub deleted_count: u64,
+    /// The number of jobs that changed state meanwhile, or that a SQL transaction is settling.
+    #[serde(default)]
+    pub skipped_count: u64,
 }
 
 impl Jobs {
@@ -195,8 +201,13 @@ impl Jobs {
 
     /// Deletes all jobs in these states and returns their number. An interrupted purge may be partial.
     pub async fn purge(&self, queue: &str, states: &[JobState]) -> Result<u64, Error> {
+        Ok(self.purge_with_report(queue, states).await?.deleted_count)
+    }
+
+    /// As [`Jobs::purge`], and also reports the jobs that it skipped.
+    pub async fn purge_with_report(&self, queue: &str, states: &[JobState]) -> Result<PurgeReport, Error> {
         let call = self.verb(queue, "purge", &json!({ "states": states })).within(BULK_RESPONSE_TIMEOUT);
-        Ok(self.at_most_once::<Purged>(call).await?.deleted_count)
+        self.at_most_once(call).await
     }
 
     /// Replaces the queued jobs of a dead-letter queue with new jobs. An interrupted redrive may be partial.

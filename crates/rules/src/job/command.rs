@@ -445,7 +445,8 @@ pub enum Selection {
     Key(Box<str>),
     /// The job whose message has this ID.
     Message(MessageId),
-    /// The jobs whose deliveries have these values of `entered`, in ascending order.
+    /// The jobs whose deliveries have these values of `entered`, in ascending order. A purge takes them as one
+    /// page of the whole queue.
     Orders(Vec<Sequence>),
 }
 

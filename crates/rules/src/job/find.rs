@@ -10,11 +10,11 @@ use crate::id::{QueueNumber, Sequence};
 use crate::job::limits::{JOBS_MAX, KEY_BYTES_MAX, PAGE_BYTES};
 use crate::job::worker::Worker;
 use crate::job::{
-    Find, IndexKey, JobAction, JobIndex, JobKey, JobOutcome, JobQueueRow, JobRef, JobState, JobValue,
+    Find, IndexKey, JobAction, JobId, JobIndex, JobKey, JobOutcome, JobQueueRow, JobRef, JobState, JobValue,
     JobView, Policy, Selection,
 };
 use crate::outcome::Rejection;
-use crate::queue::DeliveryRow;
+use crate::queue::{DeliveryRow, DeliveryState};
 
 impl Job {
     /// Returns the size of its payload, outputs and report.
@@ -55,14 +55,33 @@ impl Transaction<'_> {
 
     pub(crate) fn purge(&mut self, name: &str, find: &Find) -> Step<JobOutcome> {
         let (jobs, next) = self.page(name, find, u64::MAX)?;
-        let deleted = self.each_that_fits(&jobs, |own, job| {
-            // Deleting a parent may have changed it since the page was read.
-            let Some(job) = own.load(&job.queue, job.reference())? else { return Ok(None) };
-            Ok(own.transition(&job, JobAction::Delete, None)?.then_some(job.row.id))
-        })?;
+        let deleted = self.each_that_fits(&jobs, Self::purge_one)?;
         let (done, rest) = jobs.split_at(deleted.len());
         let next = if rest.is_empty() { next } else { done.last().map(|last| last.delivery.entered) };
-        Ok(JobOutcome::Affected(deleted.into_iter().flatten().collect(), next))
+        let mut deleted: Vec<_> = deleted.into_iter().flatten().collect();
+        if matches!(find.selection, Selection::All | Selection::Orders(_)) {
+            deleted.extend(self.purge_cancelled_children(name, &find.states)?);
+        }
+        Ok(JobOutcome::Affected(deleted, next))
+    }
+
+    /// Deletes the jobs of a queue that were in one of `states` until this purge cancelled them by deleting a parent. A
+    /// later page would no longer find them.
+    fn purge_cancelled_children(&mut self, name: &str, states: &[JobState]) -> Step<Vec<JobId>> {
+        let queue = self.core.job_queue(name)?;
+        let written = self.writes.deliveries.values().flatten();
+        let children: Vec<_> = written
+            .filter(|row| row.queue == queue.queue && row.state == DeliveryState::Cancelled)
+            .filter_map(|row| self.job_of(self.core.rows.live(row.sequence)?.clone()))
+            .filter(|before| before.state().is_queued() && states.contains(&before.state()))
+            .collect();
+        Ok(self.each(&children, Self::purge_one)?.into_iter().flatten().collect())
+    }
+
+    fn purge_one(&mut self, job: &Job) -> Step<Option<JobId>> {
+        // Deleting a parent may have changed it since it was read.
+        let Some(job) = self.load(&job.queue, job.reference())? else { return Ok(None) };
+        Ok(self.transition(&job, JobAction::Delete, None)?.then_some(job.row.id))
     }
 
     /// Returns the matching jobs of one page, and the cursor of the next.

@@ -143,6 +143,7 @@ impl Core {
             [&queue.delayed, &queue.leased].iter().any(|window| !window.is_complete() && window.len() == 0);
         unread
             || self.defer_leases
+            || self.sweeps.is_voiding(number)
             || self.tasks.has(Task::Rates(number))
             || queue.first_due(true).is_some_and(|due| due <= self.elapsed_to(now))
     }

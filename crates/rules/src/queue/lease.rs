@@ -50,7 +50,7 @@ impl Core {
         // The leases that a paused server keeps would otherwise turn every poll into an error.
         if let Some(limit) = lease.reading.in_flight_max.filter(|_| !self.is_server_paused()) {
             let in_flight = self.group_leased(number);
-            if in_flight >= u64::from(limit) {
+            if in_flight >= u64::from(limit) && !self.has_ending_void_leases(number) {
                 return Err(Rejection::ConcurrencyReached { in_flight, limit }.into());
             }
         }
@@ -168,6 +168,9 @@ impl Core {
     /// Returns whether a page read in flight, or unprocessed due rows, may still yield messages for a request.
     fn may_get_messages(&self, number: QueueNumber, reading: &Reading) -> bool {
         let Some(queue) = self.queues.get(&number) else { return false };
+        if !self.is_paused(queue) && self.has_ending_void_leases(number) {
+            return true;
+        }
         if queue.group().is_some() {
             return self.group_may_get_messages(number, reading);
         }

@@ -267,15 +267,34 @@ impl Core {
     /// It is then only marked as expired, and ends like any other expired lease of its queue.
     pub(crate) fn end_void_lease(&mut self, sequence: Sequence, now: Timestamp) -> bool {
         let void_below = self.environment.leases_void_below;
-        let Some(row) = self.rows.live(sequence).filter(|row| row.lease_generation < void_below) else {
+        let is_void =
+            |row: &&DeliveryRow| row.state == DeliveryState::Leased && row.lease_generation < void_below;
+        let Some(row) = self.rows.live(sequence).filter(is_void) else {
             return true;
         };
         if self.claim_needed(row).is_some() || self.jobs.is_job_queue(row.queue) {
-            self.write_row(DeliveryRow { due_at: row.due_at.min(now), ..row.clone() });
+            // A fetch waits only for what was due when it arrived, which can be before this sweep.
+            let expired_at = if self.jobs.is_job_queue(row.queue) { row.leased_at.min(now) } else { now };
+            self.write_row(DeliveryRow { due_at: row.due_at.min(expired_at), ..row.clone() });
             return false;
         }
         self.return_lease(sequence, now);
         true
+    }
+
+    /// Returns whether a queue or a group has leases from a restored copy that are about to end.
+    pub(crate) fn has_ending_void_leases(&self, number: QueueNumber) -> bool {
+        let void_below = self.environment.leases_void_below;
+        if void_below.0 == 0 {
+            return false;
+        }
+        let awaits_claim = |part: QueueNumber| {
+            let first =
+                self.queues.get(&part).and_then(|queue| self.rows.live(queue.leased.first()?.sequence));
+            first.is_some_and(|row| row.lease_generation < void_below && row.due_at <= self.environment.stamp)
+        };
+        let cursors = self.lanes(number, None).into_iter().filter_map(|lane| lane.cursor);
+        cursors.chain([number]).any(|part| self.sweeps.is_voiding(part) || awaits_claim(part))
     }
 
     /// Processes a queue's expired leases and ended delays in due order. Returns `false` if the batch's work

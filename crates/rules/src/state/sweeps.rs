@@ -146,6 +146,13 @@ impl Sweeps {
 
     pub(crate) fn begin_void(&mut self, queue: QueueNumber) {
         self.begin(queue, QueueSweepKind::Void, &[DeliveryState::Leased], CommitSequence::default());
+        // Requests wait for it, so it goes before the sweeps of purges. None has begun while the environment opens.
+        self.owed.rotate_right(1);
+    }
+
+    /// Returns whether a queue may have leases of a restored copy that have not yet been ended.
+    pub(crate) fn is_voiding(&self, queue: QueueNumber) -> bool {
+        self.owed.iter().any(|owed| owed.queue == queue && owed.kind == QueueSweepKind::Void)
     }
 
     /// Leaves expired messages and void leases to the next opening.
@@ -334,6 +341,7 @@ impl Core {
                 }
             }
             QueueSweepKind::Void => {
+                self.batch.queues_to_serve.push(number);
                 let any_left = self.sweeps.owed.iter().any(|owed| owed.kind == QueueSweepKind::Void);
                 // A rescheduled delivery is delayed, so no sweep ends it, but its holder could still settle it.
                 let mut cursors =

@@ -238,3 +238,31 @@ async fn null_is_absent_in_a_search_and_in_a_replay_of_sylphx() {
     let replayed = scene.server.post("/sylphx/v1/queues/q:replay", json!({ "start_time": null })).await;
     assert_eq!(replayed.ok()["replayed_count"], "7");
 }
+
+#[tokio::test]
+async fn no_option_makes_a_redrive_accept_an_empty_filter() {
+    let scene = Scene::new(Items::DeadJobs, SMALL).await;
+    for option in ["keep_blocked", "validate_only"] {
+        let reply = scene.server.post("/v1/jobQueues/q:redrive", json!({ "data": {}, option: true })).await;
+        assert_eq!(reply.status, 400, "{option}");
+    }
+}
+
+#[tokio::test]
+async fn a_purge_deletes_the_children_that_it_cancels_on_a_later_page() {
+    let scene = Scene::new(Items::QueuedJobs, SMALL).await;
+    scene.post("jobQueues?queue_id=flow", json!({})).await;
+    scene.post("jobQueues/flow:send", json!({ "jobs": vec![json!({}); JOBS_MAX - 1] })).await;
+    let child = |name: &str, queue: &str, parent: &str| json!({ "ref": name, "queue": queue, "depends_on": [parent], "on_parent_failure": "cancel" });
+    let jobs = [
+        json!({ "ref": "a", "queue": "flow" }),
+        child("b", "q", "a"),
+        child("c", "flow", "b"),
+        child("d", "flow", "a"),
+    ];
+    scene.post("jobs:flow", json!({ "jobs": jobs })).await;
+    let purged = scene.post("jobQueues/flow:purge", json!({ "states": ["created"] })).await;
+    assert_eq!(purged, json!({ "deleted_count": JOBS_MAX + 2, "skipped_count": 0 }));
+    let left = scene.post("jobs:find", json!({ "states": ["cancelled"] })).await;
+    assert_eq!(json!([left["jobs"][0]["queue"], left["jobs"][1]]), json!(["q", null]));
+}

@@ -202,7 +202,9 @@ fn insert_messages(steps: &mut Steps, environment: i32, changes: &ChangeSet) {
             (&*row.content.attributes, jobs.get(&row.sequence).and_then(|row| row.job.as_ref()));
         text_of(if job.is_some_and(|job| job.id.attributes() == text) { "" } else { text })
     };
-    for messages in by_statement(messages, |row| MessageColumns::of(row).data.len()) {
+    for messages in
+        by_statement(messages, |row| MessageColumns::of(row).data.len() + row.content.attributes.len())
+    {
         step!(
             steps,
             if jobs.is_empty() { INSERT_MESSAGES } else { INSERT_JOB_MESSAGES },

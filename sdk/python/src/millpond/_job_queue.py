@@ -212,8 +212,12 @@ class JobQueue:
             body["page_token"] = page["next_page_token"]
 
     def _purge(self, states: Sequence[JobState]) -> Operation[int]:
-        """Deletes the jobs in these states, and returns their number."""
-        return int((yield from self._post("purge", given(states=states)))["deleted_count"])
+        """Deletes the jobs in these states, and returns their number. Logs a warning if it skips any."""
+        result = yield from self._post("purge", given(states=states))
+        if skipped := result.get("skipped_count"):
+            reason = "changed state or are being settled in a SQL transaction"
+            _logger.warning("the purge of %s skipped %d of its jobs, which %s", self.name, skipped, reason)
+        return int(result["deleted_count"])
 
     def _redrive(self, **options: Unpack[RedriveOptions]) -> Operation[int]:
         """Moves up to `limit` dead letters back, 1,000 by default, and returns their number.

@@ -3,6 +3,7 @@
 import assert from 'node:assert'
 import { hasCode } from '../errors.js'
 import { segment } from '../paths.js'
+import { purgeSkipped } from '../filters.js'
 import type * as wire from '../wire.js'
 import { policies } from './constants.js'
 import { translateError, unless } from './errors.js'
@@ -125,7 +126,10 @@ export async function getBlockedKeys(session: Session, name: string, options: Li
 }
 
 export async function purge(session: Session, name: string, states: JobState[]): Promise<number> {
-  return (await session.post<wire.JobsPurged>(name, 'purge', { states })).deleted_count
+  const result = await session.post<wire.JobsPurged>(name, 'purge', { states })
+  const { skipped_count: skippedCount } = result
+  if (skippedCount) session.alert('purge_skipped', purgeSkipped(name, skippedCount), { queue: name, skippedCount })
+  return result.deleted_count
 }
 
 function fromQueue(queue: wire.JobQueue): QueueResult {

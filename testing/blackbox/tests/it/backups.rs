@@ -103,6 +103,39 @@ fn a_backup_under_full_load_finishes_and_has_all_earlier_acknowledged_sends() {
 }
 
 #[test]
+fn the_first_request_after_a_restore_gets_the_work_that_was_leased() {
+    let directory = tempfile::tempdir().expect("a directory");
+    let post = |client: &mut Client, path: &str, body: Value| {
+        client.call("POST", &format!("/v1/jobQueues{path}"), &[], Some(&body)).expect(path)
+    };
+    let fetch = |client: &mut Client| post(client, "/jobs:fetch", json!({}))["jobs"][0].is_object();
+    let lease = |client: &mut Client| client.lease_one(QUEUE, LONG, 0).is_some();
+    let server = Launch::of(&directory.path().join("data")).start();
+    let mut client = server.client();
+    client.create_queue(QUEUE, json!({})).expect("it is created");
+    client.send(QUEUE, &[event("1", "a")], None).expect("it is sent");
+    post(&mut client, "?queue_id=jobs", json!({}));
+    post(&mut client, "/jobs:send", json!({ "jobs": [{}] }));
+    assert!(fetch(&mut client) && lease(&mut client));
+    let backup = millpond(&["backup", "--server", &format!("http://{}", server.address())]);
+    server.stop();
+
+    let restored = |name: &str| {
+        let data = directory.path().join(name);
+        millpond(&[
+            "restore",
+            "--from",
+            backup["directory"].as_str().expect("a path"),
+            "--data-dir",
+            text(&data),
+        ]);
+        Launch::of(&data).start()
+    };
+    assert!(fetch(&mut restored("first").client()));
+    assert!(lease(&mut restored("second").client()));
+}
+
+#[test]
 fn lease_generations_after_a_restore_exceed_the_given_time() {
     let directory = tempfile::tempdir().expect("a directory");
     let data = directory.path().join("data");

@@ -91,6 +91,7 @@ fn a_paused_server_only_does_what_an_operator_asks_until_it_restarts() {
         assert_eq!(deliveries(&server), [false; 4]);
         assert_eq!([states(&server, "brief"), states(&server, "scheduled")], [["created"]; 2]);
         assert_eq!(get(&server, "queues/jobs:why")["why"]["reason"], "server_paused");
+        assert_eq!(get(&server, "servers")["paused"], true);
         assert!(
             String::from_utf8_lossy(&raw(&server, "GET", "/ui/jobs", "").body)
                 .contains("This server is paused")

@@ -79,6 +79,10 @@ fn judge_servers(list: &ServerList) -> Vec<Finding> {
         let remedy = "run this again after the handover; if it lasts, read the servers' logs";
         findings.push(Finding::warning("owner", format!("no server owns {}", list.environment), remedy));
     }
+    if list.paused {
+        let detail = "the server is paused, so it delivers nothing";
+        findings.push(Finding::warning("server", detail, "restart it without --paused"));
+    }
     let required = list.required_synchronous_standbys;
     if let Some(standbys) = list.synchronous_standbys.filter(|standbys| *standbys < required) {
         let detail =

@@ -13,7 +13,7 @@ use super::{id, input, state};
 use crate::commands::Common;
 use crate::confirm::Confirm;
 use crate::exit::{Exit, Outcome};
-use crate::output::count_of;
+use crate::output::{count_of, notice};
 use crate::{progress, value};
 
 #[derive(Debug, Args)]
@@ -61,7 +61,12 @@ pub(crate) async fn purge(
         let question = format!("Delete every job of {} in state {states} (it has {counts})?", queue.id);
         confirm.ask(&what, &question).await?;
     }
-    spinning("purging", jobs.purge(queue, states)).await.map_err(failed)
+    let report = spinning("purging", jobs.purge_with_report(queue, states)).await.map_err(failed)?;
+    if report.skipped_count > 0 {
+        let skipped = count_of(report.skipped_count, "job");
+        notice(&format!("skipped {skipped} that changed state or that a SQL transaction is settling"));
+    }
+    Ok(report.deleted_count)
 }
 
 /// Describes the jobs that a redrive did not move.

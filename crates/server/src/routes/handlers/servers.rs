@@ -31,6 +31,9 @@ pub(crate) async fn list(app: &App, _: &Target<'_>, parts: &Parts, _: Body) -> R
             list["synchronous_standbys"] = count.into();
         }
     }
+    if app.engine.is_paused() {
+        list["paused"] = true.into();
+    }
     list["environment"] = environment.into();
     Ok(json(list.to_string()))
 }

@@ -5,12 +5,13 @@ mod containment;
 pub(crate) mod find;
 mod pages;
 
+use std::collections::HashSet;
 use std::fmt::Display;
 use std::time::Duration;
 
 use axum::body::Body;
 use axum::http::HeaderValue;
-use axum::http::header::CONNECTION;
+use axum::http::header::{CONNECTION, USER_AGENT};
 use axum::http::request::Parts;
 use axum::response::Response;
 use millpond_api::input_error::Fault;
@@ -131,7 +132,7 @@ pub(crate) async fn purge(
     let mut find = Find::default();
     find.states = job_input::states(request::PURGE.parse(&body)?.get("states"));
     let mut pages = Pages::new(app, target, in_states(&queue, &find.states), Filter::default());
-    let mut selected = 0;
+    let mut skipped = 0;
     let mut deleted = 0;
     while let Some(page) = pages.next(JOBS_MAX).await? {
         if page.jobs.is_empty() {
@@ -139,18 +140,22 @@ pub(crate) async fn purge(
         }
         // The purge checks the states again, because a job can have changed since the search.
         find.selection = Selection::Orders(page.jobs.iter().map(|job| job.delivery.entered).collect());
-        selected += page.jobs.len();
+        let mut left: HashSet<_> = page.jobs.iter().map(|job| job.row.id).collect();
         // A commit is also limited in bytes, so one page can take several.
         loop {
             let (ids, next) = submit(app, target, requests::purge_jobs(queue.clone(), find.clone())).await?;
             deleted += ids.len();
+            for id in &ids {
+                left.remove(id);
+            }
             find.after = next;
             if next.is_none() {
                 break;
             }
         }
+        skipped += left.len();
     }
-    Ok(respond(&JobsPurged { deleted_count: deleted, skipped_count: selected - deleted }))
+    Ok(respond(&JobsPurged { deleted_count: deleted, skipped_count: skipped }))
 }
 
 pub(crate) async fn redrive(
@@ -178,8 +183,8 @@ pub(crate) async fn redrive(
     (redrive.destination, redrive.validate_only) =
         (body.get("destination").boxed(), body.get("validate_only").flag());
     redrive.keep_blocked = body.get("keep_blocked").flag();
-    // pg-boss accepts an empty filter, and since 0.4.0 every request of its adapter has one of these options.
-    if !redrive.keep_blocked && !redrive.validate_only {
+    // pg-boss accepts an empty filter.
+    if !is_from_pg_boss_adapter(parts, &redrive) {
         containment::check_selective(filter.data.as_ref())?;
     }
     // A redriven job that fails again comes back at the end of this queue, and must not be redriven twice.
@@ -202,6 +207,13 @@ pub(crate) async fn redrive(
     }
     total.limit_reached = pages.into_position().is_some();
     Ok(respond(&total))
+}
+
+/// Since 0.4.0, each redrive of the adapter is a preview or has `keep_blocked`, which the rest of its SDK never sends.
+fn is_from_pg_boss_adapter(parts: &Parts, redrive: &Redrive) -> bool {
+    let agent = parts.headers.get(USER_AGENT);
+    agent.is_some_and(|agent| agent.as_bytes().starts_with(b"millpond-typescript/"))
+        && (redrive.keep_blocked || redrive.validate_only)
 }
 
 fn count_redriven(total: &mut JobsRedriven, result: &Redriven) {
