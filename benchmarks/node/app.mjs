@@ -7,7 +7,7 @@ import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
 
 import { AppApi } from '../../sdk/typescript/dist/app/api.js'
-import { connect } from '../../sdk/typescript/dist/connection.js'
+import { connect } from '../../sdk/typescript/dist/http/connection.js'
 import { Millpond } from '../../sdk/typescript/dist/index.js'
 import { startServer, temporaryDirectory } from '../../sdk/typescript/test/support/server.mjs'
 import { rounds, spread } from './measure.mjs'

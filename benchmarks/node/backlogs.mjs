@@ -3,7 +3,7 @@
 import { readFileSync } from 'node:fs'
 import { performance } from 'node:perf_hooks'
 
-import { connect } from '../../sdk/typescript/dist/connection.js'
+import { connect } from '../../sdk/typescript/dist/http/connection.js'
 import { startServer } from '../../sdk/typescript/test/support/server.mjs'
 import { rounds, spread } from './measure.mjs'
 

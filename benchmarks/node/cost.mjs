@@ -4,7 +4,7 @@
 import { readdirSync, statSync } from 'node:fs'
 import { join } from 'node:path'
 
-import { connect } from '../../sdk/typescript/dist/connection.js'
+import { connect } from '../../sdk/typescript/dist/http/connection.js'
 import { query, startPostgres } from '../../sdk/typescript/test/support/postgres.mjs'
 import { binary, startServer } from '../../sdk/typescript/test/support/server.mjs'
 import { cpuTime, rounds, spread } from './measure.mjs'

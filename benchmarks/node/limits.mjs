@@ -6,7 +6,7 @@ import { get } from 'node:http'
 import { performance } from 'node:perf_hooks'
 import { setTimeout as sleep } from 'node:timers/promises'
 
-import { connect } from '../../sdk/typescript/dist/connection.js'
+import { connect } from '../../sdk/typescript/dist/http/connection.js'
 import { startServer } from '../../sdk/typescript/test/support/server.mjs'
 import { rounds, spread } from './measure.mjs'
 

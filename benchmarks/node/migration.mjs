@@ -8,7 +8,7 @@ import { cpSync, readFileSync } from 'node:fs'
 import { performance } from 'node:perf_hooks'
 import { createInterface } from 'node:readline'
 
-import { connect } from '../../sdk/typescript/dist/connection.js'
+import { connect } from '../../sdk/typescript/dist/http/connection.js'
 import { freePort, query, startPostgres } from '../../sdk/typescript/test/support/postgres.mjs'
 import { binary, startServer, temporaryDirectory } from '../../sdk/typescript/test/support/server.mjs'
 import { eventually } from '../../sdk/typescript/test/support/wait.mjs'

@@ -8,7 +8,7 @@ import { createInterface } from 'node:readline'
 import { setTimeout as sleep } from 'node:timers/promises'
 
 import { AppApi } from '../../sdk/typescript/dist/app/api.js'
-import { connect } from '../../sdk/typescript/dist/connection.js'
+import { connect } from '../../sdk/typescript/dist/http/connection.js'
 import { startServer, temporaryDirectory } from '../../sdk/typescript/test/support/server.mjs'
 import { eventually } from '../../sdk/typescript/test/support/wait.mjs'
 import { rounds, spread } from './measure.mjs'

@@ -1,6 +1,6 @@
 // Jobs through Millpond's TypeScript SDK: see ../node/measure.mjs. TARGET is the URL of the server.
 import { Millpond } from '../../../sdk/typescript/dist/index.js'
-import { Lease } from '../../../sdk/typescript/dist/lease.js'
+import { Lease } from '../../../sdk/typescript/dist/worker/lease.js'
 import { BATCH, beCalled, call, payload, scenario, target } from '../node/measure.mjs'
 
 const queue = (await Millpond.connect({ url: target })).jobQueue(scenario)

@@ -8,8 +8,8 @@ import { parseArgs } from 'node:util'
 
 import { CONFIG_FILES, configFiles } from './app/config/files.js'
 import { devDatabase, findDevSocket } from './app/dev-socket.js'
-import { binaryPath } from './binary.js'
-import { messageOf } from './errors.js'
+import { binaryPath } from './attached/binary.js'
+import { messageOf } from './base/errors.js'
 
 /** Shells report a process that a signal ended as this plus the signal's number. */
 const SIGNALLED = 128
@@ -111,7 +111,7 @@ async function run(all: string[]): Promise<number> {
   const [command = '', ...args] = all
   switch (command) {
     case 'copy-binary':
-      return (await import('./copy-binary.js')).main(args)
+      return (await import('./attached/copy-binary.js')).main(args)
     case 'deploy':
       return deploy(args)
     case 'dev':

@@ -6,14 +6,14 @@ import { join } from 'node:path'
 
 import { Child } from './attached/child.js'
 import { Millpond } from './client.js'
-import { now, sleep, TIMER_MAX_MS } from './clock.js'
-import { connectToSocket, type DatabaseConfig } from './connection.js'
-import { checkInteger, hasCode, invalidField, MillpondError, refuseUnknown } from './errors.js'
-import type { FailureEvent } from './events.js'
-import { LazyConnection, type Target } from './lazy-connection.js'
-import type { JobWait } from './steps/types.js'
+import { now, sleep, TIMER_MAX_MS } from './base/clock.js'
+import { connectToSocket, type DatabaseConfig } from './http/connection.js'
+import { checkInteger, hasCode, invalidField, MillpondError, refuseUnknown } from './base/errors.js'
+import type { FailureEvent } from './send/events.js'
+import { LazyConnection, type Target } from './http/lazy-connection.js'
+import type { JobWait } from './wire/step-types.js'
 import { TaskWorkers } from './tasks/workers.js'
-import type { Job, JobAddress, JobQueueInfo } from './types.js'
+import type { Job, JobAddress, JobQueueInfo } from './wire/types.js'
 
 const NOT_INHERITED = /^MILLPOND_(?!LOG(_FORMAT)?$)/
 const DRAIN_TIMEOUT_MS = 30_000

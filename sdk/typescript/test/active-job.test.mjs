@@ -1,8 +1,8 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 
-import { activeJobOf } from '../dist/active-job.js'
-import { fromWire } from '../dist/convert.js'
+import { activeJobOf } from '../dist/wire/active-job.js'
+import { fromWire } from '../dist/wire/convert.js'
 import { useClient } from './support/client.mjs'
 
 const fixture = useClient()

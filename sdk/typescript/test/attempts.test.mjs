@@ -6,7 +6,7 @@ import { once } from 'node:events'
 import { describe, test } from 'node:test'
 import { RetryAfterError, SnoozeError, TerminalError } from 'millpond'
 
-import { Chains } from '../dist/middleware.js'
+import { Chains } from '../dist/send/middleware.js'
 import { untilState, useClient } from './support/client.mjs'
 import { observe } from './support/observed.mjs'
 import { eventually } from './support/wait.mjs'

@@ -12,9 +12,9 @@ import { eventually } from './support/wait.mjs'
 /** Works two queues, and prints each job's data. The job `block` blocks until stdin ends. Warnings go to stderr. */
 const PROGRAM = `
   import { readFileSync, writeSync } from 'node:fs'
-  import { connect } from '../dist/connection.js'
-  import { Session } from '../dist/session.js'
-  import { Worker } from '../dist/worker.js'
+  import { connect } from '../dist/http/connection.js'
+  import { Session } from '../dist/worker/session.js'
+  import { Worker } from '../dist/worker/worker.js'
   const [url, blocking, other] = process.argv.slice(1)
   const session = new Session(await connect({ url }))
   function handler({ data }) {

@@ -1,8 +1,8 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 
-import { JobBatcher } from '../dist/batching.js'
-import { connect } from '../dist/connection.js'
+import { JobBatcher } from '../dist/send/batching.js'
+import { connect } from '../dist/http/connection.js'
 import { useClient } from './support/client.mjs'
 import { problem, startMock } from './support/mock.mjs'
 import { eventually } from './support/wait.mjs'

@@ -1,8 +1,8 @@
 import assert from 'node:assert/strict'
 import { describe, test } from 'node:test'
 
-import { errorText } from '../dist/error-text.js'
-import { briefError } from '../dist/stored-error.js'
+import { errorText } from '../dist/base/error-text.js'
+import { briefError } from '../dist/base/stored-error.js'
 import { untilState, useClient } from './support/client.mjs'
 
 const errorWith = (message, fields) => Object.assign(new Error(message), fields)

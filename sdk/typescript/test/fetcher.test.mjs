@@ -3,8 +3,8 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 
-import { MillpondError } from '../dist/errors.js'
-import { Fetcher } from '../dist/fetcher.js'
+import { MillpondError } from '../dist/base/errors.js'
+import { Fetcher } from '../dist/worker/fetcher.js'
 import { eventually } from './support/wait.mjs'
 
 const job = (fields) => ({ id: 'a', expire_in: '900s', ...fields })

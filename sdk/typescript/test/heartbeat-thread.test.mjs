@@ -11,8 +11,8 @@ import { promisify } from 'node:util'
 import { build } from 'esbuild'
 import { Millpond } from 'millpond'
 
-import { connect } from '../dist/connection.js'
-import { HeartbeatThread } from '../dist/heartbeat/thread.js'
+import { connect } from '../dist/http/connection.js'
+import { HeartbeatThread } from '../dist/worker/heartbeat/thread.js'
 import { untilState } from './support/client.mjs'
 import { startServer, temporaryDirectory, uniqueEnvironment } from './support/server.mjs'
 import { eventually } from './support/wait.mjs'
@@ -145,8 +145,8 @@ test('the thread runs from a minified bundle without preloads, and lets the proc
   const [program, args, settings] = untilFailed(remote, [queue.name, 'UNCOVERED'])
   const contents = `
     import { execFileSync } from 'node:child_process'
-    import { connect } from '../dist/connection.js'
-    import { HeartbeatThread } from '../dist/heartbeat/thread.js'
+    import { connect } from '../dist/http/connection.js'
+    import { HeartbeatThread } from '../dist/worker/heartbeat/thread.js'
     connect(${JSON.stringify(remote)}).then(async (connection) => {
       const thread = HeartbeatThread.of(connection)
       await thread.retain()
@@ -182,8 +182,8 @@ test('the thread trusts NODE_EXTRA_CA_CERTS, keeps a base path, and retries thro
   await once(mock.listen(0, '127.0.0.1'), 'listening')
   t.after(() => mock.close().closeAllConnections())
   const script = `
-    import { connect } from '../dist/connection.js'
-    import { HeartbeatThread } from '../dist/heartbeat/thread.js'
+    import { connect } from '../dist/http/connection.js'
+    import { HeartbeatThread } from '../dist/worker/heartbeat/thread.js'
     const thread = HeartbeatThread.of(await connect({ url: 'https://127.0.0.1:${mock.address().port}/base' }))
     await thread.retain()
     thread.keep('a/b', { id: crypto.randomUUID(), leaseGeneration: '1', heartbeatMs: 1000 })

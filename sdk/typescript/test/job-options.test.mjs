@@ -4,7 +4,7 @@ import { describe, test } from 'node:test'
 import { RetryAfterError, SnoozeError } from 'millpond'
 import ts from 'typescript'
 
-import { toWire } from '../dist/convert.js'
+import { toWire } from '../dist/wire/convert.js'
 import { collect, untilState, useClient } from './support/client.mjs'
 import { eventually } from './support/wait.mjs'
 

@@ -3,7 +3,7 @@ import { performance } from 'node:perf_hooks'
 import { test } from 'node:test'
 import { setImmediate as nextTurn } from 'node:timers/promises'
 
-import { Overlap } from '../dist/overlap.js'
+import { Overlap } from '../dist/http/overlap.js'
 import { useClient } from './support/client.mjs'
 import { eventually } from './support/wait.mjs'
 

@@ -113,7 +113,7 @@ describe('the packed SDK', () => {
 
     for (const [format, file] of [['cjs', 'bundle.cjs'], ['esm', 'bundle.mjs']]) {
       test(`finds it from a bundle in ${format}`, async () => {
-        const contents = "import { binaryPath } from './node_modules/millpond/dist/binary.js'; console.log(binaryPath())"
+        const contents = "import { binaryPath } from './node_modules/millpond/dist/attached/binary.js'; console.log(binaryPath())"
         const options = { bundle: true, platform: 'node', format, outfile: join(alone, 'out', file), logLevel: 'error' }
         await build({ stdin: { contents, resolveDir: alone }, ...options })
         const directory = directoryWith('millpond', binary)

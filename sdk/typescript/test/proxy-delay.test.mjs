@@ -8,8 +8,8 @@ import { setImmediate } from 'node:timers/promises'
 // The SDK binds its timers when it is loaded.
 mock.timers.enable({ apis: ['setTimeout'] })
 syncBuiltinESMExports()
-const { MillpondError } = await import('../dist/errors.js')
-const { Watchers } = await import('../dist/watcher.js')
+const { MillpondError } = await import('../dist/base/errors.js')
+const { Watchers } = await import('../dist/worker/watcher.js')
 
 const STEP_MS = 100
 

@@ -8,8 +8,8 @@ import { setImmediate } from 'node:timers/promises'
 // The SDK binds its timers when it is loaded.
 mock.timers.enable({ apis: ['setTimeout'] })
 syncBuiltinESMExports()
-const { Session } = await import('../dist/session.js')
-const { Worker } = await import('../dist/worker.js')
+const { Session } = await import('../dist/worker/session.js')
+const { Worker } = await import('../dist/worker/worker.js')
 
 const STEP_MS = 100
 const never = () => new Promise(() => {})

@@ -1,9 +1,9 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 
-import { errorText } from '../dist/error-text.js'
+import { errorText } from '../dist/base/error-text.js'
 import { toFailureOutput, toOutput } from '../dist/pg-boss/job-mapping.js'
-import { storedError } from '../dist/stored-error.js'
+import { storedError } from '../dist/base/stored-error.js'
 
 const CREDENTIALS = {
   headers: { Authorization: 'Basic hunter2', 'X-Api-Key': 'hunter2', 'set-cookie': ['id=hunter2'] },

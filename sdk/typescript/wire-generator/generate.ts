@@ -1,4 +1,4 @@
-// Generates src/wire.ts from the OpenAPI document. With --check, fails if it is out of date.
+// Generates src/wire/generated.ts from the OpenAPI document. With --check, fails if it is out of date.
 
 import { existsSync, readFileSync, writeFileSync } from 'node:fs'
 import openapiTS, { astToString, type OpenAPI3, type SchemaObject } from 'openapi-typescript'
@@ -40,7 +40,7 @@ const HEADER = `// JSON bodies of the HTTP job API. Generated from docs/openapi.
 // Do not edit. To add a schema, list it in sdk/typescript/wire-generator/generate.ts.
 
 `
-const OUTPUT = 'sdk/typescript/src/wire.ts'
+const OUTPUT = 'sdk/typescript/src/wire/generated.ts'
 // This file runs from dist/.
 const repository = new URL('../../../../', import.meta.url)
 

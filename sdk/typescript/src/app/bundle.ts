@@ -3,7 +3,7 @@
 import { join, relative, resolve } from 'node:path'
 import type * as esbuild from 'esbuild'
 
-import { messageOf } from '../errors.js'
+import { messageOf } from '../base/errors.js'
 import { buildFailed, buildOnce, buildOnChange, ENTRY, locate, type OnBuild } from './bundler.js'
 import { UsageError } from './command.js'
 import { isOptional } from './config/bindings.js'

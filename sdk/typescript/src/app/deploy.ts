@@ -3,7 +3,7 @@
 import { createInterface } from 'node:readline'
 import { parseArgs } from 'node:util'
 
-import { messageOf, MillpondError } from '../errors.js'
+import { messageOf, MillpondError } from '../base/errors.js'
 import { AppApi, type Version } from './api.js'
 import { build, type Build } from './bundle.js'
 import {

@@ -6,7 +6,7 @@ import { join } from 'node:path'
 import { parseArgs } from 'node:util'
 
 import { attach } from '../attached/index.js'
-import { connect } from '../connection.js'
+import { connect } from '../http/connection.js'
 import { watchFunctions } from '../convex/dev.js'
 import { selectFunctions } from '../convex/project.js'
 import { EXIT, report, UsageError } from './command.js'

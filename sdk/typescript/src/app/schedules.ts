@@ -1,6 +1,6 @@
 /** Keeps the server's schedules equal to the cron triggers of the current version. */
 
-import { hasCode, messageOf, MillpondError } from '../errors.js'
+import { hasCode, messageOf, MillpondError } from '../base/errors.js'
 import type { AppApi, AppIdentity, Version } from './api.js'
 import { toExpression } from './config/crons.js'
 import { readManifest } from './manifest.js'

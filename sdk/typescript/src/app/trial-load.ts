@@ -2,7 +2,7 @@
 
 import { Writable } from 'node:stream'
 
-import { messageOf } from '../errors.js'
+import { messageOf } from '../base/errors.js'
 import type { Build } from './bundle.js'
 import { databaseSecrets } from './database.js'
 import type { Database } from './dev-socket.js'

@@ -2,8 +2,8 @@
 
 import pg from 'pg'
 
-import type { DatabaseConfig } from '../connection.js'
-import { invalidField, messageOf, MillpondError } from '../errors.js'
+import type { DatabaseConfig } from '../http/connection.js'
+import { invalidField, messageOf, MillpondError } from '../base/errors.js'
 import { attachFailed, storeRefused } from './failure.js'
 
 const CONNECT_TIMEOUT_MS = 10_000

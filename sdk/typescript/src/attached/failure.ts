@@ -1,6 +1,6 @@
 /** Errors of an attached server. Each names a remedy, which is a separate server only where that would work. */
 
-import { MillpondError } from '../errors.js'
+import { MillpondError } from '../base/errors.js'
 
 /** Returns the error for a limit that only an attached server has. */
 export function attachFailed(reason: string, cause?: unknown): MillpondError {

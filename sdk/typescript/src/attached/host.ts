@@ -5,7 +5,7 @@ import { lstat, mkdir } from 'node:fs/promises'
 import { hostname } from 'node:os'
 import { join, resolve } from 'node:path'
 
-import { messageOf } from '../errors.js'
+import { messageOf } from '../base/errors.js'
 import { attachFailed } from './failure.js'
 
 /** Variables of platforms that run many instances and freeze them between requests. */

@@ -1,8 +1,8 @@
 /** Attaches to the server of a store. The connections of one process share one supervisor for each store. */
 
-import { binaryPath } from '../binary.js'
-import type { ConnectOptions } from '../connection.js'
-import { invalidField, messageOf, MillpondError } from '../errors.js'
+import { binaryPath } from './binary.js'
+import type { ConnectOptions } from '../http/connection.js'
+import { invalidField, messageOf, MillpondError } from '../base/errors.js'
 import { serverConfig } from './database.js'
 import { attachFailed } from './failure.js'
 import { checkPlatform, socketDirectory, socketPath } from './host.js'

@@ -4,7 +4,7 @@ import { existsSync } from 'node:fs'
 import { mkdir, realpath } from 'node:fs/promises'
 import { join } from 'node:path'
 
-import { invalidField, messageOf, type MillpondError } from '../errors.js'
+import { invalidField, messageOf, type MillpondError } from '../base/errors.js'
 import { attachFailed } from './failure.js'
 import { socketName } from './host.js'
 

@@ -7,7 +7,7 @@
 import { createConnection, type Socket } from 'node:net'
 import { setTimeout as sleep } from 'node:timers/promises'
 
-import { messageOf } from '../errors.js'
+import { messageOf } from '../base/errors.js'
 import { Child } from './child.js'
 import { attachFailed, storeRefused } from './failure.js'
 import { socketPath } from './host.js'

@@ -1,6 +1,6 @@
 /** Turns a bundle's exports into pool functions. This is the only module that uses internals of `convex`. */
 
-import { messageOf } from '../errors.js'
+import { messageOf } from '../base/errors.js'
 import type { PoolFunction } from '../workpool/index.js'
 import { NonRetryableError } from '../workpool/queue.js'
 import { cronWarning, type Cron, type CronSchedule } from './crons.js'

@@ -2,7 +2,7 @@
 
 import { connect } from '../app/command.js'
 import { serve, settings } from '../app/host/thread/inside.js'
-import { persist } from '../retry.js'
+import { persist } from '../http/retry.js'
 import { Workpool } from '../workpool/index.js'
 import { CronSchedules, type Cron } from './crons.js'
 import { register, type Bundle } from './functions.js'

@@ -2,7 +2,7 @@
 
 import { setTimeout as sleep } from 'node:timers/promises'
 
-import { messageOf } from '../errors.js'
+import { messageOf } from '../base/errors.js'
 import type { Build } from './bundle.js'
 import type { Settings } from './settings.js'
 import { createThread, log, openThread, type FunctionThread } from './thread.js'

@@ -2,7 +2,7 @@
 
 import { createLog } from '../app/host/log.js'
 import { Thread, type Output } from '../app/host/thread/thread.js'
-import { messageOf } from '../errors.js'
+import { messageOf } from '../base/errors.js'
 import type { Build } from './bundle.js'
 import type { RuntimeMethods } from './runtime.js'
 import type { Settings } from './settings.js'

@@ -1,6 +1,6 @@
 /** Converts Convex values and function references. Convex's own errors quote the value, so they are replaced. */
 
-import { messageOf } from '../errors.js'
+import { messageOf } from '../base/errors.js'
 import { fieldPath, typeOf } from './validate.js'
 
 /** The functions of the project's `convex` package. */

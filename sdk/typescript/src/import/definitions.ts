@@ -1,14 +1,14 @@
 /** Imports queues, subscriptions and schedules. Those that the application has created keep their settings. */
 
-import type { Connection } from '../connection.js'
-import { messageOf } from '../errors.js'
+import type { Connection } from '../http/connection.js'
+import { messageOf } from '../base/errors.js'
 import { unless } from '../pg-boss/errors.js'
 import { queueId, queuePath } from '../pg-boss/names.js'
 import { collect } from '../pg-boss/paging.js'
 import { toQueueInput } from '../pg-boss/queues.js'
 import { toScheduleInput } from '../pg-boss/schedules.js'
 import type { Queue } from '../pg-boss/types/index.js'
-import type * as wire from '../wire.js'
+import type * as wire from '../wire/generated.js'
 import type { Outcome, Report } from './report.js'
 import { settingsOf, type QueueRow, type ScheduleRow, type Source } from './source.js'
 

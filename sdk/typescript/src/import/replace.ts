@@ -3,7 +3,7 @@
  * read, so every write either is imported or reaches the views.
  */
 
-import type { Connection } from '../connection.js'
+import type { Connection } from '../http/connection.js'
 import { quoteIdentifier } from '../pg-boss/names.js'
 import { Views, type Target } from '../pg-boss/views.js'
 import type { Source } from './source.js'

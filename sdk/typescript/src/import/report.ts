@@ -1,7 +1,7 @@
 /** The outcome of each item of an import: counted, printed if it was skipped, and otherwise added to the ledger. */
 
 import { AssertionError } from 'node:assert'
-import { MillpondError } from '../errors.js'
+import { MillpondError } from '../base/errors.js'
 import type { Ledger } from './ledger.js'
 
 const KINDS = ['queue', 'subscription', 'schedule', 'job'] as const

@@ -6,7 +6,7 @@
 import pg from 'pg'
 import { quoteIdentifier } from '../pg-boss/names.js'
 import type { Db, JobState, ScheduleOptions } from '../pg-boss/types/index.js'
-import { JOBS_PER_REQUEST } from '../request-limits.js'
+import { JOBS_PER_REQUEST } from '../wire/request-limits.js'
 
 /** The schema version of pg-boss 11.0, which introduced the columns that are read here. */
 const OLDEST_VERSION = 25

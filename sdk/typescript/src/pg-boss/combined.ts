@@ -3,13 +3,13 @@
  * job. A call never waits for an earlier request, since a lease could expire behind one that hangs.
  */
 
-import { endOfTick } from '../clock.js'
-import { isTransient, type Connection } from '../connection.js'
-import { MillpondError } from '../errors.js'
-import type { Fetcher } from '../fetcher.js'
-import { JOBS_PER_REQUEST } from '../request-limits.js'
-import type { JobReference } from '../wire-parts.js'
-import type * as wire from '../wire.js'
+import { endOfTick } from '../base/clock.js'
+import { isTransient, type Connection } from '../http/connection.js'
+import { MillpondError } from '../base/errors.js'
+import type { Fetcher } from '../worker/fetcher.js'
+import { JOBS_PER_REQUEST } from '../wire/request-limits.js'
+import type { JobReference } from '../wire/parts.js'
+import type * as wire from '../wire/generated.js'
 import { queueId, queuePath } from './names.js'
 
 /** The largest `batchSize` of a fetch that shares a request. */

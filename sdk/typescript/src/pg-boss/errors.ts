@@ -1,6 +1,6 @@
 /** Translation of server errors into the ones that pg-boss throws. The server's error stays as `cause`. */
 
-import { MillpondError } from '../errors.js'
+import { MillpondError } from '../base/errors.js'
 import { queueName } from './names.js'
 
 export const KEY_REQUIRED = 'key_strict_fifo queues require a singletonKey'

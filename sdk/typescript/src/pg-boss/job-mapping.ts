@@ -1,9 +1,9 @@
 /** Conversion between pg-boss's job options and records and the bodies of the HTTP API. */
 
 import { serializeError } from 'serialize-error'
-import { isError, storedError } from '../stored-error.js'
-import type { JobInput, JobSettings } from '../wire-parts.js'
-import type * as wire from '../wire.js'
+import { isError, storedError } from '../base/stored-error.js'
+import type { JobInput, JobSettings } from '../wire/parts.js'
+import type * as wire from '../wire/generated.js'
 import { queueId, queueName } from './names.js'
 import { duration, startFields } from './start-after.js'
 import type { Job, JobWithMetadata, SendOptions, UpdateQueueOptions } from './types/index.js'

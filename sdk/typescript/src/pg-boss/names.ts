@@ -1,7 +1,7 @@
 /** How pg-boss's schema and queue names appear in Millpond. */
 
 import { createHash } from 'node:crypto'
-import { jobQueuePath } from '../paths.js'
+import { jobQueuePath } from '../wire/paths.js'
 import { resolveSchema } from './validation/config.js'
 import { checkName } from './validation/jobs.js'
 

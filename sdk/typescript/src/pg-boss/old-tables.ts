@@ -1,6 +1,6 @@
 /** What an earlier pg-boss installation has left: its tables, which Millpond does not use, and their import. */
 
-import { hasCode } from '../errors.js'
+import { hasCode } from '../base/errors.js'
 import { unless } from './errors.js'
 import { LEDGER_QUEUE, quoteIdentifier } from './names.js'
 import type { Session } from './session.js'

@@ -1,6 +1,6 @@
 /** Reading and writing more items than one request holds. */
 
-import { JOBS_PER_REQUEST } from '../request-limits.js'
+import { JOBS_PER_REQUEST } from '../wire/request-limits.js'
 
 /** A page whose items are in the field `Key`. The last page has an empty token. */
 type Page<Key extends string, Item> = Record<Key, Item[]> & { next_page_token?: string }

@@ -1,10 +1,10 @@
 /** Queue management. */
 
 import assert from 'node:assert'
-import { hasCode } from '../errors.js'
-import { segment } from '../paths.js'
-import { purgeSkipped } from '../filters.js'
-import type * as wire from '../wire.js'
+import { hasCode } from '../base/errors.js'
+import { segment } from '../wire/paths.js'
+import { purgeSkipped } from '../wire/filters.js'
+import type * as wire from '../wire/generated.js'
 import { policies } from './constants.js'
 import { translateError, unless } from './errors.js'
 import { fromSettings, toChangedSettings, toSettings } from './job-mapping.js'

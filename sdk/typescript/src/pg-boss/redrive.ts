@@ -1,8 +1,8 @@
 /** Moving jobs out of a dead-letter queue. */
 
 import assert from 'node:assert'
-import { hasCode } from '../errors.js'
-import type * as wire from '../wire.js'
+import { hasCode } from '../base/errors.js'
+import type * as wire from '../wire/generated.js'
 import { queueId, queueName } from './names.js'
 import type { Session } from './session.js'
 import { refuseDb } from './sql.js'

@@ -1,8 +1,8 @@
 /** Storing and listing schedules. The server fires them. */
 
 import assert from 'node:assert'
-import { hasCode } from '../errors.js'
-import type * as wire from '../wire.js'
+import { hasCode } from '../base/errors.js'
+import type * as wire from '../wire/generated.js'
 import { unless } from './errors.js'
 import { toJobInput } from './job-mapping.js'
 import { queueId, queueName } from './names.js'

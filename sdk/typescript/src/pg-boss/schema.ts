@@ -3,7 +3,7 @@
  * `start()` warns; it never fails.
  */
 
-import { messageOf } from '../errors.js'
+import { messageOf } from '../base/errors.js'
 import { warnOfOldTables } from './old-tables.js'
 import { listQueues } from './queues.js'
 import type { Session } from './session.js'

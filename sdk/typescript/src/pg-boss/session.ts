@@ -2,10 +2,10 @@
 
 import assert from 'node:assert'
 import type { EventEmitter } from 'node:events'
-import { connect, type Connection } from '../connection.js'
-import { Session as ClientSession } from '../session.js'
+import { connect, type Connection } from '../http/connection.js'
+import { Session as ClientSession } from '../worker/session.js'
 import { knownDatabases } from '../transactions/database-id.js'
-import type * as wire from '../wire.js'
+import type * as wire from '../wire/generated.js'
 import { CombinedCalls } from './combined.js'
 import { environmentOf, queuePath } from './names.js'
 import { databaseSettings } from './pool.js'

@@ -1,7 +1,7 @@
 /** Queue statistics: the current counts, or the history that the server samples. */
 
 import assert from 'node:assert'
-import type * as wire from '../wire.js'
+import type * as wire from '../wire/generated.js'
 import { percentile } from './histogram.js'
 import { queueId } from './names.js'
 import type { Session } from './session.js'

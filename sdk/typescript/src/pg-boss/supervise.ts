@@ -1,7 +1,7 @@
 /** The part of supervision that remains in the client: warnings about queues. The server expires and deletes jobs. */
 
-import { now } from '../clock.js'
-import type * as wire from '../wire.js'
+import { now } from '../base/clock.js'
+import type * as wire from '../wire/generated.js'
 import { unless } from './errors.js'
 import { queueId } from './names.js'
 import { getQueues } from './queues.js'

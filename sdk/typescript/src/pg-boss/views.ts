@@ -4,10 +4,10 @@
  */
 
 import { randomUUID } from 'node:crypto'
-import type { Connection } from '../connection.js'
-import { jobQueuePath } from '../paths.js'
+import type { Connection } from '../http/connection.js'
+import { jobQueuePath } from '../wire/paths.js'
 import { isOtherDatabase } from '../transactions/sql.js'
-import type * as wire from '../wire.js'
+import type * as wire from '../wire/generated.js'
 import { quoteIdentifier } from './names.js'
 import type { Db } from './types/index.js'
 

@@ -5,8 +5,8 @@
  */
 
 import assert from 'node:assert'
-import { hasCode } from '../errors.js'
-import { newJobId } from '../ids.js'
+import { hasCode } from '../base/errors.js'
+import { newJobId } from '../base/ids.js'
 import { unless } from './errors.js'
 import { WARNINGS_QUEUE } from './names.js'
 import { createQueue } from './queues.js'

@@ -1,11 +1,11 @@
 /** A reference to one job of a task. */
 
-import { call } from '../api.js'
-import type { Connection } from '../connection.js'
-import type { JobQueue } from '../job-queue.js'
-import { jobQueuePath, segment } from '../paths.js'
-import type { JobStep, RetryOptions, SentSignal, SignalOptions } from '../steps/types.js'
-import type * as T from '../types.js'
+import { call } from '../http/api.js'
+import type { Connection } from '../http/connection.js'
+import type { JobQueue } from '../queues/job-queue.js'
+import { jobQueuePath, segment } from '../wire/paths.js'
+import type { JobStep, RetryOptions, SentSignal, SignalOptions } from '../wire/step-types.js'
+import type * as T from '../wire/types.js'
 
 /** @internal */
 export interface Sent {

@@ -1,9 +1,9 @@
 /** The second argument of a task's handler. */
 
-import type { WorkContext } from '../handler.js'
-import type { JobQueue } from '../job-queue.js'
-import type { Steps } from '../steps/types.js'
-import type { ActiveJob } from '../types.js'
+import type { WorkContext } from '../queues/handler.js'
+import type { JobQueue } from '../queues/job-queue.js'
+import type { Steps } from '../wire/step-types.js'
+import type { ActiveJob } from '../wire/types.js'
 
 /** The running job, with the calls that act on it. `data` is the stored JSON, before any schema. */
 export interface TaskJob extends Omit<ActiveJob, 'progress'>, Omit<WorkContext, 'parentOutputs'>, Steps {

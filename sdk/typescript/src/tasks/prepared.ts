@@ -1,10 +1,10 @@
 /** Sends prepared jobs, as a list or as a flow. Nothing is stored unless every input matches its schema. */
 
-import { hasCode, invalidField, MillpondError, refuseUnknown } from '../errors.js'
-import { newJobId } from '../ids.js'
-import { sendFlow } from '../multi-queue.js'
+import { hasCode, invalidField, MillpondError, refuseUnknown } from '../base/errors.js'
+import { newJobId } from '../base/ids.js'
+import { sendFlow } from '../queues/multi-queue.js'
 import type { InTransaction } from '../transactions/index.js'
-import type * as T from '../types.js'
+import type * as T from '../wire/types.js'
 import type { JobHandle, Sent } from './handle.js'
 import type { Registry } from './registry.js'
 import { PreparedJob } from './task.js'

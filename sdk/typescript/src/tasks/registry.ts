@@ -1,8 +1,8 @@
 /** The tasks of one client, with their sends in flight and their running workers. */
 
-import { endOfTick } from '../clock.js'
-import { invalidField, MillpondError } from '../errors.js'
-import type { Session } from '../session.js'
+import { endOfTick } from '../base/clock.js'
+import { invalidField, MillpondError } from '../base/errors.js'
+import type { Session } from '../worker/session.js'
 import type { TaskOptions } from './options.js'
 import { TaskQueues } from './queues.js'
 import { Task, type TaskHandler } from './task.js'

@@ -5,7 +5,7 @@
 
 import { constants } from 'node:os'
 
-import { now } from '../clock.js'
+import { now } from '../base/clock.js'
 
 const SIGNALS = ['SIGTERM', 'SIGINT'] as const
 /** A signal to a process group arrives twice if a parent such as npm also forwards it. */

@@ -1,21 +1,21 @@
 /** A handler with its own queue. A job's payload is the bare input, so any client can send or work it. */
 
-import { invalidField, MillpondError } from '../errors.js'
-import { encode } from '../exact-json.js'
-import type { WorkContext } from '../handler.js'
-import { newJobId } from '../ids.js'
-import type { JobBatch } from '../job-batches/handle.js'
-import { JobQueue } from '../job-queue.js'
-import { segment } from '../paths.js'
-import { runLocally } from '../steps/local.js'
+import { invalidField, MillpondError } from '../base/errors.js'
+import { encode } from '../base/exact-json.js'
+import type { WorkContext } from '../queues/handler.js'
+import { newJobId } from '../base/ids.js'
+import type { JobBatch } from '../queues/job-batches/handle.js'
+import { JobQueue } from '../queues/job-queue.js'
+import { segment } from '../wire/paths.js'
+import { runLocally } from '../worker/steps/local.js'
 import type { InTransaction } from '../transactions/index.js'
-import type * as T from '../types.js'
+import type * as T from '../wire/types.js'
 import { JobHandle, type Sent } from './handle.js'
 import { taskJob, type TaskJob } from './job.js'
 import { QUEUE_DEFAULTS, settingsOf, type Settings, type TaskOptions } from './options.js'
 import { linkedQueues } from './queues.js'
 import type { Registry } from './registry.js'
-import { asJson, isPromise, parse, rethrowAsTerminal, type Json } from './schema.js'
+import { asJson, isPromise, parse, rethrowAsTerminal, type Json } from '../wire/schema.js'
 
 const NAME = /^(?!\.\.?$)[\w.~-]{1,255}$/
 

@@ -1,9 +1,9 @@
 /** Runs one worker for each of a client's tasks. Either all of them start or none stays running. */
 
-import { now, TIMER_MAX_MS, until } from '../clock.js'
-import { checkInteger, hasCode, invalidField, messageOf, MillpondError, refuseUnknown } from '../errors.js'
-import { STOP_MARGIN_MS } from '../retry.js'
-import { stopTimeoutMs, Worker, type StopOptions, type WorkerOptions } from '../worker.js'
+import { now, TIMER_MAX_MS, until } from '../base/clock.js'
+import { checkInteger, hasCode, invalidField, messageOf, MillpondError, refuseUnknown } from '../base/errors.js'
+import { STOP_MARGIN_MS } from '../http/retry.js'
+import { stopTimeoutMs, Worker, type StopOptions, type WorkerOptions } from '../worker/worker.js'
 import type { Registry } from './registry.js'
 import { TaskSchedules } from './schedules.js'
 import { drainOnSignals } from './signals.js'

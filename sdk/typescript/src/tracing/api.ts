@@ -3,8 +3,8 @@
  * the registered providers under one global symbol, and reading that works without the package and in any bundle.
  */
 
-import { messageOf } from '../errors.js'
-import type { TraceContext } from '../types.js'
+import { messageOf } from '../base/errors.js'
+import type { TraceContext } from '../wire/types.js'
 
 export type Attributes = Record<string, string | number | undefined>
 

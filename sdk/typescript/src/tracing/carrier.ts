@@ -1,10 +1,10 @@
 /** The trace context that is stored with a job. Neither its size nor an older server may fail a send. */
 
-import { now } from '../clock.js'
-import type { Connection } from '../connection.js'
-import { hasCode } from '../errors.js'
-import type { TraceContext } from '../types.js'
-import type { Traceable } from '../wire-parts.js'
+import { now } from '../base/clock.js'
+import type { Connection } from '../http/connection.js'
+import { hasCode } from '../base/errors.js'
+import type { TraceContext } from '../wire/types.js'
+import type { Traceable } from '../wire/parts.js'
 
 const ENTRIES_MAX = 16
 const KEY_BYTES_MAX = 64

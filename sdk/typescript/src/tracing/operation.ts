@@ -1,8 +1,8 @@
 /** One messaging operation: its span, if a tracer is registered, and its measurements. */
 
-import { now } from '../clock.js'
-import { MillpondError } from '../errors.js'
-import { briefError, isError, storedError } from '../stored-error.js'
+import { now } from '../base/clock.js'
+import { MillpondError } from '../base/errors.js'
+import { briefError, isError, storedError } from '../base/stored-error.js'
 import { guarded, STATUS_ERROR, withContext, type Attributes, type Context, type Link, type Span } from './api.js'
 
 /** The `error.type` of a thrown value that is not an `Error`. */

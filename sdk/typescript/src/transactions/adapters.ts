@@ -1,6 +1,6 @@
 /** Adapters that turn a transaction of an ORM or query builder into a `db` option. */
 
-import type { Db } from '../pg-boss/types/database.js'
+import type { Db } from './pg-boss-db.js'
 
 type Rows = { rows: unknown[] } | unknown[]
 

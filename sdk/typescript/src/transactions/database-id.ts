@@ -3,11 +3,11 @@
  * The ID also changes with a restart or a failover, so only the server can say whether an unknown one is a copy.
  */
 
-import { now } from '../clock.js'
-import type { Connection } from '../connection.js'
-import { hasCode } from '../errors.js'
-import { jobQueuePath } from '../paths.js'
-import type * as wire from '../wire.js'
+import { now } from '../base/clock.js'
+import type { Connection } from '../http/connection.js'
+import { hasCode } from '../base/errors.js'
+import { jobQueuePath } from '../wire/paths.js'
+import type * as wire from '../wire/generated.js'
 
 /** The expression whose value the server reports as a queue's `database_id`, from 0.5.0 on. */
 export const DATABASE_ID = "md5(extract(epoch from pg_postmaster_start_time()) || ' ' || current_database())"

@@ -1,6 +1,6 @@
 /** Recognises the transactions of database libraries by their shape, so that the SDK imports none of them. */
 
-import { MillpondError } from '../errors.js'
+import { MillpondError } from '../base/errors.js'
 import { adapter, fromBunSql, fromKnex, fromKysely, fromPrisma } from './adapters.js'
 import type { SqlExecutor } from './sql.js'
 

@@ -3,10 +3,10 @@
  * and result is text, the one type that all drivers treat alike.
  */
 
-import type { Connection } from '../connection.js'
-import { BYTES_PER_REQUEST, JOBS_PER_REQUEST } from '../request-limits.js'
+import type { Connection } from '../http/connection.js'
+import { BYTES_PER_REQUEST, JOBS_PER_REQUEST } from '../wire/request-limits.js'
 import { isRefused, noteRefusal } from '../tracing/carrier.js'
-import type * as wire from '../wire.js'
+import type * as wire from '../wire/generated.js'
 import { DATABASE_ID, knownDatabases } from './database-id.js'
 
 /** The form to which every library's transaction is converted. */

@@ -2,15 +2,15 @@
 
 import pg from 'pg'
 
-import { JOB_LIMITS } from '../batching.js'
-import { countThatFits } from '../coalescer.js'
-import type { DatabaseConfig } from '../connection.js'
-import { MillpondError } from '../errors.js'
+import { JOB_LIMITS } from '../send/batching.js'
+import { countThatFits } from '../http/coalescer.js'
+import type { DatabaseConfig } from '../http/connection.js'
+import { MillpondError } from '../base/errors.js'
 import { quoteIdentifier } from '../pg-boss/names.js'
 import { Pool, type PoolTransaction } from '../pg-boss/pool.js'
 import type { Db } from '../pg-boss/types/index.js'
 import { isOtherDatabase } from '../transactions/sql.js'
-import type { CommitStep } from '../wire-parts.js'
+import type { CommitStep } from '../wire/parts.js'
 import { FAILURE_QUEUE, type Pools } from './pools.js'
 
 const CONNECT_TIMEOUT_MS = 10_000

@@ -2,10 +2,10 @@
 
 import { setMaxListeners } from 'node:events'
 
-import { TerminalError } from '../attempt.js'
-import { messageOf } from '../errors.js'
-import { SQL_RENEWALS_MAX, type Lease, type Settlement } from '../lease.js'
-import type { ActiveJob } from '../types.js'
+import { TerminalError } from '../worker/attempt.js'
+import { messageOf } from '../base/errors.js'
+import { SQL_RENEWALS_MAX, type Lease, type Settlement } from '../worker/lease.js'
+import type { ActiveJob } from '../wire/types.js'
 import { Interrupted, type Call, type Invoker } from './invoker.js'
 import type { OnCompleteArgs } from './queue.js'
 import { SCHEDULER_POOL } from './scheduler.js'

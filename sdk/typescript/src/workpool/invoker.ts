@@ -1,6 +1,6 @@
 /** Calls functions by name: builds their `ctx`, and runs mutations and queries in transactions. */
 
-import { sleep } from '../clock.js'
+import { sleep } from '../base/clock.js'
 import { withAbsent } from './absent.js'
 import type {
   ActionCtx,

@@ -1,6 +1,6 @@
 /** The options of a `Queue` and of its tasks, with their defaults and ranges. */
 
-import { checkInteger, invalidField, refuseUnknown } from '../errors.js'
+import { checkInteger, invalidField, refuseUnknown } from '../base/errors.js'
 import type { FunctionReference } from './functions.js'
 
 export const DAY_MS = 86_400_000

@@ -3,7 +3,7 @@
  * works when it is bundled with the user's code.
  */
 
-import { invalidField } from '../errors.js'
+import { invalidField } from '../base/errors.js'
 import type { FunctionReference } from './functions.js'
 import {
   poolSettings,

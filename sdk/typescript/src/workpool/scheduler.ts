@@ -3,10 +3,10 @@
  * enqueue does, and has the guarantees of a task without `retry`.
  */
 
-import { toWire } from '../convert.js'
-import { invalidField } from '../errors.js'
-import { newJobId } from '../ids.js'
-import type { CommitStep, JobInput } from '../wire-parts.js'
+import { toWire } from '../wire/convert.js'
+import { invalidField } from '../base/errors.js'
+import { newJobId } from '../base/ids.js'
+import type { CommitStep, JobInput } from '../wire/parts.js'
 import type { FunctionReference, Scheduler } from './functions.js'
 import { DAY_MS, LEASE_MAX_MS, type PoolSettings } from './options.js'
 import { notificationQueue, unlessMissing, type Pools } from './pools.js'

@@ -1,10 +1,10 @@
 /** How a task is stored as a job, and how its state and errors are read back. */
 
-import { TerminalError } from '../attempt.js'
-import { toWire } from '../convert.js'
-import { messageOf } from '../errors.js'
-import type { Job, JobState, SendOptions } from '../types.js'
-import type { JobInput } from '../wire-parts.js'
+import { TerminalError } from '../worker/attempt.js'
+import { toWire } from '../wire/convert.js'
+import { messageOf } from '../base/errors.js'
+import type { Job, JobState, SendOptions } from '../wire/types.js'
+import type { JobInput } from '../wire/parts.js'
 import type { PoolSettings } from './options.js'
 import { notificationQueue } from './pools.js'
 import { NON_RETRYABLE } from './queue.js'

@@ -1,6 +1,6 @@
 /** Serializes arguments, contexts and results. Errors never include the value, because they may be logged. */
 
-import { invalidField, MillpondError } from '../errors.js'
+import { invalidField, MillpondError } from '../base/errors.js'
 import type { FunctionReference } from './functions.js'
 
 const BYTES_MAX = 1_000_000

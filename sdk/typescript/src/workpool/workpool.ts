@@ -2,12 +2,12 @@
 
 import { setMaxListeners } from 'node:events'
 
-import { call } from '../api.js'
-import { clearTimeout, now, setTimeout, until } from '../clock.js'
-import { connect, type Connection, type ConnectOptions } from '../connection.js'
-import { checkInteger, invalidField, MillpondError, refuseUnknown } from '../errors.js'
-import { STOP_MARGIN_MS } from '../retry.js'
-import { Session } from '../session.js'
+import { call } from '../http/api.js'
+import { clearTimeout, now, setTimeout, until } from '../base/clock.js'
+import { connect, type Connection, type ConnectOptions } from '../http/connection.js'
+import { checkInteger, invalidField, MillpondError, refuseUnknown } from '../base/errors.js'
+import { STOP_MARGIN_MS } from '../http/retry.js'
+import { Session } from '../worker/session.js'
 import { Database } from './database.js'
 import { mutation } from './functions.js'
 import type { ActionCtx, FunctionReference, PoolFunction, WithScheduler } from './functions.js'

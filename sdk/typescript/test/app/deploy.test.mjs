@@ -8,7 +8,7 @@ import { after, before, describe, test } from 'node:test'
 import { pathToFileURL } from 'node:url'
 
 import { build } from '../../dist/app/bundle.js'
-import { connect } from '../../dist/connection.js'
+import { connect } from '../../dist/http/connection.js'
 import { freePort } from '../support/postgres.mjs'
 import { bin, runCommand, writeProject } from '../support/project.mjs'
 import { startServer, temporaryDirectory, uniqueEnvironment } from '../support/server.mjs'

@@ -9,7 +9,7 @@ import { after, before } from 'node:test'
 
 import { AppApi } from '../../dist/app/api.js'
 import { startHost } from '../../dist/app/host/host.js'
-import { connect } from '../../dist/connection.js'
+import { connect } from '../../dist/http/connection.js'
 import { startServer, temporaryDirectory, uniqueEnvironment } from '../support/server.mjs'
 import { eventually } from '../support/wait.mjs'
 

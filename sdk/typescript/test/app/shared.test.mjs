@@ -5,7 +5,7 @@ import { describe, test } from 'node:test'
 
 import { AppApi } from '../../dist/app/api.js'
 import { findDevSocket } from '../../dist/app/dev-socket.js'
-import { connect } from '../../dist/connection.js'
+import { connect } from '../../dist/http/connection.js'
 import { problem, startMock } from '../support/mock.mjs'
 import { runCommand, startCommand, writeProject } from '../support/project.mjs'
 import { temporaryDirectory } from '../support/server.mjs'

@@ -9,7 +9,7 @@ import { test } from 'node:test'
 import { promisify } from 'node:util'
 
 import { startHost } from '../../dist/app/host/host.js'
-import { connect } from '../../dist/connection.js'
+import { connect } from '../../dist/http/connection.js'
 import { startMock } from '../support/mock.mjs'
 import { temporaryDirectory } from '../support/server.mjs'
 import { eventually } from '../support/wait.mjs'

@@ -67,7 +67,7 @@ test("the documented install survives `npm ci` on another platform, and the SDK 
   assert.deepEqual(installed(), ['millpond', 'millpond-darwin-arm64'])
   const script = `
     Object.defineProperties(process, { platform: { value: 'darwin' }, arch: { value: 'arm64' } })
-    console.log((await import('./node_modules/millpond/dist/binary.js')).binaryPath())`
+    console.log((await import('./node_modules/millpond/dist/attached/binary.js')).binaryPath())`
   const { stdout } = await run(project, process.execPath, '--input-type=module', '-e', script)
   assert.equal(stdout, `${project}/node_modules/millpond-darwin-arm64/millpond\n`)
 })

@@ -1,8 +1,8 @@
 // Workers of every native kind on a session of their own, with their events and errors recorded.
 
-import { connect } from '../../dist/connection.js'
-import { Session } from '../../dist/session.js'
-import { Worker } from '../../dist/worker.js'
+import { connect } from '../../dist/http/connection.js'
+import { Session } from '../../dist/worker/session.js'
+import { Worker } from '../../dist/worker/worker.js'
 
 /** `events` gets `[name, output or error]` for each event. The workers stop with the test `t`. */
 export async function observe(t, url, queue) {

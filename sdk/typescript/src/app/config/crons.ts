@@ -2,7 +2,7 @@
 
 import { CronExpressionParser } from 'cron-parser'
 
-import { messageOf } from '../../errors.js'
+import { messageOf } from '../../base/errors.js'
 import type { Table } from './table.js'
 
 /** Cloudflare numbers these from 1, and the server from 0. */

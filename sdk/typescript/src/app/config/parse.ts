@@ -5,7 +5,7 @@ import { basename, extname } from 'node:path'
 import * as jsonc from 'jsonc-parser'
 import * as toml from 'smol-toml'
 
-import { messageOf } from '../../errors.js'
+import { messageOf } from '../../base/errors.js'
 import { UsageError } from '../command.js'
 
 export async function parseFile(file: string): Promise<unknown> {

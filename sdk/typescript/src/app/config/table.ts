@@ -1,6 +1,6 @@
 /** Typed access to one object of a config file. Every error names the file and the key. */
 
-import { invalidField } from '../../errors.js'
+import { invalidField } from '../../base/errors.js'
 import { UsageError } from '../command.js'
 
 const NAME_BYTES_MAX = 255

@@ -5,9 +5,9 @@
 
 import { setTimeout as sleep } from 'node:timers/promises'
 
-import { messageOf, MillpondError } from '../../errors.js'
-import { LONG_POLL } from '../../request-limits.js'
-import type { Watch } from '../../watcher.js'
+import { messageOf, MillpondError } from '../../base/errors.js'
+import { LONG_POLL } from '../../wire/request-limits.js'
+import type { Watch } from '../../worker/watcher.js'
 import type { Consumer } from '../api.js'
 import { BatchRun, type BatchContext, type RunOptions } from './batch.js'
 import type { Parking } from './parking.js'

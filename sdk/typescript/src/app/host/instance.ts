@@ -3,7 +3,7 @@
 import { setMaxListeners } from 'node:events'
 import type { IncomingMessage, ServerResponse } from 'node:http'
 
-import { messageOf, MillpondError } from '../../errors.js'
+import { messageOf, MillpondError } from '../../base/errors.js'
 import type { AppApi, Version, VersionWithCode } from '../api.js'
 import { databaseSecrets, databaseWarning } from '../database.js'
 import type { Database } from '../dev-socket.js'

@@ -1,6 +1,6 @@
 /** The calls between the host and the threads that run a Workers-style app. */
 
-import type { ErrorDetails } from '../../errors.js'
+import type { ErrorDetails } from '../../base/errors.js'
 import type { Producer, Settlement } from '../api.js'
 import type { Database } from '../dev-socket.js'
 import type { Manifest } from '../manifest.js'

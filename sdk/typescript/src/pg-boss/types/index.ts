@@ -1,6 +1,6 @@
 /** The public types, under the names that pg-boss gives them. */
 
-export type * from './database.js'
+export type * from '../../transactions/pg-boss-db.js'
 export type * from './instance.js'
 export type * from './jobs.js'
 export type * from './maintenance.js'

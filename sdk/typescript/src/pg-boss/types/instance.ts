@@ -1,6 +1,6 @@
 /** Types for constructing, starting and observing an instance. */
 
-import type { Db } from './database.js'
+import type { Db } from '../../transactions/pg-boss-db.js'
 import type { BamEvent, ReindexOptions } from './maintenance.js'
 import type { WipData } from './work.js'
 

@@ -1,6 +1,6 @@
 /** Types for sending, reading and settling jobs. */
 
-import type { ConnectionOptions } from './database.js'
+import type { ConnectionOptions } from '../../transactions/pg-boss-db.js'
 import type { ListOptions, QueueOptions, QueuePolicy } from './queues.js'
 
 export type JobState = 'created' | 'retry' | 'active' | 'completed' | 'cancelled' | 'failed'

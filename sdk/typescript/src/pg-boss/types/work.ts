@@ -1,7 +1,7 @@
 /** Types for fetching jobs and for workers. */
 /* eslint-disable @typescript-eslint/no-explicit-any -- handler results default to `any` in pg-boss's types */
 
-import type { ConnectionOptions, Db } from './database.js'
+import type { ConnectionOptions, Db } from '../../transactions/pg-boss-db.js'
 import type { Job, JobWithMetadata } from './jobs.js'
 
 export interface JobFetchOptions {

@@ -1,7 +1,7 @@
 /** Checks of a flow's shape, so that a bad one fails the same way over HTTP and in a transaction. */
 
 import assert from 'node:assert'
-import { JOBS_PER_REQUEST } from '../../request-limits.js'
+import { JOBS_PER_REQUEST } from '../../wire/request-limits.js'
 import type { FlowJob } from '../types/index.js'
 import { checkName, checkSendOptions } from './jobs.js'
 import { isText } from './rules.js'

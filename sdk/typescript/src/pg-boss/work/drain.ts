@@ -4,7 +4,7 @@
  */
 
 import assert from 'node:assert'
-import { now, until } from '../../clock.js'
+import { now, until } from '../../base/clock.js'
 import type { DrainOptions, DrainResult } from '../types/index.js'
 import { checkName } from '../validation/jobs.js'
 import type { Loop } from './loop.js'

@@ -1,6 +1,6 @@
 /** `localGroupConcurrency`: the active jobs per group of one queue, counted across this instance's workers. */
 
-import type { FetchedJob } from '../../wire.js'
+import type { FetchedJob } from '../../wire/generated.js'
 import type { GroupConcurrencyConfig } from '../types/index.js'
 
 export class LocalGroups {

@@ -1,6 +1,6 @@
 /** The transaction of a transactional handler. Its writes commit only together with the completion of its jobs. */
 
-import type { Lease } from '../../lease.js'
+import type { Lease } from '../../worker/lease.js'
 import type { Session } from '../session.js'
 import { heldByTransaction, settleInTransaction } from '../settle.js'
 import type { Db, TransactionHandle } from '../types/index.js'

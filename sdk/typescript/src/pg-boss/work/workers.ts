@@ -1,8 +1,8 @@
 /** The workers of an instance, and the `wip` event that reports on them. */
 
 import assert from 'node:assert'
-import { now, until } from '../../clock.js'
-import { STOP_MARGIN_MS } from '../../retry.js'
+import { now, until } from '../../base/clock.js'
+import { STOP_MARGIN_MS } from '../../http/retry.js'
 import type { Session } from '../session.js'
 import type { DrainResult, OffWorkOptions, WipData, WorkOptions } from '../types/index.js'
 import { checkName } from '../validation/jobs.js'

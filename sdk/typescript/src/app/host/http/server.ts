@@ -5,7 +5,7 @@ import { createServer, type IncomingMessage, type Server, type ServerResponse } 
 import type { AddressInfo } from 'node:net'
 import { MessageChannel } from 'node:worker_threads'
 
-import { messageOf } from '../../../errors.js'
+import { messageOf } from '../../../base/errors.js'
 import { UsageError } from '../../command.js'
 import {
   BodyAborted,

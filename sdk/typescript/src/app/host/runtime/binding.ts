@@ -1,6 +1,6 @@
 /** `env.BINDING`. It checks and serializes messages when it is called, and the main thread sends them. */
 
-import { MillpondError } from '../../../errors.js'
+import { MillpondError } from '../../../base/errors.js'
 import type { Producer } from '../../api.js'
 import { QueueLimitError, type ContentType, type Queue } from '../../index.js'
 import type { HostMethods } from '../protocol.js'

@@ -3,7 +3,7 @@
 import { types } from 'node:util'
 import { deserialize, serialize } from 'node:v8'
 
-import { messageOf } from '../../../errors.js'
+import { messageOf } from '../../../base/errors.js'
 import type { LeasedMessage } from '../../api.js'
 import type { ContentType } from '../../index.js'
 import { invalid } from './options.js'

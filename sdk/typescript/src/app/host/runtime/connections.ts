@@ -2,7 +2,7 @@
 
 import pg from 'pg'
 
-import { messageOf } from '../../../errors.js'
+import { messageOf } from '../../../base/errors.js'
 import { PoolTransaction } from '../../../pg-boss/pool.js'
 
 const CONNECTIONS_MAX = 5

@@ -1,6 +1,6 @@
 /** Checks the arguments that an app passes. As in Workers, an invalid one is a `TypeError`. */
 
-import { invalidField } from '../../../errors.js'
+import { invalidField } from '../../../base/errors.js'
 
 const DELAY_SECONDS_MAX = 86_400
 

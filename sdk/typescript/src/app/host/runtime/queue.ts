@@ -1,6 +1,6 @@
 /** Calls the `queue` handler with one batch. */
 
-import { messageOf } from '../../../errors.js'
+import { messageOf } from '../../../base/errors.js'
 import type { LeasedBatch, LeasedMessage } from '../../api.js'
 import type { DelayOptions, ExportedHandler, Message, MessageBatch } from '../../index.js'
 import { Decisions } from '../decisions.js'

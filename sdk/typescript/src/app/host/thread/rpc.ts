@@ -2,7 +2,7 @@
 
 import { receiveMessageOnPort, type MessagePort, type TransferListItem } from 'node:worker_threads'
 
-import { messageOf } from '../../../errors.js'
+import { messageOf } from '../../../base/errors.js'
 
 export type Methods<T> = Record<keyof T, (argument: never) => unknown>
 export type Argument<Method> = Method extends (argument: infer A) => unknown ? A : never

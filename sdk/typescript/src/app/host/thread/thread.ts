@@ -6,7 +6,7 @@ import { join } from 'node:path'
 import type { Writable } from 'node:stream'
 import { MessageChannel, Worker, type MessagePort, type TransferListItem } from 'node:worker_threads'
 
-import { messageOf } from '../../../errors.js'
+import { messageOf } from '../../../base/errors.js'
 import { describeError } from './describe.js'
 import { Rpc, type Argument, type Methods, type Result } from './rpc.js'
 

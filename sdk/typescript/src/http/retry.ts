@@ -1,0 +1,54 @@
+/** Repeats a worker's requests through an outage of any length. */
+
+import { now, sleep } from '../base/clock.js'
+import { MillpondError } from '../base/errors.js'
+
+/** Below a third of the shortest heartbeat, which is all the time that a restarted server has to allow. */
+export const RETRY_MS = 250
+/** How long one try waits for a response. It is half of the time that a restarted server allows without a heartbeat. */
+export const TRY_TIMEOUT_MS = 5000
+/** How long a stop waits past its timeout for the server to take back the jobs of aborted handlers. */
+export const STOP_MARGIN_MS = 1000
+/** How long a server that lacks a route or a field is not asked again. */
+export const PROBE_INTERVAL_MS = 60_000
+
+/** Returns the timeout of one try with a body of this length, which allows for 100 kB per second. */
+export function tryTimeoutMs(bodyLength: number, baseMs = TRY_TIMEOUT_MS): number {
+  return baseMs + Math.floor(bodyLength / 100_000) * 1000
+}
+
+/** Waits until the next retry. All retries of a process fall on the same ticks, so that they can share requests. */
+export function pauseBeforeRetry(signal?: AbortSignal): Promise<void> {
+  return sleep(RETRY_MS - (now() % RETRY_MS), signal)
+}
+
+/** Returns how long a proxy's rate limit delays a worker's next fetch or watch. It is capped, so that the worker stays listed. */
+export function proxyDelayMs(error: MillpondError): number {
+  return error.code === 'unexpected_response' ? Math.min(error.retryAfterMs ?? 0, TRY_TIMEOUT_MS) : 0
+}
+
+/**
+ * Returns whether a request that is safe to repeat may succeed later. Beyond retryable errors, that includes internal
+ * errors and a proxy's error pages, because giving up would cost a job its attempt.
+ */
+export function isOutage(error: unknown): error is MillpondError {
+  if (!(error instanceof MillpondError)) return false
+  const { retryable, status = 0 } = error
+  return retryable || status >= 500 || status === 408 || status === 429
+}
+
+/** Calls `request` until it succeeds or fails for good. `onFailure` sees each outage, and throws to stop. */
+export async function persist<T>(
+  request: () => Promise<T>,
+  onFailure: (error: MillpondError) => void
+): Promise<T> {
+  for (;;) {
+    try {
+      return await request()
+    } catch (error) {
+      if (!isOutage(error)) throw error
+      onFailure(error)
+      await pauseBeforeRetry()
+    }
+  }
+}

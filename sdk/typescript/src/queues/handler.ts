@@ -1,0 +1,242 @@
+/** The handlers of the native client: what they receive, and how their results become settlements. */
+
+import { TerminalError, type Attempt } from '../worker/attempt.js'
+import { completeWithHandler, type CompleteOptions } from '../worker/completion.js'
+import { RetryAfterError, SnoozeError } from '../worker/delays.js'
+import { invalidField, MillpondError } from '../base/errors.js'
+import { batchOfAttempt, type JobBatch } from './job-batches/handle.js'
+import type { Lease, Settlement } from '../worker/lease.js'
+import type { RunningAttempt } from '../send/middleware.js'
+import { readParentOutputs } from './relatives.js'
+import type { Session } from '../worker/session.js'
+import { LeaseJournal } from '../worker/steps/journal.js'
+import { stepCalls, StepRunner } from '../worker/steps/runner.js'
+import type { Steps } from '../wire/step-types.js'
+import { storedError } from '../base/stored-error.js'
+import type { ActiveJob } from '../wire/types.js'
+import type { Program } from '../worker/worker.js'
+
+const REORDERED =
+  'the batch handler reordered its array of jobs, so its results are matched to the new order; ' +
+  'to avoid any doubt, return them in the delivered order and leave the array unchanged'
+const NATIVE = { watchesCancellations: true, emitsEvents: true }
+
+export interface HandlerContext {
+  /** Aborts with a `MillpondError` whose code is `handler_timeout`, `lease_lost` or `worker_stopped`. */
+  readonly signal: AbortSignal
+}
+
+/** Reports are buffered, and stored before the job is settled. One that cannot be stored goes to `onError`. */
+export interface JobContext extends HandlerContext {
+  /** Replaces the job's progress with any JSON value but `null`, up to 4,096 bytes. */
+  readonly progress: (value: unknown) => void
+  /** Appends a line to the job's log. The server truncates it at 4,096 bytes. */
+  readonly log: (line: string) => void
+  /**
+   * Reads the outputs of the job's completed parents, by `ref`. A parent that did not complete has no entry. Reading the
+   * entry of one whose output could not be stored throws `output_unavailable`, and the call rejects with that code if
+   * a parent's output was deleted. The type is not checked at run time.
+   */
+  readonly parentOutputs: <Outputs = Record<string, unknown>>() => Promise<Outputs>
+}
+
+/** The context that `work` and tasks pass to a handler. */
+export interface WorkContext<Output = unknown> extends JobContext {
+  /** The batch of which the job is a member or the final job. In the final job it has `counts`. */
+  readonly batch?: JobBatch | undefined
+  /**
+   * Completes the job in the transaction `db`, so that the handler's writes and the completion commit together. After
+   * a commit, the handler's result is ignored and its error goes to `onError`. After a rollback, they settle the job as
+   * usual. It rejects with `lease_lost` or the reason of `signal` if the attempt has ended; let that roll back. It
+   * returns `output`, so that a handler which returns the call has that result type.
+   */
+  complete<Given extends Output = Output>(this: void, options: CompleteOptions<Given>): Promise<Given>
+}
+
+export interface BatchHandlerContext extends HandlerContext {
+  /**
+   * Returns the signal of one job of the batch. It aborts with `signal`, and earlier if that job times out or loses
+   * its lease while others go on. The job can then run elsewhere, and the handler's result for it is discarded.
+   */
+  readonly signalOf: (job: { id: string }) => AbortSignal
+  /** Replaces the progress of one job of the batch, as in {@link JobContext}. */
+  readonly progress: (job: { id: string }, value: unknown) => void
+  /** Appends a line to the log of one job of the batch. */
+  readonly log: (job: { id: string }, line: string) => void
+  /** Reads the outputs of the completed parents of one job of the batch. */
+  readonly parentOutputs: <Outputs = Record<string, unknown>>(job: { id: string }) => Promise<Outputs>
+}
+
+/** The context that `workBatches` passes to a handler. */
+export interface BatchWorkContext extends BatchHandlerContext {
+  /** Returns what {@link WorkContext.batch} is for one of the jobs. */
+  readonly batchOf: (job: { id: string }) => JobBatch | undefined
+}
+
+/**
+ * Returning completes the job with that output; throwing fails the attempt and stores the error. Give `JobContext`
+ * as `Context` to use `progress`, `log` and `parentOutputs`, or `WorkContext` to use `complete` and `batch` too.
+ * `WorkContext & Steps` adds `step`, `sleep` and `waitForSignal`.
+ */
+export type Handler<Data, Output, Context = HandlerContext> = (
+  job: ActiveJob<Data>,
+  context: Context
+) => Output | Promise<Output>
+
+/**
+ * Returning nothing completes all jobs, and throwing fails all. To settle each job separately, return one result
+ * per job, in the order of `jobs`, as `Promise.allSettled` does. Give `BatchHandlerContext` as `Context` to use `signalOf`.
+ */
+export type BatchHandler<Data, Output, Context = HandlerContext> = (
+  jobs: ActiveJob<Data>[],
+  context: Context
+) => void | PromiseSettledResult<Output>[] | Promise<void | PromiseSettledResult<Output>[]>
+
+/** @internal `completion` returns the settlement for the handler's result. */
+export function jobProgram<Data>(
+  session: Session,
+  handler: Handler<Data, unknown, WorkContext & Steps>,
+  completion = (output: unknown): Settlement => ({ verb: 'complete', output })
+): Program {
+  const { connection, middleware } = session
+  const run: Program['run'] = async (leases, attempt) => {
+    const lease = leases[0] as Lease<ActiveJob<Data>>
+    const { job } = lease
+    let runner: StepRunner | undefined
+    const steps = stepCalls(() => (runner ??= new StepRunner(new LeaseJournal(session, attempt, rejection))))
+    const context = withSignal<WorkContext & Steps>(attempt, {
+      step: steps.step,
+      sleep: steps.sleep,
+      waitForSignal: steps.waitForSignal,
+      progress: (value) => lease.reporter?.progress(value),
+      log: (line) => lease.reporter?.log(line),
+      parentOutputs: () => readParentOutputs(connection, job),
+      batch: batchOfAttempt(session, job),
+      complete: (options) => completeWithHandler(session, attempt, lease, options)
+    })
+    const handle = async () => {
+      try {
+        const value = await handler(job, context)
+        return runner ? runner.finish({ status: 'fulfilled', value }) : value
+      } catch (reason) {
+        if (!runner) throw reason
+        return runner.finish({ status: 'rejected', reason })
+      }
+    }
+    try {
+      const running = middleware.attempt.isEmpty ? handle() : middleware.attempt.run(subjectOf(attempt, leases), handle)
+      return [completion(await running)]
+    } catch (reason) {
+      return [{ ...rejection(reason), failedStep: runner?.waitThatThrew(reason) }]
+    }
+  }
+  return { ...NATIVE, run }
+}
+
+/** @internal */
+export function batchProgram<Data>(
+  session: Session,
+  handler: BatchHandler<Data, unknown, BatchWorkContext>
+): Program {
+  const { middleware } = session
+  let hasWarned = false
+  const run: Program['run'] = async (leases, attempt) => {
+    const jobs = leases.map(({ job }) => job as ActiveJob<Data>)
+    const context = batchContextOf(session, attempt)
+    try {
+      const result = await (middleware.attempt.isEmpty
+        ? handler(jobs, context)
+        : middleware.attempt.run(subjectOf(attempt, leases), async () => handler(jobs, context)))
+      const settlements = settlementsOf(result, leases)
+      const positions = result && positionsAfterReordering(jobs, leases)
+      if (!positions) return settlements
+      if (!hasWarned) attempt.report(new MillpondError('batch_reordered', REORDERED))
+      hasWarned = true
+      return positions.map((position) => settlements[position] as Settlement)
+    } catch (reason) {
+      return Array<Settlement>(leases.length).fill(rejection(reason))
+    }
+  }
+  return { ...NATIVE, run }
+}
+
+function subjectOf(attempt: Attempt<ActiveJob>, leases: Lease<ActiveJob>[]): RunningAttempt {
+  const jobs = leases.map(({ job }) => job)
+  return withSignal<RunningAttempt>(attempt, { job: jobs[0] as ActiveJob, jobs })
+}
+
+/** @internal */
+export function failure(reason: unknown): Settlement {
+  return { verb: reason instanceof TerminalError ? 'terminal' : 'fail', output: storedError(reason), reason }
+}
+
+function rejection(reason: unknown): Settlement {
+  if (reason instanceof SnoozeError)
+    return { verb: 'release', delayMs: reason.delayMs, holdMs: reason.holdQueue ? reason.delayMs : 0 }
+  return reason instanceof RetryAfterError ? { ...failure(reason), delayMs: reason.delayMs } : failure(reason)
+}
+
+function batchContextOf(session: Session, attempt: Attempt<ActiveJob>): BatchWorkContext {
+  let batches: Map<Lease, JobBatch | undefined> | undefined
+  let leases: Map<string, Lease<ActiveJob>> | undefined
+  const leaseOf = (job: { id: string }) => {
+    const lease = (leases ??= new Map(attempt.leases.map((lease) => [lease.job.id, lease]))).get(job?.id)
+    if (!lease) throw invalidField('job', job?.id ?? job, 'a job of this batch')
+    return lease
+  }
+  return withSignal<BatchWorkContext>(attempt, {
+    signalOf: (job) => attempt.signal(leaseOf(job)),
+    progress: (job, value) => leaseOf(job).reporter?.progress(value),
+    log: (job, line) => leaseOf(job).reporter?.log(line),
+    parentOutputs: async (job) => readParentOutputs(session.connection, leaseOf(job).job),
+    batchOf: (job) => {
+      // One handle per attempt, because it numbers the equal jobs that it adds.
+      batches ??= new Map(attempt.leases.map((lease) => [lease, batchOfAttempt(session, lease.job)]))
+      return batches.get(leaseOf(job))
+    }
+  })
+}
+
+const SIGNAL_SOURCE = Symbol('signal source')
+const SIGNAL: PropertyDescriptor = {
+  enumerable: true,
+  configurable: true,
+  get(this: { [SIGNAL_SOURCE]: () => AbortSignal }) {
+    return this[SIGNAL_SOURCE]()
+  }
+}
+
+/**
+ * Adds a lazy `signal`. All contexts share its getter, because V8 allocates each distinct getter in the old generation,
+ * where it would keep the whole attempt alive until a full collection.
+ */
+function withSignal<C extends HandlerContext>(attempt: Attempt<ActiveJob>, rest: Omit<C, 'signal'>): C {
+  Object.defineProperty(rest, SIGNAL_SOURCE, { value: () => attempt.signal() })
+  return Object.defineProperty(rest, 'signal', SIGNAL) as C
+}
+
+/**
+ * Returns each lease's position in `jobs`, if the handler has changed their order and nothing else. An array that it has
+ * consumed, as with `shift`, says nothing about the order of the results.
+ */
+function positionsAfterReordering(jobs: ActiveJob[], leases: Lease[]): number[] | undefined {
+  if (jobs.length !== leases.length || leases.every(({ job }, index) => jobs[index]?.id === job.id)) return undefined
+  const byId = new Map(Array.from(jobs, (job, position) => [job?.id, position]))
+  const positions = leases.flatMap(({ job }) => byId.get(job.id) ?? [])
+  return positions.length === leases.length ? positions : undefined
+}
+
+function settlementsOf(result: void | PromiseSettledResult<unknown>[], leases: Lease[]): Settlement[] {
+  if (result === undefined) return leases.map(() => ({ verb: 'complete' }))
+  const valid = (outcome?: { status?: string }) =>
+    outcome?.status === 'fulfilled' || outcome?.status === 'rejected'
+  if (!Array.isArray(result) || result.length !== leases.length || !result.every(valid))
+    throw invalidField(
+      "the handler's result",
+      result,
+      `undefined or ${leases.length} results of Promise.allSettled`
+    )
+  return result.map((outcome) =>
+    outcome.status === 'fulfilled' ? { verb: 'complete', output: outcome.value } : rejection(outcome.reason)
+  )
+}

@@ -1,0 +1,119 @@
+/** The calls on one batch: any number of jobs, and a final job that runs after them. */
+
+import { call, pages } from '../../http/api.js'
+import { toWire } from '../../wire/convert.js'
+import { refuseUnknown } from '../../base/errors.js'
+import { jobBatchPath } from '../../wire/paths.js'
+import { JOBS_PER_REQUEST } from '../../wire/request-limits.js'
+import { waitForBatchResult } from '../result.js'
+import type { Session } from '../../worker/session.js'
+import type * as T from '../../wire/types.js'
+import { checkJob } from './pages.js'
+import type { BatchJobs, JobBatchOptions, JobBatchStatus } from './types.js'
+import { Repeats, Upload, type UploadSettings } from './upload.js'
+
+/** What the creator of a handle already knows. */
+interface Known extends Pick<UploadSettings, 'member'> {
+  counts?: T.MemberCounts
+}
+
+export class JobBatch<Result = unknown> {
+  readonly id: string
+  /** In the final job's handler, the counts when that attempt started. Elsewhere, call `status`. */
+  readonly counts: T.MemberCounts | undefined
+  readonly #session: Session
+  readonly #known: Known
+  #repeats: Repeats | undefined
+
+  /** @internal */
+  constructor(session: Session, id: string, known: Known = {}) {
+    this.id = id
+    this.counts = known.counts
+    this.#session = session
+    this.#known = known
+  }
+
+  /**
+   * Adds members, in atomic requests of up to 1,000. Once the batch is sealed, only a member's handler can, through its
+   * own `batch`. A retry of that member adds nothing twice, provided that it adds identical payloads.
+   */
+  async add(jobs: BatchJobs, options: Record<string, never> = {}): Promise<void> {
+    refuseUnknown(options, [])
+    const { member } = this.#known
+    const repeats = member && (this.#repeats ??= new Repeats())
+    await new Upload(this.#session, { target: this.id, seal: false, member, repeats }).run(jobs)
+  }
+
+  /** Lets the final job run once no member is pending. */
+  async seal(): Promise<void> {
+    await new Upload(this.#session, { target: this.id, seal: true }).run([])
+  }
+
+  /** Returns the state, the counts and the final job. Rejects with `job_not_found`. */
+  async status(): Promise<JobBatchStatus> {
+    return call(this.#session.connection, 'GET', jobBatchPath(this.id))
+  }
+
+  /** Yields the members with their outputs, oldest first. The types are not checked at run time. */
+  async *members<Data = unknown, Output = unknown>(
+    options: Pick<T.FindOptions, 'states'> = {}
+  ): AsyncGenerator<T.Job<Data, Output>, void, undefined> {
+    refuseUnknown(options, ['states'])
+    const filter = { ...options, batchId: this.id, pageSize: JOBS_PER_REQUEST }
+    yield* pages<'jobs', T.Job<Data, Output>>('jobs', (pageToken) =>
+      call(this.#session.connection, 'POST', '/jobs:find', { body: { ...filter, pageToken }, idempotent: true })
+    )
+  }
+
+  /** Retries the failed members and returns their number. A final job that was released does not run again. */
+  async retry(): Promise<number> {
+    const path = `${jobBatchPath(this.id)}:retry`
+    let count = 0
+    let page: { affectedCount: number; nextPageToken?: string } = { affectedCount: 0 }
+    do {
+      page = await call(this.#session.connection, 'POST', path, { body: { pageToken: page.nextPageToken } })
+      count += page.affectedCount
+    } while (page.nextPageToken)
+    return count
+  }
+
+  /** Cancels the final job and the members. None starts afterwards, but the counts of a large batch follow later. */
+  async cancel(): Promise<void> {
+    await call(this.#session.connection, 'POST', `${jobBatchPath(this.id)}:cancel`, { body: {}, idempotent: true })
+  }
+
+  /** Waits for the output of the final job, as `JobQueue.result` does. */
+  result(options: T.ResultOptions = {}): Promise<Result> {
+    return waitForBatchResult(this.#session.connection, this.id, options)
+  }
+}
+
+/** @internal Returns the handle for one attempt of a member or a final job. */
+export function batchOfAttempt(session: Session, job: T.ActiveJob): JobBatch | undefined {
+  if (job.batchId === undefined) return undefined
+  const { queue, id, leaseGeneration, batchCounts: counts } = job
+  const known = counts ? { counts } : { member: { queue, id, lease_generation: leaseGeneration } }
+  return new JobBatch(session, job.batchId, known)
+}
+
+/** @internal */
+export async function createBatch<Result>(
+  session: Session,
+  options: JobBatchOptions<Result>,
+  { jobs, seal }: { jobs: BatchJobs; seal: boolean }
+): Promise<JobBatch<Result>> {
+  refuseUnknown(options, ['final', 'name', 'onParentFailure'])
+  const { final: given, ...fields } = options
+  const final = await checkJob(session, given, 'final')
+  const isResumable = Boolean(final.job.id)
+  const repeats = isResumable ? new Repeats() : undefined
+  const upload = new Upload(session, { target: { final, fields: toWire(fields) }, seal, repeats })
+  try {
+    await upload.run(jobs)
+  } catch (error) {
+    // If the cancellation fails too, the first error is the one that explains why.
+    if (upload.batch && !isResumable) await new JobBatch(session, upload.batch.id).cancel().catch(() => {})
+    throw error
+  }
+  return new JobBatch(session, upload.batch!.id)
+}

@@ -1,0 +1,61 @@
+/** Reads the jobs of a batch from an iterable and checks them, one page at a time. */
+
+import { invalidField } from '../../base/errors.js'
+import { copy } from '../../send/outgoing.js'
+import { BYTES_PER_REQUEST, JOBS_PER_REQUEST } from '../../wire/request-limits.js'
+import type { Session } from '../../worker/session.js'
+import type { PreparedJob } from '../../tasks/task.js'
+import type { NewJob } from '../../wire/types.js'
+import type { BatchJob, BatchJobs } from './types.js'
+
+/** A page ends once its payloads reach this size, which leaves room for its last job and the final job. */
+const PAGE_BYTES = BYTES_PER_REQUEST / 2
+
+export interface CheckedJob {
+  queue: string
+  job: NewJob<unknown>
+  prepared?: PreparedJob
+}
+
+/** Yields at least one page. The last can be empty. */
+export async function* pagesOf(session: Session, jobs: BatchJobs) {
+  if (typeof jobs !== 'object' || jobs === null || !(Symbol.iterator in jobs || Symbol.asyncIterator in jobs)) {
+    throw invalidField('jobs', jobs, 'an iterable or an async iterable')
+  }
+  let page: CheckedJob[] = []
+  let bytes = 0
+  let index = 0
+  for await (const given of jobs) {
+    const checked = await checkJob(session, given, `jobs[${index++}]`)
+    page.push(checked)
+    bytes += sizeOf(checked.job.data)
+    if (page.length < JOBS_PER_REQUEST && bytes < PAGE_BYTES) continue
+    yield { page, isLast: false }
+    page = []
+    bytes = 0
+  }
+  yield { page, isLast: true }
+}
+
+export async function checkJob(session: Session, given: BatchJob, field: string): Promise<CheckedJob> {
+  if (typeof given?.queue === 'string') {
+    // Copied, because a generator can reuse its objects before the page is sent.
+    const { queue, ...job } = copy(given) as NewJob<unknown> & { queue: string }
+    return { queue, job }
+  }
+  const prepared = given as PreparedJob | undefined
+  if (prepared?.task?.registry?.session !== session) {
+    throw invalidField(field, given, 'the result of prepare() on a task of this client, or an object with a queue name')
+  }
+  await prepared.task.check(prepared.job.data, `${field}.input`)
+  return { queue: prepared.task.name, job: prepared.job, prepared }
+}
+
+function sizeOf(data: unknown): number {
+  try {
+    return Buffer.byteLength(JSON.stringify(data) ?? '')
+  } catch {
+    // Middleware can still turn it into JSON. Otherwise the send reports it.
+    return 0
+  }
+}

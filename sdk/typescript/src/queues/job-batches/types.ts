@@ -1,0 +1,32 @@
+/** The inputs and the status of a batch. */
+
+import type { PreparedJob } from '../../tasks/task.js'
+import type { JobAddress, JobState, MemberCounts, NewJob, ParentFailure } from '../../wire/types.js'
+
+/** A job from `task.prepare`, or one for a job queue that exists. */
+export type BatchJob<Result = unknown> = PreparedJob<Result> | (NewJob<unknown> & { queue: string })
+
+/** Any number of jobs. They are read as they are sent, so they need not fit in memory. */
+export type BatchJobs = Iterable<BatchJob> | AsyncIterable<BatchJob>
+
+export interface JobBatchOptions<Result = unknown> {
+  /** The job that is released once, when the batch is sealed and no member is pending. */
+  final: BatchJob<Result>
+  /** Shown in lists and the dashboard. It need not be unique. Default: none. */
+  name?: string
+  /** What happens to the final job if a member does not complete. Default: `run`. */
+  onParentFailure?: ParentFailure
+}
+
+export interface JobBatchStatus {
+  id: string
+  name?: string
+  /** `open` until it is sealed, and then `running` while a member is pending. */
+  state: 'open' | 'running' | 'finished' | 'cancelled'
+  createTime: Date
+  /** When it was last sealed or cancelled, or its counts changed. */
+  updateTime: Date
+  onParentFailure: ParentFailure
+  counts: MemberCounts
+  finalJob: JobAddress & { state: JobState; blocked: boolean }
+}

@@ -1,0 +1,491 @@
+/** The calls on one job queue. */
+
+import { call, pages, type CallOptions } from '../http/api.js'
+import { createdIds } from '../send/batching.js'
+import { checkRequestTimeout, type Connection } from '../http/connection.js'
+import { fromWire, rethrowWithClientField, toWire } from '../wire/convert.js'
+import { hasCode, invalidField, refuseUnknown } from '../base/errors.js'
+import { checkFilters, purgeSkipped } from '../wire/filters.js'
+import type { BatchHandler, BatchWorkContext, Handler, WorkContext } from './handler.js'
+import { throughMiddleware } from '../send/outgoing.js'
+import { jobQueuePath, segment } from '../wire/paths.js'
+import { readRelatives } from './relatives.js'
+import { JOBS_PER_REQUEST } from '../wire/request-limits.js'
+import { waitForResult } from './result.js'
+import type { Session } from '../worker/session.js'
+import type { JobStep, RetryOptions, SentSignal, SignalOptions, Steps } from '../wire/step-types.js'
+import { isError, storedError } from '../base/stored-error.js'
+import { postJobs, withCarrier } from '../tracing/carrier.js'
+import { completeInTransaction, sendInTransaction, type Db, type InTransaction } from '../transactions/index.js'
+import type * as T from '../wire/types.js'
+import type { JobInput } from '../wire/parts.js'
+import type { JobFetchInput } from '../wire/generated.js'
+import { Worker, type BatchWorkerOptions, type WorkerOptions } from '../worker/worker.js'
+
+/** Declared so that an option which the call does not have is refused instead of ignored. */
+type NoOptions = Record<string, never>
+type NoTransaction = { db?: undefined }
+type SendOptions = T.SendOptions & T.RequestTimeout
+type SettleVerb = 'complete' | 'fail' | 'touch' | 'cancel' | 'resume' | 'retry' | 'delete' | 'release'
+type Targets = T.JobTarget | readonly T.JobTarget[]
+type Target = { id: string; leaseGeneration?: string; abort?: true; discardSteps?: true }
+
+/** A handle to a job queue. Creating the handle sends no request. */
+export class JobQueue<Data = unknown, Output = unknown> {
+  readonly name: string
+  readonly #session: Session
+  readonly #connection: Connection
+  readonly #path: string
+
+  constructor(session: Session, name: string) {
+    this.name = name
+    this.#session = session
+    this.#connection = session.connection
+    this.#path = jobQueuePath(name)
+  }
+
+  /** Creates the queue. Fails with `queue_already_exists` if it exists. */
+  create(options: T.JobQueueOptions = {}): Promise<T.JobQueueInfo> {
+    return call(this.#connection, 'POST', '/jobQueues', { query: { queueId: this.name }, body: options })
+  }
+
+  /** Creates the queue, or updates the given options of an existing one. Fails if `policy` or `fair` differs. */
+  async ensure(options: T.JobQueueOptions = {}): Promise<T.JobQueueInfo> {
+    try {
+      const request = { query: { queueId: this.name }, body: options, idempotent: true }
+      return await call(this.#connection, 'POST', '/jobQueues', request)
+    } catch (error) {
+      if (!hasCode(error, 'queue_already_exists')) throw error
+    }
+    const { policy, fair, ...changes } = options
+    const existing = await this.get()
+    if (policy !== undefined && policy !== existing.spec.policy) {
+      throw invalidField(
+        'policy',
+        policy,
+        `${existing.spec.policy}, the policy of the existing queue ${this.name}`
+      )
+    }
+    const isFair = existing.spec.fair ?? false
+    if (fair !== undefined && fair !== isFair) {
+      throw invalidField('fair', fair, `${isFair}, as in the existing queue ${this.name}; changing it needs a new queue`)
+    }
+    return Object.keys(changes).length > 0 ? this.update(changes) : existing
+  }
+
+  /** Returns the queue's options and exact counts. */
+  get(): Promise<T.JobQueueInfo> {
+    return call(this.#connection, 'GET', this.#path)
+  }
+
+  /** Changes the queue's limits, and the defaults of jobs that are sent from now on. */
+  update(changes: T.JobQueueChanges): Promise<T.JobQueueInfo> {
+    return call(this.#connection, 'PATCH', this.#path, { body: changes, idempotent: true })
+  }
+
+  /** Deletes the queue and its jobs, if it exists. */
+  async delete(): Promise<void> {
+    await call(this.#connection, 'DELETE', this.#path, { query: { allowMissing: true }, idempotent: true })
+  }
+
+  /** Stops delivery. Sends and active jobs continue. */
+  async pause(): Promise<void> {
+    await this.#connection.request('POST', `/queues/${segment('queue', this.name)}:pause`, {
+      body: {},
+      idempotent: true
+    })
+  }
+
+  async resume(): Promise<void> {
+    await this.#connection.request('POST', `/queues/${segment('queue', this.name)}:resume`, {
+      body: {},
+      idempotent: true
+    })
+  }
+
+  /** Stops delivery until a time. It never shortens an earlier hold. */
+  async hold(options: T.HoldOptions): Promise<T.JobQueueInfo> {
+    refuseUnknown(options, ['delayMs', 'until'])
+    return this.#post('hold', options, { idempotent: true })
+  }
+
+  /** Ends the hold, if there is one. */
+  clearHold(): Promise<T.JobQueueInfo> {
+    return this.#post('hold', { clear: true }, { idempotent: true })
+  }
+
+  /** Sends one job. Concurrent sends to a queue share requests and are stored in the order of the calls. */
+  send(data: Data, options?: SendOptions & NoTransaction): Promise<T.SendResult>
+  /** Sends one job, which with `db` exists only once that transaction commits. */
+  send(data: Data, options: SendOptions & InTransaction): Promise<T.SendResult | T.PendingSendResult>
+  // Repeated because `ReturnType` and `Parameters` read the last signature.
+  send(data: Data, options?: SendOptions): Promise<T.SendResult>
+  send(data: Data, options: SendOptions & InTransaction = {}): Promise<T.SendResult | T.PendingSendResult> {
+    const isPlain = options?.db === undefined && this.#session.middleware.send.isEmpty
+    return isPlain ? this.#send(data, options) : this.#sendIndirectly(data, options)
+  }
+
+  async #sendIndirectly(data: Data, options: SendOptions & InTransaction) {
+    if (typeof options !== 'object' || options === null || Array.isArray(options)) {
+      throw invalidField('options', options, 'an object')
+    }
+    const { db, requestTimeoutMs, ...job }: T.NewJob<Data> & T.RequestTimeout & InTransaction = options
+    checkRequestTimeout(requestTimeoutMs)
+    if (job.data !== undefined) throw invalidField('options.data', job.data, 'data as the first argument')
+    return throughMiddleware(this.#session, this.name, [{ ...job, data }], async (jobs) => {
+      const { data: payload, ...changed } = jobs[0]!
+      if (db === undefined) return this.#send(payload, { ...changed, requestTimeoutMs })
+      const call = { timeoutMs: requestTimeoutMs, pathOf: () => '' }
+      return (await sendInTransaction(this.#session, db, this.name, [toWire(jobs[0]!)], call))[0]!
+    })
+  }
+
+  async #send(data: Data, options: SendOptions): Promise<T.SendResult> {
+    const { request_timeout_ms: timeoutMs, ...job } = toWire<JobInput & { request_timeout_ms?: number }>(
+      options
+    )
+    checkRequestTimeout(timeoutMs)
+    if (job.data !== undefined) throw invalidField('options.data', job.data, 'data as the first argument')
+    job.data = data
+    const send = { name: 'send', destination: this.name, jobs: [job], idsOf: createdId }
+    return this.#session.tracing.send<T.SendResult>(send, async (carrier) => {
+      try {
+        return fromWire(await this.#session.batcher.send(this.name, withCarrier(job, carrier), timeoutMs))
+      } catch (error) {
+        rethrowWithClientField(error, /^jobs\[\d+\]\./)
+      }
+    })
+  }
+
+  /** Sends any number of jobs. Each request, of up to 1,000 jobs and 16 MiB, is atomic. */
+  sendAll(jobs: readonly T.NewJob<Data>[], options?: T.RequestTimeout & NoTransaction): Promise<T.SendResult[]>
+  /** Sends any number of jobs, which with `db` exist only once that transaction commits. */
+  sendAll(
+    jobs: readonly T.NewJob<Data>[],
+    options: T.RequestTimeout & InTransaction
+  ): Promise<(T.SendResult | T.PendingSendResult)[]>
+  sendAll(jobs: readonly T.NewJob<Data>[], options?: T.RequestTimeout): Promise<T.SendResult[]>
+  async sendAll(jobs: readonly T.NewJob<Data>[], options: T.RequestTimeout & InTransaction = {}) {
+    refuseUnknown(options, ['requestTimeoutMs', 'db'])
+    const { requestTimeoutMs: timeoutMs, db } = options
+    checkRequestTimeout(timeoutMs)
+    const send = (changed: typeof jobs): Promise<(T.SendResult | T.PendingSendResult)[]> => {
+      const inputs = changed.map((job) => toWire<JobInput>(job))
+      if (db === undefined) return this.#sendAll(inputs, timeoutMs)
+      return sendInTransaction(this.#session, db, this.name, inputs, { timeoutMs })
+    }
+    return throughMiddleware(this.#session, this.name, jobs, send)
+  }
+
+  #sendAll(inputs: JobInput[], timeoutMs: number | undefined): Promise<T.SendResult[]> {
+    const send = { name: 'send', destination: this.name, jobs: inputs, idsOf: createdIds }
+    return this.#session.tracing.send<T.SendResult[]>(send, async (carrier) => {
+      const traced = carrier ? inputs.map((job) => withCarrier(job, carrier)) : inputs
+      const sending = this.#session.batcher.sendAll(this.name, traced, timeoutMs)
+      return fromWire(await sending.catch(rethrowWithClientField))
+    })
+  }
+
+  /** Starts a worker that calls `handler` for each job. Fails if the queue is missing or an option is invalid. */
+  work(handler: Handler<Data, Output, WorkContext<Output> & Steps>, options: WorkerOptions = {}): Promise<Worker> {
+    return Worker.forJobs(this.#session, this.name, handler as Handler<Data, unknown, WorkContext & Steps>, options)
+  }
+
+  /** Starts a worker that calls `handler` with up to `batchSize` jobs. */
+  workBatches(
+    handler: BatchHandler<Data, Output, BatchWorkContext>,
+    options: BatchWorkerOptions
+  ): Promise<Worker> {
+    return Worker.forBatches(this.#session, this.name, handler, options)
+  }
+
+  /** Leases jobs. Complete, fail or release each one before it expires. */
+  async fetch({ signal, ...options }: T.FetchOptions = {}): Promise<T.ActiveJob<Data>[]> {
+    // A signal gives a long poll its own connection, so that it does not delay other calls.
+    signal ??= options.waitMs ? new AbortController().signal : undefined
+    const request = toWire<JobFetchInput>({ ...options, includeMetadata: true })
+    if (request.wait === '0s') delete request.wait
+    const fetch = async () => {
+      const fetching = this.#session.watchers.fetcher.fetch(this.name, request, { signal })
+      return fromWire<T.ActiveJob<Data>[]>((await fetching.catch(rethrowWithClientField)).jobs)
+    }
+    return this.#session.tracing.receive(this.name, fetch, (jobs) => jobs)
+  }
+
+  /**
+   * Completes active jobs, and with `includeQueued` also waiting ones. Returns the IDs of the affected jobs. With `db`
+   * it takes fetched jobs, and rejects with `lease_lost` if an attempt has ended, so that the transaction rolls back.
+   */
+  complete(
+    jobs: Targets,
+    options: { output?: Output; includeQueued?: boolean } & InTransaction = {}
+  ): Promise<string[]> {
+    if (options?.db === undefined) return this.#settle('complete', jobs, options)
+    return this.#completeIn(options.db, jobs, options)
+  }
+
+  async #completeIn(db: Db, targets: Targets, options: { output?: Output }): Promise<string[]> {
+    refuseUnknown(options, ['db', 'output'])
+    const jobs = [targets].flat().map((job) => {
+      if (typeof job !== 'string' && typeof job?.leaseGeneration === 'string') return job as T.ActiveJob
+      throw invalidField('jobs', job, 'fetched jobs, because db can complete only a known attempt')
+    })
+    await this.#session.tracing.settle('complete', this.name, jobs, async () => {
+      await this.#session.sendReports(jobs)
+      for (const { id, leaseGeneration } of jobs) {
+        await completeInTransaction(this.#session, db, { queue: this.name, id, leaseGeneration }, options.output)
+      }
+    })
+    this.#session.noteSettled(this.name, jobs)
+    return jobs.map(({ id }) => id)
+  }
+
+  /**
+   * Fails jobs. `terminal` skips their remaining retries, or `delayMs` replaces the delay of the next one. Returns
+   * the IDs of the affected jobs.
+   */
+  fail(
+    jobs: Targets,
+    options: { output?: unknown; terminal?: boolean; delayMs?: number } = {}
+  ): Promise<string[]> {
+    return this.#settle(
+      'fail',
+      jobs,
+      isError(options?.output) ? { ...options, output: storedError(options.output) } : options
+    )
+  }
+
+  /** Sends a heartbeat. Returns the IDs of the jobs that are still active. */
+  touch(jobs: Targets, options: NoOptions = {}): Promise<string[]> {
+    return this.#settle('touch', jobs, options, [])
+  }
+
+  /** Returns active jobs to the queue without using an attempt. With `delayMs`, even 0, they go to the back. */
+  release(jobs: Targets, options: { delayMs?: number } = {}): Promise<string[]> {
+    return this.#settle('release', jobs, options, ['delayMs'])
+  }
+
+  /** Stores progress and log lines of a fetched job. Returns false if its attempt has ended. It is not a heartbeat. */
+  async report(job: { id: string; leaseGeneration: string }, report: T.JobReport): Promise<boolean> {
+    refuseUnknown(report, ['progress', 'logs'])
+    if (typeof job?.leaseGeneration !== 'string') throw invalidField('job', job, 'a fetched job')
+    const body = { ...report, id: job.id, leaseGeneration: job.leaseGeneration }
+    // A repeat would store the lines twice. Numbering prevents that only for a lease with a single reporter.
+    const { ids } = await this.#post<{ ids: string[] }>('report', body, { idempotent: !report.logs?.length })
+    return ids.length > 0
+  }
+
+  /** Cancels jobs. With `finishActive`, an active job keeps its lease and is cancelled only instead of a retry. */
+  cancelJobs(jobs: Targets, options: { finishActive?: boolean } = {}): Promise<string[]> {
+    return this.#settle('cancel', jobs, options)
+  }
+
+  /** Queues cancelled jobs again. */
+  resumeJobs(jobs: Targets, options: RetryOptions = {}): Promise<string[]> {
+    return this.#requeue('resume', jobs, options)
+  }
+
+  /** Queues failed jobs again. */
+  retryJobs(jobs: Targets, options: RetryOptions = {}): Promise<string[]> {
+    return this.#requeue('retry', jobs, options)
+  }
+
+  deleteJobs(jobs: Targets, options: NoOptions = {}): Promise<string[]> {
+    return this.#settle('delete', jobs, options, [])
+  }
+
+  /** Changes waiting jobs. */
+  async updateJobs(target: T.UpdateTarget, changes: T.JobChanges<Data>): Promise<T.UpdateResult> {
+    if (!target?.upsert) return this.#updateJobs(target, changes)
+    return throughMiddleware(this.#session, this.name, [changes], (jobs) => this.#updateJobs(target, jobs[0]!))
+  }
+
+  async #updateJobs(target: T.UpdateTarget, changes: T.JobChanges<Data>): Promise<T.UpdateResult> {
+    const [body, job] = [toWire({ ...target }), toWire<JobInput>(changes)]
+    const post = async (carrier?: T.TraceContext) => {
+      const path = `${this.#path}:update`
+      const posting = postJobs(this.#connection, path, carrier, (prepare) => ({ ...body, job: prepare(job) }))
+      return fromWire<T.UpdateResult>(await posting.catch((error) => rethrowWithClientField(error, /^job\./)))
+    }
+    if (!body.upsert) return post()
+    return this.#session.tracing.send(
+      { name: 'upsert', destination: this.name, jobs: [job], idsOf: ({ ids }) => ids },
+      post
+    )
+  }
+
+  /** Returns a job, or undefined if it does not exist. */
+  async getJob(id: string): Promise<T.Job<Data, Output> | undefined> {
+    try {
+      return await call(this.#connection, 'GET', `${this.#path}/jobs/${segment('id', id)}`)
+    } catch (error) {
+      if (hasCode(error, 'job_not_found')) return undefined
+      throw error
+    }
+  }
+
+  /**
+   * Waits until a job is completed, through retries and outages, and returns its output. Rejects with `job_failed`,
+   * whose `cause` is the stored error, or with `job_cancelled`, `job_not_found`, `output_unavailable` or
+   * `result_timeout`.
+   */
+  result(id: string, options: T.ResultOptions = {}): Promise<Output> {
+    return waitForResult(this.#connection, this.name, id, options)
+  }
+
+  /** Sends a signal, which the job keeps until its `waitForSignal` takes it. A finished job rejects with `invalid_state`. */
+  sendSignal(id: string, name: string, data?: unknown, options: SignalOptions = {}): Promise<SentSignal> {
+    return this.#session.steps.signal(this.name, id, name, data, options)
+  }
+
+  /** Returns a job's steps, sleeps, waits and signals, in the order in which they were stored. */
+  steps(id: string): Promise<JobStep[]> {
+    return this.#session.steps.list(this.name, id)
+  }
+
+  /** Yields matching jobs, by default in the order they were created. */
+  findJobs({ after, ...filter }: T.FindOptions = {}): AsyncGenerator<T.Job<Data, Output>, void, undefined> {
+    return pages('jobs', (pageToken) =>
+      this.#post('find', { ...filter, ...(pageToken ? { pageToken } : { after }) }, { idempotent: true })
+    )
+  }
+
+  /** Returns the jobs that a job of a flow depends on. */
+  parents(id: string, options: T.RelativesOptions = {}): Promise<T.Relative[]> {
+    return readRelatives(this.#connection, { queue: this.name, id }, 'parents', options)
+  }
+
+  /** Returns the jobs that depend on a job of a flow. */
+  children(id: string, options: T.RelativesOptions = {}): Promise<T.Relative[]> {
+    return readRelatives(this.#connection, { queue: this.name, id }, 'children', options)
+  }
+
+  /** Yields the groups that have queued or active jobs, the largest backlog first. It compares at most 100,000. */
+  groups(): AsyncGenerator<T.GroupStatus, void, undefined> {
+    return pages('groups', (pageToken) =>
+      call(this.#connection, 'GET', `${this.#path}/groups`, { query: { pageSize: 1000, pageToken } })
+    )
+  }
+
+  /** Yields the keys of a `key_strict_fifo` queue that a failed job blocks. */
+  blockedKeys(): AsyncGenerator<string, void, undefined> {
+    return pages('keys', (pageToken) =>
+      call(this.#connection, 'GET', `${this.#path}/blockedKeys`, { query: { pageSize: 1000, pageToken } })
+    )
+  }
+
+  /** Deletes all jobs in these states and returns their number. Warns if it skips any. */
+  async purge(states: readonly T.JobState[]): Promise<number> {
+    const result = await this.#post<{ deletedCount: number; skippedCount?: number }>('purge', { states })
+    const { skippedCount } = result
+    if (skippedCount) {
+      const message = purgeSkipped(this.name, skippedCount)
+      const { onWarning } = await this.#connection.route()
+      if (onWarning) onWarning(message, { type: 'purge_skipped', queue: this.name, skippedCount })
+      else process.emitWarning(message)
+    }
+    return result.deletedCount
+  }
+
+  /** Moves jobs from this dead-letter queue back to their source queues. Refuses an undefined or empty filter. */
+  async redrive(options: T.RedriveOptions = {}): Promise<T.RedriveResult> {
+    checkFilters(options, ['sourceQueue', 'data', 'createdBefore', 'ids'])
+    return this.#post('redrive', options)
+  }
+
+  /** Makes the queue receive a job for every `publish` of this event. */
+  async subscribe(event: string): Promise<void> {
+    await this.#post('subscribe', { event }, { idempotent: true })
+  }
+
+  async unsubscribe(event: string): Promise<void> {
+    await this.#post('unsubscribe', { event }, { idempotent: true })
+  }
+
+  /** Creates or replaces a schedule. `expression` is a cron expression or an RRULE. */
+  schedule(expression: string, options: T.ScheduleOptions<Data> = {}): Promise<T.Schedule<Data>> {
+    return this.#post('schedule', { ...options, expression }, { idempotent: true })
+  }
+
+  async unschedule(key?: string): Promise<void> {
+    if (key !== undefined) checkFilters({ key }, ['key'])
+    await this.#post('unschedule', { key }, { idempotent: true })
+  }
+
+  /** Stops a schedule from sending jobs. Setting the schedule again keeps it paused. */
+  pauseSchedule(key?: string): Promise<T.Schedule<Data>> {
+    return this.#post('pauseSchedule', { key }, { idempotent: true })
+  }
+
+  resumeSchedule(key?: string): Promise<T.Schedule<Data>> {
+    return this.#post('resumeSchedule', { key }, { idempotent: true })
+  }
+
+  /** Returns recorded samples, newest first. */
+  async statistics({ percentiles, ...options }: T.StatisticsOptions = {}): Promise<T.Sample[]> {
+    const path = `/queues/${segment('queue', this.name)}/statistics`
+    const query = { ...options, percentiles: percentiles?.join() }
+    return (await call<{ samples: T.Sample[] }>(this.#connection, 'GET', path, { query })).samples
+  }
+
+  #post<Result>(verb: string, body: object, options?: CallOptions): Promise<Result> {
+    return call(this.#connection, 'POST', `${this.#path}:${verb}`, { ...options, body })
+  }
+
+  async #requeue(verb: 'resume' | 'retry', jobs: Targets, options: RetryOptions): Promise<string[]> {
+    refuseUnknown(options, ['discardSteps'])
+    const { discardSteps = false } = options
+    if (typeof discardSteps !== 'boolean') throw invalidField('discardSteps', discardSteps, 'a boolean')
+    return this.#settle(verb, jobs, {}, [], discardSteps ? { discardSteps } : undefined)
+  }
+
+  async #settle(
+    verb: SettleVerb,
+    targets: Targets,
+    options: object = {},
+    known?: string[],
+    perJob?: Partial<Target>
+  ): Promise<string[]> {
+    if (known) refuseUnknown(options, known)
+    const given = [targets].flat().map((job) => {
+      if (typeof job === 'string') return { id: job }
+      if (typeof job?.id !== 'string') throw invalidField('jobs', job, 'job IDs or jobs')
+      return job
+    })
+    const rest = given.map((job) => Object.assign(targetOf(verb, job), perJob))
+    const settles = !['touch', 'resume', 'retry'].includes(verb)
+    if (settles && !(options as { finishActive?: boolean }).finishActive) this.#session.noteSettled(this.name, given)
+    // Without a fence, a repeated call could hit the job's next attempt.
+    const idempotent = rest.every((job) => job.leaseGeneration !== undefined)
+    const post = async () => {
+      const reporting = ['complete', 'fail', 'release'].includes(verb) && this.#session.sendReports(given)
+      if (reporting) await reporting
+      const ids: string[] = []
+      while (rest.length > 0) {
+        ids.push(...(await this.#postTargets(verb, options, rest.splice(0, JOBS_PER_REQUEST), idempotent)))
+      }
+      return ids
+    }
+    return settles && given.length > 0 ? this.#session.tracing.settle(verb, this.name, given, post) : post()
+  }
+
+  async #postTargets(verb: SettleVerb, options: object, jobs: Target[], idempotent: boolean): Promise<string[]> {
+    try {
+      return (await this.#post<{ ids: string[] }>(verb, { ...options, jobs }, { idempotent })).ids
+    } catch (error) {
+      if (!hasCode(error, 'unknown_field') || !jobs.some(({ abort }) => abort)) throw error
+      // An older server cannot abort the handler.
+      return this.#postTargets(verb, options, jobs.map((job) => ({ ...job, abort: undefined })), idempotent)
+    }
+  }
+}
+
+/** Only a lookup or a search names a job's worker, so such a job's fence does not show that its handler is calling. */
+function targetOf(verb: SettleVerb, job: { id: string; leaseGeneration?: string; worker?: unknown }): Target {
+  const aborts = (verb === 'fail' || verb === 'release') && typeof job.worker === 'string'
+  return { id: job.id, leaseGeneration: job.leaseGeneration, abort: aborts || undefined }
+}
+
+function createdId(result: T.SendResult): string[] {
+  return createdIds([result])
+}

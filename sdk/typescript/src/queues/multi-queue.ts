@@ -1,0 +1,76 @@
+/** The sends that reach several queues in one commit. */
+
+import { createdIds } from '../send/batching.js'
+import { fromWire, rethrowWithClientField, toWire } from '../wire/convert.js'
+import { invalidField, refuseUnknown } from '../base/errors.js'
+import { throughMiddleware } from '../send/outgoing.js'
+import type { Session } from '../worker/session.js'
+import { postJobs } from '../tracing/carrier.js'
+import { flowInTransaction, publishInTransaction, type Db, type InTransaction } from '../transactions/index.js'
+import type * as T from '../wire/types.js'
+import type { FlowJobInput, JobInput } from '../wire/parts.js'
+
+type FlowJobs<Ref> = readonly (T.FlowJob & { ref: Ref })[]
+type FlowResult<Ref extends string> = T.SentFlow<Ref> | T.PendingFlow<Ref>
+
+export function sendFlow<Ref extends string>(
+  session: Session,
+  jobs: FlowJobs<Ref>,
+  options?: { db?: undefined }
+): Promise<T.SentFlow<Ref>>
+export function sendFlow<Ref extends string>(
+  session: Session,
+  jobs: FlowJobs<Ref>,
+  options: InTransaction
+): Promise<FlowResult<Ref>>
+export async function sendFlow(session: Session, jobs: FlowJobs<string>, options: InTransaction = {}) {
+  if (!Array.isArray(jobs)) throw invalidField('jobs', jobs, 'an array')
+  refuseUnknown(options, ['db'])
+  const parts = jobs.map((job: T.FlowJob) => {
+    if (typeof job !== 'object' || job === null) throw invalidField('jobs', job, 'objects')
+    const { ref, queue, dependsOn, onParentFailure, ...rest } = job
+    return { place: { ref, queue, dependsOn, onParentFailure }, job: rest }
+  })
+  const send = (changed: readonly T.NewJob<unknown>[]) => {
+    const inputs = changed.map((job, index) => toWire<FlowJobInput>({ ...job, ...parts[index]!.place }))
+    return postFlow(session, inputs, options.db)
+  }
+  const queueOf = (index: number) => parts[index]!.place.queue
+  return throughMiddleware(session, queueOf, parts.map(({ job }) => job), send)
+}
+
+function postFlow(session: Session, inputs: FlowJobInput[], db: Db | undefined): Promise<FlowResult<string>> {
+  const queues = new Set(inputs.map(({ queue }) => queue))
+  const destination = queues.size === 1 ? inputs[0]?.queue : undefined
+  const post = async (carrier?: T.TraceContext) => {
+    if (db !== undefined) return { flowId: undefined, ids: await flowInTransaction(session, db, inputs, carrier) }
+    const posting = postJobs(session.connection, '/jobs:flow', carrier, (prepare) => ({ jobs: inputs.map(prepare) }))
+    // The keys of the response are the caller's refs, so it bypasses the conversion of names.
+    const sent = (await posting.catch(rethrowWithClientField)) as { flow_id: string; ids: Record<string, string> }
+    return { flowId: sent.flow_id, ids: sent.ids }
+  }
+  const idsOf = ({ ids }: FlowResult<string>) => Object.values(ids)
+  return session.tracing.send<FlowResult<string>>({ name: 'flow', destination, jobs: inputs, idsOf }, post)
+}
+
+/** With `db` the result is empty, because the server finds the subscribers after the commit. */
+export async function publish(
+  session: Session,
+  event: string,
+  data: unknown,
+  options: T.SendOptions & InTransaction
+): Promise<T.PublishResult[]> {
+  const { db, ...job } = { ...options, data }
+  return throughMiddleware(session, event, [job], (jobs) => postEvent(session, event, toWire(jobs[0]!), db))
+}
+
+function postEvent(session: Session, event: string, job: JobInput, db: Db | undefined): Promise<T.PublishResult[]> {
+  const post = async (carrier?: T.TraceContext) => {
+    if (db !== undefined) return publishInTransaction(session, db, event, job, carrier).then(() => [])
+    const posting = postJobs(session.connection, '/jobs:publish', carrier, (prepare) => ({ event, job: prepare(job) }))
+    const response = await posting.catch((error) => rethrowWithClientField(error, /^job\./))
+    return fromWire<{ results: T.PublishResult[] }>(response).results
+  }
+  const send = { name: 'publish', destination: event, jobs: [job], idsOf: createdIds }
+  return session.tracing.send<T.PublishResult[]>(send, post)
+}

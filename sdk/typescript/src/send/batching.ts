@@ -1,0 +1,160 @@
+/**
+ * Coalesces single sends and settlements of jobs into shared requests. A send that overlaps another names that one's last
+ * job in `after`. The order then holds across retries and takeovers, because it depends only on stored data.
+ */
+
+import { sendInPages } from './bulk-send.js'
+import { now } from '../base/clock.js'
+import { bodyOf, Coalescer, type Item, type Limits } from '../http/coalescer.js'
+import type { Connection } from '../http/connection.js'
+import { hasCode } from '../base/errors.js'
+import { newJobId } from '../base/ids.js'
+import { jobQueuePath } from '../wire/paths.js'
+import { BYTES_PER_REQUEST, JOBS_PER_REQUEST } from '../wire/request-limits.js'
+import { PROBE_INTERVAL_MS, tryTimeoutMs } from '../http/retry.js'
+import { sendWithFallback, withoutCarrier } from '../tracing/carrier.js'
+import type { JobInput, JobReference, SendOutcome } from '../wire/parts.js'
+import type { JobsAffected, JobsSent } from '../wire/generated.js'
+
+export const JOB_LIMITS: Limits = { items: JOBS_PER_REQUEST, bytes: BYTES_PER_REQUEST }
+/** Above this length a request has the link to itself, so that sharing a slow one does not time it out. */
+const OVERLAP_LENGTH_MAX = 2 << 20
+
+/** What a worker reports about a job. `terminal` is a failure that skips the remaining retries. */
+export type Verb = 'complete' | 'fail' | 'terminal' | 'release' | 'touch'
+
+/** A job in one attempt. The fence makes it safe to repeat the settlement. */
+export type FencedJob = JobReference & { lease_generation: string; report?: object }
+
+interface NewJob extends Item {
+  /** Whether it has a key or the caller's ID. It can then exist already, or be refused and then stored by a retry. */
+  mayConflict: boolean
+  generatedId: boolean
+  hasContext: boolean
+}
+
+interface Settling extends Item {
+  verb: Verb
+  queue: string
+  timeoutMs: number | undefined
+}
+
+export class JobBatcher {
+  readonly #connection: Connection
+  readonly #sends: Coalescer<NewJob, SendOutcome>
+  readonly #settlements: Coalescer<Settling, boolean>
+  /** Kept apart, because an older server refuses every one of them. */
+  readonly #settlementsWithReports: Coalescer<Settling, boolean>
+  /** Until when the server is assumed to predate `after`. */
+  #unorderedUntil = -Infinity
+
+  constructor(connection: Connection) {
+    this.#connection = connection
+    const limits = JOB_LIMITS
+    const post = this.#postSend.bind(this)
+    const ordering = { post, allows: (jobs: NewJob[]) => this.#mayOverlap(jobs) }
+    this.#sends = new Coalescer({ limits, regroups: true, post, ordering })
+    const settling = { limits, regroups: false, post: (_: string, items: Settling[]) => this.#postSettlements(items) }
+    this.#settlements = new Coalescer(settling)
+    this.#settlementsWithReports = new Coalescer({ ...settling, failsTogether: true })
+  }
+
+  /** Sends one job. Leave `id` unset to get a generated one, which makes retries after a lost response exact. */
+  async send(
+    queue: string,
+    job: JobInput,
+    timeoutMs = this.#connection.requestTimeoutMs
+  ): Promise<SendOutcome> {
+    return this.#sends.add(queue, newJob(job), timeoutMs)
+  }
+
+  /**
+   * Sends jobs in requests of their own, each of which is atomic. A request has up to 1,000 jobs and 16 MiB, or less
+   * if a proxy refuses that. `timeoutMs` covers all of them.
+   */
+  async sendAll(queue: string, jobs: readonly JobInput[], timeoutMs = this.#connection.requestTimeoutMs) {
+    // Encoded first, so that data which is not JSON stores nothing, and encoding does not use up the timeout.
+    const encoded = jobs.map(newJob)
+    const deadline = timeoutMs === undefined ? undefined : now() + timeoutMs
+    return sendInPages(encoded, JOB_LIMITS, {
+      post: (page, after) => this.#postSend(queue, page, deadline, after),
+      mayOverlap: (page) => this.#mayOverlap(page)
+    })
+  }
+
+  /** Tries once to settle or touch one attempt. Returns false if that attempt is not active. */
+  async settle(verb: Verb, queue: string, job: FencedJob, timeoutMs?: number): Promise<boolean> {
+    const coalescer = job.report ? this.#settlementsWithReports : this.#settlements
+    return coalescer.add(`${verb} ${queue}`, {
+      id: job.id,
+      json: JSON.stringify(job),
+      verb,
+      queue,
+      timeoutMs
+    })
+  }
+
+  /** Waits for the coalesced sends made so far. Call it before closing the connection. */
+  drain(): Promise<void> {
+    return this.#sends.drain()
+  }
+
+  #mayOverlap(jobs: NewJob[]): boolean {
+    if (now() < this.#unorderedUntil || jobs.some((job) => job.mayConflict)) return false
+    return jobs.reduce((sum, { json }) => sum + json.length, 0) <= OVERLAP_LENGTH_MAX
+  }
+
+  #postSend(queue: string, jobs: NewJob[], deadline?: number, after?: string): Promise<SendOutcome[]> {
+    if (!jobs.some(({ hasContext }) => hasContext)) return this.#postJobs(queue, jobs, deadline, after)
+    return sendWithFallback(this.#connection, (traced) =>
+      this.#postJobs(queue, traced ? jobs : jobs.map(withoutContext), deadline, after)
+    )
+  }
+
+  async #postJobs(queue: string, jobs: NewJob[], deadline?: number, after?: string): Promise<SendOutcome[]> {
+    const body = bodyOf('jobs', jobs)
+    const json = after ? `{"after":"${after}",${body.slice(1)}` : body
+    const request = { json, idempotent: true, retry: !after, deadline }
+    const path = `${jobQueuePath(queue)}:send`
+    const sending = this.#connection.request<JobsSent>('POST', path, request)
+    const { results } = await sending.catch((error: unknown) => {
+      if (hasCode(error, 'unknown_field') && error.field === 'after') this.#unorderedUntil = now() + PROBE_INTERVAL_MS
+      throw error
+    })
+    // Only an earlier attempt of this request can have stored an ID that was generated for it.
+    return results.map((result, index) =>
+      result.reason === 'duplicate_id' && jobs[index]?.generatedId ? { id: result.id, created: true } : result
+    )
+  }
+
+  async #postSettlements(items: Settling[]): Promise<boolean[]> {
+    const { verb, queue } = items[0] as Settling
+    const jobs = bodyOf('jobs', items)
+    const json = verb === 'terminal' ? `{"terminal":true,${jobs.slice(1)}` : jobs
+    const timeoutMs = items.reduce(
+      (least, own) => Math.min(least, own.timeoutMs ?? least),
+      tryTimeoutMs(json.length)
+    )
+    const path = `${jobQueuePath(queue)}:${verb === 'terminal' ? 'fail' : verb}`
+    const request = { json, deadline: now() + timeoutMs, retry: false, untraced: true }
+    const settled = new Set((await this.#connection.request<JobsAffected>('POST', path, request)).ids)
+    return items.map(({ id }) => settled.has(id))
+  }
+}
+
+/** Returns the IDs of the jobs that were not refused. */
+export function createdIds(results: readonly { id: string; created: boolean }[]): string[] {
+  return results.flatMap(({ id, created }) => (created ? [id] : []))
+}
+
+function newJob(job: JobInput): NewJob {
+  const id = job.id ?? newJobId()
+  // A spread that adds a property is slower.
+  const json = JSON.stringify(Object.assign({}, job, { id }))
+  const mayConflict = (job.id ?? job.singleton_key ?? job.dedup_key ?? job.throttle) !== undefined
+  return { id, json, mayConflict, generatedId: id !== job.id, hasContext: job.trace_context !== undefined }
+}
+
+function withoutContext(job: NewJob): NewJob {
+  return job.hasContext ? { ...job, json: JSON.stringify(withoutCarrier(JSON.parse(job.json) as JobInput)) } : job
+}

@@ -1,0 +1,143 @@
+/**
+ * Converts between the client's names and values and those of the HTTP API: `expireInMs: 1500` is
+ * `"expire_in": "1.5s"`. Every field is converted, so the server reports unknown options instead of the client
+ * dropping them.
+ */
+
+import { invalidField, MillpondError } from '../base/errors.js'
+
+/** Fields whose values, including their keys, belong to the user. */
+const VERBATIM = new Set([
+  ...['data', 'output', 'result', 'progress', 'annotations', 'tiers', 'extensions'],
+  ...['traceContext', 'trace_context', 'tierWeights', 'tier_weights']
+])
+const TIME = /^(time|.*_time|start_at|seen_at|started_at|.*_until|since|until|deadline)$/
+const DURATIONS = new Set([
+  ...[
+    'retry_delay',
+    'retry_delay_max',
+    'expire_in',
+    'retention',
+    'delete_after',
+    'heartbeat',
+    'delay',
+    'throttle'
+  ],
+  ...['wait', 'grace', 'min_interval', 'look_back', 'bucket', 'statistics_retention'],
+  ...['visibility_timeout', 'max_wait', 'ttl', 'initial', 'per', 'dedup_window', 'debounce_delay', 'debounce_delay_max']
+])
+
+const DB_REFUSAL =
+  'db is not an option here; only sends, flows, publish and complete can join a transaction, with db in the options ' +
+  'of the whole call'
+
+/** `max` is a duration in a backoff, and a count in a rate limit. */
+function isDuration(key: string, parent?: string): boolean {
+  return DURATIONS.has(key) || (key === 'max' && parent === 'backoff')
+}
+
+export interface Field {
+  name: string
+  kind: 'verbatim' | 'time' | 'duration' | 'other'
+  /** The last time or duration of this field, which the jobs of one response often share. */
+  last?: { text: string; ms: number }
+}
+
+/** Converted names, cached because responses repeat them for every job. */
+const clientFields = new Map<string, Field>()
+
+/** Converts options into a request body. `parent` is the option that holds them. */
+export function toWire<Body = Record<string, unknown>>(options: object, parent?: string): Body {
+  if (typeof options !== 'object' || options === null || Array.isArray(options)) {
+    throw invalidField('options', options, 'an object')
+  }
+  const body: Record<string, unknown> = {}
+  for (const [name, value] of Object.entries(options)) {
+    if (value === undefined) continue
+    if (name === 'db') throw new MillpondError('unknown_field', DB_REFUSAL, { field: name })
+    const snake = /[A-Z]/.test(name) ? name.replace(/[A-Z]/g, (letter) => `_${letter.toLowerCase()}`) : name
+    if (snake.endsWith('_ms') && isDuration(snake.slice(0, -3), parent)) {
+      body[snake.slice(0, -3)] = value === null ? null : duration(name, value)
+    } else if (isDuration(snake, parent)) {
+      throw new MillpondError('unknown_field', `${name} is not an option; pass ${name}Ms in milliseconds`, {
+        field: name
+      })
+    } else {
+      body[snake] = VERBATIM.has(name) ? value : valueToWire(name, value)
+    }
+  }
+  return body as Body
+}
+
+export function duration(name: string, given: unknown): string {
+  const value = name === 'delayMs' ? zeroIfPast(given) : given
+  if (typeof value !== 'number' || !(value >= 0 && value <= Number.MAX_SAFE_INTEGER)) {
+    throw invalidField(name, value, 'a number of milliseconds, 0 or more')
+  }
+  return `${Math.ceil(value) / 1000}s`
+}
+
+/** A delay is often computed as `time - Date.now()`, and that time can have just passed. */
+export function zeroIfPast<T>(delayMs: T): T | 0 {
+  return typeof delayMs === 'number' && Number.isFinite(delayMs) && delayMs < 0 ? 0 : delayMs
+}
+
+/** Refuses the values that `JSON.stringify` would turn into `null` or drop, which the server reads as absent. */
+function valueToWire(name: string, value: unknown): unknown {
+  if (value instanceof Date) {
+    if (Number.isNaN(value.getTime())) throw invalidField(name, value, 'a valid date')
+    return value.toISOString()
+  }
+  if (Array.isArray(value)) return value.map((item) => valueToWire(name, item))
+  if (typeof value === 'object' && value !== null) return toWire(value, name)
+  if (value === null || typeof value === 'string' || typeof value === 'boolean' || Number.isFinite(value))
+    return value
+  throw invalidField(name, value, 'a string, a finite number, a boolean or a date')
+}
+
+/** Converts a response body. */
+export function fromWire<T>(body: unknown): T {
+  if (Array.isArray(body)) return body.map(fromWire) as T
+  if (typeof body !== 'object' || body === null) return body as T
+  const result: Record<string, unknown> = {}
+  for (const key of Object.keys(body)) convertField(result, key, (body as Record<string, unknown>)[key])
+  return result as T
+}
+
+/** Adds one field of a response to `result`. */
+export function convertField(result: Record<string, unknown>, key: string, value: unknown): void {
+  let field = clientFields.get(key)
+  if (!field) clientFields.set(key, (field = clientField(key)))
+  if (field.kind === 'verbatim' || value === null) result[field.name] = value
+  else if (field.kind === 'time') result[field.name] = new Date(milliseconds(field, value as string))
+  else if (field.kind === 'duration') result[field.name] = milliseconds(field, value as string)
+  else result[field.name] = fromWire(value)
+}
+
+export function milliseconds(field: Field, text: string): number {
+  if (field.last && field.last.text === text) return field.last.ms
+  const ms = field.kind === 'time' ? new Date(text).getTime() : Math.round(parseFloat(text) * 1000)
+  field.last = { text, ms }
+  return ms
+}
+
+export function clientField(key: string, parent?: string): Field {
+  const name = key.replace(/_([a-z])/g, (_, letter: string) => letter.toUpperCase())
+  if (isDuration(key, parent)) return { name: `${name}Ms`, kind: 'duration' }
+  return { name, kind: VERBATIM.has(key) ? 'verbatim' : TIME.test(key) ? 'time' : 'other' }
+}
+
+/** The other fields in a message: a list at its end, or those that it expects. Values such as policies keep their form. */
+const OTHER_FIELDS =
+  /(?<=; known fields: | cannot be used together with )[\w, ]+$|(?<=, expected .{0,80})\b(?:dedup_\w+|debounce_\w+|singleton_key|depends_on)\b/g
+
+/** Rethrows an error with the client's names for its fields, without the part of the path that matches `prefix`. */
+export function rethrowWithClientField(error: unknown, prefix = /^/): never {
+  if (!(error instanceof MillpondError) || error.status === undefined || error.field === undefined)
+    throw error
+  const parent = error.field.split('.').at(-2)
+  const rename = (text: string) => text.replace(/\w+/g, (key) => clientField(key, parent).name)
+  const field = rename(error.field.replace(prefix, ''))
+  const message = error.message.replace(error.field, () => field).replace(OTHER_FIELDS, rename)
+  throw new MillpondError(error.code, message, { ...error, field })
+}

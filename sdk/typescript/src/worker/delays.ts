@@ -1,0 +1,58 @@
+/**
+ * The errors with which a handler chooses when its job runs again. They check their delay, because a settlement that
+ * the server refused would leave the job active until it expires.
+ */
+
+import { zeroIfPast } from '../wire/convert.js'
+import { invalidField, refuseUnknown, shareBetweenCopies } from '../base/errors.js'
+
+const DAY_MS = 86_400_000
+/** @internal */
+export const DELAY_MAX_MS = 36_500 * DAY_MS
+const HOLD_MAX_MS = 14 * DAY_MS
+
+/** Thrown by a handler, runs the job again after `delayMs` without using an attempt. */
+export class SnoozeError extends Error {
+  static {
+    shareBetweenCopies(this, 'SnoozeError')
+  }
+
+  override readonly name: string = 'SnoozeError'
+  /** Up to 100 years, or 14 days with `holdQueue`. A negative delay is 0. */
+  readonly delayMs: number
+  /** Whether the whole queue is held for the same time. Default: false. */
+  readonly holdQueue: boolean
+
+  constructor(options: { delayMs: number; holdQueue?: boolean }) {
+    refuseUnknown(options, ['delayMs', 'holdQueue'])
+    const { delayMs, holdQueue = false } = options
+    if (typeof holdQueue !== 'boolean') throw invalidField('holdQueue', holdQueue, 'a boolean')
+    super(`snoozed for ${delayMs} ms`)
+    this.delayMs = checkDelay(delayMs, holdQueue ? HOLD_MAX_MS : DELAY_MAX_MS)
+    this.holdQueue = holdQueue
+  }
+}
+
+/** Thrown by a handler, fails the attempt. If the job has a retry left, `delayMs` replaces its retry delay. */
+export class RetryAfterError extends Error {
+  static {
+    shareBetweenCopies(this, 'RetryAfterError')
+  }
+
+  override readonly name: string = 'RetryAfterError'
+  /** Up to 100 years. A negative delay is 0. */
+  readonly delayMs: number
+
+  constructor(message: string, options: { delayMs: number; cause?: unknown }) {
+    refuseUnknown(options, ['delayMs', 'cause'])
+    super(message, options)
+    this.delayMs = checkDelay(options.delayMs, DELAY_MAX_MS)
+  }
+}
+
+/** @internal */
+export function checkDelay(given: number, most: number, field = 'delayMs'): number {
+  const delayMs = zeroIfPast(given)
+  if (typeof delayMs === 'number' && delayMs >= 0 && delayMs <= most) return delayMs
+  throw invalidField(field, delayMs, `a number of milliseconds from 0 to ${most}`, delayMs < 0 ? 0 : most)
+}

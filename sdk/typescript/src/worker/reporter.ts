@@ -1,0 +1,322 @@
+/**
+ * Buffers the progress and log lines of one attempt, and sends them in numbered reports, one at a time. The last one goes
+ * with the settlement. A report that cannot be stored is given up, so that it never costs the job its attempt. Reports go
+ * on after the lease is lost, because the server stores those of a handler that another client has aborted, until the job
+ * starts again.
+ */
+
+import { clearTimeout, endOfTick, now, setTimer, until } from '../base/clock.js'
+import type { Connection } from '../http/connection.js'
+import { hasCode, invalidField, isQueueGone, messageOf, MillpondError } from '../base/errors.js'
+import type { Holder, LeasedJob } from './lease.js'
+import { jobQueuePath } from '../wire/paths.js'
+import { isOutage, PROBE_INTERVAL_MS, STOP_MARGIN_MS, TRY_TIMEOUT_MS } from '../http/retry.js'
+import { wellFormedJson } from '../base/well-formed.js'
+
+const INTERVAL_MS = 500
+/**
+ * How long a settlement waits for the last report, before and after a heartbeat has shown that the server is up. Unless
+ * the heartbeat is delayed too, they fit into the grace that a lease has after its timeout.
+ */
+const FLUSH_MS = 3000
+const LAST_TRY_MS = 1000
+/** The most such waits for one report, while a backlog of reports is being stored. */
+const WAITS_MAX = 8
+/** Half of the shared connections, so that reports cannot hold up heartbeats and settlements. */
+const IN_FLIGHT_MAX = 32
+/** The server's limits. It would drop whatever a larger buffer held. */
+const PROGRESS_BYTES_MAX = 4096
+const LINE_BYTES_MAX = 4096
+const LOG_BYTES_MAX = 64 * 1024
+const LOG_LINES_MAX = 1000
+/** A longer log gets its own request, which can be given up if it delays the settlement. */
+const CARRIED_LOG_BYTES_MAX = 8 * 1024
+
+export interface Report {
+  number: number
+  progress: unknown
+  logs: string[] | undefined
+  dropped_count: number | undefined
+}
+
+/** Sends the reports of one client. */
+export class ReportChannel {
+  /** When a report was last stored while others waited for their turn. */
+  advancedAt = -Infinity
+  readonly #connection: Connection
+  readonly #waiting: (() => void)[] = []
+  #free = IN_FLIGHT_MAX
+  #separateUntil = -Infinity
+
+  constructor(connection: Connection) {
+    this.#connection = connection
+  }
+
+  /** Whether the server is assumed to accept a report in a settlement. */
+  get joinsSettlements(): boolean {
+    return now() >= this.#separateUntil
+  }
+
+  get hasBacklog(): boolean {
+    return this.#waiting.length > 0
+  }
+
+  /** Recognizes an older server by the error of a settlement with a report. */
+  noteFailure(error: unknown): void {
+    if (hasCode(error, 'unknown_field') && error.field?.endsWith('.report')) this.#separateUntil = now() + PROBE_INTERVAL_MS
+  }
+
+  /** Waits for a turn, and then tries once to send what `takeBody` returns, if anything. */
+  async send(queue: string, takeBody: () => object | undefined): Promise<void> {
+    if (this.#free > 0) this.#free -= 1
+    else await new Promise<void>((resolve) => this.#waiting.push(resolve))
+    try {
+      const body = takeBody()
+      if (!body) return
+      const path = `${jobQueuePath(queue)}:report`
+      const request = { body, deadline: now() + TRY_TIMEOUT_MS, retry: false, untraced: true }
+      await this.#connection.request('POST', path, request)
+      if (this.hasBacklog) this.advancedAt = now()
+    } finally {
+      const next = this.#waiting.shift()
+      if (next) next()
+      else this.#free += 1
+    }
+  }
+}
+
+export class Reporter {
+  readonly #holder: Holder
+  readonly #job: LeasedJob
+  /** The earliest time at which the lease's grace can begin. */
+  readonly #expiresAt: number
+  /** `reserved`: the buffer is kept for the settlement. */
+  #state: 'open' | 'reserved' | 'closed' = 'open'
+  /** The callers that wait for the buffer, which then does not wait for the interval. */
+  #waiters = 0
+  /** JSON text, so that later changes to the handler's object are not sent. */
+  #progress: string | undefined
+  #lines: string[] = []
+  #bytes = 0
+  #droppedCount = 0
+  #number = 0
+  /** The report that has left the buffer, until it is stored or given up. */
+  #current: Report | undefined
+  #sending: Promise<void> | undefined
+  #endPause: (() => void) | undefined
+  /** Why the current report is being repeated. */
+  #outage: MillpondError | undefined
+  #endFlush: (() => void) | undefined
+  #isOutOfTime = false
+  #warned = false
+
+  constructor(holder: Holder, job: LeasedJob, fetchedAt: number) {
+    this.#holder = holder
+    this.#job = job
+    this.#expiresAt = fetchedAt + job.expireInMs
+  }
+
+  progress(value: unknown): void {
+    try {
+      const json = wellFormedJson(JSON.stringify(value) ?? 'null')
+      if (json === 'null' || Buffer.byteLength(json) > PROGRESS_BYTES_MAX)
+        throw invalidField('progress', value, `JSON other than null, up to ${PROGRESS_BYTES_MAX} bytes`)
+      this.#progress = json
+    } catch (error) {
+      return this.#warn(error)
+    }
+    this.#sending ??= this.#run()
+  }
+
+  log(line: string): void {
+    if (typeof line !== 'string') return this.#warn(invalidField('line', line, 'a string'))
+    const text = truncated(line)
+    this.#lines.push(text)
+    this.#bytes += Buffer.byteLength(text)
+    while (this.#lines.length > LOG_LINES_MAX || this.#bytes > LOG_BYTES_MAX) {
+      this.#bytes -= Buffer.byteLength(this.#lines.shift() as string)
+      this.#droppedCount += 1
+    }
+    this.#sending ??= this.#run()
+  }
+
+  /** Sends the buffer without waiting for the interval, and stays open. It never rejects. */
+  async sendNow(): Promise<void> {
+    if (!this.#sending) return
+    this.#waiters += 1
+    this.#endPause?.()
+    await until(now() + FLUSH_MS, this.#sending)
+    this.#waiters -= 1
+  }
+
+  /** Sends the rest of the buffer and closes. `heartbeat` lasts as long as an outage. It never rejects. */
+  async flush(heartbeat: () => Promise<unknown>): Promise<void> {
+    if (this.#hasUnsent()) {
+      this.#state = 'open'
+      this.#sending ??= this.#run()
+      await this.#finishSending(heartbeat)
+    }
+    this.close()
+  }
+
+  /**
+   * Like `flush`, but first tries to send the last report with `settle`. Returns that call's result, or undefined if
+   * the job has yet to be settled. A report keeps its number, so the server ignores the repeat after a lost response.
+   */
+  async flushWith<T>(settle: (report: Report) => Promise<T>, heartbeat: () => Promise<unknown>): Promise<T | undefined> {
+    const { reports } = this.#holder.session
+    const bytes = (this.#current?.logs ?? []).reduce((sum, line) => sum + Buffer.byteLength(line), this.#bytes)
+    if (this.#hasUnsent() && bytes <= CARRIED_LOG_BYTES_MAX && reports.joinsSettlements) {
+      this.#state = 'reserved'
+      // The server would ignore a report that the last one had overtaken.
+      if (this.#current && this.#hasBuffered()) await this.#finishSending(heartbeat)
+      try {
+        const result = this.#hasUnsent() ? await settle((this.#current ??= this.#takeBuffer())) : undefined
+        this.close()
+        return result
+      } catch (error) {
+        reports.noteFailure(error)
+      }
+    }
+    await this.flush(heartbeat)
+    return undefined
+  }
+
+  /** Ends the flush in time for a stopping worker to settle the job. */
+  hurry(): void {
+    setTimer(now() + STOP_MARGIN_MS / 2, () => {
+      this.#isOutOfTime = true
+      this.#endFlush?.()
+    }).unref()
+  }
+
+  close(): void {
+    this.#state = 'closed'
+    this.#endPause?.()
+  }
+
+  #hasUnsent(): boolean {
+    return this.#state !== 'closed' && (this.#current !== undefined || this.#hasBuffered())
+  }
+
+  #hasBuffered(): boolean {
+    return this.#progress !== undefined || this.#lines.length > 0
+  }
+
+  /** Waits until `#run` has ended, and gives up the current report if that takes too long. */
+  async #finishSending(heartbeat: () => Promise<unknown>): Promise<void> {
+    const releaseSlot = this.#holder.keepSlot?.()
+    this.#waiters += 1
+    this.#endPause?.()
+    const ended = Promise.race([this.#sending, new Promise<void>((resolve) => (this.#endFlush = resolve))])
+    if (!this.#isOutOfTime) await this.#waitFor(ended, heartbeat)
+    this.#waiters -= 1
+    releaseSlot?.()
+    if (!this.#sending) return
+    this.#warn(this.#outage ?? new Error('the server did not respond in time'))
+    this.#progress ??= JSON.stringify(this.#current?.progress)
+    this.#current = undefined
+  }
+
+  /** Waits for `ended` for a limited time, which an outage or a backlog of reports extends. */
+  async #waitFor(ended: Promise<void>, heartbeat: () => Promise<unknown>): Promise<void> {
+    for (let waits = 0; waits < WAITS_MAX; waits++) {
+      const begunAt = now()
+      if (await until(begunAt + FLUSH_MS, ended)) return
+      // While a heartbeat cannot be stored, neither could the settlement, so waiting does not delay it.
+      const checkedAt = now()
+      await Promise.race([ended, heartbeat().catch(() => {})])
+      // A server that is recovering is slow.
+      if (await until(now() + LAST_TRY_MS + Math.min(now() - checkedAt, TRY_TIMEOUT_MS), ended)) return
+      if (this.#holder.session.reports.advancedAt < begunAt || now() + FLUSH_MS >= this.#expiresAt) return
+    }
+  }
+
+  async #run(): Promise<void> {
+    await endOfTick()
+    while (this.#state === 'open' && this.#hasUnsent()) {
+      await this.#sendNext()
+      if (this.#waiters === 0) await this.#pause()
+    }
+    this.#sending = undefined
+  }
+
+  /** Waits for the interval. It uses no `AbortSignal`, which costs more than a short job. */
+  async #pause(): Promise<void> {
+    if (this.#state === 'closed') return
+    let timer: NodeJS.Timeout | undefined
+    await new Promise<void>((resolve) => (timer = setTimer(now() + INTERVAL_MS, (this.#endPause = resolve))))
+    clearTimeout(timer)
+  }
+
+  #takeBuffer(): Report {
+    const report = {
+      number: ++this.#number,
+      progress: this.#progress && (JSON.parse(this.#progress) as unknown),
+      logs: this.#lines.length > 0 ? this.#lines : undefined,
+      dropped_count: this.#droppedCount || undefined
+    }
+    this.#progress = undefined
+    this.#lines = []
+    this.#bytes = this.#droppedCount = 0
+    return report
+  }
+
+  /** Returns a report that was not stored to the buffer, so that the settlement carries both. */
+  #putBack({ progress, logs = [], dropped_count = 0 }: Report): void {
+    this.#progress ??= JSON.stringify(progress)
+    this.#lines.unshift(...logs)
+    this.#droppedCount += dropped_count + this.#lines.splice(0, this.#lines.length - LOG_LINES_MAX).length
+  }
+
+  /** Sends one report, and repeats it through an outage. */
+  async #sendNext(): Promise<void> {
+    const { session, queue } = this.#holder
+    let report = this.#current
+    const takeBody = () => {
+      // Until its turn the report stays in the buffer, where it can grow or leave with the settlement.
+      if (this.#state === 'open') report ??= this.#current ??= this.#takeBuffer()
+      if (!report || this.#state === 'closed' || this.#current !== report) return undefined
+      return { id: this.#job.id, lease_generation: this.#job.leaseGeneration, ...report }
+    }
+    let mayBeStored = false
+    for (;;) {
+      try {
+        await session.reports.send(queue, takeBody)
+        break
+      } catch (error) {
+        if (isQueueGone(error)) return this.close()
+        if (!isOutage(error)) {
+          this.#droppedCount += (report?.dropped_count ?? 0) + (report?.logs?.length ?? 0)
+          this.#warn(error)
+          break
+        }
+        mayBeStored ||= error.effect === 'unknown'
+        if (report && !mayBeStored && this.#current === report && this.#state === 'reserved' && this.#hasBuffered()) {
+          this.#putBack(report)
+          break
+        }
+        this.#outage = error
+        await this.#pause()
+      }
+    }
+    if (this.#current === report) this.#current = this.#outage = undefined
+  }
+
+  /** Warns once per attempt, because a handler may report in a loop. */
+  #warn(cause: unknown): void {
+    if (this.#warned || this.#state === 'closed') return
+    this.#warned = true
+    const message = `dropped progress or logs of job ${this.#job.id}: ${messageOf(cause)}`
+    this.#holder.report(new MillpondError('report_dropped', message, { value: this.#job.id, cause }))
+  }
+}
+
+/** Returns a copy without lone surrogates, which does not keep a long line in memory as a slice would. */
+function truncated(line: string): string {
+  const bytes = Buffer.byteLength(line)
+  if (bytes <= LINE_BYTES_MAX) return Buffer.from(line).toString()
+  const note = `… (truncated from ${bytes} bytes)`
+  const kept = Buffer.alloc(LINE_BYTES_MAX - Buffer.byteLength(note))
+  return kept.toString('utf8', 0, kept.write(line)) + note
+}

@@ -1,0 +1,73 @@
+/** What the handles and workers of one client share. */
+
+import { JobBatcher } from '../send/batching.js'
+import type { Connection } from '../http/connection.js'
+import { Listeners } from '../send/events.js'
+import type { Lease } from './lease.js'
+import { Chains } from '../send/middleware.js'
+import { ReportChannel } from './reporter.js'
+import { StepChannel } from './steps/channel.js'
+import { Instrumentation } from '../tracing/instrumentation.js'
+import { TransientMap } from '../base/transient-map.js'
+import { Watchers } from './watcher.js'
+import type { Worker } from './worker.js'
+
+/** Returns the instrumentation of the native client. */
+export function nativeTracing(connection: Connection, enabled: boolean): Instrumentation {
+  const { address, port } = connection.server
+  return new Instrumentation({
+    system: 'millpond',
+    enabled,
+    propagates: true,
+    attributes: { 'server.address': address, ...(port && { 'server.port': port }) },
+    retryCountAttribute: 'millpond.job.retry_count',
+    linksToParent: true
+  })
+}
+
+export class Session {
+  readonly connection: Connection
+  readonly batcher: JobBatcher
+  readonly watchers: Watchers
+  readonly reports: ReportChannel
+  readonly steps: StepChannel
+  readonly tracing: Instrumentation
+  readonly middleware = new Chains()
+  readonly listeners = new Listeners()
+  readonly workers = new Set<Worker>()
+  /** The leases of running attempts, by job ID. */
+  readonly leases = new TransientMap<string, Lease>()
+
+  constructor(connection: Connection, tracing = nativeTracing(connection, false)) {
+    this.tracing = tracing
+    this.connection = connection
+    this.batcher = new JobBatcher(connection)
+    this.watchers = new Watchers(connection)
+    this.reports = new ReportChannel(connection)
+    this.steps = new StepChannel(connection)
+  }
+
+  /** Notes that the application ends these jobs itself, so that their workers do not report lost leases. */
+  noteSettled(queue: string, jobs: readonly { id: string; leaseGeneration?: string }[]): void {
+    if (this.leases.size === 0) return
+    for (const job of jobs) {
+      const lease = this.leases.get(job.id.toLowerCase())
+      if (lease?.queue !== queue) continue
+      // The handler of an earlier attempt can still be running.
+      if (job.leaseGeneration !== undefined && job.leaseGeneration !== lease.job.leaseGeneration) continue
+      lease.settledByApplication = true
+      lease.settledByHandler ||= job === lease.job
+    }
+  }
+
+  /** Sends what the handlers of these jobs have reported, if anything. The server refuses that once a job is settled. */
+  sendReports(jobs: readonly { id: string }[]): Promise<unknown> | undefined {
+    const sending = jobs.flatMap(({ id }) => this.leases.get(id.toLowerCase())?.sendReports() ?? [])
+    return sending.length > 0 ? Promise.all(sending) : undefined
+  }
+
+  /** Waits for the sends made so far, and until abandoned fetches are reported. */
+  async drain(): Promise<void> {
+    await Promise.all([this.batcher.drain(), this.watchers.drain()])
+  }
+}

@@ -1,0 +1,73 @@
+/** A client's requests for steps and signals. The concurrent steps of a queue's jobs share requests. */
+
+import { call, pages, type CallOptions } from '../../http/api.js'
+import { now } from '../../base/clock.js'
+import { bodyOf, Coalescer, type Item } from '../../http/coalescer.js'
+import type { Connection } from '../../http/connection.js'
+import { hasCode, MillpondError, refuseUnknown } from '../../base/errors.js'
+import { encode } from '../../base/exact-json.js'
+import { newJobId } from '../../base/ids.js'
+import { jobQueuePath, segment } from '../../wire/paths.js'
+import { BYTES_PER_REQUEST, STEPS_PER_REQUEST } from '../../wire/request-limits.js'
+import { tryTimeoutMs } from '../../http/retry.js'
+import type * as wire from '../../wire/generated.js'
+import type { JobStep, SentSignal, SignalOptions } from '../../wire/step-types.js'
+
+export class StepChannel {
+  readonly #connection: Connection
+  readonly #steps: Coalescer<Item, wire.JobStepResult>
+  #count = 0
+
+  constructor(connection: Connection) {
+    this.#connection = connection
+    const limits = { items: STEPS_PER_REQUEST, bytes: BYTES_PER_REQUEST }
+    this.#steps = new Coalescer({ limits, regroups: true, post: (queue, steps) => this.#post(queue, steps) })
+  }
+
+  /** Tries once to store a step, given as JSON text. */
+  store(queue: string, json: string): Promise<wire.JobStepResult> {
+    return this.#steps.add(queue, { id: String(++this.#count), json })
+  }
+
+  async list(queue: string, id: string, options?: CallOptions): Promise<JobStep[]> {
+    const path = `${jobPath(queue, id)}/steps`
+    const read = (pageToken?: string) =>
+      call<{ steps: JobStep[] }>(this.#connection, 'GET', path, { ...options, query: { pageToken } }).catch(explain)
+    const steps: JobStep[] = []
+    for await (const step of pages<'steps', JobStep>('steps', read)) steps.push(step)
+    return steps
+  }
+
+  async signal(queue: string, id: string, name: string, data: unknown, options: SignalOptions): Promise<SentSignal> {
+    refuseUnknown(options, ['idempotencyKey'])
+    encode('data', data)
+    const idempotencyKey = options.idempotencyKey ?? newJobId()
+    const request = { body: { name, data, idempotencyKey }, idempotent: true }
+    const sent = await call<SentSignal>(this.#connection, 'POST', `${jobPath(queue, id)}:signal`, request).catch(explain)
+    // Only an earlier try of this request can have stored a key that was generated for it.
+    return idempotencyKey === options.idempotencyKey ? sent : { ...sent, created: true }
+  }
+
+  /** Ends the job's sleeps and waits of this name. */
+  async wake(queue: string, id: string, name: string): Promise<void> {
+    await call(this.#connection, 'POST', `${jobPath(queue, id)}:wake`, { body: { name } })
+  }
+
+  async #post(queue: string, steps: Item[]): Promise<wire.JobStepResult[]> {
+    const json = bodyOf('steps', steps)
+    const request = { json, deadline: now() + tryTimeoutMs(json.length), retry: false, untraced: true }
+    const posting = this.#connection.request<wire.JobStepsStored>('POST', `${jobQueuePath(queue)}:step`, request)
+    return (await posting.catch(explain)).results
+  }
+}
+
+function jobPath(queue: string, id: string): string {
+  return `${jobQueuePath(queue)}/jobs/${segment('id', id)}`
+}
+
+/** Rethrows an error, and says what a missing route means. */
+function explain(error: unknown): never {
+  if (!(hasCode(error, 'not_found') || hasCode(error, 'method_not_allowed'))) throw error
+  const message = 'this Millpond server does not support steps and signals; upgrade it'
+  throw new MillpondError(error.code, message, { ...error, cause: error })
+}

@@ -1,0 +1,28 @@
+/** The errors that sleeps and waits throw into a handler. */
+
+import { TerminalError } from '../attempt.js'
+import { shareBetweenCopies } from '../../base/errors.js'
+
+/** Unwinds a handler whose job has to wait. The job is suspended even if the handler catches it. */
+export class SuspendedError extends Error {
+  static {
+    shareBetweenCopies(this, 'SuspendedError')
+  }
+
+  override readonly name: string = 'SuspendedError'
+}
+
+/** A wait has timed out. Unless the handler catches it, the job fails for good. A manual retry waits again. */
+export class SignalTimeoutError extends TerminalError {
+  static {
+    shareBetweenCopies(this, 'SignalTimeoutError')
+  }
+
+  override readonly name: string = 'SignalTimeoutError'
+  readonly signalName: string
+
+  constructor(signalName: string) {
+    super(`the wait for signal ${JSON.stringify(signalName)} timed out`)
+    this.signalName = signalName
+  }
+}

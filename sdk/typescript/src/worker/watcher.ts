@@ -1,0 +1,288 @@
+/**
+ * Waits for jobs without leasing them, so that a blocked or departed process never takes one. One watch covers all
+ * the queues of a client, and its renewals keep the client on the server's list of workers.
+ */
+
+import { setMaxListeners } from 'node:events'
+
+import { clearTimeout, endOfTick, now, setImmediate, setTimer, until } from '../base/clock.js'
+import { isTransient, type Connection } from '../http/connection.js'
+import { hasCode, MillpondError } from '../base/errors.js'
+import { Fetcher } from './fetcher.js'
+import { JOBS_PER_REQUEST, LONG_POLL_MS } from '../wire/request-limits.js'
+import { PROBE_INTERVAL_MS, proxyDelayMs, RETRY_MS, TRY_TIMEOUT_MS } from '../http/retry.js'
+import type { WatchFilter } from '../wire/parts.js'
+import type { Cancellation, WorkerWatchResult } from '../wire/generated.js'
+
+const ENTRIES_MAX = 1000
+const SLOTS_MAX = 1_000_000
+/** The most jobs in an entry's `stopping`. The newest are listed, because the server waits only briefly for each. */
+const STOPPING_MAX = 1000
+/** The delay of a watch that no queue is waiting for. */
+const RENEWAL_DELAY_MS = 100
+/** How long the last worker of a client waits to be taken off the server's list. */
+const FAREWELL_MS = 500
+
+/** The watchers of one client. It has a second one only if it works more queues than one watch can hold. */
+export class Watchers {
+  readonly #connection: Connection
+  readonly #watchers: [Watcher, ...Watcher[]]
+
+  constructor(connection: Connection) {
+    this.#connection = connection
+    this.#watchers = [new Watcher(connection)]
+  }
+
+  /** The fetcher for calls that belong to no worker. */
+  get fetcher(): Fetcher {
+    return this.#watchers[0].fetcher
+  }
+
+  /** Registers a worker. `filter` returns the filters of its next fetch. */
+  add(queue: string, slots: number, filter: () => WatchFilter): Watch {
+    let watcher = this.#watchers.find(({ watches }) => watches.size < ENTRIES_MAX)
+    if (!watcher) this.#watchers.push((watcher = new Watcher(this.#connection)))
+    return new Watch(watcher, queue, Math.min(slots, SLOTS_MAX), filter)
+  }
+
+  async drain(): Promise<void> {
+    await Promise.all(this.#watchers.map(({ fetcher }) => fetcher.drain()))
+  }
+}
+
+/** One worker's entry in the watch. */
+export class Watch {
+  readonly fetcher: Fetcher
+  announced = false
+  /** Receives the cancellations of all the client's queues, possibly more than once. Set it before `announce`. */
+  onCancelled: ((cancelled: Cancellation[]) => void) | undefined
+  /** Returns the IDs of the jobs whose handlers run although their leases have ended, oldest first. */
+  stopping: (() => string[]) | undefined
+  readonly #watcher: Watcher
+  readonly #queue: string
+  readonly #slots: number
+  readonly #filter: () => WatchFilter
+  #waiter: { maxJobs: number; resolve(ready: boolean): void; reject(error: unknown): void } | undefined
+
+  constructor(watcher: Watcher, queue: string, slots: number, filter: () => WatchFilter) {
+    this.fetcher = watcher.fetcher
+    this.#watcher = watcher
+    this.#queue = queue
+    this.#slots = slots
+    this.#filter = filter
+    watcher.watches.add(this)
+  }
+
+  /**
+   * Puts the worker on the server's list. Call it once a fetch has succeeded, because an invalid name or filter would
+   * fail the watch of every queue.
+   */
+  announce(): void {
+    if (this.announced) return
+    this.announced = true
+    this.#watcher.renewSoon()
+  }
+
+  /** What the worker waits for, as text to compare, or undefined if it is not waiting. */
+  get interest(): string | undefined {
+    return this.#waiter && JSON.stringify(this.#filter())
+  }
+
+  /**
+   * Resolves with true when the worker should fetch, and with false if it is interrupted. Unless
+   * `fetcher.supported`, it does not wait, and the fetch must.
+   */
+  wait(maxJobs: number): Promise<boolean> {
+    if (!this.fetcher.supported) return Promise.resolve(true)
+    return new Promise((resolve, reject) => {
+      this.#waiter = { maxJobs: Math.min(maxJobs, JOBS_PER_REQUEST), resolve, reject }
+      this.refresh()
+    })
+  }
+
+  /** Ends the wait, if there is one. */
+  wake(ready: boolean): void {
+    this.#waiter?.resolve(ready)
+    this.#waiter = undefined
+  }
+
+  fail(error: unknown): void {
+    this.#waiter?.reject(error)
+    this.#waiter = undefined
+  }
+
+  /** Tells the server if the filters have changed during a wait. */
+  refresh(): void {
+    if (this.#waiter) this.#watcher.cover(this)
+  }
+
+  /** Tells the server that `stopping` has changed. */
+  refreshStopping(): void {
+    if (this.#watcher.acceptsStopping && this.#watcher.watches.has(this)) this.#watcher.renewShortly()
+  }
+
+  /** Ends the wait for good, so that the server stops reserving jobs for a worker that is stopping. */
+  withdraw(): void {
+    this.wake(false)
+    this.#watcher.cover(this)
+  }
+
+  /** Unregisters the worker. */
+  async close(): Promise<void> {
+    this.wake(false)
+    await this.#watcher.remove(this)
+  }
+
+  toJSON(): object {
+    const ids = this.#watcher.acceptsStopping ? this.stopping?.() : undefined
+    const stopping = ids?.length ? [...new Set(ids)].slice(-STOPPING_MAX) : undefined
+    const maxJobs = this.#waiter?.maxJobs ?? 0
+    return { ...this.#filter(), queue: this.#queue, slots: this.#slots, max_jobs: maxJobs, stopping }
+  }
+}
+
+class Watcher {
+  readonly fetcher: Fetcher
+  readonly watches = new Set<Watch>()
+  readonly #connection: Connection
+  /** The entries of the latest watch, while it is in flight, and what each waited for. */
+  #listed: Map<Watch, string | undefined> | undefined
+  /** Cancels the watches in flight. It exists while the server may list this worker. */
+  #cancel: AbortController | undefined
+  #number = 0
+  /** The highest number of a cancellation that the workers have received. */
+  #lastCancellation = 0
+  /** Until when the server is assumed to predate `stopping`. */
+  #lacksStoppingUntil = -Infinity
+  #timer: NodeJS.Timeout | undefined
+  #due = false
+  /** When the workers are told that the server has been failing. */
+  #outageDeadline: number | undefined
+
+  constructor(connection: Connection) {
+    this.#connection = connection
+    this.fetcher = new Fetcher(connection)
+  }
+
+  get acceptsStopping(): boolean {
+    return now() >= this.#lacksStoppingUntil
+  }
+
+  /** Sends a new watch unless the one in flight has this entry as it is now. */
+  cover(watch: Watch): void {
+    if (this.#listed?.get(watch) !== watch.interest) this.renewSoon()
+  }
+
+  async remove(watch: Watch): Promise<void> {
+    if (!this.watches.delete(watch)) return
+    if (this.watches.size > 0) return this.renewSoon()
+    const cancel = this.#cancel
+    clearTimeout(this.#timer)
+    this.#timer = this.#listed = this.#cancel = this.#outageDeadline = undefined
+    if (!cancel) return
+    if (this.fetcher.supported) {
+      const farewell = this.#post([], 0).catch(() => {})
+      await until(now() + FAREWELL_MS, farewell)
+    }
+    cancel.abort()
+  }
+
+  renewSoon(): void {
+    if (this.#due) return
+    this.#due = true
+    void endOfTick().then(() => this.#due && this.#renew())
+  }
+
+  /** Renews after a delay, so that a burst of changes shares one watch. */
+  renewShortly(): void {
+    if (!this.#timer) this.#renewAfter(RENEWAL_DELAY_MS)
+  }
+
+  #renewAfter(delayMs: number): void {
+    clearTimeout(this.#timer)
+    this.#timer = setTimer(now() + delayMs, () => this.#renew())
+  }
+
+  #renew(): void {
+    clearTimeout(this.#timer)
+    this.#timer = undefined
+    this.#due = false
+    if (this.watches.size === 0) return
+    if (!this.fetcher.supported) return this.#fallBack()
+    const watches = [...this.watches].filter(({ announced }) => announced)
+    if (watches.length === 0 && !this.#cancel) return
+    const listed = (this.#listed = new Map(watches.map((watch) => [watch, watch.interest])))
+    if (!this.#cancel) setMaxListeners(0, (this.#cancel = new AbortController()).signal)
+    this.#post(watches, LONG_POLL_MS, this.#cancel.signal).then(
+      ({ ready, cancelled }) => {
+        if (cancelled) {
+          this.#lastCancellation = Math.max(this.#lastCancellation, cancelled.at(-1)?.number ?? 0)
+          for (const watch of this.watches) watch.onCancelled?.(cancelled)
+        }
+        const woken = ready.flatMap((index) => watches[index] ?? [])
+        this.#onResponse(listed, woken)
+      },
+      (error: unknown) => listed === this.#listed && this.#onFailure(error)
+    )
+  }
+
+  #post(queues: Watch[], waitMs: number, signal?: AbortSignal): Promise<WorkerWatchResult> {
+    // The last watch has no queues, but still acknowledges the cancellations for which the server holds back jobs.
+    const acknowledges = this.#lastCancellation > 0 || queues.some((watch) => watch.onCancelled)
+    const body = {
+      worker: this.fetcher.worker,
+      number: ++this.#number,
+      wait: `${waitMs / 1000}s`,
+      queues,
+      cancellations_after: acknowledges ? this.#lastCancellation : undefined
+    }
+    const deadline = now() + (waitMs > 0 ? waitMs + TRY_TIMEOUT_MS : FAREWELL_MS)
+    return this.#connection.request('POST', '/workers:watch', { body, deadline, signal, retry: false, untraced: true })
+  }
+
+  #onResponse(listed: Map<Watch, string | undefined>, ready: Watch[]): void {
+    for (const watch of ready) watch.wake(true)
+    if (listed !== this.#listed) return
+    this.#listed = this.#outageDeadline = undefined
+    // A woken worker that waits again renews the watch itself. The delay also prevents a busy loop if the server
+    // returns at once without a job, as it does while it shuts down.
+    this.#renewAfter(RENEWAL_DELAY_MS)
+    const hadJobs = ready.some((watch) => listed.get(watch) !== undefined)
+    if (!hadJobs || ![...this.watches].some((watch) => watch.interest !== undefined)) return
+    // Other queues are still waiting. The woken workers' fetches go first.
+    setImmediate(() => this.#listed || this.#renew())
+  }
+
+  #onFailure(error: unknown): void {
+    this.#listed = undefined
+    if (hasCode(error, 'unknown_field') && error.field?.endsWith('.stopping')) {
+      this.#lacksStoppingUntil = now() + PROBE_INTERVAL_MS
+      return this.renewSoon()
+    }
+    // The next server's numbers may be lower.
+    this.#lastCancellation = 0
+    if (lacksWatch(error)) {
+      this.fetcher.markUnsupported()
+      return this.#fallBack()
+    }
+    this.#outageDeadline ??= this.#connection.deadline()
+    if (!isTransient(error) || now() >= this.#outageDeadline) {
+      this.#outageDeadline = undefined
+      for (const watch of this.watches) watch.fail(error)
+    }
+    if (!hasCode(error, 'closed')) this.#renewAfter(isTransient(error) ? Math.max(RETRY_MS, proxyDelayMs(error)) : TRY_TIMEOUT_MS)
+  }
+
+  /** Lets the workers long-poll until the server is asked again. */
+  #fallBack(): void {
+    this.#listed = undefined
+    for (const watch of this.watches) watch.wake(true)
+    this.#renewAfter(PROBE_INTERVAL_MS)
+  }
+}
+
+/** Recognizes an older server, and a proxy or key that allows fetches but not the watch. */
+function lacksWatch(error: unknown): boolean {
+  if (!(error instanceof MillpondError) || error.code === 'environment_not_found') return false
+  return error.status === 403 || error.status === 404 || error.status === 405
+}

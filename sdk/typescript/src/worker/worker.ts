@@ -1,0 +1,486 @@
+/**
+ * Runs handlers on the jobs of a queue. A fetch fills all free slots, and carries the completions. On a backlog, two
+ * fetches can be in flight that each fill half of the slots.
+ */
+
+import { activeJobOf } from '../wire/active-job.js'
+import { Announcer } from './announcer.js'
+import { call } from '../http/api.js'
+import { Attempt, type Rules, type Task } from './attempt.js'
+import { JOB_LIMITS, type FencedJob } from '../send/batching.js'
+import { defer, endOfTick, now, sleep, TIMER_MAX_MS, until } from '../base/clock.js'
+import { countThatFits } from '../http/coalescer.js'
+import { rethrowWithClientField, toWire } from '../wire/convert.js'
+import { checkInteger, hasCode, invalidField, messageOf, MillpondError, refuseUnknown } from '../base/errors.js'
+import type { Fetched } from './fetcher.js'
+import { batchProgram, failure, jobProgram } from '../queues/handler.js'
+import type { BatchHandler, BatchWorkContext, Handler, WorkContext } from '../queues/handler.js'
+import { afterRepeats, expectRepeat } from './heartbeat/repeats.js'
+import type { HeartbeatThread } from './heartbeat/thread.js'
+import { GRACE_MS, type Lease, type Settlement } from './lease.js'
+import { Overlap, OVERLAP_JOBS_MIN } from '../http/overlap.js'
+import { jobQueuePath } from '../wire/paths.js'
+import { JOBS_PER_REQUEST, LONG_POLL } from '../wire/request-limits.js'
+import { STOP_MARGIN_MS } from '../http/retry.js'
+import type { Session } from './session.js'
+import type { Steps } from '../wire/step-types.js'
+import { taskProgram, type FailureSettings } from '../tasks/kind.js'
+import { TransientMap } from '../base/transient-map.js'
+import type { ActiveJob, JobFilter } from '../wire/types.js'
+import type { Watch } from './watcher.js'
+import type { WatchFilter } from '../wire/parts.js'
+import type { Cancellation, JobFetchInput } from '../wire/generated.js'
+
+const RECONNECT_MS = 1000
+const STOP_TIMEOUT_MS = 30_000
+/** How long a handler that has given up its slot is still listed as stopping. The server holds its place no longer. */
+const STOPPING_MS = 30_000
+/** @internal */
+export const CONCURRENCY_MAX = 10_000
+/** The share of the time that the worker must spend on responses for a second fetch in flight to pay. */
+const BUSY_SHARE_MIN = 1 / 6
+const OPTIONS = [
+  ...['concurrency', 'timeoutMs', 'signal', 'onError'],
+  ...['minPriority', 'maxPriority', 'groupLimit', 'ignoreGroups']
+]
+
+export interface WorkerOptions extends JobFilter {
+  /** Maximum handler calls in flight, 1 to 10,000. Default: 1. */
+  concurrency?: number
+  /** Abort the handler and fail the attempt after this long. Default and upper bound: the job's `expireInMs`. */
+  timeoutMs?: number
+  /** Stops the worker gracefully when it aborts. */
+  signal?: AbortSignal
+  /**
+   * Receives lost leases, failed requests, warnings and the errors of listeners. It receives a handler's error only if
+   * the handler had already completed its job. Default: a process warning.
+   */
+  onError?: (error: unknown) => void
+}
+
+export interface BatchWorkerOptions extends WorkerOptions {
+  /** Maximum jobs per call, 1 to 1,000. The worker does not wait for a batch to fill. */
+  batchSize: number
+}
+
+export interface StopOptions {
+  /**
+   * How long running handlers may finish. They are then aborted, and the server has 1 s more to take their jobs
+   * back. Default: 30 s.
+   */
+  timeoutMs?: number
+}
+
+/** @internal What a worker does with its jobs. */
+export interface Program extends Task<ActiveJob> {
+  /** Default: the job is released. */
+  stopped?(job: ActiveJob): Settlement
+  settledBySql?: boolean
+  /** Whether cancellations abort handlers, and the server learns which handlers outlive their leases. */
+  watchesCancellations?: boolean
+  /** Whether the client's listeners receive the ends of attempts. */
+  emitsEvents?: boolean
+  /** Whether each failed attempt writes a line to stderr. */
+  logsFailures?: boolean
+  /** Keeps the leases while the event loop is blocked. */
+  heartbeats?: HeartbeatThread
+  /** Resolves at the end of the tick in which the last fetched job starts. Default: all start in one tick. */
+  afterStarts?: () => Promise<unknown>
+  refusedCompletion?: Rules<ActiveJob>['refusedCompletion']
+}
+
+/** A completion that waits for the next fetch. */
+interface Completion {
+  id: string
+  json: string
+  /** `undefined` if it was not sent. */
+  resolve(stored: boolean | undefined): void
+  reject(error: unknown): void
+}
+
+/** A running worker, from `JobQueue.work` or `JobQueue.workBatches`. It keeps the process alive until it stops. */
+export class Worker {
+  /** Resolves when the worker has stopped and its jobs are settled, or a stop has timed out. */
+  readonly stopped: Promise<void>
+  readonly #rules: Rules<ActiveJob>
+  readonly #program: Program
+  readonly #watch: Watch
+  readonly #request: JobFetchInput
+  readonly #batchSize: number
+  readonly #attempts = new TransientMap<object, Attempt<ActiveJob>>()
+  readonly #stopping = new AbortController()
+  readonly #started: Promise<void>
+  readonly #concurrency: number
+  readonly #overlap = new Overlap(BUSY_SHARE_MIN)
+  /** The fetches in flight for which `#step` does not wait. */
+  readonly #overlapping = new Set<Promise<void>>()
+  /** The slots that have no handler, and for which no fetch is in flight. */
+  #freeSlots: number
+  /** The finished jobs that wait for a report to be stored. */
+  #reportingJobs = 0
+  /** Whether the last fetch returned all that it asked for, so that more jobs are likely. */
+  #backlog = false
+  #wake: (() => void) | undefined
+  #giveUp!: () => void
+  /** Set from a fetch that the heartbeat thread abandoned until the next response. */
+  #endRepeat: (() => void) | undefined
+  /** Set while `#step` waits to fetch. */
+  #completions: Completion[] | undefined
+  /** The cancellations during each fetch in flight. That of one of its jobs can overtake the response. */
+  readonly #overtaking = new Set<string[]>()
+  /** The leases that have ended, until their handlers have ended too and sent their last reports. */
+  readonly #outlived = new Set<Lease>()
+  /** The holds of the queue that are in flight. */
+  readonly #holds = new Set<Promise<unknown>>()
+
+  /** @internal */
+  static async forJobs<Data>(
+    session: Session,
+    queue: string,
+    handler: Handler<Data, unknown, WorkContext & Steps>,
+    options: WorkerOptions
+  ) {
+    refuseUnknown(options, OPTIONS)
+    checkFunction('handler', handler)
+    return Worker.start(session, queue, jobProgram(session, handler), { ...options, batchSize: 1 })
+  }
+
+  /** @internal */
+  static async forTask(
+    session: Session,
+    queue: string,
+    handler: Handler<unknown, unknown, WorkContext & Steps>,
+    options: WorkerOptions,
+    task: FailureSettings
+  ) {
+    refuseUnknown(options, OPTIONS)
+    checkFunction('handler', handler)
+    return Worker.start(session, queue, taskProgram(session, handler, task), { ...options, batchSize: 1 })
+  }
+
+  /** @internal */
+  static async forBatches<Data>(
+    session: Session,
+    queue: string,
+    handler: BatchHandler<Data, unknown, BatchWorkContext>,
+    options: BatchWorkerOptions
+  ) {
+    refuseUnknown(options, [...OPTIONS, 'batchSize'])
+    checkFunction('handler', handler)
+    return Worker.start(session, queue, batchProgram(session, handler), options)
+  }
+
+  /** @internal */
+  static async start(session: Session, queue: string, program: Program, options: BatchWorkerOptions) {
+    const worker = new Worker(session, queue, program, options)
+    return worker.#started.then(() => worker)
+  }
+
+  private constructor(session: Session, queue: string, program: Program, options: BatchWorkerOptions) {
+    const { concurrency = 1, batchSize, timeoutMs = TIMER_MAX_MS, signal, onError, ...filters } = options
+    this.#freeSlots = this.#concurrency = checkInteger('concurrency', concurrency, 1, CONCURRENCY_MAX)
+    this.#batchSize = checkInteger('batchSize', batchSize, 1, JOBS_PER_REQUEST)
+    checkInteger('timeoutMs', timeoutMs, 1, TIMER_MAX_MS)
+    if (onError !== undefined) checkFunction('onError', onError)
+    signal?.throwIfAborted()
+    const filter = toWire<WatchFilter>(filters)
+    const grace = `${GRACE_MS / 1000}s`
+    this.#request = { ...filter, include_metadata: true, grace, settled_by_sql: program.settledBySql }
+    this.#program = program
+    this.#rules = {
+      ...{ session, queue, failure, timeoutError, signals: 'call' },
+      timeoutMs: (job) => Math.min(timeoutMs, job.expireInMs),
+      stopped: (job) => program.stopped?.(job) ?? { verb: 'release' },
+      completeWithFetch: (job) => this.#completeWithFetch(job),
+      hold: (delayMs) => this.#hold(delayMs),
+      keepSlot: () => this.#keepSlot(),
+      report: (error) =>
+        defer(() =>
+          onError ? onError(error) : process.emitWarning(`worker of ${queue}: ${messageOf(error)}`)
+        )
+    }
+    const { heartbeats, refusedCompletion, emitsEvents, logsFailures = false } = program
+    if (heartbeats) {
+      this.#rules.keep = (job) => heartbeats.keep(queue, job)
+      this.#rules.beforePrepare = afterRepeats
+    }
+    if (refusedCompletion) this.#rules.refusedCompletion = refusedCompletion
+    if (emitsEvents) this.#rules.announcer = new Announcer(this.#rules, logsFailures)
+    this.#watch = session.watchers.add(queue, concurrency, () => filter)
+    if (program.watchesCancellations) {
+      this.#watch.onCancelled = (cancelled) => this.#onCancelled(cancelled)
+      this.#watch.stopping = () => Array.from(this.#outlived, ({ job }) => job.id)
+      this.#rules.onOutlived = (lease, attempt) => void this.#listAsStopping(lease, attempt)
+    }
+
+    const stop = () => void this.stop()
+    signal?.addEventListener('abort', stop)
+    session.workers.add(this)
+    const retained = heartbeats?.retain()
+    // The first fetch does not wait, so a missing queue or an invalid filter fails the start.
+    this.#started = retained ? retained.then(() => this.#fetch(false)) : this.#fetch(false)
+    const drained = this.#started.then(
+      () => this.#run(),
+      () => this.#watch.close()
+    )
+    this.stopped = Promise.race([drained, new Promise<void>((resolve) => (this.#giveUp = resolve))]).finally(
+      () => {
+        signal?.removeEventListener('abort', stop)
+        session.workers.delete(this)
+        void retained?.then((release) => release())
+      }
+    )
+  }
+
+  /** Stops fetching and waits for running handlers. A later call can shorten the wait. */
+  async stop(options: StopOptions = {}): Promise<void> {
+    const deadline = now() + stopTimeoutMs(options)
+    this.#stopping.abort()
+    this.#watch.withdraw()
+    this.#wake?.()
+    if (await until(deadline, this.stopped)) return
+    for (const attempt of this.#attempts.values()) attempt.interrupt()
+    if (await until(now() + STOP_MARGIN_MS, this.stopped)) return
+    for (const attempt of this.#attempts.values()) attempt.giveUp()
+    for (const lease of this.#outlived) lease.giveUp()
+    void this.#watch.close()
+    this.#giveUp()
+    await this.stopped
+  }
+
+  async #run(): Promise<void> {
+    const { signal } = this.#stopping
+    while (!signal.aborted) {
+      try {
+        await this.#step()
+      } catch (error) {
+        if (error === signal.reason || hasCode(error, 'closed')) break
+        this.#rules.report(error)
+        this.#backlog = false
+        await sleep(RECONNECT_MS, signal)
+      }
+    }
+    await Promise.all(this.#overlapping)
+    this.#endRepeat?.()
+    await Promise.all(this.#attempts.values().map((attempt) => attempt.settled))
+    await Promise.all(Array.from(this.#outlived, async (lease) => lease.flushReports()))
+    // The jobs of an abandoned fetch would otherwise stay active until they expire.
+    await this.#watch.fetcher.drain()
+    await this.#watch.close()
+  }
+
+  /** Waits until a handler finishes or the queue has a job, and fetches. */
+  async #step(): Promise<void> {
+    const completions: Completion[] = (this.#completions = [])
+    let ready = this.#backlog
+    try {
+      if (!this.#mayFetch()) await new Promise<void>((resolve) => (this.#wake = resolve))
+      else ready ||= await this.#watch.wait(this.#maxJobs())
+      // Handlers that finish in the same tick share the request.
+      await (this.#program.afterStarts?.() ?? endOfTick())
+      // A fetch that overtook a hold would start the jobs that it is meant to delay.
+      while (this.#holds.size > 0) await Promise.all(this.#holds)
+    } catch (error) {
+      for (const completion of completions) completion.resolve(undefined)
+      throw error
+    } finally {
+      this.#completions = undefined
+    }
+    const running = !this.#stopping.signal.aborted && this.#mayFetch()
+    const combines = running && completions.length > 0 && countThatFits(completions, JOB_LIMITS) === completions.length
+    if (!combines) for (const completion of completions) completion.resolve(undefined)
+    if (!combines && !(running && ready)) return
+    const fetching = combines
+      ? this.#completeAndFetch(completions)
+      : this.#fetch(!this.#backlog && !this.#watch.fetcher.supported)
+    if (this.#fetchesMax() === 1) await fetching
+    else this.#continueBeside(fetching)
+  }
+
+  /** Lets a fetch run beside the next step. */
+  #continueBeside(fetching: Promise<void>): void {
+    const end = () => {
+      this.#overlapping.delete(ended)
+      this.#interrupt()
+    }
+    const ended: Promise<void> = fetching.then(end, (error: unknown) => {
+      if (error !== this.#stopping.signal.reason && !hasCode(error, 'closed')) this.#rules.report(error)
+      this.#backlog = false
+      end()
+    })
+    this.#overlapping.add(ended)
+  }
+
+  /** Takes the slots for a fetch. The result frees them, and returns the jobs that were cancelled meanwhile. */
+  #reserve(maxJobs: number): () => string[] {
+    const slots = maxJobs / this.#batchSize
+    const cancelled: string[] = []
+    this.#overtaking.add(cancelled)
+    this.#freeSlots -= slots
+    return () => {
+      this.#overtaking.delete(cancelled)
+      this.#freeSlots += slots
+      return cancelled
+    }
+  }
+
+  /** `longPoll` is for a server without watches. */
+  async #fetch(longPoll: boolean): Promise<void> {
+    const { signal } = this.#stopping
+    const request = { ...this.#request, max_jobs: this.#maxJobs(), wait: longPoll ? LONG_POLL : undefined }
+    const release = this.#reserve(request.max_jobs)
+    const controls = longPoll ? { signal } : { stopping: signal, heartbeats: this.#program.heartbeats }
+    const fetching = this.#watch.fetcher.fetch(this.#rules.queue, request, { ...controls, untraced: true })
+    const fetched = await fetching.catch((error: unknown) => {
+      release()
+      rethrowWithClientField(error)
+    })
+    this.#beginAll(fetched, request.max_jobs, release())
+  }
+
+  async #completeAndFetch(completions: Completion[]): Promise<void> {
+    // A spread that adds a property is slower.
+    const request = Object.assign({}, this.#request, { max_jobs: this.#maxJobs() })
+    const texts = completions.map(({ json }) => json)
+    let fetched: Fetched
+    const release = this.#reserve(request.max_jobs)
+    try {
+      fetched = await this.#watch.fetcher.completeAndFetch(this.#rules.queue, texts, request, this.#program.heartbeats)
+    } catch (error) {
+      // The separate calls retry, and report what is wrong.
+      for (const completion of completions) completion.reject(error)
+      release()
+      return
+    }
+    const completed = new Set(fetched.completedIds)
+    for (const completion of completions) completion.resolve(completed.has(completion.id))
+    this.#beginAll(fetched, request.max_jobs, release())
+  }
+
+  #completeWithFetch(job: FencedJob): Promise<boolean | undefined> | undefined {
+    const completions = this.#completions
+    // The response cannot tell two attempts of one job apart, and an earlier one is no longer in `leases`.
+    if (!completions || this.#rules.session.leases.get(job.id)?.job.leaseGeneration !== job.lease_generation)
+      return
+    const json = JSON.stringify(job)
+    this.#interrupt()
+    return new Promise((resolve, reject) => completions.push({ id: job.id, json, resolve, reject }))
+  }
+
+  async #hold(delayMs: number): Promise<void> {
+    const { session, queue } = this.#rules
+    const request = { body: { delayMs }, idempotent: true, untraced: true }
+    const holding = call(session.connection, 'POST', `${jobQueuePath(queue)}:hold`, request).catch(
+      (error: unknown) => this.#rules.report(error)
+    )
+    this.#holds.add(holding)
+    await holding
+    this.#holds.delete(holding)
+  }
+
+  /** Keeps the worker from finishing jobs faster than their reports are stored, which would then time out. */
+  #keepSlot(): () => void {
+    this.#reportingJobs += 1
+    return () => {
+      this.#reportingJobs -= 1
+      this.#interrupt()
+    }
+  }
+
+  #onCancelled(cancelled: Cancellation[]): void {
+    const own = cancelled.filter(({ queue }) => queue === this.#rules.queue)
+    if (own.length === 0) return
+    const byLease = new Map(own.map((each) => [keyOf({ id: each.id, leaseGeneration: each.lease_generation }), each]))
+    for (const during of this.#overtaking) during.push(...byLease.keys())
+    for (const attempt of this.#attempts.values()) attempt.abortCancelled((job) => byLease.get(keyOf(job)))
+  }
+
+  /** Keeps the server from starting anything in the place of a cancelled job while its handler runs. */
+  async #listAsStopping(lease: Lease, { running, handled }: Attempt<ActiveJob>): Promise<void> {
+    if (this.#outlived.has(lease)) return
+    this.#outlived.add(lease)
+    this.#watch.refreshStopping()
+    if (running) {
+      await handled
+      await until(now() + STOPPING_MS, running, { unref: true })
+    }
+    // The server would refuse the report once the job has started again.
+    await lease.flushReports()
+    this.#outlived.delete(lease)
+    this.#watch.refreshStopping()
+  }
+
+  /** Ends the wait of `#step`. */
+  #interrupt(): void {
+    this.#watch.wake(false)
+    this.#wake?.()
+    // Resolving a promise a second time calls into Node's rejection tracking, which is slow.
+    this.#wake = undefined
+  }
+
+  #fetchesMax(): number {
+    const isWide = (this.#concurrency >> 1) * this.#batchSize >= OVERLAP_JOBS_MIN
+    return isWide && this.#backlog && this.#overlap.pays ? 2 : 1
+  }
+
+  #slotsToFill(): number {
+    if (!this.#rules.session.reports.hasBacklog) return this.#freeSlots
+    return this.#freeSlots - Math.ceil(this.#reportingJobs / this.#batchSize)
+  }
+
+  #mayFetch(): boolean {
+    return this.#slotsToFill() > 0 && this.#overlapping.size < this.#fetchesMax()
+  }
+
+  #maxJobs(): number {
+    const share = Math.ceil(this.#concurrency / this.#fetchesMax())
+    return Math.min(this.#slotsToFill(), share, Math.floor(JOBS_PER_REQUEST / this.#batchSize)) * this.#batchSize
+  }
+
+  #beginAll({ jobs: fetched, sentAt, isAbandoned }: Fetched, maxJobs: number, overtaking: string[]): void {
+    this.#endRepeat?.()
+    this.#endRepeat = isAbandoned ? expectRepeat() : undefined
+    if (isAbandoned) {
+      this.#backlog = true
+      return
+    }
+    this.#overlap.noteResponse(fetched.length, this.#program.afterStarts)
+    let jobs = fetched.map(activeJobOf)
+    this.#backlog = jobs.length === maxJobs
+    if (overtaking.length > 0) {
+      const cancelled = new Set(overtaking)
+      jobs = jobs.filter((job) => !cancelled.has(keyOf(job)))
+    }
+    this.#watch.announce()
+    while (jobs.length > 0) {
+      const task = this.#stopping.signal.aborted ? undefined : this.#program
+      const attempt = new Attempt(this.#rules, jobs.splice(0, this.#batchSize), sentAt, task)
+      this.#freeSlots -= 1
+      this.#attempts.set(attempt, attempt)
+      // The slot is free before the jobs are settled, so the settlement and the next fetch can share a commit.
+      void attempt.handled.then(() => {
+        this.#freeSlots += 1
+        this.#interrupt()
+      })
+      void attempt.settled.then(() => this.#attempts.delete(attempt))
+    }
+  }
+}
+
+/** @internal Returns the timeout of a stop. */
+export function stopTimeoutMs(options: StopOptions): number {
+  refuseUnknown(options, ['timeoutMs'])
+  return checkInteger('timeoutMs', options.timeoutMs ?? STOP_TIMEOUT_MS, 0, TIMER_MAX_MS)
+}
+
+function keyOf(job: { id: string; leaseGeneration: string }): string {
+  return `${job.id} ${job.leaseGeneration}`
+}
+
+function timeoutError(timeoutMs: number): Error {
+  return new MillpondError('handler_timeout', `the handler timed out after ${timeoutMs} ms`)
+}
+
+function checkFunction(field: string, value: unknown): void {
+  if (typeof value !== 'function') throw invalidField(field, value, 'a function')
+}
