@@ -2,7 +2,7 @@ import asyncio
 
 import pytest
 
-from millpond._stored_error import error_text, stored_error
+from millpond._wire.stored_error import error_text, stored_error
 
 
 class DeclinedError(Exception):

@@ -8,7 +8,7 @@ import pytest
 from support import WAIT, Server
 
 from millpond import Millpond, MillpondError
-from millpond._connection import RETRY_INTERVAL, TRY_TIMEOUT, Connection, retry_pause
+from millpond._http.connection import RETRY_INTERVAL, TRY_TIMEOUT, Connection, retry_pause
 from millpond._operation import arun, run
 
 BODY = b'{"workers":[1]}'

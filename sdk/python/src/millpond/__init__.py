@@ -1,5 +1,6 @@
 """Typed tasks, job queues, plain queues and topics on a Millpond server."""
 
+# A module that defines a public class stays in this folder, because pickles and error reports contain its name.
 from ._app import Millpond
 from ._batch import JobBatch
 from ._context import JobContext, current_job

@@ -11,19 +11,16 @@ from uuid import UUID
 
 from ._attached import TemporaryStore
 from ._batch import JobBatch, start_batch
-from ._batch_send import Members
 from ._client import DEFAULT_SCHEMA, Client, EventName, select_server
-from ._connection import REQUEST_TIMEOUT, Connection
 from ._context import JobContext
 from ._errors import MillpondError, invalid_field, seconds
 from ._events import CompletedEvent, FailureEvent
 from ._flow import Flow
 from ._handle import JobHandle
-from ._inline import run_inline
+from ._http.connection import REQUEST_TIMEOUT, Connection
 from ._job_queue import JobQueue
 from ._listing import Listing, both_iterators
 from ._middleware import Layer, OutgoingJob, check_layer
-from ._names import check_id, check_name
 from ._operation import Operation, arun, both, run
 from ._options import (
     BatchOptions,
@@ -38,10 +35,13 @@ from ._options import (
 )
 from ._queues import Queue, Topic
 from ._records import Job, JobBatchStatus, JobQueueInfo, Wire, read_batch, read_job_queue
-from ._registry import Registry
 from ._send import PreparedJob, Sender
+from ._sending.batch import Members
 from ._task import Task
-from ._task_rules import TaskOptions, take_rule_options
+from ._tasks.inline import run_inline
+from ._tasks.registry import Registry
+from ._tasks.rules import TaskOptions, take_rule_options
+from ._wire.names import check_id, check_name
 
 P = ParamSpec("P")
 R = TypeVar("R")

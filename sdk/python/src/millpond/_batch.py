@@ -4,17 +4,17 @@ from collections.abc import Sequence
 from contextlib import suppress
 from typing import Any, Generic, TypeVar
 
-from ._batch_send import BatchSender, Members, Repeats
 from ._client import Client
 from ._clock import now
-from ._connection import TRY_TIMEOUT
 from ._errors import MillpondError
 from ._handle import JobHandle
+from ._http.connection import TRY_TIMEOUT
 from ._listing import Listing, both_iterators
 from ._operation import Operation, arun, both, run
 from ._options import BatchOptions, Duration, given, to_wire
 from ._records import Job, JobBatchStatus, JobStateFilter, MemberCounts, Wire, read_batch, read_counts, read_job
 from ._send import PreparedJob, check_prepared, with_id
+from ._sending.batch import BatchSender, Members, Repeats
 
 R = TypeVar("R")
 R_co = TypeVar("R_co", covariant=True)

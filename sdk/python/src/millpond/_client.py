@@ -8,13 +8,13 @@ from dataclasses import dataclass, field
 from typing import Any, ClassVar, Literal, TypeAlias, get_args
 
 from ._attached import AttachedServer, on_database, on_directory
-from ._connection import Connection
 from ._errors import MillpondError, invalid_field
+from ._http.connection import Connection
 from ._middleware import Layer
-from ._names import check_name
 from ._operation import Operation
 from ._records import Wire
-from ._step_store import InlineSteps
+from ._steps.store import InlineSteps
+from ._wire.names import check_name
 
 EventName: TypeAlias = Literal["completed", "retried", "failed"]
 

@@ -14,12 +14,12 @@ from typing import Any, ParamSpec, TypeVar, cast, overload
 from ._batch import JobBatch, batch_of
 from ._client import Client
 from ._errors import MillpondError, invalid_field, output_unavailable
-from ._json import copy_json, encode, valid_text
 from ._operation import Operation, arun, run
 from ._options import Duration
 from ._records import Wire
-from ._steps import Steps
+from ._steps.runner import Steps
 from ._task import Task
+from ._wire.json import copy_json, encode, valid_text
 
 P = ParamSpec("P")
 R = TypeVar("R")

@@ -7,9 +7,9 @@ from contextlib import contextmanager
 from dataclasses import dataclass
 from typing import Any
 
-from . import _sentry
 from ._client import EventName
 from ._context import JobContext, describe, task_logger
+from ._integrations import sentry
 from ._operation import wait_for
 from ._records import Wire
 
@@ -69,9 +69,9 @@ class Announcement:
     @contextmanager
     def _isolated(self) -> Iterator[None]:
         job = self.event.job
-        with _sentry.scope(job):
+        with sentry.scope(job):
             try:
                 yield
             except (Exception, SystemExit) as error:  # noqa: BLE001 - the job is already settled
-                _sentry.capture(error)
+                sentry.capture(error)
                 task_logger().exception("a listener of %s raised for %s", self._name, describe(job._job))

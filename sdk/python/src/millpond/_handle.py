@@ -9,14 +9,14 @@ from typing import Any, Generic, Literal, Self, TypeVar, cast
 
 from ._client import Client
 from ._clock import now
-from ._connection import LONG_POLL, RETRY_INTERVAL, TRY_TIMEOUT, is_outage
 from ._errors import JobCancelledError, JobFailedError, MillpondError, ResultTimeoutError, output_unavailable, seconds
-from ._names import new_id
+from ._http.connection import LONG_POLL, RETRY_INTERVAL, TRY_TIMEOUT, is_outage
 from ._operation import Operation, Sleep, arun, both, run
 from ._options import Duration, duration, given
 from ._records import Job, JobStep, Wire, read_job, read_step
-from ._step_store import needing_steps
-from ._typed import Types
+from ._steps.store import needing_steps
+from ._wire.names import new_id
+from ._wire.typed import Types
 
 R_co = TypeVar("R_co", covariant=True)
 

@@ -6,15 +6,12 @@ from datetime import datetime
 from typing import Any, TypeAlias, Unpack
 from uuid import UUID
 
-from . import _tracing
 from ._client import Client, linked_queues
 from ._errors import MillpondError, invalid_field, seconds
-from ._filters import check_filters
 from ._handle import JobHandle
-from ._json import copy_json
+from ._integrations import tracing
 from ._listing import PAGE_SIZE_MAX, Listing, both_iterators
 from ._middleware import around_send
-from ._names import check_id, check_name, retry_key
 from ._operation import Operation, both
 from ._options import (
     Duration,
@@ -41,7 +38,10 @@ from ._records import (
     read_job_queue,
 )
 from ._send import PreparedJob, Sender, check_prepared
-from ._stored_error import stored_error
+from ._wire.filters import check_filters
+from ._wire.json import copy_json
+from ._wire.names import check_id, check_name, retry_key
+from ._wire.stored_error import stored_error
 
 _logger = logging.getLogger("millpond")
 
@@ -114,7 +114,7 @@ class JobQueue:
         """Leases jobs, waiting up to 20 s for the first. The caller sends their heartbeats with `touch`."""
         body = to_wire(options, FetchOptions) | given(max_jobs=max_jobs, wait=wait, include_metadata=True)
         jobs: list[Wire] = []
-        with _tracing.span(self._client, "receive", self.name, jobs):
+        with tracing.span(self._client, "receive", self.name, jobs):
             jobs += (yield from self._post("fetch", body, idempotent=True, wait=seconds("wait", wait)))["jobs"]
         return [read_job(job) for job in jobs]
 
@@ -299,7 +299,7 @@ class JobQueue:
             return []
         fenced = all("lease_generation" in address for address in addresses)
         body = given(**fields) | {"jobs": addresses}
-        with _tracing.span(self._client, verb, self.name, addresses):
+        with tracing.span(self._client, verb, self.name, addresses):
             try:
                 return list((yield from self._post(verb, body, idempotent=fenced))["ids"])
             except MillpondError as error:

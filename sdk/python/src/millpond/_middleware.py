@@ -10,10 +10,10 @@ from types import TracebackType
 from typing import Any, Literal, Self, TypeAlias, TypeVar, cast
 
 from ._errors import MillpondError, invalid_field
-from ._json import copy_json
 from ._operation import Operation
 from ._options import JobOptions, from_wire, to_wire
 from ._records import Wire
+from ._wire.json import copy_json
 
 S = TypeVar("S")
 T = TypeVar("T")

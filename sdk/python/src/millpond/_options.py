@@ -6,7 +6,7 @@ from typing import Any, Literal, NotRequired, TypeAlias, TypedDict
 from uuid import UUID
 
 from ._errors import MillpondError, delay_seconds, invalid_field, seconds
-from ._json import copy_json
+from ._wire.json import copy_json
 
 Duration: TypeAlias = float | timedelta
 """Seconds, or a timedelta."""

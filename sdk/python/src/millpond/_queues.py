@@ -11,12 +11,12 @@ from typing import Any, Literal, TypeAlias, Unpack
 
 from ._client import Client
 from ._errors import MillpondError, invalid_field, seconds
-from ._json import copy_json
-from ._names import check_name, new_id, retry_key
 from ._operation import Operation, both
 from ._options import ConsumerOptions, Duration, MessageOptions, QueueOptions, TopicOptions, given, to_wire
 from ._records import Message, Wire
-from ._stored_error import error_text
+from ._wire.json import copy_json
+from ._wire.names import check_name, new_id, retry_key
+from ._wire.stored_error import error_text
 
 Messages: TypeAlias = Message | Iterable[Message]
 

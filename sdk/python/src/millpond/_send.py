@@ -9,20 +9,20 @@ from dataclasses import dataclass, field
 from typing import Any, Generic, TypeVar
 from urllib.parse import quote
 
-from . import _tracing
 from ._client import Client, linked_queues
 from ._clock import now
-from ._connection import JOBS_PER_REQUEST, PROBE_INTERVAL
 from ._errors import MillpondError, invalid_field, seconds
 from ._handle import JobHandle
-from ._json import encode
+from ._http.connection import JOBS_PER_REQUEST, PROBE_INTERVAL
+from ._integrations import tracing
 from ._middleware import around_send
-from ._names import check_id, new_id
 from ._operation import Operation
 from ._options import Duration
 from ._records import Wire
-from ._sql import send_in_transaction
-from ._typed import Types
+from ._sending.sql import send_in_transaction
+from ._wire.json import encode
+from ._wire.names import check_id, new_id
+from ._wire.typed import Types
 
 R = TypeVar("R")
 R_co = TypeVar("R_co", covariant=True)
@@ -115,7 +115,7 @@ class Sender:
 
     def _send_flow(self, jobs: list[Wire]) -> Operation[None]:
         queues = list(dict.fromkeys(job["queue"] for job in jobs))
-        with _tracing.span(self.client, "flow", queues[0] if len(queues) == 1 else None, jobs) as carrier:
+        with tracing.span(self.client, "flow", queues[0] if len(queues) == 1 else None, jobs) as carrier:
             queues += [name for job in jobs for name in linked_queues(job)]
             if self.connection is None:
                 yield from self.post("/jobs:flow", lambda traced: {"jobs": traced}, jobs, carrier, queues)
@@ -126,7 +126,7 @@ class Sender:
                 )
 
     def _publish(self, event: str, job: Wire) -> Operation[list[JobHandle[Any]]]:
-        with _tracing.span(self.client, "publish", event, [job]) as carrier:
+        with tracing.span(self.client, "publish", event, [job]) as carrier:
             response = yield from self.post(
                 "/jobs:publish", lambda traced: {"event": event, "job": traced[0]}, [job], carrier, linked_queues(job)
             )
@@ -135,7 +135,7 @@ class Sender:
     def _send(self, prepared: Sequence[PreparedJob[R]], jobs: list[Wire]) -> Operation[list[JobHandle[R]]]:
         queue = prepared[0].queue
         queues = [queue, *(name for job in jobs for name in linked_queues(job))]
-        with _tracing.span(self.client, "send", queue, jobs) as carrier:
+        with tracing.span(self.client, "send", queue, jobs) as carrier:
             if self.connection is not None:
                 content = encode(_traced(jobs, carrier))
                 yield from send_in_transaction(
@@ -152,7 +152,7 @@ class Sender:
         path: str,
         body: Callable[[list[Wire]], Wire],
         jobs: list[Wire],
-        carrier: _tracing.Carrier,
+        carrier: tracing.Carrier,
         queues: list[str],
     ) -> Operation[Any]:
         """Sends a request, and again after creating a missing queue, or without a context for an older server."""
@@ -194,7 +194,7 @@ def _with_debounce_key(job: PreparedJob[Any], fields: Wire) -> Wire:
     return fields | {"singleton_key": f"{quote(job._task)}:{key}"}
 
 
-def _traced(jobs: list[Wire], carrier: _tracing.Carrier) -> list[Wire]:
+def _traced(jobs: list[Wire], carrier: tracing.Carrier) -> list[Wire]:
     return [{"trace_context": carrier} | job for job in jobs] if carrier else jobs
 
 

@@ -11,12 +11,12 @@ from uuid import UUID
 from ._client import Client
 from ._errors import MillpondError, invalid_field
 from ._handle import JobHandle
-from ._names import check_id, check_name
 from ._operation import arun, run
 from ._options import Duration, JobOptions, to_wire
 from ._records import Wire
 from ._send import PreparedJob, Sender
-from ._task_rules import TaskRules
+from ._tasks.rules import TaskRules
+from ._wire.names import check_id, check_name
 
 P = ParamSpec("P")
 R = TypeVar("R")

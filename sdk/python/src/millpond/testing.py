@@ -9,19 +9,19 @@ from ._app import Millpond
 from ._attached import TemporaryStore, on_database
 from ._client import DEFAULT_SCHEMA, Client
 from ._clock import now
-from ._connection import Connection
 from ._context import task_name
 from ._errors import MillpondError, seconds
 from ._events import event_after
-from ._execution import Execution
 from ._handle import JobHandle
-from ._inline import RunHere, settle_unfenced
-from ._names import new_id
+from ._http.connection import Connection
 from ._operation import Operation, Sleep, both
 from ._options import Duration
 from ._records import Job, Wire, read_job
-from ._registry import Registry, registries
 from ._task import Task
+from ._tasks.execution import Execution
+from ._tasks.inline import RunHere, settle_unfenced
+from ._tasks.registry import Registry, registries
+from ._wire.names import new_id
 
 __all__ = ["TestServer"]
 

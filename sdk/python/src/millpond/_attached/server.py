@@ -13,6 +13,7 @@ import socket
 import subprocess
 import threading
 from contextlib import suppress
+from enum import Enum, auto
 from pathlib import Path
 
 from .._clock import now
@@ -40,6 +41,17 @@ _lock = threading.RLock()
 _launched: set["AttachedServer"] = set()
 
 
+class State(Enum):
+    """The state of the server that this process launched."""
+
+    STOPPED = auto()
+    """There is none, although another process may run one."""
+    STARTING = auto()
+    """It has not reported its status yet."""
+    STARTED = auto()
+    """It reported that it listens. A crash is noticed only when a request cannot connect."""
+
+
 class AttachedServer:
     def __init__(self, path: Path, settings: dict[str, str], not_inherited: re.Pattern[str] = _NOT_INHERITED) -> None:
         self.url = f"unix:{path}"
@@ -49,8 +61,9 @@ class AttachedServer:
         self._process: subprocess.Popen[bytes] | None = None
         self._exiting: list[subprocess.Popen[bytes]] = []
         self._pid = os.getpid()
-        self._output: bytes | None = None
-        """What a starting server has written. None once it has reported its status."""
+        self._state = State.STOPPED
+        self._output = b""
+        """What a starting server has written."""
         self._failure: str | None = None
         self._launch_at = 0.0
         self._checked = False
@@ -63,8 +76,9 @@ class AttachedServer:
 
     def confirm(self) -> None:
         """Notes that a server has responded, and reaps one that lost the election."""
-        self._has_responded, self._failure = True, None
-        if self._output is not None or self._exiting:
+        self._has_responded = True
+        self._failure = None
+        if self._state is State.STARTING or self._exiting:
             with _lock:
                 self._poll()
 
@@ -74,11 +88,11 @@ class AttachedServer:
         self.check_host()
         with _lock:
             self._poll()
-            if self._output is None and now() >= self._launch_at and not self._is_listening():
+            if self._state is not State.STARTING and now() >= self._launch_at and not self._is_listening():
                 self._launch()
             if failure := self._failure:
                 # While a new server starts, the previous one's failure is not final.
-                temporary = self._has_responded or self._output is not None or bool(_TEMPORARY.search(failure))
+                temporary = self._has_responded or self._state is State.STARTING or bool(_TEMPORARY.search(failure))
                 return attach_failed(failure, retryable=temporary)
         message = f"the attached server does not listen on {self._path} yet"
         return MillpondError("unreachable", message, retryable=True, retry_after=_POLL_INTERVAL)
@@ -125,7 +139,10 @@ class AttachedServer:
         except OSError as error:
             raise attach_failed(str(error), retryable=self._has_responded) from None
         assert process.stdin and process.stdout
-        self._process, self._output, self._launch_at = process, b"", now() + _RESTART_INTERVAL
+        self._process = process
+        self._output = b""
+        self._state = State.STARTING
+        self._launch_at = now() + _RESTART_INTERVAL
         _launched.add(self)
         os.set_blocking(process.stdout.fileno(), False)
         with suppress(BrokenPipeError):
@@ -139,7 +156,7 @@ class AttachedServer:
             for process in self._exiting:
                 process.returncode = 0
         self._exiting = [process for process in self._exiting if process.poll() is None]
-        if self._output is None:
+        if self._state is not State.STARTING:
             return
         assert self._process and self._process.stdout
         try:
@@ -153,14 +170,18 @@ class AttachedServer:
             return
         else:
             status = {"status": "failed", "message": f"{self._process.args!r} exited before it listened"}
-        self._output, self._failure = None, status.get("message")
-        if status["status"] != "listening":
+        self._failure = status.get("message")
+        if status["status"] == "listening":
+            self._state = State.STARTED
+        else:
             self._release()
         if self._failure:
             self._launch_at = now() + _RESTART_INTERVAL
 
     def _release(self) -> None:
-        process, self._process, self._output = self._process, None, None
+        process = self._process
+        self._state = State.STOPPED
+        self._process = None
         if process:
             assert process.stdin and process.stdout
             process.stdin.close()

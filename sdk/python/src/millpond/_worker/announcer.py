@@ -4,11 +4,11 @@ import asyncio
 from collections import deque
 from collections.abc import Callable
 
-from .. import _sentry
 from .._client import EventName
 from .._context import JobContext
 from .._errors import JobFailedError, MillpondError, TaskTimeout
 from .._events import EVENTS_OF, CompletedEvent, FailureEvent, event_after
+from .._integrations import sentry
 from .._records import Wire
 from .leases import Lease, Leases
 from .link import Link
@@ -84,6 +84,6 @@ def rebuild_event(job: JobContext, event: Wire) -> CompletedEvent | FailureEvent
     if "stack" in output:
         error.add_note(output["stack"])
     if not event["is_reported"]:
-        with _sentry.scope(job):
-            _sentry.capture(error)
+        with sentry.scope(job):
+            sentry.capture(error)
     return FailureEvent(job, error, event["duration"])

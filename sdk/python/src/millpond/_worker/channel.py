@@ -6,7 +6,7 @@ import threading
 from contextlib import suppress
 from typing import Any
 
-from .._json import encode
+from .._wire.json import encode
 
 
 class Lines:

@@ -10,16 +10,16 @@ from collections.abc import Callable, Coroutine
 from contextlib import AsyncExitStack
 from typing import Any
 
-from .. import _sentry
 from .._clock import now
 from .._context import JobContext, running
 from .._errors import TaskInterrupted, TaskTimeout
 from .._events import EVENTS_OF, Announcement
-from .._execution import Execution
+from .._integrations import sentry
 from .._options import parse_duration
 from .._records import Wire
-from .._registry import Registry
-from .._stored_error import stored_stack
+from .._tasks.execution import Execution
+from .._tasks.registry import Registry
+from .._wire.stored_error import stored_stack
 from . import django_connections
 from .announcer import rebuild_event
 from .channel import Channel
@@ -169,8 +169,8 @@ class Child:
     async def _arun(self, number: int, start_by: float) -> None:
         if attempt := self._start(number, start_by):
             await attempt.arun()
-            if attempt.error is not None and _sentry.is_active():
-                await asyncio.to_thread(_sentry.flush)
+            if attempt.error is not None and sentry.is_active():
+                await asyncio.to_thread(sentry.flush)
 
     def _run(self, number: int, start_by: float) -> None:
         if not (attempt := self._start(number, start_by)):
@@ -180,7 +180,7 @@ class Child:
             return
         attempt.run(self._loop)
         if attempt.error is not None:
-            _sentry.flush()
+            sentry.flush()
 
     def _end(self, number: int) -> None:
         attempt = self._running[number]

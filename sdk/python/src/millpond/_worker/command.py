@@ -10,8 +10,8 @@ from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
 from typing import Any
 
-from .. import _tracing
 from .._errors import MillpondError
+from .._integrations import tracing
 from .django_connections import uses_sqlite
 from .reload import Reloader, has_reloader
 from .settings import Settings, StartError, load, logger
@@ -104,7 +104,7 @@ def run_worker(target: list[str], arguments: Mapping[str, Any], entry_command: S
             settings = dataclasses.replace(settings, concurrency=1)
         try:
             # Each poll and heartbeat would start a trace. Tasks run in other processes.
-            with _tracing.suppressed():
+            with tracing.suppressed():
                 asyncio.run(Supervisor(registry, settings).run())
         except MillpondError as error:
             raise StartError(error) from error

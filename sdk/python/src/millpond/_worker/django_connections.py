@@ -6,7 +6,7 @@ import threading
 from collections.abc import Callable
 from typing import Any
 
-from .._django_sqlite import prepare_for_task
+from .._integrations.django_sqlite import prepare_for_task
 from .settings import logger
 
 

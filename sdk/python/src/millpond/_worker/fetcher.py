@@ -8,12 +8,12 @@ from collections.abc import Callable
 from contextlib import suppress
 
 from .._clock import now
-from .._connection import JOBS_PER_REQUEST, TRY_TIMEOUT, is_outage, retry_pause
 from .._errors import MillpondError
+from .._http.connection import JOBS_PER_REQUEST, TRY_TIMEOUT, is_outage, retry_pause
 from .._operation import arun
 from .._options import duration
 from .._records import Wire
-from .._registry import Registry
+from .._tasks.registry import Registry
 from .leases import GRACE, Lease, Leases, lease_length, take_batch
 from .link import Link
 from .pool import Pool

@@ -9,12 +9,12 @@ from collections import defaultdict, deque
 from collections.abc import Callable
 
 from .._clock import now
-from .._connection import JOBS_PER_REQUEST, RETRY_INTERVAL, TRY_TIMEOUT, is_outage
 from .._context import describe
 from .._errors import MillpondError
-from .._execution import Settlement, failure, settle_request
+from .._http.connection import JOBS_PER_REQUEST, RETRY_INTERVAL, TRY_TIMEOUT, is_outage
 from .._options import parse_duration
 from .._records import Wire
+from .._tasks.execution import Settlement, failure, settle_request
 from .link import Link
 from .reporter import Reporter
 from .settings import logger

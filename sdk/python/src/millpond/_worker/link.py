@@ -8,10 +8,10 @@ from collections.abc import Callable, Coroutine
 from typing import Any, TypeVar
 
 from .._clock import now
-from .._connection import PROBE_INTERVAL, RETRY_INTERVAL, TRY_TIMEOUT, Connection, is_outage
 from .._errors import MillpondError
-from .._json import encode
+from .._http.connection import PROBE_INTERVAL, RETRY_INTERVAL, TRY_TIMEOUT, Connection, is_outage
 from .._operation import arun
+from .._wire.json import encode
 from .settings import logger
 
 T = TypeVar("T")

@@ -6,7 +6,7 @@ from collections import OrderedDict, deque
 from collections.abc import Callable
 
 from .._clock import now
-from .._execution import RELEASE
+from .._tasks.execution import RELEASE
 from .announcer import Announcer
 from .leases import GRACE, Lease, Leases
 from .link import Link

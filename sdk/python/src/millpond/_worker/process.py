@@ -19,9 +19,9 @@ from typing import cast
 
 from .._clock import now
 from .._context import describe
-from .._execution import RELEASE, Settlement, failure
-from .._json import encode
 from .._records import Wire
+from .._tasks.execution import RELEASE, Settlement, failure
+from .._wire.json import encode
 from .announcer import Announcer
 from .channel import Lines
 from .child import interrupt_signal

@@ -6,8 +6,8 @@ from collections import deque
 from contextlib import suppress
 from typing import Any
 
-from .._connection import is_outage, is_transient
 from .._errors import MillpondError
+from .._http.connection import is_outage, is_transient
 from .._records import Wire
 from .link import Link
 from .settings import logger

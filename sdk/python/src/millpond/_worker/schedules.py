@@ -12,7 +12,7 @@ from .._errors import MillpondError
 from .._operation import Operation
 from .._options import duration
 from .._records import Wire
-from .._registry import Registry
+from .._tasks.registry import Registry
 from .settings import logger
 
 CHECK_INTERVAL = 5.0

@@ -9,7 +9,7 @@ from dataclasses import dataclass, field
 
 from .._app import Millpond
 from .._handle import worker_is_importing
-from .._registry import Registry
+from .._tasks.registry import Registry
 
 logger = logging.getLogger("millpond.worker")
 

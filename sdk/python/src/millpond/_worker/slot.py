@@ -3,7 +3,7 @@
 import math
 from dataclasses import dataclass
 
-from .._execution import RELEASE, Settlement
+from .._tasks.execution import RELEASE, Settlement
 from .leases import Lease
 
 

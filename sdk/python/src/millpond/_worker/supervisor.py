@@ -6,12 +6,12 @@ import signal
 from typing import Any
 
 from .._clock import now
-from .._connection import is_outage
 from .._context import describe
 from .._errors import MillpondError
-from .._names import check_name
+from .._http.connection import is_outage
 from .._operation import Operation, arun
-from .._registry import Registry
+from .._tasks.registry import Registry
+from .._wire.names import check_name
 from .fetcher import Fetcher
 from .leases import Leases, lease_length
 from .link import Link

@@ -136,7 +136,7 @@ class Interruptible:
         """Returns the formatted frames of the task, outermost first."""
         frames = []
         frame = sys._current_frames().get(self._thread or 0)
-        while frame and frame.f_globals.get("__name__") != "millpond._registry":
+        while frame and frame.f_globals.get("__name__") != "millpond._tasks.registry":
             frames.append((frame, frame.f_lineno))
             frame = frame.f_back
         return traceback.StackSummary.extract(reversed(frames)).format()

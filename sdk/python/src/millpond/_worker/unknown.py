@@ -6,9 +6,9 @@ from datetime import datetime, timedelta
 from .._clock import now
 from .._context import JobContext, describe
 from .._errors import MillpondError
-from .._execution import Settlement
 from .._handle import JobHandle
 from .._options import duration
+from .._tasks.execution import Settlement
 from .settings import logger
 
 _WAIT_MAX = timedelta(minutes=15)

@@ -6,8 +6,8 @@ from dataclasses import dataclass
 from typing import NamedTuple
 
 from .._clock import now
-from .._connection import JOBS_PER_REQUEST, LONG_POLL, PROBE_INTERVAL, TRY_TIMEOUT, is_outage, retry_pause
 from .._errors import MillpondError
+from .._http.connection import JOBS_PER_REQUEST, LONG_POLL, PROBE_INTERVAL, TRY_TIMEOUT, is_outage, retry_pause
 from .._options import duration
 from .._records import Wire
 from .leases import Leases

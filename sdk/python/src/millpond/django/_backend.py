@@ -26,13 +26,13 @@ from .._app import Millpond
 from .._client import QUEUE_DEFAULTS, Hooks
 from .._context import cancellable, current_job
 from .._errors import JobSuspended, MillpondError, SnoozeError, TerminalError, UnknownTaskError
-from .._names import new_id
 from .._operation import run
 from .._options import Duration, ScheduleOptions, given, schedule_fields
 from .._records import Job
 from .._send import PreparedJob, Sender
-from .._step_store import InlineSteps
-from .._stored_error import stored_error
+from .._steps.store import InlineSteps
+from .._wire.names import new_id
+from .._wire.stored_error import stored_error
 from ._api import (
     BaseTaskBackend,
     Task,

@@ -5,7 +5,7 @@ from contextlib import suppress
 from django.conf import settings
 from django.core import checks
 
-from .._registry import registries
+from .._tasks.registry import registries
 from ._api import task_backends
 from ._backend import get_backend
 

@@ -13,7 +13,7 @@ from django.utils import timezone
 
 from .._errors import UnknownTaskError, output_unavailable
 from .._records import Job
-from .._registry import read_payload
+from .._tasks.registry import read_payload
 from ._api import Task, TaskError, TaskResult, TaskResultStatus
 
 _STATUSES = {"created": "READY", "retry": "READY", "active": "RUNNING", "completed": "SUCCESSFUL"}

@@ -4,7 +4,7 @@ from django.apps import AppConfig
 from django.core import checks
 from django.db.backends.signals import connection_created
 
-from .._django_sqlite import prepare_for_web
+from .._integrations.django_sqlite import prepare_for_web
 from ._checks import check_time_zones
 
 

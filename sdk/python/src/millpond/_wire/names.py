@@ -5,7 +5,7 @@ import re
 import time
 from uuid import UUID
 
-from ._errors import invalid_field
+from .._errors import invalid_field
 
 _NAME = re.compile(r"(?!\.\.?$)[A-Za-z0-9_.~-]{1,255}")
 

@@ -8,18 +8,18 @@ from collections.abc import Callable, Iterator
 from contextlib import AbstractContextManager, contextmanager, nullcontext
 from typing import Literal, NamedTuple
 
-from . import _sentry, _tracing
-from ._client import EventName
-from ._clock import now
-from ._context import JobContext, cancellable, describe, running, task_logger
-from ._errors import JobSuspended, RetryAfterError, SnoozeError, TaskTimeout, TerminalError, UnknownTaskError
-from ._events import Announcement, CompletedEvent, FailureEvent
-from ._middleware import Chain
-from ._operation import wait_for
-from ._options import duration
-from ._records import Wire
-from ._registry import Registry, Runner
-from ._stored_error import stored_error
+from .._client import EventName
+from .._clock import now
+from .._context import JobContext, cancellable, describe, running, task_logger
+from .._errors import JobSuspended, RetryAfterError, SnoozeError, TaskTimeout, TerminalError, UnknownTaskError
+from .._events import Announcement, CompletedEvent, FailureEvent
+from .._integrations import sentry, tracing
+from .._middleware import Chain
+from .._operation import wait_for
+from .._options import duration
+from .._records import Wire
+from .._wire.stored_error import stored_error
+from .registry import Registry, Runner
 
 
 class Settlement(NamedTuple):
@@ -132,8 +132,8 @@ class Execution:
         token = running.set(self.context)
         try:
             # Sentry's middleware also sees a result that cannot be stored.
-            with _tracing.span(self._client, "process", job["queue"], [job]), Chain("attempt") as outer:
-                outer.enter([_sentry.middleware] if _sentry.is_active() else [], self.context)
+            with tracing.span(self._client, "process", job["queue"], [job]), Chain("attempt") as outer:
+                outer.enter([sentry.middleware] if sentry.is_active() else [], self.context)
                 try:
                     with Chain("attempt") as chain:
                         try:

@@ -7,9 +7,9 @@ from collections.abc import AsyncGenerator
 from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
-from ._blocking_http import Pool, Response
-from ._clock import now
-from ._errors import MillpondError
+from .._clock import now
+from .._errors import MillpondError
+from .blocking import Pool, Response
 
 if TYPE_CHECKING:
     import aiohttp

@@ -3,10 +3,10 @@
 from collections.abc import Callable, Sequence
 from typing import Any, TypeAlias
 
-from ._errors import MillpondError, RetryAfterError, SignalTimeoutError, TaskTimeout, TerminalError, invalid_field
-from ._json import encode
-from ._options import JobOptions
-from ._typed import Types
+from .._errors import MillpondError, RetryAfterError, SignalTimeoutError, TaskTimeout, TerminalError, invalid_field
+from .._options import JobOptions
+from .._wire.json import encode
+from .._wire.typed import Types
 
 ExceptionTypes: TypeAlias = type[BaseException] | Sequence[type[BaseException]]
 

@@ -5,8 +5,8 @@ import re
 import time
 from typing import Any
 
-from ._blocking_http import Response
-from ._errors import MillpondError
+from .._errors import MillpondError
+from .blocking import Response
 
 _SHOWN_LENGTH_MAX = 200
 # A proxy returns these while the server behind it restarts. Those from 520 are Cloudflare's.

@@ -4,7 +4,7 @@ from contextlib import suppress
 from typing import Any
 from weakref import WeakSet
 
-from ._context import JobContext, running
+from .._context import JobContext, running
 
 _BUSY_TIMEOUT_MS = 30_000
 

@@ -7,12 +7,12 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 from typing import Any, Literal
 
-from ._client import Client
-from ._database_id import DATABASE_ID
-from ._errors import MillpondError
-from ._json import encode
-from ._operation import Operation
-from ._records import Wire
+from .._client import Client
+from .._errors import MillpondError
+from .._http.database_id import DATABASE_ID
+from .._operation import Operation
+from .._records import Wire
+from .._wire.json import encode
 
 _CALLS = {"send_jobs": "send_jobs(q, jobs, options)", "send_flow": "send_flow(jobs, options)"}
 # Nothing is sent unless this is the server's database and holds this very queue. Otherwise no server would read it.

@@ -11,7 +11,7 @@ from urllib.parse import urlsplit
 
 from httptools import HttpParserError, HttpParserUpgrade, HttpResponseParser
 
-from ._clock import now
+from .._clock import now
 
 _IDLE_CONNECTIONS_MAX = 256
 # Below the time after which load balancers and NATs forget a connection without closing it.

@@ -9,15 +9,15 @@ from dataclasses import dataclass
 from typing import Any, TypeAlias
 from uuid import UUID, uuid5
 
-from . import _tracing
-from ._client import Client, linked_queues
-from ._connection import JOBS_PER_REQUEST
-from ._errors import MillpondError, invalid_field
-from ._json import encode
-from ._middleware import around_send
-from ._operation import Operation
-from ._records import Wire
-from ._send import REQUEST_BYTES_MAX, PreparedJob, Sender, check_prepared, locate, with_id
+from .._client import Client, linked_queues
+from .._errors import MillpondError, invalid_field
+from .._http.connection import JOBS_PER_REQUEST
+from .._integrations import tracing
+from .._middleware import around_send
+from .._operation import Operation
+from .._records import Wire
+from .._send import REQUEST_BYTES_MAX, PreparedJob, Sender, check_prepared, locate, with_id
+from .._wire.json import encode
 
 Members: TypeAlias = Iterable[PreparedJob[Any]] | AsyncIterable[PreparedJob[Any]]
 
@@ -136,7 +136,7 @@ class BatchSender:
         path = f"/jobBatches/{self.id}:add" if self.id else "/jobBatches"
         jobs = members if self.id else [*members, self.fields["final_job"]]
         queues = list(dict.fromkeys(job["queue"] for job in jobs))
-        with _tracing.span(self.client, "send", queues[0] if len(queues) == 1 else None, jobs) as carrier:
+        with tracing.span(self.client, "send", queues[0] if len(queues) == 1 else None, jobs) as carrier:
             queues += [name for job in jobs for name in linked_queues(job)]
             response = yield from Sender(self.client).post(path, body, jobs, carrier, queues)
         if not self.id:

@@ -6,7 +6,7 @@ import os
 import sys
 from collections.abc import Iterator, Sequence
 
-from ._errors import invalid_field
+from .._errors import invalid_field
 
 
 def import_task_modules(packages: Sequence[str]) -> None:

@@ -6,16 +6,16 @@ from collections.abc import Mapping
 from typing import Any
 from urllib.parse import urlencode, urlsplit
 
-from ._attached import AttachedServer
-from ._clock import now
-from ._database_id import KnownDatabases
-from ._errors import MillpondError, invalid_field
-from ._json import encode
-from ._operation import Operation, Sleep
-from ._records import Wire
-from ._response import decode
-from ._transport import Exchange, Transport
-from ._version import __version__
+from .._attached import AttachedServer
+from .._clock import now
+from .._errors import MillpondError, invalid_field
+from .._operation import Operation, Sleep
+from .._records import Wire
+from .._version import __version__
+from .._wire.json import encode
+from .database_id import KnownDatabases
+from .response import decode
+from .transport import Exchange, Transport
 
 REQUEST_TIMEOUT = 30.0
 LONG_POLL = 20.0

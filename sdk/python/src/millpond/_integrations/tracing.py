@@ -8,11 +8,11 @@ from dataclasses import dataclass
 from typing import Any, TypeAlias
 from urllib.parse import urlsplit
 
-from ._client import Client
-from ._errors import JobSuspended, MillpondError, SnoozeError
-from ._records import Wire
-from ._stored_error import stored_error
-from ._version import __version__
+from .._client import Client
+from .._errors import JobSuspended, MillpondError, SnoozeError
+from .._records import Wire
+from .._version import __version__
+from .._wire.stored_error import stored_error
 
 Carrier: TypeAlias = dict[str, str]
 

@@ -7,10 +7,10 @@ import math
 from collections.abc import Callable
 from typing import Any, Literal
 
-from ._clock import now
-from ._errors import MillpondError
-from ._operation import Operation
-from ._records import Wire
+from .._clock import now
+from .._errors import MillpondError
+from .._operation import Operation
+from .._records import Wire
 
 DATABASE_ID = "md5(extract(epoch from pg_postmaster_start_time()) || ' ' || current_database())"
 """The expression whose value the server reports as a queue's `database_id`, from 0.5.0 on."""

@@ -14,8 +14,8 @@ from enum import Enum
 from types import NoneType, SimpleNamespace
 from typing import Any
 
-from ._errors import MillpondError, invalid_field
-from ._json import copy_json, encode
+from .._errors import MillpondError, invalid_field
+from .json import copy_json, encode
 
 _PYDANTIC_MIN = (2, 11)
 _RESULT = "return"

@@ -1,7 +1,7 @@
 """Checks the filters of destructive calls. An older server takes a null or empty one to match every job."""
 
-from ._errors import invalid_field
-from ._records import Wire
+from .._errors import invalid_field
+from .._records import Wire
 
 _ADVICE = "omit a filter that should not apply"
 

@@ -5,12 +5,12 @@ from copy import deepcopy
 from datetime import UTC, datetime, timedelta
 from typing import TypeAlias, TypeVar
 
-from ._connection import RETRY_INTERVAL, Connection, is_outage, is_transient
-from ._errors import MillpondError
-from ._names import new_id
-from ._operation import Operation, Sleep
-from ._options import parse_duration
-from ._records import Wire
+from .._errors import MillpondError
+from .._http.connection import RETRY_INTERVAL, Connection, is_outage, is_transient
+from .._operation import Operation, Sleep
+from .._options import parse_duration
+from .._records import Wire
+from .._wire.names import new_id
 
 T = TypeVar("T")
 StepKey: TypeAlias = tuple[str, str, int]

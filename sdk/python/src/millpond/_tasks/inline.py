@@ -7,14 +7,14 @@ from concurrent.futures import ThreadPoolExecutor
 from copy import deepcopy
 from dataclasses import dataclass
 
-from ._batch import JobBatch
-from ._context import describe, running, task_logger, task_name
-from ._events import Announcement
-from ._execution import Execution, settle_request
-from ._operation import Operation, Sleep
-from ._options import parse_duration
-from ._records import Wire, read_job
-from ._registry import Registry
+from .._batch import JobBatch
+from .._context import describe, running, task_logger, task_name
+from .._events import Announcement
+from .._operation import Operation, Sleep
+from .._options import parse_duration
+from .._records import Wire, read_job
+from .execution import Execution, settle_request
+from .registry import Registry
 
 
 @dataclass
@@ -83,7 +83,8 @@ def _resume(registry: Registry, job: Wire, count: int) -> Operation[None]:
 
 
 def _is_delayed(job: Wire) -> bool:
-    return (read := read_job(job)).start_at > read.create_time
+    read = read_job(job)
+    return read.start_at > read.create_time
 
 
 def _run_attempts(registry: Registry, job: Wire, count: int) -> Operation[None]:
@@ -92,7 +93,8 @@ def _run_attempts(registry: Registry, job: Wire, count: int) -> Operation[None]:
 
     while True:
         attempt = deepcopy(job) | {"state": "active", "retry_count": count, "start_time": job["create_time"]}
-        yield RunHere(execution := Execution(registry, attempt, report))
+        execution = Execution(registry, attempt, report)
+        yield RunHere(execution)
         if execution.error is not None and not isinstance(execution.error, Exception | SystemExit):
             raise execution.error
         verb, fields, _ = execution.settlement

@@ -9,14 +9,14 @@ from contextlib import AbstractAsyncContextManager
 from dataclasses import dataclass, field
 from typing import Any, NamedTuple
 
-from ._client import Client
-from ._context import task_name
-from ._discovery import import_task_modules
-from ._errors import TerminalError, UnknownTaskError, invalid_field
-from ._records import Job, Wire, read_job
-from ._send import PreparedJob
-from ._task import Task
-from ._task_rules import DEFAULT_RULES, TaskRules
+from .._client import Client
+from .._context import task_name
+from .._errors import TerminalError, UnknownTaskError, invalid_field
+from .._records import Job, Wire, read_job
+from .._send import PreparedJob
+from .._task import Task
+from .discovery import import_task_modules
+from .rules import DEFAULT_RULES, TaskRules
 
 registries: "weakref.WeakValueDictionary[int, Registry]" = weakref.WeakValueDictionary()
 """Those of all applications in this process, oldest first."""

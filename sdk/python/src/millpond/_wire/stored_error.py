@@ -6,8 +6,8 @@ import reprlib
 import traceback
 from typing import Any
 
-from ._errors import TaskTimeout
-from ._json import valid_text
+from .._errors import TaskTimeout
+from .json import valid_text
 
 _SECRET = (
     "(?:authorization|cookie|passw(?:or)?d|passphrase|secret|token|signature|credentials?"

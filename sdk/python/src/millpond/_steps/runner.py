@@ -18,9 +18,8 @@ from contextlib import contextmanager, suppress
 from datetime import UTC, datetime
 from typing import TYPE_CHECKING, Any, NoReturn, TypeVar
 
-from . import _tracing
-from ._clock import now
-from ._errors import (
+from .._clock import now
+from .._errors import (
     JobSuspended,
     MillpondError,
     SignalTimeoutError,
@@ -29,16 +28,17 @@ from ._errors import (
     delay_seconds,
     invalid_field,
 )
-from ._json import encode
-from ._operation import Operation, Shielded, Sleep
-from ._options import Duration, duration
-from ._records import Wire
-from ._step_call import StepCall, StepContext, running_step
-from ._step_store import InlineSteps, ServerSteps, StepKey, key_of
-from ._typed import Types, load_as, result_types
+from .._integrations import tracing
+from .._operation import Operation, Shielded, Sleep
+from .._options import Duration, duration
+from .._records import Wire
+from .._step_call import StepCall, StepContext, running_step
+from .._wire.json import encode
+from .._wire.typed import Types, load_as, result_types
+from .store import InlineSteps, ServerSteps, StepKey, key_of
 
 if TYPE_CHECKING:
-    from ._context import JobContext
+    from .._context import JobContext
 
 T = TypeVar("T")
 
@@ -252,7 +252,7 @@ class Steps:
         if self.verdict or context._is_cancelled:
             self._check_open()
         key = hashlib.sha256(f"{self._scope}/{occurrence}/{name}".encode()).hexdigest()[:32]
-        with _tracing.step_span(context._client, context._job, name, occurrence):
+        with tracing.step_span(context._client, context._job, name, occurrence):
             started = now()
             try:
                 result = yield StepCall(StepContext(context.id, name, occurrence, key), function)

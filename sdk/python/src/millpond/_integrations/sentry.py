@@ -5,9 +5,9 @@ from collections.abc import Iterator
 from contextlib import ExitStack
 from typing import Any
 
-from ._context import JobContext
-from ._errors import JobSuspended, SnoozeError
-from ._tracing import harmless
+from .._context import JobContext
+from .._errors import JobSuspended, SnoozeError
+from .tracing import harmless
 
 _FLUSH_TIMEOUT = 2.0
 

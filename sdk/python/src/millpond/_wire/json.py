@@ -4,7 +4,7 @@ import json
 import math
 import re
 
-from ._errors import MillpondError, invalid_field
+from .._errors import MillpondError, invalid_field
 
 # The server allows 60 levels, of which a task's payload uses two.
 _DEPTH_MAX = 58

@@ -1,0 +1,1 @@
+"""Hooks into other libraries, which apply only if the application uses them."""

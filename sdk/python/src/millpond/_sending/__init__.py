@@ -1,0 +1,1 @@
+"""Sends jobs into a batch, or in the application's transaction."""

@@ -1,0 +1,1 @@
+"""Durable steps: running, storing and replaying them."""

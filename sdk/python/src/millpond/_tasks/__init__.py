@@ -1,0 +1,1 @@
+"""Finds tasks and runs their attempts, in a worker or inline."""
