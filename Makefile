@@ -50,7 +50,7 @@ soak:
 
 # Run the benchmarks on an otherwise idle machine; see benchmarks/README.md.
 bench:
-	@benchmarks/run engine
+	@benchmarks/run bullmq
 
 # Millpond beside other queue servers, which it installs. OPTIONS="--rounds 1" is shorter.
 bench-peers:

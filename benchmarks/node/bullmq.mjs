@@ -1,5 +1,5 @@
 // Runs the same work on BullMQ and on the SDK, in turns, and prints a Markdown table. ../README.md has the method and
-// the variables. BASELINE_BINARY and BASELINE_SDK add another build, as in workers.mjs.
+// the variables. BASELINE_BINARY and BASELINE_SDK add another build.
 
 import assert from 'node:assert/strict'
 import { fork } from 'node:child_process'

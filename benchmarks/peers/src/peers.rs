@@ -25,7 +25,6 @@ pub(crate) enum Peer {
     Bullmq,
     Rabbitmq,
     NatsSync,
-    Nats,
     Beanstalkd,
     MillpondPostgresql,
     MillpondJobsPostgresql,
@@ -63,7 +62,6 @@ impl Peer {
             Self::Bullmq => "BullMQ",
             Self::Rabbitmq => "RabbitMQ quorum queue",
             Self::NatsSync => "NATS JetStream, sync always",
-            Self::Nats => "NATS JetStream, default",
             Self::Beanstalkd => "beanstalkd -f0",
             Self::MillpondPostgresql => "Millpond on PostgreSQL",
             Self::PgBoss => "pg-boss",
@@ -83,7 +81,6 @@ impl Peer {
             Self::Bullmq => "yes: `appendfsync always` in its Redis",
             Self::Rabbitmq => "yes for sends (publisher confirms); an ack has no answer",
             Self::NatsSync => "yes: `sync_interval: always`; sends and acks (`double_ack`)",
-            Self::Nats => "no: flushed every two minutes",
             Self::Beanstalkd => {
                 "yes: flushed on every write (`-f0`); sends and deletes, a reserve is in memory"
             }
@@ -106,7 +103,7 @@ impl Peer {
             Self::RedisMultiplexed => "as above on one multiplexed connection, except for blocking reads",
             Self::Bullmq => "its Node library in one process; four workers share the concurrency",
             Self::Rabbitmq => "lapin; a connection for sixteen callers, consumers with a prefetch",
-            Self::NatsSync | Self::Nats => "async-nats; a connection for sixteen callers, pull consumer",
+            Self::NatsSync => "async-nats; a connection for sixteen callers, pull consumer",
             Self::Beanstalkd => "its protocol, a connection for each caller; hundreds are pipelined",
             Self::MillpondPostgresql => "JSON over HTTP, a connection for each caller",
             Self::PgBoss => {

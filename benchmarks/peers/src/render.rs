@@ -1,8 +1,5 @@
 //! Renders several runs as one table, pooling their rounds.
 
-mod alone;
-mod chart;
-
 use std::collections::BTreeSet;
 use std::fmt::Write as _;
 use std::path::PathBuf;
@@ -14,17 +11,13 @@ use serde_json::Value;
 /// Below this fraction of the offered rate, send-to-handler latency only reflects the length of the run.
 const KEEPS_UP: f64 = 0.9;
 
-pub(crate) fn run(files: &[PathBuf], as_chart: bool) -> anyhow::Result<String> {
+pub(crate) fn run(files: &[PathBuf]) -> anyhow::Result<String> {
     let read = |path: &PathBuf| -> anyhow::Result<Value> {
         let text = std::fs::read_to_string(path).with_context(|| path.display().to_string())?;
         serde_json::from_str(&text).with_context(|| path.display().to_string())
     };
     let runs: Vec<Value> = files.iter().map(read).collect::<Result<_, _>>()?;
     let first = runs.first().context("there is a file")?;
-    if let Some(section) = alone::section(first) {
-        ensure!(runs.len() == 1, "these are not put together");
-        return Ok(section);
-    }
     for run in &runs {
         ensure!(run["settings"] == first["settings"], "the runs were made with other settings");
         ensure!(
@@ -33,9 +26,6 @@ pub(crate) fn run(files: &[PathBuf], as_chart: bool) -> anyhow::Result<String> {
         );
     }
     let peers = peers_of(&runs)?;
-    if as_chart {
-        return Ok(chart::svg(&runs, &peers));
-    }
     let mut out = String::new();
     if first["family"] == "postgresql" {
         let _ = write!(out, "## {} callers\n\n", first["settings"]["callers"]);

@@ -15,7 +15,7 @@ use crate::daemon::first_line;
 use crate::peers::beanstalkd::Beanstalkd;
 use crate::peers::client::ThroughClient;
 use crate::peers::millpond::Own;
-use crate::peers::nats::{Nats, Sync};
+use crate::peers::nats::Nats;
 use crate::peers::postgresql::{Database, HANDLER_BATCH, OnDatabase, SETTINGS, load};
 use crate::peers::rabbitmq::Rabbitmq;
 use crate::peers::redis::Redis;
@@ -85,7 +85,7 @@ fn version(peer: Peer, options: &RunOptions) -> anyhow::Result<String> {
             Ok(format!("{version}, Node {}", flag(Path::new("node"), "--version")?))
         }
         Peer::Rabbitmq => first_line(&mut Rabbitmq::version()),
-        Peer::Nats | Peer::NatsSync => flag(&options.nats_server, "--version"),
+        Peer::NatsSync => flag(&options.nats_server, "--version"),
         Peer::Beanstalkd => flag(Path::new("beanstalkd"), "-v"),
     }
 }
@@ -101,7 +101,7 @@ fn on_node(library: &str) -> anyhow::Result<String> {
 }
 
 /// Returns the version and settings of the PostgreSQL that the whole family uses.
-pub(crate) fn server_version() -> anyhow::Result<String> {
+fn server_version() -> anyhow::Result<String> {
     let rows = Database::start()?.cluster().sql("postgres", "show server_version")?;
     let version = rows.into_iter().flatten().next().flatten().context("it has a version")?;
     let settings = SETTINGS.iter().map(|(name, value)| format!("{name} = {value}"));
@@ -109,7 +109,7 @@ pub(crate) fn server_version() -> anyhow::Result<String> {
 }
 
 /// Returns the current commit and whether the working tree is dirty. Empty outside a checkout.
-pub(crate) fn commit() -> String {
+fn commit() -> String {
     let mut git = Command::new("git");
     git.args(["-C", env!("CARGO_MANIFEST_DIR"), "describe", "--always", "--dirty", "--exclude=*"]);
     first_line(&mut git).unwrap_or_default()
@@ -174,10 +174,9 @@ impl Turn<'_> {
             }
             Peer::Rabbitmq => self.all(&Rabbitmq::start(&directory, data_bytes).await?).await,
             Peer::Beanstalkd => self.all(&Beanstalkd::start(&directory, data_bytes).await?).await,
-            Peer::Nats | Peer::NatsSync => {
-                let sync = if peer == Peer::NatsSync { Sync::Always } else { Sync::Default };
+            Peer::NatsSync => {
                 let binary = &self.options.nats_server;
-                self.all(&Nats::start(binary, &directory, sync, data_bytes).await?).await
+                self.all(&Nats::start(binary, &directory, data_bytes).await?).await
             }
         }
     }

@@ -1,8 +1,7 @@
 //! Implements [`System`] for Millpond's HTTP API.
 
 use anyhow::{Context as _, ensure};
-use bytes::Bytes;
-use hyper::{Method, StatusCode, Uri};
+use hyper::{Method, Uri};
 use serde::Deserialize;
 use serde_json::value::RawValue;
 
@@ -50,12 +49,6 @@ impl Millpond {
         })
     }
 
-    /// Returns the queue's path with a suffix.
-    #[must_use]
-    pub fn path(&self, behind: &str) -> String {
-        format!("/v1/queues/{}{behind}", self.queue_id)
-    }
-
     /// Returns `HOST:PORT`.
     pub(crate) fn authority(&self) -> &str {
         &self.authority
@@ -95,22 +88,6 @@ pub struct Client {
     connection: Connection,
     queue: Millpond,
     sent: u64,
-}
-
-impl Client {
-    /// Sends any native API request, and returns the response whatever its status.
-    ///
-    /// # Errors
-    /// The path is invalid, or the connection was lost.
-    pub async fn call(
-        &mut self,
-        method: Method,
-        path: &str,
-        body: Vec<u8>,
-    ) -> anyhow::Result<(StatusCode, Bytes)> {
-        let uri: Uri = path.parse().context("not a path")?;
-        self.connection.request(method, &uri, ("content-type", "application/json"), body).await
-    }
 }
 
 #[derive(Deserialize)]

@@ -35,13 +35,7 @@ impl OwnServer {
     }
 
     /// Starts `binary` with the arguments and variables that `place` adds.
-    ///
-    /// # Errors
-    /// As [`OwnServer::start`].
-    pub fn start_with(
-        binary: &Path,
-        place: impl FnOnce(&mut Command) -> &mut Command,
-    ) -> anyhow::Result<Self> {
+    fn start_with(binary: &Path, place: impl FnOnce(&mut Command) -> &mut Command) -> anyhow::Result<Self> {
         let mut command = Command::new(binary);
         command.args(["serve", "--listen", "127.0.0.1:0"]);
         // Server settings in the caller's environment must not affect the measurement.
@@ -71,16 +65,6 @@ impl OwnServer {
     /// Returns the process ID.
     pub fn id(&self) -> u32 {
         self.child.id()
-    }
-
-    /// Stops the server gracefully and waits for it to exit.
-    ///
-    /// # Errors
-    /// Signalling or waiting fails.
-    pub fn stop(&mut self) -> anyhow::Result<()> {
-        let id = rustix::process::Pid::from_child(&self.child);
-        rustix::process::kill_process(id, rustix::process::Signal::INT).context("stopping the server")?;
-        self.child.wait().map(drop).context("waiting for the server")
     }
 
     /// Returns the process to measure.

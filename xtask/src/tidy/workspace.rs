@@ -3,9 +3,8 @@
 use super::{Finding, SourceFile};
 
 /// The workspace crates that each crate may list under `[dependencies]`. A new entry is an architectural change.
-const ALLOWED: [(&str, &[&str]); 25] = [
+const ALLOWED: [(&str, &[&str]); 24] = [
     ("api", &[]),
-    ("bench", &["client", "rules", "runtime", "load", "store", "store-sqlite"]),
     ("blackbox", &["api", "rules", "store", "store-sqlite", "test-postgres", "test-wait"]),
     (
         "cli",

@@ -19,13 +19,6 @@ use crate::daemon::{Daemon, free_port};
 
 const WAIT: Duration = Duration::from_secs(20);
 
-/// When the server flushes.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Sync {
-    Always,
-    Default,
-}
-
 /// A NATS server with JetStream.
 pub(crate) struct Nats {
     daemon: Daemon,
@@ -34,17 +27,14 @@ pub(crate) struct Nats {
 }
 
 impl Nats {
-    pub(crate) async fn start(
-        binary: &Path,
-        directory: &Path,
-        sync: Sync,
-        data_bytes: u64,
-    ) -> anyhow::Result<Self> {
+    pub(crate) async fn start(binary: &Path, directory: &Path, data_bytes: u64) -> anyhow::Result<Self> {
         let port = free_port()?;
-        let interval = if sync == Sync::Always { "sync_interval: always" } else { "" };
         let config = directory.join("nats.conf");
         let store = directory.join("store").display().to_string();
-        std::fs::write(&config, format!("jetstream {{\n  store_dir: {store:?}\n  {interval}\n}}\n"))?;
+        std::fs::write(
+            &config,
+            format!("jetstream {{\n  store_dir: {store:?}\n  sync_interval: always\n}}\n"),
+        )?;
         let mut command = Command::new(binary);
         command.args(["-a", "127.0.0.1", "-p", &port.to_string(), "-c"]).arg(&config);
         let mut daemon = Daemon::start(command, directory, "server.log")?;

@@ -74,17 +74,6 @@ impl OnDatabase {
     pub(crate) fn server(&self) -> &OwnServer {
         &self.server
     }
-
-    /// Stops the server.
-    pub(crate) fn stop(&mut self) -> anyhow::Result<()> {
-        self.server.stop()
-    }
-
-    /// Starts a new server on the same database.
-    pub(crate) fn start_again(&mut self, binary: &Path) -> anyhow::Result<()> {
-        self.server = OwnServer::on_database(binary, &self.database.url())?;
-        Ok(())
-    }
 }
 
 impl Server for OnDatabase {
