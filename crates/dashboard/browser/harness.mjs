@@ -14,9 +14,9 @@ import { fileURLToPath } from 'node:url'
 
 import { chromium } from 'playwright-core'
 
+import { DEADLINE_MS } from '../../../sdk/typescript/test/support/wait.mjs'
+
 export const ADMIN_KEY = 'an-admin-key-for-the-tests'
-/** Only detects a hang. */
-const DEADLINE_MS = 60_000
 const ROOT = fileURLToPath(new URL('../../..', import.meta.url))
 const BINARY = process.env.MILLPOND_BINARY ?? resolve(ROOT, process.env.CARGO_TARGET_DIR ?? 'target', 'release/millpond')
 

@@ -6,6 +6,7 @@ import { test } from 'node:test'
 import { promisify } from 'node:util'
 
 import { useClient } from './support/client.mjs'
+import { DEADLINE_MS } from './support/wait.mjs'
 
 const fixture = useClient()
 
@@ -30,7 +31,7 @@ for (const loadedFirst of [true, false]) {
       await new Promise((resolve) => queue.work(({ data }) => void (data === 2 && resolve())))
       await Promise.all([millpond.close(), boss.stop()])
       process.exit()`
-    const options = { cwd: import.meta.dirname, timeout: 60_000 }
+    const options = { cwd: import.meta.dirname, timeout: DEADLINE_MS }
     await promisify(execFile)(process.execPath, ['--input-type=module', '-e', program], options)
     assert.equal((await fixture.millpond.jobQueue(name).get()).status.completedCount, 3)
   })

@@ -10,10 +10,11 @@ import { isOptional } from '../dist/app/config/bindings.js'
 import { readSecrets } from '../dist/app/secrets.js'
 import { parseInterval } from '../dist/pg-boss/interval.js'
 import { temporaryDirectory } from './support/server.mjs'
+import { DEADLINE_MS } from './support/wait.mjs'
 
 const long = (character) => character.repeat(4_000_000)
 /** Unlike a test's timeout, that of `vm` interrupts a pattern. */
-const withTimeout = (run) => runInNewContext('run()', { run }, { timeout: 60_000 })
+const withTimeout = (run) => runInNewContext('run()', { run }, { timeout: DEADLINE_MS })
 
 test('a test for a binding is found after inlined data', () => {
   const code = `const wasm = "${long('A')}";\nconst cache = env.CACHE;\nif (cache) env.KV.get(wasm);`

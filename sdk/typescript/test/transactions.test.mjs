@@ -16,6 +16,7 @@ import { collect } from './support/client.mjs'
 import { postgres, prismaClient } from './support/orms/index.mjs'
 import { startPostgres } from './support/postgres.mjs'
 import { startServer, temporaryDirectory, uniqueEnvironment } from './support/server.mjs'
+import { DEADLINE_MS } from './support/wait.mjs'
 
 const environment = uniqueEnvironment()
 const closers = []
@@ -89,7 +90,7 @@ const LIBRARIES = {
   Knex: () => byMethod(closing(knex({ client: 'pg', connection: cluster.url }), 'destroy'), 'transaction'),
   Prisma: () => {
     const root = closing(prismaClient(cluster.url), '$disconnect')
-    return [root, (run) => root.$transaction(run, { maxWait: 60_000, timeout: 60_000 })]
+    return [root, (run) => root.$transaction(run, { maxWait: DEADLINE_MS, timeout: DEADLINE_MS })]
   },
   executeSql: () => {
     const wrap = (client) => ({ executeSql: (text, values) => client.query(text, values) })

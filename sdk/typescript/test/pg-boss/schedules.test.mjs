@@ -5,7 +5,7 @@ import { readFileSync } from 'node:fs'
 import { test } from 'node:test'
 import { PgBoss } from 'millpond/pg-boss'
 
-import { eventually } from '../support/wait.mjs'
+import { DEADLINE_MS, eventually } from '../support/wait.mjs'
 import { like, useServer } from './support.mjs'
 
 const start = useServer()
@@ -78,7 +78,7 @@ for (const expression of ['* * * * *', 'FREQ=MINUTELY']) {
   test(`${expression} sends a job with the schedule's data and options`, async (t) => {
     const boss = await start(t)
     await boss.schedule('q', expression, { n: 1 }, { priority: 4 })
-    const id = await eventually('the schedule fires', async () => (await boss.getSchedule('q')).lastJobId, 120_000)
+    const id = await eventually('the schedule fires', async () => (await boss.getSchedule('q')).lastJobId, 60_000 + DEADLINE_MS)
     assert.deepEqual(...like(await boss.getJobById('q', id), { data: { n: 1 }, priority: 4 }))
   })
 }

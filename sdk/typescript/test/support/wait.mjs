@@ -1,7 +1,10 @@
 import { setTimeout as sleep } from 'node:timers/promises'
 
-/** Polls until `condition` returns a truthy value, and returns it. The deadline only detects a hang. */
-export async function eventually(what, condition, timeoutMs = 60_000) {
+/** How long a test waits for something that must happen. Only a hang reaches it, however slow the machine is. */
+export const DEADLINE_MS = 120_000
+
+/** Polls until `condition` returns a truthy value, and returns it. */
+export async function eventually(what, condition, timeoutMs = DEADLINE_MS) {
   const deadline = performance.now() + timeoutMs
   for (let polls = 0; ; polls++) {
     const value = await condition()
