@@ -44,9 +44,9 @@ check:
 test:
 	@scripts/parts $(PARTS)
 
-# The long runs: more seeds, repeats on PostgreSQL, hundreds of kills, fuzzers. Writes its report to target/soak.md.
+# The long runs: more seeds, repeats on PostgreSQL, packaging, kills, fuzzers. Writes its report to target/soak.md.
 soak:
-	@scripts/soak
+	@scripts/soak/run
 
 # Run the benchmarks on an otherwise idle machine; see benchmarks/README.md.
 bench:

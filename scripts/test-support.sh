@@ -4,18 +4,23 @@ target=${CARGO_TARGET_DIR:-target}
 [[ $target == /* ]] || target=$PWD/$target
 
 # Clippy is rustc with more lints. Letting it compile the debug build saves a separate pass over every crate and dependency.
-with_clippy=(--config 'build.rustc-workspace-wrapper="clippy-driver"')
+debug_settings=(--config 'build.rustc-workspace-wrapper="clippy-driver"')
 
-# Many codegen units shorten an incremental build. Without one, they only repeat work.
-[ "${CARGO_INCREMENTAL:-}" != 0 ] || export CARGO_PROFILE_DEV_CODEGEN_UNITS=1
+# Many codegen units shorten an incremental build. Without one, they only repeat work. Dependencies keep their settings, so
+# that both kinds of build share them.
+if [ "${CARGO_INCREMENTAL:-}" = 0 ]; then
+    for member in $(sed -n 's/^name = "\(millpond-.*\)"/\1/p' Cargo.lock); do
+        debug_settings+=(--config "profile.dev.package.$member.codegen-units=1")
+    done
+fi
 
 # Container images often set this. uv installs no bytecode, so every Python process would compile its imports again.
 unset PYTHONDONTWRITEBYTECODE
 
 # Every debug build uses one of these two selections, which enable the same features; any other would compile most
 # dependencies again. Our features add only the simulator's faults and file layer, which do nothing until a test turns them on.
-workspace=(--workspace --all-features "${with_clippy[@]}")
-workspace_features=(--package millpond-features --all-features "${with_clippy[@]}")
+workspace=(--workspace --all-features "${debug_settings[@]}")
+workspace_features=(--package millpond-features --all-features "${debug_settings[@]}")
 
 has_nextest() {
     cargo nextest --version > /dev/null 2>&1

@@ -1,6 +1,7 @@
 """Follows the docs and examples outside the checkout, with the wheels of `make dist`."""
 
 import importlib.metadata
+import os
 import runpy
 import shutil
 import subprocess
@@ -124,6 +125,7 @@ def test_the_django_example(python, spawn, on_postgres, postgres, database, monk
     assert Path("data").exists() != on_postgres
 
 
+@pytest.mark.skipif("MILLPOND_SOAK" not in os.environ, reason="scripts/soak/packaging runs it")
 def test_a_git_url_installs_the_sdk_and_the_path_supplies_the_binary(tmp_path, monkeypatch):
     python = install(tmp_path / "venv", f"git+{ROOT.as_uri()}#subdirectory=sdk/python")
     monkeypatch.delenv("MILLPOND_BINARY")

@@ -3,20 +3,18 @@
 import assert from 'node:assert/strict'
 import { spawn } from 'node:child_process'
 import { once } from 'node:events'
-import { cpSync, existsSync, readdirSync, readFileSync, symlinkSync, writeFileSync } from 'node:fs'
-import { join, relative, resolve } from 'node:path'
+import { cpSync, readdirSync, readFileSync, writeFileSync } from 'node:fs'
+import { join, resolve } from 'node:path'
 import { before, describe, test } from 'node:test'
-import { build } from 'esbuild'
 
 import { exerciseCrawler } from './app/example-crawler.mjs'
 import { DATABASE_APP, exerciseDatabase } from './app/example-database.mjs'
 import { exerciseHono } from './app/example-hono.mjs'
 import { exerciseEmails } from './convex/example-emails.mjs'
 import { env, offlineProject, platformArchive, platformPackage, run, sdkArchive, version } from './support/archives.mjs'
-import { startMock } from './support/mock.mjs'
 import { referenceNode } from './support/node22.mjs'
 import { startPostgres } from './support/postgres.mjs'
-import { binary, repository, temporaryDirectory } from './support/server.mjs'
+import { repository, temporaryDirectory } from './support/server.mjs'
 
 const sdk = resolve(import.meta.dirname, '..')
 const TYPE_CHECKED_GUIDES = [
@@ -36,24 +34,12 @@ const TYPE_CHECKED_GUIDES = [
   'switch-from-bullmq'
 ]
 
-/** Returns a copy of the example, after `npm install` with these arguments. */
-async function install(...args) {
-  const project = temporaryDirectory()
-  cpSync(join(repository, 'examples/jobs-takeover'), project, { recursive: true })
-  await run(await offlineProject(project), 'npm', 'install', ...args)
-  return project
-}
-
-function directoryWith(name, program) {
-  const directory = temporaryDirectory()
-  symlinkSync(program, join(directory, name))
-  return directory
-}
-
 describe('the packed SDK', () => {
   let project
   before(async () => {
-    project = await install(sdkArchive, platformArchive)
+    project = temporaryDirectory()
+    cpSync(join(repository, 'examples/jobs-takeover'), project, { recursive: true })
+    await run(await offlineProject(project), 'npm', 'install', sdkArchive, platformArchive)
   })
 
   test('has no install scripts', () => {
@@ -63,71 +49,6 @@ describe('the packed SDK', () => {
         undefined
       )
     }
-  })
-
-  test('does not install a package from the registry that has the name of the binary package', async (t) => {
-    const registry = await startMock(t, () => {
-      const dist = { tarball: `${registry.url}/stranger.tgz` }
-      const name = platformPackage
-      return { name, 'dist-tags': { latest: version }, versions: { [version]: { name, version, dist } } }
-    })
-    const alone = await install('--no-offline', '--registry', registry.url, sdkArchive)
-    assert.deepEqual(
-      registry.requests.filter(({ url }) => url.endsWith('.tgz')),
-      []
-    )
-    assert.ok(!existsSync(join(alone, 'node_modules', platformPackage)))
-  })
-
-  test('installs its binary where the C library is musl', async () => {
-    const alpine = await install('--libc=musl', sdkArchive, platformArchive)
-    assert.ok(existsSync(join(alpine, 'node_modules', platformPackage, 'millpond')))
-  })
-
-  describe('without the binary package', () => {
-    let alone
-    before(async () => {
-      alone = await install(sdkArchive)
-    })
-
-    /** Runs Node in the project as npx would, with the package's own command first on the PATH. */
-    function node(directories, ...args) {
-      const PATH = [join(alone, 'node_modules/.bin'), ...directories, nodeDirectory].join(':')
-      return run(alone, 'env', `PATH=${PATH}`, 'node', ...args)
-    }
-    const nodeDirectory = directoryWith('node', process.execPath)
-    const older = temporaryDirectory()
-    writeFileSync(join(older, 'millpond'), '#!/bin/sh\necho millpond 0.0.9\n', { mode: 0o755 })
-
-    test('uses the first millpond of its own version on the PATH', async () => {
-      const directories = [older, directoryWith('millpond', binary)]
-      const cli = await node(directories, 'node_modules/.bin/millpond', '--version')
-      assert.equal(cli.stdout, `millpond ${version}\n`)
-      const script = `
-        const millpond = await (await import('millpond')).Millpond.connect({ dataDir: 'data' })
-        await millpond.jobQueue('q').ensure()
-        console.log((await millpond.jobQueue('q').send({})).created)
-        await millpond.close()`
-      assert.equal((await node(directories, '--input-type=module', '-e', script)).stdout, 'true\n')
-    })
-
-    for (const [format, file] of [['cjs', 'bundle.cjs'], ['esm', 'bundle.mjs']]) {
-      test(`finds it from a bundle in ${format}`, async () => {
-        const contents = "import { binaryPath } from './node_modules/millpond/dist/attached/binary.js'; console.log(binaryPath())"
-        const options = { bundle: true, platform: 'node', format, outfile: join(alone, 'out', file), logLevel: 'error' }
-        await build({ stdin: { contents, resolveDir: alone }, ...options })
-        const directory = directoryWith('millpond', binary)
-        assert.equal((await node([directory], `out/${file}`)).stdout, `${directory}/millpond\n`)
-      })
-    }
-
-    test('refuses another version and a relative entry, and says how to build one', async () => {
-      const relativeEntry = relative(alone, directoryWith('millpond', binary))
-      await assert.rejects(node([older, relativeEntry], 'node_modules/.bin/millpond', '--version'), {
-        code: 1,
-        stderr: /millpond is version 0\.0\.9\): install the archive .* `cargo install --locked --path crates\/cli`/
-      })
-    })
   })
 
   test('runs the CLI and the pg-boss import through npx', async () => {
@@ -148,7 +69,10 @@ describe('the packed SDK', () => {
   test('can be loaded with require()', async () => {
     const script =
       "console.log(typeof require('millpond').Millpond, typeof require('millpond/pg-boss').PgBoss)"
-    assert.equal((await run(project, referenceNode(), '-e', script)).stdout, 'function function\n')
+    // The flag selects the CommonJS build.
+    for (const flags of [[], ['--no-experimental-require-module']]) {
+      assert.equal((await run(project, referenceNode(), ...flags, '-e', script)).stdout, 'function function\n')
+    }
   })
 
   async function typeCheck(...args) {

@@ -1,4 +1,4 @@
-// Drives examples/regions. scripts/soak-regions sets MILLPOND_TEST_ALL_OUTAGES, which gives every region every outage.
+// Drives examples/regions. scripts/soak/regions sets MILLPOND_TEST_ALL_OUTAGES, which gives every region every outage.
 
 import assert from 'node:assert/strict'
 import { fork } from 'node:child_process'

@@ -1,7 +1,7 @@
 // The archive named pg-boss, as libraries that depend on pg-boss see it.
 
 import assert from 'node:assert/strict'
-import { existsSync, readFileSync } from 'node:fs'
+import { readFileSync } from 'node:fs'
 import { basename, join, resolve } from 'node:path'
 import { before, test } from 'node:test'
 
@@ -14,7 +14,7 @@ import {
   run,
   sdkArchive
 } from '../support/archives.mjs'
-import { application, assertWorks, fromGuide, packWrapper } from '../support/deployed.mjs'
+import { application, assertWorks, packWrapper } from '../support/deployed.mjs'
 import { referenceNode } from '../support/node22.mjs'
 import { writeProject } from '../support/project.mjs'
 
@@ -56,19 +56,3 @@ for (const resolution of ['--module nodenext', '--module commonjs --moduleResolu
     )
   })
 }
-
-test("replaces a wrapper's own dependency through the override of the guide", async () => {
-  const other = await offlineProject()
-  await run(other, 'npm', 'install', sdkArchive, pgBossArchive)
-  await run(other, 'sh', '-euc', fromGuide('sh', 'overrides'))
-  await run(other, 'npm', 'install', await packWrapper('dependencies'))
-  const script = "console.log((await import('wrapper/index.mjs')).PgBoss === (await import('millpond/pg-boss')).PgBoss)"
-  assert.equal((await run(other, process.execPath, '--input-type=module', '-e', script)).stdout, 'true\n')
-})
-
-test('does not install a package named millpond from the registry', async () => {
-  const alone = writeProject({ 'package.json': {} })
-  // npm is offline, so a required dependency would fail this.
-  await run(alone, 'npm', 'install', pgBossArchive)
-  assert.ok(!existsSync(join(alone, 'node_modules/millpond')))
-})

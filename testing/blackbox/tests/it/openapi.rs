@@ -1,7 +1,7 @@
 //! Runs schemathesis, which generates requests from the OpenAPI document, against the real binary. No
 //! response may be a server error or undocumented. `MILLPOND_EXAMPLES` sets the requests per operation and
 //! phase, and `MILLPOND_SEED` the seed. `MILLPOND_ALL_PATHS=1` also calls each environment operation by its
-//! long path, which doubles the run time.
+//! long path, which doubles the run time. It takes minutes, so only `make soak` runs it.
 
 use std::path::Path;
 use std::process::Command;

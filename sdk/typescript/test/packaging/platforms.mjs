@@ -9,7 +9,7 @@ import { dist, env, pgBossArchive, platformPackage, run, unpackRelease, version 
 import { blocks } from '../support/page.mjs'
 import { writeProject } from '../support/project.mjs'
 import { repository, temporaryDirectory } from '../support/server.mjs'
-import { startRegistry } from './registry.mjs'
+import { startRegistry } from '../support/registry.mjs'
 
 const checkout = temporaryDirectory()
 const macDist = join(checkout, 'dist')

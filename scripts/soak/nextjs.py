@@ -2,7 +2,7 @@
 """Follows the Next.js section of the deployment guide, and checks a delivery, a retry and a redrive.
 
 The app's files and all commands come from the guide. Only the two ports are replaced, by free ones.
-Usage: scripts/soak-nextjs.py [BINARY], by default the release build of millpond.
+Usage: scripts/soak/nextjs.py [BINARY], by default the release build of millpond.
 """
 
 import json
@@ -18,7 +18,7 @@ from collections.abc import Callable, Iterator
 from contextlib import ExitStack, contextmanager, suppress
 from pathlib import Path
 
-ROOT = Path(__file__).resolve().parent.parent
+ROOT = Path(__file__).resolve().parents[2]
 GUIDE = ROOT / "docs/guides/deploy-a-vercel-app.md"
 PROJECT = ROOT / "testing/blackbox/tests/vercel/nextjs"
 PRELOAD = ROOT / "sdk/vercel-preload/millpond-vercel.mjs"

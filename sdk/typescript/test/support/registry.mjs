@@ -2,10 +2,10 @@ import { existsSync, readFileSync } from 'node:fs'
 import { readFile } from 'node:fs/promises'
 import { basename, dirname, join, resolve } from 'node:path'
 
-import { run } from '../support/archives.mjs'
-import { problem, startMock } from '../support/mock.mjs'
-import { writeProject } from '../support/project.mjs'
-import { temporaryDirectory } from '../support/server.mjs'
+import { run } from './archives.mjs'
+import { problem, startMock } from './mock.mjs'
+import { writeProject } from './project.mjs'
+import { temporaryDirectory } from './server.mjs'
 
 const sdk = resolve(import.meta.dirname, '../..')
 const { packages } = JSON.parse(readFileSync(join(sdk, 'package-lock.json'), 'utf8'))

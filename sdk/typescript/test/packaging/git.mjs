@@ -1,15 +1,15 @@
 // Installs the SDK from a Git URL, through the repository's root package.json.
 
 import assert from 'node:assert/strict'
-import { cpSync, existsSync, readdirSync, readFileSync, symlinkSync } from 'node:fs'
-import { dirname, join } from 'node:path'
+import { cpSync, readdirSync, readFileSync, symlinkSync } from 'node:fs'
+import { join } from 'node:path'
 import { test } from 'node:test'
 
 import { env, run, version } from '../support/archives.mjs'
 import { assertShown, blocks } from '../support/page.mjs'
 import { startCommand, writeProject } from '../support/project.mjs'
 import { binary, repository, startServer, temporaryDirectory } from '../support/server.mjs'
-import { startRegistry } from './registry.mjs'
+import { startRegistry } from '../support/registry.mjs'
 
 const read = (...path) => readFileSync(join(...path), 'utf8')
 const sdk = join(repository, 'sdk/typescript')
@@ -25,22 +25,6 @@ async function commitWorkingTree() {
   await run(copy, 'sh', '-c', `git init -q && git add . && ${commit}`)
   return copy
 }
-
-test("the root package.json follows the SDK's", () => run(sdk, process.execPath, 'scripts/root-manifest.mjs', '--check'))
-
-test('the root package.json decides neither the module type nor an import of any script', async () => {
-  assert.equal(JSON.parse(read(repository, 'package.json')).type, undefined)
-  const inOwnPackage = (path) =>
-    path !== '.' && (existsSync(join(repository, path, 'package.json')) || inOwnPackage(dirname(path)))
-  // Node resolves a package's own name to that package, before it searches node_modules.
-  const pattern = String.raw`(from |import[ (]|require\()['"]millpond['"/]`
-  const { stdout } = await run(repository, 'git', 'grep', '-lE', pattern, '--', '*.[jt]s', '*.[cm][jt]s')
-  const importers = stdout.trimEnd().split('\n')
-  assert.deepEqual(
-    importers.filter((file) => !inOwnPackage(file)),
-    []
-  )
-})
 
 test('a Git URL installs the SDK, and the PATH supplies the binary', async (t) => {
   const cwd = writeProject({ 'package.json': {} })

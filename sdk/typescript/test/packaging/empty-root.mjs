@@ -12,7 +12,7 @@ import { run, unpackRelease } from '../support/archives.mjs'
 import { query, startPostgres } from '../support/postgres.mjs'
 import { writeProject } from '../support/project.mjs'
 import { eventually } from '../support/wait.mjs'
-import { assertJobSurvivesKill } from './restart.mjs'
+import { assertJobSurvivesKill } from '../release/restart.mjs'
 
 const HOST = 'database.millpond.test'
 const isRoot = process.getuid() === 0
