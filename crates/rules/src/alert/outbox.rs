@@ -91,7 +91,10 @@ impl Core {
                 self.alerts.dispatches.push(AlertDispatch { alert, delivery: key.1, recipient });
             } else {
                 let removed = Some("the recipient was removed from the settings".into());
-                self.change_delivery(key, |own| (own.next_at, own.error) = (None, removed));
+                self.change_delivery(key, |own| {
+                    own.next_at = None;
+                    own.error = removed;
+                });
             }
         }
     }
@@ -116,7 +119,8 @@ impl Core {
         self.alerts.in_flight.remove(&key);
         self.change_delivery(key, |delivery| {
             delivery.attempts += 1;
-            (delivery.next_at, delivery.error) = (None, Some(clip(error)));
+            delivery.next_at = None;
+            delivery.error = Some(clip(error));
         });
     }
 
@@ -133,7 +137,8 @@ impl Core {
             let delay = Duration::from_secs(1 << delivery.attempts.min(16)).min(RETRY_DELAY_MAX);
             delivery.next_at = (error.is_some() && has_time).then_some(now.plus(delay));
             delivery.attempts += 1;
-            (delivery.sent, delivery.error) = (error.is_none(), error.map(clip));
+            delivery.sent = error.is_none();
+            delivery.error = error.map(clip);
         });
     }
 }

@@ -11,7 +11,7 @@ use crate::app::{Declaration, Deploy, VersionRow, VersionView};
 use crate::apply::{Step, Stop};
 use crate::change::RowKey;
 use crate::id::QueueNumber;
-use crate::job::range_cache::RangeKey as _;
+use crate::job::transaction::range_cache::RangeKey as _;
 use crate::job::{JobKey, JobRange, JobValue};
 use crate::outcome::Rejection;
 use crate::queue::Role;

@@ -9,7 +9,7 @@ use crate::apply::{Step, Stop};
 use crate::command::WaiterId;
 use crate::id::{LeaseGeneration, QueueNumber};
 use crate::job::Span;
-use crate::job::check::check_span;
+use crate::job::request::check::check_span;
 use crate::limits::WAIT_MAX;
 use crate::outcome::{Outcome, Rejection};
 use crate::planted;

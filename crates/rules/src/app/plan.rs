@@ -6,7 +6,7 @@ use crate::app::limits::{BATCH_TIMEOUT_MAX, CONCURRENCY_MAX, DELAY_MAX, QUEUES_M
 use crate::app::version::AppKey;
 use crate::app::{Consumer, Declaration};
 use crate::job::Span;
-use crate::job::check::check_span;
+use crate::job::request::check::check_span;
 use crate::limits::{ATTEMPTS_MAX, DEAD_LETTER_CHAIN_MAX, LEASE_MESSAGES_MAX, RETENTION_MAX};
 use crate::outcome::Rejection;
 use crate::queue::DeadLetterProblem;

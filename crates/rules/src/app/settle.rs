@@ -11,7 +11,7 @@ use crate::apply::{Step, Stop};
 use crate::change::RowKey;
 use crate::id::Sequence;
 use crate::job::Span;
-use crate::job::check::check_span;
+use crate::job::request::check::check_span;
 use crate::outcome::Rejection;
 use crate::planted;
 use crate::queue::retry::set_ready_order;
@@ -55,7 +55,8 @@ impl Core {
         }
         undecided.into_iter().for_each(|sequence| self.put_back(sequence, settle.outcome, stamp));
         if let Some(row) = self.batch_mut(key) {
-            (row.outcome, row.reason) = (Some(settle.outcome), settle.reason.as_deref().map(clip));
+            row.outcome = Some(settle.outcome);
+            row.reason = settle.reason.as_deref().map(clip);
         }
         self.run_due(key.0, stamp);
         let view = self.app.batches.get(&key).map(|row| self.batch_view(row)).ok_or_else(stale)?;
@@ -82,7 +83,8 @@ impl Core {
             // It then expires like the lease of a host that crashed.
             BatchOutcome::Lost => row.due_at = row.due_at.min(stamp.now),
             BatchOutcome::Error => {
-                (row.state, row.due_at) = (DeliveryState::Delayed, stamp.now.plus(ERROR_DELAY));
+                row.state = DeliveryState::Delayed;
+                row.due_at = stamp.now.plus(ERROR_DELAY);
                 set_ready_order(&mut row, &queue.row.spec);
             }
             _ => return,

@@ -145,7 +145,9 @@ impl Core {
         if row.released.len() < row.messages.len() {
             return;
         }
-        (row.ended_at, row.messages, row.released) = (Some(now), Vec::new(), Vec::new());
+        row.ended_at = Some(now);
+        row.messages = Vec::new();
+        row.released = Vec::new();
         if row.outcome.is_none() && row.acked == row.delivered {
             row.outcome = Some(BatchOutcome::Ok);
         } else if row.outcome.is_none() {
@@ -178,7 +180,8 @@ impl Core {
         let is_operation = !stays || is_leased && !was_leased;
         if is_operation && new.is_some_and(|(queue, _)| self.is_declared(queue)) {
             let (now, row) = (self.environment.stamp, &mut self.app.row);
-            (row.operations, row.day) = (row.operations_at(now) + 1, now.day());
+            row.operations = row.operations_at(now) + 1;
+            row.day = now.day();
             if !planted!(OperationsNotStored) {
                 self.batch.records.insert(RecordKey::App);
             }

@@ -5,8 +5,8 @@ use crate::change::RowKey;
 use crate::command::WaiterId;
 use crate::evidence::{Blocker, EvidenceCommand, EvidenceOutcome, Resolution, Trail, Whereabouts};
 use crate::id::{MessageId, QueueNumber};
-use crate::job::check::check_count;
-use crate::job::dead_letters::Origin;
+use crate::job::request::check::check_count;
+use crate::job::settle::dead_letters::Origin;
 use crate::job::transaction::{Job, Transaction};
 use crate::job::{JobAction, JobState, JobWhy, Redrive, Redriven};
 use crate::queue::move_messages::is_dead_letter;
@@ -46,7 +46,9 @@ impl Core {
             }
             EvidenceCommand::Trails(rows) => {
                 check_count("messages", rows.len())?;
-                EvidenceOutcome::Trails(self.transact(stamp, |own| own.each(rows, Transaction::trail))?)
+                EvidenceOutcome::Trails(
+                    self.transact(stamp, |transaction| transaction.each(rows, Transaction::trail))?,
+                )
             }
         })
     }
@@ -67,7 +69,7 @@ impl Core {
         let role = self.queues.get(&reader).map(|queue| queue.row.role).unwrap_or_default();
         let holder = home.filter(|home| home.row.role == Role::Queue).map_or(reader, |home| home.number());
         if let Some(row) = self.shown_to(holder, message, stamp.now).cloned() {
-            let trail = self.transact(stamp, |own| own.trail_with_blocker(&row))?;
+            let trail = self.transact(stamp, |transaction| transaction.trail_with_blocker(&row))?;
             return Ok((holder, Whereabouts::Stored(row, trail)));
         }
         let mut lost = self.evidence.get(&reader).into_iter().flat_map(|row| row.lost.iter().rev());
@@ -88,8 +90,9 @@ impl Core {
             return Err(Stop::Needs(keys));
         }
         let (jobs, plain): (Vec<_>, Vec<_>) = rows.iter().partition(|row| self.jobs.is_job_queue(row.queue));
-        let jobs =
-            self.transact(stamp, |own| own.each_or_split(jobs, |own, row| own.resolve(row, resolution)))?;
+        let jobs = self.transact(stamp, |transaction| {
+            transaction.each_or_split(jobs, |transaction, row| transaction.resolve(row, resolution))
+        })?;
         let plain = plain.into_iter().map(|row| self.resolve_message(row, resolution, stamp));
         Ok(plain.chain(jobs).map(u64::from).sum())
     }

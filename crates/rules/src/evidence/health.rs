@@ -10,7 +10,7 @@ use crate::evidence::{
 };
 use crate::id::QueueNumber;
 use crate::job::JobId;
-use crate::job::check::check_count;
+use crate::job::request::check::check_count;
 use crate::outcome::Rejection;
 use crate::queue::state::QueueState;
 use crate::queue::{CountersRow, Role, Why};
@@ -39,7 +39,7 @@ impl Core {
         stamp: &Stamp,
     ) -> Step<Overview> {
         check_count("page_size", query.limit)?;
-        let mut findings = self.transact(stamp, |own| own.findings())?;
+        let mut findings = self.transact(stamp, |transaction| transaction.findings())?;
         findings.urgent.extend(blocking.keys().map(|queue| (*queue, Attention::Stalled)));
         let (ranked, mut overview) = self.rank(query, &findings, stamp);
         let page: Vec<_> = ranked.into_iter().skip(query.offset).take(query.limit).collect();
@@ -47,7 +47,9 @@ impl Core {
             |number: &QueueNumber| self.queues.get(number).is_some_and(|own| own.group().is_none());
         let queues: Vec<_> = page.iter().copied().filter(is_queue).collect();
         self.await_ready_heads(&queues)?;
-        let samples = self.transact(stamp, |own| own.each(&page, |own, queue| own.recent_samples(*queue)))?;
+        let samples = self.transact(stamp, |transaction| {
+            transaction.each(&page, |transaction, queue| transaction.recent_samples(*queue))
+        })?;
         overview.items = self.healths(&page, stamp)?;
         for (item, samples) in overview.items.iter_mut().zip(samples) {
             let Some(queue) = self.queues.get(&item.view.queue.number) else { continue };
@@ -77,7 +79,8 @@ impl Core {
             else {
                 break;
             };
-            (budget, overview.examined) = (left, overview.examined + 1);
+            budget = left;
+            overview.examined += 1;
             if !matches {
                 continue;
             }
@@ -107,8 +110,8 @@ impl Core {
             }
         }
         ranked.sort_by_key(|(rank, _)| *rank);
-        (overview.matched, overview.complete) =
-            (ranked.len(), self.readers().nth(overview.examined).is_none());
+        overview.matched = ranked.len();
+        overview.complete = self.readers().nth(overview.examined).is_none();
         (ranked.into_iter().map(|(_, queue)| queue).collect(), overview)
     }
 

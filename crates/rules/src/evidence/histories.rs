@@ -11,7 +11,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use crate::change::RowKey;
 use crate::evidence::{Attempt, AttemptOutcome, ERROR_BYTES_MAX, extended, truncated, with_summary};
 use crate::id::Sequence;
-use crate::job::range_cache::RangeKey as _;
+use crate::job::transaction::range_cache::RangeKey as _;
 use crate::job::worker::Worker;
 use crate::job::{JobKey, JobRange, JobValue};
 use crate::queue::DeliveryRow;

@@ -30,7 +30,8 @@ pub fn python_exception(text: &str) -> Option<&str> {
         if line.starts_with("  File \"") {
             is_in_frames = true;
         } else if is_in_frames && line.starts_with(|first: char| !first.is_whitespace()) {
-            (exception, is_in_frames) = (Some(line), false);
+            exception = Some(line);
+            is_in_frames = false;
         }
     }
     // If the text was cut before its last exception, an earlier one would mislead.
@@ -53,9 +54,11 @@ pub(super) fn python_cause(error: &str) -> Option<&str> {
             return exception;
         }
         if line.ends_with(HEADER) || rule.starts_with(MEMBERS_START) {
-            (exception, is_in_frames) = (None, true);
+            exception = None;
+            is_in_frames = true;
         } else if is_in_frames && line.starts_with(|first: char| !first.is_whitespace()) {
-            (exception, is_in_frames) = (Some(line), false);
+            exception = Some(line);
+            is_in_frames = false;
         }
     }
     None

@@ -144,22 +144,24 @@ impl Transaction<'_> {
     pub(super) fn findings(&mut self) -> Step<Findings> {
         let (core, stamp) = (self.core, self.stamp);
         let failed = core.readers().filter(|queue| core.has_just_failed(queue.number(), stamp));
-        let failing = self.each(failed.take(SUSPECTS_MAX), |own, queue| {
-            let is_failing = core.rates(queue, &own.recent_samples(queue.number())?, stamp).is_failing();
+        let failing = self.each(failed.take(SUSPECTS_MAX), |transaction, queue| {
+            let is_failing =
+                core.rates(queue, &transaction.recent_samples(queue.number())?, stamp).is_failing();
             Ok(is_failing.then(|| (queue.number(), Attention::Failing)))
         });
         let ordered = core.jobs.queues.values().filter(|row| row.policy == Policy::KeyStrictFifo);
         let suspects = ordered.filter_map(|row| core.queues.get(&row.queue));
         let suspects = suspects.filter(|queue| queue.counters.dead > 0 && queue.counters.ready > 0);
-        let blocked = self.each(suspects.take(SUSPECTS_MAX), |own, queue| {
-            let is_blocked = matches!(own.why_keys_wait(queue.number())?, Some(JobWhy::KeyBlocked(..)));
+        let blocked = self.each(suspects.take(SUSPECTS_MAX), |transaction, queue| {
+            let is_blocked =
+                matches!(transaction.why_keys_wait(queue.number())?, Some(JobWhy::KeyBlocked(..)));
             Ok(is_blocked.then(|| (queue.number(), Attention::Stalled)))
         });
         let job_queues = core.jobs.queues.keys().filter_map(|number| core.queues.get(number));
         let suspects = job_queues.filter(|queue| queue.counters.dead + queue.counters.delayed > 0);
-        let jobs = self.each(suspects.take(JOB_QUEUES_MAX), |own, queue| {
-            let (number, redriven) = (queue.number(), own.count_redriven(queue.number()));
-            let is_stuck = queue.counters.delayed > 0 && own.first_stuck(number)?.is_some();
+        let jobs = self.each(suspects.take(JOB_QUEUES_MAX), |transaction, queue| {
+            let (number, redriven) = (queue.number(), transaction.count_redriven(queue.number()));
+            let is_stuck = queue.counters.delayed > 0 && transaction.first_stuck(number)?.is_some();
             Ok((number, JobFindings { is_stuck, redriven: redriven? }))
         });
         let urgent = failing?.into_iter().chain(blocked?).flatten().collect();

@@ -17,7 +17,7 @@ use std::time::Duration;
 
 pub use self::add::{AddMembers, NewBatch, NewMember};
 pub use self::row::{BatchPlace, JobBatchRow, JobBatchState, MemberCounts, Verdict};
-use super::end::End;
+use super::settle::end::End;
 use super::transaction::{Job, Transaction};
 use crate::apply::Step;
 use crate::id::QueueNumber;
@@ -133,11 +133,11 @@ impl Transaction<'_> {
     /// Stores the batches that have changed, and lets their final jobs follow.
     pub(super) fn write_batches(&mut self) -> Step<()> {
         let changed = std::mem::take(&mut self.writes.batches);
-        let write = |own: &mut Self, (id, mut row): (JobId, Arc<JobBatchRow>)| {
-            let verdict = own.verdict_on(&row)?;
+        let write = |transaction: &mut Self, (id, mut row): (JobId, Arc<JobBatchRow>)| {
+            let verdict = transaction.verdict_on(&row)?;
             let before = std::mem::replace(&mut Arc::make_mut(&mut row).verdict, verdict);
-            own.put(JobKey::batch(QueueNumber::NONE, id), Some(JobValue::Batch(Arc::clone(&row))));
-            if before == verdict { Ok(()) } else { own.follow_verdict(&row) }
+            transaction.put(JobKey::batch(QueueNumber::NONE, id), Some(JobValue::Batch(Arc::clone(&row))));
+            if before == verdict { Ok(()) } else { transaction.follow_verdict(&row) }
         };
         self.each(changed, write).map(drop)
     }
@@ -210,10 +210,10 @@ impl Transaction<'_> {
             JobValue::Edge(QueueNumber::NONE, id) => Some(*id),
             _ => None,
         });
-        let remove = |own: &mut Self, id| {
-            let Some(row) = own.edit_batch(id)? else { return Ok(()) };
+        let remove = |transaction: &mut Self, id| {
+            let Some(row) = transaction.edit_batch(id)? else { return Ok(()) };
             row.deleted += row.pending.remove(&queue).unwrap_or_default();
-            if row.final_job.0 == queue { own.delete_batch(id) } else { Ok(()) }
+            if row.final_job.0 == queue { transaction.delete_batch(id) } else { Ok(()) }
         };
         self.each(batches, remove).map(drop)
     }

@@ -3,7 +3,7 @@
 use std::ops::Bound::{Excluded, Included};
 use std::ops::Range;
 
-use super::end::End;
+use super::settle::end::End;
 use super::transaction::{Job, Tally, Transaction};
 use crate::apply::{Step, Stop};
 use crate::change::LeaseKey;
@@ -38,7 +38,9 @@ impl Core {
         due.sort_unstable();
         let due: Vec<_> = due.iter().map(|key| key.sequence).collect();
         let done = self
-            .maintain(stamp, |own| own.each_that_fits(due.iter().copied(), Transaction::handle_due))?
+            .maintain(stamp, |transaction| {
+                transaction.each_that_fits(due.iter().copied(), Transaction::handle_due)
+            })?
             .len();
         if due.len() >= most || done < due.len() { Err(Stop::Yield) } else { Ok(()) }
     }
@@ -46,7 +48,9 @@ impl Core {
     /// Deletes the jobs that the expiry sweep found, and lets the sweep continue.
     pub(crate) fn expire_jobs(&mut self, stamp: &Stamp) -> Step<()> {
         let sequences = self.jobs.expiring.clone();
-        let done = self.maintain(stamp, |own| own.each_that_fits(sequences, Transaction::expire))?.len();
+        let done = self
+            .maintain(stamp, |transaction| transaction.each_that_fits(sequences, Transaction::expire))?
+            .len();
         self.jobs.expiring.drain(..done);
         if !self.jobs.expiring.is_empty() {
             return Err(Stop::Yield);
@@ -57,30 +61,33 @@ impl Core {
 
     pub(crate) fn undo_job_leases(&mut self, stamp: &Stamp) -> Step<()> {
         let leases = self.jobs.undoing.clone();
-        self.maintain(stamp, |own| own.each(leases, |own, lease| own.undo(&lease)))?;
+        self.maintain(stamp, |transaction| {
+            transaction.each(leases, |transaction, lease| transaction.undo(&lease))
+        })?;
         self.jobs.undoing.clear();
         Ok(())
     }
 
     /// Fails the jobs among the first leases, and returns the number of those leases.
     pub(crate) fn fail_damaged_jobs(&mut self, leases: Vec<LeaseRef>, stamp: &Stamp) -> Step<usize> {
-        let fail = |own: &mut Transaction<'_>, lease: LeaseRef| match own.job_of_lease(&lease)? {
-            Some(job) => own.end(&job, End::Failed(Some(DAMAGED))),
-            None => Ok(false),
-        };
-        self.maintain(stamp, |own| own.each_that_fits(leases, fail)).map(|done| done.len())
+        let fail =
+            |transaction: &mut Transaction<'_>, lease: LeaseRef| match transaction.job_of_lease(&lease)? {
+                Some(job) => transaction.end(&job, End::Failed(Some(DAMAGED))),
+                None => Ok(false),
+            };
+        self.maintain(stamp, |transaction| transaction.each_that_fits(leases, fail)).map(|done| done.len())
     }
 
     /// Deletes a page of a deleted queue's entries, and updates the batches and children that they name. The core's
     /// own sweep deletes its deliveries.
     pub(crate) fn sweep_job_entries(&mut self, stamp: &Stamp) -> Step<()> {
         let Some(&queue) = self.jobs.deleted_queues.first() else { return Ok(()) };
-        let is_swept = self.maintain(stamp, |own| {
-            let (page, is_last) = own.first_entries(&JobKey::queue(queue))?;
+        let is_swept = self.maintain(stamp, |transaction| {
+            let (page, is_last) = transaction.first_entries(&JobKey::queue(queue))?;
             let keys = page.iter().flat_map(|(key, _)| [Some(key.clone()), key.flow_mirror(queue)]);
-            keys.flatten().for_each(|key| own.put(key, None));
-            let batches = own.remove_queue_from_batches(queue, &page);
-            own.orphan_children_of_queue(queue, &page).and(batches).map(|()| is_last)
+            keys.flatten().for_each(|key| transaction.put(key, None));
+            let batches = transaction.remove_queue_from_batches(queue, &page);
+            transaction.orphan_children_of_queue(queue, &page).and(batches).map(|()| is_last)
         })?;
         if is_swept {
             self.jobs.deleted_queues.remove(&queue);

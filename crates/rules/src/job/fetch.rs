@@ -1,5 +1,9 @@
 //! Chooses and leases the jobs for one fetch.
 
+pub(super) mod lanes;
+pub(crate) mod rate;
+pub(crate) mod serve;
+
 use std::ops::Bound::Included;
 use std::sync::Arc;
 
@@ -76,13 +80,14 @@ impl Transaction<'_> {
                 }
             }
         }
-        Ok((self.each(leased, |own, job| own.view(job, fetch.outputs))?, why))
+        Ok((self.each(leased, |transaction, job| transaction.view(job, fetch.outputs))?, why))
     }
 
     /// Advances the walk whose next job comes first. It rereads the index each time, because leasing the head
     /// of a lane makes the next job ready.
     fn next_candidate(&mut self, walks: &mut [Walk], ahead: usize) -> Step<Option<JobRef>> {
-        let heads = self.each(walks, |own, walk| Ok(walk.peek(own, ahead)?.map(|head| (walk, head))))?;
+        let heads = self
+            .each(walks, |transaction, walk| Ok(walk.peek(transaction, ahead)?.map(|head| (walk, head))))?;
         let first =
             heads.into_iter().flatten().min_by_key(|(_, (_, job))| (-i64::from(job.priority), job.order));
         Ok(first.map(|(walk, (key, job))| {
@@ -175,14 +180,16 @@ impl Transaction<'_> {
             leased.edit().grace = fetch.grace;
         }
         if job.row.outage_graces > 0 || job.row.snoozed {
-            (leased.edit().outage_graces, leased.edit().snoozed) = (0, false);
+            leased.edit().outage_graces = 0;
+            leased.edit().snoozed = false;
         }
         let leased_at =
             self.core.jump.start(self.now, job.row.settings.expire_in.duration() + fetch.grace.duration());
         let delivery = &mut leased.delivery;
         delivery.lease_generation = self.generation_for(delivery);
-        (delivery.state, delivery.hold, delivery.leased_at) =
-            (DeliveryState::Leased, Hold::Granted, leased_at);
+        delivery.state = DeliveryState::Leased;
+        delivery.hold = Hold::Granted;
+        delivery.leased_at = leased_at;
         delivery.delivery_count = delivery.delivery_count.saturating_add(1);
         leased.delivery.due_at = leased.lease_end(self.beat(job), fetch.grace);
         leased

@@ -15,7 +15,7 @@ use std::time::Duration;
 
 pub use self::failure::OnParentFailure;
 pub use self::members::{FlowMember, FlowPlace, Members};
-use super::check::{check_bytes, check_count};
+use super::request::check::{check_bytes, check_count};
 use super::transaction::{Job, Payload, Transaction};
 use crate::apply::{Step, Stop};
 use crate::evidence::Blocker;
@@ -109,21 +109,22 @@ impl Transaction<'_> {
         let queues = self.core.check_flow(jobs)?;
         let parents: BTreeSet<usize> = jobs.iter().flat_map(|job| job.parents.iter().copied()).collect();
         let id = JobId::generate(self.stamp, self.allocate_sequence());
-        let drafted = self.each(jobs.iter().zip(queues).enumerate(), |own, (position, (flow, queue))| {
-            let (mut job, payload) = own.draft(queue, &flow.job);
-            let row = job.edit();
-            row.pending_parents = flow.parents.iter().collect::<BTreeSet<_>>().len() as u32;
-            row.flow = Some(Box::new(FlowPlace {
-                id,
-                name: flow.name.clone(),
-                on_parent_failure: flow.on_parent_failure,
-            }));
-            row.blocking = parents.contains(&position);
-            row.in_flow = row.blocking || row.pending_parents > 0;
-            job.enqueue(own.now);
-            let refusal = own.admit_or_debounce(&job, &payload, &flow.job)?;
-            Ok((job, payload, refusal))
-        })?;
+        let drafted =
+            self.each(jobs.iter().zip(queues).enumerate(), |transaction, (position, (flow, queue))| {
+                let (mut job, payload) = transaction.draft(queue, &flow.job);
+                let row = job.edit();
+                row.pending_parents = flow.parents.iter().collect::<BTreeSet<_>>().len() as u32;
+                row.flow = Some(Box::new(FlowPlace {
+                    id,
+                    name: flow.name.clone(),
+                    on_parent_failure: flow.on_parent_failure,
+                }));
+                row.blocking = parents.contains(&position);
+                row.in_flow = row.blocking || row.pending_parents > 0;
+                job.enqueue(transaction.now);
+                let refusal = transaction.admit_or_debounce(&job, &payload, &flow.job)?;
+                Ok((job, payload, refusal))
+            })?;
         if drafted.iter().all(|(.., refusal)| refusal.is_none()) {
             for (flow, (child, ..)) in jobs.iter().zip(&drafted) {
                 for (parent, ..) in flow.parents.iter().filter_map(|position| drafted.get(*position)) {
@@ -173,8 +174,13 @@ impl Transaction<'_> {
     }
 
     fn stored(&mut self, edges: Vec<(QueueNumber, JobId)>) -> Step<Vec<Job>> {
-        let load = |own: &mut Self, (queue, id)| {
-            own.core.jobs.queues.get(&queue).map_or(Ok(None), |queue| own.load_stored(queue, id))
+        let load = |transaction: &mut Self, (queue, id)| {
+            transaction
+                .core
+                .jobs
+                .queues
+                .get(&queue)
+                .map_or(Ok(None), |queue| transaction.load_stored(queue, id))
         };
         Ok(self.each(edges, load)?.into_iter().flatten().collect())
     }
@@ -195,12 +201,16 @@ impl Transaction<'_> {
 
     /// Prepares a draft to take the place of `job`, if that is in a flow.
     pub(super) fn inherit_flow(&mut self, job: &Job, heir: &mut Job) -> Step<()> {
-        (heir.edit().flow, heir.edit().ended_before) = (job.row.flow.clone(), job.row.ended_before);
+        heir.edit().flow = job.row.flow.clone();
+        heir.edit().ended_before = job.row.ended_before;
         if job.row.in_flow {
             let blocking = !self.edges(job.node(), Relation::Children)?.is_empty();
             let row = heir.edit();
-            (row.in_flow, row.blocking, row.pending_parents) = (true, blocking, job.row.pending_parents);
-            (row.failed_parents, row.parent_outputs) = (job.row.failed_parents, job.row.parent_outputs);
+            row.in_flow = true;
+            row.blocking = blocking;
+            row.pending_parents = job.row.pending_parents;
+            row.failed_parents = job.row.failed_parents;
+            row.parent_outputs = job.row.parent_outputs;
             heir.enqueue(self.now);
         }
         Ok(())
@@ -217,7 +227,7 @@ impl Transaction<'_> {
             self.reopen_as_parent(job)?;
         }
         let sides = [Relation::Parents, Relation::Children];
-        self.each(sides, |own, relation| own.relink(job, relation, Some(heir))).map(drop)
+        self.each(sides, |transaction, relation| transaction.relink(job, relation, Some(heir))).map(drop)
     }
 
     /// Removes the dependencies of a job that is being deleted. A failed job leaves its place to its dead letter,
@@ -233,7 +243,9 @@ impl Transaction<'_> {
         if let Some(heir) = &heir {
             let mut holder = heir.clone();
             let row = holder.edit();
-            (row.in_flow, row.flow, row.ended_before) = (true, job.row.flow.clone(), job.row.ended_before);
+            row.in_flow = true;
+            row.flow = job.row.flow.clone();
+            row.ended_before = job.row.ended_before;
             row.parent_outputs = job.row.parent_outputs;
             self.replace(heir, &holder)?;
         } else if job.row.blocking {
@@ -248,8 +260,8 @@ impl Transaction<'_> {
     fn orphan_children(&mut self, parent: &Job) -> Step<()> {
         let has_expired = parent.state() != JobState::Active && parent.delivery.expires_at <= self.now;
         let children = self.relatives(parent, Relation::Children)?.into_iter().filter(Job::is_blocked);
-        let orphan = |own: &mut Self, child: Job| {
-            own.orphan(&child, if has_expired { child.delivery.sent_at } else { own.now })
+        let orphan = |transaction: &mut Self, child: Job| {
+            transaction.orphan(&child, if has_expired { child.delivery.sent_at } else { transaction.now })
         };
         self.each(children, orphan).map(drop)
     }
@@ -343,11 +355,12 @@ impl Transaction<'_> {
     pub(crate) fn first_stuck(&mut self, queue: QueueNumber) -> Step<Option<Job>> {
         let prefix = JobKey::new(queue, "stuck", "");
         let first = self.refs(&prefix, None, CHILDREN_CHECKED)?;
-        let jobs = self.each(first, |own, job| {
-            let Some(job) = own.delivery(job.delivery)?.and_then(|row| own.job_of(row)) else {
+        let jobs = self.each(first, |transaction, job| {
+            let Some(job) = transaction.delivery(job.delivery)?.and_then(|row| transaction.job_of(row))
+            else {
                 return Ok(None);
             };
-            Ok((job.is_stuck() && !own.is_batch_filling(&job)?).then_some(job))
+            Ok((job.is_stuck() && !transaction.is_batch_filling(&job)?).then_some(job))
         })?;
         Ok(jobs.into_iter().flatten().next())
     }
@@ -359,10 +372,10 @@ impl Transaction<'_> {
         }
         let outputs = u32::from(has_output || parent.row.output_error.is_some());
         let children = self.relatives(parent, Relation::Children)?;
-        let release = |own: &mut Self, child: &Job| {
+        let release = |transaction: &mut Self, child: &Job| {
             let mut next = child.clone();
             next.edit().parent_outputs += outputs;
-            own.count_down(child, next, child.counts(parent).into())
+            transaction.count_down(child, next, child.counts(parent).into())
         };
         self.each(&children, release).map(drop)
     }

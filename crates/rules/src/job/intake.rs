@@ -3,6 +3,10 @@
 //! Their sender has already committed and cannot receive an error. A job that conflicts with another is stored as
 //! cancelled, with the reason as its output. One whose queue is gone is kept like a refused message.
 
+pub(super) mod edit;
+pub(crate) mod steps;
+pub(crate) mod take_edit;
+
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
@@ -39,10 +43,10 @@ impl Core {
         // A page is ordered by transaction, which can put a cancellation before the send that it followed.
         let mut in_call_order: Vec<&External> = page.iter().collect();
         in_call_order.sort_by_key(|external| external.id);
-        let take = |own: &mut Transaction<'_>, external: &External| {
-            Ok(own.take(&external.command)?.then_some(external.id))
+        let take = |transaction: &mut Transaction<'_>, external: &External| {
+            Ok(transaction.take(&external.command)?.then_some(external.id))
         };
-        match self.maintain(stamp, |own| own.each_or_split(in_call_order, take)) {
+        match self.maintain(stamp, |transaction| transaction.each_or_split(in_call_order, take)) {
             Ok(taken) => Ok(taken.into_iter().flatten().collect()),
             Err(Stop::Needs(mut rows)) => {
                 // Claims that are not free last for one batch, so the page needs all of them from one read.
@@ -103,14 +107,16 @@ impl Transaction<'_> {
                 self.charge_copies(job.data.as_deref(), queues.clone().count());
                 let mut job = NewJob::clone(job);
                 let given = job.id;
-                let send = |own: &mut Self, queue: &Arc<JobQueueRow>| {
-                    let name = own.core.name_of(queue.queue);
+                let send = |transaction: &mut Self, queue: &Arc<JobQueueRow>| {
+                    let name = transaction.core.name_of(queue.queue);
                     job.id = given.or(ids.get(&name).copied());
-                    own.take_send(&name, &job)
+                    transaction.take_send(&name, &job)
                 };
                 self.each(queues, send).map(drop)
             }
-            ExternalJob::Send(name, jobs) => self.each(jobs, |own, job| own.take_send(name, job)).map(drop),
+            ExternalJob::Send(name, jobs) => {
+                self.each(jobs, |transaction, job| transaction.take_send(name, job)).map(drop)
+            }
             ExternalJob::Settle(name, settle) => match self.settle(name, settle) {
                 Ok(_) | Err(Stop::Rejected(_)) => Ok(()),
                 Err(missed) => Err(missed),
@@ -145,19 +151,22 @@ impl Transaction<'_> {
             drafted => drafted?,
         };
         let Some(first) = drafted.iter().find_map(|(.., refusal)| *refusal) else { return Ok(()) };
-        let cancel = |own: &mut Self, (draft, payload, refusal): super::flow::Drafted| {
+        let cancel = |transaction: &mut Self, (draft, payload, refusal): super::flow::Drafted| {
             // The ID of a refused job may also have been taken since, by a later job of the same flow.
-            if refusal.is_some() && own.find_id(draft.queue.queue, draft.row.id)?.is_some() {
+            if refusal.is_some() && transaction.find_id(draft.queue.queue, draft.row.id)?.is_some() {
                 return Ok(());
             }
-            let stored = if refusal.is_none() { own.load(&draft.queue, draft.reference())? } else { None };
+            let stored =
+                if refusal.is_none() { transaction.load(&draft.queue, draft.reference())? } else { None };
             let mut job = stored.clone().unwrap_or(draft);
             let row = job.edit();
-            (row.in_flow, row.blocking, row.pending_parents) = (false, false, 0);
-            own.mark_refused(&mut job, refusal.unwrap_or(first));
+            row.in_flow = false;
+            row.blocking = false;
+            row.pending_parents = 0;
+            transaction.mark_refused(&mut job, refusal.unwrap_or(first));
             match stored {
-                Some(stored) => own.replace(&stored, &job),
-                None => own.admit(&job, &payload).map(drop),
+                Some(stored) => transaction.replace(&stored, &job),
+                None => transaction.admit(&job, &payload).map(drop),
             }
         };
         self.each(drafted, cancel).map(drop)
@@ -170,8 +179,9 @@ impl Transaction<'_> {
         let reason =
             if self.core.number_of(name).is_some() { DeadReason::Refused } else { DeadReason::QueueDeleted };
         let mut row = job.delivery;
-        (row.state, row.due_at, row.expires_at) =
-            (DeliveryState::Cancelled, self.now, self.now.plus(REFUSED_RETENTION_MIN));
+        row.state = DeliveryState::Cancelled;
+        row.due_at = self.now;
+        row.expires_at = self.now.plus(REFUSED_RETENTION_MIN);
         row.dead_letter = Some(Box::new(DeadLetter { at: self.now, reason, queue: name.into() }));
         self.writes.messages.insert(row.sequence, payload);
         self.writes.deliveries.insert(row.sequence, Some(row));

@@ -18,7 +18,7 @@ pub use row::{Journal, StepKind, StepRow, StepState, Suspension};
 pub use signal::{NewSignal, Signalled};
 pub use store::{NewStep, StepStored};
 
-use super::charge::ENTRY_BYTES;
+use super::transaction::charge::ENTRY_BYTES;
 use super::transaction::{Job, Transaction};
 use crate::apply::Step;
 use crate::id::Sequence;
@@ -165,7 +165,7 @@ impl Transaction<'_> {
             }
             page.push(step);
         }
-        let steps = self.each(page, |own, step| own.with_result(&Place::own(&job), step))?;
+        let steps = self.each(page, |transaction, step| transaction.with_result(&Place::own(&job), step))?;
         Ok(JobOutcome::Steps(Some(StepPage { steps, next })))
     }
 }

@@ -1,10 +1,13 @@
 //! Creates, changes and describes job queues.
 
+pub(super) mod demand;
+pub(super) mod groups;
+
 use std::ops::Bound::{Excluded, Included, Unbounded};
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::check::{check_annotations, check_fairness, check_queue_name, check_span, check_text};
+use super::request::check::{check_annotations, check_fairness, check_queue_name, check_span, check_text};
 use super::transaction::Transaction;
 use crate::apply::Step;
 use crate::evidence::Blocker;
@@ -109,7 +112,7 @@ impl Core {
     ) -> Step<JobOutcome> {
         let row = self.changed(name, self.job_queue(name)?, change)?;
         let number = row.queue;
-        let status = self.transact(stamp, |own| own.status(&row))?;
+        let status = self.transact(stamp, |transaction| transaction.status(&row))?;
         if let Some(queue) = self.queue_mut(number) {
             queue.row.spec.concurrency_max = change.concurrency_max.unwrap_or(queue.row.spec.concurrency_max);
             queue.row.generation += 1;
@@ -133,9 +136,9 @@ impl Core {
             None => ("until", Span::ZERO),
         };
         check_span(field, Some(length), Span::ZERO, HOLD_MAX)?;
-        let status = self.transact(stamp, |own| {
-            row.held_until = until.and_then(|until| Some(own.start_time(until)).max(row.held_until));
-            own.status(&row)
+        let status = self.transact(stamp, |transaction| {
+            row.held_until = until.and_then(|until| Some(transaction.start_time(until)).max(row.held_until));
+            transaction.status(&row)
         })?;
         self.put_job_queue(row, status, stamp)
     }
@@ -158,7 +161,7 @@ impl Core {
             row.event_times.remove(event);
         }
         check_range("events", row.events.len(), 0, EVENTS_MAX)?;
-        let status = self.transact(stamp, |own| own.status(&row))?;
+        let status = self.transact(stamp, |transaction| transaction.status(&row))?;
         self.put_job_queue(row, status, stamp)
     }
 
@@ -184,7 +187,7 @@ impl Core {
     pub(crate) fn get_job_queue(&mut self, name: &str, stamp: &Stamp) -> Step<JobOutcome> {
         let row = Arc::clone(self.job_queue(name)?);
         self.await_ready_heads(&[row.queue])?;
-        let status = self.transact(stamp, |own| own.status(&row))?;
+        let status = self.transact(stamp, |transaction| transaction.status(&row))?;
         self.job_queue_outcome(row, status, stamp)
     }
 
@@ -206,7 +209,9 @@ impl Core {
         stamp: &Stamp,
     ) -> Step<Vec<JobQueueView>> {
         self.await_ready_heads(&rows.iter().map(|row| row.queue).collect::<Vec<_>>())?;
-        let statuses = self.transact(stamp, |own| own.each(&rows, |own, row| own.status(row)))?;
+        let statuses = self.transact(stamp, |transaction| {
+            transaction.each(&rows, |transaction, row| transaction.status(row))
+        })?;
         let views = rows.into_iter().zip(statuses);
         Ok(views.filter_map(|(row, status)| self.job_queue_view(row, status, stamp)).collect())
     }
@@ -331,8 +336,8 @@ impl Transaction<'_> {
         let ready = IndexKey::start(queue, JobIndex::Ready);
         let (failed, fetchable) =
             (self.keys_of_class(queue, "failed", None, 100), self.first(Included(&ready), &ready.end(), 1));
-        let with_backlog = self.each(failed?, |own, (key, job)| {
-            Ok(own.first_ref(&JobKey::named(queue, "lane", &key))?.map(|_| (key, job)))
+        let with_backlog = self.each(failed?, |transaction, (key, job)| {
+            Ok(transaction.first_ref(&JobKey::named(queue, "lane", &key))?.map(|_| (key, job)))
         })?;
         if let Some((key, job)) = with_backlog.into_iter().flatten().next() {
             return Ok(self.row(job)?.map(|row| JobWhy::KeyBlocked(key, row.id)));

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use super::row::is_default;
+use super::model::row::is_default;
 use crate::job::{JobId, JobState, NewJob, Span};
 use crate::time::Timestamp;
 
@@ -109,7 +109,8 @@ impl ScheduleRow {
         let sent_at = row.last_job.map(JobId::generated_at);
         if let Some(last_at) = row.last_at.filter(|last| Some(*last) > sent_at) {
             let own = Arc::make_mut(&mut row);
-            (own.last_at, own.skipped) = (sent_at, Some(Skipped { count: 1, last_at, reason: None }));
+            own.last_at = sent_at;
+            own.skipped = Some(Skipped { count: 1, last_at, reason: None });
         }
         row
     }

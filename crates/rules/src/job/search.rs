@@ -5,13 +5,15 @@
 
 mod blocking;
 mod bounds;
+pub(crate) mod find;
 mod plan;
+pub(super) mod scan;
 
 use std::collections::BTreeMap;
 use std::ops::Range;
 
-use super::check::{check_count, check_text};
 use super::limits::{JOBS_MAX, KEY_BYTES_MAX, PAGE_BYTES};
+use super::request::check::{check_count, check_text};
 use super::transaction::{Job, Transaction};
 use super::{IndexKey, JobId, JobKey, JobOrder, JobOutcome, JobRef, JobScan, JobState, JobView};
 use crate::apply::{Step, Stop};
@@ -258,14 +260,17 @@ impl Core {
             None => self.jobs.queues.keys().copied().collect(),
         };
         if !searching.is_planned {
-            let mut range = self.rehearse(stamp, |own| own.range_of(search, searching.end))?;
+            let mut range =
+                self.rehearse(stamp, |transaction| transaction.range_of(search, searching.end))?;
             let mut queues = queues.clone();
             if let Some(id) = search.batch {
-                let batch = self.rehearse(stamp, |own| own.get_batch(id))?.row;
+                let batch = self.rehearse(stamp, |transaction| transaction.get_batch(id))?.row;
                 queues.retain(|queue| batch.pending.contains_key(queue));
                 (range, searching.span_end) = batch.next_span(search.order, range);
             }
-            let named = self.rehearse(stamp, |own| own.named_jobs(search, &queues, range.start.sequence))?;
+            let named = self.rehearse(stamp, |transaction| {
+                transaction.named_jobs(search, &queues, range.start.sequence)
+            })?;
             searching.is_planned = true;
             for row in named.iter().flatten().filter(|row| range.contains(&search.order.position(row))) {
                 searching.add(search.order, row);
@@ -276,9 +281,9 @@ impl Core {
                 return Err(Stop::Needs(scans.into_iter().map(Box::new).map(RowKey::JobScan).collect()));
             }
         }
-        self.rehearse(stamp, |own| {
-            let counts = search.counts.then(|| own.count_states(&queues)).transpose();
-            let page = own.filter_candidates(search, searching)?;
+        self.rehearse(stamp, |transaction| {
+            let counts = search.counts.then(|| transaction.count_states(&queues)).transpose();
+            let page = transaction.filter_candidates(search, searching)?;
             Ok(Searched { counts: counts?, contents: search.contents, ..page })
         })
     }
@@ -305,9 +310,10 @@ impl Transaction<'_> {
         let (order, edge) = (search.order, searching.edge);
         let last = edge.map_or((i64::MAX, u64::MAX), |edge| order.rank(edge));
         let mut known = searching.candidates.range(..=last).map(|(_, candidate)| candidate);
-        let loaded = self.each(known.by_ref().take(search.examined_max), |own, (position, queue, job)| {
-            Ok((*position, own.current(*queue, *job)?))
-        })?;
+        let loaded = self
+            .each(known.by_ref().take(search.examined_max), |transaction, (position, queue, job)| {
+                Ok((*position, transaction.current(*queue, *job)?))
+            })?;
         let mut has_more = known.next().is_some() || edge.is_some();
         let (mut page, mut jobs, mut bytes) = (Searched::default(), Vec::new(), 0);
         for (position, job) in loaded {
@@ -325,9 +331,10 @@ impl Transaction<'_> {
                 page.queues.entry(job.queue.queue).or_insert_with(|| self.core.name_of(job.queue.queue));
                 jobs.push(job);
             }
-            (page.next, page.examined) = (Some(position), page.examined + 1);
+            page.next = Some(position);
+            page.examined += 1;
         }
-        let jobs = self.each(jobs, |own, job| own.view(job, search.contents))?;
+        let jobs = self.each(jobs, |transaction, job| transaction.view(job, search.contents))?;
         Ok(Searched {
             at: self.now,
             jobs,
@@ -359,8 +366,9 @@ impl Transaction<'_> {
             with_delayed.extend((delayed > 0).then(|| queue.number()));
         }
         if with_delayed.len() <= COUNTED_QUEUES_MAX {
-            let blocked =
-                self.each(with_delayed, |own, queue| own.count(&JobKey::new(queue, "blocked", "")))?;
+            let blocked = self.each(with_delayed, |transaction, queue| {
+                transaction.count(&JobKey::new(queue, "blocked", ""))
+            })?;
             counts.blocked = Some(blocked.into_iter().sum());
         }
         Ok(counts)

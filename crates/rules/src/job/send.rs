@@ -1,9 +1,13 @@
 //! Creates jobs: sends, publishes, and the copies that other rules make.
 
+pub(super) mod debounce;
+pub(super) mod dedup;
+pub(crate) mod update;
+
 use std::ops::Bound::Included;
 use std::sync::Arc;
 
-use super::check::{check_copies, check_count, check_text};
+use super::request::check::{check_copies, check_count, check_text};
 use super::transaction::{Job, Payload, Tally, Transaction};
 use crate::apply::{Step, Stop};
 use crate::id::Sequence;
@@ -39,7 +43,8 @@ impl Job {
         let row = self.edit();
         let retention = row.settings.retention.duration();
         let kept_from = if start_at.plus(retention) > now { start_at } else { now };
-        (row.start_at, row.keep_until) = (start_at, kept_from.plus(retention));
+        row.start_at = start_at;
+        row.keep_until = kept_from.plus(retention);
         self.enqueue(now);
     }
 }
@@ -101,10 +106,10 @@ impl Transaction<'_> {
         &mut self,
         jobs: impl Iterator<Item = (&'j Arc<JobQueueRow>, &'j NewJob)>,
     ) -> Step<JobOutcome> {
-        let sent = self.each(jobs, |own, (queue, new)| {
-            let (job, payload) = own.draft(queue, new);
-            let refusal = own.admit_or_debounce(&job, &payload, new)?;
-            Ok(SentJob { queue: own.core.name_of(queue.queue), id: job.row.id, refusal, flow: None })
+        let sent = self.each(jobs, |transaction, (queue, new)| {
+            let (job, payload) = transaction.draft(queue, new);
+            let refusal = transaction.admit_or_debounce(&job, &payload, new)?;
+            Ok(SentJob { queue: transaction.core.name_of(queue.queue), id: job.row.id, refusal, flow: None })
         })?;
         self.check_quotas()?;
         Ok(JobOutcome::Sent(sent))
@@ -157,7 +162,8 @@ impl Transaction<'_> {
         job.delivery.priority = new.priority;
         let row = job.edit();
         row.id = new.id.unwrap_or(row.id);
-        (row.key, row.group) = (new.key.clone(), new.group.clone());
+        row.key = new.key.clone();
+        row.group = new.group.clone();
         row.settings = new.options.over(&queue.settings);
         row.trace_context =
             (!new.trace_context.is_empty()).then(|| serde_json::json!(new.trace_context).to_string().into());
@@ -175,10 +181,13 @@ impl Transaction<'_> {
     pub(super) fn draft_copy(&mut self, queue: &Arc<JobQueueRow>, source: &Job) -> (Job, Payload) {
         let mut job = self.fresh(queue);
         let DeliveryRow { sequence, priority, chunks, size_bytes, .. } = source.delivery;
-        (job.delivery.priority, job.delivery.chunks, job.delivery.size_bytes) =
-            (priority, chunks, size_bytes);
+        job.delivery.priority = priority;
+        job.delivery.chunks = chunks;
+        job.delivery.size_bytes = size_bytes;
         let row = job.edit();
-        (row.key, row.group, row.root) = (source.row.key.clone(), source.row.group.clone(), source.row.root);
+        row.key = source.row.key.clone();
+        row.group = source.row.group.clone();
+        row.root = source.row.root;
         row.trace_context.clone_from(&source.row.trace_context);
         (job, self.writes.messages.get(&sequence).cloned().unwrap_or(Payload::CopyOf(sequence)))
     }

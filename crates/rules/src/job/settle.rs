@@ -1,11 +1,18 @@
-//! The transitions of a job after it is created. Those that end it continue in [`super::end`].
+//! The transitions of a job after it is created. Those that end it continue in [`self::end`].
+
+pub(crate) mod cancel_all;
+pub(crate) mod dead_letters;
+pub(super) mod end;
+pub(crate) mod notify;
+pub(crate) mod redrive;
+pub(crate) mod wait;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::check::{check_bytes, check_copies, check_count, check_target};
-use super::end::End;
+use self::end::End;
+use super::request::check::{check_bytes, check_copies, check_count, check_target};
 use super::transaction::{Job, Transaction};
 use crate::apply::{Step, Stop};
 use crate::change::LeaseKey;
@@ -43,25 +50,28 @@ impl Transaction<'_> {
         check_copies("output", settle.output.as_deref(), settle.jobs.len())?;
         settle.jobs.iter().try_for_each(|target| check_target(settle.action, target))?;
         let mut settled = BTreeSet::new();
-        let affected = self.each_or_split(&settle.jobs, |own, target| {
-            if let Some(report) = target.report.as_ref().filter(|_| !own.core.space_exhausted) {
-                own.store_report(queue, report)?;
+        let affected = self.each_or_split(&settle.jobs, |transaction, target| {
+            if let Some(report) = target.report.as_ref().filter(|_| !transaction.core.space_exhausted) {
+                transaction.store_report(queue, report)?;
             }
-            let Some(job) = own.target(queue, target)?.filter(|_| settled.insert(target.id)) else {
+            let Some(job) = transaction.target(queue, target)?.filter(|_| settled.insert(target.id)) else {
                 return Ok(None);
             };
             let shared = settle.output.as_deref().filter(|_| target.output_error.is_none());
             let output = target.output.as_deref().or(shared);
-            Ok(own.settle_target(job, settle.action, target, output)?.then_some(target.id))
+            Ok(transaction.settle_target(job, settle.action, target, output)?.then_some(target.id))
         })?;
         Ok(JobOutcome::Affected(affected.into_iter().flatten().collect(), None))
     }
 
     pub(super) fn settle_each(&mut self, jobs: &[(Box<str>, JobId, JobAction)]) -> Step<JobOutcome> {
         check_count("jobs", jobs.len())?;
-        let affected = self.each_or_split(jobs, |own, (name, id, action)| {
-            let job = own.core.job_queue(name).map_or(Ok(None), |queue| own.load_id(queue, *id))?;
-            Ok(job.map_or(Ok(false), |job| own.transition_unless_conflict(&job, *action))?.then_some(*id))
+        let affected = self.each_or_split(jobs, |transaction, (name, id, action)| {
+            let job =
+                transaction.core.job_queue(name).map_or(Ok(None), |queue| transaction.load_id(queue, *id))?;
+            Ok(job
+                .map_or(Ok(false), |job| transaction.transition_unless_conflict(&job, *action))?
+                .then_some(*id))
         })?;
         Ok(JobOutcome::Affected(affected.into_iter().flatten().collect(), None))
     }
@@ -266,7 +276,9 @@ impl Transaction<'_> {
     fn requeue(&mut self, job: &Job) -> Step<()> {
         let (mut next, has_failed) = (job.clone(), job.state() == JobState::Failed);
         let row = next.edit();
-        (row.retrying, row.stopping, row.successor) = (has_failed, false, None);
+        row.retrying = has_failed;
+        row.stopping = false;
+        row.successor = None;
         row.settings.retry_limit = (row.settings.retry_limit + u32::from(has_failed)).min(RETRY_LIMIT_MAX);
         self.start(&mut next, job.row.start_at.max(self.now));
         if let Some(refusal) = self.save(Some(job), Some(&next))? {
@@ -284,7 +296,8 @@ impl Transaction<'_> {
 
     fn touch(&mut self, job: &Job) -> Step<()> {
         let mut next = job.clone();
-        (next.edit().heartbeat_at, next.edit().outage_graces) = (Some(self.now), 0);
+        next.edit().heartbeat_at = Some(self.now);
+        next.edit().outage_graces = 0;
         next.delivery.hold = Hold::Extended;
         let renewed = job.row.settings.heartbeat.map(|_| job.lease_end(self.beat(job), job.row.grace));
         next.delivery.due_at =

@@ -5,10 +5,10 @@ use std::sync::Arc;
 
 use crate::command::WaiterId;
 use crate::id::{QueueNumber, Sequence};
-use crate::job::range_cache::RangeCache;
 use crate::job::search::Searching;
+use crate::job::settle::wait::Waiters;
 use crate::job::statistics::state::Statistics;
-use crate::job::wait::Waiters;
+use crate::job::transaction::range_cache::RangeCache;
 use crate::job::worker::WorkerId;
 use crate::job::worker::cancellations::Cancellations;
 use crate::job::worker::holders::Holders;
@@ -208,8 +208,9 @@ impl Core {
     pub(crate) fn hold_for_adoption(&self, row: &mut DeliveryRow) {
         let arrives = || self.rows.live(row.sequence).is_none_or(|old| old.queue != row.queue);
         if self.jobs.is_job_queue(row.queue) && arrives() {
-            (row.state, row.order_at, row.due_at) =
-                (DeliveryState::Delayed, row.due_at, self.elapsed_to(self.environment.stamp));
+            row.state = DeliveryState::Delayed;
+            row.order_at = row.due_at;
+            row.due_at = self.elapsed_to(self.environment.stamp);
         }
     }
 

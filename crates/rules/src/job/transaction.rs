@@ -1,12 +1,17 @@
 //! A view of the caches with buffered writes. Reads that miss are recorded, so that one store read serves them all.
 
+pub(super) mod charge;
+pub(crate) mod commit;
+pub(crate) mod range_cache;
+pub(super) mod save;
+
 use std::collections::BTreeMap;
 use std::ops::Bound::{self, Excluded, Included};
 use std::sync::Arc;
 
-use super::charge::{Charge, ENTRY_BYTES, check_reservation};
-use super::dead_letters::Arrivals;
-use super::range_cache::{RangeCache, RangeKey};
+use self::charge::{Charge, ENTRY_BYTES, check_reservation};
+use self::range_cache::{RangeCache, RangeKey};
+use super::settle::dead_letters::Arrivals;
 use crate::apply::{Step, Stop};
 use crate::change::{Claim, LeaseKey, RowKey};
 use crate::evidence::Attempt;
@@ -40,7 +45,8 @@ pub(crate) struct Job {
 impl Job {
     /// Returns the job of a delivery, or `None` if it is a plain message.
     fn of(queue: &Arc<JobQueueRow>, mut delivery: DeliveryRow) -> Option<Self> {
-        (delivery.listed, delivery.turn) = (false, None);
+        delivery.listed = false;
+        delivery.turn = None;
         Some(Self { queue: Arc::clone(queue), row: delivery.job.take()?, delivery })
     }
 

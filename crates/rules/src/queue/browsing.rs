@@ -187,7 +187,8 @@ impl Core {
             let due_at = Timestamp::from_millis(cursor.counters.position.0.cast_signed());
             Cursor::Ready(ReadyKey::from(DueKey { due_at, sequence: Sequence::LAST }))
         });
-        (browsing.source, browsing.after) = (source, browsing.browse.after.max(from).max(passed));
+        browsing.source = source;
+        browsing.after = browsing.browse.after.max(from).max(passed);
         let limit = browsing.browse.limit;
         self.read_next_page(waiter, browsing, limit);
         None

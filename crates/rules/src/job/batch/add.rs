@@ -7,8 +7,8 @@ use sha2::{Digest, Sha256};
 
 use super::{BatchPlace, JobBatchRow, JobBatchState, Verdict};
 use crate::apply::Step;
-use crate::job::check::check_text;
 use crate::job::limits::{BATCH_QUEUES_MAX, JOBS_MAX, NAME_BYTES_MAX};
+use crate::job::request::check::check_text;
 use crate::job::transaction::Transaction;
 use crate::job::{
     JobId, JobOutcome, JobQueueRow, JobTarget, NewJob, OnParentFailure, Refusal, RefusalReason, SentJob,
@@ -119,25 +119,27 @@ impl<'a> Transaction<'a> {
 
     pub(in crate::job) fn add_to_batch(&mut self, id: JobId, add: &AddMembers) -> Step<JobOutcome> {
         check_range("jobs", add.jobs.len(), 0, JOBS_MAX)?;
-        let queues = self.each(&add.jobs, |own, member| own.check_batch_job(&member.queue, &member.job))?;
+        let queues = self
+            .each(&add.jobs, |transaction, member| transaction.check_batch_job(&member.queue, &member.job))?;
         let batch = self.get_batch(id)?.row;
         let adder = add.member.as_ref().map(|(queue, target)| self.adder(id, queue, target)).transpose()?;
         let (jobs, mut derived) =
             (add.jobs.iter().zip(queues).zip(derived_ids(id, adder, &add.jobs)), BTreeSet::new());
-        let sent = self.each(jobs, |own, ((member, queue), derived_id)| {
-            let (mut job, payload) = own.draft(queue, &member.job);
+        let sent = self.each(jobs, |transaction, ((member, queue), derived_id)| {
+            let (mut job, payload) = transaction.draft(queue, &member.job);
             let row = job.edit();
-            (row.id, row.batch) = (derived_id.unwrap_or(row.id), Some(Box::new(BatchPlace::Member(id))));
+            row.id = derived_id.unwrap_or(row.id);
+            row.batch = Some(Box::new(BatchPlace::Member(id)));
             let is_taken = match derived_id {
                 // A new batch has another ID each time that the transaction runs, so a lookup would always miss.
                 Some(id) if batch.spans.is_empty() => !derived.insert(id),
-                Some(id) => own.find_id(queue.queue, id)?.is_some(),
+                Some(id) => transaction.find_id(queue.queue, id)?.is_some(),
                 None => false,
             };
             let refusal = if is_taken {
                 Some(Refusal { reason: RefusalReason::DuplicateId, existing: job.row.id })
             } else {
-                own.admit_or_debounce(&job, &payload, &member.job)?
+                transaction.admit_or_debounce(&job, &payload, &member.job)?
             };
             // The final job would otherwise run without any member, because it holds their key while it waits.
             if let Some(refusal) =

@@ -21,7 +21,9 @@ impl Job {
 
 impl Core {
     pub(in crate::job) fn cancel_batch(&mut self, id: JobId, stamp: &Stamp) -> Step<JobOutcome> {
-        let view = self.transact(stamp, |own| own.mark_cancelled(id).and_then(|()| own.get_batch(id)))?;
+        let view = self.transact(stamp, |transaction| {
+            transaction.mark_cancelled(id).and_then(|()| transaction.get_batch(id))
+        })?;
         for (&queue, _) in view.row.pending.iter().filter(|(_, pending)| **pending > 0) {
             self.edit_job_queue(queue, |row| _ = row.cancelled_batches.insert(id, view.row.spans.clone()));
             self.tasks.add(Task::Cancel(queue));
@@ -35,7 +37,7 @@ impl Core {
         id: JobId,
         stamp: &Stamp,
     ) -> Step<JobOutcome> {
-        let view = self.rehearse(stamp, |own| own.get_batch(id))?;
+        let view = self.rehearse(stamp, |transaction| transaction.get_batch(id))?;
         let mut queues = view.row.pending.keys().filter_map(|queue| self.jobs.queues.get(queue));
         if queues.any(|queue| queue.cancelled_batches.contains_key(&id)) {
             self.wait_for_background(call, stamp)?;
@@ -46,7 +48,8 @@ impl Core {
     pub(crate) fn cancel_members(&mut self, number: QueueNumber, stamp: &Stamp) -> Step<()> {
         let Some(queue) = self.jobs.queues.get(&number).cloned() else { return Ok(()) };
         let Some((&batch, spans)) = queue.cancelled_batches.first_key_value() else { return Ok(()) };
-        let rest = self.maintain(stamp, |own| own.cancel_some_members(&queue, batch, spans.clone()))?;
+        let rest = self
+            .maintain(stamp, |transaction| transaction.cancel_some_members(&queue, batch, spans.clone()))?;
         self.edit_job_queue(number, |row| {
             row.cancelled_batches.insert(batch, rest);
             row.cancelled_batches.retain(|_, spans| !spans.is_empty());
@@ -82,9 +85,9 @@ impl Transaction<'_> {
         let is_done = self.batch(batch)?.is_some_and(|row| row.pending.get(&queue.queue) == Some(&0));
         let Some(span) = spans.first_mut().filter(|_| !is_done) else { return Ok(Vec::new()) };
         let (page, next) = self.step_through(queue.queue, span)?;
-        self.each(page, |own, job| {
-            let member = own.load(queue, job)?.filter(|job| job.member_of() == Some(batch));
-            member.map(|job| own.cancel_or_stop(&job)).transpose()
+        self.each(page, |transaction, job| {
+            let member = transaction.load(queue, job)?.filter(|job| job.member_of() == Some(batch));
+            member.map(|job| transaction.cancel_or_stop(&job)).transpose()
         })?;
         span.start = next;
         spans.retain(|span| !span.is_empty());

@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::apply::Step;
 use crate::id::QueueNumber;
-use crate::job::end::End;
+use crate::job::settle::end::End;
 use crate::job::transaction::{Job, Transaction};
 use crate::job::{JobId, JobKey, JobState, JobValue, Relation};
 use crate::planted;
@@ -66,7 +66,9 @@ impl Transaction<'_> {
         while !ended.is_empty() {
             if depth == PREFETCH_DEPTH {
                 let jobs = self.jobs_of_flow(flow.id)?;
-                self.each(&jobs, |own, job| own.relatives(job, Relation::Children).map(drop))?;
+                self.each(&jobs, |transaction, job| {
+                    transaction.relatives(job, Relation::Children).map(drop)
+                })?;
             }
             ended = self.each(&ended, Self::apply_choices)?.into_iter().flatten().collect();
             depth += 1;
@@ -77,18 +79,21 @@ impl Transaction<'_> {
     /// Returns the children that it cancelled and that have children themselves, as they were before.
     fn apply_choices(&mut self, parent: &Job) -> Step<Vec<Job>> {
         let children = self.relatives(parent, Relation::Children)?;
-        let cancelled = self.each(children, |own, child| {
+        let cancelled = self.each(children, |transaction, child| {
             let choice = child.on_parent_failure();
             if choice == OnParentFailure::Run {
-                return own.count_down(&child, child.clone(), child.counts(parent).into()).map(|()| None);
+                return transaction
+                    .count_down(&child, child.clone(), child.counts(parent).into())
+                    .map(|()| None);
             }
             // A parent that had already finished was counted then.
             let failed = child.row.failed_parents + u32::from(parent.state() <= JobState::Active);
-            let child = own.with_failed_parents(&child, failed)?;
+            let child = transaction.with_failed_parents(&child, failed)?;
             if choice == OnParentFailure::Block || !child.is_blocked() {
                 return Ok(None);
             }
-            own.end_alone(&child, End::Cancelled(own.cancellation_by(parent.node()).as_deref()))?;
+            transaction
+                .end_alone(&child, End::Cancelled(transaction.cancellation_by(parent.node()).as_deref()))?;
             Ok(child.row.blocking.then_some(child))
         })?;
         Ok(cancelled.into_iter().flatten().collect())
@@ -97,8 +102,8 @@ impl Transaction<'_> {
     /// Notes in its children that a parent which had failed or was cancelled is queued again.
     pub(in crate::job) fn reopen_as_parent(&mut self, parent: &Job) -> Step<()> {
         let children = self.relatives(parent, Relation::Children)?;
-        let reopen = |own: &mut Self, child: Job| {
-            own.with_failed_parents(&child, child.row.failed_parents.saturating_sub(1))
+        let reopen = |transaction: &mut Self, child: Job| {
+            transaction.with_failed_parents(&child, child.row.failed_parents.saturating_sub(1))
         };
         self.each(children, reopen).map(drop)
     }
@@ -125,8 +130,11 @@ impl Transaction<'_> {
         };
         let children: BTreeSet<_> = page.iter().filter_map(child_of).collect();
         // Each is loaded in its turn, because an earlier one may cancel it.
-        let orphan = |own: &mut Self, child| {
-            own.stored(vec![child])?.iter().try_for_each(|child| own.forget_deleted_queues(child))
+        let orphan = |transaction: &mut Self, child| {
+            transaction
+                .stored(vec![child])?
+                .iter()
+                .try_for_each(|child| transaction.forget_deleted_queues(child))
         };
         self.each(children, orphan).map(drop)
     }

@@ -11,7 +11,7 @@ use super::OnParentFailure;
 use crate::apply::Step;
 use crate::id::QueueNumber;
 use crate::job::limits::PAGE_BYTES;
-use crate::job::row::is_default;
+use crate::job::model::row::is_default;
 use crate::job::transaction::{Job, Transaction};
 use crate::job::{JobId, JobKey, JobOutcome, JobRow, JobState, OutputPage, Relation};
 
@@ -66,7 +66,7 @@ impl Transaction<'_> {
     /// Returns the stored jobs of a flow in creation order.
     pub(super) fn jobs_of_flow(&mut self, flow: JobId) -> Step<Vec<Job>> {
         let found = self.refs(&JobKey::flow(QueueNumber::NONE, flow), None, usize::MAX)?;
-        let rows = self.each(found, |own, job| own.delivery(job.delivery))?;
+        let rows = self.each(found, |transaction, job| transaction.delivery(job.delivery))?;
         Ok(rows.into_iter().filter_map(|row| self.job_of(row?)).collect())
     }
 
@@ -74,9 +74,9 @@ impl Transaction<'_> {
     pub(in crate::job) fn first_flows(&mut self, ranges: &[Range<JobId>]) -> Step<JobOutcome> {
         let prefix = JobKey::new(QueueNumber::NONE, "flow", "");
         let id_in = |key: JobKey| uuid::Uuid::try_parse(key.after(&prefix).split_once('/')?.0).ok();
-        let first = |own: &mut Self, range: &Range<JobId>| {
+        let first = |transaction: &mut Self, range: &Range<JobId>| {
             let [from, until] = [range.start, range.end].map(|id| JobKey::flow(QueueNumber::NONE, id));
-            Ok(own
+            Ok(transaction
                 .first(Included(&from), &until, 1)?
                 .and_then(|(key, _)| id_in(key))
                 .map(|id| JobId(id.as_u128())))
@@ -93,11 +93,11 @@ impl Transaction<'_> {
         let mut jobs = self.jobs_of_flow(flow)?;
         jobs.retain(|job| !self.has_expired(job));
         let positions: BTreeMap<_, _> = jobs.iter().map(Job::node).zip(0..).collect();
-        let members = self.each(&jobs, |own, job| {
-            let edges = own.edges(job.node(), Relation::Parents)?;
+        let members = self.each(&jobs, |transaction, job| {
+            let edges = transaction.edges(job.node(), Relation::Parents)?;
             let mut parents: Vec<_> = edges.iter().filter_map(|node| positions.get(node).copied()).collect();
             parents.sort_unstable();
-            Ok(FlowMember { parents, ..own.member(job) })
+            Ok(FlowMember { parents, ..transaction.member(job) })
         })?;
         Ok(JobOutcome::Members(Members { jobs: members, ..Members::default() }))
     }
@@ -130,9 +130,9 @@ impl Transaction<'_> {
             bytes += job.row.output_bytes;
             bytes <= PAGE_BYTES
         });
-        let members = self.each(fitting, |own, job| {
-            let output = own.text(&job.entry("output"), job.row.output_bytes)?;
-            Ok(FlowMember { output, ..own.member(job) })
+        let members = self.each(fitting, |transaction, job| {
+            let output = transaction.text(&job.entry("output"), job.row.output_bytes)?;
+            Ok(FlowMember { output, ..transaction.member(job) })
         })?;
         let has_more = members.len() < jobs.len();
         Ok(JobOutcome::Members(Members { jobs: members, has_more, deleted_outputs }))

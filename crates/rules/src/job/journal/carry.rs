@@ -44,8 +44,9 @@ impl Transaction<'_> {
     }
 
     fn load_results(&mut self, place: &Place, steps: Vec<StepView>) -> Step<Vec<StepView>> {
-        self.each(steps, |own, step| {
-            let result = own.text_to_copy(&place.result(step.number), step.row.result_bytes.into())?;
+        self.each(steps, |transaction, step| {
+            let result =
+                transaction.text_to_copy(&place.result(step.number), step.row.result_bytes.into())?;
             Ok(StepView { result, ..step })
         })
     }

@@ -7,9 +7,9 @@ use std::ops::Bound::Included;
 
 use super::{Journal, StepKind, StepRow, StepView};
 use crate::apply::Step;
-use crate::job::charge::ENTRY_BYTES;
-use crate::job::check::check_text;
 use crate::job::limits::NAME_BYTES_MAX;
+use crate::job::request::check::check_text;
+use crate::job::transaction::charge::ENTRY_BYTES;
 use crate::job::transaction::{Job, Transaction};
 use crate::job::{JobKey, JobValue};
 
@@ -83,11 +83,11 @@ impl Transaction<'_> {
         if job.indexed_steps() == 0 || check_text("name", Some(name), NAME_BYTES_MAX).is_err() {
             return unindexed;
         }
-        let found = self.each(wanted.iter().flatten(), |own, wanted| {
+        let found = self.each(wanted.iter().flatten(), |transaction, wanted| {
             let key = wanted.key(job, name);
             match wanted {
-                Wanted::FirstPending(_) => own.first_pending(job, &key),
-                _ => own.get(&key)?.map_or(Ok(None), |entry| own.indexed_step(job, &entry)),
+                Wanted::FirstPending(_) => transaction.first_pending(job, &key),
+                _ => transaction.get(&key)?.map_or(Ok(None), |entry| transaction.indexed_step(job, &entry)),
             }
         })?;
         let mut steps: Vec<_> = found.into_iter().flatten().chain(unindexed?).collect();
@@ -107,8 +107,8 @@ impl Transaction<'_> {
             if page.is_empty() {
                 return Ok(None);
             }
-            for (key, step) in
-                self.each(page, |own, (key, entry)| Ok((key, own.indexed_step(job, &entry)?)))?
+            for (key, step) in self
+                .each(page, |transaction, (key, entry)| Ok((key, transaction.indexed_step(job, &entry)?)))?
             {
                 if step.as_ref().is_some_and(|step| step.row.is_pending()) {
                     return Ok(step);

@@ -4,7 +4,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::job::JobRow;
 use crate::job::limits::{JOURNAL_BYTES_MAX, JOURNAL_STEPS_MAX, OUTPUT_BYTES_MAX, STEP_OVERHEAD_BYTES};
-use crate::job::row::is_default;
+use crate::job::model::row::is_default;
 use crate::queue::{DeliveryRow, DeliveryState};
 use crate::time::Timestamp;
 
@@ -151,13 +151,15 @@ impl StepRow {
     }
 
     pub(super) fn complete(&mut self, at: Timestamp) {
-        (self.state, self.ended_at) = (StepState::Completed, Some(at));
+        self.state = StepState::Completed;
+        self.ended_at = Some(at);
     }
 
     /// Ends a sleep or a wait as its deadline does.
     pub(super) fn time_out(&mut self, at: Timestamp) {
         let state = if self.kind == StepKind::Sleep { StepState::Completed } else { StepState::TimedOut };
-        (self.state, self.ended_at) = (state, Some(at));
+        self.state = state;
+        self.ended_at = Some(at);
     }
 }
 

@@ -6,8 +6,8 @@ use super::index::Wanted;
 use super::{Place, StepKind, StepRow, StepView};
 use crate::apply::Step;
 use crate::id::LeaseGeneration;
-use crate::job::check::{check_count, check_span, check_text};
 use crate::job::limits::{NAME_BYTES_MAX, PAGE_BYTES, SPAN_MAX, STEPS_LOADED_BYTES_MAX};
+use crate::job::request::check::{check_count, check_span, check_text};
 use crate::job::transaction::{Job, Transaction};
 use crate::job::{JobId, JobOutcome, JobQueueRow, JobTarget, Policy, Span};
 use crate::outcome::Rejection;
@@ -78,14 +78,15 @@ impl Transaction<'_> {
         let queue = self.core.job_queue(name)?;
         check_count("steps", steps.len())?;
         steps.iter().try_for_each(NewStep::check)?;
-        let stored = self.each(steps.iter().enumerate(), |own, (index, new)| {
-            let stored = own.store_step(queue, new);
-            if own.charge.returned > PAGE_BYTES || own.charge.loaded > STEPS_LOADED_BYTES_MAX {
+        let stored = self.each(steps.iter().enumerate(), |transaction, (index, new)| {
+            let stored = transaction.store_step(queue, new);
+            if transaction.charge.returned > PAGE_BYTES || transaction.charge.loaded > STEPS_LOADED_BYTES_MAX
+            {
                 let limit = format!(
                     "{index} of these, because one call can return {PAGE_BYTES} bytes of results and read \
                      {STEPS_LOADED_BYTES_MAX} bytes of steps"
                 );
-                return Err(own.reject_unread(Rejection::out_of_range("steps", steps.len(), limit)));
+                return Err(transaction.reject_unread(Rejection::out_of_range("steps", steps.len(), limit)));
             }
             stored
         })?;

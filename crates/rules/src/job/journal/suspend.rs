@@ -27,7 +27,7 @@ impl Transaction<'_> {
     /// Notes that a released job waits for these steps, and returns its start time. That is now if one of them has
     /// ended since the worker saw it pending.
     pub(in crate::job) fn suspend(&mut self, job: &mut Job, numbers: &[u32]) -> Step<Timestamp> {
-        let steps = self.each(numbers, |own, number| own.step_of(job, *number))?;
+        let steps = self.each(numbers, |transaction, number| transaction.step_of(job, *number))?;
         let mut awaited = Vec::new();
         for (number, step) in numbers.iter().zip(steps) {
             let limit = || format!("the number of one of the job's {} steps", job.journal_length());

@@ -10,10 +10,10 @@ use millpond_recurrence::Recurrence;
 
 use crate::apply::Step;
 use crate::id::QueueNumber;
-use crate::job::check::{check_annotations, check_bytes, check_span, check_text};
 use crate::job::limits::{
     NAME_BYTES_MAX, SCHEDULE_DATA_BYTES_MAX, SCHEDULE_LATE_MAX, SCHEDULES_MAX, SPAN_MAX,
 };
+use crate::job::request::check::{check_annotations, check_bytes, check_span, check_text};
 use crate::job::transaction::Transaction;
 use crate::job::{JobKey, JobOutcome, JobValue, NewSchedule, ScheduleRow, Span};
 use crate::outcome::Rejection;
@@ -39,6 +39,9 @@ impl NewSchedule {
 
 impl Core {
     pub(crate) fn put_schedule(&mut self, name: &str, spec: &NewSchedule, stamp: &Stamp) -> Step<JobOutcome> {
+        if self.space_exhausted {
+            return Err(Rejection::StorageFull.into());
+        }
         self.check_schedule(name, spec)?;
         let (recurrence, id, now) = (spec.recurrence()?, ScheduleRow::id_of(name, &spec.key), stamp.now);
         let (queue, old) = (self.job_queue(name)?.queue, self.jobs.schedules.get(&id).cloned());
@@ -60,7 +63,7 @@ impl Core {
         let bytes = row.size_bytes().saturating_sub(old.map_or(0, ScheduleRow::size_bytes));
         self.check_room(self.totals, Totals { messages: 0, bytes })?;
         let handled = match row.handled_at() {
-            None => self.transact(stamp, |own| own.recall_occurrence(queue, &spec.key))?,
+            None => self.transact(stamp, |transaction| transaction.recall_occurrence(queue, &spec.key))?,
             handled => handled,
         };
         // An application that sets its schedules at startup must not lose an occurrence that is due.
@@ -148,7 +151,7 @@ impl Core {
 
     pub(crate) fn delete_schedule(&mut self, name: &str, key: &str, stamp: &Stamp) -> Step<JobOutcome> {
         self.job_queue(name)?;
-        self.transact(stamp, |own| own.unschedule(name, key))?;
+        self.transact(stamp, |transaction| transaction.unschedule(name, key))?;
         Ok(JobOutcome::Done)
     }
 
@@ -199,8 +202,9 @@ impl Transaction<'_> {
     /// Returns the last occurrence of a deleted schedule, if a look-back can reach it.
     fn recall_occurrence(&mut self, queue: QueueNumber, key: &str) -> Step<Option<Timestamp>> {
         let limit = look_back_limit(self.now);
-        let found =
-            self.each([limit, self.now], |own, at| own.count(&JobKey::unscheduled(queue, at, key)))?;
+        let found = self.each([limit, self.now], |transaction, at| {
+            transaction.count(&JobKey::unscheduled(queue, at, key))
+        })?;
         let stored = found.into_iter().filter(|millis| *millis > 0);
         Ok(stored.map(|millis| Timestamp::from_millis(millis.cast_signed())).filter(|at| *at >= limit).max())
     }

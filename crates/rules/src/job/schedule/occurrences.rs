@@ -100,7 +100,7 @@ impl Core {
                 break;
             }
         }
-        for (row, skipped) in self.maintain(stamp, |own| own.each(due, Transaction::fire))? {
+        for (row, skipped) in self.maintain(stamp, |transaction| transaction.each(due, Transaction::fire))? {
             if self.jobs.skips.len() < SCHEDULES_MAX {
                 self.jobs.skips.extend(skipped.map(|own| (row.queue.clone(), row.spec.key.clone(), own)));
             }
@@ -145,7 +145,8 @@ impl Transaction<'_> {
                 Some(RefusalReason::Throttled) => Some(SkipReason::Throttled),
                 Some(_) => Some(SkipReason::Policy),
                 None => {
-                    (row.last_at, row.last_job) = (Some(latest), Some(job.row.id));
+                    row.last_at = Some(latest);
+                    row.last_job = Some(job.row.id);
                     None
                 }
             }

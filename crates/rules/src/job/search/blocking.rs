@@ -30,7 +30,7 @@ impl Core {
         stamp: &Stamp,
     ) -> Step<BTreeMap<QueueNumber, JobId>> {
         if !searching.is_planned {
-            let queues = self.rehearse(stamp, |own| own.failing_queues_with_flows())?;
+            let queues = self.rehearse(stamp, |transaction| transaction.failing_queues_with_flows())?;
             searching.is_planned = true;
             if !queues.is_empty() {
                 return Err(Stop::Needs(vec![RowKey::JobScan(Box::new(JobScan {
@@ -44,12 +44,15 @@ impl Core {
                 }))]));
             }
         }
-        let found = self.rehearse(stamp, |own| {
-            own.each(searching.candidates.values().take(FAILURES_MAX), |own, (_, queue, job)| {
-                let Some(job) = own.current(*queue, *job)? else { return Ok(None) };
-                let has_failed = job.state() == JobState::Failed && !own.has_expired(&job);
-                Ok((has_failed && own.blocks_a_child(&job)?).then_some((*queue, job.row.id)))
-            })
+        let found = self.rehearse(stamp, |transaction| {
+            transaction.each(
+                searching.candidates.values().take(FAILURES_MAX),
+                |transaction, (_, queue, job)| {
+                    let Some(job) = transaction.current(*queue, *job)? else { return Ok(None) };
+                    let has_failed = job.state() == JobState::Failed && !transaction.has_expired(&job);
+                    Ok((has_failed && transaction.blocks_a_child(&job)?).then_some((*queue, job.row.id)))
+                },
+            )
         })?;
         let mut latest = BTreeMap::new();
         latest.extend(found.into_iter().flatten().rev());
@@ -62,9 +65,9 @@ impl Transaction<'_> {
         let core = self.core;
         let has_failed = |number: &&_| core.queues.get(*number).is_some_and(|queue| queue.counters.dead > 0);
         let found =
-            self.each(core.jobs.queues.keys().filter(has_failed).take(QUEUES_MAX), |own, queue| {
+            self.each(core.jobs.queues.keys().filter(has_failed).take(QUEUES_MAX), |transaction, queue| {
                 let children = JobKey::new(*queue, "child", "");
-                Ok(own.first(Included(&children), &children.end(), 1)?.map(|_| *queue))
+                Ok(transaction.first(Included(&children), &children.end(), 1)?.map(|_| *queue))
             })?;
         Ok(found.into_iter().flatten().collect())
     }

@@ -87,7 +87,7 @@ impl Transaction<'_> {
             let recent = (0..u64::BITS).filter_map(|power| end.checked_sub(1 << power));
             let probes = (0..2 * PROBES).map(|index| start + index * step).chain(recent);
             let probes: BTreeSet<_> = probes.filter(|probe| range.contains(probe)).collect();
-            let rows = self.each(probes, |own, probe| own.delivery(Sequence(probe)))?;
+            let rows = self.each(probes, |transaction, probe| transaction.delivery(Sequence(probe)))?;
             let jobs = rows.iter().flatten().filter(|row| row.job.is_some());
             for (order, time) in jobs.filter_map(|row| Some((row.entered.0, entered_at(row)?))) {
                 if time >= at {

@@ -80,9 +80,11 @@ impl Transaction<'_> {
         first: Sequence,
     ) -> Step<Option<Vec<DeliveryRow>>> {
         let found: Vec<_> = match (queues, search.ids.is_empty(), search.flow, &search.key) {
-            ([queue], false, ..) => {
-                self.each(&search.ids, |own, id| own.find_id(*queue, *id))?.into_iter().flatten().collect()
-            }
+            ([queue], false, ..) => self
+                .each(&search.ids, |transaction, id| transaction.find_id(*queue, *id))?
+                .into_iter()
+                .flatten()
+                .collect(),
             (_, true, Some(flow), _) => {
                 self.refs(&JobKey::flow(QueueNumber::NONE, flow), None, usize::MAX)?
             }
@@ -92,7 +94,8 @@ impl Transaction<'_> {
             }
             _ => return Ok(None),
         };
-        let rows = self.each(found, |own, job| own.delivery(job.delivery))?.into_iter().flatten();
+        let rows =
+            self.each(found, |transaction, job| transaction.delivery(job.delivery))?.into_iter().flatten();
         Ok(Some(rows.filter(|row| queues.binary_search(&row.queue).is_ok()).collect()))
     }
 
@@ -115,10 +118,12 @@ impl Transaction<'_> {
         // Entries can be read only forwards, so any other order needs them all.
         if search.order == JobOrder::Oldest && queues.len() == 1 {
             let (after, limit) = (first.0.checked_sub(1).map(Sequence), search.examined_max + 1);
-            return Ok(Some(self.each(&prefixes, |own, prefix| own.refs(prefix, after, limit))?.concat()));
+            return Ok(Some(
+                self.each(&prefixes, |transaction, prefix| transaction.refs(prefix, after, limit))?.concat(),
+            ));
         }
         let limit = (KEY_ENTRIES_MAX / prefixes.len().max(1)).clamp(2, KEYED_MAX);
-        let found = self.each(&prefixes, |own, prefix| own.refs(prefix, None, limit))?;
+        let found = self.each(&prefixes, |transaction, prefix| transaction.refs(prefix, None, limit))?;
         let is_whole = found.iter().all(|jobs| jobs.len() < limit);
         Ok(Some(found.concat()).filter(|jobs| is_whole && jobs.len() <= KEYED_MAX))
     }

@@ -7,8 +7,8 @@ use std::time::Duration;
 use crate::apply::{Step, Stop};
 use crate::command::WaiterId;
 use crate::id::QueueNumber;
-use crate::job::check::{check_count, check_span};
 use crate::job::limits::{SAMPLE_INTERVAL, SAMPLE_RETENTION_MAX, SAMPLE_RETENTION_MIN};
+use crate::job::request::check::{check_count, check_span};
 use crate::job::statistics::{Gauges, Sample, Throughput};
 use crate::job::transaction::Transaction;
 use crate::job::{JobCounts, JobKey, JobOutcome, JobValue, Supervise};
@@ -112,7 +112,9 @@ impl Core {
             return Ok(());
         }
         self.await_ready_heads(queues)?;
-        let written = self.transact(stamp, |own| own.each(queues, |own, queue| own.write_sample(*queue)))?;
+        let written = self.transact(stamp, |transaction| {
+            transaction.each(queues, |transaction, queue| transaction.write_sample(*queue))
+        })?;
         for (queue, _) in queues.iter().zip(written).filter(|(_, written)| *written) {
             self.jobs.statistics.latencies.remove(queue);
         }

@@ -42,7 +42,8 @@ impl Core {
         let rows = numbers.iter().flat_map(|number| self.jobs.holders.of_fetch(worker, *number));
         let deliveries: BTreeSet<_> =
             rows.flat_map(|row| &row.leases).map(|(_, delivery, _)| *delivery).collect();
-        let released = self.transact(stamp, |own| own.each(deliveries, Transaction::release_undelivered))?;
+        let released = self
+            .transact(stamp, |transaction| transaction.each(deliveries, Transaction::release_undelivered))?;
         numbers.iter().for_each(|number| self.note_abandoned(worker, *number, stamp.now));
         Ok(WorkerOutcome::Abandoned(released.into_iter().map(u64::from).sum()))
     }

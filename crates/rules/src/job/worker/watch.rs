@@ -8,9 +8,9 @@ use std::sync::Arc;
 use crate::apply::{Step, Stop};
 use crate::command::{Command, WaiterId};
 use crate::id::QueueNumber;
-use crate::job::check::{check_span, check_text};
+use crate::job::fetch::serve::check_fetch;
 use crate::job::limits::{JOBS_MAX, NAME_BYTES_MAX};
-use crate::job::serve::check_fetch;
+use crate::job::request::check::{check_span, check_text};
 use crate::job::worker::roster::{Entry, Reservation};
 use crate::job::worker::{
     ROSTER_SIZE_MAX, WAKE_TIMEOUT, WATCHED_MAX, Watch, WatchedQueue, WorkerId, WorkerOutcome,
@@ -167,7 +167,7 @@ impl Core {
             return Ok(false);
         }
         let trial = Fetch { max_jobs: reserved + 1, outputs: false, ..fetch.clone() };
-        let (jobs, why) = self.rehearse(stamp, |own| own.fetch(queue, &trial))?;
+        let (jobs, why) = self.rehearse(stamp, |transaction| transaction.fetch(queue, &trial))?;
         if reserved == 0 {
             self.note_held_back(queue.queue, fetch, &jobs, why);
         }

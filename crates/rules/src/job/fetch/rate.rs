@@ -1,0 +1,247 @@
+//! Rate limits and holds.
+//!
+//! A limit is a sliding window. The commit that leases a job counts its start twice: in the window's total, and under
+//! its time. A task subtracts the starts that have left the window, oldest first. If the task is late, fewer jobs start
+//! than the limit allows, and never more. A group without recent starts has no entry.
+
+mod parking;
+
+use std::ops::Bound::Included;
+use std::sync::Arc;
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+
+use crate::apply::{Step, Stop};
+use crate::id::QueueNumber;
+use crate::job::limits::{RATE_MAX, RATE_WINDOW_MAX};
+use crate::job::request::check::check_span;
+use crate::job::transaction::range_cache::RangeKey as _;
+use crate::job::transaction::{Job, Tally, Transaction};
+use crate::job::{JobKey, JobQueueChange, JobQueueRow, JobValue, JobWhy, Span};
+use crate::outcome::Rejection;
+use crate::planted;
+use crate::queue::create::check_range;
+use crate::record::RecordKey;
+use crate::stamp::Stamp;
+use crate::state::{Core, Task};
+use crate::time::Timestamp;
+
+/// The most by which the time of a start is rounded up.
+const ROUNDING_MAX: Duration = Duration::from_secs(1);
+/// The name under which a queue's own starts are counted. No group has it.
+const WHOLE_QUEUE: &str = "";
+
+/// The most jobs that start in any window of a given length.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct RateLimit {
+    /// The number of starts. Range: 1 to 1,000,000.
+    pub max: u32,
+    /// The length of the window. Range: 1 s to 31 days.
+    pub per: Span,
+}
+
+impl RateLimit {
+    /// Rounds a time up by at most 1% of the window, so that starts share their entries and timers.
+    fn rounded(self, now: Timestamp) -> Timestamp {
+        let step = Span(self.per.0 / 100).duration().min(ROUNDING_MAX);
+        now.floor(step).plus(step)
+    }
+
+    fn check(self, [max, per]: [&'static str; 2]) -> Result<(), Rejection> {
+        check_range(max, self.max, 1, RATE_MAX)?;
+        check_span(per, Some(self.per), Span::seconds(1), RATE_WINDOW_MAX)
+    }
+}
+
+/// Which of a queue's two limits.
+#[derive(Clone, Copy)]
+enum Scope {
+    Group,
+    Queue,
+}
+
+impl JobQueueRow {
+    /// Returns whether it needs [`Task::Rates`].
+    pub(crate) fn has_rate_work(&self) -> bool {
+        self.rate_limit.is_some() || self.may_have_parked_lanes() || self.held_until.is_some()
+    }
+
+    pub(in crate::job) fn hold_after(&self, now: Timestamp) -> Option<Timestamp> {
+        self.held_until.filter(|until| *until > now)
+    }
+
+    pub(in crate::job) fn with_rate_limits(&self, change: &JobQueueChange) -> Result<Self, Rejection> {
+        let rate_limit = change.rate_limit.unwrap_or(self.rate_limit);
+        let group_rate_limit = change.group_rate_limit.unwrap_or(self.group_rate_limit);
+        rate_limit.map_or(Ok(()), |own| own.check(["rate_limit.max", "rate_limit.per"]))?;
+        group_rate_limit.map_or(Ok(()), |own| own.check(["group_rate_limit.max", "group_rate_limit.per"]))?;
+        let most = |limit: Option<RateLimit>| limit.map_or(u32::MAX, |limit| limit.max);
+        let is_unparking = self.is_unparking
+            || most(group_rate_limit) > most(self.group_rate_limit)
+            || self.rate_limit.is_some() && rate_limit.is_none();
+        Ok(Self { rate_limit, group_rate_limit, is_unparking, ..self.clone() })
+    }
+
+    fn limit(&self, scope: Scope) -> Option<RateLimit> {
+        match scope {
+            Scope::Group => self.group_rate_limit,
+            Scope::Queue => self.rate_limit,
+        }
+    }
+
+    /// Returns the prefix of the starts by time.
+    fn starts(&self, scope: Scope) -> JobKey {
+        JobKey::new(self.queue, if matches!(scope, Scope::Group) { "group_starts" } else { "starts" }, "")
+    }
+
+    fn total(&self, group: &str) -> JobKey {
+        JobKey::new(self.queue, "rate", group)
+    }
+}
+
+/// Returns the time and the group of an entry of starts.
+fn parse_starts<'a>(key: &'a JobKey, prefix: &JobKey) -> (Timestamp, &'a str) {
+    let (time, group) = key.after(prefix).split_once('/').unwrap_or_default();
+    (Timestamp::from_millis(i64::from_str_radix(time, 16).unwrap_or_default()), group)
+}
+
+impl Core {
+    /// Runs one step of [`Task::Rates`], and sets its timer once nothing more is due.
+    pub(crate) fn slide_rate_windows(&mut self, number: QueueNumber, stamp: &Stamp) -> Step<()> {
+        let Some(queue) = self.jobs.queues.get(&number).cloned() else { return Ok(()) };
+        let most = self.step_jobs();
+        let (done, next) = self.maintain(stamp, |transaction| {
+            let scopes = [Scope::Queue, Scope::Group];
+            let expired = transaction
+                .each(scopes, |transaction, scope| transaction.expire_starts(&queue, scope, most))?;
+            let unparked = if queue.is_unparking { transaction.unpark_any(&queue, most)? } else { 0 };
+            let next =
+                transaction.each(scopes, |transaction, scope| transaction.next_expiry(&queue, scope))?;
+            Ok((expired.into_iter().fold(unparked, usize::max), next))
+        })?;
+        if matches!(self.jobs.held_back.get(&number), Some(JobWhy::GroupRateLimited(..))) {
+            self.jobs.held_back.remove(&number);
+        }
+        self.recheck_fetches(number);
+        if done >= most {
+            return Err(Stop::Yield);
+        }
+        let held_until = queue.hold_after(stamp.now);
+        if queue.is_unparking || held_until != queue.held_until {
+            let row = JobQueueRow { is_unparking: false, held_until, ..JobQueueRow::clone(&queue) };
+            self.jobs.queues.insert(number, Arc::new(row));
+            self.batch.records.insert(RecordKey::JobQueue(number));
+        }
+        next.into_iter()
+            .flatten()
+            .chain(held_until)
+            .for_each(|at| self.tasks.add_at(Task::Rates(number), at));
+        Ok(())
+    }
+}
+
+impl Transaction<'_> {
+    pub(in crate::job) fn room(&mut self, queue: &JobQueueRow, limit: RateLimit, group: &str) -> Step<u64> {
+        Ok(u64::from(limit.max).saturating_sub(self.count(&queue.total(group))?))
+    }
+
+    /// Returns the number of jobs that a queue's hold and its own limit allow to start now.
+    pub(in crate::job) fn starts_allowed(&mut self, queue: &JobQueueRow) -> Step<u64> {
+        if queue.hold_after(self.now).is_some() {
+            return Ok(0);
+        }
+        queue.rate_limit.map_or(Ok(u64::MAX), |limit| self.room(queue, limit, WHOLE_QUEUE))
+    }
+
+    /// Returns the job's group and its limit, if it has reached that.
+    pub(crate) fn limited_group(&mut self, job: &Job) -> Step<Option<(Box<str>, RateLimit)>> {
+        let Some((limit, group)) = job.queue.group_rate_limit.zip(job.row.group.as_ref()) else {
+            return Ok(None);
+        };
+        Ok((self.room(&job.queue, limit, &group.id)? == 0).then(|| (group.id.clone(), limit)))
+    }
+
+    /// If the job's group has reached its limit, parks the job's lane and returns the reason.
+    pub(in crate::job) fn enforce_group_rate(&mut self, job: &Job) -> Step<Option<JobWhy>> {
+        let Some((group, limit)) = self.limited_group(job)? else { return Ok(None) };
+        self.park(job, &group).map(|()| Some(JobWhy::GroupRateLimited(group, limit)))
+    }
+
+    /// Requests the entries that the limit on a job's group would read.
+    pub(in crate::job) fn prefetch_group_rate(&mut self, job: &Job) {
+        if let Some(group) = job.row.group.as_ref().filter(|_| job.queue.group_rate_limit.is_some()) {
+            _ = self.get(&job.queue.total(&group.id));
+        }
+    }
+
+    pub(in crate::job) fn count_start(&mut self, job: &Job) -> Step<()> {
+        let group = job.row.group.as_ref().map(|group| (Scope::Group, &*group.id));
+        for (scope, group) in [(Scope::Queue, WHOLE_QUEUE)].into_iter().chain(group) {
+            let Some(limit) = job.queue.limit(scope) else { continue };
+            let (prefix, at) = (job.queue.starts(scope), limit.rounded(self.now));
+            // Reading past the last start caches the absence of later ones. A lookup alone could miss on every
+            // attempt, because its key moves with the time.
+            let now = prefix.timed(at);
+            self.each([&now, &now.end()], |transaction, from| {
+                transaction.first(Included(from), &prefix.end(), 1)
+            })?;
+            for key in [now.with(group), job.queue.total(group)] {
+                let count = self.count(&key)?;
+                self.put(key, Some(JobValue::Count(count + 1)));
+            }
+            self.tally(job.queue.queue, Tally::CountedUntil(at.plus(limit.per.duration())));
+        }
+        self.enforce_group_rate(job).map(drop)
+    }
+
+    /// Subtracts up to `most` entries of starts that have left the window. Returns their number.
+    fn expire_starts(&mut self, queue: &JobQueueRow, scope: Scope, most: usize) -> Step<usize> {
+        let (prefix, mut expired) = (queue.starts(scope), Vec::new());
+        let mut from = prefix.clone();
+        while expired.len() < most
+            && let Some((key, value)) = self.first(Included(&from), &prefix.end(), most + 1)?
+            && self.has_left_window(queue.limit(scope), parse_starts(&key, &prefix).0)
+        {
+            from = key.successor();
+            expired.push((key, value));
+        }
+        let subtract = |transaction: &mut Self, (key, value): (JobKey, JobValue)| {
+            let (group, count) = (parse_starts(&key, &prefix).1, value.count());
+            let unparked = if group == WHOLE_QUEUE { Ok(0) } else { transaction.unpark_group(queue, group) };
+            let left = transaction.count(&queue.total(group))?.saturating_sub(count);
+            transaction.put(queue.total(group), (left > 0).then_some(JobValue::Count(left)));
+            transaction.put(key, None);
+            unparked
+        };
+        Ok(self.each(expired, subtract)?.len())
+    }
+
+    fn has_left_window(&self, limit: Option<RateLimit>, at: Timestamp) -> bool {
+        // A start lies in the future only after the clock was reset.
+        limit.is_none_or(|limit| at.plus(limit.per.duration()) <= self.now)
+            || at > self.now.plus(ROUNDING_MAX)
+            || planted!(RateWindowForgotten) && at <= self.core.jobs.resumed_at
+    }
+
+    /// Returns when the oldest start leaves the window.
+    fn next_expiry(&mut self, queue: &JobQueueRow, scope: Scope) -> Step<Option<Timestamp>> {
+        let Some(limit) = queue.limit(scope) else { return Ok(None) };
+        let prefix = queue.starts(scope);
+        let first = self.first(Included(&prefix), &prefix.end(), 1)?;
+        Ok(first.map(|(key, _)| parse_starts(&key, &prefix).0.plus(limit.per.duration())))
+    }
+
+    /// Returns why a queue's ready jobs cannot start, if a hold or a rate limit explains it.
+    pub(in crate::job) fn rate_why(&mut self, queue: &JobQueueRow) -> Step<Option<JobWhy>> {
+        if let Some(until) = queue.hold_after(self.now) {
+            return Ok(Some(JobWhy::Held(until)));
+        }
+        if self.starts_allowed(queue)? == 0 {
+            let until = self.next_expiry(queue, Scope::Queue)?;
+            return Ok(queue.rate_limit.zip(until).map(|(limit, until)| JobWhy::RateLimited(limit, until)));
+        }
+        let Some(limit) = queue.group_rate_limit else { return Ok(None) };
+        Ok(self.group_if_all_parked(queue)?.map(|group| JobWhy::GroupRateLimited(group, limit)))
+    }
+}

@@ -1,0 +1,318 @@
+//! The stored rows of jobs and job queues. Their JSON is part of the storage format, and the SQL views
+//! read it: add fields with defaults, and never rename one.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
+
+use serde::{Deserialize, Serialize};
+
+use crate::id::{LeaseGeneration, QueueNumber, Sequence};
+use crate::job::model::settings::SparseSettings;
+use crate::job::{
+    BatchPlace, Dedup, FlowPlace, JobGroup, JobId, JobSettings, Journal, Policy, RateLimit, Span,
+};
+use crate::queue::{DeliveryRow, DeliveryState};
+use crate::time::Timestamp;
+
+/// The state of a job.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+#[non_exhaustive]
+pub enum JobState {
+    /// Waiting for its first attempt, or resumed.
+    Created,
+    /// Waiting after a failure.
+    Retry,
+    /// Leased by a worker.
+    Active,
+    /// Finished successfully.
+    Completed,
+    /// Cancelled, or refused after it was committed from SQL.
+    Cancelled,
+    /// Out of retries.
+    Failed,
+}
+
+impl JobState {
+    /// Every state.
+    pub const ALL: [Self; 6] =
+        [Self::Created, Self::Retry, Self::Active, Self::Completed, Self::Cancelled, Self::Failed];
+
+    /// Returns the state's name.
+    #[must_use]
+    pub fn word(self) -> &'static str {
+        match self {
+            Self::Created => "created",
+            Self::Retry => "retry",
+            Self::Active => "active",
+            Self::Completed => "completed",
+            Self::Cancelled => "cancelled",
+            Self::Failed => "failed",
+        }
+    }
+
+    /// Returns whether a job in this state is waiting to run.
+    #[must_use]
+    pub fn is_queued(self) -> bool {
+        self < Self::Active
+    }
+}
+
+pub(in crate::job) fn is_default<T: Default + PartialEq>(value: &T) -> bool {
+    *value == T::default()
+}
+
+/// What a job's delivery holds beyond a plain message's.
+#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct JobRow {
+    /// The ID.
+    #[serde(skip_serializing_if = "is_default")]
+    pub id: JobId,
+    /// Its message and delivery. Replacing the payload replaces both.
+    #[serde(skip_serializing_if = "is_default")]
+    pub delivery: Sequence,
+    /// The singleton key.
+    #[serde(skip_serializing_if = "is_default")]
+    pub key: Option<Box<str>>,
+    /// The start of the throttle window that it occupies.
+    #[serde(skip_serializing_if = "is_default")]
+    pub throttled_at: Option<Timestamp>,
+    /// The concurrency key.
+    #[serde(skip_serializing_if = "is_default")]
+    pub group: Option<JobGroup>,
+    /// Its settings.
+    #[serde(with = "SparseSettings", skip_serializing_if = "is_default")]
+    pub settings: JobSettings,
+    /// The earliest time of its next attempt.
+    #[serde(skip_serializing_if = "is_default")]
+    pub start_at: Timestamp,
+    /// When it is deleted if it is still waiting. For a blocked job this is postponed while a parent can complete.
+    #[serde(skip_serializing_if = "is_default")]
+    pub keep_until: Timestamp,
+    /// Whether it waits in the retry state instead of created.
+    #[serde(skip_serializing_if = "is_default")]
+    pub retrying: bool,
+    /// Whether it was stopped while active, so that it is cancelled instead of running again.
+    #[serde(skip_serializing_if = "is_default")]
+    pub stopping: bool,
+    /// The last lease that a client other than its worker ended.
+    #[serde(skip_serializing_if = "is_default")]
+    pub aborted_lease: Option<LeaseGeneration>,
+    /// The last heartbeat, which may belong to an earlier attempt.
+    #[serde(skip_serializing_if = "is_default")]
+    pub heartbeat_at: Option<Timestamp>,
+    /// The time that the fetch added to the expiry. Stored only if heartbeats recompute the lease's end.
+    #[serde(skip_serializing_if = "is_default")]
+    pub grace: Span,
+    /// The number of grace periods that outages have added to its lease since the worker last reported.
+    #[serde(skip_serializing_if = "is_default")]
+    pub outage_graces: u8,
+    /// Whether it has parents or children.
+    #[serde(skip_serializing_if = "is_default")]
+    pub in_flow: bool,
+    /// Its flow. Version 0.2 did not record this.
+    #[serde(skip_serializing_if = "is_default")]
+    pub flow: Option<Box<FlowPlace>>,
+    /// The number of parents that it still waits for.
+    #[serde(skip_serializing_if = "is_default")]
+    pub pending_parents: u32,
+    /// How many of those have failed, or were cancelled or deleted.
+    #[serde(skip_serializing_if = "is_default")]
+    pub failed_parents: u32,
+    /// The number of its parents that have completed with an output, which shows if one is deleted.
+    #[serde(skip_serializing_if = "is_default")]
+    pub parent_outputs: u32,
+    /// Whether children are waiting for it.
+    #[serde(skip_serializing_if = "is_default")]
+    pub blocking: bool,
+    /// Whether it has failed or was cancelled while `blocking`. The children that run anyway then no longer count it.
+    #[serde(skip_serializing_if = "is_default")]
+    pub ended_before: bool,
+    /// The size of its output, which is a separate row; 0 if it has none.
+    #[serde(skip_serializing_if = "is_default")]
+    pub output_bytes: u64,
+    /// Why it has no output, if its worker could not store one.
+    #[serde(skip_serializing_if = "is_default")]
+    pub output_error: Option<Box<str>>,
+    /// The job of which it is a dead letter or a notification.
+    #[serde(skip_serializing_if = "is_default")]
+    pub source: Option<Box<Source>>,
+    /// The first job in its chain of dead letters and redrives.
+    #[serde(skip_serializing_if = "is_default")]
+    pub root: Option<JobId>,
+    /// The job that continues it, while it is failed.
+    #[serde(skip_serializing_if = "is_default")]
+    pub successor: Option<Box<Successor>>,
+    /// Whether it has left its FIFO key to a redriven job, and is counted apart. Redrives of version 0.3 did neither.
+    #[serde(skip_serializing_if = "is_default")]
+    pub replaced: bool,
+    /// Its deduplication key.
+    #[serde(skip_serializing_if = "is_default")]
+    pub dedup: Option<Box<Dedup>>,
+    /// The size of its progress and log, which are a separate row; 0 if it has never reported.
+    #[serde(skip_serializing_if = "is_default")]
+    pub report_bytes: u32,
+    /// The key of the schedule that sent it.
+    #[serde(skip_serializing_if = "is_default")]
+    pub schedule: Option<Box<str>>,
+    /// Its sender's trace context, as a JSON object. It is stored as text because the SQL views search the row for field
+    /// names, which a client's keys must not match.
+    #[serde(skip_serializing_if = "is_default")]
+    pub trace_context: Option<Box<str>>,
+    /// Whether it was sent with a trailing debounce, so that a later send can replace it.
+    #[serde(skip_serializing_if = "is_default")]
+    pub debounced: bool,
+    /// Whether it takes a new turn when it is due.
+    #[serde(skip_serializing_if = "is_default")]
+    pub snoozed: bool,
+    /// Its position among the ready jobs since its last snooze, in place of its creation order.
+    #[serde(skip_serializing_if = "is_default")]
+    pub turn: Option<Sequence>,
+    /// Its place in a batch, or in a dead letter that of the failed job.
+    #[serde(skip_serializing_if = "is_default")]
+    pub batch: Option<Box<BatchPlace>>,
+    /// Its steps and signals, which are separate rows.
+    #[serde(skip_serializing_if = "is_default")]
+    pub journal: Option<Box<Journal>>,
+}
+
+impl JobRow {
+    /// Returns its approximate size, in memory or in a response.
+    #[must_use]
+    pub fn held_bytes(&self) -> u64 {
+        const FIXED_BYTES: u64 = 640;
+        FIXED_BYTES + self.text_bytes()
+    }
+
+    /// Returns the size of its texts that can be long.
+    pub(crate) fn text_bytes(&self) -> u64 {
+        let texts = [&self.key, &self.output_error, &self.trace_context].into_iter().flatten();
+        texts.map(|text| text.len() as u64).sum()
+    }
+
+    /// Returns its place in a batch. A dead letter only keeps the place for a redrive.
+    #[must_use]
+    pub fn batch_place(&self) -> Option<BatchPlace> {
+        self.batch.as_deref().copied().filter(|_| self.source.is_none())
+    }
+
+    /// Returns the job that a redrive of its dead letter created. It then cannot be retried.
+    #[must_use]
+    pub fn redriven_as(&self) -> Option<&Successor> {
+        self.successor.as_deref().filter(|successor| successor.redriven)
+    }
+
+    /// Returns the job's state, given its delivery.
+    #[must_use]
+    pub fn state(&self, delivery: &DeliveryRow) -> JobState {
+        match delivery.state {
+            DeliveryState::Delayed | DeliveryState::Ready if self.retrying => JobState::Retry,
+            DeliveryState::Delayed | DeliveryState::Ready => JobState::Created,
+            DeliveryState::Leased => JobState::Active,
+            DeliveryState::Completed => JobState::Completed,
+            DeliveryState::Cancelled => JobState::Cancelled,
+            DeliveryState::Dead => JobState::Failed,
+        }
+    }
+}
+
+/// The origin of a dead letter, or of a notification that a job has ended.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct Source {
+    /// The queue in which the job ended.
+    pub queue: Box<str>,
+    /// That job.
+    pub id: JobId,
+    /// When that job was created.
+    pub created_at: Timestamp,
+    /// Its final state, in a notification. A dead letter's source always failed.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub state: Option<JobState>,
+    /// Its retry count when it ended.
+    pub retry_count: u32,
+    /// The size of its output, which is a separate row; 0 if it had none.
+    pub output_bytes: u64,
+    /// Why it had no output, if its worker could not store one.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub output_error: Option<Box<str>>,
+    /// Whether that job has been retried, so that this dead letter cannot be redriven.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub retried: bool,
+    /// A copy of that job's steps and signals, for a redrive.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub journal: Option<Box<Journal>>,
+}
+
+/// The dead letter of a failed job, or the job that replaced that dead letter in a redrive.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct Successor {
+    /// Its queue.
+    pub queue: Box<str>,
+    /// Its ID.
+    pub id: JobId,
+    /// Whether a redrive created it.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub redriven: bool,
+}
+
+/// The record that makes a queue a job queue.
+#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct JobQueueRow {
+    /// The queue.
+    pub queue: QueueNumber,
+    /// The policy, which never changes.
+    pub policy: Policy,
+    /// The defaults for new jobs.
+    pub settings: JobSettings,
+    /// The number of queued jobs above which it warns, or 0 for the default.
+    pub warning_size: u64,
+    /// Data for clients, opaque to the core.
+    pub annotations: BTreeMap<String, String>,
+    /// The events for which it receives a job.
+    pub events: BTreeSet<Box<str>>,
+    /// When it subscribed to those events. Version 0.2 did not record this.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub event_times: BTreeMap<Box<str>, EventTimes>,
+    /// While set, the queued jobs that entered before this are being cancelled, and no job is fetched.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub cancel_before: Option<Sequence>,
+    /// The limit on the starts of all jobs.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub rate_limit: Option<RateLimit>,
+    /// The limit on the starts of each group's jobs.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub group_rate_limit: Option<RateLimit>,
+    /// Whether a rate limit was raised or removed, and its entries have yet to follow.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub is_unparking: bool,
+    /// The end of its last hold, before which no job starts.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub held_until: Option<Timestamp>,
+    /// Whether it serves its groups in turn. This never changes.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub fair: bool,
+    /// The jobs that a group starts per turn, by tier.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub tier_weights: BTreeMap<Box<str>, u32>,
+    /// The creation order before which queued jobs are in the counts of their groups.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub groups_counted_to: Sequence,
+    /// The batches that are being cancelled, each with the ranges of creation order that remain.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub cancelled_batches: BTreeMap<JobId, Vec<Range<Sequence>>>,
+}
+
+/// The times of a job queue's subscription to an event.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct EventTimes {
+    /// When the queue subscribed.
+    pub created_at: Timestamp,
+    /// When it last subscribed again.
+    pub updated_at: Timestamp,
+}

@@ -1,0 +1,266 @@
+//! The results of job commands.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use crate::evidence::Blocker;
+use crate::id::Sequence;
+use crate::job::statistics::Sample;
+use crate::job::{
+    GroupCounts, JobBatchView, JobId, JobQueueRow, JobReport, JobRow, JobState, MemberCounts, Members,
+    Policy, RateLimit, ScheduleRow, Searched, Signalled, StepPage, StepStored,
+};
+use crate::queue::{DeliveryRow, LeaseRef, MessageContent, QueueView};
+use crate::time::Timestamp;
+
+/// The result of a [`crate::job::JobCommand`].
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub enum JobOutcome {
+    /// The jobs that were changed or deleted, and the cursor of a purge that has more to examine.
+    Affected(Vec<JobId>, Option<Sequence>),
+    /// A batch, and the result for each job that was to be added.
+    Batch(Box<JobBatchView>, Vec<SentJob>),
+    /// Batches, newest first, and the cursor of the next page.
+    Batches(Vec<JobBatchView>, Option<JobId>),
+    /// The number of jobs that each step of a commit affected.
+    Committed(Vec<u64>),
+    /// The command has no result.
+    Done,
+    /// Leased jobs.
+    Fetched(Vec<JobView>),
+    /// The ID of a flow for each range that has one.
+    Flows(Vec<Option<JobId>>),
+    /// A page of jobs, and the cursor of the next page.
+    Found(Vec<JobView>, Option<Sequence>),
+    /// Groups, sorted by ID.
+    Groups(Vec<(Box<str>, GroupCounts)>),
+    /// Singleton keys, sorted.
+    Keys(Vec<Box<str>>),
+    /// Jobs of a flow.
+    Members(Members),
+    /// A job queue.
+    Queue(Box<JobQueueView>),
+    /// Job queues, sorted by name.
+    Queues(Vec<JobQueueView>),
+    /// The result for each queued job of a redrive, in request order.
+    Redriven(Vec<Redriven>),
+    /// Samples, newest first.
+    Samples(Vec<Arc<Sample>>),
+    /// Schedules, sorted by queue and key.
+    Schedules(Vec<Arc<ScheduleRow>>),
+    /// A page of a search.
+    Searched(Box<Searched>),
+    /// The result for each job of a send, flow, publish or inserting upsert, in order.
+    Sent(Vec<SentJob>),
+    /// The result of a signal.
+    Signalled(Signalled),
+    /// Steps of a job, or `None` if there is no such job.
+    Steps(Option<StepPage>),
+    /// The result for each step that was to be stored.
+    StepsStored(Vec<StepStored>),
+    /// The longest wait of each group, if it is known.
+    Waits(Vec<Option<Duration>>),
+}
+
+/// A job as it is returned.
+#[derive(Clone, PartialEq, Eq, Debug)]
+#[non_exhaustive]
+pub struct JobView {
+    /// The job row.
+    pub row: Arc<JobRow>,
+    /// Its delivery.
+    pub delivery: DeliveryRow,
+    /// Its queue's policy.
+    pub policy: Policy,
+    /// Its message, which the engine adds.
+    pub content: Option<Arc<MessageContent>>,
+    /// Its result or last error, as JSON.
+    pub output: Option<Arc<str>>,
+    /// The error of the job of which it is a dead letter, as JSON.
+    pub source_output: Option<Arc<str>>,
+    /// Its progress and log, which are read along with the outputs.
+    pub report: Option<Arc<JobReport>>,
+    /// The name of the worker that holds it, if that identified itself. A fetch omits it.
+    pub worker: Option<Box<str>>,
+    /// The members of the batch of which it is the final job.
+    pub batch_counts: Option<Box<MemberCounts>>,
+}
+
+impl JobView {
+    /// Returns its state.
+    #[must_use]
+    pub fn state(&self) -> JobState {
+        self.row.state(&self.delivery)
+    }
+
+    /// Returns the number of attempts after the first.
+    #[must_use]
+    pub fn retry_count(&self) -> u32 {
+        self.delivery.delivery_count.saturating_sub(1)
+    }
+
+    /// Returns when its last attempt started.
+    #[must_use]
+    pub fn started_at(&self) -> Option<Timestamp> {
+        (self.delivery.delivery_count > 0).then_some(self.delivery.leased_at)
+    }
+
+    /// Returns the size of the outputs and the report that it holds.
+    #[must_use]
+    pub fn outputs_bytes(&self) -> u64 {
+        let outputs = [&self.output, &self.source_output].into_iter().flatten().map(|text| text.len() as u64);
+        outputs.chain(self.report.as_ref().map(|_| self.row.report_bytes.into())).sum()
+    }
+
+    /// Returns its current or last lease.
+    #[must_use]
+    pub fn lease(&self) -> LeaseRef {
+        self.delivery.lease()
+    }
+}
+
+/// The result of sending one job.
+#[derive(Clone, PartialEq, Eq, Debug)]
+#[non_exhaustive]
+pub struct SentJob {
+    /// Its queue.
+    pub queue: Box<str>,
+    /// Its ID.
+    pub id: JobId,
+    /// Why it was not created.
+    pub refusal: Option<Refusal>,
+    /// The ID of its flow.
+    pub flow: Option<JobId>,
+}
+
+/// A conflict with another job.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[non_exhaustive]
+pub struct Refusal {
+    /// The rule that the job would break.
+    pub reason: RefusalReason,
+    /// The conflicting job.
+    pub existing: JobId,
+}
+
+/// A rule that allows only one job.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[non_exhaustive]
+pub enum RefusalReason {
+    /// The ID is in use.
+    DuplicateId,
+    /// The queue's policy allows no other such job with this key.
+    Policy,
+    /// The throttle window has a job with this key.
+    Throttled,
+    /// Another job holds the deduplication key.
+    DuplicateKey,
+    /// The key's waiting job has taken its payload.
+    Debounced,
+}
+
+impl RefusalReason {
+    /// Returns the reason's name.
+    #[must_use]
+    pub fn word(self) -> &'static str {
+        match self {
+            Self::Debounced => "debounced",
+            Self::DuplicateId => "duplicate_id",
+            Self::DuplicateKey => "duplicate_key",
+            Self::Policy => "policy",
+            Self::Throttled => "throttled",
+        }
+    }
+}
+
+/// The result of redriving one job.
+#[derive(Clone, PartialEq, Eq, Debug)]
+#[non_exhaustive]
+pub enum Redriven {
+    /// This destination refused it, so it failed in place.
+    Conflict(Box<str>),
+    /// It was replaced with a new job in this queue.
+    Moved(Box<str>),
+    /// It has no destination, and stays.
+    Unroutable,
+}
+
+/// Exact counts of a job queue.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+#[non_exhaustive]
+pub struct JobCounts {
+    /// Queued jobs that wait only for their start time.
+    pub deferred: u64,
+    /// Queued jobs that wait for a parent.
+    pub blocked: u64,
+    /// Queued jobs that are due, including those that their key or group holds back.
+    pub ready: u64,
+    /// Failed jobs that a redrive has replaced.
+    pub redriven: u64,
+}
+
+impl JobCounts {
+    /// Returns the number of queued jobs.
+    #[must_use]
+    pub fn queued(&self) -> u64 {
+        self.deferred + self.blocked + self.ready
+    }
+}
+
+/// A job queue and its status.
+#[derive(Clone, PartialEq, Eq, Debug)]
+#[non_exhaustive]
+pub struct JobQueueView {
+    /// The underlying queue, with its counters and delivery status.
+    pub queue: QueueView,
+    /// Its job settings.
+    pub row: Arc<JobQueueRow>,
+    /// Its queued jobs.
+    pub counts: JobCounts,
+    /// Whether more jobs are queued than its warning size.
+    pub backlog_warning: bool,
+    /// The first 1,000 keys with an active job, in a singleton or stately queue.
+    pub active_keys: Vec<Box<str>>,
+    /// How long the oldest ready job has waited.
+    pub ready_oldest: Duration,
+    /// A reason why jobs wait that takes precedence over the underlying queue's.
+    pub why: Option<JobWhy>,
+    /// The first job that waits for a parent which has failed, or was cancelled or deleted.
+    pub stuck: Option<(JobId, Blocker)>,
+    /// The latest sample.
+    pub last_sample: Option<Arc<Sample>>,
+    /// The end of its hold, while it is held.
+    pub held_until: Option<Timestamp>,
+}
+
+/// A reason why jobs are not being delivered.
+#[derive(Clone, PartialEq, Eq, Debug)]
+#[non_exhaustive]
+pub enum JobWhy {
+    /// The queued jobs are being cancelled.
+    Cancelling,
+    /// The last fetch found nothing that its priority or group filters allow.
+    FilteredOut,
+    /// This group has reached the limit on its starts.
+    GroupRateLimited(Box<str>, RateLimit),
+    /// This group has this many active jobs, which is the limit that workers ask for.
+    GroupSaturated(Box<str>, u64),
+    /// The queue is held until this time.
+    Held(Timestamp),
+    /// This failed job blocks this key.
+    KeyBlocked(Box<str>, JobId),
+    /// The ready jobs wait for earlier jobs with the same keys.
+    KeysBusy,
+    /// The queue has reached the limit on its starts, the oldest of which leaves the window at this time.
+    RateLimited(RateLimit, Timestamp),
+    /// The worker with this name still runs the handler of this aborted job, which keeps its place.
+    Stopping(Box<str>, JobId),
+    /// This many jobs wait for their parents, and no job is ready.
+    WaitingForParents(u64),
+    /// The worker with this name was last seen at this time, and holds this many jobs.
+    WorkerMissing(Box<str>, Timestamp, u64),
+    /// This many workers are connected, and all their slots, of which there are this many, are busy.
+    WorkersBusy(u64, u64),
+    /// As [`Self::WorkersBusy`], and in the worker with this name the handler of this job has outlived its lease.
+    WorkersStuck(u64, u64, Box<str>, JobId),
+}

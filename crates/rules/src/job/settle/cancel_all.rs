@@ -1,0 +1,98 @@
+//! Cancels a queue's backlog in pages. Unlike a purge, it ends each job properly, with its notification.
+//!
+//! The request is stored with the queue, so it continues after a crash. Fetches wait until it is done: a job that was
+//! reported as cancelled must not start, and skipping such jobs would make each fetch scan the backlog.
+
+use std::ops::Bound::Included;
+use std::sync::Arc;
+
+use crate::apply::{Step, Stop};
+use crate::id::{QueueNumber, Sequence};
+use crate::job::settle::end::End;
+use crate::job::transaction::{Job, Transaction};
+use crate::job::{IndexKey, JobIndex, JobKey, JobQueueRow, JobRef, Policy};
+use crate::outcome::Rejection;
+use crate::stamp::Stamp;
+use crate::state::{Core, Task};
+
+impl Core {
+    pub(in crate::job) fn set_cancel_before(&mut self, queue: QueueNumber, before: Option<Sequence>) {
+        self.edit_job_queue(queue, |row| row.cancel_before = before);
+        if before.is_some() { self.tasks.add(Task::Cancel(queue)) } else { self.recheck_fetches(queue) }
+    }
+
+    pub(crate) fn cancel_queued_jobs(&mut self, number: QueueNumber, stamp: &Stamp) -> Step<()> {
+        let Some(queue) = self.jobs.queues.get(&number).cloned() else { return Ok(()) };
+        let (Some(before), most) = (queue.cancel_before, self.step_jobs()) else { return Ok(()) };
+        if self.maintain(stamp, |transaction| {
+            Ok(transaction.unpark_any(&queue, most)? + transaction.cancel_page(&queue, before, most)?)
+        })? > 0
+        {
+            return Err(Stop::Yield);
+        }
+        self.set_cancel_before(number, None);
+        Ok(())
+    }
+}
+
+impl Transaction<'_> {
+    /// Stores the request. Returns the number of jobs that were queued when this transaction began.
+    pub(in crate::job) fn cancel_all(&mut self, name: &str) -> Step<u64> {
+        let queue = self.core.job_queue(name)?;
+        // Other policies hold queued jobs outside the indexes that are read here.
+        if queue.policy != Policy::Standard {
+            return Err(Rejection::Unsuited { name: name.into(), wanted: "a standard job queue" }.into());
+        }
+        let blocked = self.count(&JobKey::new(queue.queue, "blocked", ""))?;
+        self.writes.cancels.insert(queue.queue, self.writes.next_sequence);
+        let counters = self.core.queues.get(&queue.queue).map(|queue| queue.counters).unwrap_or_default();
+        Ok((counters.ready + counters.delayed).saturating_sub(blocked))
+    }
+
+    /// Returns whether a request that is still being carried out applies to a job.
+    pub(in crate::job) fn precedes_cancel_all(&self, job: &Job) -> bool {
+        Some(job.delivery.entered)
+            < self.writes.cancels.get(&job.queue.queue).copied().or(job.queue.cancel_before)
+    }
+
+    /// Returns the number cancelled. Each cancellation can bring a lane's next job into the ready index.
+    fn cancel_page(&mut self, queue: &Arc<JobQueueRow>, before: Sequence, most: usize) -> Step<usize> {
+        let mut cancelled = 0;
+        for index in [JobIndex::Ready, JobIndex::Deferred] {
+            loop {
+                let page = self.indexed_before(queue, index, before, most - cancelled)?;
+                let ended = self.each(page, |transaction, job| {
+                    transaction
+                        .load(queue, job)?
+                        .map(|job| transaction.end(&job, End::Cancelled(None)))
+                        .transpose()
+                })?;
+                match ended.iter().flatten().count() {
+                    0 => break,
+                    count => cancelled += count,
+                }
+            }
+        }
+        Ok(cancelled)
+    }
+
+    fn indexed_before(
+        &mut self,
+        queue: &JobQueueRow,
+        index: JobIndex,
+        before: Sequence,
+        most: usize,
+    ) -> Step<Vec<JobRef>> {
+        let mut from = IndexKey::start(queue.queue, index);
+        let is_by_age = !queue.fair || index == JobIndex::Deferred;
+        let (end, mut found) = (from.end(), Vec::new());
+        while found.len() < most
+            && let Some((key, value)) = self.first(Included(&from), &end, most + 1)?
+            && let Some(job) = value.job()
+        {
+            found.extend((job.order < before).then_some(job));
+            from = if job.order < before || !is_by_age { key.after() } else { key.end_of_priority() };
+        }
+        Ok(found)
+    }
+}

@@ -1,0 +1,170 @@
+//! The end of a job. However it ends, it passes through [`Transaction::end`], which updates all that depends on it:
+//!
+//! | Dependent | Effect |
+//! | --- | --- |
+//! | Keys and limits | They follow from the job's state, so [`Transaction::save`] frees them. |
+//! | Callers that wait | They are woken, and the job is kept for them. |
+//! | Its schedule | It records the outcome. |
+//! | Dead-letter and `on_complete` queues | They receive a copy, unless it is deleted. |
+//! | Children | They are released, or follow their `on_parent_failure`. |
+//! | Its batch | Its counts follow from the job's state too, and its final job from them. |
+//! | Its handler | It is aborted if a client other than its worker ended the attempt; see [`Transaction::transition`]. |
+//!
+//! A queue's deletion is one write for any number of jobs. It reaches the same dependents through `forget_jobs_of` and
+//! the sweep of its entries.
+
+use std::sync::Arc;
+
+use crate::apply::Step;
+use crate::job::limits::RESULT_KEPT_FOR;
+use crate::job::transaction::{Job, Tally, Transaction};
+use crate::job::{JobState, JobValue, Span};
+use crate::queue::{DeadLetter, DeadReason, DeliveryState};
+use crate::time::Timestamp;
+
+/// A way in which a job ends.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum End<'a> {
+    /// It is cancelled. A reason replaces its output.
+    Cancelled(Option<&'a str>),
+    /// It completes with this output.
+    Completed(Option<&'a str>),
+    /// It is deleted, purged, cleaned up or redriven. It may have finished before.
+    Deleted,
+    /// It fails for good with this error.
+    Failed(Option<&'a str>),
+}
+
+impl Job {
+    /// Returns the job after an attempt has failed, in the same state.
+    pub(in crate::job) fn with_failure(&self, error: Option<&str>) -> Self {
+        let mut next = self.clone();
+        next.delivery.failure_count = next.delivery.failure_count.saturating_add(1);
+        next.delivery.lost_lease_count = 0;
+        next.edit().output_bytes = error.map_or(0, str::len) as u64;
+        next
+    }
+}
+
+impl Transaction<'_> {
+    /// Ends a job. Returns `false`, with nothing changed, if it cannot fail because another job holds its FIFO key.
+    pub(crate) fn end(&mut self, job: &Job, end: End<'_>) -> Step<bool> {
+        let has_ended = self.end_alone(job, end);
+        if matches!(has_ended, Ok(false)) {
+            return Ok(false);
+        }
+        // This also runs after a miss, so that one read serves both parts.
+        let children = match end {
+            End::Completed(output) => self.release_children(job, output.is_some()),
+            End::Cancelled(_) | End::Failed(_) => self.end_as_parent(job),
+            End::Deleted => self.leave_flow(job),
+        };
+        children.and(has_ended)
+    }
+
+    /// As [`Self::end`], for a caller that updates the children itself.
+    pub(in crate::job) fn end_alone(&mut self, job: &Job, end: End<'_>) -> Step<bool> {
+        let mut next = job.clone();
+        let (state, reason, output) = match end {
+            End::Cancelled(reason) => {
+                reason.into_iter().for_each(|reason| self.set_output(&mut next, Some(reason)));
+                (DeliveryState::Cancelled, Some(DeadReason::Cancelled), reason)
+            }
+            End::Completed(output) => {
+                if job.row.in_flow || job.final_of().is_some() {
+                    next.edit().pending_parents = 0;
+                    next.edit().blocking = false;
+                }
+                self.set_output(&mut next, output);
+                (DeliveryState::Completed, None, output)
+            }
+            End::Deleted => return self.erase(job).map(|()| true),
+            End::Failed(error) => {
+                next = job.with_failure(error);
+                (DeliveryState::Dead, Some(DeadReason::AttemptsSpent), error)
+            }
+        };
+        self.finish_as(&mut next, state, reason);
+        if self.save(Some(job), Some(&next))?.is_some() {
+            return Ok(false);
+        }
+        if state == DeliveryState::Dead {
+            self.record_failure(job, output)?;
+        }
+        if state != DeliveryState::Cancelled {
+            self.tally(job.queue.queue, Tally::Finished(Box::new(next.delivery.clone()), job.row.start_at));
+        }
+        self.announce(job, Some(next.state()));
+        self.notify_end(&next, output).map(|()| true)
+    }
+
+    fn erase(&mut self, job: &Job) -> Step<()> {
+        let source_bytes = job.row.source.as_ref().map_or(0, |source| source.output_bytes);
+        let stored = [
+            ("output", job.row.output_bytes),
+            ("report", job.row.report_bytes.into()),
+            ("source", source_bytes),
+        ];
+        for (kind, _) in stored.into_iter().filter(|(_, bytes)| *bytes > 0) {
+            self.put(job.entry(kind), None);
+        }
+        self.erase_journals(job);
+        self.erase_step_index(job)?;
+        if job.state() <= JobState::Active {
+            self.announce(job, Some(JobState::Cancelled));
+        }
+        self.save(Some(job), None).map(drop)
+    }
+
+    /// Passes a job's final state on to the callers that wait for it and to its schedule. `None` means that it is queued
+    /// again.
+    pub(in crate::job) fn announce(&mut self, job: &Job, state: Option<JobState>) {
+        if state.is_some() && !self.core.jobs.waiters.is_empty() {
+            self.tally(job.queue.queue, Tally::Ended(job.row.id));
+        }
+        if job.row.schedule.is_some() {
+            self.tally(job.queue.queue, Tally::Scheduled(Arc::clone(&job.row), state));
+        }
+    }
+
+    /// Stores the error of an attempt. `job` must be as it was during the attempt.
+    pub(in crate::job) fn record_failure(&mut self, job: &Job, error: Option<&str>) -> Step<()> {
+        self.set_output(&mut job.clone(), error);
+        self.record_attempt(job, error)
+    }
+
+    pub(in crate::job) fn set_output(&mut self, job: &mut Job, output: Option<&str>) {
+        if output.is_some() || job.row.output_bytes > 0 {
+            job.edit().output_bytes = output.map_or(0, str::len) as u64;
+            self.put(job.entry("output"), output.map(|output| JobValue::Text(output.into())));
+        }
+    }
+
+    pub(in crate::job) fn finish_as(&self, job: &mut Job, state: DeliveryState, reason: Option<DeadReason>) {
+        if job.row.blocking {
+            job.edit().ended_before = true;
+        }
+        let expires_at = self.clean_up_time(job, state);
+        let queue = || self.core.name_of(job.queue.queue);
+        job.delivery.dead_letter =
+            reason.map(|reason| Box::new(DeadLetter { at: self.now, reason, queue: queue() }));
+        job.delivery.state = state;
+        job.delivery.due_at = self.now;
+        job.delivery.expires_at = expires_at;
+    }
+
+    /// Returns when a job that finishes now is deleted, unless its children still need it then.
+    fn clean_up_time(&self, job: &Job, state: DeliveryState) -> Timestamp {
+        let mut keep = job.row.settings.delete_after;
+        if keep == Span::ZERO {
+            return Timestamp::NEVER;
+        }
+        if keep < RESULT_KEPT_FOR && self.core.jobs.waiters.awaits(job.queue.queue, job.row.id, self.now) {
+            keep = RESULT_KEPT_FOR;
+        }
+        // The job must stay for as long as it holds its deduplication key.
+        let window = job.row.dedup.as_ref().and_then(|own| own.until);
+        let held_until = window.filter(|_| state != DeliveryState::Cancelled).unwrap_or_default();
+        self.core.jump.keep_until(self.now.plus(keep.duration())).max(held_until)
+    }
+}

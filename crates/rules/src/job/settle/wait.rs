@@ -1,0 +1,98 @@
+//! Callers that wait for a job to finish. The command runs again when its job ends or its deadline passes.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::RangeInclusive;
+
+use crate::apply::Step;
+use crate::command::WaiterId;
+use crate::id::QueueNumber;
+use crate::job::limits::RESULT_KEPT_FOR;
+use crate::job::request::check::check_span;
+use crate::job::{JobId, JobOutcome, JobState, Span};
+use crate::limits::WAIT_MAX;
+use crate::outcome::Rejection;
+use crate::stamp::Stamp;
+use crate::state::{Core, Task};
+use crate::time::Timestamp;
+
+/// The most waits that are remembered after they have timed out.
+const LAPSED_MAX: usize = 100_000;
+
+#[derive(Debug, Default)]
+pub(crate) struct Waiters {
+    by_call: BTreeMap<WaiterId, (QueueNumber, JobId)>,
+    by_job: BTreeSet<(QueueNumber, JobId, WaiterId)>,
+    /// When a wait for a job last timed out. Its caller is about to wait again.
+    lapsed: BTreeMap<(QueueNumber, JobId), Timestamp>,
+    pruned_at: Timestamp,
+}
+
+impl Waiters {
+    pub(in crate::job) fn is_empty(&self) -> bool {
+        self.by_call.is_empty()
+    }
+
+    /// Returns whether a caller waits for a job, or has just done so.
+    pub(in crate::job) fn awaits(&self, queue: QueueNumber, id: JobId, now: Timestamp) -> bool {
+        self.by_job.range((queue, id, WaiterId(0))..=(queue, id, WaiterId(u64::MAX))).next().is_some()
+            || self.lapsed.get(&(queue, id)).is_some_and(|at| now.since(*at) < RESULT_KEPT_FOR.duration())
+    }
+
+    fn note_lapsed(&mut self, queue: QueueNumber, id: JobId, now: Timestamp) {
+        if now.since(self.pruned_at) >= RESULT_KEPT_FOR.duration() {
+            self.pruned_at = now;
+            self.lapsed.retain(|_, at| now.since(*at) < RESULT_KEPT_FOR.duration());
+        }
+        if self.lapsed.len() < LAPSED_MAX {
+            self.lapsed.insert((queue, id), now);
+        }
+    }
+}
+
+impl Core {
+    /// Returns `None` if the caller has to wait.
+    pub(in crate::job) fn wait_for_job(
+        &mut self,
+        call: WaiterId,
+        name: &str,
+        id: JobId,
+        wait: Span,
+        stamp: &Stamp,
+    ) -> Step<Option<JobOutcome>> {
+        self.end_job_wait(call);
+        check_span("wait", Some(wait), Span::ZERO, WAIT_MAX.into())?;
+        let deadline = self.tasks.calls.get(&call).map_or(stamp.now, |(_, at)| *at).plus(wait.duration());
+        if deadline <= stamp.now {
+            if let Some(queue) = self.number_of(name) {
+                self.jobs.waiters.note_lapsed(queue, id, stamp.now);
+            }
+            return Ok(Some(JobOutcome::Done));
+        }
+        let job =
+            self.rehearse(stamp, |transaction| transaction.load_id(transaction.core.job_queue(name)?, id))?;
+        let Some(job) = job.filter(|job| job.state() <= JobState::Active) else {
+            return Ok(Some(JobOutcome::Done));
+        };
+        // Counted apart from long polls, so that callers cannot lock out the workers that they wait for.
+        let (waiters, limit) = (&mut self.jobs.waiters, self.settings.waiters);
+        if waiters.by_call.len() >= limit {
+            return Err(Rejection::WaiterLimit { limit }.into());
+        }
+        waiters.by_call.insert(call, (job.queue.queue, id));
+        waiters.by_job.insert((job.queue.queue, id, call));
+        self.tasks.add_at(Task::Call(call), deadline);
+        Ok(None)
+    }
+
+    pub(in crate::job) fn end_job_wait(&mut self, call: WaiterId) {
+        if let Some((queue, id)) = self.jobs.waiters.by_call.remove(&call) {
+            self.jobs.waiters.by_job.remove(&(queue, id, call));
+            self.tasks.cancel_timer(Task::Call(call));
+        }
+    }
+
+    pub(in crate::job) fn wake_job_waiters(&mut self, queue: QueueNumber, ids: RangeInclusive<JobId>) {
+        let range = (queue, *ids.start(), WaiterId(0))..=(queue, *ids.end(), WaiterId(u64::MAX));
+        self.jobs.waiters.by_job.range(range).for_each(|(.., call)| self.tasks.add(Task::Call(*call)));
+    }
+}

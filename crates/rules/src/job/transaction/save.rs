@@ -1,0 +1,182 @@
+//! Writes a job together with its entries, and enforces the queue's policy.
+//!
+//! A job's entries are a function of its state, and [`Transaction::save`] writes the difference between two states.
+//! Each policy is a set of unique entries, so no transition can break it.
+
+use std::sync::Arc;
+
+use crate::apply::Step;
+use crate::id::QueueNumber;
+use crate::job::fetch::lanes::Listing;
+use crate::job::transaction::{Job, Transaction};
+use crate::job::{JobKey, JobState, JobValue, Policy, Refusal, RefusalReason};
+use crate::planted;
+use crate::queue::{DeliveryRow, DeliveryState};
+
+/// An index entry, with the reason for refusing a second job if it is unique.
+type Entry = (JobKey, Option<RefusalReason>);
+
+impl Job {
+    pub(crate) fn key(&self) -> &str {
+        self.row.key.as_deref().unwrap_or_default()
+    }
+
+    pub(in crate::job) fn is_fifo(&self) -> bool {
+        self.queue.policy == Policy::KeyStrictFifo
+    }
+
+    pub(in crate::job) fn unique(&self, class: &str) -> JobKey {
+        JobKey::unique(self.queue.queue, class, self.key())
+    }
+
+    pub(crate) fn is_blocked(&self) -> bool {
+        self.state().is_queued() && self.row.pending_parents > 0
+    }
+
+    /// Returns whether it waits for a parent that will not complete unless someone steps in.
+    pub(crate) fn is_stuck(&self) -> bool {
+        self.is_blocked() && self.row.failed_parents > 0
+    }
+
+    pub(in crate::job) fn is_due(&self) -> bool {
+        self.delivery.state == DeliveryState::Ready
+    }
+
+    fn is_deferred(&self) -> bool {
+        self.delivery.state == DeliveryState::Delayed && !self.is_blocked()
+    }
+
+    /// Returns the classes in which the policy allows no other job with the same key.
+    fn unique_classes(&self) -> &'static [&'static str] {
+        use JobState::{Active, Created, Failed, Retry};
+        match (self.queue.policy, self.state()) {
+            (Policy::Short | Policy::Stately, Created) => &["created"],
+            (Policy::Stately, Retry) => &["retry"],
+            (Policy::Singleton, Active) if planted!(SingletonRunsTwice) => &[],
+            (Policy::Singleton | Policy::Stately, Active) => &["active"],
+            (Policy::KeyStrictFifo, Retry) if planted!(RetryFreesKey) => &[],
+            (Policy::Exclusive, Created | Retry | Active) | (Policy::KeyStrictFifo, Retry | Active) => {
+                &["holder"]
+            }
+            (Policy::KeyStrictFifo, Failed) if !self.row.replaced => &["holder", "failed"],
+            _ => &[],
+        }
+    }
+
+    /// Returns the entries that refer to it.
+    fn entries(&self) -> Vec<Entry> {
+        let (queue, order, state) = (self.queue.queue, self.delivery.entered, self.state());
+        let mut entries = Vec::new();
+        entries.extend(self.dedup_entry().map(|key| (key, Some(RefusalReason::DuplicateKey))));
+        if let Some(window) = self.row.throttled_at.filter(|_| state != JobState::Cancelled) {
+            entries.push((
+                JobKey::unique(queue, window.as_millis(), self.key()),
+                Some(RefusalReason::Throttled),
+            ));
+        }
+        entries.extend(
+            self.unique_classes().iter().map(|class| (self.unique(class), Some(RefusalReason::Policy))),
+        );
+        if self.row.key.is_some() || self.is_fifo() {
+            let kind = if state.is_queued() { "queued" } else { "started" };
+            entries.push((JobKey::named(queue, kind, self.key()).at(order), None));
+        }
+        // A dead letter only keeps the place for a redrive.
+        if let Some(flow) = self.row.flow.as_ref().filter(|_| self.row.source.is_none()) {
+            entries
+                .extend([queue, QueueNumber::NONE].map(|own| (JobKey::flow(own, flow.id).at(order), None)));
+        }
+        if self.is_stuck() {
+            entries.push((self.entry("stuck"), None));
+        }
+        if self.is_due() {
+            entries.extend(self.lane().map(|lane| (lane.at(self.place()), None)));
+        }
+        entries
+    }
+
+    /// Returns the count that includes this job.
+    fn counted_in(&self) -> Option<JobKey> {
+        if self.is_blocked() {
+            return Some(JobKey::new(self.queue.queue, "blocked", ""));
+        }
+        self.row.replaced.then(|| JobKey::new(self.queue.queue, "redriven", ""))
+    }
+}
+
+impl Transaction<'_> {
+    /// Replaces `old` with `new`, either of which may be absent. If `new` conflicts with another job, changes
+    /// nothing and returns the conflict.
+    pub(in crate::job) fn save(&mut self, old: Option<&Job>, new: Option<&Job>) -> Step<Option<Refusal>> {
+        let Some(job) = new.or(old) else { return Ok(None) };
+        let (before, after) =
+            (old.map(Job::entries).unwrap_or_default(), new.map(Job::entries).unwrap_or_default());
+        let added = after.iter().filter(|entry| !before.contains(entry));
+        // All four are attempted before any miss is returned, so that one read serves them.
+        let conflicts = self.each(added, |transaction, entry| transaction.conflict(job, entry));
+        let counts = self.each([old, new], |transaction, job| {
+            job.and_then(Job::counted_in).map(|key| Ok((transaction.count(&key)?, key))).transpose()
+        });
+        let (groups, lanes) = (self.recount_groups(&job.queue, old, new), self.touched_lanes(old, new));
+        if let Some(conflict) = conflicts?.into_iter().flatten().next() {
+            return Ok(Some(conflict));
+        }
+        let (counts, groups, lanes) = (counts?, groups?, lanes?);
+        groups.into_iter().for_each(|(key, value)| self.put(key, value));
+        if let [from, to] = &counts[..] {
+            self.move_count(from.as_ref(), to.as_ref());
+        }
+        let moved = old.map(Job::reference) != new.map(Job::reference);
+        let value = new.map(|job| JobValue::Ref(job.reference()));
+        for (key, _) in before.iter().filter(|entry| !after.contains(entry)) {
+            self.put(key.clone(), None);
+        }
+        for (key, _) in after.iter().filter(|entry| moved || !before.contains(entry)) {
+            self.put(key.clone(), value.clone());
+        }
+        let Listing { is_listed, turn } = self.relist(&lanes, new)?;
+        if let Some(old) =
+            old.filter(|old| new.is_none_or(|new| new.delivery.sequence != old.delivery.sequence))
+        {
+            self.put_delivery(old.delivery.sequence, None);
+        }
+        if let Some(new) = new {
+            let listed = is_listed || new.is_deferred();
+            let row = DeliveryRow { job: Some(Arc::clone(&new.row)), listed, turn, ..new.delivery.clone() };
+            self.put_delivery(row.sequence, Some(row));
+        }
+        self.recount_batch(old, new).map(|()| None)
+    }
+
+    /// Requests the entries that saving a change would read.
+    pub(in crate::job) fn prefetch_save(&mut self, old: &Job, new: &Job) {
+        new.unique_classes().iter().for_each(|class| _ = self.get(&new.unique(class)));
+        _ = self.recount_groups(&old.queue, Some(old), Some(new));
+        _ = self.head_of_lane(old);
+    }
+
+    /// Saves a change that adds no unique entry, so it cannot conflict.
+    pub(crate) fn replace(&mut self, old: &Job, new: &Job) -> Step<()> {
+        self.save(Some(old), Some(new)).map(drop)
+    }
+
+    fn conflict(&mut self, job: &Job, (key, reason): &Entry) -> Step<Option<Refusal>> {
+        let Some(reason) = *reason else { return Ok(None) };
+        let other =
+            if reason == RefusalReason::DuplicateKey { self.dedup_holder(job) } else { self.get_ref(key) };
+        let Some(other) = other? else { return Ok(None) };
+        Ok(self.row(other)?.map(|row| Refusal { reason, existing: row.id }))
+    }
+
+    fn move_count(&mut self, from: Option<&(u64, JobKey)>, to: Option<&(u64, JobKey)>) {
+        if from == to {
+            return;
+        }
+        if let Some((count, key)) = from {
+            self.put(key.clone(), (*count > 1).then(|| JobValue::Count(count - 1)));
+        }
+        if let Some((count, key)) = to {
+            self.put(key.clone(), Some(JobValue::Count(count + 1)));
+        }
+    }
+}

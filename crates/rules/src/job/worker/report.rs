@@ -1,0 +1,134 @@
+//! The progress and log of a job, which are one bounded entry. Its JSON is part of the storage format.
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+
+use serde::{Deserialize, Serialize};
+
+use crate::apply::Step;
+use crate::evidence::truncated;
+use crate::id::LeaseGeneration;
+use crate::job::limits::{LOG_BYTES_MAX, LOG_LINE_BYTES_MAX, LOG_LINES_MAX, PROGRESS_BYTES_MAX};
+use crate::job::request::check::check_bytes;
+use crate::job::transaction::{Job, Transaction};
+use crate::job::{JobId, JobOutcome, JobQueueRow, JobState, JobValue};
+use crate::queue::create::check_range;
+use crate::time::Timestamp;
+
+/// Arguments of [`crate::job::JobCommand::Report`].
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+pub struct NewReport {
+    /// The job.
+    pub id: JobId,
+    /// Its lease.
+    pub generation: LeaseGeneration,
+    /// Increases with each report under one lease, so that a repeated one is ignored.
+    pub number: Option<u64>,
+    /// The new progress, as JSON; at most 4 KiB.
+    pub progress: Option<Box<str>>,
+    /// The lines to append; at most 1,000.
+    pub lines: Vec<Box<str>>,
+    /// The number of lines that the worker has dropped since its last report.
+    pub dropped: u64,
+}
+
+/// What the attempts of a job have reported.
+#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct JobReport {
+    /// The latest progress, as JSON.
+    pub progress: Option<Box<str>>,
+    /// The newest lines, oldest first.
+    pub lines: VecDeque<LogLine>,
+    /// The number of lines that were not kept.
+    pub dropped: u64,
+    /// The lease and number of the last report that had one.
+    last: (LeaseGeneration, u64),
+}
+
+/// A line of a job's log.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct LogLine {
+    /// When it was stored.
+    pub at: Timestamp,
+    /// The attempt that wrote it, from 1.
+    pub attempt: u32,
+    /// Its text.
+    pub text: Box<str>,
+}
+
+impl JobReport {
+    /// Returns its approximate size in memory.
+    pub(in crate::job) fn size_bytes(&self) -> usize {
+        let lines: usize = self.lines.iter().map(|line| size_of::<LogLine>() + line.text.len()).sum();
+        size_of::<Self>() + self.progress.as_deref().map_or(0, str::len) + lines
+    }
+
+    fn add(&mut self, new: &NewReport, attempt: u32, at: Timestamp) {
+        self.last = new.number.map_or(self.last, |number| (new.generation, number));
+        self.progress = new.progress.clone().or(self.progress.take());
+        self.lines.extend(new.lines.iter().map(|text| LogLine { at, attempt, text: shortened(text) }));
+        self.dropped = self.dropped.saturating_add(new.dropped);
+        let mut bytes: usize = self.lines.iter().map(|line| line.text.len()).sum();
+        while (bytes > LOG_BYTES_MAX || self.lines.len() > LOG_LINES_MAX)
+            && let Some(oldest) = self.lines.pop_front()
+        {
+            bytes -= oldest.text.len();
+            self.dropped = self.dropped.saturating_add(1);
+        }
+    }
+}
+
+fn shortened(line: &str) -> Box<str> {
+    if line.len() <= LOG_LINE_BYTES_MAX {
+        return line.into();
+    }
+    let note = format!("… (truncated from {} bytes)", line.len());
+    [truncated(line, LOG_LINE_BYTES_MAX - note.len()), &note].concat().into()
+}
+
+impl Transaction<'_> {
+    pub(in crate::job) fn report(&mut self, name: &str, new: &NewReport) -> Step<JobOutcome> {
+        let is_active = self.store_report(self.core.job_queue(name)?, new)?;
+        // An empty result tells the worker that its lease has ended.
+        Ok(JobOutcome::Affected(Vec::from_iter(is_active.then_some(new.id)), None))
+    }
+
+    /// Returns whether the job is still active under the report's lease.
+    pub(in crate::job) fn store_report(&mut self, queue: &Arc<JobQueueRow>, new: &NewReport) -> Step<bool> {
+        check_bytes("progress", new.progress.as_deref(), PROGRESS_BYTES_MAX)?;
+        check_range("logs", new.lines.len(), 0, LOG_LINES_MAX)?;
+        let Some(job) = self.load_id(queue, new.id)?.filter(|job| self.takes_report(job, new.generation))
+        else {
+            return Ok(false);
+        };
+        let mut report = self.report_of(&job)?.unwrap_or_default();
+        if new.number.is_none_or(|number| (new.generation, number) > report.last) {
+            // A release has taken its attempt off the count.
+            let attempt = job.delivery.delivery_count.max(report.lines.back().map_or(1, |line| line.attempt));
+            Arc::make_mut(&mut report).add(new, attempt, self.now);
+            let mut next = job.clone();
+            next.edit().report_bytes = report.size_bytes() as u32;
+            self.put(job.entry("report"), Some(JobValue::Report(report)));
+            self.replace(&job, &next)?;
+        }
+        Ok(job.state() == JobState::Active)
+    }
+
+    /// Returns whether a lease is the job's latest, and has not ended unless by an abort. A worker hears of that too late
+    /// to have sent everything.
+    fn takes_report(&self, job: &Job, generation: LeaseGeneration) -> bool {
+        let was_aborted = job.row.aborted_lease == Some(generation) && job.row.redriven_as().is_none();
+        generation == job.delivery.lease_generation
+            && generation >= self.core.environment.leases_void_below
+            && (job.state() == JobState::Active || was_aborted)
+    }
+
+    pub(in crate::job) fn report_of(&mut self, job: &Job) -> Step<Option<Arc<JobReport>>> {
+        let bytes = job.row.report_bytes.into();
+        let stored = if bytes > 0 { self.get_large(&job.entry("report"), bytes)? } else { None };
+        Ok(if let Some(JobValue::Report(report)) = stored { Some(report) } else { None })
+    }
+}
