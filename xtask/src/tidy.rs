@@ -1,6 +1,7 @@
 //! Repository rules that the compiler does not check. Each finding is one line with the location and the problem.
 
 mod documents;
+mod server_layers;
 mod sources;
 mod workspace;
 
@@ -29,7 +30,10 @@ pub(crate) fn run() -> ExitCode {
     let mut findings = Vec::new();
     for file in &files {
         match file.path.extension().and_then(|extension| extension.to_str()) {
-            Some("rs") => sources::check(file, &mut findings),
+            Some("rs") => {
+                sources::check(file, &mut findings);
+                server_layers::check(file, &mut findings);
+            }
             Some("md") => documents::check(&root, file, &mut findings),
             _ => {}
         }

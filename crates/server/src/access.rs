@@ -12,12 +12,10 @@
 mod audit;
 mod caller;
 mod failures;
-pub(crate) mod gate;
 pub(crate) mod guard;
 mod jwks;
 mod keys;
 mod oidc;
-mod permission;
 mod rate;
 
 use std::sync::Arc;
@@ -29,14 +27,13 @@ use millpond_api::access::{Parent, Scope};
 use millpond_api::name::EnvironmentName;
 use millpond_push::token;
 use millpond_runtime::{Engine, EngineError};
-use millpond_store::Servers;
 use quick_cache::sync::Cache;
 use sha2::{Digest as _, Sha256};
 
-use crate::app::App;
 use crate::error::ApiError;
 use crate::http::client::Client;
 use crate::http::extract::Environment;
+use crate::pushes::Pushes;
 pub use audit::AUDIT_TARGET;
 pub(crate) use audit::Audit;
 pub(crate) use caller::{CALLER, Caller, Kind, caller};
@@ -44,11 +41,21 @@ use failures::{Attempt, FailureLimit};
 pub(crate) use keys::{Keyring, state_of};
 use oidc::Oidc;
 pub use oidc::OidcSettings;
-pub(crate) use permission::Permission;
 
-type SecretHash = [u8; 32];
+pub(crate) type SecretHash = [u8; 32];
 
 const PUSH_CALLERS_MAX: usize = 1_000;
+
+/// The server whose requests are authenticated.
+pub(crate) trait Host {
+    fn engine(&self) -> &Engine;
+
+    /// Returns whether other servers use the store, and so may have just created a key.
+    fn is_shared(&self) -> bool;
+
+    /// Returns the verifier of an environment's push tokens, unless the environment cannot have issued any.
+    fn push_verifier(&self, environment: &str) -> Option<&dyn Pushes>;
+}
 
 /// The credentials that a server accepts.
 pub struct AccessControl {
@@ -120,14 +127,18 @@ impl AccessControl {
     }
 
     /// Identifies the caller and counts the request against its rate limit.
-    pub(crate) async fn authenticate(&self, app: &App, headers: &HeaderMap) -> Result<Arc<Caller>, ApiError> {
+    pub(crate) async fn authenticate(
+        &self,
+        host: &impl Host,
+        headers: &HeaderMap,
+    ) -> Result<Arc<Caller>, ApiError> {
         let Some(keyring) = &self.keyring else { return Ok(self.anonymous()) };
         let token = bearer(headers);
-        let attempt = self.begin_attempt(app, token.unwrap_or_default())?;
-        let result = self.verify(app, keyring, token).await;
+        let attempt = self.begin_attempt(host, token.unwrap_or_default())?;
+        let result = self.verify(host, keyring, token).await;
         match (attempt, &result) {
             (Some(attempt), Ok(_)) => attempt.succeeded(),
-            (Some(attempt), Err(error)) => attempt.failed(error, app.engine.monotonic()),
+            (Some(attempt), Err(error)) => attempt.failed(error, host.engine().monotonic()),
             (None, _) => {}
         }
         result
@@ -149,26 +160,26 @@ impl AccessControl {
     }
 
     /// Applies the limit on requests without a valid credential. Returns `None` if there is none.
-    fn begin_attempt(&self, app: &App, token: &str) -> Result<Option<Attempt<'_>>, ApiError> {
+    fn begin_attempt(&self, host: &impl Host, token: &str) -> Result<Option<Attempt<'_>>, ApiError> {
         let admit =
-            |limit| Some(FailureLimit::admit(limit, Client::current()?, token, app.engine.monotonic()));
+            |limit| Some(FailureLimit::admit(limit, Client::current()?, token, host.engine().monotonic()));
         self.failure_limit.as_ref().and_then(admit).transpose()
     }
 
     async fn verify(
         &self,
-        app: &App,
+        host: &impl Host,
         keyring: &Arc<Keyring>,
         token: Option<&str>,
     ) -> Result<Arc<Caller>, ApiError> {
         let Some(token) = token else {
             return Err(invalid("this server requires an access key: send `Authorization: Bearer KEY`"));
         };
-        let caller = match self.identify(app, keyring, token).await? {
+        let caller = match self.identify(host, keyring, token).await? {
             Identified::Caller(caller) => caller,
-            Identified::Push(environment) => Box::pin(push_caller(app, &environment, token)).await?,
+            Identified::Push(environment) => Box::pin(self.push_caller(host, &environment, token)).await?,
         };
-        caller.admit(&app.engine)?;
+        caller.admit(host.engine())?;
         Ok(caller)
     }
 
@@ -176,17 +187,17 @@ impl AccessControl {
     /// finds it for a known caller. The request does not count against a rate limit.
     pub(crate) async fn locate(
         &self,
-        app: &App,
+        host: &impl Host,
         headers: &HeaderMap,
         resolve: impl FnOnce(&Caller) -> Option<Arc<Environment>>,
     ) -> Option<Arc<Environment>> {
         let Some(keyring) = &self.keyring else { return resolve(&self.anonymous) };
         let token = bearer(headers)?;
         // A request that fails here stays on this server, which counts the failure when it authenticates it.
-        let attempt = self.begin_attempt(app, token).ok()?;
-        match self.identify(app, keyring, token).await.ok()? {
+        let attempt = self.begin_attempt(host, token).ok()?;
+        match self.identify(host, keyring, token).await.ok()? {
             Identified::Caller(caller) => {
-                caller.check(&app.engine).ok()?;
+                caller.check(host.engine()).ok()?;
                 attempt.into_iter().for_each(Attempt::succeeded);
                 resolve(&caller)
             }
@@ -197,11 +208,16 @@ impl AccessControl {
         }
     }
 
-    async fn identify(&self, app: &App, keyring: &Arc<Keyring>, token: &str) -> Result<Identified, ApiError> {
+    async fn identify(
+        &self,
+        host: &impl Host,
+        keyring: &Arc<Keyring>,
+        token: &str,
+    ) -> Result<Identified, ApiError> {
         match self.find_key(keyring, token).await? {
             Some(caller) => Ok(Identified::Caller(caller)),
             // Boxed, so that requests with a key do not pay for the size of this future.
-            None => Box::pin(self.identify_other(app, keyring, token)).await,
+            None => Box::pin(self.identify_other(host, keyring, token)).await,
         }
     }
 
@@ -216,14 +232,14 @@ impl AccessControl {
 
     async fn identify_other(
         &self,
-        app: &App,
+        host: &impl Host,
         keyring: &Arc<Keyring>,
         token: &str,
     ) -> Result<Identified, ApiError> {
         // Vercel's clients insist that VERCEL_OIDC_TOKEN looks like a JWT, so a key may stand in for the signature.
         let signature = token.splitn(3, '.').nth(2);
         let secret = signature.unwrap_or(token);
-        if app.servers().is_some() {
+        if host.is_shared() {
             keyring.await_new(secret).await?;
         }
         if let Some(caller) = self.find_key(keyring, secret).await? {
@@ -232,11 +248,34 @@ impl AccessControl {
         match (token::claimed_environment(token), &self.oidc) {
             _ if signature.is_none() => Err(invalid("the access key is unknown")),
             (Some(environment), _) => Ok(Identified::Push(environment)),
-            (None, Some(oidc)) => oidc.verify(token, &app.engine).await.map(Identified::Caller),
+            (None, Some(oidc)) => oidc.verify(token, host.engine()).await.map(Identified::Caller),
             (None, None) => {
                 Err(invalid("the token is not an access key, and this server has no OIDC issuer"))
             }
         }
+    }
+
+    /// Verifies the token that accompanies a push.
+    async fn push_caller(
+        &self,
+        host: &impl Host,
+        environment: &str,
+        token: &str,
+    ) -> Result<Arc<Caller>, ApiError> {
+        // One message for every cause: the claimed environment is unverified, and must not be probed for.
+        let refused = || invalid("the push token has expired or was not signed by this server");
+        let pushes = host.push_verifier(environment).ok_or_else(refused)?;
+        let claims = pushes.verify(environment, token).await.map_err(|_| refused())?;
+        let parent = Parent::parse("env", &claims.environment).map_err(|_| refused())?;
+        let new = || {
+            Ok(Arc::new(Caller::new(
+                Kind::Push,
+                "push".to_owned(),
+                parent,
+                vec![Scope::Publish, Scope::Write],
+            )))
+        };
+        self.push_callers.get_or_insert_with(environment, new)
     }
 }
 
@@ -246,25 +285,6 @@ enum Identified {
     Push(String),
 }
 
-/// Verifies the token that accompanies a push.
-async fn push_caller(app: &App, environment: &str, token: &str) -> Result<Arc<Caller>, ApiError> {
-    // One message for every cause: the claimed environment is unverified, and must not be probed for.
-    let refused = || invalid("the push token has expired or was not signed by this server");
-    let is_configured = app.configured_environments().any(|own| own.text == environment);
-    // After a handover, the new owner may not have opened the environment and found its triggers yet.
-    let may_be_new = app.servers().is_some_and(Servers::has_changed_lately);
-    let pushes = app.pushes.as_ref();
-    let pushes = pushes
-        .filter(|pushes| is_configured || may_be_new || pushes.knows(environment))
-        .ok_or_else(refused)?;
-    let claims = pushes.verify(environment, token).await.map_err(|_| refused())?;
-    let parent = Parent::parse("env", &claims.environment).map_err(|_| refused())?;
-    let new = || {
-        Ok(Arc::new(Caller::new(Kind::Push, "push".to_owned(), parent, vec![Scope::Publish, Scope::Write])))
-    };
-    app.access.push_callers.get_or_insert_with(environment, new)
-}
-
 /// Returns the bearer token. The scheme is not case-sensitive (RFC 9110, section 11.1).
 pub(crate) fn bearer(headers: &HeaderMap) -> Option<&str> {
     let (scheme, token) = headers.get(AUTHORIZATION)?.to_str().ok()?.split_once(' ')?;
@@ -272,13 +292,10 @@ pub(crate) fn bearer(headers: &HeaderMap) -> Option<&str> {
 }
 
 /// Generated secrets have 256 random bits, so a fast, unsalted hash is enough.
-fn hash(secret: &str) -> SecretHash {
+pub(crate) fn hash(secret: &str) -> SecretHash {
     Sha256::digest(secret).into()
 }
 
-fn invalid(detail: impl Into<String>) -> ApiError {
+pub(crate) fn invalid(detail: impl Into<String>) -> ApiError {
     ApiError::new(ErrorCode::CredentialInvalid, detail)
 }
-
-#[cfg(test)]
-mod tests;

@@ -11,26 +11,27 @@ use millpond_api::name::EnvironmentName;
 use millpond_runtime::Engine;
 use millpond_store::Servers;
 
-use crate::access::AccessControl;
 use crate::access::guard::AllowedHosts;
+use crate::access::{AccessControl, Caller, Host};
 use crate::backups::{BackupRetention, Backups};
 use crate::config::RegionSettings;
 use crate::error::ApiError;
 use crate::http::bodies::Bodies;
 use crate::http::combined;
 use crate::http::connections::Connections;
-use crate::http::envelope;
-use crate::http::extract::Environment;
+use crate::http::extract::{Environment, Target};
 use crate::http::payloads::Payloads;
 use crate::http::reads::Reads;
 use crate::http::responses::ResponseBudget;
 use crate::http::tls::Trust;
 use crate::metrics::Metrics;
+use crate::operation::Parameters;
 use crate::peers::Peers;
 use crate::peers::front::Front;
 use crate::pushes::Pushes;
 use crate::regions::Regions;
 use crate::request::Observer;
+use crate::routes::envelope;
 use crate::routes::handlers::jobs::groups;
 use crate::runtime_cache::RuntimeCache;
 use crate::shutdown::ShutdownWatch;
@@ -183,7 +184,8 @@ impl App {
         self.observer = Arc::clone(&front.peers.observer);
         self.metrics.http = Arc::clone(&front.peers.observer.http);
         self.bodies = Bodies::new(Arc::clone(&front.peers.observer.http));
-        (self.peers, self.required_sync) = (Some(Arc::clone(&front.peers)), required_sync);
+        self.peers = Some(Arc::clone(&front.peers));
+        self.required_sync = required_sync;
         self
     }
 
@@ -210,9 +212,49 @@ impl App {
         Connections::new(most, Arc::clone(&self.observer))
     }
 
+    /// Determines a request's environment, without checking that it exists.
+    pub(crate) fn target<'a>(
+        &self,
+        parameters: Parameters<'a>,
+        caller: &Caller,
+    ) -> Result<Target<'a>, ApiError> {
+        let is_real = |name| self.regions.as_ref().is_some_and(|regions| regions.contains(name));
+        let environment = match ["org", "project", "env", "region"].map(|name| parameters.get(name)) {
+            [Some(org), Some(project), Some(env), _] => {
+                Arc::new(Environment::new(EnvironmentName::new(org, project, env)?))
+            }
+            [.., Some(region)] if self.vercel_regions.contains_key(region) => {
+                Arc::clone(&self.vercel_regions[region])
+            }
+            [.., Some(region)] if !self.vercel_regions.is_empty() && !is_real(region) => {
+                let detail = format!("region {region} has no environment; map it with --vercel-region");
+                return Err(ApiError::field("region", region, detail));
+            }
+            _ => Arc::clone(caller.environment.as_ref().unwrap_or(&self.default_environment)),
+        };
+        Ok(Target { environment, parameters })
+    }
+
     /// Returns the default environment and those of Vercel regions.
     pub(crate) fn configured_environments(&self) -> impl Iterator<Item = &Arc<Environment>> {
         std::iter::once(&self.default_environment).chain(self.vercel_regions.values())
+    }
+}
+
+impl Host for App {
+    fn engine(&self) -> &Engine {
+        &self.engine
+    }
+
+    fn is_shared(&self) -> bool {
+        self.servers().is_some()
+    }
+
+    fn push_verifier(&self, environment: &str) -> Option<&dyn Pushes> {
+        let is_configured = self.configured_environments().any(|own| own.text == environment);
+        // After a handover, the new owner may not have opened the environment and found its triggers yet.
+        let may_be_new = self.servers().is_some_and(Servers::has_changed_lately);
+        self.pushes.as_deref().filter(|pushes| is_configured || may_be_new || pushes.knows(environment))
     }
 }
 

@@ -20,7 +20,6 @@ pub use crate::backups::BackupRetention;
 use crate::http::connections::{CONNECTIONS, CONNECTIONS_MAX};
 use crate::metrics::{METRICS_QUEUES, METRICS_QUEUES_MAX};
 use crate::runtime_cache::{RUNTIME_CACHE_BYTES_MAX, RUNTIME_CACHE_BYTES_MIN};
-pub(crate) use access::read_text;
 pub use access::{Access, RawAccess, RawOidc, Secret};
 pub use regions::{HOLDING_ENVIRONMENT, PEER_REGIONS_MAX, PeerRegion, RawRegions, RegionSettings};
 pub use sharing::Sharing;

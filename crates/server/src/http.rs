@@ -1,4 +1,4 @@
-//! The listener and its connections, the request pipeline, and the reading and writing of bodies.
+//! The listener and its connections, and the reading and writing of bodies.
 
 pub(crate) mod bodies;
 pub(crate) mod client;
@@ -7,15 +7,14 @@ pub(crate) mod connection;
 pub(crate) mod connections;
 pub(crate) mod content_coding;
 pub(crate) mod delivery;
-pub(crate) mod envelope;
 pub(crate) mod extract;
 pub(crate) mod idempotency;
-pub(crate) mod incoming;
 pub(crate) mod linger;
 pub(crate) mod payloads;
 pub(crate) mod pieces;
 pub(crate) mod pool;
 pub(crate) mod preconditions;
+pub(crate) mod problem;
 pub(crate) mod reads;
 pub(crate) mod responses;
 pub(crate) mod serve;

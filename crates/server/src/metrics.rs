@@ -14,7 +14,7 @@
 //! bounded number of queues at a time.
 
 mod details;
-mod http;
+pub(crate) mod http;
 mod names;
 mod process;
 mod pushes;
@@ -32,9 +32,10 @@ use tokio::sync::Mutex;
 
 use crate::app::App;
 use crate::error::ApiError;
+use crate::routes::router::ROUTER;
 use crate::runtime_cache::CacheReading;
 use details::Details;
-pub(crate) use http::{Ending, HttpMetrics};
+use http::HttpMetrics;
 use queues::{MonotonicTotals, Queues};
 pub(crate) use text::MEDIA_TYPE;
 use text::{Family, Text};
@@ -94,7 +95,11 @@ impl Metrics {
 
 impl Default for Metrics {
     fn default() -> Self {
-        Self { http: Arc::default(), queues_max: METRICS_QUEUES, monotonic_totals: Mutex::default() }
+        Self {
+            http: Arc::new(HttpMetrics::new(&ROUTER.labels)),
+            queues_max: METRICS_QUEUES,
+            monotonic_totals: Mutex::default(),
+        }
     }
 }
 

@@ -4,8 +4,6 @@
 //! `docs/openapi.json` is a compact form, which `make generate` writes.
 
 mod compact;
-mod entry;
-pub(crate) mod errors;
 
 use std::sync::LazyLock;
 
@@ -13,8 +11,8 @@ use millpond_api::schema;
 use serde_json::{Map, Value, json};
 
 pub use compact::compact_text;
-pub(crate) use entry::{Entry, JSON};
 
+use crate::operation::entry;
 use crate::routes::operations::OPERATIONS;
 
 /// Returns the document as it is served: JSON with a trailing newline.

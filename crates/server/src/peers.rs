@@ -7,6 +7,7 @@
 
 pub(crate) mod forwarder;
 pub(crate) mod front;
+pub(crate) mod gate;
 pub(crate) mod relayed;
 mod transport;
 
@@ -23,10 +24,10 @@ use tokio::time::{Instant, sleep};
 
 use crate::app::App;
 use crate::error::ApiError;
-use crate::http::envelope;
-use crate::http::extract::Target;
+use crate::metrics::http::HttpMetrics;
 use crate::regions::deferred::Deferral;
 use crate::request::Observer;
+use crate::routes::envelope;
 use crate::routes::router::ROUTER;
 use crate::shutdown::ShutdownWatch;
 use forwarder::{Failure, Forwarder};
@@ -66,7 +67,7 @@ pub(crate) enum Served {
 
 impl Peers {
     pub(crate) fn new(servers: Arc<dyn Servers>, transport: Transport<'_>, shutdown: ShutdownWatch) -> Self {
-        let observer = Arc::new(Observer::new(Arc::default()));
+        let observer = Arc::new(Observer::new(Arc::new(HttpMetrics::new(&ROUTER.labels))));
         let unreachable = transport.unreachable();
         Self { servers, observer, shutdown, forwarder: Forwarder::new(transport), unreachable }
     }
@@ -92,7 +93,7 @@ impl Peers {
             Ok(operation) if operation.is_owned(&routed.parameters) => {
                 app.access
                     .locate(app, &parts.headers, |caller| {
-                        let target = Target::resolve(app, routed.parameters, caller).ok()?;
+                        let target = app.target(routed.parameters, caller).ok()?;
                         Some(if operation.counts_deferred() || parts.extensions.get::<Deferral>().is_some() {
                             Arc::clone(&app.regions.as_ref()?.holding)
                         } else if operation.uses_cache() {
@@ -140,7 +141,10 @@ impl Peers {
                             self.note_forwarded(&head, &response);
                             return Served::Elsewhere(response);
                         }
-                        Err(Failure::Unsent(unsent, why)) => (request, cause) = (*unsent, Some(why)),
+                        Err(Failure::Unsent(unsent, why)) => {
+                            request = *unsent;
+                            cause = Some(why);
+                        }
                         Err(Failure::Unanswered(why)) => {
                             return Served::Elsewhere(envelope::refuse(
                                 &self.observer,

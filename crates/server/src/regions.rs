@@ -31,12 +31,13 @@ use millpond_rules::queue::{Listed, QueueView, Why as CoreWhy};
 use millpond_rules::requests;
 use millpond_runtime::Engine;
 
-use crate::access::{Caller, Permission};
+use crate::access::Caller;
 use crate::app::App;
 use crate::config::{HOLDING_ENVIRONMENT, PEER_REGIONS_MAX, RegionSettings};
 use crate::error::ApiError;
 use crate::http::extract::Environment;
 use crate::http::tls::Trust;
+use crate::operation::Permission;
 use crate::shutdown::ShutdownWatch;
 use link::Link;
 use recording::Recorder;

@@ -17,8 +17,8 @@ use millpond_api::ErrorCode;
 use tokio::time::Instant;
 use tracing::Span;
 
-use crate::metrics::{Ending, HttpMetrics};
-use crate::routes::router::Label;
+use crate::metrics::http::{Ending, HttpMetrics};
+use crate::operation::Label;
 use outages::Outages;
 
 /// The header that carries the request id.

@@ -2,6 +2,7 @@
 
 use std::collections::VecDeque;
 use std::io::{self, BufRead, BufReader, Cursor, ErrorKind, Read};
+use std::path::Path;
 
 const UTF8_MARK: &[u8] = b"\xef\xbb\xbf";
 const UTF16_LITTLE_MARK: &[u8] = b"\xff\xfe";
@@ -87,6 +88,13 @@ impl<R: BufRead> Read for Utf16<R> {
 
 fn invalid_utf16() -> io::Error {
     io::Error::new(ErrorKind::InvalidData, "not valid UTF-16, despite its byte order mark")
+}
+
+/// Reads a text file without the byte order marks that some editors add. A concatenated file may have several.
+pub(crate) fn read_text(path: &Path) -> io::Result<String> {
+    let text = read(std::fs::read(path)?.as_slice());
+    let text = text.map_err(|_| io::Error::other("expected text, not a binary format such as DER"))?;
+    Ok(text.replace('\u{feff}', ""))
 }
 
 #[cfg(test)]

@@ -7,7 +7,7 @@ use axum::http::request::Parts;
 
 use super::{Caller, Kind};
 use crate::http::extract::Target;
-use crate::routes::operations::{Mount, Operation};
+use crate::operation::{Mount, Operation};
 
 /// The log target of audit lines, which are written at level `info`.
 pub const AUDIT_TARGET: &str = "millpond_audit";
@@ -25,9 +25,9 @@ pub(crate) struct Audit<'a> {
 
 impl<'a> Audit<'a> {
     /// Returns `None` if the request is not audited.
-    pub(crate) fn begin(
+    pub(crate) fn begin<H>(
         caller: &'a Caller,
-        operation: &Operation,
+        operation: &Operation<H>,
         target: &Target<'_>,
         parts: &'a Parts,
         request_id: &'a str,

@@ -7,12 +7,11 @@ use millpond_api::access::{Parent, Scope};
 use millpond_api::{ErrorCode, time};
 use millpond_runtime::Engine;
 
+use super::invalid;
 use super::rate::RateLimit;
-use super::{Permission, invalid};
 use crate::error::ApiError;
 use crate::http::extract::{Environment, Target};
-use crate::routes::operations::{Handler, Mount, Operation};
-use crate::routes::vercel::PushToken;
+use crate::operation::{Mount, Operation, Permission, PushToken};
 
 tokio::task_local! {
     /// The caller of the running handler.
@@ -86,8 +85,8 @@ impl Caller {
     }
 
     /// Checks everything that the table of operations requires.
-    pub(crate) fn authorize(&self, operation: &Operation, target: &Target<'_>) -> Result<(), ApiError> {
-        if self.kind == Kind::Push && !matches!(operation.handler, Handler::Vercel(PushToken::Allowed, _)) {
+    pub(crate) fn authorize<H>(&self, operation: &Operation<H>, target: &Target<'_>) -> Result<(), ApiError> {
+        if self.kind == Kind::Push && operation.push_token == PushToken::Refused {
             return Err(denied(
                 "a push token may only receive by id, settle and send, through the Vercel API",
             ));

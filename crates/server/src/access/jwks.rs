@@ -151,7 +151,7 @@ impl Jwks {
 }
 
 fn read_file(path: &str) -> Result<SigningKeys, Failure> {
-    let text = crate::config::read_text(path.as_ref())?;
+    let text = crate::text::read_text(path.as_ref())?;
     signing_keys(&serde_json::from_str(&text).map_err(|error| format!("invalid JSON: {error}"))?)
 }
 

@@ -111,8 +111,9 @@ impl Keyring {
         key.display_name = request.display_name;
         key.parent = parent.to_string();
         key.scopes = request.scopes.iter().map(|scope| scope.name().to_owned()).collect();
-        (key.rate_limit, key.created_at_ms, key.expires_at_ms) =
-            (request.rate_limit, now, request.expire_time);
+        key.rate_limit = request.rate_limit;
+        key.created_at_ms = now;
+        key.expires_at_ms = request.expire_time;
         self.put(key.clone()).await?;
         Ok((key, secret))
     }

@@ -1,6 +1,5 @@
 //! Settings for authentication and TLS, and the reading of the files that they name.
 
-use std::io;
 use std::path::{Path, PathBuf};
 
 use millpond_api::access::Scope;
@@ -8,6 +7,7 @@ use millpond_api::access::Scope;
 use super::SettingsError;
 use crate::access::OidcSettings;
 use crate::http::tls::{TlsFiles, Trust};
+use crate::text::read_text;
 
 /// The length of an admin key, in characters.
 const ADMIN_KEY_CHARS: std::ops::RangeInclusive<usize> = 16..=512;
@@ -170,13 +170,6 @@ pub(super) fn read_key(
         "{source} {problem}, expected one key of {least} to {most} printable ASCII characters; \
          generate one with `openssl rand -hex 32`"
     ))
-}
-
-/// Reads a text file without the byte order marks that some editors add. A concatenated file may have several.
-pub(crate) fn read_text(path: &Path) -> io::Result<String> {
-    let text = crate::text::read(std::fs::read(path)?.as_slice());
-    let text = text.map_err(|_| io::Error::other("expected text, not a binary format such as DER"))?;
-    Ok(text.replace('\u{feff}', ""))
 }
 
 #[cfg(test)]

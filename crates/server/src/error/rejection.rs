@@ -15,7 +15,7 @@ use millpond_rules::time::Timestamp;
 use millpond_rules::topic::TriggersOf;
 
 use super::{ApiError, RETRY_UNAVAILABLE_MS};
-use crate::routes::convert::name::called;
+use crate::name::called;
 
 impl From<Rejection> for ApiError {
     fn from(rejection: Rejection) -> Self {

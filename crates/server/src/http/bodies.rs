@@ -15,7 +15,7 @@ use millpond_api::ErrorCode;
 use crate::access::{CALLER, Caller, Kind};
 use crate::error::ApiError;
 use crate::http::extract;
-use crate::metrics::HttpMetrics;
+use crate::metrics::http::HttpMetrics;
 use crate::request::Phases;
 use crate::text;
 
@@ -173,7 +173,7 @@ mod tests {
 
     #[tokio::test]
     async fn bodies_share_a_budget_by_the_bytes_that_have_arrived() {
-        let bodies = Bodies::bounded(LIMIT, BODY_READ_MAX, Arc::default());
+        let bodies = Bodies::bounded(LIMIT, BODY_READ_MAX, Arc::new(HttpMetrics::new(&[])));
         let mut idle = Box::pin(bodies.read(stalled(Some(LIMIT as u64), 0), LIMIT));
         let mut slow = Box::pin(bodies.read(stalled(None, LIMIT - 1), LIMIT));
         assert!(idle.as_mut().now_or_never().is_none() && slow.as_mut().now_or_never().is_none());
@@ -192,7 +192,7 @@ mod tests {
 
     #[tokio::test]
     async fn a_share_grows_with_a_body_whose_length_is_not_declared() {
-        let bodies = Bodies::bounded(2 * LIMIT, BODY_READ_MAX, Arc::default());
+        let bodies = Bodies::bounded(2 * LIMIT, BODY_READ_MAX, Arc::new(HttpMetrics::new(&[])));
         let chunked = |chunks: usize| {
             let chunk = Ok::<_, Infallible>(Bytes::from(vec![b'x'; LIMIT]));
             Body::from_stream(futures_util::stream::iter(vec![chunk; chunks]))
@@ -207,7 +207,7 @@ mod tests {
 
     #[tokio::test]
     async fn a_stalled_body_times_out() {
-        let bodies = Bodies::bounded(LIMIT, Duration::ZERO, Arc::default());
+        let bodies = Bodies::bounded(LIMIT, Duration::ZERO, Arc::new(HttpMetrics::new(&[])));
         for declared in [None, Some(9)] {
             let error = bodies.read(stalled(declared, 1), LIMIT).await.expect_err("it never comes");
             assert_eq!(error.code(), ErrorCode::RequestTimeout);
@@ -219,7 +219,7 @@ mod tests {
 
     #[tokio::test]
     async fn a_body_with_an_oversized_declared_length_reserves_no_memory() {
-        let bodies = Bodies::bounded(LIMIT, BODY_READ_MAX, Arc::default());
+        let bodies = Bodies::bounded(LIMIT, BODY_READ_MAX, Arc::new(HttpMetrics::new(&[])));
         let error = bodies.read(stalled(Some(1 << 40), 1), LIMIT).await.expect_err("too long");
         assert_eq!((error.code(), buffered(&bodies)), (ErrorCode::PayloadTooLarge, 0));
     }

@@ -1,24 +1,13 @@
-//! Serves one call of a combined request with the checks, handler, metrics and errors of a request of its own.
+//! The calls of a combined request, and the bounds on their results.
 
-use std::cell::Cell;
 use std::time::Duration;
 
 use axum::body::Bytes;
-use axum::http::request::Parts;
-use axum::response::{IntoResponse as _, Response};
 use millpond_runtime::UNRESERVED_BYTES_MAX;
-use tracing::Instrument as _;
 
-use crate::access::caller;
-use crate::app::App;
 use crate::error::ApiError;
-use crate::http::envelope;
-use crate::http::extract::Target;
-use crate::http::payloads::{SHARE, take_share};
 use crate::http::pool::{Pool, Share};
 use crate::http::responses::SMALL_BYTES;
-use crate::request::{Observed, PHASES, Phases};
-use crate::routes::router::{Protocol, ROUTER};
 
 const SERVER_KIB: usize = 64 << 10;
 const ENVIRONMENT_KIB: usize = 32 << 10;
@@ -30,7 +19,7 @@ const CALL_KIB: usize = (SMALL_BYTES >> 10) as usize;
 
 tokio::task_local! {
     /// The most jobs that each fetch of the combined request can return.
-    static COMBINED: usize;
+    pub(crate) static COMBINED: usize;
 }
 
 /// Returns whether the running handler serves one call of a combined request.
@@ -82,34 +71,4 @@ impl Call {
     fn is(&self, verb: &str) -> bool {
         self.path.ends_with(verb)
     }
-}
-
-pub(crate) async fn serve(
-    app: &App,
-    request: &Target<'_>,
-    parts: &Parts,
-    call: Call,
-    jobs_per_fetch: usize,
-) -> Response {
-    let routed = ROUTER.route(&parts.method, &call.path);
-    let mut observed = Observed::begin(&app.observer, parts, routed.label);
-    let span = observed.span.clone();
-    let handled = async {
-        let (caller, operation) = (caller(), routed.operation?);
-        if !call.is_first {
-            caller.admit(&app.engine)?;
-        }
-        let target = Target { environment: request.environment.clone(), parameters: routed.parameters };
-        envelope::authorize(app, &caller, operation, &target)?;
-        let response = envelope::run(app, operation, target, parts, call.body.into()).await?;
-        app.responses.hold(response, take_share(), parts.extensions.get())
-    };
-    let scoped = COMBINED
-        .scope(jobs_per_fetch, PHASES.scope(Phases::default(), SHARE.scope(Cell::default(), handled)));
-    let result = scoped.instrument(span.clone()).await.map_err(|error| error.with_reset(app.engine.now()));
-    let _inside = span.enter();
-    let response = envelope::render_error(&observed, Protocol::Native, result.into_response());
-    // The combined request counts the bytes, and warns if it is slow.
-    observed.end(response.status().as_u16(), None, None);
-    response
 }

@@ -19,9 +19,9 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use crate::error::ApiError;
 use crate::http::client::Client;
-use crate::http::envelope::write_error;
+use crate::http::problem::write_error;
+use crate::operation::Protocol;
 use crate::request::{Observer, REQUEST_ID};
-use crate::routes::router::Protocol;
 
 /// The default connection limit, which equals the limit on long polls in an environment.
 pub const CONNECTIONS: usize = 20_000;
@@ -154,10 +154,12 @@ impl Refusal {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::metrics::http::HttpMetrics;
 
     #[test]
     fn a_client_at_its_limit_leaves_room_for_others() {
-        let connections = Connections::new(3, Arc::new(Observer::new(Arc::default()))).per_client(Some(2));
+        let connections =
+            Connections::new(3, Arc::new(Observer::new(Arc::new(HttpMetrics::new(&[]))))).per_client(Some(2));
         let admit = |host: u8| connections.admit(Some(Client::at([127, 0, 0, host].into())));
         let open = [admit(1), admit(1)].map(|admitted| admitted.expect("it is within the limit"));
         assert!(admit(1).is_err());

@@ -19,11 +19,10 @@ use millpond_api::send::SendForm;
 use millpond_api::{ErrorCode, InputError, sylphx};
 use percent_encoding::percent_decode_str;
 
-use crate::access::Caller;
-use crate::app::App;
 use crate::error::ApiError;
-use crate::routes::convert::name;
-use crate::routes::router::Parameters;
+use crate::http::bodies::Bodies;
+use crate::name;
+use crate::operation::Parameters;
 
 /// An environment's name, parsed and as the string that the engine uses.
 pub(crate) struct Environment {
@@ -45,25 +44,6 @@ pub(crate) struct Target<'a> {
 }
 
 impl<'a> Target<'a> {
-    /// Determines the environment's name, without checking that the environment exists.
-    pub(crate) fn resolve(app: &App, parameters: Parameters<'a>, caller: &Caller) -> Result<Self, ApiError> {
-        let is_real = |name| app.regions.as_ref().is_some_and(|regions| regions.contains(name));
-        let environment = match ["org", "project", "env", "region"].map(|name| parameters.get(name)) {
-            [Some(org), Some(project), Some(env), _] => {
-                Arc::new(Environment::new(EnvironmentName::new(org, project, env)?))
-            }
-            [.., Some(region)] if app.vercel_regions.contains_key(region) => {
-                Arc::clone(&app.vercel_regions[region])
-            }
-            [.., Some(region)] if !app.vercel_regions.is_empty() && !is_real(region) => {
-                let detail = format!("region {region} has no environment; map it with --vercel-region");
-                return Err(ApiError::field("region", region, detail));
-            }
-            _ => Arc::clone(caller.environment.as_ref().unwrap_or(&app.default_environment)),
-        };
-        Ok(Self { environment, parameters })
-    }
-
     /// Returns a path parameter as it was sent, or `""` if the route has none of that name.
     pub(crate) fn raw(&self, name: &str) -> &'a str {
         self.parameters.get(name).unwrap_or_default()
@@ -226,7 +206,7 @@ pub(crate) fn content_type(headers: &HeaderMap) -> Option<&str> {
 
 /// Reads the body of a verb other than `send`, which must be JSON or empty.
 pub(crate) async fn json_body(
-    app: &App,
+    bodies: &Bodies,
     headers: &HeaderMap,
     body: Body,
     limit: usize,
@@ -238,7 +218,7 @@ pub(crate) async fn json_body(
         SendForm::Native => Ok(()),
         SendForm::Batch | SendForm::Binary | SendForm::Structured => Err(not_json(headers)),
     })?;
-    app.bodies.read_json(body, limit).await
+    bodies.read_json(body, limit).await
 }
 
 fn not_json(headers: &HeaderMap) -> InputError {

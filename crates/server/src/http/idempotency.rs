@@ -15,8 +15,8 @@ use millpond_rules::command::Idempotency;
 use millpond_rules::limits::{IDEMPOTENCY_KEY_BYTES_MAX, WORKER_KEY_PREFIX};
 use sha2::{Digest, Sha256};
 
-use crate::app::App;
 use crate::error::ApiError;
+use crate::http::bodies::Bodies;
 use crate::http::extract;
 
 /// The header that makes a request safe to retry.
@@ -86,12 +86,12 @@ impl Key {
 
 /// Returns a request's body, and its key with the digest. The key is validated before the body is read.
 pub(crate) async fn keyed_body(
-    app: &App,
+    bodies: &Bodies,
     parts: &Parts,
     body: Body,
 ) -> Result<(Bytes, Option<Idempotency>), ApiError> {
     let key = Key::of(&parts.headers)?;
-    let body = extract::json_body(app, &parts.headers, body, CALL_BYTES_MAX).await?;
+    let body = extract::json_body(bodies, &parts.headers, body, CALL_BYTES_MAX).await?;
     let key = key.with(parts, &body);
     Ok((body, key))
 }
@@ -109,11 +109,11 @@ pub(crate) fn retry_key(parts: &Parts, body: &[u8]) -> Option<Idempotency> {
 
 /// Returns the key of a request that takes no fields, and checks that its body has none.
 pub(crate) async fn no_arguments(
-    app: &App,
+    bodies: &Bodies,
     parts: &Parts,
     body: Body,
 ) -> Result<Option<Idempotency>, ApiError> {
-    let (body, key) = keyed_body(app, parts, body).await?;
+    let (body, key) = keyed_body(bodies, parts, body).await?;
     extract::check_no_fields(&body)?;
     Ok(key)
 }

@@ -5,9 +5,9 @@ use axum::http::header::{IF_MATCH, IF_NONE_MATCH};
 use axum::http::{HeaderMap, Method};
 
 use crate::error::ApiError;
-use crate::routes::operations::{Mount, Operation};
+use crate::operation::{Mount, Operation};
 
-pub(crate) fn check(operation: &Operation, headers: &HeaderMap) -> Result<(), ApiError> {
+pub(crate) fn check<H>(operation: &Operation<H>, headers: &HeaderMap) -> Result<(), ApiError> {
     // A read changes nothing, and Vercel's protocol ignores headers that it does not define.
     if operation.method.is_safe() || operation.mount == Mount::Vercel {
         return Ok(());

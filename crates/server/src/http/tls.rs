@@ -13,7 +13,7 @@ use tokio::net::TcpStream;
 use tokio_rustls::TlsAcceptor;
 use tokio_rustls::server::TlsStream;
 
-use crate::config::read_text;
+use crate::text::read_text;
 
 const RELOAD_EVERY: Duration = Duration::from_secs(1);
 /// How long a client may hold a connection slot without completing the handshake.
@@ -105,7 +105,7 @@ impl Tls {
         if pem != self.current.read().unwrap_or_else(PoisonError::into_inner).0 {
             let config = self.files.configure(&pem)?;
             *self.current.write().unwrap_or_else(PoisonError::into_inner) = (pem, config);
-            tracing::info!(target: crate::AUDIT_TARGET, "reloaded the TLS certificate");
+            tracing::info!(target: crate::access::AUDIT_TARGET, "reloaded the TLS certificate");
         }
         Ok(())
     }

@@ -8,7 +8,7 @@ use millpond_runtime::histogram::{DURATION_BOUNDS, Histogram};
 
 use super::names;
 use super::text::Text;
-use crate::routes::router::{Label, ROUTER};
+use crate::operation::Label;
 
 /// How a request ended.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -37,6 +37,7 @@ impl Ending {
 /// The request and connection counters.
 #[derive(Debug)]
 pub(crate) struct HttpMetrics {
+    labels: &'static [Label],
     /// Indexed by verb, then by ending.
     durations: Vec<Histogram>,
     in_flight: AtomicI64,
@@ -51,10 +52,11 @@ pub(crate) struct HttpMetrics {
     connections_refused: AtomicU64,
 }
 
-impl Default for HttpMetrics {
-    fn default() -> Self {
-        let pairs = ROUTER.labels.len() * ENDINGS.len();
+impl HttpMetrics {
+    pub(crate) fn new(labels: &'static [Label]) -> Self {
+        let pairs = labels.len() * ENDINGS.len();
         Self {
+            labels,
             durations: (0..pairs).map(|_| Histogram::new(DURATION_BOUNDS)).collect(),
             in_flight: AtomicI64::new(0),
             body_bytes_in: AtomicU64::new(0),
@@ -67,9 +69,7 @@ impl Default for HttpMetrics {
             connections_refused: AtomicU64::new(0),
         }
     }
-}
 
-impl HttpMetrics {
     pub(crate) fn request_began(&self) {
         self.in_flight.fetch_add(1, Ordering::Relaxed);
     }
@@ -125,7 +125,7 @@ impl HttpMetrics {
     pub(super) fn write(&self, text: &mut Text) {
         let load = |counter: &AtomicU64| counter.load(Ordering::Relaxed);
         let readings: Vec<_> = self.durations.iter().map(Histogram::read).collect();
-        let pairs = ROUTER.labels.iter().flat_map(|label| ENDINGS.map(|ending| (label.verb, ending)));
+        let pairs = self.labels.iter().flat_map(|label| ENDINGS.map(|ending| (label.verb, ending)));
         text.begin(&names::HTTP_REQUESTS);
         for (reading, (verb, status)) in readings.iter().zip(pairs.clone()) {
             let labels = [("verb", verb), ("status", status)];

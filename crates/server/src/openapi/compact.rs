@@ -7,7 +7,7 @@ use std::fmt::Write as _;
 use serde_json::{Map, Value, json};
 
 use super::document;
-use crate::routes::operations::Mount;
+use crate::operation::Mount;
 
 const NOTE: &str = " This file lists only the paths directly below `/v1` for an environment's operations; \
     `GET /openapi.json` has both forms.";

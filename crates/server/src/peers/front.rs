@@ -13,8 +13,8 @@ use tokio::sync::watch;
 use tower::Service as _;
 
 use crate::http::connections::Connections;
-use crate::http::envelope;
 use crate::peers::{Peers, Served, Transport};
+use crate::routes::envelope;
 use crate::routes::handlers::health;
 use crate::shutdown::ShutdownWatch;
 

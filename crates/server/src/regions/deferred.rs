@@ -22,7 +22,7 @@ use crate::access::caller;
 use crate::app::App;
 use crate::error::ApiError;
 use crate::http::idempotency::Key;
-use crate::http::incoming::{self, Draft};
+use crate::routes::incoming::{self, Draft};
 use crate::routes::submit::create_command;
 
 /// The ID that a neighbour gives a request before it forwards it.

@@ -84,7 +84,10 @@ impl HttpBody for Recording {
         match &frame {
             None => tape.rest = Body::empty(),
             Some(Ok(frame)) if frame.data_ref().is_none_or(|data| tape.keep(data).is_some()) => {}
-            Some(_) => (tape.read, tape.share) = (Vec::new(), None),
+            Some(_) => {
+                tape.read = Vec::new();
+                tape.share = None;
+            }
         }
         Poll::Ready(frame)
     }

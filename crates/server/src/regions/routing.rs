@@ -19,13 +19,13 @@ use super::Regions;
 use super::deferred::{self, Deferral, SEND_ID};
 use super::link::{FORWARDED_TO_REGION, Link};
 use super::recording::Recording;
-use crate::access::Permission;
 use crate::app::App;
 use crate::error::ApiError;
-use crate::http::envelope::{self, ERROR_CODE};
+use crate::operation::{Permission, Protocol};
 use crate::peers::forwarder::Failure;
 use crate::peers::{self, DRAIN_FORWARDS_MAX, Served};
-use crate::routes::router::{Protocol, ROUTER};
+use crate::routes::envelope::{self, ERROR_CODE};
+use crate::routes::router::ROUTER;
 
 /// How long a request that cannot be deferred waits for a region that is down. One that has only lost its database
 /// responds sooner.
@@ -100,7 +100,8 @@ impl Regions {
             |path: &'p str| path.strip_prefix("/r/").and_then(|rest| Some(rest.split_at(rest.find('/')?)));
         let mut region = None;
         while let Some((name, rest)) = leading(path).filter(|(name, _)| self.contains(name)) {
-            (region, path) = (Some(name), rest);
+            region = Some(name);
+            path = rest;
         }
         let of_vercel = VercelPath::of(path).and_then(|path| path.region());
         match of_vercel.or(leading(path).map(|(name, _)| name)) {

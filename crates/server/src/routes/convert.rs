@@ -13,7 +13,6 @@ mod job_settings;
 pub(crate) mod job_step;
 pub(crate) mod message;
 pub(crate) mod message_why;
-pub(crate) mod name;
 pub(crate) mod object;
 pub(crate) mod queue;
 pub(crate) mod schedule;

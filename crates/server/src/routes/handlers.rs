@@ -82,7 +82,7 @@ async fn read_unkeyed(app: &App, parts: &Parts, body: Body) -> Result<Bytes, Api
             "this operation takes no idempotency-key; to retry a job send safely, give each job an id";
         return Err(ApiError::field("idempotency-key", key, detail));
     }
-    extract::json_body(app, &parts.headers, body, BODY_BYTES_MAX).await
+    extract::json_body(&app.bodies, &parts.headers, body, BODY_BYTES_MAX).await
 }
 
 /// Cuts a sorted list to the page that the request asks for, and returns the token of the next page.

@@ -13,13 +13,11 @@ use axum::http::request::Parts;
 use axum::response::Response;
 use millpond_api::name::Kind;
 
-use crate::access::Permission;
 use crate::app::App;
 use crate::error::ApiError;
 use crate::http::extract::{ResourcePath, Target};
-use crate::openapi::Entry;
-use crate::routes::router::Parameters;
-use crate::routes::vercel::{Call, PushToken, Refusal};
+use crate::operation::{self, Entry, Mount, Permission, PushToken};
+use crate::routes::vercel::{Call, Refusal};
 
 /// Wraps an `async fn` in a [`Handler`], boxing its future so that all rows have one type.
 macro_rules! handler {
@@ -78,19 +76,8 @@ pub(crate) static OPERATIONS: LazyLock<Vec<Operation>> = LazyLock::new(|| {
     sections.into_iter().flat_map(|section| section()).collect()
 });
 
-/// One method on one path.
-pub(crate) struct Operation {
-    pub(crate) method: Method,
-    pub(crate) mount: Mount,
-    /// The path template below the mount, which is also the `route` field in logs.
-    pub(crate) path: &'static str,
-    /// The `verb` label in metrics. Rows that share a label are logged under the path of the first.
-    pub(crate) label: &'static str,
-    pub(crate) permission: Permission,
-    pub(crate) handler: Handler,
-    /// The OpenAPI entry, filled in by the builder methods in `openapi::entry`.
-    pub(crate) entry: Entry,
-}
+/// A row of the table.
+pub(crate) type Operation = operation::Operation<Handler>;
 
 impl Operation {
     fn new(
@@ -101,55 +88,11 @@ impl Operation {
         permission: Permission,
         handler: Handler,
     ) -> Self {
-        Self { method, mount, path, label, permission, handler, entry: Entry::default() }
-    }
-
-    /// Returns whether only the owner of an environment can serve this.
-    pub(crate) fn is_owned(&self, parameters: &Parameters<'_>) -> bool {
-        match self.mount {
-            Mount::Environment | Mount::Vercel => true,
-            Mount::Project => parameters.get("env").is_some(),
-            Mount::Server | Mount::Root => self.uses_cache() || self.counts_deferred(),
-        }
-    }
-
-    /// Returns whether this reads the holding queues of other regions.
-    pub(crate) fn counts_deferred(&self) -> bool {
-        self.mount == Mount::Server && self.path == "regions"
-    }
-
-    /// The runtime cache belongs to the default environment, whatever the caller's is.
-    pub(crate) fn uses_cache(&self) -> bool {
-        self.mount == Mount::Server && self.path.starts_with("cache/")
-    }
-}
-
-/// The level of the URL space at which an operation is served.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum Mount {
-    /// Outside the versioned API.
-    Root,
-    /// The whole server.
-    Server,
-    /// One project.
-    Project,
-    /// One environment: the default, or the one that the path names.
-    Environment,
-    /// The Vercel Queues API, below any prefix that ends in `/api/v3`.
-    Vercel,
-}
-
-impl Mount {
-    /// Returns each path prefix with the prefix of its OpenAPI operation ids. Vercel's API has no fixed
-    /// prefix, so it is not in the OpenAPI document.
-    pub(crate) fn prefixes(self) -> &'static [(&'static str, &'static str)] {
-        match self {
-            Self::Root => &[("", "")],
-            Self::Server => &[("/v1", "")],
-            Self::Project => &[("/v1/orgs/{org}/projects/{project}", "")],
-            Self::Environment => &[("/v1", "default."), ("/v1/orgs/{org}/projects/{project}/envs/{env}", "")],
-            Self::Vercel => &[],
-        }
+        let push_token = match handler {
+            Handler::Vercel(push_token, _) => push_token,
+            Handler::Plain(_) | Handler::Resource(..) => PushToken::Refused,
+        };
+        Self { method, mount, path, label, permission, push_token, handler, entry: Entry::default() }
     }
 }
 

@@ -13,43 +13,14 @@ use millpond_api::sylphx;
 use millpond_api::vercel::path::VercelPath;
 
 use crate::error::ApiError;
-use crate::routes::operations::{Mount, OPERATIONS, Operation};
+use crate::operation::{Label, Mount, Parameters, Protocol};
+use crate::routes::operations::{OPERATIONS, Operation};
 
 /// Parameters of the native API whose values may contain `:`. In any other, a colon starts a custom verb.
 const OPAQUE_PARAMETERS: [&str; 6] = ["backup", "env", "key", "message", "org", "project"];
 
 /// The router over [`OPERATIONS`].
 pub(crate) static ROUTER: LazyLock<Router> = LazyLock::new(|| Router::new(&OPERATIONS));
-
-/// The name of a request in metrics and logs. Labels come from the table, never from client input.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct Label {
-    /// The position in [`Router::labels`].
-    pub(crate) index: usize,
-    /// The `verb` label in metrics.
-    pub(crate) verb: &'static str,
-    /// The `route` field in logs.
-    pub(crate) route: &'static str,
-}
-
-/// The API that a request addresses, which decides the format of its errors.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum Protocol {
-    Native,
-    /// The native operations, with Sylphx's errors.
-    Sylphx,
-    Vercel,
-}
-
-/// Path parameters by name, neither decoded nor validated.
-#[derive(Default)]
-pub(crate) struct Parameters<'p>(Vec<(&'static str, &'p str)>);
-
-impl<'p> Parameters<'p> {
-    pub(crate) fn get(&self, name: &str) -> Option<&'p str> {
-        self.0.iter().find(|(own, _)| *own == name).map(|(_, value)| *value)
-    }
-}
 
 /// The result of routing a request.
 pub(crate) struct Routed<'p> {

@@ -15,8 +15,8 @@ use crate::app::App;
 use crate::error::ApiError;
 use crate::http::extract::Environment;
 use crate::http::payloads::take_share;
+use crate::name;
 use crate::request::Phases;
-use crate::routes::convert::name;
 use crate::routes::convert::queue::{NO_ANNOTATIONS, default_of};
 
 /// The maximum number of attempts, since another client may delete a resource just after its creation.

@@ -31,11 +31,10 @@ use millpond_rules::topic::Start;
 use crate::app::App;
 use crate::http::delivery::Deliveries;
 use crate::http::extract::{Environment, Target};
+use crate::operation::{Parameters, PushToken};
 use crate::regions::deferred::Deferral;
-use crate::routes::router::Parameters;
 use crate::routes::submit::create_command;
 
-pub(crate) use credential::PushToken;
 pub(crate) use refusal::{Refusal, Refused};
 
 /// A validated request, without its body.

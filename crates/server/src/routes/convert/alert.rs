@@ -18,8 +18,10 @@ pub(crate) fn change(body: &Parsed<'_>) -> AlertChange {
 
 fn read_rule(body: &Parsed<'_>) -> AlertRule {
     let mut rule = AlertRule::default();
-    (rule.queue, rule.trigger) = (body.get("queue").boxed(), body.get("trigger").boxed());
-    (rule.backlog, rule.retry_depth) = (body.get("backlog").number(), body.get("retry_depth").number());
+    rule.queue = body.get("queue").boxed();
+    rule.trigger = body.get("trigger").boxed();
+    rule.backlog = body.get("backlog").number();
+    rule.retry_depth = body.get("retry_depth").number();
     rule
 }
 

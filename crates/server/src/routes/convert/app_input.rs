@@ -69,7 +69,8 @@ fn consumer(body: &Parsed<'_>) -> Consumer {
     own.max_retries = body.get("max_retries").number().unwrap_or(own.max_retries);
     own.max_concurrency = body.get("max_concurrency").number().unwrap_or(own.max_concurrency);
     own.dead_letter_queue = body.get("dead_letter_queue").boxed();
-    (own.retry_delay, own.retention) = (span(body.get("retry_delay")), span(body.get("retention")));
+    own.retry_delay = span(body.get("retry_delay"));
+    own.retention = span(body.get("retention"));
     own
 }
 
@@ -107,7 +108,8 @@ fn message(index: usize, item: &Parsed<'_>) -> Result<NewMessage, ApiError> {
 
 pub(crate) fn settle(queue: Box<str>, batch: u64, body: &Parsed<'_>) -> Result<SettleBatch, ApiError> {
     let mut settle = SettleBatch::default();
-    (settle.queue, settle.batch) = (queue, batch);
+    settle.queue = queue;
+    settle.batch = batch;
     settle.generation = LeaseGeneration(body.get("lease_generation").number().unwrap_or_default());
     let outcome = BatchOutcome::ALL.into_iter().find(|own| body.get("outcome").text() == Some(own.word()));
     settle.outcome = outcome.unwrap_or_default();

@@ -101,7 +101,8 @@ pub(crate) fn report(job: &Parsed<'_>, body: &Parsed<'_>) -> NewReport {
 
 fn group(value: &Parsed<'_>) -> Option<JobGroup> {
     let mut group = JobGroup::default();
-    (group.id, group.tier) = (value.get("id").boxed()?, value.get("tier").boxed());
+    group.id = value.get("id").boxed()?;
+    group.tier = value.get("tier").boxed();
     Some(group)
 }
 
@@ -230,7 +231,8 @@ fn add_reports(settle: &mut SettleJobs, jobs: &[Parsed<'_>]) {
 
 fn target(job: &Parsed<'_>, output: Option<Box<str>>) -> JobTarget {
     let mut target = JobTarget::default();
-    (target.id, target.output) = (job_id(job.get("id")).unwrap_or_default(), output);
+    target.id = job_id(job.get("id")).unwrap_or_default();
+    target.output = output;
     target.generation = job.get("lease_generation").number().map(LeaseGeneration);
     target.retry_count = job.get("retry_count").number();
     target
@@ -269,7 +271,8 @@ pub(crate) fn settle(body: &Parsed<'_>, action: JobAction) -> SettleJobs {
     let has_outputs = matches!(action, Complete | CompleteQueued | Fail | FailTerminal);
     let output = |object: &Parsed<'_>| if has_outputs { object.get("output").boxed() } else { None };
     let mut settle = SettleJobs::default();
-    (settle.action, settle.output) = (action, output(body));
+    settle.action = action;
+    settle.output = output(body);
     let completes = matches!(action, Complete | CompleteQueued);
     let target = |job| if completes { completion(job) } else { target(job, output(job)) };
     settle.jobs = body.get("jobs").items().iter().map(target).collect();
@@ -294,7 +297,8 @@ pub(crate) fn settle(body: &Parsed<'_>, action: JobAction) -> SettleJobs {
 
 pub(crate) fn update(body: &Parsed<'_>) -> Result<UpdateJobs, ApiError> {
     let (job, mut update) = (body.get("job"), UpdateJobs::default());
-    (update.id, update.upsert) = (job_id(body.get("id")), body.get("upsert").flag());
+    update.id = job_id(body.get("id"));
+    update.upsert = body.get("upsert").flag();
     update.key = match (update.id, body.get("singleton_key").boxed(), job.get("singleton_key").boxed()) {
         (Some(_), Some(_), _) => return Err(excluded("singleton_key", "id")),
         (Some(_), None, Some(key)) if update.upsert => Some(key),

@@ -8,10 +8,10 @@ use millpond_rules::queue::{DeadReason, DeliveryRow, DeliveryState};
 use super::evidence::{attempt, describe_loss, why};
 use super::job::successor;
 use super::message::reason_of;
-use super::name::called;
 use super::object::Object;
 use super::value::at;
 use super::why::{reached, waits_for};
+use crate::name::called;
 
 /// A located message.
 pub(crate) struct Located {

@@ -15,7 +15,8 @@ use millpond_rules::topic::Start;
 use serde_json::{Map, Value, json};
 
 use crate::error::ApiError;
-use crate::routes::convert::{name, spec, why};
+use crate::name;
+use crate::routes::convert::{spec, why};
 
 /// A key of the annotations JSON. These keys are persisted.
 const DISPLAY_NAME: &str = "display_name";

@@ -14,8 +14,8 @@ use millpond_rules::queue::{
 use millpond_rules::topic::Start;
 
 use crate::error::ApiError;
+use crate::name::called;
 use crate::routes::convert::message::{content_of, new_message};
-use crate::routes::convert::name::called;
 use crate::routes::convert::queue::{queue_of, topic_of};
 use crate::routes::submit::create_command;
 

@@ -15,7 +15,8 @@ use crate::error::ApiError;
 pub(super) fn identity(body: &Parsed<'_>) -> Option<Worker> {
     let mut worker = Worker::default();
     worker.id = WorkerId(body.get("id").uuid()?);
-    (worker.host, worker.process_id) = (body.get("host").boxed()?, body.get("process_id").number()?);
+    worker.host = body.get("host").boxed()?;
+    worker.process_id = body.get("process_id").number()?;
     Some(worker)
 }
 
@@ -33,7 +34,8 @@ fn watched((index, body): (usize, &Parsed<'_>)) -> Result<WatchedQueue, ApiError
     let mut watched = WatchedQueue::default();
     watched.queue = body.get("queue").boxed().unwrap_or_default();
     watched.slots = body.get("slots").number().unwrap_or(1);
-    (watched.fetch, watched.version) = (selection(body), body.get("version").number());
+    watched.fetch = selection(body);
+    watched.version = body.get("version").number();
     watched.stopping = body.get("stopping").items().iter().filter_map(job_id).collect();
     let mut unfiltered = Fetch::default();
     unfiltered.max_jobs = watched.fetch.max_jobs;

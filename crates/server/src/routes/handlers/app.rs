@@ -130,7 +130,7 @@ pub(crate) async fn send(
 ) -> Result<Response, ApiError> {
     Query::of(&parts.uri, &[])?;
     let (queue, key) = (queue_of(target)?, Key::of(&parts.headers)?);
-    let body = extract::json_body(app, &parts.headers, body, BODY_BYTES_MAX).await?;
+    let body = extract::json_body(&app.bodies, &parts.headers, body, BODY_BYTES_MAX).await?;
     let messages = app_input::messages(&request::SEND.parse(&body)?)?;
     let send = Send { queue, messages, idempotency: key.with(parts, &body) };
     let sent = app.submit(&target.environment, requests::send(send)).await?.outcome;
@@ -148,7 +148,9 @@ pub(crate) async fn lease(
     let (body, environment) = (request::LEASE.parse(&body)?, &target.environment);
     let (version, wait) = (body.get("version").number().unwrap_or(0), body.get("wait").number().unwrap_or(0));
     let mut lease = LeaseBatch::default();
-    (lease.queue, lease.version, lease.wait) = (queue, version, Span(wait));
+    lease.queue = queue;
+    lease.version = version;
+    lease.wait = Span(wait);
     Phases::may_wait(lease.wait.duration());
     let mut shutdown = app.shutdown.clone();
     let answer = tokio::select! {

@@ -63,7 +63,7 @@ pub(crate) async fn replay(
     body: Body,
 ) -> Result<Response, ApiError> {
     Query::of(&parts.uri, &[])?;
-    let (body, key) = keyed_body(app, parts, body).await?;
+    let (body, key) = keyed_body(&app.bodies, parts, body).await?;
     let is_sylphx = parts.uri.path().starts_with(sylphx::PREFIX);
     let request = if is_sylphx { ReplayRequest::parse_sylphx(&body)? } else { ReplayRequest::parse(&body)? };
     let selected = select(request.selection);
@@ -82,7 +82,7 @@ pub(crate) async fn redrive(
     body: Body,
 ) -> Result<Response, ApiError> {
     Query::of(&parts.uri, &[])?;
-    let (body, key) = keyed_body(app, parts, body).await?;
+    let (body, key) = keyed_body(&app.bodies, parts, body).await?;
     let request = RedriveRequest::parse(&body)?;
     let home = &path.environment.name;
     let to = request.destination.map(|queue| queue_of("destination", &queue, home)).transpose()?;

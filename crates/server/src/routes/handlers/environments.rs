@@ -32,7 +32,7 @@ pub(crate) async fn create(
     caller().require_within(&name.to_string())?;
     // Creation is idempotent, so the key is validated but not stored.
     Key::of(&parts.headers)?;
-    extract::check_no_fields(&extract::json_body(app, &parts.headers, body, CALL_BYTES_MAX).await?)?;
+    extract::check_no_fields(&extract::json_body(&app.bodies, &parts.headers, body, CALL_BYTES_MAX).await?)?;
     let name = name.to_string();
     app.engine.create_environment(&name).await?;
     Ok(super::json(json!({ "name": name }).to_string()))

@@ -28,8 +28,8 @@ use crate::error::ApiError;
 use crate::http::extract::{self, Environment, Query, Target};
 use crate::http::idempotency::{Key, event_headers};
 use crate::http::reads::Read;
+use crate::name;
 use crate::routes::convert::message::{content_of, data_url, event_of};
-use crate::routes::convert::name;
 use crate::routes::convert::queue::topic_id_of;
 use crate::routes::submit::default_topic;
 

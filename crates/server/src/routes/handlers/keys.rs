@@ -99,8 +99,12 @@ pub(crate) async fn import(
     Query::of(&parts.uri, &[])?;
     let copy = KeyCopy::parse(&body_of(app, parts, body).await?)?;
     let mut key = AccessKey::default();
-    (key.id, key.sha256, key.display_name) = (copy.key_id, copy.sha256, copy.display_name);
-    (key.parent, key.scopes, key.rate_limit) = (copy.parent, copy.scopes, copy.rate_limit);
+    key.id = copy.key_id;
+    key.sha256 = copy.sha256;
+    key.display_name = copy.display_name;
+    key.parent = copy.parent;
+    key.scopes = copy.scopes;
+    key.rate_limit = copy.rate_limit;
     key.created_at_ms = copy.create_time.0;
     [key.expires_at_ms, key.revoked_at_ms] = [copy.expire_time, copy.revoke_time].map(|time| Some(time?.0));
     let key = keyring(app)?.import(key).await?;

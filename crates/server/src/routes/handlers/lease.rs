@@ -48,7 +48,7 @@ pub(crate) async fn lease(
     body: Body,
 ) -> Result<Response, ApiError> {
     Query::of(&parts.uri, &[])?;
-    let body = extract::json_body(app, &parts.headers, body, CALL_BYTES_MAX).await?;
+    let body = extract::json_body(&app.bodies, &parts.headers, body, CALL_BYTES_MAX).await?;
     let request = LeaseRequest::parse(path.kind, &body)?;
     let (queue, reading, create_if_missing) = match request.group {
         None => (path.queue()?, Reading::default(), Vec::new()),

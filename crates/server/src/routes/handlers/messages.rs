@@ -46,7 +46,7 @@ pub(crate) async fn delete(
     body: Body,
 ) -> Result<Response, ApiError> {
     Query::of(&parts.uri, &[])?;
-    let key = no_arguments(app, parts, body).await?;
+    let key = no_arguments(&app.bodies, parts, body).await?;
     let request = requests::delete_message(named(app, path).await?).once(key);
     Ok(mark(json("{}"), app.submit(&path.environment, request).await?.repeated))
 }
@@ -68,8 +68,10 @@ pub(crate) async fn peek(
     body: Body,
 ) -> Result<Response, ApiError> {
     Query::of(&parts.uri, &[])?;
-    let request =
-        PeekRequest::parse(path.kind, &extract::json_body(app, &parts.headers, body, CALL_BYTES_MAX).await?)?;
+    let request = PeekRequest::parse(
+        path.kind,
+        &extract::json_body(&app.bodies, &parts.headers, body, CALL_BYTES_MAX).await?,
+    )?;
     let partition = request.partition.as_deref().map(|id| path.part(Kind::Partition, id));
     let queue = partition.unwrap_or_else(|| path.queue())?;
     let scope = [&*path.environment.text, &queue, request.state.as_str()];

@@ -36,7 +36,7 @@ pub(crate) async fn create(
     let validate_only = query.flag("validate_only")?;
     let given = query.text(id_parameter);
     let given = given.map(|id| path.member(id_parameter, id)).transpose()?;
-    let (body, key) = keyed_body(app, parts, body).await?;
+    let (body, key) = keyed_body(&app.bodies, parts, body).await?;
     let update = QueueUpdate::parse(path.kind, &body, None)?;
     let name = new_name(given, &update.body, path)?;
     let create = queue::to_create(path.kind, name, &update, &path.environment.name, validate_only)?;
@@ -102,7 +102,7 @@ pub(crate) async fn delete(
         force: query.flag("force")?,
         validate_only: query.flag("validate_only")?,
     });
-    let key = no_arguments(app, parts, body).await?;
+    let key = no_arguments(&app.bodies, parts, body).await?;
     Ok(mark(super::json("{}"), app.submit(&path.environment, command.once(key)).await?.repeated))
 }
 
@@ -134,7 +134,7 @@ async fn show_changed(
     command: Request<QueueView>,
 ) -> Result<Response, ApiError> {
     Query::of(&parts.uri, &[])?;
-    let key = no_arguments(app, parts, body).await?;
+    let key = no_arguments(&app.bodies, parts, body).await?;
     show(&app.submit(&path.environment, command.once(key)).await?, path)
 }
 
@@ -145,7 +145,7 @@ pub(crate) async fn purge(
     body: Body,
 ) -> Result<Response, ApiError> {
     Query::of(&parts.uri, &[])?;
-    let (body, key) = keyed_body(app, parts, body).await?;
+    let (body, key) = keyed_body(&app.bodies, parts, body).await?;
     if path.kind == Kind::Topic {
         extract::check_no_fields(&body)?;
     }

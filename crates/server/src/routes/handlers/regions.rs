@@ -19,8 +19,8 @@ use crate::app::App;
 use crate::error::ApiError;
 use crate::http::extract::{Query, Target};
 use crate::http::idempotency::Key;
-use crate::http::incoming::{self, Draft};
 use crate::regions::deferred;
+use crate::routes::incoming::{self, Draft};
 use crate::routes::vercel::log_of;
 
 pub(crate) async fn list(app: &App, _: &Target<'_>, parts: &Parts, _: Body) -> Result<Response, ApiError> {

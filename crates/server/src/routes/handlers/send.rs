@@ -21,8 +21,8 @@ use crate::app::App;
 use crate::error::ApiError;
 use crate::http::extract::{self, Query, ResourcePath};
 use crate::http::idempotency::{CallDigest, Key, event_headers, mark};
-use crate::http::incoming::{self, Draft};
 use crate::routes::convert::message::{content_of, new_message};
+use crate::routes::incoming::{self, Draft};
 use crate::routes::submit::create_command;
 
 pub(crate) async fn send(

@@ -71,7 +71,7 @@ pub(crate) async fn extend(
 
 async fn read(app: &App, parts: &Parts, body: Body) -> Result<Bytes, ApiError> {
     Query::of(&parts.uri, &[])?;
-    extract::json_body(app, &parts.headers, body, CALL_BYTES_MAX).await
+    extract::json_body(&app.bodies, &parts.headers, body, CALL_BYTES_MAX).await
 }
 
 /// Returns the core's name for the queue in the path, or for the topic's group.
@@ -112,7 +112,7 @@ pub(crate) async fn together(
     body: Body,
 ) -> Result<Response, ApiError> {
     Query::of(&parts.uri, &[])?;
-    let (body, key) = keyed_body(app, parts, body).await?;
+    let (body, key) = keyed_body(&app.bodies, parts, body).await?;
     let request = SettleRequest::parse(path.kind, &body)?;
     if !request.sends.is_empty() {
         caller().require(Scope::Publish, "a settle with sends")?;

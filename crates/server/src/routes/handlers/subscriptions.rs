@@ -31,14 +31,15 @@ pub(crate) async fn create(
 ) -> Result<Response, ApiError> {
     let query = Query::of(&parts.uri, &["subscription_id", "validate_only"])?;
     let validate_only = query.flag("validate_only")?;
-    let (body, key) = keyed_body(app, parts, body).await?;
+    let (body, key) = keyed_body(&app.bodies, parts, body).await?;
     let update = SubscriptionUpdate::parse(&body, None)?;
     let given =
         query.text("subscription_id").or(update.name.as_deref().and_then(|name| name.rsplit('/').next()));
     let id = given.map_or_else(|| generate_id("s"), str::to_owned);
     check_topic_id(&id).map_err(|fault| fault.at("subscription_id", &id))?;
     let mut put = merge(&id, None, &update, &target.environment.name)?;
-    (put.validate_only, put.idempotency) = (validate_only, key);
+    put.validate_only = validate_only;
+    put.idempotency = key;
     submit(app, &target.environment, put).await
 }
 
@@ -107,7 +108,7 @@ pub(crate) async fn update(
     let id = target.id("subscription")?;
     let if_match = IfMatch::of(&parts.headers)?;
     let validate_only = query.flag("validate_only")?;
-    let (body, key) = keyed_body(app, parts, body).await?;
+    let (body, key) = keyed_body(&app.bodies, parts, body).await?;
     let update = SubscriptionUpdate::parse(&body, query.update_mask(&parts.uri).as_deref())?;
     let etag = one_etag([query.text("etag"), if_match.etag(), update.meta.body.etag.as_deref()])?;
     let may_create = query.flag("allow_missing")? && if_match != IfMatch::Any && etag.is_none();
@@ -119,7 +120,8 @@ pub(crate) async fn update(
         };
         let mut put = merge(id, current.as_deref(), &update, &target.environment.name)?;
         put.replaces = current.map(|row| etag.map_or_else(|| row.etag().into(), Into::into));
-        (put.validate_only, put.idempotency) = (validate_only, key.clone());
+        put.validate_only = validate_only;
+        put.idempotency = key.clone();
         let is_race = |code| {
             etag.is_none() && matches!(code, ErrorCode::EtagMismatch | ErrorCode::SubscriptionAlreadyExists)
         };
@@ -142,7 +144,7 @@ pub(crate) async fn delete(
     delete.etag = one_etag([query.text("etag"), if_match.etag()])?.map(Into::into);
     delete.allow_missing = query.flag("allow_missing")? && if_match != IfMatch::Any;
     delete.validate_only = query.flag("validate_only")?;
-    delete.idempotency = no_arguments(app, parts, body).await?;
+    delete.idempotency = no_arguments(&app.bodies, parts, body).await?;
     let repeated = app.submit(&target.environment, requests::delete_subscription(delete)).await?.repeated;
     Ok(mark(json("{}"), repeated))
 }

@@ -113,7 +113,7 @@ pub(super) async fn delete_these(
 /// either harmless or refused.
 pub(super) async fn body_of(app: &App, parts: &Parts, body: Body) -> Result<Bytes, ApiError> {
     Key::of(&parts.headers)?;
-    extract::json_body(app, &parts.headers, body, CALL_BYTES_MAX).await
+    extract::json_body(&app.bodies, &parts.headers, body, CALL_BYTES_MAX).await
 }
 
 /// Checks the triggers' targets, stores the triggers and returns them in ID order.

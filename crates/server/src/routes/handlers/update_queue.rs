@@ -46,7 +46,7 @@ pub(crate) async fn update(
     let queue = path.queue()?;
     let (allow_missing, validate_only) = (query.flag("allow_missing")?, query.flag("validate_only")?);
     let if_match = IfMatch::of(&parts.headers)?;
-    let (body, key) = keyed_body(app, parts, body).await?;
+    let (body, key) = keyed_body(&app.bodies, parts, body).await?;
     let update = QueueUpdate::parse(path.kind, &body, query.update_mask(&parts.uri).as_deref())?;
     let own = path.name_of(&queue)?;
     if let Some(name) = update.body.name.as_ref().filter(|name| **name != own) {

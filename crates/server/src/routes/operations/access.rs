@@ -3,10 +3,10 @@
 use millpond_api::ErrorCode::*;
 use millpond_api::json_schema::{boolean, id};
 
-use super::Mount::{Project, Server};
 use super::{DELETE, GET, Operation, POST};
-use crate::access::Permission::{Administers, Authenticated};
-use crate::openapi::errors;
+use crate::operation::Mount::{Project, Server};
+use crate::operation::Permission::{Administers, Authenticated};
+use crate::operation::errors;
 use crate::routes::handlers::{environments, keys};
 
 const ENVIRONMENTS: &str = "environments";

@@ -4,9 +4,9 @@ use millpond_api::ErrorCode::{self, *};
 use millpond_api::json_schema::text;
 use serde_json::json;
 
-use super::Mount::Environment;
 use super::{GET, Handler, Operation, PATCH, POST};
-use crate::access::Permission::{self, Administers, Consumes, Deploys, Reads, Sends};
+use crate::operation::Mount::Environment;
+use crate::operation::Permission::{self, Administers, Consumes, Deploys, Reads, Sends};
 use crate::routes::handlers::{alerts, app, apps};
 
 const APP: &str = "app";

@@ -4,10 +4,10 @@ use millpond_api::ErrorCode::*;
 use millpond_api::limits::{VERCEL_CACHE_TTL_MAX, VERCEL_CACHE_TTL_MIN};
 use serde_json::json;
 
-use super::Mount::Server;
 use super::{DELETE, GET, Operation, POST};
-use crate::access::Permission::*;
-use crate::openapi::{JSON, errors};
+use crate::operation::Mount::Server;
+use crate::operation::Permission::*;
+use crate::operation::{JSON, errors};
 use crate::routes::handlers::cache;
 
 const CACHE: &str = "cache";

@@ -4,10 +4,10 @@ use millpond_api::ErrorCode::{self, *};
 use millpond_api::json_schema::{text, topic_id, words};
 use millpond_api::limits::FILTER_BYTES_MAX;
 
-use super::Mount::Environment;
 use super::parameters::GENERATED_ID;
 use super::{DELETE, GET, Operation, PATCH, POST};
-use crate::access::Permission::{Manages, Reads, Sends};
+use crate::operation::Mount::Environment;
+use crate::operation::Permission::{Manages, Reads, Sends};
 use crate::routes::handlers::{events, subscriptions};
 
 const EVENTS: &str = "events";

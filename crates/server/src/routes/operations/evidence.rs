@@ -5,10 +5,10 @@ use millpond_api::failures::EXAMINED_MAX;
 use millpond_api::json_schema::{boolean, integer, words};
 use serde_json::json;
 
-use super::Mount::Environment;
 use super::parameters::or_empty;
 use super::{GET, Handler, Operation, POST};
-use crate::access::Permission::{Manages, Reads};
+use crate::operation::Mount::Environment;
+use crate::operation::Permission::{Manages, Reads};
 use crate::routes::handlers::{demand, failures, overview, why};
 
 const FAILURES: &str = "failures";

@@ -2,10 +2,10 @@
 
 use millpond_api::ErrorCode::*;
 
-use super::Mount::Environment;
 use super::{DELETE, GET, Operation, POST};
-use crate::access::Permission::{Manages, Reads};
-use crate::openapi::errors;
+use crate::operation::Mount::Environment;
+use crate::operation::Permission::{Manages, Reads};
+use crate::operation::errors;
 use crate::routes::handlers::{dead_letters, messages, queues};
 
 const MESSAGES: &str = "messages";

@@ -6,10 +6,10 @@ use millpond_api::json_schema::{boolean, integer, job_queue_id, text, time, word
 use millpond_rules::job::limits::KEY_BYTES_MAX;
 use serde_json::json;
 
-use super::Mount::Environment;
 use super::parameters::or_empty;
 use super::{DELETE, GET, Handler, Operation, PATCH, POST};
-use crate::access::Permission::{self, Combines, Consumes, Deploys, Downloads, Manages, Reads, Sends};
+use crate::operation::Mount::Environment;
+use crate::operation::Permission::{self, Combines, Consumes, Deploys, Downloads, Manages, Reads, Sends};
 use crate::routes::handlers::jobs::{
     batches, combine, flows, groups, queues, schedules, search, send, steps, work, workers,
 };

@@ -5,11 +5,11 @@ use millpond_api::event::batch;
 use millpond_api::json_schema::{boolean, component, id, integer};
 use serde_json::json;
 
-use super::Mount::Environment;
 use super::parameters::{ATOMIC, DATA, DEFAULTS, GENERATED_ID, STALE, WHY};
 use super::{DELETE, GET, Operation, PATCH, POST};
-use crate::access::Permission::*;
-use crate::openapi::errors;
+use crate::operation::Mount::Environment;
+use crate::operation::Permission::*;
+use crate::operation::errors;
 use crate::routes::handlers::{
     data, dead_letters, lease, list_queues, messages, queues, send, settle, update_queue,
 };

@@ -4,10 +4,10 @@ use millpond_api::ErrorCode::*;
 use millpond_api::json_schema::{text, time};
 use serde_json::json;
 
-use super::Mount::{Environment, Server};
 use super::{GET, Operation, POST};
-use crate::access::Permission::{AdministersServer, Authenticated, Sends};
-use crate::openapi::errors;
+use crate::operation::Mount::{Environment, Server};
+use crate::operation::Permission::{AdministersServer, Authenticated, Sends};
+use crate::operation::errors;
 use crate::regions::deferred::SEND_ID_BYTES_MAX;
 use crate::routes::handlers::{keys, regions};
 

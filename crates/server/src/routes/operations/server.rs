@@ -3,10 +3,10 @@
 use millpond_api::ErrorCode::*;
 use serde_json::json;
 
-use super::Mount::{Root, Server};
 use super::{GET, Operation, POST};
-use crate::access::Permission::*;
-use crate::openapi::{JSON, errors};
+use crate::operation::Mount::{Root, Server};
+use crate::operation::Permission::*;
+use crate::operation::{JSON, errors};
 use crate::routes::handlers::{backups, health, metrics, openapi, servers};
 
 const SERVER: &str = "server";

@@ -4,10 +4,10 @@ use millpond_api::ErrorCode::*;
 use millpond_api::event::batch;
 use millpond_api::json_schema::{boolean, component, topic_id};
 
-use super::Mount::Environment;
 use super::parameters::{ATOMIC, DATA, DEFAULTS, GENERATED_ID, STALE, WHY};
 use super::{DELETE, GET, Operation, PATCH, POST};
-use crate::access::Permission::*;
+use crate::operation::Mount::Environment;
+use crate::operation::Permission::*;
 use crate::routes::handlers::{data, lease, list_queues, messages, queues, send, settle, update_queue};
 
 const TOPICS: &str = "topics";

@@ -4,11 +4,11 @@ use millpond_api::ErrorCode::{self, *};
 use millpond_api::json_schema::topic_id;
 use millpond_api::schema::deployment_id;
 
-use super::Mount::Environment;
 use super::parameters::GENERATED_ID;
 use super::{DELETE, GET, Operation, POST};
-use crate::access::Permission::*;
-use crate::openapi::errors;
+use crate::operation::Mount::Environment;
+use crate::operation::Permission::*;
+use crate::operation::errors;
 use crate::routes::handlers::{deployments, signing_secret, triggers};
 
 const TRIGGERS: &str = "triggers";

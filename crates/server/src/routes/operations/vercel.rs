@@ -1,8 +1,8 @@
 //! Operations of the Vercel Queues API. `docs/compatibility/vercel.md` documents them in place of OpenAPI.
 
-use super::Mount::Vercel;
 use super::{DELETE, Operation, PATCH, POST};
-use crate::access::Permission::*;
+use crate::operation::Mount::Vercel;
+use crate::operation::Permission::*;
 use crate::routes::vercel::{batch, lease, receive, send};
 
 pub(super) fn all() -> Vec<Operation> {

@@ -23,9 +23,9 @@ use super::send::answered_id;
 use super::{Call, Refusal};
 use crate::app::App;
 use crate::error::ApiError;
-use crate::http::incoming::{self, Draft};
 use crate::regions::deferred::SEND_ID;
 use crate::routes::convert::message::{content_of, new_message};
+use crate::routes::incoming::{self, Draft};
 
 /// The size limit for a commit of several messages, which bounds how long other requests wait for it.
 const COMMIT_BYTES: usize = 1 << 20;

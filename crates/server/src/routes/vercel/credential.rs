@@ -9,13 +9,7 @@ use millpond_push::token;
 use super::{Call, Refusal};
 use crate::access::bearer;
 use crate::app::App;
-
-/// Whether an operation accepts the token that accompanies a push.
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub(crate) enum PushToken {
-    Allowed,
-    Refused,
-}
+use crate::operation::PushToken;
 
 pub(super) async fn check(app: &App, call: &Call<'_>, push_token: PushToken) -> Result<(), Refusal> {
     let Some(pushes) = app.pushes.as_ref().filter(|_| !app.access.is_enforced()) else { return Ok(()) };

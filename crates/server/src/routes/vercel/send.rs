@@ -14,8 +14,8 @@ use super::{Call, Refusal, random};
 use crate::app::App;
 use crate::error::ApiError;
 use crate::http::idempotency::Key;
-use crate::http::incoming::{self, Draft};
 use crate::regions::deferred::{self, SEND_ID};
+use crate::routes::incoming::{self, Draft};
 
 const MESSAGE_ID: HeaderName = HeaderName::from_static("vqs-message-id");
 

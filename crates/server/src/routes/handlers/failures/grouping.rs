@@ -33,7 +33,8 @@ fn mask(summary: &str) -> String {
                 && CODE_WORDS.iter().any(|known| previous.to_ascii_lowercase().ends_with(known));
         let varies = word.contains(|own: char| own.is_ascii_digit() || own == '@');
         masked.extend([gap, if varies && !is_code && previous != "trigger" { "#" } else { word }]);
-        (rest, previous) = (&tail[word.len()..], word);
+        rest = &tail[word.len()..];
+        previous = word;
     }
     masked + rest
 }
@@ -77,10 +78,11 @@ impl Groups {
         }
         let new = || Group { error: error_of(trail), first_at: failed_at, ..Group::default() };
         let group = self.by_id.entry(id).or_insert_with(new);
-        (group.count, group.first_at) = (group.count + 1, group.first_at.min(failed_at));
+        group.count += 1;
+        group.first_at = group.first_at.min(failed_at);
         if failed_at >= group.last_at {
-            (group.last_at, group.last_error) =
-                (failed_at, trail.attempts.last().and_then(|last| last.error.clone()));
+            group.last_at = failed_at;
+            group.last_error = trail.attempts.last().and_then(|last| last.error.clone());
         }
         if group.messages.len() < if self.only.is_some() { LISTED_ALONE } else { LISTED } {
             let message =

@@ -11,11 +11,12 @@ use millpond_api::job as request;
 use super::read;
 use crate::app::App;
 use crate::error::ApiError;
-use crate::http::combined::{self, Call};
+use crate::http::combined::{Call, jobs_per_fetch};
 use crate::http::delivery::{Deliveries, ReceiptBody};
 use crate::http::extract::Target;
 use crate::http::responses::SelfReserved;
 use crate::request::Phases;
+use crate::routes::combined;
 use crate::routes::handlers::{JSON, json};
 use crate::routes::in_place::in_place;
 
@@ -44,7 +45,7 @@ pub(crate) async fn combine(
         calls.push(Call { path, body, is_first: calls.is_empty() });
     }
     let share = app.combined.reserve(&target.environment.text, &calls).await?;
-    let jobs_per_fetch = combined::jobs_per_fetch(&calls);
+    let jobs_per_fetch = jobs_per_fetch(&calls);
     let served: Vec<_> = calls
         .into_iter()
         .map(|call| Box::pin(combined::serve(app, target, &head, call, jobs_per_fetch)))

@@ -141,7 +141,8 @@ pub(crate) async fn supervise(
     let body = read(app, parts, body).await?;
     let body = request::SUPERVISE.parse(&body)?;
     let mut supervise = Supervise::default();
-    (supervise.sample, supervise.queue) = (body.get("sample").flag(), body.get("queue").boxed());
+    supervise.sample = body.get("sample").flag();
+    supervise.queue = body.get("queue").boxed();
     supervise.sample_retention = job_input::span(body.get("statistics_retention"));
     submit(app, target, requests::supervise(supervise)).await?;
     Ok(json("{}"))

@@ -180,8 +180,8 @@ pub(crate) async fn redrive(
     };
     let limit = body.get("limit").number().unwrap_or(JOBS_MAX);
     let mut redrive = Redrive::default();
-    (redrive.destination, redrive.validate_only) =
-        (body.get("destination").boxed(), body.get("validate_only").flag());
+    redrive.destination = body.get("destination").boxed();
+    redrive.validate_only = body.get("validate_only").flag();
     redrive.keep_blocked = body.get("keep_blocked").flag();
     // pg-boss accepts an empty filter.
     if !is_from_pg_boss_adapter(parts, &redrive) {

@@ -145,7 +145,8 @@ async fn find(
             bytes += rendered.text().len();
             jobs.push(rendered);
         }
-        (examined, counts) = (examined + page.examined, counts.or(page.counts));
+        examined += page.examined;
+        counts = counts.or(page.counts);
         if jobs.len() == size || bytes >= GATHERED_BYTES_MAX {
             break;
         }

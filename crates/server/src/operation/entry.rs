@@ -11,9 +11,7 @@ use millpond_api::vercel::cache::FRESH;
 use millpond_rules::limits::IDEMPOTENCY_KEY_BYTES_MAX;
 use serde_json::{Map, Value, json};
 
-use super::errors;
-use crate::access::Permission;
-use crate::routes::operations::Operation;
+use super::{Operation, Permission, errors};
 
 pub(crate) const JSON: &str = "application/json";
 /// The content type of a payload, which its sender chose.
@@ -35,7 +33,7 @@ pub(crate) struct Entry {
     codes: BTreeSet<ErrorCode>,
 }
 
-impl Operation {
+impl<H> Operation<H> {
     /// Sets the tag, the operation id and the summary.
     pub(crate) fn named(mut self, tag: &'static str, id: &'static str, summary: &'static str) -> Self {
         self.entry = Entry { id, tag, summary, ..self.entry };
@@ -153,7 +151,7 @@ impl Entry {
     }
 
     /// Renders the entry for a full path, adding its error responses to `components`.
-    pub(super) fn render(
+    pub(crate) fn render(
         &self,
         permission: Permission,
         path: &str,
@@ -265,7 +263,7 @@ fn refer_to(headers: &[&str]) -> Value {
 }
 
 /// Returns the response header components.
-pub(super) fn headers() -> Value {
+pub(crate) fn headers() -> Value {
     let string = || json!({ "type": "string" });
     let header = |schema, text, required| json!({ "schema": about(schema, text), "required": required });
     let seconds = json!({ "type": "integer", "minimum": 0 });

@@ -14,9 +14,10 @@ use millpond_test_stores::new_store;
 use serde_json::Value;
 use tower::ServiceExt as _;
 
-use super::{AccessControl, Keyring, Permission};
+use crate::access::{AccessControl, Keyring};
 use crate::http::client::{CLIENT, Client};
-use crate::routes::operations::{Mount, OPERATIONS, Operation};
+use crate::operation::{Mount, Permission};
+use crate::routes::operations::{OPERATIONS, Operation};
 use crate::{AllowedHosts, App, RUNTIME_CACHE_BYTES_MIN, Shutdown, app};
 
 const HOME: &str = "orgs/x/projects/x/envs/x";

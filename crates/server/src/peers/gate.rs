@@ -15,11 +15,12 @@ use axum::response::{IntoResponse as _, Response};
 use serde_json::{Map, Value};
 use tower::Service as _;
 
-use super::{Permission, SecretHash, bearer, guard, hash, invalid};
+use crate::access::{SecretHash, bearer, guard, hash, invalid};
 use crate::error::ApiError;
-use crate::http::envelope;
+use crate::operation::Permission;
 use crate::peers::front::Front;
 use crate::request::Observer;
+use crate::routes::envelope;
 use crate::routes::router::ROUTER;
 
 const CREDENTIAL: &str = "/v1/credential";

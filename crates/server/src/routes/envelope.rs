@@ -10,29 +10,29 @@ use std::sync::Arc;
 
 use axum::body::Body;
 use axum::extract::{Request, State};
-use axum::http::header::{
-    ACCEPT_ENCODING, ALLOW, CONTENT_RANGE, CONTENT_TYPE, RETRY_AFTER, WWW_AUTHENTICATE,
-};
+use axum::http::header::{ACCEPT_ENCODING, WWW_AUTHENTICATE};
 use axum::http::request::Parts;
 use axum::http::{HeaderName, HeaderValue, StatusCode};
 use axum::response::{IntoResponse, Response};
 use http_body::Body as _;
-use millpond_api::{ErrorCode, problem};
+use millpond_api::ErrorCode;
 use tracing::Instrument as _;
 
-use crate::access::{Audit, CALLER, Caller, Permission, guard};
+use crate::access::{Audit, CALLER, Caller, guard};
 use crate::app::App;
 use crate::error::ApiError;
 use crate::http::content_coding::{self, Coding};
 use crate::http::extract::{ResourcePath, Target};
 use crate::http::payloads::{SHARE, take_share};
 use crate::http::preconditions;
+use crate::http::problem::write_error;
+use crate::operation::{Permission, Protocol};
 use crate::peers::{self, Served};
 use crate::regions::deferred::Deferral;
 use crate::regions::routing;
 use crate::request::{Observed, Observer, PHASES, Phases, REQUEST_ID};
 use crate::routes::operations::{Handler, Operation};
-use crate::routes::router::{Protocol, ROUTER, Routed};
+use crate::routes::router::{ROUTER, Routed};
 use crate::routes::sylphx;
 use crate::routes::vercel::{Call, Refusal, Refused};
 
@@ -95,7 +95,7 @@ async fn dispatch(
     let caller =
         if is_public { app.access.anonymous() } else { app.access.authenticate(app, &parts.headers).await? };
     let operation = routed.operation?;
-    let target = Target::resolve(app, routed.parameters, &caller)?;
+    let target = app.target(routed.parameters, &caller)?;
     let mut audit = Audit::begin(&caller, operation, &target, parts, id);
     let result = match authorize(app, &caller, operation, &target) {
         Err(refusal) => Err(refusal),
@@ -170,7 +170,8 @@ pub(super) async fn run(
 /// Copies what [`refuse`] needs of a request.
 pub(crate) fn head_of(request: &Request) -> Parts {
     let (mut head, ()) = Request::new(()).into_parts();
-    (head.method, head.uri) = (request.method().clone(), request.uri().clone());
+    head.method = request.method().clone();
+    head.uri = request.uri().clone();
     head.headers.extend(request.headers().get(REQUEST_ID).map(|id| (REQUEST_ID, id.clone())));
     head
 }
@@ -217,26 +218,5 @@ fn finish(
     response
 }
 
-pub(crate) fn write_error(response: &mut Response, protocol: Protocol, error: ApiError, id: &str) {
-    if let Some(allow) = error.allow() {
-        response.headers_mut().insert(ALLOW, HeaderValue::from_static(allow));
-    }
-    if let Some(total) = error.total()
-        && let Ok(range) = HeaderValue::try_from(format!("bytes */{total}"))
-    {
-        response.headers_mut().insert(CONTENT_RANGE, range);
-    }
-    let current_etag = error.current_etag().map(str::to_owned);
-    let problem = error.problem(id);
-    if let Some(milliseconds) = problem.retry_after_ms {
-        response.headers_mut().insert(RETRY_AFTER, HeaderValue::from(milliseconds.div_ceil(1_000)));
-    }
-    response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static(problem::MEDIA_TYPE));
-    *response.body_mut() = Body::from(if protocol == Protocol::Sylphx {
-        let status = StatusCode::from_u16(millpond_api::sylphx::status(problem.code));
-        *response.status_mut() = status.unwrap_or(StatusCode::INTERNAL_SERVER_ERROR);
-        millpond_api::sylphx::render_problem(&problem, current_etag.as_deref())
-    } else {
-        problem.render()
-    });
-}
+#[cfg(test)]
+mod tests;
