@@ -18,13 +18,16 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, bail, ensure};
+use millpond_runtime::EngineError;
 use millpond_server::config::{DEFAULT_SCHEMA, Database};
 use millpond_server::{Listener, RawSettings};
+use millpond_store::StoreCause;
 use serde::{Deserialize, Serialize};
 use tokio::net::UnixListener;
 use tokio::sync::{mpsc, watch};
 
 use self::socket::SocketFiles;
+use crate::services::StoreFailed;
 
 /// The file in a data directory that holds the path of its attached server's socket.
 const SOCKET_FILE: &str = "attached-socket";
@@ -55,8 +58,36 @@ pub(crate) enum Status {
     Listening,
     /// Another server accepts connections on the socket, so this one exits.
     Served,
-    /// This server could not start.
-    Failed { message: String },
+    /// This server could not start. Released SDKs ignore `cause` and match phrases in `message`, which must stay.
+    Failed { message: String, cause: Cause },
+}
+
+/// Why a server could not start, from which an SDK decides whether to retry and what to advise.
+#[derive(Serialize)]
+#[serde(rename_all = "snake_case")]
+pub(crate) enum Cause {
+    InUse,
+    /// The store opened, and then became unavailable.
+    Interrupted,
+    PoolExhausted,
+    TooManyConnections,
+    TransactionPooler,
+    Unreachable,
+    Other,
+}
+
+impl Cause {
+    fn of(error: &anyhow::Error) -> Self {
+        match error.downcast_ref::<StoreFailed>().and_then(|failed| failed.cause) {
+            Some(StoreCause::InUse) => Self::InUse,
+            Some(StoreCause::PoolExhausted) => Self::PoolExhausted,
+            Some(StoreCause::TooManyConnections) => Self::TooManyConnections,
+            Some(StoreCause::TransactionPooler) => Self::TransactionPooler,
+            Some(StoreCause::Unreachable) => Self::Unreachable,
+            _ if matches!(error.downcast_ref(), Some(EngineError::Unavailable(_))) => Self::Interrupted,
+            _ => Self::Other,
+        }
+    }
 }
 
 impl Status {
@@ -79,7 +110,7 @@ impl Display for Reported {
 
 /// Reports a failure to the parent. Returns it unchanged if stdout cannot be written.
 pub(crate) fn report_failure(error: anyhow::Error) -> anyhow::Error {
-    let status = Status::Failed { message: format!("{error:#}") };
+    let status = Status::Failed { message: format!("{error:#}"), cause: Cause::of(&error) };
     if status.report().is_ok() { error.context(Reported) } else { error }
 }
 
@@ -138,7 +169,8 @@ impl Attachment {
         // Nothing is ever sent, so `changed` returns only when the sender is dropped.
         while tokio::time::timeout(STORE_POLL, parent.changed()).await.is_err() && !is_removed() {
             if self.files.borrow().are_intact() {
-                (missing_since, has_warned) = (None, false);
+                missing_since = None;
+                has_warned = false;
             } else if missing_since.get_or_insert_with(Instant::now).elapsed() >= RESTORE_AFTER
                 && let Err(error) = self.restore().await
                 && !std::mem::replace(&mut has_warned, true)

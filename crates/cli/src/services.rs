@@ -149,8 +149,21 @@ pub(crate) fn cannot_serve(settings: &Settings, error: StoreError) -> anyhow::Er
     // The store's own messages already name a remedy.
     let is_databases = settings.database.is_some() && std::error::Error::source(&error).is_some();
     let cause = error.known_cause();
-    let error = anyhow!(error.detail());
+    let error = anyhow!(StoreFailed { detail: error.detail(), cause });
     if is_databases { error.context(DatabaseFailed { what, cause }) } else { error.context(what) }
+}
+
+/// The store's error, as a user reads it.
+#[derive(Debug)]
+pub(crate) struct StoreFailed {
+    detail: String,
+    pub(crate) cause: Option<StoreCause>,
+}
+
+impl Display for StoreFailed {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        formatter.write_str(&self.detail)
+    }
 }
 
 /// A database error that prevents the server from starting.

@@ -2,6 +2,8 @@
 //!
 //! Out of memory (SQLSTATE 53200) is mapped, but no test provokes it on a real server.
 
+use std::io;
+
 use millpond_store::{StoreCause, StoreError, StoreErrorKind};
 use tokio_postgres::Error;
 use tokio_postgres::error::{DbError, Severity, SqlState};
@@ -14,10 +16,33 @@ pub(crate) const STATE_CORRUPT: &str = "MP002";
 /// Maps an error from a read or from before the commit was sent, when nothing has been written.
 pub(crate) fn before_commit(context: &'static str) -> impl FnOnce(Error) -> StoreError {
     move |error| {
-        let is_lock_timeout = error.code() == Some(&SqlState::LOCK_NOT_AVAILABLE);
+        let cause = cause_of(&error);
         let error = StoreError::new(kind_of(&error), context).with_source(source_of(error));
-        if is_lock_timeout { error.with_cause(StoreCause::LockTimeout) } else { error }
+        match cause {
+            Some(cause) => error.with_cause(cause),
+            None => error,
+        }
     }
+}
+
+/// Returns the cause, if it has its own remedy.
+pub(crate) fn cause_of(error: &Error) -> Option<StoreCause> {
+    match error.code().map(SqlState::code) {
+        Some("55P03") => Some(StoreCause::LockTimeout),
+        Some("53300") => Some(StoreCause::TooManyConnections),
+        // The database is shutting down, has crashed or is starting.
+        Some("57P01" | "57P02" | "57P03") => Some(StoreCause::Unreachable),
+        Some(_) => None,
+        None => is_network_failure(error).then_some(StoreCause::Unreachable),
+    }
+}
+
+/// Not every I/O error counts, because a rejected certificate is one too.
+fn is_network_failure(error: &Error) -> bool {
+    let source = std::error::Error::source(error).and_then(|source| source.downcast_ref::<io::Error>());
+    matches!(source.map(io::Error::kind), Some(io::ErrorKind::TimedOut | io::ErrorKind::ConnectionReset))
+        || error.is_closed()
+        || error.to_string().starts_with("error connecting")
 }
 
 /// Logs why a connection ended. Its next statement reports only that it is closed.

@@ -7,7 +7,7 @@ use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError, Weak};
 use std::thread::ThreadId;
 use std::time::{Duration, Instant};
 
-use millpond_store::{StoreError, StoreErrorKind};
+use millpond_store::{StoreCause, StoreError, StoreErrorKind};
 
 use crate::connection::Target;
 use crate::error::{before_commit, is_too_many_connections};
@@ -140,7 +140,9 @@ impl Pool {
                     return Ok(session);
                 }
                 Err(error)
-                    if (is_too_many_connections(&error) || error.context == NO_BACKEND) && has_others() =>
+                    if (is_too_many_connections(&error)
+                        || error.known_cause() == Some(StoreCause::PoolExhausted))
+                        && has_others() =>
                 {
                     tracing::warn!(
                         host = self.hosts(),
@@ -210,7 +212,9 @@ impl Pool {
     /// Applies the session settings, and refuses a standby.
     pub(crate) fn prepare(&self, session: Session) -> Result<Session, StoreError> {
         let prepared = session.run(session.client().batch_execute(&preparation(&self.settings.schema)));
-        let prepared = prepared.ok_or_else(|| StoreError::new(StoreErrorKind::Unavailable, NO_BACKEND))?;
+        let prepared = prepared.ok_or_else(|| {
+            StoreError::new(StoreErrorKind::Unavailable, NO_BACKEND).with_cause(StoreCause::PoolExhausted)
+        })?;
         prepared.map_err(before_commit("preparing a connection"))?;
         let context = "checking for a standby";
         // The lock blocks nobody. It marks the connection for `Pool::end_stalled_transactions`.

@@ -4,7 +4,7 @@
 //! The check runs only at startup, not for an export, and uses two connections. It does not detect a pool
 //! that is too small or a later switch to transaction mode.
 
-use millpond_store::{StoreError, StoreErrorKind};
+use millpond_store::{StoreCause, StoreError, StoreErrorKind};
 use tokio_postgres::SimpleQueryMessage;
 
 use crate::pool::Pool;
@@ -28,7 +28,7 @@ pub(crate) fn check_own_connections(pool: &Pool) -> Result<(), StoreError> {
     let two = two.and_then(|two| process_of(&two).map(|_| two)).map_err(|error| {
         let what =
             "cannot open a second connection: the server needs at least 6 (check the pooler's pool_size)";
-        StoreError::new(error.kind, what).with_source(error)
+        StoreError::new(error.kind, what).with_source(error).with_cause(StoreCause::PoolExhausted)
     })?;
     let context = "comparing connections";
     for _ in 0..ROUNDS {
@@ -39,7 +39,9 @@ pub(crate) fn check_own_connections(pool: &Pool) -> Result<(), StoreError> {
         if other == own || process_of(&one)? != own {
             let what = "the database is behind a pooler that shares connections between transactions, as PgBouncer does with \
                         pool_mode = transaction: use the database's direct address for the server, or use pool_mode = session";
-            return Err(StoreError::new(StoreErrorKind::Unavailable, what));
+            return Err(
+                StoreError::new(StoreErrorKind::Unavailable, what).with_cause(StoreCause::TransactionPooler)
+            );
         }
     }
     pool.adopt(pool.prepare(one)?);

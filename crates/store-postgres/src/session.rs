@@ -9,7 +9,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use futures_util::future::{poll_fn, try_join_all};
-use millpond_store::{StoreError, StoreErrorKind};
+use millpond_store::{StoreCause, StoreError, StoreErrorKind};
 use tokio::runtime::{Builder, Handle, Runtime};
 use tokio::sync::Notify;
 use tokio::time::timeout;
@@ -110,7 +110,8 @@ impl Session {
     ) -> Result<T, StoreError> {
         match self.run(work) {
             Some(result) => result.map_err(before_commit(context)),
-            None => Err(StoreError::new(StoreErrorKind::Unavailable, format!("{context}: no response"))),
+            None => Err(StoreError::new(StoreErrorKind::Unavailable, format!("{context}: no response"))
+                .with_cause(StoreCause::Unreachable)),
         }
     }
 

@@ -94,6 +94,18 @@ pub enum StoreCause {
     /// Commands from SQL are waiting for a server to apply them.
     #[error("pending commands")]
     PendingCommands,
+    /// The database accepts a connection but serves no further one, as behind a pooler whose pool is used up.
+    #[error("pool exhausted")]
+    PoolExhausted,
+    /// The database, or the role, is at its connection limit.
+    #[error("too many connections")]
+    TooManyConnections,
+    /// A pooler shares the database's connections between transactions.
+    #[error("transaction pooler")]
+    TransactionPooler,
+    /// The database does not respond, or is starting or shutting down.
+    #[error("unreachable")]
+    Unreachable,
 }
 
 /// A cause with the driver's error. It is kept in [`StoreError::source`], because a released struct cannot gain a

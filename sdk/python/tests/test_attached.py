@@ -1,3 +1,4 @@
+import json
 import os
 import shutil
 import signal
@@ -159,6 +160,32 @@ def test_a_server_that_cannot_start_says_why(postgres, monkeypatch):
     refused("mode 0700", data_dir="data")
     monkeypatch.setenv("AWS_LAMBDA_FUNCTION_NAME", "f")
     refused("serverless", data_dir="data")
+
+
+@pytest.mark.parametrize(
+    ("failure", "is_retried"),
+    [
+        ({"message": "reworded", "cause": "unreachable"}, True),
+        ({"message": "another process serves it"}, True),
+        ({"message": "cannot read /another process", "cause": "other"}, False),
+    ],
+)
+def test_a_start_is_retried_by_its_cause_or_else_by_its_message(failure, is_retried, monkeypatch, tmp_path):
+    status = json.dumps({"status": "failed", **failure})
+    fails_once = tmp_path / "fails-once"
+    fails_once.write_text(
+        f"""#!/bin/sh
+        [ -e "$0.ran" ] && exec "{os.environ["MILLPOND_BINARY"]}" "$@"
+        touch "$0.ran"; echo '{status}'"""
+    )
+    fails_once.chmod(0o700)
+    monkeypatch.setenv("MILLPOND_BINARY", str(fails_once))
+    with Millpond(data_dir="data", request_timeout=WAIT) as app:
+        if is_retried:
+            assert app.job_queues() == []
+        else:
+            with pytest.raises(MillpondError, match=failure["message"]):
+                app.job_queues()
 
 
 def test_authorities_are_found_where_libpq_finds_them(request, monkeypatch, tmp_path):

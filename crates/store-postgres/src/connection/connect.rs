@@ -10,7 +10,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use futures_util::future::{Either, select};
-use millpond_store::{StoreError, StoreErrorKind};
+use millpond_store::{StoreCause, StoreError, StoreErrorKind};
 use tokio::net::lookup_host;
 use tokio::time::timeout;
 use tokio_postgres::config::SslMode;
@@ -19,7 +19,7 @@ use tokio_postgres::{Client, Connection, SimpleQueryMessage, Socket};
 use tokio_postgres_rustls::MakeRustlsConnect;
 
 use super::{Endpoint, Target, tls};
-use crate::error::{describe, may_depend_on_tls};
+use crate::error::{cause_of, describe, may_depend_on_tls};
 
 type Connected = (Client, Connection<Socket, <MakeRustlsConnect as MakeTlsConnect<Socket>>::Stream>);
 
@@ -83,9 +83,13 @@ impl Target {
             }
             result => result,
         };
-        result.map_err(|failures| {
+        result.map_err(|Failure { text, cause }| {
             let context = self.tls.as_deref().map_or("connecting", tls::Tls::context);
-            StoreError::new(StoreErrorKind::Unavailable, context).with_source(failures)
+            let error = StoreError::new(StoreErrorKind::Unavailable, context).with_source(text);
+            match cause {
+                Some(cause) => error.with_cause(cause),
+                None => error,
+            }
         })
     }
 }
@@ -93,7 +97,7 @@ impl Target {
 impl Pass<'_> {
     /// Starts with the host that worked last. Otherwise every new connection would wait for a dead first host,
     /// for longer than the ownership lease lasts.
-    async fn run(&self) -> Result<Connected, String> {
+    async fn run(&self) -> Result<Connected, Failure> {
         let Target { endpoints, current, .. } = self.target;
         let mut order: Vec<_> = endpoints.iter().enumerate().collect();
         order.rotate_left(current.load(Ordering::Relaxed));
@@ -105,13 +109,15 @@ impl Pass<'_> {
                     return Ok(connected);
                 }
                 Err(failure) if endpoints.len() == 1 => failures.push(failure),
-                Err(failure) => failures.push(format!("{endpoint}: {failure}")),
+                Err(Failure { text, cause }) => {
+                    failures.push(Failure { text: format!("{endpoint}: {text}"), cause })
+                }
             }
         }
-        Err(failures.join("; "))
+        Err(Failure::join(&failures, "; "))
     }
 
-    async fn host(&self, endpoint: &Endpoint) -> Result<Connected, String> {
+    async fn host(&self, endpoint: &Endpoint) -> Result<Connected, Failure> {
         let mut failures = Vec::new();
         for address in self.limited(self.addresses(endpoint)).await? {
             match self.limited(self.session(endpoint, address)).await {
@@ -120,21 +126,24 @@ impl Pass<'_> {
                 Err(failure) => failures.push(failure),
             }
         }
-        Err(failures.join("; "))
+        Err(Failure::join(&failures, "; "))
     }
 
-    async fn limited<T>(&self, work: impl Future<Output = Result<T, String>>) -> Result<T, String> {
+    async fn limited<T>(&self, work: impl Future<Output = Result<T, Failure>>) -> Result<T, Failure> {
         let result = timeout(self.timeout, work).await;
-        result.unwrap_or_else(|_| Err(format!("no response within {:?}", self.timeout)))
+        result.unwrap_or_else(|_| Err(Failure::unreachable(format!("no response within {:?}", self.timeout))))
     }
 
     /// Returns the IP addresses of a host, or a single `None` for a Unix socket.
-    async fn addresses(&self, endpoint: &Endpoint) -> Result<Vec<Option<IpAddr>>, String> {
+    async fn addresses(&self, endpoint: &Endpoint) -> Result<Vec<Option<IpAddr>>, Failure> {
         if endpoint.address.is_some() || endpoint.socket().is_some() {
             return Ok(vec![endpoint.address]);
         }
         let found = lookup_host((endpoint.host.as_str(), endpoint.port)).await;
-        let found = found.map_err(|error| format!("cannot resolve {:?}: {error}", endpoint.host))?;
+        let found = found.map_err(|error| Failure {
+            text: format!("cannot resolve {:?}: {error}", endpoint.host),
+            cause: None,
+        })?;
         let mut addresses: Vec<_> = found.map(|address| Some(address.ip())).collect();
         if self.target.shuffles_addresses {
             fastrand::shuffle(&mut addresses);
@@ -142,23 +151,23 @@ impl Pass<'_> {
         Ok(addresses)
     }
 
-    async fn session(&self, endpoint: &Endpoint, address: Option<IpAddr>) -> Result<Connected, String> {
+    async fn session(&self, endpoint: &Endpoint, address: Option<IpAddr>) -> Result<Connected, Failure> {
         let (client, mut connection) = self.authenticate(endpoint, address).await?;
         if let Some((sql, unsuitable)) = self.wanted.check() {
             let messages = match select(pin!(client.simple_query(sql)), &mut connection).await {
-                Either::Left((messages, _)) => messages.map_err(|error| causes(&error))?,
-                Either::Right(_) => return Err("the connection was closed".to_owned()),
+                Either::Left((messages, _)) => messages.map_err(|error| Failure::of(&error))?,
+                Either::Right(_) => return Err(Failure::unreachable("the connection was closed".to_owned())),
             };
             let is_true =
                 |message| matches!(message, SimpleQueryMessage::Row(row) if row.get(0) == Some("t"));
             if !messages.into_iter().any(is_true) {
-                return Err(format!("{unsuitable} (target_session_attrs)"));
+                return Err(Failure { text: format!("{unsuitable} (target_session_attrs)"), cause: None });
             }
         }
         Ok((client, connection))
     }
 
-    async fn authenticate(&self, endpoint: &Endpoint, address: Option<IpAddr>) -> Result<Connected, String> {
+    async fn authenticate(&self, endpoint: &Endpoint, address: Option<IpAddr>) -> Result<Connected, Failure> {
         let mut config = self.target.config.clone();
         config.port(endpoint.port).ssl_mode(SslMode::Disable);
         match address {
@@ -181,12 +190,39 @@ impl Pass<'_> {
                         "TLS failed, so the database connection is not encrypted; set sslmode=require to forbid that"
                     );
                 }
-                second.map_err(|second| match (causes(&first), causes(&second)) {
+                second.map_err(|second| match (Failure::of(&first), Failure::of(&second)) {
                     (first, second) if first == second => first,
-                    (first, second) => format!("{first}; without TLS: {second}"),
+                    (first, second) => Failure::join(&[first, second], "; without TLS: "),
                 })
             }
-            result => result.map_err(|error| causes(&error)),
+            result => result.map_err(|error| Failure::of(&error)),
+        }
+    }
+}
+
+/// Why one or more attempts to connect failed.
+#[derive(PartialEq)]
+struct Failure {
+    text: String,
+    cause: Option<StoreCause>,
+}
+
+impl Failure {
+    fn of(error: &tokio_postgres::Error) -> Self {
+        Self { text: causes(error), cause: cause_of(error) }
+    }
+
+    fn unreachable(text: String) -> Self {
+        Self { text, cause: Some(StoreCause::Unreachable) }
+    }
+
+    /// Combines the failures, and prefers the cause from a host that responded.
+    fn join(failures: &[Self], separator: &str) -> Self {
+        let texts: Vec<_> = failures.iter().map(|failure| failure.text.as_str()).collect();
+        let known = failures.iter().filter_map(|failure| failure.cause);
+        Self {
+            text: texts.join(separator),
+            cause: known.min_by_key(|cause| *cause == StoreCause::Unreachable),
         }
     }
 }

@@ -18,6 +18,7 @@ from pathlib import Path
 
 from .._clock import now
 from .._errors import MillpondError
+from .failure import Failure
 from .host import attach_failed, check_host, find_binary
 
 logger = logging.getLogger("millpond")
@@ -30,11 +31,6 @@ _STOP_WAIT = 5.0
 _NOT_INHERITED = re.compile(
     "MILLPOND_(LISTEN|DATA_DIR|(DIRECT_)?DATABASE_|ADMIN_KEY|TLS_|OIDC_|ALLOW_HOST|ADVERTISE|REQUIRE_SYNC|MAX_CLIENT_"
     "|UNAUTHENTICATED_)"
-)
-# How the server reports a store that another process holds, or a database that is down or out of connections.
-_TEMPORARY = re.compile(
-    "another (server|process)|error connecting|timed out|the database system is|connection closed|"
-    "a second connection|SQLSTATE 53300"
 )
 
 _lock = threading.RLock()
@@ -64,7 +60,7 @@ class AttachedServer:
         self._state = State.STOPPED
         self._output = b""
         """What a starting server has written."""
-        self._failure: str | None = None
+        self._failure: Failure | None = None
         self._launch_at = 0.0
         self._checked = False
         self._has_responded = False
@@ -92,8 +88,8 @@ class AttachedServer:
                 self._launch()
             if failure := self._failure:
                 # While a new server starts, the previous one's failure is not final.
-                temporary = self._has_responded or self._state is State.STARTING or bool(_TEMPORARY.search(failure))
-                return attach_failed(failure, retryable=temporary)
+                temporary = self._has_responded or self._state is State.STARTING or failure.is_temporary
+                return attach_failed(failure.message, retryable=temporary)
         message = f"the attached server does not listen on {self._path} yet"
         return MillpondError("unreachable", message, retryable=True, retry_after=_POLL_INTERVAL)
 
@@ -169,8 +165,9 @@ class AttachedServer:
         elif chunk:
             return
         else:
-            status = {"status": "failed", "message": f"{self._process.args!r} exited before it listened"}
-        self._failure = status.get("message")
+            message = f"{self._process.args!r} exited before it listened"
+            status = {"status": "failed", "message": message, "cause": "other"}
+        self._failure = Failure(status["message"], status.get("cause")) if status["status"] == "failed" else None
         if status["status"] == "listening":
             self._state = State.STARTED
         else:
