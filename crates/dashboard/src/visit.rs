@@ -104,7 +104,8 @@ impl Visit {
 
     /// Continues as a request for another page, whose path includes the prefix.
     pub(crate) fn return_to(&mut self, page: &Uri) -> Result<()> {
-        (self.query, self.path) = (Parameters::of(page), page.path().to_owned());
+        self.query = Parameters::of(page);
+        self.path = page.path().to_owned();
         self.follow_url()
     }
 

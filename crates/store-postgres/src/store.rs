@@ -117,7 +117,8 @@ impl Store for PostgresStore {
             let context = format!("commit {commit} was submitted twice");
             return Err(StoreError::new(StoreErrorKind::Unknown, context));
         }
-        (self.unresolved, self.claim_sent) = (None, false);
+        self.unresolved = None;
+        self.claim_sent = false;
         self.note_durable(commit);
         Ok(resolution)
     }

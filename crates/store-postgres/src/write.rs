@@ -123,7 +123,8 @@ pub(crate) fn commit(
         steps.steps.iter().map(|step| one_row::choose(step.sql, &step.values)).unzip();
     let joined = one_statement::choose(changes, &steps.steps, &texts);
     if let Some(joined) = joined {
-        (texts, values) = (vec![joined], vec![values.concat()]);
+        texts = vec![joined];
+        values = vec![values.concat()];
     }
     session.prepare(&texts)?;
     session.take_warning();

@@ -93,7 +93,8 @@ impl Pages {
             }
             transaction.commit()?;
             backfill::checkpoint(connection, Mode::Passive)?;
-            (after, done) = (last, done + keys);
+            after = last;
+            done += keys;
             if Instant::now() >= log_at || done >= total {
                 // A warning, so that the pause is explained at the default log level.
                 tracing::warn!(file = connection.path(), layout, done, total, "migrating stored rows");

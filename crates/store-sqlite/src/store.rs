@@ -240,7 +240,8 @@ impl Store for SqliteStore {
         let size_bytes = usage.bytes("page_count").map_err(before_commit("counting pages"))?;
         let stats =
             StoreStats { used_bytes: size_bytes + self.log.bytes(), space_low: usage.space.is_low(&known) };
-        (self.is_space_exhausted, self.shrinker) = (usage.space.is_exhausted(&known), shrinker);
+        self.is_space_exhausted = usage.space.is_exhausted(&known);
+        self.shrinker = shrinker;
         Ok(stats)
     }
 

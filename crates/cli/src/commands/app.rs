@@ -196,7 +196,8 @@ impl Remove {
         // The npm package keeps an app's cron triggers as the schedules of this job queue.
         let crons = if is_shared { format!("app.crons.{name}") } else { "app.crons".to_owned() };
         let mut how = DeleteJobQueue::default();
-        (how.allow_missing, how.force) = (true, true);
+        how.allow_missing = true;
+        how.force = true;
         let deleted = client.jobs().delete_queue(&crons, how).await;
         deleted.map_err(|error| {
             Failure::call(&format!("delete the removed app's job queue {crons}"), &error)

@@ -48,7 +48,8 @@ impl ConfigCommand {
             let (name, filter) = command.serve.logging.effective_filter();
             log.value = Some(filter);
             if name == RUST_LOG {
-                (log.source, log.variable) = ("environment", RUST_LOG.to_owned());
+                log.source = "environment";
+                log.variable = RUST_LOG.to_owned();
             }
         }
         let refuse =

@@ -106,7 +106,8 @@ impl Delete {
             }
         }
         let mut how = DeleteJobQueue::default();
-        (how.allow_missing, how.force) = (self.flags.allow_missing, self.flags.force);
+        how.allow_missing = self.flags.allow_missing;
+        how.force = self.flags.force;
         jobs.delete_queue(&self.queue, how).await.map_err(|error| match error.code() {
             Some(ErrorCode::InvalidState) => Failure::call(&what, &error)
                 .advise("unset dead_letter or on_complete on the other queue, or add --force"),

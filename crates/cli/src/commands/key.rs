@@ -65,7 +65,9 @@ impl Create {
     async fn run(&self) -> Outcome {
         let mut new = NewKey::with_scopes(&self.scopes);
         new.parent = self.parent.as_deref().or(self.common.connection.environment()).map(str::to_owned);
-        (new.display_name, new.ttl, new.rate_limit) = (self.name.clone(), self.ttl, self.rate_limit);
+        new.display_name = self.name.clone();
+        new.ttl = self.ttl;
+        new.rate_limit = self.rate_limit;
         let client = self.common.client()?;
         let created = client.create_key(&new).await;
         let created = created.map_err(|error| {

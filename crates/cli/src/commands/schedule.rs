@@ -101,8 +101,10 @@ impl Set {
                 .advise("use --delay, or a rule with DTSTART"));
         }
         let mut new = NewSchedule::new(&self.expression, job);
-        (new.key, new.time_zone) = (self.key.clone(), self.time_zone.clone());
-        (new.missed, new.min_interval) = (self.missed.clone(), self.min_interval);
+        new.key = self.key.clone();
+        new.time_zone = self.time_zone.clone();
+        new.missed = self.missed.clone();
+        new.min_interval = self.min_interval;
         new.every_occurrence = self.every_occurrence;
         let schedule = jobs.schedule(&self.queue, &new).await;
         let schedule = schedule.map_err(|error| failed(&format!("set {called}"), &error))?;

@@ -53,8 +53,11 @@ impl Stats {
     pub(crate) async fn run(&self) -> Outcome {
         let (client, reader) = (self.common.client()?, self.group.reader(self.queue.as_deref(), None));
         let mut query = StatisticsQuery::default();
-        (query.from, query.to, query.limit) = (self.since, self.until, Some(self.max));
-        (query.bucket, query.aggregate) = (self.bucket, self.aggregate.clone());
+        query.from = self.since;
+        query.to = self.until;
+        query.limit = Some(self.max);
+        query.bucket = self.bucket;
+        query.aggregate = self.aggregate.clone();
         query.percentiles.clone_from(&self.percentiles);
         let samples = match &reader {
             Reader::Group { topic, group, .. } => client.group_statistics(topic, group, &query).await,

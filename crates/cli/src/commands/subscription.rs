@@ -52,7 +52,9 @@ struct Filter {
 impl Filter {
     fn spec(&self, queue: Option<&String>) -> SubscriptionSpec {
         let mut spec = SubscriptionSpec::default();
-        (spec.types, spec.sources, spec.queue) = (self.types.clone(), self.sources.clone(), queue.cloned());
+        spec.types = self.types.clone();
+        spec.sources = self.sources.clone();
+        spec.queue = queue.cloned();
         spec.sources.iter_mut().filter(|sources| **sources == [""]).for_each(Vec::clear);
         spec
     }

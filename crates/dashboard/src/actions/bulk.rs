@@ -155,8 +155,10 @@ pub(super) async fn count_matches(
         values.set(end, time::render(now()));
     }
     let mut filter: Value = parse(fill(action.body, action.fields, values, Field::json)?.as_bytes())?;
-    (filter["page_token"], filter["page_size"]) = (Value::Null, COUNTED_MAX.into());
-    (filter["order"], filter["include_counts"]) = ("newest".into(), has_counter.into());
+    filter["page_token"] = Value::Null;
+    filter["page_size"] = COUNTED_MAX.into();
+    filter["order"] = "newest".into();
+    filter["include_counts"] = has_counter.into();
     let found = api.find_jobs(filter).await?;
     // A retry skips a failed job that has been redriven.
     let listed = found.jobs.iter().filter(|job| job.redriven_as.is_none()).count();

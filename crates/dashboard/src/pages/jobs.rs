@@ -51,8 +51,10 @@ pub(super) async fn load(visit: &Visit, queue: &str, batch: Option<Uuid>) -> Res
     });
     let mut body = data["matching"].clone();
     body["states"] = given("state").map(job_states).into();
-    (body["order"], body["include_counts"]) = (order.into(), batch.is_none().into());
-    (body["page_size"], body["page_token"]) = (PAGE_SIZE.into(), given("page_token").into());
+    body["order"] = order.into();
+    body["include_counts"] = batch.is_none().into();
+    body["page_size"] = PAGE_SIZE.into();
+    body["page_token"] = given("page_token").into();
     match visit.api.find_jobs(body).await {
         // A mistyped filter is shown in its form, where it can be corrected.
         Err(error) if matches!(&*error.code, "queue_not_found" | "unsuited_resource" | "invalid_field") => {

@@ -77,8 +77,8 @@ impl<'a> Scan<'a> {
             self.scanned += 1;
             self.bytes += content.len() + text(&row["event"]["data_base64"]).len();
             if matches(&row, content, self.search) {
-                (row["preview"], row["path"]) =
-                    (payload.map(|payload| payload.preview()).into(), path.into());
+                row["preview"] = payload.map(|payload| payload.preview()).into();
+                row["path"] = path.into();
                 self.rows.push(row);
             }
         }

@@ -53,7 +53,8 @@ pub(super) async fn serve(visit: &Visit) -> Result<Response> {
 }
 
 async fn jobs(visit: &Visit, mut filter: Value) -> Result<JobList> {
-    (filter["order"], filter["page_size"]) = ("newest".into(), SHOWN.into());
+    filter["order"] = "newest".into();
+    filter["page_size"] = SHOWN.into();
     visit.api.find_jobs(filter).await
 }
 

@@ -50,7 +50,8 @@ impl Kept {
             && let Ok(mut kept) = slot.kept_commit.try_lock()
             && kept.is_none()
         {
-            (*self, *kept) = (Self::Commit, Some(job));
+            *self = Self::Commit;
+            *kept = Some(job);
             return None;
         }
         Some(job)

@@ -52,7 +52,8 @@ pub(super) fn examine(
         let held = 1 + usize::from(checked.is_ok());
         let opened = held + count_openable(target, settings, needed.saturating_sub(held));
         if opened < needed {
-            (limit, free) = ("the pooler's pool size".to_owned(), opened);
+            limit = "the pooler's pool size".to_owned();
+            free = opened;
         }
     }
     let demand = match connections_max {

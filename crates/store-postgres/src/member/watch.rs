@@ -55,7 +55,8 @@ impl Shared {
                 Err(error) => {
                     pause = ALONE_EVERY;
                     // The next connection may reach another primary, with fewer standbys.
-                    (*super::lock(&self.synchronous_standbys), reported_at) = (None, None);
+                    *super::lock(&self.synchronous_standbys) = None;
+                    reported_at = None;
                     // A server that has joined reports the outage through its ownership lease.
                     if let Some(lasted) = outage.failed(begun.elapsed()).filter(|_| self.joined().is_none()) {
                         tracing::warn!(
@@ -80,7 +81,8 @@ impl Shared {
             && rows.iter().any(|row| row.id != own_id && !row.is_alive())
         {
             factory.presence.evict(session, &factory.pool)?;
-            (read_at, rows) = (Instant::now(), ServerRow::read_all(session)?);
+            read_at = Instant::now();
+            rows = ServerRow::read_all(session)?;
         }
         let roster = self.roster.read().next(rows, own_id, read_at);
         let has_changed = {

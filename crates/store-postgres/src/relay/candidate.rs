@@ -192,7 +192,8 @@ impl Servers for Candidate {
         let open = lock(&self.factory).as_ref().map_or(0, |factory| factory.state().open_count());
         let mut entries = self.relay.shared.registry.borrow().entries();
         for own in entries.iter_mut().filter(|entry| entry.id == self.own_id()) {
-            (own.is_forwarding, own.open_environments) = (false, u32::try_from(open).unwrap_or(u32::MAX));
+            own.is_forwarding = false;
+            own.open_environments = u32::try_from(open).unwrap_or(u32::MAX);
         }
         entries
     }

@@ -36,7 +36,8 @@ impl Connections {
             Some(pending) => pending.append(&mut data),
             None => {
                 let (peer, number) = (connection.peer, connection.next_sent);
-                (connection.pending, connection.next_sent) = (Some(self.outbox.len()), number + 1);
+                connection.pending = Some(self.outbox.len());
+                connection.next_sent = number + 1;
                 self.outbox.push(Frame { peer, connection: id, number, data: Some(data) });
             }
         }

@@ -186,7 +186,10 @@ impl<'a> Term<'a> {
                 self.refreshes.push(done);
                 self.renew_at = Instant::now();
             }
-            Command::Announce => (self.announces, self.renew_at) = (true, Instant::now()),
+            Command::Announce => {
+                self.announces = true;
+                self.renew_at = Instant::now();
+            }
             Command::Leave(done) => return Some(done),
         }
         None
@@ -285,7 +288,8 @@ impl<'a> Term<'a> {
         }
         self.shared.registry.send_replace(renewal.registry);
         if self.dead_bytes >= VACUUM_AFTER_BYTES || self.vacuumed_at.elapsed() >= VACUUM_EVERY {
-            (self.dead_bytes, self.vacuumed_at) = (0, Instant::now());
+            self.dead_bytes = 0;
+            self.vacuumed_at = Instant::now();
             self.shared.vacuum.request();
         }
     }

@@ -50,7 +50,8 @@ impl JobColumns {
     pub fn added_to(self, row: DeliveryRow) -> Option<DeliveryRow> {
         let mut job: JobRow =
             self.details.map_or(Ok(JobRow::default()), |text| serde_json::from_str(&text)).ok()?;
-        (job.id, job.delivery) = (self.id, row.sequence);
+        job.id = self.id;
+        job.delivery = row.sequence;
         job.start_at = Timestamp::from_millis(self.start_at_ms);
         job.keep_until = Timestamp::from_millis(self.keep_until_ms);
         let turn = self.turn.map(|turn| Sequence(turn.cast_unsigned()));

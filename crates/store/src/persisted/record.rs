@@ -232,10 +232,13 @@ impl SubscriptionFields {
 
     fn row(self) -> Arc<SubscriptionRow> {
         let mut spec = SubscriptionSpec::new(self.topic, self.queue);
-        (spec.types, spec.sources, spec.paused) = (self.types, self.sources, self.paused);
+        spec.types = self.types;
+        spec.sources = self.sources;
+        spec.paused = self.paused;
         let mut row =
             SubscriptionRow::new(self.id, self.uid, Timestamp::from_millis(self.created_at_ms), spec);
-        (row.generation, row.revision) = (self.generation, self.revision);
+        row.generation = self.generation;
+        row.revision = self.revision;
         row.updated_at = Timestamp::from_millis(self.updated_at_ms);
         row.annotations = self.annotations;
         Arc::new(row)
@@ -255,7 +258,7 @@ serde_conv!(
     |view: &SubscriptionView| (SubscriptionFields::of(&view.row), view.queue_missing, view.pending),
     |(fields, queue_missing, pending): (SubscriptionFields, bool, u64)| {
         let mut view = SubscriptionView::new(fields.row());
-        (view.queue_missing, view.pending) = (queue_missing, pending);
+        view.queue_missing = queue_missing; view.pending = pending;
         Always::Ok(view)
     }
 );

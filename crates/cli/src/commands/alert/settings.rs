@@ -93,7 +93,8 @@ impl Target {
     /// Returns a rule for this target, without thresholds.
     fn rule(&self) -> AlertRule {
         let mut rule = AlertRule::default();
-        (rule.queue, rule.trigger) = (self.queue.clone(), self.trigger.clone());
+        rule.queue = self.queue.clone();
+        rule.trigger = self.trigger.clone();
         rule
     }
 
@@ -131,7 +132,8 @@ pub(crate) struct Watch {
 impl Watch {
     pub(super) async fn run(&self) -> Outcome {
         let (client, mut rule) = (self.common.client()?, self.target.rule());
-        (rule.backlog, rule.retry_depth) = (self.backlog, self.retry_depth);
+        rule.backlog = self.backlog;
+        rule.retry_depth = self.retry_depth;
         let what = format!("watch {}", subject(&rule));
         let failed = |error| Failure::call(&what, &error);
         let (_, mut rules) = self.target.partition(&client).await.map_err(failed)?;

@@ -61,7 +61,8 @@ impl Errors {
 
 fn query(limit: u32, error_id: Option<&str>) -> FailureQuery {
     let mut query = FailureQuery::default();
-    (query.limit, query.error_id) = (Some(limit), error_id.map(str::to_owned));
+    query.limit = Some(limit);
+    query.error_id = error_id.map(str::to_owned);
     query
 }
 

@@ -83,9 +83,11 @@ impl Create {
     async fn run(&self) -> Outcome {
         let jobs = self.common.client()?.jobs();
         let mut job = self.template.job(self.payload.read().await?);
-        (job.id, job.trace_context) = (self.id.clone(), self.trace.context());
+        job.id = self.id.clone();
+        job.trace_context = self.trace.context();
         let mut new = NewJobBatch::new(BatchJob::new(&self.queue, job));
-        (new.name, new.on_parent_failure) = (self.name.clone(), self.on_parent_failure.clone());
+        new.name = self.name.clone();
+        new.on_parent_failure = self.on_parent_failure.clone();
         let batch =
             jobs.create_batch(&new).await.map_err(|error| failure::failed("create a batch", &error))?;
         self.common.format.show(&json!({ "id": batch.id() }), || batch.id().to_owned())?;

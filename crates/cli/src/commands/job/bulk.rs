@@ -152,9 +152,12 @@ impl Redrive {
 
     fn request(&self, ids: &[String], validate_only: bool) -> JobRedrive {
         let mut request = JobRedrive::default();
-        (request.destination, request.source_queue) = (self.to.clone(), self.from.clone());
-        (request.data, request.created_before) = (self.contains.clone(), self.until);
-        (request.limit, request.validate_only) = (Some(self.max), validate_only);
+        request.destination = self.to.clone();
+        request.source_queue = self.from.clone();
+        request.data = self.contains.clone();
+        request.created_before = self.until;
+        request.limit = Some(self.max);
+        request.validate_only = validate_only;
         request.ids = (!ids.is_empty()).then(|| ids.to_vec());
         request
     }

@@ -42,7 +42,8 @@ fn tier_limit(text: &str) -> Result<(String, u32), String> {
 impl Filters {
     pub(super) fn options(&self) -> JobFilters {
         let mut options = JobFilters::default();
-        (options.min_priority, options.max_priority) = (self.min_priority, self.max_priority);
+        options.min_priority = self.min_priority;
+        options.max_priority = self.max_priority;
         options.ignore_groups.clone_from(&self.ignore_group);
         options.group_limit = self.group_limit.map(GroupLimit::new);
         if let Some(limit) = &mut options.group_limit {
@@ -79,8 +80,9 @@ pub(crate) struct Fetch {
 impl Fetch {
     pub(super) async fn run(&self) -> Outcome {
         let mut options = FetchOptions::from(self.filters.options());
-        (options.max_jobs, options.wait, options.ignore_start_at) =
-            (Some(self.max), self.wait, self.ignore_start_at);
+        options.max_jobs = Some(self.max);
+        options.wait = self.wait;
+        options.ignore_start_at = self.ignore_start_at;
         let jobs = self.common.client()?.jobs().fetch(&self.queue, &options).await;
         let jobs = jobs.map_err(|error| failed(&format!("fetch from {}", self.queue), &error))?;
         let empty = format!("no job is available; `millpond why {}` explains why", self.queue);

@@ -79,7 +79,8 @@ fn parse(line: &str) -> Result<FlowJob, serde_json::Error> {
     fields.retain(|name, _| !["ref", "queue", "depends_on", "on_parent_failure"].contains(&name.as_str()));
     let job = serde_json::from_str(&serde_json::to_string(&fields)?)?;
     let mut job = FlowJob::new(place.reference, place.queue, job);
-    (job.depends_on, job.on_parent_failure) = (place.depends_on, place.on_parent_failure);
+    job.depends_on = place.depends_on;
+    job.on_parent_failure = place.on_parent_failure;
     Ok(job)
 }
 

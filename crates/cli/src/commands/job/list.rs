@@ -179,11 +179,16 @@ impl List {
 
     fn query(&self) -> JobQuery {
         let mut query = JobQuery::default();
-        (query.singleton_key, query.data) = (self.singleton_key.clone(), self.contains.clone());
-        (query.batch_id, query.group_id) = (self.batch.clone(), self.group.clone());
-        (query.text, query.order) = (self.text.clone(), self.order.clone().map(JobOrder::from));
-        (query.created_after, query.created_before) = (self.created_after, self.created_before);
-        (query.finished_after, query.finished_before) = (self.finished_after, self.finished_before);
+        query.singleton_key = self.singleton_key.clone();
+        query.data = self.contains.clone();
+        query.batch_id = self.batch.clone();
+        query.group_id = self.group.clone();
+        query.text = self.text.clone();
+        query.order = self.order.clone().map(JobOrder::from);
+        query.created_after = self.created_after;
+        query.created_before = self.created_before;
+        query.finished_after = self.finished_after;
+        query.finished_before = self.finished_before;
         // Only this order has an index by finish time.
         if self.finished_after.or(self.finished_before).is_some() {
             query.order.get_or_insert(JobOrder::LastFinished);
@@ -200,7 +205,8 @@ impl List {
         mut query: JobQuery,
     ) -> Result<(Vec<Job>, bool), Error> {
         let listed = first_pages(self.max, async |size, token| {
-            (query.page_size, query.page_token) = (Some(size), token.to_owned());
+            query.page_size = Some(size);
+            query.page_token = token.to_owned();
             let page = match queue {
                 Some(queue) => jobs.find(queue, &query).await?,
                 None => jobs.find_all(&query).await?,

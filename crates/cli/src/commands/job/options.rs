@@ -177,7 +177,8 @@ pub(super) struct TrailingDebounce {
 
 impl TrailingDebounce {
     pub(super) fn apply(&self, job: &mut NewJob) {
-        (job.debounce_delay, job.debounce_delay_max) = (self.debounce_delay, self.debounce_delay_max);
+        job.debounce_delay = self.debounce_delay;
+        job.debounce_delay_max = self.debounce_delay_max;
     }
 }
 
@@ -216,12 +217,17 @@ impl Template {
 
     pub(crate) fn job(&self, data: Option<Box<RawValue>>) -> NewJob {
         let (mut job, editable) = (NewJob::default(), &self.editable);
-        (job.data, job.priority, job.group) = (data, editable.priority, editable.group());
-        (job.delay, job.start_at, job.options) =
-            (editable.delay, editable.start_at, editable.options.build());
-        (job.singleton_key, job.throttle, job.debounce) =
-            (self.singleton_key.clone(), self.throttle, self.debounce);
-        (job.dedup_key, job.dedup_window) = (self.dedup_key.clone(), self.dedup_window);
+        job.data = data;
+        job.priority = editable.priority;
+        job.group = editable.group();
+        job.delay = editable.delay;
+        job.start_at = editable.start_at;
+        job.options = editable.options.build();
+        job.singleton_key = self.singleton_key.clone();
+        job.throttle = self.throttle;
+        job.debounce = self.debounce;
+        job.dedup_key = self.dedup_key.clone();
+        job.dedup_window = self.dedup_window;
         job
     }
 }

@@ -38,7 +38,8 @@ impl Report {
         let mut report = self
             .empty_report()
             .ok_or_else(|| usage("expected the job as ID@GENERATION, as `job fetch` prints it"))?;
-        (report.progress, report.logs) = (input::payload(self.progress.as_deref()).await?, self.logs.clone());
+        report.progress = input::payload(self.progress.as_deref()).await?;
+        report.logs = self.logs.clone();
         if report.progress.as_ref().is_some_and(|json| json.get() == "null") {
             return Err(usage("--progress is null, expected any other value"));
         }

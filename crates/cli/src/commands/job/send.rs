@@ -283,7 +283,8 @@ impl Publish {
     pub(super) async fn run(&self) -> Outcome {
         let (jobs, what) = (self.common.client()?.jobs(), format!("publish {}", self.event));
         let mut job = self.template.job(self.payload.read().await?);
-        (job.id, job.trace_context) = (self.id.clone(), self.trace.context());
+        job.id = self.id.clone();
+        job.trace_context = self.trace.context();
         self.debounce.apply(&mut job);
         let results = jobs.publish(&self.event, &job).await.map_err(|error| failed(&what, &error))?;
         show(self.common.format, &results, |queue, id| format!("{queue} {id}"))?;

@@ -84,8 +84,10 @@ impl Update {
     async fn request(&self, id: Option<String>) -> Outcome<JobUpdate> {
         let (mut changes, editable) = (JobChanges::default(), &self.editable);
         changes.data = input::payload(self.data.as_deref()).await?;
-        (changes.priority, changes.options) = (editable.priority, editable.options.build());
-        (changes.delay, changes.start_at) = (editable.delay, editable.start_at);
+        changes.priority = editable.priority;
+        changes.options = editable.options.build();
+        changes.delay = editable.delay;
+        changes.start_at = editable.start_at;
         changes.trace_context = self.trace.context();
         changes.group = if self.no_group { Some(None) } else { editable.group().map(Some) };
         let mut update = match id {
@@ -95,7 +97,8 @@ impl Update {
             }
             None => JobUpdate::by_key(self.singleton_key.clone().unwrap_or_default(), changes),
         };
-        (update.matching, update.upsert) = (self.matching.clone(), self.upsert);
+        update.matching = self.matching.clone();
+        update.upsert = self.upsert;
         Ok(update)
     }
 }

@@ -36,10 +36,11 @@ pub(crate) struct Create {
 impl Create {
     pub(crate) async fn run(&self) -> Outcome {
         let mut new = NewJobQueue::default();
-        (new.policy, new.options, new.warning_size) =
-            (self.policy.clone(), self.options.build(), self.limits.warning_size);
-        (new.fair, new.tier_weights) =
-            (self.limits.fair, self.limits.tier_weights.clone().unwrap_or_default());
+        new.policy = self.policy.clone();
+        new.options = self.options.build();
+        new.warning_size = self.limits.warning_size;
+        new.fair = self.limits.fair;
+        new.tier_weights = self.limits.tier_weights.clone().unwrap_or_default();
         new.rate_limit = self.limits.rate_limit.flatten();
         new.group_rate_limit = self.limits.group_rate_limit.flatten();
         new.concurrency_max = self.limits.concurrency_max.flatten();
@@ -74,7 +75,8 @@ impl Update {
     pub(crate) async fn run(&self) -> Outcome {
         let what = format!("update job queue {}", self.queue);
         let mut update = JobQueueUpdate::default();
-        (update.options, update.warning_size) = (self.options.build(), self.limits.warning_size);
+        update.options = self.options.build();
+        update.warning_size = self.limits.warning_size;
         update.fair = self.limits.fair.then_some(true);
         update.tier_weights.clone_from(&self.limits.tier_weights);
         update.rate_limit = self.limits.rate_limit;

@@ -53,7 +53,8 @@ pub(super) async fn replay(queue: &str, which: &Selection, confirm: Confirm, com
 /// Returns the numbers of jobs selected and retried.
 async fn retry(jobs: &Jobs, queue: &str, which: &Selection) -> Result<(u64, u64), Error> {
     let mut query = JobQuery::default();
-    (query.states, query.page_size) = (vec![JobState::Failed], Some(PAGE));
+    query.states = vec![JobState::Failed];
+    query.page_size = Some(PAGE);
     query.ids = selected_ids(jobs, queue, which).await?;
     let is_in_range = |job: &&Job| {
         job.finish_time.is_some_and(|time| {
@@ -109,7 +110,8 @@ pub(crate) fn is_dead_letter(job: &Job) -> bool {
 /// Returns the IDs of the selected dead letters. The job API would also move a queue's ordinary jobs.
 async fn dead_letters(jobs: &Jobs, queue: &str, which: &Selection) -> Result<Vec<String>, Error> {
     let mut query = JobQuery::default();
-    (query.states, query.page_size) = (vec![JobState::Created, JobState::Retry], Some(PAGE));
+    query.states = vec![JobState::Created, JobState::Retry];
+    query.page_size = Some(PAGE);
     query.ids = selected_ids(jobs, queue, which).await?;
     let is_wanted = |job: &Job| is_dead_letter(job) && which.end_time.is_none_or(|end| job.create_time < end);
     let mut ids = Vec::new();
@@ -151,7 +153,8 @@ pub(super) async fn redrive(
     let (mut moved, mut refused, mut unroutable) = (0, 0, 0);
     for page in ids.chunks(PAGE as usize) {
         let mut request = JobRedrive::default();
-        (request.ids, request.destination) = (Some(page.to_vec()), to.map(str::to_owned));
+        request.ids = Some(page.to_vec());
+        request.destination = to.map(str::to_owned);
         let result = spinning("redriving", jobs.redrive(queue, &request)).await.map_err(failed)?;
         moved += result.redriven_count;
         refused += result.conflict_count;

@@ -21,7 +21,9 @@ pub(super) async fn find(client: &Client) -> Result<Found, Error> {
     let mut found = Found { items: Vec::new(), is_complete: true };
     for is_urgent in [true, false] {
         let mut query = OverviewQuery::default();
-        (query.urgent, query.attention, query.page_size) = (is_urgent, !is_urgent, Some(EXPLAINED_MAX));
+        query.urgent = is_urgent;
+        query.attention = !is_urgent;
+        query.page_size = Some(EXPLAINED_MAX);
         let page = client.overview(&query).await?;
         found.is_complete &= page.complete && page.matched_count == page.items.len() as u64;
         for item in page.items {
