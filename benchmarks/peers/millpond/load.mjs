@@ -16,7 +16,7 @@ function work(concurrency, handler, completed) {
   const { settle } = Lease.prototype
   Lease.prototype.settle = async function (settlement) {
     await settle.call(this, settlement)
-    if (this.stored) completed(this.job.data)
+    if (this.state.name === 'stored') completed(this.job.data)
   }
   const handle = ({ data }) => void handler(data)
   if (scenario !== 'batches') return queue.work(handle, { concurrency })

@@ -13,6 +13,7 @@ import { eventually } from './support/wait.mjs'
 const PROGRAM = `
   import { readFileSync, writeSync } from 'node:fs'
   import { connect } from '../dist/http/connection.js'
+  import { taskKind } from '../dist/tasks/kind.js'
   import { Session } from '../dist/worker/session.js'
   import { Worker } from '../dist/worker/worker.js'
   const [url, blocking, other] = process.argv.slice(1)
@@ -21,7 +22,8 @@ const PROGRAM = `
     writeSync(1, data + '\\n')
     if (data === 'block') readFileSync(0)
   }
-  const work = (queue, concurrency) => Worker.forTask(session, queue, handler, { concurrency }, { logFailures: true })
+  const work = (queue, concurrency) =>
+    Worker.start(session, queue, taskKind(session, handler, { logFailures: true }), { concurrency, batchSize: 1 })
   const workers = [await work(blocking, 2), await work(other, 1)]
   process.once('SIGTERM', () => Promise.all(workers.map((each) => each.stop())).then(() => session.connection.close()))
   writeSync(1, 'working\\n')`

@@ -4,6 +4,7 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 
 import { MillpondError } from '../dist/base/errors.js'
+import { Server } from '../dist/http/server.js'
 import { Fetcher } from '../dist/worker/fetcher.js'
 import { eventually } from './support/wait.mjs'
 
@@ -17,7 +18,9 @@ function onStoppedClock(t) {
   let time = 0
   t.mock.method(performance, 'now', () => time)
   let tries, timeouts
+  const server = new Server()
   const fetcher = new Fetcher({
+    server,
     deadline: () => time + 30_000,
     async request(_, path, { deadline }) {
       if (!path.endsWith(':fetch')) return {}
@@ -37,7 +40,7 @@ function onStoppedClock(t) {
       return timeouts
     }
   return {
-    fetcher,
+    server,
     fetch: measure(() => fetcher.fetch('q', { grace: '5s' })),
     fetchOther: measure(() => fetcher.fetch('other', {})),
     completeAndFetch: measure(() => fetcher.completeAndFetch('q', [], {}))
@@ -63,9 +66,9 @@ test('the timeout of a fetch grows on a slow link, and shrinks again', async (t)
 })
 
 test('a fetch that cannot be abandoned keeps the long timeout', async (t) => {
-  const { fetcher, fetch } = onStoppedClock(t)
+  const { server, fetch } = onStoppedClock(t)
   await fetch({ jobs: [job({ heartbeat: '1s' })] })
-  fetcher.markUnsupported()
+  server.noteLacking('watch')
   assert.deepEqual(await fetch({}), [5000])
 })
 
@@ -85,7 +88,9 @@ test('the next call has twice the timeout that a fetch has reached', async (t) =
 test("a first fetch that hangs is abandoned by the queue's heartbeat", async () => {
   const calls = []
   // This connection ignores deadlines, so only the queue's heartbeat can end the first fetch.
+  const server = new Server()
   const fetcher = new Fetcher({
+    server,
     deadline: () => Infinity,
     async request(method, path, { body }) {
       calls.push([method, path, ...(body?.fetch_numbers ?? [])].join(' '))

@@ -1,11 +1,11 @@
 /** The calls under `/v1/app` and `/v1/apps`, with the HTTP API's field names. Durations are strings such as `"1.5s"`. */
 
 import { now } from '../base/clock.js'
-import type { Connection, RequestOptions } from '../http/connection.js'
 import { MillpondError } from '../base/errors.js'
 import { retryKey } from '../base/ids.js'
-import { segment } from '../wire/paths.js'
+import type { Connection, RequestOptions } from '../http/connection.js'
 import { TRY_TIMEOUT_MS } from '../http/retry.js'
+import { segment } from '../wire/paths.js'
 import { Watchers } from '../worker/watcher.js'
 
 export interface Producer {

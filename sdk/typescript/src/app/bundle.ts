@@ -1,7 +1,7 @@
 /** Builds a Workers-style app into one ES module. */
 
-import { join, relative, resolve } from 'node:path'
 import type * as esbuild from 'esbuild'
+import { join, relative, resolve } from 'node:path'
 
 import { messageOf } from '../base/errors.js'
 import { buildFailed, buildOnce, buildOnChange, ENTRY, locate, type OnBuild } from './bundler.js'

@@ -1,8 +1,8 @@
 /** Builds code into one ES module with esbuild, once or on every change. A plugin supplies the entry point `app`. */
 
+import * as esbuild from 'esbuild'
 import { realpath } from 'node:fs/promises'
 import { join } from 'node:path'
-import * as esbuild from 'esbuild'
 
 import { UsageError } from './command.js'
 

@@ -2,8 +2,8 @@
 
 import { readFile } from 'node:fs/promises'
 
-import { connect as open, type Connection } from '../http/connection.js'
 import { hasCode, messageOf, MillpondError } from '../base/errors.js'
+import { connect as open, type Connection } from '../http/connection.js'
 
 /** The exit codes of `docs/reference/cli.md`. */
 export const EXIT = { done: 0, refused: 1, usage: 2, unreachable: 3, interrupted: 130 } as const

@@ -7,8 +7,8 @@ import type { AppApi, Version } from './api.js'
 import type { Build } from './bundle.js'
 import { printable, UsageError } from './command.js'
 import { loadProject, type Project } from './config/index.js'
-import { deploy, nameConflict, outcome, printWarnings, removedConsumers, schedule, summary } from './deploy.js'
 import type { Target } from './deploy.js'
+import { deploy, nameConflict, outcome, printWarnings, removedConsumers, schedule, summary } from './deploy.js'
 import { deleteCronQueue } from './schedules.js'
 
 export interface DeployerSettings {

@@ -1,7 +1,7 @@
 /** Runs a host for each app of `millpond dev`, and reloads it after every save. */
 
-import type { Connection } from '../http/connection.js'
 import { messageOf } from '../base/errors.js'
+import type { Connection } from '../http/connection.js'
 import { AppApi } from './api.js'
 import { watch, type Build } from './bundle.js'
 import { printable, report, stopOnSignal, UsageError } from './command.js'

@@ -1,8 +1,8 @@
 /** Reads an app's secrets, and removes their values from text. Secrets are never sent to the server. */
 
+import { parse } from 'dotenv'
 import { existsSync } from 'node:fs'
 import { join } from 'node:path'
-import { parse } from 'dotenv'
 
 import { readText } from './config/parse.js'
 

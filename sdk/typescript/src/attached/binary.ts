@@ -4,9 +4,9 @@ import { spawnSync } from 'node:child_process'
 import { existsSync, statSync } from 'node:fs'
 import { delimiter, dirname, isAbsolute, join } from 'node:path'
 
-import { binaryPlaces, isBundled, mainFile, PLATFORM } from './binary-places.js'
 import { MillpondError } from '../base/errors.js'
 import { VERSION } from '../base/version.js'
+import { binaryPlaces, isBundled, mainFile, PLATFORM } from './binary-places.js'
 
 /**
  * Set while a program on the `PATH` is asked for its version. This package's own command is also named `millpond`, and

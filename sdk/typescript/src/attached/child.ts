@@ -8,8 +8,8 @@ import type { Socket } from 'node:net'
 import { createInterface } from 'node:readline'
 import type { Readable, Writable } from 'node:stream'
 
-import { binaryPath } from './binary.js'
 import { clearTimeout, setTimeout } from '../base/clock.js'
+import { binaryPath } from './binary.js'
 
 /** The server drains for at most 10 s and then closes its store. */
 const STOP_TIMEOUT_MS = 20_000

@@ -4,10 +4,10 @@ import { chmodSync, copyFileSync, mkdirSync, renameSync, rmSync } from 'node:fs'
 import { join, resolve } from 'node:path'
 import { parseArgs } from 'node:util'
 
-import { PLATFORM } from './binary-places.js'
-import { binaryPath, probe } from './binary.js'
 import { messageOf } from '../base/errors.js'
 import { VERSION } from '../base/version.js'
+import { PLATFORM } from './binary-places.js'
+import { binaryPath, probe } from './binary.js'
 
 const EXIT_USAGE = 2
 

@@ -2,7 +2,7 @@
 
 import pg from 'pg'
 
-import type { DatabaseConfig } from '../http/connection.js'
+import type { DatabaseConfig } from '../base/connect-options.js'
 import { invalidField, messageOf, MillpondError } from '../base/errors.js'
 import { attachFailed, storeRefused } from './failure.js'
 

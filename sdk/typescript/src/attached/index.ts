@@ -1,8 +1,8 @@
 /** Attaches to the server of a store. The connections of one process share one supervisor for each store. */
 
-import { binaryPath } from './binary.js'
-import type { ConnectOptions } from '../http/connection.js'
+import { warn, type ConnectOptions } from '../base/connect-options.js'
 import { invalidField, messageOf, MillpondError } from '../base/errors.js'
+import { binaryPath } from './binary.js'
 import { serverConfig } from './database.js'
 import { attachFailed } from './failure.js'
 import { checkPlatform, socketDirectory, socketPath } from './host.js'
@@ -37,8 +37,7 @@ export async function attach(options: ConnectOptions): Promise<Attachment> {
     const users = new Set<Pick<ConnectOptions, 'onWarning'>>()
     const supervisor = new Supervisor(store, directory, (message, data) => {
       // Deferred, so that a listener that throws does not end the supervision.
-      for (const { onWarning } of users)
-        queueMicrotask(() => (onWarning ? onWarning(message, data) : process.emitWarning(message)))
+      for (const user of users) queueMicrotask(() => warn(user, message, data))
     })
     shared.set(key, (entry = { supervisor, users }))
   }

@@ -8,11 +8,17 @@ export const TIMER_MAX_MS = 2 ** 31 - 1
 /** A timer that fires this late shows that the process was blocked. */
 const BLOCKED_MS = 1000
 
-export const { setTimeout, clearTimeout, setImmediate } = timers
+export const { setImmediate } = timers
+export let { setTimeout, clearTimeout } = timers
 
 /** Returns the monotonic time in milliseconds. */
-export function now(): number {
-  return performance.now()
+export let now = (): number => performance.now()
+
+/** Replaces the clock of the whole SDK, for its own tests. */
+export function useClock(clock: Pick<typeof timers, 'setTimeout' | 'clearTimeout'> & { now: () => number }): void {
+  now = clock.now
+  setTimeout = clock.setTimeout
+  clearTimeout = clock.clearTimeout
 }
 
 /** Calls `callback` once `now()` has reached `time`. */

@@ -56,6 +56,15 @@ export class MillpondError extends Error {
   }
 }
 
+/** Thrown by a handler, fails the job without using its remaining retries. */
+export class TerminalError extends Error {
+  static {
+    shareBetweenCopies(this, 'TerminalError')
+  }
+
+  override readonly name: string = 'TerminalError'
+}
+
 /**
  * @internal Makes `instanceof` accept the instances of the same class in another copy of the SDK, as a monorepo or a
  * bundle can have. The application's subclasses keep the usual test.
@@ -85,6 +94,10 @@ export function invalidField(field: string, value: unknown, expected: string, li
 export function checkInteger(field: string, value: number, least: number, most: number): number {
   if (Number.isInteger(value) && value >= least && value <= most) return value
   throw invalidField(field, value, `an integer from ${least} to ${most}`, value < least ? least : most)
+}
+
+export function checkFunction(field: string, value: unknown): void {
+  if (typeof value !== 'function') throw invalidField(field, value, 'a function')
 }
 
 /** Throws unless `options` is an object with only the `known` fields. */

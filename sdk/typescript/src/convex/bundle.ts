@@ -1,9 +1,9 @@
 /** Builds the modules of a `convex/` folder, with the project's own `convex` package, into one ES module. */
 
+import type * as esbuild from 'esbuild'
 import { readdirSync, readFileSync, statSync } from 'node:fs'
 import { dirname, join, relative } from 'node:path'
 import { fileURLToPath } from 'node:url'
-import type * as esbuild from 'esbuild'
 
 import { buildFailed, buildOnce, buildOnChange, ENTRY, locate, type OnBuild } from '../app/bundler.js'
 import { withSourceRoot } from '../app/host/thread/source-map.js'

@@ -1,7 +1,7 @@
 /** Requests in the client's names and values. */
 
-import type { Connection, RequestOptions } from './connection.js'
 import { fromWire, rethrowWithClientField, toWire } from '../wire/convert.js'
+import type { Connection, RequestOptions } from './connection.js'
 import type { Method } from './transport.js'
 
 export interface CallOptions extends Omit<RequestOptions, 'body' | 'json' | 'query'> {

@@ -5,8 +5,8 @@
  */
 
 import { endOfTick, now, setDeadline } from '../base/clock.js'
-import { isTransient, REQUEST_TIMEOUT_MS } from './connection.js'
 import { MillpondError } from '../base/errors.js'
+import { isTransient, REQUEST_TIMEOUT_MS } from './connection.js'
 import { Overlap, OVERLAP_JOBS_MIN } from './overlap.js'
 
 /** The share of the time that callers must spend on responses for a second request in flight to pay. */

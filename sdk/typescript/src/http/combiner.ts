@@ -10,6 +10,7 @@ import { MillpondError } from '../base/errors.js'
 import { CALLS_PER_REQUEST } from '../wire/request-limits.js'
 import { decode, decodeCombined } from './response.js'
 import { PROBE_INTERVAL_MS, TRY_TIMEOUT_MS } from './retry.js'
+import type { Server } from './server.js'
 import type { Request, Transport } from './transport.js'
 
 const COMBINABLE = /^\/jobQueues\/([^/]+):(send|fetch|complete|fail|release|touch|report|step)$/
@@ -53,14 +54,15 @@ export class Combiner {
   readonly #path: string
   /** Until when each path gets requests of its own, after a failure or a large response. */
   readonly #separateUntil = new Map<string, number>()
-  #unsupportedUntil = -Infinity
+  readonly #server: Server
   #waiting: Call[] = []
   #combinedInFlight = 0
   #lastPath = ''
   #repeats = 0
 
   /** `prefix` is the path of the environment. */
-  constructor(transport: Transport, prefix: string) {
+  constructor(transport: Transport, server: Server, prefix: string) {
+    this.#server = server
     this.#transport = transport
     this.#path = `${prefix}/jobs:combine`
   }
@@ -71,7 +73,7 @@ export class Combiner {
     this.#lastPath = request.path
     const isLone = this.#repeats >= REPEATS_MIN && overlaps(target) && this.#waiting.length === 0
     // A fake `setImmediate` never fires.
-    if (isLone || now() < this.#unsupportedUntil || globalTimersAreFake()) return this.#exchange(request, deadline)
+    if (isLone || !this.#server.supports('combine') || globalTimersAreFake()) return this.#exchange(request, deadline)
     return new Promise((resolve, reject) => {
       const scope = new AsyncResource('MillpondCall')
       const call = { target, request, deadline, isTraced, scope, hasExpired: false, resolve, reject }
@@ -148,7 +150,7 @@ export class Combiner {
       })
     } catch (error) {
       const isRefused = isRefusal(error)
-      if (isRefused && concernsRoute(error)) this.#unsupportedUntil = now() + PROBE_INTERVAL_MS
+      if (isRefused && concernsRoute(error)) this.#server.noteLacking('combine')
       for (const call of calls.filter(({ hasExpired }) => !hasExpired)) {
         if (isRefused) this.#sendAlone(call)
         else this.#fail(call, copyOf(error))

@@ -2,13 +2,15 @@
 
 import type { Attachment } from '../attached/index.js'
 import { now, sleep, TIMER_MAX_MS } from '../base/clock.js'
-import { combinableTarget, Combiner, type Target } from './combiner.js'
+import { warn, type ConnectOptions } from '../base/connect-options.js'
 import { checkInteger, hasCode, invalidField, messageOf, MillpondError } from '../base/errors.js'
+import { VERSION } from '../base/version.js'
+import { withoutTracing } from '../tracing/api.js'
+import { combinableTarget, Combiner, type Target } from './combiner.js'
 import { decode } from './response.js'
 import { RETRY_MS } from './retry.js'
-import { withoutTracing } from '../tracing/api.js'
+import { Server } from './server.js'
 import { Transport, type Endpoint, type Method, type Request } from './transport.js'
-import { VERSION } from '../base/version.js'
 
 const DEFAULT_URL = 'http://127.0.0.1:8400'
 /** Firewalls commonly refuse a request that has no `User-Agent`. */
@@ -38,54 +40,6 @@ const TRANSIENT = new Set([
 ])
 const SOCKET_URL = /^unix:(.+)$/s
 const ENVIRONMENT = /^(orgs\/[\w-]+\/projects\/[\w-]+\/envs)\/([\w-]+)$/
-
-/** The connection settings of a node-postgres `Client` or `Pool`. */
-export interface DatabaseConfig {
-  connectionString?: string
-  host?: string
-  port?: number
-  user?: string
-  password?: string | (() => string | Promise<string>)
-  database?: string
-  ssl?: boolean | object
-  options?: string
-  connectionTimeoutMillis?: number
-}
-
-export interface ConnectOptions {
-  /** A running server's URL or `unix:PATH`. Default: `MILLPOND_URL`. Takes precedence over `database` and `dataDir`. */
-  url?: string
-  /** Access key. Default: `MILLPOND_API_KEY`. */
-  apiKey?: string
-  /** `orgs/ORG/projects/PROJECT/envs/ENV`. Default: the key's environment, or else the server's default. */
-  environment?: string
-  /** Runs an attached server on this SQLite data directory, which is created if missing. */
-  dataDir?: string
-  /** Runs an attached server on this PostgreSQL database. */
-  database?: string | DatabaseConfig
-  /**
-   * A URL of the same database that bypasses a transaction pooler, for the attached server alone. Default:
-   * `MILLPOND_DIRECT_DATABASE_URL`.
-   */
-  directDatabaseUrl?: string
-  /**
-   * The server's PostgreSQL schema: where an attached server stores its data, and where calls with `db` write.
-   * Default: `millpond`.
-   */
-  databaseSchema?: string
-  /**
-   * How long a call may take, including its retries. A long poll's wait is added. Default: 30 s, except that `connect`
-   * retries for 3 s.
-   */
-  requestTimeoutMs?: number
-  /** @internal Whether an unreachable `url` fails `connect` without a retry. */
-  failsFast?: boolean
-  /**
-   * Called when the attached server or the heartbeat thread crashes or cannot be started, when `MILLPOND_URL`
-   * overrides an option, and when a purge skips jobs. Default: a process warning.
-   */
-  onWarning?: (message: string, data: Record<string, unknown>) => void
-}
 
 export interface RequestOptions {
   body?: unknown
@@ -125,7 +79,8 @@ export interface Connection {
   /** Whether the server is an attached server, started by this process or another. */
   readonly attached: boolean
   /** The server's host and port, or the path of its socket. */
-  readonly server: { address: string; port?: number }
+  readonly peer: { address: string; port?: number }
+  readonly server: Server
   /** The timeout that the application chose, if any. */
   readonly requestTimeoutMs: number | undefined
   /** The server's PostgreSQL schema, if the application named it. */
@@ -232,8 +187,7 @@ export function warnIfOverridden(options: ConnectOptions, option: 'dataDir' | 'd
   const message =
     `${option} is not used, because MILLPOND_URL selects a running server. Unset the variable to use ${option}, ` +
     'or pass it as url to silence this warning.'
-  if (options.onWarning) options.onWarning(message, { type: 'url_override', option })
-  else process.emitWarning(message)
+  warn(options, message, { type: 'url_override', option })
 }
 
 export function checkRequestTimeout(timeoutMs: number | undefined): void {
@@ -259,6 +213,7 @@ function parseUrl(text: string): URL {
 }
 
 class HttpConnection implements Connection {
+  readonly server = new Server()
   readonly environment: string | undefined
   readonly attached: boolean
   readonly requestTimeoutMs: number | undefined
@@ -274,18 +229,8 @@ class HttpConnection implements Connection {
   readonly #jsonHeaders: Record<string, string>
   #closing: Promise<void> | undefined
 
-  constructor(
-    transport: Transport,
-    base: string,
-    {
-      environment,
-      apiKey,
-      requestTimeoutMs,
-      databaseSchema,
-      onWarning
-    }: Pick<ConnectOptions, 'environment' | 'apiKey' | 'requestTimeoutMs' | 'databaseSchema' | 'onWarning'>,
-    attachment?: Attachment
-  ) {
+  constructor(transport: Transport, base: string, options: ConnectOptions, attachment?: Attachment) {
+    const { environment, apiKey, requestTimeoutMs, databaseSchema, onWarning } = options
     this.environment = environment
     this.requestTimeoutMs = requestTimeoutMs
     this.databaseSchema = databaseSchema
@@ -296,12 +241,12 @@ class HttpConnection implements Connection {
     this.#base = base
     this.#root = `${base}/v1`
     this.#prefix = environment === undefined ? this.#root : `${this.#root}/${environment}`
-    this.#combiner = new Combiner(transport, this.#prefix)
+    this.#combiner = new Combiner(transport, this.server, this.#prefix)
     this.#headers = apiKey === undefined ? HEADERS : { ...HEADERS, authorization: `Bearer ${apiKey}` }
     this.#jsonHeaders = { ...this.#headers, 'content-type': 'application/json' }
   }
 
-  get server(): Connection['server'] {
+  get peer(): Connection['peer'] {
     return this.#transport.server
   }
 

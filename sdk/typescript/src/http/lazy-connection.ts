@@ -1,9 +1,11 @@
 /** A connection that is opened by its first request. If that fails, the next request tries again. */
 
 import { now } from '../base/clock.js'
-import { checkConnectOptions, connect, REQUEST_TIMEOUT_MS, warnIfOverridden } from './connection.js'
-import type { Connection, ConnectOptions, RequestOptions, Route } from './connection.js'
+import type { ConnectOptions } from '../base/connect-options.js'
 import { MillpondError } from '../base/errors.js'
+import type { Connection, RequestOptions, Route } from './connection.js'
+import { checkConnectOptions, connect, REQUEST_TIMEOUT_MS, warnIfOverridden } from './connection.js'
+import { Server } from './server.js'
 import type { Method } from './transport.js'
 
 /** How to open a connection, and what is known about it beforehand. */
@@ -49,8 +51,12 @@ export class LazyConnection implements Connection {
     return this.#open?.attached ?? false
   }
 
-  get server(): Connection['server'] {
-    return this.#open?.server ?? { address: 'localhost' }
+  get server(): Server {
+    return this.#open?.server ?? new Server()
+  }
+
+  get peer(): Connection['peer'] {
+    return this.#open?.peer ?? { address: 'localhost' }
   }
 
   deadline(timeoutMs = this.requestTimeoutMs ?? REQUEST_TIMEOUT_MS): number {

@@ -1,8 +1,8 @@
 /** Reads a response, which can also come from a proxy in front of the server. */
 
 import { MillpondError } from '../base/errors.js'
-import type { Response } from './transport.js'
 import type { Problem } from '../wire/generated.js'
+import type { Response } from './transport.js'
 
 const SHOWN_LENGTH_MAX = 200
 /** A proxy returns these while the server behind it restarts. Those from 520 are Cloudflare's. */

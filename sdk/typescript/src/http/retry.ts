@@ -1,7 +1,7 @@
-/** Repeats a worker's requests through an outage of any length. */
+/** When a worker repeats a request. */
 
 import { now, sleep } from '../base/clock.js'
-import { MillpondError } from '../base/errors.js'
+import { hasCode, MillpondError } from '../base/errors.js'
 
 /** Below a third of the shortest heartbeat, which is all the time that a restarted server has to allow. */
 export const RETRY_MS = 250
@@ -35,6 +35,12 @@ export function isOutage(error: unknown): error is MillpondError {
   if (!(error instanceof MillpondError)) return false
   const { retryable, status = 0 } = error
   return retryable || status >= 500 || status === 408 || status === 429
+}
+
+/** Returns whether a proxy sent a page of its own, as it can with any status while it does not know a new server yet. */
+export function isProxyPage(error: unknown): error is MillpondError {
+  // These two concern the request's body.
+  return hasCode(error, 'unexpected_response') && error.status !== 400 && error.status !== 413
 }
 
 /** Calls `request` until it succeeds or fails for good. `onFailure` sees each outage, and throws to stop. */

@@ -10,7 +10,7 @@ import { buildConnector, Client, Pool, type Dispatcher } from 'undici/index.js'
 
 import type { Attachment } from '../attached/index.js'
 import { clearTimeout, globalTimersAreFake, setDeadline, setTimeout } from '../base/clock.js'
-import { MillpondError, messageOf } from '../base/errors.js'
+import { messageOf, MillpondError } from '../base/errors.js'
 
 /** Maximum connections for calls without a signal; further calls wait for a free one. */
 const SHARED_CONNECTIONS = 64

@@ -1,7 +1,7 @@
 /** Imports queues, subscriptions and schedules. Those that the application has created keep their settings. */
 
-import type { Connection } from '../http/connection.js'
 import { messageOf } from '../base/errors.js'
+import type { Connection } from '../http/connection.js'
 import { unless } from '../pg-boss/errors.js'
 import { queueId, queuePath } from '../pg-boss/names.js'
 import { collect } from '../pg-boss/paging.js'

@@ -1,12 +1,13 @@
 /** Imports waiting jobs in their order. A job that would overtake one that stays behind is skipped too. */
 
-import { JobBatcher } from '../send/batching.js'
-import type { Connection } from '../http/connection.js'
 import { hasCode } from '../base/errors.js'
+import type { Connection } from '../http/connection.js'
 import { unless } from '../pg-boss/errors.js'
 import { toChangedSettings } from '../pg-boss/job-mapping.js'
 import { queueId, queuePath } from '../pg-boss/names.js'
-import { sendWithFallback, withinLimits, withoutCarrier } from '../tracing/carrier.js'
+import { JobBatcher } from '../send/batching.js'
+import { sendWithFallback } from '../send/traced.js'
+import { withinLimits, withoutCarrier } from '../tracing/carrier.js'
 import type { JobInput } from '../wire/parts.js'
 import { groupFlows, labelOf, type Flow } from './flows.js'
 import type { Outcome, Report } from './report.js'

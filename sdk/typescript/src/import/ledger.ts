@@ -5,14 +5,14 @@
  * Entries are stored in batches, as cancelled jobs that are kept forever in a queue of their own.
  */
 
-import type { Connection } from '../http/connection.js'
 import { newJobId } from '../base/ids.js'
-import { jobQueuePath } from '../wire/paths.js'
+import type { Connection } from '../http/connection.js'
 import { unless } from '../pg-boss/errors.js'
 import { LEDGER_QUEUE } from '../pg-boss/names.js'
 import { IMPORTED_AT } from '../pg-boss/old-tables.js'
 import { collect } from '../pg-boss/paging.js'
 import type { Job } from '../wire/generated.js'
+import { jobQueuePath } from '../wire/paths.js'
 
 const PATH = jobQueuePath(LEDGER_QUEUE)
 

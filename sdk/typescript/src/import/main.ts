@@ -1,8 +1,8 @@
 /** `millpond import-pg-boss`: copies the queues, schedules, subscriptions and waiting jobs of a pg-boss schema. */
 
 import { parseArgs } from 'node:util'
-import { connect, type Connection } from '../http/connection.js'
 import { messageOf } from '../base/errors.js'
+import { connect, type Connection } from '../http/connection.js'
 import { environmentOf, quoteIdentifier } from '../pg-boss/names.js'
 import { checkSchema, resolveSchema } from '../pg-boss/validation/config.js'
 import { importDefinitions } from './definitions.js'

@@ -4,12 +4,12 @@
  */
 
 import { endOfTick } from '../base/clock.js'
-import { isTransient, type Connection } from '../http/connection.js'
 import { MillpondError } from '../base/errors.js'
-import type { Fetcher } from '../worker/fetcher.js'
-import { JOBS_PER_REQUEST } from '../wire/request-limits.js'
-import type { JobReference } from '../wire/parts.js'
+import { isTransient, type Connection } from '../http/connection.js'
 import type * as wire from '../wire/generated.js'
+import type { JobReference } from '../wire/parts.js'
+import { JOBS_PER_REQUEST } from '../wire/request-limits.js'
+import type { Fetcher } from '../worker/fetcher.js'
 import { queueId, queuePath } from './names.js'
 
 /** The largest `batchSize` of a fetch that shares a request. */

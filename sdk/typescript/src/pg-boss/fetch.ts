@@ -1,9 +1,9 @@
 /** Leasing jobs, for `fetch()` and for workers. */
 
 import assert from 'node:assert'
-import type { Fetched, FetchControls, Fetcher } from '../worker/fetcher.js'
-import { JOBS_PER_REQUEST } from '../wire/request-limits.js'
 import type * as wire from '../wire/generated.js'
+import { JOBS_PER_REQUEST } from '../wire/request-limits.js'
+import type { FetchControls, Fetched, Fetcher } from '../worker/fetcher.js'
 import { COMBINED_BATCH_MAX } from './combined.js'
 import { fromFetchedJob, fromJob } from './job-mapping.js'
 import { queueId } from './names.js'

@@ -1,8 +1,5 @@
 /** `millpond/pg-boss`: the API of pg-boss 12.40.0 on a Millpond server. */
 
-export { PgBoss } from './boss.js'
-export * from './constants.js'
-export { addBins, percentile } from './histogram.js'
 export { fromBunSql, fromDrizzle, fromKnex, fromKysely, fromPrisma } from '../transactions/adapters.js'
 export type {
   BunReservedSqlLike,
@@ -13,18 +10,18 @@ export type {
   KyselyTransactionLike,
   PrismaTransactionLike
 } from '../transactions/adapters.js'
+export { PgBoss } from './boss.js'
+export * from './constants.js'
+export { addBins, percentile } from './histogram.js'
 export type { JobDataSelector, JobSelector, JobSpyInterface, JobSpyState, SpyJob } from './spy.js'
 export type * from './types/index.js'
 export {
-  CLOCK_OVERRIDE_SETTING,
-  disableClockOverride,
+  CLOCK_OVERRIDE_SETTING, TestClock, disableClockOverride,
   enableClockOverride,
   fromPglite,
   getConstructionPlans,
   getIndexBloatPlans,
   getMigrationPlans,
   getRollbackPlans,
-  getUninstallPlans,
-  TestClock,
-  type PGliteLike
+  getUninstallPlans, type PGliteLike
 } from './unsupported.js'

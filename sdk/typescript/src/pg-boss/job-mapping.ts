@@ -2,8 +2,8 @@
 
 import { serializeError } from 'serialize-error'
 import { isError, storedError } from '../base/stored-error.js'
-import type { JobInput, JobSettings } from '../wire/parts.js'
 import type * as wire from '../wire/generated.js'
+import type { JobInput, JobSettings } from '../wire/parts.js'
 import { queueId, queueName } from './names.js'
 import { duration, startFields } from './start-after.js'
 import type { Job, JobWithMetadata, SendOptions, UpdateQueueOptions } from './types/index.js'

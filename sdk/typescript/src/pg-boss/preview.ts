@@ -3,8 +3,8 @@
  * computes the real ones; shared test vectors keep the two in agreement.
  */
 
-import assert from 'node:assert'
 import { CronExpressionParser, type CronExpression } from 'cron-parser'
+import assert from 'node:assert'
 import { previewScheduleMaxCount } from './constants.js'
 import { isRecurrenceRule, parseRecurrenceRule } from './recurrence-rule.js'
 import type { PreviewScheduleOptions } from './types/index.js'

@@ -2,9 +2,9 @@
 
 import assert from 'node:assert'
 import { hasCode } from '../base/errors.js'
-import { segment } from '../wire/paths.js'
 import { purgeSkipped } from '../wire/filters.js'
 import type * as wire from '../wire/generated.js'
+import { segment } from '../wire/paths.js'
 import { policies } from './constants.js'
 import { translateError, unless } from './errors.js'
 import { fromSettings, toChangedSettings, toSettings } from './job-mapping.js'

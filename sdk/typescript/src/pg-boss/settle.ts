@@ -1,10 +1,11 @@
 /** Commands on jobs by ID: complete, fail, touch, cancel, resume, retry and delete. */
 
 import assert from 'node:assert'
-import { SQL_RENEWALS_MAX, type Lease } from '../worker/lease.js'
 import { allowSqlSettlement } from '../transactions/sql.js'
-import type { JobReference } from '../wire/parts.js'
 import type * as wire from '../wire/generated.js'
+import type { JobReference } from '../wire/parts.js'
+import { type Lease } from '../worker/lease.js'
+import { SQL_RENEWALS_MAX } from '../worker/settlement.js'
 import { generations, toOutput } from './job-mapping.js'
 import { queueId } from './names.js'
 import { chunks } from './paging.js'

@@ -1,8 +1,8 @@
 /** Calls with the `db` option, which run on the caller's connection. */
 
 import { acceptsContexts, callSql, DEFAULT_SCHEMA, type SqlCall } from '../transactions/sql.js'
-import type { TraceContext } from '../wire/types.js'
 import type * as wire from '../wire/generated.js'
+import type { TraceContext } from '../wire/types.js'
 import { queueName } from './names.js'
 import type { Session } from './session.js'
 import type { ConnectionOptions, Db } from './types/index.js'

@@ -2,11 +2,11 @@
 
 import { clearInterval, setInterval } from 'node:timers'
 import { now, until } from '../base/clock.js'
-import { guarded, registered, type Attributes, type Meter, type MeterProvider, type Observer } from '../tracing/api.js'
+import { VERSION } from '../base/version.js'
 import type { Propagator, TracerProvider } from '../tracing/api.js'
+import { guarded, registered, type Attributes, type Meter, type MeterProvider, type Observer } from '../tracing/api.js'
 import { Instrumentation } from '../tracing/instrumentation.js'
 import type { OperationType, Recorder } from '../tracing/operation.js'
-import { VERSION } from '../base/version.js'
 import type * as wire from '../wire/generated.js'
 import { queueName } from './names.js'
 import type { Config } from './validation/config.js'

@@ -5,9 +5,9 @@
 
 import { randomUUID } from 'node:crypto'
 import type { Connection } from '../http/connection.js'
-import { jobQueuePath } from '../wire/paths.js'
 import { isOtherDatabase } from '../transactions/sql.js'
 import type * as wire from '../wire/generated.js'
+import { jobQueuePath } from '../wire/paths.js'
 import { quoteIdentifier } from './names.js'
 import type { Db } from './types/index.js'
 

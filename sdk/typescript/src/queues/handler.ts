@@ -1,25 +1,24 @@
 /** The handlers of the native client: what they receive, and how their results become settlements. */
 
-import { TerminalError, type Attempt } from '../worker/attempt.js'
-import { completeWithHandler, type CompleteOptions } from '../worker/completion.js'
-import { RetryAfterError, SnoozeError } from '../worker/delays.js'
-import { invalidField, MillpondError } from '../base/errors.js'
-import { batchOfAttempt, type JobBatch } from './job-batches/handle.js'
-import type { Lease, Settlement } from '../worker/lease.js'
+import { checkFunction, invalidField, MillpondError } from '../base/errors.js'
 import type { RunningAttempt } from '../send/middleware.js'
-import { readParentOutputs } from './relatives.js'
+import type { Steps } from '../wire/step-types.js'
+import type { ActiveJob } from '../wire/types.js'
+import { announcer } from '../worker/announcer.js'
+import { type Attempt, type WorkerKind } from '../worker/attempt.js'
+import { completeWithHandler, type CompleteOptions } from '../worker/completion.js'
+import type { Lease, } from '../worker/lease.js'
+import { NATIVE_KIND, rejection } from '../worker/native-kind.js'
 import type { Session } from '../worker/session.js'
+import type { Settlement } from '../worker/settlement.js'
 import { LeaseJournal } from '../worker/steps/journal.js'
 import { stepCalls, StepRunner } from '../worker/steps/runner.js'
-import type { Steps } from '../wire/step-types.js'
-import { storedError } from '../base/stored-error.js'
-import type { ActiveJob } from '../wire/types.js'
-import type { Program } from '../worker/worker.js'
+import { batchOfAttempt, type JobBatch } from './job-batches/handle.js'
+import { readParentOutputs } from './relatives.js'
 
 const REORDERED =
   'the batch handler reordered its array of jobs, so its results are matched to the new order; ' +
   'to avoid any doubt, return them in the delivered order and leave the array unchanged'
-const NATIVE = { watchesCancellations: true, emitsEvents: true }
 
 export interface HandlerContext {
   /** Aborts with a `MillpondError` whose code is `handler_timeout`, `lease_lost` or `worker_stopped`. */
@@ -93,17 +92,18 @@ export type BatchHandler<Data, Output, Context = HandlerContext> = (
 ) => void | PromiseSettledResult<Output>[] | Promise<void | PromiseSettledResult<Output>[]>
 
 /** @internal `completion` returns the settlement for the handler's result. */
-export function jobProgram<Data>(
+export function jobKind<Data>(
   session: Session,
   handler: Handler<Data, unknown, WorkContext & Steps>,
   completion = (output: unknown): Settlement => ({ verb: 'complete', output })
-): Program {
+): WorkerKind<ActiveJob> {
+  checkFunction('handler', handler)
   const { connection, middleware } = session
-  const run: Program['run'] = async (leases, attempt) => {
+  const run: WorkerKind<ActiveJob>['run'] = async (leases, attempt) => {
     const lease = leases[0] as Lease<ActiveJob<Data>>
     const { job } = lease
     let runner: StepRunner | undefined
-    const steps = stepCalls(() => (runner ??= new StepRunner(new LeaseJournal(session, attempt, rejection))))
+    const steps = stepCalls(() => (runner ??= new StepRunner(new LeaseJournal(session, attempt))))
     const context = withSignal<WorkContext & Steps>(attempt, {
       step: steps.step,
       sleep: steps.sleep,
@@ -130,17 +130,18 @@ export function jobProgram<Data>(
       return [{ ...rejection(reason), failedStep: runner?.waitThatThrew(reason) }]
     }
   }
-  return { ...NATIVE, run }
+  return { ...NATIVE_KIND, run, announce: announcer(false) }
 }
 
 /** @internal */
-export function batchProgram<Data>(
+export function batchKind<Data>(
   session: Session,
   handler: BatchHandler<Data, unknown, BatchWorkContext>
-): Program {
+): WorkerKind<ActiveJob> {
+  checkFunction('handler', handler)
   const { middleware } = session
   let hasWarned = false
-  const run: Program['run'] = async (leases, attempt) => {
+  const run: WorkerKind<ActiveJob>['run'] = async (leases, attempt) => {
     const jobs = leases.map(({ job }) => job as ActiveJob<Data>)
     const context = batchContextOf(session, attempt)
     try {
@@ -157,23 +158,12 @@ export function batchProgram<Data>(
       return Array<Settlement>(leases.length).fill(rejection(reason))
     }
   }
-  return { ...NATIVE, run }
+  return { ...NATIVE_KIND, run, announce: announcer(false) }
 }
 
 function subjectOf(attempt: Attempt<ActiveJob>, leases: Lease<ActiveJob>[]): RunningAttempt {
   const jobs = leases.map(({ job }) => job)
   return withSignal<RunningAttempt>(attempt, { job: jobs[0] as ActiveJob, jobs })
-}
-
-/** @internal */
-export function failure(reason: unknown): Settlement {
-  return { verb: reason instanceof TerminalError ? 'terminal' : 'fail', output: storedError(reason), reason }
-}
-
-function rejection(reason: unknown): Settlement {
-  if (reason instanceof SnoozeError)
-    return { verb: 'release', delayMs: reason.delayMs, holdMs: reason.holdQueue ? reason.delayMs : 0 }
-  return reason instanceof RetryAfterError ? { ...failure(reason), delayMs: reason.delayMs } : failure(reason)
 }
 
 function batchContextOf(session: Session, attempt: Attempt<ActiveJob>): BatchWorkContext {

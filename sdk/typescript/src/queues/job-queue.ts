@@ -1,26 +1,30 @@
 /** The calls on one job queue. */
 
-import { call, pages, type CallOptions } from '../http/api.js'
-import { createdIds } from '../send/batching.js'
-import { checkRequestTimeout, type Connection } from '../http/connection.js'
-import { fromWire, rethrowWithClientField, toWire } from '../wire/convert.js'
+import { warn } from '../base/connect-options.js'
 import { hasCode, invalidField, refuseUnknown } from '../base/errors.js'
-import { checkFilters, purgeSkipped } from '../wire/filters.js'
-import type { BatchHandler, BatchWorkContext, Handler, WorkContext } from './handler.js'
-import { throughMiddleware } from '../send/outgoing.js'
-import { jobQueuePath, segment } from '../wire/paths.js'
-import { readRelatives } from './relatives.js'
-import { JOBS_PER_REQUEST } from '../wire/request-limits.js'
-import { waitForResult } from './result.js'
-import type { Session } from '../worker/session.js'
-import type { JobStep, RetryOptions, SentSignal, SignalOptions, Steps } from '../wire/step-types.js'
 import { isError, storedError } from '../base/stored-error.js'
-import { postJobs, withCarrier } from '../tracing/carrier.js'
-import { completeInTransaction, sendInTransaction, type Db, type InTransaction } from '../transactions/index.js'
-import type * as T from '../wire/types.js'
-import type { JobInput } from '../wire/parts.js'
+import { call, pages, type CallOptions } from '../http/api.js'
+import { checkRequestTimeout, type Connection } from '../http/connection.js'
+import { createdIds } from '../send/batching.js'
+import { throughMiddleware } from '../send/outgoing.js'
+import { postJobs } from '../send/traced.js'
+import { withCarrier } from '../tracing/carrier.js'
+import { sendInTransaction, type Db, type InTransaction } from '../transactions/index.js'
+import { fromWire, rethrowWithClientField, toWire } from '../wire/convert.js'
+import { checkFilters, purgeSkipped } from '../wire/filters.js'
 import type { JobFetchInput } from '../wire/generated.js'
-import { Worker, type BatchWorkerOptions, type WorkerOptions } from '../worker/worker.js'
+import type { JobInput } from '../wire/parts.js'
+import { jobQueuePath, segment } from '../wire/paths.js'
+import { JOBS_PER_REQUEST } from '../wire/request-limits.js'
+import type { JobStep, RetryOptions, SentSignal, SignalOptions, Steps } from '../wire/step-types.js'
+import type * as T from '../wire/types.js'
+import { completeInTransaction } from '../worker/completion.js'
+import type { Session } from '../worker/session.js'
+import { Worker, WORKER_OPTIONS, type BatchWorkerOptions, type WorkerOptions } from '../worker/worker.js'
+import type { BatchHandler, BatchWorkContext, Handler, WorkContext } from './handler.js'
+import { batchKind, jobKind } from './handler.js'
+import { readRelatives } from './relatives.js'
+import { waitForResult } from './result.js'
 
 /** Declared so that an option which the call does not have is refused instead of ignored. */
 type NoOptions = Record<string, never>
@@ -187,16 +191,19 @@ export class JobQueue<Data = unknown, Output = unknown> {
   }
 
   /** Starts a worker that calls `handler` for each job. Fails if the queue is missing or an option is invalid. */
-  work(handler: Handler<Data, Output, WorkContext<Output> & Steps>, options: WorkerOptions = {}): Promise<Worker> {
-    return Worker.forJobs(this.#session, this.name, handler as Handler<Data, unknown, WorkContext & Steps>, options)
+  async work(handler: Handler<Data, Output, WorkContext<Output> & Steps>, options: WorkerOptions = {}): Promise<Worker> {
+    refuseUnknown(options, WORKER_OPTIONS)
+    const kind = jobKind(this.#session, handler as Handler<Data, unknown, WorkContext & Steps>)
+    return Worker.start(this.#session, this.name, kind, { ...options, batchSize: 1 })
   }
 
   /** Starts a worker that calls `handler` with up to `batchSize` jobs. */
-  workBatches(
+  async workBatches(
     handler: BatchHandler<Data, Output, BatchWorkContext>,
     options: BatchWorkerOptions
   ): Promise<Worker> {
-    return Worker.forBatches(this.#session, this.name, handler, options)
+    refuseUnknown(options, [...WORKER_OPTIONS, 'batchSize'])
+    return Worker.start(this.#session, this.name, batchKind(this.#session, handler), options)
   }
 
   /** Leases jobs. Complete, fail or release each one before it expires. */
@@ -380,9 +387,7 @@ export class JobQueue<Data = unknown, Output = unknown> {
     const { skippedCount } = result
     if (skippedCount) {
       const message = purgeSkipped(this.name, skippedCount)
-      const { onWarning } = await this.#connection.route()
-      if (onWarning) onWarning(message, { type: 'purge_skipped', queue: this.name, skippedCount })
-      else process.emitWarning(message)
+      warn(await this.#connection.route(), message, { type: 'purge_skipped', queue: this.name, skippedCount })
     }
     return result.deletedCount
   }

@@ -1,14 +1,14 @@
 /** The sends that reach several queues in one commit. */
 
-import { createdIds } from '../send/batching.js'
-import { fromWire, rethrowWithClientField, toWire } from '../wire/convert.js'
 import { invalidField, refuseUnknown } from '../base/errors.js'
+import { createdIds } from '../send/batching.js'
 import { throughMiddleware } from '../send/outgoing.js'
-import type { Session } from '../worker/session.js'
-import { postJobs } from '../tracing/carrier.js'
+import { postJobs } from '../send/traced.js'
 import { flowInTransaction, publishInTransaction, type Db, type InTransaction } from '../transactions/index.js'
-import type * as T from '../wire/types.js'
+import { fromWire, rethrowWithClientField, toWire } from '../wire/convert.js'
 import type { FlowJobInput, JobInput } from '../wire/parts.js'
+import type * as T from '../wire/types.js'
+import type { Session } from '../worker/session.js'
 
 type FlowJobs<Ref> = readonly (T.FlowJob & { ref: Ref })[]
 type FlowResult<Ref extends string> = T.SentFlow<Ref> | T.PendingFlow<Ref>

@@ -2,13 +2,13 @@
 
 import { randomUUID } from 'node:crypto'
 
+import { errorText } from '../base/error-text.js'
+import { retryKey } from '../base/ids.js'
 import { call, type CallOptions } from '../http/api.js'
 import { checkRequestTimeout, type Connection, type RequestOptions } from '../http/connection.js'
-import { rethrowWithClientField, toWire } from '../wire/convert.js'
-import { errorText } from '../base/error-text.js'
-import { hasCode } from '../base/errors.js'
-import { retryKey } from '../base/ids.js'
+import { isUnknownField } from '../http/server.js'
 import type { MessageBatcher, WireLease } from '../send/message-batching.js'
+import { rethrowWithClientField, toWire } from '../wire/convert.js'
 import { segment } from '../wire/paths.js'
 import type { RequestTimeout } from '../wire/types.js'
 
@@ -156,7 +156,7 @@ export class Queue<Data = unknown> {
       return await this.#settle('nack', messages, { ...options, error })
     } catch (refusal) {
       // An older server does not record errors, and the nack matters more.
-      if (!hasCode(refusal, 'unknown_field') || refusal.field !== 'error') throw refusal
+      if (!isUnknownField(refusal, 'error')) throw refusal
       return this.#settle('nack', messages, options)
     }
   }

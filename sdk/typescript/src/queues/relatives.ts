@@ -1,11 +1,11 @@
 /** Reads the parents and children of a job in a flow. */
 
+import { MillpondError, refuseUnknown } from '../base/errors.js'
 import { call, pages } from '../http/api.js'
 import type { Connection } from '../http/connection.js'
-import { MillpondError, refuseUnknown } from '../base/errors.js'
 import { jobQueuePath, segment } from '../wire/paths.js'
-import { outputNotStored } from './result.js'
 import type { JobAddress, Relative, RelativesOptions } from '../wire/types.js'
+import { outputNotStored } from './result.js'
 
 type Kind = 'parents' | 'children'
 

@@ -1,16 +1,16 @@
 /** Waits for a job to finish, with long polls that are repeated through an outage of any length. */
 
-import { call } from '../http/api.js'
 import { now, sleep, TIMER_MAX_MS } from '../base/clock.js'
-import type { Connection } from '../http/connection.js'
-import { duration } from '../wire/convert.js'
 import { checkInteger, MillpondError, refuseUnknown } from '../base/errors.js'
-import type { JobBatchStatus } from './job-batches/types.js'
+import { call } from '../http/api.js'
+import type { Connection } from '../http/connection.js'
+import { isOutage, RETRY_MS, TRY_TIMEOUT_MS } from '../http/retry.js'
+import { duration } from '../wire/convert.js'
+import type { Job } from '../wire/generated.js'
 import { jobBatchPath, jobQueuePath, segment } from '../wire/paths.js'
 import { LONG_POLL_MS } from '../wire/request-limits.js'
-import { isOutage, RETRY_MS, TRY_TIMEOUT_MS } from '../http/retry.js'
 import type { ResultOptions, StoredError } from '../wire/types.js'
-import type { Job } from '../wire/generated.js'
+import type { JobBatchStatus } from './job-batches/types.js'
 
 /** The most long polls of one client. Each holds a socket, so further callers poll over the shared connections. */
 const LONG_POLLS_MAX = 256

@@ -3,18 +3,18 @@
  * job in `after`. The order then holds across retries and takeovers, because it depends only on stored data.
  */
 
-import { sendInPages } from './bulk-send.js'
 import { now } from '../base/clock.js'
+import { newJobId } from '../base/ids.js'
 import { bodyOf, Coalescer, type Item, type Limits } from '../http/coalescer.js'
 import type { Connection } from '../http/connection.js'
-import { hasCode } from '../base/errors.js'
-import { newJobId } from '../base/ids.js'
+import { tryTimeoutMs } from '../http/retry.js'
+import { withoutCarrier } from '../tracing/carrier.js'
+import type { JobsAffected, JobsSent } from '../wire/generated.js'
+import type { JobInput, JobReference, SendOutcome } from '../wire/parts.js'
 import { jobQueuePath } from '../wire/paths.js'
 import { BYTES_PER_REQUEST, JOBS_PER_REQUEST } from '../wire/request-limits.js'
-import { PROBE_INTERVAL_MS, tryTimeoutMs } from '../http/retry.js'
-import { sendWithFallback, withoutCarrier } from '../tracing/carrier.js'
-import type { JobInput, JobReference, SendOutcome } from '../wire/parts.js'
-import type { JobsAffected, JobsSent } from '../wire/generated.js'
+import { sendInPages } from './bulk-send.js'
+import { sendWithFallback } from './traced.js'
 
 export const JOB_LIMITS: Limits = { items: JOBS_PER_REQUEST, bytes: BYTES_PER_REQUEST }
 /** Above this length a request has the link to itself, so that sharing a slow one does not time it out. */
@@ -45,8 +45,6 @@ export class JobBatcher {
   readonly #settlements: Coalescer<Settling, boolean>
   /** Kept apart, because an older server refuses every one of them. */
   readonly #settlementsWithReports: Coalescer<Settling, boolean>
-  /** Until when the server is assumed to predate `after`. */
-  #unorderedUntil = -Infinity
 
   constructor(connection: Connection) {
     this.#connection = connection
@@ -100,7 +98,7 @@ export class JobBatcher {
   }
 
   #mayOverlap(jobs: NewJob[]): boolean {
-    if (now() < this.#unorderedUntil || jobs.some((job) => job.mayConflict)) return false
+    if (!this.#connection.server.supports('after') || jobs.some((job) => job.mayConflict)) return false
     return jobs.reduce((sum, { json }) => sum + json.length, 0) <= OVERLAP_LENGTH_MAX
   }
 
@@ -118,7 +116,7 @@ export class JobBatcher {
     const path = `${jobQueuePath(queue)}:send`
     const sending = this.#connection.request<JobsSent>('POST', path, request)
     const { results } = await sending.catch((error: unknown) => {
-      if (hasCode(error, 'unknown_field') && error.field === 'after') this.#unorderedUntil = now() + PROBE_INTERVAL_MS
+      this.#connection.server.noteRefusal('after', error)
       throw error
     })
     // Only an earlier attempt of this request can have stored an ID that was generated for it.

@@ -3,9 +3,9 @@
  * it commits the other.
  */
 
+import { MillpondError } from '../base/errors.js'
 import { bodyOf, countThatFits, type Item, type Limits } from '../http/coalescer.js'
 import { isRefusedByProxy } from '../http/connection.js'
-import { MillpondError } from '../base/errors.js'
 import type { SendOutcome } from '../wire/parts.js'
 
 export interface Poster<Job> {

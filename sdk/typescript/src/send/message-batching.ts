@@ -1,8 +1,8 @@
 /** Coalesces single sends and acks of plain messages into shared requests. */
 
+import { retryKey } from '../base/ids.js'
 import { bodyOf, Coalescer, type Item, type Limits } from '../http/coalescer.js'
 import { queryString, type Connection, type RequestOptions } from '../http/connection.js'
-import { retryKey } from '../base/ids.js'
 
 /** The server's limit on events or leases, and a size below the 1 MiB that proxies commonly accept. */
 const LIMITS: Limits = { items: 100, bytes: 512 * 1024 }

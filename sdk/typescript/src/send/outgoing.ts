@@ -1,13 +1,12 @@
 /** Runs the send middleware. It gets copies, so that its changes never reach the caller's objects. */
 
 import { invalidField } from '../base/errors.js'
-import type { OutgoingJob } from './middleware.js'
-import type { Session } from '../worker/session.js'
 import type { NewJob } from '../wire/types.js'
+import type { Chains, OutgoingJob } from './middleware.js'
 
 /** Calls `send` with the jobs as the middleware has left them. `destination` is a queue or an event. */
 export function throughMiddleware<Job extends { data?: unknown }, Result>(
-  session: Session,
+  session: { middleware: Chains },
   destination: string | ((index: number) => string),
   jobs: readonly Job[],
   send: (jobs: readonly Job[]) => Promise<Result>

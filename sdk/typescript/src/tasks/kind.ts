@@ -1,15 +1,18 @@
 /** What a task's worker adds to `JobQueue.work`: stricter results, and support for a blocked event loop. */
 
-import { TerminalError } from '../worker/attempt.js'
 import { endOfTick } from '../base/clock.js'
+import { TerminalError } from '../base/errors.js'
 import { exactJson } from '../base/exact-json.js'
-import { failure, jobProgram, type Handler, type WorkContext } from '../queues/handler.js'
-import { HeartbeatThread } from '../worker/heartbeat/thread.js'
-import { outputErrorOf, type Settlement } from '../worker/lease.js'
-import type { Session } from '../worker/session.js'
+import { jobKind, type Handler, type WorkContext } from '../queues/handler.js'
 import type { Steps } from '../wire/step-types.js'
+import type { ActiveJob } from '../wire/types.js'
+import { announcer } from '../worker/announcer.js'
+import type { WorkerKind } from '../worker/attempt.js'
+import { HeartbeatThread } from '../worker/heartbeat/thread.js'
+import { failure, NATIVE_KIND, outputErrorOf, withoutLoneSurrogates } from '../worker/native-kind.js'
+import type { Session } from '../worker/session.js'
+import type { Settlement } from '../worker/settlement.js'
 import type { RetryFilter } from './retry-filter.js'
-import type { Program } from '../worker/worker.js'
 
 /** How a task treats its failed attempts. */
 export interface FailureSettings {
@@ -18,24 +21,24 @@ export interface FailureSettings {
 }
 
 /** @internal */
-export function taskProgram(
+export function taskKind(
   session: Session,
   handler: Handler<unknown, unknown, WorkContext & Steps>,
   { logFailures, mayRetry }: FailureSettings
-): Program {
+): WorkerKind<ActiveJob> {
   // Each handler starts in a tick of its own. One that blocks would otherwise use up the timeouts of the others of its
   // fetch, and would do so before the heartbeat thread knows their leases.
   let turn = Promise.resolve()
   const nextTurn = () => (turn = turn.then(endOfTick))
   return {
-    ...jobProgram(session, handler, completion),
-    prepare: () => nextTurn().then(() => true),
+    ...jobKind(session, handler, completion),
     conclude: mayRetry && ((_, settlements) => Promise.resolve(settlements.map((each) => filtered(each, mayRetry)))),
-    afterStarts: nextTurn,
-    strictTimeout: true,
-    heartbeats: HeartbeatThread.of(session.connection),
-    logsFailures: logFailures,
-    refusedCompletion
+    announce: announcer(logFailures),
+    blocking: { thread: HeartbeatThread.of(session.connection), nextTurn },
+    replaceRefused: (settlement, refusal, owner) =>
+      settlement.verb === 'complete'
+        ? (withoutLoneSurrogates(settlement) ?? refusedCompletion(refusal))
+        : NATIVE_KIND.replaceRefused(settlement, refusal, owner)
   }
 }
 
@@ -55,5 +58,6 @@ function completion(output: unknown): Settlement {
 
 /** Fails the job for good, because a retry would only repeat the task's effects. */
 function refusedCompletion(cause: unknown): Settlement {
-  return failure(new TerminalError(`the task ran, but its result cannot be stored: ${outputErrorOf(cause)}`))
+  const error = new TerminalError(`the task ran, but its result cannot be stored: ${outputErrorOf(cause)}`)
+  return { ...failure(error), isLastResort: true }
 }

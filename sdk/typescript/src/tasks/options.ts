@@ -1,13 +1,13 @@
 /** The options of a task, and which of them belong to its jobs, its queue and its worker. */
 
 import { TIMER_MAX_MS } from '../base/clock.js'
-import { toWire } from '../wire/convert.js'
 import { checkInteger, invalidField, refuseUnknown } from '../base/errors.js'
-import type { FailureSettings } from './kind.js'
+import { toWire } from '../wire/convert.js'
+import type { StandardSchema } from '../wire/schema.js'
 import type * as T from '../wire/types.js'
 import { CONCURRENCY_MAX, type WorkerOptions } from '../worker/worker.js'
+import type { FailureSettings } from './kind.js'
 import { retryFilterOf, type ErrorClass } from './retry-filter.js'
-import type { StandardSchema } from '../wire/schema.js'
 
 const CONCURRENCY = 8
 const DAY_MS = 86_400_000

@@ -1,10 +1,10 @@
 /** Creates the queues of tasks. Only a worker changes one that exists, so an old sender cannot undo a deploy. */
 
-import { call } from '../http/api.js'
 import { hasCode, MillpondError } from '../base/errors.js'
+import { call } from '../http/api.js'
 import { JobQueue } from '../queues/job-queue.js'
-import type { Session } from '../worker/session.js'
 import type * as T from '../wire/types.js'
+import type { Session } from '../worker/session.js'
 import { QUEUE_DEFAULTS } from './options.js'
 
 /** Lists the declared options, which tells one that a deploy has removed from one that an operator has set. */

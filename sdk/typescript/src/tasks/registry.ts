@@ -3,16 +3,16 @@
 import { endOfTick } from '../base/clock.js'
 import { invalidField, MillpondError } from '../base/errors.js'
 import type { Session } from '../worker/session.js'
+import type { Worker } from '../worker/worker.js'
 import type { TaskOptions } from './options.js'
 import { TaskQueues } from './queues.js'
 import { Task, type TaskHandler } from './task.js'
-import type { TaskWorkers } from './workers.js'
 
 export class Registry {
   readonly session: Session
   readonly tasks = new Map<string, Task<never>>()
   readonly queues: TaskQueues
-  readonly running = new Set<TaskWorkers>()
+  readonly running = new Set<{ tasks: readonly Task<never>[]; coversAll: boolean } & Pick<Worker, 'stop'>>()
   readonly #declaredInThisTick = new Set<string>()
   #sendCount = 0
   readonly #onDrained: (() => void)[] = []

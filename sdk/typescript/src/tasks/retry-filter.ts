@@ -1,7 +1,7 @@
 /** The task options `retryOn` and `noRetryOn`. */
 
-import { RetryAfterError } from '../worker/delays.js'
 import { invalidField } from '../base/errors.js'
+import { RetryAfterError } from '../worker/delays.js'
 
 export type ErrorClass = abstract new (...args: never[]) => Error
 

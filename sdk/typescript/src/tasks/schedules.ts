@@ -3,14 +3,14 @@
  * together in a rolling deploy, so a schedule names the worker that set it, and stays while that worker is connected.
  */
 
-import { call, pages, type CallOptions } from '../http/api.js'
 import { clearTimeout, now, setTimeout } from '../base/clock.js'
 import { MillpondError } from '../base/errors.js'
-import { jobQueuePath } from '../wire/paths.js'
+import { call, pages, type CallOptions } from '../http/api.js'
 import type { Method } from '../http/transport.js'
+import { jobQueuePath } from '../wire/paths.js'
+import { asJson } from '../wire/schema.js'
 import type { Schedule, WorkerInfo } from '../wire/types.js'
 import type { Registry } from './registry.js'
-import { asJson } from '../wire/schema.js'
 import type { Task } from './task.js'
 
 /**

@@ -2,20 +2,20 @@
 
 import { invalidField, MillpondError } from '../base/errors.js'
 import { encode } from '../base/exact-json.js'
-import type { WorkContext } from '../queues/handler.js'
 import { newJobId } from '../base/ids.js'
+import type { WorkContext } from '../queues/handler.js'
 import type { JobBatch } from '../queues/job-batches/handle.js'
+import type { TaskSender } from '../queues/job-batches/types.js'
 import { JobQueue } from '../queues/job-queue.js'
-import { segment } from '../wire/paths.js'
-import { runLocally } from '../worker/steps/local.js'
 import type { InTransaction } from '../transactions/index.js'
+import { segment } from '../wire/paths.js'
+import { asJson, isPromise, parse, rethrowAsTerminal, type Json } from '../wire/schema.js'
 import type * as T from '../wire/types.js'
+import { runLocally } from '../worker/steps/local.js'
 import { JobHandle, type Sent } from './handle.js'
 import { taskJob, type TaskJob } from './job.js'
 import { QUEUE_DEFAULTS, settingsOf, type Settings, type TaskOptions } from './options.js'
 import { linkedQueues } from './queues.js'
-import type { Registry } from './registry.js'
-import { asJson, isPromise, parse, rethrowAsTerminal, type Json } from '../wire/schema.js'
 
 const NAME = /^(?!\.\.?$)[\w.~-]{1,255}$/
 
@@ -67,13 +67,13 @@ export class Task<Input = void, Output = unknown> {
   /** @internal */
   settings: Settings
   /** @internal */
-  readonly registry: Registry
+  readonly registry: TaskSender
   /** What the errors of the schema are about. */
   readonly #subject: string
   #handler: TaskHandler<unknown, Output> | undefined
 
   /** @internal */
-  constructor(registry: Registry, name: string, options: TaskOptions, handler?: TaskHandler<unknown, Output>) {
+  constructor(registry: TaskSender, name: string, options: TaskOptions, handler?: TaskHandler<unknown, Output>) {
     if (typeof name !== 'string' || !NAME.test(name)) {
       throw invalidField('name', name, '1 to 255 letters, digits and _.~-')
     }

@@ -4,6 +4,7 @@ import { now, TIMER_MAX_MS, until } from '../base/clock.js'
 import { checkInteger, hasCode, invalidField, messageOf, MillpondError, refuseUnknown } from '../base/errors.js'
 import { STOP_MARGIN_MS } from '../http/retry.js'
 import { stopTimeoutMs, Worker, type StopOptions, type WorkerOptions } from '../worker/worker.js'
+import { taskKind } from './kind.js'
 import type { Registry } from './registry.js'
 import { TaskSchedules } from './schedules.js'
 import { drainOnSignals } from './signals.js'
@@ -101,8 +102,9 @@ export class TaskWorkers {
       if (hasCode(error, 'queue_not_found') && !this.#isStopping) this.#setUp([task], schedules).catch(report)
       report(error)
     }
-    const options = { ...task.settings.worker, onError }
-    return Worker.forTask(this.#registry.session, task.name, task.attempt.bind(task), options, task.settings)
+    const { session } = this.#registry
+    const kind = taskKind(session, task.attempt.bind(task), task.settings)
+    return Worker.start(session, task.name, kind, { ...task.settings.worker, onError, batchSize: 1 })
   }
 }
 

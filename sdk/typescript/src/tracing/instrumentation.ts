@@ -3,11 +3,11 @@
  * stable yet. Until the application registers a provider, each call only runs its callback.
  */
 
-import type { TraceContext } from '../wire/types.js'
-import type { Traceable } from '../wire/parts.js'
 import { VERSION } from '../base/version.js'
-import { activeContext, GETTER, guarded, registered, ROOT_CONTEXT, SETTER, SPAN_KIND, spanOf, withSpan } from './api.js'
+import type { Traceable } from '../wire/parts.js'
+import type { TraceContext } from '../wire/types.js'
 import type { Attributes, Context, Link, Propagator, Tracer, TracerProvider } from './api.js'
+import { activeContext, GETTER, guarded, registered, ROOT_CONTEXT, SETTER, SPAN_KIND, spanOf, withSpan } from './api.js'
 import { withinLimits } from './carrier.js'
 import { jobAttributes, Operation, type OperationType, type Recorder } from './operation.js'
 

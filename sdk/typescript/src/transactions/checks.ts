@@ -1,9 +1,9 @@
 /** Finds bad input before the SQL functions do, because their errors abort the caller's transaction. */
 
-import { fromWire } from '../wire/convert.js'
 import { checkInteger, invalidField, messageOf, MillpondError, refuseUnknown } from '../base/errors.js'
-import type { NewJob } from '../wire/types.js'
+import { fromWire } from '../wire/convert.js'
 import type { JobInput } from '../wire/parts.js'
+import type { NewJob } from '../wire/types.js'
 
 const DATA_BYTES_MAX = 4 << 20
 export const OUTPUT_BYTES_MAX = 1 << 20

@@ -4,10 +4,10 @@
  */
 
 import { now } from '../base/clock.js'
-import type { Connection } from '../http/connection.js'
 import { hasCode } from '../base/errors.js'
-import { jobQueuePath } from '../wire/paths.js'
+import type { Connection } from '../http/connection.js'
 import type * as wire from '../wire/generated.js'
+import { jobQueuePath } from '../wire/paths.js'
 
 /** The expression whose value the server reports as a queue's `database_id`, from 0.5.0 on. */
 export const DATABASE_ID = "md5(extract(epoch from pg_postmaster_start_time()) || ' ' || current_database())"

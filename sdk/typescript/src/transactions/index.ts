@@ -2,20 +2,21 @@
 
 import { invalidField } from '../base/errors.js'
 import { newJobId } from '../base/ids.js'
-import { leaseLost, SQL_RENEWALS_MAX } from '../worker/lease.js'
-import { jobQueuePath } from '../wire/paths.js'
-import { JOBS_PER_REQUEST } from '../wire/request-limits.js'
-import type { Session } from '../worker/session.js'
+import type { Connection } from '../http/connection.js'
 import { withCarrier, withoutCarrier } from '../tracing/carrier.js'
-import type { ActiveJob, PendingSendResult, TraceContext } from '../wire/types.js'
-import type { FlowJobInput, JobInput } from '../wire/parts.js'
+import type { Instrumentation } from '../tracing/instrumentation.js'
 import type { JobQueueList } from '../wire/generated.js'
-import { checkJob, checkJson, OUTPUT_BYTES_MAX } from './checks.js'
+import type { FlowJobInput, JobInput } from '../wire/parts.js'
+import { JOBS_PER_REQUEST } from '../wire/request-limits.js'
+import type { PendingSendResult, TraceContext } from '../wire/types.js'
+import { checkJob } from './checks.js'
 import type { Db } from './db.js'
-import { allowSqlSettlement, statementChunks } from './sql.js'
+import { statementChunks } from './sql.js'
 import { Transaction } from './transaction.js'
 
 export type { Db, InTransaction } from './db.js'
+
+type Sender = { connection: Connection; tracing: Instrumentation }
 
 /** Returns the prefix of a job's fields in errors. */
 type PathOf = (index: number) => string
@@ -24,7 +25,7 @@ const listPath: PathOf = (index) => `jobs[${index}].`
 
 /** @internal */
 export async function sendInTransaction(
-  session: Session,
+  session: Sender,
   db: Db,
   queue: string,
   inputs: JobInput[],
@@ -48,7 +49,7 @@ export async function sendInTransaction(
 
 /** @internal Returns the IDs by `ref`. */
 export async function flowInTransaction(
-  session: Session,
+  session: Sender,
   db: Db,
   inputs: FlowJobInput[],
   carrier: TraceContext | undefined
@@ -74,7 +75,7 @@ export async function flowInTransaction(
 
 /** @internal */
 export async function publishInTransaction(
-  session: Session,
+  session: Sender,
   db: Db,
   event: string,
   input: JobInput,
@@ -88,36 +89,6 @@ export async function publishInTransaction(
   await transaction.check()
   const [job] = await traced(transaction, [input], carrier)
   for (const queue of page.job_queues) await transaction.call('publish', queue.id, { event, job })
-}
-
-/**
- * @internal Completes an attempt when the transaction commits. Throws `lease_lost` if the attempt has ended, so that
- * the caller rolls back.
- */
-export async function completeInTransaction(
-  session: Session,
-  db: Db,
-  job: Pick<ActiveJob, 'queue' | 'id' | 'leaseGeneration'>,
-  output: unknown
-): Promise<void> {
-  const { connection } = session
-  const { queue, id, leaseGeneration } = job
-  const transaction = new Transaction(connection, db)
-  // JSON would turn it into null, which counts as no output.
-  if (typeof output === 'number' && !Number.isFinite(output)) throw invalidField('output', output, 'a JSON value')
-  checkJson('output', output, OUTPUT_BYTES_MAX)
-  await allowSqlSettlement(connection, await transaction.queue(queue), (body) =>
-    connection.request('POST', `${jobQueuePath(queue)}:fetch`, { body, idempotent: true })
-  )
-  const running = session.leases.get(id)
-  const lease = running?.queue === queue && running.job.leaseGeneration === leaseGeneration ? running : undefined
-  const fence = { lease_generation: leaseGeneration }
-  const renew = () => lease?.renew() ?? session.batcher.settle('touch', queue, { id, ...fence })
-  for (let renewals = 0; (await transaction.call('complete', queue, { id, fence, output })) !== 'true'; renewals++) {
-    // After an outage, a lease is overdue in SQL until the server has extended it.
-    if (renewals === SQL_RENEWALS_MAX || !(await renew())) throw leaseLost(id)
-  }
-  if (lease) lease.committing = true
 }
 
 function withId<Job extends JobInput>(job: Job): Job & { id: string } {

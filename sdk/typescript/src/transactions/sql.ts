@@ -4,9 +4,8 @@
  */
 
 import type { Connection } from '../http/connection.js'
-import { BYTES_PER_REQUEST, JOBS_PER_REQUEST } from '../wire/request-limits.js'
-import { isRefused, noteRefusal } from '../tracing/carrier.js'
 import type * as wire from '../wire/generated.js'
+import { BYTES_PER_REQUEST, JOBS_PER_REQUEST } from '../wire/request-limits.js'
 import { DATABASE_ID, knownDatabases } from './database-id.js'
 
 /** The form to which every library's transaction is converted. */
@@ -112,9 +111,9 @@ const hasTracing = new WeakSet<Connection>()
  */
 export async function acceptsContexts(connection: Connection, db: SqlExecutor, schema: string): Promise<boolean> {
   if (hasTracing.has(connection)) return true
-  if (isRefused(connection)) return false
+  if (!connection.server.supports('trace_context')) return false
   const { rows } = await db.executeSql(HAS_TRACING, [schema])
-  if (rows.length === 0) noteRefusal(connection)
+  if (rows.length === 0) connection.server.noteLacking('trace_context')
   else hasTracing.add(connection)
   return rows.length > 0
 }

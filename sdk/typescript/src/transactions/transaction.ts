@@ -1,10 +1,10 @@
 /** One call of the native client in the caller's transaction. It writes only there, and only to the server's database. */
 
+import { messageOf, MillpondError } from '../base/errors.js'
 import type { Connection } from '../http/connection.js'
 import { clientField } from '../wire/convert.js'
-import { messageOf, MillpondError } from '../base/errors.js'
-import { jobQueuePath } from '../wire/paths.js'
 import type * as wire from '../wire/generated.js'
+import { jobQueuePath } from '../wire/paths.js'
 import { knownDatabases } from './database-id.js'
 import { executorOf, invalidDb, notInTransaction, type Db } from './db.js'
 import { acceptsContexts, callSql, DEFAULT_SCHEMA, TRANSACTION_ID, type SqlCall, type SqlExecutor } from './sql.js'

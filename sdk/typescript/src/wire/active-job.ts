@@ -4,8 +4,8 @@
  */
 
 import { convertField, fromWire, milliseconds, type Field } from './convert.js'
-import type { ActiveJob } from './types.js'
 import type { FetchedJob, Job } from './generated.js'
+import type { ActiveJob } from './types.js'
 
 /** The fields of the literal. A job that lacks one is converted in the general way. */
 const COMMON = new Set([

@@ -1,7 +1,6 @@
 /** A task's input: its JSON form, and its check by a Standard Schema validator. */
 
-import { TerminalError } from '../worker/attempt.js'
-import { hasCode, MillpondError } from '../base/errors.js'
+import { hasCode, MillpondError, TerminalError } from '../base/errors.js'
 import { encode } from '../base/exact-json.js'
 
 const ISSUES_SHOWN = 5

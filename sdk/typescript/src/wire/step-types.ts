@@ -1,7 +1,7 @@
 /** The public types of steps, sleeps and signals. */
 
-import type { Json, OutputOf, StandardSchema } from './schema.js'
 import type { JobSignalSent, StepKind, StepState } from './generated.js'
+import type { Json, OutputOf, StandardSchema } from './schema.js'
 
 /** The calls with which a job resumes where it stopped. A name has 1 to 255 bytes. */
 export interface Steps {

@@ -1,7 +1,7 @@
 /** Types of the native client. Durations are milliseconds and times are `Date`s. */
 
-import type { JobWait } from './step-types.js'
 import type { AttemptOutcome, JobState, Policy, RefusalReason } from './generated.js'
+import type { JobWait } from './step-types.js'
 
 export type { AttemptOutcome, JobState, Policy, RefusalReason }
 

@@ -2,47 +2,36 @@
 
 import { now } from '../base/clock.js'
 import { errorText } from '../base/error-text.js'
-import type { Holder, Lease, Settlement } from './lease.js'
 import { TRY_TIMEOUT_MS } from '../http/retry.js'
 import type { ActiveJob } from '../wire/types.js'
+import type { WorkerKind } from './attempt.js'
+import type { Lease, } from './lease.js'
 
 const LOGGED_ERROR_LENGTH_MAX = 500
 
-export class Announcer {
-  readonly #holder: Holder
-  readonly #logsFailures: boolean
+/** With `logsFailures`, each failed attempt also writes a line to stderr. */
+export function announcer(logsFailures: boolean): WorkerKind<ActiveJob>['announce'] {
   /** The failures that wait for the server to say whether their job runs again, by job ID. */
-  readonly #pending = new Map<string, Promise<void>>()
-  readonly #report = (error: unknown) => this.#holder.report(error)
-
-  constructor(holder: Holder, logsFailures: boolean) {
-    this.#holder = holder
-    this.#logsFailures = logsFailures
-  }
-
-  wants({ verb }: Settlement): boolean {
-    if (verb !== 'complete' && verb !== 'fail' && verb !== 'terminal') return false
-    return (this.#logsFailures && verb !== 'complete') || !this.#holder.session.listeners.isEmpty
-  }
-
-  async announce(lease: Lease<ActiveJob>, settlement: Settlement, durationMs: number): Promise<void> {
+  const pending = new Map<string, Promise<void>>()
+  return ({ session: { listeners }, report }, lease, { verb, output, reason: error }, durationMs) => {
+    const hasFailed = verb === 'fail' || verb === 'terminal'
+    if (listeners.isEmpty && !(hasFailed && logsFailures)) return
     const { job } = lease
-    const { listeners } = this.#holder.session
-    const earlier = this.#pending.get(job.id)
-    if (settlement.verb === 'complete') {
-      if (earlier) await earlier
-      return listeners.emit('completed', { job, output: settlement.output, durationMs }, this.#report)
+    const earlier = pending.get(job.id)
+    if (verb === 'complete') {
+      const emit = () => listeners.emit('completed', { job, output, durationMs }, report)
+      return earlier ? earlier.then(emit) : Promise.resolve(emit())
     }
-    const error = settlement.reason
-    const announcing = Promise.all([settlement.verb === 'fail' && runsAgain(lease), earlier])
+    if (!hasFailed) return
+    const announcing: Promise<void> = Promise.all([verb === 'fail' && runsAgain(lease), earlier])
       .then(([retried]) => {
-        listeners.emit(retried ? 'retried' : 'failed', { job, error, durationMs }, this.#report)
-        if (this.#logsFailures) console.error(failureLine(job, retried, error))
+        listeners.emit(retried ? 'retried' : 'failed', { job, error, durationMs }, report)
+        if (logsFailures) console.error(failureLine(job, retried, error))
       })
-      .catch(this.#report)
-    this.#pending.set(job.id, announcing)
-    await announcing
-    if (this.#pending.get(job.id) === announcing) this.#pending.delete(job.id)
+      .catch(report)
+      .finally(() => pending.get(job.id) === announcing && pending.delete(job.id))
+    pending.set(job.id, announcing)
+    return announcing
   }
 }
 
@@ -51,7 +40,7 @@ async function runsAgain(lease: Lease<ActiveJob>): Promise<boolean> {
   const { retryCount, retryLimit } = lease.job
   if (retryCount >= retryLimit) return false
   // If the job cannot be read, its retry limit decides.
-  const job = await lease.read(now() + TRY_TIMEOUT_MS).catch(() => undefined)
+  const job = await lease.requests.read(now() + TRY_TIMEOUT_MS).catch(() => undefined)
   return job?.retry_count !== retryCount || (job.state !== 'failed' && job.state !== 'cancelled')
 }
 

@@ -1,9 +1,10 @@
 /** The spans of one call of a handler: `process`, and below it one for each step and each kind of settlement. */
 
-import type { Lease, Settlement } from './lease.js'
 import { activeContext, guarded, spanOf, withContext } from '../tracing/api.js'
 import type { Instrumentation } from '../tracing/instrumentation.js'
 import type { Operation } from '../tracing/operation.js'
+import type { Lease, } from './lease.js'
+import type { Settlement } from './settlement.js'
 
 const SETTLE_NAMES: Partial<Record<Settlement['verb'], string>> = {
   complete: 'complete',
@@ -67,10 +68,10 @@ export class AttemptTrace {
     const { verb, after } = [...group.values()][0]!
     if (after) await after
     const name = SETTLE_NAMES[verb]
-    const held = [...group.keys()].filter(({ state }) => state === 'held')
+    const held = [...group.keys()].filter(({ isHeld }) => isHeld)
     const operation = name && held.length > 0 ? this.#startSettle(name, held) : undefined
     await Promise.all([...group].map(([lease, settlement]) => lease.settle(settlement)))
-    const reason = held.find(({ error }) => error !== undefined)?.error
+    const [reason] = held.flatMap(({ state }) => (state.name === 'closed' ? (state.error ?? []) : []))
     operation?.end(reason === undefined ? undefined : { reason })
   }
 

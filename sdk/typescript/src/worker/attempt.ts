@@ -1,70 +1,54 @@
 /**
  * One call of a handler: the check of its leases, its timeout, its heartbeats, its signals and the settlement of its
- * jobs. The native worker, work pools and the pg-boss adapter differ only in their `Rules` and their `Task`.
+ * jobs. 
  */
 
 import { AsyncResource } from 'node:async_hooks'
 
 import { clearTimeout, now, setTimer } from '../base/clock.js'
-import { MillpondError, shareBetweenCopies } from '../base/errors.js'
-import { GRACE_MS, Lease, leaseLost, type Holder, type LeasedJob, type Settlement } from './lease.js'
-import { AttemptTrace } from './attempt-trace.js'
+import { MillpondError } from '../base/errors.js'
 import type { Cancellation } from '../wire/generated.js'
+import { AttemptTrace } from './attempt-trace.js'
+import { afterRepeats } from './heartbeat/repeats.js'
+import type { HeartbeatThread } from './heartbeat/thread.js'
+import { Lease, type ReplaceRefused } from './lease.js'
+import type { Owner } from './owner.js'
+import { GRACE_MS, leaseLost, RELEASE, type LeasedJob, type Settlement } from './settlement.js'
 
 /** Heartbeats per heartbeat interval, so that one late heartbeat does not end the lease. */
 const HEARTBEATS = 3
-const RELEASE: Settlement = { verb: 'release' }
 
-/** Thrown by a handler, fails the job without using its remaining retries. */
-export class TerminalError extends Error {
-  static {
-    shareBetweenCopies(this, 'TerminalError')
-  }
-
-  override readonly name: string = 'TerminalError'
-}
-
-/** How a kind of worker treats its handlers. */
-export interface Rules<J extends LeasedJob> extends Holder {
-  /** Returns how long the handler may take for one of its jobs. It is aborted when no job has time left. */
-  timeoutMs(job: J): number
-  timeoutError(timeoutMs: number): Error
-  /** Returns the settlement of a job whose handler threw or timed out. */
-  failure(reason: unknown): Settlement
-  /** Returns the settlement of a job whose handler outlasts a stop's timeout. */
-  stopped(job: J): Settlement
-  /** Returns what must end before a task's `prepare`, if anything. */
-  beforePrepare?: () => Promise<unknown> | undefined
-  /** Holds the queue for a settlement with `holdMs`. It must not reject. */
-  hold?(delayMs: number): Promise<void>
-  /** Receives, possibly more than once, a lease that ends before its handler has ended and sent its last report. */
-  onOutlived?(lease: Lease<J>, attempt: Attempt<J>): void
-  /** Receives the settlements that the server has stored, if it `wants` them. `announce` must not reject. */
-  announcer?: {
-    wants(settlement: Settlement): boolean
-    announce(lease: Lease<J>, settlement: Settlement, durationMs: number): Promise<void>
-  }
-  /** The queue's name in spans. Default: `queue`. */
-  destination?: string
-  /** Default: a third of the shortest heartbeat. */
-  heartbeatIntervalMs?: number
-  /**
-   * A job's signal aborts when its lease is lost or it times out before the rest of its batch. `call`: all signals
-   * also abort when the attempt ends before the handler does, as it does once every lease is lost. `job`: they also
-   * abort when the attempt ends in any way.
-   */
-  signals: 'call' | 'job'
-}
-
-export interface Task<J extends LeasedJob> {
-  /** Whether a handler times out if it ends late because the event loop was blocked. Default: its result counts. */
-  strictTimeout?: boolean
+/** All that distinguishes one kind of worker from another. README.md compares them. */
+export interface WorkerKind<J extends LeasedJob> {
   /** Runs first, with heartbeats but before the timeout starts. If it returns false, the jobs are released. */
   prepare?(): Promise<boolean>
   /** Calls the handler with the jobs that are still held, and returns a settlement for each. */
   run(leases: Lease<J>[], attempt: Attempt<J>): Promise<Settlement[]>
   /** Runs when the handler has ended or was aborted, and returns the settlements to send. It must not reject. */
   conclude?(leases: Lease<J>[], settlements: Settlement[]): Promise<Settlement[]>
+  /** Receives each settlement that the server has stored. It must not reject. */
+  announce?(owner: Owner, lease: Lease<J>, settlement: Settlement, durationMs: number): Promise<void> | undefined
+  timeoutError(timeoutMs: number): Error
+  /** Returns the settlement of a job whose handler threw or timed out. */
+  failure(reason: unknown): Settlement
+  /** Returns the settlement of a job whose handler outlasts a stop's timeout. */
+  stopped(job: J): Settlement
+  replaceRefused: ReplaceRefused
+  /**
+   * A job's signal aborts when its lease is lost or it times out. `loss`: the attempt ends once every lease is lost.
+   * `cancellation`: so it does, and the server reports cancellations at once. `end`: signals abort however it ends.
+   */
+  abortsOn: 'loss' | 'cancellation' | 'end'
+  /**
+   * Set if handlers may block the event loop. The thread then keeps the leases, each handler starts in a turn of its own,
+   * and one that ends late has timed out.
+   */
+  blocking?: { thread: HeartbeatThread; nextTurn: () => Promise<void> }
+  settledBySql?: boolean
+  /** The queue's name in spans. Default: its ID. */
+  destination?: string
+  /** Default: a third of the shortest heartbeat. */
+  heartbeatIntervalMs?: number
 }
 
 export class Attempt<J extends LeasedJob = LeasedJob> {
@@ -77,8 +61,8 @@ export class Attempt<J extends LeasedJob = LeasedJob> {
   running: Promise<void> | undefined
   /** Set from the start of the handler, if it is traced. */
   trace: AttemptTrace | undefined
-  readonly #rules: Rules<J>
-  readonly #task: Task<J>
+  readonly #owner: Owner
+  readonly #kind: WorkerKind<J>
   readonly #controllers = new Map<Lease<J> | undefined, AbortController>()
   /** The shortest heartbeat of the jobs, or infinity. */
   readonly #heartbeatMs: number
@@ -95,31 +79,31 @@ export class Attempt<J extends LeasedJob = LeasedJob> {
   #timeOut: (() => void) | undefined
   #heartbeat: NodeJS.Timeout | undefined
 
-  /** `fetchedAt` is when the fetch was sent. Without a task, the jobs are released. */
-  constructor(rules: Rules<J>, jobs: J[], fetchedAt: number, task?: Task<J>) {
-    this.#rules = rules
-    this.#task = task ?? { run: () => Promise.resolve([]) }
-    this.leases = jobs.map((job) => new Lease(rules, job, fetchedAt))
+  /** `fetchedAt` is when the fetch was sent. */
+  constructor(owner: Owner, kind: WorkerKind<J>, jobs: J[], fetchedAt: number, action: 'run' | 'release') {
+    this.#owner = owner
+    this.#kind = kind
+    this.leases = jobs.map((job) => new Lease(owner, job, fetchedAt, kind.replaceRefused, kind.blocking?.thread))
     this.#heartbeatMs = jobs.reduce((least, job) => Math.min(least, job.heartbeatMs ?? least), Infinity)
     const ended = new Promise<(lease: Lease<J>) => Settlement>((resolve) => (this.#resolve = resolve))
     this.handled = ended
     this.settled = ended.then((settlementOf) => this.#settle(settlementOf))
     if (this.#heartbeatMs < Infinity) this.#scheduleHeartbeat(fetchedAt)
-    if (!task) this.#end(() => RELEASE)
-    else if (task.prepare || this.#mayBeEnding(fetchedAt)) void this.#prepare(fetchedAt)
+    if (action === 'release') this.#end(() => RELEASE)
+    else if (kind.prepare || kind.blocking || this.#mayBeEnding(fetchedAt)) void this.#prepare(fetchedAt)
     else this.#start()
   }
 
   /** Returns the signal of the call, or of one job. It is created on first use, since that costs more than a short job. */
   signal(lease?: Lease<J>): AbortSignal {
     // Jobs that have no heartbeats and share a timeout cannot end before each other.
-    const isShared = this.#rules.signals === 'job' && this.#heartbeatMs === Infinity
+    const isShared = this.#kind.abortsOn === 'end' && this.#heartbeatMs === Infinity
     return this.#controller(isShared ? undefined : lease).signal
   }
 
   /** Passes a warning to the worker's listener. */
   report(warning: MillpondError): void {
-    this.#rules.report(warning)
+    this.#owner.report(warning)
   }
 
   /** Throws if the handler has ended, was aborted or is past its timeout. */
@@ -146,17 +130,17 @@ export class Attempt<J extends LeasedJob = LeasedJob> {
 
   /** Aborts the handler of a single job whose lease the server has refused, and returns the reason. */
   abortLost(lease: Lease<J>): Error {
-    lease.loss ??= leaseLost(lease.job.id)
-    this.#rules.onOutlived?.(lease, this)
-    this.#controller(undefined).abort(lease.loss)
-    return lease.loss
+    const loss = lease.revoke()
+    this.#noteOutlived(lease)
+    this.#controller(undefined).abort(loss)
+    return loss
   }
 
   /** Aborts a handler that is still running, because a stop's timeout has passed. */
   interrupt(): void {
     const started = this.#state === 'running'
     const reason = new MillpondError('worker_stopped', 'the worker stopped before the handler finished')
-    this.#end(({ job }) => (started ? this.#rules.stopped(job) : RELEASE), reason)
+    this.#end(({ job }) => (started ? this.#kind.stopped(job) : RELEASE), reason)
     for (const lease of this.leases) lease.hurry()
   }
 
@@ -168,14 +152,16 @@ export class Attempt<J extends LeasedJob = LeasedJob> {
   abortCancelled(cancellationOf: (job: J) => Cancellation | undefined): void {
     let reason: Error | undefined
     for (const lease of this.leases) {
-      const cancellation = lease.state !== 'ended' && cancellationOf(lease.job)
+      const cancellation = !lease.hasEnded && cancellationOf(lease.job)
       if (!cancellation) continue
       // Servers before 0.4.0 omit the reason, and report only cancellations.
-      lease.loss ??= leaseLost(lease.job.id, cancellation.reason ?? 'cancelled')
-      this.#rules.onOutlived?.(lease, this)
-      if (this.#state === 'running' && !lease.settledByHandler) this.#controller(lease).abort((reason = lease.loss))
+      const loss = lease.revoke(cancellation.reason ?? 'cancelled')
+      this.#noteOutlived(lease)
+      if (this.#state !== 'running' || lease.isSettledByHandler) continue
+      reason = loss
+      this.#controller(lease).abort(loss)
     }
-    if (reason && this.#held().every((lease) => lease.loss && !lease.settledByHandler))
+    if (reason && this.#held().every((lease) => lease.loss && !lease.isSettledByHandler))
       this.#controller(undefined).abort(reason)
   }
 
@@ -206,18 +192,20 @@ export class Attempt<J extends LeasedJob = LeasedJob> {
 
   /** Starts the handler only once the leases are known to be held, asking the server if the clock cannot tell. */
   async #prepare(fetchedAt: number): Promise<void> {
+    const { blocking } = this.#kind
     try {
-      const waiting = this.#rules.beforePrepare?.()
+      const waiting = blocking && afterRepeats()
       if (waiting) await waiting
-      if ((await this.#task.prepare?.()) === false) return this.#end(() => RELEASE)
+      await blocking?.nextTurn()
+      if (this.#kind.prepare && !(await this.#kind.prepare())) return this.#end(() => RELEASE)
       for (let ask = this.#mayBeEnding(fetchedAt); ask && this.#state === 'starting';) {
         await Promise.all(this.#held().map((lease) => lease.renew()))
         // Attempts that renew together must take turns again, or each would count the time that the others block.
-        if (this.#task.strictTimeout) await this.#task.prepare?.()
+        await blocking?.nextTurn()
         ask = this.#held().some(({ renewedAt }) => this.#mayBeEnding(renewedAt, 1))
       }
     } catch (error) {
-      if (this.#state === 'starting') this.#rules.report(error)
+      if (this.#state === 'starting') this.#owner.report(error)
       return this.#end(() => RELEASE)
     }
     if (this.#state === 'starting') this.#start()
@@ -227,15 +215,16 @@ export class Attempt<J extends LeasedJob = LeasedJob> {
     const leases = this.#held().filter((lease) => !lease.loss)
     if (leases.length === 0) return this.#end(() => RELEASE)
     this.#state = 'running'
-    this.#scheduleTimeout((this.#startedAt = now()))
+    this.#startedAt = now()
+    this.#scheduleTimeout(this.#startedAt)
     const finish = (settlementOf: (lease: Lease<J>) => Settlement) => {
       this.running = undefined
-      if (this.#task.strictTimeout) this.#timeOutIfOverdue()
+      if (this.#kind.blocking) this.#timeOutIfOverdue()
       this.#end(settlementOf)
     }
-    const { session, queue, destination = queue } = this.#rules
-    const trace = (this.trace = AttemptTrace.start(session.tracing, destination, leases))
-    const run = () => this.#task.run(leases, this)
+    const trace = AttemptTrace.start(this.#owner.session.tracing, this.#kind.destination ?? this.#owner.queue, leases)
+    this.trace = trace
+    const run = () => this.#kind.run(leases, this)
     // The handlers of one fetch start in one tick, so without a scope they would see each other's `enterWith`.
     const running = new AsyncResource('MillpondHandler').runInAsyncScope(() => (trace ? trace.run(run) : run()))
     this.running = running.then(
@@ -245,30 +234,30 @@ export class Attempt<J extends LeasedJob = LeasedJob> {
       },
       (reason: unknown) => {
         let failure: Settlement | undefined
-        finish(() => (failure ??= this.#rules.failure(reason)))
+        finish(() => (failure ??= this.#kind.failure(reason)))
       }
     )
   }
 
   #held(): Lease<J>[] {
-    return this.leases.filter((lease) => lease.state === 'held')
+    return this.leases.filter((lease) => lease.isHeld)
   }
 
   /** Fails each job at its own timeout, so that a short one does not cut off the rest of its batch. */
   #scheduleTimeout(startedAt: number): void {
     const rest = this.leases.filter((lease) => !this.#early.has(lease))
-    const timeoutMs = rest.reduce((least, { job }) => Math.min(least, this.#rules.timeoutMs(job)), Infinity)
+    const timeoutMs = rest.reduce((least, { job }) => Math.min(least, this.#owner.timeoutMs(job)), Infinity)
     this.#deadline = startedAt + timeoutMs
     this.#timeOut = () => {
-      const error = this.#rules.timeoutError(timeoutMs)
-      const failure = this.#rules.failure(error)
-      const due = rest.filter(({ job }) => this.#rules.timeoutMs(job) <= timeoutMs)
-      const hasTimeLeft = (lease: Lease<J>) => this.#rules.timeoutMs(lease.job) > timeoutMs
+      const error = this.#kind.timeoutError(timeoutMs)
+      const failure = this.#kind.failure(error)
+      const due = rest.filter(({ job }) => this.#owner.timeoutMs(job) <= timeoutMs)
+      const hasTimeLeft = (lease: Lease<J>) => this.#owner.timeoutMs(lease.job) > timeoutMs
       if (!this.#held().some(hasTimeLeft)) return this.#end(() => failure, error)
       for (const lease of due) this.#early.set(lease, this.#failEarly(lease, failure, error))
       this.#scheduleTimeout(startedAt)
       for (const lease of due) {
-        this.#rules.onOutlived?.(lease, this)
+        this.#noteOutlived(lease)
         this.#controller(lease).abort(error)
       }
     }
@@ -286,34 +275,38 @@ export class Attempt<J extends LeasedJob = LeasedJob> {
     const durationMs = now() - this.#startedAt
     await (this.trace?.settle([lease], [failure]) ?? lease.settle(failure))
     // The lease reports a settlement that was not stored.
-    if (!lease.stored) return
+    if (lease.state.name !== 'stored') return
     const { id } = lease.job
     const message = `lost the lease of job ${id}: it timed out while the handler of its batch kept running`
-    this.#rules.report(new MillpondError('lease_lost', message, { value: id, cause }))
-    await this.#announce([lease], [failure], durationMs)
+    this.#owner.report(new MillpondError('lease_lost', message, { value: id, cause }))
+    await this.#announce([lease], durationMs)
   }
 
   /** Heartbeats continue until the jobs are settled, because a settlement can be held up for longer than a lease. */
   #scheduleHeartbeat(last: number): void {
-    const intervalMs = this.#rules.heartbeatIntervalMs ?? this.#heartbeatMs / HEARTBEATS
+    const intervalMs = this.#kind.heartbeatIntervalMs ?? this.#heartbeatMs / HEARTBEATS
     this.#heartbeat = setTimer(last + intervalMs, () => {
       this.#scheduleHeartbeat(now())
       for (const lease of this.leases) {
-        if (lease.state === 'ended' || lease.isRenewing) continue
+        if (lease.hasEnded || lease.isRenewing) continue
         lease.renew().then(
           (held) => held || this.#onLost(lease),
-          (error: unknown) => lease.state === 'held' && this.#rules.report(error)
+          (error: unknown) => lease.isHeld && this.#owner.report(error)
         )
       }
     })
   }
 
+  #noteOutlived(lease: Lease<J>): void {
+    if (this.#kind.abortsOn === 'cancellation') this.#owner.loop?.onOutlived(lease, this.running, this.handled)
+  }
+
   #onLost(lease: Lease<J>): void {
-    if (lease.loss) this.#rules.onOutlived?.(lease, this)
-    if (this.#state !== 'running' || lease.state !== 'ended' || this.#early.has(lease)) return
+    if (lease.loss) this.#noteOutlived(lease)
+    if (this.#state !== 'running' || !lease.hasEnded || this.#early.has(lease)) return
     const reason = lease.loss ?? leaseLost(lease.job.id)
     this.#controller(lease).abort(reason)
-    if (this.#rules.signals === 'call' && this.#held().length === 0) this.#end(() => RELEASE, reason)
+    if (this.#kind.abortsOn !== 'end' && this.#held().length === 0) this.#end(() => RELEASE, reason)
   }
 
   #end(settlementOf: (lease: Lease<J>) => Settlement, abortReason?: Error): void {
@@ -323,8 +316,8 @@ export class Attempt<J extends LeasedJob = LeasedJob> {
     clearTimeout(this.#timeout)
     const decided = this.#decision?.settlement
     this.#resolve(decided ? () => decided : settlementOf)
-    if (this.running) for (const lease of this.leases) this.#rules.onOutlived?.(lease, this)
-    if (this.#rules.signals === 'job') for (const controller of this.#controllers.values()) controller.abort()
+    if (this.running) for (const lease of this.leases) this.#noteOutlived(lease)
+    if (this.#kind.abortsOn === 'end') for (const controller of this.#controllers.values()) controller.abort()
     else if (abortReason) for (const controller of this.#controllers.values()) controller.abort(abortReason)
   }
 
@@ -332,28 +325,25 @@ export class Attempt<J extends LeasedJob = LeasedJob> {
     const leases = this.#early.size > 0 ? this.leases.filter((lease) => !this.#early.has(lease)) : this.leases
     const durationMs = now() - this.#startedAt
     let settlements = leases.map(settlementOf)
-    if (this.#task.conclude) settlements = await this.#task.conclude(leases, settlements)
+    if (this.#kind.conclude) settlements = await this.#kind.conclude(leases, settlements)
     this.trace?.end(settlements, this.#abortReason)
     const holdMs = settlements.reduce((most, own) => Math.max(most, own.holdMs ?? 0), 0)
-    if (holdMs > 0) await this.#rules.hold?.(holdMs)
+    if (holdMs > 0) await this.#owner.loop?.hold(holdMs)
     const settling = this.trace
       ? [this.trace.settle(leases, settlements)]
       : leases.map((lease, index) => lease.settle(settlements[index] as Settlement))
     await Promise.all([...settling, ...this.#early.values()])
     clearTimeout(this.#heartbeat)
-    const announcing = this.#announce(leases, settlements, durationMs)
+    const announcing = this.#announce(leases, durationMs)
     if (announcing) await announcing
   }
 
-  #announce(leases: Lease<J>[], settlements: Settlement[], durationMs: number): Promise<unknown> | undefined {
-    const { announcer } = this.#rules
+  #announce(leases: Lease<J>[], durationMs: number): Promise<unknown> | undefined {
     let announcing: Promise<void>[] | undefined
-    for (let index = 0; announcer && index < leases.length; index++) {
-      const lease = leases[index] as Lease<J>
-      const settlement = lease.substitute ?? settlements[index]
-      if (!lease.stored || !settlement || !announcer.wants(settlement)) continue
-      announcing ??= []
-      announcing.push(announcer.announce(lease, settlement, durationMs))
+    for (const lease of leases) {
+      const { state } = lease
+      const own = state.name === 'stored' && this.#kind.announce?.(this.#owner, lease, state.settlement, durationMs)
+      if (own) (announcing ??= []).push(own)
     }
     return announcing && Promise.all(announcing)
   }

@@ -3,13 +3,18 @@
  * job as usual, and the lease learns from the server's refusal that the transaction has committed.
  */
 
-import type { Attempt } from './attempt.js'
-import { refuseUnknown } from '../base/errors.js'
+import { invalidField, refuseUnknown } from '../base/errors.js'
 import { encode } from '../base/exact-json.js'
+import { checkJson, OUTPUT_BYTES_MAX } from '../transactions/checks.js'
+import { type Db } from '../transactions/index.js'
+import { allowSqlSettlement } from '../transactions/sql.js'
+import { Transaction } from '../transactions/transaction.js'
+import { jobQueuePath } from '../wire/paths.js'
+import type { ActiveJob } from '../wire/types.js'
+import type { Attempt } from './attempt.js'
 import type { Lease } from './lease.js'
 import type { Session } from './session.js'
-import { completeInTransaction, type Db } from '../transactions/index.js'
-import type { ActiveJob } from '../wire/types.js'
+import { leaseLost, SQL_RENEWALS_MAX } from './settlement.js'
 
 export interface CompleteOptions<Output = unknown> {
   /** An open transaction on the server's PostgreSQL database. */
@@ -32,16 +37,44 @@ export async function completeWithHandler<Output>(
   await lease.sendReports()
   attempt.throwIfDecided()
   attempt.throwIfEnded()
-  const earlier = lease.completion
-  // Set first, because a heartbeat or a timeout can cross the statement.
-  lease.completion = { verb: 'complete', output }
-  lease.committing = true
+  // First, because a heartbeat or a timeout can cross the statement.
+  const undo = lease.beginCommit({ verb: 'complete', output })
   try {
     await completeInTransaction(session, db, lease.job, output)
   } catch (error) {
-    lease.completion = earlier
-    lease.committing = earlier !== undefined
+    undo()
     throw error
   }
   return output as Output
 }
+
+/**
+ * @internal Completes an attempt when the transaction commits. Throws `lease_lost` if the attempt has ended, so that
+ * the caller rolls back.
+ */
+export async function completeInTransaction(
+  session: Session,
+  db: Db,
+  job: Pick<ActiveJob, 'queue' | 'id' | 'leaseGeneration'>,
+  output: unknown
+): Promise<void> {
+  const { connection } = session
+  const { queue, id, leaseGeneration } = job
+  const transaction = new Transaction(connection, db)
+  // JSON would turn it into null, which counts as no output.
+  if (typeof output === 'number' && !Number.isFinite(output)) throw invalidField('output', output, 'a JSON value')
+  checkJson('output', output, OUTPUT_BYTES_MAX)
+  await allowSqlSettlement(connection, await transaction.queue(queue), (body) =>
+    connection.request('POST', `${jobQueuePath(queue)}:fetch`, { body, idempotent: true })
+  )
+  const running = session.leases.get(id)
+  const lease = running?.queue === queue && running.job.leaseGeneration === leaseGeneration ? running : undefined
+  const fence = { lease_generation: leaseGeneration }
+  const renew = () => lease?.renew() ?? session.batcher.settle('touch', queue, { id, ...fence })
+  for (let renewals = 0; (await transaction.call('complete', queue, { id, fence, output })) !== 'true'; renewals++) {
+    // After an outage, a lease is overdue in SQL until the server has extended it.
+    if (renewals === SQL_RENEWALS_MAX || !(await renew())) throw leaseLost(id)
+  }
+  lease?.beginCommit()
+}
+

@@ -3,8 +3,8 @@
  * the server refused would leave the job active until it expires.
  */
 
-import { zeroIfPast } from '../wire/convert.js'
 import { invalidField, refuseUnknown, shareBetweenCopies } from '../base/errors.js'
+import { zeroIfPast } from '../wire/convert.js'
 
 const DAY_MS = 86_400_000
 /** @internal */

@@ -7,14 +7,15 @@ import { randomUUID } from 'node:crypto'
 import { hostname } from 'node:os'
 
 import { clearTimeout, now, setDeadline, setTimer, sleep } from '../base/clock.js'
-import { isTransient, type Connection } from '../http/connection.js'
 import { hasCode, MillpondError } from '../base/errors.js'
+import { isTransient, type Connection } from '../http/connection.js'
+import { isOutage, pauseBeforeRetry, proxyDelayMs, RETRY_MS, TRY_TIMEOUT_MS, tryTimeoutMs } from '../http/retry.js'
+import { isUnknownField } from '../http/server.js'
+import type { FetchedJob, JobFetchInput, JobQueue, JobsFetched } from '../wire/generated.js'
+import type { WorkerIdentity } from '../wire/parts.js'
+import { jobQueuePath } from '../wire/paths.js'
 import { FetchTimeouts } from './fetch-timeouts.js'
 import type { HeartbeatThread } from './heartbeat/thread.js'
-import { jobQueuePath } from '../wire/paths.js'
-import { isOutage, pauseBeforeRetry, PROBE_INTERVAL_MS, proxyDelayMs, RETRY_MS, TRY_TIMEOUT_MS, tryTimeoutMs } from '../http/retry.js'
-import type { WorkerIdentity } from '../wire/parts.js'
-import type { FetchedJob, JobFetchInput, JobQueue, JobsFetched } from '../wire/generated.js'
 
 const NUMBERS_PER_REQUEST = 1000
 const HOST_LENGTH_MAX = 63
@@ -51,22 +52,12 @@ export class Fetcher {
   readonly #abandoned: number[] = []
   #abandoning: Promise<void> | undefined
   #number = 0
-  #unsupportedUntil = -Infinity
 
   constructor(connection: Connection) {
     const host = hostname().slice(0, HOST_LENGTH_MAX) || 'unknown'
     this.worker = { id: randomUUID(), host, process_id: process.pid }
     this.#connection = connection
     this.#identity = `"worker":${JSON.stringify(this.worker)}`
-  }
-
-  /** Whether the server is assumed to have watches and numbered fetches. */
-  get supported(): boolean {
-    return now() >= this.#unsupportedUntil
-  }
-
-  markUnsupported(): void {
-    this.#unsupportedUntil = now() + PROBE_INTERVAL_MS
   }
 
   /** Fetches, and retries transient failures until the call's deadline. A fetch with `wait` cannot be numbered. */
@@ -117,7 +108,7 @@ export class Fetcher {
 
   /** A fetch that cannot be abandoned gains nothing from a short timeout, and would lose its jobs. */
   #timeoutMs(queue: string): number {
-    return this.supported ? this.#timeouts.of(queue) : TRY_TIMEOUT_MS
+    return this.#connection.server.supports('watch') ? this.#timeouts.of(queue) : TRY_TIMEOUT_MS
   }
 
   /** `deadline` is a function because the timeout is longer for the repeat that an older server needs. */
@@ -130,7 +121,7 @@ export class Fetcher {
     options: Pick<FetchControls, 'signal' | 'untraced' | 'heartbeats'> & { completes?: boolean }
   ): Promise<Fetched> {
     const { signal, untraced, heartbeats, completes } = options
-    const number = mayNumber && this.supported ? ++this.#number : undefined
+    const number = mayNumber && this.#connection.server.supports('watch') ? ++this.#number : undefined
     const numbering = number === undefined ? '' : `${this.#identity},"fetch_number":${number}`
     const json = `{${fields}${fields && numbering && ','}${numbering}}`
     const sentAt = now()
@@ -154,8 +145,8 @@ export class Fetcher {
     } catch (error) {
       if (number === undefined) throw error
       const isAbandoned = endGuard?.()
-      if (hasCode(error, 'unknown_field') && (error.field === 'worker' || error.field === 'fetch_number')) {
-        this.markUnsupported()
+      if (isUnknownField(error, 'worker', 'fetch_number')) {
+        this.#connection.server.noteLacking('watch')
         return this.#send(queue, request, fields, false, deadline, options)
       }
       if (!isRefusal(error)) this.#abandon(queue, number, heartbeats)

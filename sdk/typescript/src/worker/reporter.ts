@@ -6,12 +6,11 @@
  */
 
 import { clearTimeout, endOfTick, now, setTimer, until } from '../base/clock.js'
-import type { Connection } from '../http/connection.js'
-import { hasCode, invalidField, isQueueGone, messageOf, MillpondError } from '../base/errors.js'
-import type { Holder, LeasedJob } from './lease.js'
-import { jobQueuePath } from '../wire/paths.js'
-import { isOutage, PROBE_INTERVAL_MS, STOP_MARGIN_MS, TRY_TIMEOUT_MS } from '../http/retry.js'
+import { invalidField, isQueueGone, messageOf, MillpondError } from '../base/errors.js'
 import { wellFormedJson } from '../base/well-formed.js'
+import { isOutage, STOP_MARGIN_MS, TRY_TIMEOUT_MS } from '../http/retry.js'
+import type { Owner } from './owner.js'
+import type { LeasedJob } from './settlement.js'
 
 const INTERVAL_MS = 500
 /**
@@ -22,8 +21,6 @@ const FLUSH_MS = 3000
 const LAST_TRY_MS = 1000
 /** The most such waits for one report, while a backlog of reports is being stored. */
 const WAITS_MAX = 8
-/** Half of the shared connections, so that reports cannot hold up heartbeats and settlements. */
-const IN_FLIGHT_MAX = 32
 /** The server's limits. It would drop whatever a larger buffer held. */
 const PROGRESS_BYTES_MAX = 4096
 const LINE_BYTES_MAX = 4096
@@ -39,54 +36,8 @@ export interface Report {
   dropped_count: number | undefined
 }
 
-/** Sends the reports of one client. */
-export class ReportChannel {
-  /** When a report was last stored while others waited for their turn. */
-  advancedAt = -Infinity
-  readonly #connection: Connection
-  readonly #waiting: (() => void)[] = []
-  #free = IN_FLIGHT_MAX
-  #separateUntil = -Infinity
-
-  constructor(connection: Connection) {
-    this.#connection = connection
-  }
-
-  /** Whether the server is assumed to accept a report in a settlement. */
-  get joinsSettlements(): boolean {
-    return now() >= this.#separateUntil
-  }
-
-  get hasBacklog(): boolean {
-    return this.#waiting.length > 0
-  }
-
-  /** Recognizes an older server by the error of a settlement with a report. */
-  noteFailure(error: unknown): void {
-    if (hasCode(error, 'unknown_field') && error.field?.endsWith('.report')) this.#separateUntil = now() + PROBE_INTERVAL_MS
-  }
-
-  /** Waits for a turn, and then tries once to send what `takeBody` returns, if anything. */
-  async send(queue: string, takeBody: () => object | undefined): Promise<void> {
-    if (this.#free > 0) this.#free -= 1
-    else await new Promise<void>((resolve) => this.#waiting.push(resolve))
-    try {
-      const body = takeBody()
-      if (!body) return
-      const path = `${jobQueuePath(queue)}:report`
-      const request = { body, deadline: now() + TRY_TIMEOUT_MS, retry: false, untraced: true }
-      await this.#connection.request('POST', path, request)
-      if (this.hasBacklog) this.advancedAt = now()
-    } finally {
-      const next = this.#waiting.shift()
-      if (next) next()
-      else this.#free += 1
-    }
-  }
-}
-
 export class Reporter {
-  readonly #holder: Holder
+  readonly #owner: Owner
   readonly #job: LeasedJob
   /** The earliest time at which the lease's grace can begin. */
   readonly #expiresAt: number
@@ -110,8 +61,8 @@ export class Reporter {
   #isOutOfTime = false
   #warned = false
 
-  constructor(holder: Holder, job: LeasedJob, fetchedAt: number) {
-    this.#holder = holder
+  constructor(owner: Owner, job: LeasedJob, fetchedAt: number) {
+    this.#owner = owner
     this.#job = job
     this.#expiresAt = fetchedAt + job.expireInMs
   }
@@ -164,9 +115,9 @@ export class Reporter {
    * the job has yet to be settled. A report keeps its number, so the server ignores the repeat after a lost response.
    */
   async flushWith<T>(settle: (report: Report) => Promise<T>, heartbeat: () => Promise<unknown>): Promise<T | undefined> {
-    const { reports } = this.#holder.session
+    const { server } = this.#owner.session.connection
     const bytes = (this.#current?.logs ?? []).reduce((sum, line) => sum + Buffer.byteLength(line), this.#bytes)
-    if (this.#hasUnsent() && bytes <= CARRIED_LOG_BYTES_MAX && reports.joinsSettlements) {
+    if (this.#hasUnsent() && bytes <= CARRIED_LOG_BYTES_MAX && server.supports('report')) {
       this.#state = 'reserved'
       // The server would ignore a report that the last one had overtaken.
       if (this.#current && this.#hasBuffered()) await this.#finishSending(heartbeat)
@@ -175,7 +126,7 @@ export class Reporter {
         this.close()
         return result
       } catch (error) {
-        reports.noteFailure(error)
+        server.noteRefusal('report', error)
       }
     }
     await this.flush(heartbeat)
@@ -205,7 +156,7 @@ export class Reporter {
 
   /** Waits until `#run` has ended, and gives up the current report if that takes too long. */
   async #finishSending(heartbeat: () => Promise<unknown>): Promise<void> {
-    const releaseSlot = this.#holder.keepSlot?.()
+    const releaseSlot = this.#owner.loop?.keepSlot()
     this.#waiters += 1
     this.#endPause?.()
     const ended = Promise.race([this.#sending, new Promise<void>((resolve) => (this.#endFlush = resolve))])
@@ -228,7 +179,7 @@ export class Reporter {
       await Promise.race([ended, heartbeat().catch(() => {})])
       // A server that is recovering is slow.
       if (await until(now() + LAST_TRY_MS + Math.min(now() - checkedAt, TRY_TIMEOUT_MS), ended)) return
-      if (this.#holder.session.reports.advancedAt < begunAt || now() + FLUSH_MS >= this.#expiresAt) return
+      if (this.#owner.session.reports.advancedAt < begunAt || now() + FLUSH_MS >= this.#expiresAt) return
     }
   }
 
@@ -271,7 +222,7 @@ export class Reporter {
 
   /** Sends one report, and repeats it through an outage. */
   async #sendNext(): Promise<void> {
-    const { session, queue } = this.#holder
+    const { session, queue } = this.#owner
     let report = this.#current
     const takeBody = () => {
       // Until its turn the report stays in the buffer, where it can grow or leave with the settlement.
@@ -308,7 +259,7 @@ export class Reporter {
     if (this.#warned || this.#state === 'closed') return
     this.#warned = true
     const message = `dropped progress or logs of job ${this.#job.id}: ${messageOf(cause)}`
-    this.#holder.report(new MillpondError('report_dropped', message, { value: this.#job.id, cause }))
+    this.#owner.report(new MillpondError('report_dropped', message, { value: this.#job.id, cause }))
   }
 }
 

@@ -1,20 +1,19 @@
 /** What the handles and workers of one client share. */
 
-import { JobBatcher } from '../send/batching.js'
-import type { Connection } from '../http/connection.js'
-import { Listeners } from '../send/events.js'
-import type { Lease } from './lease.js'
-import { Chains } from '../send/middleware.js'
-import { ReportChannel } from './reporter.js'
-import { StepChannel } from './steps/channel.js'
-import { Instrumentation } from '../tracing/instrumentation.js'
 import { TransientMap } from '../base/transient-map.js'
+import type { Connection } from '../http/connection.js'
+import { JobBatcher } from '../send/batching.js'
+import { Listeners } from '../send/events.js'
+import { Chains } from '../send/middleware.js'
+import { Instrumentation } from '../tracing/instrumentation.js'
+import { ReportChannel } from './report-channel.js'
+import type { LeasedJob } from './settlement.js'
+import { StepChannel } from './steps/channel.js'
 import { Watchers } from './watcher.js'
-import type { Worker } from './worker.js'
 
 /** Returns the instrumentation of the native client. */
 export function nativeTracing(connection: Connection, enabled: boolean): Instrumentation {
-  const { address, port } = connection.server
+  const { address, port } = connection.peer
   return new Instrumentation({
     system: 'millpond',
     enabled,
@@ -23,6 +22,18 @@ export function nativeTracing(connection: Connection, enabled: boolean): Instrum
     retryCountAttribute: 'millpond.job.retry_count',
     linksToParent: true
   })
+}
+
+/** What calls outside an attempt can do with its `Lease`. */
+export interface RunningLease {
+  readonly queue: string
+  readonly job: LeasedJob
+  renew(): Promise<boolean>
+  beginCommit(): void
+  noteSettled(by: 'application' | 'handler'): void
+  sendReports(): Promise<void> | undefined
+  flushReports(): Promise<unknown> | undefined
+  giveUp(): void
 }
 
 export class Session {
@@ -34,9 +45,9 @@ export class Session {
   readonly tracing: Instrumentation
   readonly middleware = new Chains()
   readonly listeners = new Listeners()
-  readonly workers = new Set<Worker>()
+  readonly workers = new Set<{ stop(options?: { timeoutMs?: number }): Promise<void> }>()
   /** The leases of running attempts, by job ID. */
-  readonly leases = new TransientMap<string, Lease>()
+  readonly leases = new TransientMap<string, RunningLease>()
 
   constructor(connection: Connection, tracing = nativeTracing(connection, false)) {
     this.tracing = tracing
@@ -55,8 +66,7 @@ export class Session {
       if (lease?.queue !== queue) continue
       // The handler of an earlier attempt can still be running.
       if (job.leaseGeneration !== undefined && job.leaseGeneration !== lease.job.leaseGeneration) continue
-      lease.settledByApplication = true
-      lease.settledByHandler ||= job === lease.job
+      lease.noteSettled(job === lease.job ? 'handler' : 'application')
     }
   }
 

@@ -6,13 +6,14 @@
 import { setMaxListeners } from 'node:events'
 
 import { clearTimeout, endOfTick, now, setImmediate, setTimer, until } from '../base/clock.js'
-import { isTransient, type Connection } from '../http/connection.js'
 import { hasCode, MillpondError } from '../base/errors.js'
-import { Fetcher } from './fetcher.js'
-import { JOBS_PER_REQUEST, LONG_POLL_MS } from '../wire/request-limits.js'
+import { isTransient, type Connection } from '../http/connection.js'
 import { PROBE_INTERVAL_MS, proxyDelayMs, RETRY_MS, TRY_TIMEOUT_MS } from '../http/retry.js'
-import type { WatchFilter } from '../wire/parts.js'
+import type { Server } from '../http/server.js'
 import type { Cancellation, WorkerWatchResult } from '../wire/generated.js'
+import type { WatchFilter } from '../wire/parts.js'
+import { JOBS_PER_REQUEST, LONG_POLL_MS } from '../wire/request-limits.js'
+import { Fetcher } from './fetcher.js'
 
 const ENTRIES_MAX = 1000
 const SLOTS_MAX = 1_000_000
@@ -89,11 +90,11 @@ export class Watch {
   }
 
   /**
-   * Resolves with true when the worker should fetch, and with false if it is interrupted. Unless
-   * `fetcher.supported`, it does not wait, and the fetch must.
+   * Resolves with true when the worker should fetch, and with false if it is interrupted. On a server
+   * without watches it does not wait, and the fetch must.
    */
   wait(maxJobs: number): Promise<boolean> {
-    if (!this.fetcher.supported) return Promise.resolve(true)
+    if (!this.#watcher.server.supports('watch')) return Promise.resolve(true)
     return new Promise((resolve, reject) => {
       this.#waiter = { maxJobs: Math.min(maxJobs, JOBS_PER_REQUEST), resolve, reject }
       this.refresh()
@@ -118,7 +119,7 @@ export class Watch {
 
   /** Tells the server that `stopping` has changed. */
   refreshStopping(): void {
-    if (this.#watcher.acceptsStopping && this.#watcher.watches.has(this)) this.#watcher.renewShortly()
+    if (this.#watcher.server.supports('stopping') && this.#watcher.watches.has(this)) this.#watcher.renewShortly()
   }
 
   /** Ends the wait for good, so that the server stops reserving jobs for a worker that is stopping. */
@@ -134,7 +135,7 @@ export class Watch {
   }
 
   toJSON(): object {
-    const ids = this.#watcher.acceptsStopping ? this.stopping?.() : undefined
+    const ids = this.#watcher.server.supports('stopping') ? this.stopping?.() : undefined
     const stopping = ids?.length ? [...new Set(ids)].slice(-STOPPING_MAX) : undefined
     const maxJobs = this.#waiter?.maxJobs ?? 0
     return { ...this.#filter(), queue: this.#queue, slots: this.#slots, max_jobs: maxJobs, stopping }
@@ -152,8 +153,6 @@ class Watcher {
   #number = 0
   /** The highest number of a cancellation that the workers have received. */
   #lastCancellation = 0
-  /** Until when the server is assumed to predate `stopping`. */
-  #lacksStoppingUntil = -Infinity
   #timer: NodeJS.Timeout | undefined
   #due = false
   /** When the workers are told that the server has been failing. */
@@ -164,8 +163,8 @@ class Watcher {
     this.fetcher = new Fetcher(connection)
   }
 
-  get acceptsStopping(): boolean {
-    return now() >= this.#lacksStoppingUntil
+  get server(): Server {
+    return this.#connection.server
   }
 
   /** Sends a new watch unless the one in flight has this entry as it is now. */
@@ -180,7 +179,7 @@ class Watcher {
     clearTimeout(this.#timer)
     this.#timer = this.#listed = this.#cancel = this.#outageDeadline = undefined
     if (!cancel) return
-    if (this.fetcher.supported) {
+    if (this.server.supports('watch')) {
       const farewell = this.#post([], 0).catch(() => {})
       await until(now() + FAREWELL_MS, farewell)
     }
@@ -208,7 +207,7 @@ class Watcher {
     this.#timer = undefined
     this.#due = false
     if (this.watches.size === 0) return
-    if (!this.fetcher.supported) return this.#fallBack()
+    if (!this.server.supports('watch')) return this.#fallBack()
     const watches = [...this.watches].filter(({ announced }) => announced)
     if (watches.length === 0 && !this.#cancel) return
     const listed = (this.#listed = new Map(watches.map((watch) => [watch, watch.interest])))
@@ -255,14 +254,11 @@ class Watcher {
 
   #onFailure(error: unknown): void {
     this.#listed = undefined
-    if (hasCode(error, 'unknown_field') && error.field?.endsWith('.stopping')) {
-      this.#lacksStoppingUntil = now() + PROBE_INTERVAL_MS
-      return this.renewSoon()
-    }
+    if (this.server.noteRefusal('stopping', error)) return this.renewSoon()
     // The next server's numbers may be lower.
     this.#lastCancellation = 0
     if (lacksWatch(error)) {
-      this.fetcher.markUnsupported()
+      this.server.noteLacking('watch')
       return this.#fallBack()
     }
     this.#outageDeadline ??= this.#connection.deadline()

@@ -3,33 +3,28 @@
  * fetches can be in flight that each fill half of the slots.
  */
 
-import { activeJobOf } from '../wire/active-job.js'
-import { Announcer } from './announcer.js'
-import { call } from '../http/api.js'
-import { Attempt, type Rules, type Task } from './attempt.js'
-import { JOB_LIMITS, type FencedJob } from '../send/batching.js'
 import { defer, endOfTick, now, sleep, TIMER_MAX_MS, until } from '../base/clock.js'
+import { checkFunction, checkInteger, hasCode, messageOf, refuseUnknown } from '../base/errors.js'
+import { TransientMap } from '../base/transient-map.js'
+import { call } from '../http/api.js'
 import { countThatFits } from '../http/coalescer.js'
-import { rethrowWithClientField, toWire } from '../wire/convert.js'
-import { checkInteger, hasCode, invalidField, messageOf, MillpondError, refuseUnknown } from '../base/errors.js'
-import type { Fetched } from './fetcher.js'
-import { batchProgram, failure, jobProgram } from '../queues/handler.js'
-import type { BatchHandler, BatchWorkContext, Handler, WorkContext } from '../queues/handler.js'
-import { afterRepeats, expectRepeat } from './heartbeat/repeats.js'
-import type { HeartbeatThread } from './heartbeat/thread.js'
-import { GRACE_MS, type Lease, type Settlement } from './lease.js'
 import { Overlap, OVERLAP_JOBS_MIN } from '../http/overlap.js'
+import { STOP_MARGIN_MS } from '../http/retry.js'
+import { JOB_LIMITS, type FencedJob } from '../send/batching.js'
+import { activeJobOf } from '../wire/active-job.js'
+import { rethrowWithClientField, toWire } from '../wire/convert.js'
+import type { Cancellation, JobFetchInput } from '../wire/generated.js'
+import type { WatchFilter } from '../wire/parts.js'
 import { jobQueuePath } from '../wire/paths.js'
 import { JOBS_PER_REQUEST, LONG_POLL } from '../wire/request-limits.js'
-import { STOP_MARGIN_MS } from '../http/retry.js'
-import type { Session } from './session.js'
-import type { Steps } from '../wire/step-types.js'
-import { taskProgram, type FailureSettings } from '../tasks/kind.js'
-import { TransientMap } from '../base/transient-map.js'
 import type { ActiveJob, JobFilter } from '../wire/types.js'
+import { Attempt, type WorkerKind } from './attempt.js'
+import type { Fetched } from './fetcher.js'
+import { expectRepeat } from './heartbeat/repeats.js'
+import type { Owner } from './owner.js'
+import type { RunningLease, Session } from './session.js'
+import { GRACE_MS } from './settlement.js'
 import type { Watch } from './watcher.js'
-import type { WatchFilter } from '../wire/parts.js'
-import type { Cancellation, JobFetchInput } from '../wire/generated.js'
 
 const RECONNECT_MS = 1000
 const STOP_TIMEOUT_MS = 30_000
@@ -39,7 +34,8 @@ const STOPPING_MS = 30_000
 export const CONCURRENCY_MAX = 10_000
 /** The share of the time that the worker must spend on responses for a second fetch in flight to pay. */
 const BUSY_SHARE_MIN = 1 / 6
-const OPTIONS = [
+/** @internal */
+export const WORKER_OPTIONS = [
   ...['concurrency', 'timeoutMs', 'signal', 'onError'],
   ...['minPriority', 'maxPriority', 'groupLimit', 'ignoreGroups']
 ]
@@ -71,24 +67,6 @@ export interface StopOptions {
   timeoutMs?: number
 }
 
-/** @internal What a worker does with its jobs. */
-export interface Program extends Task<ActiveJob> {
-  /** Default: the job is released. */
-  stopped?(job: ActiveJob): Settlement
-  settledBySql?: boolean
-  /** Whether cancellations abort handlers, and the server learns which handlers outlive their leases. */
-  watchesCancellations?: boolean
-  /** Whether the client's listeners receive the ends of attempts. */
-  emitsEvents?: boolean
-  /** Whether each failed attempt writes a line to stderr. */
-  logsFailures?: boolean
-  /** Keeps the leases while the event loop is blocked. */
-  heartbeats?: HeartbeatThread
-  /** Resolves at the end of the tick in which the last fetched job starts. Default: all start in one tick. */
-  afterStarts?: () => Promise<unknown>
-  refusedCompletion?: Rules<ActiveJob>['refusedCompletion']
-}
-
 /** A completion that waits for the next fetch. */
 interface Completion {
   id: string
@@ -102,8 +80,8 @@ interface Completion {
 export class Worker {
   /** Resolves when the worker has stopped and its jobs are settled, or a stop has timed out. */
   readonly stopped: Promise<void>
-  readonly #rules: Rules<ActiveJob>
-  readonly #program: Program
+  readonly #owner: Owner
+  readonly #kind: WorkerKind<ActiveJob>
   readonly #watch: Watch
   readonly #request: JobFetchInput
   readonly #batchSize: number
@@ -129,94 +107,51 @@ export class Worker {
   /** The cancellations during each fetch in flight. That of one of its jobs can overtake the response. */
   readonly #overtaking = new Set<string[]>()
   /** The leases that have ended, until their handlers have ended too and sent their last reports. */
-  readonly #outlived = new Set<Lease>()
+  readonly #outlived = new Set<RunningLease>()
   /** The holds of the queue that are in flight. */
   readonly #holds = new Set<Promise<unknown>>()
 
   /** @internal */
-  static async forJobs<Data>(
-    session: Session,
-    queue: string,
-    handler: Handler<Data, unknown, WorkContext & Steps>,
-    options: WorkerOptions
-  ) {
-    refuseUnknown(options, OPTIONS)
-    checkFunction('handler', handler)
-    return Worker.start(session, queue, jobProgram(session, handler), { ...options, batchSize: 1 })
-  }
-
-  /** @internal */
-  static async forTask(
-    session: Session,
-    queue: string,
-    handler: Handler<unknown, unknown, WorkContext & Steps>,
-    options: WorkerOptions,
-    task: FailureSettings
-  ) {
-    refuseUnknown(options, OPTIONS)
-    checkFunction('handler', handler)
-    return Worker.start(session, queue, taskProgram(session, handler, task), { ...options, batchSize: 1 })
-  }
-
-  /** @internal */
-  static async forBatches<Data>(
-    session: Session,
-    queue: string,
-    handler: BatchHandler<Data, unknown, BatchWorkContext>,
-    options: BatchWorkerOptions
-  ) {
-    refuseUnknown(options, [...OPTIONS, 'batchSize'])
-    checkFunction('handler', handler)
-    return Worker.start(session, queue, batchProgram(session, handler), options)
-  }
-
-  /** @internal */
-  static async start(session: Session, queue: string, program: Program, options: BatchWorkerOptions) {
-    const worker = new Worker(session, queue, program, options)
+  static async start(session: Session, queue: string, kind: WorkerKind<ActiveJob>, options: BatchWorkerOptions) {
+    const worker = new Worker(session, queue, kind, options)
     return worker.#started.then(() => worker)
   }
 
-  private constructor(session: Session, queue: string, program: Program, options: BatchWorkerOptions) {
+  private constructor(session: Session, queue: string, kind: WorkerKind<ActiveJob>, options: BatchWorkerOptions) {
     const { concurrency = 1, batchSize, timeoutMs = TIMER_MAX_MS, signal, onError, ...filters } = options
-    this.#freeSlots = this.#concurrency = checkInteger('concurrency', concurrency, 1, CONCURRENCY_MAX)
+    this.#concurrency = checkInteger('concurrency', concurrency, 1, CONCURRENCY_MAX)
+    this.#freeSlots = concurrency
     this.#batchSize = checkInteger('batchSize', batchSize, 1, JOBS_PER_REQUEST)
     checkInteger('timeoutMs', timeoutMs, 1, TIMER_MAX_MS)
     if (onError !== undefined) checkFunction('onError', onError)
     signal?.throwIfAborted()
     const filter = toWire<WatchFilter>(filters)
     const grace = `${GRACE_MS / 1000}s`
-    this.#request = { ...filter, include_metadata: true, grace, settled_by_sql: program.settledBySql }
-    this.#program = program
-    this.#rules = {
-      ...{ session, queue, failure, timeoutError, signals: 'call' },
+    this.#request = { ...filter, include_metadata: true, grace, settled_by_sql: kind.settledBySql }
+    this.#kind = kind
+    const report = onError ?? ((error) => process.emitWarning(`worker of ${queue}: ${messageOf(error)}`))
+    this.#owner = {
+      session,
+      queue,
+      report: (error) => defer(() => report(error)),
       timeoutMs: (job) => Math.min(timeoutMs, job.expireInMs),
-      stopped: (job) => program.stopped?.(job) ?? { verb: 'release' },
-      completeWithFetch: (job) => this.#completeWithFetch(job),
-      hold: (delayMs) => this.#hold(delayMs),
-      keepSlot: () => this.#keepSlot(),
-      report: (error) =>
-        defer(() =>
-          onError ? onError(error) : process.emitWarning(`worker of ${queue}: ${messageOf(error)}`)
-        )
+      loop: {
+        completeWithFetch: (job) => this.#completeWithFetch(job),
+        keepSlot: () => this.#keepSlot(),
+        hold: (delayMs) => this.#hold(delayMs),
+        onOutlived: (lease, running, handled) => void this.#listAsStopping(lease, running, handled)
+      }
     }
-    const { heartbeats, refusedCompletion, emitsEvents, logsFailures = false } = program
-    if (heartbeats) {
-      this.#rules.keep = (job) => heartbeats.keep(queue, job)
-      this.#rules.beforePrepare = afterRepeats
-    }
-    if (refusedCompletion) this.#rules.refusedCompletion = refusedCompletion
-    if (emitsEvents) this.#rules.announcer = new Announcer(this.#rules, logsFailures)
     this.#watch = session.watchers.add(queue, concurrency, () => filter)
-    if (program.watchesCancellations) {
+    if (kind.abortsOn === 'cancellation') {
       this.#watch.onCancelled = (cancelled) => this.#onCancelled(cancelled)
       this.#watch.stopping = () => Array.from(this.#outlived, ({ job }) => job.id)
-      this.#rules.onOutlived = (lease, attempt) => void this.#listAsStopping(lease, attempt)
     }
 
     const stop = () => void this.stop()
     signal?.addEventListener('abort', stop)
     session.workers.add(this)
-    const retained = heartbeats?.retain()
+    const retained = kind.blocking?.thread.retain()
     // The first fetch does not wait, so a missing queue or an invalid filter fails the start.
     this.#started = retained ? retained.then(() => this.#fetch(false)) : this.#fetch(false)
     const drained = this.#started.then(
@@ -255,7 +190,7 @@ export class Worker {
         await this.#step()
       } catch (error) {
         if (error === signal.reason || hasCode(error, 'closed')) break
-        this.#rules.report(error)
+        this.#owner.report(error)
         this.#backlog = false
         await sleep(RECONNECT_MS, signal)
       }
@@ -271,13 +206,14 @@ export class Worker {
 
   /** Waits until a handler finishes or the queue has a job, and fetches. */
   async #step(): Promise<void> {
-    const completions: Completion[] = (this.#completions = [])
+    const completions: Completion[] = []
+    this.#completions = completions
     let ready = this.#backlog
     try {
       if (!this.#mayFetch()) await new Promise<void>((resolve) => (this.#wake = resolve))
       else ready ||= await this.#watch.wait(this.#maxJobs())
       // Handlers that finish in the same tick share the request.
-      await (this.#program.afterStarts?.() ?? endOfTick())
+      await (this.#kind.blocking?.nextTurn() ?? endOfTick())
       // A fetch that overtook a hold would start the jobs that it is meant to delay.
       while (this.#holds.size > 0) await Promise.all(this.#holds)
     } catch (error) {
@@ -292,7 +228,7 @@ export class Worker {
     if (!combines && !(running && ready)) return
     const fetching = combines
       ? this.#completeAndFetch(completions)
-      : this.#fetch(!this.#backlog && !this.#watch.fetcher.supported)
+      : this.#fetch(!this.#backlog && !this.#owner.session.connection.server.supports('watch'))
     if (this.#fetchesMax() === 1) await fetching
     else this.#continueBeside(fetching)
   }
@@ -304,7 +240,7 @@ export class Worker {
       this.#interrupt()
     }
     const ended: Promise<void> = fetching.then(end, (error: unknown) => {
-      if (error !== this.#stopping.signal.reason && !hasCode(error, 'closed')) this.#rules.report(error)
+      if (error !== this.#stopping.signal.reason && !hasCode(error, 'closed')) this.#owner.report(error)
       this.#backlog = false
       end()
     })
@@ -329,8 +265,8 @@ export class Worker {
     const { signal } = this.#stopping
     const request = { ...this.#request, max_jobs: this.#maxJobs(), wait: longPoll ? LONG_POLL : undefined }
     const release = this.#reserve(request.max_jobs)
-    const controls = longPoll ? { signal } : { stopping: signal, heartbeats: this.#program.heartbeats }
-    const fetching = this.#watch.fetcher.fetch(this.#rules.queue, request, { ...controls, untraced: true })
+    const controls = longPoll ? { signal } : { stopping: signal, heartbeats: this.#kind.blocking?.thread }
+    const fetching = this.#watch.fetcher.fetch(this.#owner.queue, request, { ...controls, untraced: true })
     const fetched = await fetching.catch((error: unknown) => {
       release()
       rethrowWithClientField(error)
@@ -345,7 +281,7 @@ export class Worker {
     let fetched: Fetched
     const release = this.#reserve(request.max_jobs)
     try {
-      fetched = await this.#watch.fetcher.completeAndFetch(this.#rules.queue, texts, request, this.#program.heartbeats)
+      fetched = await this.#watch.fetcher.completeAndFetch(this.#owner.queue, texts, request, this.#kind.blocking?.thread)
     } catch (error) {
       // The separate calls retry, and report what is wrong.
       for (const completion of completions) completion.reject(error)
@@ -360,7 +296,7 @@ export class Worker {
   #completeWithFetch(job: FencedJob): Promise<boolean | undefined> | undefined {
     const completions = this.#completions
     // The response cannot tell two attempts of one job apart, and an earlier one is no longer in `leases`.
-    if (!completions || this.#rules.session.leases.get(job.id)?.job.leaseGeneration !== job.lease_generation)
+    if (!completions || this.#owner.session.leases.get(job.id)?.job.leaseGeneration !== job.lease_generation)
       return
     const json = JSON.stringify(job)
     this.#interrupt()
@@ -368,10 +304,10 @@ export class Worker {
   }
 
   async #hold(delayMs: number): Promise<void> {
-    const { session, queue } = this.#rules
+    const { session, queue } = this.#owner
     const request = { body: { delayMs }, idempotent: true, untraced: true }
     const holding = call(session.connection, 'POST', `${jobQueuePath(queue)}:hold`, request).catch(
-      (error: unknown) => this.#rules.report(error)
+      (error: unknown) => this.#owner.report(error)
     )
     this.#holds.add(holding)
     await holding
@@ -388,7 +324,7 @@ export class Worker {
   }
 
   #onCancelled(cancelled: Cancellation[]): void {
-    const own = cancelled.filter(({ queue }) => queue === this.#rules.queue)
+    const own = cancelled.filter(({ queue }) => queue === this.#owner.queue)
     if (own.length === 0) return
     const byLease = new Map(own.map((each) => [keyOf({ id: each.id, leaseGeneration: each.lease_generation }), each]))
     for (const during of this.#overtaking) during.push(...byLease.keys())
@@ -396,7 +332,7 @@ export class Worker {
   }
 
   /** Keeps the server from starting anything in the place of a cancelled job while its handler runs. */
-  async #listAsStopping(lease: Lease, { running, handled }: Attempt<ActiveJob>): Promise<void> {
+  async #listAsStopping(lease: RunningLease, running: Promise<void> | undefined, handled: Promise<unknown>) {
     if (this.#outlived.has(lease)) return
     this.#outlived.add(lease)
     this.#watch.refreshStopping()
@@ -424,7 +360,7 @@ export class Worker {
   }
 
   #slotsToFill(): number {
-    if (!this.#rules.session.reports.hasBacklog) return this.#freeSlots
+    if (!this.#owner.session.reports.hasBacklog) return this.#freeSlots
     return this.#freeSlots - Math.ceil(this.#reportingJobs / this.#batchSize)
   }
 
@@ -444,7 +380,7 @@ export class Worker {
       this.#backlog = true
       return
     }
-    this.#overlap.noteResponse(fetched.length, this.#program.afterStarts)
+    this.#overlap.noteResponse(fetched.length, this.#kind.blocking?.nextTurn)
     let jobs = fetched.map(activeJobOf)
     this.#backlog = jobs.length === maxJobs
     if (overtaking.length > 0) {
@@ -453,8 +389,8 @@ export class Worker {
     }
     this.#watch.announce()
     while (jobs.length > 0) {
-      const task = this.#stopping.signal.aborted ? undefined : this.#program
-      const attempt = new Attempt(this.#rules, jobs.splice(0, this.#batchSize), sentAt, task)
+      const action = this.#stopping.signal.aborted ? 'release' : 'run'
+      const attempt = new Attempt(this.#owner, this.#kind, jobs.splice(0, this.#batchSize), sentAt, action)
       this.#freeSlots -= 1
       this.#attempts.set(attempt, attempt)
       // The slot is free before the jobs are settled, so the settlement and the next fetch can share a commit.
@@ -477,10 +413,3 @@ function keyOf(job: { id: string; leaseGeneration: string }): string {
   return `${job.id} ${job.leaseGeneration}`
 }
 
-function timeoutError(timeoutMs: number): Error {
-  return new MillpondError('handler_timeout', `the handler timed out after ${timeoutMs} ms`)
-}
-
-function checkFunction(field: string, value: unknown): void {
-  if (typeof value !== 'function') throw invalidField(field, value, 'a function')
-}

@@ -2,13 +2,13 @@
 
 import pg from 'pg'
 
-import { JOB_LIMITS } from '../send/batching.js'
-import { countThatFits } from '../http/coalescer.js'
-import type { DatabaseConfig } from '../http/connection.js'
+import type { DatabaseConfig } from '../base/connect-options.js'
 import { MillpondError } from '../base/errors.js'
+import { countThatFits } from '../http/coalescer.js'
 import { quoteIdentifier } from '../pg-boss/names.js'
 import { Pool, type PoolTransaction } from '../pg-boss/pool.js'
 import type { Db } from '../pg-boss/types/index.js'
+import { JOB_LIMITS } from '../send/batching.js'
 import { isOtherDatabase } from '../transactions/sql.js'
 import type { CommitStep } from '../wire/parts.js'
 import { FAILURE_QUEUE, type Pools } from './pools.js'

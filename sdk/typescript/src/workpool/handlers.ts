@@ -2,10 +2,10 @@
 
 import { setMaxListeners } from 'node:events'
 
-import { TerminalError } from '../worker/attempt.js'
-import { messageOf } from '../base/errors.js'
-import { SQL_RENEWALS_MAX, type Lease, type Settlement } from '../worker/lease.js'
+import { messageOf, TerminalError } from '../base/errors.js'
 import type { ActiveJob } from '../wire/types.js'
+import { type Lease, } from '../worker/lease.js'
+import { SQL_RENEWALS_MAX, type Settlement } from '../worker/settlement.js'
 import { Interrupted, type Call, type Invoker } from './invoker.js'
 import type { OnCompleteArgs } from './queue.js'
 import { SCHEDULER_POOL } from './scheduler.js'
@@ -97,7 +97,7 @@ export class Handlers {
   ): Promise<Settlement> {
     const { id, queue, leaseGeneration } = lease.job
     const completion = (result: unknown) => {
-      lease.committing = true
+      lease.beginCommit()
       return { queue, complete: { id, lease_generation: leaseGeneration, output: output?.(result) } }
     }
     for (let renewals = 0; ; renewals++) {

@@ -1,11 +1,11 @@
 /** The job queues behind the pools: their names, their creation and their parallelism. */
 
-import { call } from '../http/api.js'
 import { hasCode, MillpondError } from '../base/errors.js'
+import { call } from '../http/api.js'
 import { JobQueue } from '../queues/job-queue.js'
 import { segment } from '../wire/paths.js'
-import type { Session } from '../worker/session.js'
 import type { JobQueueInfo } from '../wire/types.js'
+import type { Session } from '../worker/session.js'
 import { LEASE_MAX_MS, SPAN_MAX_MS, type PoolSettings } from './options.js'
 
 /** The dead-letter queue of every pool. Its jobs are the failure records. */

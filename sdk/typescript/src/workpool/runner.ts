@@ -1,13 +1,15 @@
 /** Discovers the pools of the environment and keeps a worker on each of their queues. */
 
-import { call, pages } from '../http/api.js'
 import { now, sleep, until } from '../base/clock.js'
 import { hasCode, messageOf } from '../base/errors.js'
-import type { Lease } from '../worker/lease.js'
+import { call, pages } from '../http/api.js'
 import { STOP_MARGIN_MS } from '../http/retry.js'
-import type { Session } from '../worker/session.js'
 import type { ActiveJob, JobQueueInfo } from '../wire/types.js'
-import { Worker, type Program } from '../worker/worker.js'
+import type { WorkerKind } from '../worker/attempt.js'
+import type { Lease } from '../worker/lease.js'
+import { NATIVE_KIND } from '../worker/native-kind.js'
+import type { Session } from '../worker/session.js'
+import { Worker, } from '../worker/worker.js'
 import type { Handlers } from './handlers.js'
 import { PARALLELISM_MAX } from './options.js'
 import { FAILURE_QUEUE, isPool, notificationQueue } from './pools.js'
@@ -90,7 +92,9 @@ export class Runner {
   }
 
   #work(name: string, role: Role): Promise<Worker> {
-    const program: Program = {
+    const kind: WorkerKind<ActiveJob> = {
+      ...NATIVE_KIND,
+      abortsOn: 'loss',
       settledBySql: (this.#stores.database && role !== 'reportFailure') || undefined,
       run: async ([lease], attempt) => [
         await this.#handlers[role](lease as Lease<ActiveJob>, attempt.signal())
@@ -98,7 +102,7 @@ export class Runner {
       // An action that a stop abandons may have had its effect, so it uses its attempt.
       stopped: (job) => (job.rerunLost ? { verb: 'release' } : { verb: 'fail', output: STOPPED })
     }
-    return Worker.start(this.#session, name, program, {
+    return Worker.start(this.#session, name, kind, {
       batchSize: 1,
       // The server enforces each pool's parallelism, so a change needs no new worker.
       concurrency: role === 'runTask' ? PARALLELISM_MAX : COMPANION_CONCURRENCY,

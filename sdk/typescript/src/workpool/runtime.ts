@@ -1,9 +1,9 @@
 /** The operations of `Queue`: immediate in an action, buffered in a mutation, and read-only in a query. */
 
-import { call } from '../http/api.js'
 import { newJobId } from '../base/ids.js'
-import type { Session } from '../worker/session.js'
+import { call } from '../http/api.js'
 import type { CommitStep } from '../wire/parts.js'
+import type { Session } from '../worker/session.js'
 import type { PoolSettings } from './options.js'
 import { unlessMissing, type Pools } from './pools.js'
 import { NonRetryableError, type NewTasks, type Runtime, type TaskStatus } from './queue.js'

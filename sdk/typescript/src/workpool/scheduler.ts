@@ -3,9 +3,9 @@
  * enqueue does, and has the guarantees of a task without `retry`.
  */
 
-import { toWire } from '../wire/convert.js'
 import { invalidField } from '../base/errors.js'
 import { newJobId } from '../base/ids.js'
+import { toWire } from '../wire/convert.js'
 import type { CommitStep, JobInput } from '../wire/parts.js'
 import type { FunctionReference, Scheduler } from './functions.js'
 import { DAY_MS, LEASE_MAX_MS, type PoolSettings } from './options.js'

@@ -1,14 +1,13 @@
 /** How a task is stored as a job, and how its state and errors are read back. */
 
-import { TerminalError } from '../worker/attempt.js'
+import { messageOf, TerminalError } from '../base/errors.js'
 import { toWire } from '../wire/convert.js'
-import { messageOf } from '../base/errors.js'
-import type { Job, JobState, SendOptions } from '../wire/types.js'
 import type { JobInput } from '../wire/parts.js'
+import type { Job, JobState, SendOptions } from '../wire/types.js'
 import type { PoolSettings } from './options.js'
 import { notificationQueue } from './pools.js'
-import { NON_RETRYABLE } from './queue.js'
 import type { NewTasks, TaskKind, TaskResult, TaskState, TaskStatus } from './queue.js'
+import { NON_RETRYABLE } from './queue.js'
 import { functionName, returnValueOf, serializeLimited, type Values } from './values.js'
 
 export const UUID = /^[\da-f]{8}(-[\da-f]{4}){3}-[\da-f]{12}$/

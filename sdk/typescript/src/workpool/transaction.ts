@@ -3,14 +3,14 @@
  * they commit in its PostgreSQL transaction, and otherwise in one `jobs:commit` request.
  */
 
-import type { FencedJob, JobBatcher } from '../send/batching.js'
-import { isTransient, type Connection, type RequestOptions } from '../http/connection.js'
 import { hasCode, MillpondError } from '../base/errors.js'
+import { isTransient, type Connection, type RequestOptions } from '../http/connection.js'
+import { isOutage, persist, tryTimeoutMs } from '../http/retry.js'
 import type { PoolTransaction } from '../pg-boss/pool.js'
 import type { Db } from '../pg-boss/types/index.js'
-import { BYTES_PER_REQUEST, STEPS_PER_COMMIT } from '../wire/request-limits.js'
-import { isOutage, persist, tryTimeoutMs } from '../http/retry.js'
+import type { FencedJob, JobBatcher } from '../send/batching.js'
 import type { CommitStep } from '../wire/parts.js'
+import { BYTES_PER_REQUEST, STEPS_PER_COMMIT } from '../wire/request-limits.js'
 import type { Database } from './database.js'
 import type { PoolSettings } from './options.js'
 import type { Pools } from './pools.js'

@@ -1,8 +1,8 @@
 /** Reads a config file into plain values. */
 
+import * as jsonc from 'jsonc-parser'
 import { readFile } from 'node:fs/promises'
 import { basename, extname } from 'node:path'
-import * as jsonc from 'jsonc-parser'
 import * as toml from 'smol-toml'
 
 import { messageOf } from '../../base/errors.js'

@@ -2,8 +2,8 @@
 
 import { clearTimeout as clearTimer, now, setTimer, until } from '../../base/clock.js'
 import { hasCode, messageOf } from '../../base/errors.js'
-import { persist, STOP_MARGIN_MS } from '../../http/retry.js'
 import { redactText } from '../../base/stored-error.js'
+import { persist, STOP_MARGIN_MS } from '../../http/retry.js'
 import type { AppApi, Batch, LeasedBatch, LeaseResponse, Settlement } from '../api.js'
 import { Decisions } from './decisions.js'
 import { oneLine, type Log } from './log.js'

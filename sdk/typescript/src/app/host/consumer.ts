@@ -83,7 +83,7 @@ class QueueConsumer {
     if (!this.#backlog && !(await this.#watch.wait(1))) return
     this.#backlog = false
     // On a server without watches, only a lease shows that a batch is due.
-    if (!parking || !this.#watch.fetcher.supported) return void (await this.#lease({}))
+    if (!parking || !this.#context.api.connection.server.supports('watch')) return void (await this.#lease({}))
     // A deploy also ends the wait, and must not wake the old version.
     if (parking.isParked && !(await this.#context.isCurrent())) return this.#reportOutdated()
     // Further batches load their threads side by side, so that a burst does not wait for one load after another.
@@ -112,7 +112,7 @@ class QueueConsumer {
   /** Returns whether it has started a batch. */
   async #lease(options: RunOptions): Promise<boolean> {
     const { api, version, retired } = this.#context
-    const wait = this.#watch.fetcher.supported ? '0s' : LONG_POLL
+    const wait = api.connection.server.supports('watch') ? '0s' : LONG_POLL
     const lease = await api
       .lease(this.#consumer.queue, version, wait, retired)
       .catch((error: unknown) => this.#noteLostResponse(error))

@@ -2,15 +2,14 @@
 
 import { setTimeout as sleep } from 'node:timers/promises'
 
-import { SnoozeError } from '../../worker/delays.js'
 import { messageOf, MillpondError } from '../../base/errors.js'
-import { JobQueue } from '../../queues/job-queue.js'
 import { STOP_MARGIN_MS } from '../../http/retry.js'
-import { nativeTracing, Session } from '../../worker/session.js'
+import { JobQueue } from '../../queues/job-queue.js'
 import type { ActiveJob } from '../../wire/types.js'
+import { SnoozeError } from '../../worker/delays.js'
+import { nativeTracing, Session } from '../../worker/session.js'
 import type { Worker } from '../../worker/worker.js'
-import { CRON_TIMEOUT_MS, cronQueue, isCurrent, syncSchedules } from '../schedules.js'
-import type { CronJob, Triggers } from '../schedules.js'
+import { CRON_TIMEOUT_MS, cronQueue, isCurrent, syncSchedules, type CronJob, type Triggers } from '../schedules.js'
 import type { ConsumerContext } from './consumer.js'
 
 const MINUTE_MS = 60_000

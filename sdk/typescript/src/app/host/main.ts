@@ -2,9 +2,9 @@
 
 import { parseArgs } from 'node:util'
 
-import type { Connection } from '../../http/connection.js'
 import { selectFunctions } from '../../convex/project.js'
 import { DATABASE_HELP, databaseOptions, selectDatabase } from '../../convex/settings.js'
+import type { Connection } from '../../http/connection.js'
 import {
   connect,
   CONNECTION_HELP,

@@ -3,8 +3,8 @@
 import assert from 'node:assert'
 import { systemClock } from '../constants.js'
 import type { ConstructorOptions } from '../types/index.js'
-import { between, booleanRule, check, deprecate, integer, isBoolean, isObject, isText, oneOf, orNull } from './rules.js'
 import type { Rule } from './rules.js'
+import { between, booleanRule, check, deprecate, integer, isBoolean, isObject, isText, oneOf, orNull } from './rules.js'
 
 export type Config = ConstructorOptions & { schema: string }
 

@@ -2,8 +2,8 @@
 
 import assert from 'node:assert'
 import type { JobInsert, Request, UpdateRequest } from '../types/index.js'
-import { between, booleanRule, check, INT32_MAX, integer, isBoolean, isObject, isText, oneOf, orNull } from './rules.js'
 import type { Rule } from './rules.js'
+import { between, booleanRule, check, INT32_MAX, integer, isBoolean, isObject, isText, oneOf, orNull } from './rules.js'
 
 const NAME = /^[\w./-]+$/
 const NAME_RULE = 'can only contain alphanumeric characters, underscores, hyphens, periods, or forward slashes'

@@ -1,12 +1,15 @@
 /** One call of a handler, with pg-boss's rules for its timeout, signals, results and transaction. */
 
-import { Attempt, type Rules, type Task } from '../../worker/attempt.js'
 import { defer, now, sleep } from '../../base/clock.js'
 import { hasCode, messageOf } from '../../base/errors.js'
-import type { Fetched } from '../../worker/fetcher.js'
-import { GRACE_MS, type Lease, type LeasedJob, type Settlement } from '../../worker/lease.js'
+import { briefError } from '../../base/stored-error.js'
 import { TRY_TIMEOUT_MS } from '../../http/retry.js'
 import type * as wire from '../../wire/generated.js'
+import { Attempt, type WorkerKind } from '../../worker/attempt.js'
+import type { Fetched } from '../../worker/fetcher.js'
+import { type Lease, } from '../../worker/lease.js'
+import type { Owner } from '../../worker/owner.js'
+import { GRACE_MS, type LeasedJob, type Settlement } from '../../worker/settlement.js'
 import { fromLeasedJob } from '../fetch.js'
 import { toFailureOutput, toOutput } from '../job-mapping.js'
 import { queueId, queuePath } from '../names.js'
@@ -43,14 +46,13 @@ interface Held extends LeasedJob {
   fetched: wire.FetchedJob
 }
 
-export class Batch implements Task<Held> {
+export class Batch {
   readonly attempt: Attempt<Held>
   readonly timeoutSeconds: number
   /** Resolves when the jobs are settled and the queue's spy knows how. Rejects if no transaction could begin. */
   readonly done: Promise<void>
   /** Resolves when the worker can go on: like `done`, but without waiting for failures that are held back. */
   readonly released: Promise<void>
-  readonly prepare: (() => Promise<boolean>) | undefined
   /** The number of jobs that failed, once the handler has ended. */
   failures = 0
   readonly #work: Work
@@ -68,9 +70,14 @@ export class Batch implements Task<Held> {
     this.#hooks = hooks
     this.#fetchedAt = sentAt
     this.timeoutSeconds = jobs.reduce((longest, job) => Math.max(longest, parseFloat(job.expire_in)), 0)
-    this.prepare = work.options.transactional ? () => this.#begin() : undefined
     const heldBack = new Promise<void>((resolve) => (this.#onHeldBack = resolve))
-    this.attempt = new Attempt(rulesOf(work, this.timeoutSeconds), jobs.map(toHeld), sentAt, this)
+    const kind: WorkerKind<Held> = {
+      ...kindOf(work, this.timeoutSeconds),
+      prepare: work.options.transactional ? () => this.#begin() : undefined,
+      run: (leases, attempt) => this.#run(leases, attempt),
+      conclude: (leases, settlements) => this.#conclude(leases, settlements)
+    }
+    this.attempt = new Attempt(ownerOf(work, this.timeoutSeconds), kind, jobs.map(toHeld), sentAt, 'run')
     this.done = this.attempt.settled.then(() => {
       if (this.#beginFailure) throw this.#beginFailure.error
       return this.#tellSpy()
@@ -78,7 +85,7 @@ export class Batch implements Task<Held> {
     this.released = Promise.race([this.done, heldBack])
   }
 
-  async run(leases: Lease<Held>[], attempt: Attempt<Held>): Promise<Settlement[]> {
+  async #run(leases: Lease<Held>[], attempt: Attempt<Held>): Promise<Settlement[]> {
     const { session, name, options, handler } = this.#work
     const jobs = leases.map((lease) =>
       Object.assign(fromLeasedJob(name, lease.job.fetched, options), { signal: attempt.signal(lease) })
@@ -94,7 +101,7 @@ export class Batch implements Task<Held> {
     return leases.map(() => settlement)
   }
 
-  async conclude(leases: Lease<Held>[], decided: Settlement[]): Promise<Settlement[]> {
+  async #conclude(leases: Lease<Held>[], decided: Settlement[]): Promise<Settlement[]> {
     const settlements = this.#transaction ? await this.#endTransaction(this.#transaction, leases, decided) : decided
     this.failures = settlements.filter(({ verb }) => verb === 'fail' || verb === 'terminal').length
     if (!this.#work.options.perJobResults) {
@@ -131,11 +138,10 @@ export class Batch implements Task<Held> {
       return settlements
     }
     try {
-      for (const lease of leases) lease.committing = true
+      for (const lease of leases) lease.beginCommit()
       const run = async () => commit(this.#work.session, await transaction, success.output as object)
       const completed = new Set(await (this.attempt.trace?.complete(leases, run) ?? run()))
-      for (const lease of leases) lease.stored = completed.has(lease.job.id)
-      return leases.map(() => ({ verb: 'none' }))
+      return leases.map(({ job }) => ({ verb: 'none', committed: completed.has(job.id) }))
     } catch (error) {
       await rollback()
       return leases.map(() => ({ ...failure(error), uncertain: true }))
@@ -203,8 +209,8 @@ export class Batch implements Task<Held> {
     for (const lease of this.attempt.leases) {
       const { id, data } = lease.job.fetched
       const result = this.#results.get(lease)
-      if (result && !lease.stored && options.perJobResults) continue
-      const stored = result && lease.stored ? result : await getJobById(session, name, id)
+      if (result && lease.state.name !== 'stored' && options.perJobResults) continue
+      const stored = result && lease.state.name === 'stored' ? result : await getJobById(session, name, id)
       // A job that its handler deleted counts as completed.
       const state = stored?.state ?? 'completed'
       if (state === 'completed' || state === 'failed') spy.record(id, data, state, stored?.output)
@@ -214,7 +220,7 @@ export class Batch implements Task<Held> {
 
 /** Returns jobs to their queue without using an attempt. */
 export function release(work: Work, { jobs, sentAt }: Fetched): Attempt<Held> {
-  return new Attempt(rulesOf(work, 0), jobs.map(toHeld), sentAt)
+  return new Attempt(ownerOf(work, 0), kindOf(work, 0), jobs.map(toHeld), sentAt, 'release')
 }
 
 function toHeld(fetched: wire.FetchedJob): Held {
@@ -235,19 +241,29 @@ function failure(reason: unknown): Settlement {
   return { verb: 'fail', output: toFailureOutput(reason), reason }
 }
 
-/** As in pg-boss, a batch has the timeout of its longest job, and a stop fails the jobs that it interrupts. */
-function rulesOf({ session, name, options }: Work, timeoutSeconds: number): Rules<Held> {
+/** As in pg-boss, a stop fails the jobs that it interrupts. A `Batch` adds the handler. */
+function kindOf({ name, options }: Work, timeoutSeconds: number): WorkerKind<Held> {
+  return {
+    run: () => Promise.resolve([]),
+    destination: name,
+    abortsOn: 'end',
+    heartbeatIntervalMs: options.heartbeatRefreshSeconds ? options.heartbeatRefreshSeconds * 1000 : undefined,
+    failure,
+    timeoutError: () => new Error(`handler execution exceeded ${timeoutSeconds}s`),
+    stopped: () => failure(SHUT_DOWN),
+    replaceRefused: (settlement, refusal) => {
+      const brief = settlement.verb === 'complete' ? undefined : briefError(settlement.output)
+      return { ...settlement, output: brief ?? toOutput(refusal), isLastResort: true }
+    }
+  }
+}
+
+/** As in pg-boss, a batch has the timeout of its longest job. */
+function ownerOf({ session, name }: Work, timeoutSeconds: number): Owner {
   return {
     session,
     queue: queueId(name),
-    destination: name,
-    signals: 'job',
-    heartbeatIntervalMs: options.heartbeatRefreshSeconds ? options.heartbeatRefreshSeconds * 1000 : undefined,
-    failure,
     timeoutMs: () => timeoutSeconds * 1000,
-    timeoutError: () => new Error(`handler execution exceeded ${timeoutSeconds}s`),
-    stopped: () => failure(SHUT_DOWN),
-    refusedOutput: toOutput,
     report: (error) =>
       defer(() => {
         // pg-boss ignores these, so an `error` event could end a process that has no listener.

@@ -7,7 +7,8 @@ import assert from 'node:assert'
 import { now, until } from '../../base/clock.js'
 import type { DrainOptions, DrainResult } from '../types/index.js'
 import { checkName } from '../validation/jobs.js'
-import type { Loop } from './loop.js'
+
+type Loop = { wip: { name: string }; isDrained(round: number): boolean; hurry(): void }
 
 export interface DrainRequest extends DrainOptions {
   /** Default: every queue. */

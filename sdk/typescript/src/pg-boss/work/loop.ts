@@ -2,9 +2,9 @@
 
 import { randomUUID } from 'node:crypto'
 import { setMaxListeners } from 'node:events'
-import type { Attempt } from '../../worker/attempt.js'
 import { now, sleep } from '../../base/clock.js'
 import { hasCode } from '../../base/errors.js'
+import type { Attempt } from '../../worker/attempt.js'
 import type { Fetched } from '../../worker/fetcher.js'
 import { translateError } from '../errors.js'
 import { notifies } from '../queues.js'

@@ -1,12 +1,12 @@
 /** The fetches of one `work()` call. Its idle loops wait together, and one fetch serves all of them. */
 
 import { endOfTick, setImmediate } from '../../base/clock.js'
-import type { Fetched, FetchControls } from '../../worker/fetcher.js'
-import { GRACE_MS } from '../../worker/lease.js'
-import { JOBS_PER_REQUEST, LONG_POLL } from '../../wire/request-limits.js'
-import type { Watch } from '../../worker/watcher.js'
-import type { JobFilter } from '../../wire/parts.js'
 import type { JobFetchInput } from '../../wire/generated.js'
+import type { JobFilter } from '../../wire/parts.js'
+import { JOBS_PER_REQUEST, LONG_POLL } from '../../wire/request-limits.js'
+import type { FetchControls, Fetched } from '../../worker/fetcher.js'
+import { GRACE_MS } from '../../worker/settlement.js'
+import type { Watch } from '../../worker/watcher.js'
 import { lease, toFetchRequest } from '../fetch.js'
 import { queueId } from '../names.js'
 import { runSql } from '../sql.js'
@@ -125,7 +125,7 @@ export class Supply {
     if (waiters.length === 0) return
     const { signal } = (this.#serving = { waiters, cancel: new AbortController() }).cancel
     const poll = this.#currentFilter().ignore_groups?.length ? SHORT_POLL : LONG_POLL
-    const wait = this.#watch.fetcher.supported ? undefined : poll
+    const wait = this.#work.session.connection.server.supports('watch') ? undefined : poll
     try {
       const controls = wait === undefined ? { stopping: signal } : { signal }
       const { jobs, sentAt } = await this.#lease(waiters.length * this.#batchSize, wait, controls)

@@ -3,10 +3,9 @@
 import { invalidField } from '../../base/errors.js'
 import { copy } from '../../send/outgoing.js'
 import { BYTES_PER_REQUEST, JOBS_PER_REQUEST } from '../../wire/request-limits.js'
-import type { Session } from '../../worker/session.js'
-import type { PreparedJob } from '../../tasks/task.js'
 import type { NewJob } from '../../wire/types.js'
-import type { BatchJob, BatchJobs } from './types.js'
+import type { Session } from '../../worker/session.js'
+import type { Member, Members, TaskMember } from './types.js'
 
 /** A page ends once its payloads reach this size, which leaves room for its last job and the final job. */
 const PAGE_BYTES = BYTES_PER_REQUEST / 2
@@ -14,11 +13,11 @@ const PAGE_BYTES = BYTES_PER_REQUEST / 2
 export interface CheckedJob {
   queue: string
   job: NewJob<unknown>
-  prepared?: PreparedJob
+  prepared?: TaskMember
 }
 
 /** Yields at least one page. The last can be empty. */
-export async function* pagesOf(session: Session, jobs: BatchJobs) {
+export async function* pagesOf(session: Session, jobs: Members) {
   if (typeof jobs !== 'object' || jobs === null || !(Symbol.iterator in jobs || Symbol.asyncIterator in jobs)) {
     throw invalidField('jobs', jobs, 'an iterable or an async iterable')
   }
@@ -37,18 +36,18 @@ export async function* pagesOf(session: Session, jobs: BatchJobs) {
   yield { page, isLast: true }
 }
 
-export async function checkJob(session: Session, given: BatchJob, field: string): Promise<CheckedJob> {
+export async function checkJob(session: Session, given: Member, field: string): Promise<CheckedJob> {
   if (typeof given?.queue === 'string') {
     // Copied, because a generator can reuse its objects before the page is sent.
     const { queue, ...job } = copy(given) as NewJob<unknown> & { queue: string }
     return { queue, job }
   }
-  const prepared = given as PreparedJob | undefined
+  const prepared = given as TaskMember | undefined
   if (prepared?.task?.registry?.session !== session) {
     throw invalidField(field, given, 'the result of prepare() on a task of this client, or an object with a queue name')
   }
   await prepared.task.check(prepared.job.data, `${field}.input`)
-  return { queue: prepared.task.name, job: prepared.job, prepared }
+  return { queue: prepared.queue.name, job: prepared.job, prepared }
 }
 
 function sizeOf(data: unknown): number {

@@ -1,17 +1,32 @@
 /** The inputs and the status of a batch. */
 
-import type { PreparedJob } from '../../tasks/task.js'
 import type { JobAddress, JobState, MemberCounts, NewJob, ParentFailure } from '../../wire/types.js'
+import type { Session } from '../../worker/session.js'
 
-/** A job from `task.prepare`, or one for a job queue that exists. */
-export type BatchJob<Result = unknown> = PreparedJob<Result> | (NewJob<unknown> & { queue: string })
+/** @internal What a task needs from its client in order to send. */
+export interface TaskSender {
+  readonly session: Session
+  readonly queues: { sendTo<Result>(names: string[], send: () => Promise<Result>): Promise<Result> }
+  sending<Result>(send: () => Promise<Result>): Promise<Result>
+}
 
-/** Any number of jobs. They are read as they are sent, so they need not fit in memory. */
-export type BatchJobs = Iterable<BatchJob> | AsyncIterable<BatchJob>
+/** What a batch uses of a `PreparedJob`. */
+export interface TaskMember<Result = unknown> {
+  readonly queue: { readonly name: string; result(id: string): Promise<Result> }
+  /** @internal */
+  readonly task: { registry: TaskSender; check(data: unknown, field: string): Promise<unknown> | undefined }
+  /** @internal */
+  readonly job: NewJob<unknown>
+  /** @internal */
+  readonly queueNames: string[]
+}
 
-export interface JobBatchOptions<Result = unknown> {
-  /** The job that is released once, when the batch is sealed and no member is pending. */
-  final: BatchJob<Result>
+export type Member<Result = unknown> = TaskMember<Result> | (NewJob<unknown> & { queue: string })
+
+export type Members = Iterable<Member> | AsyncIterable<Member>
+
+export interface BatchOptions<Result = unknown> {
+  final: Member<Result>
   /** Shown in lists and the dashboard. It need not be unique. Default: none. */
   name?: string
   /** What happens to the final job if a member does not complete. Default: `run`. */

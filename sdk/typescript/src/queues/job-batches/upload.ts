@@ -2,18 +2,18 @@
 
 import { createHash } from 'node:crypto'
 
-import { isRefusedByProxy } from '../../http/connection.js'
-import { fromWire, rethrowWithClientField, toWire } from '../../wire/convert.js'
 import { MillpondError } from '../../base/errors.js'
 import { newJobId } from '../../base/ids.js'
+import { isRefusedByProxy } from '../../http/connection.js'
 import { throughMiddleware } from '../../send/outgoing.js'
+import { withCarrier } from '../../tracing/carrier.js'
+import { fromWire, rethrowWithClientField, toWire } from '../../wire/convert.js'
+import type { JobInput } from '../../wire/parts.js'
 import { jobBatchPath } from '../../wire/paths.js'
 import { BYTES_PER_REQUEST } from '../../wire/request-limits.js'
 import type { Session } from '../../worker/session.js'
-import { withCarrier } from '../../tracing/carrier.js'
-import type { JobInput } from '../../wire/parts.js'
 import { pagesOf, type CheckedJob } from './pages.js'
-import type { BatchJobs, JobBatchStatus } from './types.js'
+import type { JobBatchStatus, Members } from './types.js'
 
 type Input = JobInput & { queue: string; repeat?: number }
 
@@ -57,7 +57,7 @@ export class Upload {
     this.#target = settings.target
   }
 
-  async run(jobs: BatchJobs): Promise<void> {
+  async run(jobs: Members): Promise<void> {
     try {
       for await (const { page, isLast } of pagesOf(this.#session, jobs)) {
         await this.#sendPage(page, isLast && this.#settings.seal)

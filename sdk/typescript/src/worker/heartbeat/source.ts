@@ -8,8 +8,8 @@
  */
 
 import type { Route } from '../../http/connection.js'
-import { JOBS_PER_REQUEST } from '../../wire/request-limits.js'
 import { RETRY_MS, TRY_TIMEOUT_MS } from '../../http/retry.js'
+import { JOBS_PER_REQUEST } from '../../wire/request-limits.js'
 import { FETCHES, HEARTBEAT_MS, SERIAL, SLOT_WORDS, TEXT, TEXT_LENGTH, type Page } from './table.js'
 
 /** The time between pings, and so the time in which the event loop must answer one. */

@@ -6,8 +6,8 @@
 import { Worker } from 'node:worker_threads'
 
 import { clearTimeout, defer, now, setTimer } from '../../base/clock.js'
-import type { Connection, Route } from '../../http/connection.js'
 import { messageOf } from '../../base/errors.js'
+import type { Connection, Route } from '../../http/connection.js'
 import { SOURCE, type ThreadData, type Update } from './source.js'
 import { FETCHES, LeaseTable } from './table.js'
 

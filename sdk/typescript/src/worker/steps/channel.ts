@@ -1,16 +1,16 @@
 /** A client's requests for steps and signals. The concurrent steps of a queue's jobs share requests. */
 
-import { call, pages, type CallOptions } from '../../http/api.js'
 import { now } from '../../base/clock.js'
-import { bodyOf, Coalescer, type Item } from '../../http/coalescer.js'
-import type { Connection } from '../../http/connection.js'
 import { hasCode, MillpondError, refuseUnknown } from '../../base/errors.js'
 import { encode } from '../../base/exact-json.js'
 import { newJobId } from '../../base/ids.js'
-import { jobQueuePath, segment } from '../../wire/paths.js'
-import { BYTES_PER_REQUEST, STEPS_PER_REQUEST } from '../../wire/request-limits.js'
+import { call, pages, type CallOptions } from '../../http/api.js'
+import { bodyOf, Coalescer, type Item } from '../../http/coalescer.js'
+import type { Connection } from '../../http/connection.js'
 import { tryTimeoutMs } from '../../http/retry.js'
 import type * as wire from '../../wire/generated.js'
+import { jobQueuePath, segment } from '../../wire/paths.js'
+import { BYTES_PER_REQUEST, STEPS_PER_REQUEST } from '../../wire/request-limits.js'
 import type { JobStep, SentSignal, SignalOptions } from '../../wire/step-types.js'
 
 export class StepChannel {

@@ -2,12 +2,11 @@
 
 import { types } from 'node:util'
 
-import { TerminalError } from '../attempt.js'
-import { checkDelay, DELAY_MAX_MS } from '../delays.js'
-import { invalidField, messageOf, refuseUnknown } from '../../base/errors.js'
+import { invalidField, messageOf, refuseUnknown, TerminalError } from '../../base/errors.js'
 import { encode } from '../../base/exact-json.js'
 import { wellFormedJson } from '../../base/well-formed.js'
 import type { WaitOptions } from '../../wire/step-types.js'
+import { checkDelay, DELAY_MAX_MS } from '../delays.js'
 
 /** The server's limits. */
 const NAME_BYTES_MAX = 255

@@ -1,7 +1,6 @@
 /** The errors that sleeps and waits throw into a handler. */
 
-import { TerminalError } from '../attempt.js'
-import { shareBetweenCopies } from '../../base/errors.js'
+import { shareBetweenCopies, TerminalError } from '../../base/errors.js'
 
 /** Unwinds a handler whose job has to wait. The job is suspended even if the handler catches it. */
 export class SuspendedError extends Error {

@@ -1,11 +1,12 @@
 /** The stored steps of a leased job. Requests are repeated through an outage for as long as the attempt lasts. */
 
-import { TerminalError, type Attempt } from '../attempt.js'
+import { hasCode, isQueueGone, MillpondError, TerminalError } from '../../base/errors.js'
 import { duration } from '../../wire/convert.js'
-import { hasCode, isQueueGone, MillpondError } from '../../base/errors.js'
-import type { Lease, Settlement } from '../lease.js'
-import type { Session } from '../session.js'
 import type { ActiveJob } from '../../wire/types.js'
+import { type Attempt } from '../attempt.js'
+import type { Lease, } from '../lease.js'
+import { rejection } from '../native-kind.js'
+import type { Session } from '../session.js'
 import { refusal } from './checks.js'
 import type { Journal, StepKey, StoredStep } from './runner.js'
 
@@ -17,15 +18,12 @@ export class LeaseJournal implements Journal {
   readonly #session: Session
   readonly #attempt: Attempt<ActiveJob>
   readonly #lease: Lease<ActiveJob>
-  readonly #rejection: (reason: unknown) => Settlement
   #earlier: Promise<Map<string, StoredStep>> | undefined
 
-  /** `rejection` returns the settlement for a handler's error. */
-  constructor(session: Session, attempt: Attempt<ActiveJob>, rejection: (reason: unknown) => Settlement) {
+  constructor(session: Session, attempt: Attempt<ActiveJob>) {
     this.#session = session
     this.#attempt = attempt
     this.#lease = attempt.leases[0] as Lease<ActiveJob>
-    this.#rejection = rejection
     this.scope = this.#lease.job.stepScope ?? this.#lease.job.id
   }
 
@@ -60,7 +58,7 @@ export class LeaseJournal implements Journal {
   }
 
   decide(reason: unknown, waitFor?: number[]): void {
-    this.#attempt.decide(waitFor ? { verb: 'release', waitFor } : this.#rejection(reason), reason)
+    this.#attempt.decide(waitFor ? { verb: 'release', waitFor } : rejection(reason), reason)
   }
 
   abandon(): void {
@@ -80,7 +78,7 @@ export class LeaseJournal implements Journal {
 
   async #persist<T>(request: () => Promise<T>): Promise<T> {
     try {
-      return await this.#lease.persist(request, () => this.throwIfEnded())
+      return await this.#lease.requests.persist(request, () => this.throwIfEnded())
     } catch (error) {
       if (isQueueGone(error) || hasCode(error, 'job_not_found')) this.#lose()
       throw error
@@ -89,7 +87,7 @@ export class LeaseJournal implements Journal {
 
   #lose(): never {
     this.throwIfEnded()
-    if (this.#lease.committing) throw new MillpondError('invalid_state', 'a step cannot be stored after complete')
+    if (this.#lease.state.name === 'committing') throw new MillpondError('invalid_state', 'a step cannot be stored after complete')
     throw this.#attempt.abortLost(this.#lease)
   }
 }

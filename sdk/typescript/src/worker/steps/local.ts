@@ -1,9 +1,9 @@
 /** Steps without a server, for `Task.run`. Nothing is stored, and nothing waits. */
 
 import { invalidField, MillpondError } from '../../base/errors.js'
+import type { Steps } from '../../wire/step-types.js'
 import { resultJson } from './checks.js'
 import { stepCalls, StepRunner, type StepKey, type StoredStep } from './runner.js'
-import type { Steps } from '../../wire/step-types.js'
 
 /** Calls a handler. The first wait for each name in `signals` gets that data, and other waits time out. */
 export function runLocally<T>(scope: string, signals: Record<string, unknown>, handler: (steps: Steps) => Promise<T>): Promise<T> {

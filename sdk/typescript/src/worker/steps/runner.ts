@@ -6,13 +6,12 @@
 import { AsyncLocalStorage } from 'node:async_hooks'
 import { createHash } from 'node:crypto'
 
-import { TerminalError } from '../attempt.js'
 import { now, setImmediate } from '../../base/clock.js'
-import { invalidField, messageOf, MillpondError } from '../../base/errors.js'
+import { invalidField, messageOf, MillpondError, TerminalError } from '../../base/errors.js'
 import { parse, rethrowAsTerminal, type StandardSchema } from '../../wire/schema.js'
+import type { JobStep, StepContext, Steps, WaitOptions } from '../../wire/step-types.js'
 import { checkName, refusal, resultJson, sleepMs, waitMs } from './checks.js'
 import { SignalTimeoutError, SuspendedError } from './errors.js'
-import type { JobStep, StepContext, Steps, WaitOptions } from '../../wire/step-types.js'
 
 /** Further calls of a halted handler never settle. A loop that catches every error would block the process. */
 const REFUSED_CALLS_MAX = 10

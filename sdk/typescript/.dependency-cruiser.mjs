@@ -1,0 +1,32 @@
+// The order of the folders in src/. A module imports only from its own row and earlier ones, types included. The entry
+// points, at the top of src/, come last.
+const ROWS = [
+  'base',
+  'wire',
+  'tracing',
+  'attached',
+  'http',
+  'send',
+  'transactions',
+  'worker',
+  'queues',
+  'tasks',
+  'pg-boss',
+  'workpool',
+  'app|convex',
+  'import'
+]
+const within = (rows) => `^src/(${rows.join('|')})/`
+
+export default {
+  forbidden: [
+    { name: 'no-circle', from: {}, to: { circular: true } },
+    { name: 'unlisted-folder', from: {}, to: { path: '^src/.+/', pathNot: within(ROWS) } },
+    ...ROWS.map((row, index) => ({
+      name: 'folder-order',
+      from: { path: within([row]) },
+      to: { pathNot: within(ROWS.slice(0, index + 1)) }
+    }))
+  ].map((rule) => ({ ...rule, severity: 'error' })),
+  options: { includeOnly: '^src/', tsPreCompilationDeps: true }
+}

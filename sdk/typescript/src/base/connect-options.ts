@@ -1,0 +1,55 @@
+/** The options that select a server. */
+
+/** The connection settings of a node-postgres `Client` or `Pool`. */
+export interface DatabaseConfig {
+  connectionString?: string
+  host?: string
+  port?: number
+  user?: string
+  password?: string | (() => string | Promise<string>)
+  database?: string
+  ssl?: boolean | object
+  options?: string
+  connectionTimeoutMillis?: number
+}
+
+export interface ConnectOptions {
+  /** A running server's URL or `unix:PATH`. Default: `MILLPOND_URL`. Takes precedence over `database` and `dataDir`. */
+  url?: string
+  /** Access key. Default: `MILLPOND_API_KEY`. */
+  apiKey?: string
+  /** `orgs/ORG/projects/PROJECT/envs/ENV`. Default: the key's environment, or else the server's default. */
+  environment?: string
+  /** Runs an attached server on this SQLite data directory, which is created if missing. */
+  dataDir?: string
+  /** Runs an attached server on this PostgreSQL database. */
+  database?: string | DatabaseConfig
+  /**
+   * A URL of the same database that bypasses a transaction pooler, for the attached server alone. Default:
+   * `MILLPOND_DIRECT_DATABASE_URL`.
+   */
+  directDatabaseUrl?: string
+  /**
+   * The server's PostgreSQL schema: where an attached server stores its data, and where calls with `db` write.
+   * Default: `millpond`.
+   */
+  databaseSchema?: string
+  /**
+   * How long a call may take, including its retries. A long poll's wait is added. Default: 30 s, except that `connect`
+   * retries for 3 s.
+   */
+  requestTimeoutMs?: number
+  /** @internal Whether an unreachable `url` fails `connect` without a retry. */
+  failsFast?: boolean
+  /**
+   * Called when the attached server or the heartbeat thread crashes or cannot be started, when `MILLPOND_URL`
+   * overrides an option, and when a purge skips jobs. Default: a process warning.
+   */
+  onWarning?: (message: string, data: Record<string, unknown>) => void
+}
+
+/** @internal */
+export function warn({ onWarning }: ConnectOptions, message: string, data: Record<string, unknown>): void {
+  if (onWarning) onWarning(message, data)
+  else process.emitWarning(message)
+}

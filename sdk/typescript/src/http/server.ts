@@ -1,0 +1,34 @@
+/** What a connection's server supports. It is assumed to have a feature until it refuses that. */
+
+import { now } from '../base/clock.js'
+import { hasCode } from '../base/errors.js'
+import { PROBE_INTERVAL_MS } from './retry.js'
+
+/** A route, or a field of a request, that an older server lacks. */
+export type Feature = 'watch' | 'combine' | 'after' | 'report' | 'stopping' | 'trace_context'
+
+export class Server {
+  readonly #lacksUntil = new Map<Feature, number>()
+
+  supports(feature: Feature): boolean {
+    const until = this.#lacksUntil.get(feature)
+    return until === undefined || now() >= until
+  }
+
+  /** Stops using a feature for a while. The server may be upgraded meanwhile. */
+  noteLacking(feature: Feature): void {
+    this.#lacksUntil.set(feature, now() + PROBE_INTERVAL_MS)
+  }
+
+  /** Notes that the server lacks a field, if `error` says so, and returns whether it does. */
+  noteRefusal(field: Feature, error: unknown): boolean {
+    const isRefused = isUnknownField(error, field)
+    if (isRefused) this.noteLacking(field)
+    return isRefused
+  }
+}
+
+/** Returns whether a request failed because the server predates one of these fields. */
+export function isUnknownField(error: unknown, ...fields: string[]): boolean {
+  return hasCode(error, 'unknown_field') && fields.includes(error.field?.split('.').pop() ?? '')
+}

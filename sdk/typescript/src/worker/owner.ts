@@ -1,0 +1,28 @@
+/** The running worker that holds a lease. */
+
+import type { FencedJob } from '../send/batching.js'
+import type { RunningLease, Session } from './session.js'
+import type { LeasedJob } from './settlement.js'
+
+export interface Owner {
+  session: Session
+  queue: string
+  /** Receives failed requests and lost leases. It must not throw. */
+  report(this: void, error: unknown): void
+  /** Returns how long the handler may take for one of its jobs. It is aborted when no job has time left. */
+  timeoutMs(job: LeasedJob): number
+  /** Absent in the pg-boss adapter, which has a loop of its own. */
+  loop?: FetchLoop
+}
+
+/** What a `Worker` does for its attempts. */
+export interface FetchLoop {
+  /** Tries to send a completion with the next fetch. The result is undefined if it was not sent. */
+  completeWithFetch(job: FencedJob): Promise<boolean | undefined> | undefined
+  /** Counts a finished job against the worker's concurrency while reports have a backlog, until the result is called. */
+  keepSlot(): () => void
+  /** Holds the queue for a settlement with `holdMs`. It must not reject. */
+  hold(delayMs: number): Promise<void>
+  /** Receives, possibly more than once, a lease that ends before its handler has ended and sent its last report. */
+  onOutlived(lease: RunningLease, running: Promise<void> | undefined, handled: Promise<unknown>): void
+}

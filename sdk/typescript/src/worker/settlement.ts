@@ -1,0 +1,55 @@
+/** A leased job, and how its attempt ends. */
+
+import { MillpondError } from '../base/errors.js'
+import type { Verb } from '../send/batching.js'
+import type { AbortReason } from '../wire/generated.js'
+import type { TraceContext } from '../wire/types.js'
+
+/** Keeps the lease past the job's expiry, so that the handler's timeout error is the one that is stored. */
+export const GRACE_MS = 5000
+/** How often a settlement in SQL is tried again after the server has confirmed the lease that SQL found overdue. */
+export const SQL_RENEWALS_MAX = 3
+
+export interface LeasedJob {
+  id: string
+  leaseGeneration: string
+  retryCount: number
+  expireInMs: number
+  heartbeatMs?: number
+  startTime?: Date
+  traceContext?: TraceContext
+}
+
+export interface Settlement {
+  /** `none`: the handler settled the job, or lets the lease expire. `refused`: its own completion was refused. */
+  verb: Exclude<Verb, 'touch'> | 'none' | 'refused'
+  output?: unknown
+  /** For `fail` and `terminal`: what the handler threw. */
+  reason?: unknown
+  /** For `fail` and `release`: the time until the job is ready again. */
+  delayMs?: number
+  /** For `release`: the numbers of the sleeps and waits that suspend the job. */
+  waitFor?: number[]
+  /** For `fail` and `terminal`: the number of the wait that threw `reason`, which the next run repeats. */
+  failedStep?: number
+  /** How long the worker holds the queue, before it sends the settlement. */
+  holdMs?: number
+  /** The settlement is sent once this resolves. */
+  after?: Promise<unknown>
+  /** Whether a completion that the handler sent itself may have been stored. */
+  uncertain?: boolean
+  /** For `none`: whether the handler's transaction is known to have completed the job. */
+  committed?: boolean
+  /** For `complete`: why there is no output. */
+  outputError?: string
+  /** Whether this replaces a settlement whose output was refused, and has no replacement itself. */
+  isLastResort?: boolean
+}
+
+export const RELEASE: Settlement = { verb: 'release' }
+
+export function leaseLost(id: string, reason?: AbortReason): MillpondError {
+  const cause = reason ? `was ${reason} while it ran` : 'expired, or was cancelled, deleted or settled elsewhere'
+  return new MillpondError('lease_lost', `lost the lease of job ${id}: it ${cause}`, { value: id })
+}
+
