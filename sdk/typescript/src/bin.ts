@@ -27,8 +27,7 @@ Commands of the npm package:
 /** Commands that never use the server of `dev`. */
 const NOT_CLIENTS = ['bench', 'completions', 'config', 'help', 'restore', 'serve']
 /** The flags with a value of both forms of `deploy`, so that no value is mistaken for the directory. */
-const DEPLOY_FLAGS =
-  'app ca-file dead-letter-queue deployment env environment lease python server subscriber-path url'
+const DEPLOY_FLAGS = 'app ca-file dead-letter-queue deployment env environment lease python server subscriber-path url'
 
 async function runCli(args: string[]): Promise<number> {
   const child = spawn(binaryPath(), args, { stdio: 'inherit' })
@@ -49,11 +48,7 @@ function hasFlag(args: string[], ...flags: string[]): boolean {
 
 /** Selects the server of a running `dev`, unless the caller selects a server or a store. */
 async function useDevServer(args: string[]): Promise<void> {
-  if (
-    process.env.MILLPOND_URL ||
-    hasFlag(args, '--server', '--url', '--data-dir', '--dry-run', '--help', '-h')
-  )
-    return
+  if (process.env.MILLPOND_URL || hasFlag(args, '--server', '--url', '--data-dir', '--dry-run', '--help', '-h')) return
   const path = await findDevSocket(process.cwd())
   if (path === undefined) return
   process.env.MILLPOND_URL = `unix:${path}`
@@ -87,15 +82,11 @@ async function deploy(args: string[]): Promise<number> {
     console.log(`${(await import('./app/deploy.js')).HELP}\n\nWith --app:\n`)
     return vercel()
   }
-  const options = Object.fromEntries(
-    DEPLOY_FLAGS.split(' ').map((name) => [name, { type: 'string' as const }])
-  )
+  const options = Object.fromEntries(DEPLOY_FLAGS.split(' ').map((name) => [name, { type: 'string' as const }]))
   const [directory = '.'] = parseArgs({ args, options, strict: false }).positionals
   if (configFiles(directory).length === 0) {
     const code = await vercel()
-    console.error(
-      `\nTo deploy a Workers-style app, name a directory that has one of ${CONFIG_FILES.join(', ')}.`
-    )
+    console.error(`\nTo deploy a Workers-style app, name a directory that has one of ${CONFIG_FILES.join(', ')}.`)
     return code
   }
   await useDevServer(args)

@@ -4,7 +4,7 @@ import { now, until } from './base/clock.js'
 import type { ConnectOptions } from './base/connect-options.js'
 import { hasCode, invalidField, MillpondError, refuseUnknown } from './base/errors.js'
 import { call, pages } from './http/api.js'
-import { connect, warnIfOverridden, type Connection, } from './http/connection.js'
+import { connect, warnIfOverridden, type Connection } from './http/connection.js'
 import { LazyConnection, targetOf, type Target } from './http/lazy-connection.js'
 import { STOP_MARGIN_MS } from './http/retry.js'
 import { createBatch, JobBatch } from './queues/job-batches/handle.js'
@@ -185,9 +185,7 @@ export class Millpond {
 
   /** Yields the workers of one queue or of all, with the jobs that they hold. */
   workers(queue?: string): AsyncGenerator<T.WorkerInfo, void, undefined> {
-    return pages('workers', (pageToken) =>
-      call(this.#connection, 'GET', '/workers', { query: { queue, pageToken } })
-    )
+    return pages('workers', (pageToken) => call(this.#connection, 'GET', '/workers', { query: { queue, pageToken } }))
   }
 
   /** Returns an empty flow, to which the jobs of tasks are added. */

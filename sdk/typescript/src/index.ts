@@ -2,7 +2,15 @@ export type { ConnectOptions, DatabaseConfig } from './base/connect-options.js'
 export { MillpondError, TerminalError, type Effect } from './base/errors.js'
 export { newJobId } from './base/ids.js'
 export { Millpond, type ClientOptions } from './client.js'
-export type { BatchHandler, BatchHandlerContext, BatchWorkContext, Handler, HandlerContext, JobContext, WorkContext } from './queues/handler.js'
+export type {
+  BatchHandler,
+  BatchHandlerContext,
+  BatchWorkContext,
+  Handler,
+  HandlerContext,
+  JobContext,
+  WorkContext
+} from './queues/handler.js'
 export type { JobBatch } from './queues/job-batches/handle.js'
 export type { JobBatchStatus } from './queues/job-batches/types.js'
 export { JobQueue } from './queues/job-queue.js'

@@ -9,7 +9,7 @@ import { now, sleep, TIMER_MAX_MS } from './base/clock.js'
 import type { DatabaseConfig } from './base/connect-options.js'
 import { checkInteger, hasCode, invalidField, MillpondError, refuseUnknown } from './base/errors.js'
 import { Millpond } from './client.js'
-import { connectToSocket, } from './http/connection.js'
+import { connectToSocket } from './http/connection.js'
 import { LazyConnection, type Target } from './http/lazy-connection.js'
 import type { FailureEvent } from './send/events.js'
 import { TaskWorkers } from './tasks/workers.js'
@@ -220,7 +220,9 @@ export class TestServer {
       if (job && ['completed', 'failed', 'cancelled'].includes(job.state)) {
         throw new MillpondError('invalid_state', `${missing}: it is ${job.state}`, { cause: job.output })
       }
-      const found = steps.find((step) => step.state === 'pending' && step.kind === kind && step.name === (name ?? step.name))
+      const found = steps.find(
+        (step) => step.state === 'pending' && step.kind === kind && step.name === (name ?? step.name)
+      )
       if (found) return found.name
       if (now() >= deadline) throw new MillpondError('drain_timeout', `${missing} after ${DRAIN_TIMEOUT_MS} ms`)
     }

@@ -60,9 +60,7 @@ function projectPlugin(
       plugin.onResolve({ filter: /^cloudflare:/ }, ({ path }) => ({
         errors: [{ text: `cannot import "${path}": the app runs on Node, with cloudflare:workers only` }]
       }))
-      plugin.onEnd((result) =>
-        onBuild(project instanceof UsageError ? project : finish(directory, project, result))
-      )
+      plugin.onEnd((result) => onBuild(project instanceof UsageError ? project : finish(directory, project, result)))
     }
   }
 }
@@ -91,9 +89,7 @@ function finish(directory: string, project: Project, result: esbuild.BuildResult
   const bundle = withManifest(output.text, { crons, secrets, unsupported: Object.fromEntries(required), database })
   const bytes = Buffer.byteLength(bundle)
   if (bytes > BUNDLE_BYTES_MAX) {
-    return new UsageError(
-      `${project.file}: the bundle of ${main} is ${bytes} bytes, limit ${BUNDLE_BYTES_MAX}`
-    )
+    return new UsageError(`${project.file}: the bundle of ${main} is ${bytes} bytes, limit ${BUNDLE_BYTES_MAX}`)
   }
   return { project, bundle, warnings: [...project.warnings, ...missing, ...warnings.map(describe)] }
 }

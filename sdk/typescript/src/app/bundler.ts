@@ -41,9 +41,7 @@ export async function buildOnChange<Build>(
 
 /** Returns the message with its file, line and column. */
 export function locate(directory: string, { location, text }: esbuild.Message): string {
-  return location
-    ? `${join(directory, location.file)}:${location.line}:${location.column + 1}: ${text}`
-    : text
+  return location ? `${join(directory, location.file)}:${location.line}:${location.column + 1}: ${text}` : text
 }
 
 export function buildFailed(errors: string[]): UsageError {

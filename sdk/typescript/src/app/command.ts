@@ -52,8 +52,7 @@ async function readAuthorities(file: string): Promise<string> {
   const pem = await readFile(file, 'utf8').catch((error: unknown) => {
     throw new UsageError(`--ca-file cannot be read: ${messageOf(error)}`)
   })
-  if (!pem.includes('-----BEGIN CERTIFICATE-----'))
-    throw new UsageError(`--ca-file ${file} has no PEM certificate`)
+  if (!pem.includes('-----BEGIN CERTIFICATE-----')) throw new UsageError(`--ca-file ${file} has no PEM certificate`)
   return pem
 }
 
@@ -75,8 +74,7 @@ export function stopOnSignal(target: { stop(): Promise<void> }): Promise<void> {
 export function report(what: string, error: unknown): number {
   console.error(`millpond: cannot ${what}: ${messageOf(error).split('\n').map(printable).join('\n    ')}`)
   if (error instanceof UsageError || isArgumentError(error)) return EXIT.usage
-  const unreachable =
-    error instanceof MillpondError && (error.retryable || error.code === 'unexpected_response')
+  const unreachable = error instanceof MillpondError && (error.retryable || error.code === 'unexpected_response')
   return unreachable ? EXIT.unreachable : EXIT.refused
 }
 

@@ -6,15 +6,7 @@ import { parseArgs } from 'node:util'
 import { messageOf, MillpondError } from '../base/errors.js'
 import { AppApi, type Version } from './api.js'
 import { build, type Build } from './bundle.js'
-import {
-  connect,
-  CONNECTION_HELP,
-  connectionOptions,
-  EXIT,
-  printable,
-  report,
-  UsageError
-} from './command.js'
+import { connect, CONNECTION_HELP, connectionOptions, EXIT, printable, report, UsageError } from './command.js'
 import type { Project } from './config/index.js'
 import { syncSchedules } from './schedules.js'
 import { findDevVars, readSecrets } from './secrets.js'
@@ -175,8 +167,7 @@ function inTermsOf(project: Project, error: MillpondError): Error {
   // The error about a queue that another app consumes has no index.
   const key = field === 'consumers.queue' ? 'queues.consumers' : project.keys.get(refused ?? '')
   if (key === undefined) return error
-  const text =
-    field !== undefined && message.includes(field) ? message.replace(field, key) : `${key}: ${message}`
+  const text = field !== undefined && message.includes(field) ? message.replace(field, key) : `${key}: ${message}`
   return new Error(`${project.file}: ${text}`, { cause: error })
 }
 
@@ -185,10 +176,7 @@ function fieldOf({ producers, consumers }: Project, queue: string | undefined): 
   const fields = [
     ...producers.map((producer, index) => [`producers[${index}].queue`, producer.queue]),
     ...consumers.map((consumer, index) => [`consumers[${index}].queue`, consumer.queue]),
-    ...consumers.map((consumer, index) => [
-      `consumers[${index}].dead_letter_queue`,
-      consumer.dead_letter_queue
-    ])
+    ...consumers.map((consumer, index) => [`consumers[${index}].dead_letter_queue`, consumer.dead_letter_queue])
   ]
   return fields.find(([, name]) => name === queue)?.[0]
 }
@@ -225,16 +213,10 @@ export function summary({ producers, consumers, crons }: Project, removed: strin
 
 export function outcome({ name, version }: Version, previous: Version | undefined): string {
   const unchanged = version === previous?.version
-  return printable(
-    unchanged ? `${name} is unchanged at version ${version}` : `deployed ${name} as version ${version}`
-  )
+  return printable(unchanged ? `${name} is unchanged at version ${version}` : `deployed ${name} as version ${version}`)
 }
 
-function toJson(
-  { project, bundle, warnings }: Build,
-  deployed: Version | null,
-  removed: string[] | null
-): string {
+function toJson({ project, bundle, warnings }: Build, deployed: Version | null, removed: string[] | null): string {
   const { name, producers, consumers, crons } = project
   const bundle_bytes = Buffer.byteLength(bundle)
   return JSON.stringify({

@@ -23,11 +23,7 @@ export interface Database {
  * Forwards the directory's socket to `server`. A second socket returns `database`, which keeps its password off
  * the disk. Returns the first socket's path, and a function that stops.
  */
-export async function openDevSocket(
-  directory: string,
-  server: { readonly socketPath: string },
-  database: Database
-) {
+export async function openDevSocket(directory: string, server: { readonly socketPath: string }, database: Database) {
   const path = await pathFor(directory)
   if (await isAlive(path)) throw new Error(`millpond dev is already running in ${directory}`)
   for (const stale of [path, await databasePath(path)]) await rm(stale, { force: true })

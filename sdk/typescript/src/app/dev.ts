@@ -133,8 +133,7 @@ function checkDirectories(directories: string[]): string | undefined {
 
 async function run(settings: Settings, cleanups: (() => unknown)[]): Promise<void> {
   // `connect` would prefer this to the attached server, and every save would be deployed to it.
-  if (process.env.MILLPOND_URL)
-    console.error('millpond: dev runs its own server and does not use MILLPOND_URL')
+  if (process.env.MILLPOND_URL) console.error('millpond: dev runs its own server and does not use MILLPOND_URL')
   delete process.env.MILLPOND_URL
   if (settings.functions && process.env.MILLPOND_DATABASE_URL && !settings.store?.database)
     console.error('millpond: dev does not use MILLPOND_DATABASE_URL; pass --database-url for ctx.sql')

@@ -9,12 +9,7 @@ import { messageOf } from '../base/errors.js'
 import { attachFailed } from './failure.js'
 
 /** Variables of platforms that run many instances and freeze them between requests. */
-const SERVERLESS = [
-  'AWS_LAMBDA_FUNCTION_NAME',
-  'VERCEL_REGION',
-  'FUNCTION_TARGET',
-  'FUNCTIONS_WORKER_RUNTIME'
-]
+const SERVERLESS = ['AWS_LAMBDA_FUNCTION_NAME', 'VERCEL_REGION', 'FUNCTION_TARGET', 'FUNCTIONS_WORKER_RUNTIME']
 /** The limit of macOS; Linux allows four more. */
 const SOCKET_PATH_BYTES_MAX = 103
 
@@ -48,8 +43,7 @@ export async function socketDirectory(): Promise<string> {
   const refuse = (problem: string, cause?: unknown) =>
     attachFailed(`the socket directory ${directory} ${problem}; MILLPOND_SOCKET_DIR selects another`, cause)
   const bytes = Buffer.byteLength(socketPath(directory, socketName()))
-  if (bytes > SOCKET_PATH_BYTES_MAX)
-    throw refuse(`makes paths of ${bytes} bytes, limit ${SOCKET_PATH_BYTES_MAX}`)
+  if (bytes > SOCKET_PATH_BYTES_MAX) throw refuse(`makes paths of ${bytes} bytes, limit ${SOCKET_PATH_BYTES_MAX}`)
   await mkdir(directory, { recursive: true, mode: 0o700 }).catch((cause: unknown) => {
     throw refuse(`cannot be created (${messageOf(cause)})`, cause)
   })

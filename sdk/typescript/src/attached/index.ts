@@ -67,7 +67,6 @@ async function openStore(options: ConnectOptions): Promise<Store> {
       field: 'dataDir'
     })
   }
-  if (typeof databaseSchema !== 'string')
-    throw invalidField('databaseSchema', databaseSchema, 'a schema name')
+  if (typeof databaseSchema !== 'string') throw invalidField('databaseSchema', databaseSchema, 'a schema name')
   return postgresStore(await serverConfig(database, directDatabaseUrl), databaseSchema)
 }

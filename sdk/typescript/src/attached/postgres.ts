@@ -73,8 +73,7 @@ interface Resolved {
 }
 
 export function postgresStore(config: pg.ClientConfig, schema: string): Store {
-  const resolved = (new pg.Client(config) as unknown as { connectionParameters: Resolved })
-    .connectionParameters
+  const resolved = (new pg.Client(config) as unknown as { connectionParameters: Resolved }).connectionParameters
   const forwarded = forwardedParameters(config.connectionString)
   const sslmode = sslMode(resolved, config, forwarded)
   const { host, port, user, database: dbname, password, options } = resolved
@@ -165,9 +164,7 @@ async function trustedAuthorities({ ssl }: Resolved): Promise<string> {
   const own = typeof ssl === 'object' ? ssl.ca : undefined
   const extra = process.env.NODE_EXTRA_CA_CERTS
   // Node also ignores a file that it cannot read.
-  const authorities = own
-    ? [own].flat()
-    : [...rootCertificates, extra ? await readFile(extra).catch(() => '') : '']
+  const authorities = own ? [own].flat() : [...rootCertificates, extra ? await readFile(extra).catch(() => '') : '']
   // Text around the certificates is skipped, but a connection string cannot hold a zero byte.
   return `${authorities.join('\n')}\n`.replaceAll('\0', '')
 }

@@ -103,8 +103,7 @@ export function checkFunction(field: string, value: unknown): void {
 /** Throws unless `options` is an object with only the `known` fields. */
 export function refuseUnknown(options: object, known: readonly string[]): void {
   // Only the type is shown, because a connection string passed by mistake contains a password.
-  if (typeof options !== 'object' || options === null)
-    throw invalidField('typeof options', typeof options, 'an object')
+  if (typeof options !== 'object' || options === null) throw invalidField('typeof options', typeof options, 'an object')
   const field = Object.keys(options).find((name) => !known.includes(name))
   if (field === undefined) return
   const hint = known.length > 0 ? `known options: ${known.join(', ')}` : 'this call has none'

@@ -98,8 +98,7 @@ function entryPoint(root: string): esbuild.OnLoadResult {
       if (statSync(file, { throwIfNoEntry: false })?.isDirectory()) watchDirs.push(file)
       else if (MODULE.test(name)) {
         const path = relative(folder, file).replace(/\.\w+$/, '')
-        if (files.has(path))
-          errors.push({ text: `${files.get(path)} and ${file} are both the module ${path}` })
+        if (files.has(path)) errors.push({ text: `${files.get(path)} and ${file} are both the module ${path}` })
         files.set(path, file)
       }
     }

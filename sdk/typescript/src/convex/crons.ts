@@ -93,8 +93,7 @@ export class CronSchedules {
       call(this.#connection, 'GET', '/jobSchedules', { query: { queue: SCHEDULER_POOL.name, pageToken } })
     )
     const schedules = new Map<string, Schedule>()
-    for await (const schedule of listed)
-      if ('cron' in schedule.annotations) schedules.set(schedule.key, schedule)
+    for await (const schedule of listed) if ('cron' in schedule.annotations) schedules.set(schedule.key, schedule)
     return schedules
   }
 

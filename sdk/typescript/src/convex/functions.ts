@@ -86,9 +86,7 @@ function declaredCrons({ modules }: Bundle, functions: Project['functions'], war
 
 /** Returns the meaning of the first marker that is set on an export. */
 function marked<T>(value: unknown, markers: Record<string, T>): T | undefined {
-  return Object.entries(markers).find(
-    ([key]) => (value as Record<string, unknown> | null)?.[key] === true
-  )?.[1]
+  return Object.entries(markers).find(([key]) => (value as Record<string, unknown> | null)?.[key] === true)?.[1]
 }
 
 function validated(name: string, registered: Registered, convex: Convex): PoolFunction['handler'] {
@@ -111,8 +109,7 @@ function validated(name: string, registered: Registered, convex: Convex): PoolFu
     } catch (error) {
       throw explainFailure(error)
     }
-    const badResult =
-      unsupported(convex, result, 'result') ?? (returns && mismatch(returns, result, 'result'))
+    const badResult = unsupported(convex, result, 'result') ?? (returns && mismatch(returns, result, 'result'))
     if (badResult) throw new NonRetryableError(`invalid result from ${name}: ${badResult}`)
     return result
   }

@@ -40,9 +40,7 @@ export async function main(args: string[]): Promise<number> {
     }
     const [name, json = '{}'] = positionals
     if (!name || positionals.length > 2) {
-      throw new UsageError(
-        `got ${positionals.length} arguments, expected path:name and optionally a JSON object`
-      )
+      throw new UsageError(`got ${positionals.length} arguments, expected path:name and optionally a JSON object`)
     }
     what = `run ${printable(name)}`
     const result = await run(fullName(name), parseObject(json), values)
@@ -69,8 +67,7 @@ function parseObject(json: string): object {
 
 async function run(name: string, args: object, flags: Flags): Promise<unknown> {
   const directory = findFunctions(process.cwd())
-  if (directory === undefined)
-    throw new UsageError('neither this directory nor a parent has a convex/ folder')
+  if (directory === undefined) throw new UsageError('neither this directory nor a parent has a convex/ folder')
   const built = await build(directory)
   const output = { stdout: process.stderr, stderr: process.stderr }
   const thread = createThread(built, await resolveSettings(flags), output)

@@ -31,15 +31,12 @@ export async function resolveSettings(flags: Flags): Promise<Settings> {
 export async function selectDatabase(flags: Flags): Promise<Database> {
   const { MILLPOND_URL, MILLPOND_DATABASE_URL, MILLPOND_DATABASE_SCHEMA } = process.env
   const { 'database-url': url, 'database-schema': schema } = flags
-  if (url === '' || schema === '')
-    throw new UsageError(`--database-${url === '' ? 'url' : 'schema'} is empty`)
+  if (url === '' || schema === '') throw new UsageError(`--database-${url === '' ? 'url' : 'schema'} is empty`)
 
   const dev = await findDevSocket(process.cwd())
   if (dev !== undefined && (flags.server ?? flags.url ?? MILLPOND_URL) === `unix:${dev}`) {
     if (url ?? schema) {
-      throw new UsageError(
-        '`millpond dev` selects the database here: pass the --database flags to it instead'
-      )
+      throw new UsageError('`millpond dev` selects the database here: pass the --database flags to it instead')
     }
     const database = await devDatabase(dev)
     if (MILLPOND_DATABASE_URL && MILLPOND_DATABASE_URL !== database.databaseUrl)

@@ -11,11 +11,7 @@ export type FunctionThread = Thread<RuntimeMethods>
 
 export const log = createLog(process.stderr)
 
-export function createThread(
-  { bundle }: Build,
-  settings: Settings,
-  output: Output = process
-): FunctionThread {
+export function createThread({ bundle }: Build, settings: Settings, output: Output = process): FunctionThread {
   return new Thread({
     runtime: new URL('./runtime.js', import.meta.url),
     settings,

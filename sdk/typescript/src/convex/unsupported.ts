@@ -20,10 +20,7 @@ const FAILURES: [RegExp, string][] = [
   [/are being used outside of a Convex backend/, `this call needs Convex's backend. ${COMPONENTS}`],
   [/^Expected function reference .* but received (reference|function handle) /, COMPONENTS],
   // These two stay undefined on `ctx`, because libraries test for them.
-  [
-    /\bvectorSearch\d* is not a function/,
-    `ctx.vectorSearch is not available in Millpond: ${REMEDIES.vectorSearch}`
-  ],
+  [/\bvectorSearch\d* is not a function/, `ctx.vectorSearch is not available in Millpond: ${REMEDIES.vectorSearch}`],
   [
     /undefined \(reading 'get((Function|Deployment|Request)Metadata|TransactionMetrics|SnapshotTs)'\)/,
     `ctx.meta is not available in Millpond: ${REMEDIES.meta}`
@@ -70,9 +67,7 @@ export function explainFailure(error: unknown): unknown {
 /** Returns a warning if a module imports `components` from `_generated/api`. */
 export function componentWarning(source: string): string | undefined {
   const imports = [...source.matchAll(API_IMPORT)].some(([, names = '']) =>
-    names.startsWith('*')
-      ? source.includes(`${names.split(/\s/).at(-1)}.components`)
-      : /\bcomponents\b/.test(names)
+    names.startsWith('*') ? source.includes(`${names.split(/\s/).at(-1)}.components`) : /\bcomponents\b/.test(names)
   )
   return imports ? `the functions that use this import of components will fail: ${COMPONENTS}` : undefined
 }
@@ -101,7 +96,5 @@ function membersUsed(source: string): Set<string> {
   const ctx = (bare ?? named)?.replaceAll('$', '\\$')
   const use = new RegExp(`(?<![\\w$.])${ctx}\\??\\.(\\w+)|\\{([^{}]*)\\}\\s*=\\s*${ctx}(?![\\w$.])`, 'g')
   const lists = ctx ? [...code.matchAll(use)].map(([, member, members]) => member ?? members) : [pattern]
-  return new Set(
-    lists.flatMap((list) => list?.split(',').map((key) => key.replace(/[:=][^]*/, '').trim()) ?? [])
-  )
+  return new Set(lists.flatMap((list) => list?.split(',').map((key) => key.replace(/[:=][^]*/, '').trim()) ?? []))
 }

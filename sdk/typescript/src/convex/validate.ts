@@ -47,8 +47,7 @@ export function mismatch(validator: Validator, value: unknown, path: string): st
       return first(
         fieldsOf(value),
         ([key, item]) =>
-          mismatch(validator.keys, key, `a key of ${path}`) ??
-          mismatch(validator.values.fieldType, item, `${path}.*`)
+          mismatch(validator.keys, key, `a key of ${path}`) ?? mismatch(validator.values.fieldType, item, `${path}.*`)
       )
     case 'object':
       return objectMismatch(validator.value, fieldsOf(value), path)

@@ -46,8 +46,7 @@ function convert(value: unknown, conversion: (value: unknown) => unknown, path =
 function explain(value: unknown, path: string, conversion: (value: unknown) => unknown): string {
   const type = typeOf(value)
   if (type !== 'an array' && type !== 'an object') {
-    const what =
-      type === 'a bigint' ? 'a bigint of more than 64 bits' : value === undefined ? 'undefined' : type
+    const what = type === 'a bigint' ? 'a bigint of more than 64 bits' : value === undefined ? 'undefined' : type
     return `${path} is ${what}, which is not a Convex value`
   }
   for (const [key, part] of Object.entries(value as object)) {

@@ -11,12 +11,7 @@ export interface CallOptions extends Omit<RequestOptions, 'body' | 'json' | 'que
   fieldPrefix?: RegExp
 }
 
-export async function call<T>(
-  connection: Connection,
-  method: Method,
-  path: string,
-  options: CallOptions = {}
-) {
+export async function call<T>(connection: Connection, method: Method, path: string, options: CallOptions = {}) {
   const body = options.body && toWire(options.body)
   const query = options.query && toWire<RequestOptions['query']>(options.query)
   try {

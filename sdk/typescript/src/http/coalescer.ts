@@ -134,7 +134,8 @@ export class Coalescer<I extends Item, Result> {
       const flight: Flight<I, Result> = next ?? this.#start(lane)
       next = flight.error ? undefined : this.#startAfter(lane, flight.calls)
       let again = await flight.again
-      if (flight.error && (again = unexpired(lane, again, flight.error)).length > 0) again = await this.#submit(lane, again)
+      if (flight.error && (again = unexpired(lane, again, flight.error)).length > 0)
+        again = await this.#submit(lane, again)
       if (next && again.length > 0) {
         again = again.concat(unexpired(lane, await next.again, next.error))
         next = undefined
@@ -167,7 +168,8 @@ export class Coalescer<I extends Item, Result> {
     if (!ordering || !first || !last || !this.#overlaps(lane, ahead)) return
     const next = lane.waiting.slice(0, this.#countOfNext(lane))
     // With equal timeouts, no call of either request has an earlier deadline than the first.
-    if (next[0]?.timeoutMs !== first.timeoutMs || deadlineOf(lane, first) <= now() || !this.#overlaps(lane, next)) return
+    if (next[0]?.timeoutMs !== first.timeoutMs || deadlineOf(lane, first) <= now() || !this.#overlaps(lane, next))
+      return
     const calls = take(lane, next.length)
     const again = ordering.post(lane.key, itemsOf(calls), deadlineOf(lane, first), last.id).then(
       (results) => {
@@ -210,10 +212,7 @@ export class Coalescer<I extends Item, Result> {
     const survives = (call: Call<I, Result>, mayRepeat: boolean): boolean => {
       if (mayRepeat && deadlineOf(lane, call) > time) return true
       call.cancelTimer?.()
-      expire(
-        call,
-        new MillpondError(error.code, error.message, { ...error, effect: 'none', cause: error.cause })
-      )
+      expire(call, new MillpondError(error.code, error.message, { ...error, effect: 'none', cause: error.cause }))
       return false
     }
     for (const call of calls) call.uncertain ||= uncertain
@@ -254,9 +253,7 @@ function unexpired<I, Result>(lane: Lane<I, Result>, calls: Call<I, Result>[], c
 
 function expire<I, Result>(call: Call<I, Result>, error: unknown): void {
   if (!call.uncertain || !(error instanceof MillpondError)) return call.reject(error)
-  call.reject(
-    new MillpondError(error.code, error.message, { ...error, effect: 'unknown', cause: error.cause })
-  )
+  call.reject(new MillpondError(error.code, error.message, { ...error, effect: 'unknown', cause: error.cause }))
 }
 
 /**
@@ -274,8 +271,5 @@ function countOfOneKind<I, Result>(calls: readonly Call<I, Result>[], maximum: n
 
 function mayConcernOneItem(error: unknown): boolean {
   if (!(error instanceof MillpondError)) return false
-  return (
-    [400, 404, 409, 413, 422].includes(error.status ?? 0) ||
-    ['byte_limit', 'message_limit'].includes(error.code)
-  )
+  return [400, 404, 409, 413, 422].includes(error.status ?? 0) || ['byte_limit', 'message_limit'].includes(error.code)
 }

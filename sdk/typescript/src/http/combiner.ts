@@ -140,12 +140,15 @@ export class Combiner {
     const request = { ...(calls[0] as Call).request, path: this.#path, body }
     this.#combinedInFlight += 1
     try {
-      const response = await this.#transport.sendShared(request, firstDeadline(calls), (error) => this.#expire(calls, error))
+      const response = await this.#transport.sendShared(request, firstDeadline(calls), (error) =>
+        this.#expire(calls, error)
+      )
       const mayBeLarge = response.body.length > RESULT_LENGTH_MAX
       decodeCombined(response, calls.length).forEach((result, index) => {
         const call = calls[index] as Call
         if (result.error) return this.#fail(call, result.error)
-        if (mayBeLarge && JSON.stringify(result.body).length > RESULT_LENGTH_MAX) this.#separate(call.request, PROBE_INTERVAL_MS)
+        if (mayBeLarge && JSON.stringify(result.body).length > RESULT_LENGTH_MAX)
+          this.#separate(call.request, PROBE_INTERVAL_MS)
         call.resolve(result.body)
       })
     } catch (error) {

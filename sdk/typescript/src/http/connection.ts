@@ -307,7 +307,9 @@ class HttpConnection implements Connection {
 
     const deadline = options.deadline ?? (SLOW.test(path) ? this.#slowDeadline() : this.deadline())
     const send = () =>
-      target ? this.#combiner.send(target, request, deadline, !options.untraced) : this.#sendOnce(request, deadline, options)
+      target
+        ? this.#combiner.send(target, request, deadline, !options.untraced)
+        : this.#sendOnce(request, deadline, options)
     let uncertain = false
     for (let delay = RETRY_DELAY_MIN_MS; ; delay = Math.min(delay * 2, RETRY_DELAY_MAX_MS)) {
       signal?.throwIfAborted()

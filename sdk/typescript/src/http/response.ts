@@ -27,7 +27,9 @@ export function decodeCombined(response: Response, count: number): { body?: unkn
   const results = (decode(response) as { results?: { status: number; body: unknown }[] } | null)?.results
   const unexpected = () => proxyError(response, response.body.toString())
   if (!Array.isArray(results) || results.length !== count) throw unexpected()
-  return results.map(({ status, body }) => (status < 300 ? { body } : { error: serverError(status, body) ?? unexpected() }))
+  return results.map(({ status, body }) =>
+    status < 300 ? { body } : { error: serverError(status, body) ?? unexpected() }
+  )
 }
 
 function serverError(status: number, body: unknown): MillpondError | undefined {
@@ -59,7 +61,11 @@ function proxyError({ status, headers }: Response, text: string): MillpondError 
   const message = `the response is not from a Millpond server: status ${status}, ${shown(text)}`
   // A rate limiter refuses a request before it forwards it.
   if (status === 429)
-    return new MillpondError(code, message, { status, retryable: true, retryAfterMs: delayOf(headers?.get('retry-after')) })
+    return new MillpondError(code, message, {
+      status,
+      retryable: true,
+      retryAfterMs: delayOf(headers?.get('retry-after'))
+    })
   return new MillpondError(code, message, { status, retryable: GATEWAY_FAILURES.includes(status), effect: 'unknown' })
 }
 

@@ -44,10 +44,7 @@ export function isProxyPage(error: unknown): error is MillpondError {
 }
 
 /** Calls `request` until it succeeds or fails for good. `onFailure` sees each outage, and throws to stop. */
-export async function persist<T>(
-  request: () => Promise<T>,
-  onFailure: (error: MillpondError) => void
-): Promise<T> {
+export async function persist<T>(request: () => Promise<T>, onFailure: (error: MillpondError) => void): Promise<T> {
   for (;;) {
     try {
       return await request()

@@ -103,8 +103,7 @@ export class Transport {
    */
   send(request: Request, deadline: number, signal?: AbortSignal): Promise<Response> {
     // undici waits for the global `setImmediate` before it reuses a connection, and a fake one never fires.
-    if (globalTimersAreFake())
-      return this.#sendDedicated(this.#open(), { ...request, reset: true }, deadline, signal)
+    if (globalTimersAreFake()) return this.#sendDedicated(this.#open(), { ...request, reset: true }, deadline, signal)
     if (signal) return this.#sendDedicated(this.#idle.pop() ?? this.#open(), request, deadline, signal)
     return this.#dispatch(this.#shared, request, deadline)
   }
@@ -117,8 +116,7 @@ export class Transport {
 
   /** Closes all connections, which fails the requests in flight. */
   close(): void {
-    for (const dispatcher of [this.#shared, ...this.#dedicated.map(({ client }) => client)])
-      void dispatcher.destroy()
+    for (const dispatcher of [this.#shared, ...this.#dedicated.map(({ client }) => client)]) void dispatcher.destroy()
   }
 
   /**
@@ -247,10 +245,7 @@ function parseHeaders(raw: readonly (Buffer | string)[] | null): Map<string, str
 /** Ends a connection attempt that gets no answer, which would otherwise occupy a place in the pool for minutes. */
 function withTimeout(connector: buildConnector.connector): buildConnector.connector {
   return (options, done) => {
-    const timer = setTimeout(
-      () => socket.destroy(new Error('connecting timed out')),
-      CONNECT_TIMEOUT_MS
-    ).unref()
+    const timer = setTimeout(() => socket.destroy(new Error('connecting timed out')), CONNECT_TIMEOUT_MS).unref()
     // undici returns the socket, although its types do not say so.
     const socket = connector(options, (...result) => {
       clearTimeout(timer)

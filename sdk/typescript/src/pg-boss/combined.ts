@@ -54,7 +54,8 @@ export class CombinedCalls {
   async complete(name: string, job: JobReference): Promise<string[] | undefined> {
     const json = JSON.stringify(job)
     // A response cannot tell two calls for one job apart.
-    if (json.length > COMPLETION_LENGTH_MAX || this.#completions.get(name)?.items.some(({ id }) => id === job.id)) return
+    if (json.length > COMPLETION_LENGTH_MAX || this.#completions.get(name)?.items.some(({ id }) => id === job.id))
+      return
     const group = join(this.#completions, name, { id: job.id, json }, (items) => {
       const request = { json: `{"jobs":[${items.map((item) => item.json).join()}]}`, idempotent: true }
       return this.#connection.request('POST', `${queuePath(name)}:complete`, request)

@@ -16,12 +16,15 @@ export { addBins, percentile } from './histogram.js'
 export type { JobDataSelector, JobSelector, JobSpyInterface, JobSpyState, SpyJob } from './spy.js'
 export type * from './types/index.js'
 export {
-  CLOCK_OVERRIDE_SETTING, TestClock, disableClockOverride,
+  CLOCK_OVERRIDE_SETTING,
+  TestClock,
+  disableClockOverride,
   enableClockOverride,
   fromPglite,
   getConstructionPlans,
   getIndexBloatPlans,
   getMigrationPlans,
   getRollbackPlans,
-  getUninstallPlans, type PGliteLike
+  getUninstallPlans,
+  type PGliteLike
 } from './unsupported.js'

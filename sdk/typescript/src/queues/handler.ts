@@ -7,7 +7,7 @@ import type { ActiveJob } from '../wire/types.js'
 import { announcer } from '../worker/announcer.js'
 import { type Attempt, type WorkerKind } from '../worker/attempt.js'
 import { completeWithHandler, type CompleteOptions } from '../worker/completion.js'
-import type { Lease, } from '../worker/lease.js'
+import type { Lease } from '../worker/lease.js'
 import { NATIVE_KIND, rejection } from '../worker/native-kind.js'
 import type { Session } from '../worker/session.js'
 import type { Settlement } from '../worker/settlement.js'
@@ -218,14 +218,9 @@ function positionsAfterReordering(jobs: ActiveJob[], leases: Lease[]): number[] 
 
 function settlementsOf(result: void | PromiseSettledResult<unknown>[], leases: Lease[]): Settlement[] {
   if (result === undefined) return leases.map(() => ({ verb: 'complete' }))
-  const valid = (outcome?: { status?: string }) =>
-    outcome?.status === 'fulfilled' || outcome?.status === 'rejected'
+  const valid = (outcome?: { status?: string }) => outcome?.status === 'fulfilled' || outcome?.status === 'rejected'
   if (!Array.isArray(result) || result.length !== leases.length || !result.every(valid))
-    throw invalidField(
-      "the handler's result",
-      result,
-      `undefined or ${leases.length} results of Promise.allSettled`
-    )
+    throw invalidField("the handler's result", result, `undefined or ${leases.length} results of Promise.allSettled`)
   return result.map((outcome) =>
     outcome.status === 'fulfilled' ? { verb: 'complete', output: outcome.value } : rejection(outcome.reason)
   )

@@ -64,15 +64,15 @@ export class JobQueue<Data = unknown, Output = unknown> {
     const { policy, fair, ...changes } = options
     const existing = await this.get()
     if (policy !== undefined && policy !== existing.spec.policy) {
-      throw invalidField(
-        'policy',
-        policy,
-        `${existing.spec.policy}, the policy of the existing queue ${this.name}`
-      )
+      throw invalidField('policy', policy, `${existing.spec.policy}, the policy of the existing queue ${this.name}`)
     }
     const isFair = existing.spec.fair ?? false
     if (fair !== undefined && fair !== isFair) {
-      throw invalidField('fair', fair, `${isFair}, as in the existing queue ${this.name}; changing it needs a new queue`)
+      throw invalidField(
+        'fair',
+        fair,
+        `${isFair}, as in the existing queue ${this.name}; changing it needs a new queue`
+      )
     }
     return Object.keys(changes).length > 0 ? this.update(changes) : existing
   }
@@ -145,9 +145,7 @@ export class JobQueue<Data = unknown, Output = unknown> {
   }
 
   async #send(data: Data, options: SendOptions): Promise<T.SendResult> {
-    const { request_timeout_ms: timeoutMs, ...job } = toWire<JobInput & { request_timeout_ms?: number }>(
-      options
-    )
+    const { request_timeout_ms: timeoutMs, ...job } = toWire<JobInput & { request_timeout_ms?: number }>(options)
     checkRequestTimeout(timeoutMs)
     if (job.data !== undefined) throw invalidField('options.data', job.data, 'data as the first argument')
     job.data = data
@@ -191,7 +189,10 @@ export class JobQueue<Data = unknown, Output = unknown> {
   }
 
   /** Starts a worker that calls `handler` for each job. Fails if the queue is missing or an option is invalid. */
-  async work(handler: Handler<Data, Output, WorkContext<Output> & Steps>, options: WorkerOptions = {}): Promise<Worker> {
+  async work(
+    handler: Handler<Data, Output, WorkContext<Output> & Steps>,
+    options: WorkerOptions = {}
+  ): Promise<Worker> {
     refuseUnknown(options, WORKER_OPTIONS)
     const kind = jobKind(this.#session, handler as Handler<Data, unknown, WorkContext & Steps>)
     return Worker.start(this.#session, this.name, kind, { ...options, batchSize: 1 })
@@ -251,10 +252,7 @@ export class JobQueue<Data = unknown, Output = unknown> {
    * Fails jobs. `terminal` skips their remaining retries, or `delayMs` replaces the delay of the next one. Returns
    * the IDs of the affected jobs.
    */
-  fail(
-    jobs: Targets,
-    options: { output?: unknown; terminal?: boolean; delayMs?: number } = {}
-  ): Promise<string[]> {
+  fail(jobs: Targets, options: { output?: unknown; terminal?: boolean; delayMs?: number } = {}): Promise<string[]> {
     return this.#settle(
       'fail',
       jobs,
@@ -480,7 +478,12 @@ export class JobQueue<Data = unknown, Output = unknown> {
     } catch (error) {
       if (!hasCode(error, 'unknown_field') || !jobs.some(({ abort }) => abort)) throw error
       // An older server cannot abort the handler.
-      return this.#postTargets(verb, options, jobs.map((job) => ({ ...job, abort: undefined })), idempotent)
+      return this.#postTargets(
+        verb,
+        options,
+        jobs.map((job) => ({ ...job, abort: undefined })),
+        idempotent
+      )
     }
   }
 }

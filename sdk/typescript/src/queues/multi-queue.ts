@@ -36,7 +36,12 @@ export async function sendFlow(session: Session, jobs: FlowJobs<string>, options
     return postFlow(session, inputs, options.db)
   }
   const queueOf = (index: number) => parts[index]!.place.queue
-  return throughMiddleware(session, queueOf, parts.map(({ job }) => job), send)
+  return throughMiddleware(
+    session,
+    queueOf,
+    parts.map(({ job }) => job),
+    send
+  )
 }
 
 function postFlow(session: Session, inputs: FlowJobInput[], db: Db | undefined): Promise<FlowResult<string>> {

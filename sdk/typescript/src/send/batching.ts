@@ -58,11 +58,7 @@ export class JobBatcher {
   }
 
   /** Sends one job. Leave `id` unset to get a generated one, which makes retries after a lost response exact. */
-  async send(
-    queue: string,
-    job: JobInput,
-    timeoutMs = this.#connection.requestTimeoutMs
-  ): Promise<SendOutcome> {
+  async send(queue: string, job: JobInput, timeoutMs = this.#connection.requestTimeoutMs): Promise<SendOutcome> {
     return this.#sends.add(queue, newJob(job), timeoutMs)
   }
 
@@ -129,10 +125,7 @@ export class JobBatcher {
     const { verb, queue } = items[0] as Settling
     const jobs = bodyOf('jobs', items)
     const json = verb === 'terminal' ? `{"terminal":true,${jobs.slice(1)}` : jobs
-    const timeoutMs = items.reduce(
-      (least, own) => Math.min(least, own.timeoutMs ?? least),
-      tryTimeoutMs(json.length)
-    )
+    const timeoutMs = items.reduce((least, own) => Math.min(least, own.timeoutMs ?? least), tryTimeoutMs(json.length))
     const path = `${jobQueuePath(queue)}:${verb === 'terminal' ? 'fail' : verb}`
     const request = { json, deadline: now() + timeoutMs, retry: false, untraced: true }
     const settled = new Set((await this.#connection.request<JobsAffected>('POST', path, request)).ids)

@@ -40,11 +40,7 @@ export class MessageBatcher {
   /** Sends one event and returns its message ID. Sends share a request only if their queries are equal. */
   send(path: string, query: RequestOptions['query'], event: object, timeoutMs?: number): Promise<string> {
     const item = { id: String(this.#sendCount++), json: JSON.stringify(event) }
-    return this.#sends.add(
-      `${path}:send${queryString(query)}`,
-      item,
-      timeoutMs ?? this.#connection.requestTimeoutMs
-    )
+    return this.#sends.add(`${path}:send${queryString(query)}`, item, timeoutMs ?? this.#connection.requestTimeoutMs)
   }
 
   /** Makes `drain` wait for a send that has its own request. */

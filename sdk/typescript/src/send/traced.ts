@@ -34,4 +34,3 @@ export function postJobs<T>(
     connection.request('POST', path, { body: traced ? body : bodyOf(withoutCarrier) })
   )
 }
-

@@ -52,7 +52,11 @@ export async function enqueueAll(
   const handles: JobHandle[] = []
   for (const run of runs) {
     const { task } = run[0] as PreparedJob
-    const send = () => task.queue.sendAll(run.map(({ job }) => job), options)
+    const send = () =>
+      task.queue.sendAll(
+        run.map(({ job }) => job),
+        options
+      )
     const results = await registry.queues.sendTo<Sent[]>(queuesOf(run), send).catch((error: unknown) => {
       throw handles.length > 0 && error instanceof MillpondError ? afterSending(handles.length, error) : error
     })
@@ -105,7 +109,12 @@ export class FlowBuilder {
       this.#isSent = true
       for (const { prepared, job } of members) await prepared.task.check(job.data, `${job.ref}.input`)
       const { queues, session } = this.#registry
-      const send = () => sendFlow(session, members.map(({ job }) => job), options)
+      const send = () =>
+        sendFlow(
+          session,
+          members.map(({ job }) => job),
+          options
+        )
       try {
         await queues.sendTo(queuesOf(members.map(({ prepared }) => prepared)), send)
       } catch (error) {

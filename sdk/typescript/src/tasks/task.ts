@@ -151,7 +151,9 @@ export class Task<Input = void, Output = unknown> {
     }
     const { schema } = this.settings
     const parsed = schema ? await parse(schema, data, this.#subject) : data
-    return runLocally(String(job.id), job.signals ?? {}, async (steps) => handler(parsed, { ...steps, ...job } as TaskJob))
+    return runLocally(String(job.id), job.signals ?? {}, async (steps) =>
+      handler(parsed, { ...steps, ...job } as TaskJob)
+    )
   }
 
   /** @internal Checks a payload before its send. Returns a promise only if the schema is asynchronous. */

@@ -15,17 +15,21 @@ const ESCAPE = /\\(?:\\|u0000|ud[89a-f][0-9a-f]{2})/g
 
 type Check = (field: string, value: unknown) => unknown
 
-const between = (least: number, most: number): Check => (field, value) =>
-  checkInteger(field, value as number, least, most)
+const between =
+  (least: number, most: number): Check =>
+  (field, value) =>
+    checkInteger(field, value as number, least, most)
 
 const boolean: Check = (field, value) => {
   if (typeof value !== 'boolean') throw invalidField(field, value, 'a boolean')
 }
 
-const text = (most: number): Check => (field, value) => {
-  if (typeof value === 'string' && value !== '' && Buffer.byteLength(value) <= most) return
-  throw invalidField(field, value, `a string of 1 to ${most} bytes`, most)
-}
+const text =
+  (most: number): Check =>
+  (field, value) => {
+    if (typeof value === 'string' && value !== '' && Buffer.byteLength(value) <= most) return
+    throw invalidField(field, value, `a string of 1 to ${most} bytes`, most)
+  }
 
 const CHECKS: Record<keyof NewJob<unknown>, Check | undefined> = {
   data: undefined,

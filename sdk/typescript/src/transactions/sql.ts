@@ -99,7 +99,10 @@ async function execute(
     values.push(databaseId)
     text += ` and ${DATABASE_ID} = $${values.length}::text`
   }
-  const { rows } = await db.executeSql(text.replaceAll('MILLPOND', () => quoteIdentifier(schema)), values)
+  const { rows } = await db.executeSql(
+    text.replaceAll('MILLPOND', () => quoteIdentifier(schema)),
+    values
+  )
   return (rows as { result: string }[]).map((row) => row.result)
 }
 

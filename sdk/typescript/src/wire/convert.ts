@@ -13,16 +13,7 @@ const VERBATIM = new Set([
 ])
 const TIME = /^(time|.*_time|start_at|seen_at|started_at|.*_until|since|until|deadline)$/
 const DURATIONS = new Set([
-  ...[
-    'retry_delay',
-    'retry_delay_max',
-    'expire_in',
-    'retention',
-    'delete_after',
-    'heartbeat',
-    'delay',
-    'throttle'
-  ],
+  ...['retry_delay', 'retry_delay_max', 'expire_in', 'retention', 'delete_after', 'heartbeat', 'delay', 'throttle'],
   ...['wait', 'grace', 'min_interval', 'look_back', 'bucket', 'statistics_retention'],
   ...['visibility_timeout', 'max_wait', 'ttl', 'initial', 'per', 'dedup_window', 'debounce_delay', 'debounce_delay_max']
 ])
@@ -90,8 +81,7 @@ function valueToWire(name: string, value: unknown): unknown {
   }
   if (Array.isArray(value)) return value.map((item) => valueToWire(name, item))
   if (typeof value === 'object' && value !== null) return toWire(value, name)
-  if (value === null || typeof value === 'string' || typeof value === 'boolean' || Number.isFinite(value))
-    return value
+  if (value === null || typeof value === 'string' || typeof value === 'boolean' || Number.isFinite(value)) return value
   throw invalidField(name, value, 'a string, a finite number, a boolean or a date')
 }
 
@@ -133,8 +123,7 @@ const OTHER_FIELDS =
 
 /** Rethrows an error with the client's names for its fields, without the part of the path that matches `prefix`. */
 export function rethrowWithClientField(error: unknown, prefix = /^/): never {
-  if (!(error instanceof MillpondError) || error.status === undefined || error.field === undefined)
-    throw error
+  if (!(error instanceof MillpondError) || error.status === undefined || error.field === undefined) throw error
   const parent = error.field.split('.').at(-2)
   const rename = (text: string) => text.replace(/\w+/g, (key) => clientField(key, parent).name)
   const field = rename(error.field.replace(prefix, ''))

@@ -5,8 +5,7 @@ import { invalidField } from '../base/errors.js'
 /** Returns a name or ID as one path segment. `field` names it in the error if it cannot be one. */
 export function segment(field: string, name: string): string {
   // A proxy would resolve "." and "..", and an empty segment addresses the collection.
-  if (typeof name !== 'string' || /^\.{0,2}$|\p{Surrogate}/u.test(name))
-    throw invalidField(field, name, 'a name')
+  if (typeof name !== 'string' || /^\.{0,2}$|\p{Surrogate}/u.test(name)) throw invalidField(field, name, 'a name')
   return encodeURIComponent(name)
 }
 

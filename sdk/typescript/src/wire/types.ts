@@ -455,9 +455,7 @@ export interface FindOptions {
   pageSize?: number
 }
 
-export type UpdateTarget = (
-  { id: string } | { singletonKey: string; match?: 'newest' | 'oldest' | 'all' }
-) & {
+export type UpdateTarget = ({ id: string } | { singletonKey: string; match?: 'newest' | 'oldest' | 'all' }) & {
   /** Send a job if none matches. */
   upsert?: boolean
 }

@@ -5,7 +5,7 @@ import { errorText } from '../base/error-text.js'
 import { TRY_TIMEOUT_MS } from '../http/retry.js'
 import type { ActiveJob } from '../wire/types.js'
 import type { WorkerKind } from './attempt.js'
-import type { Lease, } from './lease.js'
+import type { Lease } from './lease.js'
 
 const LOGGED_ERROR_LENGTH_MAX = 500
 

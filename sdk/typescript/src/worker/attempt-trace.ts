@@ -3,7 +3,7 @@
 import { activeContext, guarded, spanOf, withContext } from '../tracing/api.js'
 import type { Instrumentation } from '../tracing/instrumentation.js'
 import type { Operation } from '../tracing/operation.js'
-import type { Lease, } from './lease.js'
+import type { Lease } from './lease.js'
 import type { Settlement } from './settlement.js'
 
 const SETTLE_NAMES: Partial<Record<Settlement['verb'], string>> = {

@@ -1,6 +1,6 @@
 /**
  * One call of a handler: the check of its leases, its timeout, its heartbeats, its signals and the settlement of its
- * jobs. 
+ * jobs.
  */
 
 import { AsyncResource } from 'node:async_hooks'

@@ -127,11 +127,13 @@ export class Fetcher {
     const sentAt = now()
     const endGuard = number === undefined ? undefined : this.#guard(queue, number, heartbeats)
     try {
-      const sending = this.#connection.request<JobsFetched>(
-        'POST',
-        `${jobQueuePath(queue)}:fetch`,
-        { signal, untraced, deadline: deadline(), json, retry: false }
-      )
+      const sending = this.#connection.request<JobsFetched>('POST', `${jobQueuePath(queue)}:fetch`, {
+        signal,
+        untraced,
+        deadline: deadline(),
+        json,
+        retry: false
+      })
       const isUnknown = number !== undefined && !this.#timeouts.knows(queue)
       const response = await (isUnknown ? this.#withLookup(sending, queue, request, sentAt) : sending)
       this.#timeouts.noteLeases(queue, response.jobs, request)

@@ -54,7 +54,16 @@ export class LeaseRequests {
     const { session, queue, loop } = this.#owner
     const { id, leaseGeneration: lease_generation } = this.#job
     const delay = delayMs === undefined ? undefined : duration('delayMs', delayMs)
-    const job = { id, lease_generation, output, output_error: outputError, delay, wait_for: waitFor, failed_step: failedStep, report }
+    const job = {
+      id,
+      lease_generation,
+      output,
+      output_error: outputError,
+      delay,
+      wait_for: waitFor,
+      failed_step: failedStep,
+      report
+    }
     let failures = 0
     const note = (error: unknown): void => {
       this.#isUncertain ||= error instanceof MillpondError && error.effect === 'unknown'
@@ -78,7 +87,8 @@ export class LeaseRequests {
       return job.state === 'active' && job.lease_generation === this.#job.leaseGeneration ? 'undecided' : 'lost'
     } catch (error) {
       // A completed job can be deleted within a second, and the worker's key need not allow reads.
-      if (hasCode(error, 'job_not_found') || (error instanceof MillpondError && error.status === 403)) return 'committed'
+      if (hasCode(error, 'job_not_found') || (error instanceof MillpondError && error.status === 403))
+        return 'committed'
       if (isQueueGone(error)) return 'lost'
       throw error
     }

@@ -216,7 +216,8 @@ export class Lease<J extends LeasedJob = LeasedJob> implements RunningLease {
     if (verb === 'none' || verb === 'refused') return undefined
     try {
       // JSON would turn it into null, which counts as no output.
-      if (typeof output === 'number' && !Number.isFinite(output)) throw new TypeError(`the output ${output} is not JSON`)
+      if (typeof output === 'number' && !Number.isFinite(output))
+        throw new TypeError(`the output ${output} is not JSON`)
       const send = (report?: Report) => this.requests.settle(verb, settlement, report)
       const carrying = this.#flushed ? undefined : this.#reporter?.flushWith(send, () => this.#waitForServer())
       this.#flushed ??= carrying
@@ -254,4 +255,3 @@ function isUnstorable(error: unknown): boolean {
   // Serializing the result of `parentOutputs` throws `output_unavailable`.
   return error.status === 400 || error.status === 413 || error.code === 'output_unavailable'
 }
-

@@ -57,4 +57,3 @@ export function withoutLoneSurrogates(settlement: Settlement): Settlement | unde
     return undefined
   }
 }
-

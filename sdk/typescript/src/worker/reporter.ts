@@ -114,7 +114,10 @@ export class Reporter {
    * Like `flush`, but first tries to send the last report with `settle`. Returns that call's result, or undefined if
    * the job has yet to be settled. A report keeps its number, so the server ignores the repeat after a lost response.
    */
-  async flushWith<T>(settle: (report: Report) => Promise<T>, heartbeat: () => Promise<unknown>): Promise<T | undefined> {
+  async flushWith<T>(
+    settle: (report: Report) => Promise<T>,
+    heartbeat: () => Promise<unknown>
+  ): Promise<T | undefined> {
     const { server } = this.#owner.session.connection
     const bytes = (this.#current?.logs ?? []).reduce((sum, line) => sum + Buffer.byteLength(line), this.#bytes)
     if (this.#hasUnsent() && bytes <= CARRIED_LOG_BYTES_MAX && server.supports('report')) {

@@ -52,4 +52,3 @@ export function leaseLost(id: string, reason?: AbortReason): MillpondError {
   const cause = reason ? `was ${reason} while it ran` : 'expired, or was cancelled, deleted or settled elsewhere'
   return new MillpondError('lease_lost', `lost the lease of job ${id}: it ${cause}`, { value: id })
 }
-

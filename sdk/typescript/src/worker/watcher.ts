@@ -266,7 +266,8 @@ class Watcher {
       this.#outageDeadline = undefined
       for (const watch of this.watches) watch.fail(error)
     }
-    if (!hasCode(error, 'closed')) this.#renewAfter(isTransient(error) ? Math.max(RETRY_MS, proxyDelayMs(error)) : TRY_TIMEOUT_MS)
+    if (!hasCode(error, 'closed'))
+      this.#renewAfter(isTransient(error) ? Math.max(RETRY_MS, proxyDelayMs(error)) : TRY_TIMEOUT_MS)
   }
 
   /** Lets the workers long-poll until the server is asked again. */

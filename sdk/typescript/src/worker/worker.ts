@@ -158,13 +158,11 @@ export class Worker {
       () => this.#run(),
       () => this.#watch.close()
     )
-    this.stopped = Promise.race([drained, new Promise<void>((resolve) => (this.#giveUp = resolve))]).finally(
-      () => {
-        signal?.removeEventListener('abort', stop)
-        session.workers.delete(this)
-        void retained?.then((release) => release())
-      }
-    )
+    this.stopped = Promise.race([drained, new Promise<void>((resolve) => (this.#giveUp = resolve))]).finally(() => {
+      signal?.removeEventListener('abort', stop)
+      session.workers.delete(this)
+      void retained?.then((release) => release())
+    })
   }
 
   /** Stops fetching and waits for running handlers. A later call can shorten the wait. */
@@ -281,7 +279,12 @@ export class Worker {
     let fetched: Fetched
     const release = this.#reserve(request.max_jobs)
     try {
-      fetched = await this.#watch.fetcher.completeAndFetch(this.#owner.queue, texts, request, this.#kind.blocking?.thread)
+      fetched = await this.#watch.fetcher.completeAndFetch(
+        this.#owner.queue,
+        texts,
+        request,
+        this.#kind.blocking?.thread
+      )
     } catch (error) {
       // The separate calls retry, and report what is wrong.
       for (const completion of completions) completion.reject(error)
@@ -296,8 +299,7 @@ export class Worker {
   #completeWithFetch(job: FencedJob): Promise<boolean | undefined> | undefined {
     const completions = this.#completions
     // The response cannot tell two attempts of one job apart, and an earlier one is no longer in `leases`.
-    if (!completions || this.#owner.session.leases.get(job.id)?.job.leaseGeneration !== job.lease_generation)
-      return
+    if (!completions || this.#owner.session.leases.get(job.id)?.job.leaseGeneration !== job.lease_generation) return
     const json = JSON.stringify(job)
     this.#interrupt()
     return new Promise((resolve, reject) => completions.push({ id: job.id, json, resolve, reject }))
@@ -306,8 +308,8 @@ export class Worker {
   async #hold(delayMs: number): Promise<void> {
     const { session, queue } = this.#owner
     const request = { body: { delayMs }, idempotent: true, untraced: true }
-    const holding = call(session.connection, 'POST', `${jobQueuePath(queue)}:hold`, request).catch(
-      (error: unknown) => this.#owner.report(error)
+    const holding = call(session.connection, 'POST', `${jobQueuePath(queue)}:hold`, request).catch((error: unknown) =>
+      this.#owner.report(error)
     )
     this.#holds.add(holding)
     await holding
@@ -412,4 +414,3 @@ export function stopTimeoutMs(options: StopOptions): number {
 function keyOf(job: { id: string; leaseGeneration: string }): string {
   return `${job.id} ${job.leaseGeneration}`
 }
-

@@ -56,9 +56,7 @@ export function query<Args>(handler: (ctx: QueryCtx, args: Args) => unknown): Po
 }
 
 /** Defines a function whose changes commit together. A conflict reruns it, so it must have no other side effects. */
-export function mutation<Args>(
-  handler: (ctx: WithScheduler<MutationCtx>, args: Args) => unknown
-): PoolFunction {
+export function mutation<Args>(handler: (ctx: WithScheduler<MutationCtx>, args: Args) => unknown): PoolFunction {
   return { kind: 'mutation', handler }
 }
 

@@ -4,7 +4,7 @@ import { setMaxListeners } from 'node:events'
 
 import { messageOf, TerminalError } from '../base/errors.js'
 import type { ActiveJob } from '../wire/types.js'
-import { type Lease, } from '../worker/lease.js'
+import { type Lease } from '../worker/lease.js'
 import { SQL_RENEWALS_MAX, type Settlement } from '../worker/settlement.js'
 import { Interrupted, type Call, type Invoker } from './invoker.js'
 import type { OnCompleteArgs } from './queue.js'
@@ -40,8 +40,7 @@ export class Handlers {
       const fn = this.#invoker.find(task.function, task.kind)
       const call = { fn, args: () => deserialize(this.#values, task.args), signal, origin }
       const output = (result: unknown) => this.#output(result)
-      if (task.kind === 'action')
-        return { verb: 'complete', output: output(await this.#invoker.invoke(call)) }
+      if (task.kind === 'action') return { verb: 'complete', output: output(await this.#invoker.invoke(call)) }
       return await this.#commit(lease, call, output)
     } catch (error) {
       throw storedError(error)
@@ -90,11 +89,7 @@ export class Handlers {
   }
 
   /** Runs a mutation that completes the job when it commits. */
-  async #commit(
-    lease: Lease<ActiveJob>,
-    call: Call,
-    output?: (result: unknown) => unknown
-  ): Promise<Settlement> {
+  async #commit(lease: Lease<ActiveJob>, call: Call, output?: (result: unknown) => unknown): Promise<Settlement> {
     const { id, queue, leaseGeneration } = lease.job
     const completion = (result: unknown) => {
       lease.beginCommit()

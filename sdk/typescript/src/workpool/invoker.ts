@@ -65,8 +65,7 @@ export class Invoker {
   find(name: string, kind?: FunctionKind): PoolFunction {
     const fn = this.#functions.get(name)
     if (!fn) throw new Error(`the function ${name} does not exist; it may have been renamed or removed`)
-    if (kind && fn.kind !== kind)
-      throw new Error(`the function ${name} is ${KINDS[fn.kind]}, expected ${KINDS[kind]}`)
+    if (kind && fn.kind !== kind) throw new Error(`the function ${name} is ${KINDS[fn.kind]}, expected ${KINDS[kind]}`)
     return fn
   }
 
@@ -79,8 +78,7 @@ export class Invoker {
   }
 
   async invoke(call: Call): Promise<unknown> {
-    if (call.fn.kind === 'action')
-      return call.fn.handler(this.actionCtx(call.signal, call.origin), call.args())
+    if (call.fn.kind === 'action') return call.fn.handler(this.actionCtx(call.signal, call.origin), call.args())
     for (let reruns = 0; ; reruns++) {
       const transaction = new Transaction(this.#stores, call.fn.kind === 'query')
       try {
@@ -129,12 +127,9 @@ export class Invoker {
     const abort = () => void transaction.end()
     signal.addEventListener('abort', abort)
     try {
-      const result = await new Scope(transaction, call.fn.kind === 'query').run((scope) =>
-        this.#enter(scope, call)
-      )
+      const result = await new Scope(transaction, call.fn.kind === 'query').run((scope) => this.#enter(scope, call))
       const { pools } = this.#stores
-      if (origin?.kind === 'action')
-        await transaction.watch(() => dropIfCanceled(pools, origin, transaction.steps))
+      if (origin?.kind === 'action') await transaction.watch(() => dropIfCanceled(pools, origin, transaction.steps))
       else if (origin) await transaction.throughOutage(() => interruptIfRecorded(pools, origin), signal)
       recordCancellations(transaction.steps)
       await transaction.commit(signal, call.completion?.(result))

@@ -91,10 +91,7 @@ export class Pools {
   /** Creates the pool last, so that a snapshot that includes it also includes its companions. */
   async #ensure(name: string, sweepMs: number): Promise<string> {
     const existing = await this.find(name)
-    await Promise.all([
-      this.ensureCompanion(FAILURE_QUEUE),
-      this.ensureCompanion(notificationQueue(name), sweepMs)
-    ])
+    await Promise.all([this.ensureCompanion(FAILURE_QUEUE), this.ensureCompanion(notificationQueue(name), sweepMs)])
     const options = { ...DEFAULTS, deadLetter: FAILURE_QUEUE, annotations: ANNOTATIONS }
     return (existing ?? (await this.queue(name).ensure(options))).uid
   }
@@ -115,8 +112,5 @@ function haveSameLimits(a: PoolSettings, b: PoolSettings): boolean {
 
 function checkIsPool(queue: JobQueueInfo): JobQueueInfo {
   if (isPool(queue)) return queue
-  throw new MillpondError(
-    'unsuited_resource',
-    `${queue.id} is a job queue but not a work pool; choose another name`
-  )
+  throw new MillpondError('unsuited_resource', `${queue.id} is a job queue but not a work pool; choose another name`)
 }

@@ -9,7 +9,7 @@ import type { WorkerKind } from '../worker/attempt.js'
 import type { Lease } from '../worker/lease.js'
 import { NATIVE_KIND } from '../worker/native-kind.js'
 import type { Session } from '../worker/session.js'
-import { Worker, } from '../worker/worker.js'
+import { Worker } from '../worker/worker.js'
 import type { Handlers } from './handlers.js'
 import { PARALLELISM_MAX } from './options.js'
 import { FAILURE_QUEUE, isPool, notificationQueue } from './pools.js'
@@ -66,7 +66,11 @@ export class Runner {
   async #discover(): Promise<void> {
     const { signal } = this.#stopping
     const listed = pages<'jobQueues', JobQueueInfo>('jobQueues', (pageToken) =>
-      call(this.#session.connection, 'GET', '/jobQueues', { query: { pageSize: 1000, pageToken }, signal, untraced: true })
+      call(this.#session.connection, 'GET', '/jobQueues', {
+        query: { pageSize: 1000, pageToken },
+        signal,
+        untraced: true
+      })
     )
     const existing = new Set<string>()
     const roles = new Map<string, Role>()
@@ -96,9 +100,7 @@ export class Runner {
       ...NATIVE_KIND,
       abortsOn: 'loss',
       settledBySql: (this.#stores.database && role !== 'reportFailure') || undefined,
-      run: async ([lease], attempt) => [
-        await this.#handlers[role](lease as Lease<ActiveJob>, attempt.signal())
-      ],
+      run: async ([lease], attempt) => [await this.#handlers[role](lease as Lease<ActiveJob>, attempt.signal())],
       // An action that a stop abandons may have had its effect, so it uses its attempt.
       stopped: (job) => (job.rerunLost ? { verb: 'release' } : { verb: 'fail', output: STOPPED })
     }

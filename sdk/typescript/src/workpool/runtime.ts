@@ -46,8 +46,7 @@ export class ActionRuntime implements Runtime {
     if (!(await this.pools.find(pool))) return 0
     const request = { body: { steps: [{ queue: pool, cancelAll: true }] } }
     const { connection } = this.#session
-    return (await call<{ affectedCounts: [number] }>(connection, 'POST', '/jobs:commit', request))
-      .affectedCounts[0]
+    return (await call<{ affectedCounts: [number] }>(connection, 'POST', '/jobs:commit', request)).affectedCounts[0]
   }
 
   async setPaused(pool: PoolSettings, paused: boolean): Promise<void> {
@@ -119,8 +118,7 @@ export class MutationRuntime implements Runtime {
 
   async #status(pool: string, id: string): Promise<TaskStatus | null> {
     const sent = this.#steps.findIndex((step) => step.queue === pool && step.send?.id === id)
-    const status =
-      sent < 0 ? await this.#server.status(pool, id) : ({ state: 'pending', attempts: 0 } as const)
+    const status = sent < 0 ? await this.#server.status(pool, id) : ({ state: 'pending', attempts: 0 } as const)
     if (status?.state !== 'pending') return status
     const cancelled = this.#steps.some(
       (step, index) => index > sent && step.queue === pool && (step.cancel === id || step.cancel_all)

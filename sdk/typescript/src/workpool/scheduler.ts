@@ -49,11 +49,7 @@ export interface SchedulerParts {
 
 /** Each method reaches the runtime before it first waits, so a mutation also commits the calls that it does not await. */
 export function createScheduler({ runtime, origin, kindOf }: SchedulerParts): Scheduler {
-  async function schedule(
-    when: { runAfter: number } | { runAt: number },
-    fn: FunctionReference,
-    args: unknown = {}
-  ) {
+  async function schedule(when: { runAfter: number } | { runAt: number }, fn: FunctionReference, args: unknown = {}) {
     if (typeof args !== 'object' || args === null || Array.isArray(args))
       throw new TypeError('the arguments of a scheduled function must be an object')
     const tasks = { ...when, kind: kindOf(fn), fn, args: [args], retry: false as const }
@@ -75,9 +71,7 @@ export function createScheduler({ runtime, origin, kindOf }: SchedulerParts): Sc
       const id = typeof given === 'string' ? given.toLowerCase() : ''
       if (!UUID.test(id)) throw invalidField('id', given, 'the string that runAfter or runAt returned')
       if (origin?.kind === 'mutation' && origin.id === id)
-        throw new Error(
-          'ScheduledFunctionCancelingItself: a scheduled mutation cannot cancel itself; return instead'
-        )
+        throw new Error('ScheduledFunctionCancelingItself: a scheduled mutation cannot cancel itself; return instead')
       const { name } = SCHEDULER_POOL
       const [canceled, status] = await Promise.all([runtime.cancel(name, id), runtime.status(name, id)])
       if (!canceled && (status?.state === 'success' || status?.state === 'failed'))
@@ -87,15 +81,10 @@ export function createScheduler({ runtime, origin, kindOf }: SchedulerParts): Sc
 }
 
 /** Returns the runtime behind an action's scheduler, which adds the rules for functions that are running. */
-export function actionSchedulerRuntime(
-  runtime: Runtime,
-  pools: Pools,
-  origin: Origin | undefined
-): SchedulerRuntime {
+export function actionSchedulerRuntime(runtime: Runtime, pools: Pools, origin: Origin | undefined): SchedulerRuntime {
   return {
     status: (pool, id) => runtime.status(pool, id),
-    enqueue: async (pool, tasks) =>
-      (await isCanceled(pools, origin)) ? [newJobId()] : runtime.enqueue(pool, tasks),
+    enqueue: async (pool, tasks) => ((await isCanceled(pools, origin)) ? [newJobId()] : runtime.enqueue(pool, tasks)),
     async cancel(pool, id) {
       const canceled = await runtime.cancel(pool, id)
       await interrupt(pools, id)
@@ -105,11 +94,7 @@ export function actionSchedulerRuntime(
 }
 
 /** Removes the functions that a mutation has scheduled, if the action that called it has been cancelled. */
-export async function dropIfCanceled(
-  pools: Pools,
-  origin: Origin | undefined,
-  steps: CommitStep[]
-): Promise<void> {
+export async function dropIfCanceled(pools: Pools, origin: Origin | undefined, steps: CommitStep[]): Promise<void> {
   const schedules = (step: CommitStep) => step.queue === SCHEDULER_POOL.name && step.send !== undefined
   if (!steps.some(schedules) || !(await isCanceled(pools, origin))) return
   for (const step of steps.splice(0)) if (!schedules(step)) steps.push(step)

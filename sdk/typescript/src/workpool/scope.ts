@@ -73,9 +73,7 @@ export class Scope {
   async #query<Row>(text: string, params?: unknown[]): Promise<Row[]> {
     if (typeof text !== 'string') throw new TypeError('ctx.sql.query takes a statement as a string')
     if (TRANSACTION_CONTROL.test(text))
-      throw new NonRetryableError(
-        'ctx.sql cannot begin or end a transaction: return to commit, or throw to roll back'
-      )
+      throw new NonRetryableError('ctx.sql cannot begin or end a transaction: return to commit, or throw to roll back')
     await this.#enter()
     return this.transaction.query(text, params)
   }

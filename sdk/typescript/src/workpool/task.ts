@@ -98,16 +98,8 @@ export function errorOf(output: unknown): string {
 
 /** Returns the error to store for a thrown value, without its other properties, which may hold the arguments. */
 export function storedError(thrown: unknown): Error {
-  const {
-    [NON_RETRYABLE]: nonRetryable,
-    name,
-    message,
-    stack
-  } = Object(thrown) as Record<PropertyKey, unknown>
-  const text = storable(
-    typeof message === 'string' && message ? message : messageOf(thrown),
-    MESSAGE_LENGTH_MAX
-  )
+  const { [NON_RETRYABLE]: nonRetryable, name, message, stack } = Object(thrown) as Record<PropertyKey, unknown>
+  const text = storable(typeof message === 'string' && message ? message : messageOf(thrown), MESSAGE_LENGTH_MAX)
   const error = nonRetryable || thrown instanceof TerminalError ? new TerminalError(text) : new Error(text)
   return Object.assign(error, {
     name: typeof name === 'string' ? storable(name, LOGGED_CHARACTERS) : 'Error',

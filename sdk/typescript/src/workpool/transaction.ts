@@ -21,8 +21,7 @@ const TRANSACTION_ABORTED = '25P02'
 const ATTEMPT_NOT_VISIBLE = 'MP011'
 /** SQLSTATEs and system errors of a connection that failed, and node-postgres's messages, which have no code. */
 const DISCONNECTED_CODE = /^(08...|57P0.|53300|E[A-Z]+|EAI_AGAIN)$/
-const DISCONNECTED_MESSAGE =
-  /^(Connection terminated|timeout expired|Client has encountered a connection error)/
+const DISCONNECTED_MESSAGE = /^(Connection terminated|timeout expired|Client has encountered a connection error)/
 
 export interface Stores {
   connection: Connection
@@ -141,10 +140,7 @@ export class Transaction {
     try {
       for (const [name, { uid }] of this.#configured) {
         if (!(await database.sees(this.db, name, uid)))
-          throw this.#interrupt(
-            'stale',
-            new Error(`the pool ${name} was created after the transaction began`)
-          )
+          throw this.#interrupt('stale', new Error(`the pool ${name} was created after the transaction began`))
       }
       if (!(await database.apply(this.db, steps))) throw this.#refused('overdue')
     } catch (cause) {
@@ -155,9 +151,7 @@ export class Transaction {
     }
     await this.watch(async () => (await this.#begin()).commit())
     // Reading a queue waits until the server has applied the commit, so that `status` shows the cancellations.
-    const cancelled = new Set(
-      steps.filter((step) => step.cancel ?? step.cancel_all).map((step) => step.queue)
-    )
+    const cancelled = new Set(steps.filter((step) => step.cancel ?? step.cancel_all).map((step) => step.queue))
     await Promise.allSettled([...cancelled].map((name) => this.#stores.pools.find(name)))
   }
 

@@ -6,7 +6,7 @@ import { clearTimeout, now, setTimeout, until } from '../base/clock.js'
 import type { ConnectOptions } from '../base/connect-options.js'
 import { checkInteger, invalidField, MillpondError, refuseUnknown } from '../base/errors.js'
 import { call } from '../http/api.js'
-import { connect, type Connection, } from '../http/connection.js'
+import { connect, type Connection } from '../http/connection.js'
 import { STOP_MARGIN_MS } from '../http/retry.js'
 import { Session } from '../worker/session.js'
 import { Database } from './database.js'
@@ -163,8 +163,7 @@ export class Workpool {
   #dispatch(): PoolFunction {
     return mutation(async (_ctx, args: { queue?: unknown } | null) => {
       const queue = checkPoolName('queue', args?.queue)
-      if (!(await this.#stores.pools.find(queue)))
-        throw invalidField('queue', queue, 'the name of an existing pool')
+      if (!(await this.#stores.pools.find(queue))) throw invalidField('queue', queue, 'the name of an existing pool')
       await call(this.#session.connection, 'POST', '/jobs:supervise', { body: { queue }, idempotent: true })
       this.#runner?.wake()
       return null
@@ -176,11 +175,7 @@ function closed(): MillpondError {
   return new MillpondError('closed', 'the work pool has stopped')
 }
 
-function openDatabase(
-  pools: Pools,
-  options: WorkpoolOptions,
-  log: (line: string) => void
-): Database | undefined {
+function openDatabase(pools: Pools, options: WorkpoolOptions, log: (line: string) => void): Database | undefined {
   const config = options.databaseUrl ?? options.database
   if (config === undefined) return undefined
   return new Database(pools, {
@@ -193,13 +188,7 @@ function openDatabase(
 
 function checkOptions(options: WorkpoolOptions): void {
   refuseUnknown(options, [...(options?.connection ? [] : SERVER_OPTIONS), 'connection', ...OWN_OPTIONS])
-  const {
-    databaseUrl,
-    databaseConnections,
-    functions = {},
-    values = JSON_VALUES,
-    log = console.error
-  } = options
+  const { databaseUrl, databaseConnections, functions = {}, values = JSON_VALUES, log = console.error } = options
   if (databaseUrl !== undefined && (typeof databaseUrl !== 'string' || databaseUrl === ''))
     throw invalidField('typeof databaseUrl', typeof databaseUrl, 'a connection string that is not empty')
   for (const field of ['databaseSchema', 'databaseConnections'] as const) {
@@ -209,11 +198,9 @@ function checkOptions(options: WorkpoolOptions): void {
   if (databaseConnections !== undefined) checkInteger('databaseConnections', databaseConnections, 1, 1000)
   if (typeof log !== 'function') throw invalidField('log', log, 'a function')
   for (const method of ['encode', 'decode', 'nameOf'] as const) {
-    if (typeof values?.[method] !== 'function')
-      throw invalidField('values', values, `an object with ${method}()`)
+    if (typeof values?.[method] !== 'function') throw invalidField('values', values, `an object with ${method}()`)
   }
-  if (typeof functions !== 'object' || functions === null)
-    throw invalidField('functions', functions, 'an object')
+  if (typeof functions !== 'object' || functions === null) throw invalidField('functions', functions, 'an object')
   for (const [name, fn] of Object.entries(functions)) {
     if (!['query', 'mutation', 'action'].includes(fn?.kind) || typeof fn.handler !== 'function')
       throw invalidField(`functions.${name}`, fn, 'the result of query(), mutation() or action()')

@@ -41,9 +41,7 @@ export const RUNLOT: Format = {
   retries(consumer, warnings) {
     const retries = consumer.integer('maxRetries', 0, RUNLOT_RETRIES_MAX)
     if (retries !== 0 || consumer.has('deadLetterQueue')) return retries
-    warnings.push(
-      consumer.describe('maxRetries', 'is 0 without a deadLetterQueue, which means the default of 3')
-    )
+    warnings.push(consumer.describe('maxRetries', 'is 0 without a deadLetterQueue, which means the default of 3'))
     return undefined
   }
 }

@@ -99,10 +99,7 @@ function checkDeadLetterQueue(table: Table, format: Format, consumers: ConsumerI
 
 function keysOf(list: string, tables: Table[], keys: Record<string, string>): [string, string][] {
   return tables.flatMap((table, index) =>
-    Object.entries(keys).map(([field, key]): [string, string] => [
-      `${list}[${index}].${field}`,
-      table.path(key)
-    ])
+    Object.entries(keys).map(([field, key]): [string, string] => [`${list}[${index}].${field}`, table.path(key)])
   )
 }
 

@@ -59,8 +59,7 @@ export class Table {
   tables(key: string, max: number): Table[] {
     const list = this.has(key) ? this.values[key] : []
     if (!Array.isArray(list)) throw this.invalid(key, 'an array')
-    if (list.length > max)
-      throw new UsageError(this.describe(key, `has ${list.length} entries, limit ${max}`))
+    if (list.length > max) throw new UsageError(this.describe(key, `has ${list.length} entries, limit ${max}`))
     return list.map((value, index) => new Table(this.#file, `${this.path(key)}[${index}]`, value))
   }
 
@@ -104,9 +103,7 @@ export class Table {
 
   #invalid(path: string, value: unknown, expected: string): UsageError {
     const problem =
-      value === undefined
-        ? `${path} is missing, expected ${expected}`
-        : invalidField(path, value, expected).message
+      value === undefined ? `${path} is missing, expected ${expected}` : invalidField(path, value, expected).message
     return new UsageError(`${this.#file}: ${problem}`)
   }
 }

@@ -43,8 +43,7 @@ export class Decisions {
   }
 
   ack(index: number): void {
-    if (this.#get(MESSAGES + index) === UNDECIDED && this.#get(BATCH) === UNDECIDED)
-      this.#set(MESSAGES + index, ACK)
+    if (this.#get(MESSAGES + index) === UNDECIDED && this.#get(BATCH) === UNDECIDED) this.#set(MESSAGES + index, ACK)
   }
 
   retry(index: number, delaySeconds?: number): void {

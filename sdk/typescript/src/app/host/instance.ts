@@ -58,8 +58,7 @@ export class Instance {
     const context = (this.#context = { ...host, log: (message: string) => host.log(redactor.text(message)) })
     const manifest = readManifest(code.bundle)
     for (const name of manifest.secrets) {
-      if (!(name in secrets || name in vars || name in process.env))
-        host.log(`the required secret ${name} is not set`)
+      if (!(name in secrets || name in vars || name in process.env)) host.log(`the required secret ${name} is not set`)
     }
     const settings: RuntimeSettings = { vars, producers, secrets, manifest, database: host.database }
     for (const value of databaseSecrets(settings)) redactor.add(value)

@@ -5,15 +5,7 @@ import { parseArgs } from 'node:util'
 import { selectFunctions } from '../../convex/project.js'
 import { DATABASE_HELP, databaseOptions, selectDatabase } from '../../convex/settings.js'
 import type { Connection } from '../../http/connection.js'
-import {
-  connect,
-  CONNECTION_HELP,
-  connectionOptions,
-  EXIT,
-  report,
-  stopOnSignal,
-  UsageError
-} from '../command.js'
+import { connect, CONNECTION_HELP, connectionOptions, EXIT, report, stopOnSignal, UsageError } from '../command.js'
 import { loadProject, type Project } from '../config/index.js'
 import { urlProblem } from '../database.js'
 import { findDevVars, readSecrets } from '../secrets.js'

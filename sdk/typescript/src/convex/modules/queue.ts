@@ -5,9 +5,7 @@ import { v, type GenericValidator, type VAny } from 'convex/values'
 export { NonRetryableError, Queue } from '../../workpool/queue.js'
 
 /** Returns the `args` validator of an `onComplete` function. By default, any context is valid, and so is none. */
-export function vOnCompleteArgs<Context extends GenericValidator = VAny<unknown, 'optional'>>(
-  context?: Context
-) {
+export function vOnCompleteArgs<Context extends GenericValidator = VAny<unknown, 'optional'>>(context?: Context) {
   return v.object({
     workId: v.string(),
     context: context ?? (v.optional(v.any()) as GenericValidator as Context),

@@ -2,7 +2,19 @@
 
 import assert from 'node:assert'
 import type { FetchOptions, GroupConcurrencyConfig, WorkOptions } from '../types/index.js'
-import { between, booleanRule, check, deprecate, INT32_MAX, integer, isBoolean, isObject, isText, orNull, type Rule } from './rules.js'
+import {
+  between,
+  booleanRule,
+  check,
+  deprecate,
+  INT32_MAX,
+  integer,
+  isBoolean,
+  isObject,
+  isText,
+  orNull,
+  type Rule
+} from './rules.js'
 
 const FETCH_RULES: Rule[] = [
   ['batchSize', integer(1), 'batchSize must be an integer > 0'],

@@ -73,20 +73,25 @@ export class Upload {
     if (all.length === 0) return seal ? this.#post([], [], seal) : undefined
     const queueOf = (index: number) => all[index]!.queue
     const destination = all.every(({ queue }) => queue === queueOf(0)) ? queueOf(0) : undefined
-    await throughMiddleware(this.#session, queueOf, all.map(({ job }) => job), (changed) => {
-      const jobs = changed.map((job, index) => {
-        const input = toWire<Input>(job)
-        const repeats = index < page.length && this.#settings.repeats
-        input.queue = queueOf(index)
-        if (repeats && !input.id) input.repeat = repeats.next(input)
-        else input.id ??= newJobId()
-        return input
-      })
-      return this.#session.tracing.send({ name: 'batch', destination, jobs }, (carrier) => {
-        const traced = jobs.map((job) => withCarrier(job, carrier))
-        return this.#post(all, traced.slice(0, page.length), seal, traced[page.length])
-      })
-    })
+    await throughMiddleware(
+      this.#session,
+      queueOf,
+      all.map(({ job }) => job),
+      (changed) => {
+        const jobs = changed.map((job, index) => {
+          const input = toWire<Input>(job)
+          const repeats = index < page.length && this.#settings.repeats
+          input.queue = queueOf(index)
+          if (repeats && !input.id) input.repeat = repeats.next(input)
+          else input.id ??= newJobId()
+          return input
+        })
+        return this.#session.tracing.send({ name: 'batch', destination, jobs }, (carrier) => {
+          const traced = jobs.map((job) => withCarrier(job, carrier))
+          return this.#post(all, traced.slice(0, page.length), seal, traced[page.length])
+        })
+      }
+    )
   }
 
   /** Sends one request, or its halves if it is too large for the server or a proxy. */
@@ -115,7 +120,10 @@ export class Upload {
 
   async #request(path: string, json: string): Promise<JobBatchStatus> {
     try {
-      const response = await this.#session.connection.request<{ batch: unknown }>('POST', path, { json, idempotent: true })
+      const response = await this.#session.connection.request<{ batch: unknown }>('POST', path, {
+        json,
+        idempotent: true
+      })
       return fromWire(response.batch)
     } catch (error) {
       if (!(error instanceof MillpondError) || error.field === undefined) throw error

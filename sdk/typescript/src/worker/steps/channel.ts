@@ -43,7 +43,9 @@ export class StepChannel {
     encode('data', data)
     const idempotencyKey = options.idempotencyKey ?? newJobId()
     const request = { body: { name, data, idempotencyKey }, idempotent: true }
-    const sent = await call<SentSignal>(this.#connection, 'POST', `${jobPath(queue, id)}:signal`, request).catch(explain)
+    const sent = await call<SentSignal>(this.#connection, 'POST', `${jobPath(queue, id)}:signal`, request).catch(
+      explain
+    )
     // Only an earlier try of this request can have stored a key that was generated for it.
     return idempotencyKey === options.idempotencyKey ? sent : { ...sent, created: true }
   }

@@ -20,7 +20,8 @@ export function refusal(name: unknown, cause: unknown): TerminalError {
 }
 
 export function checkName(name: unknown): void {
-  if (typeof name === 'string' && /^[^\p{Cc}\p{Surrogate}]+$/u.test(name) && Buffer.byteLength(name) <= NAME_BYTES_MAX) return
+  if (typeof name === 'string' && /^[^\p{Cc}\p{Surrogate}]+$/u.test(name) && Buffer.byteLength(name) <= NAME_BYTES_MAX)
+    return
   throw invalidField('name', name, `1 to ${NAME_BYTES_MAX} bytes without control characters`, NAME_BYTES_MAX)
 }
 
@@ -29,7 +30,8 @@ export function resultJson(result: unknown): string | undefined {
   if (result === undefined) return undefined
   const json = wellFormedJson(encode('the result', result))
   const bytes = Buffer.byteLength(json)
-  if (bytes > RESULT_BYTES_MAX) throw new RangeError(`the result has ${bytes} bytes, and the limit is ${RESULT_BYTES_MAX}`)
+  if (bytes > RESULT_BYTES_MAX)
+    throw new RangeError(`the result has ${bytes} bytes, and the limit is ${RESULT_BYTES_MAX}`)
   return json
 }
 

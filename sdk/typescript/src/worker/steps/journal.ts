@@ -4,7 +4,7 @@ import { hasCode, isQueueGone, MillpondError, TerminalError } from '../../base/e
 import { duration } from '../../wire/convert.js'
 import type { ActiveJob } from '../../wire/types.js'
 import { type Attempt } from '../attempt.js'
-import type { Lease, } from '../lease.js'
+import type { Lease } from '../lease.js'
 import { rejection } from '../native-kind.js'
 import type { Session } from '../session.js'
 import { refusal } from './checks.js'
@@ -41,7 +41,14 @@ export class LeaseJournal implements Journal {
     const { queue, job } = this.#lease
     const { kind, name, occurrence } = key
     const length = durationMs === undefined ? undefined : duration('duration', durationMs)
-    const head = JSON.stringify({ id: job.id, lease_generation: job.leaseGeneration, kind, name, occurrence, duration: length })
+    const head = JSON.stringify({
+      id: job.id,
+      lease_generation: job.leaseGeneration,
+      kind,
+      name,
+      occurrence,
+      duration: length
+    })
     const body = json === undefined ? head : `${head.slice(0, -1)},"result":${json}}`
     const storing = this.#persist(() => this.#session.steps.store(queue, body))
     const { outcome, step, error } = await storing.catch((cause: unknown) => {
@@ -87,7 +94,8 @@ export class LeaseJournal implements Journal {
 
   #lose(): never {
     this.throwIfEnded()
-    if (this.#lease.state.name === 'committing') throw new MillpondError('invalid_state', 'a step cannot be stored after complete')
+    if (this.#lease.state.name === 'committing')
+      throw new MillpondError('invalid_state', 'a step cannot be stored after complete')
     throw this.#attempt.abortLost(this.#lease)
   }
 }

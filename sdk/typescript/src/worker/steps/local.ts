@@ -6,8 +6,13 @@ import { resultJson } from './checks.js'
 import { stepCalls, StepRunner, type StepKey, type StoredStep } from './runner.js'
 
 /** Calls a handler. The first wait for each name in `signals` gets that data, and other waits time out. */
-export function runLocally<T>(scope: string, signals: Record<string, unknown>, handler: (steps: Steps) => Promise<T>): Promise<T> {
-  if (typeof signals !== 'object' || signals === null) throw invalidField('signals', signals, 'an object of data by name')
+export function runLocally<T>(
+  scope: string,
+  signals: Record<string, unknown>,
+  handler: (steps: Steps) => Promise<T>
+): Promise<T> {
+  if (typeof signals !== 'object' || signals === null)
+    throw invalidField('signals', signals, 'an object of data by name')
   const outcomeOf = ({ kind, name, occurrence }: StepKey, durationMs?: number, json?: string): StoredStep => {
     if (kind !== 'wait') return completed(json)
     if (occurrence === 1 && Object.hasOwn(signals, name)) return completed(resultJson(signals[name]))

@@ -234,7 +234,10 @@ export class StepRunner {
   #suspendIfIdle(): void {
     if (this.#inFlight > 0 || this.#hasEnded) return
     if (!this.#halted) {
-      this.#halted = { reason: new SuspendedError('the job is suspended until its sleep or wait ends'), yieldsToStepError: true }
+      this.#halted = {
+        reason: new SuspendedError('the job is suspended until its sleep or wait ends'),
+        yieldsToStepError: true
+      }
       this.#journal.decide(this.#halted.reason, [...this.#pending.keys()])
       this.#isUnwinding = true
       // A tick that a microtask queues runs after all microtasks, and before any timer or I/O.
@@ -283,7 +286,9 @@ export function stepCalls(runner: () => StepRunner): Steps {
 
 function repeatedAfterError(name: string, cause: unknown): MillpondError {
   const problem = `step ${JSON.stringify(name)} was called again after it threw (${messageOf(cause)})`
-  return new MillpondError('invalid_state', `${problem}; give each item its own name, or retry inside the step`, { cause })
+  return new MillpondError('invalid_state', `${problem}; give each item its own name, or retry inside the step`, {
+    cause
+  })
 }
 
 function handlerEnded(): MillpondError {

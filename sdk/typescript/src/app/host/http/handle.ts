@@ -21,8 +21,7 @@ export function handle(head: RequestHead, handler: (request: Request) => unknown
   const { port, method, url, headers, hasBody } = head
   const disconnected = new AbortController()
   const closed = new Promise<void>((resolve) => port.once('close', resolve))
-  const log = (error: unknown) =>
-    console.error('millpond: %s %s failed:', method, new URL(url).pathname, error)
+  const log = (error: unknown) => console.error('millpond: %s %s failed:', method, new URL(url).pathname, error)
   let complete = false
   let request: Request | undefined
 

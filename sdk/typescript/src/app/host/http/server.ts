@@ -7,14 +7,7 @@ import { MessageChannel } from 'node:worker_threads'
 
 import { messageOf } from '../../../base/errors.js'
 import { UsageError } from '../../command.js'
-import {
-  BodyAborted,
-  receiveBody,
-  sendBody,
-  type Frame,
-  type RequestHead,
-  type ResponseHead
-} from './body.js'
+import { BodyAborted, receiveBody, sendBody, type Frame, type RequestHead, type ResponseHead } from './body.js'
 
 /** Headers that describe one connection, which a response passed through from another server still has. */
 const HOP_BY_HOP = new Set(['connection', 'keep-alive', 'transfer-encoding', 'upgrade'])

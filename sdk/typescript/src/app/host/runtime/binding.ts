@@ -46,15 +46,11 @@ function encodeBatch(messages: Iterable<unknown>, defaultDelay: string | undefin
       throw new TypeError(`messages has ${count} entries, limit ${BATCH_MESSAGES_MAX}`)
     }
     const field = `messages[${encoded.length}]`
-    encoded.push(
-      encode(fieldsOf(field, message, ['body', ...SEND_OPTIONS]), defaultDelay, `${field}.body`, field)
-    )
+    encoded.push(encode(fieldsOf(field, message, ['body', ...SEND_OPTIONS]), defaultDelay, `${field}.body`, field))
   }
-  if (encoded.length === 0)
-    throw new TypeError(`messages is empty, expected 1 to ${BATCH_MESSAGES_MAX} entries`)
+  if (encoded.length === 0) throw new TypeError(`messages is empty, expected 1 to ${BATCH_MESSAGES_MAX} entries`)
   const total = encoded.reduce((sum, { bytes }) => sum + bytes, 0)
-  if (total > BATCH_BYTES_MAX)
-    throw new TypeError(`messages is ${total} bytes in total, limit ${BATCH_BYTES_MAX}`)
+  if (total > BATCH_BYTES_MAX) throw new TypeError(`messages is ${total} bytes in total, limit ${BATCH_BYTES_MAX}`)
   return encoded
 }
 

@@ -34,9 +34,7 @@ export const ENCODERS: Record<ContentType, (field: string, body: unknown) => Enc
   bytes(field, body) {
     if (!isBinary(body)) throw invalid(field, body, 'an ArrayBuffer or a view for contentType "bytes"')
     return base64(
-      ArrayBuffer.isView(body)
-        ? Buffer.from(body.buffer, body.byteOffset, body.byteLength)
-        : Buffer.from(body)
+      ArrayBuffer.isView(body) ? Buffer.from(body.buffer, body.byteOffset, body.byteLength) : Buffer.from(body)
     )
   },
   v8: (field, body) => base64(serializing(field, () => serialize(body)))

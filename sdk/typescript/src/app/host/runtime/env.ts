@@ -36,8 +36,7 @@ export function createEnv(settings: RuntimeSettings, host: HostMethods): object 
   }
   for (const [name, key] of Object.entries(manifest.unsupported))
     define(name, { value: placeholder(name, key), writable: true })
-  if (manifest.database)
-    define(DATABASE_BINDING, { value: createDatabase(database), writable: true, enumerable: true })
+  if (manifest.database) define(DATABASE_BINDING, { value: createDatabase(database), writable: true, enumerable: true })
   return env
 }
 

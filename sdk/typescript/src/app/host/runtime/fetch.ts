@@ -17,8 +17,7 @@ export function overdueSettled(): Promise<void> {
 export async function runFetch(app: ExportedHandler, env: object, head: RequestHead): Promise<'settled' | 'overdue'> {
   const { ctx, settled, enter } = createContext((error) => console.error('millpond: waitUntil failed:', error))
   await handle(head, (request) => {
-    if (typeof app.fetch !== 'function')
-      return new Response('The app has no fetch handler\n', { status: 404 })
+    if (typeof app.fetch !== 'function') return new Response('The app has no fetch handler\n', { status: 404 })
     const response = Promise.resolve(enter(() => app.fetch?.(request, env, ctx)))
     // The handler can outlive a client that disconnects. `handle` logs its errors.
     ctx.waitUntil(response.catch(() => {}))

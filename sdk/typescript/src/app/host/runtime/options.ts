@@ -20,8 +20,7 @@ export function fieldsOf(field: string, value: unknown, known: readonly string[]
 /** Checks the `delaySeconds` of the object `field`. */
 export function checkDelay(field: string, value: unknown): number | undefined {
   if (value === undefined) return undefined
-  if (typeof value === 'number' && Number.isInteger(value) && value >= 0 && value <= DELAY_SECONDS_MAX)
-    return value
+  if (typeof value === 'number' && Number.isInteger(value) && value >= 0 && value <= DELAY_SECONDS_MAX) return value
   throw invalid(`${field}.delaySeconds`, value, `an integer from 0 to ${DELAY_SECONDS_MAX}`)
 }
 

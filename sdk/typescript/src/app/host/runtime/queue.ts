@@ -37,8 +37,7 @@ class DeliveredMessage implements Message {
 }
 
 export async function runQueue(app: ExportedHandler, env: object, input: BatchInput): Promise<Ending> {
-  if (typeof app.queue !== 'function')
-    return { outcome: 'error', reason: 'the default export has no queue handler' }
+  if (typeof app.queue !== 'function') return { outcome: 'error', reason: 'the default export has no queue handler' }
   const decisions = new Decisions(input.decisions)
   decisions.start()
   const lease = JSON.parse(input.lease) as LeasedBatch
@@ -60,9 +59,7 @@ export async function runQueue(app: ExportedHandler, env: object, input: BatchIn
   }
   await settled()
   decisions.close()
-  return failure === undefined
-    ? { outcome: 'ok', reason: undecodable }
-    : { outcome: 'failed', reason: failure }
+  return failure === undefined ? { outcome: 'ok', reason: undecodable } : { outcome: 'failed', reason: failure }
 }
 
 /** A message that cannot be decoded is retried, so that it is dead-lettered without holding up the others. */
@@ -71,9 +68,7 @@ function decode(lease: LeasedBatch, downloads: BatchInput['downloads'], decision
   let undecodable: string | undefined
   for (const [index, leased] of lease.messages.entries()) {
     try {
-      messages.push(
-        new DeliveredMessage(leased, decodeBody(leased, downloads.get(leased.id)), decisions, index)
-      )
+      messages.push(new DeliveredMessage(leased, decodeBody(leased, downloads.get(leased.id)), decisions, index))
     } catch (error) {
       decisions.retry(index)
       undecodable ??= `the body of message ${leased.id} cannot be decoded: ${messageOf(error)}`

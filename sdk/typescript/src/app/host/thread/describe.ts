@@ -11,8 +11,6 @@ export function describeError(error: unknown): string {
   const cause = error.cause instanceof Error ? ` (${error.cause.message})` : ''
   const frame = String(error.stack)
     .split('\n')
-    .find(
-      (line) => /^ +at .*:\d+:\d+\)?$/.test(line) && !/[( ]node:/.test(line) && !line.includes(SDK_DIRECTORY)
-    )
+    .find((line) => /^ +at .*:\d+:\d+\)?$/.test(line) && !/[( ]node:/.test(line) && !line.includes(SDK_DIRECTORY))
   return `${error.name}: ${error.message}${cause}${frame ? ` ${frame.trim()}` : ''}`
 }

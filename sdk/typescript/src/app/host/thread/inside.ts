@@ -54,8 +54,7 @@ function isolate(directory: string): void {
 function forward(stream: keyof Output, main: Rpc<Console>): void {
   process[stream]._writev = (chunks, done) => {
     for (const { chunk, encoding } of chunks as { chunk: string | Buffer; encoding: BufferEncoding }[]) {
-      for (let count; (count = Atomics.load(unwritten, 0)) >= UNWRITTEN_MAX;)
-        Atomics.wait(unwritten, 0, count)
+      for (let count; (count = Atomics.load(unwritten, 0)) >= UNWRITTEN_MAX;) Atomics.wait(unwritten, 0, count)
       Atomics.add(unwritten, 0, 1)
       // The copy leaves out the rest of a pooled buffer.
       const data = new Uint8Array(typeof chunk === 'string' ? Buffer.from(chunk, encoding) : chunk)

@@ -13,9 +13,7 @@ export function withSourceRoot(bundle: string, directory: string): string {
   try {
     const map = JSON.parse(Buffer.from(encoded, 'base64').toString()) as object
     const sourceRoot = pathToFileURL(resolve(directory) + sep).href
-    return (
-      bundle.slice(0, index) + MARKER + Buffer.from(JSON.stringify({ ...map, sourceRoot })).toString('base64')
-    )
+    return bundle.slice(0, index) + MARKER + Buffer.from(JSON.stringify({ ...map, sourceRoot })).toString('base64')
   } catch {
     // Node ignores an invalid source map too.
     return bundle

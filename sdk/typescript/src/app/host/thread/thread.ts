@@ -119,10 +119,7 @@ export class Thread<Remote extends Methods<Remote>> {
 
   /** The file exists only while it loads, so a host that is killed leaves no copy of the code behind. */
   async #load(bundle: string): Promise<void> {
-    const timer = setTimeout(
-      () => this.end(`still loading after ${LOAD_TIMEOUT_MS / 1000} s`),
-      LOAD_TIMEOUT_MS
-    )
+    const timer = setTimeout(() => this.end(`still loading after ${LOAD_TIMEOUT_MS / 1000} s`), LOAD_TIMEOUT_MS)
     let directory: string | undefined
     try {
       directory = mkdtempSync(join(tmpdir(), 'millpond-host-'))
