@@ -130,7 +130,8 @@ export class Supervisor {
       await this.#child?.stop()
       const settings = { socket: this.socketPath, ...(await this.#store.settings(this.#name)) }
       if (this.#stopped) return undefined
-      const child = (this.#child = new Child(settings))
+      const child = new Child(settings)
+      this.#child = child
       const result = await child.status
       if (result.status === 'listening') this.#reportCrash(child)
       else await child.stop()

@@ -89,7 +89,9 @@ export class LazyConnection implements Connection {
   redirect(target: Target): boolean {
     if (this.#opening && !this.#closing) return false
     this.#target = target
-    this.#opening = this.#open = this.#closing = undefined
+    this.#opening = undefined
+    this.#open = undefined
+    this.#closing = undefined
     return true
   }
 

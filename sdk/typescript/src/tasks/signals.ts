@@ -52,7 +52,8 @@ async function onSignal(signal: NodeJS.Signals): Promise<void> {
     else if (now() - draining.since > ECHO_MS) for (const member of draining.members) void member.stop({ timeoutMs: 0 })
     return
   }
-  const drain = (draining = { since: now(), members: [...members], exits })
+  const drain = { since: now(), members: [...members], exits }
+  draining = drain
   await Promise.allSettled(drain.members.map((member) => member.stop()))
   if (drain.exits) await Promise.allSettled(drain.members.map((member) => member.close()))
   draining = undefined

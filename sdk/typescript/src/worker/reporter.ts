@@ -212,7 +212,8 @@ export class Reporter {
     }
     this.#progress = undefined
     this.#lines = []
-    this.#bytes = this.#droppedCount = 0
+    this.#bytes = 0
+    this.#droppedCount = 0
     return report
   }
 
@@ -229,7 +230,10 @@ export class Reporter {
     let report = this.#current
     const takeBody = () => {
       // Until its turn the report stays in the buffer, where it can grow or leave with the settlement.
-      if (this.#state === 'open') report ??= this.#current ??= this.#takeBuffer()
+      if (this.#state === 'open' && !report) {
+        this.#current ??= this.#takeBuffer()
+        report = this.#current
+      }
       if (!report || this.#state === 'closed' || this.#current !== report) return undefined
       return { id: this.#job.id, lease_generation: this.#job.leaseGeneration, ...report }
     }
@@ -254,7 +258,9 @@ export class Reporter {
         await this.#pause()
       }
     }
-    if (this.#current === report) this.#current = this.#outage = undefined
+    if (this.#current !== report) return
+    this.#current = undefined
+    this.#outage = undefined
   }
 
   /** Warns once per attempt, because a handler may report in a loop. */

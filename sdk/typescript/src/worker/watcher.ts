@@ -177,7 +177,10 @@ class Watcher {
     if (this.watches.size > 0) return this.renewSoon()
     const cancel = this.#cancel
     clearTimeout(this.#timer)
-    this.#timer = this.#listed = this.#cancel = this.#outageDeadline = undefined
+    this.#timer = undefined
+    this.#listed = undefined
+    this.#cancel = undefined
+    this.#outageDeadline = undefined
     if (!cancel) return
     if (this.server.supports('watch')) {
       const farewell = this.#post([], 0).catch(() => {})
@@ -210,7 +213,8 @@ class Watcher {
     if (!this.server.supports('watch')) return this.#fallBack()
     const watches = [...this.watches].filter(({ announced }) => announced)
     if (watches.length === 0 && !this.#cancel) return
-    const listed = (this.#listed = new Map(watches.map((watch) => [watch, watch.interest])))
+    const listed = new Map(watches.map((watch) => [watch, watch.interest]))
+    this.#listed = listed
     if (!this.#cancel) setMaxListeners(0, (this.#cancel = new AbortController()).signal)
     this.#post(watches, LONG_POLL_MS, this.#cancel.signal).then(
       ({ ready, cancelled }) => {
@@ -242,7 +246,8 @@ class Watcher {
   #onResponse(listed: Map<Watch, string | undefined>, ready: Watch[]): void {
     for (const watch of ready) watch.wake(true)
     if (listed !== this.#listed) return
-    this.#listed = this.#outageDeadline = undefined
+    this.#listed = undefined
+    this.#outageDeadline = undefined
     // A woken worker that waits again renews the watch itself. The delay also prevents a busy loop if the server
     // returns at once without a job, as it does while it shuts down.
     this.#renewAfter(RENEWAL_DELAY_MS)

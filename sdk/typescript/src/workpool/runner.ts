@@ -57,7 +57,8 @@ export class Runner {
 
   async #run(): Promise<void> {
     while (!this.#stopping.signal.aborted) {
-      const { signal } = (this.#wake = new AbortController())
+      this.#wake = new AbortController()
+      const { signal } = this.#wake
       await this.#discover().catch((error) => this.#report('cannot list the work pools', error))
       await sleep(DISCOVERY_INTERVAL_MS, signal)
     }

@@ -136,7 +136,8 @@ class QueueConsumer {
     // The next lease does not wait for the settlement, so that the two can share a commit.
     this.#context.track(batch.settle(ending))
     if (ending.outcome === 'error' || ending.outcome === 'skipped') await this.#pause()
-    const crashes = (this.#crashes = ending.outcome === 'lost' ? this.#crashes + 1 : 0)
+    const crashes = ending.outcome === 'lost' ? this.#crashes + 1 : 0
+    this.#crashes = crashes
     if (crashes > 0) await this.#pause(Math.min(CRASH_PAUSE_MS.first * 2 ** (crashes - 1), CRASH_PAUSE_MS.last))
     // The thread may have ended, and a lease on a guess would load another for nothing.
     if (this.#context.parking && ending.outcome !== 'ok') this.#backlog = false

@@ -55,7 +55,8 @@ export class Instance {
     this.version = { version, digest, name: code.name, shared: code.shared }
     this.secrets = secrets
     const redactor = new Redactor(secrets)
-    const context = (this.#context = { ...host, log: (message: string) => host.log(redactor.text(message)) })
+    const context = { ...host, log: (message: string) => host.log(redactor.text(message)) }
+    this.#context = context
     const manifest = readManifest(code.bundle)
     for (const name of manifest.secrets) {
       if (!(name in secrets || name in vars || name in process.env)) host.log(`the required secret ${name} is not set`)

@@ -159,7 +159,8 @@ export class Loop {
 
   async #runBatch(fetched: Fetched, onStart: (batch: Batch) => void): Promise<void> {
     const { wip } = this
-    const started = (wip.lastJobStartedOn = Date.now())
+    const started = Date.now()
+    wip.lastJobStartedOn = started
     wip.count = fetched.jobs.length
     try {
       this.#onActivity()

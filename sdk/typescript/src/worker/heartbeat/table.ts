@@ -52,7 +52,8 @@ export class LeaseTable {
     if (free.length === 0) this.#grow(queue, free)
     const slot = free.pop() as Slot
     const { words, bytes, start } = slot
-    const serial = (this.#serial = (this.#serial % SERIAL_MAX) + 1)
+    const serial = (this.#serial % SERIAL_MAX) + 1
+    this.#serial = serial
     words[start + HEARTBEAT_MS] = heartbeatMs
     words[start + TEXT_LENGTH] = bytes.write(`${id} ${generation}`, (start + TEXT) * 4, TEXT_BYTES_MAX, 'latin1')
     // Written last. The thread reads it before and after the rest, and so never mixes two leases.

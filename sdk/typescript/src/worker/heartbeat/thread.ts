@@ -49,7 +49,8 @@ export class HeartbeatThread {
    * and the last release stops it. A thread that is ready does not keep the process alive.
    */
   async retain(): Promise<() => void> {
-    const run = (this.#run ??= { users: 0 })
+    this.#run ??= { users: 0 }
+    const run = this.#run
     run.users += 1
     await (run.started ??= this.#start(run))
     let isReleased = false
@@ -106,12 +107,14 @@ export class HeartbeatThread {
   #spawn(run: Run, route: Route, onCrash: (reason: string) => void): Promise<void> {
     const { origin, ca, prefix, headers } = route
     const { pages, size } = this.#table
-    const socketPath = (this.#socketPath = route.socketPath())
+    const socketPath = route.socketPath()
+    this.#socketPath = socketPath
     const pinged = new Int32Array(new SharedArrayBuffer(4))
     const workerData: ThreadData = { origin, ca, prefix, headers, socketPath, pages, size, pinged }
     // The application's preloads, such as loaders and tracing, would otherwise run again in the thread.
     const env = { ...process.env, NODE_OPTIONS: '' }
-    const worker = (run.worker = new Worker(SOURCE, { eval: true, workerData, execArgv: [], env }))
+    const worker = new Worker(SOURCE, { eval: true, workerData, execArgv: [], env })
+    run.worker = worker
     return new Promise((resolve, reject) => {
       let isReady = false
       let failure: string | undefined

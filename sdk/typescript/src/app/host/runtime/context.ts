@@ -9,7 +9,8 @@ let current: AsyncLocalStorage<ExecutionContext> | undefined
 
 /** Returns the `waitUntil` of `cloudflare:workers`, which extends the handler call that it is used in. */
 export function createWaitUntil(): ExecutionContext['waitUntil'] {
-  const storage = (current ??= new AsyncLocalStorage())
+  current ??= new AsyncLocalStorage()
+  const storage = current
   return (promise) => storage.getStore()?.waitUntil(promise)
 }
 
