@@ -112,7 +112,8 @@ export class Lifecycle {
 
   async #open(): Promise<void> {
     const { config, events } = this.host
-    const session = (this.#session ??= await Session.open(this.host))
+    this.#session ??= await Session.open(this.host)
+    const session = this.#session
     if (config.queueStatRetentionDays !== undefined) {
       await runDueWork(session, { statistics_retention: duration(config.queueStatRetentionDays * 86_400) })
     }
