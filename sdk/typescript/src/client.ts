@@ -1,15 +1,16 @@
 /** The native client. */
 
 import { now, until } from './base/clock.js'
-import type { ConnectOptions } from './base/connect-options.js'
-import { hasCode, invalidField, MillpondError, refuseUnknown } from './base/errors.js'
-import { call, pages } from './http/api.js'
+import { CONNECT_OPTIONS, type ConnectOptions } from './base/connect-options.js'
+import { checkBoolean, checkFunction, invalidField, MillpondError, refuseUnknown, unless } from './base/errors.js'
+import { call } from './http/api.js'
 import { connect, warnIfOverridden, type Connection } from './http/connection.js'
 import { LazyConnection, targetOf, type Target } from './http/lazy-connection.js'
 import { STOP_MARGIN_MS } from './http/retry.js'
 import { createBatch, JobBatch } from './queues/job-batches/handle.js'
 import type { JobBatchStatus } from './queues/job-batches/types.js'
 import { JobQueue } from './queues/job-queue.js'
+import { list } from './queues/lists.js'
 import { publish, sendFlow } from './queues/multi-queue.js'
 import { Queue } from './queues/queue.js'
 import type { AttemptEvents, Listener } from './send/events.js'
@@ -26,19 +27,6 @@ import type { ArrivesAsJson, InputOf, OutputOf, StandardSchema } from './wire/sc
 import type * as T from './wire/types.js'
 import { nativeTracing, Session } from './worker/session.js'
 import { stopTimeoutMs, type StopOptions } from './worker/worker.js'
-
-const OPTIONS = [
-  'url',
-  'apiKey',
-  'environment',
-  'dataDir',
-  'database',
-  'directDatabaseUrl',
-  'databaseSchema',
-  'requestTimeoutMs',
-  'onWarning',
-  'tracing'
-]
 
 export interface ClientOptions extends ConnectOptions {
   /**
@@ -143,7 +131,7 @@ export class Millpond {
 
   /** Calls `listener` when an attempt of this client's workers has ended in this way. */
   on<Name extends keyof AttemptEvents>(name: Name, listener: Listener<Name>): this {
-    if (typeof listener !== 'function') throw invalidField('listener', listener, 'a function')
+    checkFunction('listener', listener)
     this.#session.listeners.of(name).add(listener)
     return this
   }
@@ -171,21 +159,17 @@ export class Millpond {
 
   /** Yields all job queues, ordered by name. */
   jobQueues(): AsyncGenerator<T.JobQueueInfo, void, undefined> {
-    return pages('jobQueues', (pageToken) =>
-      call(this.#connection, 'GET', '/jobQueues', { query: { pageSize: 1000, pageToken } })
-    )
+    return list(this.#connection, '/jobQueues', 'jobQueues', { query: { pageSize: 1000 } })
   }
 
   /** Yields the schedules of one queue or of all, ordered by queue and key. */
   schedules(queue?: string): AsyncGenerator<T.Schedule, void, undefined> {
-    return pages('schedules', (pageToken) =>
-      call(this.#connection, 'GET', '/jobSchedules', { query: { queue, pageToken } })
-    )
+    return list(this.#connection, '/jobSchedules', 'schedules', { query: { queue } })
   }
 
   /** Yields the workers of one queue or of all, with the jobs that they hold. */
   workers(queue?: string): AsyncGenerator<T.WorkerInfo, void, undefined> {
-    return pages('workers', (pageToken) => call(this.#connection, 'GET', '/workers', { query: { queue, pageToken } }))
+    return list(this.#connection, '/workers', 'workers', { query: { queue } })
   }
 
   /** Returns an empty flow, to which the jobs of tasks are added. */
@@ -213,12 +197,7 @@ export class Millpond {
 
   /** Returns a flow with the states of its jobs, or undefined if none of them is stored. */
   async getFlow(id: string): Promise<T.Flow | undefined> {
-    try {
-      return await call(this.#connection, 'GET', `/jobFlows/${segment('id', id)}`)
-    } catch (error) {
-      if (hasCode(error, 'job_not_found')) return undefined
-      throw error
-    }
+    return unless(['job_not_found'], call(this.#connection, 'GET', `/jobFlows/${segment('id', id)}`))
   }
 
   /**
@@ -242,7 +221,7 @@ export class Millpond {
 
   /** Yields the status of every batch, newest first. */
   jobBatches(): AsyncGenerator<JobBatchStatus, void, undefined> {
-    return pages('batches', (pageToken) => call(this.#connection, 'GET', '/jobBatches', { query: { pageToken } }))
+    return list(this.#connection, '/jobBatches', 'batches')
   }
 
   /** Sends a job to every queue that subscribes to `event`, in one commit. With `db`, the result is empty. */
@@ -271,8 +250,8 @@ export class Millpond {
 
 /** Checks the client's own options, and returns whether it traces. */
 function checkOptions(options: ClientOptions): boolean {
-  refuseUnknown(options, OPTIONS)
+  refuseUnknown(options, [...CONNECT_OPTIONS, 'tracing'])
   const { tracing = true } = options
-  if (typeof tracing !== 'boolean') throw invalidField('tracing', tracing, 'a boolean')
+  checkBoolean('tracing', tracing)
   return tracing
 }

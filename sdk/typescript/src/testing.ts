@@ -7,10 +7,11 @@ import { join } from 'node:path'
 import { Child } from './attached/child.js'
 import { now, sleep, TIMER_MAX_MS } from './base/clock.js'
 import type { DatabaseConfig } from './base/connect-options.js'
-import { checkInteger, hasCode, invalidField, MillpondError, refuseUnknown } from './base/errors.js'
+import { checkBoolean, checkInteger, hasCode, invalidField, MillpondError, refuseUnknown } from './base/errors.js'
 import { Millpond } from './client.js'
 import { connectToSocket } from './http/connection.js'
 import { LazyConnection, type Target } from './http/lazy-connection.js'
+import { toArray } from './queues/lists.js'
 import type { FailureEvent } from './send/events.js'
 import { TaskWorkers } from './tasks/workers.js'
 import type { JobWait } from './wire/step-types.js'
@@ -115,7 +116,7 @@ export class TestServer {
   async enqueued<Data = unknown>(queue: string | { name: string }): Promise<Job<Data>[]> {
     const name = typeof queue === 'object' ? queue?.name : queue
     const jobs = this.#inspector.jobQueue<Data>(name).findJobs({ states: ['created', 'retry'], pageSize: 1000 })
-    return collect(jobs).catch((error: unknown) => this.#noneIfUnusedTask(name, error))
+    return toArray(jobs).catch((error: unknown) => this.#noneIfUnusedTask(name, error))
   }
 
   /**
@@ -127,7 +128,7 @@ export class TestServer {
     refuseUnknown(options, ['queues', 'timeoutMs', 'raiseErrors'])
     const timeoutMs = checkInteger('timeoutMs', options.timeoutMs ?? DRAIN_TIMEOUT_MS, 0, TIMER_MAX_MS)
     const { queues, raiseErrors = false } = options
-    if (typeof raiseErrors !== 'boolean') throw invalidField('raiseErrors', raiseErrors, 'a boolean')
+    checkBoolean('raiseErrors', raiseErrors)
     checkQueues(queues)
     const isSelected = (queue: string) => queues?.includes(queue) ?? true
     const raise = () => {
@@ -246,7 +247,7 @@ export class TestServer {
   }
 
   async #select({ queues }: QueueSelection): Promise<JobQueueInfo[]> {
-    if (queues === undefined) return collect(this.#inspector.jobQueues())
+    if (queues === undefined) return toArray(this.#inspector.jobQueues())
     checkQueues(queues)
     const get = (name: string) =>
       this.#inspector
@@ -292,10 +293,4 @@ function cannotStart(reason: string): MillpondError {
 
 function describeBusy({ id, status }: JobQueueInfo): string {
   return `${id} has ${status.readyCount} ready and ${status.activeCount} active (${status.why.detail})`
-}
-
-async function collect<Item>(items: AsyncIterable<Item>): Promise<Item[]> {
-  const all: Item[] = []
-  for await (const item of items) all.push(item)
-  return all
 }

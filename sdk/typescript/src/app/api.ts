@@ -66,36 +66,12 @@ export type Outcome = 'ok' | 'failed' | 'timeout' | 'error' | 'lost' | 'skipped'
 export interface Batch {
   queue: string
   batch: number
-  version: number
-  start_time: string
-  end_time?: string
-  /** Absent while the batch runs. */
-  outcome?: Outcome
-  reason?: string
-  delivered: number
   acked: number
-  retried: number
-  dead: number
-}
-
-export interface AppQueue {
-  queue: string
-  bindings: string[]
-  consumer?: Consumer
-  ready_count: number
-  delayed_count: number
-  in_flight_count: number
-  dead_letter_count: number
-  oldest_ready_time?: string
-  last_batch?: Batch
-  why: string
 }
 
 export interface App {
   /** Absent before the first deploy. */
   version?: Version
-  queues: AppQueue[]
-  operations: { count: number; daily_max?: number; reset_time: string }
 }
 
 /** A leased message. It has one body field, or `data_url` and `data_kind` if its payload is over 256 KiB. */
@@ -195,11 +171,6 @@ export class AppApi {
 
   rollback(version: number): Promise<Version> {
     return this.connection.request('POST', '/app:rollback', { body: { version }, idempotent: true })
-  }
-
-  /** Returns the stored versions, newest first. */
-  async versions(): Promise<Version[]> {
-    return (await this.connection.request<{ versions: Version[] }>('GET', '/app/versions')).versions
   }
 
   version(version: number, signal?: AbortSignal): Promise<VersionWithCode> {

@@ -6,7 +6,7 @@ import { hasCode, messageOf, MillpondError } from '../base/errors.js'
 import { connect as open, type Connection } from '../http/connection.js'
 
 /** The exit codes of `docs/reference/cli.md`. */
-export const EXIT = { done: 0, refused: 1, usage: 2, unreachable: 3, interrupted: 130 } as const
+export const EXIT = { done: 0, refused: 1, usage: 2, unreachable: 3 } as const
 
 const DEFAULT_URL = 'http://127.0.0.1:8400'
 /** npx forwards the Ctrl-C that the terminal has also sent to this process. */

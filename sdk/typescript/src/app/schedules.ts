@@ -1,6 +1,7 @@
 /** Keeps the server's schedules equal to the cron triggers of the current version. */
 
-import { hasCode, messageOf, MillpondError } from '../base/errors.js'
+import { messageOf, MillpondError, unless, unlessMissing } from '../base/errors.js'
+import { list, toArray } from '../queues/lists.js'
 import type { AppApi, AppIdentity, Version } from './api.js'
 import { toExpression } from './config/crons.js'
 import { readManifest } from './manifest.js'
@@ -70,9 +71,7 @@ async function apply(api: AppApi, triggers: Triggers, warnings: string[], signal
   const removed = stored.filter((key) => !crons.includes(key))
   for (const key of removed) await post(`${path}:unschedule`, { key })
   if (added.length > 0) {
-    await post('/jobQueues', QUEUE_OPTIONS, { queue_id: queue }).catch((error: unknown) => {
-      if (!hasCode(error, 'queue_already_exists')) throw error
-    })
+    await unless(['queue_already_exists'], post('/jobQueues', QUEUE_OPTIONS, { queue_id: queue }))
   }
   for (const cron of added) {
     const job = { data: { cron } satisfies CronJob, singleton_key: cron }
@@ -85,20 +84,6 @@ async function apply(api: AppApi, triggers: Triggers, warnings: string[], signal
 }
 
 async function storedKeys({ connection }: AppApi, queue: string, signal?: AbortSignal): Promise<string[]> {
-  const keys: string[] = []
-  let token: string | undefined
-  try {
-    do {
-      const page = await connection.request<{ schedules: { key: string }[]; next_page_token?: string }>(
-        'GET',
-        '/jobSchedules',
-        { query: { queue, page_token: token }, signal }
-      )
-      keys.push(...page.schedules.map(({ key }) => key))
-      token = page.next_page_token
-    } while (token)
-  } catch (error) {
-    if (!hasCode(error, 'queue_not_found')) throw error
-  }
-  return keys
+  const listed = list<{ key: string }>(connection, '/jobSchedules', 'schedules', { query: { queue }, signal })
+  return (await unlessMissing(toArray(listed)))?.map(({ key }) => key) ?? []
 }

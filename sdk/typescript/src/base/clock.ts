@@ -65,6 +65,16 @@ export async function until(deadline: number, work: Promise<unknown>, { unref = 
   }
 }
 
+/** Waits for `work`, but resolves with nothing as soon as `signal` aborts. */
+export function untilAborted<T>(signal: AbortSignal, work: Promise<T>): Promise<T | undefined> {
+  return new Promise((resolve, reject) => {
+    const giveUp = () => resolve(undefined)
+    if (signal.aborted) giveUp()
+    signal.addEventListener('abort', giveUp)
+    void work.then(resolve, reject).finally(() => signal.removeEventListener('abort', giveUp))
+  })
+}
+
 const nextTick = process.nextTick.bind(process)
 
 /** Resolves after all pending promise callbacks, which may add calls, and before any I/O or timer. */

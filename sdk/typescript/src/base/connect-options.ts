@@ -49,6 +49,19 @@ export interface ConnectOptions {
 }
 
 /** @internal */
+export const CONNECT_OPTIONS = [
+  'url',
+  'apiKey',
+  'environment',
+  'dataDir',
+  'database',
+  'directDatabaseUrl',
+  'databaseSchema',
+  'requestTimeoutMs',
+  'onWarning'
+]
+
+/** @internal */
 export function warn({ onWarning }: ConnectOptions, message: string, data: Record<string, unknown>): void {
   if (onWarning) onWarning(message, data)
   else process.emitWarning(message)

@@ -2,7 +2,7 @@
 
 import { inspect } from 'node:util'
 
-import { messageOf } from './errors.js'
+import { isObject, messageOf } from './errors.js'
 import { causesOf, codeOf, isError, redactText, storedError } from './stored-error.js'
 
 /** The server's limit. */
@@ -46,7 +46,7 @@ function describe(error: Error): string {
 function heading(thrown: unknown): string {
   if (typeof thrown === 'string') return redactText(thrown)
   if (!isError(thrown)) {
-    const redacted = typeof thrown === 'object' && thrown !== null ? storedError(thrown) : thrown
+    const redacted = isObject(thrown) ? storedError(thrown) : thrown
     return redactText(inspect(redacted, { breakLength: Infinity }))
   }
   const message = thrown.message || (thrown instanceof AggregateError ? messageOf(thrown) : '')

@@ -75,7 +75,7 @@ export function shareBetweenCopies(type: { prototype: object }, name: string): v
   Object.defineProperty(type, Symbol.hasInstance, {
     value(this: unknown, value: unknown): boolean {
       if (this !== type) return Function.prototype[Symbol.hasInstance].call(this, value)
-      return typeof value === 'object' && value !== null && brand in ((Object.getPrototypeOf(value) ?? {}) as object)
+      return isObject(value) && brand in ((Object.getPrototypeOf(value) ?? {}) as object)
     }
   })
 }
@@ -100,10 +100,22 @@ export function checkFunction(field: string, value: unknown): void {
   if (typeof value !== 'function') throw invalidField(field, value, 'a function')
 }
 
+export function checkBoolean(field: string, value: unknown): void {
+  if (typeof value !== 'boolean') throw invalidField(field, value, 'a boolean')
+}
+
+export function checkObject(field: string, value: unknown): void {
+  if (!isObject(value) || Array.isArray(value)) throw invalidField(field, value, 'an object')
+}
+
+export function isObject(value: unknown): value is Record<string, unknown> {
+  return typeof value === 'object' && value !== null
+}
+
 /** Throws unless `options` is an object with only the `known` fields. */
 export function refuseUnknown(options: object, known: readonly string[]): void {
   // Only the type is shown, because a connection string passed by mistake contains a password.
-  if (typeof options !== 'object' || options === null) throw invalidField('typeof options', typeof options, 'an object')
+  if (!isObject(options)) throw invalidField('typeof options', typeof options, 'an object')
   const field = Object.keys(options).find((name) => !known.includes(name))
   if (field === undefined) return
   const hint = known.length > 0 ? `known options: ${known.join(', ')}` : 'this call has none'
@@ -113,6 +125,21 @@ export function refuseUnknown(options: object, known: readonly string[]): void {
 /** Returns whether `error` is a {@link MillpondError} with this code. */
 export function hasCode(error: unknown, code: string): error is MillpondError {
   return error instanceof MillpondError && error.code === code
+}
+
+/** Resolves to `undefined` if the call fails with one of the server's error codes. */
+export async function unless<T>(codes: string[], call: Promise<T>): Promise<T | undefined> {
+  try {
+    return await call
+  } catch (error) {
+    if (error instanceof MillpondError && codes.includes(error.code)) return undefined
+    throw error
+  }
+}
+
+/** Resolves to `undefined` if the call's queue does not exist. */
+export function unlessMissing<T>(call: Promise<T>): Promise<T | undefined> {
+  return unless(['queue_not_found'], call)
 }
 
 /** Returns whether a request failed because its queue no longer exists. */
@@ -129,6 +156,6 @@ export function messageOf(error: unknown): string {
 
 function describe(value: unknown): string {
   if (typeof value === 'function') return 'a function'
-  if (typeof value !== 'object' || value === null || value instanceof Date) return String(value)
+  if (!isObject(value) || value instanceof Date) return String(value)
   return Array.isArray(value) ? 'an array' : 'an object'
 }

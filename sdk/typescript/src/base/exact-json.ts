@@ -2,7 +2,7 @@
 
 import { types } from 'node:util'
 
-import { messageOf, MillpondError } from './errors.js'
+import { isObject, messageOf, MillpondError } from './errors.js'
 
 /** Like `JSON.stringify`, but throws for a value that it would drop, empty or turn into null. */
 export function exactJson(value: unknown): string | undefined {
@@ -27,7 +27,7 @@ function refuseLossy(key: string, value: unknown): unknown {
 function lossyKind(value: unknown): string | undefined {
   if (typeof value === 'number') return Number.isFinite(value) ? undefined : String(value)
   if (typeof value === 'function' || typeof value === 'symbol') return `a ${typeof value}`
-  if (typeof value !== 'object' || value === null) return undefined
+  if (!isObject(value)) return undefined
   if (Array.isArray(value) || Object.getPrototypeOf(value) === Object.prototype) return undefined
   if (types.isPromise(value)) return 'a Promise'
   if (types.isMap(value)) return 'a Map'

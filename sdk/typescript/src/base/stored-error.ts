@@ -3,7 +3,7 @@
 import { types } from 'node:util'
 import { serializeError } from 'serialize-error'
 
-import { messageOf } from './errors.js'
+import { isObject, messageOf } from './errors.js'
 
 const REDACTED = '[redacted]'
 /** The endings of the names of credentials, in properties, headers, queries and forms. */
@@ -26,7 +26,7 @@ const CAUSES_MAX = 32
 /** Returns a thrown object as JSON, and any other value as a `message`. */
 export function storedError(thrown: unknown): object {
   try {
-    if (typeof thrown !== 'object' || thrown === null) return { message: redactText(messageOf(thrown)) }
+    if (!isObject(thrown)) return { message: redactText(messageOf(thrown)) }
     const stored = serializeError(thrown)
     // A failed connection to a host with several addresses has no message of its own.
     if (thrown instanceof AggregateError) stored.message = messageOf(thrown)

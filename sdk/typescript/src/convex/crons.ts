@@ -5,16 +5,16 @@
 
 import { createHash } from 'node:crypto'
 
-import { hasCode, messageOf } from '../base/errors.js'
-import { call, pages } from '../http/api.js'
+import { hasCode, messageOf, unlessMissing } from '../base/errors.js'
 import type { Connection } from '../http/connection.js'
 import { isOutage } from '../http/retry.js'
+import { list } from '../queues/lists.js'
 import type { JobScheduleInput } from '../wire/generated.js'
 import type { JobInput } from '../wire/parts.js'
 import { jobQueuePath } from '../wire/paths.js'
 import type { Schedule } from '../wire/types.js'
 import { Session } from '../worker/session.js'
-import { Pools, unlessMissing } from '../workpool/pools.js'
+import { Pools } from '../workpool/pools.js'
 import type { TaskKind } from '../workpool/queue.js'
 import { SCHEDULER_POOL } from '../workpool/scheduler.js'
 import { taskJobs } from '../workpool/task.js'
@@ -89,9 +89,9 @@ export class CronSchedules {
   }
 
   async #list(): Promise<Map<string, Schedule>> {
-    const listed = pages<'schedules', Schedule>('schedules', (pageToken) =>
-      call(this.#connection, 'GET', '/jobSchedules', { query: { queue: SCHEDULER_POOL.name, pageToken } })
-    )
+    const listed = list<Schedule>(this.#connection, '/jobSchedules', 'schedules', {
+      query: { queue: SCHEDULER_POOL.name }
+    })
     const schedules = new Map<string, Schedule>()
     for await (const schedule of listed) if ('cron' in schedule.annotations) schedules.set(schedule.key, schedule)
     return schedules

@@ -1,8 +1,7 @@
 /** Imports queues, subscriptions and schedules. Those that the application has created keep their settings. */
 
-import { messageOf } from '../base/errors.js'
+import { messageOf, unless } from '../base/errors.js'
 import type { Connection } from '../http/connection.js'
-import { unless } from '../pg-boss/errors.js'
 import { queueId, queuePath } from '../pg-boss/names.js'
 import { collect } from '../pg-boss/paging.js'
 import { toQueueInput } from '../pg-boss/queues.js'
@@ -21,10 +20,8 @@ export async function importDefinitions(source: Source, connection: Connection, 
       return 'imported'
     })
   }
-  const existing = await collect<'schedules', wire.JobSchedule>(
-    'schedules',
-    (query) => connection.request('GET', '/jobSchedules', { query }),
-    {}
+  const existing = await collect<'schedules', wire.JobSchedule>('schedules', (query) =>
+    connection.request('GET', '/jobSchedules', { query })
   )
   const present = new Set(existing.map(({ queue, key }) => `${queue} ${key}`))
   for (const row of await source.schedules()) {

@@ -1,8 +1,7 @@
 /** Imports waiting jobs in their order. A job that would overtake one that stays behind is skipped too. */
 
-import { hasCode } from '../base/errors.js'
+import { hasCode, unless } from '../base/errors.js'
 import type { Connection } from '../http/connection.js'
-import { unless } from '../pg-boss/errors.js'
 import { toChangedSettings } from '../pg-boss/job-mapping.js'
 import { queueId, queuePath } from '../pg-boss/names.js'
 import { JobBatcher } from '../send/batching.js'

@@ -5,9 +5,9 @@
  * Entries are stored in batches, as cancelled jobs that are kept forever in a queue of their own.
  */
 
+import { unless } from '../base/errors.js'
 import { newJobId } from '../base/ids.js'
 import type { Connection } from '../http/connection.js'
-import { unless } from '../pg-boss/errors.js'
 import { LEDGER_QUEUE } from '../pg-boss/names.js'
 import { IMPORTED_AT } from '../pg-boss/old-tables.js'
 import { collect } from '../pg-boss/paging.js'
@@ -24,10 +24,8 @@ export class Ledger {
   static async open(connection: Connection): Promise<Ledger> {
     const create = { query: { queue_id: LEDGER_QUEUE }, body: { delete_after: '0s' }, idempotent: true }
     await unless(['queue_already_exists'], connection.request('POST', '/jobQueues', create))
-    const batches = await collect<'jobs', Job>(
-      'jobs',
-      (body) => connection.request('POST', `${PATH}:find`, { body, idempotent: true }),
-      {}
+    const batches = await collect<'jobs', Job>('jobs', (body) =>
+      connection.request('POST', `${PATH}:find`, { body, idempotent: true })
     )
     return new Ledger(connection, new Set(batches.flatMap((batch) => batch.data as string[])))
   }

@@ -5,6 +5,7 @@
 
 import { endOfTick } from '../base/clock.js'
 import { MillpondError } from '../base/errors.js'
+import { bodyOf } from '../http/coalescer.js'
 import { isTransient, type Connection } from '../http/connection.js'
 import type * as wire from '../wire/generated.js'
 import type { JobReference } from '../wire/parts.js'
@@ -57,7 +58,7 @@ export class CombinedCalls {
     if (json.length > COMPLETION_LENGTH_MAX || this.#completions.get(name)?.items.some(({ id }) => id === job.id))
       return
     const group = join(this.#completions, name, { id: job.id, json }, (items) => {
-      const request = { json: `{"jobs":[${items.map((item) => item.json).join()}]}`, idempotent: true }
+      const request = { json: bodyOf('jobs', items), idempotent: true }
       return this.#connection.request('POST', `${queuePath(name)}:complete`, request)
     })
     try {

@@ -17,13 +17,3 @@ export function translateError(error: unknown, name?: string): unknown {
   const message = name === undefined ? error.message.replace(/^queue/, 'Queue') : `Queue ${name} does not exist`
   return Object.assign(new Error(message, options), { code: 'PGBOSS_QUEUE_NOT_FOUND' })
 }
-
-/** Resolves to `undefined` if the call fails with one of the server's error codes. */
-export async function unless<T>(codes: string[], call: Promise<T>): Promise<T | undefined> {
-  try {
-    return await call
-  } catch (error) {
-    if (error instanceof MillpondError && codes.includes(error.code)) return undefined
-    throw error
-  }
-}

@@ -1,7 +1,6 @@
 /** What an earlier pg-boss installation has left: its tables, which Millpond does not use, and their import. */
 
-import { hasCode } from '../base/errors.js'
-import { unless } from './errors.js'
+import { hasCode, unlessMissing } from '../base/errors.js'
 import { LEDGER_QUEUE, quoteIdentifier } from './names.js'
 import type { Session } from './session.js'
 import { resolveSchema } from './validation/config.js'
@@ -42,7 +41,7 @@ export async function warnOfOldTables(session: Session): Promise<void> {
 }
 
 async function hasOldJobs(session: Session, table: string): Promise<boolean> {
-  const ledger = await unless(['queue_not_found'], session.readQueue(LEDGER_QUEUE))
+  const ledger = await unlessMissing(session.readQueue(LEDGER_QUEUE))
   const found = await session.host.db?.executeSql(
     `select 1 from ${table} where state < 'active' and name not like '\\_\\_pgboss\\_\\_%'
      and created_on > $1::text::timestamptz limit 1`,

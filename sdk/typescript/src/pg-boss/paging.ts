@@ -10,7 +10,7 @@ type PageRequest = { page_size: number; page_token: string | undefined }
 export async function collect<Key extends string, Item>(
   key: Key,
   read: (page: PageRequest) => Promise<Page<Key, Item>>,
-  { limit = Infinity, token, keep }: { limit?: number; token?: string; keep?: (item: Item) => boolean }
+  { limit = Infinity, token, keep }: { limit?: number; token?: string; keep?: (item: Item) => boolean } = {}
 ): Promise<Item[]> {
   const items: Item[] = []
   do {

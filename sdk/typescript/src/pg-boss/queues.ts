@@ -1,12 +1,12 @@
 /** Queue management. */
 
 import assert from 'node:assert'
-import { hasCode } from '../base/errors.js'
+import { hasCode, unless, unlessMissing } from '../base/errors.js'
 import { purgeSkipped } from '../wire/filters.js'
 import type * as wire from '../wire/generated.js'
-import { segment } from '../wire/paths.js'
+import { anyQueuePath } from '../wire/paths.js'
 import { policies } from './constants.js'
-import { translateError, unless } from './errors.js'
+import { translateError } from './errors.js'
 import { fromSettings, toChangedSettings, toSettings } from './job-mapping.js'
 import { INTERNAL_PREFIX, queueId, queueName, queuePath } from './names.js'
 import { collect } from './paging.js'
@@ -55,7 +55,7 @@ export async function updateQueue(session: Session, name: string, options: Updat
   if ('policy' in options) throw new Error('queue policy cannot be changed after creation')
   if ('partition' in options) throw new Error('queue partitioning cannot be changed after creation')
   checkQueueOptions(name, options)
-  const queue = await unless(['queue_not_found'], session.readQueue(name))
+  const queue = await unlessMissing(session.readQueue(name))
   if (queue === undefined) return
   const { notify, warningQueueSize, retryBackoff } = options
   const retryDelay = options.retryDelay ?? (retryBackoff ? parseFloat(queue.spec.retry_delay) : undefined)
@@ -79,12 +79,12 @@ export async function deleteQueue(session: Session, name: string): Promise<void>
 }
 
 export async function setPaused(session: Session, name: string, paused: boolean): Promise<void> {
-  const path = `/queues/${segment('queue', queueId(name))}:${paused ? 'pause' : 'resume'}`
+  const path = `${anyQueuePath(queueId(name))}:${paused ? 'pause' : 'resume'}`
   await session.connection.request('POST', path, { body: {}, idempotent: true })
 }
 
 export async function getQueue(session: Session, name: string): Promise<QueueResult | null> {
-  const queue = await unless(['queue_not_found'], session.readQueue(name))
+  const queue = await unlessMissing(session.readQueue(name))
   return queue ? fromQueue(queue) : null
 }
 

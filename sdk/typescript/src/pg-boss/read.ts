@@ -1,9 +1,8 @@
 /** Reading jobs and their dependencies. */
 
 import assert from 'node:assert'
-import { hasCode } from '../base/errors.js'
+import { hasCode, unless } from '../base/errors.js'
 import type * as wire from '../wire/generated.js'
-import { unless } from './errors.js'
 import { fromJob } from './job-mapping.js'
 import { queueId, queueName, queuePath } from './names.js'
 import { collect } from './paging.js'

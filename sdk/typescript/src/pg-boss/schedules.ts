@@ -1,9 +1,8 @@
 /** Storing and listing schedules. The server fires them. */
 
 import assert from 'node:assert'
-import { hasCode } from '../base/errors.js'
+import { hasCode, unlessMissing } from '../base/errors.js'
 import type * as wire from '../wire/generated.js'
-import { unless } from './errors.js'
 import { toJobInput } from './job-mapping.js'
 import { queueId, queueName } from './names.js'
 import { mayFollowPgBoss } from './old-tables.js'
@@ -76,7 +75,7 @@ export async function unschedule(
   refuseDb('unschedule', options)
   // pg-boss compares the key in SQL, where null matches nothing.
   if (key === null) return
-  await unless(['queue_not_found'], session.post(name, 'unschedule', { key }, true))
+  await unlessMissing(session.post(name, 'unschedule', { key }, true))
 }
 
 export async function getSchedules(
@@ -97,7 +96,7 @@ export async function getSchedules(
     (page) => session.connection.request('GET', '/jobSchedules', { query: { queue, ...page } }),
     { limit, keep }
   )
-  return ((await unless(['queue_not_found'], read)) ?? []).map(fromSchedule)
+  return ((await unlessMissing(read)) ?? []).map(fromSchedule)
 }
 
 function fromSchedule(stored: wire.JobSchedule): Schedule {

@@ -1,7 +1,7 @@
 /** The subscriptions of queues to events. */
 
 import assert from 'node:assert'
-import { unless } from './errors.js'
+import { unlessMissing } from '../base/errors.js'
 import { queueName } from './names.js'
 import { listQueues } from './queues.js'
 import type { Session } from './session.js'
@@ -17,7 +17,7 @@ export async function subscribe(session: Session, event: string, name: string): 
 
 export async function unsubscribe(session: Session, event: string, name: string): Promise<void> {
   assert(event && name, 'Missing required argument')
-  await unless(['queue_not_found'], session.post(name, 'unsubscribe', { event }, true))
+  await unlessMissing(session.post(name, 'unsubscribe', { event }, true))
 }
 
 export async function getSubscriptions(

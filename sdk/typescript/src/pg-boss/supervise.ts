@@ -1,8 +1,8 @@
 /** The part of supervision that remains in the client: warnings about queues. The server expires and deletes jobs. */
 
 import { now } from '../base/clock.js'
+import { unlessMissing } from '../base/errors.js'
 import type * as wire from '../wire/generated.js'
-import { unless } from './errors.js'
 import { queueId } from './names.js'
 import { getQueues } from './queues.js'
 import type { Session } from './session.js'
@@ -18,7 +18,7 @@ export async function runDueWork(session: Session, body: wire.JobSuperviseInput 
 }
 
 export async function supervise(session: Session, name: string | undefined): Promise<void> {
-  await unless(['queue_not_found'], runDueWork(session, { sample: true, queue: name ? queueId(name) : undefined }))
+  await unlessMissing(runDueWork(session, { sample: true, queue: name ? queueId(name) : undefined }))
   await warnOfQueues(session, name)
 }
 

@@ -5,9 +5,8 @@
  */
 
 import assert from 'node:assert'
-import { hasCode } from '../base/errors.js'
+import { hasCode, unlessMissing } from '../base/errors.js'
 import { newJobId } from '../base/ids.js'
-import { unless } from './errors.js'
 import { WARNINGS_QUEUE } from './names.js'
 import { createQueue } from './queues.js'
 import { findWireJobs } from './read.js'
@@ -63,7 +62,7 @@ export async function getWarnings(session: Session, options?: GetWarningsOptions
   assert(cursor === undefined || UUID.test(cursor), 'getWarnings: after must be a uuid')
   assert(type === undefined || isText(type), 'getWarnings: type must be a non-empty string')
   const find = async (filter: object, most?: number) =>
-    (await unless(['queue_not_found'], findWireJobs(session, WARNINGS_QUEUE, filter, most))) ?? []
+    (await unlessMissing(findWireJobs(session, WARNINGS_QUEUE, filter, most))) ?? []
   const after = cursor && checkId(cursor)
   assert(!after || (await find({ ids: [after] })).length > 0, 'getWarnings: after names a row that no longer exists')
   const [oldest] = await find({}, 1)

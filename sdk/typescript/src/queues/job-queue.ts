@@ -1,7 +1,7 @@
 /** The calls on one job queue. */
 
 import { warn } from '../base/connect-options.js'
-import { hasCode, invalidField, refuseUnknown } from '../base/errors.js'
+import { checkBoolean, checkObject, hasCode, invalidField, refuseUnknown, unless } from '../base/errors.js'
 import { isError, storedError } from '../base/stored-error.js'
 import { call, pages, type CallOptions } from '../http/api.js'
 import { checkRequestTimeout, type Connection } from '../http/connection.js'
@@ -14,7 +14,7 @@ import { fromWire, rethrowWithClientField, toWire } from '../wire/convert.js'
 import { checkFilters, purgeSkipped } from '../wire/filters.js'
 import type { JobFetchInput } from '../wire/generated.js'
 import type { JobInput } from '../wire/parts.js'
-import { jobQueuePath, segment } from '../wire/paths.js'
+import { anyQueuePath, jobPath, jobQueuePath } from '../wire/paths.js'
 import { JOBS_PER_REQUEST } from '../wire/request-limits.js'
 import type { JobStep, RetryOptions, SentSignal, SignalOptions, Steps } from '../wire/step-types.js'
 import type * as T from '../wire/types.js'
@@ -23,6 +23,7 @@ import type { Session } from '../worker/session.js'
 import { Worker, WORKER_OPTIONS, type BatchWorkerOptions, type WorkerOptions } from '../worker/worker.js'
 import type { BatchHandler, BatchWorkContext, Handler, WorkContext } from './handler.js'
 import { batchKind, jobKind } from './handler.js'
+import { list } from './lists.js'
 import { readRelatives } from './relatives.js'
 import { waitForResult } from './result.js'
 
@@ -94,17 +95,11 @@ export class JobQueue<Data = unknown, Output = unknown> {
 
   /** Stops delivery. Sends and active jobs continue. */
   async pause(): Promise<void> {
-    await this.#connection.request('POST', `/queues/${segment('queue', this.name)}:pause`, {
-      body: {},
-      idempotent: true
-    })
+    await this.#connection.request('POST', `${anyQueuePath(this.name)}:pause`, { body: {}, idempotent: true })
   }
 
   async resume(): Promise<void> {
-    await this.#connection.request('POST', `/queues/${segment('queue', this.name)}:resume`, {
-      body: {},
-      idempotent: true
-    })
+    await this.#connection.request('POST', `${anyQueuePath(this.name)}:resume`, { body: {}, idempotent: true })
   }
 
   /** Stops delivery until a time. It never shortens an earlier hold. */
@@ -130,9 +125,7 @@ export class JobQueue<Data = unknown, Output = unknown> {
   }
 
   async #sendIndirectly(data: Data, options: SendOptions & InTransaction) {
-    if (typeof options !== 'object' || options === null || Array.isArray(options)) {
-      throw invalidField('options', options, 'an object')
-    }
+    checkObject('options', options)
     const { db, requestTimeoutMs, ...job }: T.NewJob<Data> & T.RequestTimeout & InTransaction = options
     checkRequestTimeout(requestTimeoutMs)
     if (job.data !== undefined) throw invalidField('options.data', job.data, 'data as the first argument')
@@ -321,12 +314,7 @@ export class JobQueue<Data = unknown, Output = unknown> {
 
   /** Returns a job, or undefined if it does not exist. */
   async getJob(id: string): Promise<T.Job<Data, Output> | undefined> {
-    try {
-      return await call(this.#connection, 'GET', `${this.#path}/jobs/${segment('id', id)}`)
-    } catch (error) {
-      if (hasCode(error, 'job_not_found')) return undefined
-      throw error
-    }
+    return unless(['job_not_found'], call(this.#connection, 'GET', jobPath(this.name, id)))
   }
 
   /**
@@ -367,16 +355,12 @@ export class JobQueue<Data = unknown, Output = unknown> {
 
   /** Yields the groups that have queued or active jobs, the largest backlog first. It compares at most 100,000. */
   groups(): AsyncGenerator<T.GroupStatus, void, undefined> {
-    return pages('groups', (pageToken) =>
-      call(this.#connection, 'GET', `${this.#path}/groups`, { query: { pageSize: 1000, pageToken } })
-    )
+    return list(this.#connection, `${this.#path}/groups`, 'groups', { query: { pageSize: 1000 } })
   }
 
   /** Yields the keys of a `key_strict_fifo` queue that a failed job blocks. */
   blockedKeys(): AsyncGenerator<string, void, undefined> {
-    return pages('keys', (pageToken) =>
-      call(this.#connection, 'GET', `${this.#path}/blockedKeys`, { query: { pageSize: 1000, pageToken } })
-    )
+    return list(this.#connection, `${this.#path}/blockedKeys`, 'keys', { query: { pageSize: 1000 } })
   }
 
   /** Deletes all jobs in these states and returns their number. Warns if it skips any. */
@@ -426,7 +410,7 @@ export class JobQueue<Data = unknown, Output = unknown> {
 
   /** Returns recorded samples, newest first. */
   async statistics({ percentiles, ...options }: T.StatisticsOptions = {}): Promise<T.Sample[]> {
-    const path = `/queues/${segment('queue', this.name)}/statistics`
+    const path = `${anyQueuePath(this.name)}/statistics`
     const query = { ...options, percentiles: percentiles?.join() }
     return (await call<{ samples: T.Sample[] }>(this.#connection, 'GET', path, { query })).samples
   }
@@ -438,7 +422,7 @@ export class JobQueue<Data = unknown, Output = unknown> {
   async #requeue(verb: 'resume' | 'retry', jobs: Targets, options: RetryOptions): Promise<string[]> {
     refuseUnknown(options, ['discardSteps'])
     const { discardSteps = false } = options
-    if (typeof discardSteps !== 'boolean') throw invalidField('discardSteps', discardSteps, 'a boolean')
+    checkBoolean('discardSteps', discardSteps)
     return this.#settle(verb, jobs, {}, [], discardSteps ? { discardSteps } : undefined)
   }
 

@@ -1,6 +1,6 @@
 /** The sends that reach several queues in one commit. */
 
-import { invalidField, refuseUnknown } from '../base/errors.js'
+import { invalidField, isObject, refuseUnknown } from '../base/errors.js'
 import { createdIds } from '../send/batching.js'
 import { throughMiddleware } from '../send/outgoing.js'
 import { postJobs } from '../send/traced.js'
@@ -10,24 +10,13 @@ import type { FlowJobInput, JobInput } from '../wire/parts.js'
 import type * as T from '../wire/types.js'
 import type { Session } from '../worker/session.js'
 
-type FlowJobs<Ref> = readonly (T.FlowJob & { ref: Ref })[]
-type FlowResult<Ref extends string> = T.SentFlow<Ref> | T.PendingFlow<Ref>
+type FlowResult = T.SentFlow | T.PendingFlow
 
-export function sendFlow<Ref extends string>(
-  session: Session,
-  jobs: FlowJobs<Ref>,
-  options?: { db?: undefined }
-): Promise<T.SentFlow<Ref>>
-export function sendFlow<Ref extends string>(
-  session: Session,
-  jobs: FlowJobs<Ref>,
-  options: InTransaction
-): Promise<FlowResult<Ref>>
-export async function sendFlow(session: Session, jobs: FlowJobs<string>, options: InTransaction = {}) {
+export async function sendFlow(session: Session, jobs: readonly T.FlowJob[], options: InTransaction) {
   if (!Array.isArray(jobs)) throw invalidField('jobs', jobs, 'an array')
   refuseUnknown(options, ['db'])
   const parts = jobs.map((job: T.FlowJob) => {
-    if (typeof job !== 'object' || job === null) throw invalidField('jobs', job, 'objects')
+    if (!isObject(job)) throw invalidField('jobs', job, 'objects')
     const { ref, queue, dependsOn, onParentFailure, ...rest } = job
     return { place: { ref, queue, dependsOn, onParentFailure }, job: rest }
   })
@@ -44,7 +33,7 @@ export async function sendFlow(session: Session, jobs: FlowJobs<string>, options
   )
 }
 
-function postFlow(session: Session, inputs: FlowJobInput[], db: Db | undefined): Promise<FlowResult<string>> {
+function postFlow(session: Session, inputs: FlowJobInput[], db: Db | undefined): Promise<FlowResult> {
   const queues = new Set(inputs.map(({ queue }) => queue))
   const destination = queues.size === 1 ? inputs[0]?.queue : undefined
   const post = async (carrier?: T.TraceContext) => {
@@ -54,8 +43,8 @@ function postFlow(session: Session, inputs: FlowJobInput[], db: Db | undefined):
     const sent = (await posting.catch(rethrowWithClientField)) as { flow_id: string; ids: Record<string, string> }
     return { flowId: sent.flow_id, ids: sent.ids }
   }
-  const idsOf = ({ ids }: FlowResult<string>) => Object.values(ids)
-  return session.tracing.send<FlowResult<string>>({ name: 'flow', destination, jobs: inputs, idsOf }, post)
+  const idsOf = ({ ids }: FlowResult) => Object.values(ids)
+  return session.tracing.send<FlowResult>({ name: 'flow', destination, jobs: inputs, idsOf }, post)
 }
 
 /** With `db` the result is empty, because the server finds the subscribers after the commit. */

@@ -9,7 +9,7 @@ import { checkRequestTimeout, type Connection, type RequestOptions } from '../ht
 import { isUnknownField } from '../http/server.js'
 import type { MessageBatcher, WireLease } from '../send/message-batching.js'
 import { rethrowWithClientField, toWire } from '../wire/convert.js'
-import { segment } from '../wire/paths.js'
+import { anyQueuePath } from '../wire/paths.js'
 import type { RequestTimeout } from '../wire/types.js'
 
 export interface QueueOptions {
@@ -102,7 +102,7 @@ export class Queue<Data = unknown> {
     this.name = name
     this.#connection = connection
     this.#batcher = batcher
-    this.#path = `/queues/${segment('queue', name)}`
+    this.#path = anyQueuePath(name)
   }
 
   /** Creates the queue. Fails with `queue_already_exists` if it exists. */

@@ -3,7 +3,7 @@
 import { MillpondError, refuseUnknown } from '../base/errors.js'
 import { call, pages } from '../http/api.js'
 import type { Connection } from '../http/connection.js'
-import { jobQueuePath, segment } from '../wire/paths.js'
+import { jobPath } from '../wire/paths.js'
 import type { JobAddress, Relative, RelativesOptions } from '../wire/types.js'
 import { outputNotStored } from './result.js'
 
@@ -53,7 +53,7 @@ async function readAllPages(
   kind: Kind,
   includeOutputs: true | undefined
 ): Promise<Relatives> {
-  const path = `${jobQueuePath(queue)}/jobs/${segment('id', id)}/${kind}`
+  const path = `${jobPath(queue, id)}/${kind}`
   const all: Relatives = { jobs: [] }
   const read = async (pageToken?: string) => {
     const page = await call<Relatives>(connection, 'GET', path, { query: { includeOutputs, pageToken } })

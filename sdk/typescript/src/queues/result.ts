@@ -7,7 +7,7 @@ import type { Connection } from '../http/connection.js'
 import { isOutage, RETRY_MS, TRY_TIMEOUT_MS } from '../http/retry.js'
 import { duration } from '../wire/convert.js'
 import type { Job } from '../wire/generated.js'
-import { jobBatchPath, jobQueuePath, segment } from '../wire/paths.js'
+import { jobBatchPath, jobPath } from '../wire/paths.js'
 import { LONG_POLL_MS } from '../wire/request-limits.js'
 import type { ResultOptions, StoredError } from '../wire/types.js'
 import type { JobBatchStatus } from './job-batches/types.js'
@@ -30,7 +30,7 @@ export async function waitForResult<Output>(
   const end = endOf(options, startedAt)
   // A signal gives a long poll its own connection, so that it does not delay other calls.
   const { timeoutMs, signal = new AbortController().signal } = options
-  const path = `${jobQueuePath(queue)}/jobs/${segment('id', id)}`
+  const path = jobPath(queue, id)
   const poller = pollers.get(connection) ?? { longPolls: 0, nextPollAt: 0 }
   pollers.set(connection, poller)
   for (;;) {

@@ -1,6 +1,6 @@
 /** The functions that an application wraps around a client's sends and attempts. */
 
-import { invalidField, MillpondError, refuseUnknown, type Effect } from '../base/errors.js'
+import { checkFunction, invalidField, isObject, MillpondError, refuseUnknown, type Effect } from '../base/errors.js'
 import type { ActiveJob, SendOptions } from '../wire/types.js'
 
 /** A job that is about to be sent. Middleware can replace `data` and change `options`. */
@@ -109,7 +109,7 @@ export class Chains {
     const { send, attempt } = middleware
     if (isInstance && !send && !attempt) throw invalidField('middleware', middleware, 'a send or attempt method')
     for (const [field, layer] of Object.entries({ send, attempt })) {
-      if (layer !== undefined && typeof layer !== 'function') throw invalidField(field, layer, 'a function')
+      if (layer !== undefined) checkFunction(field, layer)
     }
     if (send) this.send.add(send.bind(middleware))
     if (attempt) this.attempt.add(attempt.bind(middleware))
@@ -118,6 +118,6 @@ export class Chains {
 
 /** Does not compare with `Object.prototype`, because a test runner's sandbox has its own. */
 function isClassInstance(value: unknown): boolean {
-  const prototype: unknown = typeof value === 'object' && value !== null && Object.getPrototypeOf(value)
+  const prototype: unknown = isObject(value) && Object.getPrototypeOf(value)
   return Boolean(prototype) && Object.getPrototypeOf(prototype) !== null
 }

@@ -1,6 +1,6 @@
 /** Runs the send middleware. It gets copies, so that its changes never reach the caller's objects. */
 
-import { invalidField } from '../base/errors.js'
+import { checkObject } from '../base/errors.js'
 import type { NewJob } from '../wire/types.js'
 import type { Chains, OutgoingJob } from './middleware.js'
 
@@ -14,7 +14,7 @@ export function throughMiddleware<Job extends { data?: unknown }, Result>(
   const chain = session.middleware.send
   if (chain.isEmpty) return send(jobs)
   const outgoing = jobs.map((job, index): OutgoingJob => {
-    if (typeof job !== 'object' || job === null || Array.isArray(job)) throw invalidField('options', job, 'an object')
+    checkObject('options', job)
     const { data, ...options } = copy({ ...job }) as NewJob<unknown>
     return { queue: typeof destination === 'string' ? destination : destination(index), data, options }
   })

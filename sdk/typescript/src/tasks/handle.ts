@@ -3,7 +3,7 @@
 import { call } from '../http/api.js'
 import type { Connection } from '../http/connection.js'
 import type { JobQueue } from '../queues/job-queue.js'
-import { jobQueuePath, segment } from '../wire/paths.js'
+import { jobPath } from '../wire/paths.js'
 import type { JobStep, RetryOptions, SentSignal, SignalOptions } from '../wire/step-types.js'
 import type * as T from '../wire/types.js'
 
@@ -43,12 +43,12 @@ export class JobHandle<Result = unknown> {
 
   /** Returns the job with its state, progress, logs and failed attempts. Rejects with `job_not_found`. */
   async get(): Promise<T.Job<unknown, Result>> {
-    return call(this.#connection, 'GET', this.#path())
+    return call(this.#connection, 'GET', jobPath(this.queue, this.id))
   }
 
   /** Returns a sentence that explains what the job waits for, or what became of it. */
   async why(): Promise<string> {
-    return (await this.#connection.request<{ sentence: string }>('GET', `${this.#path()}:why`)).sentence
+    return (await this.#connection.request<{ sentence: string }>('GET', `${jobPath(this.queue, this.id)}:why`)).sentence
   }
 
   /** Cancels the job if it is queued or active, and returns whether it was. */
@@ -69,9 +69,5 @@ export class JobHandle<Result = unknown> {
   /** Returns the job's steps, sleeps, waits and signals, in the order in which they were stored. */
   steps(): Promise<JobStep[]> {
     return this.#queue.steps(this.id)
-  }
-
-  #path(): string {
-    return `${jobQueuePath(this.queue)}/jobs/${segment('id', this.id)}`
   }
 }

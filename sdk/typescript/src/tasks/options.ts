@@ -1,7 +1,7 @@
 /** The options of a task, and which of them belong to its jobs, its queue and its worker. */
 
 import { TIMER_MAX_MS } from '../base/clock.js'
-import { checkInteger, invalidField, refuseUnknown } from '../base/errors.js'
+import { checkBoolean, checkInteger, invalidField, refuseUnknown } from '../base/errors.js'
 import { toWire } from '../wire/convert.js'
 import type { StandardSchema } from '../wire/schema.js'
 import type * as T from '../wire/types.js'
@@ -111,7 +111,7 @@ export function settingsOf(options: TaskOptions): Settings {
   if (schema !== undefined && typeof schema?.['~standard']?.validate !== 'function') {
     throw invalidField('schema', schema, 'a Standard Schema, such as one of zod, Valibot or ArkType')
   }
-  if (typeof logFailures !== 'boolean') throw invalidField('logFailures', logFailures, 'a boolean')
+  checkBoolean('logFailures', logFailures)
   checkInteger('concurrency', concurrency, 1, CONCURRENCY_MAX)
   if (rest.timeoutMs !== undefined) checkInteger('timeoutMs', rest.timeoutMs, 1, TIMER_MAX_MS)
   toWire(rest)

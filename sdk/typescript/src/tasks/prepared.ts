@@ -6,13 +6,12 @@ import type { BatchOptions } from '../queues/job-batches/types.js'
 import { sendFlow } from '../queues/multi-queue.js'
 import type { InTransaction } from '../transactions/index.js'
 import type * as T from '../wire/types.js'
-import type { NewJob } from '../wire/types.js'
 import type { JobHandle, Sent } from './handle.js'
 import type { Registry } from './registry.js'
 import { PreparedJob } from './task.js'
 
 /** A job from `task.prepare`, or one for a job queue that exists. */
-export type BatchJob<Result = unknown> = PreparedJob<Result> | (NewJob<unknown> & { queue: string })
+export type BatchJob<Result = unknown> = PreparedJob<Result> | (T.NewJob<unknown> & { queue: string })
 
 /** Any number of jobs. They are read as they are sent, so they need not fit in memory. */
 export type BatchJobs = Iterable<BatchJob> | AsyncIterable<BatchJob>

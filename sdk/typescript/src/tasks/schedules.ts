@@ -5,8 +5,8 @@
 
 import { clearTimeout, now, setTimeout } from '../base/clock.js'
 import { MillpondError } from '../base/errors.js'
-import { call, pages, type CallOptions } from '../http/api.js'
-import type { Method } from '../http/transport.js'
+import { call } from '../http/api.js'
+import { list, toArray } from '../queues/lists.js'
 import { jobQueuePath } from '../wire/paths.js'
 import { asJson } from '../wire/schema.js'
 import type { Schedule, WorkerInfo } from '../wire/types.js'
@@ -38,6 +38,7 @@ export class TaskSchedules {
    */
   readonly #leftovers = new Map<string, number>()
   readonly #stopping = new AbortController()
+  readonly #request = { signal: this.#stopping.signal, idempotent: true, untraced: true }
   #timer: NodeJS.Timeout | undefined
 
   constructor(registry: Registry, tasks: readonly Task<never>[]) {
@@ -156,20 +157,13 @@ export class TaskSchedules {
     })
   }
 
-  async #list<Item>(key: string, path: string): Promise<Item[]> {
-    const items: Item[] = []
-    const all = pages<string, Item>(key, (pageToken) => this.#call('GET', path, { query: { pageToken } }))
-    for await (const item of all) items.push(item)
-    return items
+  #list<Item>(key: string, path: string): Promise<Item[]> {
+    return toArray(list(this.#registry.session.connection, path, key, this.#request))
   }
 
   #post(name: string, verb: string, body?: object): Promise<Schedule> {
-    return this.#call('POST', `${jobQueuePath(name)}:${verb}`, { body: { ...body, key: name } })
-  }
-
-  #call<Result>(method: Method, path: string, request: CallOptions): Promise<Result> {
-    const options = { ...request, signal: this.#stopping.signal, idempotent: true, untraced: true }
-    return call(this.#registry.session.connection, method, path, options)
+    const request = { ...this.#request, body: { ...body, key: name } }
+    return call(this.#registry.session.connection, 'POST', `${jobQueuePath(name)}:${verb}`, request)
   }
 }
 

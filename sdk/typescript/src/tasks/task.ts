@@ -1,6 +1,6 @@
 /** A handler with its own queue. A job's payload is the bare input, so any client can send or work it. */
 
-import { invalidField, MillpondError } from '../base/errors.js'
+import { checkFunction, invalidField, isObject, MillpondError } from '../base/errors.js'
 import { encode } from '../base/exact-json.js'
 import { newJobId } from '../base/ids.js'
 import type { WorkContext } from '../queues/handler.js'
@@ -77,7 +77,7 @@ export class Task<Input = void, Output = unknown> {
     if (typeof name !== 'string' || !NAME.test(name)) {
       throw invalidField('name', name, '1 to 255 letters, digits and _.~-')
     }
-    if (handler !== undefined && typeof handler !== 'function') throw invalidField('handler', handler, 'a function')
+    if (handler !== undefined) checkFunction('handler', handler)
     this.name = name
     this.#subject = `the input of task ${name}`
     this.queue = new JobQueue(registry.session, name)
@@ -185,7 +185,7 @@ export class Task<Input = void, Output = unknown> {
 
   #withDeclared<Options extends T.SendOptions>(given: Options | undefined): Options | T.SendOptions {
     if (given === undefined) return this.settings.job
-    if (typeof given !== 'object' || given === null) throw invalidField('options', given, 'an object')
+    if (!isObject(given)) throw invalidField('options', given, 'an object')
     const options: Record<string, unknown> = { ...this.settings.job }
     for (const [name, value] of Object.entries(given)) if (value !== undefined) options[name] = value
     return options

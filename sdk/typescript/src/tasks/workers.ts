@@ -1,7 +1,16 @@
 /** Runs one worker for each of a client's tasks. Either all of them start or none stays running. */
 
 import { now, TIMER_MAX_MS, until } from '../base/clock.js'
-import { checkInteger, hasCode, invalidField, messageOf, MillpondError, refuseUnknown } from '../base/errors.js'
+import {
+  checkBoolean,
+  checkFunction,
+  checkInteger,
+  hasCode,
+  invalidField,
+  messageOf,
+  MillpondError,
+  refuseUnknown
+} from '../base/errors.js'
 import { STOP_MARGIN_MS } from '../http/retry.js'
 import { stopTimeoutMs, Worker, type StopOptions, type WorkerOptions } from '../worker/worker.js'
 import { taskKind } from './kind.js'
@@ -43,8 +52,8 @@ export class TaskWorkers {
   constructor(registry: Registry, options: WorkOptions) {
     refuseUnknown(options, ['tasks', 'handleSignals', 'shutdownTimeoutMs', 'onError'])
     const { tasks, handleSignals = true, shutdownTimeoutMs = SHUTDOWN_TIMEOUT_MS, onError } = options
-    if (typeof handleSignals !== 'boolean') throw invalidField('handleSignals', handleSignals, 'a boolean')
-    if (onError !== undefined && typeof onError !== 'function') throw invalidField('onError', onError, 'a function')
+    checkBoolean('handleSignals', handleSignals)
+    if (onError !== undefined) checkFunction('onError', onError)
     this.#timeoutMs = checkInteger('shutdownTimeoutMs', shutdownTimeoutMs, 0, TIMER_MAX_MS)
     this.tasks = select(registry, tasks)
     this.coversAll = tasks === undefined

@@ -4,7 +4,7 @@
  * dropping them.
  */
 
-import { invalidField, MillpondError } from '../base/errors.js'
+import { checkObject, invalidField, isObject, MillpondError } from '../base/errors.js'
 
 /** Fields whose values, including their keys, belong to the user. */
 const VERBATIM = new Set([
@@ -39,9 +39,7 @@ const clientFields = new Map<string, Field>()
 
 /** Converts options into a request body. `parent` is the option that holds them. */
 export function toWire<Body = Record<string, unknown>>(options: object, parent?: string): Body {
-  if (typeof options !== 'object' || options === null || Array.isArray(options)) {
-    throw invalidField('options', options, 'an object')
-  }
+  checkObject('options', options)
   const body: Record<string, unknown> = {}
   for (const [name, value] of Object.entries(options)) {
     if (value === undefined) continue
@@ -80,7 +78,7 @@ function valueToWire(name: string, value: unknown): unknown {
     return value.toISOString()
   }
   if (Array.isArray(value)) return value.map((item) => valueToWire(name, item))
-  if (typeof value === 'object' && value !== null) return toWire(value, name)
+  if (isObject(value)) return toWire(value, name)
   if (value === null || typeof value === 'string' || typeof value === 'boolean' || Number.isFinite(value)) return value
   throw invalidField(name, value, 'a string, a finite number, a boolean or a date')
 }
@@ -88,9 +86,9 @@ function valueToWire(name: string, value: unknown): unknown {
 /** Converts a response body. */
 export function fromWire<T>(body: unknown): T {
   if (Array.isArray(body)) return body.map(fromWire) as T
-  if (typeof body !== 'object' || body === null) return body as T
+  if (!isObject(body)) return body as T
   const result: Record<string, unknown> = {}
-  for (const key of Object.keys(body)) convertField(result, key, (body as Record<string, unknown>)[key])
+  for (const key of Object.keys(body)) convertField(result, key, body[key])
   return result as T
 }
 

@@ -3,7 +3,7 @@
  * older server takes a null or empty one to match every job.
  */
 
-import { invalidField } from '../base/errors.js'
+import { invalidField, isObject } from '../base/errors.js'
 import { encode } from '../base/exact-json.js'
 
 const ADVICE = 'omit a filter that should not apply'
@@ -26,12 +26,12 @@ function checkData(data: unknown): void {
 
 function refuseUndefined(path: string, value: unknown): void {
   if (value === undefined) throw invalidField(path, value, `a value; ${ADVICE}`)
-  if (typeof value !== 'object' || value === null || 'toJSON' in value) return
+  if (!isObject(value) || 'toJSON' in value) return
   for (const [name, member] of Object.entries(value)) refuseUndefined(`${path}.${name}`, member)
 }
 
 function hasScalar(json: unknown): boolean {
-  return typeof json !== 'object' || json === null || Object.values(json).some(hasScalar)
+  return !isObject(json) || Object.values(json).some(hasScalar)
 }
 
 /** Returns the warning for a purge that left jobs which it had selected. */

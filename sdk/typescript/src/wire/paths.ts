@@ -18,3 +18,12 @@ export function jobBatchPath(id: string): string {
 export function jobQueuePath(queue: string): string {
   return `/jobQueues/${segment('queue', queue)}`
 }
+
+export function jobPath(queue: string, id: string): string {
+  return `${jobQueuePath(queue)}/jobs/${segment('id', id)}`
+}
+
+/** The path of the routes that serve message queues as well as job queues. */
+export function anyQueuePath(queue: string): string {
+  return `/queues/${segment('queue', queue)}`
+}

@@ -1,9 +1,9 @@
 /** The job queues behind the pools: their names, their creation and their parallelism. */
 
-import { hasCode, MillpondError } from '../base/errors.js'
+import { hasCode, MillpondError, unlessMissing } from '../base/errors.js'
 import { call } from '../http/api.js'
 import { JobQueue } from '../queues/job-queue.js'
-import { segment } from '../wire/paths.js'
+import { anyQueuePath } from '../wire/paths.js'
 import type { JobQueueInfo } from '../wire/types.js'
 import type { Session } from '../worker/session.js'
 import { LEASE_MAX_MS, SPAN_MAX_MS, type PoolSettings } from './options.js'
@@ -65,7 +65,7 @@ export class Pools {
   /** Reads the limit every time, because another process may have changed it. */
   async #apply({ name, maxParallelism, sweepMs }: PoolSettings): Promise<string> {
     const { connection } = this.#session
-    const path = `/queues/${segment('queue', name)}`
+    const path = anyQueuePath(name)
     const current = await unlessMissing(
       connection.request<{ uid: string; spec: { concurrency_max?: number } }>('GET', path)
     ).catch((error: unknown) => {
@@ -94,15 +94,6 @@ export class Pools {
     await Promise.all([this.ensureCompanion(FAILURE_QUEUE), this.ensureCompanion(notificationQueue(name), sweepMs)])
     const options = { ...DEFAULTS, deadLetter: FAILURE_QUEUE, annotations: ANNOTATIONS }
     return (existing ?? (await this.queue(name).ensure(options))).uid
-  }
-}
-
-export async function unlessMissing<T>(request: Promise<T>): Promise<T | undefined> {
-  try {
-    return await request
-  } catch (error) {
-    if (hasCode(error, 'queue_not_found')) return undefined
-    throw error
   }
 }
 

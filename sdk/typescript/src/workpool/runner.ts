@@ -2,8 +2,8 @@
 
 import { now, sleep, until } from '../base/clock.js'
 import { hasCode, messageOf } from '../base/errors.js'
-import { call, pages } from '../http/api.js'
 import { STOP_MARGIN_MS } from '../http/retry.js'
+import { list } from '../queues/lists.js'
 import type { ActiveJob, JobQueueInfo } from '../wire/types.js'
 import type { WorkerKind } from '../worker/attempt.js'
 import type { Lease } from '../worker/lease.js'
@@ -66,13 +66,8 @@ export class Runner {
 
   async #discover(): Promise<void> {
     const { signal } = this.#stopping
-    const listed = pages<'jobQueues', JobQueueInfo>('jobQueues', (pageToken) =>
-      call(this.#session.connection, 'GET', '/jobQueues', {
-        query: { pageSize: 1000, pageToken },
-        signal,
-        untraced: true
-      })
-    )
+    const request = { query: { pageSize: 1000 }, signal, untraced: true }
+    const listed = list<JobQueueInfo>(this.#session.connection, '/jobQueues', 'jobQueues', request)
     const existing = new Set<string>()
     const roles = new Map<string, Role>()
     for await (const queue of listed) {

@@ -1,11 +1,12 @@
 /** The operations of `Queue`: immediate in an action, buffered in a mutation, and read-only in a query. */
 
+import { unlessMissing } from '../base/errors.js'
 import { newJobId } from '../base/ids.js'
 import { call } from '../http/api.js'
 import type { CommitStep } from '../wire/parts.js'
 import type { Session } from '../worker/session.js'
 import type { PoolSettings } from './options.js'
-import { unlessMissing, type Pools } from './pools.js'
+import type { Pools } from './pools.js'
 import { NonRetryableError, type NewTasks, type Runtime, type TaskStatus } from './queue.js'
 import type { Scope } from './scope.js'
 import { statusOf, taskJobs, UUID } from './task.js'

@@ -3,13 +3,13 @@
  * enqueue does, and has the guarantees of a task without `retry`.
  */
 
-import { invalidField } from '../base/errors.js'
+import { invalidField, isObject, unlessMissing } from '../base/errors.js'
 import { newJobId } from '../base/ids.js'
 import { toWire } from '../wire/convert.js'
 import type { CommitStep, JobInput } from '../wire/parts.js'
 import type { FunctionReference, Scheduler } from './functions.js'
 import { DAY_MS, LEASE_MAX_MS, type PoolSettings } from './options.js'
-import { notificationQueue, unlessMissing, type Pools } from './pools.js'
+import { notificationQueue, type Pools } from './pools.js'
 import type { Runtime, TaskKind } from './queue.js'
 import { taskOf, UUID } from './task.js'
 
@@ -50,7 +50,7 @@ export interface SchedulerParts {
 /** Each method reaches the runtime before it first waits, so a mutation also commits the calls that it does not await. */
 export function createScheduler({ runtime, origin, kindOf }: SchedulerParts): Scheduler {
   async function schedule(when: { runAfter: number } | { runAt: number }, fn: FunctionReference, args: unknown = {}) {
-    if (typeof args !== 'object' || args === null || Array.isArray(args))
+    if (!isObject(args) || Array.isArray(args))
       throw new TypeError('the arguments of a scheduled function must be an object')
     const tasks = { ...when, kind: kindOf(fn), fn, args: [args], retry: false as const }
     return (await runtime.enqueue(SCHEDULER_POOL, tasks))[0] as string

@@ -1,6 +1,6 @@
 /** Serializes arguments, contexts and results. Errors never include the value, because they may be logged. */
 
-import { invalidField, MillpondError } from '../base/errors.js'
+import { invalidField, isObject, MillpondError } from '../base/errors.js'
 import type { FunctionReference } from './functions.js'
 
 const BYTES_MAX = 1_000_000
@@ -74,7 +74,7 @@ export function returnValueOf(values: Values, output: unknown): unknown {
 }
 
 function isDeeperThan(json: unknown, levels: number): boolean {
-  if (typeof json !== 'object' || json === null) return false
+  if (!isObject(json)) return false
   return levels === 0 || Object.values(json).some((item) => isDeeperThan(item, levels - 1))
 }
 

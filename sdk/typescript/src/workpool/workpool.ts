@@ -2,9 +2,9 @@
 
 import { setMaxListeners } from 'node:events'
 
-import { clearTimeout, now, setTimeout, until } from '../base/clock.js'
-import type { ConnectOptions } from '../base/connect-options.js'
-import { checkInteger, invalidField, MillpondError, refuseUnknown } from '../base/errors.js'
+import { clearTimeout, now, setTimeout, until, untilAborted } from '../base/clock.js'
+import { CONNECT_OPTIONS, type ConnectOptions } from '../base/connect-options.js'
+import { checkFunction, checkInteger, invalidField, isObject, MillpondError, refuseUnknown } from '../base/errors.js'
 import { call } from '../http/api.js'
 import { connect, type Connection } from '../http/connection.js'
 import { STOP_MARGIN_MS } from '../http/retry.js'
@@ -23,17 +23,8 @@ import { JSON_VALUES, type Values } from './values.js'
 
 const GRACE_MS = 30_000
 const DATABASE_CONNECTIONS = 10
-const SERVER_OPTIONS = [
-  'url',
-  'apiKey',
-  'environment',
-  'dataDir',
-  'database',
-  'directDatabaseUrl',
-  'requestTimeoutMs',
-  'onWarning'
-]
 const OWN_OPTIONS = ['databaseUrl', 'databaseSchema', 'databaseConnections', 'functions', 'values', 'log']
+const SERVER_OPTIONS = CONNECT_OPTIONS.filter((name) => !OWN_OPTIONS.includes(name))
 
 export interface WorkpoolOptions extends ConnectOptions {
   /** An open connection to use instead of the other connection options. `stop` leaves it open. */
@@ -149,8 +140,7 @@ export class Workpool {
   }
 
   async #drain(tasksEnded: Promise<void> | undefined): Promise<void> {
-    const graceEnded = new Promise((resolve) => this.#graceEnded.signal.addEventListener('abort', resolve))
-    await Promise.all([tasksEnded, Promise.race([Promise.allSettled(this.#calls), graceEnded])])
+    await Promise.all([tasksEnded, untilAborted(this.#graceEnded.signal, Promise.allSettled(this.#calls))])
     this.#graceEnded.abort(closed())
     await this.#session.drain()
   }
@@ -196,11 +186,11 @@ function checkOptions(options: WorkpoolOptions): void {
       throw invalidField(field, options[field], 'databaseUrl to be set too')
   }
   if (databaseConnections !== undefined) checkInteger('databaseConnections', databaseConnections, 1, 1000)
-  if (typeof log !== 'function') throw invalidField('log', log, 'a function')
+  checkFunction('log', log)
   for (const method of ['encode', 'decode', 'nameOf'] as const) {
     if (typeof values?.[method] !== 'function') throw invalidField('values', values, `an object with ${method}()`)
   }
-  if (typeof functions !== 'object' || functions === null) throw invalidField('functions', functions, 'an object')
+  if (!isObject(functions)) throw invalidField('functions', functions, 'an object')
   for (const [name, fn] of Object.entries(functions)) {
     if (!['query', 'mutation', 'action'].includes(fn?.kind) || typeof fn.handler !== 'function')
       throw invalidField(`functions.${name}`, fn, 'the result of query(), mutation() or action()')

@@ -1,5 +1,6 @@
 /** Finds the bindings of a Wrangler file that the host does not provide, such as KV, D1 and R2. */
 
+import { isObject } from '../../base/errors.js'
 import type { Table } from './table.js'
 
 /** The sections whose entries have a `name` instead of a `binding`. */
@@ -33,8 +34,4 @@ export function isOptional(code: string, binding: string): boolean {
     String.raw`(?<![\w$])([\w$]+) = (?:[\w$]+\.)+${name};[^]{0,400}?(?:(?:if \(|!)\1(?![\w$.[(])|(?<![\w$.])\1 ?(?:\?|&&))`
   ]
   return new RegExp(tests.join('|')).test(code)
-}
-
-function isObject(value: unknown): value is Record<string, unknown> {
-  return typeof value === 'object' && value !== null
 }

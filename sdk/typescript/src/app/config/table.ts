@@ -1,6 +1,6 @@
 /** Typed access to one object of a config file. Every error names the file and the key. */
 
-import { invalidField } from '../../base/errors.js'
+import { invalidField, isObject } from '../../base/errors.js'
 import { UsageError } from '../command.js'
 
 const NAME_BYTES_MAX = 255
@@ -15,10 +15,10 @@ export class Table {
   constructor(file: string, path: string, value: unknown) {
     this.#file = file
     this.#path = path
-    if (typeof value !== 'object' || value === null || Array.isArray(value) || value instanceof Date) {
+    if (!isObject(value) || Array.isArray(value) || value instanceof Date) {
       throw this.#invalid(path || 'the content', value, 'an object')
     }
-    this.values = value as Record<string, unknown>
+    this.values = value
   }
 
   /** Returns the full key of one of this object's keys. */

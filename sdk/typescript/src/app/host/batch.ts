@@ -1,6 +1,6 @@
 /** Runs one leased batch in a thread, and settles it. */
 
-import { clearTimeout as clearTimer, now, setTimer, until } from '../../base/clock.js'
+import { clearTimeout as clearTimer, now, setTimer, until, untilAborted } from '../../base/clock.js'
 import { hasCode, messageOf } from '../../base/errors.js'
 import { redactText } from '../../base/stored-error.js'
 import { persist, STOP_MARGIN_MS } from '../../http/retry.js'
@@ -146,17 +146,9 @@ export class BatchRun {
         if (givenUp) throw error
       }
     )
-    let hurry!: () => void
-    const hurried = new Promise<void>((resolve) => (hurry = resolve))
-    if (abandoned.aborted) hurry()
-    abandoned.addEventListener('abort', hurry)
-    try {
-      await Promise.race([posting, hurried])
-      givenUp = !(await until(now() + STOP_MARGIN_MS, posting))
-      if (givenUp) throw new Error('the host stopped before the server responded')
-      return await posting
-    } finally {
-      abandoned.removeEventListener('abort', hurry)
-    }
+    await untilAborted(abandoned, posting)
+    givenUp = !(await until(now() + STOP_MARGIN_MS, posting))
+    if (givenUp) throw new Error('the host stopped before the server responded')
+    return posting
   }
 }

@@ -3,8 +3,7 @@
  * server decides when a batch is due and enforces concurrency over all hosts.
  */
 
-import { setTimeout as sleep } from 'node:timers/promises'
-
+import { sleep } from '../../base/clock.js'
 import { messageOf, MillpondError } from '../../base/errors.js'
 import { LONG_POLL } from '../../wire/request-limits.js'
 import type { Watch } from '../../worker/watcher.js'
@@ -161,6 +160,6 @@ class QueueConsumer {
   }
 
   #pause(delayMs = PAUSE_MS): Promise<void> {
-    return sleep(delayMs, undefined, { signal: this.#context.retired }).catch(() => {})
+    return sleep(delayMs, this.#context.retired)
   }
 }

@@ -1,7 +1,6 @@
 /** Runs the `scheduled` handler. The server sends one job per occurrence, so one host runs it, and only once. */
 
-import { setTimeout as sleep } from 'node:timers/promises'
-
+import { sleep, untilAborted } from '../../base/clock.js'
 import { messageOf, MillpondError } from '../../base/errors.js'
 import { STOP_MARGIN_MS } from '../../http/retry.js'
 import { JobQueue } from '../../queues/job-queue.js'
@@ -44,7 +43,7 @@ export async function runCrons(context: ConsumerContext, triggers: Triggers): Pr
     }
     for (const problem of problems) if (!logged.has(problem)) log(problem)
     logged = new Set(problems)
-    await sleep(pauseMs, undefined, { signal: retired }).catch(() => {})
+    await sleep(pauseMs, retired)
   }
   // Abandoning ends the threads. The margin lets their runs be stored as failed, so that no host repeats them.
   const hurry = () => void worker?.stop({ timeoutMs: STOP_MARGIN_MS })
@@ -54,7 +53,7 @@ export async function runCrons(context: ConsumerContext, triggers: Triggers): Pr
 }
 
 /** Resolves with nothing if the version is retired first, because a start waits for a server that is down. */
-function startWorker(context: ConsumerContext, triggers: Triggers): Promise<Worker | undefined> {
+async function startWorker(context: ConsumerContext, triggers: Triggers): Promise<Worker | undefined> {
   const { api, retired, log } = context
   const session = new Session(api.connection, nativeTracing(api.connection, false))
   const onError = (error: unknown) => {
@@ -65,14 +64,9 @@ function startWorker(context: ConsumerContext, triggers: Triggers): Promise<Work
     (job, { signal }) => run(context, triggers, job, signal),
     { concurrency: RUNS_MAX, onError }
   )
-  return new Promise((resolve, reject) => {
-    const giveUp = () => {
-      resolve(undefined)
-      starting.then((worker) => worker.stop()).catch(() => {})
-    }
-    retired.addEventListener('abort', giveUp)
-    void starting.then(resolve, reject).finally(() => retired.removeEventListener('abort', giveUp))
-  })
+  const worker = await untilAborted(retired, starting)
+  if (!worker) starting.then((late) => late.stop()).catch(() => {})
+  return worker
 }
 
 async function run(

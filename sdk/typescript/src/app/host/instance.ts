@@ -3,6 +3,7 @@
 import { setMaxListeners } from 'node:events'
 import type { IncomingMessage, ServerResponse } from 'node:http'
 
+import { untilAborted } from '../../base/clock.js'
 import { messageOf, MillpondError } from '../../base/errors.js'
 import type { AppApi, Version, VersionWithCode } from '../api.js'
 import { databaseSecrets, databaseWarning } from '../database.js'
@@ -166,15 +167,7 @@ export class Instance {
       }
     )
     this.#parking?.hold(sent)
-    const { signal } = this.#abandoned
-    this.#track(
-      new Promise<void>((resolve) => {
-        const done = () => resolve(signal.removeEventListener('abort', done))
-        if (signal.aborted) return resolve()
-        signal.addEventListener('abort', done)
-        sent.then(done, done)
-      })
-    )
+    this.#track(untilAborted(this.#abandoned.signal, Promise.allSettled([sent])))
     return sent
   }
 

@@ -13,8 +13,7 @@ export type Rule = [option: string, test: Test, message: string]
 export const INT32_MAX = 2 ** 31 - 1
 
 export const isBoolean: Test = (value) => typeof value === 'boolean'
-export const isObject = (value: unknown): value is Record<string, unknown> =>
-  typeof value === 'object' && value !== null
+export { isObject } from '../../base/errors.js'
 export const isText = (value: unknown): value is string => typeof value === 'string' && value !== ''
 export const isDate = (value: unknown): value is Date => value instanceof Date && !Number.isNaN(value.getTime())
 

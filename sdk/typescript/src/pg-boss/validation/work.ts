@@ -9,7 +9,6 @@ import {
   deprecate,
   INT32_MAX,
   integer,
-  isBoolean,
   isObject,
   isText,
   orNull,
@@ -34,7 +33,7 @@ const POLLING_RULES: Rule[] = [
   ['pollingIntervalSeconds', between(0.5), 'pollingIntervalSeconds must be at least every 500ms'],
   ['notifyPollingIntervalSeconds', between(0.5), 'notifyPollingIntervalSeconds must be at least every 500ms'],
   ['burstWhenReadyExceeds', integer(1), 'burstWhenReadyExceeds must be an integer >= 1'],
-  ['burstWhenBatchFull', isBoolean, 'burstWhenBatchFull must be a boolean']
+  booleanRule('burstWhenBatchFull')
 ]
 
 const WORK_RULES: Rule[] = [

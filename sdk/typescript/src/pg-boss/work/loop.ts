@@ -2,7 +2,7 @@
 
 import { randomUUID } from 'node:crypto'
 import { setMaxListeners } from 'node:events'
-import { now, sleep } from '../../base/clock.js'
+import { now, sleep, untilAborted } from '../../base/clock.js'
 import { hasCode } from '../../base/errors.js'
 import type { Attempt } from '../../worker/attempt.js'
 import type { Fetched } from '../../worker/fetcher.js'
@@ -231,15 +231,7 @@ export class Loop {
       'until it returns, so stop the handler when job.signal aborts.'
     const data = { queue: name, jobs: attempt.leases.map(({ job }) => job.id), expireInSeconds: timeoutSeconds }
     await warnAndStore(session, 'handler_overrun', message, data)
-    await new Promise<void>((resolve) => {
-      const end = (): void => {
-        this.#stop.signal.removeEventListener('abort', end)
-        resolve()
-      }
-      this.#stop.signal.addEventListener('abort', end)
-      if (this.#stop.signal.aborted) end()
-      void running.then(end)
-    })
+    await untilAborted(this.#stop.signal, running)
   }
 
   /** Returns the least time from the start of one fetch to the next: 0 unless a polling interval paces the loop. */

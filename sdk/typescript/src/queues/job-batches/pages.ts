@@ -1,6 +1,6 @@
 /** Reads the jobs of a batch from an iterable and checks them, one page at a time. */
 
-import { invalidField } from '../../base/errors.js'
+import { invalidField, isObject } from '../../base/errors.js'
 import { copy } from '../../send/outgoing.js'
 import { BYTES_PER_REQUEST, JOBS_PER_REQUEST } from '../../wire/request-limits.js'
 import type { NewJob } from '../../wire/types.js'
@@ -18,7 +18,7 @@ export interface CheckedJob {
 
 /** Yields at least one page. The last can be empty. */
 export async function* pagesOf(session: Session, jobs: Members) {
-  if (typeof jobs !== 'object' || jobs === null || !(Symbol.iterator in jobs || Symbol.asyncIterator in jobs)) {
+  if (!isObject(jobs) || !(Symbol.iterator in jobs || Symbol.asyncIterator in jobs)) {
     throw invalidField('jobs', jobs, 'an iterable or an async iterable')
   }
   let page: CheckedJob[] = []

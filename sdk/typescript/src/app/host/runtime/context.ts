@@ -3,6 +3,7 @@
 import { AsyncLocalStorage } from 'node:async_hooks'
 
 import type { ExecutionContext } from '../../index.js'
+import { describeError } from '../thread/describe.js'
 
 /** Set only for an app that imports `waitUntil`, because tracking the context slows every promise. */
 let current: AsyncLocalStorage<ExecutionContext> | undefined
@@ -29,4 +30,17 @@ export function createContext(onRejection: (error: unknown) => void) {
   }
   const enter = <Result>(handler: () => Result): Result => (current ? current.run(ctx, handler) : handler())
   return { ctx, settled, enter }
+}
+
+/** Runs a handler and its `waitUntil` promises. Returns the reason if it threw or one of them rejected. */
+export async function runHandler(handler: (ctx: ExecutionContext) => unknown): Promise<string | undefined> {
+  let failure: string | undefined
+  const { ctx, settled, enter } = createContext((error) => (failure ??= `waitUntil: ${describeError(error)}`))
+  try {
+    await enter(() => handler(ctx))
+  } catch (error) {
+    failure = describeError(error)
+  }
+  await settled()
+  return failure
 }

@@ -4,12 +4,12 @@ import type { ExportedHandler } from '../../index.js'
 import { trackDecodedBodies } from '../http/handle.js'
 import type { HostMethods, RuntimeMethods, RuntimeSettings } from '../protocol.js'
 import { serve, settings } from '../thread/inside.js'
+import { runHandler } from './context.js'
 import { HANDLERS, handlersOf, provideWorkersModule } from './entrypoint.js'
 import { createEnv } from './env.js'
 import { overdueSettled, runFetch } from './fetch.js'
 import { installGlobals } from './globals.js'
 import { runQueue } from './queue.js'
-import { runScheduled } from './scheduled.js'
 
 let app: ExportedHandler = {}
 
@@ -17,7 +17,10 @@ const methods: RuntimeMethods = {
   fetch: (head) => runFetch(app, env, head),
   overdueSettled,
   queue: (input) => runQueue(app, env, input),
-  scheduled: (occurrence) => runScheduled(app, env, occurrence),
+  async scheduled(occurrence) {
+    if (typeof app.scheduled !== 'function') return 'the default export has no scheduled handler'
+    return runHandler((ctx) => app.scheduled?.({ ...occurrence, type: 'scheduled', noRetry() {} }, env, ctx))
+  },
   handlers: () => HANDLERS.filter((name) => typeof app[name] === 'function')
 }
 const host = serve<HostMethods>(methods, (exports) => {

@@ -1,6 +1,6 @@
 /** Checks the arguments that an app passes. As in Workers, an invalid one is a `TypeError`. */
 
-import { invalidField } from '../../../base/errors.js'
+import { invalidField, isObject } from '../../../base/errors.js'
 
 const DELAY_SECONDS_MAX = 86_400
 
@@ -11,9 +11,9 @@ export function invalid(field: string, value: unknown, expected: string): TypeEr
 /** Returns the fields of an optional object, which must all be `known`. */
 export function fieldsOf(field: string, value: unknown, known: readonly string[]): Record<string, unknown> {
   if (value === undefined) return {}
-  if (typeof value !== 'object' || value === null) throw invalid(field, value, 'an object')
+  if (!isObject(value)) throw invalid(field, value, 'an object')
   const unknown = Object.keys(value).find((name) => !known.includes(name))
-  if (unknown === undefined) return value as Record<string, unknown>
+  if (unknown === undefined) return value
   throw new TypeError(`${field}.${unknown} is not an option; known options: ${known.join(', ')}`)
 }
 

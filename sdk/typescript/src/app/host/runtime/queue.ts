@@ -5,9 +5,8 @@ import type { LeasedBatch, LeasedMessage } from '../../api.js'
 import type { DelayOptions, ExportedHandler, Message, MessageBatch } from '../../index.js'
 import { Decisions } from '../decisions.js'
 import type { BatchInput, Ending } from '../protocol.js'
-import { describeError } from '../thread/describe.js'
 import { decodeBody } from './bodies.js'
-import { createContext } from './context.js'
+import { runHandler } from './context.js'
 import { retryDelay } from './options.js'
 
 class DeliveredMessage implements Message {
@@ -50,14 +49,7 @@ export async function runQueue(app: ExportedHandler, env: object, input: BatchIn
     ackAll: () => decisions.ackAll(),
     retryAll: (options) => decisions.retryAll(retryDelay(options))
   }
-  let failure: string | undefined
-  const { ctx, settled, enter } = createContext((error) => (failure ??= `waitUntil: ${describeError(error)}`))
-  try {
-    await enter(() => app.queue?.(batch, env, ctx))
-  } catch (error) {
-    failure = describeError(error)
-  }
-  await settled()
+  const failure = await runHandler((ctx) => app.queue?.(batch, env, ctx))
   decisions.close()
   return failure === undefined ? { outcome: 'ok', reason: undecodable } : { outcome: 'failed', reason: failure }
 }
