@@ -12,7 +12,7 @@ export type {
   WorkContext
 } from './queues/handler.js'
 export type { JobBatch } from './queues/job-batches/handle.js'
-export type { JobBatchStatus } from './queues/job-batches/types.js'
+export type { BatchJob, BatchJobs, JobBatchOptions, JobBatchStatus } from './queues/job-batches/types.js'
 export { JobQueue } from './queues/job-queue.js'
 export {
   Queue,
@@ -28,7 +28,7 @@ export type { Middleware, OutgoingJob, RunningAttempt } from './send/middleware.
 export type { JobHandle } from './tasks/handle.js'
 export type { TaskJob } from './tasks/job.js'
 export type { TaskInterval, TaskOptions, TaskSchedule } from './tasks/options.js'
-export type { BatchJob, BatchJobs, FlowBuilder, FlowJobOptions, JobBatchOptions, JobHandles } from './tasks/prepared.js'
+export type { FlowBuilder, FlowJobOptions, JobHandles } from './tasks/prepared.js'
 export type { ErrorClass } from './tasks/retry-filter.js'
 export type { EnqueueOptions, PreparedJob, Task, TaskHandler } from './tasks/task.js'
 export type { TaskWorkers, WorkOptions } from './tasks/workers.js'

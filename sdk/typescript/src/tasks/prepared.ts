@@ -2,24 +2,12 @@
 
 import { hasCode, invalidField, MillpondError, refuseUnknown } from '../base/errors.js'
 import { newJobId } from '../base/ids.js'
-import type { BatchOptions } from '../queues/job-batches/types.js'
 import { sendFlow } from '../queues/multi-queue.js'
 import type { InTransaction } from '../transactions/index.js'
 import type * as T from '../wire/types.js'
 import type { JobHandle, Sent } from './handle.js'
 import type { Registry } from './registry.js'
 import { PreparedJob } from './task.js'
-
-/** A job from `task.prepare`, or one for a job queue that exists. */
-export type BatchJob<Result = unknown> = PreparedJob<Result> | (T.NewJob<unknown> & { queue: string })
-
-/** Any number of jobs. They are read as they are sent, so they need not fit in memory. */
-export type BatchJobs = Iterable<BatchJob> | AsyncIterable<BatchJob>
-
-export interface JobBatchOptions<Result = unknown> extends BatchOptions<Result> {
-  /** The job that is released once, when the batch is sealed and no member is pending. */
-  final: BatchJob<Result>
-}
 
 /** The handles of a list of prepared jobs, each with its own result type. */
 export type JobHandles<Jobs extends readonly PreparedJob[]> = {

@@ -59,6 +59,12 @@ export class PreparedJob<Result = unknown> {
   }
 }
 
+declare module '../queues/job-batches/types.js' {
+  interface TaskMember<Result> {
+    readonly queue: JobQueue<unknown, Result>
+  }
+}
+
 /** A task, from `Millpond.task`. */
 export class Task<Input = void, Output = unknown> {
   readonly name: string

@@ -9,7 +9,7 @@ import type * as T from '../../wire/types.js'
 import type { Session } from '../../worker/session.js'
 import { waitForBatchResult } from '../result.js'
 import { checkJob } from './pages.js'
-import type { BatchOptions, JobBatchStatus, Members } from './types.js'
+import type { JobBatchOptions, JobBatchStatus, BatchJobs } from './types.js'
 import { Repeats, Upload, type UploadSettings } from './upload.js'
 
 /** What the creator of a handle already knows. */
@@ -37,7 +37,7 @@ export class JobBatch<Result = unknown> {
    * Adds members, in atomic requests of up to 1,000. Once the batch is sealed, only a member's handler can, through its
    * own `batch`. A retry of that member adds nothing twice, provided that it adds identical payloads.
    */
-  async add(jobs: Members, options: Record<string, never> = {}): Promise<void> {
+  async add(jobs: BatchJobs, options: Record<string, never> = {}): Promise<void> {
     refuseUnknown(options, [])
     const { member } = this.#known
     const repeats = member && (this.#repeats ??= new Repeats())
@@ -99,8 +99,8 @@ export function batchOfAttempt(session: Session, job: T.ActiveJob): JobBatch | u
 /** @internal */
 export async function createBatch<Result>(
   session: Session,
-  options: BatchOptions<Result>,
-  { jobs, seal }: { jobs: Members; seal: boolean }
+  options: JobBatchOptions<Result>,
+  { jobs, seal }: { jobs: BatchJobs; seal: boolean }
 ): Promise<JobBatch<Result>> {
   refuseUnknown(options, ['final', 'name', 'onParentFailure'])
   const { final: given, ...fields } = options

@@ -5,7 +5,7 @@ import { copy } from '../../send/outgoing.js'
 import { BYTES_PER_REQUEST, JOBS_PER_REQUEST } from '../../wire/request-limits.js'
 import type { NewJob } from '../../wire/types.js'
 import type { Session } from '../../worker/session.js'
-import type { Member, Members, TaskMember } from './types.js'
+import type { BatchJob, BatchJobs, TaskMember } from './types.js'
 
 /** A page ends once its payloads reach this size, which leaves room for its last job and the final job. */
 const PAGE_BYTES = BYTES_PER_REQUEST / 2
@@ -17,7 +17,7 @@ export interface CheckedJob {
 }
 
 /** Yields at least one page. The last can be empty. */
-export async function* pagesOf(session: Session, jobs: Members) {
+export async function* pagesOf(session: Session, jobs: BatchJobs) {
   if (!isObject(jobs) || !(Symbol.iterator in jobs || Symbol.asyncIterator in jobs)) {
     throw invalidField('jobs', jobs, 'an iterable or an async iterable')
   }
@@ -36,7 +36,7 @@ export async function* pagesOf(session: Session, jobs: Members) {
   yield { page, isLast: true }
 }
 
-export async function checkJob(session: Session, given: Member, field: string): Promise<CheckedJob> {
+export async function checkJob(session: Session, given: BatchJob, field: string): Promise<CheckedJob> {
   if (typeof given?.queue === 'string') {
     // Copied, because a generator can reuse its objects before the page is sent.
     const { queue, ...job } = copy(given) as NewJob<unknown> & { queue: string }

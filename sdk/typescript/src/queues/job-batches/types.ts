@@ -10,9 +10,9 @@ export interface TaskSender {
   sending<Result>(send: () => Promise<Result>): Promise<Result>
 }
 
-/** What a batch uses of a `PreparedJob`. */
+/** A `PreparedJob`, whose module adds `queue`. Naming `JobQueue` here would be circular, since its handlers get batches. */
+// eslint-disable-next-line @typescript-eslint/no-unused-vars
 export interface TaskMember<Result = unknown> {
-  readonly queue: { readonly name: string; result(id: string): Promise<Result> }
   /** @internal */
   readonly task: { registry: TaskSender; check(data: unknown, field: string): Promise<unknown> | undefined }
   /** @internal */
@@ -21,12 +21,15 @@ export interface TaskMember<Result = unknown> {
   readonly queueNames: string[]
 }
 
-export type Member<Result = unknown> = TaskMember<Result> | (NewJob<unknown> & { queue: string })
+/** A job from `task.prepare`, or one for a job queue that exists. */
+export type BatchJob<Result = unknown> = TaskMember<Result> | (NewJob<unknown> & { queue: string })
 
-export type Members = Iterable<Member> | AsyncIterable<Member>
+/** Any number of jobs. They are read as they are sent, so they need not fit in memory. */
+export type BatchJobs = Iterable<BatchJob> | AsyncIterable<BatchJob>
 
-export interface BatchOptions<Result = unknown> {
-  final: Member<Result>
+export interface JobBatchOptions<Result = unknown> {
+  /** The job that is released once, when the batch is sealed and no member is pending. */
+  final: BatchJob<Result>
   /** Shown in lists and the dashboard. It need not be unique. Default: none. */
   name?: string
   /** What happens to the final job if a member does not complete. Default: `run`. */

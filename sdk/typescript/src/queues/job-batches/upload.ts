@@ -13,7 +13,7 @@ import { jobBatchPath } from '../../wire/paths.js'
 import { BYTES_PER_REQUEST } from '../../wire/request-limits.js'
 import type { Session } from '../../worker/session.js'
 import { pagesOf, type CheckedJob } from './pages.js'
-import type { JobBatchStatus, Members } from './types.js'
+import type { JobBatchStatus, BatchJobs } from './types.js'
 
 type Input = JobInput & { queue: string; repeat?: number }
 
@@ -57,7 +57,7 @@ export class Upload {
     this.#target = settings.target
   }
 
-  async run(jobs: Members): Promise<void> {
+  async run(jobs: BatchJobs): Promise<void> {
     try {
       for await (const { page, isLast } of pagesOf(this.#session, jobs)) {
         await this.#sendPage(page, isLast && this.#settings.seal)
