@@ -7,10 +7,9 @@ use std::io::{BufRead as _, BufReader};
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
 use std::sync::mpsc::{self, Receiver};
-use std::time::Duration;
 
 use millpond_test_postgres::Cluster;
-use millpond_test_wait::eventually;
+use millpond_test_wait::{DEADLINE, eventually};
 use tempfile::TempDir;
 
 use crate::process::{Server, binary, millpond};
@@ -18,8 +17,6 @@ use crate::process::{Server, binary, millpond};
 /// The PostgreSQL port and the server address in the transaction guide.
 const DATABASE_PORT: &str = "5432";
 const ADDRESS: &str = "127.0.0.1:8410";
-/// Detects a hung endpoint.
-const OUTPUT_TIMEOUT: Duration = Duration::from_secs(120);
 
 fn guide(name: &str) -> String {
     let path = format!("{}/../../docs/guides/{name}.md", env!("CARGO_MANIFEST_DIR"));
@@ -118,7 +115,7 @@ impl Endpoint {
     }
 
     fn next_line(&self) -> String {
-        self.lines.recv_timeout(OUTPUT_TIMEOUT).expect("the endpoint prints a line")
+        self.lines.recv_timeout(DEADLINE).expect("the endpoint prints a line")
     }
 }
 

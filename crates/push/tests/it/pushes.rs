@@ -348,14 +348,23 @@ async fn an_unresponsive_handler_is_disconnected_only_when_its_lease_expires() {
     world.make("topics/t").await;
     let trigger = world.put(None, "t", TriggerSpec { lease: Duration::from_secs(1), ..spec() }).await;
     world.send("topics/t", "hello").await;
-    let mut push = world.pushed().await;
-    let extended_at = world.engine.now();
-    assert!(world.settle(lease_of(&push), SettleAction::Extend(Some(Duration::from_secs(2)))).await);
-    push.reply.closed().await;
-    let seen = world.statistics(trigger, |seen| seen.totals.gave_up == 1).await;
+    let extension = Duration::from_secs(2);
+    let mut attempts = 0;
+    // On a slow machine the lease can expire before the extension, and the next delivery is used.
+    let extended_at = millpond_test_wait::eventually_async("a lease is extended", async || {
+        let mut push = world.pushed().await;
+        attempts += 1;
+        let now = world.engine.now();
+        let is_extended = world.settle(lease_of(&push), SettleAction::Extend(Some(extension))).await;
+        push.reply.closed().await;
+        is_extended.then_some(now)
+    })
+    .await;
+    let seen = world.statistics(trigger, |seen| seen.totals.gave_up == attempts).await;
     // Compare on the engine's clock, which leases use. Unlike a stopwatch, it counts whole milliseconds.
-    assert!(seen.last[0].at >= extended_at.plus(Duration::from_secs(2)), "{extended_at:?}, {seen:?}");
-    assert_eq!(world.pushed().await.header("ce-vqsdeliverycount"), Some("2"));
+    assert!(seen.last[0].at >= extended_at.plus(extension), "{extended_at:?}, {seen:?}");
+    let next = (attempts + 1).to_string();
+    assert_eq!(world.pushed().await.header("ce-vqsdeliverycount"), Some(next.as_str()));
 }
 
 #[tokio::test]

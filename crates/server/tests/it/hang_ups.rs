@@ -5,13 +5,15 @@ use std::pin::Pin;
 use std::sync::{Arc, Mutex};
 use std::task::{Context, Poll, ready};
 
+use millpond_runtime::{Engine, EngineSettings};
 use millpond_server::serve_connection;
+use millpond_test_stores::new_store;
 use serde_json::{Value, json};
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _, ReadBuf, duplex};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::task::JoinSet;
 
-use crate::harness::{Server, content_length, event, lease_request, split_head};
+use crate::harness::{ManualClock, Server, content_length, event, lease_request, split_head};
 
 pub(crate) async fn listen(server: &Server) -> std::net::SocketAddr {
     let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
@@ -25,6 +27,15 @@ pub(crate) async fn listen(server: &Server) -> std::net::SocketAddr {
     address
 }
 
+/// Starts a server with the queue `q`, on which no long poll expires.
+async fn with_stopped_clock(spec: Value) -> Server {
+    let clock = Arc::new(ManualClock::default());
+    let engine = Engine::start_with_clock(EngineSettings::default(), Arc::new(new_store()), clock);
+    let server = Server::over(engine).await;
+    server.post("/v1/queues?queue_id=q", json!({ "spec": spec })).await.ok();
+    server
+}
+
 /// Connects a client and waits until its long poll is registered.
 async fn waiting_client(server: &Server, address: std::net::SocketAddr) -> TcpStream {
     let mut client = TcpStream::connect(address).await.expect("a connection");
@@ -35,7 +46,7 @@ async fn waiting_client(server: &Server, address: std::net::SocketAddr) -> TcpSt
 
 #[tokio::test]
 async fn a_disconnect_cancels_a_long_poll_immediately() {
-    let server = Server::with_queue(json!({ "max_deliveries": 1 })).await;
+    let server = with_stopped_clock(json!({ "max_deliveries": 1 })).await;
     let address = listen(&server).await;
     for with_reset in [false, true] {
         let client = waiting_client(&server, address).await;
@@ -54,7 +65,7 @@ async fn a_disconnect_cancels_a_long_poll_immediately() {
 
 #[tokio::test]
 async fn a_half_close_counts_as_a_disconnect() {
-    let server = Server::with_queue(json!({})).await;
+    let server = with_stopped_clock(json!({})).await;
     let address = listen(&server).await;
     let mut client = waiting_client(&server, address).await;
     client.shutdown().await.expect("it is shut");
@@ -66,7 +77,7 @@ async fn a_half_close_counts_as_a_disconnect() {
 
 #[tokio::test]
 async fn a_waiting_client_gets_the_message_after_another_disconnects() {
-    let server = Server::with_queue(json!({})).await;
+    let server = with_stopped_clock(json!({})).await;
     let address = listen(&server).await;
     let first = waiting_client(&server, address).await;
     let mut second = TcpStream::connect(address).await.expect("a connection");

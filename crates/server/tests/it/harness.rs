@@ -15,15 +15,13 @@ use millpond_runtime::{Engine, EngineSettings};
 use millpond_server::config::DEFAULT_ENVIRONMENT;
 use millpond_server::{AllowedHosts, App, CONNECTIONS, Connections, METRICS_QUEUES, Shutdown, app};
 use millpond_test_stores::{Stored, TestStore, new_store};
+use millpond_test_wait::DEADLINE;
 use serde_json::{Value, json};
 use tokio::io::{AsyncRead, AsyncReadExt as _};
 use tokio::task::JoinHandle;
 use tower::ServiceExt as _;
 
 use crate::documented;
-
-/// The timeout of [`Server::until`].
-const NOTICED_WITHIN: Duration = Duration::from_secs(10);
 
 /// The environment that short paths address.
 pub(crate) const HOME: &str = DEFAULT_ENVIRONMENT;
@@ -228,8 +226,6 @@ impl Server {
     }
 
     /// Polls `q` until the condition holds. It needs no sleep, because each poll waits its turn as a command.
-    /// The timeout is well below the 20 s of a long poll, to prove that a disconnect is detected on the
-    /// socket and not by the poll's expiry.
     #[track_caller]
     pub(crate) fn until(&self, condition: impl Fn(&QueueView) -> bool) -> impl Future<Output = ()> {
         let caller = std::panic::Location::caller();
@@ -240,7 +236,7 @@ impl Server {
                 if condition(&view) {
                     return;
                 }
-                assert!(begun.elapsed() < NOTICED_WITHIN, "{caller}: {view:?}");
+                assert!(begun.elapsed() < DEADLINE, "{caller}: {view:?}");
             }
         }
     }

@@ -8,7 +8,7 @@ use millpond_store::{Lineage, StoreErrorKind, StoreFactory as _};
 use millpond_store_conformance::rows::{Owner, queue};
 use millpond_store_postgres::{PostgresFactory, PostgresSettings};
 use millpond_test_postgres::{Cluster, Relay};
-use millpond_test_wait::eventually;
+use millpond_test_wait::{DEADLINE, eventually};
 
 use crate::factory;
 use crate::failures::{DATABASE, ENVIRONMENT, cluster, commit, retry_while_unavailable, sql, wait_for};
@@ -184,7 +184,7 @@ fn a_send_to_a_copy_before_it_is_served_wakes_the_server() {
     let (told, hears) = std::sync::mpsc::channel();
     let copy = factory(&new.url("loaded"));
     copy.watch(Arc::new(move |name: &str| drop(told.send(name.to_owned()))));
-    let woken = hears.recv_timeout(std::time::Duration::from_secs(30));
+    let woken = hears.recv_timeout(DEADLINE);
     assert_eq!(woken.expect("something waits"), ENVIRONMENT);
 }
 

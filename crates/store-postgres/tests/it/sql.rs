@@ -301,8 +301,7 @@ fn the_watcher_reports_existing_commands_immediately_and_later_ones_too() {
         // The test may have finished.
         let _: Result<(), _> = woken.send(name.to_owned());
     }));
-    let timeout = std::time::Duration::from_secs(20);
-    assert_eq!(wakes.recv_timeout(timeout).as_deref(), Ok(DEFAULT));
+    assert_eq!(wakes.recv_timeout(millpond_test_wait::DEADLINE).as_deref(), Ok(DEFAULT));
     assert_eq!(taken(&mut owner, 9).len(), 1);
     let mut client = postgres::Client::connect(&url, postgres::NoTls).expect("the server runs");
     let mut late = client.transaction().expect("it begins");
@@ -310,13 +309,13 @@ fn the_watcher_reports_existing_commands_immediately_and_later_ones_too() {
     for number in 3..200 {
         cluster.sql("postgres", &format!("select millpond.send('q', '{number}')")).expect("it is sent");
         while taken(&mut owner, 9).is_empty() {
-            wakes.recv_timeout(timeout).expect("it is told");
+            wakes.recv_timeout(millpond_test_wait::DEADLINE).expect("it is told");
         }
     }
     while wakes.try_recv().is_ok() {}
     late.commit().expect("it commits");
     while taken(&mut owner, 9).is_empty() {
-        wakes.recv_timeout(timeout).expect("one that commits late is told of");
+        wakes.recv_timeout(millpond_test_wait::DEADLINE).expect("one that commits late is told of");
     }
 }
 

@@ -114,6 +114,12 @@ fn take(client: &mut Client, lease_seconds: u64) -> Delivery {
     client.lease_one(QUEUE, lease_seconds, WAIT_SECONDS).expect("a message comes")
 }
 
+/// Lets a lease end in a second. A lease that began so short could expire before a transaction has settled it.
+fn shorten(client: &mut Client, queue: &str, delivery: &Delivery) {
+    let stale = client.extend(queue, std::slice::from_ref(&delivery.lease), 1).expect("a response");
+    assert!(stale.is_empty(), "the lease is held");
+}
+
 /// Gets a message over HTTP.
 fn look_up(client: &mut Client, queue: &str, message: &str) -> Value {
     let shown = client.call("GET", &format!("/v1/queues/{queue}/messages/{message}"), &[], None);

@@ -13,8 +13,8 @@ use millpond_store::{AppTransactionError, ExternalPage, StoreErrorKind, StoreFac
 use crate::rows::{ENVIRONMENT, Owner, assert_fails, delivery, insert, message, queue};
 use crate::{AppTransaction, Place};
 
-/// The timeout for a wake-up.
-const WAKE_MAX: Duration = Duration::from_secs(20);
+/// The timeout for a wake-up, which only a hang reaches.
+const WAKE_MAX: Duration = Duration::from_secs(120);
 
 /// Opens an environment in which application transactions can send to queue 1 and settle its leases.
 pub(super) fn owner(factory: &dyn StoreFactory) -> Owner {

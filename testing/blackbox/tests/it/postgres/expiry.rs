@@ -4,7 +4,7 @@ use millpond_blackbox::client::{Client, Counts};
 use millpond_blackbox::server::Server;
 use postgres::IsolationLevel;
 
-use super::{LONG, QUEUE, World, complete, number, send, state, take};
+use super::{LONG, QUEUE, World, complete, number, send, shorten, state, take};
 
 /// Counts the application rows that a handler writes along with its completion.
 const EFFECTS: &str = "select count(*) from effect";
@@ -69,10 +69,11 @@ fn a_completion_before_the_deadline_counts_if_it_commits_after_it() {
     let (_world, server, mut session) = with_effects();
     let mut client = server.client();
     send(&mut client, "one");
-    let held = take(&mut client, 1);
+    let held = take(&mut client, LONG);
     let mut open = session.transaction().expect("it begins");
     write(&mut open, &held.lease.message_id);
     complete(&mut open, &held).expect("it is held");
+    shorten(&mut client, QUEUE, &held);
     client.pass(2);
     assert!(client.lease_one(QUEUE, LONG, 0).is_none(), "nobody else gets it");
     open.commit().expect("it commits");

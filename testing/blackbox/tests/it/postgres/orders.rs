@@ -5,7 +5,7 @@ use millpond_blackbox::client::{Client, Counts, Delivery};
 use serde_json::json;
 
 use super::settling::LEASED;
-use super::{LONG, QUEUE, WAIT_SECONDS, World, complete, event, number, send, state, take, until};
+use super::{LONG, QUEUE, WAIT_SECONDS, World, complete, event, number, send, shorten, state, take, until};
 
 /// A queue whose messages are delivered once.
 const ONCE: &str = "once";
@@ -83,12 +83,13 @@ fn a_message_out_of_attempts_is_not_dead_while_a_transaction_completes_it() {
         client.create_queue(ONCE, json!({"max_deliveries": 1})).expect("the queue is made");
         world.allow_on(&mut client, ONCE);
         client.send(ONCE, &[event("one", "one")], None).expect("it is sent");
-        let held = client.lease_one(ONCE, 2, WAIT_SECONDS).expect("it comes");
+        let held = client.lease_one(ONCE, LONG, WAIT_SECONDS).expect("it comes");
         let mut session = world.session();
         let mut open = session.transaction().expect("it begins");
         complete(&mut open, &held).expect("it is held");
         // Lets the lease pass its deadline, and the server recheck it more than once.
-        client.pass(4);
+        shorten(&mut client, ONCE, &held);
+        client.pass(3);
         assert!(client.lease_one(ONCE, LONG, 0).is_none());
         let leases = std::slice::from_ref(&held.lease);
         assert_eq!(client.nack(ONCE, leases).expect("an answer"), leases, "it is being settled");

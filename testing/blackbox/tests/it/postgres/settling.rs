@@ -9,7 +9,9 @@ use millpond_test_wait::eventually;
 use millpond_test_postgres::Cluster;
 use serde_json::json;
 
-use super::{LATEST, LONG, QUEUE, World, complete, event, look_up, number, send, state, take, until};
+use super::{
+    LATEST, LONG, QUEUE, World, complete, event, look_up, number, send, shorten, state, take, until,
+};
 
 pub(super) const LEASED: Counts = Counts { ready: 0, leased: 1, delayed: 0, dead: 0 };
 /// The number of leases that one transaction settles. `PART` is the number of messages per request.
@@ -26,11 +28,12 @@ fn a_lease_settled_in_an_open_transaction_is_held_and_blocks_no_request() {
         send(&mut client, "held");
         let mut session = world.session();
         let mut open = session.transaction().expect("it begins");
-        let held = take(&mut client, 2);
+        let held = take(&mut client, LONG);
         complete(&mut open, &held).expect("it is held");
 
         // Lets the lease pass its deadline, and the server recheck it more than once.
-        client.pass(4);
+        shorten(&mut client, QUEUE, &held);
+        client.pass(3);
         assert!(client.lease_one(QUEUE, LONG, 0).is_none(), "it is not handed out");
         assert_eq!(client.counts(QUEUE).expect("counts"), LEASED);
         // This thread keeps the transaction open, so a call that waited for it would never succeed.
@@ -120,12 +123,11 @@ fn a_snapshot_older_than_the_lease_gets_its_own_error() {
 }
 
 /// Leases all `MANY` messages, once each.
-fn take_many(client: &mut Client, lease_seconds: u64) -> Vec<Delivery> {
+fn take_many(client: &mut Client) -> Vec<Delivery> {
     let begun = Instant::now();
     let mut taken = BTreeMap::new();
     while (taken.len() as u64) < MANY {
-        let options =
-            json!({"max_messages": PART, "visibility_timeout": format!("{lease_seconds}s"), "wait": "1s"});
+        let options = json!({"max_messages": PART, "visibility_timeout": format!("{LONG}s"), "wait": "1s"});
         for held in client.lease_with(QUEUE, &options).expect("an answer") {
             let id = held.lease.message_id.clone();
             assert!(taken.insert(id, held).is_none(), "it was taken twice");
@@ -146,17 +148,21 @@ fn a_transaction_that_settles_many_leases_blocks_no_other_queue() {
             let events: Vec<_> = (0..PART).map(|n| event(&format!("{part}-{n}"), "held")).collect();
             client.send(QUEUE, &events, None).expect("they are sent");
         }
-        let held = take_many(&mut client, 5);
+        let held = take_many(&mut client);
         let mut session = world.session();
         let mut open = session.transaction().expect("it begins");
         let (ids, generations): (Vec<_>, Vec<_>) =
             held.iter().map(|held| (&held.lease.message_id, held.lease.generation.cast_signed())).unzip();
         let all = "select millpond.complete(id, generation) from unnest($1::text[], $2::bigint[]) lease(id, generation)";
         open.execute(all, &[&ids, &generations]).expect("the leases are held");
+        for part in held.chunks(PART as usize) {
+            let leases: Vec<_> = part.iter().map(|held| held.lease.clone()).collect();
+            assert!(client.extend(QUEUE, &leases, 1).expect("a response").is_empty());
+        }
 
         // Lets the leases pass their deadlines, and the server recheck them more than once.
         let mut longest = Duration::ZERO;
-        for second in 0..10 {
+        for second in 0..6 {
             client.pass(1);
             for number in 0..20 {
                 client.send(OTHER, &[event(&format!("{second}-{number}"), "")], None).expect("it is sent");
@@ -176,7 +182,7 @@ fn a_transaction_that_settles_many_leases_blocks_no_other_queue() {
             until(&Counts::default(), || client.counts(QUEUE));
         } else {
             open.rollback().expect("it is undone");
-            let again = take_many(&mut client, LONG);
+            let again = take_many(&mut client);
             assert!(again.iter().all(|again| again.delivery_count == 2));
         }
     }
@@ -188,7 +194,7 @@ fn a_purge_skips_a_lease_settled_in_an_open_transaction() {
         let (world, server) = World::with_queue();
         let mut client = server.client();
         send(&mut client, "held");
-        let held = take(&mut client, 3);
+        let held = take(&mut client, LONG);
         let waiting: Vec<_> = (0..3).map(|n| event(&format!("waits-{n}"), "waits")).collect();
         client.send(QUEUE, &waiting, None).expect("they are sent");
         let mut session = world.session();
@@ -199,7 +205,8 @@ fn a_purge_skips_a_lease_settled_in_an_open_transaction() {
         let purged = client.call("POST", &format!("/v1/queues/{QUEUE}:purge"), &[], None).expect("an answer");
         assert_eq!(purged["purged_count"], "3", "{purged}");
         assert_eq!(client.counts(QUEUE).expect("counts"), LEASED);
-        client.pass(5);
+        shorten(&mut client, QUEUE, &held);
+        client.pass(3);
         assert_eq!(client.counts(QUEUE).expect("counts"), LEASED, "also after its end");
         if is_committed {
             open.commit().expect("it commits");
@@ -219,7 +226,7 @@ fn why_reports_a_prepared_transaction_that_holds_a_lease() {
     let mut client = server.client();
     send(&mut client, "held");
     let mut session = world.session();
-    let held = take(&mut client, 2);
+    let held = take(&mut client, LONG);
     let (id, generation) = (&held.lease.message_id, held.lease.generation);
     // A transaction that notified cannot be prepared.
     let sql = format!(
@@ -230,6 +237,7 @@ fn why_reports_a_prepared_transaction_that_holds_a_lease() {
         number(&mut session, "select count(*) from millpond.watcher where asleep") != 0
     });
     session.batch_execute(&sql).expect("it is held");
+    shorten(&mut client, QUEUE, &held);
     let target = format!("/v1/queues/{QUEUE}:why");
     let mut why = || client.call("GET", &target, &[], None).map(|shown| shown["why"]["reason"].clone());
     until(&json!("held_by_transactions"), &mut why);

@@ -165,11 +165,15 @@ fn s12_generations_rise_through_replay_and_moves() {
 
 #[test]
 fn s13_an_extended_lease_is_the_same_lease_counted_from_now() {
-    let mut bed = Fixture::new(json!({}));
+    let mut bed = Fixture::new(json!({ "max_deliveries": 100 }));
     bed.send(&["1"]);
-    let held = [bed.take(1)];
-    let call = json!({ "leases": [held[0]["lease"]], "visibility_timeout": "3600s" });
-    assert_eq!(bed.post(&format!("{Q}:extend"), call.clone()), json!({ "stale_leases": [] }));
+    // On a slow machine the lease can expire before the extension, and the next delivery is used.
+    let (held, call) = millpond_test_wait::eventually("a lease is extended", || {
+        let held = [bed.take(1)];
+        let call = json!({ "leases": [held[0]["lease"]], "visibility_timeout": "3600s" });
+        let response = bed.post(&format!("{Q}:extend"), call.clone());
+        (response == json!({ "stale_leases": [] })).then_some((held, call))
+    });
     bed.client.pass(1);
     assert!(bed.lease("q", json!({})).is_empty(), "it is held past its first end");
     assert_eq!(bed.settle("q", "ack", &held), json!([]), "under the same generation");

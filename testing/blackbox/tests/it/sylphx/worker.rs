@@ -13,8 +13,9 @@ const MESSAGES: usize = 250;
 fn s23_an_unacked_message_is_redelivered_with_its_id_even_after_a_kill() {
     let mut bed = Fixture::new(json!({ "visibility_timeout": "1s" }));
     let ids = bed.send(&["1", "2"]);
-    let held = bed.lease("q", json!({ "max_messages": 2 }));
-    assert_eq!(bed.settle("q", "ack", &held[..1]), json!([]));
+    let acked = [bed.take(3_600)];
+    assert_eq!(event_ids(&bed.lease("q", json!({}))), ["2"]);
+    assert_eq!(bed.settle("q", "ack", &acked), json!([]));
     let Fixture { directory, server, .. } = bed;
     server.kill();
     let server = Launch::of(directory.path()).start();
