@@ -10,6 +10,7 @@ import type { Readable, Writable } from 'node:stream'
 
 import { clearTimeout, setTimeout } from '../base/clock.js'
 import { binaryPath } from './binary.js'
+import type { Cause } from './cause.js'
 
 /** The server drains for at most 10 s and then closes its store. */
 const STOP_TIMEOUT_MS = 20_000
@@ -18,7 +19,7 @@ const NOT_INHERITED =
   /^MILLPOND_(LISTEN|DATA_DIR|(DIRECT_)?DATABASE_|ADMIN_KEY|TLS_|OIDC_|ALLOW_HOST|ADVERTISE|REQUIRE_SYNC|MAX_CLIENT_|UNAUTHENTICATED_)/
 
 /** `served`: another process's server listens on the socket, and this one has exited. */
-export type Status = { status: 'listening' | 'served' } | { status: 'failed'; message: string }
+export type Status = { status: 'listening' | 'served' } | { status: 'failed'; message: string; cause?: Cause }
 
 export class Child {
   readonly status: Promise<Status>
@@ -67,6 +68,6 @@ export class Child {
       this.#process.unref()
       return JSON.parse(line) as Status
     }
-    return { status: 'failed', message: `${spawnfile} did not start (${await this.exited})` }
+    return { status: 'failed', cause: 'not_started', message: `${spawnfile} did not start (${await this.exited})` }
   }
 }

@@ -56,7 +56,10 @@ export async function query<Row extends object>(
   } catch (error) {
     // A pooler accepts a connection even if it has no backend for it.
     if (!/Query read timeout|query_wait_timeout/.test(messageOf(error))) throw error
-    throw storeRefused('the database does not respond to a query: behind a pooler, its pool_size is probably used up')
+    throw storeRefused(
+      'the database does not respond to a query: behind a pooler, its pool_size is probably used up',
+      'pool_exhausted'
+    )
   } finally {
     await client.end()
   }

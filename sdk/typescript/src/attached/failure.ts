@@ -1,6 +1,7 @@
 /** Errors of an attached server. Each names a remedy, which is a separate server only where that would work. */
 
 import { MillpondError } from '../base/errors.js'
+import type { Cause } from './cause.js'
 
 /** Returns the error for a limit that only an attached server has. */
 export function attachFailed(reason: string, cause?: unknown): MillpondError {
@@ -9,11 +10,11 @@ export function attachFailed(reason: string, cause?: unknown): MillpondError {
 }
 
 /** Returns the error for a problem that would stop a separate server too. `reason` names its remedy. */
-export function storeRefused(reason: string): MillpondError {
+export function storeRefused(reason: string, cause?: Cause): MillpondError {
   const direct =
     'Set `directDatabaseUrl` or MILLPOND_DIRECT_DATABASE_URL to the direct address of the database; ' +
     'your own queries and transactions keep using the pooler'
-  return failure(/\bpooler\b/.test(reason) ? [reason, direct] : [reason])
+  return failure(cause === 'pool_exhausted' || cause === 'transaction_pooler' ? [reason, direct] : [reason])
 }
 
 function failure(sentences: string[], cause?: unknown): MillpondError {

@@ -8,6 +8,7 @@ import { createConnection, type Socket } from 'node:net'
 import { setTimeout as sleep } from 'node:timers/promises'
 
 import { messageOf } from '../base/errors.js'
+import { causeInMessage, type Cause, type Failure } from './cause.js'
 import { Child } from './child.js'
 import { attachFailed, storeRefused } from './failure.js'
 import { socketPath } from './host.js'
@@ -18,13 +19,12 @@ const HELD_WAIT_MS = 30_000
 const HELD_POLL_MS = 500
 /** The minimum time between restarts. */
 const RESTART_INTERVAL_MS = 1000
-/** How both stores report that another server holds them. */
-const HELD = /another (server|process)/
-/** How a server reports a lack of connections, which hosts that start together can cause each other. */
-const CROWDED = /cannot open a second connection|SQLSTATE 53300/
-/** How `Child` reports a binary that cannot run. */
-const NOT_STARTED = / did not start \(/
-const REMOVED = 'the schema or data directory was removed, and only a new client creates it again'
+/** The failures that can pass. Hosts that start together can cause each other a lack of connections. */
+const RETRIED: Cause[] = ['in_use', 'interrupted', 'pool_exhausted', 'removed', 'too_many_connections']
+const REMOVED: Failure = {
+  cause: 'removed',
+  message: 'the schema or data directory was removed, and only a new client creates it again'
+}
 
 export type WarningListener = (message: string, data: Record<string, unknown>) => void
 
@@ -83,19 +83,18 @@ export class Supervisor {
     if (!survey.exists || !(await this.#join([this.#name, ...survey.otherNames]))) {
       await this.#store.checkCapacity()
       for (let failure; (failure = await this.#launch()) !== undefined; await sleep(HELD_POLL_MS)) {
-        if (NOT_STARTED.test(failure)) throw attachFailed(failure)
-        if (failure !== REMOVED && !HELD.test(failure) && !CROWDED.test(failure)) throw storeRefused(failure)
-        if (performance.now() >= deadline) {
-          if (CROWDED.test(failure)) throw storeRefused(failure)
-          const reason = `after ${HELD_WAIT_MS / 1000} s: ${failure}`
-          throw failure === REMOVED
-            ? storeRefused(`its previous server still runs ${reason}`)
-            : this.#store.held(reason)
-        }
+        if (!RETRIED.includes(failure.cause) || performance.now() >= deadline) throw this.#errorOf(failure)
       }
     }
     this.failure = undefined
     if (!this.#supervising) void this.#supervise()
+  }
+
+  #errorOf({ cause, message }: Failure): Error {
+    const waited = `after ${HELD_WAIT_MS / 1000} s: ${message}`
+    if (cause === 'not_started') return attachFailed(message)
+    if (cause === 'in_use') return this.#store.held(waited)
+    return storeRefused(cause === 'removed' ? `its previous server still runs ${waited}` : message, cause)
   }
 
   async #supervise(): Promise<void> {
@@ -106,7 +105,7 @@ export class Supervisor {
       if (watch && !watch.closed) await new Promise((resolve) => watch.once('close', resolve))
       await sleep(Math.max(0, next - performance.now()), undefined, { ref: false })
       next = performance.now() + RESTART_INTERVAL_MS
-      const failure = await this.#inTurn(() => this.#restart()).catch(messageOf)
+      const failure = await this.#inTurn(() => this.#restart()).then((failed) => failed?.message, messageOf)
       if (failure !== undefined && this.failure === undefined && !this.#stopped) {
         this.#warn(`cannot restart the attached Millpond server, still trying: ${failure}`, {
           socket: this.socketPath
@@ -116,7 +115,7 @@ export class Supervisor {
     }
   }
 
-  async #restart(): Promise<string | undefined> {
+  async #restart(): Promise<Failure | undefined> {
     // The server also closes connections that were idle for two minutes.
     if (this.#stopped || (await this.#join([this.#name]))) return undefined
     // Creating the store here would undo a test suite's cleanup, or get in the way of a restore.
@@ -124,7 +123,7 @@ export class Supervisor {
   }
 
   /** Starts a server, or joins one that another process starts at the same time. Returns why neither worked. */
-  async #launch(): Promise<string | undefined> {
+  async #launch(): Promise<Failure | undefined> {
     for (;;) {
       // The previous server may still run if only its socket file was deleted.
       await this.#child?.stop()
@@ -136,12 +135,14 @@ export class Supervisor {
       if (result.status === 'listening') this.#reportCrash(child)
       else await child.stop()
       if (result.status === 'failed') {
-        const joined = HELD.test(result.message) && (await this.#join((await this.#store.survey()).otherNames))
-        return joined ? undefined : result.message
+        const { message, cause = causeInMessage(message) } = result
+        const joined = cause === 'in_use' && (await this.#join((await this.#store.survey()).otherNames))
+        return joined ? undefined : { cause, message }
       }
       if (result.status === 'served' && !(await this.#store.survey()).exists) return REMOVED
       if (await this.#join([this.#name])) return undefined
-      if (result.status === 'listening') return `it does not accept connections on ${this.socketPath}`
+      if (result.status === 'listening')
+        return { cause: 'other', message: `it does not accept connections on ${this.socketPath}` }
     }
   }
 
