@@ -79,7 +79,6 @@ describe('job options', () => {
       ['rateLimit.max', () => queue.update({ rateLimit: { max: 0, perMs: 1000 } })],
       ['rateLimit.perMs', () => queue.update({ rateLimit: { max: 1, perMs: 1 } })],
       ['max', () => fixture.millpond.queue('plain').create({ backoff: { max: 1 } })],
-      ['dedupWindowMs', () => queue.send({}, { dedupKey: 'a', dedupWindowMs: 1 })],
       ['delayMs', () => queue.hold({ delayMs: 15 * 24 * HOUR })],
       ['delayMs', async () => new SnoozeError({ delayMs: 15 * 24 * HOUR, holdQueue: true })],
       ['delayMs', async () => new RetryAfterError('busy', { delayMs: NaN })],

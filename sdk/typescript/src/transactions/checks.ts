@@ -7,6 +7,8 @@ import type { NewJob } from '../wire/types.js'
 
 const DATA_BYTES_MAX = 4 << 20
 export const OUTPUT_BYTES_MAX = 1 << 20
+const TRACE_ENTRIES_MAX = 16
+const TRACE_BYTES_MAX = 8 << 10
 const DAY_MS = 86_400_000
 const CENTURY_MS = 36_525 * DAY_MS
 const UUID = /^[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}$/i
@@ -31,6 +33,22 @@ const text =
     throw invalidField(field, value, `a string of 1 to ${most} bytes`, most)
   }
 
+const group: Check = (field, value) => {
+  const { id, tier = null } = value as Record<string, unknown>
+  // SQL reads a number as its text.
+  if (typeof id !== 'number') text(255)(`${field}.id`, id)
+  if (typeof tier !== 'number' && tier !== null) text(255)(`${field}.tier`, tier)
+}
+
+const traceContext: Check = (field, value) => {
+  const entries = Object.entries(value as object).filter(([, entry]) => entry !== undefined)
+  for (const [key] of entries) text(64)(field, key)
+  const bytes = Buffer.byteLength(entries.flat().join(''))
+  if (entries.length <= TRACE_ENTRIES_MAX && bytes <= TRACE_BYTES_MAX) return
+  const expected = `at most ${TRACE_ENTRIES_MAX} entries of ${TRACE_BYTES_MAX} bytes`
+  throw invalidField(field, `${entries.length} entries of ${bytes} bytes`, expected)
+}
+
 const CHECKS: Record<keyof NewJob<unknown>, Check | undefined> = {
   data: undefined,
   id: (field, value) => {
@@ -38,19 +56,23 @@ const CHECKS: Record<keyof NewJob<unknown>, Check | undefined> = {
   },
   priority: between(-(2 ** 31), 2 ** 31 - 1),
   startAt: (field, value) => {
-    const isInRange = (value as Date).getTime() <= Date.now() + CENTURY_MS
-    if (!isInRange) throw invalidField(field, value, 'a date at most 100 years from now')
+    const time = (value as Date).getTime()
+    const isInRange = time >= 0 && time <= Date.now() + CENTURY_MS
+    if (!isInRange) throw invalidField(field, value, 'a date from 1970 to 100 years from now')
   },
   delayMs: between(0, CENTURY_MS),
   singletonKey: text(1024),
-  throttleMs: between(1000, CENTURY_MS),
+  throttleMs: (field, value) => {
+    const windowMs = checkInteger(field, value as number, 1000, CENTURY_MS)
+    if (windowMs % 1000 !== 0) throw invalidField(field, value, 'whole seconds in a transaction')
+  },
   debounce: boolean,
   debounceDelayMs: between(0, CENTURY_MS),
   debounceDelayMaxMs: between(0, CENTURY_MS),
   dedupKey: text(1024),
   dedupWindowMs: between(1000, CENTURY_MS),
-  group: undefined,
-  traceContext: undefined,
+  group,
+  traceContext,
   retryLimit: between(0, 2 ** 31 - 1),
   retryDelayMs: between(0, CENTURY_MS),
   retryBackoff: boolean,
@@ -66,13 +88,16 @@ const CHECKS: Record<keyof NewJob<unknown>, Check | undefined> = {
 }
 const FIELDS = Object.keys(CHECKS) as (keyof typeof CHECKS)[]
 
-/** Checks each field on its own. `path` precedes the fields in errors, and `others` are further known fields. */
+/** Checks the bounds of each field. `path` precedes the fields in errors, and `others` are further known fields. */
 export function checkJob({ data, ...input }: JobInput, path: string, others: string[] = []): void {
   const job = fromWire<NewJob<unknown>>(input)
   refuseUnknown(job, [...FIELDS, ...others])
   for (const [name, value] of Object.entries(job)) {
     if (value !== null) CHECKS[name as keyof typeof CHECKS]?.(path + name, value)
     checkJson(path + name, value, DATA_BYTES_MAX)
+  }
+  if (typeof job.debounceDelayMaxMs === 'number') {
+    checkInteger(`${path}debounceDelayMaxMs`, job.debounceDelayMaxMs, job.debounceDelayMs ?? 0, CENTURY_MS)
   }
   checkJson(`${path}data`, data, DATA_BYTES_MAX)
 }

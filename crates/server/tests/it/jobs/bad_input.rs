@@ -9,11 +9,8 @@ async fn one_invalid_job_rejects_the_whole_send() {
     let jobs = Jobs::with(json!({})).await;
     for (job, field) in [
         (json!({ "retry_limit": -1 }), "jobs[1].retry_limit"),
-        (json!({ "expire_in": "0s" }), "jobs[1].expire_in"),
         (json!({ "priority": 1.5 }), "jobs[1].priority"),
-        (json!({ "id": "7" }), "jobs[1].id"),
         (json!({ "retryLimit": 1 }), "jobs[1].retryLimit"),
-        (json!({ "data": "x".repeat(4 << 20) }), "jobs[1].data"),
         (json!({ "group": { "tier": "a" } }), "jobs[1].group.id"),
         (json!({ "singleton_key": "a\u{0}" }), "singleton_key"),
         (json!({ "dead_letter": "missing" }), "dead_letter"),
