@@ -109,8 +109,8 @@ for (const [name, open] of Object.entries(LIBRARIES)) {
     })
     await assert.rejects(undone, /undo/)
     await assert.rejects(queue.send(data, { db: root }), { field: 'db', message: /not in a transaction/ })
-    const conflicting = transaction((db) => queue.send(data, { db, throttleMs: 1500 }))
-    await assert.rejects(conflicting, { code: 'invalid_field', field: 'throttleMs', message: /^throttleMs is.*aborted/ })
+    const conflicting = transaction((db) => queue.send(data, { db, dedupWindowMs: 1500 }))
+    await assert.rejects(conflicting, { code: 'invalid_field', field: 'dedupWindowMs', message: /^dedupWindowMs requires.*aborted/ })
 
     const sent = await transaction((db) => queue.send(data, { db, priority: 3, expireInMs: 61_500 }))
     assert.deepEqual(sent, { id: sent.id, created: undefined })
