@@ -7,6 +7,8 @@ import { hasCode, MillpondError } from '../base/errors.js'
 export const RETRY_MS = 250
 /** How long one try waits for a response. It is half of the time that a restarted server allows without a heartbeat. */
 export const TRY_TIMEOUT_MS = 5000
+/** How long a proxy may refuse one request while others pass. It then has a rule against that request. */
+export const PROXY_RULE_MS = 30_000
 /** How long a stop waits past its timeout for the server to take back the jobs of aborted handlers. */
 export const STOP_MARGIN_MS = 1000
 /** How long a server that lacks a route or a field is not asked again. */

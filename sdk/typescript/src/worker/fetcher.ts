@@ -9,7 +9,16 @@ import { hostname } from 'node:os'
 import { clearTimeout, now, setDeadline, setTimer, sleep } from '../base/clock.js'
 import { hasCode, MillpondError } from '../base/errors.js'
 import { isTransient, type Connection } from '../http/connection.js'
-import { isOutage, pauseBeforeRetry, proxyDelayMs, RETRY_MS, TRY_TIMEOUT_MS, tryTimeoutMs } from '../http/retry.js'
+import {
+  isOutage,
+  isProxyPage,
+  pauseBeforeRetry,
+  PROXY_RULE_MS,
+  proxyDelayMs,
+  RETRY_MS,
+  TRY_TIMEOUT_MS,
+  tryTimeoutMs
+} from '../http/retry.js'
 import { isUnknownField } from '../http/server.js'
 import type { FetchedJob, JobFetchInput, JobQueue, JobsFetched } from '../wire/generated.js'
 import type { WorkerIdentity } from '../wire/parts.js'
@@ -51,6 +60,8 @@ export class Fetcher {
   readonly #timeouts = new FetchTimeouts()
   readonly #abandoned: number[] = []
   #abandoning: Promise<void> | undefined
+  /** Since when every fetch has succeeded. */
+  #reachableSince = Infinity
   #number = 0
 
   constructor(connection: Connection) {
@@ -136,6 +147,7 @@ export class Fetcher {
       })
       const isUnknown = number !== undefined && !this.#timeouts.knows(queue)
       const response = await (isUnknown ? this.#withLookup(sending, queue, request, sentAt) : sending)
+      if (this.#reachableSince === Infinity) this.#reachableSince = now()
       this.#timeouts.noteLeases(queue, response.jobs, request)
       if (number !== undefined && endGuard?.()) {
         // The thread's request may have failed.
@@ -145,6 +157,7 @@ export class Fetcher {
       if (number !== undefined) this.#timeouts.noteLatency(queue, now() - sentAt)
       return { jobs: response.jobs, sentAt, completedIds: response.completed_ids }
     } catch (error) {
+      this.#reachableSince = Infinity
       if (number === undefined) throw error
       const isAbandoned = endGuard?.()
       if (isUnknownField(error, 'worker', 'fetch_number')) {
@@ -209,7 +222,7 @@ export class Fetcher {
         await this.#connection.request('POST', '/workers:abandon', { body, deadline, retry: false, untraced: true })
       } catch (error) {
         // An older server or a closed client cannot take the report at all. The leases then expire.
-        if (isOutage(error)) {
+        if (isOutage(error) || (isProxyPage(error) && now() < this.#reachableSince + PROXY_RULE_MS)) {
           // Only a worker or a stop keeps the process alive for this.
           await new Promise<void>((resolve) => setTimer(now() + RETRY_MS, resolve).unref())
           continue

@@ -5,7 +5,7 @@
 
 import { now } from '../base/clock.js'
 import { hasCode, isQueueGone, MillpondError } from '../base/errors.js'
-import { isOutage, isProxyPage, pauseBeforeRetry, TRY_TIMEOUT_MS } from '../http/retry.js'
+import { isOutage, isProxyPage, pauseBeforeRetry, PROXY_RULE_MS, TRY_TIMEOUT_MS } from '../http/retry.js'
 import type { Verb } from '../send/batching.js'
 import { duration } from '../wire/convert.js'
 import type { Job } from '../wire/generated.js'
@@ -16,8 +16,6 @@ import type { LeasedJob, Settlement } from './settlement.js'
 
 /** How long requests fail before that is reported. */
 const OUTAGE_REPORT_MS = 30_000
-/** How long a proxy may refuse one request while heartbeats pass. It then has a rule against that request. */
-const PROXY_RULE_MS = 30_000
 /** After this many failures a settlement goes without its report. A restart of the server explains the first. */
 const CARRY_FAILURES_MAX = 2
 

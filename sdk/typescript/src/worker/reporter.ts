@@ -8,7 +8,7 @@
 import { clearTimeout, endOfTick, now, setTimer, until } from '../base/clock.js'
 import { invalidField, isQueueGone, messageOf, MillpondError } from '../base/errors.js'
 import { wellFormedJson } from '../base/well-formed.js'
-import { isOutage, STOP_MARGIN_MS, TRY_TIMEOUT_MS } from '../http/retry.js'
+import { isOutage, isProxyPage, STOP_MARGIN_MS, TRY_TIMEOUT_MS } from '../http/retry.js'
 import type { Owner } from './owner.js'
 import type { LeasedJob } from './settlement.js'
 
@@ -244,7 +244,7 @@ export class Reporter {
         break
       } catch (error) {
         if (isQueueGone(error)) return this.close()
-        if (!isOutage(error)) {
+        if (!isOutage(error) && !isProxyPage(error)) {
           this.#droppedCount += (report?.dropped_count ?? 0) + (report?.logs?.length ?? 0)
           this.#warn(error)
           break

@@ -177,6 +177,8 @@ export class Worker {
     for (const attempt of this.#attempts.values()) attempt.giveUp()
     for (const lease of this.#outlived) lease.giveUp()
     void this.#watch.close()
+    // `onError` must hear of the unsettled jobs before the application exits.
+    await endOfTick()
     this.#giveUp()
     await this.stopped
   }

@@ -24,6 +24,8 @@ const EMPTY_WAIT: Duration = Duration::from_millis(500);
 const RETRY_DELAY: Duration = Duration::from_secs(1);
 /// The delay before a failed abandon request is retried. It is shorter because the fetch's leases are expiring.
 const ABANDON_RETRY_DELAY: Duration = Duration::from_millis(250);
+/// How long a proxy may refuse to abandon a fetch before the worker checks whether it has a rule against that.
+const PROXY_RULE_AFTER: Duration = Duration::from_secs(30);
 /// The bounds of a fetch's timeout while the server responds quickly. A lost response must be noticed before the
 /// leases in it expire.
 const TIMEOUT_MIN: Duration = Duration::from_secs(1);
@@ -42,6 +44,8 @@ pub(super) struct Fetcher<'a> {
     attempts: JoinSet<()>,
     /// The number of a fetch that is in flight or whose outcome is unknown.
     outstanding: Option<u64>,
+    /// Whether any fetch has succeeded.
+    has_reached_server: bool,
     /// Whether the previous fetch left slots free.
     is_idle: bool,
     empty_wakes: u32,
@@ -59,6 +63,7 @@ impl<'a> Fetcher<'a> {
             registration,
             attempts: JoinSet::new(),
             outstanding: None,
+            has_reached_server: false,
             is_idle: false,
             empty_wakes: 0,
             latency: Duration::ZERO,
@@ -71,7 +76,7 @@ impl<'a> Fetcher<'a> {
     pub(super) async fn run(&mut self) {
         let mut failing_since = None;
         loop {
-            let error = match self.abandon().await {
+            let error = match self.abandon(failing_since).await {
                 Err(error) => error,
                 Ok(()) => match self.step().await {
                     Ok(true) => return,
@@ -79,9 +84,9 @@ impl<'a> Fetcher<'a> {
                         failing_since = None;
                         continue;
                     }
-                    Err(error) if error.is_retryable() => error,
-                    // Proxies report outages with many statuses. A 404 page means a wrong URL, which ends the run.
-                    Err(error) if matches!(error.status(), Some(408 | 500..)) => error,
+                    Err(error) if is_temporary(&error) => error,
+                    // At the start, a proxy's other pages mean a wrong URL, which ends the run.
+                    Err(error) if self.has_reached_server && is_outage(&error) => error,
                     Err(error) => return self.run.fail(error),
                 },
             };
@@ -106,6 +111,7 @@ impl<'a> Fetcher<'a> {
         let is_woken = self.is_idle && self.registration.can_watch() && self.wait().await;
         let (has_waited, room) = (self.is_idle && !is_woken, self.room());
         let count = self.fetch(room).await?;
+        self.has_reached_server = true;
         self.is_idle = count < room;
         self.empty_wakes = if is_woken && count == 0 { self.empty_wakes.saturating_add(1) } else { 0 };
         match count {
@@ -214,10 +220,23 @@ impl<'a> Fetcher<'a> {
         Ok(false)
     }
 
-    /// Tries once to abandon the outstanding fetch, if there is one.
-    async fn abandon(&mut self) -> Result<(), Error> {
+    /// Tries once to abandon the outstanding fetch, if there is one. A proxy that lets other requests through
+    /// but never this one must not keep the worker from fetching.
+    async fn abandon(&mut self, failing_since: Option<Instant>) -> Result<(), Error> {
         let Some(number) = self.outstanding else { return Ok(()) };
-        abandon(self.registration, number).await?;
+        if let Err(error) = abandon(self.registration, number).await {
+            let worker = &self.run.worker;
+            let is_proxy_rule = !is_temporary(&error)
+                && failing_since.is_some_and(|since| since.elapsed() >= PROXY_RULE_AFTER)
+                && !worker.jobs.get_queue(&worker.queue).await.is_err_and(|error| is_outage(&error));
+            if !is_proxy_rule {
+                return Err(error);
+            }
+            // An outage may have ended between the two requests.
+            if let Err(error) = abandon(self.registration, number).await {
+                self.run.report(JobWorkerEvent::Trouble { error: &error });
+            }
+        }
         self.outstanding = None;
         Ok(())
     }
@@ -240,6 +259,11 @@ impl<'a> Fetcher<'a> {
     pub(super) async fn join_attempts(&mut self) {
         while self.attempts.join_next().await.is_some() {}
     }
+}
+
+/// Returns whether the error itself indicates an outage, as a proxy's 403 or 404 does not.
+fn is_temporary(error: &Error) -> bool {
+    error.is_retryable() || matches!(error.status(), Some(408 | 500..))
 }
 
 /// Tries once to abandon a fetch. An error means that a retry may succeed.

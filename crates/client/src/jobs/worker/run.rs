@@ -14,7 +14,7 @@ use super::presence::Registration;
 use super::verdict::Verdict;
 use super::{ActiveJob, JobTally, JobWorker, JobWorkerEvent};
 use crate::combine::lock;
-use crate::error::Error;
+use crate::error::{Effect, Error};
 
 /// How long requests may still take after a stop has timed out.
 const LAST_REQUEST: Duration = Duration::from_secs(1);
@@ -138,8 +138,16 @@ impl Run {
 /// Returns whether a request that is safe to repeat may succeed later. Unlike [`Error::is_retryable`], this includes
 /// internal errors and a proxy's error pages, because giving up would cost a job its attempt.
 pub(super) fn is_outage(error: &Error) -> bool {
-    match error {
-        Error::Unexpected { .. } => !error.is_too_large_for_proxy(),
-        _ => error.is_retryable() || error.status().is_some_and(|status| status >= 500),
+    let may_be_from_proxy = match error {
+        Error::Unexpected { .. } => true,
+        // An API gateway's JSON error can look like the server's, but states no effect.
+        Error::Refused(problem) => problem.effect == Effect::Unknown,
+        _ => false,
+    };
+    match error.status() {
+        Some(500..) => true,
+        // These are about the request itself.
+        Some(400 | 413) => error.is_retryable(),
+        _ => error.is_retryable() || may_be_from_proxy,
     }
 }

@@ -48,6 +48,15 @@ def is_outage(error: MillpondError) -> bool:
     return error.retryable or (error.status or 0) >= 500 or error.status in (408, 429)
 
 
+def is_worker_outage(error: MillpondError) -> bool:
+    """Returns whether a running worker repeats a request, because giving up would cost a job its attempt.
+
+    During a deploy, a proxy can return any status for a server that it does not know yet. Only 400 and 413 are about
+    the request itself.
+    """
+    return is_outage(error) or (error.code == "unexpected_response" and error.status not in (400, 413))
+
+
 def retry_pause(error: MillpondError) -> float:
     """Returns the time until a worker's next fetch or watch. A proxy's delay is capped, so the worker stays listed."""
     asked = error.retry_after if error.code == "unexpected_response" else None

@@ -6,7 +6,7 @@ from datetime import UTC, datetime, timedelta
 from typing import TypeAlias, TypeVar
 
 from .._errors import MillpondError
-from .._http.connection import RETRY_INTERVAL, Connection, is_outage, is_transient
+from .._http.connection import RETRY_INTERVAL, Connection, is_transient, is_worker_outage
 from .._operation import Operation, Sleep
 from .._options import parse_duration
 from .._records import Wire
@@ -74,9 +74,9 @@ class ServerSteps:
             try:
                 return (yield from needing_steps(request()))
             except MillpondError as error:
-                # During a deploy, a proxy can return 404. A full quota is no outage: only finishing jobs frees it.
-                is_proxy_outage = error.code == "unexpected_response" and (is_outage(error) or error.status == 404)
-                if self._is_cancelled() or not (is_transient(error) or is_proxy_outage):
+                # A full quota is no outage: only finishing jobs frees it.
+                may_pass = error.code in ("unexpected_response", "internal") and is_worker_outage(error)
+                if self._is_cancelled() or not (is_transient(error) or may_pass):
                     raise
             yield Sleep(RETRY_INTERVAL)
 

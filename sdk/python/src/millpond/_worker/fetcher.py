@@ -9,7 +9,7 @@ from contextlib import suppress
 
 from .._clock import now
 from .._errors import MillpondError
-from .._http.connection import JOBS_PER_REQUEST, TRY_TIMEOUT, is_outage, retry_pause
+from .._http.connection import JOBS_PER_REQUEST, TRY_TIMEOUT, is_worker_outage, retry_pause
 from .._operation import arun
 from .._options import duration
 from .._records import Wire
@@ -120,7 +120,7 @@ class Fetcher:
             self._link.fall_back_to_polling()
         elif error.code == "queue_not_found":
             await self._recreate(source)
-        elif not is_outage(error) and not had_completions:
+        elif not is_worker_outage(error) and not had_completions:
             logger.error("cannot fetch from %s: %s", source.name, error)
             source.retry_at = now() + TRY_TIMEOUT
 

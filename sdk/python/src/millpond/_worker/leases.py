@@ -11,7 +11,7 @@ from collections.abc import Callable
 from .._clock import now
 from .._context import describe
 from .._errors import MillpondError
-from .._http.connection import JOBS_PER_REQUEST, RETRY_INTERVAL, TRY_TIMEOUT, is_outage
+from .._http.connection import JOBS_PER_REQUEST, RETRY_INTERVAL, TRY_TIMEOUT
 from .._options import parse_duration
 from .._records import Wire
 from .._tasks.execution import Settlement, failure, settle_request
@@ -230,12 +230,12 @@ class Leases:
 
     async def _store(self, verb: str, leases: list[Lease]) -> None:
         path, body = settle_request(leases[0].queue, verb, [lease.entry for lease in leases])
+        first_try = now()
         while True:
             try:
                 return self.finish(leases, (await self._link.post(path, body))["ids"])
             except MillpondError as error:
-                # During a deploy, a proxy can return any status for a server that it does not know yet.
-                if not is_outage(error) and (error.code != "unexpected_response" or error.status != 404):
+                if not self._link.may_pass(error, first_try):
                     return await self._on_refusal(verb, leases, error)
                 for lease in leases:
                     lease.uncertain |= error.effect == "unknown"

@@ -1,6 +1,7 @@
 """The supervisor's requests, which go on through an outage of any length."""
 
 import asyncio
+import math
 import os
 import socket
 import uuid
@@ -9,7 +10,7 @@ from typing import Any, TypeVar
 
 from .._clock import now
 from .._errors import MillpondError
-from .._http.connection import PROBE_INTERVAL, RETRY_INTERVAL, TRY_TIMEOUT, Connection, is_outage
+from .._http.connection import PROBE_INTERVAL, RETRY_INTERVAL, TRY_TIMEOUT, Connection, is_outage, is_worker_outage
 from .._operation import arun
 from .._wire.json import encode
 from .settings import logger
@@ -21,6 +22,9 @@ _BYTES_PER_SECOND_MIN = 100_000
 # A takeover by another server is not worth a warning.
 _WARN_AFTER = 2.0
 _WARNING_INTERVAL = 30.0
+# How long a proxy may refuse one request while the routine ones pass. It then has a rule against that request.
+_PROXY_RULE_AFTER = 30.0
+_ROUTINE_VERBS = (":fetch", ":touch", ":watch")
 
 
 class Link:
@@ -34,6 +38,7 @@ class Link:
         self._warn_at: float | None = None
         self._has_warned = False
         self._polls_until = 0.0
+        self._reachable_since = math.inf
 
     @property
     def has_watches(self) -> bool:
@@ -57,9 +62,12 @@ class Link:
                 self._server.request("POST", path, content, deadline=deadline, wait=wait, retry=False)
             )
         except MillpondError as error:
-            if is_outage(error):
+            if is_worker_outage(error):
                 self.note_outage(error)
+                if path.endswith(_ROUTINE_VERBS):
+                    self._reachable_since = math.inf
             raise
+        self._reachable_since = min(self._reachable_since, now())
         # A watch can succeed while the database is down.
         if not wait:
             if self._has_warned:
@@ -71,16 +79,22 @@ class Link:
         """Makes one try."""
         return await arun(self._server.request("GET", path, retry=False))
 
-    async def persist(self, request: Callable[[], Coroutine[Any, Any, T]]) -> T:
-        """Repeats a request until it succeeds or fails for good."""
+    async def persist(self, request: Callable[[], Coroutine[Any, Any, T]], *, at_start: bool = False) -> T:
+        """Repeats a request until it succeeds or fails for good. At the start, a 404 page means a wrong URL."""
+        first_try = now()
         while True:
             try:
                 return await request()
             except MillpondError as error:
-                if not is_outage(error):
+                if not (is_outage(error) if at_start else self.may_pass(error, first_try)):
                     raise
                 self.note_outage(error)
             await asyncio.sleep(RETRY_INTERVAL)
+
+    def may_pass(self, error: MillpondError, first_try: float) -> bool:
+        """Returns whether to repeat a request that has been failing since `first_try`."""
+        is_proxy_rule = now() >= max(first_try, self._reachable_since) + _PROXY_RULE_AFTER
+        return is_outage(error) if is_proxy_rule else is_worker_outage(error)
 
     def note_outage(self, error: MillpondError) -> None:
         if self._warn_at is None:

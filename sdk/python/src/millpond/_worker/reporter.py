@@ -7,7 +7,7 @@ from contextlib import suppress
 from typing import Any
 
 from .._errors import MillpondError
-from .._http.connection import is_outage, is_transient
+from .._http.connection import is_transient, is_worker_outage
 from .._records import Wire
 from .link import Link
 from .settings import logger
@@ -58,7 +58,10 @@ class Reporter:
             self._number += 1
             body = self._fence | self._fields | {"logs": list(self._lines), "number": self._number}
             self._fields, self._lines, self._characters = {}, deque(), 0
-            await self._link.persist(functools.partial(self._send, body))
+            try:
+                await self._link.persist(functools.partial(self._send, body))
+            except MillpondError as error:
+                self._give_up(error)
             with suppress(TimeoutError):
                 async with asyncio.timeout(_INTERVAL):
                     await self._ending.wait()
@@ -69,11 +72,14 @@ class Reporter:
             await self._link.post(f"{self._path}:report", body)
         except MillpondError as error:
             # A full store refuses reports but accepts the settlement, which waits for this.
-            may_pass = is_outage(error) if error.code == "unexpected_response" else is_transient(error)
+            may_pass = is_worker_outage(error) if error.code == "unexpected_response" else is_transient(error)
             if may_pass and not await self._delays_settlement():
                 raise
-            self._refused = True
-            logger.warning("dropped the progress and logs of job %s: %s", body["id"], error)
+            self._give_up(error)
+
+    def _give_up(self, error: MillpondError) -> None:
+        self._refused = True
+        logger.warning("dropped the progress and logs of job %s: %s", self._fence["id"], error)
 
     async def _delays_settlement(self) -> bool:
         """Returns whether a report keeps failing although the settlement, which waits for it, could be stored."""
@@ -82,7 +88,7 @@ class Reporter:
         try:
             await self._link.post(f"{self._path}:touch", {"jobs": [self._fence]})
         except MillpondError as error:
-            if is_outage(error):
+            if is_worker_outage(error):
                 return False
         self._lone_failures += 1
         return self._lone_failures >= _LONE_FAILURES_MAX

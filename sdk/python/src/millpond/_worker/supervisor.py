@@ -93,8 +93,8 @@ class Supervisor:
         link = self._link
         schedules = Schedules(self._registry, self._queues, str(link.worker["id"]))
         # Single tries first, so that a server which is down is reported at once.
-        await link.persist(lambda: link.get("/jobQueues?page_size=1"))
-        self._fetcher.sources = await link.persist(lambda: arun(self._set_up(schedules)))
+        await link.persist(lambda: link.get("/jobQueues?page_size=1"), at_start=True)
+        self._fetcher.sources = await link.persist(lambda: arun(self._set_up(schedules)), at_start=True)
         slots = f"--processes {self._settings.processes} --concurrency {self._settings.concurrency}"
         logger.info("working %s with %s", ", ".join(self._queues), slots)
         await self._keep(schedules)

@@ -7,7 +7,7 @@ from typing import NamedTuple
 
 from .._clock import now
 from .._errors import MillpondError
-from .._http.connection import JOBS_PER_REQUEST, LONG_POLL, PROBE_INTERVAL, TRY_TIMEOUT, is_outage, retry_pause
+from .._http.connection import JOBS_PER_REQUEST, LONG_POLL, PROBE_INTERVAL, TRY_TIMEOUT, is_worker_outage, retry_pause
 from .._options import duration
 from .._records import Wire
 from .leases import Leases
@@ -122,7 +122,7 @@ class Watcher:
                 self._link.fall_back_to_polling()
             # The fetches then report the problem, and its end.
             ready = sources
-            pause = retry_pause(error) if is_outage(error) or not self._link.has_watches else TRY_TIMEOUT
+            pause = retry_pause(error) if is_worker_outage(error) or not self._link.has_watches else TRY_TIMEOUT
             if error.code == "unknown_field" and (error.field or "").endswith(".stopping"):
                 # An older server, which holds no places.
                 self._omits_stopping_until, pause = now() + PROBE_INTERVAL, 0
