@@ -7,7 +7,7 @@ from datetime import UTC, datetime, timedelta
 from pathlib import Path
 
 import pytest
-from support import WAIT, eventually, extend_tasks, failure, finish, is_running, ran_once, runs, started, unknown_field
+from support import WAIT, eventually, extend_tasks, failure, finish, is_running, ran_once, runs, started
 
 from millpond import JobCancelledError
 
@@ -296,31 +296,6 @@ def test_the_timeout_or_a_second_signal_releases_running_jobs(tasks, worker, tim
     assert [(job.state, job.attempts) for job in (handle.get() for handle in handles)] == [("created", [])] * 3
 
 
-def test_a_stop_ends_while_the_server_is_frozen(tasks, worker, server):
-    process = worker("--shutdown-timeout", "0")
-    handle = tasks.wait.enqueue("a")
-    started("a")
-    server.process.send_signal(signal.SIGSTOP)
-    process.terminate()
-    assert process.wait(WAIT) == 0
-    assert f"not confirmed the settlement of job {handle.id}" in process.output()
-
-
-def test_an_outage_longer_than_the_heartbeat_costs_no_attempt(tasks, worker, server):
-    process = worker()
-    handles = [tasks.wait.using(heartbeat=10).enqueue(name) for name in "ab"]
-    started("a"), started("b")
-    server.kill()
-    expired = datetime.now(UTC) + timedelta(seconds=11)
-    finish("a")
-    eventually(lambda: datetime.now(UTC) > expired and "still trying" in process.output())
-    server.start()
-    assert ran_once(handles[0])
-    finish("b")
-    assert ran_once(handles[1])
-    assert len(runs("a") + runs("b")) == 2
-
-
 def test_a_worker_waits_for_its_server_and_recreates_a_deleted_queue(tasks, worker, server):
     server.kill()
     process = worker()
@@ -341,43 +316,6 @@ def test_a_lost_response_costs_no_attempt(tasks, worker, proxy, response):
     assert process.wait(WAIT) == 0
     assert lost and ran_once(handle) and len(runs("a")) == 1
     assert "lost the lease" not in process.output()
-
-
-def test_no_task_starts_on_a_lease_that_ended_in_transit(tasks, worker, proxy):
-    handle = tasks.wait.using(heartbeat=1, retry_limit=0).enqueue("a")
-    proxy.after = lambda _, response: (
-        b"tasks.wait" in response and not eventually(lambda: handle.get().state == "failed")
-    )
-    assert worker("--drain", STORE=proxy.url).wait(WAIT) == 0
-    assert (handle.get().state, runs("a")) == ("failed", [])
-
-
-def test_a_frozen_worker_takes_no_job_and_reports_its_lost_lease(tasks, worker):
-    process = worker()
-    handle = tasks.sleep.using(heartbeat=10, retry_limit=0).enqueue("a")
-    started("a")
-    process.send_signal(signal.SIGSTOP)
-    failure(handle)
-    assert tasks.pid.enqueue().get().state == "created"
-    process.send_signal(signal.SIGCONT)
-    started("a-end")
-    assert f"lost the lease of job {handle.id}" in process.output()
-
-
-def test_a_result_that_a_proxy_refuses_fails_only_its_job(tasks, worker, proxy):
-    proxy.before = lambda _, body: len(body) > 50_000 and (413, b"too large")
-    small, large = tasks.echo.enqueue("x"), tasks.echo.enqueue("x" * 60_000)
-    worker(STORE=proxy.url)
-    assert small.result(WAIT) == "x"
-    assert "status 413" in failure(large)["message"]
-
-
-def test_a_server_without_watches_is_polled(tasks, worker, proxy):
-    proxy.before = lambda path, body: (
-        (404, b"") if ":watch" in path else b'"worker"' in body and unknown_field("worker")
-    )
-    worker(STORE=proxy.url)
-    assert [tasks.add.enqueue(n, n).result(WAIT) for n in (1, 2)] == [2, 4]
 
 
 @pytest.mark.parametrize(

@@ -3,6 +3,7 @@ import { once } from 'node:events'
 import { describe, test } from 'node:test'
 
 import { collect, untilState, useClient } from './support/client.mjs'
+import { quickenHeartbeats } from './support/proxy.mjs'
 import { eventually } from './support/wait.mjs'
 
 const untilNotified = (proxy) =>
@@ -55,19 +56,6 @@ describe('cancelling a job', () => {
     await queue.cancelJobs(last.id)
     await eventually('the batch is aborted', () => context.signal.aborted)
   })
-
-  test('skips the handler if it overtakes the response of the fetch', async (t) => {
-    const queue = await newQueue()
-    const { proxy, proxied } = await throughProxy(t, queue)
-    const handled = []
-    await proxied.work(({ data }) => void handled.push(data))
-    proxy.delay = ({ verbs }, body) => verbs.includes('fetch') && body.includes('doomed') && untilNotified(proxy)
-    const [doomed, next] = await queue.sendAll([{ data: 'doomed' }, { data: 'next' }])
-    await untilState(queue, doomed.id, 'active')
-    await queue.cancelJobs(doomed.id)
-    await untilState(queue, next.id, 'completed')
-    assert.deepEqual(handled, ['next'])
-  })
 })
 
 /**
@@ -76,6 +64,7 @@ describe('cancelling a job', () => {
  */
 async function workByHand(t, queue, options) {
   const { proxy, proxied } = await throughProxy(t, queue)
+  proxy.rewrite = quickenHeartbeats
   const [calls, errors] = [[], []]
   const handler = (job, context) => new Promise((finish) => calls.push({ ...context, job, finish }))
   const worker = await proxied.work(handler, { onError: ({ code }) => errors.push(code), ...options })
@@ -147,7 +136,7 @@ describe('a handler that outlives its lease', () => {
     ['it has cancelled its own job', {}, (_, { job }, proxied) => proxied.cancelJobs(job)]
   ]) {
     test(`is listed after ${cause}`, async (t) => {
-      const queue = await newQueue({ retryLimit: 0, heartbeatMs: cause.includes('heartbeat') ? 3000 : null })
+      const queue = await newQueue({ retryLimit: 0, heartbeatMs: cause.includes('heartbeat') ? 3_600_000 : null })
       const { id } = await queue.send({})
       const { proxied, calls, untilStopping } = await workByHand(t, queue, options)
       await end(queue, await eventually('it starts', () => calls[0]), proxied)
@@ -157,18 +146,7 @@ describe('a handler that outlives its lease', () => {
     })
   }
 
-  test('does not disturb the worker on a server without `stopping`', async (t) => {
-    const queue = await newQueue()
-    const first = await queue.send({})
-    const { proxy, calls, errors, watches } = await workByHand(t, queue, { concurrency: 2 })
-    proxy.lacks = 'stopping'
-    await queue.cancelJobs(first.id)
-    await eventually('a watch omits it', () => watches().some((own) => own.cancellations_after && !own.queues[0].stopping))
-    await untilState(queue, (await queue.send({})).id, 'active')
-    assert.deepEqual([calls[0].signal.aborted, errors], [true, []])
-  })
-
-  for (const heartbeatMs of [null, 3000]) {
+  for (const heartbeatMs of [null, 3_600_000]) {
     test(`stores all its reports ${heartbeatMs ? 'after a refused heartbeat' : 'after a cancellation'}`, async (t) => {
       const queue = await newQueue({ retryLimit: 0, heartbeatMs })
       const { id } = await queue.send({})

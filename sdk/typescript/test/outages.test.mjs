@@ -172,18 +172,6 @@ describe('behind a proxy', () => {
     assert.deepEqual([...failed], ['invalid'])
   })
 
-  test('a failure whose response is lost is not reported as a lost lease', async (t) => {
-    const { proxy, worker, reports, queue } = await setUp(t, WORKERS['a native worker'], () =>
-      Promise.reject(new Error('no'))
-    )
-    let failures = 0
-    proxy.drop = ({ verbs }) => verbs.includes('fail') && failures++ === 0
-    await worker.start()
-    await untilState(queue, await worker.send(), 'failed')
-    await worker.stop(60_000)
-    assert.deepEqual([failures, reports], [2, []])
-  })
-
   test('sends that a proxy finds too large are split, and keep their order', async (t) => {
     const proxy = await startProxy(t, fixture.server.url)
     proxy.refuse = ({ body }) => body.length > 100_000 && 413

@@ -110,24 +110,6 @@ describe('a worker', () => {
     assert.deepEqual(blocking.aborted, ['handler_timeout'])
   })
 
-  test('sends heartbeats, and aborts the handler when the job is no longer active', async () => {
-    const queue = await newQueue({ heartbeatMs: 1500, retryLimit: 1000 })
-    const { id } = await queue.send({})
-    const blocking = blockingHandler()
-    const errors = []
-    await queue.work(blocking.handler, { onError: (error) => errors.push(error.code) })
-    await eventually('a heartbeat arrives', async () => {
-      const job = await queue.getJob(id)
-      return job.heartbeatTime > job.startTime
-    })
-    const operator = await Millpond.connect({ url: fixture.server.url })
-    await operator.jobQueue(queue.name).cancelJobs(id)
-    await operator.close()
-    await eventually('the handler is aborted', () => blocking.aborted.length === blocking.started.length)
-    assert.deepEqual([blocking.aborted[0], (await queue.getJob(id)).state], ['lease_lost', 'cancelled'])
-    await eventually('the loss is reported', () => errors.includes('lease_lost'))
-  })
-
   test('lets running handlers finish when its signal aborts, and takes no more jobs', async () => {
     const queue = await newQueue()
     await queue.sendAll([{}, {}])
@@ -141,14 +123,6 @@ describe('a worker', () => {
       (await collect(queue.findJobs())).map((job) => job.state),
       ['completed', 'created']
     )
-  })
-
-  test('releases the jobs of handlers that outlast the stop timeout', async () => {
-    const queue = await newQueue({ retryLimit: 0 })
-    await queue.send({})
-    const blocking = blockingHandler()
-    await (await queue.work(blocking.handler)).stop({ timeoutMs: 0 })
-    assert.deepEqual([blocking.aborted, (await queue.fetch())[0].retryCount], [['worker_stopped'], 0])
   })
 
   test('leaves no job active when it stops during a fetch', async () => {
@@ -186,19 +160,6 @@ describe('a worker', () => {
     )
   })
 
-  test('completes its job and keeps working after a server crash', async () => {
-    const queue = await newQueue()
-    const before = await queue.send({})
-    const blocking = blockingHandler()
-    await queue.work(blocking.handler, { concurrency: 2 })
-    await fixture.server.stop('SIGKILL')
-    blocking.finish()
-    await fixture.server.restart()
-    const after = await queue.send({})
-    for (const { id } of [before, after])
-      assert.equal((await untilState(queue, id, 'completed')).retryCount, 0)
-  })
-
   test('fails only the job of a batch whose time has passed', async () => {
     const queue = await newQueue({ retryLimit: 0 })
     const [short, long] = await queue.sendAll([{ expireInMs: 1000 }, { expireInMs: 600_000 }])
@@ -234,7 +195,7 @@ describe('a worker', () => {
 
   test('aborts the signal of a job whose lease is lost, and those of its batch on a stop', async () => {
     const queue = await newQueue()
-    const [lost] = await queue.sendAll([{ heartbeatMs: 3000 }, {}])
+    const [lost] = await queue.sendAll([{ heartbeatMs: 600_000 }, {}])
     let signals
     const handler = (jobs, { signal, signalOf }) => {
       signals = [...jobs.map(signalOf), signal]

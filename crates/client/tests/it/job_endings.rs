@@ -1,12 +1,10 @@
 //! Jobs that another client ends while their handlers run.
 
-use std::sync::Arc;
-use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
 use millpond_client::jobs::{
-    ActiveJob, Cancellation, DeleteJobQueue, FetchOptions, JobQueueUpdate, JobState, JobTally, JobTarget,
-    JobWorker, JobWorkerEvent, Jobs, WorkerState,
+    ActiveJob, Cancellation, DeleteJobQueue, FetchOptions, JobState, JobTally, JobTarget, JobWorker, Jobs,
+    WorkerState,
 };
 use millpond_client::{CancellationToken, Error};
 use millpond_test_wait::eventually_async;
@@ -76,17 +74,13 @@ async fn end(jobs: &Jobs, how: &str, id: &str) {
     ended.unwrap();
 }
 
-/// Waits for a watch that acknowledges a notice and satisfies `filter`, and returns the first one's `stopping`.
-async fn acknowledged(proxy: &Proxy, filter: fn(&Value) -> bool) -> Value {
+/// Waits for a watch that acknowledges a notice, and returns the first one's `stopping`.
+async fn acknowledged(proxy: &Proxy) -> Value {
     eventually_async("a watch acknowledges the notice", async || {
         let watches = proxy.bodies("watch").into_iter().filter(|body| body["cancellations_after"] != 0);
-        watches.map(|body| body["queues"][0]["stopping"].clone()).find(filter)
+        watches.map(|body| body["queues"][0]["stopping"].clone()).next()
     })
     .await
-}
-
-async fn await_completed(server: &Server, id: &str) {
-    eventually_async("the job completes", async || get(server, id).await.state == JobState::Completed).await;
 }
 
 #[tokio::test]
@@ -100,61 +94,12 @@ async fn however_a_job_ends_its_handler_is_cancelled_and_its_last_lines_are_stor
         let id = slow.job_id.clone();
         slow.stop.cancel();
         end(&server.client.jobs(), how, &id).await;
-        assert_eq!(acknowledged(&proxy, |_| true).await, json!([id]), "{how}");
+        assert_eq!(acknowledged(&proxy).await, json!([id]), "{how}");
         assert_eq!(slow.stop().await, [0, 0, 0, 1], "{how}");
         if keep_job.contains(&how) {
             assert_eq!(lines(&get(&server, &id).await), ["cleaned up"], "{how}");
         }
     }
-}
-
-#[tokio::test]
-async fn nothing_starts_in_place_of_a_cancelled_job_until_its_handler_has_ended() {
-    let server = server(|_| {}).await;
-    let (jobs, mut update) = (server.client.jobs(), JobQueueUpdate::default());
-    update.concurrency_max = Some(Some(1));
-    jobs.update_queue("q", &update).await.unwrap();
-    let proxy = Proxy::start(&server, |_, _| Route::Forward).await;
-    let slow = SlowWorker::start(&server, worker(&proxy.client)).await;
-    let next = send(&server, 2).await;
-    end(&jobs, "cancel", &slow.job_id).await;
-    acknowledged(&proxy, Value::is_array).await;
-    assert!(jobs.fetch("q", &FetchOptions::default()).await.unwrap().is_empty());
-    assert_eq!(get(&server, &next).await.state, JobState::Created);
-
-    slow.finish.cancel();
-    acknowledged(&proxy, Value::is_null).await;
-    await_completed(&server, &next).await;
-    assert_eq!(slow.stop().await, [1, 0, 0, 1]);
-}
-
-#[tokio::test]
-async fn a_released_job_returns_to_the_same_worker_after_its_last_report() {
-    let server = server(|_| {}).await;
-    let slow = SlowWorker::start(&server, worker(&server.client)).await;
-    end(&server.client.jobs(), "release", &slow.job_id).await;
-    slow.finish.cancel();
-    await_completed(&server, &slow.job_id).await;
-    assert_eq!(lines(&get(&server, &slow.job_id).await), ["cleaned up"]);
-    assert_eq!(slow.stop().await, [1, 0, 0, 1]);
-}
-
-#[tokio::test]
-async fn with_an_older_server_watches_omit_the_stopping_jobs() {
-    let server = server(|_| {}).await;
-    let route = |_: &str, body: &str| match body.contains("stopping") {
-        true => Route::Problem(400, "unknown_field"),
-        false => Route::Forward,
-    };
-    let (proxy, errors) = (Proxy::start(&server, route).await, Arc::new(AtomicU32::new(0)));
-    let counted = Arc::clone(&errors);
-    let observed = worker(&proxy.client).observe(move |event| {
-        counted.fetch_add(u32::from(matches!(event, JobWorkerEvent::Trouble { .. })), Ordering::SeqCst);
-    });
-    let slow = SlowWorker::start(&server, observed).await;
-    end(&server.client.jobs(), "cancel", &slow.job_id).await;
-    acknowledged(&proxy, Value::is_null).await;
-    assert_eq!((slow.stop().await, errors.load(Ordering::SeqCst)), ([0, 0, 0, 1], 0));
 }
 
 #[tokio::test]

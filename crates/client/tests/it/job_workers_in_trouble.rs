@@ -1,15 +1,13 @@
-//! The job worker behind a proxy that loses responses, goes down or hides what an older server lacks.
+//! The job worker behind a proxy that loses or refuses requests. `testing/workers` has the faults that all
+//! workers share.
 
-use std::future::pending;
-use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use millpond_client::ErrorCode;
 use millpond_client::jobs::{ActiveJob, FetchOptions, JobFailure, JobState, JobWorkerEvent};
-use millpond_test_wait::eventually_async;
 use serde_json::json;
-use tokio::sync::watch;
 
 use crate::job_workers::{Handled, counts, get, never, output, send, server, worker};
 use crate::proxy::{Proxy, Route};
@@ -58,21 +56,6 @@ async fn a_fetch_is_retried_after_a_proxy_error_page() {
 }
 
 #[tokio::test]
-async fn a_fetch_that_is_in_flight_at_a_stop_returns_its_job() {
-    let server = server(|_| {}).await;
-    let (id, stop) = (send(&server, 1).await, never());
-    let slow = |verb: &str, _: &str| {
-        if verb == "fetch" { Route::WithholdResponse } else { Route::Forward }
-    };
-    let proxy = Proxy::start(&server, slow).await;
-    let running = tokio::spawn(worker(&proxy.client).run(stop.clone(), async |_| Handled::Ok(())));
-    eventually_async("the job is leased", async || get(&server, &id).await.state == JobState::Active).await;
-    stop.cancel();
-    assert_eq!(counts(running.await.unwrap()), [0; 4]);
-    eventually_async("the job returns", async || get(&server, &id).await.state == JobState::Created).await;
-}
-
-#[tokio::test]
 async fn a_lease_that_may_have_ended_is_confirmed_before_the_handler_starts() {
     let server = server(hourly_heartbeat).await;
     send(&server, 1).await;
@@ -99,51 +82,6 @@ async fn a_lease_that_may_have_ended_is_confirmed_before_the_handler_starts() {
 }
 
 #[tokio::test]
-async fn a_success_during_an_outage_of_many_heartbeats_is_stored() {
-    let server = server(hourly_heartbeat).await;
-    let id = send(&server, 1).await;
-    // The outage starts with the handler, which runs until the tenth heartbeat, and ends after 10 completions.
-    let (is_down, (counted, touches)) = (Arc::new(AtomicBool::new(false)), watch::channel(0));
-    let (outage, mut completions) = (Arc::clone(&is_down), 0);
-    let route = move |verb: &str, _: &str| {
-        completions += u32::from(verb == "complete");
-        counted.send_modify(|count| *count += u32::from(verb == "touch"));
-        match verb {
-            "fetch" => Route::Rewrite(Duration::ZERO, short_heartbeat),
-            _ if !outage.load(Ordering::SeqCst) || completions > 10 => Route::Forward,
-            "touch" if counted.borrow().is_multiple_of(2) => Route::Hang,
-            "complete" if completions % 2 == 0 => Route::Page(500),
-            _ => Route::Problem(503, "storage_unavailable"),
-        }
-    };
-    let proxy = Proxy::start(&server, route).await;
-    let handler = move |active: ActiveJob| {
-        let (mut touches, ()) = (touches.clone(), is_down.store(true, Ordering::SeqCst));
-        async move {
-            touches.wait_for(|count| *count >= 10).await?;
-            Ok::<_, JobFailure>(active.cancellation().is_none())
-        }
-    };
-    let [completed, failed, _, lost] =
-        counts(worker(&proxy.client).until_empty().run(never(), handler).await);
-    assert_eq!((completed, failed, lost), (1, 0, 0));
-    assert_eq!(output(&get(&server, &id).await), json!(true));
-}
-
-#[tokio::test]
-async fn a_result_whose_response_is_lost_is_not_reported_as_lost() {
-    for (verb, result, expected) in
-        [("complete", Ok(()), [1, 0, 0, 0]), ("fail", Err(JobFailure::new("declined")), [0, 1, 0, 0])]
-    {
-        let server = server(|_| {}).await;
-        send(&server, 1).await;
-        let proxy = Proxy::start(&server, once(verb, Route::LoseResponse)).await;
-        let handler = move |_| std::future::ready(result.clone());
-        assert_eq!(counts(worker(&proxy.client).until_empty().run(never(), handler).await), expected);
-    }
-}
-
-#[tokio::test]
 async fn a_late_result_is_reported_as_lost_and_spares_the_next_attempt_with_the_same_retry_count() {
     let server = server(|_| {}).await;
     let (id, stop, lost) = (send(&server, 1).await, never(), Arc::new(Mutex::new(Vec::new())));
@@ -164,23 +102,6 @@ async fn a_late_result_is_reported_as_lost_and_spares_the_next_attempt_with_the_
     assert_eq!(counts(worker.run(stop, handler).await), [0, 0, 0, 1]);
     let job = get(&server, &id).await;
     assert_eq!((job.state, job.retry_count, lost.lock().unwrap().clone()), (JobState::Active, 0, vec![id]));
-}
-
-#[tokio::test]
-async fn a_stop_times_out_although_the_server_is_frozen() {
-    let server = server(|_| {}).await;
-    let (_, _, stop) = (send(&server, "finish").await, send(&server, "hang").await, never());
-    let frozen = stop.clone();
-    let proxy =
-        Proxy::start(&server, move |_, _| if frozen.is_cancelled() { Route::Hang } else { Route::Forward });
-    let worker = worker(&proxy.await.client).concurrency(3).cleanup_timeout(Duration::ZERO);
-    let stopper = stop.clone();
-    let handler = move |active: ActiveJob| {
-        stopper.cancel();
-        async move { if active.job.data.get().contains("hang") { pending().await } else { Handled::Ok(()) } }
-    };
-    // Without the timeout, both results would be retried forever.
-    assert_eq!(counts(worker.stop_timeout(Duration::from_millis(10)).run(stop, handler).await), [0, 0, 0, 2]);
 }
 
 #[tokio::test]
@@ -223,28 +144,4 @@ async fn a_full_disk_costs_no_output_and_causes_no_write() {
     assert_eq!(counts(worker(&proxy.client).until_empty().run(never(), handler).await), [1, 0, 0, 0]);
     assert_eq!(output(&get(&server, &id).await), json!("kept"));
     assert!(proxy.bodies("abandon").is_empty());
-}
-
-#[tokio::test]
-async fn with_an_older_server_the_worker_long_polls() {
-    let server = server(|_| {}).await;
-    let route = |verb: &str, body: &str| match verb {
-        "watch" | "abandon" => Route::Problem(404, "not_found"),
-        "fetch" if body.contains(r#""worker""#) => Route::Problem(400, "unknown_field"),
-        _ => Route::Forward,
-    };
-    let (proxy, stop) = (Proxy::start(&server, route).await, never());
-    let (stopper, errors) = (stop.clone(), Arc::new(AtomicU32::new(0)));
-    let counted = Arc::clone(&errors);
-    let worker = worker(&proxy.client).observe(move |event| match event {
-        JobWorkerEvent::Completed { .. } => stopper.cancel(),
-        _ => _ = counted.fetch_add(1, Ordering::SeqCst),
-    });
-    let running = tokio::spawn(worker.run(stop, async |_| Handled::Ok(())));
-    eventually_async("it long-polls", async || {
-        proxy.bodies("fetch").iter().any(|body| body["wait"] == "20s")
-    })
-    .await;
-    send(&server, 1).await;
-    assert_eq!((counts(running.await.unwrap()), errors.load(Ordering::SeqCst)), ([1, 0, 0, 0], 0));
 }

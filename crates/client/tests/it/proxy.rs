@@ -14,8 +14,6 @@ pub(crate) enum Route {
     Forward,
     /// Forwards it, and moves the test's clock forward by this much before it responds.
     Delay(Duration),
-    /// Forwards it, and never responds.
-    WithholdResponse,
     /// Like `Delay`, and changes the response without changing its length.
     Rewrite(Duration, fn(&str) -> String),
     /// Forwards it, and closes the connection instead of responding.
@@ -88,10 +86,6 @@ async fn serve(mut stream: TcpStream, route: Route, upstream: &str, request: &st
             let response = rewrite(&forward(upstream, request).await?);
             pass(delay).await;
             response
-        }
-        Route::WithholdResponse => {
-            forward(upstream, request).await?;
-            std::future::pending().await
         }
         Route::LoseResponse => return forward(upstream, request).await.map(drop),
         Route::Page(status) => own(status, "<html>an error page</html>"),

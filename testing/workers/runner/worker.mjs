@@ -1,0 +1,51 @@
+// The process of a driver.
+
+import { spawn } from 'node:child_process'
+import { once } from 'node:events'
+import { join } from 'node:path'
+
+import { repository, target } from '../../../sdk/typescript/test/support/server.mjs'
+
+const typescript = (kind) => () => [process.execPath, 'typescript.mjs', kind]
+
+/** `cleanExit` is the exit code or signal after a graceful stop. */
+export const DRIVERS = {
+  tasks: { language: 'typescript', command: typescript('tasks'), cleanExit: 'SIGTERM' },
+  queues: { language: 'typescript', command: typescript('queues'), cleanExit: 0 },
+  python: {
+    language: 'python',
+    command: ({ CONCURRENCY, STOP_SECONDS }) => [
+      process.env.WORKER_PYTHON,
+      ...['-m', 'millpond', 'worker', 'python_driver:app'],
+      ...['--concurrency', CONCURRENCY, '--shutdown-timeout', STOP_SECONDS]
+    ],
+    cleanExit: 0
+  },
+  rust: { language: 'rust', command: () => [join(target, 'debug/examples/scenario-driver')], cleanExit: 0 }
+}
+
+/** Returns `{ child, stderr, exit }`. `exit` is the code or signal, once the process has ended. */
+export async function startWorker(t, driver, url, controlPort, options = {}) {
+  const { concurrency = 2, stopSeconds = 3600, cleanupSeconds = 55 } = options
+  const env = {
+    ...process.env,
+    SERVER_URL: url,
+    CONTROL_PORT: controlPort,
+    CONCURRENCY: concurrency,
+    STOP_SECONDS: stopSeconds,
+    CLEANUP_SECONDS: cleanupSeconds,
+    PYTHONPATH: join(repository, 'sdk/python/src'),
+    // Otherwise every process parses these certificates as it starts.
+    SSL_CERT_FILE: '/dev/null',
+    NODE_EXTRA_CA_CERTS: undefined
+  }
+  const [program, ...args] = driver.command(env)
+  const cwd = join(import.meta.dirname, '../drivers')
+  const child = spawn(program, args, { cwd, env, stdio: ['ignore', 'ignore', 'pipe'] })
+  t.after(() => child.kill('SIGKILL'))
+  const worker = { child, stderr: '', exit: undefined }
+  child.stderr.on('data', (chunk) => (worker.stderr += chunk))
+  child.on('close', (code, signal) => (worker.exit = code ?? signal))
+  await once(child, 'spawn')
+  return worker
+}
