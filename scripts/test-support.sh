@@ -28,7 +28,7 @@ has_nextest() {
 
 # Builds every target, and passes its arguments to Cargo. `--all-targets` would add the empty unit-test targets.
 build_tests() {
-    cargo build "${workspace[@]}" --lib --bins --examples --tests --bench '*' --keep-going --quiet "$@" &&
+    cargo build "${workspace[@]}" --lib --bins --examples --tests --keep-going --quiet "$@" &&
         export MILLPOND_TEST_BUILT=1
 }
 
