@@ -91,7 +91,7 @@ const PROXY_STATUSES = [
   {
     name: "a watch is retried through a proxy's pages",
     script: [
-      ['refuse', 'watch', [401, 302, 200, 408, 429, 500]],
+      ['refuse', 'watch', [404, 401, 302, 200, 408, 429, 500]],
       ...running(),
       ['end', 'a', 'cancel'],
       ['untilAborted', 'a'],

@@ -11,7 +11,7 @@ import { checkBoolean, checkInteger, hasCode, invalidField, MillpondError, refus
 import { Millpond } from './client.js'
 import { connectToSocket } from './http/connection.js'
 import { LazyConnection, type Target } from './http/lazy-connection.js'
-import { toArray } from './queues/lists.js'
+import { toArray } from './http/api.js'
 import type { FailureEvent } from './send/events.js'
 import { TaskWorkers } from './tasks/workers.js'
 import type { JobWait } from './wire/step-types.js'

@@ -18,7 +18,7 @@ describe('job options', () => {
 
   test('the types have every field of a send and of a job queue in the OpenAPI document', async () => {
     const { schemas } = (await (await fetch(`${fixture.server.url}/openapi.json`)).json()).components
-    const file = resolve(import.meta.dirname, '../dist/types.d.ts')
+    const file = resolve(import.meta.dirname, '../dist/wire/types.d.ts')
     const program = ts.createProgram([file], { lib: ['lib.es5.d.ts'], types: [] })
     const checker = program.getTypeChecker()
     const { exports } = checker.getSymbolAtLocation(program.getSourceFile(file))

@@ -1,4 +1,4 @@
-// How long a proxy's 429 delays a worker, on fake timers and a connection that does no I/O.
+// How long a proxy's refusal delays a worker, on fake timers and a connection that does no I/O.
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
@@ -26,3 +26,27 @@ for (const [verb, start] of Object.entries({
     })
   }
 }
+
+for (const [code, pauseMs] of [['unexpected_response', 5000], ['not_found', 60_000]]) {
+  test(`a watch is tried again ${pauseMs} ms after a 404 with the code ${code}`, async () => {
+    const clock = manualClock()
+    let count = 0
+    const request = () => Promise.reject(new MillpondError(code, `try ${++count}`, { status: 404 }))
+    new Watchers(fakeConnection(request)).add('q', 1, () => ({})).announce()
+    await clock.advance(pauseMs - 100)
+    assert.equal(count, 1)
+    await clock.advance(200)
+    assert.equal(count, 2)
+  })
+}
+
+test('a stop waits at most 5 s to abandon a fetch behind a proxy that returns 404', async () => {
+  const clock = manualClock()
+  const page = new MillpondError('unexpected_response', 'a page', { status: 404, effect: 'unknown' })
+  const { fetcher } = new Watchers(fakeConnection(() => Promise.reject(page)))
+  await assert.rejects(fetcher.fetch('q', {}), page)
+  let drainedAt
+  void fetcher.drain().then(() => (drainedAt = clock.now()))
+  await clock.advance(6000)
+  assert.ok(drainedAt >= 5000, String(drainedAt))
+})

@@ -1,7 +1,7 @@
 /** Keeps the server's schedules equal to the cron triggers of the current version. */
 
 import { messageOf, MillpondError, unless, unlessMissing } from '../base/errors.js'
-import { list, toArray } from '../queues/lists.js'
+import { list, toArray } from '../http/api.js'
 import type { AppApi, AppIdentity, Version } from './api.js'
 import { toExpression } from './config/crons.js'
 import { readManifest } from './manifest.js'

@@ -45,13 +45,19 @@ export function isProxyPage(error: unknown): error is MillpondError {
   return hasCode(error, 'unexpected_response') && error.status !== 400 && error.status !== 413
 }
 
+/** Returns whether a worker repeats a request: through any outage, and through a proxy's pages until `giveUpAt`. */
+export function mayPass(error: unknown, giveUpAt: number): error is MillpondError {
+  return isOutage(error) || (isProxyPage(error) && now() < giveUpAt)
+}
+
 /** Calls `request` until it succeeds or fails for good. `onFailure` sees each outage, and throws to stop. */
 export async function persist<T>(request: () => Promise<T>, onFailure: (error: MillpondError) => void): Promise<T> {
+  const giveUpAt = now() + PROXY_RULE_MS
   for (;;) {
     try {
       return await request()
     } catch (error) {
-      if (!isOutage(error)) throw error
+      if (!mayPass(error, giveUpAt)) throw error
       onFailure(error)
       await pauseBeforeRetry()
     }

@@ -16,8 +16,8 @@ export class Server {
   }
 
   /** Stops using a feature for a while. The server may be upgraded meanwhile. */
-  noteLacking(feature: Feature): void {
-    this.#lacksUntil.set(feature, now() + PROBE_INTERVAL_MS)
+  noteLacking(feature: Feature, durationMs = PROBE_INTERVAL_MS): void {
+    this.#lacksUntil.set(feature, now() + durationMs)
   }
 
   /** Notes that the server lacks a field, if `error` says so, and returns whether it does. */

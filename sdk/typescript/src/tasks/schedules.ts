@@ -5,8 +5,7 @@
 
 import { clearTimeout, now, setTimeout } from '../base/clock.js'
 import { MillpondError } from '../base/errors.js'
-import { call } from '../http/api.js'
-import { list, toArray } from '../queues/lists.js'
+import { call, list, toArray } from '../http/api.js'
 import { jobQueuePath } from '../wire/paths.js'
 import { asJson } from '../wire/schema.js'
 import type { Schedule, WorkerInfo } from '../wire/types.js'

@@ -10,8 +10,7 @@ import { clearTimeout, now, setDeadline, setTimer, sleep } from '../base/clock.j
 import { hasCode, MillpondError } from '../base/errors.js'
 import { isTransient, type Connection } from '../http/connection.js'
 import {
-  isOutage,
-  isProxyPage,
+  mayPass,
   pauseBeforeRetry,
   PROXY_RULE_MS,
   proxyDelayMs,
@@ -60,8 +59,8 @@ export class Fetcher {
   readonly #timeouts = new FetchTimeouts()
   readonly #abandoned: number[] = []
   #abandoning: Promise<void> | undefined
-  /** Since when every fetch has succeeded. */
-  #reachableSince = Infinity
+  /** When a proxy's page ends the report of abandoned fetches. */
+  #giveUpAt = Infinity
   #number = 0
 
   constructor(connection: Connection) {
@@ -114,6 +113,7 @@ export class Fetcher {
 
   /** Resolves when the server knows of every abandoned fetch. */
   async drain(): Promise<void> {
+    this.#giveUpAt = Math.min(this.#giveUpAt, now() + TRY_TIMEOUT_MS)
     await this.#abandoning
   }
 
@@ -147,7 +147,7 @@ export class Fetcher {
       })
       const isUnknown = number !== undefined && !this.#timeouts.knows(queue)
       const response = await (isUnknown ? this.#withLookup(sending, queue, request, sentAt) : sending)
-      if (this.#reachableSince === Infinity) this.#reachableSince = now()
+      this.#giveUpAt = Math.min(this.#giveUpAt, now() + PROXY_RULE_MS)
       this.#timeouts.noteLeases(queue, response.jobs, request)
       if (number !== undefined && endGuard?.()) {
         // The thread's request may have failed.
@@ -157,7 +157,7 @@ export class Fetcher {
       if (number !== undefined) this.#timeouts.noteLatency(queue, now() - sentAt)
       return { jobs: response.jobs, sentAt, completedIds: response.completed_ids }
     } catch (error) {
-      this.#reachableSince = Infinity
+      this.#giveUpAt = Infinity
       if (number === undefined) throw error
       const isAbandoned = endGuard?.()
       if (isUnknownField(error, 'worker', 'fetch_number')) {
@@ -222,7 +222,7 @@ export class Fetcher {
         await this.#connection.request('POST', '/workers:abandon', { body, deadline, retry: false, untraced: true })
       } catch (error) {
         // An older server or a closed client cannot take the report at all. The leases then expire.
-        if (isOutage(error) || (isProxyPage(error) && now() < this.#reachableSince + PROXY_RULE_MS)) {
+        if (mayPass(error, this.#giveUpAt)) {
           // Only a worker or a stop keeps the process alive for this.
           await new Promise<void>((resolve) => setTimer(now() + RETRY_MS, resolve).unref())
           continue

@@ -5,7 +5,7 @@
 
 import { now } from '../base/clock.js'
 import { hasCode, isQueueGone, MillpondError } from '../base/errors.js'
-import { isOutage, isProxyPage, pauseBeforeRetry, PROXY_RULE_MS, TRY_TIMEOUT_MS } from '../http/retry.js'
+import { isOutage, mayPass, pauseBeforeRetry, PROXY_RULE_MS, TRY_TIMEOUT_MS } from '../http/retry.js'
 import type { Verb } from '../send/batching.js'
 import { duration } from '../wire/convert.js'
 import type { Job } from '../wire/generated.js'
@@ -126,7 +126,7 @@ export class LeaseRequests {
       try {
         return await request()
       } catch (error) {
-        if (!isOutage(error) && !(isProxyPage(error) && now() < giveUpAt)) throw error
+        if (!mayPass(error, giveUpAt)) throw error
         onFailure?.(error)
         if (this.#isClosed) throw error
         reportAt ??= now() + OUTAGE_REPORT_MS

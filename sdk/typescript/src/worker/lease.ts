@@ -19,7 +19,7 @@ const TOUCH_TIMEOUT_MIN_MS = 1000
  */
 export type LeaseState = Readonly<
   | { name: 'held' }
-  | { name: 'committing'; completion?: Settlement }
+  | { name: 'committing'; completion?: Settlement; loss?: MillpondError }
   | { name: 'revoked'; loss: MillpondError }
   | { name: 'settling'; completion?: Settlement; loss?: MillpondError }
   | { name: 'stored'; settlement: Settlement }
@@ -121,19 +121,19 @@ export class Lease<J extends LeasedJob = LeasedJob> implements RunningLease {
 
   /** Notes that a transaction completes the job, so a refused heartbeat proves nothing. The result takes that back. */
   beginCommit(completion = this.#completion): () => void {
-    const before = this.#state
     const earlier = this.#completion
-    if (before.name === 'held' || before.name === 'committing') this.#state = { name: 'committing', completion }
+    if (this.isHeld) this.#state = { name: 'committing', completion, loss: this.loss }
     return () => {
-      if (this.#state.name === 'committing') this.#state = before
-      else if (this.#state.name === 'settling') this.#state = { ...this.#state, completion: earlier }
+      const { state, loss } = this
+      if (state.name === 'committing' && !earlier) this.#state = loss ? { name: 'revoked', loss } : HELD
+      else if (state.name === 'committing' || state.name === 'settling') this.#state = { ...state, completion: earlier }
     }
   }
 
   /** Notes that the server has ended the lease, and returns the first reason. */
   revoke(reason?: AbortReason): MillpondError {
     const loss = this.loss ?? leaseLost(this.job.id, reason)
-    if (this.#state.name === 'settling') this.#state = { ...this.#state, loss }
+    if (this.#state.name === 'committing' || this.#state.name === 'settling') this.#state = { ...this.#state, loss }
     else if (this.isHeld) this.#state = { name: 'revoked', loss }
     return loss
   }
@@ -142,8 +142,8 @@ export class Lease<J extends LeasedJob = LeasedJob> implements RunningLease {
   async settle(settlement: Settlement): Promise<void> {
     const { verb, after } = settlement
     if (after && this.isHeld) await after
-    if (this.#state.name === 'revoked') return this.#closeAsLost()
     if (!this.isHeld) return
+    if (this.loss) return this.#closeAsLost()
     this.#state = { name: 'settling', completion: this.#completion }
     this.#acceptsReports = false
     try {

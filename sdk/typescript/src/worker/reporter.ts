@@ -8,7 +8,7 @@
 import { clearTimeout, endOfTick, now, setTimer, until } from '../base/clock.js'
 import { invalidField, isQueueGone, messageOf, MillpondError } from '../base/errors.js'
 import { wellFormedJson } from '../base/well-formed.js'
-import { isOutage, isProxyPage, STOP_MARGIN_MS, TRY_TIMEOUT_MS } from '../http/retry.js'
+import { mayPass, PROXY_RULE_MS, STOP_MARGIN_MS, TRY_TIMEOUT_MS } from '../http/retry.js'
 import type { Owner } from './owner.js'
 import type { LeasedJob } from './settlement.js'
 
@@ -237,6 +237,7 @@ export class Reporter {
       if (!report || this.#state === 'closed' || this.#current !== report) return undefined
       return { id: this.#job.id, lease_generation: this.#job.leaseGeneration, ...report }
     }
+    const giveUpAt = now() + PROXY_RULE_MS
     let mayBeStored = false
     for (;;) {
       try {
@@ -244,7 +245,7 @@ export class Reporter {
         break
       } catch (error) {
         if (isQueueGone(error)) return this.close()
-        if (!isOutage(error) && !isProxyPage(error)) {
+        if (!mayPass(error, giveUpAt)) {
           this.#droppedCount += (report?.dropped_count ?? 0) + (report?.logs?.length ?? 0)
           this.#warn(error)
           break

@@ -8,7 +8,7 @@ import { setMaxListeners } from 'node:events'
 import { clearTimeout, endOfTick, now, setImmediate, setTimer, until } from '../base/clock.js'
 import { hasCode, MillpondError } from '../base/errors.js'
 import { isTransient, type Connection } from '../http/connection.js'
-import { PROBE_INTERVAL_MS, proxyDelayMs, RETRY_MS, TRY_TIMEOUT_MS } from '../http/retry.js'
+import { isProxyPage, proxyDelayMs, RETRY_MS, TRY_TIMEOUT_MS } from '../http/retry.js'
 import type { Server } from '../http/server.js'
 import type { Cancellation, WorkerWatchResult } from '../wire/generated.js'
 import type { WatchFilter } from '../wire/parts.js'
@@ -263,7 +263,8 @@ class Watcher {
     // The next server's numbers may be lower.
     this.#lastCancellation = 0
     if (lacksWatch(error)) {
-      this.server.noteLacking('watch')
+      // A proxy's page often ends with a deploy, and cancellations arrive only with the watch.
+      this.server.noteLacking('watch', isProxyPage(error) ? TRY_TIMEOUT_MS : undefined)
       return this.#fallBack()
     }
     this.#outageDeadline ??= this.#connection.deadline()
@@ -279,7 +280,7 @@ class Watcher {
   #fallBack(): void {
     this.#listed = undefined
     for (const watch of this.watches) watch.wake(true)
-    this.#renewAfter(PROBE_INTERVAL_MS)
+    this.#renewAfter(TRY_TIMEOUT_MS)
   }
 }
 

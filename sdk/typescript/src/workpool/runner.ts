@@ -3,7 +3,7 @@
 import { now, sleep, until } from '../base/clock.js'
 import { hasCode, messageOf } from '../base/errors.js'
 import { STOP_MARGIN_MS } from '../http/retry.js'
-import { list } from '../queues/lists.js'
+import { list } from '../http/api.js'
 import type { ActiveJob, JobQueueInfo } from '../wire/types.js'
 import type { WorkerKind } from '../worker/attempt.js'
 import type { Lease } from '../worker/lease.js'

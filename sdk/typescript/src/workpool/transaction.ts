@@ -5,7 +5,7 @@
 
 import { hasCode, MillpondError } from '../base/errors.js'
 import { isTransient, type Connection, type RequestOptions } from '../http/connection.js'
-import { isOutage, persist, tryTimeoutMs } from '../http/retry.js'
+import { isOutage, isProxyPage, persist, tryTimeoutMs } from '../http/retry.js'
 import type { PoolTransaction } from '../pg-boss/pool.js'
 import type { Db } from '../pg-boss/types/index.js'
 import type { FencedJob, JobBatcher } from '../send/batching.js'
@@ -184,7 +184,7 @@ export class Transaction {
 
 function interruptionOf(error: unknown): Interruption['reason'] | undefined {
   if (hasCode(error, 'lease_stale')) return 'lease_lost'
-  if (error instanceof MillpondError) return isOutage(error) ? 'disconnected' : undefined
+  if (error instanceof MillpondError) return isOutage(error) || isProxyPage(error) ? 'disconnected' : undefined
   const { code = '', message } = error as NodeJS.ErrnoException
   if (code === ATTEMPT_NOT_VISIBLE) return 'overdue'
   if (CONFLICT.test(code)) return 'conflict'

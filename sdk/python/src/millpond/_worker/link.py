@@ -45,8 +45,8 @@ class Link:
         """Whether the server is assumed to have watches and numbered fetches."""
         return now() >= self._polls_until
 
-    def fall_back_to_polling(self) -> None:
-        self._polls_until = now() + PROBE_INTERVAL
+    def fall_back_to_polling(self, seconds: float = PROBE_INTERVAL) -> None:
+        self._polls_until = now() + seconds
 
     def spawn(self, work: Coroutine[Any, Any, None]) -> None:
         task = asyncio.create_task(work)

@@ -119,7 +119,8 @@ class Watcher:
             self._last_cancellation = 0
             # An older server, or a proxy that allows only fetches.
             if error.status in (403, 404, 405):
-                self._link.fall_back_to_polling()
+                # A proxy's page often ends with a deploy, and cancellations arrive only with the watch.
+                self._link.fall_back_to_polling(TRY_TIMEOUT if is_worker_outage(error) else PROBE_INTERVAL)
             # The fetches then report the problem, and its end.
             ready = sources
             pause = retry_pause(error) if is_worker_outage(error) or not self._link.has_watches else TRY_TIMEOUT

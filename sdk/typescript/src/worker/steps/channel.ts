@@ -4,7 +4,7 @@ import { now } from '../../base/clock.js'
 import { hasCode, MillpondError, refuseUnknown } from '../../base/errors.js'
 import { encode } from '../../base/exact-json.js'
 import { newJobId } from '../../base/ids.js'
-import { call, pages, type CallOptions } from '../../http/api.js'
+import { call, list, toArray, type CallOptions } from '../../http/api.js'
 import { bodyOf, Coalescer, type Item } from '../../http/coalescer.js'
 import type { Connection } from '../../http/connection.js'
 import { tryTimeoutMs } from '../../http/retry.js'
@@ -30,12 +30,7 @@ export class StepChannel {
   }
 
   async list(queue: string, id: string, options?: CallOptions): Promise<JobStep[]> {
-    const path = `${jobPath(queue, id)}/steps`
-    const read = (pageToken?: string) =>
-      call<{ steps: JobStep[] }>(this.#connection, 'GET', path, { ...options, query: { pageToken } }).catch(explain)
-    const steps: JobStep[] = []
-    for await (const step of pages<'steps', JobStep>('steps', read)) steps.push(step)
-    return steps
+    return toArray(list<JobStep>(this.#connection, `${jobPath(queue, id)}/steps`, 'steps', options)).catch(explain)
   }
 
   async signal(queue: string, id: string, name: string, data: unknown, options: SignalOptions): Promise<SentSignal> {
