@@ -1,7 +1,17 @@
 // Packs npm archives: the built SDK, the adapter under the name pg-boss, and a millpond binary if one is given.
 
 import { execFileSync } from 'node:child_process'
-import { chmodSync, cpSync, mkdirSync, mkdtempSync, readdirSync, readFileSync, rmSync, utimesSync, writeFileSync } from 'node:fs'
+import {
+  chmodSync,
+  cpSync,
+  mkdirSync,
+  mkdtempSync,
+  readdirSync,
+  readFileSync,
+  rmSync,
+  utimesSync,
+  writeFileSync
+} from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join, resolve } from 'node:path'
 
@@ -93,7 +103,13 @@ function commonJsFiles() {
 function packSdk() {
   const inside = 'node_modules/esbuild'
   const esbuild = readManifest(join(sdk, inside))
-  const files = ['README.md', ...builtFiles(), ...commonJsFiles(), join(inside, esbuild.main), join(inside, 'LICENSE.md')]
+  const files = [
+    'README.md',
+    ...builtFiles(),
+    ...commonJsFiles(),
+    join(inside, esbuild.main),
+    join(inside, 'LICENSE.md')
+  ]
   const { name, license, main } = esbuild
   pack(
     {
@@ -104,7 +120,10 @@ function packSdk() {
       bundleDependencies: ['esbuild'],
       optionalDependencies: esbuild.optionalDependencies,
       // Every platform is listed, so that one copy of the archive serves them all.
-      ...optionalPeers(PLATFORMS.map((each) => `millpond-${each}`), manifest)
+      ...optionalPeers(
+        PLATFORMS.map((each) => `millpond-${each}`),
+        manifest
+      )
     },
     Object.fromEntries(files.map((file) => [file, join(sdk, file)])),
     { [join(inside, 'package.json')]: json({ name, version: esbuild.version, license, main }) }

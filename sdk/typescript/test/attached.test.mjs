@@ -2,16 +2,7 @@ import assert from 'node:assert/strict'
 import { execFileSync, spawn, spawnSync } from 'node:child_process'
 import { randomUUID } from 'node:crypto'
 import { once } from 'node:events'
-import {
-  chmodSync,
-  existsSync,
-  readdirSync,
-  readFileSync,
-  rmSync,
-  statSync,
-  symlinkSync,
-  writeFileSync
-} from 'node:fs'
+import { chmodSync, existsSync, readdirSync, readFileSync, rmSync, statSync, symlinkSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { after, before, beforeEach, describe, test } from 'node:test'
 import { setTimeout as sleep } from 'node:timers/promises'
@@ -202,9 +193,7 @@ describe('an attached server', () => {
     })
     setVariable(t, 'MILLPOND_BINARY', join(temporaryDirectory(), 'missing'))
     process.kill(serversOf(process)[0], 'SIGKILL')
-    await eventually('the failure is reported', () =>
-      warnings.some((text) => /still trying.*ENOENT/.test(text))
-    )
+    await eventually('the failure is reported', () => warnings.some((text) => /still trying.*ENOENT/.test(text)))
     process.env.MILLPOND_BINARY = binary
     assert.equal((await leaseOne(millpond)).leased.length, 1)
   })
@@ -275,11 +264,7 @@ describe('an attached server', () => {
       text
     ])
     execFileSync('openssl', [...request.split(' '), ...extensions], { ...account, stdio: 'ignore' })
-    const rules = [
-      'host all postgres all trust',
-      'hostssl all localhost all cert',
-      'hostssl all all all scram-sha-256'
-    ]
+    const rules = ['host all postgres all trust', 'hostssl all localhost all cert', 'hostssl all all all scram-sha-256']
     writeFileSync(file('hba'), rules.join('\n'))
     const secure = await startPostgres({
       ssl: 'on',
@@ -289,10 +274,7 @@ describe('an attached server', () => {
       hba_file: file('hba')
     })
     const password = "it's a \\ pass=word"
-    await query(
-      secure.url,
-      `create role app login password $$${password}$$; grant create on database postgres to app`
-    )
+    await query(secure.url, `create role app login password $$${password}$$; grant create on database postgres to app`)
     const database = { host: 'localhost', port: secure.port, user: 'app', password, database: 'postgres' }
     try {
       for (const ssl of [{ ca: readFileSync(file('cert')) }, { rejectUnauthorized: false }]) {
@@ -399,11 +381,7 @@ describe('an attached server', () => {
   })
 
   test('is refused, by the SDK and by the binary, in a socket directory that is not private', async () => {
-    const [open, link, dataDir] = [
-      temporaryDirectory(),
-      join(temporaryDirectory(), 'link'),
-      temporaryDirectory()
-    ]
+    const [open, link, dataDir] = [temporaryDirectory(), join(temporaryDirectory(), 'link'), temporaryDirectory()]
     chmodSync(open, 0o755)
     symlinkSync(temporaryDirectory(), link)
     // Only root can create a directory that another user owns.

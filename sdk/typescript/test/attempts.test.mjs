@@ -23,10 +23,31 @@ describe('events', () => {
   const later = new RetryAfterError('later', { delayMs: 0 })
   for (const [name, handler, expected] of [
     ['a result', () => 7, [['completed', 7]]],
-    ['an error', raise(plain), [['retried', plain], ['failed', plain]]],
+    [
+      'an error',
+      raise(plain),
+      [
+        ['retried', plain],
+        ['failed', plain]
+      ]
+    ],
     ['a TerminalError', raise(terminal), [['failed', terminal]]],
-    ['a RetryAfterError', raise(later), [['retried', later], ['failed', later]]],
-    ['a retry that succeeds', (job) => job.retryCount || Promise.reject(plain), [['retried', plain], ['completed', 1]]]
+    [
+      'a RetryAfterError',
+      raise(later),
+      [
+        ['retried', later],
+        ['failed', later]
+      ]
+    ],
+    [
+      'a retry that succeeds',
+      (job) => job.retryCount || Promise.reject(plain),
+      [
+        ['retried', plain],
+        ['completed', 1]
+      ]
+    ]
   ]) {
     test(`follow ${name}, and precede the end of a stop`, async (t) => {
       const { queue, events, work } = await start(t, { retryLimit: 1 })
@@ -46,7 +67,10 @@ describe('events', () => {
     const handler = async () => void (await eventually('the short job fails', () => events.length === 2))
     await (await workBatches(handler, { batchSize: 2 })).stop()
     const timeout = ['failed', 'handler_timeout']
-    assert.deepEqual(events.map(([name, error]) => [name, error?.code]), [timeout, timeout, ['completed', undefined]])
+    assert.deepEqual(
+      events.map(([name, error]) => [name, error?.code]),
+      [timeout, timeout, ['completed', undefined]]
+    )
   })
 
   test('say failed if the server does not use a remaining retry', async (t) => {
@@ -58,7 +82,10 @@ describe('events', () => {
     await queue.send({}, { singletonKey: 'other' })
     const handler = (job) => queue.cancelJobs([job.id], { finishActive: true }).then(raise(plain))
     await (await work(handler)).stop()
-    assert.deepEqual(events.map(([name]) => name), ['retried', 'failed', 'failed'])
+    assert.deepEqual(
+      events.map(([name]) => name),
+      ['retried', 'failed', 'failed']
+    )
   })
 
   test('omit a snooze, a cancellation and a stop', async (t) => {
@@ -76,7 +103,10 @@ describe('events', () => {
 
   test('pass the errors of listeners to onError', async (t) => {
     const { session, queue, errors, work } = await start(t)
-    session.listeners.of('completed').add(() => assert.fail('thrown')).add(raise(new Error('rejected')))
+    session.listeners
+      .of('completed')
+      .add(() => assert.fail('thrown'))
+      .add(raise(new Error('rejected')))
     const { id } = await queue.send({})
     await work(() => 1)
     await eventually('both are reported', () => errors.length === 2)
@@ -103,7 +133,10 @@ describe('middleware', () => {
       await eventually('the job completes', () => events.length > data)
       await worker.stop()
     }
-    assert.deepEqual(events.map(([, output]) => output), [0, 1, 2])
+    assert.deepEqual(
+      events.map(([, output]) => output),
+      [0, 1, 2]
+    )
   })
 
   for (const kind of ['send', 'attempt']) {
@@ -114,11 +147,24 @@ describe('middleware', () => {
         chains.use({ [kind]: layer })
         return chains[kind].run([], action)
       }
-      await assert.rejects(run(async () => 1), { code: 'invalid_middleware', effect: 'none' })
-      await assert.rejects(run((_, next) => next().then(next).catch(() => 1)), /twice/)
+      await assert.rejects(
+        run(async () => 1),
+        { code: 'invalid_middleware', effect: 'none' }
+      )
+      await assert.rejects(
+        run((_, next) =>
+          next()
+            .then(next)
+            .catch(() => 1)
+        ),
+        /twice/
+      )
       assert.equal(calls, 1)
       assert.equal(await run(async (_, next) => void next()), 2)
-      await assert.rejects(run((_, next) => next().catch(() => {}), raise(new Error('inner'))), /inner/)
+      await assert.rejects(
+        run((_, next) => next().catch(() => {}), raise(new Error('inner'))),
+        /inner/
+      )
       assert.equal(await run((_, next) => next().then(() => 'own')), kind === 'send' ? 3 : 'own')
     })
   }
@@ -156,13 +202,20 @@ describe("a task's worker", () => {
     const { mock } = t.mock.method(console, 'error', () => {})
     const { queue, workTask } = await start(t, { retryLimit: 1 })
     const { id } = await queue.send({})
-    await workTask(raise(new RangeError(`a\n\x1b[2Jb${'c'.repeat(5000)}`, { cause: new Error('root') })), {}, { logFailures: true })
+    await workTask(
+      raise(new RangeError(`a\n\x1b[2Jb${'c'.repeat(5000)}`, { cause: new Error('root') })),
+      {},
+      { logFailures: true }
+    )
     await eventually('both are logged', () => mock.callCount() === 2)
     const line = (number, fate) =>
       `millpond: task ${queue.name}: job ${id} failed in attempt ${number} of 2 and ${fate} be retried: ` +
       'RangeError: a [2Jb'.padEnd(500, 'c') +
       '; caused by Error: root'
-    assert.deepEqual(mock.calls.map((call) => call.arguments), [[line(1, 'will')], [line(2, 'will not')]])
+    assert.deepEqual(
+      mock.calls.map((call) => call.arguments),
+      [[line(1, 'will')], [line(2, 'will not')]]
+    )
   })
 
   test('times out a handler that blocks past its timeout, but not the others of its fetch', async (t) => {

@@ -70,7 +70,10 @@ describe('a blocked event loop costs no attempt, repeats no job and warns of not
       release()
       running.child.stdin.end()
 
-      for (const [queue, jobs] of [[other, others], [blocking, blockers]]) {
+      for (const [queue, jobs] of [
+        [other, others],
+        [blocking, blockers]
+      ]) {
         for (const { id } of jobs) {
           const job = await eventually('the job ends', async () => {
             const { state, retryCount } = await queue.getJob(id)

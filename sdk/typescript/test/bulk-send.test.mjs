@@ -10,7 +10,8 @@ import { eventually } from './support/wait.mjs'
 const fixture = useClient()
 const numbers = (length) => Array.from({ length }, (_, number) => number)
 const jobs = (length) => numbers(length).map((data) => ({ data }))
-const startsAt = (number) => (request) => request.url.endsWith(':send') && JSON.parse(request.body).jobs[0].data === number
+const startsAt = (number) => (request) =>
+  request.url.endsWith(':send') && JSON.parse(request.body).jobs[0].data === number
 const answered = (proxy, number) =>
   eventually(`page ${number} has a response`, () => proxy.requests.find(startsAt(number))?.isPending === false)
 
@@ -68,14 +69,20 @@ test('no page is stored after an invalid one', async (t) => {
 
 test('an invalid first page has no effect', async (t) => {
   const { proxied, stored } = await setUp(t)
-  await assert.rejects(proxied.sendAll(jobs(2500).with(5, { retryLimit: -1 })), { effect: 'none', sentCount: undefined })
+  await assert.rejects(proxied.sendAll(jobs(2500).with(5, { retryLimit: -1 })), {
+    effect: 'none',
+    sentCount: undefined
+  })
   assert.deepEqual(await stored(), [])
 })
 
 test("no page overlaps one with a caller's ID, which can exist already", async (t) => {
   const { proxy, proxied } = await setUp(t)
   await proxied.sendAll(jobs(1500).with(999, { id: (await proxied.send(-1)).id }))
-  assert.deepEqual(proxy.requests.filter(startsAt(1000)).map(({ body }) => JSON.parse(body).after), [undefined])
+  assert.deepEqual(
+    proxy.requests.filter(startsAt(1000)).map(({ body }) => JSON.parse(body).after),
+    [undefined]
+  )
 })
 
 test('a server that cannot order requests gets one at a time', async (t) => {
@@ -88,7 +95,10 @@ test('a server that cannot order requests gets one at a time', async (t) => {
   t.after(() => connection.close())
   await new JobBatcher(connection).sendAll('q', jobs(5000))
   const accepted = mock.requests.filter(({ body }) => !body.after)
-  assert.deepEqual(accepted.flatMap(({ body }) => body.jobs.map((job) => job.data)), numbers(5000))
+  assert.deepEqual(
+    accepted.flatMap(({ body }) => body.jobs.map((job) => job.data)),
+    numbers(5000)
+  )
   assert.ok(mock.requests.length <= accepted.length + 2)
 })
 

@@ -104,14 +104,20 @@ describe('a handler is aborted with the reason', () => {
 })
 
 test('a job from a lookup is failed and released on a server without `abort`', async (t) => {
-  for (const [verb, state] of [['fail', 'failed'], ['release', 'created']]) {
+  for (const [verb, state] of [
+    ['fail', 'failed'],
+    ['release', 'created']
+  ]) {
     const queue = await newQueue({ retryLimit: 0 })
     const { id } = await queue.send({})
     const { proxy, proxied } = await workByHand(t, queue)
     proxy.lacks = 'abort'
     assert.deepEqual(await proxied[verb](await queue.getJob(id)), [id])
     const sent = proxy.requests.filter(({ url }) => url.endsWith(`:${verb}`))
-    assert.deepEqual(sent.map(({ body }) => JSON.parse(body).jobs[0].abort), [true, undefined])
+    assert.deepEqual(
+      sent.map(({ body }) => JSON.parse(body).jobs[0].abort),
+      [true, undefined]
+    )
     assert.equal((await queue.getJob(id)).state, state)
   }
 })
@@ -165,7 +171,10 @@ describe('a handler that outlives its lease', () => {
       await worker.stop()
       const job = await queue.getJob(id)
       assert.deepEqual(errors, ['lease_lost'])
-      assert.deepEqual([job.logs.map(({ text }) => text), job.progress], [['in flight', 'buffered', 'cleaned up'], 'last'])
+      assert.deepEqual(
+        [job.logs.map(({ text }) => text), job.progress],
+        [['in flight', 'buffered', 'cleaned up'], 'last']
+      )
     })
   }
 
@@ -205,7 +214,10 @@ describe('a handler that outlives its lease', () => {
     await eventually('its result is refused', () =>
       proxy.requests.some(({ body, isPending }) => body.includes('"stale"') && isPending === false)
     )
-    assert.deepEqual([calls[0].signal.aborted, calls[1].signal.aborted, (await queue.getJob(id)).state, errors], [false, false, 'active', []])
+    assert.deepEqual(
+      [calls[0].signal.aborted, calls[1].signal.aborted, (await queue.getJob(id)).state, errors],
+      [false, false, 'active', []]
+    )
     await queue.cancelJobs(id)
     calls[1].finish()
     await eventually('the loss of the second lease is reported', () => errors.includes('lease_lost'))

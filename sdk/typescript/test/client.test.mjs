@@ -21,20 +21,10 @@ describe('the native client', () => {
     })
     const [job] = await queue.fetch()
     assert.deepEqual(
-      [
-        job.id,
-        job.data,
-        job.priority,
-        job.retryDelayMs,
-        job.heartbeatMs,
-        job.expireInMs,
-        job.singletonKey,
-        job.group
-      ],
+      [job.id, job.data, job.priority, job.retryDelayMs, job.heartbeatMs, job.expireInMs, job.singletonKey, job.group],
       [id, data, 3, 1500, 60_000, 900_000, 'k', { id: 'g', tier: 't' }]
     )
-    for (const time of [job.createTime, job.startAt, job.startTime, job.keepUntil])
-      assert.ok(time.getTime() > 0)
+    for (const time of [job.createTime, job.startAt, job.startTime, job.keepUntil]) assert.ok(time.getTime() > 0)
     assert.deepEqual(await queue.touch(job), [id])
     assert.deepEqual(await queue.complete(job, { output: { page_count: 2 } }), [id])
     assert.deepEqual((await untilState(queue, id, 'completed')).output, { page_count: 2 })
@@ -91,7 +81,9 @@ describe('the native client', () => {
     await assert.rejects(queue.send({}, { delayMs: 5, startAt: new Date() }), {
       message: 'delayMs cannot be used together with startAt'
     })
-    await assert.rejects(queue.send({}, { dedupWindowMs: 5000 }), { message: /^dedupKey .* because dedupWindowMs is set/ })
+    await assert.rejects(queue.send({}, { dedupWindowMs: 5000 }), {
+      message: /^dedupKey .* because dedupWindowMs is set/
+    })
     await assert.rejects(queue.updateJobs({}, { priority: 1 }), { message: /an id or a singletonKey$/ })
     const orphan = { ref: 'a', queue: queue.name, onParentFailure: 'run' }
     await assert.rejects(fixture.millpond.flow([orphan]), { message: /without dependsOn$/ })
@@ -151,7 +143,10 @@ describe('the native client', () => {
 
     const worker = await queue.work(async ({ id }) => (await queue.getJob(id)).worker, { concurrency: 1 })
     const name = await queue.result(second)
-    assert.deepEqual((await collect(fixture.millpond.workers(queue.name))).map((own) => own.name), [name])
+    assert.deepEqual(
+      (await collect(fixture.millpond.workers(queue.name))).map((own) => own.name),
+      [name]
+    )
     await worker.stop()
     const { finishTime } = await queue.getJob(first)
     assert.deepEqual(await find({ order: 'last_finished' }), [second, first])
@@ -164,9 +159,7 @@ describe('the native client', () => {
 
   test('bulk sends, finds and settlements page', async () => {
     const queue = await newQueue()
-    const ids = (await queue.sendAll(Array.from({ length: 1100 }, (_, n) => ({ data: { n } })))).map(
-      ({ id }) => id
-    )
+    const ids = (await queue.sendAll(Array.from({ length: 1100 }, (_, n) => ({ data: { n } })))).map(({ id }) => id)
     const found = await collect(queue.findJobs({ after: ids[9], pageSize: 400 }))
     assert.deepEqual(
       found.map((job) => job.id),
@@ -195,14 +188,10 @@ describe('the native client', () => {
     const queue = fixture.millpond.jobQueue('Ensured.queue')
     await queue.ensure({ policy: 'short', heartbeatMs: 10_000, annotations: { ownerTeam: 'a_b' } })
     const { spec } = await queue.ensure({ policy: 'short', retryLimit: 7, heartbeatMs: null })
-    assert.deepEqual(
-      [spec.retryLimit, spec.heartbeatMs, spec.annotations],
-      [7, undefined, { ownerTeam: 'a_b' }]
-    )
+    assert.deepEqual([spec.retryLimit, spec.heartbeatMs, spec.annotations], [7, undefined, { ownerTeam: 'a_b' }])
     await assert.rejects(queue.ensure({ policy: 'standard' }), { field: 'policy' })
     await assert.rejects(queue.create(), { code: 'queue_already_exists' })
-    const listed = async () =>
-      (await collect(fixture.millpond.jobQueues())).some(({ id }) => id === queue.name)
+    const listed = async () => (await collect(fixture.millpond.jobQueues())).some(({ id }) => id === queue.name)
     assert.equal(await listed(), true)
     await queue.delete()
     assert.equal(await listed(), false)
@@ -296,10 +285,7 @@ describe('the native client', () => {
       lookBackMs: 60_000,
       job
     })
-    assert.deepEqual(
-      [schedule.kind, schedule.timeZone, schedule.job.expireInMs],
-      ['cron', 'Asia/Tokyo', 5000]
-    )
+    assert.deepEqual([schedule.kind, schedule.timeZone, schedule.job.expireInMs], ['cron', 'Asia/Tokyo', 5000])
     assert.ok(schedule.nextTime instanceof Date)
     assert.deepEqual((await queue.fetch({ waitMs: 20_000 }))[0].data, job.data)
     const keys = async () => (await collect(fixture.millpond.schedules(queue.name))).map(({ key }) => key)
@@ -334,10 +320,7 @@ describe('the native client', () => {
     const messageId = await queue.send({ a_b: 1 }, options)
     assert.equal(await queue.send({ a_b: 1 }, options), messageId)
     const [first, ...rest] = await queue.lease({ maxMessages: 5 })
-    assert.deepEqual(
-      [first.messageId, first.event.data, first.event.type, rest],
-      [messageId, { a_b: 1 }, 'paid', []]
-    )
+    assert.deepEqual([first.messageId, first.event.data, first.event.type, rest], [messageId, { a_b: 1 }, 'paid', []])
     assert.deepEqual(await queue.extend(first, { visibilityTimeoutMs: 700_000 }), [])
     assert.deepEqual(await queue.nack(first, { delayMs: 0 }), [])
     const [second] = await queue.lease({ waitMs: 20_000 })

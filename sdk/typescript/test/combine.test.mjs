@@ -16,10 +16,15 @@ const fixture = useClient()
 const numbers = (length) => Array.from({ length }, (_, number) => number)
 const isCombined = ({ url }) => url.endsWith('/jobs:combine')
 const sendToEach = (queues, data) => Promise.all(queues.map((queue) => queue.send(data)))
-const stored = async ({ name }) => (await fixture.millpond.jobQueue(name).fetch({ maxJobs: 1000 })).map(({ data }) => data)
+const stored = async ({ name }) =>
+  (await fixture.millpond.jobQueue(name).fetch({ maxJobs: 1000 })).map(({ data }) => data)
 const codesOf = async (calls) => (await Promise.allSettled(calls)).map(({ reason }) => reason?.code ?? 'ok')
 /** Returns the sorted verbs of the requests since the last call. */
-const takeVerbs = (proxy) => proxy.requests.splice(0).flatMap(({ url }) => /:(\w+)$/.exec(url)?.[1] ?? []).sort()
+const takeVerbs = (proxy) =>
+  proxy.requests
+    .splice(0)
+    .flatMap(({ url }) => /:(\w+)$/.exec(url)?.[1] ?? [])
+    .sort()
 
 async function setUp(t, count, options) {
   const direct = await Promise.all(numbers(count).map(() => fixture.newQueue(options)))
@@ -28,7 +33,11 @@ async function setUp(t, count, options) {
 }
 
 test('each call has its own result, and a lone call its own route', async (t) => {
-  const { proxy, client, queues: [first, second] } = await setUp(t, 2)
+  const {
+    proxy,
+    client,
+    queues: [first, second]
+  } = await setUp(t, 2)
   const { id } = await second.send('earlier')
   assert.deepEqual(takeVerbs(proxy), ['send'])
   const calls = [first.send(1), second.fetch(), second.send(2, { retryLimit: -1 }), client.jobQueue('missing').send(3)]
@@ -42,7 +51,8 @@ test('each call has its own permission check', async (t) => {
   const server = await startServer({ env: { MILLPOND_ADMIN_KEY: adminKey, MILLPOND_LOG: 'off,millpond_audit=off' } })
   t.after(() => server.stop())
   const headers = { authorization: `Bearer ${adminKey}`, 'content-type': 'application/json' }
-  const post = async (path, body) => (await fetch(server.url + path, { method: 'POST', headers, body: JSON.stringify(body) })).json()
+  const post = async (path, body) =>
+    (await fetch(server.url + path, { method: 'POST', headers, body: JSON.stringify(body) })).json()
   await post('/v1/jobQueues?queue_id=q', {})
   const { secret } = await post('/v1/keys', { scopes: ['events:publish'], parent: '*' })
   const proxy = await startProxy(t, server.url)
@@ -94,10 +104,20 @@ test('workers share requests, and a lost response costs no attempt and repeats n
   const [handled, errors] = [[], []]
   const work = (queue) => queue.work(({ id }) => void handled.push(id), { onError: (error) => errors.push(error) })
   const workers = await Promise.all(queues.map(work))
-  for (const queue of direct) await eventually('all complete', async () => (await queue.get()).status.completedCount === 6)
+  for (const queue of direct)
+    await eventually('all complete', async () => (await queue.get()).status.completedCount === 6)
   await Promise.all(workers.map((worker) => worker.stop()))
   assert.ok(responses >= 2)
-  assert.deepEqual([handled.sort(), errors], [sent.flat().map(({ id }) => id).sort(), []])
+  assert.deepEqual(
+    [handled.sort(), errors],
+    [
+      sent
+        .flat()
+        .map(({ id }) => id)
+        .sort(),
+      []
+    ]
+  )
 })
 
 for (const status of [403, 404, 413, 501]) {
@@ -111,7 +131,10 @@ for (const status of [403, 404, 413, 501]) {
 }
 
 test('large sends, fetches of large jobs and heartbeats stay apart from other calls', async (t) => {
-  const { proxy, queues: [large, ...small] } = await setUp(t, 3)
+  const {
+    proxy,
+    queues: [large, ...small]
+  } = await setUp(t, 3)
   await Promise.all([large.send('x'.repeat(200_000)), sendToEach(small, 1)])
   assert.deepEqual(takeVerbs(proxy), ['combine', 'send'])
   const [jobs] = await Promise.all([large.fetch(), sendToEach(small, 2)])
@@ -122,10 +145,20 @@ test('large sends, fetches of large jobs and heartbeats stay apart from other ca
 
 test('many calls get two requests, or more of at most 100 calls', async (t) => {
   const { proxy, client } = await setUp(t, 1)
-  for (const [count, sizes] of [[32, [16, 16]], [202, [2, 100, 100]]]) {
+  for (const [count, sizes] of [
+    [32, [16, 16]],
+    [202, [2, 100, 100]]
+  ]) {
     const codes = await codesOf(numbers(count).map((number) => client.jobQueue(`missing-${number}`).send(1)))
     assert.deepEqual([...new Set(codes)], ['queue_not_found'])
-    assert.deepEqual(proxy.requests.splice(0).filter(isCombined).map(({ verbs }) => verbs.length).sort((a, b) => a - b), sizes)
+    assert.deepEqual(
+      proxy.requests
+        .splice(0)
+        .filter(isCombined)
+        .map(({ verbs }) => verbs.length)
+        .sort((a, b) => a - b),
+      sizes
+    )
   }
 })
 

@@ -30,8 +30,7 @@ test('job IDs are ascending UUIDv7s, even if the clock stands still or steps bac
   t.mock.method(Date, 'now', () => (calls++ < 5000 ? now : now - 1000))
   const ids = Array.from({ length: 10_000 }, newJobId)
   assert.deepEqual([...new Set(ids)].sort(), ids)
-  for (const id of ids)
-    assert.match(id, /^[0-9a-f]{8}-[0-9a-f]{4}-7[0-9a-f]{3}-[89ab][0-9a-f]{3}-[0-9a-f]{12}$/)
+  for (const id of ids) assert.match(id, /^[0-9a-f]{8}-[0-9a-f]{4}-7[0-9a-f]{3}-[89ab][0-9a-f]{3}-[0-9a-f]{12}$/)
   assert.equal(parseInt(ids[0].replace('-', '').slice(0, 12), 16), now)
 })
 
@@ -124,7 +123,12 @@ for (const [code, fail] of Object.entries({
 }
 
 test("any call is retried after a proxy's 429, and only an idempotent one after a 522", async (t) => {
-  const pages = [[429, '<html>'], [429, '{"code":"THROTTLED"}'], [522, '<html>'], [522, '<html>']]
+  const pages = [
+    [429, '<html>'],
+    [429, '{"code":"THROTTLED"}'],
+    [522, '<html>'],
+    [522, '<html>']
+  ]
   const { connection, batcher, requests } = await connectToMock(t, (request, response) => {
     const [status, page] = pages.shift() ?? []
     return status ? void response.writeHead(status).end(page) : created(request)
@@ -136,7 +140,10 @@ test("any call is retried after a proxy's 429, and only an idempotent one after 
 })
 
 test("a proxy's Retry-After is read as seconds or a date", async (t) => {
-  const { connection } = await connectToMock(t, ({ body }, response) => void response.writeHead(429, { 'Retry-After': body }).end())
+  const { connection } = await connectToMock(
+    t,
+    ({ body }, response) => void response.writeHead(429, { 'Retry-After': body }).end()
+  )
   t.mock.method(Date, 'now', () => 0)
   for (const [body, retryAfterMs] of [['7', 7000], [new Date(9000).toUTCString(), 9000], ['0'], ['soon']]) {
     const expected = { retryable: true, effect: 'none', retryAfterMs }
@@ -153,7 +160,10 @@ test("a call fails without waiting if a proxy's Retry-After exceeds its timeout"
 })
 
 test('a redirect is not followed, and the error names its target', async (t) => {
-  const { batcher, requests } = await connectToMock(t, (_, response) => void response.writeHead(308, { Location: '/moved' }).end())
+  const { batcher, requests } = await connectToMock(
+    t,
+    (_, response) => void response.writeHead(308, { Location: '/moved' }).end()
+  )
   await assert.rejects(batcher.send('q', {}), { status: 308, effect: 'none', message: /redirected to "\/moved"/ })
   assert.equal(requests.length, 1)
 })
@@ -188,8 +198,7 @@ test('a cancelled call rejects with the reason, unless the server had already re
     // In the same tick, so the client cannot have read the response yet.
     process.nextTick(() => controller.abort(new Error('stop')))
   })
-  const call = (body) =>
-    connection.request('POST', '/x', { body, signal: (controller = new AbortController()).signal })
+  const call = (body) => connection.request('POST', '/x', { body, signal: (controller = new AbortController()).signal })
   await assert.rejects(call({ respond: false }), { message: 'stop' })
   assert.deepEqual(await call({ respond: true }), { jobs: [1] })
 })
@@ -255,8 +264,7 @@ test('a send whose response was lost is repeated with the same ID and reported a
       },
       response
     ) => {
-      if (requests.length > 1)
-        return { results: [{ id, created: false, reason: 'duplicate_id', existing_id: id }] }
+      if (requests.length > 1) return { results: [{ id, created: false, reason: 'duplicate_id', existing_id: id }] }
       response.destroy()
     }
   )
@@ -269,9 +277,7 @@ test('two completions of one job get separate results', async (t) => {
     ids: body.jobs.filter((job) => job.lease_generation === '1').map((job) => job.id)
   }))
   const id = newJobId()
-  const results = ['0', '1'].map((lease_generation) =>
-    batcher.settle('complete', 'q', { id, lease_generation })
-  )
+  const results = ['0', '1'].map((lease_generation) => batcher.settle('complete', 'q', { id, lease_generation }))
   assert.deepEqual(await Promise.all(results), [false, true])
 })
 
@@ -326,12 +332,7 @@ test('MILLPOND_URL overrides a data directory or database only with a warning', 
   t.after(() => delete process.env.MILLPOND_URL)
   const warnings = []
   t.mock.method(process, 'emitWarning', (message) => warnings.push(message.split(',')[0]))
-  for (const options of [
-    { dataDir: '/unused' },
-    { database: 'postgres://unused' },
-    { url, dataDir: '/unused' },
-    {}
-  ])
+  for (const options of [{ dataDir: '/unused' }, { database: 'postgres://unused' }, { url, dataDir: '/unused' }, {}])
     await (await Millpond.connect(options)).close()
   await (await new PgBoss({ dataDir: '/unused' }).start()).stop()
   assert.deepEqual(warnings, ['dataDir is not used', 'database is not used', 'dataDir is not used'])

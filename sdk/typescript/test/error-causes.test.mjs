@@ -25,7 +25,10 @@ function prismaError(code, reason, input = '') {
 const UNIQUE = 'Unique constraint failed on the fields: (`email`)'
 /** Each group's error, and the failures that belong to it. */
 const GROUPS = {
-  'ZodError: items.price: Required': [zodError(['items', 0, 'price'], 'Required'), zodError(['items', 12, 'price'], 'Required', 30)],
+  'ZodError: items.price: Required': [
+    zodError(['items', 0, 'price'], 'Required'),
+    zodError(['items', 12, 'price'], 'Required', 30)
+  ],
   'ZodError: to: Invalid email': [zodError(['to'], 'Invalid email')],
   [`PrismaClientKnownRequestError: prisma.user.create(): ${UNIQUE} [code P2002]`]: [
     prismaError('P2002', UNIQUE),
@@ -34,7 +37,9 @@ const GROUPS = {
   'PrismaClientKnownRequestError: prisma.user.create(): Null constraint violation [code P2011]': [
     prismaError('P2011', 'Null constraint violation')
   ],
-  'TypeError: fetch failed (caused by Error: connect ECONNREFUSED ::#:#)': [80, 8080].map(everyAddress).map(fetchFailed),
+  'TypeError: fetch failed (caused by Error: connect ECONNREFUSED ::#:#)': [80, 8080]
+    .map(everyAddress)
+    .map(fetchFailed),
   'TypeError: fetch failed (caused by SocketError: other side closed [code UND_ERR_SOCKET])': [
     fetchFailed(errorWith('other side closed', { name: 'SocketError', code: 'UND_ERR_SOCKET' }))
   ],
@@ -82,7 +87,10 @@ test('a shortened error keeps its code and its innermost cause', () => {
   assert.match(text, /\nCode: E1\n.*\nCaused by: Error: connect ECONNREFUSED 10.0.0.7:80\nCode: ECONNREFUSED$/s)
   assert.ok(Buffer.byteLength(text) <= 1840)
   const brief = briefError(error)
-  assert.deepEqual([brief.code, brief.cause], ['E1', { name: 'Error', message: 'connect ECONNREFUSED 10.0.0.7:80', code: 'ECONNREFUSED' }])
+  assert.deepEqual(
+    [brief.code, brief.cause],
+    ['E1', { name: 'Error', message: 'connect ECONNREFUSED 10.0.0.7:80', code: 'ECONNREFUSED' }]
+  )
 })
 
 test('a cycle of causes ends', () => {

@@ -24,7 +24,10 @@ describe('the error of a failed attempt', () => {
     const cyclic = { code: 7n }
     cyclic.self = cyclic
     for (const [error, expected] of [
-      [new RangeError('too far', { cause: new Error('km') }), /^RangeError: too far \(caused by Error: km\)\n +at .*\nCaused by: Error: km$/s],
+      [
+        new RangeError('too far', { cause: new Error('km') }),
+        /^RangeError: too far \(caused by Error: km\)\n +at .*\nCaused by: Error: km$/s
+      ],
       [runInNewContext('new TypeError("other realm")'), /^TypeError: other realm\n +at /],
       [refused(), /^AggregateError: refused on IPv4; refused on IPv6\n/],
       [unreadable(), /^the thrown value cannot be read$/],

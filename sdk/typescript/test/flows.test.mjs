@@ -25,7 +25,10 @@ describe('flows', () => {
     const jobs = [...(await queue.fetch()), await queue.getJob(ids.flowId)]
     assert.deepEqual(
       jobs.map((job) => [job.flowId, job.ref, job.onParentFailure]),
-      [[flowId, 'flow_id', undefined], [flowId, 'flowId', 'run']]
+      [
+        [flowId, 'flow_id', undefined],
+        [flowId, 'flowId', 'run']
+      ]
     )
     assert.equal(await fixture.millpond.getFlow(newJobId()), undefined)
   })
@@ -37,7 +40,10 @@ describe('flows', () => {
     const ids = await fixture.millpond.flow([parent, ...['block', 'cancel', 'run'].map(child)])
     await queue.fail(await queue.fetch())
     await untilState(queue, ids.cancel, 'cancelled')
-    assert.deepEqual((await queue.fetch({ maxJobs: 3, waitMs: 20_000 })).map((job) => job.ref), ['run'])
+    assert.deepEqual(
+      (await queue.fetch({ maxJobs: 3, waitMs: 20_000 })).map((job) => job.ref),
+      ['run']
+    )
     assert.equal((await queue.getJob(ids.block)).blocked, true)
     await assert.rejects(fixture.millpond.flow([parent, child('other')]), { field: 'jobs[1].onParentFailure' })
   })

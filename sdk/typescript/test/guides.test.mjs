@@ -33,7 +33,9 @@ const read = (name) => readFileSync(join(repository, `docs/guides/${name}.md`), 
 /** Runs a page's program, and returns its exports. Its client comes from `connect`, or is exported as `app`. */
 async function runProgram(t, page) {
   const resolve = (_, name) => `from '${import.meta.resolve(name)}'`
-  const source = blocks(page, 'ts').join('').replace(/from '(.*)'$/gm, resolve)
+  const source = blocks(page, 'ts')
+    .join('')
+    .replace(/from '(.*)'$/gm, resolve)
   const { code } = await transform(source, { loader: 'ts' })
   const log = t.mock.method(console, 'log', () => {})
   const connect = t.mock.method(Millpond, 'connect')

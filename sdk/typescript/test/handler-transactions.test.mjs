@@ -91,7 +91,10 @@ test('a heartbeat after the commit does not abort the handler', async (t) => {
   assert.deepEqual([reason.code, events, errors], ['handler_timeout', [['completed', 'sql']], [reason]])
 })
 
-for (const [end, event] of [['commit', 'completed'], ['rollback', 'failed']]) {
+for (const [end, event] of [
+  ['commit', 'completed'],
+  ['rollback', 'failed']
+]) {
   test(`a failure waits for the ${end} of a transaction that is still open`, async (t) => {
     const { job, events } = await run(t, ({ complete }, own, queue) => {
       return new Promise((_, reject) => {

@@ -20,7 +20,11 @@ describe('the results of a batch', () => {
 
   for (const [what, select, warnings] of [
     ['sorts its jobs', sort, ['batch_reordered']],
-    ['sorts copies of its jobs in their place', (jobs) => sort(Object.assign(jobs, structuredClone(jobs))), ['batch_reordered']],
+    [
+      'sorts copies of its jobs in their place',
+      (jobs) => sort(Object.assign(jobs, structuredClone(jobs))),
+      ['batch_reordered']
+    ],
     ['shifts its jobs', (jobs) => [jobs.shift(), jobs.shift(), jobs.shift()], []],
     ['overwrites a job', (jobs) => [...jobs.splice(0, 3, jobs[1], jobs[1], undefined)], []]
   ]) {
@@ -30,7 +34,9 @@ describe('the results of a batch', () => {
       const codes = []
       const options = { batchSize: 3, concurrency: 2, onError: ({ code }) => codes.push(code) }
       await (await queue.workBatches((jobs) => settle(select(jobs)), options)).stop()
-      const outcomes = (await collect(queue.findJobs())).map(({ state, output }) => (state === 'failed' ? output.message : output))
+      const outcomes = (await collect(queue.findJobs())).map(({ state, output }) =>
+        state === 'failed' ? output.message : output
+      )
       assert.deepEqual([outcomes, codes], [['3 is bad', 1, 2, 6, 4, 5], warnings])
     })
   }
@@ -84,8 +90,14 @@ test('the errors of a second copy of the SDK keep their meaning', async () => {
 
   assert.ok(new second.MillpondError('closed', '') instanceof MillpondError)
   const values = [new Declined(), new TerminalError(), new Error(), Object.create(null), null, 'TerminalError']
-  assert.deepEqual(values.map((value) => value instanceof TerminalError), [true, true, false, false, false, false])
-  assert.deepEqual(values.map((value) => value instanceof Declined), [true, false, false, false, false, false])
+  assert.deepEqual(
+    values.map((value) => value instanceof TerminalError),
+    [true, true, false, false, false, false]
+  )
+  assert.deepEqual(
+    values.map((value) => value instanceof Declined),
+    [true, false, false, false, false, false]
+  )
 })
 
 test('each call starts in the context of `work`, whatever other calls enter', async () => {
@@ -99,5 +111,8 @@ test('each call starts in the context of `work`, whatever other calls enter', as
     return [first, storage.getStore()]
   }
   await storage.run('worker', () => queue.work(handler, { concurrency: 4 }))
-  assert.deepEqual(await Promise.all(sent.map(({ id }) => queue.result(id))), sent.map((_, data) => ['worker', data]))
+  assert.deepEqual(
+    await Promise.all(sent.map(({ id }) => queue.result(id))),
+    sent.map((_, data) => ['worker', data])
+  )
 })

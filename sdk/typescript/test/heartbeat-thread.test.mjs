@@ -198,6 +198,9 @@ test('the thread trusts NODE_EXTRA_CA_CERTS, keeps a base path, and retries thro
 test('databaseSchema is accepted beside url, and refused beside dataDir', async (t) => {
   const { connection } = await setUp(t, { ...remote, databaseSchema: 'queues' })
   assert.equal(connection.databaseSchema, 'queues')
-  for (const options of [{ dataDir: temporaryDirectory(), databaseSchema: 'queues' }, { ...remote, databaseSchema: 1 }])
+  for (const options of [
+    { dataDir: temporaryDirectory(), databaseSchema: 'queues' },
+    { ...remote, databaseSchema: 1 }
+  ])
     await assert.rejects(connect(options), { code: 'invalid_field', field: 'databaseSchema' })
 })

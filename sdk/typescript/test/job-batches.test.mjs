@@ -25,12 +25,17 @@ test('a batch of tasks creates their queues, and its final job gets the counts a
   const app = new Millpond()
   const server = await TestServer.start({ app })
   t.after(() => server.stop())
-  const double = app.task('double', { logFailures: false }, (n) => (n < 0 ? Promise.reject(new TerminalError()) : n * 2))
+  const double = app.task('double', { logFailures: false }, (n) =>
+    n < 0 ? Promise.reject(new TerminalError()) : n * 2
+  )
   const report = app.task('report', async (_, { batch }) => {
     const members = await collect(batch.members({ states: ['completed'] }))
     return [batch.counts, members.map(({ output }) => output)]
   })
-  const batch = await app.sendBatch([1, -1, 2].map((n) => double.prepare(n)), { final: report.prepare() })
+  const batch = await app.sendBatch(
+    [1, -1, 2].map((n) => double.prepare(n)),
+    { final: report.prepare() }
+  )
   await assert.rejects(batch.result({ timeoutMs: 0 }), { message: /waits for its batch/ })
   const empty = await app.sendBatch([], { final: report.prepare() })
   await server.drain()
@@ -51,7 +56,10 @@ test('jobs are read a page at a time, and lost responses add none twice', async 
   const batch = await client.sendBatch(jobs(), { final, name: 'paged' })
   const { name, state, counts } = await batch.status()
   assert.deepEqual([name, state, counts.total, uploads(proxy).length], ['paged', 'running', 1002, 4])
-  assert.deepEqual(await payloads(batch.members()), Array.from({ length: 1002 }, (_, n) => ({ n })))
+  assert.deepEqual(
+    await payloads(batch.members()),
+    Array.from({ length: 1002 }, (_, n) => ({ n }))
+  )
 })
 
 test('large payloads end a page early, and a request that a proxy refuses is split', async (t) => {
@@ -140,7 +148,10 @@ test('middleware and tracing apply to the members and the final job', async (t) 
   await client.sendBatch([job(1n)], { final: job(2n) })
   const parent = traceparentOf(spans(`batch ${queue.name}`)[0])
   const stored = (await collect(queue.findJobs())).map(({ data, traceContext }) => [data, traceContext.traceparent])
-  assert.deepEqual(stored.sort(), [['1', parent], ['2', parent]])
+  assert.deepEqual(stored.sort(), [
+    ['1', parent],
+    ['2', parent]
+  ])
 })
 
 test('bad input is refused by name and stores nothing', async (t) => {

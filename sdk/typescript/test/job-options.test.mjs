@@ -112,8 +112,7 @@ describe('job options', () => {
   for (const [name, work] of Object.entries({
     'a handler': (queue) => queue.work(defer),
     'a whole batch': (queue) => queue.workBatches(([job]) => defer(job), { batchSize: 1 }),
-    'each job of a batch': (queue) =>
-      queue.workBatches((jobs) => Promise.allSettled(jobs.map(defer)), { batchSize: 3 })
+    'each job of a batch': (queue) => queue.workBatches((jobs) => Promise.allSettled(jobs.map(defer)), { batchSize: 3 })
   })) {
     test(`${name} can snooze, or fail with its own retry time`, async () => {
       const queue = await newQueue()
@@ -125,7 +124,10 @@ describe('job options', () => {
       const jobs = await collect(queue.findJobs())
       assert.deepEqual([jobs.map(hoursDeferred), jobs[1].output.message], [hours, 'busy'])
       const again = await queue.fetch({ maxJobs: 3, ignoreStartAt: true })
-      assert.deepEqual(again.map((job) => job.retryCount), [0, 1, 0])
+      assert.deepEqual(
+        again.map((job) => job.retryCount),
+        [0, 1, 0]
+      )
     })
   }
 

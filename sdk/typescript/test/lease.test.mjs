@@ -11,7 +11,8 @@ import { Session } from '../dist/worker/session.js'
 import { fakeConnection, manualClock } from './support/clock.mjs'
 
 const JOB = { id: 'j', leaseGeneration: '1', retryCount: 0, expireInMs: 900_000 }
-const page = (status) => Promise.reject(new MillpondError('unexpected_response', 'a page', { status, effect: 'unknown' }))
+const page = (status) =>
+  Promise.reject(new MillpondError('unexpected_response', 'a page', { status, effect: 'unknown' }))
 
 function leaseOn(request) {
   const errors = []
@@ -59,7 +60,10 @@ test('a lease takes exactly the transitions of the diagram, and always ends', as
       assert.deepEqual([lease.state.name, errors], ['stored', []])
     }
   }
-  await fc.assert(fc.asyncProperty(fc.array(fc.constantFrom(...Object.keys(EVENTS))), check), { seed: 1, numRuns: 1000 })
+  await fc.assert(fc.asyncProperty(fc.array(fc.constantFrom(...Object.keys(EVENTS))), check), {
+    seed: 1,
+    numRuns: 1000
+  })
   assert.deepEqual(taken, drawn)
 })
 

@@ -71,14 +71,11 @@ describe('behind a proxy', () => {
       const { proxy, worker, direct, queue } = await setUp(t, connect, gated.handler)
       await worker.start()
       const held = await worker.send()
-      const { listed, entry } = await eventually(
-        'the worker holds one job and waits for another',
-        async () => {
-          const [listed] = await collect(direct.workers('q'))
-          const entry = listed?.queues.find((entry) => entry.queue === 'q')
-          return entry?.waiting && entry.activeCount === 1 && { listed, entry }
-        }
-      )
+      const { listed, entry } = await eventually('the worker holds one job and waits for another', async () => {
+        const [listed] = await collect(direct.workers('q'))
+        const entry = listed?.queues.find((entry) => entry.queue === 'q')
+        return entry?.waiting && entry.activeCount === 1 && { listed, entry }
+      })
       assert.deepEqual([listed.state, listed.processId, entry.jobs[0].id], ['connected', process.pid, held])
       assert.ok(listed.seenAt instanceof Date && entry.jobs[0].startedAt instanceof Date)
       gated.finish()
@@ -145,10 +142,7 @@ describe('behind a proxy', () => {
       workers.map(({ name }) => name),
       [attempts[0].worker]
     )
-    assert.deepEqual(workers[0].queues.map(({ queue, slots }) => `${queue} ${slots}`).sort(), [
-      'other 1',
-      'q 3'
-    ])
+    assert.deepEqual(workers[0].queues.map(({ queue, slots }) => `${queue} ${slots}`).sort(), ['other 1', 'q 3'])
   })
 
   test('a worker with a filter that the server refuses does not disturb the others of its client', async (t) => {
@@ -160,11 +154,7 @@ describe('behind a proxy', () => {
     await boss.createQueue('invalid')
     const gated = gatedHandler()
     gated.finish()
-    await boss.work(
-      'invalid',
-      { groupConcurrency: { default: 1, tiers: { ['x'.repeat(300)]: 1 } } },
-      gated.handler
-    )
+    await boss.work('invalid', { groupConcurrency: { default: 1, tiers: { ['x'.repeat(300)]: 1 } } }, gated.handler)
     await boss.work('q', gated.handler)
     await eventually('both have fetched', () => failed.size > 0 && boss.getWipData()[1].lastFetchedOn)
     await boss.send('q')
@@ -179,10 +169,7 @@ describe('behind a proxy', () => {
     t.after(() => millpond.close())
     const queue = millpond.jobQueue((await fixture.newQueue()).name)
     const jobs = Array(24).fill({ data: 'x'.repeat(10_000) })
-    const sent = [
-      ...(await queue.sendAll(jobs)),
-      ...(await Promise.all(jobs.map(({ data }) => queue.send(data))))
-    ]
+    const sent = [...(await queue.sendAll(jobs)), ...(await Promise.all(jobs.map(({ data }) => queue.send(data))))]
     assert.deepEqual(
       (await queue.fetch({ maxJobs: 100 })).map(({ id }) => id),
       sent.map(({ id }) => id)
@@ -216,9 +203,7 @@ for (const [state, signal] of Object.entries({ down: 'SIGKILL', frozen: 'SIGSTOP
       if (finishes) gated.finish()
       const pending = worker.send().catch((error) => error)
       await beforeTimers(worker.stop(1000), 1010, 1010, 200)
-      await eventually('the unsettled job is reported', () =>
-        reports.some((line) => /worker stopped/.test(line))
-      )
+      await eventually('the unsettled job is reported', () => reports.some((line) => /worker stopped/.test(line)))
       assert.ok((await pending) instanceof Error)
     }
     await Promise.all(cases.map(stop))
@@ -228,17 +213,10 @@ for (const [state, signal] of Object.entries({ down: 'SIGKILL', frozen: 'SIGSTOP
     const server = await startServer()
     t.after(() => server.stop('SIGKILL'))
     const { url } = server
-    const [patient, hurried] = [
-      await Millpond.connect({ url }),
-      await Millpond.connect({ url, requestTimeoutMs: 500 })
-    ]
+    const [patient, hurried] = [await Millpond.connect({ url }), await Millpond.connect({ url, requestTimeoutMs: 500 })]
     const boss = await new PgBoss({ url, requestTimeoutMs: 500 }).start()
     t.after(() =>
-      Promise.all([
-        patient.close({ timeoutMs: 0 }),
-        hurried.close({ timeoutMs: 0 }),
-        boss.stop({ graceful: false })
-      ])
+      Promise.all([patient.close({ timeoutMs: 0 }), hurried.close({ timeoutMs: 0 }), boss.stop({ graceful: false })])
     )
     await halt(server.pid(), signal)
     const calls = [

@@ -101,7 +101,10 @@ describe('parentOutputs', () => {
     await parents.deleteJobs(ids.bad)
     await children.work((_, { parentOutputs }) => parentOutputs())
     await assert.rejects(children.result(ids.child), ({ cause }) => cause.code === 'output_unavailable')
-    assert.deepEqual((await children.parents(ids.child, { includeOutputs: true })).map(({ ref }) => ref), ['good'])
+    assert.deepEqual(
+      (await children.parents(ids.child, { includeOutputs: true })).map(({ ref }) => ref),
+      ['good']
+    )
   })
 })
 

@@ -9,13 +9,15 @@ import { eventually } from './support/wait.mjs'
 
 const fixture = useClient()
 const numbers = (length) => Array.from({ length }, (_, number) => number)
-const bodies = (proxy, verb) => proxy.requests.filter(({ url }) => url.endsWith(verb)).map(({ body }) => JSON.parse(body))
+const bodies = (proxy, verb) =>
+  proxy.requests.filter(({ url }) => url.endsWith(verb)).map(({ body }) => JSON.parse(body))
 
 /** Overlaps requests however fast the machine is. */
 async function setUp(t) {
   t.mock.getter(Overlap.prototype, 'pays', () => true)
   const queue = await fixture.newQueue()
-  const untilCount = (name, count) => eventually(`${name} is ${count}`, async () => (await queue.get()).status[name] === count)
+  const untilCount = (name, count) =>
+    eventually(`${name} is ${count}`, async () => (await queue.get()).status[name] === count)
   return { queue, untilCount, ...(await fixture.throughProxy(t, queue)) }
 }
 
@@ -23,7 +25,12 @@ test('requests overlap only while the client has its share of the time', async (
   const overlap = new Overlap(1 / 4)
   let time = 0
   t.mock.method(performance, 'now', () => time)
-  for (const [jobs, waitMs, pays] of [[1, 1, false], [64, 9, false], [64, 1, true], [32, 9, false]]) {
+  for (const [jobs, waitMs, pays] of [
+    [1, 1, false],
+    [64, 9, false],
+    [64, 1, true],
+    [32, 9, false]
+  ]) {
     for (let response = 0; response < 40; response++) {
       time += waitMs
       overlap.noteResponse(jobs)
@@ -49,7 +56,10 @@ test('overlapping sends keep their order through faults, invalid jobs and a kill
   }
   await Promise.all(numbers(64).map(sender))
   assert.ok(bodies(proxy, ':send').some(({ after }) => after))
-  assert.deepEqual((await queue.fetch({ maxJobs: 1000 })).map(({ data }) => data), numbers(1000).filter(isValid))
+  assert.deepEqual(
+    (await queue.fetch({ maxJobs: 1000 })).map(({ data }) => data),
+    numbers(1000).filter(isValid)
+  )
 })
 
 test('overlapping sends that get no response time out with an unknown effect', async (t) => {
@@ -57,7 +67,8 @@ test('overlapping sends that get no response time out with an unknown effect', a
   proxy.delay = () => new Promise(() => {})
   const sends = await Promise.allSettled(numbers(64).map((data) => proxied.send(data, { requestTimeoutMs: 1000 })))
   for (const { status } of sends) assert.equal(status, 'rejected')
-  for (const { data } of bodies(proxy, ':send').flatMap(({ jobs }) => jobs)) assert.equal(sends[data].reason.effect, 'unknown')
+  for (const { data } of bodies(proxy, ':send').flatMap(({ jobs }) => jobs))
+    assert.equal(sends[data].reason.effect, 'unknown')
 })
 
 test('a dependent send that fails is repeated while the one behind it hangs', async (t) => {
@@ -89,7 +100,12 @@ test('two fetches share the free slots, and a stop waits for both', async (t) =>
   const stopped = worker.stop()
   open()
   await stopped
-  assert.deepEqual(bodies(proxy, ':fetch').map((body) => body.max_jobs).slice(0, 3), [64, 32, 32])
+  assert.deepEqual(
+    bodies(proxy, ':fetch')
+      .map((body) => body.max_jobs)
+      .slice(0, 3),
+    [64, 32, 32]
+  )
   const { activeCount, readyCount } = (await queue.get()).status
   assert.deepEqual([activeCount, readyCount], [0, 436])
 })

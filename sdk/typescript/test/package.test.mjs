@@ -44,10 +44,7 @@ describe('the packed SDK', () => {
 
   test('has no install scripts', () => {
     for (const name of ['millpond', 'millpond/node_modules/esbuild', platformPackage]) {
-      assert.equal(
-        JSON.parse(readFileSync(join(project, 'node_modules', name, 'package.json'))).scripts,
-        undefined
-      )
+      assert.equal(JSON.parse(readFileSync(join(project, 'node_modules', name, 'package.json'))).scripts, undefined)
     }
   })
 
@@ -67,8 +64,7 @@ describe('the packed SDK', () => {
   })
 
   test('can be loaded with require()', async () => {
-    const script =
-      "console.log(typeof require('millpond').Millpond, typeof require('millpond/pg-boss').PgBoss)"
+    const script = "console.log(typeof require('millpond').Millpond, typeof require('millpond/pg-boss').PgBoss)"
     // The flag selects the CommonJS build.
     for (const flags of [[], ['--no-experimental-require-module']]) {
       assert.equal((await run(project, referenceNode(), ...flags, '-e', script)).stdout, 'function function\n')
@@ -78,8 +74,8 @@ describe('the packed SDK', () => {
   async function typeCheck(...args) {
     const options = '--noEmit --strict --skipLibCheck --target es2023 --types node --typeRoots'.split(' ')
     const tsc = join(sdk, 'node_modules/.bin/tsc')
-    const { stdout } = await run(project, tsc, ...options, join(sdk, 'node_modules/@types'), ...args).catch(
-      (error) => assert.fail(error.stdout || error)
+    const { stdout } = await run(project, tsc, ...options, join(sdk, 'node_modules/@types'), ...args).catch((error) =>
+      assert.fail(error.stdout || error)
     )
     assert.equal(stdout, '')
   }
@@ -111,9 +107,7 @@ describe('the packed SDK', () => {
   })
 
   test('runs the example of its README', async () => {
-    const [, code] = /```js\n(.*?)```/s.exec(
-      readFileSync(join(project, 'node_modules/millpond/README.md'), 'utf8')
-    )
+    const [, code] = /```js\n(.*?)```/s.exec(readFileSync(join(project, 'node_modules/millpond/README.md'), 'utf8'))
     writeFileSync(join(project, 'readme.mjs'), `${code}\nconsole.error('started')`)
     const child = spawn(process.execPath, ['readme.mjs'], { cwd: project, env })
     const [[line]] = await Promise.all([once(child.stdout, 'data'), once(child.stderr, 'data')])
@@ -138,10 +132,7 @@ describe('the packed SDK', () => {
 
   async function assertDemoSurvives(store) {
     const { stdout, stderr } = await run(project, process.execPath, 'demo.mjs', store)
-    assert.match(
-      stdout,
-      /^killed the process that runs the server after \d+ invoices\nworked all 120 invoices/
-    )
+    assert.match(stdout, /^killed the process that runs the server after \d+ invoices\nworked all 120 invoices/)
     assert.equal(stderr, '')
   }
 

@@ -18,11 +18,18 @@ const withTimeout = (run) => runInNewContext('run()', { run }, { timeout: DEADLI
 
 test('a test for a binding is found after inlined data', () => {
   const code = `const wasm = "${long('A')}";\nconst cache = env.CACHE;\nif (cache) env.KV.get(wasm);`
-  assert.deepEqual(withTimeout(() => ['CACHE', 'KV'].map((name) => isOptional(code, name))), [true, false])
+  assert.deepEqual(
+    withTimeout(() => ['CACHE', 'KV'].map((name) => isOptional(code, name))),
+    [true, false]
+  )
 })
 
 test('a long run of digits is not an interval', () => {
-  for (const text of [`P${long('1')}x`, `P1-1-1T1:1:${long('1')}x`]) assert.equal(withTimeout(() => parseInterval(text)), undefined)
+  for (const text of [`P${long('1')}x`, `P1-1-1T1:1:${long('1')}x`])
+    assert.equal(
+      withTimeout(() => parseInterval(text)),
+      undefined
+    )
 })
 
 test('a long line that is not a secret gets a warning', async () => {

@@ -45,7 +45,10 @@ describe('progress and logs', () => {
     })
     const { output, logs } = await untilState(queue, id, 'completed')
     assert.deepEqual(output, value)
-    assert.deepEqual(logs.map(({ attempt, text }) => `${attempt} ${text}`), ['1 first', '1 again', '2 again'])
+    assert.deepEqual(
+      logs.map(({ attempt, text }) => `${attempt} ${text}`),
+      ['1 first', '1 again', '2 again']
+    )
     assert.ok(logs[0].time instanceof Date)
   })
 
@@ -66,7 +69,10 @@ describe('progress and logs', () => {
     assert.deepEqual([job.progress, texts(job).at(-1), job.logs.length + job.logsDroppedCount], [3000, '3000', 3000])
     assert.deepEqual([errors, [...new Set(reports.map(({ body }) => JSON.parse(body).logs.length))]], [[], [1]])
     const last = proxy.requests.filter(carriesReport).map(({ body }) => JSON.parse(/"logs":(\[.*?\])/.exec(body)[1]))
-    assert.deepEqual(last.map((lines) => lines.length), [1000])
+    assert.deepEqual(
+      last.map((lines) => lines.length),
+      [1000]
+    )
   })
 
   for (const [ending, end, state, verb] of [
@@ -101,7 +107,10 @@ describe('progress and logs', () => {
     }
   }
 
-  for (const [ending, timeoutMs, state] of [['timeout', 50, 'failed'], ['stop', undefined, 'created']]) {
+  for (const [ending, timeoutMs, state] of [
+    ['timeout', 50, 'failed'],
+    ['stop', undefined, 'created']
+  ]) {
     test(`go with the settlement after a ${ending}`, async (t) => {
       const queue = await fixture.newQueue({ retryLimit: 0 })
       const { proxy, proxied } = await fixture.throughProxy(t, queue)
@@ -126,7 +135,11 @@ describe('progress and logs', () => {
 
   test('do not cost a job its output if the server refuses them', async (t) => {
     const { job, errors } = await run(t, (_, { progress }) => {
-      progress(Array(500).fill().reduce((inner) => [inner], 0))
+      progress(
+        Array(500)
+          .fill()
+          .reduce((inner) => [inner], 0)
+      )
       return 'kept'
     })
     assert.deepEqual([job.output, errors], ['kept', ['report_dropped']])
@@ -174,7 +187,8 @@ describe('progress and logs', () => {
         await eventually('the report is refused', () => refusedReports > 0)
         lines.slice(1).forEach((line) => log(line))
       }
-      const refuse = (seen) => (isReport(seen) ? ++refusedReports : carriesReport(seen) && ++refusedSettlements < 4) && 429
+      const refuse = (seen) =>
+        (isReport(seen) ? ++refusedReports : carriesReport(seen) && ++refusedSettlements < 4) && 429
       const { job, errors } = await run(t, handler, { refuse })
       assert.deepEqual([job.progress, texts(job), errors], [50, lines, []])
     })
@@ -219,7 +233,10 @@ describe('progress and logs', () => {
     assert.deepEqual(errors, [])
   }
 
-  for (const [concurrency, batchSize] of [[40, 1], [1, 40]]) {
+  for (const [concurrency, batchSize] of [
+    [40, 1],
+    [1, 40]
+  ]) {
     test(`hold back fetches while they have a backlog, in batches of ${batchSize}`, async (t) => {
       // The round trips give the worker time to fetch, if it would.
       async function countLater(started, queue) {
@@ -240,7 +257,10 @@ describe('progress and logs', () => {
     await workLongLogs(t, 200, { batchSize: 200 }, () => setTimeout(700))
   })
 
-  for (const [verb, state] of [['complete', 'completed'], ['fail', 'failed']]) {
+  for (const [verb, state] of [
+    ['complete', 'completed'],
+    ['fail', 'failed']
+  ]) {
     test(`are stored if the handler itself calls ${verb}`, async () => {
       const queue = await fixture.newQueue({ retryLimit: 0 })
       const { id } = await queue.send({})

@@ -11,7 +11,10 @@ for (const [verb, start] of Object.entries({
   fetch: (watchers) => watchers.fetcher.fetch('q', {}),
   watch: (watchers) => watchers.add('q', 1, () => ({})).announce()
 })) {
-  for (const [retryAfterMs, pauseMs] of [[2000, 2000], [3_600_000, 5000]]) {
+  for (const [retryAfterMs, pauseMs] of [
+    [2000, 2000],
+    [3_600_000, 5000]
+  ]) {
     test(`a ${verb} is repeated after ${pauseMs} ms if a proxy asks for ${retryAfterMs} ms`, async () => {
       const clock = manualClock()
       const sentAt = []
@@ -27,7 +30,10 @@ for (const [verb, start] of Object.entries({
   }
 }
 
-for (const [code, pauseMs] of [['unexpected_response', 5000], ['not_found', 60_000]]) {
+for (const [code, pauseMs] of [
+  ['unexpected_response', 5000],
+  ['not_found', 60_000]
+]) {
   test(`a watch is tried again ${pauseMs} ms after a 404 with the code ${code}`, async () => {
     const clock = manualClock()
     let count = 0

@@ -76,7 +76,9 @@ describe('result', { timeout: 120_000 }, () => {
 
   test('passes `wait` when it polls too, so that the server keeps the job', async (t) => {
     // The long polls stay open, so the last call has to poll.
-    const { url, requests } = await startMock(t, ({ url }) => (url.includes('/last') ? { state: 'completed' } : undefined))
+    const { url, requests } = await startMock(t, ({ url }) =>
+      url.includes('/last') ? { state: 'completed' } : undefined
+    )
     const client = await Millpond.connect({ url })
     const longPolls = Promise.allSettled(Array.from({ length: 256 }, () => client.jobQueue('q').result('other')))
     await client.jobQueue('q').result('last')

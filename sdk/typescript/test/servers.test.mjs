@@ -71,9 +71,7 @@ async function startGroup(t) {
 
 async function createQueues(clients) {
   const queues = clients.map((client) => client.jobQueue('work'))
-  await Promise.all(
-    queues.map((queue) => queue.create({ retryLimit: 100, retryDelayMs: 0, expireInMs: 3000 }))
-  )
+  await Promise.all(queues.map((queue) => queue.create({ retryLimit: 100, retryDelayMs: 0, expireInMs: 3000 })))
   return queues
 }
 
@@ -96,10 +94,7 @@ test('callers see no error during a rolling restart, and every job is stored onc
   }
   await Promise.all([...senders, restart().finally(() => (isRunning = false))])
   for (const [index, queue] of queues.entries()) {
-    await eventually(
-      'all jobs complete',
-      async () => (await queue.get()).status.completedCount >= sent[index]
-    )
+    await eventually('all jobs complete', async () => (await queue.get()).status.completedCount >= sent[index])
     assert.equal((await queue.get()).status.totalCount, sent[index])
   }
 })
@@ -116,9 +111,7 @@ test('no schedule fires twice while servers are killed, frozen and stopped in tu
   const fired = () => Promise.all(queues.map(async (queue) => (await queue.get()).status.totalCount))
   const fireAgain = async () => {
     const before = await fired()
-    await eventually('each schedule fires', async () =>
-      (await fired()).every((count, at) => count > before[at])
-    )
+    await eventually('each schedule fires', async () => (await fired()).every((count, at) => count > before[at]))
   }
   for (const [index, signal] of ['SIGKILL', 'SIGSTOP', 'SIGTERM'].entries()) {
     const server = servers[index]

@@ -18,7 +18,9 @@ test('a job of five steps finishes although its worker is killed after each and 
     t.after(() => child.kill('SIGKILL'))
     return { child, ran: text(child.stdout) }
   }
-  const handle = await millpond.task('five', { heartbeatMs: 1000, retryLimit: 50, retryBackoff: false, retryDelayMs: 0 }).enqueue()
+  const handle = await millpond
+    .task('five', { heartbeatMs: 1000, retryLimit: 50, retryBackoff: false, retryDelayMs: 0 })
+    .enqueue()
   const pids = []
   for (const name of ['a', 'b', 'c', 'd', 'e']) {
     const { child, ran } = startWorker()
@@ -26,7 +28,10 @@ test('a job of five steps finishes although its worker is killed after each and 
     assert.deepEqual(new Set(await ran), new Set(name))
     pids.push(child.pid)
     if (name === 'c') await server.stop('SIGKILL').then(() => server.restart())
-    assert.deepEqual((await handle.steps()).map(({ result }) => result), pids)
+    assert.deepEqual(
+      (await handle.steps()).map(({ result }) => result),
+      pids
+    )
   }
   const last = startWorker()
   assert.deepEqual(await handle.result(), pids)

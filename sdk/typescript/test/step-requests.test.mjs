@@ -32,7 +32,9 @@ test('64 jobs share one request for each step', async (t) => {
   const { queue, proxied, count } = await setUp(t)
   const numbers = Array.from({ length: 64 }, (_, index) => index)
   const sent = await queue.sendAll(numbers.map((data) => ({ data })))
-  await proxied.work(async ({ data }, { step }) => (await step('a', () => data)) + (await step('b', () => 0)), { concurrency: 64 })
+  await proxied.work(async ({ data }, { step }) => (await step('a', () => data)) + (await step('b', () => 0)), {
+    concurrency: 64
+  })
   assert.deepEqual(await Promise.all(sent.map(({ id }) => queue.result(id))), numbers)
   assert.equal(count(':step'), 2)
 })
@@ -42,14 +44,18 @@ test('a result that the server refuses fails only its own job', async (t) => {
   const [bad, good] = await queue.sendAll([{ data: 1000 }, { data: 1 }])
   const nested = (depth) => JSON.parse('['.repeat(depth) + ']'.repeat(depth))
   await proxied.work(({ data }, { step }) => step('deep', () => nested(data)).then(() => 'done'), { concurrency: 2 })
-  await assert.rejects(queue.result(bad.id), ({ cause }) => cause.name === 'TerminalError' && /deep/.test(cause.message))
+  await assert.rejects(
+    queue.result(bad.id),
+    ({ cause }) => cause.name === 'TerminalError' && /deep/.test(cause.message)
+  )
   assert.equal(await queue.result(good.id), 'done')
 })
 
 test('an outage and a lost response repeat neither a step nor a signal', async (t) => {
   const { queue, proxy, proxied, count } = await setUp(t)
   proxy.refuse = ({ url }) => url.endsWith(':step') && count(':step') === 1 && 503
-  proxy.drop = ({ url }) => (url.endsWith(':step') && count(':step') === 2) || (url.endsWith(':signal') && count(':signal') === 1)
+  proxy.drop = ({ url }) =>
+    (url.endsWith(':step') && count(':step') === 2) || (url.endsWith(':signal') && count(':signal') === 1)
   const { id } = await queue.send(null)
   assert.equal((await proxied.sendSignal(id, 'go')).created, true)
   let runs = 0

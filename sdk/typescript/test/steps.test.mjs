@@ -31,7 +31,11 @@ test('every run gets the JSON of the first result, until a retry discards the st
   const [keys, seen] = [[], []]
   const handler = async ({ step }) => {
     await step('key', ({ idempotencyKey }) => keys.push(idempotencyKey))
-    seen.push([await step('x', () => ({ end_time: new Date(0) })), await step('x', () => null), await step('x', () => {})])
+    seen.push([
+      await step('x', () => ({ end_time: new Date(0) })),
+      await step('x', () => null),
+      await step('x', () => {})
+    ])
     throw new Error('again')
   }
   const handle = await enqueue(handler, { retryLimit: 0 })
@@ -86,9 +90,14 @@ test('a step that a suspension leaves behind is reported, unlike one in a finall
   const handle = await enqueue(() => {})
   const handler = (_, { step, waitForSignal }) => {
     const suspended = eventually('the job waits', async () => (await handle.get()).waitingFor)
-    return Promise.all([waitForSignal('ok').finally(() => step('close', () => {})), suspended.then(() => step('mail', () => {}))])
+    return Promise.all([
+      waitForSignal('ok').finally(() => step('close', () => {})),
+      suspended.then(() => step('mail', () => {}))
+    ])
   }
-  const worker = await server.client.jobQueue(handle.queue).work(handler, { onError: (error) => warnings.push(error.message) })
+  const worker = await server.client
+    .jobQueue(handle.queue)
+    .work(handler, { onError: (error) => warnings.push(error.message) })
   t.after(() => worker.stop())
   await eventually('the warning', () => warnings.length > 0)
   assert.match(warnings[0], new RegExp(`${handle.id}: step "mail".*may await only steps`))
@@ -96,7 +105,10 @@ test('a step that a suspension leaves behind is reported, unlike one in a finall
 
 test('signals before and after their waits arrive in order, through the schema', async () => {
   const schema = z.string().transform((text) => text.length)
-  const handle = await enqueue(async (job) => [await job.waitForSignal('go'), await job.waitForSignal('go', { schema })])
+  const handle = await enqueue(async (job) => [
+    await job.waitForSignal('go'),
+    await job.waitForSignal('go', { schema })
+  ])
   assert.equal((await handle.sendSignal('go', { by_whom: 1 }, { idempotencyKey: 'k' })).created, true)
   assert.equal((await handle.sendSignal('go', 'repeat', { idempotencyKey: 'k' })).created, false)
   assert.deepEqual((await drained(handle)).waitingFor, { kind: 'wait', name: 'go' })
@@ -129,7 +141,8 @@ test('a retry repeats the wait that failed the job, unless the handler threw its
       })
     }
     const handle = await enqueue(handler, { retryLimit: 0 })
-    const superseded = async () => (await handle.steps()).filter(({ kind }) => kind === 'wait').map((wait) => !!wait.superseded)
+    const superseded = async () =>
+      (await handle.steps()).filter(({ kind }) => kind === 'wait').map((wait) => !!wait.superseded)
     await drained(handle)
     await endWait(handle)
     assert.deepEqual([(await drained(handle)).state, await superseded()], ['failed', [false]])
@@ -150,14 +163,21 @@ test('a catch around a sleep does not keep the job running', async () => {
       await job.sleep('rest', HOUR)
       return 'rested'
     } catch (error) {
-      seen.push(error, await job.step('undo', () => 'ran').catch((own) => own), await job.complete({ db: {} }).catch((own) => own))
+      seen.push(
+        error,
+        await job.step('undo', () => 'ran').catch((own) => own),
+        await job.complete({ db: {} }).catch((own) => own)
+      )
       return 'caught'
     }
   })
   assert.ok((await drained(handle)).waitingFor.deadline instanceof Date)
   await server.runDeferred()
   await drained(handle)
-  assert.deepEqual(seen.map((error) => error instanceof SuspendedError), [true, true, true])
+  assert.deepEqual(
+    seen.map((error) => error instanceof SuspendedError),
+    [true, true, true]
+  )
   await server.skipSleep(handle)
   assert.equal((await drained(handle)).output, 'rested')
 })
@@ -189,7 +209,11 @@ for (const cleansUp of [false, true]) {
   test(`a failed step fails the attempt once the steps beside it are stored${cleansUp ? ', after a slow cleanup' : ''}`, async () => {
     const handler = async (job) => {
       const rest = job.sleep('rest', HOUR)
-      const all = Promise.all([rest, job.step('bad', () => assert.fail('broken')), job.step('slow', () => handle.why())])
+      const all = Promise.all([
+        rest,
+        job.step('bad', () => assert.fail('broken')),
+        job.step('slow', () => handle.why())
+      ])
       await all.finally(() => cleansUp && rest.catch(() => {}))
     }
     const handle = await enqueue(handler, { retryLimit: 0 })
@@ -218,7 +242,13 @@ test('a deploy that adds a step runs only that step', async () => {
   })
   await server.skipSleep(handle)
   names.unshift('added')
-  assert.deepEqual([(await drained(handle)).output, ran], [[3, 1, 2], ['a', 'b', 'added']])
+  assert.deepEqual(
+    [(await drained(handle)).output, ran],
+    [
+      [3, 1, 2],
+      ['a', 'b', 'added']
+    ]
+  )
 })
 
 test('results that span several pages are all replayed', async () => {
@@ -239,7 +269,10 @@ test('a misused step fails its job for good and by name, even if the handler cat
     [(job) => job.step('promise', Promise.resolve()), /"promise".*expected a function/],
     [(job) => job.sleep('rest', '1h'), /"rest".*"1h", expected a number of milliseconds/],
     [(job) => job.waitForSignal('go', { timeout: 1 }), /"go".*timeout is not an option/],
-    [(job) => job.step('outer', () => Promise.resolve().then(() => job.sleep('inner', 1))), /"inner".*inside step "outer"/],
+    [
+      (job) => job.step('outer', () => Promise.resolve().then(() => job.sleep('inner', 1))),
+      /"inner".*inside step "outer"/
+    ],
     [(job) => Promise.all(Array.from({ length: 1001 }, (_, index) => job.step(`n${index}`, () => {}))), /n1000/]
   ]
   const task = declare((index, job) => cases[index][0](job).catch(() => 'caught'))

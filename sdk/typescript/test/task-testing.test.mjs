@@ -60,7 +60,10 @@ test('on PostgreSQL, jobs follow their transaction, and each schema is dropped',
       await flow.enqueue({ db })
       await db.query(end)
     }
-    assert.deepEqual((await server.enqueued(send)).map(({ data }) => data), ['commit', 'commit', 'commit'])
+    assert.deepEqual(
+      (await server.enqueued(send)).map(({ data }) => data),
+      ['commit', 'commit', 'commit']
+    )
     await server.drain({ raiseErrors: true })
     assert.equal((await send.queue.get()).status.completedCount, 3)
     await server.stop()

@@ -178,7 +178,10 @@ test('retryOn and noRetryOn choose the errors that are retried', async (t) => {
   const handles = await app.enqueueAll(jobs)
   await Promise.allSettled(handles.map((handle) => handle.result()))
   await workers.stop()
-  assert.deepEqual(events.map((names) => names.join(' ')), cases.map(([, , expected]) => expected))
+  assert.deepEqual(
+    events.map((names) => names.join(' ')),
+    cases.map(([, , expected]) => expected)
+  )
   assert.equal((await handles[2].get()).output.name, 'TypeError')
 })
 
@@ -196,7 +199,10 @@ test('sends create missing queues, keep their order, and end before close', asyn
   await app.close()
   await sending
   const jobs = await collect(fixture.millpond.jobQueue('fresh').findJobs())
-  assert.deepEqual(jobs.map(({ data }) => data), [1, 2, 3])
+  assert.deepEqual(
+    jobs.map(({ data }) => data),
+    [1, 2, 3]
+  )
 })
 
 test('a flow passes outputs to children, and can be enqueued again', async (t) => {
@@ -234,7 +240,7 @@ test("a deploy changes and removes options and schedules, but not an operator's"
   await assert.rejects(deploy({ report: { policy: 'short' } }), { field: 'policy' })
 })
 
-test("a worker keeps the schedule of a task that only another process declares", async (t) => {
+test('a worker keeps the schedule of a task that only another process declares', async (t) => {
   const [whole, part] = [newApp(t), newApp(t)]
   whole.task('nightly', { schedule: YEARLY }, () => {})
   for (const app of [whole, part]) app.task('shared', () => {})

@@ -27,10 +27,15 @@ test('groups are listed by backlog, and jobs are found by group, flow and batch'
   await queue.sendAll([...jobsOf(2, 'a'), ...jobsOf(3, 'b')])
   await queue.fetch()
   const groups = (await collect(queue.groups())).map((group) => [group.id, group.queuedCount, group.activeCount])
-  assert.deepEqual(groups, [['b', 3, 0], ['a', 1, 1]])
+  assert.deepEqual(groups, [
+    ['b', 3, 0],
+    ['a', 1, 1]
+  ])
 
   const { flowId } = await fixture.millpond.sendFlow([{ ref: 'only', queue: queue.name, data: 'flow' }])
-  const batch = await fixture.millpond.sendBatch([{ queue: queue.name, data: 'member' }], { final: { queue: queue.name } })
+  const batch = await fixture.millpond.sendBatch([{ queue: queue.name, data: 'member' }], {
+    final: { queue: queue.name }
+  })
   assert.deepEqual(await payloads(queue.findJobs({ groupId: 'a' })), ['a', 'a'])
   assert.deepEqual(await payloads(queue.findJobs({ flowId })), ['flow'])
   assert.deepEqual(await payloads(queue.findJobs({ batchId: batch.id })), ['member'])
@@ -66,7 +71,8 @@ test('the last debounced send wins, also if its shared request is repeated', asy
   const task = client.task('index')
   const [first, ...later] = await Promise.all(Array.from({ length: 200 }, (_, n) => task.enqueue(n, DEBOUNCE)))
   assert.equal(first.created, true)
-  for (const handle of later) assert.deepEqual([handle.id, handle.created, handle.reason], [first.id, false, 'debounced'])
+  for (const handle of later)
+    assert.deepEqual([handle.id, handle.created, handle.reason], [first.id, false, 'debounced'])
   assert.deepEqual(await payloads(task.queue.findJobs()), [199])
 
   await task.queue.sendAll(Array.from({ length: 1001 }, (_, data) => ({ ...DEBOUNCE, data })))

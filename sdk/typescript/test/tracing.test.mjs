@@ -147,7 +147,10 @@ describe('tracing', () => {
   test('without a provider, only a context that the caller passes is stored', async () => {
     const queue = await newQueue()
     await queue.sendAll([{}, { traceContext: FOREIGN }])
-    assert.deepEqual((await queue.fetch({ maxJobs: 2 })).map((job) => job.traceContext), [undefined, FOREIGN])
+    assert.deepEqual(
+      (await queue.fetch({ maxJobs: 2 })).map((job) => job.traceContext),
+      [undefined, FOREIGN]
+    )
   })
 
   test('baggage that exceeds the limits is dropped, and the send succeeds', async (t) => {
@@ -165,9 +168,15 @@ describe('tracing', () => {
     const full = { traceparent, baggage: 'x'.repeat(8192 - 'traceparentbaggage'.length - traceparent.length) }
     for (const [given, expected] of [
       [full, full],
-      [{ ...full, k: 'v' }, { traceparent, k: 'v' }],
+      [
+        { ...full, k: 'v' },
+        { traceparent, k: 'v' }
+      ],
       [{ ...many('uberctx-', 16), traceparent }, { traceparent }],
-      [{ ...many('k', 20), traceparent }, { ...many('k', 15), traceparent }],
+      [
+        { ...many('k', 20), traceparent },
+        { ...many('k', 15), traceparent }
+      ],
       [{ tracestate: 'é'.repeat(4090), traceparent }, { traceparent }],
       [{ ['k'.repeat(65)]: 'v', '': 'v', number: 1, nul: '\0', half: '\ud800' }, undefined]
     ]) {
@@ -194,11 +203,13 @@ describe('tracing', () => {
     const recorded = []
     // The channel and the tracer that OpenTelemetry's undici instrumentation uses.
     const instrument = ({ request }) => {
-      if (request.origin === proxy.url && trace.getTracer('undici').startSpan('HTTP').isRecording()) recorded.push(request.path)
+      if (request.origin === proxy.url && trace.getTracer('undici').startSpan('HTTP').isRecording())
+        recorded.push(request.path)
     }
     subscribe('undici:request:create', instrument)
     t.after(() => unsubscribe('undici:request:create', instrument))
-    const sent = (verb) => eventually(`the worker sends ${verb}`, () => proxy.requests.some(({ verbs }) => verbs.includes(verb)))
+    const sent = (verb) =>
+      eventually(`the worker sends ${verb}`, () => proxy.requests.some(({ verbs }) => verbs.includes(verb)))
     let runs = 0
     const handler = async (_, { progress }) => {
       if (++runs > 1) return proxied.get()

@@ -110,7 +110,11 @@ for (const [name, open] of Object.entries(LIBRARIES)) {
     await assert.rejects(undone, /undo/)
     await assert.rejects(queue.send(data, { db: root }), { field: 'db', message: /not in a transaction/ })
     const conflicting = transaction((db) => queue.send(data, { db, dedupWindowMs: 1500 }))
-    await assert.rejects(conflicting, { code: 'invalid_field', field: 'dedupWindowMs', message: /^dedupWindowMs requires.*aborted/ })
+    await assert.rejects(conflicting, {
+      code: 'invalid_field',
+      field: 'dedupWindowMs',
+      message: /^dedupWindowMs requires.*aborted/
+    })
 
     const sent = await transaction((db) => queue.send(data, { db, priority: 3, expireInMs: 61_500 }))
     assert.deepEqual(sent, { id: sent.id, created: undefined })
@@ -143,7 +147,10 @@ test('bad input names its field and leaves the transaction usable', async () => 
       [() => queue.send(1, { db, deadLetter: 'missing' }), { code: 'queue_not_found' }],
       [() => new JobQueue(session, 'missing').send(1, { db }), { code: 'queue_not_found' }],
       [() => keyed.send(1, { db }), { field: 'singletonKey' }],
-      [() => sendFlow(session, [{ ref: 'a', queue: queue.name, dependsOn: ['b'] }], { db }), { field: 'jobs[0].dependsOn' }],
+      [
+        () => sendFlow(session, [{ ref: 'a', queue: queue.name, dependsOn: ['b'] }], { db }),
+        { field: 'jobs[0].dependsOn' }
+      ],
       [() => queue.complete('some-id', { db }), { field: 'jobs' }],
       [() => queue.sendAll([{ db }]), { code: 'unknown_field', field: 'db' }],
       [() => queue.cancelJobs('some-id', { db }), { code: 'unknown_field', field: 'db' }],
@@ -185,7 +192,15 @@ test('a transaction sends many jobs, flows and events, also to a queue that was 
     { ref: 'second', queue: queue.name, dependsOn: ['first_step'] }
   ]
   const { ids } = await inTransaction(async (db) => {
-    assert.equal((await queue.sendAll(Array.from({ length: 1001 }, (_, data) => ({ data })), { db })).length, 1001)
+    assert.equal(
+      (
+        await queue.sendAll(
+          Array.from({ length: 1001 }, (_, data) => ({ data })),
+          { db }
+        )
+      ).length,
+      1001
+    )
     assert.deepEqual(await publish(session, 'paid', 1, { db }), [])
     return sendFlow(session, steps, { db })
   })
@@ -202,7 +217,10 @@ test('a completion rolls back with its transaction, and is refused once the atte
   await assert.rejects(undone, /undo/)
   assert.deepEqual(await queue.fail(job), [job.id])
   const [next] = await queue.fetch()
-  await assert.rejects(inTransaction((db) => queue.complete(job, { db })), { code: 'lease_lost' })
+  await assert.rejects(
+    inTransaction((db) => queue.complete(job, { db })),
+    { code: 'lease_lost' }
+  )
   assert.equal((await queue.getJob(next.id)).state, 'active')
 })
 

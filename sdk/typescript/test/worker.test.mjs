@@ -50,19 +50,13 @@ describe('a worker', () => {
     const queue = await newQueue({ retryLimit: 1 })
     await queue.work(({ data, retryCount }) => {
       if (data === 'terminal') throw new TerminalError('never')
-      if (data === 'always' || retryCount === 0)
-        throw Object.assign(new RangeError('too far'), { distance: 7 })
+      if (data === 'always' || retryCount === 0) throw Object.assign(new RangeError('too far'), { distance: 7 })
       return { attempt: retryCount + 1 }
     })
-    const [flaky, always, terminal] = await queue.sendAll(
-      ['flaky', 'always', 'terminal'].map((data) => ({ data }))
-    )
+    const [flaky, always, terminal] = await queue.sendAll(['flaky', 'always', 'terminal'].map((data) => ({ data })))
     assert.deepEqual((await untilState(queue, flaky.id, 'completed')).output, { attempt: 2 })
     const { output, retryCount } = await untilState(queue, always.id, 'failed')
-    assert.deepEqual(
-      [output.name, output.message, output.distance, retryCount],
-      ['RangeError', 'too far', 7, 1]
-    )
+    assert.deepEqual([output.name, output.message, output.distance, retryCount], ['RangeError', 'too far', 7, 1])
     assert.equal((await untilState(queue, terminal.id, 'failed')).retryCount, 0)
   })
 
@@ -139,12 +133,7 @@ describe('a worker', () => {
 
   test('refuses to start with an invalid option or without a queue', async () => {
     const queue = await newQueue()
-    for (const options of [
-      { concurrency: 0 },
-      { timeoutMs: 1.5 },
-      { batchSize: 2 },
-      { minPriority: 'high' }
-    ]) {
+    for (const options of [{ concurrency: 0 }, { timeoutMs: 1.5 }, { batchSize: 2 }, { minPriority: 'high' }]) {
       await assert.rejects(
         queue.work(() => {}, options),
         { field: Object.keys(options)[0] }
@@ -275,36 +264,29 @@ describe('a worker on a mock server', () => {
   }
 
   for (const refused of [false, true]) {
-    test(
-      refused ? 'completes separately if a combined request fails' : 'completes with the next fetch',
-      async (t) => {
-        const handler = ({ id }) => (id === 'a' ? { doneBy: id } : setImmediate({ doneBy: id }))
-        const { calls, errors, worker } = await work(t, handler, ({ verb, complete }, response, count) => {
-          if (count === 1) return { jobs: [job('a')] }
-          if (verb === 'complete') return { ids: ['a'] }
-          if (!complete) return { jobs: [] }
-          if (refused) return problem(response, 429, 'server_overloaded')
-          return { jobs: complete[0].id === 'a' ? [job('b')] : [], completed_ids: [complete[0].id] }
-        })
-        await eventually('the jobs are completed', () => calls.length >= (refused ? 4 : 3))
-        await worker.stop()
-        const done = (id) => [{ id, lease_generation: '1', output: { doneBy: id } }]
-        assert.deepEqual(
-          [calls.flatMap((call) => call.complete ?? []), calls.flatMap((call) => call.jobs ?? [])],
-          refused ? [done('a'), done('a')] : [[...done('a'), ...done('b')], []]
-        )
-        assert.deepEqual(errors, [])
-      }
-    )
+    test(refused ? 'completes separately if a combined request fails' : 'completes with the next fetch', async (t) => {
+      const handler = ({ id }) => (id === 'a' ? { doneBy: id } : setImmediate({ doneBy: id }))
+      const { calls, errors, worker } = await work(t, handler, ({ verb, complete }, response, count) => {
+        if (count === 1) return { jobs: [job('a')] }
+        if (verb === 'complete') return { ids: ['a'] }
+        if (!complete) return { jobs: [] }
+        if (refused) return problem(response, 429, 'server_overloaded')
+        return { jobs: complete[0].id === 'a' ? [job('b')] : [], completed_ids: [complete[0].id] }
+      })
+      await eventually('the jobs are completed', () => calls.length >= (refused ? 4 : 3))
+      await worker.stop()
+      const done = (id) => [{ id, lease_generation: '1', output: { doneBy: id } }]
+      assert.deepEqual(
+        [calls.flatMap((call) => call.complete ?? []), calls.flatMap((call) => call.jobs ?? [])],
+        refused ? [done('a'), done('a')] : [[...done('a'), ...done('b')], []]
+      )
+      assert.deepEqual(errors, [])
+    })
   }
 
   test('abandons and reports a failed fetch, and fetches again under a new number', async (t) => {
     const respond = ({ verb }, response, count) =>
-      count === 2
-        ? problem(response, 500, 'internal')
-        : verb === 'fetch'
-          ? { jobs: count === 1 ? [] : [job('a')] }
-          : {}
+      count === 2 ? problem(response, 500, 'internal') : verb === 'fetch' ? { jobs: count === 1 ? [] : [job('a')] } : {}
     const onWatch = ({ queues }) => ({ ready: queues[0]?.max_jobs ? [0] : [] })
     const blocking = blockingHandler()
     const { calls, errors } = await work(t, blocking.handler, respond, onWatch)
@@ -347,10 +329,7 @@ describe('a worker on a mock server', () => {
       )
       await eventually('the attempt ends', () => started.length + errors.length > 0)
       await worker.stop()
-      assert.deepEqual(
-        [calls[1].verb, started, errors],
-        held ? ['touch', ['a'], []] : ['touch', [], ['lease_lost']]
-      )
+      assert.deepEqual([calls[1].verb, started, errors], held ? ['touch', ['a'], []] : ['touch', [], ['lease_lost']])
     })
   }
 })

@@ -52,7 +52,9 @@ function withReferences(document: OpenAPI3, names: string[]): Record<string, Sch
     const schema = document.components?.schemas?.[name]
     if (!schema) throw new Error(`docs/openapi.json has no schema ${name}`)
     found.set(name, schema)
-    JSON.stringify(schema).match(/(?<="#\/components\/schemas\/)\w+/g)?.forEach(add)
+    JSON.stringify(schema)
+      .match(/(?<="#\/components\/schemas\/)\w+/g)
+      ?.forEach(add)
   }
   names.forEach(add)
   return Object.fromEntries([...found].sort(([a], [b]) => (a < b ? -1 : 1)))

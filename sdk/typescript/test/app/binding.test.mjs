@@ -96,8 +96,7 @@ test('invalid arguments are refused by name and send nothing, and the limits are
     'send(new Uint8Array(1))': 'body would lose its content as JSON; pass contentType "bytes"',
     'send(new Map())': 'body would lose its content as JSON; pass contentType "v8"',
     'send(1, { contentType: "text" })': 'body is 1, expected a string for contentType "text"',
-    'send("\\ud800", { contentType: "text" })':
-      'body is "\\ud800", expected text without unpaired surrogates',
+    'send("\\ud800", { contentType: "text" })': 'body is "\\ud800", expected text without unpaired surrogates',
     'send("a", { contentType: "bytes" })': 'body is "a", expected an ArrayBuffer or a view',
     'send(() => {}, { contentType: "v8" })': 'body cannot be serialized: ',
     'send(1, { contentType: "toString" })': 'options.contentType is "toString", expected "json", ',
@@ -142,11 +141,7 @@ test("a message's delay overrides the batch's, which overrides the producer's, e
   const app = await newApp(t)
   const delays = []
   const connection = await proxy(t, app, ({ body }) => delays.push(body.messages.map(({ delay }) => delay)))
-  const run = await evaluator(
-    app,
-    { producers: [{ binding: 'JOBS', queue: 'jobs', delay: '600s' }] },
-    connection
-  )
+  const run = await evaluator(app, { producers: [{ binding: 'JOBS', queue: 'jobs', delay: '600s' }] }, connection)
   await run(async ({ JOBS }) => {
     await JOBS.send(1)
     await JOBS.send(1, { delaySeconds: 0 })
@@ -161,11 +156,7 @@ test("a message's delay overrides the batch's, which overrides the producer's, e
 test('a send whose response is lost is stored once', async (t) => {
   const app = await newApp(t)
   let sends = 0
-  const run = await evaluator(
-    app,
-    {},
-    await proxy(t, app, (_, response) => ++sends === 1 && response.destroy())
-  )
+  const run = await evaluator(app, {}, await proxy(t, app, (_, response) => ++sends === 1 && response.destroy()))
   const { result } = await run(({ JOBS }) => JOBS.sendBatch([{ body: 1 }, { body: 1 }]))
   assert.deepEqual([sends, result.length], [2, 2])
   assert.deepEqual(await app.depth(), [2, 0, 0])

@@ -124,14 +124,8 @@ describe('config files', () => {
   })
 
   test('a consumer of dead letters without its own dead-letter queue gets a warning', async () => {
-    const { warnings } = await load(
-      'runlot.json',
-      consumers({ queue: 'a', deadLetterQueue: 'b' }, { queue: 'b' })
-    )
-    assert.match(
-      warnings.join('\n'),
-      /^runlot.json: queues.consumers\[1\].deadLetterQueue is not set.*deleted.* b$/
-    )
+    const { warnings } = await load('runlot.json', consumers({ queue: 'a', deadLetterQueue: 'b' }, { queue: 'b' }))
+    assert.match(warnings.join('\n'), /^runlot.json: queues.consumers\[1\].deadLetterQueue is not set.*deleted.* b$/)
   })
 
   test('a directory without a config file is refused', async () => {
@@ -145,28 +139,16 @@ describe('config files', () => {
       [{ main: 'a.ts' }, ': name is missing'],
       [{ ...BASE, name: 'é'.repeat(128) }, ': name is "ééé'],
       [[], ': the content is an array, expected an object'],
-      [
-        { ...BASE, queues: { consumer: [] } },
-        ': queues.consumer is an unknown key, expected one of producers, '
-      ],
+      [{ ...BASE, queues: { consumer: [] } }, ': queues.consumer is an unknown key, expected one of producers, '],
       [{ ...BASE, queues: { producers: jobs } }, ': queues.producers is an object, expected an array'],
       [{ ...BASE, vars: { A: 'x'.repeat(65_529) } }, ': vars is 65537 bytes of JSON, limit 65536'],
-      [
-        { ...producers(jobs), vars: { JOBS: 1 } },
-        ': queues.producers[0].binding is "JOBS", expected a name that'
-      ],
+      [{ ...producers(jobs), vars: { JOBS: 1 } }, ': queues.producers[0].binding is "JOBS", expected a name that'],
       [producers(jobs, jobs), ': queues.producers[1].binding is "JOBS", expected a unique binding'],
       [producers(...Array(101).fill(jobs)), ': queues.producers has 101 entries, limit 100'],
       [producers({ ...jobs, queue: 'Jobs' }), ': queues.producers[0].queue is "Jobs", expected a queue name'],
-      [
-        producers({ ...jobs, deliveryDelay: 86_401 }),
-        ': queues.producers[0].deliveryDelay is 86401, expected'
-      ],
+      [producers({ ...jobs, deliveryDelay: 86_401 }), ': queues.producers[0].deliveryDelay is 86401, expected'],
       [consumers('jobs'), ': queues.consumers[0] is "jobs", expected an object'],
-      [
-        consumers({ queue: 'a' }, { queue: 'a' }),
-        ': queues.consumers[1].queue is "a", expected one consumer'
-      ],
+      [consumers({ queue: 'a' }, { queue: 'a' }), ': queues.consumers[1].queue is "a", expected one consumer'],
       [consumers({ queue: 'a', max_retries: 1 }), ': queues.consumers[0].max_retries is an unknown key'],
       [
         consumers({ queue: 'a', maxRetries: 11 }),
@@ -174,14 +156,8 @@ describe('config files', () => {
       ],
       [consumers({ queue: 'a', maxBatchSize: '5' }), ': queues.consumers[0].maxBatchSize is "5", expected'],
       [consumers({ queue: 'a', maxBatchSize: 1.5 }), ': queues.consumers[0].maxBatchSize is 1.5, expected'],
-      [
-        consumers({ queue: 'a', maxBatchTimeout: 61 }),
-        ': queues.consumers[0].maxBatchTimeout is 61, expected'
-      ],
-      [
-        consumers({ queue: 'a', retentionSeconds: 59 }),
-        ': queues.consumers[0].retentionSeconds is 59, expected'
-      ],
+      [consumers({ queue: 'a', maxBatchTimeout: 61 }), ': queues.consumers[0].maxBatchTimeout is 61, expected'],
+      [consumers({ queue: 'a', retentionSeconds: 59 }), ': queues.consumers[0].retentionSeconds is 59, expected'],
       [
         consumers({ queue: 'a', deadLetterQueue: 'a' }),
         ': queues.consumers[0].deadLetterQueue is "a", expected a queue that does not lead back to a: a → a'
@@ -201,19 +177,13 @@ describe('config files', () => {
       ['{\n"name": "a"\n"main": "b"}', ':3:1: invalid JSON: comma expected'],
       [consumers({ queue: 'a', max_retries: 101 }), ': queues.consumers[0].max_retries is 101, expected'],
       [consumers({ queue: 'a', type: 'push' }), ': queues.consumers[0].type is "push", expected "worker" or'],
-      [
-        consumers({ queue: 'a', deadLetterQueue: 'b' }),
-        ': queues.consumers[0].deadLetterQueue is an unknown key'
-      ]
+      [consumers({ queue: 'a', deadLetterQueue: 'b' }), ': queues.consumers[0].deadLetterQueue is an unknown key']
     ],
     'wrangler.toml': [
       ['name = "a"\r\nname = "b"', ':2:1: Invalid TOML document'],
       ['name =\u00a0"a"', ':1:7: Invalid TOML document: invalid value at "\u00a0" (U+00A0)'],
       ['name = "a"\nmain = "b"\nvars.A = inf', ': vars has A = Infinity, expected a finite number'],
-      [
-        'name = "a"\nmain = "b"\n[queues.consumers]\nqueue = "a"',
-        ': queues.consumers is an object, expected an'
-      ]
+      ['name = "a"\nmain = "b"\n[queues.consumers]\nqueue = "a"', ': queues.consumers is an object, expected an']
     ]
   }
   for (const [name, cases] of Object.entries(refusals)) {

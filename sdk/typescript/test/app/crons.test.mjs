@@ -43,7 +43,10 @@ test('schedules follow deploys and rollbacks, and a trigger that cannot run is r
   assert.deepEqual(await keysOf(project), [])
 
   await project.start('host')
-  for (const [version, keys] of [['3', [RARE]], ['1', []]]) {
+  for (const [version, keys] of [
+    ['3', [RARE]],
+    ['1', []]
+  ]) {
     assert.equal((await project.run('rollback', version, '--yes')).code, 0)
     await eventually(`the schedules are those of ${version}`, async () => `${await keysOf(project)}` === `${keys}`)
   }
@@ -61,7 +64,10 @@ test('each occurrence runs on one of several hosts', async (t) => {
     }
   })
   const ends = await Promise.all(hosts.map((host) => host.stop()))
-  assert.deepEqual(ends.map(({ code }) => code), [0, 0])
+  assert.deepEqual(
+    ends.map(({ code }) => code),
+    [0, 0]
+  )
   const times = ends.flatMap(({ stdout }) => [...stdout.matchAll(/^ran \* \* \* \* \* (\d+)$/gm)].map((m) => +m[1]))
   assert.equal(new Set(times).size, times.length)
   assert.ok(times.includes(createTime.setUTCSeconds(0, 0)), `${times}`)

@@ -48,16 +48,28 @@ test('a transaction commits or rolls back as a whole, and misuse is refused', as
   const insert = (tx, id) => tx.sql`insert into items values (${id})`
   const ended = await db.transaction((tx) => Promise.all([1, 2, 3].map((id) => insert(tx, id))).then(() => tx))
   await assert.rejects(insert(ended, 4), /already ended/)
-  await assert.rejects(db.transaction((tx) => insert(tx, 4).then(() => insert(tx, 1))), { code: '23505' })
-  await assert.rejects(db.transaction((tx) => insert(tx, 1).catch(() => {})), /was rolled back/)
-  await assert.rejects(db.transaction((tx) => insert(tx, 4).then(() => tx.sql`commit`)), /cannot begin or end/)
+  await assert.rejects(
+    db.transaction((tx) => insert(tx, 4).then(() => insert(tx, 1))),
+    { code: '23505' }
+  )
+  await assert.rejects(
+    db.transaction((tx) => insert(tx, 1).catch(() => {})),
+    /was rolled back/
+  )
+  await assert.rejects(
+    db.transaction((tx) => insert(tx, 4).then(() => tx.sql`commit`)),
+    /cannot begin or end/
+  )
   assert.deepEqual(await db.query('select id from items where id > $1', [2]), [{ id: 3 }])
 
   await assert.rejects(db.query('-- note\r\nBEGIN'), /use env.db.transaction/)
   await assert.rejects(db.query('select 1; begin'), /multiple commands/)
   await assert.rejects(db.query('select $1', 1), /one array/)
   await assert.rejects(db.sql('select 1'), /template tag/)
-  await assert.rejects(db.transaction(() => {}, { isolation: 'serializable' }), /has no options/)
+  await assert.rejects(
+    db.transaction(() => {}, { isolation: 'serializable' }),
+    /has no options/
+  )
 })
 
 test('connections are bounded, and replaced after a restart', async () => {
@@ -73,7 +85,8 @@ test('connections are bounded, and replaced after a restart', async () => {
 test('a host connects on first use, disconnects with the thread, and does not reveal the URL', async (t) => {
   const project = await createApp(t)
   const url = (await postgres.createDatabase()).replace('@', ':hunter%402@')
-  const sessions = "select from pg_stat_activity where application_name = 'millpond-app' and datname = current_database()"
+  const sessions =
+    "select from pg_stat_activity where application_name = 'millpond-app' and datname = current_database()"
   const connections = async () => (await query(url, sessions)).length
   project.env.MILLPOND_DATABASE_URL = url
   await project.deploy()

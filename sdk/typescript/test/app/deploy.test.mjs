@@ -54,22 +54,13 @@ describe('bundles', () => {
   test('fail with the file and line', async () => {
     for (const [changes, message] of [
       [{ 'src/index.ts': 'export default {\n  a: ,\n}' }, /src\/index.ts:2:6: Unexpected ","$/],
-      [
-        { 'src/index.ts': "\nexport { default } from 'absent'" },
-        /src\/index.ts:2:25: Could not resolve "absent"$/
-      ],
+      [{ 'src/index.ts': "\nexport { default } from 'absent'" }, /src\/index.ts:2:25: Could not resolve "absent"$/],
       [
         { 'src/index.ts': "export { env as default } from 'cloudflare:sockets'" },
         /src\/index.ts:1:32: cannot import "cloudflare:sockets": the app runs on Node/
       ],
-      [
-        { 'src/index.ts': 'export const a = 1' },
-        /runlot.json: main is "src\/index.ts", but .* no default export$/
-      ],
-      [
-        { 'runlot.json': { ...CONFIG, main: 'a.ts' } },
-        /runlot.json: main is "a.ts", but that file does not exist$/
-      ],
+      [{ 'src/index.ts': 'export const a = 1' }, /runlot.json: main is "src\/index.ts", but .* no default export$/],
+      [{ 'runlot.json': { ...CONFIG, main: 'a.ts' } }, /runlot.json: main is "a.ts", but that file does not exist$/],
       [{ 'src/index.ts': `export default '${'x'.repeat(2 ** 23)}'` }, /is \d+ bytes, limit 8388608$/]
     ]) {
       await assert.rejects(build(writeProject({ ...FILES, ...changes })), { name: 'UsageError', message })

@@ -91,10 +91,7 @@ describe('millpond dev', { concurrency: true }, () => {
     assert.equal(queue.stderr, 'millpond: using the server of `millpond dev`\n')
     assert.match((await runCommand(['deploy', '.', '--yes'], { cwd })).stdout, /unchanged at version 1/)
     assert.doesNotMatch((await runCommand(['queue', 'list'], { cwd, env })).stderr, /millpond dev/)
-    assert.doesNotMatch(
-      (await runCommand(['queue', 'list', '--server', other.url], { cwd })).stderr,
-      /millpond dev/
-    )
+    assert.doesNotMatch((await runCommand(['queue', 'list', '--server', other.url], { cwd })).stderr, /millpond dev/)
     assert.equal(other.requests.length, 2)
 
     const second = await runCommand(['dev', '--data-dir', data, ...LISTEN], { cwd })

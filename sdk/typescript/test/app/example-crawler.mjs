@@ -41,8 +41,7 @@ export async function exerciseCrawler(t, project, env) {
     host = startCommand(['host', '.', '--listen', '127.0.0.1:0'], options)
     url = (await host.until(/listening on (\S+)\n/))[1]
   }
-  const submit = (...paths) =>
-    fetch(`${url}/?${new URLSearchParams(paths.map((path) => ['u', site.url + path]))}`)
+  const submit = (...paths) => fetch(`${url}/?${new URLSearchParams(paths.map((path) => ['u', site.url + path]))}`)
   const api = async (path) => (await fetch(`${server.url}/v1/${path}`)).json()
   const untilPages = (what, expected) =>
     eventually(what, async () => {
@@ -59,17 +58,12 @@ export async function exerciseCrawler(t, project, env) {
   let ahead = 0
   const skip = (seconds) => server.restart(clockAhead((ahead += seconds)))
 
-  assert.match(
-    await millpond('deploy', '.', '--yes'),
-    /env.PAGES → pages\n.*\ndeployed crawler as version 1\n/
-  )
+  assert.match(await millpond('deploy', '.', '--yes'), /env.PAGES → pages\n.*\ndeployed crawler as version 1\n/)
   await startHost()
   assert.equal((await submit()).status, 400)
   assert.equal((await submit('/a', '/b', '/flaky')).status, 202)
   await eventually('the flaky page has failed', () => host.output.stderr.includes('"attempt":1'))
-  await eventually('its retry is stored', async () =>
-    (await api('app/batches')).batches.some((one) => one.retried)
-  )
+  await eventually('its retry is stored', async () => (await api('app/batches')).batches.some((one) => one.retried))
   await skip(10)
   await untilPages('the flaky page is a dead letter', { dead_letter_count: 1 })
   assert.deepEqual(

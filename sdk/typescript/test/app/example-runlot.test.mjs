@@ -13,9 +13,7 @@ const FILES = {
     main: 'src/index.ts',
     queues: {
       producers: [{ binding: 'JOBS', queue: 'jobs' }],
-      consumers: [
-        { queue: 'jobs', maxBatchSize: 10, maxBatchTimeout: 5, maxRetries: 3, deadLetterQueue: 'jobs-dead' }
-      ]
+      consumers: [{ queue: 'jobs', maxBatchSize: 10, maxBatchTimeout: 5, maxRetries: 3, deadLetterQueue: 'jobs-dead' }]
     }
   },
   // As there, the types are neither imported nor declared.
@@ -57,9 +55,6 @@ test("Runlot's documented project is deployed, and acks and retries its messages
     const { queues } = await (await fetch(`${server.url}/v1/app`)).json()
     return queues.find((queue) => queue.delayed_count === 1)
   })
-  assert.deepEqual(
-    [jobs.queue, jobs.ready_count, jobs.in_flight_count, jobs.dead_letter_count],
-    ['jobs', 0, 0, 0]
-  )
+  assert.deepEqual([jobs.queue, jobs.ready_count, jobs.in_flight_count, jobs.dead_letter_count], ['jobs', 0, 0, 0])
   assert.equal(host.output.stdout.match(/^crawled /gm).length, 9)
 })

@@ -89,9 +89,7 @@ test('bodies are streamed in both directions, and a disconnect cancels the respo
 test('a compressed response of another server can be passed through', async (t) => {
   const compressed = gzipSync('upstream')
   const upstream = await startMock(t, (_, response) => {
-    response
-      .writeHead(200, { 'content-encoding': 'gzip', 'content-length': compressed.length })
-      .end(compressed)
+    response.writeHead(200, { 'content-encoding': 'gzip', 'content-length': compressed.length }).end(compressed)
   })
   const handlers = {
     async fetch(request, env) {
@@ -110,8 +108,7 @@ test('a failing handler gives a 500 or a broken body, and is logged', async (t) 
       if (pathname === '/throw') throw new Error('thrown')
       if (pathname === '/string') return 'text'
       if (pathname === '/length') return new Response('long', { headers: { 'content-length': '2' } })
-      if (pathname === '/stream')
-        return new Response(new ReadableStream({ pull: (c) => c.error(new Error('cut')) }))
+      if (pathname === '/stream') return new Response(new ReadableStream({ pull: (c) => c.error(new Error('cut')) }))
       ctx.waitUntil(gate(env, 'later').then(() => Promise.reject(new Error('later'))))
       Promise.reject(new Error('floating'))
       return new Response('ok')
@@ -122,8 +119,7 @@ test('a failing handler gives a 500 or a broken body, and is logged', async (t) 
     const response = await get(path)
     assert.deepEqual([response.status, await response.text()], [500, 'Internal Server Error\n'])
   }
-  for (const path of ['/stream', '/length'])
-    await assert.rejects(get(path).then((response) => response.text()))
+  for (const path of ['/stream', '/length']) await assert.rejects(get(path).then((response) => response.text()))
   assert.equal(await (await get('/')).text(), 'ok')
   app.open('later')
   await app.stderr.until(/^millpond: waitUntil failed: Error: later/)

@@ -57,9 +57,7 @@ test('a throw, a rejected waitUntil and an invalid retry fail the batch but keep
     }
   }
   await app.deploy(handlers, { consumer: { max_batch_size: 2 } })
-  await app.send(
-    ['throw', 'long', 'waitUntil', { delaySeconds: 86_401 }, { delay: 1 }].flatMap((body) => [body, 0])
-  )
+  await app.send(['throw', 'long', 'waitUntil', { delaySeconds: 86_401 }, { delay: 1 }].flatMap((body) => [body, 0]))
   await app.start()
 
   const batches = await app.ended(5)
@@ -74,9 +72,7 @@ test('a throw, a rejected waitUntil and an invalid retry fail the batch but keep
   assert.equal(app.stderr.lines.length, 5)
   for (const [index, { batch, reason }] of batches.entries()) {
     assert.match(reason, reasons[index])
-    assert.ok(
-      app.stderr.lines[index].startsWith(`millpond: batch ${batch} of jobs: failed: ${reason.slice(0, 50)}`)
-    )
+    assert.ok(app.stderr.lines[index].startsWith(`millpond: batch ${batch} of jobs: failed: ${reason.slice(0, 50)}`))
   }
   const { messages } = await app.connection.request('POST', '/queues/jobs:peek', {
     body: { state: 'delayed', max_messages: 10 }
@@ -195,10 +191,7 @@ test('a payload over 256 KiB from another route is downloaded', async (t) => {
   const app = await newApp(t)
   const handlers = {
     queue({ messages: [{ body }] }) {
-      console.log(
-        body instanceof ArrayBuffer,
-        Buffer.from(body).equals(Buffer.alloc(2 << 20, 'ff0001', 'hex'))
-      )
+      console.log(body instanceof ArrayBuffer, Buffer.from(body).equals(Buffer.alloc(2 << 20, 'ff0001', 'hex')))
     }
   }
   await app.deploy(handlers, { consumer: {} })

@@ -66,10 +66,7 @@ test('work in flight finishes on the old code after a deploy, and a rollback is 
     [1, 'ok', 1, 0, 0],
     [2, 'ok', 1, 0, 0]
   ])
-  assert.deepEqual(await app.stdout.until(/runs/), [
-    'old runs first, attempt 1',
-    'new runs second, attempt 1'
-  ])
+  assert.deepEqual(await app.stdout.until(/runs/), ['old runs first, attempt 1', 'new runs second, attempt 1'])
 
   await app.api.rollback(1)
   await eventually('the rollback is followed', async () => (await body(host.url)) === 'old')

@@ -60,9 +60,7 @@ async function drive(env, cases, ids) {
 }
 
 function sequences(length) {
-  return length === 0
-    ? [[]]
-    : [[], ...CALLS.flatMap((call) => sequences(length - 1).map((rest) => [call, ...rest]))]
+  return length === 0 ? [[]] : [[], ...CALLS.flatMap((call) => sequences(length - 1).map((rest) => [call, ...rest]))]
 }
 
 const retry = (delay) => (delay === undefined ? 'retry' : `retry in ${delay}`)

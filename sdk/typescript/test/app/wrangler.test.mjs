@@ -12,7 +12,11 @@ const create = useProjects()
 
 test('deploy names each missing binding, and using one throws an error that names it', async (t) => {
   const config = {
-    kv_namespaces: [{ binding: 'KV', id: '1' }, { binding: 'CACHE', id: '2' }, { binding: 'SPARE', id: '3' }],
+    kv_namespaces: [
+      { binding: 'KV', id: '1' },
+      { binding: 'CACHE', id: '2' },
+      { binding: 'SPARE', id: '3' }
+    ],
     d1_databases: [{ binding: 'DB' }],
     durable_objects: { bindings: [{ name: 'ROOMS', class_name: 'Room' }] },
     ai: { binding: 'AI' },
@@ -33,7 +37,13 @@ test('deploy names each missing binding, and using one throws an error that name
   const { stderr } = await project.deploy()
   const named = (effect) =>
     [...stderr.matchAll(new RegExp(`env\\.(\\w+) will not work.*${effect}`, 'g'))].map((m) => m[1])
-  assert.deepEqual([named('throws'), named('undefined')], [['KV', 'DB', 'ROOMS', 'AI'], ['CACHE', 'SPARE', 'FILES']])
+  assert.deepEqual(
+    [named('throws'), named('undefined')],
+    [
+      ['KV', 'DB', 'ROOMS', 'AI'],
+      ['CACHE', 'SPARE', 'FILES']
+    ]
+  )
   assert.deepEqual(await (await project.start('host')).json(), [
     'env.KV.get is not available: Millpond does not provide kv_namespaces bindings',
     'env.DB.prepare is not available: Millpond does not provide d1_databases bindings',
@@ -53,7 +63,13 @@ test('a WorkerEntrypoint class runs, with the env and waitUntil of cloudflare:wo
   const project = await create(t, { queues: QUEUES, vars: { GREETING: 'hi' } }, code)
   assert.equal((await project.deploy()).stderr, '')
   const host = await project.start('host')
-  assert.deepEqual([await host.json(), await host.json()], [['hi', 1], ['hi', 1]])
+  assert.deepEqual(
+    [await host.json(), await host.json()],
+    [
+      ['hi', 1],
+      ['hi', 1]
+    ]
+  )
   await host.until(/of jobs: failed: waitUntil: Error: later/)
 })
 

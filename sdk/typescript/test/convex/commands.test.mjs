@@ -74,9 +74,7 @@ describe('a convex/ folder', { concurrency: true }, () => {
 
     const id = await resultOf(run('signup:send', '{"to": "nobody"}'))
     await host.until(/^nobody bad address$/m)
-    await eventually('the failure is logged', () =>
-      host.output.stderr.includes(`task ${id} (email:send) failed`)
-    )
+    await eventually('the failure is logged', () => host.output.stderr.includes(`task ${id} (email:send) failed`))
 
     const direct = await run('email:send', '{"to": "ada@example.com"}')
     assert.deepEqual(await resultOf(direct), { bytes: { $integer: 'BwAAAAAAAAA=' } })
@@ -162,8 +160,7 @@ describe('a convex/ folder', { concurrency: true }, () => {
 
     for (const directory of [join(cwd, 'convex'), process.env.MILLPOND_SOCKET_DIR]) {
       for (const entry of readdirSync(directory, { recursive: true, withFileTypes: true })) {
-        if (entry.isFile())
-          assert.doesNotMatch(readFileSync(join(entry.parentPath, entry.name), 'utf8'), /hunter2/)
+        if (entry.isFile()) assert.doesNotMatch(readFileSync(join(entry.parentPath, entry.name), 'utf8'), /hunter2/)
       }
     }
     assert.deepEqual(readdirSync(cwd).sort(), ['convex', 'node_modules'])

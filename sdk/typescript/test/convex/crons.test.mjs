@@ -57,8 +57,7 @@ for (const store of ['SQLite', 'PostgreSQL']) {
     )
     const hosts = await Promise.all([host(), host()])
     for (const each of hosts) await each.until(/scheduled 3 cron jobs/)
-    const said = (text) =>
-      hosts.flatMap(({ output }) => output.stdout.match(RegExp(`said ${text}\n`, 'g')) ?? [])
+    const said = (text) => hosts.flatMap(({ output }) => output.stdout.match(RegExp(`said ${text}\n`, 'g')) ?? [])
     await eventually('each has run or been skipped', async () => {
       const { stuck } = await schedulesOf(millpond)
       return said('7n').length >= 3 && said('rare').length > 0 && stuck.lastSkipReason === 'duplicate_key'

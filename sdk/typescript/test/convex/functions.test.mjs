@@ -8,10 +8,7 @@ import { convexValues } from '../../dist/convex/values.js'
 
 const convex = { version: '1.51.0', convexToJson, jsonToConvex, getFunctionName }
 const call = (definition, args) =>
-  register({ ...convex, modules: [['m', { f: queryGeneric(definition) }]] }).functions['m:f'].handler(
-    {},
-    args
-  )
+  register({ ...convex, modules: [['m', { f: queryGeneric(definition) }]] }).functions['m:f'].handler({}, args)
 
 test('validators accept their values, and name the path and type of others but not the value', async () => {
   const shape = v.union(v.object({ a: v.string() }), v.object({ b: v.string() }))

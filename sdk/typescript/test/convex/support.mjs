@@ -27,8 +27,7 @@ export async function setUpProject(t, server, files, flags = []) {
     await command.until(/hosting \d+ function/)
     return command
   }
-  const run = (name, args = {}) =>
-    resultOf(runCommand(['run', name, JSON.stringify(args), ...address], { cwd }))
+  const run = (name, args = {}) => resultOf(runCommand(['run', name, JSON.stringify(args), ...address], { cwd }))
   return { cwd, millpond, host, run }
 }
 

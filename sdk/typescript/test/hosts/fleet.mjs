@@ -155,7 +155,12 @@ export class Fleet {
 
   /** Kills each host in turn, and starts another once the rest have carried on. */
   async killEach() {
-    for (const host of await this.inTurn()) await this.without(host, () => this.kill(host), () => this.add())
+    for (const host of await this.inTurn())
+      await this.without(
+        host,
+        () => this.kill(host),
+        () => this.add()
+      )
   }
 
   /** Freezes each host in turn, until the rest have carried on and for `moreMs` longer. */

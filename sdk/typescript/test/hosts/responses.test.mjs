@@ -51,7 +51,10 @@ test('an owner that stops finishes a response that is being read', async (t) => 
   const { database, owner, response } = await startLease(t)
   const closing = owner.close()
   const renewal = 'select extract(epoch from seen_at)::float8 as at from millpond.server'
-  await eventually('it drains', async () => (await query(database, 'select from millpond.relay_server where is_serving')).length === 0)
+  await eventually(
+    'it drains',
+    async () => (await query(database, 'select from millpond.relay_server where is_serving')).length === 0
+  )
   // A connection without requests would have been closed within two renewals.
   const [{ at }] = await query(database, renewal)
   await eventually('it keeps its lease', async () => (await query(database, renewal))[0].at > at + 1.5)

@@ -20,7 +20,10 @@ after(() => postgres.stop())
 /** Starts an attached server whose `log` the test can read. */
 async function startLogged(t, database) {
   const socket = join(temporaryDirectory(), 'run/server.sock')
-  const server = Object.assign(spawn(binary, ['serve', '--attached', '--log', 'warn']), { log: '', url: `unix:${socket}` })
+  const server = Object.assign(spawn(binary, ['serve', '--attached', '--log', 'warn']), {
+    log: '',
+    url: `unix:${socket}`
+  })
   t.after(() => server.stdin.end())
   for (const stream of [server.stdout, server.stderr]) stream.on('data', (chunk) => (server.log += chunk))
   server.stdin.write(`${JSON.stringify({ socket, database_url: database })}\n`)
@@ -52,7 +55,10 @@ test('forwarding adds four round trips to a lone send', async (t) => {
       return counts.sort((a, b) => a - b)[2]
     }
   }
-  const [owner, forwarder] = [await medianOn(await distance.host(database)), await medianOn(await distance.host(database))]
+  const [owner, forwarder] = [
+    await medianOn(await distance.host(database)),
+    await medianOn(await distance.host(database))
+  ]
   distance.roundTripMs = 10
   await eventually("the owner's send takes two", async () => (await owner()) === 2)
   await eventually("the forwarder's takes six", async () => (await forwarder()) === 6)
@@ -153,7 +159,12 @@ test("a full disk is named in a forwarder's errors and log, and the owner's host
   for (const table of ['relay_frame', 'relay_server']) {
     await queue.get()
     await query(database, `create trigger fail before insert on millpond.${table} execute function fail()`)
-    const error = await eventually('a read fails', () => queue.get().then(() => false, (error) => error))
+    const error = await eventually('a read fails', () =>
+      queue.get().then(
+        () => false,
+        (error) => error
+      )
+    )
     assert.deepEqual([error.code, /database's disk is full/.test(error.message)], ['storage_full', true])
     await owner.purge(['created'])
     await query(database, `drop trigger fail on millpond.${table}`)

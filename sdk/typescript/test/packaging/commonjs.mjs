@@ -137,7 +137,13 @@ test('CommonJS and ES modules have the same types, also with --module node16', a
   }
   writeProject(files, project)
   const flags = '--noEmit --strict --skipDefaultLibCheck --target es2023 --lib es2023 --module node16 --types node'
-  await node(join(modules, 'typescript/bin/tsc'), ...flags.split(' '), '--typeRoots', join(modules, '@types'), 'types.mts')
+  await node(
+    join(modules, 'typescript/bin/tsc'),
+    ...flags.split(' '),
+    '--typeRoots',
+    join(modules, '@types'),
+    'types.mts'
+  )
 })
 
 test('publint reports no error or warning', async () => {

@@ -62,7 +62,8 @@ describe('in an empty root', { skip: !canChangeRoot && 'needs root or user names
     chmodSync(program, 0o755)
     return { root, program }
   }
-  const databaseByName = async () => (await postgres.createDatabase()).replace('postgres@127.0.0.1', `app:secret@${HOST}`)
+  const databaseByName = async () =>
+    (await postgres.createDatabase()).replace('postgres@127.0.0.1', `app:secret@${HOST}`)
 
   test('the server runs on SQLite', (t) => assertJobSurvivesKill(t, { program: rootWith({}).program }))
 

@@ -50,7 +50,9 @@ test('a Git URL installs the SDK, and the PATH supplies the binary', async (t) =
     await assertSends(t, 'hello.mts', source.replace('http://127.0.0.1:8400', server.url))
   })
 
-  await t.test('with an attached server', (t) => assertSends(t, 'attached.mjs', blocks(read(sdk, 'README.md'), 'js')[0]))
+  await t.test('with an attached server', (t) =>
+    assertSends(t, 'attached.mjs', blocks(read(sdk, 'README.md'), 'js')[0])
+  )
 
   await t.test('with its command and subpaths', async () => {
     const cli = await run(cwd, 'env', `PATH=${PATH}`, 'node_modules/.bin/millpond', '--version')
@@ -67,7 +69,10 @@ test('a Git URL installs the SDK, and the PATH supplies the binary', async (t) =
   await t.test('with the declarations of a full build', () => {
     const installed = join(cwd, 'node_modules/millpond/sdk/typescript/dist')
     // The order of an inferred union depends on the order in which the compiler met its members.
-    const words = (...path) => read(...path).match(/\w+/g).sort()
+    const words = (...path) =>
+      read(...path)
+        .match(/\w+/g)
+        .sort()
     for (const source of readdirSync(join(sdk, 'src'), { recursive: true }).filter((name) => name.endsWith('.ts'))) {
       const name = source.replace(/ts$/, 'd.ts')
       assert.deepEqual(words(installed, name), words(sdk, 'dist', name), name)

@@ -6,7 +6,15 @@ import { join, relative } from 'node:path'
 import { before, describe, test } from 'node:test'
 import { build } from 'esbuild'
 
-import { offlineProject, pgBossArchive, platformArchive, platformPackage, run, sdkArchive, version } from '../support/archives.mjs'
+import {
+  offlineProject,
+  pgBossArchive,
+  platformArchive,
+  platformPackage,
+  run,
+  sdkArchive,
+  version
+} from '../support/archives.mjs'
 import { fromGuide, packWrapper } from '../support/deployed.mjs'
 import { startMock } from '../support/mock.mjs'
 import { writeProject } from '../support/project.mjs'
@@ -71,9 +79,13 @@ describe('without the binary package', () => {
     assert.equal((await node(directories, '--input-type=module', '-e', script)).stdout, 'true\n')
   })
 
-  for (const [format, file] of [['cjs', 'bundle.cjs'], ['esm', 'bundle.mjs']]) {
+  for (const [format, file] of [
+    ['cjs', 'bundle.cjs'],
+    ['esm', 'bundle.mjs']
+  ]) {
     test(`finds it from a bundle in ${format}`, async () => {
-      const contents = "import { binaryPath } from './node_modules/millpond/dist/attached/binary.js'; console.log(binaryPath())"
+      const contents =
+        "import { binaryPath } from './node_modules/millpond/dist/attached/binary.js'; console.log(binaryPath())"
       const options = { bundle: true, platform: 'node', format, outfile: join(alone, 'out', file), logLevel: 'error' }
       await build({ stdin: { contents, resolveDir: alone }, ...options })
       const directory = directoryWith('millpond', binary)
@@ -96,7 +108,8 @@ describe('the archive named pg-boss', () => {
     await run(other, 'npm', 'install', sdkArchive, pgBossArchive)
     await run(other, 'sh', '-euc', fromGuide('sh', 'overrides'))
     await run(other, 'npm', 'install', await packWrapper('dependencies'))
-    const script = "console.log((await import('wrapper/index.mjs')).PgBoss === (await import('millpond/pg-boss')).PgBoss)"
+    const script =
+      "console.log((await import('wrapper/index.mjs')).PgBoss === (await import('millpond/pg-boss')).PgBoss)"
     assert.equal((await run(other, process.execPath, '--input-type=module', '-e', script)).stdout, 'true\n')
   })
 

@@ -16,7 +16,8 @@ const macDist = join(checkout, 'dist')
 
 before(async () => {
   for (const name of readdirSync(repository).filter((name) => !['dist', 'scripts'].includes(name))) {
-    if (/^[A-Z]|^(docs|packaging)$/.test(name)) cpSync(join(repository, name), join(checkout, name), { recursive: true })
+    if (/^[A-Z]|^(docs|packaging)$/.test(name))
+      cpSync(join(repository, name), join(checkout, name), { recursive: true })
     else symlinkSync(join(repository, name), join(checkout, name))
   }
   const scripts = join(checkout, 'scripts')
@@ -35,7 +36,13 @@ before(async () => {
     writeFileSync(join(scripts, name), `#!/bin/sh\n${body}\n`, { mode: 0o755 })
   }
   const target = resolve(repository, env.CARGO_TARGET_DIR ?? 'target')
-  const { stderr } = await run(checkout, 'env', `PATH=${scripts}:${env.PATH}`, `CARGO_TARGET_DIR=${target}`, 'scripts/dist')
+  const { stderr } = await run(
+    checkout,
+    'env',
+    `PATH=${scripts}:${env.PATH}`,
+    `CARGO_TARGET_DIR=${target}`,
+    'scripts/dist'
+  )
   assert.doesNotMatch(stderr, /readelf/)
 })
 

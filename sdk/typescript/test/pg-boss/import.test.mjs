@@ -63,18 +63,21 @@ test('an installation is imported once, with only a connection string, and stays
     assert.deepEqual(await fetchIds(boss, 'steps'), [child])
   })
 
-  await t.test('a repeat restores nothing that has since been deleted, and no jobs are reported as waiting', async () => {
-    await boss.deleteAllJobs()
-    await boss.unschedule('mail', 'daily')
-    const second = await runImport('--database-url', postgres.url)
-    assert.match(second.stdout, /jobs: 0 imported, 1209 already present, 0 skipped/)
-    assert.deepEqual([await boss.findJobs('bulk'), await boss.getSchedules()], [[], []])
-    await boss.publish('signed up')
-    assert.equal((await boss.findJobs('mail')).length, 1)
-    await boss.stop()
-    await boss.start()
-    assert.deepEqual(warnings, ['pg_boss_tables'])
-  })
+  await t.test(
+    'a repeat restores nothing that has since been deleted, and no jobs are reported as waiting',
+    async () => {
+      await boss.deleteAllJobs()
+      await boss.unschedule('mail', 'daily')
+      const second = await runImport('--database-url', postgres.url)
+      assert.match(second.stdout, /jobs: 0 imported, 1209 already present, 0 skipped/)
+      assert.deepEqual([await boss.findJobs('bulk'), await boss.getSchedules()], [[], []])
+      await boss.publish('signed up')
+      assert.equal((await boss.findJobs('mail')).length, 1)
+      await boss.stop()
+      await boss.start()
+      assert.deepEqual(warnings, ['pg_boss_tables'])
+    }
+  )
 })
 
 test('skipped jobs are reported with the reason, and imported once that is resolved', async (t) => {

@@ -78,7 +78,11 @@ for (const expression of ['* * * * *', 'FREQ=MINUTELY']) {
   test(`${expression} sends a job with the schedule's data and options`, async (t) => {
     const boss = await start(t)
     await boss.schedule('q', expression, { n: 1 }, { priority: 4 })
-    const id = await eventually('the schedule fires', async () => (await boss.getSchedule('q')).lastJobId, 60_000 + DEADLINE_MS)
+    const id = await eventually(
+      'the schedule fires',
+      async () => (await boss.getSchedule('q')).lastJobId,
+      60_000 + DEADLINE_MS
+    )
     assert.deepEqual(...like(await boss.getJobById('q', id), { data: { n: 1 }, priority: 4 }))
   })
 }

@@ -33,7 +33,13 @@ const SENDERS = {
   'send q': (boss, options) => boss.send('q', {}, options),
   'insert q': (boss, options) => boss.insert('q', [{}], options),
   'flow q': (boss, options) =>
-    boss.flow([{ ref: 'a', name: 'q' }, { ref: 'b', name: 'q', dependsOn: ['a'] }], options),
+    boss.flow(
+      [
+        { ref: 'a', name: 'q' },
+        { ref: 'b', name: 'q', dependsOn: ['a'] }
+      ],
+      options
+    ),
   'publish event': (boss, options) => boss.publish('event', {}, options)
 }
 

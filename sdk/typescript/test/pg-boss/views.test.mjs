@@ -9,7 +9,17 @@ import { startPostgres } from '../support/postgres.mjs'
 import { halt } from '../support/processes.mjs'
 import { startServer } from '../support/server.mjs'
 import { eventually } from '../support/wait.mjs'
-import { environmentOf, fetchIds, HOUR, jobIn, like, onReference, startBoss, stateOf, uniqueSchema } from './support.mjs'
+import {
+  environmentOf,
+  fetchIds,
+  HOUR,
+  jobIn,
+  like,
+  onReference,
+  startBoss,
+  stateOf,
+  uniqueSchema
+} from './support.mjs'
 
 let postgres, server, pool
 before(async () => {
@@ -265,10 +275,11 @@ test('a transaction sees its own deletions and changes as the server will apply 
     order by id`
   const pending = (await sql(select)).rows
   await sql('commit')
-  assert.deepEqual(
-    (await boss.findJobs('q')).map(({ state, priority }) => `${state} ${priority}`).sort(),
-    [...Array(4).fill('cancelled 0'), 'created 2', 'created 2']
-  )
+  assert.deepEqual((await boss.findJobs('q')).map(({ state, priority }) => `${state} ${priority}`).sort(), [
+    ...Array(4).fill('cancelled 0'),
+    'created 2',
+    'created 2'
+  ])
   assert.deepEqual((await sql(select)).rows, pending)
 })
 

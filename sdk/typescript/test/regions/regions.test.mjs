@@ -40,13 +40,16 @@ async function deliveredBy({ id }) {
   const url = `${example.QUEUE}/r/${id}/api/v3/topic/orders/consumer/audit`
   const headers = { accept: 'application/x-ndjson', 'vqs-max-messages': 10, 'vqs-visibility-timeout-seconds': 3600 }
   const lines = []
-  for (let text; (text = await request(url, { method: 'POST', headers })); ) lines.push(...text.trim().split('\n'))
+  for (let text; (text = await request(url, { method: 'POST', headers }));) lines.push(...text.trim().split('\n'))
   return lines.map((line) => JSON.parse(atob(JSON.parse(line).body)).name).sort()
 }
 
 async function holdsNothing(region) {
   const { regions } = JSON.parse(await request(`${region.url}/v1/regions`))
-  assert.deepEqual(regions.filter((each) => Number(each.refused_count) > 0), [])
+  assert.deepEqual(
+    regions.filter((each) => Number(each.refused_count) > 0),
+    []
+  )
   return regions.every((each) => each.state === 'local' || (each.state === 'up' && Number(each.deferred_count) === 0))
 }
 
@@ -122,7 +125,8 @@ describe('the example of three regions', () => {
     for (const region of regions) await eventually(`${region.id} holds nothing`, () => holdsNothing(region))
     for (const region of regions) await assertStoredOnce(load, region)
     const count = (outcome) => load.messages.filter((message) => message.outcome === outcome).length
-    if (IS_FULL) console.log(`soak: ${count('stored')} stored, ${count('deferred')} deferred, ${count(undefined)} failed`)
+    if (IS_FULL)
+      console.log(`soak: ${count('stored')} stored, ${count('deferred')} deferred, ${count(undefined)} failed`)
   })
 
   test("Millpond's SDK sends, works and awaits a job through another region", async (t) => {

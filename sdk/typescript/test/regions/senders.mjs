@@ -17,7 +17,12 @@ const venv = script('python-env', 'vercel-python', join(PINS, 'python/requiremen
 const require = createRequire(join(NODE_PROJECT, 'package.json'))
 
 function startPython(t, { QUEUE, APP_KEY, regions }) {
-  const args = ['-W', 'ignore:message was accepted', join(import.meta.dirname, 'sender.py'), ...regions.map(({ id }) => id)]
+  const args = [
+    '-W',
+    'ignore:message was accepted',
+    join(import.meta.dirname, 'sender.py'),
+    ...regions.map(({ id }) => id)
+  ]
   const env = { VERCEL_QUEUE_BASE_URL: `${QUEUE}/r/{region}`, VERCEL_QUEUE_TOKEN: APP_KEY }
   const child = spawn(join(venv, 'bin/python'), args, { env, stdio: ['pipe', 'pipe', 'inherit'] })
   t.after(() => child.kill('SIGKILL'))

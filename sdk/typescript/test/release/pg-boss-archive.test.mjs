@@ -23,7 +23,16 @@ const modules = resolve(import.meta.dirname, '../../node_modules')
 let project
 before(async () => {
   project = await offlineProject(writeProject(application('wrapper/index.mjs')))
-  await run(project, 'npm', 'install', '--strict-peer-deps', sdkArchive, platformArchive, pgBossArchive, await packWrapper())
+  await run(
+    project,
+    'npm',
+    'install',
+    '--strict-peer-deps',
+    sdkArchive,
+    platformArchive,
+    pgBossArchive,
+    await packWrapper()
+  )
 })
 
 test('is listed in SHA256SUMS, and is not among the archives that millpond-*.tgz selects', async () => {
@@ -42,7 +51,10 @@ test("gives require() the adapter's exports, and the version of pg-boss", async 
   assert.equal((await run(project, referenceNode(), '-e', script)).stdout, `PgBoss ${pgBossVersion}\n`)
 })
 
-for (const resolution of ['--module nodenext', '--module commonjs --moduleResolution node10 --ignoreDeprecations 6.0']) {
+for (const resolution of [
+  '--module nodenext',
+  '--module commonjs --moduleResolution node10 --ignoreDeprecations 6.0'
+]) {
   test(`has types with ${resolution}`, async () => {
     const source = `
       import { PgBoss, type Job } from 'pg-boss'

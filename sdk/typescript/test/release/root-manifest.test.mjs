@@ -10,7 +10,8 @@ import { repository } from '../support/server.mjs'
 
 const sdk = join(repository, 'sdk/typescript')
 
-test("the root package.json follows the SDK's", () => run(sdk, process.execPath, 'scripts/root-manifest.mjs', '--check'))
+test("the root package.json follows the SDK's", () =>
+  run(sdk, process.execPath, 'scripts/root-manifest.mjs', '--check'))
 
 test('the root package.json decides neither the module type nor an import of any script', async () => {
   assert.equal(JSON.parse(readFileSync(join(repository, 'package.json'), 'utf8')).type, undefined)

@@ -87,7 +87,12 @@ test('the SaaS example signs up, bills, keeps tenants apart, and finishes a job 
     const waiting = "select from pg_stat_activity where wait_event_type = 'Lock' and query ~ 'invoices'"
     await eventually('the handler waits', async () => (await rows(waiting)).length > 0)
     child.kill('SIGTERM')
-    await eventually('the API is closed', () => request(job).then(() => false, () => true))
+    await eventually('the API is closed', () =>
+      request(job).then(
+        () => false,
+        () => true
+      )
+    )
   } finally {
     await lock.end()
   }
@@ -137,7 +142,9 @@ test('the SaaS example pays only an approved refund, and does not ask again afte
   const first = await start(t, postgres.url)
   const acme = await first.request('/tenants', { name: 'Acme', email: 'ada@example.com' })
   const other = await first.request('/tenants', { name: 'Other', email: 'bob@example.com' })
-  const [small, large] = await Promise.all([900, 90_000].map((cents) => first.request(`/tenants/${acme.id}/refunds`, { cents })))
+  const [small, large] = await Promise.all(
+    [900, 90_000].map((cents) => first.request(`/tenants/${acme.id}/refunds`, { cents }))
+  )
   for (const { job } of [small, large]) {
     await eventually('the refund waits', async () => (await first.request(job)).waitingFor === 'approval')
   }
@@ -152,7 +159,9 @@ test('the SaaS example pays only an approved refund, and does not ask again afte
   assert.deepEqual([await decide(small.job, true), await decide(large.job, false)], [202, 202])
   assert.deepEqual([await resultOf(small), await resultOf(large)], [{ outcome: 'paid' }, { outcome: 'rejected' }])
   assert.equal(await decide(large.job, true), 409)
-  assert.deepEqual(await query(postgres.url, 'select cents, approved_by from refunds'), [{ cents: 900, approved_by: 'Grace' }])
+  assert.deepEqual(await query(postgres.url, 'select cents, approved_by from refunds'), [
+    { cents: 900, approved_by: 'Grace' }
+  ])
   child.kill('SIGTERM')
   await closed
   assert.doesNotMatch(output.stdout, /to finance/)

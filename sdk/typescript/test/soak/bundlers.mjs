@@ -203,7 +203,8 @@ describe('pnpm add', () => {
     const dev = startCommand(['dev', '--listen', '127.0.0.1:0'], { runner: [], program, cwd, env })
     t.after(() => dev.stop())
     const [, url] = await dev.until(/listening on (\S+)\n/)
-    const serves = (text) => eventually(`the app returns ${text}`, async () => (await (await fetch(url)).text()) === text)
+    const serves = (text) =>
+      eventually(`the app returns ${text}`, async () => (await (await fetch(url)).text()) === text)
     await serves('one')
     writeProject(app('two'), cwd)
     await serves('two')

@@ -38,12 +38,7 @@ const pick = (items) => items[Math.floor(Math.random() * items.length)]
 async function startHaproxy(t, servers) {
   const [port, file] = [await freePort(), join(temporaryDirectory(), 'haproxy.cfg')]
   const backends = servers.map(({ url }, index) => `  server s${index} ${new URL(url).host} check`)
-  const defaults = [
-    '  mode http',
-    '  timeout connect 5000',
-    '  timeout client 50000',
-    '  timeout server 50000'
-  ]
+  const defaults = ['  mode http', '  timeout connect 5000', '  timeout client 50000', '  timeout server 50000']
   const lines = ['defaults', ...defaults, 'listen millpond', `  bind 127.0.0.1:${port}`, ...backends]
   writeFileSync(file, `${lines.join('\n')}\n`)
   const program = existsSync('/usr/sbin/haproxy') ? '/usr/sbin/haproxy' : 'haproxy'
@@ -214,11 +209,7 @@ test('every job of a worker that stayed healthy completes exactly once', async (
     repeat(3000, async (round) => {
       await faults[round % faults.length]()
       const before = sent.length
-      await eventually(
-        'sends succeed',
-        () => sent.length > before + 30 || performance.now() > end,
-        DEADLINE_MS
-      )
+      await eventually('sends succeed', () => sent.length > before + 30 || performance.now() > end, DEADLINE_MS)
     }),
     repeat(4000, () => fleet.redeploy()),
     repeat(10_000, () => fleet.freeze())

@@ -44,8 +44,7 @@ async function startLoad(servers) {
     for (const message of messages) onDelivery(message.event.id)
     const result =
       messages.length && (await call(server, `queues/${queue}:ack`, { leases: messages.map((m) => m.lease) }))
-    if (result && result.stale_leases.length === 0)
-      for (const message of messages) acked.add(message.event.id)
+    if (result && result.stale_leases.length === 0) for (const message of messages) acked.add(message.event.id)
   }
   const noteReturn = (id) => acked.has(id) && returned.push(id)
   async function sendAndWork() {

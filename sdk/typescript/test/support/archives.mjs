@@ -22,9 +22,7 @@ export const pgBossArchive = join(dist, `pg-boss-${pgBossVersion}.tgz`)
 
 /** A user's environment: without the settings that `npm test` passes down, and without the binary of the checkout. */
 export const env = {
-  ...Object.fromEntries(
-    Object.entries(process.env).filter(([name]) => !/^(npm_|MILLPOND_BINARY$)/i.test(name))
-  ),
+  ...Object.fromEntries(Object.entries(process.env).filter(([name]) => !/^(npm_|MILLPOND_BINARY$)/i.test(name))),
   npm_config_cache: temporaryDirectory(),
   npm_config_offline: 'true',
   npm_config_audit: 'false',

@@ -5,10 +5,7 @@ import { join } from 'node:path'
 export function referenceNode() {
   const [major, minor] = process.versions.node.split('.').map(Number)
   if (major > 22 || (major === 22 && minor >= 12)) return process.execPath
-  const path = join(
-    import.meta.dirname,
-    `node22/node_modules/node-${process.platform}-${process.arch}/bin/node`
-  )
+  const path = join(import.meta.dirname, `node22/node_modules/node-${process.platform}-${process.arch}/bin/node`)
   if (!existsSync(path)) throw new Error('Node 22 is missing: run `npm ci` in test/support/node22')
   return path
 }

@@ -32,9 +32,7 @@ export function unprivileged() {
   const cwd = temporaryDirectory()
   if (process.getuid() !== 0) return { cwd }
   const users = readFileSync('/etc/passwd', 'utf8')
-  const [, uid, gid] = (
-    /^postgres:.*?:(\d+):(\d+)/m.exec(users) ?? /^nobody:.*?:(\d+):(\d+)/m.exec(users)
-  ).map(Number)
+  const [, uid, gid] = (/^postgres:.*?:(\d+):(\d+)/m.exec(users) ?? /^nobody:.*?:(\d+):(\d+)/m.exec(users)).map(Number)
   chownSync(cwd, uid, gid)
   return { cwd, uid, gid }
 }

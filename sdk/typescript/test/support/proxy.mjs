@@ -50,9 +50,7 @@ export async function startProxy(t, target) {
     if (proxy.drop(seen, content.toString())) response.destroy()
     else response.writeHead(answer.statusCode).end(proxy.rewrite?.(content.toString()) ?? content)
   }
-  const server = createServer((incoming, response) =>
-    forward(incoming, response).catch(() => response.destroy())
-  )
+  const server = createServer((incoming, response) => forward(incoming, response).catch(() => response.destroy()))
   await once(server.listen(0, '127.0.0.1'), 'listening')
   t.after(() => {
     server.close().closeAllConnections()

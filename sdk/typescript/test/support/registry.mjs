@@ -21,13 +21,22 @@ export async function startRegistry(t) {
     if (paths.length === 0) return problem(response, 404, 'not_found')
     const manifest = (each) => ({ ...packages[each], name, dist: { tarball: `${registry.url}/${name}/-/${each}` } })
     response.setHeader('cache-control', 'max-age=3600')
-    if (!path) return { name, versions: Object.fromEntries(paths.map((each) => [packages[each].version, manifest(each)])) }
+    if (!path)
+      return { name, versions: Object.fromEntries(paths.map((each) => [packages[each].version, manifest(each)])) }
 
     const isInstalled = existsSync(join(sdk, path, 'package.json'))
     const directory = isInstalled ? join(sdk, path) : writeProject({ 'package.json': manifest(path) })
     // npm also accepts an archive that is not compressed.
     const archive = join(temporaryDirectory(), 'package.tar')
-    await run(dirname(directory), 'tar', '-cf', archive, '--exclude=node_modules', '--exclude=*.map', basename(directory))
+    await run(
+      dirname(directory),
+      'tar',
+      '-cf',
+      archive,
+      '--exclude=node_modules',
+      '--exclude=*.map',
+      basename(directory)
+    )
     response.end(await readFile(archive))
   })
   const settings = [`registry=${registry.url}`, 'offline=false', 'ignore_scripts=false']

@@ -39,13 +39,9 @@ export function crashTests(store) {
     assert.equal((await counts('effects')).totalCount, 2)
     const { completedCount, totalCount } = await counts('q~done')
     assert.deepEqual([completedCount, totalCount], [1, 1])
-    if (store.databaseUrl)
-      assert.deepEqual(await notes(store, 'kill'), ['kill mutation', 'kill onComplete success'])
+    if (store.databaseUrl) assert.deepEqual(await notes(store, 'kill'), ['kill mutation', 'kill onComplete success'])
     const { value: record } = await millpond.jobQueue('workpool~failures').findJobs().next()
-    assert.equal(
-      record.output.message,
-      `queue q: task ${once} (act) failed for good after 1 attempts: ${LOST}`
-    )
+    assert.equal(record.output.message, `queue q: task ${once} (act) failed for good after 1 attempts: ${LOST}`)
   })
 
   test('1,000 tasks over two processes never exceed maxParallelism, across a server kill', async (t) => {
@@ -71,17 +67,11 @@ export function crashTests(store) {
     await eventually('the pool is full halfway', () => started.length === 500 + maxParallelism)
     await server.stop('SIGKILL')
     await server.restart()
-    await eventually(
-      'the pool is still full',
-      async () => (await counts('q')).why.reason === 'concurrency_full'
-    )
+    await eventually('the pool is still full', async () => (await counts('q')).why.reason === 'concurrency_full')
     restarted.open()
     await drained('q')
     assert.equal(most, maxParallelism)
-    assert.deepEqual(
-      [started.length, new Set(started).size, (await counts('q')).completedCount],
-      [1000, 1000, 1000]
-    )
+    assert.deepEqual([started.length, new Set(started).size, (await counts('q')).completedCount], [1000, 1000, 1000])
   })
 
   test(`cancelAll notifies each of ${CANCELLED_TASKS} tasks once while another queue works`, async (t) => {

@@ -65,12 +65,7 @@ export function mutationTests(store) {
     const [queue, next] = [new Queue('q'), new Queue('next')]
     const { workpool, ctx, until, counts, millpond } = await setUp(t, store, {
       step: transactional(async (ctx, { outcome }) => {
-        const id = await next.enqueueAction(
-          ctx,
-          'f',
-          { text: 'nul \0' },
-          { ...LATER, retry: true, onComplete: 'g' }
-        )
+        const id = await next.enqueueAction(ctx, 'f', { text: 'nul \0' }, { ...LATER, retry: true, onComplete: 'g' })
         if (outcome === 'throw') fail('broken')
         return outcome === 'big' ? 'x'.repeat(1_000_000) : id
       })
@@ -92,9 +87,7 @@ export function mutationTests(store) {
     const queue = new Queue('q')
     let leaked
     const { workpool, counts } = await setUp(t, store, {
-      inner: transactional((ctx, { throws }) =>
-        queue.enqueueAction(ctx, 'f').then(() => throws && fail('no'))
-      ),
+      inner: transactional((ctx, { throws }) => queue.enqueueAction(ctx, 'f').then(() => throws && fail('no'))),
       outer: transactional(async (ctx) => {
         leaked = ctx
         await Promise.allSettled([

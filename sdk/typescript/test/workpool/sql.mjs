@@ -12,9 +12,7 @@ export function sqlTests(store) {
     const { workpool, ctx, until } = await setUp(t, store, {
       write: mutation(async (ctx, { note, throws }) => {
         await insert(ctx, note)
-        return throws
-          ? fail('no')
-          : ctx.sql.query('select current_setting($1) as level', ['transaction_isolation'])
+        return throws ? fail('no') : ctx.sql.query('select current_setting($1) as level', ['transaction_isolation'])
       })
     })
     workpool.start()
@@ -49,9 +47,7 @@ export function sqlTests(store) {
 
   test('nested calls share one connection, with a savepoint each', async (t) => {
     const functions = {
-      count: query(
-        async (ctx, { n }) => (await ctx.sql`select from notes where note like ${`nested ${n} %`}`).length
-      ),
+      count: query(async (ctx, { n }) => (await ctx.sql`select from notes where note like ${`nested ${n} %`}`).length),
       inner: mutation(async (ctx, { note, twice }) => {
         await insert(ctx, note)
         if (twice) await insert(ctx, note)
@@ -135,8 +131,7 @@ export function sqlTests(store) {
     const { workpool, ctx, until, lines } = await setUp(t, store, {
       write: mutation(async (ctx) => {
         // The stored deadline is in the past after an outage, until the server writes the lease again.
-        if (++runs === 1)
-          await runSql(store.databaseUrl, 'update millpond.delivery set due_at = 1 where state = 2')
+        if (++runs === 1) await runSql(store.databaseUrl, 'update millpond.delivery set due_at = 1 where state = 2')
         await insert(ctx, 'overdue')
       })
     })

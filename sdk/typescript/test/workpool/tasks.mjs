@@ -71,9 +71,7 @@ export function taskTests(store) {
     const queue = new Queue('q')
     const runAt = Date.now() + 300
     const [later, at, past] = await Promise.all(
-      [{ runAfter: HOUR_MS }, { runAt }, { runAt: new Date(0) }].map((o) =>
-        queue.enqueueAction(ctx, 'now', {}, o)
-      )
+      [{ runAfter: HOUR_MS }, { runAt }, { runAt: new Date(0) }].map((o) => queue.enqueueAction(ctx, 'now', {}, o))
     )
     await until(queue, past, 'success')
     assert.ok((await until(queue, at, 'success')).returnValue >= runAt)
@@ -246,10 +244,7 @@ export function taskTests(store) {
     await paused.resume(ctx)
     await until(paused, id, 'success')
     assert.equal(await workpool.run('queue:dispatch', { queue: 'paused' }), null)
-    await assert.rejects(
-      workpool.run('queue:dispatch', { queue: 'typo' }),
-      /expected the name of an existing pool/
-    )
+    await assert.rejects(workpool.run('queue:dispatch', { queue: 'typo' }), /expected the name of an existing pool/)
   })
 
   test('a renamed function, a wrong kind, an unusable result and a timeout fail with clear errors', async (t) => {
@@ -274,10 +269,7 @@ export function taskTests(store) {
       ['string', /^just text$/],
       ['slow', /timed out after 1000 ms/, {}, { timeoutMs: 1000 }]
     ]) {
-      assert.match(
-        (await until(queue, await queue.enqueueAction(ctx, fn, args, options), 'failed')).error,
-        expected
-      )
+      assert.match((await until(queue, await queue.enqueueAction(ctx, fn, args, options), 'failed')).error, expected)
     }
     const oversized = await queue.enqueueAction(ctx, 'big', {}, { retry: true })
     assert.equal((await until(queue, oversized, 'failed')).attempts, 1)
@@ -310,10 +302,7 @@ export function taskTests(store) {
     const kept = await lasting.enqueueAction(ctx, 'f')
     assert.equal((await brief.status(ctx, removed)).state, 'pending')
     workpool.start()
-    await eventually(
-      'the task is removed',
-      async () => calls.length > 0 && !(await brief.status(ctx, removed))
-    )
+    await eventually('the task is removed', async () => calls.length > 0 && !(await brief.status(ctx, removed)))
     assert.deepEqual(calls, [{ kind: 'success', returnValue: 1 }])
     await until(lasting, kept, 'success')
     assert.equal((await millpond.jobQueue('q').getJob(kept)).deleteAfterMs, 0)

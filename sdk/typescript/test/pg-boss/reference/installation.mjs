@@ -16,7 +16,10 @@ export async function writeTraced({ PgBoss }, connectionString, schema, traceCon
   const boss = await new PgBoss({ connectionString, schema, supervise: false, openTelemetry }).start()
   try {
     await boss.createQueue('q')
-    const flow = await boss.flow([{ ref: 'a', name: 'q' }, { ref: 'b', name: 'q', dependsOn: ['a'] }])
+    const flow = await boss.flow([
+      { ref: 'a', name: 'q' },
+      { ref: 'b', name: 'q', dependsOn: ['a'] }
+    ])
     return [await boss.send('q'), ...Object.values(flow)]
   } finally {
     await boss.stop()

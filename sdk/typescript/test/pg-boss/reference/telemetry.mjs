@@ -18,7 +18,10 @@ export async function recordTelemetry({ PgBoss }, options, t) {
     await boss.insert('b', [{}, {}])
     for (const data of [{ n: 1 }, { n: 2 }]) await boss.upsert('b', data, { singletonKey: 'k' })
     await boss.update('b', { n: 3 }, { singletonKey: 'k' })
-    await boss.flow([{ ref: 'x', name: 'b' }, { ref: 'y', name: 'a/1', dependsOn: ['x'] }])
+    await boss.flow([
+      { ref: 'x', name: 'b' },
+      { ref: 'y', name: 'a/1', dependsOn: ['x'] }
+    ])
     const jobs = await boss.fetch('b', { batchSize: 4 })
     await boss.touch('b', jobs[0])
     await boss.cancel('b', jobs)
