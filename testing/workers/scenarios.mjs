@@ -8,8 +8,9 @@ const STORAGE_DOWN = problem(503, 'storage_unavailable', { retryable: true })
 const INTERNAL = problem(500, 'internal', { effect: 'unknown' })
 /** An API gateway's JSON error, which unlike the server's has no `effect`. */
 const GATEWAY_ERROR = { status: 403, code: 'forbidden' }
+const JSON_PAGE = { status: 200, message: 'maintenance' }
 /** The responses of a proxy that cannot reach its server, or does not know it yet. */
-const PAGES = [503, 404, 401, 403, 302, 200, GATEWAY_ERROR, 408, 429, 500, 522]
+const PAGES = [503, 404, 401, 403, 302, 200, JSON_PAGE, GATEWAY_ERROR, 408, 429, 500, 522]
 const LARGE = 'x'.repeat(20_000)
 
 const COMPLETED = { state: 'completed', runs: 1, aborts: 0, failures: 0, retries: 0, output: 'done' }
@@ -78,7 +79,7 @@ const PROXY_STATUSES = [
     script: [
       ...running({ retry_limit: 1 }),
       ['refuse', 'step', PAGES],
-      ['refuse', 'list of steps', [404, 401, 302, 200, 500]],
+      ['refuse', 'list of steps', [404, 401, 302, 200, JSON_PAGE, 500]],
       ['step', 'a', 'pay'],
       ['throw', 'a'],
       ['untilRun', 'a', 2],
@@ -89,9 +90,23 @@ const PROXY_STATUSES = [
     differences: [NO_STEPS]
   },
   {
+    name: "a handler reads its parents and adds to its batch through a proxy's pages",
+    script: [
+      ['sendInBatch', 'a'],
+      ['start'],
+      ['refuse', 'list of parents', [404, JSON_PAGE, 500]],
+      ['refuse', 'addition to a batch', [404, JSON_PAGE, 500]],
+      ['readParents', 'a'],
+      ['addToBatch', 'a'],
+      ['return', 'a']
+    ],
+    jobs: { a: COMPLETED },
+    differences: [{ workers: ['rust'], applies: false, because: 'Its handlers make these calls with a plain client.' }]
+  },
+  {
     name: "a watch is retried through a proxy's pages",
     script: [
-      ['refuse', 'watch', [404, 401, 302, 200, 408, 429, 500]],
+      ['refuse', 'watch', [404, 401, 302, JSON_PAGE, 408, 429, 500]],
       ...running(),
       ['end', 'a', 'cancel'],
       ['untilAborted', 'a'],

@@ -337,3 +337,21 @@ test('MILLPOND_URL overrides a data directory or database only with a warning', 
   await (await new PgBoss({ dataDir: '/unused' }).start()).stop()
   assert.deepEqual(warnings, ['dataDir is not used', 'database is not used', 'dataDir is not used'])
 })
+
+test('after a long poll fails, the next one uses no connection that was idle', async (t) => {
+  const sockets = new Set()
+  let isDropped = false
+  const mock = await startMock(t, (_, { socket }) => {
+    if (isDropped && sockets.has(socket)) return void socket.destroy()
+    sockets.add(socket)
+    return {}
+  })
+  mock.server.keepAliveTimeout = 600_000
+  const connection = await connect({ url: mock.url })
+  t.after(() => connection.close())
+  const poll = () => connection.request('GET', '/poll', { signal: new AbortController().signal, retry: false })
+  await Promise.all([poll(), poll(), poll()])
+  isDropped = true
+  await assert.rejects(poll(), { code: 'connection_lost' })
+  assert.deepEqual(await poll(), {})
+})

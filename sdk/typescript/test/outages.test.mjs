@@ -48,7 +48,8 @@ describe('behind a proxy', () => {
       const id = await worker.send()
       await eventually('the handler starts', () => gated.runs)
       let [refused, dropped] = [0, 0]
-      proxy.refuse = (request) => isCompletion(request) && [503, 500, 404, 429, 522][refused++]
+      proxy.refuse = (request) =>
+        isCompletion(request) && [503, 500, 404, { status: 200, body: '{}' }, 429, 522][refused++]
       proxy.drop = (request) => isCompletion(request) && dropped++ === 0
       gated.finish()
       await untilState(queue, id, 'completed')

@@ -72,6 +72,21 @@ test('SIGTERM drains every client of the process, and is then raised again', asy
   assert.deepEqual(await worker.exited, [null, 'SIGTERM'])
 })
 
+test("SIGTERM stops a client's job queue workers while its tasks drain", async (t) => {
+  const queue = await fixture.newQueue()
+  const worker = await startWorker(t, { names: ['beside'], queue: queue.name, work: { shutdownTimeoutMs: 3_600_000 } })
+  const handle = await fixture.millpond.task('beside').enqueue({})
+  await worker.printed('started')
+  worker.child.kill('SIGTERM')
+  await untilNoWorker(fixture.millpond, 'beside')
+  await untilNoWorker(fixture.millpond, queue.name)
+  const { id } = await queue.send({})
+  worker.child.stdin.write('\n')
+  assert.equal(await handle.result(), 0)
+  assert.deepEqual(await worker.exited, [null, 'SIGTERM'])
+  assert.equal((await queue.getJob(id)).state, 'created')
+})
+
 test("an attached server outlasts a Ctrl-C to its worker's process group", async (t) => {
   const connect = { dataDir: temporaryDirectory() }
   const worker = await startWorker(t, { connect, names: ['attached'] })

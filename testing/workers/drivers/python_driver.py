@@ -33,3 +33,7 @@ def handle() -> str:
                     job.log(text)
                 case ["step", text]:
                     job.step(text, lambda: control.sendall(b"step\n"))
+                case ["parents"]:
+                    job.parent_outputs()
+                case ["add"] if job.batch:
+                    job.batch.add([handle.using(delay=3600).prepare()])

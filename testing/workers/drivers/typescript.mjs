@@ -10,7 +10,7 @@ const concurrency = Number(CONCURRENCY)
 const timeoutMs = STOP_SECONDS * 1000
 const onError = ({ code, message }) => console.error(`${code}: ${message}`)
 
-async function handle(id, { signal, log, step }) {
+async function handle(id, { signal, log, step, parentOutputs, batch }) {
   const socket = connect(Number(CONTROL_PORT), '127.0.0.1').setNoDelay()
   const send = (line) => void socket.write(`${line}\n`)
   send(id)
@@ -24,6 +24,8 @@ async function handle(id, { signal, log, step }) {
     if (command === 'throw') throw new Error(text)
     if (command === 'log') log(text)
     if (command === 'step') await step(text, () => send('step'))
+    if (command === 'parents') await parentOutputs()
+    if (command === 'add') await batch.add([{ queue: 'q', delayMs: 3_600_000 }])
   }
 }
 

@@ -16,6 +16,12 @@ const JOBS = {
     const { results } = await stage.request('/jobQueues/q:send', { jobs: [{ ...JOB, ...options }] })
     stage.ids[name] = results[0].id
   },
+  /** The batch stays open, so its final job never runs. */
+  async sendInBatch(stage, name) {
+    const job = { ...JOB, queue: 'q' }
+    const { results } = await stage.request('/jobBatches', { jobs: [job], final_job: job })
+    stage.ids[name] = results[0].id
+  },
   /** Another client ends the job with `cancel`, `delete`, `fail` or `release`. */
   async end(stage, name, verb) {
     const { ids } = await stage.request(`/jobQueues/q:${verb}`, { jobs: [{ id: stage.ids[name] }] })
@@ -47,6 +53,8 @@ const HANDLERS = {
   throw: (stage, name) => command(stage, name, 'throw', 'declined'),
   log: (stage, name, line) => command(stage, name, 'log', line),
   step: (stage, name, step) => command(stage, name, 'step', step),
+  readParents: (stage, name) => command(stage, name, 'parents'),
+  addToBatch: (stage, name) => command(stage, name, 'add'),
   untilRun: (stage, name, number = 1) => stage.until(`${name} starts`, () => stage.runs(name).length >= number),
   untilAborted: (stage, name) =>
     stage.until(`${name} is aborted`, () => stage.runs(name).at(-1)?.lines.includes('aborted'))

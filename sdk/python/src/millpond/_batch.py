@@ -1,6 +1,6 @@
 """Any number of jobs, and a final job that runs after them."""
 
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from contextlib import suppress
 from typing import Any, Generic, TypeVar
 
@@ -32,6 +32,7 @@ class JobBatch(Generic[R_co]):
         self._final = final
         self._member: Wire | None = None
         self._repeats: Repeats | None = None
+        self._has_ended: Callable[[], bool] | None = None
 
     def __repr__(self) -> str:
         return f"<JobBatch {self.id}>"
@@ -48,7 +49,9 @@ class JobBatch(Generic[R_co]):
 
     def _add(self: "JobBatch[Any]", members: Members) -> Operation[None]:
         """Adds prepared jobs. Once the batch is sealed, only a member's `current_job().batch` can."""
-        return BatchSender(self._client, given(member=self._member), self._repeats, self.id).send(members)
+        return BatchSender(self._client, given(member=self._member), self._repeats, self.id, self._has_ended).send(
+            members
+        )
 
     def _seal(self: "JobBatch[Any]") -> Operation[None]:
         """Lets the final job run once no member is pending."""
@@ -107,7 +110,7 @@ class JobBatch(Generic[R_co]):
             yield from self._client.run_inline([(final.queue, final.id)])
 
 
-def batch_of(client: Client, job: Wire) -> JobBatch[Any]:
+def batch_of(client: Client, job: Wire, has_ended: Callable[[], bool]) -> JobBatch[Any]:
     """Returns the handle for one attempt of a member or a final job."""
     batch: JobBatch[Any] = JobBatch(client, job["batch_id"])
     if "batch_counts" in job:
@@ -115,6 +118,7 @@ def batch_of(client: Client, job: Wire) -> JobBatch[Any]:
     elif "lease_generation" in job:
         batch._member = {name: job[name] for name in ("queue", "id", "lease_generation")}
         batch._repeats = Repeats()
+        batch._has_ended = has_ended
     else:
         batch._repeats = Repeats(inline_member=job["id"])
     return batch

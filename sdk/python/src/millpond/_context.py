@@ -14,6 +14,7 @@ from typing import Any, ParamSpec, TypeVar, cast, overload
 from ._batch import JobBatch, batch_of
 from ._client import Client
 from ._errors import MillpondError, invalid_field, output_unavailable
+from ._http.connection import persist
 from ._operation import Operation, arun, run
 from ._options import Duration
 from ._records import Wire
@@ -70,7 +71,7 @@ class JobContext:
         """The task's name, or None for another payload."""
         self.data: Any = job["data"]
         """The payload, which for a task has `args` and `kwargs` as JSON."""
-        self.batch: JobBatch[Any] | None = batch_of(client, job) if "batch_id" in job else None
+        self.batch: JobBatch[Any] | None = batch_of(client, job, self._lacks_lease) if "batch_id" in job else None
         """The batch of which the job is a member or the final job."""
         self._client = client
         self._job = job
@@ -95,6 +96,9 @@ class JobContext:
     def _is_abandoned(self) -> bool:
         """Whether the attempt was stopped without failing, so that its exception is not worth reporting."""
         return self._is_cancelled and not self._has_timed_out
+
+    def _lacks_lease(self) -> bool:
+        return self._is_cancelled or self._has_ended or "lease_generation" not in self._job
 
     def progress(self, value: object) -> None:
         """Sets the job's progress to a JSON value of up to 4 KiB. It does not wait for the server."""
@@ -162,7 +166,9 @@ class JobContext:
 
     def _parent_outputs(self, task: Task[..., Any, Any] | None) -> Operation[dict[str, Any]]:
         path = f"/jobQueues/{self.queue}/jobs/{self.id}/parents"
-        pages = yield from self._client.connection.whole_pages(path, include_outputs="true")
+        pages = yield from persist(
+            lambda: self._client.connection.whole_pages(path, include_outputs="true"), self._lacks_lease
+        )
         if count := max(page.get("deleted_output_count", 0) for page in pages):
             message = f"{count} of the parents of job {self.id} had an output that was deleted"
             raise MillpondError("output_unavailable", message, value=self.id)
@@ -180,7 +186,7 @@ class JobContext:
 
     def _task_of(self, parent: Wire) -> Operation[str | None]:
         path = f"/jobQueues/{parent['queue']}/jobs/{parent['id']}"
-        return task_name((yield from self._client.connection.request("GET", path)))
+        return task_name((yield from persist(lambda: self._client.connection.request("GET", path), self._lacks_lease)))
 
     def _use_steps(self) -> Steps:
         with _creating_steps:

@@ -7,9 +7,13 @@ import type { Response } from './transport.js'
 const SHOWN_LENGTH_MAX = 200
 /** A proxy returns these while the server behind it restarts. Those from 520 are Cloudflare's. */
 const GATEWAY_FAILURES = [502, 503, 504, 520, 521, 522, 523, 524]
+/** The routes of senders and workers, whose responses have one of `LISTS`. A proxy's page can be JSON with status 200. */
+const RETURNS_LIST =
+  /\/(jobQueues\/[^/]+(:(send|fetch|complete|fail|release|touch|report|step)|\/jobs\/[^/]+\/(steps|parents))|jobBatches\/[^/]+:add|workers:watch|jobs:commit)(\?|$)/
+const LISTS = ['results', 'jobs', 'ids', 'ready', 'steps', 'affected_counts']
 
 /** Returns the body of a successful response, and throws the error of any other. */
-export function decode(response: Response): unknown {
+export function decode(response: Response, path = ''): unknown {
   const { status } = response
   const text = response.body.toString()
   let body: unknown
@@ -18,7 +22,8 @@ export function decode(response: Response): unknown {
   } catch {
     body = undefined
   }
-  if (status < 300 && body !== undefined) return body
+  const hasList = (name: string) => Array.isArray((body as Record<string, unknown> | null)?.[name])
+  if (status < 300 && body !== undefined && (LISTS.some(hasList) || !RETURNS_LIST.test(path))) return body
   throw serverError(status, body) ?? proxyError(response, text)
 }
 

@@ -152,8 +152,11 @@ export class Transport {
       if (reusable) {
         this.#idle.push(connection)
       } else {
-        this.#dedicated.splice(this.#dedicated.indexOf(connection), 1)
-        void connection.client.destroy()
+        // A network that has silently dropped this connection has probably dropped the idle ones too.
+        for (const each of [connection, ...(signal?.aborted ? [] : this.#idle.splice(0))]) {
+          this.#dedicated.splice(this.#dedicated.indexOf(each), 1)
+          void each.client.destroy()
+        }
       }
     }
   }

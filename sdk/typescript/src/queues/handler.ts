@@ -110,8 +110,8 @@ export function jobKind<Data>(
       waitForSignal: steps.waitForSignal,
       progress: (value) => lease.reporter?.progress(value),
       log: (line) => lease.reporter?.log(line),
-      parentOutputs: () => readParentOutputs(connection, job),
-      batch: batchOfAttempt(session, job),
+      parentOutputs: () => lease.persist(() => readParentOutputs(connection, job)),
+      batch: batchOfAttempt(session, lease),
       complete: (options) => completeWithHandler(session, attempt, lease, options)
     })
     const handle = async () => {
@@ -178,10 +178,10 @@ function batchContextOf(session: Session, attempt: Attempt<ActiveJob>): BatchWor
     signalOf: (job) => attempt.signal(leaseOf(job)),
     progress: (job, value) => leaseOf(job).reporter?.progress(value),
     log: (job, line) => leaseOf(job).reporter?.log(line),
-    parentOutputs: async (job) => readParentOutputs(session.connection, leaseOf(job).job),
+    parentOutputs: async (job) => leaseOf(job).persist(() => readParentOutputs(session.connection, leaseOf(job).job)),
     batchOf: (job) => {
       // One handle per attempt, because it numbers the equal jobs that it adds.
-      batches ??= new Map(attempt.leases.map((lease) => [lease, batchOfAttempt(session, lease.job)]))
+      batches ??= new Map(attempt.leases.map((lease) => [lease, batchOfAttempt(session, lease)]))
       return batches.get(leaseOf(job))
     }
   })

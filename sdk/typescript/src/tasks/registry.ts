@@ -12,7 +12,9 @@ export class Registry {
   readonly session: Session
   readonly tasks = new Map<string, Task<never>>()
   readonly queues: TaskQueues
-  readonly running = new Set<{ tasks: readonly Task<never>[]; coversAll: boolean } & Pick<Worker, 'stop'>>()
+  readonly running = new Set<
+    { tasks: readonly Task<never>[]; coversAll: boolean; timeoutMs: number } & Pick<Worker, 'stop'>
+  >()
   readonly #declaredInThisTick = new Set<string>()
   #sendCount = 0
   readonly #onDrained: (() => void)[] = []

@@ -14,8 +14,8 @@ const ECHO_MS = 100
 const OURS = Symbol.for('millpond.signal listener')
 
 export interface Drainable {
-  /** Stops gracefully, or with a timeout of 0 at once. */
-  stop(options?: { timeoutMs: 0 }): Promise<void>
+  /** Stops gracefully, or with a timeout of 0 at once. If the process `exits`, so do the client's other workers. */
+  stop(exits: boolean, options?: { timeoutMs: 0 }): Promise<void>
   /** Closes the client. */
   close(): Promise<void>
 }
@@ -49,12 +49,13 @@ async function onSignal(signal: NodeJS.Signals): Promise<void> {
   if (draining) {
     // An application that has cleaned up, as NestJS does, removes its listener and raises the signal again to exit.
     if (exits && !draining.exits) draining.exits = true
-    else if (now() - draining.since > ECHO_MS) for (const member of draining.members) void member.stop({ timeoutMs: 0 })
+    else if (now() - draining.since > ECHO_MS)
+      for (const member of draining.members) void member.stop(draining.exits, { timeoutMs: 0 })
     return
   }
   const drain = { since: now(), members: [...members], exits }
   draining = drain
-  await Promise.allSettled(drain.members.map((member) => member.stop()))
+  await Promise.allSettled(drain.members.map((member) => member.stop(exits)))
   if (drain.exits) await Promise.allSettled(drain.members.map((member) => member.close()))
   draining = undefined
   updateListeners()

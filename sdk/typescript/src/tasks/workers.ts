@@ -40,10 +40,11 @@ export class TaskWorkers {
   readonly tasks: readonly Task<never>[]
   /** @internal Whether the application expects every task to run. */
   readonly coversAll: boolean
+  /** @internal */
+  readonly timeoutMs: number
   readonly #registry: Registry
   readonly #options: WorkOptions
   readonly #schedules: TaskSchedules
-  readonly #timeoutMs: number
   #isStopping = false
   #workers: Promise<Worker>[] = []
   #ignoreSignals: (() => void) | undefined
@@ -54,7 +55,7 @@ export class TaskWorkers {
     const { tasks, handleSignals = true, shutdownTimeoutMs = SHUTDOWN_TIMEOUT_MS, onError } = options
     checkBoolean('handleSignals', handleSignals)
     if (onError !== undefined) checkFunction('onError', onError)
-    this.#timeoutMs = checkInteger('shutdownTimeoutMs', shutdownTimeoutMs, 0, TIMER_MAX_MS)
+    this.timeoutMs = checkInteger('shutdownTimeoutMs', shutdownTimeoutMs, 0, TIMER_MAX_MS)
     this.tasks = select(registry, tasks)
     this.coversAll = tasks === undefined
     this.#registry = registry
@@ -66,7 +67,7 @@ export class TaskWorkers {
   async start({ close, schedules }: { close: () => Promise<void>; schedules: boolean }): Promise<this> {
     this.#registry.running.add(this)
     if (this.#options.handleSignals) {
-      this.#ignoreSignals = drainOnSignals({ stop: (options) => this.stop(options), close })
+      this.#ignoreSignals = drainOnSignals({ stop: (exits, options) => this.#stopOnSignal(exits, options), close })
     }
     try {
       await this.#setUp(this.tasks, schedules)
@@ -86,7 +87,7 @@ export class TaskWorkers {
   /** Stops fetching and waits for running handlers. The client stays open. Default timeout: `shutdownTimeoutMs`. */
   async stop(options: StopOptions = {}): Promise<void> {
     stopTimeoutMs(options)
-    const deadline = now() + (options.timeoutMs ?? this.#timeoutMs)
+    const deadline = now() + (options.timeoutMs ?? this.timeoutMs)
     this.#isStopping = true
     this.#schedules.stop()
     const stop = async (starting: Promise<Worker>) => {
@@ -97,6 +98,13 @@ export class TaskWorkers {
     await until(deadline + 2 * STOP_MARGIN_MS, Promise.all(this.#workers.map(stop)))
     this.#registry.running.delete(this)
     this.#ignoreSignals?.()
+  }
+
+  async #stopOnSignal(exits: boolean, options?: StopOptions): Promise<void> {
+    const { running, session } = this.#registry
+    const timeoutMs = options?.timeoutMs ?? Math.max(this.timeoutMs, ...Array.from(running, (each) => each.timeoutMs))
+    const others = exits ? [...session.workers] : []
+    await Promise.all([this.stop(options), ...others.map((worker) => worker.stop({ timeoutMs }))])
   }
 
   async #setUp(tasks: readonly Task<never>[], schedules: boolean): Promise<void> {

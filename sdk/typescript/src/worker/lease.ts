@@ -2,6 +2,7 @@
 
 import { now } from '../base/clock.js'
 import { hasCode, MillpondError } from '../base/errors.js'
+import { isTransient } from '../http/connection.js'
 import { pauseBeforeRetry, TRY_TIMEOUT_MS } from '../http/retry.js'
 import type { AbortReason } from '../wire/generated.js'
 import type { HeartbeatThread } from './heartbeat/thread.js'
@@ -112,6 +113,14 @@ export class Lease<J extends LeasedJob = LeasedJob> implements RunningLease {
   /** Sends a heartbeat, and returns whether the lease is still held. Concurrent calls share one. */
   renew(): Promise<boolean> {
     return (this.#renewal ??= this.#touch().finally(() => (this.#renewal = undefined)))
+  }
+
+  /** Repeats a handler's call through an outage, for as long as the lease is held. */
+  persist<T>(call: () => Promise<T>): Promise<T> {
+    return this.requests.persist(call, (error) => {
+      // A limit that may last for long, such as a quota, is for the handler to see.
+      if (!this.isHeld || this.loss || (error.retryable && !isTransient(error))) throw error
+    })
   }
 
   /** Notes that the application ends the job itself. `handler`: it passed the job object that the handler received. */

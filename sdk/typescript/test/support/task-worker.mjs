@@ -3,7 +3,7 @@
 import { once } from 'node:events'
 import { Millpond } from 'millpond'
 
-const { connect, names, options, listens, reraises, work } = JSON.parse(process.argv[2])
+const { connect, names, options, listens, reraises, work, queue } = JSON.parse(process.argv[2])
 const apps = names.map((name) => {
   const app = new Millpond(connect)
   app.task(name, options, async ({ blockMs, releases = 1 }, job) => {
@@ -17,6 +17,7 @@ const apps = names.map((name) => {
 if (listens) process.once('SIGTERM', () => console.log('signalled'))
 if (reraises) process.once('SIGTERM', () => process.kill(process.pid, 'SIGTERM'))
 const workers = await Promise.all(apps.map((app) => app.work(work)))
+if (queue) await apps[0].jobQueue(queue).work(() => {})
 process.stdin.resume().on('end', async () => {
   await Promise.all(workers.map((each) => each.stop()))
   await apps[0].jobQueue(names[0]).get()

@@ -11,16 +11,22 @@ from .blocking import Response
 _SHOWN_LENGTH_MAX = 200
 # A proxy returns these while the server behind it restarts. Those from 520 are Cloudflare's.
 _GATEWAY_FAILURES = {502, 503, 504, 520, 521, 522, 523, 524}
+# The routes of senders and workers, whose responses have one of `_LISTS`. A proxy's page can be JSON with status 200.
+_RETURNS_LIST = re.compile(
+    r"/(jobQueues/[^/]+(:(send|fetch|complete|fail|release|touch|report|step)|/jobs/[^/]+/(steps|parents))"
+    r"|jobBatches/[^/]+:add|workers:watch)(\?|$)"
+)
+_LISTS = ("results", "jobs", "ids", "ready", "steps")
 
 
-def decode(response: Response) -> Any:
+def decode(response: Response, path: str) -> Any:
     """Returns the JSON of a successful response, and raises the error of any other."""
     status = response.status
     try:
         body = {} if status == 204 else json.loads(response.body)
     except ValueError:
         body = None
-    if isinstance(body, dict) and status < 300:
+    if isinstance(body, dict) and status < 300 and _suits(body, path):
         return body
     if isinstance(body, dict) and isinstance(body.get("code"), str) and "effect" in body:
         raise MillpondError(
@@ -35,6 +41,10 @@ def decode(response: Response) -> Any:
             retry_after=body.get("retry_after_ms", 0) / 1000 or None,
         )
     raise _proxy_error(response)
+
+
+def _suits(body: dict[str, Any], path: str) -> bool:
+    return any(isinstance(body.get(name), list) for name in _LISTS) or not _RETURNS_LIST.search(path)
 
 
 def _proxy_error(response: Response) -> MillpondError:

@@ -4,14 +4,14 @@ import functools
 import hashlib
 import json
 import threading
-from collections.abc import AsyncIterable, AsyncIterator, Iterable, Iterator
+from collections.abc import AsyncIterable, AsyncIterator, Callable, Iterable, Iterator
 from dataclasses import dataclass
 from typing import Any, TypeAlias
 from uuid import UUID, uuid5
 
 from .._client import Client, linked_queues
 from .._errors import MillpondError, invalid_field
-from .._http.connection import JOBS_PER_REQUEST
+from .._http.connection import JOBS_PER_REQUEST, persist
 from .._integrations import tracing
 from .._middleware import around_send
 from .._operation import Operation
@@ -96,6 +96,8 @@ class BatchSender:
     """What the next request has besides its jobs: those of a creation, or `member`."""
     repeats: Repeats | None
     id: str = ""
+    has_ended: Callable[[], bool] | None = None
+    """For a member's attempt, until whose end requests are repeated through an outage."""
     sent_count: int = 0
 
     def send(self, members: Members, *, seal: bool = False) -> Operation[None]:
@@ -138,7 +140,11 @@ class BatchSender:
         queues = list(dict.fromkeys(job["queue"] for job in jobs))
         with tracing.span(self.client, "send", queues[0] if len(queues) == 1 else None, jobs) as carrier:
             queues += [name for job in jobs for name in linked_queues(job)]
-            response = yield from Sender(self.client).post(path, body, jobs, carrier, queues)
+
+            def post() -> Operation[Any]:
+                return Sender(self.client).post(path, body, jobs, carrier, queues)
+
+            response = yield from (persist(post, self.has_ended) if self.has_ended else post())
         if not self.id:
             self.id, self.fields = response["batch"]["id"], {}
         self.sent_count += len(members)

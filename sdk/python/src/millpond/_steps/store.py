@@ -6,8 +6,8 @@ from datetime import UTC, datetime, timedelta
 from typing import TypeAlias, TypeVar
 
 from .._errors import MillpondError
-from .._http.connection import RETRY_INTERVAL, Connection, is_transient, is_worker_outage
-from .._operation import Operation, Sleep
+from .._http.connection import Connection, persist
+from .._operation import Operation
 from .._options import parse_duration
 from .._records import Wire
 from .._wire.names import new_id
@@ -70,15 +70,7 @@ class ServerSteps:
         return {"failed_step": wait["number"]}
 
     def _persist(self, request: Callable[[], Operation[T]]) -> Operation[T]:
-        while True:
-            try:
-                return (yield from needing_steps(request()))
-            except MillpondError as error:
-                # A full quota is no outage: only finishing jobs frees it.
-                may_pass = error.code in ("unexpected_response", "internal") and is_worker_outage(error)
-                if self._is_cancelled() or not (is_transient(error) or may_pass):
-                    raise
-            yield Sleep(RETRY_INTERVAL)
+        return persist(lambda: needing_steps(request()), self._is_cancelled)
 
 
 class InlineSteps:

@@ -6,6 +6,7 @@ import { toWire } from '../../wire/convert.js'
 import { jobBatchPath } from '../../wire/paths.js'
 import { JOBS_PER_REQUEST } from '../../wire/request-limits.js'
 import type * as T from '../../wire/types.js'
+import type { Lease } from '../../worker/lease.js'
 import type { Session } from '../../worker/session.js'
 import { waitForBatchResult } from '../result.js'
 import { checkJob } from './pages.js'
@@ -89,11 +90,9 @@ export class JobBatch<Result = unknown> {
 }
 
 /** @internal Returns the handle for one attempt of a member or a final job. */
-export function batchOfAttempt(session: Session, job: T.ActiveJob): JobBatch | undefined {
-  if (job.batchId === undefined) return undefined
-  const { queue, id, leaseGeneration, batchCounts: counts } = job
-  const known = counts ? { counts } : { member: { queue, id, lease_generation: leaseGeneration } }
-  return new JobBatch(session, job.batchId, known)
+export function batchOfAttempt(session: Session, lease: Lease<T.ActiveJob>): JobBatch | undefined {
+  const { batchId, batchCounts: counts } = lease.job
+  return batchId === undefined ? undefined : new JobBatch(session, batchId, counts ? { counts } : { member: lease })
 }
 
 /** @internal */

@@ -11,6 +11,7 @@ import { fromWire, rethrowWithClientField, toWire } from '../../wire/convert.js'
 import type { JobInput } from '../../wire/parts.js'
 import { jobBatchPath } from '../../wire/paths.js'
 import { BYTES_PER_REQUEST } from '../../wire/request-limits.js'
+import type { Lease } from '../../worker/lease.js'
 import type { Session } from '../../worker/session.js'
 import { pagesOf, type CheckedJob } from './pages.js'
 import type { JobBatchStatus, BatchJobs } from './types.js'
@@ -39,7 +40,7 @@ export interface UploadSettings {
   /** Default: jobs get generated IDs. */
   repeats?: Repeats
   /** The running member that adds the jobs. */
-  member?: { queue: string; id: string; lease_generation: string }
+  member?: Lease
 }
 
 /** One call that creates a batch or adds to one. */
@@ -97,9 +98,11 @@ export class Upload {
   /** Sends one request, or its halves if it is too large for the server or a proxy. */
   async #post(page: CheckedJob[], jobs: Input[], seal: boolean, final?: Input): Promise<void> {
     const target = this.#target
+    const lease = this.#settings.member
+    const member = lease && { queue: lease.queue, id: lease.job.id, lease_generation: lease.job.leaseGeneration }
     const [path, fields] =
       typeof target === 'string'
-        ? [`${jobBatchPath(target)}:add`, { member: this.#settings.member }]
+        ? [`${jobBatchPath(target)}:add`, { member }]
         : ['/jobBatches', { ...target.fields, final_job: final }]
     const json = JSON.stringify({ ...fields, jobs, seal })
     const canSplit = jobs.length > 1
@@ -120,10 +123,8 @@ export class Upload {
 
   async #request(path: string, json: string): Promise<JobBatchStatus> {
     try {
-      const response = await this.#session.connection.request<{ batch: unknown }>('POST', path, {
-        json,
-        idempotent: true
-      })
+      const post = () => this.#session.connection.request<{ batch: unknown }>('POST', path, { json, idempotent: true })
+      const response = await (this.#settings.member?.persist(post) ?? post())
       return fromWire(response.batch)
     } catch (error) {
       if (!(error instanceof MillpondError) || error.field === undefined) throw error
