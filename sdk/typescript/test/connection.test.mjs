@@ -355,3 +355,10 @@ test('after a long poll fails, the next one uses no connection that was idle', a
   await assert.rejects(poll(), { code: 'connection_lost' })
   assert.deepEqual(await poll(), {})
 })
+
+test("a proxy's JSON page is not taken for a queue", async (t) => {
+  const mock = await startMock(t, () => ({ status: 'maintenance' }))
+  const connection = await connect({ url: mock.url, environment: 'orgs/o/projects/p/envs/e' })
+  t.after(() => connection.close())
+  await assert.rejects(connection.request('GET', '/jobQueues/q'), { code: 'unexpected_response' })
+})

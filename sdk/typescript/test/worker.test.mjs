@@ -286,7 +286,11 @@ describe('a worker on a mock server', () => {
 
   test('abandons and reports a failed fetch, and fetches again under a new number', async (t) => {
     const respond = ({ verb }, response, count) =>
-      count === 2 ? problem(response, 500, 'internal') : verb === 'fetch' ? { jobs: count === 1 ? [] : [job('a')] } : {}
+      count === 2
+        ? problem(response, 500, 'internal')
+        : verb === 'fetch'
+          ? { jobs: count === 1 ? [] : [job('a')] }
+          : { ids: ['a'] }
     const onWatch = ({ queues }) => ({ ready: queues[0]?.max_jobs ? [0] : [] })
     const blocking = blockingHandler()
     const { calls, errors } = await work(t, blocking.handler, respond, onWatch)

@@ -8,6 +8,7 @@ from ._client import Client
 from ._clock import now
 from ._errors import MillpondError
 from ._handle import JobHandle
+from ._http.attempt import AttemptRequests
 from ._http.connection import TRY_TIMEOUT
 from ._listing import Listing, both_iterators
 from ._operation import Operation, arun, both, run
@@ -32,7 +33,7 @@ class JobBatch(Generic[R_co]):
         self._final = final
         self._member: Wire | None = None
         self._repeats: Repeats | None = None
-        self._has_ended: Callable[[], bool] | None = None
+        self._requests: AttemptRequests | None = None
 
     def __repr__(self) -> str:
         return f"<JobBatch {self.id}>"
@@ -49,7 +50,7 @@ class JobBatch(Generic[R_co]):
 
     def _add(self: "JobBatch[Any]", members: Members) -> Operation[None]:
         """Adds prepared jobs. Once the batch is sealed, only a member's `current_job().batch` can."""
-        return BatchSender(self._client, given(member=self._member), self._repeats, self.id, self._has_ended).send(
+        return BatchSender(self._client, given(member=self._member), self._repeats, self.id, self._requests).send(
             members
         )
 
@@ -118,7 +119,7 @@ def batch_of(client: Client, job: Wire, has_ended: Callable[[], bool]) -> JobBat
     elif "lease_generation" in job:
         batch._member = {name: job[name] for name in ("queue", "id", "lease_generation")}
         batch._repeats = Repeats()
-        batch._has_ended = has_ended
+        batch._requests = AttemptRequests(client.connection, job, has_ended)
     else:
         batch._repeats = Repeats(inline_member=job["id"])
     return batch

@@ -14,7 +14,7 @@ from typing import Any, ParamSpec, TypeVar, cast, overload
 from ._batch import JobBatch, batch_of
 from ._client import Client
 from ._errors import MillpondError, invalid_field, output_unavailable
-from ._http.connection import persist
+from ._http.attempt import AttemptRequests
 from ._operation import Operation, arun, run
 from ._options import Duration
 from ._records import Wire
@@ -97,6 +97,9 @@ class JobContext:
         """Whether the attempt was stopped without failing, so that its exception is not worth reporting."""
         return self._is_cancelled and not self._has_timed_out
 
+    def _persist(self, request: Callable[[], Operation[R]]) -> Operation[R]:
+        return AttemptRequests(self._client.connection, self._job, self._lacks_lease).persist(request)
+
     def _lacks_lease(self) -> bool:
         return self._is_cancelled or self._has_ended or "lease_generation" not in self._job
 
@@ -166,9 +169,7 @@ class JobContext:
 
     def _parent_outputs(self, task: Task[..., Any, Any] | None) -> Operation[dict[str, Any]]:
         path = f"/jobQueues/{self.queue}/jobs/{self.id}/parents"
-        pages = yield from persist(
-            lambda: self._client.connection.whole_pages(path, include_outputs="true"), self._lacks_lease
-        )
+        pages = yield from self._persist(lambda: self._client.connection.whole_pages(path, include_outputs="true"))
         if count := max(page.get("deleted_output_count", 0) for page in pages):
             message = f"{count} of the parents of job {self.id} had an output that was deleted"
             raise MillpondError("output_unavailable", message, value=self.id)
@@ -186,7 +187,7 @@ class JobContext:
 
     def _task_of(self, parent: Wire) -> Operation[str | None]:
         path = f"/jobQueues/{parent['queue']}/jobs/{parent['id']}"
-        return task_name((yield from persist(lambda: self._client.connection.request("GET", path), self._lacks_lease)))
+        return task_name((yield from self._persist(lambda: self._client.connection.request("GET", path))))
 
     def _use_steps(self) -> Steps:
         with _creating_steps:

@@ -7,7 +7,7 @@ import { createHash } from 'node:crypto'
 
 import { hasCode, messageOf, unlessMissing } from '../base/errors.js'
 import type { Connection } from '../http/connection.js'
-import { isOutage } from '../http/retry.js'
+import { isOutage, isProxyPage } from '../http/retry.js'
 import { list } from '../http/api.js'
 import type { JobScheduleInput } from '../wire/generated.js'
 import type { JobInput } from '../wire/parts.js'
@@ -75,7 +75,7 @@ export class CronSchedules {
         await this.#set(cron, key, uid, stale.get(key))
         stale.delete(key)
       } catch (error) {
-        if (isOutage(error)) throw error
+        if (isOutage(error) || isProxyPage(error)) throw error
         warnings.push(cronWarning(cron.identifier, messageOf(error)))
         // A host that may not set schedules must not remove the one that another host has set.
         if (hasCode(error, 'credential_scope')) stale.delete(key)

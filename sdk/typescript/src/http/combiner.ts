@@ -128,7 +128,7 @@ export class Combiner {
     try {
       const response = await this.#transport.send(request, deadline)
       if (response.body.length > RESULT_LENGTH_MAX) this.#separate(request, PROBE_INTERVAL_MS)
-      return decode(response, request.path)
+      return decode(response, request)
     } catch (error) {
       this.#noteFailure(request, error)
       throw error

@@ -293,7 +293,7 @@ class HttpConnection implements Connection {
 
   async #sendOnce(request: Request, deadline: number, { signal, raw }: RequestOptions): Promise<unknown> {
     const response = await this.#transport.send(request, deadline, signal)
-    return raw && response.status < 300 ? response.body : decode(response, request.path)
+    return raw && response.status < 300 ? response.body : decode(response, request)
   }
 
   /** With a `target`, each try can share a request with other calls. */

@@ -2,7 +2,7 @@
 
 import { MillpondError } from '../base/errors.js'
 import type { Problem } from '../wire/generated.js'
-import type { Response } from './transport.js'
+import type { Request, Response } from './transport.js'
 
 const SHOWN_LENGTH_MAX = 200
 /** A proxy returns these while the server behind it restarts. Those from 520 are Cloudflare's. */
@@ -11,9 +11,10 @@ const GATEWAY_FAILURES = [502, 503, 504, 520, 521, 522, 523, 524]
 const RETURNS_LIST =
   /\/(jobQueues\/[^/]+(:(send|fetch|complete|fail|release|touch|report|step)|\/jobs\/[^/]+\/(steps|parents))|jobBatches\/[^/]+:add|workers:watch|jobs:commit)(\?|$)/
 const LISTS = ['results', 'jobs', 'ids', 'ready', 'steps', 'affected_counts']
+const RETURNS_QUEUE = /\/v1(\/orgs(\/[^/]+){5})?\/(jobQueues|queues)\/[^/:]+$/
 
 /** Returns the body of a successful response, and throws the error of any other. */
-export function decode(response: Response, path = ''): unknown {
+export function decode(response: Response, request?: Request): unknown {
   const { status } = response
   const text = response.body.toString()
   let body: unknown
@@ -22,8 +23,8 @@ export function decode(response: Response, path = ''): unknown {
   } catch {
     body = undefined
   }
-  const hasList = (name: string) => Array.isArray((body as Record<string, unknown> | null)?.[name])
-  if (status < 300 && body !== undefined && (LISTS.some(hasList) || !RETURNS_LIST.test(path))) return body
+  if (status < 300 && body !== undefined && (!request || suits(Object(body) as Record<string, unknown>, request)))
+    return body
   throw serverError(status, body) ?? proxyError(response, text)
 }
 
@@ -35,6 +36,11 @@ export function decodeCombined(response: Response, count: number): { body?: unkn
   return results.map(({ status, body }) =>
     status < 300 ? { body } : { error: serverError(status, body) ?? unexpected() }
   )
+}
+
+function suits(body: Record<string, unknown>, { method, path }: Request): boolean {
+  if (method === 'GET' && RETURNS_QUEUE.test(path)) return 'spec' in body
+  return LISTS.some((name) => Array.isArray(body[name])) || !RETURNS_LIST.test(path)
 }
 
 function serverError(status: number, body: unknown): MillpondError | undefined {

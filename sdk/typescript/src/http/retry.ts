@@ -52,12 +52,13 @@ export function mayPass(error: unknown, giveUpAt: number): error is MillpondErro
 
 /** Calls `request` until it succeeds or fails for good. `onFailure` sees each outage, and throws to stop. */
 export async function persist<T>(request: () => Promise<T>, onFailure: (error: MillpondError) => void): Promise<T> {
-  const giveUpAt = now() + PROXY_RULE_MS
+  let giveUpAt = now() + PROXY_RULE_MS
   for (;;) {
     try {
       return await request()
     } catch (error) {
       if (!mayPass(error, giveUpAt)) throw error
+      if (isOutage(error)) giveUpAt = now() + PROXY_RULE_MS
       onFailure(error)
       await pauseBeforeRetry()
     }

@@ -48,8 +48,10 @@ async function onSignal(signal: NodeJS.Signals): Promise<void> {
   const exits = !applicationListens(signal)
   if (draining) {
     // An application that has cleaned up, as NestJS does, removes its listener and raises the signal again to exit.
-    if (exits && !draining.exits) draining.exits = true
-    else if (now() - draining.since > ECHO_MS)
+    if (exits && !draining.exits) {
+      draining.exits = true
+      for (const member of draining.members) void member.stop(true)
+    } else if (now() - draining.since > ECHO_MS)
       for (const member of draining.members) void member.stop(draining.exits, { timeoutMs: 0 })
     return
   }

@@ -116,11 +116,17 @@ export class Lease<J extends LeasedJob = LeasedJob> implements RunningLease {
   }
 
   /** Repeats a handler's call through an outage, for as long as the lease is held. */
-  persist<T>(call: () => Promise<T>): Promise<T> {
-    return this.requests.persist(call, (error) => {
-      // A limit that may last for long, such as a quota, is for the handler to see.
-      if (!this.isHeld || this.loss || (error.retryable && !isTransient(error))) throw error
-    })
+  async persist<T>(call: () => Promise<T>): Promise<T> {
+    let isUncertain = false
+    try {
+      return await this.requests.persist(call, (error) => {
+        isUncertain ||= error.effect === 'unknown'
+        // A limit that may last for long, such as a quota, is for the handler to see.
+        if (!this.isHeld || this.loss || (error.retryable && !isTransient(error))) throw error
+      })
+    } catch (error) {
+      throw isUncertain ? Object.assign(error as Error, { effect: 'unknown' }) : error
+    }
   }
 
   /** Notes that the application ends the job itself. `handler`: it passed the job object that the handler received. */

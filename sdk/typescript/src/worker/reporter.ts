@@ -8,7 +8,7 @@
 import { clearTimeout, endOfTick, now, setTimer, until } from '../base/clock.js'
 import { invalidField, isQueueGone, messageOf, MillpondError } from '../base/errors.js'
 import { wellFormedJson } from '../base/well-formed.js'
-import { mayPass, PROXY_RULE_MS, STOP_MARGIN_MS, TRY_TIMEOUT_MS } from '../http/retry.js'
+import { isOutage, mayPass, PROXY_RULE_MS, STOP_MARGIN_MS, TRY_TIMEOUT_MS } from '../http/retry.js'
 import type { Owner } from './owner.js'
 import type { LeasedJob } from './settlement.js'
 
@@ -237,7 +237,7 @@ export class Reporter {
       if (!report || this.#state === 'closed' || this.#current !== report) return undefined
       return { id: this.#job.id, lease_generation: this.#job.leaseGeneration, ...report }
     }
-    const giveUpAt = now() + PROXY_RULE_MS
+    let giveUpAt = now() + PROXY_RULE_MS
     let mayBeStored = false
     for (;;) {
       try {
@@ -250,6 +250,7 @@ export class Reporter {
           this.#warn(error)
           break
         }
+        if (isOutage(error)) giveUpAt = now() + PROXY_RULE_MS
         mayBeStored ||= error.effect === 'unknown'
         if (report && !mayBeStored && this.#current === report && this.#state === 'reserved' && this.#hasBuffered()) {
           this.#putBack(report)

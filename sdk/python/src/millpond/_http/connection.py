@@ -2,8 +2,8 @@
 
 import random
 import re
-from collections.abc import Callable, Mapping
-from typing import Any, TypeVar
+from collections.abc import Mapping
+from typing import Any
 from urllib.parse import urlencode, urlsplit
 
 from .._attached import AttachedServer
@@ -36,7 +36,6 @@ _TRANSIENT = {
     *("rate_limited", "request_timeout", "server_overloaded", "shutting_down", "storage_unavailable"),
     "region_unavailable",
 }
-_T = TypeVar("_T")
 
 
 def is_transient(error: MillpondError) -> bool:
@@ -62,19 +61,6 @@ def retry_pause(error: MillpondError) -> float:
     """Returns the time until a worker's next fetch or watch. A proxy's delay is capped, so the worker stays listed."""
     asked = error.retry_after if error.code == "unexpected_response" else None
     return min(max(asked or 0, RETRY_INTERVAL), TRY_TIMEOUT)
-
-
-def persist(request: Callable[[], Operation[_T]], has_ended: Callable[[], bool]) -> Operation[_T]:
-    """Repeats a task's request through an outage, until its attempt has ended."""
-    while True:
-        try:
-            return (yield from request())
-        except MillpondError as error:
-            # A full quota is no outage: only finishing jobs frees it.
-            may_pass = error.code in ("unexpected_response", "internal") and is_worker_outage(error)
-            if has_ended() or not (is_transient(error) or may_pass):
-                raise
-        yield Sleep(RETRY_INTERVAL)
 
 
 class Connection:

@@ -4,14 +4,15 @@ import functools
 import hashlib
 import json
 import threading
-from collections.abc import AsyncIterable, AsyncIterator, Callable, Iterable, Iterator
+from collections.abc import AsyncIterable, AsyncIterator, Iterable, Iterator
 from dataclasses import dataclass
 from typing import Any, TypeAlias
 from uuid import UUID, uuid5
 
 from .._client import Client, linked_queues
 from .._errors import MillpondError, invalid_field
-from .._http.connection import JOBS_PER_REQUEST, persist
+from .._http.attempt import AttemptRequests
+from .._http.connection import JOBS_PER_REQUEST
 from .._integrations import tracing
 from .._middleware import around_send
 from .._operation import Operation
@@ -96,8 +97,8 @@ class BatchSender:
     """What the next request has besides its jobs: those of a creation, or `member`."""
     repeats: Repeats | None
     id: str = ""
-    has_ended: Callable[[], bool] | None = None
-    """For a member's attempt, until whose end requests are repeated through an outage."""
+    requests: AttemptRequests | None = None
+    """Set if a running member adds the jobs."""
     sent_count: int = 0
 
     def send(self, members: Members, *, seal: bool = False) -> Operation[None]:
@@ -144,7 +145,7 @@ class BatchSender:
             def post() -> Operation[Any]:
                 return Sender(self.client).post(path, body, jobs, carrier, queues)
 
-            response = yield from (persist(post, self.has_ended) if self.has_ended else post())
+            response = yield from (self.requests.persist(post) if self.requests else post())
         if not self.id:
             self.id, self.fields = response["batch"]["id"], {}
         self.sent_count += len(members)

@@ -6,7 +6,8 @@ from datetime import UTC, datetime, timedelta
 from typing import TypeAlias, TypeVar
 
 from .._errors import MillpondError
-from .._http.connection import Connection, persist
+from .._http.attempt import AttemptRequests
+from .._http.connection import Connection
 from .._operation import Operation
 from .._options import parse_duration
 from .._records import Wire
@@ -41,7 +42,7 @@ class ServerSteps:
         self._server = server
         self._job = job
         self._path = f"/jobQueues/{job['queue']}"
-        self._is_cancelled = is_cancelled
+        self._requests = AttemptRequests(server, job, is_cancelled)
 
     def load(self) -> Operation[list[Wire]]:
         if not self._job.get("step_count") and not self._job.get("has_run_under_lease"):
@@ -70,7 +71,7 @@ class ServerSteps:
         return {"failed_step": wait["number"]}
 
     def _persist(self, request: Callable[[], Operation[T]]) -> Operation[T]:
-        return persist(lambda: needing_steps(request()), self._is_cancelled)
+        return self._requests.persist(lambda: needing_steps(request()))
 
 
 class InlineSteps:

@@ -10,6 +10,7 @@ from typing import Any, TypeVar
 
 from .._clock import now
 from .._errors import MillpondError
+from .._http.attempt import PROXY_RULE_AFTER
 from .._http.connection import PROBE_INTERVAL, RETRY_INTERVAL, TRY_TIMEOUT, Connection, is_outage, is_worker_outage
 from .._operation import arun
 from .._wire.json import encode
@@ -22,8 +23,6 @@ _BYTES_PER_SECOND_MIN = 100_000
 # A takeover by another server is not worth a warning.
 _WARN_AFTER = 2.0
 _WARNING_INTERVAL = 30.0
-# How long a proxy may refuse one request while the routine ones pass. It then has a rule against that request.
-_PROXY_RULE_AFTER = 30.0
 _ROUTINE_VERBS = (":fetch", ":touch", ":watch")
 
 
@@ -93,7 +92,7 @@ class Link:
 
     def may_pass(self, error: MillpondError, first_try: float) -> bool:
         """Returns whether to repeat a request that has been failing since `first_try`."""
-        is_proxy_rule = now() >= max(first_try, self._reachable_since) + _PROXY_RULE_AFTER
+        is_proxy_rule = now() >= max(first_try, self._reachable_since) + PROXY_RULE_AFTER
         return is_outage(error) if is_proxy_rule else is_worker_outage(error)
 
     def note_outage(self, error: MillpondError) -> None:
