@@ -68,6 +68,7 @@ export class CronSchedules {
     const stale = (await unlessMissing(this.#list())) ?? new Map<string, Schedule>()
     const uid = crons.length > 0 ? await this.#pools.configure(SCHEDULER_POOL) : ''
     const warnings: string[] = []
+    let proxyPage: Error | undefined
     for (const cron of crons) {
       signal.throwIfAborted()
       const key = cron.identifier.length > KEY_LENGTH_MAX ? digest(cron.identifier) : cron.identifier
@@ -75,16 +76,19 @@ export class CronSchedules {
         await this.#set(cron, key, uid, stale.get(key))
         stale.delete(key)
       } catch (error) {
-        if (isOutage(error) || isProxyPage(error)) throw error
+        if (isOutage(error)) throw error
+        if (isProxyPage(error)) proxyPage = error
         warnings.push(cronWarning(cron.identifier, messageOf(error)))
         // A host that may not set schedules must not remove the one that another host has set.
-        if (hasCode(error, 'credential_scope')) stale.delete(key)
+        if (hasCode(error, 'credential_scope') || isProxyPage(error)) stale.delete(key)
       }
     }
     for (const key of stale.keys()) {
       signal.throwIfAborted()
       await this.#pools.queue(SCHEDULER_POOL.name).unschedule(key)
     }
+    // Thrown last, so that a proxy's rule against one cron does not block the others.
+    if (proxyPage) throw proxyPage
     return warnings
   }
 
