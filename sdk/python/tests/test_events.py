@@ -3,6 +3,7 @@
 import json
 import os
 import signal
+import threading
 from pathlib import Path
 
 import pytest
@@ -74,6 +75,38 @@ def test_ordinary_endings(tasks, worker, concurrency):
         [],
         [("TaskTimeout", None, "active")],
     ]
+
+
+@pytest.mark.parametrize("ending", ["returns", "crashes"])
+def test_an_event_waits_for_the_listeners_of_its_jobs_previous_event(tasks, worker, ending):
+    extend_tasks("app.on('retried', lambda _: wait('listener'))")
+    flaky = tasks.end.using(retry_delay=0, retry_backoff=False).enqueue("flaky")
+    worker()
+    listener = started("listener")
+    flaky.result(WAIT)
+    later = tasks.add.enqueue(1, 2)
+    eventually(lambda: written("events", later))
+    assert written("events", flaky) == [("retried", "ConnectionError")]
+    if ending == "returns":
+        finish("listener")
+    else:
+        os.kill(listener, signal.SIGKILL)
+    assert eventually(lambda: written("events", flaky)[1:]) == [("completed", "flaky")]
+
+
+def test_the_events_of_crashes_precede_that_of_the_retry_which_has_the_only_slot(tasks, worker, proxy):
+    handle = tasks.wait.using(retry_delay=0, retry_backoff=False).enqueue("a")
+    # The worker reads a failed job to choose its event.
+    may_read = threading.Event()
+    proxy.before = lambda path, _: path.endswith(handle.id) and not may_read.wait(WAIT)
+    process = worker("--drain", "--concurrency", "1", STORE=proxy.url)
+    for attempt in (1, 2):
+        os.kill(started("a", attempt), signal.SIGKILL)
+    started("a", 3), finish("a")
+    handle.result(WAIT)
+    may_read.set()
+    assert process.wait(WAIT) == 0
+    assert written("events", handle) == [("retried", "JobFailedError")] * 2 + [("completed", "a")]
 
 
 def test_the_next_process_reports_a_crash_or_a_timeout_that_ends_a_process(tasks, worker):

@@ -1,4 +1,7 @@
-"""Turns stored settlements into events for the processes. Those of one job keep their order."""
+"""Turns stored settlements into events for the processes.
+
+An event waits until the listeners of its job's previous one have returned, because slots run in parallel.
+"""
 
 import asyncio
 from collections import deque
@@ -20,6 +23,9 @@ class Announcer:
         """The events that their own process cannot take, normally because it has ended."""
         self._link = link
         self._pending: dict[str, asyncio.Event] = {}
+        """By job ID, the end of its latest event."""
+        self._current: dict[str, asyncio.Event] = {}
+        """By job ID, the end of the event that is with a process or among the orphans."""
         leases.on_substitute = self._follow_substitute
 
     @property
@@ -41,11 +47,19 @@ class Announcer:
             event |= {"duration": lease.duration, "is_reported": is_reported}
             if not deliver(event if name else None) and name:
                 self.orphans.append(event)
-            done.set()
+            if name:
+                self._current[id] = done
+                await done.wait()
+            else:
+                done.set()
             if self._pending[id] is done:
                 del self._pending[id]
 
         self._link.spawn(announce())
+
+    def finish(self, job_id: str) -> None:
+        """Notes that the listeners of the job's current event have returned, or never will."""
+        self._current.pop(job_id).set()
 
     def _follow_substitute(self, lease: Lease) -> None:
         if not lease.was_stored:

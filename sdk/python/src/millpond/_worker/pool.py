@@ -56,6 +56,11 @@ class Pool:
         """`reserved` counts the free slots for which a fetch is in flight."""
         while self._announcer.orphans and (self.free > reserved or self._can_announce_while_stopping()):
             max(self.processes, key=lambda process: process.free).announce(self._announcer.orphans.popleft())
+        # A slot that waits for the job's next event may be the only one, so it runs this event first.
+        for event in list(self._announcer.orphans):
+            if waiting := [process for process in self.processes if process.waits_for_event(event["job"]["id"])]:
+                self._announcer.orphans.remove(event)
+                waiting[0].announce(event)
 
     def _can_announce_while_stopping(self) -> bool:
         return self._is_stopping and any(process.free for process in self.processes)

@@ -28,7 +28,7 @@ from .child import interrupt_signal
 from .launch import launch
 from .leases import GRACE, Lease, Leases
 from .settings import Settings, logger
-from .slot import Slot
+from .slot import ListenerSlot, Slot
 
 INTERRUPT_WAIT = 2.5
 """The time from `interrupt` to the kill."""
@@ -62,8 +62,7 @@ class Process(asyncio.Protocol):
         self._leases = leases
         self._announcer = announcer
         self._wake = wake
-        self._listening: dict[int, float] = {}
-        """The slots that wait for an event or run its listeners, with their deadlines."""
+        self._listening: dict[int, ListenerSlot] = {}
         self._lines = Lines()
         self._transport: asyncio.Transport | None = None
         self._tasks_left = settings.max_tasks_per_process or sys.maxsize
@@ -87,7 +86,7 @@ class Process(asyncio.Protocol):
     def free(self) -> int:
         if not self.is_ready or self.is_retired or self._is_blocked:
             return 0
-        return min(self._settings.concurrency - self.busy, self._tasks_left)
+        return min(max(self._settings.concurrency - self.busy, 0), self._tasks_left)
 
     def start(self, leases: list[Lease]) -> None:
         start_by = min(now() + _START_WAIT, *(lease.certain_until for lease in leases))
@@ -107,9 +106,14 @@ class Process(asyncio.Protocol):
         self.slots[next(_numbers)] = Slot(lease, min(now() + _IMPORT_WAIT, lease.expires_at - GRACE / 2))
         self._give_up_at = give_up_at
 
+    def waits_for_event(self, job_id: str) -> bool:
+        slots = self._listening.values()
+        return bool(self._transport) and any(slot.job_id == job_id and slot.state == "waiting" for slot in slots)
+
     def announce(self, event: Wire) -> None:
-        """Runs the listeners for another process's attempt in a free slot."""
-        self._listening[number := next(_numbers)] = math.inf
+        """Runs the listeners for another process's attempt, in a slot that is free or waits for them."""
+        number = next(_numbers)
+        self._listening[number] = ListenerSlot(event["job"]["id"])
         self._deliver(number, event)
 
     def interrupt(self, cause: str, wait: float = INTERRUPT_WAIT) -> None:
@@ -139,10 +143,10 @@ class Process(asyncio.Protocol):
             self._warn_at += _IMPORT_WAIT
         for number, slot in self.slots.items():
             self._check_slot(number, slot, read_until)
-        for number in [number for number, deadline in self._listening.items() if read_until >= deadline]:
+        for number in [number for number, each in self._listening.items() if read_until >= each.deadline]:
             logger.error("a listener has run for %g s, so process %d is replaced", _LISTENER_WAIT, self._child.pid)
             self.is_retired = True
-            del self._listening[number]
+            self._end_listening(number)
         self._check_end(read_until)
         return True
 
@@ -164,7 +168,7 @@ class Process(asyncio.Protocol):
                     slot = self.slots[number]
                     slot.started_at, slot.retries_timeout, self._is_blocked = now(), retries_timeout, False
                 case ["announced", number]:
-                    self._listening.pop(number, None)
+                    self._end_listening(number)
                 case ["ready"]:
                     self._on_ready()
                 case ["refused", reason]:
@@ -243,7 +247,8 @@ class Process(asyncio.Protocol):
         if self.slots:
             # The commands that its tasks started must not overlap with the retries.
             self.kill()
-        self._listening.clear()
+        for number in list(self._listening):
+            self._end_listening(number)
         for number, slot in self.slots.items():
             if has_crashed and slot.has_started and not slot.verdict and slot.lease.is_open:
                 if len(running) > 1:
@@ -267,7 +272,7 @@ class Process(asyncio.Protocol):
         # Only a process that proposed the settlement, and goes on, can tell that there are no listeners.
         may_have_listeners = has_listeners or (settlement is not RELEASE and (slot.cause or not slot.has_ended))
         if has_listeners:
-            self._listening[number] = math.inf
+            self._listening[number] = ListenerSlot(lease.job["id"])
         if may_have_listeners and lease.is_open:
             self._announcer.follow(lease, functools.partial(self._deliver, number), is_reported=slot.has_failed)
         elif has_listeners:
@@ -277,9 +282,14 @@ class Process(asyncio.Protocol):
     def _deliver(self, number: int, event: Wire | None) -> bool:
         if number not in self._listening or not self._transport:
             return False
-        self._listening[number] = now() + _LISTENER_WAIT
+        self._listening[number].begin(now() + _LISTENER_WAIT, has_event=event is not None)
         self._send("event", number, event)
         return True
+
+    def _end_listening(self, number: int) -> None:
+        slot = self._listening.pop(number, None)
+        if slot and slot.state == "running":
+            self._announcer.finish(slot.job_id)
 
     def _send(self, *message: object) -> None:
         if self._transport and not self._transport.is_closing():

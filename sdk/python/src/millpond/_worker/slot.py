@@ -2,9 +2,23 @@
 
 import math
 from dataclasses import dataclass
+from typing import Literal
 
 from .._tasks.execution import RELEASE, Settlement
 from .leases import Lease
+
+
+@dataclass(slots=True)
+class ListenerSlot:
+    """A slot that waits for a job's event or runs its listeners."""
+
+    job_id: str
+    state: Literal["waiting", "running", "skipping"] = "waiting"
+    deadline: float = math.inf
+
+    def begin(self, deadline: float, *, has_event: bool) -> None:
+        self.state = "running" if has_event else "skipping"
+        self.deadline = deadline
 
 
 @dataclass(slots=True)
