@@ -1,6 +1,7 @@
 """Typed tasks, job queues, plain queues and topics on a Millpond server."""
 
 # A module that defines a public class stays in this folder, because pickles and error reports contain its name.
+from . import _old_pickles
 from ._app import Millpond
 from ._batch import JobBatch
 from ._context import JobContext, current_job
@@ -42,6 +43,8 @@ from ._send import PreparedJob
 from ._step_call import StepContext, current_step
 from ._task import Task
 from ._version import __version__
+
+_old_pickles.install()
 
 __all__ = [
     "Attempt",

@@ -1,0 +1,36 @@
+"""Loads the pickles of 0.4.0, which contain the module names and attributes that private classes had then."""
+
+import sys
+from typing import Any
+
+from ._attached.server import AttachedServer, State
+from ._http import blocking, connection, transport
+from ._http.database_id import KnownDatabases
+from ._steps import store
+from ._tasks import inline, registry
+from ._wire import typed
+
+_MOVED = {
+    "millpond._blocking_http": blocking,
+    "millpond._connection": connection,
+    "millpond._inline": inline,
+    "millpond._registry": registry,
+    "millpond._step_store": store,
+    "millpond._transport": transport,
+    "millpond._typed": typed,
+}
+
+
+def _restore_connection(self: connection.Connection, state: dict[str, Any]) -> None:
+    vars(self).update({"databases": KnownDatabases()} | state)
+
+
+def _restore_server(self: AttachedServer, state: dict[str, Any]) -> None:
+    # One that has a process cannot be pickled.
+    vars(self).update(state, _state=State.STOPPED, _output=b"", _failure=None)
+
+
+def install() -> None:
+    sys.modules.update(_MOVED)
+    connection.Connection.__setstate__ = _restore_connection  # type: ignore[attr-defined]
+    AttachedServer.__setstate__ = _restore_server  # type: ignore[attr-defined]
