@@ -27,6 +27,14 @@ ROOT = Path(__file__).parents[3]
 BINARY = os.environ.get("MILLPOND_BINARY") or str(ROOT / "target/release/millpond")
 # It only detects a hang.
 WAIT = 120
+# Source with which a worker waits for its tasks' clean-up and for their release, however slow the machine is.
+UNHURRIED_STOP = f"""
+    from millpond._worker import process, supervisor
+    assert process._CANCEL_WAIT < process.INTERRUPT_WAIT, "a task would be killed before it gets its exception"
+    interrupt = process.Process.interrupt
+    process.Process.interrupt = lambda self, cause, *_: interrupt(self, cause, {WAIT})
+    supervisor._STOP_MARGIN = {WAIT}
+"""
 
 
 def eventually(check):
@@ -55,6 +63,16 @@ def extend_tasks(source):
     """Appends to the module that workers import."""
     with open("tasks.py", "a") as file:
         print(textwrap.dedent(source), file=file)
+
+
+def timeouts_after(name):
+    """Returns source with which a worker times out no task until one has recorded this name."""
+    return f"""
+        import os
+        from millpond._worker.process import Process
+        check_slot = Process._check_slot
+        Process._check_slot = lambda *args: os.path.exists("{name}.runs") and check_slot(*args)
+    """
 
 
 def failure(handle):

@@ -12,7 +12,7 @@ from datetime import UTC, date, datetime, timedelta
 import pytest
 from fastapi.encoders import jsonable_encoder
 from freezegun import freeze_time
-from support import ROOT, WAIT, Server, unknown_field
+from support import ROOT, WAIT, Server, eventually, unknown_field
 
 from millpond import JobCancelledError, JobOptions, JobQueueOptions, Millpond, MillpondError, ResultTimeoutError
 
@@ -194,11 +194,16 @@ def test_a_lost_response_duplicates_nothing(proxy):
 def test_a_call_outlasts_a_restart_but_not_its_deadline(server):
     queue = Millpond(url=server.url, request_timeout=3600).job_queue("q")
     server.process.send_signal(signal.SIGSTOP)
-    for code, effect in [("connection_lost", "unknown"), ("unreachable", "none")]:
+    os.waitpid(server.process.pid, os.WUNTRACED)
+
+    def outcome(send):
+        error = pytest.raises(MillpondError, send, request_timeout=1).value
+        return error.code, error.effect
+
+    for expected in [("connection_lost", "unknown"), ("unreachable", "none")]:
         for send in (queue.send, lambda **options: asyncio.run(queue.asend(**options))):
-            with pytest.raises(MillpondError) as caught:
-                send(request_timeout=1)
-            assert (caught.value.code, caught.value.effect) == (code, effect)
+            # A deadline that passes while the call is connecting gives the other outcome.
+            eventually(lambda send=send, expected=expected: outcome(send) == expected)
         server.kill()
     with ThreadPoolExecutor() as threads:
         sending = threads.submit(queue.send)

@@ -8,7 +8,7 @@ from pathlib import Path
 
 import django
 import pytest
-from support import ROOT, WAIT, Server, blocks
+from support import ROOT, WAIT, Server, blocks, timeouts_after
 
 # The fixtures hide the certificates that an install needs.
 ENVIRONMENT = dict(os.environ)
@@ -38,6 +38,7 @@ def flaky(context):
 
 @task(expire_in=1)
 async def hang():
+    open("hang.runs", "w").close()
     await asyncio.Event().wait()
 
 @task
@@ -130,7 +131,8 @@ def test_results_errors_and_signals(run):
             pytest.raises(exceptions.TaskResultDoesNotExist, backend.get_result, id)
         pytest.raises(TypeError, add.enqueue, 1, tomorrow).match("the argument b is")
     """
-    assert run(script, data_dir="data").count("(millpond.W001) The periodic task shop.tasks.echo") == 1
+    output = run(script, tasks=timeouts_after("hang"), data_dir="data")
+    assert output.count("(millpond.W001) The periodic task shop.tasks.echo") == 1
     signals = [line.split() for line in Path("signals").read_text().splitlines()]
     assert [status for name, status in signals if name == "add"] == ["READY", "RUNNING", "SUCCESSFUL"]
     assert [status for name, status in signals if name == "hang"] == ["READY", "RUNNING"]

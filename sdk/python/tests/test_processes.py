@@ -5,7 +5,19 @@ import signal
 import sys
 
 import pytest
-from support import WAIT, eventually, extend_tasks, failure, finish, is_running, ran_once, runs, started
+from support import (
+    UNHURRIED_STOP,
+    WAIT,
+    eventually,
+    extend_tasks,
+    failure,
+    finish,
+    is_running,
+    ran_once,
+    runs,
+    started,
+    timeouts_after,
+)
 
 MORE = """
     import contextlib, gc, signal, threading, weakref
@@ -112,6 +124,8 @@ def test_a_lone_task_has_the_main_thread_and_the_loop_goes_on(send, worker):
     ("name", "concurrency", "pause"), [("stubborn", "1", 1000), ("astubborn", "1", 1000), ("stubborn", "8", 0.01)]
 )
 def test_a_timeout_lets_a_task_clean_up_and_stores_its_stack(send, worker, name, concurrency, pause):
+    extend_tasks(timeouts_after("command"))
+    extend_tasks(UNHURRIED_STOP)
     worker("--concurrency", concurrency)
     error = failure(handle := send(name, pause, expire_in=1))
     assert (error["name"], handle.get().retry_count) == ("TaskTimeout", 0)
@@ -123,6 +137,7 @@ def test_a_timeout_lets_a_task_clean_up_and_stores_its_stack(send, worker, name,
 
 @pytest.mark.parametrize(("concurrency", "pause"), [("1", 1000), ("8", 0.01)])
 def test_a_shutdown_lets_a_task_clean_up(send, worker, concurrency, pause):
+    extend_tasks(UNHURRIED_STOP)
     process = worker("--concurrency", concurrency, "--shutdown-timeout", "0")
     handle = send("stubborn", pause)
     started("command")

@@ -155,6 +155,7 @@ def test_clients_notice_that_the_server_has_moved(database, postgres, request, m
         moved = postgres.copy_database(database)
         server.command[-1] = moved
         server.start()
+        monkeypatch.setattr("millpond._http.database_id._CONFIRM_TIMEOUT", WAIT)
         send_to(moved, reader, "unread")
         with pytest.raises(MillpondError, match="copy or branch"):
             send_to(database, reader)

@@ -7,7 +7,19 @@ from datetime import UTC, datetime, timedelta
 from pathlib import Path
 
 import pytest
-from support import WAIT, eventually, extend_tasks, failure, finish, is_running, ran_once, runs, started
+from support import (
+    UNHURRIED_STOP,
+    WAIT,
+    eventually,
+    extend_tasks,
+    failure,
+    finish,
+    is_running,
+    ran_once,
+    runs,
+    started,
+    timeouts_after,
+)
 
 from millpond import JobCancelledError
 
@@ -197,6 +209,7 @@ def test_a_task_that_holds_the_gil_keeps_its_heartbeat_and_no_other_job(tasks, w
 
 
 def test_a_timeout_kills_a_function_with_its_commands_and_spares_the_attempts_of_others(tasks, worker):
+    extend_tasks(timeouts_after("b"))
     worker("--shutdown-timeout", "1")
     bystander = tasks.wait.enqueue("a")
     first = started("a")
@@ -211,12 +224,14 @@ def test_a_timeout_kills_a_function_with_its_commands_and_spares_the_attempts_of
 
 
 def test_a_timeout_cancels_a_coroutine(tasks, worker):
+    extend_tasks(timeouts_after("a"))
     worker()
     assert failure(tasks.sleep.using(expire_in=1, retry_limit=0).enqueue("a"))["name"] == "TaskTimeout"
     assert runs("a-end") == runs("a")
 
 
 def test_a_timeout_ends_the_thread_that_a_coroutine_awaits(tasks, worker):
+    extend_tasks(timeouts_after("a"))
     worker()
     assert failure(tasks.wait_on_loop.using(expire_in=1, retry_limit=0).enqueue("a", True))["name"] == "TaskTimeout"
     assert not any(map(is_running, runs("a")))
@@ -285,6 +300,7 @@ def test_sigterm_drains_even_if_every_process_gets_it(tasks, worker):
 
 @pytest.mark.parametrize("timeout", ["0.2", "1000"])
 def test_the_timeout_or_a_second_signal_releases_running_jobs(tasks, worker, timeout):
+    extend_tasks(UNHURRIED_STOP)
     process = worker("--shutdown-timeout", timeout)
     handles = [tasks.wait.enqueue("a"), tasks.sleep.enqueue("b"), tasks.wait.enqueue("c", True)]
     started("a"), started("b"), started("c")
