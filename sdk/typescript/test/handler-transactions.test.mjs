@@ -6,6 +6,7 @@ import { after, before, test } from 'node:test'
 import { Millpond, SnoozeError } from 'millpond'
 import pg from 'pg'
 
+import { now, useClock } from '../dist/base/clock.js'
 import { observe } from './support/observed.mjs'
 import { startPostgres } from './support/postgres.mjs'
 import { startServer } from './support/server.mjs'
@@ -40,9 +41,9 @@ async function transaction(end, body) {
 async function run(t, handler, options) {
   const created = millpond.jobQueue(`queue-${++queues}`)
   await created.create({ retryLimit: 0, ...options })
-  const { queue, events, errors, work } = await observe(t, server.url, created)
+  const { session, queue, events, errors, work } = await observe(t, server.url, created)
   const { id } = await queue.send({})
-  await (await work((job, context) => handler(context, job, queue))).stop()
+  await (await work((job, context) => handler(context, job, queue, session))).stop({ timeoutMs: 600_000 })
   return { job: await queue.getJob(id), events, errors }
 }
 
@@ -80,15 +81,48 @@ test('a purge warns of a job that an open transaction is completing', async (t) 
   assert.deepEqual(warnings, [{ type: 'purge_skipped', queue: job.queue, skippedCount: 1 }])
 })
 
+/** Returns a function that moves the SDK's clock ahead and fires the timers that are then due. */
+function skippableClock(t) {
+  let skippedMs = 0
+  const pending = new Map()
+  const clear = (timer) => {
+    clearTimeout(timer)
+    pending.delete(timer)
+  }
+  const set = (callback, delayMs) => {
+    const fire = () => {
+      clear(timer)
+      callback()
+    }
+    const timer = setTimeout(fire, delayMs)
+    pending.set(timer, { at: now() + delayMs, fire })
+    return timer
+  }
+  useClock({ now: () => performance.now() + skippedMs, setTimeout: set, clearTimeout: clear })
+  // The clock stays ahead, because it must not go back.
+  t.after(() => useClock({ now, setTimeout, clearTimeout }))
+  return (durationMs) => {
+    skippedMs += durationMs
+    for (const { at, fire } of pending.values()) if (at <= now()) fire()
+  }
+}
+
 test('a heartbeat after the commit does not abort the handler', async (t) => {
+  const skip = skippableClock(t)
   let reason
-  const handler = async (context) => {
+  const handler = async (context, { id }, queue, session) => {
     await completing('commit', context)
-    await once(context.signal, 'abort')
+    const aborted = once(context.signal, 'abort')
+    await queue.result(id)
+    const renew = t.mock.method(session.leases.get(id), 'renew')
+    skip(150_000)
+    assert.equal(await renew.mock.calls[0].result, false)
+    skip(151_000)
+    await aborted
     reason = context.signal.reason
   }
-  const { events, errors } = await run(t, handler, { heartbeatMs: 3000, expireInMs: 3000 })
-  assert.deepEqual([reason.code, events, errors], ['handler_timeout', [['completed', 'sql']], [reason]])
+  const { events, errors } = await run(t, handler, { heartbeatMs: 300_000, expireInMs: 300_000 })
+  assert.deepEqual([reason?.code, events, errors], ['handler_timeout', [['completed', 'sql']], [reason]])
 })
 
 for (const [end, event] of [

@@ -197,7 +197,7 @@ describe('tracing', () => {
   })
 
   test("HTTP instrumentation records the application's requests, and none of a worker", async (t) => {
-    const queue = await fixture.newQueue({ heartbeatMs: 3000 })
+    const queue = await fixture.newQueue({ heartbeatMs: 30_000 })
     const { proxy, proxied } = await fixture.throughProxy(t, queue)
     registerTelemetry(t)
     const recorded = []
