@@ -338,18 +338,32 @@ fn full_pipe() -> (std::io::PipeReader, std::io::PipeWriter, usize) {
     (reader, writer, written)
 }
 
+/// Waits until one message is left and its lease has been extended, which takes a third of the visibility timeout.
+fn wait_for_an_extension(server: &Server) {
+    let leased = || server.json("peek", &["mail", "--state", "leased"]);
+    eventually("one message is left", || status(server)["ready_count"] == "0" && leased().len() == 1);
+    let expiry = || leased()[0]["lease_expire_time"].as_str().expect("a time").to_owned();
+    let first = expiry();
+    eventually("its lease is extended", || expiry() > first);
+}
+
 #[test]
 fn leases_are_extended_while_the_output_is_blocked() {
-    let options = ["--set", "visibility_timeout=4s", "--set", "max_deliveries=1"];
-    let (_directory, server) = server(&options);
-    server.feed(&["send", "mail", "-"], "0\n12\n").done();
+    let options = ["--set", "visibility_timeout=30s", "--set", "max_deliveries=1"];
+    let (directory, server) = server(&options);
+    server.feed(&["send", "mail", "-"], "1\n2\n").done();
+    let gate = directory.path().join("gate");
+    assert!(std::process::Command::new("mkfifo").arg(&gate).status().expect("mkfifo runs").success());
+    let exec = format!("test $(cat) = 1 || cat {}", gate.display());
     let (mut reader, writer, held) = full_pipe();
-    let mut command = server.command(&work("sleep $(cat)", &["--drain", "--json", "--concurrency", "2"]));
+    let mut command = server.command(&work(&exec, &["--drain", "--json", "--concurrency", "2"]));
     let child = command.stdin(Stdio::null()).stdout(writer).stderr(Stdio::null()).spawn();
     // Dropping the command closes the parent's write end of the pipe.
     drop(command);
     let mut child = child.expect("the binary runs");
-    // The first result blocks on the full pipe, while the second command runs for three visibility timeouts.
+    // The first result blocks on the full pipe, while the second command runs.
+    wait_for_an_extension(&server);
+    std::fs::write(&gate, "").expect("written");
     eventually("the queue is empty", || status(&server)["why"]["reason"] == "empty");
     let mut told = String::new();
     std::io::Read::read_to_string(&mut reader, &mut told).expect("utf-8");
@@ -389,12 +403,15 @@ fn a_command_whose_lease_is_lost_is_terminated() {
 
 #[test]
 fn a_slow_command_keeps_its_message() {
-    let (_directory, server) = server(&["--set", "visibility_timeout=4s", "--set", "max_deliveries=1"]);
+    let (directory, server) = server(&["--set", "visibility_timeout=30s", "--set", "max_deliveries=1"]);
     server.run(&["send", "mail", "1"]).done();
-    // The command runs for three visibility timeouts.
-    let exec = "sleep 12; echo $MILLPOND_DELIVERY_COUNT";
-    let ran = server.run(&work(exec, &["--drain"]));
-    assert_eq!((ran.code, ran.stdout.as_str()), (Some(0), "1\n"), "{ran:?}");
+    let gate = directory.path().join("gate");
+    assert!(std::process::Command::new("mkfifo").arg(&gate).status().expect("mkfifo runs").success());
+    let worker = Worker::start(&server, &work(&format!("cat {}", gate.display()), &["--drain"]));
+    wait_for_an_extension(&server);
+    std::fs::write(&gate, "").expect("written");
+    let ran = worker.ended();
+    assert!(ran.code == Some(0) && ran.stderr.ends_with("mail: 1 done, 0 failed, 0 lost\n"), "{ran:?}");
 }
 
 #[test]

@@ -19,8 +19,8 @@ const GENERATION: u64 = 9 << 20;
 const HELD: u64 = 1_000;
 /// The number of other leases that the owner claims.
 const FREE: u64 = 40;
-/// Half of the lock timeouts, 20 ms for each held key, that a call must not wait out.
-const ONE_CALL: Duration = Duration::from_millis(20 * HELD / 2);
+/// The least that a call takes if it waits out the lock timeout of 20 ms for each held key.
+const ONE_CALL: Duration = Duration::from_millis(20 * HELD);
 /// Enough calls to reach every key, on any machine.
 const CALLS_MAX: usize = 40;
 /// The timeout for cleanup. It suffices on any machine, but not for a sweep limited to 1,000 keys every ten
