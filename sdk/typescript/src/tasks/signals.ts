@@ -21,7 +21,7 @@ export interface Drainable {
 }
 
 const members = new Set<Drainable>()
-let draining: { since: number; members: Drainable[]; exits: boolean } | undefined
+let draining: { since: number; members: Drainable[]; exits: boolean; exiting?: Promise<unknown> } | undefined
 
 const listener = Object.assign((signal: NodeJS.Signals) => void onSignal(signal), { [OURS]: true })
 
@@ -50,7 +50,7 @@ async function onSignal(signal: NodeJS.Signals): Promise<void> {
     // An application that has cleaned up, as NestJS does, removes its listener and raises the signal again to exit.
     if (exits && !draining.exits) {
       draining.exits = true
-      for (const member of draining.members) void member.stop(true)
+      draining.exiting = Promise.allSettled(draining.members.map((member) => member.stop(true)))
     } else if (now() - draining.since > ECHO_MS)
       for (const member of draining.members) void member.stop(draining.exits, { timeoutMs: 0 })
     return
@@ -58,6 +58,8 @@ async function onSignal(signal: NodeJS.Signals): Promise<void> {
   const drain = { since: now(), members: [...members], exits }
   draining = drain
   await Promise.allSettled(drain.members.map((member) => member.stop(exits)))
+  // Closing would cut the wait for the client's other workers to its own default.
+  await draining.exiting
   if (drain.exits) await Promise.allSettled(drain.members.map((member) => member.close()))
   draining = undefined
   updateListeners()
