@@ -115,6 +115,22 @@ const PROXY_STATUSES = [
     jobs: { a: CANCELLED },
     losesLease: true
   },
+  {
+    name: 'a job that was fetched while a proxy refused watches can be cancelled afterwards',
+    script: [
+      ['refuseAll', 'watch', 404],
+      ['start'],
+      ['untilRequests', 'watch', 2],
+      ['send', 'a'],
+      ['untilRun', 'a'],
+      ['recover'],
+      ['end', 'a', 'cancel'],
+      ['untilAborted', 'a'],
+      ['return', 'a']
+    ],
+    jobs: { a: CANCELLED },
+    losesLease: true
+  },
   ...[403, 404].map((status) => ({
     name: `jobs run behind a proxy that returns ${status} for every watch`,
     script: [['refuseAll', 'watch', status], ['start'], ['untilFaults'], ...runsToCompletion('a')],
@@ -147,9 +163,11 @@ const PROXY_STATUSES = [
       ['untilRun', 'b'],
       // The retries of both results fall on the same tick, and so share a request.
       ['refuseAll', 'complete', 429],
+      ['return', 'a'],
+      // A shared request counts only for the newest fault, so this one has to occur first.
+      ['untilFaults'],
       ['refuseAll', 'fail', 429],
       ['refuse', 'combine', [response]],
-      ['return', 'a'],
       ['throw', 'b'],
       ['recover']
     ],
@@ -209,7 +227,7 @@ const LOST_RESPONSES = [
     script: [
       ...IDLE,
       ['loseResponses', 'delivery', 2],
-      ['refuse', 'abandon', [502, 404, 200]],
+      ['refuse', 'abandon', [502, 404, 200, JSON_PAGE]],
       ...runsToCompletion('a')
     ],
     jobs: { a: COMPLETED },

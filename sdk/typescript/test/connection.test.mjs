@@ -36,7 +36,7 @@ test('job IDs are ascending UUIDv7s, even if the clock stands still or steps bac
 
 test('a request carries the key, the environment and an encoded query', async (t) => {
   const environment = 'orgs/o/projects/p/envs/e'
-  const { connection, requests } = await connectToMock(t, () => ({}), { apiKey: 'secret', environment })
+  const { connection, requests } = await connectToMock(t, () => ({ job_queues: [] }), { apiKey: 'secret', environment })
   await connection.request('GET', '/jobQueues', { query: { page_token: 'a&b=c', page_size: undefined } })
   assert.equal(requests[0].url, `/v1/${environment}/jobQueues?page_token=a%26b%3Dc`)
   assert.equal(requests[0].headers.authorization, 'Bearer secret')
@@ -356,9 +356,16 @@ test('after a long poll fails, the next one uses no connection that was idle', a
   assert.deepEqual(await poll(), {})
 })
 
-test("a proxy's JSON page is not taken for a queue", async (t) => {
+test("a proxy's JSON page is not taken for the response to a worker's request", async (t) => {
   const mock = await startMock(t, () => ({ status: 'maintenance' }))
   const connection = await connect({ url: mock.url, environment: 'orgs/o/projects/p/envs/e' })
   t.after(() => connection.close())
-  await assert.rejects(connection.request('GET', '/jobQueues/q'), { code: 'unexpected_response' })
+  const routes = {
+    GET: ['/jobQueues?page_size=1', '/jobQueues/q', '/jobQueues/q/jobs/j', '/jobSchedules'],
+    POST: ['/workers:abandon', '/jobQueues/q:hold', '/jobQueues/q:schedule', '/app/queues/q/batches/1:settle']
+  }
+  for (const [method, paths] of Object.entries(routes)) {
+    for (const path of paths)
+      await assert.rejects(connection.request(method, path), { code: 'unexpected_response' }, path)
+  }
 })

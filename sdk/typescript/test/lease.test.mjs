@@ -7,6 +7,7 @@ import fc from 'fast-check'
 
 import { MillpondError } from '../dist/base/errors.js'
 import { Lease } from '../dist/worker/lease.js'
+import { Reporter } from '../dist/worker/reporter.js'
 import { Session } from '../dist/worker/session.js'
 import { fakeConnection, manualClock } from './support/clock.mjs'
 
@@ -83,6 +84,19 @@ test('a completion is given up if a proxy refuses only that request for 30 s', a
   await clock.advance(2000)
   assert.deepEqual([lease.state.name, errors.map(({ status }) => status)], ['closed', [403]])
 })
+
+for (const outageMs of [0, 600_000]) {
+  test(`a refused report is given up only 30 s after an outage of ${outageMs} ms`, async () => {
+    const request = async (_, path) => (path.endsWith(':report') || clock.now() < outageMs ? page(404) : {})
+    const { session, clock } = leaseOn(request)
+    const codes = []
+    new Reporter({ session, queue: 'q', report: ({ code }) => codes.push(code) }, JOB, 0).log('a line')
+    await clock.advance(outageMs + 29_000)
+    assert.deepEqual(codes, [])
+    await clock.advance(3000)
+    assert.deepEqual(codes, ['report_dropped'])
+  })
+}
 
 test('a feature that the server lacks is tried again after a minute', async () => {
   const clock = manualClock()

@@ -4,6 +4,8 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 
 import { MillpondError } from '../dist/base/errors.js'
+import { reachesServer } from '../dist/http/connection.js'
+import { persist } from '../dist/http/retry.js'
 import { Watchers } from '../dist/worker/watcher.js'
 import { fakeConnection, manualClock } from './support/clock.mjs'
 
@@ -45,6 +47,39 @@ for (const [code, pauseMs] of [
     assert.equal(count, 2)
   })
 }
+
+test('a worker fetches once a second under its name while a proxy refuses its watches', async () => {
+  const clock = manualClock()
+  const numbers = []
+  const request = async (_, path, { json }) => {
+    if (path.endsWith(':watch')) throw new MillpondError('unexpected_response', 'a page', { status: 404 })
+    numbers.push(JSON.parse(json).fetch_number)
+    return { jobs: [] }
+  }
+  const watch = new Watchers(fakeConnection(request)).add('q', 1, () => ({}))
+  watch.onCancelled = () => {}
+  watch.announce()
+  const work = async () => {
+    while (numbers.length < 100 && (await watch.wait(1))) await watch.fetcher.fetch('q', {})
+  }
+  void work()
+  await clock.advance(6500)
+  assert.deepEqual(numbers, [1, 2, 3, 4, 5, 6, 7])
+})
+
+test("the 30 s of a proxy's rule start again after an outage, also for a key that may not read", async () => {
+  const clock = manualClock()
+  const page = new MillpondError('unexpected_response', 'a page', { status: 404 })
+  const refusal = new MillpondError('credential_scope', 'no reads', { status: 403 })
+  const connection = fakeConnection(() =>
+    Promise.reject(clock.now() > 20_000 && clock.now() < 600_000 ? page : refusal)
+  )
+  let givenUpAt
+  const persisting = persist(() => Promise.reject(page), { othersPass: () => reachesServer(connection) })
+  persisting.catch(() => (givenUpAt = clock.now()))
+  await clock.advance(631_000)
+  assert.ok(givenUpAt >= 630_000, String(givenUpAt))
+})
 
 test('a stop waits at most 5 s to abandon a fetch behind a proxy that returns 404', async () => {
   const clock = manualClock()

@@ -290,7 +290,7 @@ describe('a worker on a mock server', () => {
         ? problem(response, 500, 'internal')
         : verb === 'fetch'
           ? { jobs: count === 1 ? [] : [job('a')] }
-          : { ids: ['a'] }
+          : { ids: ['a'], released_count: 0 }
     const onWatch = ({ queues }) => ({ ready: queues[0]?.max_jobs ? [0] : [] })
     const blocking = blockingHandler()
     const { calls, errors } = await work(t, blocking.handler, respond, onWatch)

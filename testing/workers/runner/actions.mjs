@@ -66,6 +66,12 @@ async function isWaiting(stage) {
   return workers.some(({ queues }) => queues.some(({ waiting }) => waiting))
 }
 
+/** Watches on different connections can arrive out of order. */
+function latestWatch({ proxy }) {
+  const watches = proxy.requests.filter((request) => matches('watch', request)).map(({ body }) => JSON.parse(body))
+  return watches.sort((a, b) => b.number - a.number)[0]
+}
+
 const WORKER = {
   async start(stage, options) {
     stage.worker = await startWorker(stage.t, stage.driver, stage.proxy.url, stage.handlers.port, options)
@@ -79,10 +85,7 @@ const WORKER = {
   untilWaiting: (stage) => stage.until('the worker waits for jobs', () => isWaiting(stage)),
   untilExit: (stage) => stage.until('the worker exits', () => stage.worker.exit !== undefined),
   /** After `stop`, the worker's watch no longer asks for jobs. */
-  untilDraining: (stage) =>
-    stage.until('the worker drains', () =>
-      stage.proxy.requests.findLast((request) => matches('watch', request)).body.includes('"max_jobs":0')
-    )
+  untilDraining: (stage) => stage.until('the worker drains', () => latestWatch(stage).queues[0]?.max_jobs === 0)
 }
 
 const SERVER = {

@@ -4,6 +4,7 @@ import { now } from '../base/clock.js'
 import { MillpondError } from '../base/errors.js'
 import { retryKey } from '../base/ids.js'
 import type { Connection, RequestOptions } from '../http/connection.js'
+import { decode } from '../http/response.js'
 import { TRY_TIMEOUT_MS } from '../http/retry.js'
 import { segment } from '../wire/paths.js'
 import { Watchers } from '../worker/watcher.js'
@@ -190,10 +191,11 @@ export class AppApi {
     const waitMs = parseFloat(wait) * 1000
     const deadline = this.connection.deadline() + waitMs
     const request = { body: { version, wait }, raw: true, signal, deadline, retry: false }
-    const body = await this.connection.request<Buffer>('POST', `${queuePath(queue)}:lease`, request)
-    const text = body.toString()
+    const path = `${queuePath(queue)}:lease`
+    const body = await this.connection.request<Buffer>('POST', path, request)
+    const lease = decode({ status: 200, body }, { method: 'POST', path }) as LeaseResponse
     const waitedUntil = Math.min(sentAt + waitMs, now())
-    return { ...(JSON.parse(text) as LeaseResponse), text, sentAt, waitedUntil }
+    return { ...lease, text: body.toString(), sentAt, waitedUntil }
   }
 
   download(dataUrl: string, signal?: AbortSignal): Promise<Buffer> {

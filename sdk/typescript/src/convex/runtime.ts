@@ -2,6 +2,7 @@
 
 import { connect } from '../app/command.js'
 import { serve, settings } from '../app/host/thread/inside.js'
+import { reachesServer, type Connection } from '../http/connection.js'
 import { persist } from '../http/retry.js'
 import { Workpool } from '../workpool/index.js'
 import { CronSchedules, type Cron } from './crons.js'
@@ -22,6 +23,7 @@ export interface RuntimeMethods {
 }
 
 let bundle: Bundle
+let connection: Connection
 let pool: Workpool
 let crons: Cron[]
 let schedules: CronSchedules
@@ -32,7 +34,7 @@ const methods: RuntimeMethods = {
   async open() {
     const { server, database } = settings as Settings
     const { functions, warnings, ...project } = register(bundle, database.databaseUrl !== undefined)
-    const connection = await connect(server)
+    connection = await connect(server)
     crons = project.crons
     schedules = new CronSchedules(connection)
     values = convexValues(bundle)
@@ -42,7 +44,7 @@ const methods: RuntimeMethods = {
   start: () => pool.start(),
   async syncCrons() {
     const sync = () => schedules.sync(crons, stopping.signal)
-    const warnings = await persist(sync, () => {})
+    const warnings = await persist(sync, { othersPass: () => reachesServer(connection) })
     return { count: crons.length - warnings.length, warnings }
   },
   run: async ({ name, args }) => values.encode(await pool.run(name, values.decode(args))),

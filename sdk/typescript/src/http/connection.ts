@@ -8,7 +8,7 @@ import { VERSION } from '../base/version.js'
 import { withoutTracing } from '../tracing/api.js'
 import { combinableTarget, Combiner, type Target } from './combiner.js'
 import { decode } from './response.js'
-import { RETRY_MS } from './retry.js'
+import { isOutage, RETRY_MS, TRY_TIMEOUT_MS } from './retry.js'
 import { Server } from './server.js'
 import { Transport, type Endpoint, type Method, type Request } from './transport.js'
 
@@ -197,6 +197,15 @@ export function checkRequestTimeout(timeoutMs: number | undefined): void {
 /** Returns whether a failure usually passes within seconds. */
 export function isTransient(error: unknown): error is MillpondError {
   return error instanceof MillpondError && error.retryable && TRANSIENT.has(error.code)
+}
+
+/** Returns whether the server responds. Its refusal counts too, because a worker's key need not allow reads. */
+export function reachesServer(connection: Connection): Promise<boolean> {
+  const options = { query: { page_size: 1 }, deadline: now() + TRY_TIMEOUT_MS, retry: false, untraced: true }
+  return connection.request('GET', '/jobQueues', options).then(
+    () => true,
+    (error: unknown) => !isOutage(error) && !hasCode(error, 'unexpected_response')
+  )
 }
 
 /** Returns whether a proxy refused a request for its size, so that a smaller one may pass. */

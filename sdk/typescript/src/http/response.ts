@@ -7,14 +7,21 @@ import type { Request, Response } from './transport.js'
 const SHOWN_LENGTH_MAX = 200
 /** A proxy returns these while the server behind it restarts. Those from 520 are Cloudflare's. */
 const GATEWAY_FAILURES = [502, 503, 504, 520, 521, 522, 523, 524]
-/** The routes of senders and workers, whose responses have one of `LISTS`. A proxy's page can be JSON with status 200. */
-const RETURNS_LIST =
-  /\/(jobQueues\/[^/]+(:(send|fetch|complete|fail|release|touch|report|step)|\/jobs\/[^/]+\/(steps|parents))|jobBatches\/[^/]+:add|workers:watch|jobs:commit)(\?|$)/
-const LISTS = ['results', 'jobs', 'ids', 'ready', 'steps', 'affected_counts']
-const RETURNS_QUEUE = /\/v1(\/orgs(\/[^/]+){5})?\/(jobQueues|queues)\/[^/:]+$/
+/** A proxy's page can be JSON with status 200, so the routes of senders and workers must return one of these fields. */
+const EXPECTED_FIELDS: [route: RegExp, fields: string[]][] = [
+  [/\/jobQueues\/[^/]+:(send|fetch|complete|fail|release|touch|report|step)$/, ['results', 'jobs', 'ids']],
+  [/\/workers:(watch|abandon)$/, ['ready', 'released_count']],
+  [/\/jobQueues\/[^/]+\/jobs\/[^/:]+(\/steps|\/parents)?$/, ['state', 'steps', 'jobs']],
+  [/\/(jobBatches\/[^/]+:add|jobs:commit)$/, ['results', 'affected_counts']],
+  [/\/jobQueues\/[^/]+:(hold|schedule)$/, ['spec', 'expression']],
+  [/\/v1(\/orgs(\/[^/]+){5})?\/(jobQueues|jobSchedules)$/, ['job_queues', 'spec', 'schedules']],
+  [/\/app\/queues\/[^/]+(:send|:lease|\/batches\/[^/]+:settle)$/, ['message_ids', 'messages', 'batch']],
+  [/\/v1(\/orgs(\/[^/]+){5})?\/(apps?|app\/versions\/\d+)$/, ['queues', 'apps', 'version']],
+  [/^(GET|PATCH) .*\/v1(\/orgs(\/[^/]+){5})?\/(jobQueues|queues)\/[^/:]+$/, ['spec']]
+]
 
 /** Returns the body of a successful response, and throws the error of any other. */
-export function decode(response: Response, request?: Request): unknown {
+export function decode(response: Response, request?: Pick<Request, 'method' | 'path'>): unknown {
   const { status } = response
   const text = response.body.toString()
   let body: unknown
@@ -23,8 +30,7 @@ export function decode(response: Response, request?: Request): unknown {
   } catch {
     body = undefined
   }
-  if (status < 300 && body !== undefined && (!request || suits(Object(body) as Record<string, unknown>, request)))
-    return body
+  if (status < 300 && body !== undefined && (!request || suits(Object(body) as object, request))) return body
   throw serverError(status, body) ?? proxyError(response, text)
 }
 
@@ -38,9 +44,10 @@ export function decodeCombined(response: Response, count: number): { body?: unkn
   )
 }
 
-function suits(body: Record<string, unknown>, { method, path }: Request): boolean {
-  if (method === 'GET' && RETURNS_QUEUE.test(path)) return 'spec' in body
-  return LISTS.some((name) => Array.isArray(body[name])) || !RETURNS_LIST.test(path)
+function suits(body: object, { method, path }: Pick<Request, 'method' | 'path'>): boolean {
+  const target = `${method} ${path.split('?', 1)[0]}`
+  const fields = EXPECTED_FIELDS.find(([route]) => route.test(target))?.[1]
+  return fields?.some((field) => field in body) ?? true
 }
 
 function serverError(status: number, body: unknown): MillpondError | undefined {

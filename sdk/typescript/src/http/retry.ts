@@ -8,7 +8,7 @@ export const RETRY_MS = 250
 /** How long one try waits for a response. It is half of the time that a restarted server allows without a heartbeat. */
 export const TRY_TIMEOUT_MS = 5000
 /** How long a proxy may refuse one request while others pass. It then has a rule against that request. */
-export const PROXY_RULE_MS = 30_000
+const PROXY_RULE_MS = 30_000
 /** How long a stop waits past its timeout for the server to take back the jobs of aborted handlers. */
 export const STOP_MARGIN_MS = 1000
 /** How long a server that lacks a route or a field is not asked again. */
@@ -45,22 +45,27 @@ export function isProxyPage(error: unknown): error is MillpondError {
   return hasCode(error, 'unexpected_response') && error.status !== 400 && error.status !== 413
 }
 
-/** Returns whether a worker repeats a request: through any outage, and through a proxy's pages until `giveUpAt`. */
-export function mayPass(error: unknown, giveUpAt: number): error is MillpondError {
-  return isOutage(error) || (isProxyPage(error) && now() < giveUpAt)
+interface Persistence {
+  /** Returns whether other requests reach the server. It is asked after each of a proxy's pages. */
+  othersPass: () => boolean | Promise<boolean>
+  /** Sees each failure that would be retried, and throws to stop. */
+  onFailure?: (error: MillpondError) => void
+  pause?: () => Promise<void>
 }
 
-/** Calls `request` until it succeeds or fails for good. `onFailure` sees each outage, and throws to stop. */
-export async function persist<T>(request: () => Promise<T>, onFailure: (error: MillpondError) => void): Promise<T> {
-  let giveUpAt = now() + PROXY_RULE_MS
+/** Repeats a request through any outage, and through a proxy's pages unless the proxy has a rule against it. */
+export async function persist<T>(request: () => Promise<T>, persistence: Persistence): Promise<T> {
+  const { othersPass, onFailure, pause = pauseBeforeRetry } = persistence
+  let giveUpAt = Infinity
   for (;;) {
     try {
       return await request()
     } catch (error) {
-      if (!mayPass(error, giveUpAt)) throw error
-      if (isOutage(error)) giveUpAt = now() + PROXY_RULE_MS
-      onFailure(error)
-      await pauseBeforeRetry()
+      if (!isOutage(error) && !(isProxyPage(error) && now() < giveUpAt)) throw error
+      onFailure?.(error)
+      const isRefusedAlone = !isOutage(error) && (await othersPass())
+      giveUpAt = isRefusedAlone ? Math.min(giveUpAt, now() + PROXY_RULE_MS) : Infinity
+      await pause()
     }
   }
 }

@@ -5,7 +5,7 @@ import { hasCode } from '../base/errors.js'
 import { PROBE_INTERVAL_MS } from './retry.js'
 
 /** A route, or a field of a request, that an older server lacks. */
-export type Feature = 'watch' | 'combine' | 'after' | 'report' | 'stopping' | 'trace_context'
+export type Feature = 'watch' | 'fetch_number' | 'combine' | 'after' | 'report' | 'stopping' | 'trace_context'
 
 export class Server {
   readonly #lacksUntil = new Map<Feature, number>()

@@ -10,9 +10,9 @@ import { clearTimeout, now, setDeadline, setTimer, sleep } from '../base/clock.j
 import { hasCode, MillpondError } from '../base/errors.js'
 import { isTransient, type Connection } from '../http/connection.js'
 import {
-  mayPass,
+  isOutage,
   pauseBeforeRetry,
-  PROXY_RULE_MS,
+  persist,
   proxyDelayMs,
   RETRY_MS,
   TRY_TIMEOUT_MS,
@@ -59,8 +59,9 @@ export class Fetcher {
   readonly #timeouts = new FetchTimeouts()
   readonly #abandoned: number[] = []
   #abandoning: Promise<void> | undefined
-  /** When a proxy's page ends the report of abandoned fetches. */
-  #giveUpAt = Infinity
+  /** When a stop no longer waits through a proxy's pages. */
+  #drainEndsAt = Infinity
+  #lastFetchPassed = false
   #number = 0
 
   constructor(connection: Connection) {
@@ -113,8 +114,9 @@ export class Fetcher {
 
   /** Resolves when the server knows of every abandoned fetch. */
   async drain(): Promise<void> {
-    this.#giveUpAt = Math.min(this.#giveUpAt, now() + TRY_TIMEOUT_MS)
+    this.#drainEndsAt = Math.min(this.#drainEndsAt, now() + TRY_TIMEOUT_MS)
     await this.#abandoning
+    this.#drainEndsAt = Infinity
   }
 
   /** A fetch that cannot be abandoned gains nothing from a short timeout, and would lose its jobs. */
@@ -132,7 +134,7 @@ export class Fetcher {
     options: Pick<FetchControls, 'signal' | 'untraced' | 'heartbeats'> & { completes?: boolean }
   ): Promise<Fetched> {
     const { signal, untraced, heartbeats, completes } = options
-    const number = mayNumber && this.#connection.server.supports('watch') ? ++this.#number : undefined
+    const number = mayNumber && this.#connection.server.supports('fetch_number') ? ++this.#number : undefined
     const numbering = number === undefined ? '' : `${this.#identity},"fetch_number":${number}`
     const json = `{${fields}${fields && numbering && ','}${numbering}}`
     const sentAt = now()
@@ -147,7 +149,7 @@ export class Fetcher {
       })
       const isUnknown = number !== undefined && !this.#timeouts.knows(queue)
       const response = await (isUnknown ? this.#withLookup(sending, queue, request, sentAt) : sending)
-      this.#giveUpAt = Math.min(this.#giveUpAt, now() + PROXY_RULE_MS)
+      this.#lastFetchPassed = true
       this.#timeouts.noteLeases(queue, response.jobs, request)
       if (number !== undefined && endGuard?.()) {
         // The thread's request may have failed.
@@ -157,11 +159,12 @@ export class Fetcher {
       if (number !== undefined) this.#timeouts.noteLatency(queue, now() - sentAt)
       return { jobs: response.jobs, sentAt, completedIds: response.completed_ids }
     } catch (error) {
-      this.#giveUpAt = Infinity
+      this.#lastFetchPassed = false
       if (number === undefined) throw error
       const isAbandoned = endGuard?.()
       if (isUnknownField(error, 'worker', 'fetch_number')) {
         this.#connection.server.noteLacking('watch')
+        this.#connection.server.noteLacking('fetch_number')
         return this.#send(queue, request, fields, false, deadline, options)
       }
       if (!isRefusal(error)) this.#abandon(queue, number, heartbeats)
@@ -214,20 +217,21 @@ export class Fetcher {
   }
 
   async #reportAbandoned(): Promise<void> {
-    while (this.#abandoned.length > 0) {
-      const numbers = this.#abandoned.slice(0, NUMBERS_PER_REQUEST)
+    let numbers: number[] = []
+    const send = () => {
+      numbers = this.#abandoned.slice(0, NUMBERS_PER_REQUEST)
       const body = { worker_id: this.worker.id, fetch_numbers: numbers }
-      try {
-        const deadline = now() + TRY_TIMEOUT_MS
-        await this.#connection.request('POST', '/workers:abandon', { body, deadline, retry: false, untraced: true })
-      } catch (error) {
-        // An older server or a closed client cannot take the report at all. The leases then expire.
-        if (mayPass(error, this.#giveUpAt)) {
-          // Only a worker or a stop keeps the process alive for this.
-          await new Promise<void>((resolve) => setTimer(now() + RETRY_MS, resolve).unref())
-          continue
-        }
-      }
+      const deadline = now() + TRY_TIMEOUT_MS
+      return this.#connection.request('POST', '/workers:abandon', { body, deadline, retry: false, untraced: true })
+    }
+    const onFailure = (error: unknown) => {
+      if (now() >= this.#drainEndsAt && !isOutage(error)) throw error
+    }
+    // Only a worker or a stop keeps the process alive for this.
+    const pause = () => new Promise<void>((resolve) => setTimer(now() + RETRY_MS, resolve).unref())
+    while (this.#abandoned.length > 0) {
+      // An older server or a closed client cannot take the report at all. The leases then expire.
+      await persist(send, { othersPass: () => this.#lastFetchPassed, onFailure, pause }).catch(() => {})
       this.#abandoned.splice(0, numbers.length)
     }
     this.#abandoning = undefined

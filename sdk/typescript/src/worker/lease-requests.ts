@@ -5,11 +5,11 @@
 
 import { now } from '../base/clock.js'
 import { hasCode, isQueueGone, MillpondError } from '../base/errors.js'
-import { isOutage, mayPass, pauseBeforeRetry, PROXY_RULE_MS, TRY_TIMEOUT_MS } from '../http/retry.js'
+import { isOutage, persist, TRY_TIMEOUT_MS } from '../http/retry.js'
 import type { Verb } from '../send/batching.js'
 import { duration } from '../wire/convert.js'
 import type { Job } from '../wire/generated.js'
-import { jobQueuePath } from '../wire/paths.js'
+import { jobPath } from '../wire/paths.js'
 import type { Owner } from './owner.js'
 import type { Report } from './reporter.js'
 import type { LeasedJob, Settlement } from './settlement.js'
@@ -43,7 +43,7 @@ export class LeaseRequests {
 
   /** Tries once to read the job's current state. */
   read(deadline?: number): Promise<Job> {
-    const path = `${jobQueuePath(this.#owner.queue)}/jobs/${this.#job.id}`
+    const path = jobPath(this.#owner.queue, this.#job.id)
     return this.#owner.session.connection.request<Job>('GET', path, { deadline, retry: false, untraced: true })
   }
 
@@ -119,27 +119,24 @@ export class LeaseRequests {
   }
 
   /** Repeats a request through an outage. `onFailure` can throw to stop. */
-  async persist<T>(request: () => Promise<T>, onFailure?: (error: MillpondError) => void): Promise<T> {
+  persist<T>(request: () => Promise<T>, onFailure?: (error: MillpondError) => void): Promise<T> {
     let reportAt: number | undefined
-    let giveUpAt = Infinity
-    for (;;) {
-      try {
-        return await request()
-      } catch (error) {
-        if (!mayPass(error, giveUpAt)) throw error
+    let isHeld: boolean | undefined
+    return persist(request, {
+      othersPass: async () => {
+        isHeld = await this.touch().catch(() => undefined)
+        return isHeld !== undefined
+      },
+      onFailure: (error) => {
         onFailure?.(error)
-        if (this.#isClosed) throw error
+        if (this.#isClosed || (isHeld === false && !isOutage(error))) throw error
         reportAt ??= now() + OUTAGE_REPORT_MS
-        if (now() >= reportAt) {
-          reportAt = Infinity
-          const message = `still trying to report on job ${this.#job.id}: ${error.message}`
-          this.#owner.report(new MillpondError(error.code, message, { ...error, cause: error }))
-        }
-        const isHeld = isOutage(error) ? undefined : await this.touch().catch(() => undefined)
-        giveUpAt = isHeld === undefined ? Infinity : Math.min(giveUpAt, now() + (isHeld ? PROXY_RULE_MS : 0))
-        await pauseBeforeRetry()
+        if (now() < reportAt) return
+        reportAt = Infinity
+        const message = `still trying to report on job ${this.#job.id}: ${error.message}`
+        this.#owner.report(new MillpondError(error.code, message, { ...error, cause: error }))
       }
-    }
+    })
   }
 }
 

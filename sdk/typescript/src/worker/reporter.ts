@@ -8,7 +8,8 @@
 import { clearTimeout, endOfTick, now, setTimer, until } from '../base/clock.js'
 import { invalidField, isQueueGone, messageOf, MillpondError } from '../base/errors.js'
 import { wellFormedJson } from '../base/well-formed.js'
-import { isOutage, mayPass, PROXY_RULE_MS, STOP_MARGIN_MS, TRY_TIMEOUT_MS } from '../http/retry.js'
+import { reachesServer } from '../http/connection.js'
+import { isOutage, isProxyPage, persist, STOP_MARGIN_MS, TRY_TIMEOUT_MS } from '../http/retry.js'
 import type { Owner } from './owner.js'
 import type { LeasedJob } from './settlement.js'
 
@@ -237,28 +238,22 @@ export class Reporter {
       if (!report || this.#state === 'closed' || this.#current !== report) return undefined
       return { id: this.#job.id, lease_generation: this.#job.leaseGeneration, ...report }
     }
-    let giveUpAt = now() + PROXY_RULE_MS
     let mayBeStored = false
-    for (;;) {
-      try {
-        await session.reports.send(queue, takeBody)
-        break
-      } catch (error) {
-        if (isQueueGone(error)) return this.close()
-        if (!mayPass(error, giveUpAt)) {
-          this.#droppedCount += (report?.dropped_count ?? 0) + (report?.logs?.length ?? 0)
-          this.#warn(error)
-          break
-        }
-        if (isOutage(error)) giveUpAt = now() + PROXY_RULE_MS
-        mayBeStored ||= error.effect === 'unknown'
-        if (report && !mayBeStored && this.#current === report && this.#state === 'reserved' && this.#hasBuffered()) {
-          this.#putBack(report)
-          break
-        }
+    const send = () =>
+      session.reports.send(queue, takeBody).catch((error: unknown) => {
+        if (!isOutage(error) && !isProxyPage(error)) throw error
         this.#outage = error
-        await this.#pause()
-      }
+        mayBeStored ||= error.effect === 'unknown'
+        const delaysSettlement = this.#current === report && this.#state === 'reserved' && this.#hasBuffered()
+        if (!report || mayBeStored || !delaysSettlement) throw error
+        this.#putBack(report)
+      })
+    try {
+      await persist(send, { othersPass: () => reachesServer(session.connection), pause: () => this.#pause() })
+    } catch (error) {
+      if (isQueueGone(error)) return this.close()
+      this.#droppedCount += (report?.dropped_count ?? 0) + (report?.logs?.length ?? 0)
+      this.#warn(error)
     }
     if (this.#current !== report) return
     this.#current = undefined

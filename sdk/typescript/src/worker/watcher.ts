@@ -23,6 +23,7 @@ const STOPPING_MAX = 1000
 const RENEWAL_DELAY_MS = 100
 /** How long the last worker of a client waits to be taken off the server's list. */
 const FAREWELL_MS = 500
+const POLL_INTERVAL_MS = 1000
 
 /** The watchers of one client. It has a second one only if it works more queues than one watch can hold. */
 export class Watchers {
@@ -89,12 +90,15 @@ export class Watch {
     return this.#waiter && JSON.stringify(this.#filter())
   }
 
-  /**
-   * Resolves with true when the worker should fetch, and with false if it is interrupted. On a server
-   * without watches it does not wait, and the fetch must.
-   */
+  /** A long poll cannot name its worker, which would miss the job's cancellation once a proxy lets watches pass. */
+  get needsLongPoll(): boolean {
+    const { server } = this.#watcher
+    return !server.supports('watch') && !(this.onCancelled && server.supports('fetch_number'))
+  }
+
+  /** Resolves with true when the worker should fetch, and with false if it is interrupted. */
   wait(maxJobs: number): Promise<boolean> {
-    if (!this.#watcher.server.supports('watch')) return Promise.resolve(true)
+    if (this.needsLongPoll) return Promise.resolve(true)
     return new Promise((resolve, reject) => {
       this.#waiter = { maxJobs: Math.min(maxJobs, JOBS_PER_REQUEST), resolve, reject }
       this.refresh()
@@ -169,7 +173,8 @@ class Watcher {
 
   /** Sends a new watch unless the one in flight has this entry as it is now. */
   cover(watch: Watch): void {
-    if (this.#listed?.get(watch) !== watch.interest) this.renewSoon()
+    if (!this.server.supports('watch')) this.renewShortly()
+    else if (this.#listed?.get(watch) !== watch.interest) this.renewSoon()
   }
 
   async remove(watch: Watch): Promise<void> {
@@ -265,6 +270,7 @@ class Watcher {
     if (lacksWatch(error)) {
       // A proxy's page often ends with a deploy, and cancellations arrive only with the watch.
       this.server.noteLacking('watch', isProxyPage(error) ? TRY_TIMEOUT_MS : undefined)
+      if (!isProxyPage(error)) this.server.noteLacking('fetch_number')
       return this.#fallBack()
     }
     this.#outageDeadline ??= this.#connection.deadline()
@@ -276,11 +282,11 @@ class Watcher {
       this.#renewAfter(isTransient(error) ? Math.max(RETRY_MS, proxyDelayMs(error)) : TRY_TIMEOUT_MS)
   }
 
-  /** Lets the workers long-poll until the server is asked again. */
+  /** Lets the workers poll until the server is asked again. */
   #fallBack(): void {
     this.#listed = undefined
     for (const watch of this.watches) watch.wake(true)
-    this.#renewAfter(TRY_TIMEOUT_MS)
+    this.#renewAfter(POLL_INTERVAL_MS)
   }
 }
 

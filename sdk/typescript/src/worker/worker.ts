@@ -228,7 +228,7 @@ export class Worker {
     if (!combines && !(running && ready)) return
     const fetching = combines
       ? this.#completeAndFetch(completions)
-      : this.#fetch(!this.#backlog && !this.#owner.session.connection.server.supports('watch'))
+      : this.#fetch(!this.#backlog && this.#watch.needsLongPoll)
     if (this.#fetchesMax() === 1) await fetching
     else this.#continueBeside(fetching)
   }

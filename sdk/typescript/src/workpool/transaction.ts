@@ -4,7 +4,7 @@
  */
 
 import { hasCode, MillpondError } from '../base/errors.js'
-import { isTransient, type Connection, type RequestOptions } from '../http/connection.js'
+import { isTransient, reachesServer, type Connection, type RequestOptions } from '../http/connection.js'
 import { isOutage, isProxyPage, persist, tryTimeoutMs } from '../http/retry.js'
 import type { PoolTransaction } from '../pg-boss/pool.js'
 import type { Db } from '../pg-boss/types/index.js'
@@ -128,12 +128,11 @@ export class Transaction {
 
   /** Repeats a request that the task's completion needs through an outage, until the task is aborted. */
   throughOutage<T>(request: () => Promise<T>, signal: AbortSignal): Promise<T> {
-    return this.watch(() =>
-      persist(request, (error) => {
-        // A limit that may last for long, such as a quota, must not hold the slot.
-        if (signal.aborted || (error.retryable && !isTransient(error))) throw error
-      })
-    )
+    const onFailure = (error: MillpondError) => {
+      // A limit that may last for long, such as a quota, must not hold the slot.
+      if (signal.aborted || (error.retryable && !isTransient(error))) throw error
+    }
+    return this.watch(() => persist(request, { othersPass: () => reachesServer(this.#stores.connection), onFailure }))
   }
 
   async #commitInSql(database: Database, steps: CommitStep[]): Promise<void> {

@@ -118,6 +118,13 @@ struct Ready {
     cancelled: Vec<Notice>,
 }
 
+/// The response to an abandon request. Its field distinguishes it from a proxy's JSON page.
+#[derive(Deserialize)]
+struct Abandoned {
+    #[serde(rename = "released_count")]
+    _released_count: IgnoredAny,
+}
+
 /// A watch that has been sent.
 struct Watch {
     number: u64,
@@ -359,7 +366,7 @@ impl Registration {
     pub(super) async fn abandon(&self, fetch_number: u64, timeout: Duration) -> Result<(), Error> {
         let body = json!({ "worker_id": self.presence.identity.id, "fetch_numbers": [fetch_number] });
         let call = Call::harmless(&format!("{}:abandon", self.presence.path)).json(&body).within(timeout);
-        self.client.fetch_once::<IgnoredAny>(call).await.map(drop)
+        self.client.fetch_once::<Abandoned>(call).await.map(drop)
     }
 
     /// Leaves the watch. The client's last worker also removes the client from the server's roster.

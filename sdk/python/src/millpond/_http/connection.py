@@ -126,7 +126,7 @@ class Connection:
             exchange = Exchange(self.transport, method, path, headers, content, max(deadline - now(), 0.001), wait > 0)
             try:
                 response = yield from self._exchange(exchange)
-                return response.body if download_for and response.status < 300 else decode(response, path)
+                return response.body if download_for and response.status < 300 else decode(response, method, path)
             except MillpondError as error:
                 # An earlier try may have been applied even if this one was not.
                 if uncertain := uncertain or error.effect == "unknown":

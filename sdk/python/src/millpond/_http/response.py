@@ -11,22 +11,26 @@ from .blocking import Response
 _SHOWN_LENGTH_MAX = 200
 # A proxy returns these while the server behind it restarts. Those from 520 are Cloudflare's.
 _GATEWAY_FAILURES = {502, 503, 504, 520, 521, 522, 523, 524}
-# The routes of senders and workers, whose responses have one of `_LISTS`. A proxy's page can be JSON with status 200.
-_RETURNS_LIST = re.compile(
-    r"/(jobQueues/[^/]+(:(send|fetch|complete|fail|release|touch|report|step)|/jobs/[^/]+/(steps|parents))"
-    r"|jobBatches/[^/]+:add|workers:watch)(\?|$)"
-)
-_LISTS = ("results", "jobs", "ids", "ready", "steps")
+# A proxy's page can be JSON with status 200, so the routes of senders and workers must return one of these fields.
+_EXPECTED_FIELDS = [
+    (re.compile(r"/jobQueues/[^/]+:(send|fetch|complete|fail|release|touch|report|step)$"), ("results", "jobs", "ids")),
+    (re.compile(r"/workers:(watch|abandon)$"), ("ready", "released_count")),
+    (re.compile(r"/jobQueues/[^/]+/jobs/[^/:]+(/steps|/parents)?$"), ("state", "steps", "jobs")),
+    (re.compile(r"/jobBatches/[^/]+:add$"), ("results",)),
+    (re.compile(r"/jobQueues/[^/]+:(hold|schedule)$"), ("spec", "expression")),
+    (re.compile(r"/v1(/orgs(/[^/]+){5})?/(jobQueues|jobSchedules)$"), ("job_queues", "spec", "schedules")),
+    (re.compile(r"^(GET|PATCH) .*/v1(/orgs(/[^/]+){5})?/jobQueues/[^/:]+$"), ("spec",)),
+]
 
 
-def decode(response: Response, path: str) -> Any:
+def decode(response: Response, method: str, path: str) -> Any:
     """Returns the JSON of a successful response, and raises the error of any other."""
     status = response.status
     try:
         body = {} if status == 204 else json.loads(response.body)
     except ValueError:
         body = None
-    if isinstance(body, dict) and status < 300 and _suits(body, path):
+    if isinstance(body, dict) and status < 300 and _suits(body, method, path):
         return body
     if isinstance(body, dict) and isinstance(body.get("code"), str) and "effect" in body:
         raise MillpondError(
@@ -43,8 +47,12 @@ def decode(response: Response, path: str) -> Any:
     raise _proxy_error(response)
 
 
-def _suits(body: dict[str, Any], path: str) -> bool:
-    return any(isinstance(body.get(name), list) for name in _LISTS) or not _RETURNS_LIST.search(path)
+def _suits(body: dict[str, Any], method: str, path: str) -> bool:
+    target = f"{method} {path.partition('?')[0]}"
+    for route, fields in _EXPECTED_FIELDS:
+        if route.search(target):
+            return any(field in body for field in fields)
+    return True
 
 
 def _proxy_error(response: Response) -> MillpondError:

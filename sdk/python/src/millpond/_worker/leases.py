@@ -11,7 +11,7 @@ from collections.abc import Callable
 from .._clock import now
 from .._context import describe
 from .._errors import MillpondError
-from .._http.connection import JOBS_PER_REQUEST, RETRY_INTERVAL, TRY_TIMEOUT
+from .._http.connection import JOBS_PER_REQUEST, RETRY_INTERVAL, TRY_TIMEOUT, is_worker_outage
 from .._options import parse_duration
 from .._records import Wire
 from .._tasks.execution import Settlement, failure, settle_request
@@ -230,16 +230,19 @@ class Leases:
 
     async def _store(self, verb: str, leases: list[Lease]) -> None:
         path, body = settle_request(leases[0].queue, verb, [lease.entry for lease in leases])
-        first_try = now()
-        while True:
+
+        async def send() -> None:
             try:
-                return self.finish(leases, (await self._link.post(path, body))["ids"])
+                self.finish(leases, (await self._link.post(path, body))["ids"])
             except MillpondError as error:
-                if not self._link.may_pass(error, first_try):
-                    return await self._on_refusal(verb, leases, error)
                 for lease in leases:
-                    lease.uncertain |= error.effect == "unknown"
-            await asyncio.sleep(RETRY_INTERVAL)
+                    lease.uncertain |= error.effect == "unknown" and is_worker_outage(error)
+                raise
+
+        try:
+            await self._link.persist(send)
+        except MillpondError as error:
+            await self._on_refusal(verb, leases, error)
 
     async def _on_refusal(self, verb: str, leases: list[Lease], error: MillpondError) -> None:
         """One job's output must not keep the others from being settled, or leave its own job active."""

@@ -1,7 +1,6 @@
 """The supervisor's requests, which go on through an outage of any length."""
 
 import asyncio
-import math
 import os
 import socket
 import uuid
@@ -10,9 +9,9 @@ from typing import Any, TypeVar
 
 from .._clock import now
 from .._errors import MillpondError
-from .._http.attempt import PROXY_RULE_AFTER
 from .._http.connection import PROBE_INTERVAL, RETRY_INTERVAL, TRY_TIMEOUT, Connection, is_outage, is_worker_outage
-from .._operation import arun
+from .._http.retry import Retries
+from .._operation import Operation, arun
 from .._wire.json import encode
 from .settings import logger
 
@@ -23,7 +22,6 @@ _BYTES_PER_SECOND_MIN = 100_000
 # A takeover by another server is not worth a warning.
 _WARN_AFTER = 2.0
 _WARNING_INTERVAL = 30.0
-_ROUTINE_VERBS = (":fetch", ":touch", ":watch")
 
 
 class Link:
@@ -37,15 +35,14 @@ class Link:
         self._warn_at: float | None = None
         self._has_warned = False
         self._polls_until = 0.0
-        self._reachable_since = math.inf
 
     @property
     def has_watches(self) -> bool:
         """Whether the server is assumed to have watches and numbered fetches."""
         return now() >= self._polls_until
 
-    def fall_back_to_polling(self, seconds: float = PROBE_INTERVAL) -> None:
-        self._polls_until = now() + seconds
+    def fall_back_to_polling(self) -> None:
+        self._polls_until = now() + PROBE_INTERVAL
 
     def spawn(self, work: Coroutine[Any, Any, None]) -> None:
         task = asyncio.create_task(work)
@@ -63,10 +60,7 @@ class Link:
         except MillpondError as error:
             if is_worker_outage(error):
                 self.note_outage(error)
-                if path.endswith(_ROUTINE_VERBS):
-                    self._reachable_since = math.inf
             raise
-        self._reachable_since = min(self._reachable_since, now())
         # A watch can succeed while the database is down.
         if not wait:
             if self._has_warned:
@@ -80,20 +74,15 @@ class Link:
 
     async def persist(self, request: Callable[[], Coroutine[Any, Any, T]], *, at_start: bool = False) -> T:
         """Repeats a request until it succeeds or fails for good. At the start, a 404 page means a wrong URL."""
-        first_try = now()
+        retries = Retries(self._probe)
         while True:
             try:
                 return await request()
             except MillpondError as error:
-                if not (is_outage(error) if at_start else self.may_pass(error, first_try)):
+                if not (is_outage(error) if at_start else await arun(retries.may_pass(error))):
                     raise
                 self.note_outage(error)
             await asyncio.sleep(RETRY_INTERVAL)
-
-    def may_pass(self, error: MillpondError, first_try: float) -> bool:
-        """Returns whether to repeat a request that has been failing since `first_try`."""
-        is_proxy_rule = now() >= max(first_try, self._reachable_since) + PROXY_RULE_AFTER
-        return is_outage(error) if is_proxy_rule else is_worker_outage(error)
 
     def note_outage(self, error: MillpondError) -> None:
         if self._warn_at is None:
@@ -107,6 +96,10 @@ class Link:
             for task in self._tasks:
                 task.cancel()
             await asyncio.wait(self._tasks)
+
+    def _probe(self) -> Operation[object]:
+        # The worker has started with this request, so a proxy has no rule against it.
+        return self._server.request("GET", "/jobQueues?page_size=1", deadline=now() + TRY_TIMEOUT, retry=False)
 
     def _on_done(self, task: asyncio.Task[None]) -> None:
         self._tasks.discard(task)

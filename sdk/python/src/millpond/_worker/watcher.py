@@ -117,13 +117,15 @@ class Watcher:
         except MillpondError as error:
             # The next server's numbers may be lower.
             self._last_cancellation = 0
-            # An older server, or a proxy that allows only fetches.
-            if error.status in (403, 404, 405):
-                # A proxy's page often ends with a deploy, and cancellations arrive only with the watch.
-                self._link.fall_back_to_polling(TRY_TIMEOUT if is_worker_outage(error) else PROBE_INTERVAL)
             # The fetches then report the problem, and its end.
             ready = sources
-            pause = retry_pause(error) if is_worker_outage(error) or not self._link.has_watches else TRY_TIMEOUT
+            pause = retry_pause(error) if is_worker_outage(error) else TRY_TIMEOUT
+            # An older server, or a proxy that allows only fetches.
+            if error.status in (403, 404, 405):
+                pause = _POLL_INTERVAL
+                # Behind a proxy, fetches must still name the worker, or no later watch would report their cancellation.
+                if not is_worker_outage(error):
+                    self._link.fall_back_to_polling()
             if error.code == "unknown_field" and (error.field or "").endswith(".stopping"):
                 # An older server, which holds no places.
                 self._omits_stopping_until, pause = now() + PROBE_INTERVAL, 0

@@ -3,6 +3,7 @@
 import { clearTimeout as clearTimer, now, setTimer, until, untilAborted } from '../../base/clock.js'
 import { hasCode, messageOf } from '../../base/errors.js'
 import { redactText } from '../../base/stored-error.js'
+import { reachesServer } from '../../http/connection.js'
 import { persist, STOP_MARGIN_MS } from '../../http/retry.js'
 import type { AppApi, Batch, LeasedBatch, LeaseResponse, Settlement } from '../api.js'
 import { Decisions } from './decisions.js'
@@ -140,12 +141,12 @@ export class BatchRun {
   async #post(settlement: Settlement): Promise<Batch> {
     const { api, abandoned } = this.#context
     let givenUp = false
-    const posting = persist(
-      () => api.settle(this.#lease.batch, settlement),
-      (error) => {
+    const posting = persist(() => api.settle(this.#lease.batch, settlement), {
+      othersPass: () => reachesServer(api.connection),
+      onFailure: (error) => {
         if (givenUp) throw error
       }
-    )
+    })
     await untilAborted(abandoned, posting)
     givenUp = !(await until(now() + STOP_MARGIN_MS, posting))
     if (givenUp) throw new Error('the host stopped before the server responded')
