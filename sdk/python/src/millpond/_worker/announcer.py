@@ -52,7 +52,7 @@ class Announcer:
                 await done.wait()
             else:
                 done.set()
-            if self._pending[id] is done:
+            if self._pending.get(id) is done:
                 del self._pending[id]
 
         self._link.spawn(announce())

@@ -146,7 +146,11 @@ class Process(asyncio.Protocol):
         for number in [number for number, each in self._listening.items() if read_until >= each.deadline]:
             logger.error("a listener has run for %g s, so process %d is replaced", _LISTENER_WAIT, self._child.pid)
             self.is_retired = True
-            self._end_listening(number)
+            # The job's next event would wait behind that listener, so another process gets it.
+            job_id = self._listening[number].job_id
+            for own in [own for own, each in self._listening.items() if each.job_id == job_id]:
+                if own == number or self._listening[own].state == "waiting":
+                    self._end_listening(own)
         self._check_end(read_until)
         return True
 
