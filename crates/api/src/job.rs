@@ -116,6 +116,11 @@ pub(crate) const JOB: Shape = Object(&[EDITABLE, AT_SEND, OPTIONS]);
 const RATE_LIMIT: Shape = Object(&[&[
     required("max", Integer(1, 1_000_000), "The most jobs that start in any window."),
     required("per", Duration(1, 31 * DAY), "The length of the window."),
+    optional(
+        "count_resumes",
+        Boolean,
+        "Whether the limit applies to a job that resumes between its steps. Default: true.",
+    ),
 ]]);
 
 const QUEUE: &[Field] = &[
@@ -261,11 +266,21 @@ const FAILED_STEP: Field = optional(
     "The number of the wait whose outcome fails the job, so that its next run waits again. Needs a fence.",
 );
 
+const FAILED_STEPS: Field = optional(
+    "failed_steps",
+    List(&Integer(0, COUNT_MAX), 0, 1_000),
+    "The numbers of the failed runs and ended waits that the next run repeats, unless they are final. Needs a fence.",
+);
+
 /// `:fail`.
 pub const FAIL: Shape = Object(&[&[
     required(
         "jobs",
-        List(&Object(&[TARGET, &[OWN_OUTPUT, OWN_DELAY, ABORT, FAILED_STEP, LAST_REPORT]]), 1, JOBS_MAX),
+        List(
+            &Object(&[TARGET, &[OWN_OUTPUT, OWN_DELAY, ABORT, FAILED_STEP, FAILED_STEPS, LAST_REPORT]]),
+            1,
+            JOBS_MAX,
+        ),
         "The jobs.",
     ),
     SHARED_OUTPUT,
@@ -283,7 +298,7 @@ const WAIT_FOR: Field = optional(
 pub const RELEASE: Shape = Object(&[&[
     required(
         "jobs",
-        List(&Object(&[TARGET, &[OWN_DELAY, ABORT, WAIT_FOR, LAST_REPORT]]), 1, JOBS_MAX),
+        List(&Object(&[TARGET, &[OWN_DELAY, ABORT, WAIT_FOR, FAILED_STEPS, LAST_REPORT]]), 1, JOBS_MAX),
         "The jobs.",
     ),
     optional("delay", Duration(0, CENTURY), "How long the jobs wait before they run again. Default: 0s."),

@@ -176,9 +176,9 @@ impl<'a> Parsed<'a> {
     }
 }
 
-/// Parses a UUID in its hyphenated form.
+/// Parses a UUID in its hyphenated form, or as 32 hexadecimal digits like a step's idempotency key.
 pub fn parse_uuid(text: &str) -> Result<u128, Fault> {
-    let id = uuid::Uuid::try_parse(text).ok().filter(|_| text.len() == 36);
+    let id = uuid::Uuid::try_parse(text).ok().filter(|_| matches!(text.len(), 32 | 36));
     id.map(|id| id.as_u128()).ok_or_else(|| Fault::new("a UUID"))
 }
 

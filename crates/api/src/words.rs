@@ -61,7 +61,7 @@ words! {
 
 words! {
     /// The state of a step. A signal is pending until a wait takes it.
-    StepState { Completed = "completed", Pending = "pending", TimedOut = "timed_out" }
+    StepState { Completed = "completed", Pending = "pending", TimedOut = "timed_out", Failed = "failed", Cancelled = "cancelled" }
 }
 
 words! {

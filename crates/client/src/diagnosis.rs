@@ -44,6 +44,9 @@ pub struct Attempt {
     /// The name of the worker that held the job, as `host:pid`, if it identified itself.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub worker: Option<String>,
+    /// The name of the step that failed it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub step: Option<String>,
     /// The worker's error: a summary on the first line, then any detail.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub error: Option<String>,

@@ -12,8 +12,8 @@ use sha2::{Digest as _, Sha256};
 
 use crate::row::RowLine;
 
-/// The version of the format.
-pub(crate) const VERSION: u32 = 1;
+/// The newest version of the format. Version 2 has the same lines, but Millpond 0.4 would misread the steps of its jobs.
+pub(crate) const VERSION: u32 = 2;
 
 /// The maximum length of a line, in bytes. It is far above the largest row.
 pub(crate) const LINE_BYTES_MAX: u64 = 64 << 20;
@@ -102,7 +102,8 @@ pub(crate) struct End {
 impl Header {
     pub(crate) fn new(environment: &str, head: &SnapshotHead, made_by: &str, made_at: Timestamp) -> Self {
         Self {
-            version: VERSION,
+            // Without records there is no job queue.
+            version: if Counts::of(&head.counts).record == 0 { 1 } else { VERSION },
             made_by: made_by.to_owned(),
             made_at_ms: made_at.as_millis(),
             environment: environment.to_owned(),

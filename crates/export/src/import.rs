@@ -51,9 +51,9 @@ pub fn import(
 ) -> Result<Moved, MoveError> {
     let mut lines = Lines { from, checksum: Checksum::default(), before: String::new(), checked: 0 };
     let header = match lines.next()? {
-        Line::MillpondExport(header) if header.version == VERSION => header,
+        Line::MillpondExport(header) if (1..=VERSION).contains(&header.version) => header,
         Line::MillpondExport(header) => {
-            return Err(lines.wrong(format!("format version {}, expected {VERSION}", header.version)));
+            return Err(lines.wrong(format!("format version {}, expected 1 to {VERSION}", header.version)));
         }
         _ => return Err(lines.wrong("expected an export header")),
     };

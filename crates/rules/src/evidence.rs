@@ -78,6 +78,9 @@ pub struct Attempt {
     /// The name of the worker, if it identified itself.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub worker: Option<Box<str>>,
+    /// The name of the step that failed it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub step: Option<Box<str>>,
 }
 
 impl Attempt {
@@ -229,6 +232,7 @@ mod tests {
             ended_at: at,
             error: Some(error.into()),
             worker: None,
+            step: None,
         }
     }
 

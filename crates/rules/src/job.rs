@@ -33,8 +33,8 @@ pub use fetch::rate::RateLimit;
 pub use flow::{FlowMember, FlowPlace, Members, OnParentFailure};
 pub use intake::edit::{EditAction, JobEdit, SkippedEdit};
 pub use journal::{
-    Journal, NewSignal, NewStep, Signalled, StepKind, StepPage, StepRow, StepState, StepStored, StepView,
-    Suspension,
+    AfterFailure, Journal, NewSignal, NewStep, Resumption, SentAs, Signalled, StepAction, StepKind, StepPage,
+    StepRow, StepState, StepStored, StepView, Suspension,
 };
 pub use millpond_recurrence::Kind as ScheduleKind;
 pub use model::entry::{JobEntry, JobKey, JobRange, JobRef, JobValue};

@@ -148,6 +148,28 @@ mod faults {
         StepOverwritten,
         /// A job is suspended although its signal came just before the release.
         SuspendedDespiteSignal,
+        /// A cancelled wait does not return its signal.
+        CancelledWaitKeepsSignal,
+        /// A later try replaces a failure that was not superseded.
+        CaughtFailureReplaced,
+        /// A final failure is superseded when it fails its job.
+        FinalFailureSuperseded,
+        /// A signal misses a redriven job whose original was deleted.
+        HeirNotFound,
+        /// Any worker can fetch a job with a failed step.
+        OlderWorkerGetsFailure,
+        /// A wait that the handler has received gets another order, or is cancelled.
+        ReceiptOverwritten,
+        /// A rate limit that ignores resumed jobs still holds them back.
+        ResumeWaitsForRate,
+        /// A suspension counts as a snooze.
+        ResumedJobGoesLast,
+        /// A job does not get its retries back when the step that failed succeeds.
+        RetriesNotRenewed,
+        /// A suspended job gives up its singleton key.
+        SuspensionFreesKey,
+        /// A manual retry does not repeat a wait that timed out.
+        TimeoutSurvivesRetry,
         /// An overview reports a failed parent although no child waits for it.
         BlockerWithoutChild,
         /// A job with unfinished parents can be fetched.
@@ -275,13 +297,24 @@ mod faults {
             [Self::GraceForgotten, Self::LateFetchAccepted, Self::StallUnnoticed, Self::WakeNotPassedOn];
 
         /// The faults that appear only in the simulation of steps. They are not in [`Self::ALL`].
-        pub const STEPS: [Self; 6] = [
+        pub const STEPS: [Self; 17] = [
             Self::EarlySignalMissed,
             Self::MemoryNotCharged,
             Self::SignalDoesNotWake,
             Self::StaleStepStored,
             Self::StepOverwritten,
             Self::SuspendedDespiteSignal,
+            Self::CancelledWaitKeepsSignal,
+            Self::CaughtFailureReplaced,
+            Self::FinalFailureSuperseded,
+            Self::HeirNotFound,
+            Self::OlderWorkerGetsFailure,
+            Self::ReceiptOverwritten,
+            Self::ResumeWaitsForRate,
+            Self::ResumedJobGoesLast,
+            Self::RetriesNotRenewed,
+            Self::SuspensionFreesKey,
+            Self::TimeoutSurvivesRetry,
         ];
 
         /// Enables a fault on this thread, or with `None` disables it.

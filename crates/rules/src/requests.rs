@@ -200,6 +200,8 @@ requests! { [Job]
         JobCommand::Steps(queue, job, from), JobOutcome::Steps(page) => page;
     store_steps(queue: Box<str>, steps: Vec<NewStep>) -> Vec<StepStored> =
         JobCommand::StoreSteps(queue, steps), JobOutcome::StepsStored(outcomes) => outcomes;
+    linger_job(queue: Box<str>, job: JobId, linger: Span) -> Option<StepPage> =
+        JobCommand::Linger(queue, job, linger), JobOutcome::Steps(page) => page;
     wake_job(queue: Box<str>, job: JobId, name: Option<Box<str>>) -> Option<StepPage> =
         JobCommand::Wake(queue, job, name), JobOutcome::Steps(page) => page;
     subscribe_queue(queue: Box<str>, event: Box<str>, wanted: bool) -> JobQueueView =

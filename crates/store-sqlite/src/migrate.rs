@@ -41,6 +41,8 @@ const STEPS: &[Step] = &[
     jobs::ADD_COLUMNS,
     jobs::MOVE,
     jobs::ADD_TURNS,
+    // No table changes, but version 0.4 would misread failed steps, the keys of suspended jobs and the scopes of steps.
+    Step::of("", ""),
     #[cfg(test)]
     tests::MOVE_ROWS_OUT,
     #[cfg(test)]

@@ -1,14 +1,25 @@
 //! The request bodies for steps and signals.
 
 use super::{BODY_BYTES_MAX, CENTURY, COUNT_MAX, NAME, OUTPUT};
-use crate::shape::Shape::{self, Duration, Generation, Integer, Json, List, Object, Text, Uuid, Word};
+use crate::shape::Shape::{
+    self, Boolean, Duration, Generation, Integer, Json, List, Object, Text, Uuid, Word,
+};
 use crate::shape::{clearable, filters, optional, required};
+
+/// The header in which a worker states the version of steps that it understands.
+pub const VERSION_HEADER: &str = "millpond-steps";
+/// The first version whose workers replay failed steps.
+pub const VERSION_WITH_FAILURES: u32 = 2;
 
 // The core checks the limits on a name and a result, so that one job's fault does not fail the steps of others.
 const STEP: Shape = Object(&[&[
     required("id", Uuid, "The job."),
     required("lease_generation", Generation, "Its lease."),
-    optional("kind", Word(&["run", "sleep", "wait"]), "Default: `run`."),
+    optional(
+        "kind",
+        Word(&["run", "sleep", "wait", "input"]),
+        "`input` stores `replay` as the job's parsed input. Default: `run`.",
+    ),
     required("name", Text(0, 4_096), "The step's name. It is refused unless it has 1 to 255 bytes."),
     optional("occurrence", Integer(1, COUNT_MAX), "Which use of that kind and name it is. Default: 1."),
     clearable("result", Json(BODY_BYTES_MAX), "What a run returned: any JSON. It is refused above 1 MiB."),
@@ -17,6 +28,39 @@ const STEP: Shape = Object(&[&[
         Duration(0, CENTURY),
         "How long a run took, the length of a sleep, or the timeout of a wait.",
     ),
+    optional(
+        "order",
+        Integer(0, COUNT_MAX),
+        "The position at which the handler received the outcome, from 1, or 0 if it has not.",
+    ),
+    clearable(
+        "replay",
+        Json(BODY_BYTES_MAX),
+        "Any JSON, which only workers interpret. It is refused above 2 MiB.",
+    ),
+    clearable(
+        "error",
+        Json(BODY_BYTES_MAX),
+        "What a run threw. Excludes `result`, and is refused above 1 MiB.",
+    ),
+    optional("tries", Integer(1, COUNT_MAX), "The number of the try that threw `error`. Default: 1."),
+    optional("final", Boolean, "Keeps the failure from ever being superseded. Needs `error`."),
+    optional(
+        "retry",
+        Boolean,
+        "Supersedes the failure after `retry_delay`. Needs `error`, and excludes `final`.",
+    ),
+    optional(
+        "retry_delay",
+        Duration(0, CENTURY),
+        "Needs `retry`. Default: the job's delay and backoff, by `tries`.",
+    ),
+    optional(
+        "number",
+        Integer(0, COUNT_MAX),
+        "Reads this stored step, or with `order` records that the handler received this sleep or wait.",
+    ),
+    optional("cancel", Boolean, "Cancels the sleep or wait with this `number`, unless it was received."),
 ]]);
 
 /// `:step`.
@@ -31,5 +75,11 @@ pub const SIGNAL: Shape = Object(&[&[
 ]]);
 
 /// `:wake`.
-pub const WAKE: Shape =
-    Object(&[&filters([optional("name", NAME, "Only the sleeps and waits with this name.")])]);
+pub const WAKE: Shape = Object(&[&filters([
+    optional("name", NAME, "Only the sleeps and waits with this name."),
+    optional(
+        "linger",
+        Duration(0, CENTURY),
+        "Ends no wait, but makes the job ready, and raises the `linger` of its steps. Excludes `name`.",
+    ),
+])]);

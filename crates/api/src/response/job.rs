@@ -36,7 +36,11 @@ pub struct Job {
     /// The number of its stored steps, if it has any.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub step_count: Option<u32>,
-    /// What the idempotency keys of its steps derive from, unless that is its ID.
+    /// Whether its parsed input is stored with its steps.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub has_input: Option<bool>,
+    /// What the idempotency keys of its steps derive from, unless that is its ID. A job that is not active
+    /// and has no steps may omit it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub step_scope: Option<String>,
     /// The fence of an active job's lease.
@@ -159,6 +163,9 @@ pub struct FetchedJob {
     /// The number of its stored steps, if it has any.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub step_count: Option<u32>,
+    /// Whether its parsed input is stored with its steps.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub has_input: Option<bool>,
     /// What the idempotency keys of its steps derive from, unless that is its ID.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub step_scope: Option<String>,
@@ -261,6 +268,9 @@ pub struct Attempt {
     /// The worker, if it identified itself.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub worker: Option<String>,
+    /// The name of the step that failed it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub step: Option<String>,
 }
 
 /// A page of jobs.

@@ -73,6 +73,9 @@ pub struct JobRateLimit {
     pub max: u32,
     /// The length of the window.
     pub per: Span,
+    /// False if the limit does not apply to a job that resumes between its steps.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub count_resumes: Option<bool>,
 }
 
 /// A job queue's subscription to an event.

@@ -4,7 +4,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
-use super::value::{Json, Time, present};
+use super::value::{Json, Span, Time, present};
 use crate::words::{StepKind, StepOutcome, StepState};
 
 /// A step, a sleep, a wait or a signal.
@@ -28,12 +28,33 @@ pub struct JobStep {
     /// When it ended.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub end_time: Option<Time>,
-    /// When a sleep ends or a wait times out.
+    /// When a sleep ends, a wait times out or a run is tried again.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub deadline: Option<Time>,
-    /// Whether the outcome of this wait has failed the job, so that its next run waits again.
+    /// Whether the job's next run repeats it instead of getting its outcome.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub superseded: Option<bool>,
+    /// The position at which the handler received its outcome, from 1, or 0 if it has not.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub order: Option<u32>,
+    /// Data that only workers interpret.
+    #[serde(default, deserialize_with = "present", skip_serializing_if = "Option::is_none")]
+    pub replay: Option<Json>,
+    /// What the last try of a run threw.
+    #[serde(default, deserialize_with = "present", skip_serializing_if = "Option::is_none")]
+    pub error: Option<Json>,
+    /// How often a run has been tried, if it has ever failed.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub tries: Option<u32>,
+    /// Whether it is a failure that is never superseded.
+    #[serde(rename = "final", skip_serializing_if = "Option::is_none")]
+    pub is_final: Option<bool>,
+    /// When a wait's signal was sent.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub signal_time: Option<Time>,
+    /// The number of a wait's signal.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub signal_number: Option<u32>,
 }
 
 /// A page of a job's steps.
@@ -43,6 +64,12 @@ pub struct JobStepList {
     pub steps: Vec<JobStep>,
     /// The token for the next page. Empty on the last page.
     pub next_page_token: String,
+    /// The job's parsed input, on the first page.
+    #[serde(default, deserialize_with = "present", skip_serializing_if = "Option::is_none")]
+    pub input: Option<Json>,
+    /// How long a worker waits for slow branches before it suspends the job, on the first page.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub linger: Option<Span>,
 }
 
 /// The response to `:step`.
@@ -63,6 +90,9 @@ pub struct JobStepResult {
     /// Why it was refused.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub error: Option<String>,
+    /// The job's retry limit, if this step has succeeded after it failed an attempt.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub retry_limit: Option<u32>,
 }
 
 /// The response to `:signal`.
@@ -76,10 +106,10 @@ pub struct JobSignalSent {
     pub id: Uuid,
 }
 
-/// The sleep or wait of a suspended job that ends first.
+/// The sleep, wait or retry delay of a suspended job that ends first.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct JobWait {
-    /// `sleep` or `wait`.
+    /// `sleep`, `wait`, or `run` for a step that waits for its next try.
     pub kind: StepKind,
     /// Its name.
     pub name: String,

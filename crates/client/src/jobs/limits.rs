@@ -19,12 +19,19 @@ pub struct RateLimit {
     /// The length of the window. Range: 1 s to 31 days.
     #[serde(with = "wire::some_duration")]
     pub per: Duration,
+    /// Whether the limit applies to a job that resumes between its steps. Default: `true`.
+    #[serde(default = "counted", skip_serializing_if = "Clone::clone")]
+    pub count_resumes: bool,
+}
+
+fn counted() -> bool {
+    true
 }
 
 impl RateLimit {
     /// Creates a limit of `max` starts in any window of the length `per`.
     pub fn new(max: u32, per: Duration) -> Self {
-        Self { max, per }
+        Self { max, per, count_resumes: true }
     }
 }
 

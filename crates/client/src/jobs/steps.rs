@@ -34,6 +34,10 @@ words! {
         Pending "pending",
         /// No signal came before the deadline.
         TimedOut "timed_out",
+        /// It is a run that threw an error.
+        Failed "failed",
+        /// It is a sleep or a wait that the handler no longer wants.
+        Cancelled "cancelled",
     }
 }
 
@@ -51,7 +55,7 @@ pub struct JobStep {
     pub occurrence: u32,
     /// Its state.
     pub state: StepState,
-    /// Whether the outcome of this wait has failed the job, so that its next run waits again.
+    /// Whether the job's next run repeats it instead of getting its outcome.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub superseded: bool,
     /// What a run returned, or the data of a wait's signal or of a pending signal.
@@ -63,20 +67,41 @@ pub struct JobStep {
     /// When it ended.
     #[serde(default, with = "wire::optional_time", skip_serializing_if = "Option::is_none")]
     pub end_time: Option<SystemTime>,
-    /// When a sleep ends or a wait times out.
+    /// When a sleep ends, a wait times out or a run is tried again.
     #[serde(default, with = "wire::optional_time", skip_serializing_if = "Option::is_none")]
     pub deadline: Option<SystemTime>,
+    /// The position at which the handler received its outcome, from 1, or 0 if it has not.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub order: Option<u32>,
+    /// Data that only workers interpret.
+    #[serde(default, deserialize_with = "keep_null", skip_serializing_if = "Option::is_none")]
+    pub replay: Option<Box<RawValue>>,
+    /// What the last try of a run threw.
+    #[serde(default, deserialize_with = "keep_null", skip_serializing_if = "Option::is_none")]
+    pub error: Option<Box<RawValue>>,
+    /// How often a run has been tried, if it has ever failed.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub tries: Option<u32>,
+    /// Whether it is a failure that is never superseded.
+    #[serde(rename = "final", default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_final: bool,
+    /// When a wait's signal was sent.
+    #[serde(default, with = "wire::optional_time", skip_serializing_if = "Option::is_none")]
+    pub signal_time: Option<SystemTime>,
+    /// The number of a wait's signal.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub signal_number: Option<u32>,
 }
 
 fn keep_null<'de, D: Deserializer<'de>>(from: D) -> Result<Option<Box<RawValue>>, D::Error> {
     Deserialize::deserialize(from).map(Some)
 }
 
-/// The sleep or wait of a suspended job that ends first.
+/// The sleep, wait or retry delay of a suspended job that ends first.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct JobWait {
-    /// A sleep or a wait.
+    /// A sleep, a wait, or a run that waits for its next try.
     pub kind: StepKind,
     /// Its name.
     pub name: String,

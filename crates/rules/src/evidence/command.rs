@@ -78,6 +78,8 @@ pub struct Trail {
     pub redriven_as: Option<Box<Successor>>,
     /// What it waits for, if it is a blocked, rate-limited or abandoned job. Only [`EvidenceCommand::Locate`] sets it.
     pub blocker: Option<Box<Blocker>>,
+    /// The names of a job's signals that no wait has taken. Only [`EvidenceCommand::Locate`] sets them.
+    pub pending_signals: Box<[Box<str>]>,
 }
 
 /// What keeps one job from running.

@@ -136,12 +136,22 @@ impl Transaction<'_> {
             _ => row.dead_letter.as_ref().filter(|_| is_dead_letter(row)).map(|dead| dead.at),
         };
         let is_copy = matches!(origin, Some(Origin::Failed(failed)) if !self.has_expired(&failed));
-        Ok(Trail { attempts, job: job.map(|job| job.row.id), failed_at, is_copy, redriven_as, blocker: None })
+        Ok(Trail {
+            attempts,
+            job: job.map(|job| job.row.id),
+            failed_at,
+            is_copy,
+            redriven_as,
+            ..Trail::default()
+        })
     }
 
     fn trail_with_blocker(&mut self, row: &DeliveryRow) -> Step<Trail> {
         let trail = self.trail(row)?;
-        let blocker = match self.current_job(row)? {
+        let job = self.current_job(row)?;
+        let signals = job.as_ref().map(|job| self.pending_signals(job)).transpose()?;
+        let pending_signals = signals.into_iter().flatten().collect();
+        let blocker = match job {
             Some(job) if job.is_blocked() => Some(self.blocker(&job)?),
             Some(job) if job.delivery.state == DeliveryState::Ready => {
                 self.limited_group(&job)?.map(|(group, limit)| Blocker::GroupRate(group, limit))
@@ -157,7 +167,7 @@ impl Transaction<'_> {
             }
             None => None,
         };
-        Ok(Trail { blocker: blocker.map(Box::new), ..trail })
+        Ok(Trail { blocker: blocker.map(Box::new), pending_signals, ..trail })
     }
 
     fn resolve(&mut self, row: &DeliveryRow, resolution: Resolution) -> Step<bool> {

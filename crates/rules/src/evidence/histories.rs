@@ -71,6 +71,7 @@ impl Core {
             // PostgreSQL cannot parse JSON that contains a NUL.
             error: error.map(|text| text.replace('\0', " ").into()),
             worker: self.jobs.holders.worker_of(row.sequence).map(Worker::name),
+            step: None,
         }
     }
 

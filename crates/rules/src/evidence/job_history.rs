@@ -43,7 +43,9 @@ impl Transaction<'_> {
             Some(HEARTBEAT_MISSED | TIMED_OUT) => AttemptOutcome::LeaseExpired,
             _ => AttemptOutcome::Failed,
         };
-        let attempt = self.core.attempt(&job.delivery, outcome, output.map(error_in).as_deref(), self.now);
+        let mut attempt =
+            self.core.attempt(&job.delivery, outcome, output.map(error_in).as_deref(), self.now);
+        attempt.step.clone_from(&job.failed_step);
         // A plain message that has just become a job may still have a change pending, which would overwrite this one.
         if !self.core.space_low && !self.core.histories.pending.contains_key(&job.delivery.sequence) {
             let attempts = extended(&self.history(&job.delivery)?, std::slice::from_ref(&attempt));

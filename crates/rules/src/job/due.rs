@@ -84,7 +84,7 @@ impl Core {
         let Some(&queue) = self.jobs.deleted_queues.first() else { return Ok(()) };
         let is_swept = self.maintain(stamp, |transaction| {
             let (page, is_last) = transaction.first_entries(&JobKey::queue(queue))?;
-            let keys = page.iter().flat_map(|(key, _)| [Some(key.clone()), key.flow_mirror(queue)]);
+            let keys = page.iter().flat_map(|(key, _)| [Some(key.clone()), key.mirror(queue)]);
             keys.flatten().for_each(|key| transaction.put(key, None));
             let batches = transaction.remove_queue_from_batches(queue, &page);
             transaction.orphan_children_of_queue(queue, &page).and(batches).map(|()| is_last)

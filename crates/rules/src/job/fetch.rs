@@ -52,16 +52,23 @@ impl Transaction<'_> {
             (open.map_or(0, QueueState::room), || self.core.jobs.places.in_queue(queue.queue));
         let room = free.saturating_sub(places().count() as u64);
         let mut why = places().next().filter(|_| room == 0 && free > 0).map(Place::why);
-        let room = room.min(self.starts_allowed(queue)?);
+        let skips_resumes = queue.resumes_despite_rate(self.now);
+        let room = if skips_resumes { room } else { room.min(self.starts_allowed(queue)?) };
         let most = fetch.max_jobs.min(usize::try_from(room).unwrap_or(usize::MAX));
         let mut walks = vec![Walk::new(queue, JobIndex::Ready, fetch)];
         walks.extend(fetch.ignore_start.then(|| Walk::new(queue, JobIndex::Deferred, fetch)));
         let (mut leased, mut bytes, mut output_bytes, mut seen) = (Vec::new(), 0, 0, 0);
+        let mut last_resumed = None;
         while leased.len() < most && bytes < PAGE_BYTES && output_bytes < FETCHED_OUTPUT_BYTES {
             // The read-ahead grows with the number of jobs skipped, so that a long skip does not take
             // quadratic time.
             let ahead = PREFETCH.max(most).max(seen);
-            let Some(candidate) = self.next_candidate(&mut walks, ahead)? else { break };
+            let candidate = if skips_resumes && self.starts_allowed(queue)? == 0 {
+                self.next_resumed(queue, fetch, &mut last_resumed, ahead)?
+            } else {
+                self.next_candidate(&mut walks, ahead)?
+            };
+            let Some(candidate) = candidate else { break };
             seen += 1;
             match self.try_lease(queue, candidate, fetch, &mut why) {
                 Ok(Some(job)) => {
@@ -137,6 +144,10 @@ impl Transaction<'_> {
             *why = Some(JobWhy::Cancelling);
             return Ok(None);
         }
+        if job.row.has_binding_failure() && !fetch.replays_failures && !planted!(OlderWorkerGetsFailure) {
+            why.get_or_insert(JobWhy::WorkersOutdated(job.row.id));
+            return Ok(None);
+        }
         let places = &self.core.jobs.places;
         if let Some(place) = places.in_queue(queue.queue).find(|place| place.excludes(&job)) {
             why.get_or_insert_with(|| place.why());
@@ -165,10 +176,12 @@ impl Transaction<'_> {
         }
         let leased = self.leased(&job, fetch);
         if self.save(Some(&job), Some(&leased))?.is_some() {
-            why.get_or_insert(JobWhy::KeysBusy);
+            if why.is_none() {
+                *why = Some(self.why_key_is_busy(&job)?);
+            }
             return Ok(None);
         }
-        self.count_start(&leased)?;
+        self.count_start(&job)?;
         self.tally(queue.queue, Tally::Delivered);
         Ok(Some(leased))
     }
@@ -176,6 +189,7 @@ impl Transaction<'_> {
     fn leased(&self, job: &Job, fetch: &Fetch) -> Job {
         let mut leased = job.clone();
         leased.forget_suspension(self.now);
+        leased.end_resumption();
         if job.row.settings.heartbeat.is_some() {
             leased.edit().grace = fetch.grace;
         }

@@ -4,8 +4,13 @@
 //! a step loads none. A suspended job is an ordinary deferred job that starts at its first deadline.
 
 mod carry;
+mod failure;
 mod index;
+mod input;
+mod receipt;
+mod resume;
 mod row;
+mod scope;
 mod signal;
 mod store;
 mod suspend;
@@ -14,16 +19,18 @@ use std::ops::Bound::Included;
 use std::ops::Range;
 use std::sync::Arc;
 
+pub use failure::AfterFailure;
+pub use resume::Resumption;
 pub use row::{Journal, StepKind, StepRow, StepState, Suspension};
-pub use signal::{NewSignal, Signalled};
-pub use store::{NewStep, StepStored};
+pub use signal::{NewSignal, SentAs, Signalled};
+pub use store::{NewStep, StepAction, StepStored};
 
 use super::transaction::charge::ENTRY_BYTES;
 use super::transaction::{Job, Transaction};
 use crate::apply::Step;
 use crate::id::Sequence;
 use crate::job::limits::{OUTPUT_BYTES_MAX, STEP_OVERHEAD_BYTES};
-use crate::job::{JobId, JobKey, JobOutcome, JobValue};
+use crate::job::{JobId, JobKey, JobOutcome, JobValue, Span};
 
 /// The memory of a usual step without its result.
 const STEP_BYTES: u64 = ENTRY_BYTES + STEP_OVERHEAD_BYTES;
@@ -35,17 +42,29 @@ pub struct StepView {
     pub number: u32,
     /// The step.
     pub row: Arc<StepRow>,
-    /// Its result or its signal's data, as JSON.
+    /// Its result, its error or its signal's data, as JSON.
     pub result: Option<Arc<str>>,
+    /// Its replay data as JSON, unless that is in its row.
+    pub long_replay: Option<Arc<str>>,
+}
+
+impl StepView {
+    fn edit(&mut self) -> &mut StepRow {
+        Arc::make_mut(&mut self.row)
+    }
 }
 
 /// Some of a job's steps.
-#[derive(Clone, PartialEq, Eq, Debug)]
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct StepPage {
     /// The steps, in order.
     pub steps: Vec<StepView>,
     /// The number at which the next page starts.
     pub next: Option<u32>,
+    /// The job's parsed input as JSON, on the first page.
+    pub input: Option<Arc<str>>,
+    /// [`Journal::linger`], on the first page.
+    pub linger: Option<Span>,
 }
 
 /// The prefix of a journal's entries.
@@ -67,6 +86,14 @@ impl Place {
 
     fn step(&self, number: u32) -> JobKey {
         self.steps().at(Sequence(number.into()))
+    }
+
+    fn input(&self) -> JobKey {
+        self.0.with("/input")
+    }
+
+    fn replay(&self, number: u32) -> JobKey {
+        self.0.with("/replay/").at(Sequence(number.into()))
     }
 
     fn result(&self, number: u32) -> JobKey {
@@ -94,7 +121,7 @@ impl Transaction<'_> {
             let found = self.first(Included(&place.step(number)), &end, left as usize);
             let found = found.inspect_err(|_| self.charge.loaded += u64::from(left) * STEP_BYTES)?;
             if let Some((_, JobValue::Step(row))) = found {
-                steps.push(StepView { number, row, result: None });
+                steps.push(StepView { number, row, result: None, long_replay: None });
             }
         }
         Ok(steps)
@@ -120,7 +147,7 @@ impl Transaction<'_> {
         let mut steps = self.steps_at(&Place::own(job), numbers)?;
         for step in steps.iter_mut().filter(|step| step.row.is_waiting()) {
             if let Some(deadline) = step.row.deadline.filter(|deadline| *deadline <= elapsed) {
-                Arc::make_mut(&mut step.row).time_out(deadline);
+                step.edit().time_out(deadline);
                 self.put_step(&Place::own(job), step);
             }
         }
@@ -128,37 +155,63 @@ impl Transaction<'_> {
     }
 
     fn with_result(&mut self, place: &Place, step: StepView) -> Step<StepView> {
-        let result = self.text(&place.result(step.number), step.row.result_bytes.into())?;
-        Ok(StepView { result, ..step })
+        let result = self.text(&place.result(step.number), step.row.result_bytes.into());
+        let long_replay = self.text(&place.replay(step.number), step.row.long_replay_bytes.into())?;
+        Ok(StepView { result: result?, long_replay, ..step })
     }
 
-    /// Writes a step, and its result if the view has it.
+    /// Writes a step, and the texts that the view has.
     fn put_step(&mut self, place: &Place, step: &StepView) {
         self.put(place.step(step.number), Some(JobValue::Step(Arc::clone(&step.row))));
+        if let Some(replay) = &step.long_replay {
+            self.put(place.replay(step.number), Some(JobValue::Text(Arc::clone(replay))));
+        }
         if let Some(result) = &step.result {
             self.put(place.result(step.number), Some(JobValue::Text(Arc::clone(result))));
         }
     }
 
     /// Adds a step to a job's journal. The caller saves the job.
-    fn append(&mut self, job: &mut Job, row: StepRow, result: Option<Arc<str>>) -> StepView {
+    fn append(
+        &mut self,
+        job: &mut Job,
+        row: StepRow,
+        result: Option<Arc<str>>,
+        long_replay: Option<Arc<str>>,
+    ) -> StepView {
         let journal = job.journal_mut();
         let number = journal.length;
         journal.length += 1;
-        journal.signals += u32::from(row.kind == StepKind::Signal);
-        journal.bytes += row.size_bytes();
-        let step = StepView { number, row: Arc::new(row), result };
+        journal.count(&row);
+        let step = StepView { number, row: Arc::new(row), result, long_replay };
         self.put_step(&Place::own(job), &step);
         step
+    }
+
+    /// Writes a step in the place of `old`. The caller saves the job.
+    fn rewrite(&mut self, job: &mut Job, old: &StepRow, step: &StepView) {
+        let place = Place::own(job);
+        job.journal_mut().discount(old);
+        job.journal_mut().count(&step.row);
+        if old.result_bytes > 0 && step.row.result_bytes == 0 {
+            self.put(place.result(step.number), None);
+        }
+        if old.long_replay_bytes > 0 && step.row.long_replay_bytes == 0 {
+            self.put(place.replay(step.number), None);
+        }
+        self.put_step(&place, step);
     }
 
     pub(super) fn list_steps(&mut self, name: &str, id: JobId, from: u32) -> Step<JobOutcome> {
         let Some(job) = self.load_id(self.core.job_queue(name)?, id)? else {
             return Ok(JobOutcome::Steps(None));
         };
-        let (mut page, mut bytes, mut next) = (Vec::new(), 0, None);
+        let head = job.row.journal.as_deref().filter(|_| from == 0);
+        let input_bytes = head.map_or(0, |journal| journal.input_bytes);
+        let input = self.text(&Place::own(&job).input(), input_bytes.into());
+        let (mut page, mut bytes, mut next) = (Vec::new(), input_bytes as usize, None);
         for step in self.steps_from(&job, from)? {
-            bytes += step.row.result_bytes as usize;
+            bytes += (step.row.result_bytes + step.row.long_replay_bytes) as usize;
             if bytes > OUTPUT_BYTES_MAX && !page.is_empty() {
                 next = Some(step.number);
                 break;
@@ -166,6 +219,7 @@ impl Transaction<'_> {
             page.push(step);
         }
         let steps = self.each(page, |transaction, step| transaction.with_result(&Place::own(&job), step))?;
-        Ok(JobOutcome::Steps(Some(StepPage { steps, next })))
+        let linger = head.and_then(|journal| journal.linger);
+        Ok(JobOutcome::Steps(Some(StepPage { steps, next, input: input?, linger })))
     }
 }

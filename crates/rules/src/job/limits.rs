@@ -103,6 +103,8 @@ pub const OCCURRENCES_KEPT: usize = 10;
 pub const JOURNAL_STEPS_MAX: u32 = 1_000;
 /// The largest size of a job's steps and signals.
 pub const JOURNAL_BYTES_MAX: u64 = 16 << 20;
+/// The largest replay data of a step, and the largest parsed input.
+pub const REPLAY_BYTES_MAX: usize = 2 << 20;
 /// What a step or a signal adds to that size besides its name and its result.
 pub const STEP_OVERHEAD_BYTES: u64 = 128;
 /// The most memory for the earlier steps that one command reads in order to store new ones.

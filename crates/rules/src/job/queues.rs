@@ -63,6 +63,7 @@ impl Core {
             policy,
             fair: change.fair.unwrap_or_default(),
             groups_counted_to: Sequence::LAST,
+            scoped_from: Some(Sequence(0)),
             ..JobQueueRow::default()
         };
         let row = Arc::new(self.changed(name, &blank, change)?);
@@ -269,8 +270,9 @@ impl Core {
         let number = queue.queue.number;
         let still_holds = |why: &&JobWhy| match why {
             JobWhy::Cancelling => self.tasks.has(Task::Cancel(number)),
-            JobWhy::FilteredOut => queue.why == Why::Delivering,
+            JobWhy::FilteredOut | JobWhy::WorkersOutdated(_) => queue.why == Why::Delivering,
             JobWhy::GroupRateLimited(..) => true,
+            JobWhy::KeySuspended(..) => queue.counters.delayed > 0,
             JobWhy::Stopping(..) => self.jobs.places.in_queue(number).any(|place| place.why() == **why),
             _ => queue.counters.leased > 0,
         };

@@ -27,6 +27,10 @@ use crate::time::Timestamp;
 impl Job {
     /// Puts the job in the queued state that its start time and parents call for.
     pub(super) fn enqueue(&mut self, now: Timestamp) {
+        if self.row.resumption.is_some() {
+            // The queue's rate limits may have changed while it was suspended.
+            self.await_resumption();
+        }
         let (row, delivery) = (&self.row, &mut self.delivery);
         let blocked = row.pending_parents > 0 && !planted!(ChildNotBlocked);
         let is_due = !blocked && row.start_at <= now;
@@ -143,7 +147,7 @@ impl Transaction<'_> {
         let id = JobId::generate(self.stamp, delivery.entered);
         let row =
             JobRow { id, delivery: delivery.sequence, settings: queue.settings.clone(), ..JobRow::default() };
-        let mut job = Job { queue: Arc::clone(queue), row: Arc::new(row), delivery };
+        let mut job = Job { queue: Arc::clone(queue), row: Arc::new(row), delivery, failed_step: None };
         self.start(&mut job, self.now);
         job
     }
@@ -188,6 +192,7 @@ impl Transaction<'_> {
         row.key = source.row.key.clone();
         row.group = source.row.group.clone();
         row.root = source.row.root;
+        row.root_queue.clone_from(&source.row.root_queue);
         row.trace_context.clone_from(&source.row.trace_context);
         (job, self.writes.messages.get(&sequence).cloned().unwrap_or(Payload::CopyOf(sequence)))
     }

@@ -16,7 +16,7 @@ use super::request::check::{check_bytes, check_copies, check_count, check_target
 use super::transaction::{Job, Transaction};
 use crate::apply::{Step, Stop};
 use crate::change::LeaseKey;
-use crate::job::limits::{FACTOR_DELAY_MAX, OUTPUT_BYTES_MAX, RETRY_LIMIT_MAX, SPAN_MAX};
+use crate::job::limits::{FACTOR_DELAY_MAX, OUTPUT_BYTES_MAX, SPAN_MAX};
 use crate::job::worker::AbortReason;
 use crate::job::{JobAction, JobId, JobOutcome, JobQueueRow, JobState, JobTarget, Refusal, SettleJobs, Span};
 use crate::limits::RETENTION_MIN;
@@ -110,8 +110,8 @@ impl Transaction<'_> {
         if target.output_error.is_some() {
             job.edit().output_error.clone_from(&target.output_error);
         }
-        if let Some(number) = target.failed_step {
-            self.supersede_wait(&job, number)?;
+        if target.failed_step.is_some() || !target.failed_steps.is_empty() {
+            job = self.supersede_steps(&job, action, target)?;
         }
         let aborts = target.abort || matches!(action, JobAction::Cancel | JobAction::Delete);
         let applied = if target.is_fenced() && !aborts {
@@ -144,7 +144,10 @@ impl Transaction<'_> {
         // Only a retry holds its FIFO key while it is deferred. This job has just held it, so there is no conflict.
         next.edit().retrying |= job.is_fifo();
         self.start(&mut next, start_at);
-        next.edit().snoozed = action == JobAction::Release;
+        if action == JobAction::Release && (target.delay.is_some() || planted!(ResumedJobGoesLast)) {
+            next.edit().snoozed = true;
+            next.end_resumption();
+        }
         self.end_snooze(&mut next);
         self.replace(job, &next)
     }
@@ -221,19 +224,21 @@ impl Transaction<'_> {
     }
 
     fn retried(&self, job: &Job) -> Job {
-        let (mut next, start_at) = (job.clone(), self.core.jump.end(self.now, self.retry_delay(job)));
+        let delay = self.retry_delay(job, job.retry_count().saturating_sub(job.row.backoff_from));
+        let (mut next, start_at) = (job.clone(), self.core.jump.end(self.now, delay));
+        next.end_resumption();
         next.edit().retrying = true;
         self.start(&mut next, start_at);
         next
     }
 
     /// Returns the delay before a retry. With backoff it is delay × growth^retries × jitter, capped at the maximum.
-    fn retry_delay(&self, job: &Job) -> Duration {
+    pub(super) fn retry_delay(&self, job: &Job, retries: u32) -> Duration {
         let settings = &job.row.settings;
         let random = mix(self.stamp.entropy ^ mix(job.delivery.sequence.0));
         if let Some(factor) = settings.retry_factor_permille {
             let most = settings.retry_delay_max.unwrap_or(FACTOR_DELAY_MAX).0;
-            let growth = (f64::from(factor) / 1_000.0).powi(job.retry_count().try_into().unwrap_or(i32::MAX));
+            let growth = (f64::from(factor) / 1_000.0).powi(retries.try_into().unwrap_or(i32::MAX));
             let jitter = 0.5 + (random % 1_001) as f64 / 1_000.0;
             // The cast saturates, and makes 0 × infinity 0.
             return Span(((settings.retry_delay.0 as f64 * growth * jitter).round() as u64).min(most))
@@ -242,7 +247,7 @@ impl Transaction<'_> {
         if !settings.retry_backoff {
             return settings.retry_delay.duration();
         }
-        let least = settings.retry_delay.max(Span::seconds(1)).0 << job.retry_count().min(15);
+        let least = settings.retry_delay.max(Span::seconds(1)).0 << retries.min(15);
         Span(least + random % least).min(settings.retry_delay_max.unwrap_or(SPAN_MAX)).duration()
     }
 
@@ -259,6 +264,11 @@ impl Transaction<'_> {
         next.keep_for_fetch(self.now);
         if job.row.keep_until <= self.now {
             next.edit().keep_until = self.core.jump.keep_until(next.row.keep_until);
+        }
+        if job.row.has_progress() {
+            next.await_resumption();
+            // Only a retry holds its FIFO key.
+            next.edit().retrying |= job.is_fifo();
         }
         next.enqueue(self.now);
         let Some(Refusal { existing, .. }) = self.save(Some(job), Some(&next))? else { return Ok(()) };
@@ -279,14 +289,15 @@ impl Transaction<'_> {
         row.retrying = has_failed;
         row.stopping = false;
         row.successor = None;
-        row.settings.retry_limit = (row.settings.retry_limit + u32::from(has_failed)).min(RETRY_LIMIT_MAX);
+        row.add_retries(has_failed.into());
         self.start(&mut next, job.row.start_at.max(self.now));
         if let Some(refusal) = self.save(Some(job), Some(&next))? {
             return Err(Stop::Rejected(Rejection::JobConflict(job.row.id, refusal)));
         }
         self.announce(job, None);
         let reopened = if job.row.blocking { self.reopen_as_parent(job) } else { Ok(()) };
-        reopened.and(self.withdraw_dead_letter(job))
+        let superseded = if has_failed { self.supersede_timeouts(&next) } else { Ok(()) };
+        reopened.and(superseded).and(self.withdraw_dead_letter(job))
     }
 
     /// Returns the time from which a heartbeat that is sent now counts.

@@ -40,6 +40,8 @@ pub(crate) struct Job {
     pub(crate) row: Arc<JobRow>,
     /// Without its `job`, `listed` and `turn`, which [`Transaction::save`] sets.
     pub(crate) delivery: DeliveryRow,
+    /// The name of the step that is failing its attempt. Only the attempt's record stores it.
+    pub(crate) failed_step: Option<Box<str>>,
 }
 
 impl Job {
@@ -47,7 +49,7 @@ impl Job {
     fn of(queue: &Arc<JobQueueRow>, mut delivery: DeliveryRow) -> Option<Self> {
         delivery.listed = false;
         delivery.turn = None;
-        Some(Self { queue: Arc::clone(queue), row: delivery.job.take()?, delivery })
+        Some(Self { queue: Arc::clone(queue), row: delivery.job.take()?, delivery, failed_step: None })
     }
 
     pub(crate) fn state(&self) -> JobState {

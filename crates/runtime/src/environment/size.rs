@@ -56,7 +56,8 @@ fn job_command_bytes(command: &JobCommand) -> usize {
         JobCommand::Settle(_, settle) => text(&settle.output) + settle.jobs.iter().map(target).sum::<usize>(),
         JobCommand::Signal(_, signal) => JOB_BYTES + signal.data.as_deref().map_or(0, str::len),
         JobCommand::StoreSteps(_, steps) => {
-            steps.iter().map(|step| JOB_BYTES + step.result.as_deref().map_or(0, str::len)).sum()
+            let texts = steps.iter().flat_map(|step| [&step.result, &step.replay]).flatten();
+            steps.len() * JOB_BYTES + texts.map(|text| text.len()).sum::<usize>()
         }
         JobCommand::Update(_, update) => update.data.as_ref().map_or(0, text),
         _ => 0,

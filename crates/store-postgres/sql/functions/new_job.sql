@@ -6,7 +6,7 @@ declare
     throttle bigint;
     debounce bigint;
 begin
-    if job ->> 'id' !~ '^[0-9a-fA-F]{8}(-[0-9a-fA-F]{4}){3}-[0-9a-fA-F]{12}$' then
+    if job ->> 'id' !~ '^([0-9a-fA-F]{8}(-[0-9a-fA-F]{4}){3}-[0-9a-fA-F]{12}|[0-9a-fA-F]{32})$' then
         raise exception using errcode = '22023', message = format('option id is %s: it has to be a UUID', left((job -> 'id')::text, 100));
     end if;
     if job - 'data' - 'id' <> '{}' then

@@ -13,6 +13,7 @@ export interface components {
             outcome: components["schemas"]["AttemptOutcome"];
             queue: string;
             start_time: string;
+            step?: string;
             worker?: string;
         };
         AttemptOutcome: "damaged" | "failed" | "lease_expired";
@@ -29,6 +30,7 @@ export interface components {
             data: unknown;
             expire_in: string;
             group?: components["schemas"]["JobGroup"];
+            has_input?: boolean;
             heartbeat?: string;
             id: string;
             lease_generation?: string;
@@ -59,6 +61,7 @@ export interface components {
             finish_time?: string;
             flow_id?: string;
             group?: components["schemas"]["JobGroup"];
+            has_input?: boolean;
             heartbeat?: string;
             heartbeat_time?: string;
             id: string;
@@ -171,6 +174,7 @@ export interface components {
                 abort?: boolean | null;
                 delay?: string | null;
                 failed_step?: number | null;
+                failed_steps?: number[] | null;
                 id: string;
                 lease_generation?: string | number | null;
                 output?: unknown;
@@ -309,6 +313,7 @@ export interface components {
             expire_in?: string | null;
             fair?: boolean | null;
             group_rate_limit?: {
+                count_resumes?: boolean | null;
                 max: number;
                 per: string;
             } | null;
@@ -316,6 +321,7 @@ export interface components {
             on_complete?: string | null;
             policy?: "standard" | "short" | "singleton" | "stately" | "exclusive" | "key_strict_fifo" | null;
             rate_limit?: {
+                count_resumes?: boolean | null;
                 max: number;
                 per: string;
             } | null;
@@ -391,12 +397,14 @@ export interface components {
             expire_in?: string | null;
             fair?: boolean | null;
             group_rate_limit?: {
+                count_resumes?: boolean | null;
                 max: number;
                 per: string;
             } | null;
             heartbeat?: string | null;
             on_complete?: string | null;
             rate_limit?: {
+                count_resumes?: boolean | null;
                 max: number;
                 per: string;
             } | null;
@@ -413,6 +421,7 @@ export interface components {
             warning_size?: number | null;
         };
         JobRateLimit: {
+            count_resumes?: boolean;
             max: number;
             per: string;
         };
@@ -579,18 +588,26 @@ export interface components {
         JobStep: {
             deadline?: string;
             end_time?: string;
+            error?: unknown;
+            final?: boolean;
             kind: components["schemas"]["StepKind"];
             name: string;
             number: number;
             occurrence: number;
+            order?: number;
+            replay?: unknown;
             result?: unknown;
+            signal_number?: number;
+            signal_time?: string;
             start_time: string;
             state: components["schemas"]["StepState"];
             superseded?: boolean;
+            tries?: number;
         };
         JobStepResult: {
             error?: string;
             outcome: components["schemas"]["StepOutcome"];
+            retry_limit?: number;
             step?: components["schemas"]["JobStep"];
         };
         JobStepsStored: {
@@ -752,7 +769,7 @@ export interface components {
         SkipReason: "missed" | "duplicate_key" | "policy" | "throttled";
         StepKind: "run" | "sleep" | "wait" | "signal";
         StepOutcome: "stored" | "found" | "stale" | "refused";
-        StepState: "completed" | "pending" | "timed_out";
+        StepState: "completed" | "pending" | "timed_out" | "failed" | "cancelled";
         Why: {
             detail: string;
             reason: string;

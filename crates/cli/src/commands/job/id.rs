@@ -7,13 +7,21 @@ pub(crate) fn is_message_id(id: &str) -> bool {
     id.starts_with("msg_")
 }
 
-/// Returns whether an ID is meant as a UUID, which has hyphens. A message ID has none.
+/// Returns whether an ID is meant as a UUID, which has hyphens or is 32 hexadecimal digits.
 pub(crate) fn is_uuid(id: &str) -> bool {
-    id.contains('-')
+    id.contains('-') || is_bare_uuid(id)
+}
+
+fn is_bare_uuid(id: &str) -> bool {
+    id.len() == 32 && id.bytes().all(|byte| byte.is_ascii_hexdigit())
 }
 
 /// Returns the UUID for either form, because request bodies take only UUIDs. A UUID needs no request.
 pub(crate) async fn uuid(jobs: &Jobs, queue: &str, id: &str) -> Result<String, Error> {
+    if is_bare_uuid(id) {
+        // Responses have the hyphenated form.
+        return Ok([&id[..8], &id[8..12], &id[12..16], &id[16..20], &id[20..]].join("-"));
+    }
     if is_message_id(id) { Ok(jobs.get(queue, id).await?.id) } else { Ok(id.to_owned()) }
 }
 

@@ -141,6 +141,7 @@ pub(super) fn advice_on_job_queue(queue: &str, reason: &str) -> String {
         "worker_missing" => format!(
             "find it with `millpond workers {queue}`, and if it has exited, return any jobs that it holds with `millpond job release {queue} JOB` and start another"
         ),
+        "workers_outdated" => "start a worker whose TypeScript or Python SDK is newer than 0.4".to_owned(),
         "workers_busy" => format!(
             "raise the workers' concurrency or add workers; `millpond workers {queue}` shows what they are running; a handler that is still stopping keeps its slot, so restart its worker if it hangs"
         ),

@@ -34,7 +34,7 @@ pub(in crate::job) struct Listing {
 }
 
 impl Job {
-    /// Returns the prefix of the job's lane, or `None` if no key, group or turn can hold it back.
+    /// Returns the prefix of the job's lane, or `None` if no key, group, turn or failed step can hold it back.
     pub(crate) fn lane(&self) -> Option<JobKey> {
         let (queue, separator) = (self.queue.queue, JobKey::SEPARATOR);
         if self.is_fifo() {
@@ -45,12 +45,21 @@ impl Job {
         let key = if one_active { self.key() } else { "" };
         let id = group.map_or("", |group| &group.id);
         let tier = group.and_then(|group| group.tier.as_deref()).unwrap_or_default();
-        let lane = format_args!("{key}{separator}{id}{separator}{tier}{separator}{}", self.delivery.priority);
-        (one_active || group.is_some() || self.queue.fair).then(|| JobKey::named(queue, "lane", lane))
+        let failed = if self.row.has_binding_failure() { "/failed" } else { "" };
+        let resumed = if self.resumes_apart() { "/resumed" } else { "" };
+        let priority = self.delivery.priority;
+        let lane =
+            format_args!("{key}{separator}{id}{separator}{tier}{separator}{priority}{failed}{resumed}");
+        let has_lane = one_active || group.is_some() || self.queue.fair || self.row.has_binding_failure();
+        has_lane.then(|| JobKey::named(queue, "lane", lane))
     }
 
     /// Returns its position in its lane.
     pub(in crate::job) fn place(&self) -> Sequence {
+        // It would never run behind a job that waits for its key.
+        if self.keeps_key() {
+            return Sequence(0);
+        }
         self.row.turn.filter(|_| !self.is_fifo()).unwrap_or(self.delivery.entered)
     }
 

@@ -61,6 +61,17 @@ enum Scope {
     Queue,
 }
 
+impl Job {
+    /// Returns the limit that applies to its next start.
+    fn rate_limit(&self, scope: Scope) -> Option<RateLimit> {
+        let skips_resumes = match scope {
+            Scope::Group => self.queue.group_rate_skips_resumes,
+            Scope::Queue => self.queue.rate_skips_resumes,
+        };
+        self.queue.limit(scope).filter(|_| !(skips_resumes && self.row.resumption.is_some()))
+    }
+}
+
 impl JobQueueRow {
     /// Returns whether it needs [`Task::Rates`].
     pub(crate) fn has_rate_work(&self) -> bool {
@@ -71,16 +82,35 @@ impl JobQueueRow {
         self.held_until.filter(|until| *until > now)
     }
 
+    /// Returns whether jobs can continue their attempts even if no start is allowed.
+    pub(in crate::job) fn resumes_despite_rate(&self, now: Timestamp) -> bool {
+        self.rate_skips_resumes && self.hold_after(now).is_none() && !planted!(ResumeWaitsForRate)
+    }
+
     pub(in crate::job) fn with_rate_limits(&self, change: &JobQueueChange) -> Result<Self, Rejection> {
         let rate_limit = change.rate_limit.unwrap_or(self.rate_limit);
         let group_rate_limit = change.group_rate_limit.unwrap_or(self.group_rate_limit);
         rate_limit.map_or(Ok(()), |own| own.check(["rate_limit.max", "rate_limit.per"]))?;
         group_rate_limit.map_or(Ok(()), |own| own.check(["group_rate_limit.max", "group_rate_limit.per"]))?;
         let most = |limit: Option<RateLimit>| limit.map_or(u32::MAX, |limit| limit.max);
+        let rate_skips_resumes = change
+            .rate_limit
+            .map_or(self.rate_skips_resumes, |new| new.is_some() && change.rate_skips_resumes);
+        let group_rate_skips_resumes = change
+            .group_rate_limit
+            .map_or(self.group_rate_skips_resumes, |new| new.is_some() && change.group_rate_skips_resumes);
         let is_unparking = self.is_unparking
+            || group_rate_skips_resumes && !self.group_rate_skips_resumes
             || most(group_rate_limit) > most(self.group_rate_limit)
             || self.rate_limit.is_some() && rate_limit.is_none();
-        Ok(Self { rate_limit, group_rate_limit, is_unparking, ..self.clone() })
+        Ok(Self {
+            rate_limit,
+            group_rate_limit,
+            rate_skips_resumes,
+            group_rate_skips_resumes,
+            is_unparking,
+            ..self.clone()
+        })
     }
 
     fn limit(&self, scope: Scope) -> Option<RateLimit> {
@@ -156,7 +186,7 @@ impl Transaction<'_> {
 
     /// Returns the job's group and its limit, if it has reached that.
     pub(crate) fn limited_group(&mut self, job: &Job) -> Step<Option<(Box<str>, RateLimit)>> {
-        let Some((limit, group)) = job.queue.group_rate_limit.zip(job.row.group.as_ref()) else {
+        let Some((limit, group)) = job.rate_limit(Scope::Group).zip(job.row.group.as_ref()) else {
             return Ok(None);
         };
         Ok((self.room(&job.queue, limit, &group.id)? == 0).then(|| (group.id.clone(), limit)))
@@ -175,10 +205,11 @@ impl Transaction<'_> {
         }
     }
 
+    /// Counts the start of a job, given as it was before its lease.
     pub(in crate::job) fn count_start(&mut self, job: &Job) -> Step<()> {
         let group = job.row.group.as_ref().map(|group| (Scope::Group, &*group.id));
         for (scope, group) in [(Scope::Queue, WHOLE_QUEUE)].into_iter().chain(group) {
-            let Some(limit) = job.queue.limit(scope) else { continue };
+            let Some(limit) = job.rate_limit(scope) else { continue };
             let (prefix, at) = (job.queue.starts(scope), limit.rounded(self.now));
             // Reading past the last start caches the absence of later ones. A lookup alone could miss on every
             // attempt, because its key moves with the time.

@@ -4,11 +4,13 @@ use std::sync::Arc;
 
 use super::{Journal, Place, StepKind, StepView};
 use crate::apply::Step;
+use crate::job::JobValue;
 use crate::job::transaction::{Job, Transaction};
 
 impl Transaction<'_> {
     /// Copies a failed job's journal to its dead letter, which can outlive it.
     pub(in crate::job) fn keep_journal(&mut self, failed: &Job, letter: &mut Job) -> Step<()> {
+        letter.edit().sent_as.clone_from(&failed.row.sent_as);
         let Some(journal) = &failed.row.journal else { return Ok(()) };
         let kept = self.copy_journal(journal, &Place::own(failed), &Place::source(letter))?;
         if let Some(source) = &mut letter.edit().source {
@@ -19,7 +21,8 @@ impl Transaction<'_> {
 
     /// Gives the heir of a redriven job the journal that a dead letter has kept, or that of any other job.
     pub(in crate::job) fn inherit_journal(&mut self, job: &Job, heir: &mut Job) -> Step<()> {
-        let is_dead_letter = job.row.source.as_ref().is_some_and(|source| source.state.is_none());
+        heir.edit().sent_as = Some(Box::new(self.sent_as(job)));
+        let is_dead_letter = job.dead_letter_source().is_some();
         let (journal, place) = if is_dead_letter {
             (job.row.source_journal(), Place::source(job))
         } else {
@@ -27,27 +30,34 @@ impl Transaction<'_> {
         };
         if let Some(journal) = journal {
             heir.edit().journal = Some(self.copy_journal(journal, &place, &Place::own(heir))?);
-            // The idempotency keys of its steps must stay the same.
-            if !is_dead_letter {
-                heir.edit().root = job.row.root.filter(|_| job.row.source.is_none()).or(Some(job.row.id));
+            if is_dead_letter {
+                self.supersede_timeouts(heir)?;
+            } else if job.row.root.is_none() || job.row.source.is_some() {
+                // The idempotency keys of its steps must stay the same.
+                self.set_root(job, heir);
             }
         }
         Ok(())
     }
 
     fn copy_journal(&mut self, journal: &Journal, from: &Place, to: &Place) -> Step<Box<Journal>> {
+        let input = self.text_to_copy(&from.input(), journal.input_bytes.into());
         let steps = self.steps_at(from, 0..journal.length)?;
         for step in self.load_results(from, steps)? {
             self.put_step(to, &step);
+        }
+        if let Some(input) = input? {
+            self.put(to.input(), Some(JobValue::Text(input)));
         }
         Ok(Box::new(Journal { suspension: None, indexed: 0, ..journal.clone() }))
     }
 
     fn load_results(&mut self, place: &Place, steps: Vec<StepView>) -> Step<Vec<StepView>> {
         self.each(steps, |transaction, step| {
-            let result =
-                transaction.text_to_copy(&place.result(step.number), step.row.result_bytes.into())?;
-            Ok(StepView { result, ..step })
+            let result = transaction.text_to_copy(&place.result(step.number), step.row.result_bytes.into());
+            let long_replay =
+                transaction.text_to_copy(&place.replay(step.number), step.row.long_replay_bytes.into())?;
+            Ok(StepView { result: result?, long_replay, ..step })
         })
     }
 
@@ -63,7 +73,7 @@ impl Transaction<'_> {
         self.erase_step_index(job)?;
         next.journal_mut().resets = old.resets.saturating_add(1);
         for signal in signals {
-            self.append(&mut next, Arc::unwrap_or_clone(signal.row), signal.result);
+            self.append(&mut next, Arc::unwrap_or_clone(signal.row), signal.result, None);
         }
         self.replace(job, &next)
     }
@@ -83,6 +93,12 @@ impl Transaction<'_> {
         for number in 0..journal.length {
             self.put(place.step(number), None);
             self.put(place.result(number), None);
+            if journal.has_long_replays {
+                self.put(place.replay(number), None);
+            }
+        }
+        if journal.input_bytes > 0 {
+            self.put(place.input(), None);
         }
     }
 }

@@ -63,10 +63,14 @@ impl Job {
             kind => vec![key(Wanted::Occurrence(kind, step.occurrence))],
         };
         keys.extend(step.idempotency_key.as_deref().map(Wanted::Keyed).map(key));
-        if step.is_pending() && step.kind != StepKind::Sleep {
-            keys.push(key(Wanted::FirstPending(step.kind)).with(&format!("{:08x}", step.occurrence)));
+        if step.is_pending() && matches!(step.kind, StepKind::Signal | StepKind::Wait) {
+            keys.push(self.pending_key(step));
         }
         keys
+    }
+
+    fn pending_key(&self, step: &StepRow) -> JobKey {
+        Wanted::FirstPending(step.kind).key(self, &step.name).with(&format!("{:08x}", step.occurrence))
     }
 }
 
@@ -116,6 +120,13 @@ impl Transaction<'_> {
                 self.put(key, None);
             }
             page_size *= 2;
+        }
+    }
+
+    /// Restores the entry of a signal that is pending again.
+    pub(super) fn index_as_pending(&mut self, job: &Job, signal: &StepView) {
+        if signal.number < job.indexed_steps() {
+            self.put(job.pending_key(&signal.row), Some(JobValue::Count(u64::from(signal.number) + 1)));
         }
     }
 

@@ -1,12 +1,19 @@
 //! The stored parts of a journal. Their JSON is part of the storage format.
 
+use std::sync::Arc;
+
 use serde::{Deserialize, Serialize};
 
-use crate::job::JobRow;
-use crate::job::limits::{JOURNAL_BYTES_MAX, JOURNAL_STEPS_MAX, OUTPUT_BYTES_MAX, STEP_OVERHEAD_BYTES};
+use crate::job::limits::{
+    JOURNAL_BYTES_MAX, JOURNAL_STEPS_MAX, OUTPUT_BYTES_MAX, REPLAY_BYTES_MAX, STEP_OVERHEAD_BYTES,
+};
 use crate::job::model::row::is_default;
+use crate::job::{JobRow, Span};
 use crate::queue::{DeliveryRow, DeliveryState};
 use crate::time::Timestamp;
+
+/// The largest replay data that is stored in its step's row, which saves an entry.
+const SHORT_REPLAY_BYTES_MAX: usize = 128;
 
 /// What a job's row holds of its journal.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
@@ -18,8 +25,23 @@ pub struct Journal {
     /// How many of them are signals.
     #[serde(skip_serializing_if = "is_default")]
     pub signals: u32,
-    /// Their size.
+    /// How many are failures that an older worker would take for successes, or whose tries it would not count.
+    #[serde(skip_serializing_if = "is_default")]
+    pub binding_failures: u32,
+    /// How many are other failures, which simply run again.
+    #[serde(skip_serializing_if = "is_default")]
+    pub lapsed_failures: u32,
+    /// Their size, and that of the input.
     pub bytes: u64,
+    /// The size of the job's parsed input; 0 if none is stored.
+    #[serde(skip_serializing_if = "is_default")]
+    pub input_bytes: u32,
+    /// Whether a step has had replay data in an entry of its own.
+    #[serde(skip_serializing_if = "is_default")]
+    pub has_long_replays: bool,
+    /// How long a worker waits for slow branches of the handler before it suspends the job.
+    #[serde(skip_serializing_if = "is_default")]
+    pub linger: Option<Span>,
     /// How many of the first steps are in the job's index.
     #[serde(skip_serializing_if = "is_default")]
     pub indexed: u32,
@@ -32,26 +54,63 @@ pub struct Journal {
 }
 
 impl Journal {
-    /// Returns the limit that one more step would exceed.
-    pub(super) fn limit_passed_by(&self, step: &StepRow) -> Option<String> {
+    /// Returns the limit that a step would exceed, as a new one or in the place of another.
+    pub(super) fn limit_passed_by(&self, step: &StepRow, replaced: Option<&StepRow>) -> Option<String> {
         let (count, noun) = match step.kind {
             StepKind::Signal => (self.signals, "signals"),
             _ => (self.length - self.signals, "steps"),
         };
-        let (own, total) = (step.result_bytes, self.bytes + step.size_bytes());
-        if own as usize > OUTPUT_BYTES_MAX {
-            Some(format!("its result has {own} bytes, limit {OUTPUT_BYTES_MAX}"))
-        } else if count >= JOURNAL_STEPS_MAX {
+        if step.result_bytes as usize > OUTPUT_BYTES_MAX {
+            let part = if step.is_failure() { "error" } else { "result" };
+            Some(format!("its {part} has {} bytes, limit {OUTPUT_BYTES_MAX}", step.result_bytes))
+        } else if count >= JOURNAL_STEPS_MAX && replaced.is_none() {
             Some(format!("the job has {count} {noun}, which is the limit"))
+        } else {
+            let growth = step.size_bytes().saturating_sub(replaced.map_or(0, StepRow::size_bytes));
+            self.size_passed_by(step.long_replay_bytes, growth)
+        }
+    }
+
+    /// Returns the limit that an entry with this much replay data would exceed if it added `growth` bytes.
+    pub(super) fn size_passed_by(&self, replay_bytes: u32, growth: u64) -> Option<String> {
+        let total = self.bytes + growth;
+        if replay_bytes as usize > REPLAY_BYTES_MAX {
+            Some(format!("its replay data has {replay_bytes} bytes, limit {REPLAY_BYTES_MAX}"))
         } else if total > JOURNAL_BYTES_MAX {
             Some(format!("the job's steps and signals would have {total} bytes, limit {JOURNAL_BYTES_MAX}"))
         } else {
             None
         }
     }
+
+    pub(super) fn count(&mut self, step: &StepRow) {
+        self.bytes += step.size_bytes();
+        self.has_long_replays |= step.long_replay_bytes > 0;
+        if let Some(count) = self.count_of(step) {
+            *count += 1;
+        }
+    }
+
+    pub(super) fn discount(&mut self, step: &StepRow) {
+        self.bytes -= step.size_bytes();
+        if let Some(count) = self.count_of(step) {
+            *count -= 1;
+        }
+    }
+
+    /// A failure with a retry delay is binding until the step runs again, because a deadline passes without a write
+    /// of the job.
+    fn count_of(&mut self, step: &StepRow) -> Option<&mut u32> {
+        match step.kind {
+            StepKind::Signal => Some(&mut self.signals),
+            _ if !step.is_failure() => None,
+            _ if step.superseded && step.deadline.is_none() => Some(&mut self.lapsed_failures),
+            _ => Some(&mut self.binding_failures),
+        }
+    }
 }
 
-/// The sleep or wait of a suspended job that ends first.
+/// The sleep, wait or retry delay of a suspended job that ends first.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct Suspension {
@@ -80,13 +139,17 @@ pub enum StepKind {
     Wait,
 }
 
-/// The state of a step. Only a pending step changes.
+/// The state of a step.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum StepState {
+    /// It is a sleep or a wait that the handler no longer wants.
+    Cancelled,
     /// It has run, slept, received its signal or been received.
     Completed,
-    /// It has not ended.
+    /// It is a run that threw an error.
+    Failed,
+    /// It has not ended, or is a run that waits for its next try.
     #[default]
     Pending,
     /// No signal came before the deadline.
@@ -111,41 +174,81 @@ pub struct StepRow {
     /// When it ended.
     #[serde(skip_serializing_if = "is_default")]
     pub ended_at: Option<Timestamp>,
-    /// When a sleep ends or a wait times out.
+    /// When a sleep ends, a wait times out or a run is tried again.
     #[serde(skip_serializing_if = "is_default")]
     pub deadline: Option<Timestamp>,
-    /// The size of its result; 0 if it has none.
+    /// The size of its result or error; 0 if it has none.
     #[serde(skip_serializing_if = "is_default")]
     pub result_bytes: u32,
     /// A signal's idempotency key.
     #[serde(skip_serializing_if = "is_default")]
     pub idempotency_key: Option<Box<str>>,
-    /// Whether its outcome has failed the job, so that later runs do not get it.
+    /// Whether later runs of the job repeat it instead of getting its outcome.
     #[serde(skip_serializing_if = "is_default")]
     pub superseded: bool,
+    /// The position at which the handler received its outcome, or 0 if it has not. Workers of version 0.4 store none.
+    #[serde(skip_serializing_if = "is_default")]
+    pub order: Option<u32>,
+    /// Its replay data, if that is short.
+    #[serde(skip_serializing_if = "is_default")]
+    pub short_replay: Option<Box<str>>,
+    /// The size of its replay data, if that is a separate entry.
+    #[serde(skip_serializing_if = "is_default")]
+    pub long_replay_bytes: u32,
+    /// How often a run has been tried; 0 if it never failed.
+    #[serde(skip_serializing_if = "is_default")]
+    pub tries: u32,
+    /// Whether it is a failure that cannot be superseded.
+    #[serde(skip_serializing_if = "is_default")]
+    pub is_final: bool,
+    /// Whether one of its tries has failed an attempt of the job.
+    #[serde(skip_serializing_if = "is_default")]
+    pub failed_attempt: bool,
+    /// The number of the signal that a wait has taken, and when that was sent. Version 0.4 did not record this.
+    #[serde(skip_serializing_if = "is_default")]
+    pub signal: Option<(u32, Timestamp)>,
 }
 
 impl StepRow {
     /// Returns the size of its texts.
     pub(in crate::job) fn text_bytes(&self) -> usize {
-        self.name.len() + self.idempotency_key.as_deref().map_or(0, str::len)
+        let optional = [&self.idempotency_key, &self.short_replay].into_iter().flatten();
+        self.name.len() + optional.map(|text| text.len()).sum::<usize>()
+    }
+
+    /// Sets its replay data. Returns that if it needs an entry of its own.
+    pub(super) fn set_replay(&mut self, replay: Option<&Arc<str>>) -> Option<Arc<str>> {
+        let long = replay.filter(|text| text.len() > SHORT_REPLAY_BYTES_MAX).cloned();
+        self.short_replay = replay.filter(|_| long.is_none()).map(|text| Box::from(&**text));
+        self.long_replay_bytes = long.as_deref().map_or(0, str::len) as u32;
+        long
+    }
+
+    /// Returns whether it is a run whose last try failed. It then has an error in the place of a result.
+    #[must_use]
+    pub fn is_failure(&self) -> bool {
+        self.kind == StepKind::Run && self.state != StepState::Completed
     }
 
     /// Returns the size with which it counts towards limits and quotas.
     #[must_use]
     pub fn size_bytes(&self) -> u64 {
-        STEP_OVERHEAD_BYTES + self.text_bytes() as u64 + u64::from(self.result_bytes)
+        STEP_OVERHEAD_BYTES
+            + self.text_bytes() as u64
+            + u64::from(self.result_bytes)
+            + u64::from(self.long_replay_bytes)
     }
 
+    /// A superseded run still matches, because its next try takes its place. A wait is repeated as a new step.
     pub(super) fn is(&self, kind: StepKind, name: &str) -> bool {
-        self.kind == kind && *self.name == *name && !self.superseded
+        self.kind == kind && *self.name == *name && (!self.superseded || kind == StepKind::Run)
     }
 
     pub(super) fn is_pending(&self) -> bool {
         self.state == StepState::Pending
     }
 
-    /// Returns whether it is a sleep or a wait that has not ended.
+    /// Returns whether it is a sleep, a wait or a retry delay that has not ended.
     pub(super) fn is_waiting(&self) -> bool {
         self.is_pending() && self.kind != StepKind::Signal
     }
@@ -155,8 +258,13 @@ impl StepRow {
         self.ended_at = Some(at);
     }
 
-    /// Ends a sleep or a wait as its deadline does.
+    /// Ends a sleep, a wait or a retry delay as its deadline does.
     pub(super) fn time_out(&mut self, at: Timestamp) {
+        if self.kind == StepKind::Run {
+            self.state = StepState::Failed;
+            self.superseded = true;
+            return;
+        }
         let state = if self.kind == StepKind::Sleep { StepState::Completed } else { StepState::TimedOut };
         self.state = state;
         self.ended_at = Some(at);
@@ -170,14 +278,21 @@ impl JobRow {
         self.journal.as_ref().map_or(0, |journal| journal.length - journal.signals)
     }
 
-    /// Returns what the idempotency keys of its steps derive from, unless that is its ID.
+    /// Returns whether it has a step on which its next run builds.
+    pub(in crate::job) fn has_progress(&self) -> bool {
+        self.journal.as_ref().is_some_and(|journal| self.step_count() > journal.lapsed_failures)
+    }
+
+    /// Returns whether a worker has stored its parsed input.
     #[must_use]
-    pub fn step_scope(&self) -> Option<String> {
-        let first = self.root.filter(|_| self.source.is_none());
-        match self.journal.as_ref().map_or(0, |journal| journal.resets) {
-            0 => first.map(|id| id.to_string()),
-            resets => Some(format!("{}.{resets}", first.unwrap_or(self.id))),
-        }
+    pub fn has_input(&self) -> bool {
+        self.journal.as_ref().is_some_and(|journal| journal.input_bytes > 0)
+    }
+
+    /// Returns whether only a worker that replays failed steps may run it.
+    #[must_use]
+    pub fn has_binding_failure(&self) -> bool {
+        self.journal.as_ref().is_some_and(|journal| journal.binding_failures > 0)
     }
 
     /// Returns what the job waits for, if it is suspended.

@@ -1,14 +1,18 @@
 //! Signals. Whichever of a signal and its wait is stored second pairs the two, so no name ever has both pending.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use serde::{Deserialize, Serialize};
+
 use super::index::Wanted;
-use super::{Place, StepKind, StepRow, StepView};
+use super::{Place, StepKind, StepRow, StepState, StepView};
 use crate::apply::Step;
+use crate::id::QueueNumber;
 use crate::job::limits::{NAME_BYTES_MAX, OUTPUT_BYTES_MAX};
 use crate::job::request::check::{check_bytes, check_text};
 use crate::job::transaction::{Job, Transaction};
-use crate::job::{JobId, JobOutcome, JobState};
+use crate::job::{JobId, JobKey, JobOutcome, JobState};
 use crate::outcome::Rejection;
 use crate::planted;
 use crate::state::Totals;
@@ -46,18 +50,41 @@ pub enum Signalled {
     },
 }
 
+/// The queue and ID that a job had before its first redrive, which are all that its sender knows.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct SentAs {
+    /// The queue.
+    pub queue: Box<str>,
+    /// The ID.
+    pub id: JobId,
+}
+
+impl SentAs {
+    /// Returns the prefix of the jobs that continue it.
+    pub(in crate::job) fn heirs(&self, queue: QueueNumber) -> JobKey {
+        JobKey::new(queue, "heir", format_args!("{}/{}/", self.queue, self.id))
+    }
+}
+
+fn first_pending_wait(steps: Vec<StepView>, name: &str) -> Option<StepView> {
+    let waits = steps.into_iter().filter(|step| step.row.is(StepKind::Wait, name) && step.row.is_pending());
+    waits.min_by_key(|step| step.row.occurrence)
+}
+
 impl Transaction<'_> {
     pub(in crate::job) fn signal(&mut self, name: &str, new: &NewSignal) -> Step<JobOutcome> {
         let queue = self.core.job_queue(name)?;
         check_text("name", Some(&new.name), NAME_BYTES_MAX)?;
         check_text("idempotency_key", new.idempotency_key.as_deref(), NAME_BYTES_MAX)?;
         check_bytes("data", new.data.as_deref(), OUTPUT_BYTES_MAX)?;
-        let job = self.load_id(queue, new.id)?;
+        let job = match self.load_id(queue, new.id)? {
+            Some(job) => Some(self.last_heir(job)?),
+            None => self.heir_of(&SentAs { queue: name.into(), id: new.id })?,
+        };
         job.map_or(Ok(Signalled::Missing), |job| self.add_signal(job, new)).map(JobOutcome::Signalled)
     }
 
     fn add_signal(&mut self, job: Job, new: &NewSignal) -> Step<Signalled> {
-        let job = self.last_heir(job)?;
         let queue = self.core.name_of(job.queue.queue);
         let sent = |created| Signalled::Sent { queue, id: job.row.id, created };
         let repeat = new.idempotency_key.as_deref().map(Wanted::Keyed);
@@ -81,15 +108,13 @@ impl Transaction<'_> {
             ..StepRow::default()
         };
         let mut next = job.clone();
-        if let Some(reason) = next.journal_mut().limit_passed_by(&row) {
+        if let Some(reason) = next.journal_mut().limit_passed_by(&row, None) {
             return Ok(Signalled::Full(reason));
         }
-        let waits =
-            steps.into_iter().filter(|step| step.row.is(StepKind::Wait, &new.name) && step.row.is_pending());
-        let wait = waits.min_by_key(|step| step.row.occurrence);
+        let wait = first_pending_wait(steps, &new.name);
         self.check_room_for(&row, wait.is_some())?;
         self.extend_index(&mut next)?;
-        let signal = self.append(&mut next, row, new.data.clone());
+        let signal = self.append(&mut next, row, new.data.clone(), None);
         if let Some(mut wait) = wait {
             self.deliver(&Place::own(&job), signal, &mut wait);
             if !planted!(SignalDoesNotWake) {
@@ -118,7 +143,69 @@ impl Transaction<'_> {
         {
             job = heir;
         }
-        Ok(job)
+        if job.row.redriven_as().is_none() {
+            return Ok(job);
+        }
+        // The next job in the chain has been deleted.
+        let heir = self.heir_of(&self.sent_as(&job))?;
+        Ok(heir.filter(|heir| heir.delivery.entered > job.delivery.entered).unwrap_or(job))
+    }
+
+    fn heir_of(&mut self, first: &SentAs) -> Step<Option<Job>> {
+        let Some(heir) = self.last_ref(&first.heirs(QueueNumber::NONE))? else { return Ok(None) };
+        let heir = self.delivery(heir.delivery)?.and_then(|row| self.job_of(row));
+        Ok(heir.filter(|heir| !self.has_expired(heir) && !planted!(HeirNotFound)))
+    }
+
+    /// Returns the first queue and ID of a job, or of the one whose dead letter it is.
+    pub(super) fn sent_as(&self, job: &Job) -> SentAs {
+        match (&job.row.sent_as, job.dead_letter_source()) {
+            (Some(first), _) => SentAs::clone(first),
+            (None, Some(source)) => {
+                SentAs { queue: source.queue.clone(), id: job.row.root.unwrap_or(source.id) }
+            }
+            (None, None) => SentAs { queue: self.core.name_of(job.queue.queue), id: job.row.id },
+        }
+    }
+
+    /// Returns the distinct names of the signals that no wait has taken.
+    pub(crate) fn pending_signals(&mut self, job: &Job) -> Step<BTreeSet<Box<str>>> {
+        let journal = job.row.journal.as_ref().filter(|journal| journal.signals > 0);
+        let steps = self.steps_at(&Place::own(job), 0..journal.map_or(0, |journal| journal.length))?;
+        let pending = steps.iter().filter(|step| step.row.kind == StepKind::Signal && step.row.is_pending());
+        Ok(pending.map(|step| step.row.name.clone()).collect())
+    }
+
+    /// Takes a wait's signal back, and gives it to the next wait if there is one. The caller writes `wait`.
+    pub(super) fn return_signal(&mut self, job: &Job, wait: &mut StepView) -> Step<()> {
+        let place = Place::own(job);
+        let data = self.text_to_copy(&place.result(wait.number), wait.row.result_bytes.into());
+        let others = self.candidate_steps(job, &wait.row.name, &[Some(Wanted::FirstPending(StepKind::Wait))]);
+        let Some(mut signal) = self.signal_of(job, &wait.row)? else { return Ok(()) };
+        let next_wait = first_pending_wait(others?, &wait.row.name);
+        signal.result = data?;
+        let row = signal.edit();
+        row.state = StepState::Pending;
+        row.ended_at = None;
+        row.result_bytes = std::mem::take(&mut wait.edit().result_bytes);
+        wait.edit().signal = None;
+        self.put(place.result(wait.number), None);
+        if let Some(mut next_wait) = next_wait {
+            self.deliver(&place, signal, &mut next_wait);
+        } else {
+            self.put_step(&place, &signal);
+            self.index_as_pending(job, &signal);
+        }
+        Ok(())
+    }
+
+    fn signal_of(&mut self, job: &Job, wait: &StepRow) -> Step<Option<StepView>> {
+        if let Some((number, _)) = wait.signal {
+            return self.step_of(job, number);
+        }
+        // Version 0.4 recorded only that the two ended together.
+        let mut steps = self.steps_of(job)?.into_iter();
+        Ok(steps.find(|step| step.row.is(StepKind::Signal, &wait.name) && step.row.ended_at == wait.ended_at))
     }
 
     /// Completes a signal and a wait. The data moves to the wait, so the journal's size stays the same.
@@ -126,6 +213,7 @@ impl Transaction<'_> {
         let (from, to) = (Arc::make_mut(&mut signal.row), Arc::make_mut(&mut wait.row));
         from.complete(self.now);
         to.complete(self.now);
+        to.signal = Some((signal.number, from.started_at));
         to.result_bytes = std::mem::take(&mut from.result_bytes);
         wait.result = signal.result.take();
         self.put(place.result(signal.number), None);

@@ -1,9 +1,10 @@
-//! Stores the steps of active jobs. The first write of a step stands, and only the current lease can make it.
+//! Stores the steps of active jobs. The first write of a step stands unless it is superseded, and only
+//! the current lease can make it.
 
 use std::sync::Arc;
 
 use super::index::Wanted;
-use super::{Place, StepKind, StepRow, StepView};
+use super::{AfterFailure, Place, StepKind, StepRow, StepView};
 use crate::apply::Step;
 use crate::id::LeaseGeneration;
 use crate::job::limits::{NAME_BYTES_MAX, PAGE_BYTES, SPAN_MAX, STEPS_LOADED_BYTES_MAX};
@@ -13,6 +14,29 @@ use crate::job::{JobId, JobOutcome, JobQueueRow, JobTarget, Policy, Span};
 use crate::outcome::Rejection;
 use crate::planted;
 use crate::time::Timestamp;
+
+/// What a [`NewStep`] does. Those with a number address a stored step, and never create one.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub enum StepAction {
+    /// Ends a sleep or a wait whose outcome the handler has not received.
+    Cancel(u32),
+    /// Stores a failed try of a run.
+    Fail {
+        /// The number of this try, from 1.
+        tries: u32,
+        /// What follows.
+        then: AfterFailure,
+    },
+    /// Stores `replay` as the job's parsed input.
+    Input,
+    /// Reads a step.
+    Read(u32),
+    /// Records the `order` in which the handler received an ended sleep or wait.
+    Receive(u32),
+    /// Stores a run that succeeded, or starts a sleep or a wait.
+    #[default]
+    Store,
+}
 
 /// A step of [`crate::JobCommand::StoreSteps`].
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
@@ -27,27 +51,60 @@ pub struct NewStep {
     pub name: Box<str>,
     /// Which use of that kind and name it is, from 1.
     pub occurrence: u32,
-    /// What a run returned, as JSON.
+    /// What a run returned or threw, as JSON.
     pub result: Option<Arc<str>>,
     /// How long a run took, the length of a sleep, or the timeout of a wait.
     pub duration: Option<Span>,
+    /// What to do.
+    pub action: StepAction,
+    /// The position at which the handler received the outcome, or 0 if it has not.
+    pub order: Option<u32>,
+    /// JSON that only workers interpret.
+    pub replay: Option<Arc<str>>,
 }
 
 /// The outcome for one [`NewStep`].
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum StepStored {
-    /// It was stored before.
-    Found(StepView),
+    /// Nothing was written. A success that has renewed the job's retries comes with the job's retry limit.
+    Found(StepView, Option<u32>),
+    /// The job already has an input.
+    InputFound,
+    /// The input is new.
+    InputStored,
     /// It can never be stored, for this reason.
     Refused(String),
     /// The job is not active under that lease.
     Stale,
-    /// It is new. The view of a run omits the result.
-    Stored(StepView),
+    /// As [`Self::Found`], but it was written. The view of a run omits its texts.
+    Stored(StepView, Option<u32>),
 }
 
 impl NewStep {
+    pub(super) fn refused(&self, reason: &str) -> StepStored {
+        StepStored::Refused(format!("step {:?} cannot be stored: {reason}", self.name))
+    }
+
+    /// Returns whether it is a later try of a stored run.
+    fn replaces(&self, stored: &StepRow) -> bool {
+        let is_repeat = matches!(self.action, StepAction::Fail { tries, .. } if tries <= stored.tries);
+        stored.is_failure() && (stored.superseded || planted!(CaughtFailureReplaced)) && !is_repeat
+    }
+
     fn check(&self) -> Result<(), Rejection> {
+        match self.action {
+            StepAction::Fail { .. } if self.kind != StepKind::Run => {
+                return Err(Rejection::out_of_range("error", "set", "none, unless the kind is run"));
+            }
+            StepAction::Fail { then: AfterFailure::Retry(delay), .. } => {
+                check_span("retry_delay", delay, Span::ZERO, SPAN_MAX)?;
+            }
+            StepAction::Fail { .. } | StepAction::Store => {}
+            StepAction::Input if self.replay.is_none() => {
+                return Err(Rejection::out_of_range("replay", "missing", "the parsed input"));
+            }
+            _ => return Ok(()),
+        }
         match self.kind {
             StepKind::Signal => Err(Rejection::out_of_range("kind", "signal", "run, sleep or wait")),
             StepKind::Sleep | StepKind::Wait if self.result.is_some() => {
@@ -62,15 +119,15 @@ impl NewStep {
 }
 
 /// Returns why a job cannot have a step. This fails that job alone, and not the others in the request.
-fn refusal(job: &Job, step: &StepRow) -> Option<String> {
+fn refusal(job: &Job, step: &StepRow, replaced: Option<&StepRow>) -> Option<String> {
     if let Err(Rejection::OutOfRange { limit, .. }) = check_text("name", Some(&step.name), NAME_BYTES_MAX) {
         return Some(format!("its name is limited to {limit}"));
     }
     let policy = job.queue.policy;
-    if step.kind != StepKind::Run && matches!(policy, Policy::Short | Policy::Stately) {
+    if step.is_pending() && matches!(policy, Policy::Short | Policy::Stately) {
         return Some(format!("under the policy {}, a newer job could replace one that waits", policy.word()));
     }
-    job.row.journal.clone().unwrap_or_default().limit_passed_by(step)
+    job.row.journal.clone().unwrap_or_default().limit_passed_by(step, replaced)
 }
 
 impl Transaction<'_> {
@@ -99,64 +156,72 @@ impl Transaction<'_> {
         else {
             return Ok(StepStored::Stale);
         };
+        let stored = match new.action {
+            StepAction::Cancel(number) | StepAction::Read(number) | StepAction::Receive(number) => {
+                self.address_step(&job, number, new)
+            }
+            StepAction::Fail { .. } | StepAction::Store => self.store_by_name(&job, new),
+            StepAction::Input => self.store_input(&job, new),
+        }?;
+        // The quota does not apply: the step has had its effect, and only jobs that finish can free room.
+        if self.core.space_exhausted && matches!(stored, StepStored::InputStored | StepStored::Stored(..)) {
+            return Err(Rejection::StorageFull.into());
+        }
+        Ok(stored)
+    }
+
+    pub(super) fn found(&mut self, job: &Job, step: StepView) -> Step<StepStored> {
+        let retry_limit = job.limit_renewed_by(&step.row);
+        Ok(StepStored::Found(self.with_result(&Place::own(job), step)?, retry_limit))
+    }
+
+    fn store_by_name(&mut self, job: &Job, new: &NewStep) -> Step<StepStored> {
         let early_signal = (new.kind == StepKind::Wait).then_some(Wanted::FirstPending(StepKind::Signal));
         let wanted = [Some(Wanted::Occurrence(new.kind, new.occurrence)), early_signal];
-        let (place, steps) = (Place::own(&job), self.candidate_steps(&job, &new.name, &wanted)?);
-        let is_same =
-            |step: &&StepView| step.row.is(new.kind, &new.name) && step.row.occurrence == new.occurrence;
-        if let Some(found) = steps.iter().find(is_same) {
+        let (place, steps) = (Place::own(job), self.candidate_steps(job, &new.name, &wanted)?);
+        let stored = steps
+            .iter()
+            .find(|step| step.row.is(new.kind, &new.name) && step.row.occurrence == new.occurrence);
+        if let Some(found) = stored.filter(|step| !new.replaces(&step.row)) {
             if planted!(StepOverwritten) {
                 self.put_step(&place, &StepView { result: new.result.clone(), ..found.clone() });
             }
-            return self.with_result(&place, found.clone()).map(StepStored::Found);
+            return self.found(job, found.clone());
         }
-        let row = self.step_row(new);
-        if let Some(reason) = refusal(&job, &row) {
-            return Ok(StepStored::Refused(format!("step {:?} cannot be stored: {reason}", new.name)));
+        let mut row = self.step_row(job, new);
+        let long_replay = row.set_replay(new.replay.as_ref());
+        if let Some(reason) = refusal(job, &row, stored.map(|step| &*step.row)) {
+            return Ok(new.refused(&reason));
+        }
+        if let Some(failure) = stored {
+            let step =
+                StepView { number: failure.number, row: row.into(), result: new.result.clone(), long_replay };
+            return self.store_next_try(job, &failure.row, step);
         }
         let signal = steps.into_iter().find(|step| {
             new.kind == StepKind::Wait && step.row.is(StepKind::Signal, &new.name) && step.row.is_pending()
         });
         let signal = signal.filter(|_| !planted!(EarlySignalMissed));
         let signal = signal.map(|signal| self.with_result(&place, signal)).transpose()?;
-        // The quota does not apply: the step has had its effect, and only jobs that finish can free room.
-        if self.core.space_exhausted {
-            return Err(Rejection::StorageFull.into());
-        }
         let mut next = job.clone();
         self.extend_index(&mut next)?;
-        let mut step = StepView { result: None, ..self.append(&mut next, row, new.result.clone()) };
+        let appended = self.append(&mut next, row, new.result.clone(), long_replay);
+        let mut step = StepView { result: None, long_replay: None, ..appended };
         if let Some(signal) = signal {
             self.deliver(&place, signal, &mut step);
         } else if step.row.deadline.is_some_and(|deadline| deadline <= self.now) {
-            Arc::make_mut(&mut step.row).time_out(self.now);
+            step.edit().time_out(self.now);
             self.put_step(&place, &step);
         }
-        self.replace(&job, &next).map(|()| StepStored::Stored(step))
+        self.replace(job, &next).map(|()| StepStored::Stored(step, None))
     }
 
-    /// Lets a job's next run repeat a wait. With the same timeout or invalid signal, every retry would fail.
-    pub(in crate::job) fn supersede_wait(&mut self, job: &Job, number: u32) -> Step<()> {
-        let step = self.step_of(job, number)?;
-        let Some(mut wait) = step.filter(|step| step.row.kind == StepKind::Wait && !step.row.is_pending())
-        else {
-            return Err(Rejection::out_of_range(
-                "failed_step",
-                number,
-                "the number of a wait that has ended",
-            )
-            .into());
-        };
-        Arc::make_mut(&mut wait.row).superseded = true;
-        self.put_step(&Place::own(job), &wait);
-        Ok(())
-    }
-
-    fn step_row(&self, new: &NewStep) -> StepRow {
+    fn step_row(&self, job: &Job, new: &NewStep) -> StepRow {
         let mut row = StepRow {
             kind: new.kind,
             name: new.name.clone(),
             occurrence: new.occurrence,
+            order: new.order,
             started_at: self.now,
             result_bytes: new.result.as_deref().map_or(0, str::len) as u32,
             ..StepRow::default()
@@ -167,6 +232,9 @@ impl Transaction<'_> {
             row.complete(self.now);
         } else {
             row.deadline = new.duration.map(|span| self.core.jump.end(self.now, span.duration()));
+        }
+        if let StepAction::Fail { tries, then } = new.action {
+            self.mark_failed(job, &mut row, tries, then);
         }
         row
     }

@@ -1,12 +1,10 @@
 //! Suspends a job until one of its sleeps or waits ends, and wakes it.
 
-use std::sync::Arc;
-
 use super::{Place, StepPage, Suspension};
 use crate::apply::Step;
 use crate::job::limits::SPAN_MAX;
 use crate::job::transaction::{Job, Transaction};
-use crate::job::{JobId, JobOutcome, JobState};
+use crate::job::{JobId, JobOutcome, JobState, Span};
 use crate::outcome::Rejection;
 use crate::planted;
 use crate::time::Timestamp;
@@ -50,7 +48,19 @@ impl Transaction<'_> {
         }
     }
 
-    /// Ends a job's sleeps and waits as their deadlines would, or only those with a name.
+    /// Lets a job run again without ending a wait, for a branch of its handler that was still at work.
+    pub(in crate::job) fn linger(&mut self, queue: &str, id: JobId, linger: Span) -> Step<JobOutcome> {
+        let Some(job) = self.load_id(self.core.job_queue(queue)?, id)? else {
+            return Ok(JobOutcome::Steps(None));
+        };
+        let mut next = job.clone();
+        let journal = next.journal_mut();
+        journal.linger = journal.linger.max(Some(linger));
+        self.end_suspension(&mut next);
+        self.replace(&job, &next).map(|()| JobOutcome::Steps(Some(StepPage::default())))
+    }
+
+    /// Ends a job's sleeps, waits and retry delays as their deadlines would, or only those with a name.
     pub(in crate::job) fn wake(&mut self, queue: &str, id: JobId, name: Option<&str>) -> Step<JobOutcome> {
         let Some(job) = self.load_id(self.core.job_queue(queue)?, id)? else {
             return Ok(JobOutcome::Steps(None));
@@ -58,7 +68,7 @@ impl Transaction<'_> {
         let mut steps = if job.state() <= JobState::Active { self.steps_of(&job)? } else { Vec::new() };
         steps.retain(|step| step.row.is_waiting() && name.is_none_or(|name| *step.row.name == *name));
         for step in &mut steps {
-            Arc::make_mut(&mut step.row).time_out(self.now);
+            step.edit().time_out(self.now);
             self.put_step(&Place::own(&job), step);
         }
         if !steps.is_empty() {
@@ -66,6 +76,6 @@ impl Transaction<'_> {
             self.end_suspension(&mut next);
             self.replace(&job, &next)?;
         }
-        Ok(JobOutcome::Steps(Some(StepPage { steps, next: None })))
+        Ok(JobOutcome::Steps(Some(StepPage { steps, ..StepPage::default() })))
     }
 }

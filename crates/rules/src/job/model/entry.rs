@@ -12,13 +12,15 @@
 //! | `output`, `source` | order | text | jobs with an output, and dead letters |
 //! | `parent`, `child` | ID, other queue, other ID | edge | each side of a dependency |
 //! | `flow` | flow, order | reference | jobs of a flow; also under [`QueueNumber::NONE`], to list a flow across queues |
+//! | `heir` | first queue, first ID, order | reference | redriven jobs; also under [`QueueNumber::NONE`], where a signal looks |
+//! | `resumed` | priority, order | reference | due jobs that continue an attempt, if a rate limit ignores those |
 //! | `stuck` | order | reference | blocked jobs with a parent that has failed, or was cancelled or deleted |
 //! | `active` | group | counts | groups with queued or active jobs; version 0.3 stored a count of the active ones |
 //! | `batch` | ID, newest first | batch, or edge | batches, under [`QueueNumber::NONE`]; an edge to it in each of its queues |
 //! | `blocked`, `redriven` | none | count | the queue's blocked jobs; its failed jobs that a redrive has replaced |
 //! | `dedup` | key, end of the window, order | reference | jobs that hold or held a deduplication key |
 //! | `report` | order | report | jobs with progress or a log |
-//! | `journal`, `source_journal` | order, `step` or `result`, number | step, or text | jobs with steps or signals, and their dead letters |
+//! | `journal`, `source_journal` | order, and `input`, or `step`, `result` or `replay` and a number | step, or text | jobs with steps or signals, and their dead letters |
 //! | `step_index` | order, name, search | count: the step's number plus 1 | jobs with long journals |
 //! | `rate` | group, or none | count | the starts in the window of a rate limit |
 //! | `starts`, `group_starts` | time, group | count | the same starts, by time |
@@ -128,9 +130,10 @@ impl JobKey {
         Self::new(queue, "flow", format_args!("{flow}/"))
     }
 
-    /// Returns the copy of a queue's `flow` entry that is under [`QueueNumber::NONE`], or `None` for other kinds.
-    pub(crate) fn flow_mirror(&self, queue: QueueNumber) -> Option<Self> {
-        Some(Self::new(QueueNumber::NONE, "flow", self.0.strip_prefix(&*Self::new(queue, "flow", "").0)?))
+    /// Returns the copy of a queue's entry that is under [`QueueNumber::NONE`], if its kind has one.
+    pub(crate) fn mirror(&self, queue: QueueNumber) -> Option<Self> {
+        let (kind, rest) = self.after(&Self::queue(queue)).split_once('/')?;
+        matches!(kind, "flow" | "heir").then(|| Self::new(QueueNumber::NONE, kind, rest))
     }
 
     /// Returns the bound before the deleted schedules whose last occurrence was in the minute of `at`. It is never a key.
@@ -272,7 +275,13 @@ impl JobValue {
             Self::History(attempts) => {
                 let text = |own: &Attempt| {
                     own.queue.len()
-                        + own.error.iter().chain(&own.worker).map(|text| text.len()).sum::<usize>()
+                        + own
+                            .error
+                            .iter()
+                            .chain(&own.worker)
+                            .chain(&own.step)
+                            .map(|text| text.len())
+                            .sum::<usize>()
                 };
                 attempts.iter().map(|own| size_of::<Attempt>() + text(own)).sum()
             }

@@ -9,7 +9,8 @@ use serde::{Deserialize, Serialize};
 use crate::id::{LeaseGeneration, QueueNumber, Sequence};
 use crate::job::model::settings::SparseSettings;
 use crate::job::{
-    BatchPlace, Dedup, FlowPlace, JobGroup, JobId, JobSettings, Journal, Policy, RateLimit, Span,
+    BatchPlace, Dedup, FlowPlace, JobGroup, JobId, JobSettings, Journal, Policy, RateLimit, Resumption,
+    SentAs, Span,
 };
 use crate::queue::{DeliveryRow, DeliveryState};
 use crate::time::Timestamp;
@@ -94,6 +95,15 @@ pub struct JobRow {
     /// Whether it waits in the retry state instead of created.
     #[serde(skip_serializing_if = "is_default")]
     pub retrying: bool,
+    /// How much manual retries and recovered steps have raised its retry limit.
+    #[serde(skip_serializing_if = "is_default")]
+    pub retries_added: u32,
+    /// The retry count at which its backoff last restarted.
+    #[serde(skip_serializing_if = "is_default")]
+    pub backoff_from: u32,
+    /// Set while it is queued in the middle of an attempt that has stored steps.
+    #[serde(skip_serializing_if = "is_default")]
+    pub resumption: Option<Resumption>,
     /// Whether it was stopped while active, so that it is cancelled instead of running again.
     #[serde(skip_serializing_if = "is_default")]
     pub stopping: bool,
@@ -142,6 +152,12 @@ pub struct JobRow {
     /// The first job in its chain of dead letters and redrives.
     #[serde(skip_serializing_if = "is_default")]
     pub root: Option<JobId>,
+    /// That job's queue, if it is part of the scope of its steps.
+    #[serde(skip_serializing_if = "is_default")]
+    pub root_queue: Option<Box<str>>,
+    /// Where signals for it are sent, if it was redriven. A dead letter only keeps this for the next redrive.
+    #[serde(skip_serializing_if = "is_default")]
+    pub sent_as: Option<Box<SentAs>>,
     /// The job that continues it, while it is failed.
     #[serde(skip_serializing_if = "is_default")]
     pub successor: Option<Box<Successor>>,
@@ -287,6 +303,15 @@ pub struct JobQueueRow {
     /// The limit on the starts of each group's jobs.
     #[serde(default, skip_serializing_if = "is_default")]
     pub group_rate_limit: Option<RateLimit>,
+    /// Whether `rate_limit` ignores the runs that continue an attempt.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub rate_skips_resumes: bool,
+    /// The same for `group_rate_limit`.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub group_rate_skips_resumes: bool,
+    /// The creation order from which the scope of a job's steps includes this queue.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub scoped_from: Option<Sequence>,
     /// Whether a rate limit was raised or removed, and its entries have yet to follow.
     #[serde(default, skip_serializing_if = "is_default")]
     pub is_unparking: bool,

@@ -66,11 +66,13 @@ impl Transaction<'_> {
         let startable = if row.runs_one_per_key() {
             self.free_keys(row)?
         } else if row.group_rate_limit.is_some() || core.jobs.group_limits.contains_key(&row.queue) {
-            counters.ready.saturating_sub(self.beyond_group_limits(row)?)
+            let resumed = if row.group_rate_skips_resumes { self.count_resumed(row)? } else { 0 };
+            counters.ready.saturating_sub(self.beyond_group_limits(row)?).max(resumed)
         } else {
             most
         };
-        Ok(counters.leased + most.min(startable).min(self.starts_allowed(row)?))
+        let resumed = if row.resumes_despite_rate(self.now) { self.count_resumed(row)? } else { 0 };
+        Ok(counters.leased + most.min(startable).min(self.starts_allowed(row)?.saturating_add(resumed)))
     }
 
     /// Returns the number of keys that can start a job.
@@ -80,11 +82,13 @@ impl Transaction<'_> {
         let heads = self.each(heads.iter().filter_map(|(_, head)| head.job()), |transaction, head| {
             let Some(job) = transaction.load(queue, head)? else { return Ok(None) };
             // The lane of a FIFO key is not in the ready index while its job is active.
-            let is_busy = !job.is_fifo() && transaction.get(&job.unique("active"))?.is_some();
+            let is_busy =
+                !job.is_fifo() && !job.keeps_key() && transaction.get(&job.unique("active"))?.is_some();
             let room = job
                 .row
                 .group
                 .as_ref()
+                .filter(|_| !(queue.group_rate_skips_resumes && job.resumes_apart()))
                 .map(|group| transaction.group_room(queue, &group.id, group.tier.as_deref()));
             let room = room.unwrap_or(Ok(u64::MAX))?;
             Ok((!is_busy).then_some((job, room)))

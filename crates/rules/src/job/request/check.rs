@@ -168,6 +168,11 @@ pub(in crate::job) fn check_target(action: JobAction, target: &JobTarget) -> Res
             "none, unless the job fails with a fence",
         ));
     }
+    let ends_run = matches!(action, JobAction::Fail | JobAction::FailTerminal | JobAction::Release);
+    if !(target.failed_steps.is_empty() || target.is_fenced() && ends_run) {
+        let limit = "none, unless the job fails or is released with a fence";
+        return Err(Rejection::out_of_range("failed_steps", "set", limit));
+    }
     if target.report.is_some() && target.generation.is_none() {
         return Err(Rejection::out_of_range("report", "set", "none, unless lease_generation is set"));
     }

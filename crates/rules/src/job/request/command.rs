@@ -51,6 +51,8 @@ pub enum JobCommand {
     GroupWaits(Box<str>, Vec<Box<str>>),
     /// Starts no job before this time or that of an earlier hold. `None` ends the hold.
     Hold(Box<str>, Option<StartTime>),
+    /// Makes a suspended job ready without ending a wait, and raises its [`crate::job::Journal::linger`].
+    Linger(Box<str>, JobId, Span),
     /// Lists up to this many batches that are older than the given one.
     ListBatches(Option<JobId>, usize),
     /// Lists up to this many groups after the given one, by ID.
@@ -157,6 +159,10 @@ pub struct JobQueueChange {
     pub rate_limit: Option<Option<RateLimit>>,
     /// The limit on the starts of each group's jobs.
     pub group_rate_limit: Option<Option<RateLimit>>,
+    /// Whether the `rate_limit` of this change ignores the runs that continue an attempt. Default: `false`.
+    pub rate_skips_resumes: bool,
+    /// The same for its `group_rate_limit`.
+    pub group_rate_skips_resumes: bool,
     /// Whether a standard queue serves its groups in turn. It is fixed at creation. Default: `false`.
     pub fair: Option<bool>,
     /// The jobs that a group of a fair queue starts per turn, for up to 100 tiers. Range: 1 to 1,000. Default: 1.
@@ -291,6 +297,8 @@ pub struct Fetch {
     /// The worker and a number that it uses for no other fetch, which are stored with the leases. A number that was
     /// abandoned or still holds jobs is rejected. Default: none.
     pub worker: Option<(Worker, u64)>,
+    /// Whether the worker replays failed steps. If not, it gets no job that depends on one. Default: `false`.
+    pub replays_failures: bool,
 }
 
 impl Default for Fetch {
@@ -307,6 +315,7 @@ impl Default for Fetch {
             grace: Span::ZERO,
             settled_by_sql: false,
             worker: None,
+            replays_failures: false,
         }
     }
 }
@@ -364,6 +373,8 @@ pub struct JobTarget {
     pub wait_for: Vec<u32>,
     /// The number of the wait whose outcome fails the job. The next run waits again.
     pub failed_step: Option<u32>,
+    /// The numbers of the failed runs and ended waits that the next run repeats, after a failure or a release.
+    pub failed_steps: Vec<u32>,
     /// The attempt's last report, which is stored first. It is dropped if the disk is full.
     #[serde(skip)]
     pub report: Option<Box<NewReport>>,

@@ -53,6 +53,7 @@ impl Core {
             C::GetQueue(name) => self.get_job_queue(name, stamp),
             C::GroupWaits(name, groups) => self.group_waits(name, groups, stamp),
             C::Hold(name, until) => self.hold_job_queue(name, *until, stamp),
+            C::Linger(queue, job, span) => transact(&|transaction| transaction.linger(queue, *job, *span)),
             C::ListBatches(after, limit) => transact(&|transaction| transaction.list_batches(*after, *limit)),
             C::ListGroups(name, after, limit) => self.list_groups(id, name, after.as_deref(), *limit, stamp),
             C::ListQueues(after, limit) => self.list_job_queues(after.as_deref(), *limit, stamp),

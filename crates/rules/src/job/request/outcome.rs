@@ -84,6 +84,7 @@ pub struct JobView {
     pub worker: Option<Box<str>>,
     /// The members of the batch of which it is the final job.
     pub batch_counts: Option<Box<MemberCounts>>,
+    pub(in crate::job) is_scoped_by_queue: bool,
 }
 
 impl JobView {
@@ -249,6 +250,8 @@ pub enum JobWhy {
     Held(Timestamp),
     /// This failed job blocks this key.
     KeyBlocked(Box<str>, JobId),
+    /// This suspended job keeps this singleton key.
+    KeySuspended(Box<str>, JobId),
     /// The ready jobs wait for earlier jobs with the same keys.
     KeysBusy,
     /// The queue has reached the limit on its starts, the oldest of which leaves the window at this time.
@@ -261,6 +264,8 @@ pub enum JobWhy {
     WorkerMissing(Box<str>, Timestamp, u64),
     /// This many workers are connected, and all their slots, of which there are this many, are busy.
     WorkersBusy(u64, u64),
+    /// This job has a failed step, which the last worker that asked cannot replay.
+    WorkersOutdated(JobId),
     /// As [`Self::WorkersBusy`], and in the worker with this name the handler of this job has outlived its lease.
     WorkersStuck(u64, u64, Box<str>, JobId),
 }

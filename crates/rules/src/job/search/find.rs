@@ -34,7 +34,8 @@ impl Transaction<'_> {
         self.charge.returned += if outputs { job.row.report_bytes.into() } else { 0 };
         let report = if outputs { self.report_of(&job)? } else { None };
         let batch_counts = self.batch_before(&job)?.map(|batch| Box::new(batch.counts()));
-        let Job { queue, row, delivery } = job;
+        let is_scoped_by_queue = job.is_scoped_by_queue();
+        let Job { queue, row, delivery, .. } = job;
         Ok(JobView {
             worker: self.core.jobs.holders.worker_of(delivery.sequence).map(Worker::name),
             row,
@@ -45,6 +46,7 @@ impl Transaction<'_> {
             source_output: source_output?,
             report,
             batch_counts,
+            is_scoped_by_queue,
         })
     }
 

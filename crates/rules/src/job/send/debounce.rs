@@ -97,7 +97,7 @@ impl Transaction<'_> {
 
     /// Returns the newest job with a prefix. Stores read only forwards, so this is a binary search with at most one probe for
     /// each bit of an order. The probes are round numbers, which the next send finds in the cache.
-    fn last_ref(&mut self, prefix: &JobKey) -> Step<Option<JobRef>> {
+    pub(in crate::job) fn last_ref(&mut self, prefix: &JobKey) -> Step<Option<JobRef>> {
         let (Some(mut last), end) = (self.first_ref(prefix)?, prefix.end()) else { return Ok(None) };
         if self.refs(prefix, Some(last.order), 1)?.is_empty() {
             return Ok(Some(last));

@@ -38,7 +38,7 @@ impl Transaction<'_> {
             };
             return self.send(name, &[job]);
         }
-        if let Some(job) = jobs.iter().find(|job| update.data.is_some() && job.row.step_count() > 0) {
+        if let Some(job) = jobs.iter().find(|job| update.data.is_some() && job.row.has_progress()) {
             let limit = format!("none, because job {} has stored steps that used its data", job.row.id);
             return Err(Rejection::out_of_range("job.data", "set", limit).into());
         }
@@ -76,7 +76,7 @@ impl Transaction<'_> {
         }
         let jobs = self.each(found, |transaction, job| transaction.load(queue, job))?;
         // A job that has stored steps is under way, so new data is for the next job of its key.
-        let is_under_way = |job: &Job| update.data.is_some() && job.row.step_count() > 0;
+        let is_under_way = |job: &Job| update.data.is_some() && job.row.has_progress();
         Ok(jobs.into_iter().flatten().filter(|job| !self.has_expired(job) && !is_under_way(job)).collect())
     }
 
@@ -85,11 +85,15 @@ impl Transaction<'_> {
         next.delivery.priority = update.priority.unwrap_or(job.delivery.priority);
         let row = next.edit();
         row.settings = update.options.over(&row.settings);
+        if update.options.retry_limit.is_some() {
+            row.retries_added = 0;
+        }
         row.group = update.group.as_ref().unwrap_or(&row.group).clone();
         if update.start.is_some() || update.options.retention.is_some() {
             self.start(&mut next, update.start.map_or(job.row.start_at, |start| self.start_time(start)));
         }
         if let Some(data) = &update.data {
+            self.erase_input(&mut next);
             let sequence = self.allocate_sequence();
             next.edit().delivery = sequence;
             next.delivery.sequence = sequence;

@@ -27,7 +27,7 @@ pub(crate) enum Origin {
 }
 
 impl Job {
-    fn dead_letter_source(&self) -> Option<&Source> {
+    pub(in crate::job) fn dead_letter_source(&self) -> Option<&Source> {
         self.row.source.as_deref().filter(|source| source.state.is_none())
     }
 

@@ -144,6 +144,7 @@ impl Transaction<'_> {
         if job.row.blocking {
             job.edit().ended_before = true;
         }
+        job.end_resumption();
         let expires_at = self.clean_up_time(job, state);
         let queue = || self.core.name_of(job.queue.queue);
         job.delivery.dead_letter =

@@ -29,11 +29,13 @@ impl Transaction<'_> {
     ) -> Step<()> {
         let Ok(queue) = self.core.job_queue(name) else { return Ok(()) };
         let (mut copy, payload) = self.draft_copy(queue, job);
+        if job.row.root.is_none() {
+            self.set_root(job, &mut copy);
+        }
         let row = copy.edit();
         // Two queues that name each other would otherwise pass a job back and forth forever.
         row.settings.dead_letter = None;
         row.settings.on_complete = None;
-        row.root.get_or_insert(job.row.id);
         row.source = Some(Box::new(Source {
             queue: self.core.name_of(job.queue.queue),
             id: job.row.id,

@@ -13,6 +13,7 @@ use crate::state::{Core, Task};
 
 impl Core {
     pub(in crate::job) fn commit_jobs(&mut self, writes: Writes, stamp: &Stamp) {
+        self.begin_scopes(&writes.tallies);
         self.environment.next_sequence = writes.next_sequence;
         for (sequence, payload) in writes.messages {
             let chunks =

@@ -54,6 +54,7 @@ impl Job {
             (Policy::Stately, Retry) => &["retry"],
             (Policy::Singleton, Active) if planted!(SingletonRunsTwice) => &[],
             (Policy::Singleton | Policy::Stately, Active) => &["active"],
+            (Policy::Singleton, Created | Retry) if self.keeps_key() => &["active"],
             (Policy::KeyStrictFifo, Retry) if planted!(RetryFreesKey) => &[],
             (Policy::Exclusive, Created | Retry | Active) | (Policy::KeyStrictFifo, Retry | Active) => {
                 &["holder"]
@@ -86,11 +87,16 @@ impl Job {
             entries
                 .extend([queue, QueueNumber::NONE].map(|own| (JobKey::flow(own, flow.id).at(order), None)));
         }
+        let is_last_heir = self.row.source.is_none() && self.row.redriven_as().is_none();
+        if let Some(first) = self.row.sent_as.as_ref().filter(|_| is_last_heir) {
+            entries.extend([queue, QueueNumber::NONE].map(|own| (first.heirs(own).at(order), None)));
+        }
         if self.is_stuck() {
             entries.push((self.entry("stuck"), None));
         }
         if self.is_due() {
             entries.extend(self.lane().map(|lane| (lane.at(self.place()), None)));
+            entries.extend(self.resumed_entry().map(|key| (key, None)));
         }
         entries
     }

@@ -18,6 +18,7 @@ pub(crate) fn attempt(attempt: &Attempt) -> response::Attempt {
         end_time: time(attempt.ended_at),
         error: text(attempt.error.as_deref()),
         worker: text(attempt.worker.as_deref()),
+        step: text(attempt.step.as_deref()),
     }
 }
 

@@ -59,6 +59,9 @@ pub(crate) fn queue_change(body: &Parsed<'_>) -> JobQueueChange {
     change.concurrency_max = body.get("concurrency_max").change(Parsed::number);
     change.rate_limit = body.get("rate_limit").change(rate_limit);
     change.group_rate_limit = body.get("group_rate_limit").change(rate_limit);
+    let skips_resumes = |limit| body.get(limit).get("count_resumes").boolean() == Some(false);
+    change.rate_skips_resumes = skips_resumes("rate_limit");
+    change.group_rate_skips_resumes = skips_resumes("group_rate_limit");
     change.fair = body.get("fair").boolean();
     change.tier_weights = body.get("tier_weights").change(by_tier).map(Option::unwrap_or_default);
     change
@@ -106,7 +109,7 @@ fn group(value: &Parsed<'_>) -> Option<JobGroup> {
     Some(group)
 }
 
-pub(super) fn excluded(field: &str, other: &str) -> ApiError {
+pub(crate) fn excluded(field: &str, other: &str) -> ApiError {
     ApiError::field(field, "set", format!("{field} cannot be used together with {other}"))
 }
 
@@ -283,6 +286,7 @@ pub(crate) fn settle(body: &Parsed<'_>, action: JobAction) -> SettleJobs {
         if matches!(action, Fail | FailTerminal | Release) {
             target.delay = span(job.get("delay")).or(span(body.get("delay")));
             target.abort = job.get("abort").flag();
+            target.failed_steps = job.get("failed_steps").items().iter().filter_map(Parsed::number).collect();
         }
         if matches!(action, Fail | FailTerminal) {
             target.failed_step = job.get("failed_step").number();

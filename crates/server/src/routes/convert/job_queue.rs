@@ -36,7 +36,11 @@ pub(crate) fn queue(
 
 fn spec(view: &JobQueueView) -> response::JobQueueSpec {
     let row = &view.row;
-    let rate = |limit: RateLimit| response::JobRateLimit { max: limit.max, per: span(limit.per) };
+    let rate = |limit: RateLimit, skips_resumes: bool| response::JobRateLimit {
+        max: limit.max,
+        per: span(limit.per),
+        count_resumes: skips_resumes.then_some(false),
+    };
     response::JobQueueSpec {
         policy: variant(row.policy),
         fair: row.fair.then_some(true),
@@ -44,8 +48,8 @@ fn spec(view: &JobQueueView) -> response::JobQueueSpec {
             .then(|| row.tier_weights.iter().map(|(tier, weight)| (tier.to_string(), *weight)).collect()),
         settings: settings(&row.settings),
         concurrency_max: view.queue.queue.spec.concurrency_max,
-        rate_limit: row.rate_limit.map(rate),
-        group_rate_limit: row.group_rate_limit.map(rate),
+        rate_limit: row.rate_limit.map(|limit| rate(limit, row.rate_skips_resumes)),
+        group_rate_limit: row.group_rate_limit.map(|limit| rate(limit, row.group_rate_skips_resumes)),
         warning_size: row.warning_size,
         annotations: row.annotations.clone(),
     }

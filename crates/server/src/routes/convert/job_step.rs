@@ -2,30 +2,80 @@
 
 use std::sync::Arc;
 
+use axum::http::HeaderMap;
+use millpond_api::job::step::{VERSION_HEADER, VERSION_WITH_FAILURES};
 use millpond_api::response::{JobStep, JobStepList, JobStepResult, JobWait, Json};
 use millpond_api::shape::Parsed;
 use millpond_api::words::StepOutcome;
 use millpond_rules::id::LeaseGeneration;
-use millpond_rules::job::{JobId, NewSignal, NewStep, StepPage, StepStored, StepView, Suspension};
+use millpond_rules::job::{
+    AfterFailure, JobId, NewSignal, NewStep, StepAction, StepPage, StepStored, StepView, Suspension,
+};
 
-use super::job_input::{job_id, span};
-use super::value::{time, variant};
+use super::job_input::{excluded, job_id, span};
+use super::value::{self, time, variant};
+use crate::error::ApiError;
 
 /// Returns a field's JSON. Null is a value here, because JavaScript tells it from `undefined`.
 fn json(value: &Parsed<'_>) -> Option<Arc<str>> {
     (*value != Parsed::Absent).then(|| value.text().unwrap_or("null").into())
 }
 
-pub(crate) fn new_step(body: &Parsed<'_>) -> NewStep {
-    NewStep {
+/// Returns whether a request comes from a worker that replays failed steps.
+pub(crate) fn replays_failures(headers: &HeaderMap) -> bool {
+    let version = headers.get(VERSION_HEADER).and_then(|value| value.to_str().ok()?.parse().ok());
+    version >= Some(VERSION_WITH_FAILURES)
+}
+
+/// Refuses the fields of a step that contradict each other.
+fn check_fields(body: &Parsed<'_>) -> Result<(), ApiError> {
+    const NEEDS: [(&str, &str); 4] =
+        [("final", "error"), ("retry", "error"), ("retry_delay", "retry"), ("cancel", "number")];
+    const EXCLUDES: [(&str, &str); 4] =
+        [("error", "result"), ("retry", "final"), ("result", "number"), ("error", "number")];
+    let has = |field: &str| !matches!(body.get(field), Parsed::Absent | Parsed::Boolean(false));
+    if let Some((field, other)) = NEEDS.into_iter().find(|(field, other)| has(field) && !has(other)) {
+        return Err(ApiError::field(field, "set", format!("{field} can be used only together with {other}")));
+    }
+    if let Some((field, other)) = EXCLUDES.into_iter().find(|(field, other)| has(field) && has(other)) {
+        return Err(excluded(field, other));
+    }
+    let of_step = ["result", "error", "number"].into_iter().find(|field| is_input(body) && has(field));
+    of_step.map_or(Ok(()), |field| Err(excluded(field, "the kind input")))
+}
+
+fn is_input(body: &Parsed<'_>) -> bool {
+    body.get("kind").text() == Some("input")
+}
+
+fn action(body: &Parsed<'_>) -> StepAction {
+    let fail = |then| StepAction::Fail { tries: body.get("tries").number().unwrap_or(1), then };
+    match body.get("number").number() {
+        Some(number) if body.get("cancel").flag() => StepAction::Cancel(number),
+        Some(number) if body.get("order").number() > Some(0_u32) => StepAction::Receive(number),
+        Some(number) => StepAction::Read(number),
+        None if is_input(body) => StepAction::Input,
+        None if *body.get("error") == Parsed::Absent => StepAction::Store,
+        None if body.get("final").flag() => fail(AfterFailure::Final),
+        None if body.get("retry").flag() => fail(AfterFailure::Retry(span(body.get("retry_delay")))),
+        None => fail(AfterFailure::Replay),
+    }
+}
+
+pub(crate) fn new_step(body: &Parsed<'_>) -> Result<NewStep, ApiError> {
+    check_fields(body)?;
+    Ok(NewStep {
         id: job_id(body.get("id")).unwrap_or_default(),
         generation: LeaseGeneration(body.get("lease_generation").number().unwrap_or_default()),
-        kind: body.get("kind").text().map(variant).unwrap_or_default(),
+        kind: body.get("kind").text().filter(|_| !is_input(body)).map(variant).unwrap_or_default(),
         name: body.get("name").boxed().unwrap_or_default(),
         occurrence: body.get("occurrence").number().unwrap_or(1),
-        result: json(body.get("result")),
+        result: json(body.get("result")).or_else(|| json(body.get("error"))),
         duration: span(body.get("duration")),
-    }
+        action: action(body),
+        order: body.get("order").number(),
+        replay: json(body.get("replay")),
+    })
 }
 
 pub(crate) fn new_signal(id: JobId, body: &Parsed<'_>) -> NewSignal {
@@ -37,34 +87,53 @@ pub(crate) fn new_signal(id: JobId, body: &Parsed<'_>) -> NewSignal {
     }
 }
 
-fn step(StepView { number, row, result }: &StepView) -> JobStep {
+fn step(StepView { number, row, result, long_replay }: &StepView) -> JobStep {
     JobStep {
         number: *number,
         kind: variant(row.kind),
         name: row.name.to_string(),
         occurrence: row.occurrence,
         state: variant(row.state),
-        result: result.as_deref().map(Json::new),
+        result: result.as_deref().filter(|_| !row.is_failure()).map(Json::new),
         start_time: time(row.started_at),
         end_time: row.ended_at.map(time),
         deadline: row.deadline.map(time),
         superseded: row.superseded.then_some(true),
+        order: row.order,
+        replay: row.short_replay.as_deref().or(long_replay.as_deref()).map(Json::new),
+        error: result.as_deref().filter(|_| row.is_failure()).map(Json::new),
+        tries: Some(row.tries).filter(|tries| *tries > 0),
+        is_final: row.is_final.then_some(true),
+        signal_time: row.signal.map(|(_, sent_at)| time(sent_at)),
+        signal_number: row.signal.map(|(number, _)| number),
     }
 }
 
 pub(crate) fn list(page: &StepPage) -> JobStepList {
     let next_page_token = page.next.map(|number| number.to_string()).unwrap_or_default();
-    JobStepList { steps: page.steps.iter().map(step).collect(), next_page_token }
+    JobStepList {
+        steps: page.steps.iter().map(step).collect(),
+        next_page_token,
+        input: page.input.as_deref().map(Json::new),
+        linger: page.linger.map(value::span),
+    }
 }
 
 pub(crate) fn result(stored: StepStored) -> JobStepResult {
-    let (outcome, view, error) = match stored {
-        StepStored::Found(view) => (StepOutcome::Found, Some(view), None),
-        StepStored::Refused(error) => (StepOutcome::Refused, None, Some(error)),
-        StepStored::Stale => (StepOutcome::Stale, None, None),
-        StepStored::Stored(view) => (StepOutcome::Stored, Some(view), None),
-    };
-    JobStepResult { outcome, step: view.as_ref().map(step), error }
+    let bare = |outcome| JobStepResult { outcome, step: None, error: None, retry_limit: None };
+    match stored {
+        StepStored::Found(view, retry_limit) => {
+            JobStepResult { step: Some(step(&view)), retry_limit, ..bare(StepOutcome::Found) }
+        }
+        StepStored::InputFound => bare(StepOutcome::Found),
+        StepStored::InputStored => bare(StepOutcome::Stored),
+        StepStored::Refused(error) => JobStepResult { error: Some(error), ..bare(StepOutcome::Refused) },
+        StepStored::Stale => bare(StepOutcome::Stale),
+        StepStored::Stored(view, retry_limit) => {
+            let step = Some(JobStep { replay: None, ..step(&view) });
+            JobStepResult { step, retry_limit, ..bare(StepOutcome::Stored) }
+        }
+    }
 }
 
 pub(super) fn wait(own: &Suspension) -> JobWait {

@@ -13,6 +13,9 @@ use super::value::at;
 use super::why::{reached, waits_for};
 use crate::name::called;
 
+/// The most pending signals that a sentence names.
+const SIGNALS_NAMED: usize = 5;
+
 /// A located message.
 pub(crate) struct Located {
     /// The name of the queue or group in which it was looked for.
@@ -85,7 +88,7 @@ impl Located {
         let has_deadline = matches!(row.state, DeliveryState::Delayed | DeliveryState::Leased);
         let is_held = has_deadline && of_queue.reason == "server_paused";
         let pause = if is_held { format!(" ({})", of_queue.detail) } else { String::new() };
-        (reason, format!("the {noun} {state}{pause}{}{worker}", last_error(error)))
+        (reason, format!("the {noun} {state}{pause}{}{}{worker}", about_steps(row, trail), last_error(error)))
     }
 
     fn waiting(&self, row: &DeliveryRow, trail: &Trail) -> (&'static str, String) {
@@ -148,9 +151,29 @@ impl Located {
 fn suspended(Suspension { kind, name, deadline, .. }: &Suspension) -> (&'static str, String) {
     let until = deadline.map_or("with no timeout".to_owned(), |deadline| format!("until {}", at(deadline)));
     match kind {
+        StepKind::Run => ("retrying", format!("waits {until} to try step {name:?} again")),
         StepKind::Sleep => ("sleeping", format!("sleeps in step {name:?} {until}")),
         _ => ("waiting_for_signal", format!("waits for the signal {name:?} {until}")),
     }
+}
+
+/// Returns the clauses about a job's steps and signals.
+fn about_steps(row: &DeliveryRow, trail: &Trail) -> String {
+    let mut clauses = Vec::new();
+    if row.state == DeliveryState::Ready && row.job.as_ref().is_some_and(|job| job.has_binding_failure()) {
+        clauses.push("; it has a failed step, so it needs a worker whose SDK is newer than 0.4".to_owned());
+    }
+    let signals = &trail.pending_signals;
+    if !signals.is_empty() {
+        let names: Vec<_> = signals.iter().take(SIGNALS_NAMED).map(|name| format!("{name:?}")).collect();
+        let plural = if signals.len() == 1 { "" } else { "s" };
+        let more = if signals.len() > names.len() { " and others" } else { "" };
+        clauses.push(format!("; no wait has taken the signal{plural} {}{more}", names.join(", ")));
+    }
+    if let Some(Attempt { number, step: Some(step), .. }) = trail.attempts.last() {
+        clauses.push(format!("; attempt {number} failed in step {step:?}"));
+    }
+    clauses.concat()
 }
 
 fn dead(row: &DeliveryRow, trail: &Trail) -> (&'static str, String) {

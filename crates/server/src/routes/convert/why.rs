@@ -160,6 +160,14 @@ pub(crate) fn job_why(view: &JobQueueView) -> Why {
             "keys_busy",
             format!("{ready} ready, but waiting for earlier jobs with the same singleton key"),
         ),
+        (Some(JobWhy::KeySuspended(key, id)), _) => because(
+            "keys_busy",
+            format!("{ready} ready, but suspended job {id} keeps the singleton key {key}"),
+        ),
+        (Some(JobWhy::WorkersOutdated(id)), _) => because(
+            "workers_outdated",
+            format!("{ready} ready, but job {id} has a failed step, which the last worker cannot replay"),
+        ),
         (Some(JobWhy::WaitingForParents(count)), _) => {
             let detail =
                 format!("{} waiting for parents in a flow or for a batch, and none is ready", jobs(*count));
@@ -175,12 +183,7 @@ pub(crate) fn job_why(view: &JobQueueView) -> Why {
             because("workers_busy", format!("{}; {}", busy(&ready, *workers, *slots), outlives(name, job)))
         }
         (Some(JobWhy::WorkerMissing(name, seen_at, held)), _) => {
-            let gone = format!("worker {name}, which has not been seen since {}", at(*seen_at));
-            let detail = match held {
-                0 => format!("{ready} ready, but no worker is connected; the last was {gone}"),
-                _ => format!("{} held by {gone}", jobs(*held)),
-            };
-            because("worker_missing", detail).since(Some(*seen_at))
+            worker_missing(&ready, name, *seen_at, *held)
         }
         (_, CoreWhy::AllDead) if failed > 0 => {
             because("all_dead", format!("{} out of retries and none is ready", jobs(failed)))
@@ -193,6 +196,15 @@ pub(crate) fn job_why(view: &JobQueueView) -> Why {
 /// Returns the number of failed jobs that have not been redriven.
 pub(super) fn failed_count(view: &JobQueueView) -> u64 {
     view.queue.counters.dead.saturating_sub(view.counts.redriven)
+}
+
+fn worker_missing(ready: &str, name: &str, seen_at: Timestamp, held: u64) -> Why {
+    let gone = format!("worker {name}, which has not been seen since {}", at(seen_at));
+    let detail = match held {
+        0 => format!("{ready} ready, but no worker is connected; the last was {gone}"),
+        _ => format!("{} held by {gone}", JOBS.count(held)),
+    };
+    because("worker_missing", detail).since(Some(seen_at))
 }
 
 fn busy(ready: &str, workers: u64, slots: u64) -> String {

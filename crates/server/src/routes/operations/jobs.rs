@@ -117,6 +117,7 @@ fn sending() -> Vec<Operation> {
         .named(JOBS, "jobs.combine", "Make several calls in one request")
         .description("Not atomic: each call has its own result, and needs the scope of its own operation.")
         .body("JobCombineInput")
+        .steps_version()
         .returns("JobCallResults")
         .codes(&[MissingField]),
         on_queue("jobs:publish", "publish_job", Sends, handler!(send::publish))
@@ -151,6 +152,7 @@ fn working() -> Vec<Operation> {
             .named(JOBS, "jobQueues.fetch", "Fetch jobs")
             .description("Leases jobs by descending priority, then by age, or in a fair queue by turn.")
             .optional_body("JobFetchInput")
+            .steps_version()
             .returns("JobsFetched")
             .codes(&[InvalidState]),
         on_queue("jobQueues/{job_queue}:complete", "complete_jobs", Consumes, handler!(work::complete))
@@ -240,6 +242,7 @@ fn watching() -> Vec<Operation> {
             "It ends the worker's previous watch. A queue that cannot be fetched from is reported as ready.",
         )
         .body("WorkerWatchInput")
+        .steps_version()
         .returns("WorkerWatchResult")
         .codes(&[MissingField]),
         Operation::new(

@@ -39,6 +39,14 @@ impl Operation {
         self.query("allow_missing", boolean(), "Succeed even if the resource does not exist.")
     }
 
+    pub(super) fn steps_version(self) -> Self {
+        self.header(
+            "Millpond-Steps",
+            json!({ "type": "string" }),
+            "`2` if the worker replays failed steps. Other workers get no job that depends on one.",
+        )
+    }
+
     pub(super) fn etag(self) -> Self {
         self.query("etag", text(1..=63), "Proceed only if the etag matches.").header(
             "If-Match",

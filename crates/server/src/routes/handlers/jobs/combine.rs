@@ -35,6 +35,9 @@ pub(crate) async fn combine(
     let (mut head, ()) = Request::new(()).into_parts();
     head.method = parts.method.clone();
     head.headers.insert(CONTENT_TYPE, HeaderValue::from_static(JSON));
+    if let Some(version) = parts.headers.get(request::step::VERSION_HEADER) {
+        head.headers.insert(request::step::VERSION_HEADER, version.clone());
+    }
     head.extensions.insert(collected.clone());
 
     let mut calls = Vec::new();

@@ -14,6 +14,7 @@ use super::{queue_of, read, submit, submit_in_place};
 use crate::app::App;
 use crate::error::ApiError;
 use crate::http::extract::{Query, Target};
+use crate::routes::convert::job_input::{excluded, span};
 use crate::routes::convert::job_step;
 use crate::routes::convert::value::uuid;
 use crate::routes::handlers::respond;
@@ -25,7 +26,13 @@ pub(crate) async fn store(
     body: Body,
 ) -> Result<Response, ApiError> {
     let body = read(app, parts, body).await?;
-    let steps = request::STORE.parse(&body)?.get("steps").items().iter().map(job_step::new_step).collect();
+    let steps = request::STORE
+        .parse(&body)?
+        .get("steps")
+        .items()
+        .iter()
+        .map(job_step::new_step)
+        .collect::<Result<_, _>>()?;
     let outcomes = submit_in_place(app, target, requests::store_steps(queue_of(target)?, steps)).await?;
     Ok(respond(&JobStepsStored { results: outcomes.into_iter().map(job_step::result).collect() }))
 }
@@ -75,8 +82,13 @@ pub(crate) async fn wake(
     body: Body,
 ) -> Result<Response, ApiError> {
     let body = read(app, parts, body).await?;
-    let name = request::WAKE.parse(&body)?.get("name").boxed();
+    let body = request::WAKE.parse(&body)?;
     let (queue, id) = (queue_of(target)?, id_of(app, target).await?);
-    let ended = submit(app, target, requests::wake_job(queue.clone(), id, name)).await?;
+    let request = match (body.get("name").boxed(), span(body.get("linger"))) {
+        (Some(_), Some(_)) => return Err(excluded("linger", "name")),
+        (None, Some(linger)) => requests::linger_job(queue.clone(), id, linger),
+        (name, None) => requests::wake_job(queue.clone(), id, name),
+    };
+    let ended = submit(app, target, request).await?;
     Ok(respond(&job_step::list(&ended.ok_or_else(|| missing(&queue, id))?)))
 }

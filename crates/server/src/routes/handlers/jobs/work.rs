@@ -21,7 +21,7 @@ use crate::http::delivery::{Deliveries, ReceiptBody};
 use crate::http::extract::Target;
 use crate::request::Phases;
 use crate::routes::convert::value::uuids;
-use crate::routes::convert::{job, job_input};
+use crate::routes::convert::{job, job_input, job_step};
 use crate::routes::handlers::{JSON, json, respond};
 use crate::routes::in_place::in_place;
 
@@ -35,6 +35,7 @@ pub(crate) async fn fetch(
     let body = request::FETCH.parse(&body)?;
     let mut fetch = job_input::fetch(&body)?;
     fetch.max_jobs = jobs_allowed(fetch.max_jobs);
+    fetch.replays_failures = job_step::replays_failures(&parts.headers);
     let (wait, metadata, mut shutdown) = (fetch.wait.duration(), fetch.outputs, app.shutdown.clone());
     let (completed, answer) = if let Some(settle) = job_input::completions(&body, &fetch)? {
         let (settle, fetch) =

@@ -25,7 +25,11 @@ pub(crate) async fn watch(
     body: Body,
 ) -> Result<Response, ApiError> {
     let body = read(app, parts, body).await?;
-    let watch = convert::worker::watch(&request::WATCH.parse(&body)?)?;
+    let mut watch = convert::worker::watch(&request::WATCH.parse(&body)?)?;
+    let replays_failures = convert::job_step::replays_failures(&parts.headers);
+    for queue in &mut watch.queues {
+        queue.fetch.replays_failures = replays_failures;
+    }
     let (wait, mut shutdown) = (watch.wait.duration(), app.shutdown.clone());
     Phases::may_wait(wait);
     let (ready, cancelled) = tokio::select! {

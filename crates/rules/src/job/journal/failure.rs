@@ -1,0 +1,126 @@
+//! Failed steps. A stored failure is replayed until it is superseded, and the step's next try then takes its place.
+
+use super::{Place, StepKind, StepRow, StepState, StepStored, StepView};
+use crate::apply::Step;
+use crate::job::limits::RETRY_LIMIT_MAX;
+use crate::job::transaction::{Job, Transaction};
+use crate::job::{JobAction, JobRow, JobTarget, Span};
+use crate::outcome::Rejection;
+use crate::planted;
+
+/// What follows a failed try of a run.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum AfterFailure {
+    /// It is replayed until the job's steps are discarded.
+    Final,
+    /// It is replayed until the handler passes it on.
+    Replay,
+    /// It is superseded after this delay. Default: the job's retry delay and backoff.
+    Retry(Option<Span>),
+}
+
+impl JobRow {
+    /// Raises its retry limit, and remembers the original one.
+    pub(in crate::job) fn add_retries(&mut self, count: u32) {
+        let added = count.min(RETRY_LIMIT_MAX.saturating_sub(self.settings.retry_limit));
+        self.settings.retry_limit += added;
+        self.retries_added += added;
+    }
+}
+
+impl StepRow {
+    fn renews_retries(&self) -> bool {
+        self.failed_attempt && !self.is_failure()
+    }
+}
+
+impl Job {
+    /// Returns its retry limit if the step has renewed it. A repeated write needs it too, as the first response was lost.
+    pub(super) fn limit_renewed_by(&self, step: &StepRow) -> Option<u32> {
+        step.renews_retries().then_some(self.row.settings.retry_limit)
+    }
+
+    /// Restores its original number of retries, and restarts their backoff.
+    fn renew_retries(&mut self) {
+        let used = self.retry_count();
+        let row = self.edit();
+        row.add_retries(used.saturating_sub(row.retries_added));
+        row.backoff_from = used;
+    }
+}
+
+impl Transaction<'_> {
+    pub(super) fn mark_failed(&self, job: &Job, run: &mut StepRow, tries: u32, then: AfterFailure) {
+        run.state = StepState::Failed;
+        run.tries = tries;
+        run.is_final = then == AfterFailure::Final;
+        let AfterFailure::Retry(delay) = then else { return };
+        let delay = delay.map_or_else(|| self.retry_delay(job, tries.saturating_sub(1)), Span::duration);
+        if delay.is_zero() {
+            run.superseded = true;
+        } else {
+            run.state = StepState::Pending;
+            run.deadline = Some(self.core.jump.end(self.now, delay));
+        }
+    }
+
+    pub(super) fn store_next_try(
+        &mut self,
+        job: &Job,
+        failure: &StepRow,
+        mut step: StepView,
+    ) -> Step<StepStored> {
+        let row = step.edit();
+        row.tries = row.tries.max(failure.tries.saturating_add(1));
+        row.failed_attempt = failure.failed_attempt;
+        let mut next = job.clone();
+        if row.renews_retries() && !planted!(RetriesNotRenewed) {
+            next.renew_retries();
+        }
+        self.rewrite(&mut next, failure, &step);
+        self.replace(job, &next)?;
+        let retry_limit = next.limit_renewed_by(&step.row);
+        Ok(StepStored::Stored(StepView { result: None, long_replay: None, ..step }, retry_limit))
+    }
+
+    /// Lets a job's next run repeat the steps whose outcomes ended this one. With the same error, timeout or invalid
+    /// signal, every retry would fail. Returns the job as it is saved.
+    pub(in crate::job) fn supersede_steps(
+        &mut self,
+        job: &Job,
+        action: JobAction,
+        target: &JobTarget,
+    ) -> Step<Job> {
+        let single = target.failed_step.map(|number| ("failed_step", number));
+        let listed = target.failed_steps.iter().map(|number| ("failed_steps", *number));
+        let mut next = job.clone();
+        let names = self.each(single.into_iter().chain(listed), |transaction, (field, number)| {
+            let can_fail =
+                |row: &StepRow| row.is_failure() || row.kind == StepKind::Wait && !row.is_pending();
+            let Some(old) = transaction.step_of(job, number)?.filter(|step| can_fail(&step.row)) else {
+                let limit = "the number of a wait that has ended or a run that has failed";
+                return Err(Rejection::out_of_range(field, number, limit).into());
+            };
+            let mut step = old.clone();
+            let row = step.edit();
+            row.superseded = !row.is_pending() && (!row.is_final || planted!(FinalFailureSuperseded));
+            row.failed_attempt |= row.is_failure() && action != JobAction::Release;
+            transaction.rewrite(&mut next, &old.row, &step);
+            Ok(old.row.name.clone())
+        })?;
+        next.failed_step = names.into_iter().next();
+        self.replace(job, &next).map(|()| next)
+    }
+
+    /// Lets a failed job that runs again repeat the timed-out waits on which no step depends.
+    pub(in crate::job) fn supersede_timeouts(&mut self, job: &Job) -> Step<()> {
+        for mut step in self.steps_of(job)? {
+            let is_unreceived = step.row.state == StepState::TimedOut && step.row.order == Some(0);
+            if is_unreceived && !step.row.superseded && !planted!(TimeoutSurvivesRetry) {
+                step.edit().superseded = true;
+                self.put_step(&Place::own(job), &step);
+            }
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,34 @@
+//! A job's parsed input, which is stored so that its schema runs once. It counts towards the journal's size, but is no step.
+
+use super::{NewStep, Place, StepStored};
+use crate::apply::Step;
+use crate::job::JobValue;
+use crate::job::transaction::{Job, Transaction};
+
+impl Transaction<'_> {
+    pub(super) fn store_input(&mut self, job: &Job, new: &NewStep) -> Step<StepStored> {
+        if job.row.has_input() {
+            return Ok(StepStored::InputFound);
+        }
+        let bytes = new.replay.as_deref().map_or(0, str::len) as u32;
+        let mut next = job.clone();
+        let journal = next.journal_mut();
+        if let Some(reason) = journal.size_passed_by(bytes, bytes.into()) {
+            return Ok(StepStored::Refused(format!("the input cannot be stored: {reason}")));
+        }
+        journal.input_bytes = bytes;
+        journal.bytes += u64::from(bytes);
+        self.put(Place::own(job).input(), new.replay.clone().map(JobValue::Text));
+        self.replace(job, &next).map(|()| StepStored::InputStored)
+    }
+
+    /// Deletes the input of a job whose data is replaced. The caller saves the job.
+    pub(in crate::job) fn erase_input(&mut self, job: &mut Job) {
+        if job.row.has_input() {
+            self.put(Place::own(job).input(), None);
+            let journal = job.journal_mut();
+            journal.bytes -= u64::from(journal.input_bytes);
+            journal.input_bytes = 0;
+        }
+    }
+}

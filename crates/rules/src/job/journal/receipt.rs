@@ -1,0 +1,54 @@
+//! Records that the handler has received a sleep or a wait, or cancels one. Whichever comes first stands.
+
+use super::{NewStep, Place, StepAction, StepKind, StepState, StepStored, StepView};
+use crate::apply::Step;
+use crate::job::transaction::{Job, Transaction};
+use crate::planted;
+
+impl Transaction<'_> {
+    pub(super) fn address_step(&mut self, job: &Job, number: u32, new: &NewStep) -> Step<StepStored> {
+        let Some(step) = self.step_of(job, number)?.filter(|step| step.row.name == new.name) else {
+            return Ok(StepStored::Refused(format!(
+                "the job has no step {:?} with number {number}",
+                new.name
+            )));
+        };
+        let is_open = matches!(step.row.kind, StepKind::Sleep | StepKind::Wait)
+            && !step.row.superseded
+            && (step.row.order.unwrap_or_default() == 0 || planted!(ReceiptOverwritten));
+        match new.action {
+            StepAction::Cancel(_) if is_open => self.cancel_wait(job, step),
+            StepAction::Receive(_) if is_open && !step.row.is_pending() => self.receive(job, &step, new),
+            _ => self.found(job, step),
+        }
+    }
+
+    fn receive(&mut self, job: &Job, old: &StepView, new: &NewStep) -> Step<StepStored> {
+        let mut step = old.clone();
+        step.edit().order = new.order;
+        if new.replay.is_some() {
+            step.long_replay = step.edit().set_replay(new.replay.as_ref());
+        }
+        let mut next = job.clone();
+        if let Some(reason) = next.journal_mut().limit_passed_by(&step.row, Some(&old.row)) {
+            return Ok(new.refused(&reason));
+        }
+        let result = self.text(&Place::own(job).result(step.number), step.row.result_bytes.into())?;
+        self.rewrite(&mut next, &old.row, &step);
+        self.replace(job, &next)?;
+        Ok(StepStored::Stored(StepView { result, long_replay: None, ..step }, None))
+    }
+
+    fn cancel_wait(&mut self, job: &Job, mut step: StepView) -> Step<StepStored> {
+        let has_signal = step.row.kind == StepKind::Wait && step.row.state == StepState::Completed;
+        if has_signal && !planted!(CancelledWaitKeepsSignal) {
+            self.return_signal(job, &mut step)?;
+        }
+        let row = step.edit();
+        row.state = StepState::Cancelled;
+        row.superseded = true;
+        row.ended_at = Some(self.now);
+        self.put_step(&Place::own(job), &step);
+        Ok(StepStored::Stored(step, None))
+    }
+}
