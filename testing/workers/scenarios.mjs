@@ -504,6 +504,12 @@ const SHUTDOWN = [
     jobs: { a: COMPLETED, b: NOT_RUN }
   },
   {
+    name: 'a stop releases the job before its next step',
+    script: [...running(), ['stop'], ['untilDraining'], ['step', 'a', 'pay'], ['untilExit']],
+    jobs: { a: { ...RELEASED, stepRuns: 0 } },
+    differences: [NO_STEPS]
+  },
+  {
     name: 'a stop waits for a result to be stored',
     script: [...running(), ['refuse', 'complete', [503, 404, 503]], ['stop'], ['return', 'a']],
     jobs: { a: COMPLETED }

@@ -23,6 +23,7 @@ import { TaskWorkers, type WorkOptions } from './tasks/workers.js'
 import type { InTransaction } from './transactions/index.js'
 import { segment } from './wire/paths.js'
 import type { ArrivesAsJson, InputOf, OutputOf, StandardSchema } from './wire/schema.js'
+import type { SignalSchemas } from './wire/step-types.js'
 import type * as T from './wire/types.js'
 import { nativeTracing, Session } from './worker/session.js'
 import { stopTimeoutMs, type StopOptions } from './worker/worker.js'
@@ -88,16 +89,16 @@ export class Millpond {
     name: string,
     handler: TaskHandler<Input, Output> & ArrivesAsJson<Input>
   ): Task<Input, Output>
-  task<Schema extends StandardSchema, Output = unknown>(
+  task<Schema extends StandardSchema, Output = unknown, Signals extends SignalSchemas = SignalSchemas>(
     name: string,
-    options: { schema: Schema } & Omit<TaskOptions<InputOf<Schema>>, 'schema'>,
-    handler?: TaskHandler<OutputOf<Schema>, Output>
-  ): Task<InputOf<Schema>, Output>
-  task<Input = void, Output = unknown>(
+    options: { schema: Schema; signals?: Signals } & Omit<TaskOptions<InputOf<Schema>>, 'schema' | 'signals'>,
+    handler?: TaskHandler<OutputOf<Schema>, Output, Signals>
+  ): Task<InputOf<Schema>, Output, Signals>
+  task<Input = void, Output = unknown, Signals extends SignalSchemas = SignalSchemas>(
     name: string,
-    options?: TaskOptions & { schema?: undefined },
-    handler?: TaskHandler<Input, Output> & ArrivesAsJson<Input>
-  ): Task<Input, Output>
+    options?: Omit<TaskOptions, 'signals'> & { schema?: undefined; signals?: Signals },
+    handler?: TaskHandler<Input, Output, Signals> & ArrivesAsJson<Input>
+  ): Task<Input, Output, Signals>
   task(name: string, second: unknown = {}, third?: unknown): unknown {
     if (typeof second === 'function' && third !== undefined) {
       throw invalidField('options', second, 'an object, before the handler')

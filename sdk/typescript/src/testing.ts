@@ -167,20 +167,27 @@ export class TestServer {
   }
 
   /**
-   * Makes delayed jobs, snoozed jobs and pending retries ready, and ends holds. `drain` then waits for them. Jobs in a
-   * sleep or a wait stay suspended.
+   * Makes delayed jobs, snoozed jobs and the pending retries of jobs and steps ready, and ends holds. `drain` then waits
+   * for them. Jobs in a sleep or a wait stay suspended.
    */
   async runDeferred(options: QueueSelection = {}): Promise<void> {
     refuseUnknown(options, ['queues'])
     const queues = await this.#select(options)
     // Listed before any of them runs, so that a job which their handlers defer waits for the next call.
     const waiting = await Promise.all(queues.map(({ id }) => this.enqueued(id)))
-    for (const { queue, id, startAt, waitingFor } of waiting.flat()) {
-      if (waitingFor) continue
-      if (startAt.getTime() > wallTime()) await this.#inspector.jobQueue(queue).updateJobs({ id }, { delayMs: 0 })
+    for (const { queue, id, startAt, waitingFor, stepCount } of waiting.flat()) {
+      if (stepCount) await this.#skipStepDelays(queue, id)
+      if (!waitingFor && startAt.getTime() > wallTime())
+        await this.#inspector.jobQueue(queue).updateJobs({ id }, { delayMs: 0 })
     }
     for (const { id, status } of queues) {
       if (status.heldUntil) await this.#inspector.jobQueue(id).clearHold()
+    }
+  }
+
+  async #skipStepDelays(queue: string, id: string): Promise<void> {
+    for (const { kind, state, name } of await this.#inspector.jobQueue(queue).steps(id)) {
+      if (kind === 'run' && state === 'pending') await this.#inspector.registry.session.steps.wake(queue, id, { name })
     }
   }
 
@@ -206,7 +213,7 @@ export class TestServer {
       await Promise.all(workers.map((each) => each.start({ close: () => this.stop(), schedules: false })))
       const pending = await this.#untilPending(job, kind, name)
       await stopWorkers()
-      await this.#inspector.registry.session.steps.wake(job.queue, job.id, pending)
+      await this.#inspector.registry.session.steps.wake(job.queue, job.id, { name: pending })
     } finally {
       await stopWorkers(0)
     }

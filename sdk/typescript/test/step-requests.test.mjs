@@ -85,3 +85,46 @@ test('an older server is named as the cause', async (t) => {
   t.after(() => client.close())
   await assert.rejects(client.jobQueue('q').sendSignal('id', 'go'), /does not support steps and signals/)
 })
+
+test('a server that stores no failures refuses a name that is repeated after one, and each item keeps its key', async (t) => {
+  const { queue, proxy, proxied } = await setUp(t)
+  proxy.lacks = 'order'
+  const [calls, caught] = [[], []]
+  await proxied.work(async (_, job) => {
+    const paid = []
+    for (const item of 'abc') {
+      const pay = ({ idempotencyKey }) => (calls.push([item, idempotencyKey]) === 2 ? assert.fail('busy') : item)
+      paid.push(await job.step('pay', pay).catch((error) => caught.push(error)))
+    }
+    await job.sleep('past', new Date(0))
+    await job.sleepFor('rest', 20)
+    return paid
+  })
+  const { id } = await queue.send(null)
+  assert.deepEqual([await queue.result(id), (await queue.getJob(id)).retryCount], [[...'abc'], 1])
+  assert.deepEqual([calls.map(([item]) => item), new Set(calls.map(([, key]) => key)).size], [[...'abbc'], 3])
+  assert.match(caught[1].message, /"pay".*busy.*own name, or retry inside the step/)
+  assert.equal(caught[1].cause, caught[0])
+})
+
+test('such a server spares the steps of that name that have started, and refuses the new calls by name', async (t) => {
+  const { queue, proxy, proxied } = await setUp(t)
+  proxy.lacks = 'order'
+  const seen = []
+  const handlers = {
+    async busy({ step }) {
+      const bad = step('pay', () => assert.fail('busy'))
+      if (seen.length > 0) await bad.catch(() => {})
+      seen.push(await step('pay', () => 'second'), await step('pay', () => 'third').catch(({ code }) => code))
+      await bad
+    },
+    'does not support retries': ({ step }) => step('pay', () => assert.fail(), { retries: 1 }),
+    'does not support job.race': ({ race, step, receiveSignal }) =>
+      race([receiveSignal('go'), step('a', () => 1)]).then(() => receiveSignal('go'))
+  }
+  await proxied.work(({ data }, job) => handlers[data](job))
+  for (const message of Object.keys(handlers)) {
+    await assert.rejects(queue.result((await queue.send(message, { retryLimit: 1 })).id), new RegExp(message))
+  }
+  assert.deepEqual(seen, ['second', 'invalid_state', 'second', 'invalid_state'])
+})

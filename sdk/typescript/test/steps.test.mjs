@@ -2,30 +2,12 @@
 
 import assert from 'node:assert/strict'
 import { createHash } from 'node:crypto'
-import { after, before, test } from 'node:test'
+import { test } from 'node:test'
 import { SignalTimeoutError, SuspendedError } from 'millpond'
-import { TestServer } from 'millpond/testing'
 import { z } from 'zod'
 
-import './support/server.mjs'
+import { declare, drained, enqueue, HOUR, server, statesOf } from './support/step-tasks.mjs'
 import { pathsOf, registerTelemetry } from './support/telemetry.mjs'
-import { eventually } from './support/wait.mjs'
-
-const HOUR = 3_600_000
-let server
-let tasks = 0
-before(async () => (server = await TestServer.start()))
-after(() => server.stop())
-
-const declare = (handler, options) => server.client.task(`task-${++tasks}`, { logFailures: false, ...options }, handler)
-const enqueue = (handler, options) => declare((_, job) => handler(job), options).enqueue()
-const namesOf = async (handle) => (await handle.steps()).map(({ name }) => name)
-
-/** Works the job as far as it goes, and returns it. */
-async function drained(handle) {
-  await server.drain({ queues: [handle.queue] })
-  return handle.get()
-}
 
 test('every run gets the JSON of the first result, until a retry discards the steps', async () => {
   const [keys, seen] = [[], []]
@@ -43,64 +25,16 @@ test('every run gets the JSON of the first result, until a retry discards the st
   await handle.retry()
   await drained(handle)
   assert.deepEqual(seen, Array(2).fill([{ end_time: '1970-01-01T00:00:00.000Z' }, null, undefined]))
-  assert.deepEqual(keys, [createHash('sha256').update(`${handle.id}/1/key`).digest('hex').slice(0, 32)])
+  assert.deepEqual(keys, [
+    createHash('sha256')
+      .update(`${(await handle.get()).stepScope}/1/key`)
+      .digest('hex')
+      .slice(0, 32)
+  ])
   await assert.rejects(handle.retry({ discardSteps: 'yes' }), { field: 'discardSteps' })
   await handle.retry({ discardSteps: true })
   await drained(handle)
   assert.equal(new Set(keys).size, 2)
-})
-
-test('a name that is repeated after a throw fails the attempt, and each item keeps its key and result', async () => {
-  const [calls, caught] = [[], []]
-  const handler = async (job) => {
-    const paid = []
-    for (const item of 'abc') {
-      const pay = ({ idempotencyKey }) => (calls.push([item, idempotencyKey]) === 2 ? assert.fail('busy') : item)
-      paid.push(await job.step('pay', pay).catch((error) => caught.push(error)))
-    }
-    await job.sleep('past', new Date(0))
-    await job.sleep('rest', 20)
-    return paid
-  }
-  const handle = await enqueue(handler, { retryDelayMs: 0, retryBackoff: false })
-  await eventually('the job ends', async () => (await drained(handle)).finishTime)
-  assert.deepEqual([await handle.result(), (await handle.get()).retryCount], [[...'abc'], 1])
-  assert.deepEqual([calls.map(([item]) => item), new Set(calls.map(([, key]) => key)).size], [[...'abbc'], 3])
-  assert.match(caught[1].message, /"pay".*busy.*own name, or retry inside the step/)
-  assert.equal(caught[1].cause, caught[0])
-})
-
-test('a throw spares the steps of its name that have started or are stored, and wins if it is passed on', async () => {
-  const seen = []
-  const handler = async ({ step }) => {
-    const bad = step('pay', () => assert.fail('busy'))
-    if (seen.length > 0) await bad.catch(() => {})
-    seen.push(await step('pay', () => 'second'), await step('pay', () => 'third').catch(({ code }) => code))
-    await bad
-  }
-  const handle = await enqueue(handler, { retryLimit: 0 })
-  assert.equal((await drained(handle)).output.message, 'busy')
-  await handle.retry()
-  await drained(handle)
-  assert.deepEqual(seen, ['second', 'invalid_state', 'second', 'invalid_state'])
-})
-
-test('a step that a suspension leaves behind is reported, unlike one in a finally', async (t) => {
-  const warnings = []
-  const handle = await enqueue(() => {})
-  const handler = (_, { step, waitForSignal }) => {
-    const suspended = eventually('the job waits', async () => (await handle.get()).waitingFor)
-    return Promise.all([
-      waitForSignal('ok').finally(() => step('close', () => {})),
-      suspended.then(() => step('mail', () => {}))
-    ])
-  }
-  const worker = await server.client
-    .jobQueue(handle.queue)
-    .work(handler, { onError: (error) => warnings.push(error.message) })
-  t.after(() => worker.stop())
-  await eventually('the warning', () => warnings.length > 0)
-  assert.match(warnings[0], new RegExp(`${handle.id}: step "mail".*may await only steps`))
 })
 
 test('signals before and after their waits arrive in order, through the schema', async () => {
@@ -131,28 +65,29 @@ test('a timeout is stored, and fails the job for good unless it is caught', asyn
   await assert.rejects(server.skipSleep(handle), /no pending sleep: it is failed/)
 })
 
-test('a retry repeats the wait that failed the job, unless the handler threw its own error', async () => {
+test('a retry repeats the wait that failed the job, also if its error is the cause of another', async () => {
   for (const endWait of [(handle) => handle.sendSignal('go', 'no number'), (handle) => server.timeOutWait(handle)]) {
-    let [payments, throwsOwn] = [0, true]
+    let payments = 0
     const handler = async (job) => {
       await job.step('pay', () => ++payments)
-      return job.waitForSignal('go', { schema: z.number(), timeoutMs: HOUR }).catch((error) => {
-        throw throwsOwn ? new Error('own') : error
+      return job.waitForSignal('go', { schema: z.number(), timeoutMs: HOUR }).catch((cause) => {
+        throw job.retryCount === 0 ? new Error('own', { cause }) : cause
       })
     }
     const handle = await enqueue(handler, { retryLimit: 0 })
-    const superseded = async () =>
-      (await handle.steps()).filter(({ kind }) => kind === 'wait').map((wait) => !!wait.superseded)
-    await drained(handle)
-    await endWait(handle)
-    assert.deepEqual([(await drained(handle)).state, await superseded()], ['failed', [false]])
-    throwsOwn = false
-    await handle.retry()
-    assert.deepEqual([(await drained(handle)).state, await superseded()], ['failed', [true]])
-    await handle.retry()
-    assert.equal((await drained(handle)).waitingFor.name, 'go')
+    for (const name of ['Error', /TerminalError|SignalTimeoutError/]) {
+      assert.equal((await drained(handle)).waitingFor.name, 'go')
+      await endWait(handle)
+      assert.match((await drained(handle)).output.name, new RegExp(name))
+      assert.equal(await handle.retry(), true)
+    }
     await handle.sendSignal('go', 7)
-    assert.deepEqual([(await drained(handle)).output, payments, await superseded()], [7, 1, [true, false]])
+    assert.deepEqual([(await drained(handle)).output, payments], [7, 1])
+    const waits = (await handle.steps()).filter(({ kind }) => kind === 'wait')
+    assert.deepEqual(
+      waits.map(({ superseded }) => superseded),
+      [true, true, undefined]
+    )
   }
 })
 
@@ -217,7 +152,10 @@ for (const cleansUp of [false, true]) {
       await all.finally(() => cleansUp && rest.catch(() => {}))
     }
     const handle = await enqueue(handler, { retryLimit: 0 })
-    assert.deepEqual([(await drained(handle)).output.message, await namesOf(handle)], ['broken', ['rest', 'slow']])
+    assert.deepEqual(
+      [(await drained(handle)).output.message, (await statesOf(handle)).sort()],
+      ['broken', ['bad failed', 'rest pending', 'slow completed']]
+    )
   })
 }
 
@@ -268,6 +206,10 @@ test('a misused step fails its job for good and by name, even if the handler cat
     [(job) => job.step('', () => 1), /name is "", expected 1 to 255 bytes/],
     [(job) => job.step('promise', Promise.resolve()), /"promise".*expected a function/],
     [(job) => job.sleep('rest', '1h'), /"rest".*"1h", expected a number of milliseconds/],
+    [(job) => job.sleepUntil('rest', Date.now()), /"rest".*expected a valid Date/],
+    [(job) => job.step('pay', () => 1, { retries: -1 }), /"pay".*retries is -1/],
+    [(job) => job.step('pay', () => 1, { retryDelayMs: 1 }), /"pay".*none without retries/],
+    [(job) => job.race([]), /one or more promises/],
     [(job) => job.waitForSignal('go', { timeout: 1 }), /"go".*timeout is not an option/],
     [
       (job) => job.step('outer', () => Promise.resolve().then(() => job.sleep('inner', 1))),

@@ -26,6 +26,21 @@ const SOURCE = `import { Millpond, type JobHandle } from 'millpond'
     is<Date>()((await job.waitForSignal('c', { schema, timeoutMs: 1 })).at)
     is<number>()(await job.waitForSignal<number>('d'))
   }).run(undefined, { signals: { d: 1 } })
+  const signalled = app.task('signalled', { schema, signals: { paid: schema } }, async (_, job) => {
+    is<Date>()((await job.receiveSignal('paid')).at)
+    // @ts-expect-error
+    await job.receiveSignal('payed')
+    const first = await job.race({ paid: job.receiveSignal('paid'), late: job.sleepFor('late', 1) })
+    if (first.key === 'paid') is<Date>()(first.value.at)
+    const untyped: import('millpond').TaskJob = job
+    is<number | string>()(await job.race([untyped.receiveSignal<number>('a'), job.step('b', () => String(1), { retries: 1 })]))
+    is<unknown>()(await untyped.receiveSignal('a'))
+  })
+  const anyHandle: import('millpond').JobHandle = signalled.job('')
+  app.work({ tasks: [signalled] })
+  signalled.job('').sendSignal('paid', { to: '', at: '' })
+  // @ts-expect-error
+  signalled.job('').sendSignal('paid', 1)
   app.jobQueue('steps').work((_, { sleep }) => sleep('a', new Date()))
 
   export async function main() {

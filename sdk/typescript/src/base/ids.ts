@@ -24,6 +24,11 @@ export function newJobId(): string {
   return prefix + (0x7000 | counter).toString(16) + randomUUID().slice(18)
 }
 
+/** Returns an ID as the server does. It also accepts capitals, and the 32 digits of a step's idempotency key. */
+export function canonicalJobId(id: string): string {
+  return id.toLowerCase().replace(/^(\w{8})(\w{4})(\w{4})(\w{4})(\w{12})$/, '$1-$2-$3-$4-$5')
+}
+
 /** Returns an idempotency key that the server keeps for only ten minutes. */
 export function retryKey(): string {
   return `millpond-retry-${newJobId()}`

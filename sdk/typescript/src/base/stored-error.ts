@@ -5,7 +5,7 @@ import { serializeError } from 'serialize-error'
 
 import { isObject, messageOf } from './errors.js'
 
-const REDACTED = '[redacted]'
+export const REDACTED = '[redacted]'
 /** The endings of the names of credentials, in properties, headers, queries and forms. */
 const SECRET = String.raw`(?:authorization|cookie|passw(?:or)?d|passphrase|secret|token|signature|credentials?|(?:api|access|private|secret)[-_]?key)`
 const SECRET_NAME = new RegExp(`(?:${SECRET}|^_?auth|^pass)$`, 'i')
@@ -22,6 +22,8 @@ const SECRET_TEXTS = [
 const BRIEF_LENGTH_MAX = 16_000
 /** Ends a chain of causes that is cyclic or endless. */
 const CAUSES_MAX = 32
+/** Ends the search in causes that never end. */
+const ERRORS_MAX = 10_000
 
 /** Returns a thrown object as JSON, and any other value as a `message`. */
 export function storedError(thrown: unknown): object {
@@ -74,8 +76,23 @@ export function causesOf(error: unknown): unknown[] {
   return chain.slice(1)
 }
 
+/** Returns `reason` with its causes and members, but not those of the errors in `leaves`. */
+export function errorsIn(reason: unknown, leaves?: Map<unknown, unknown>): unknown[] {
+  // A set visits what is added during the loop, and ends a cycle.
+  const errors = new Set([reason])
+  for (const error of errors) {
+    if (leaves?.has(error) || errors.size > ERRORS_MAX) continue
+    // `error` is that of a `SuppressedError`, and `reason` that of a result of `Promise.allSettled`.
+    const inner = Array.isArray(error)
+      ? error
+      : ['cause', 'errors', 'error', 'reason'].map((field) => fieldOf(error, field))
+    for (const each of inner) if (each !== undefined) errors.add(each)
+  }
+  return [...errors]
+}
+
 /** Returns undefined if a getter or a proxy throws. */
-function fieldOf(value: unknown, field: string): unknown {
+export function fieldOf(value: unknown, field: string): unknown {
   try {
     return (value as Record<string, unknown> | undefined)?.[field]
   } catch {
@@ -94,7 +111,7 @@ export function isError(value: unknown): value is Error {
 }
 
 /** Copies through JSON, because the result of an error's own `toJSON` can hold objects of any class. */
-function redact(value: unknown): unknown {
+export function redact(value: unknown): unknown {
   const text = JSON.stringify(value, function (this: unknown, name, item: unknown) {
     // Raw headers are a list in which each value follows its name.
     const label: unknown = Array.isArray(this) ? this[Number(name) - 1] : name

@@ -14,7 +14,10 @@ import { Transport, type Endpoint, type Method, type Request } from './transport
 
 const DEFAULT_URL = 'http://127.0.0.1:8400'
 /** Firewalls commonly refuse a request that has no `User-Agent`. */
-const HEADERS = { 'user-agent': `millpond-typescript/${VERSION}` }
+/** How long a success shows that the server can be reached. It spans a default heartbeat's interval. */
+const REACHED_MS = 15_000
+/** Without `millpond-steps`, a worker gets no job that has a stored failure. */
+const HEADERS = { 'user-agent': `millpond-typescript/${VERSION}`, 'millpond-steps': '2' }
 /** The default time for a call, including its retries. */
 export const REQUEST_TIMEOUT_MS = 30_000
 /** The same for calls whose work grows with the size of a queue or a payload. */
@@ -202,10 +205,17 @@ export function isTransient(error: unknown): error is MillpondError {
 /** Returns whether the server responds. Its refusal counts too, because a worker's key need not allow reads. */
 export function reachesServer(connection: Connection): Promise<boolean> {
   const options = { query: { page_size: 1 }, deadline: now() + TRY_TIMEOUT_MS, retry: false, untraced: true }
-  return connection.request('GET', '/jobQueues', options).then(
-    () => true,
-    (error: unknown) => !isOutage(error) && !hasCode(error, 'unexpected_response')
-  )
+  const { server } = connection
+  // A proxy can have a rule against the probe too.
+  if (now() - server.reachedAt < REACHED_MS) return Promise.resolve(true)
+  server.probe ??= connection
+    .request('GET', '/jobQueues', options)
+    .finally(() => (server.probe = undefined))
+    .then(
+      () => true,
+      (error: unknown) => !isOutage(error) && !hasCode(error, 'unexpected_response')
+    )
+  return server.probe
 }
 
 /** Returns whether a proxy refused a request for its size, so that a smaller one may pass. */
@@ -301,8 +311,11 @@ class HttpConnection implements Connection {
   }
 
   async #sendOnce(request: Request, deadline: number, { signal, raw }: RequestOptions): Promise<unknown> {
+    const sentAt = now()
     const response = await this.#transport.send(request, deadline, signal)
-    return raw && response.status < 300 ? response.body : decode(response, request)
+    const body = raw && response.status < 300 ? response.body : decode(response, request)
+    this.server.reachedAt = Math.max(this.server.reachedAt, sentAt)
+    return body
   }
 
   /** With a `target`, each try can share a request with other calls. */

@@ -11,7 +11,7 @@ const GATEWAY_FAILURES = [502, 503, 504, 520, 521, 522, 523, 524]
 const EXPECTED_FIELDS: [route: RegExp, fields: string[]][] = [
   [/\/jobQueues\/[^/]+:(send|fetch|complete|fail|release|touch|report|step)$/, ['results', 'jobs', 'ids']],
   [/\/workers:(watch|abandon)$/, ['ready', 'released_count']],
-  [/\/jobQueues\/[^/]+\/jobs\/[^/:]+(\/steps|\/parents)?$/, ['state', 'steps', 'jobs']],
+  [/\/v1(\/orgs(\/[^/]+){5})?\/jobQueues\/[^/]+\/jobs\/[^/:]+(\/steps|\/parents)?$/, ['state', 'steps', 'jobs']],
   [/\/(jobBatches\/[^/]+:add|jobs:commit)$/, ['results', 'affected_counts']],
   [/\/jobQueues\/[^/]+:(hold|schedule)$/, ['spec', 'expression']],
   [/\/v1(\/orgs(\/[^/]+){5})?\/(jobQueues|jobSchedules)$/, ['job_queues', 'spec', 'schedules']],

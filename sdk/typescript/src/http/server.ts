@@ -5,9 +5,14 @@ import { hasCode } from '../base/errors.js'
 import { PROBE_INTERVAL_MS } from './retry.js'
 
 /** A route, or a field of a request, that an older server lacks. */
-export type Feature = 'watch' | 'fetch_number' | 'combine' | 'after' | 'report' | 'stopping' | 'trace_context'
+export type Feature =
+  'watch' | 'fetch_number' | 'combine' | 'after' | 'report' | 'step_order' | 'stopping' | 'trace_context'
 
 export class Server {
+  /** When the latest request that succeeded was sent. */
+  reachedAt = -Infinity
+  /** The request in flight that finds out whether the server responds. */
+  probe: Promise<boolean> | undefined
   readonly #lacksUntil = new Map<Feature, number>()
 
   supports(feature: Feature): boolean {

@@ -2,7 +2,7 @@
 
 import { checkFunction, invalidField, MillpondError } from '../base/errors.js'
 import type { RunningAttempt } from '../send/middleware.js'
-import type { Steps } from '../wire/step-types.js'
+import type { Steps, Waits } from '../wire/step-types.js'
 import type { ActiveJob } from '../wire/types.js'
 import { announcer } from '../worker/announcer.js'
 import { type Attempt, type WorkerKind } from '../worker/attempt.js'
@@ -11,8 +11,8 @@ import type { Lease } from '../worker/lease.js'
 import { NATIVE_KIND, rejection } from '../worker/native-kind.js'
 import type { Session } from '../worker/session.js'
 import type { Settlement } from '../worker/settlement.js'
+import { HandlerSteps } from '../worker/steps/handler-steps.js'
 import { LeaseJournal } from '../worker/steps/journal.js'
-import { stepCalls, StepRunner } from '../worker/steps/runner.js'
 import { batchOfAttempt, type JobBatch } from './job-batches/handle.js'
 import { readParentOutputs } from './relatives.js'
 
@@ -75,7 +75,7 @@ export interface BatchWorkContext extends BatchHandlerContext {
 /**
  * Returning completes the job with that output; throwing fails the attempt and stores the error. Give `JobContext`
  * as `Context` to use `progress`, `log` and `parentOutputs`, or `WorkContext` to use `complete` and `batch` too.
- * `WorkContext & Steps` adds `step`, `sleep` and `waitForSignal`.
+ * `WorkContext & Steps & Waits` adds steps, sleeps and signals.
  */
 export type Handler<Data, Output, Context = HandlerContext> = (
   job: ActiveJob<Data>,
@@ -94,40 +94,42 @@ export type BatchHandler<Data, Output, Context = HandlerContext> = (
 /** @internal `completion` returns the settlement for the handler's result. */
 export function jobKind<Data>(
   session: Session,
-  handler: Handler<Data, unknown, WorkContext & Steps>,
+  handler: (job: ActiveJob<Data>, context: WorkContext & Steps & Waits, steps: HandlerSteps) => unknown,
   completion = (output: unknown): Settlement => ({ verb: 'complete', output })
 ): WorkerKind<ActiveJob> {
-  checkFunction('handler', handler)
   const { connection, middleware } = session
   const run: WorkerKind<ActiveJob>['run'] = async (leases, attempt) => {
     const lease = leases[0] as Lease<ActiveJob<Data>>
     const { job } = lease
-    let runner: StepRunner | undefined
-    const steps = stepCalls(() => (runner ??= new StepRunner(new LeaseJournal(session, attempt))))
-    const context = withSignal<WorkContext & Steps>(attempt, {
-      step: steps.step,
-      sleep: steps.sleep,
-      waitForSignal: steps.waitForSignal,
+    const openJournal = () => new LeaseJournal(session, attempt)
+    const steps = new HandlerSteps(openJournal, job.stepCount || job.hasInput ? await openJournal().load() : undefined)
+    const { step, sleepFor, sleepUntil, receiveSignal, race, sleep, waitForSignal } = steps.calls
+    // A spread is slower.
+    const context = withSignal<WorkContext & Steps & Waits>(attempt, {
+      step,
+      sleepFor,
+      sleepUntil,
+      receiveSignal,
+      race,
+      sleep,
+      waitForSignal,
       progress: (value) => lease.reporter?.progress(value),
       log: (line) => lease.reporter?.log(line),
       parentOutputs: () => lease.persist(() => readParentOutputs(connection, job)),
       batch: batchOfAttempt(session, lease),
-      complete: (options) => completeWithHandler(session, attempt, lease, options)
-    })
-    const handle = async () => {
-      try {
-        const value = await handler(job, context)
-        return runner ? runner.finish({ status: 'fulfilled', value }) : value
-      } catch (reason) {
-        if (!runner) throw reason
-        return runner.finish({ status: 'rejected', reason })
+      complete: (options) => {
+        steps.noteActivity('complete')
+        return completeWithHandler(session, attempt, lease, options)
       }
-    }
+    })
+    const handle = () => steps.run(() => handler(job, context, steps))
     try {
       const running = middleware.attempt.isEmpty ? handle() : middleware.attempt.run(subjectOf(attempt, leases), handle)
       return [completion(await running)]
     } catch (reason) {
-      return [{ ...rejection(reason), failedStep: runner?.waitThatThrew(reason) }]
+      const settlement = { ...rejection(reason), stepFailure: steps.failure }
+      if (settlement.verb !== 'fail' || !steps.failure?.isFinal) return [settlement]
+      return [{ ...settlement, verb: 'terminal', delayMs: undefined }]
     }
   }
   return { ...NATIVE_KIND, run, announce: announcer(false) }

@@ -1,7 +1,15 @@
 /** The calls on one job queue. */
 
 import { warn } from '../base/connect-options.js'
-import { checkBoolean, checkObject, hasCode, invalidField, refuseUnknown, unless } from '../base/errors.js'
+import {
+  checkFunction,
+  checkBoolean,
+  checkObject,
+  hasCode,
+  invalidField,
+  refuseUnknown,
+  unless
+} from '../base/errors.js'
 import { isError, storedError } from '../base/stored-error.js'
 import { call, list, pages, type CallOptions } from '../http/api.js'
 import { checkRequestTimeout, type Connection } from '../http/connection.js'
@@ -16,7 +24,7 @@ import type { JobFetchInput } from '../wire/generated.js'
 import type { JobInput } from '../wire/parts.js'
 import { anyQueuePath, jobPath, jobQueuePath } from '../wire/paths.js'
 import { JOBS_PER_REQUEST } from '../wire/request-limits.js'
-import type { JobStep, RetryOptions, SentSignal, SignalOptions, Steps } from '../wire/step-types.js'
+import type { JobStep, RetryOptions, SentSignal, SignalOptions, Steps, Waits } from '../wire/step-types.js'
 import type * as T from '../wire/types.js'
 import { completeInTransaction } from '../worker/completion.js'
 import type { Session } from '../worker/session.js'
@@ -182,11 +190,12 @@ export class JobQueue<Data = unknown, Output = unknown> {
 
   /** Starts a worker that calls `handler` for each job. Fails if the queue is missing or an option is invalid. */
   async work(
-    handler: Handler<Data, Output, WorkContext<Output> & Steps>,
+    handler: Handler<Data, Output, WorkContext<Output> & Steps & Waits>,
     options: WorkerOptions = {}
   ): Promise<Worker> {
     refuseUnknown(options, WORKER_OPTIONS)
-    const kind = jobKind(this.#session, handler as Handler<Data, unknown, WorkContext & Steps>)
+    checkFunction('handler', handler)
+    const kind = jobKind<Data>(this.#session, (job, context) => handler(job, context))
     return Worker.start(this.#session, this.name, kind, { ...options, batchSize: 1 })
   }
 
@@ -332,7 +341,7 @@ export class JobQueue<Data = unknown, Output = unknown> {
 
   /** Returns a job's steps, sleeps, waits and signals, in the order in which they were stored. */
   steps(id: string): Promise<JobStep[]> {
-    return this.#session.steps.list(this.name, id)
+    return this.#session.steps.read(this.name, id).then(({ steps }) => steps)
   }
 
   /** Yields matching jobs, by default in the order they were created. */

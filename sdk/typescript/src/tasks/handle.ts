@@ -1,11 +1,14 @@
 /** A reference to one job of a task. */
 
+import { encode } from '../base/exact-json.js'
 import { call } from '../http/api.js'
 import type { Connection } from '../http/connection.js'
 import type { JobQueue } from '../queues/job-queue.js'
 import { jobPath } from '../wire/paths.js'
-import type { JobStep, RetryOptions, SentSignal, SignalOptions } from '../wire/step-types.js'
+import { parse, type InputOf } from '../wire/schema.js'
+import type { JobStep, RetryOptions, SentSignal, SignalOptions, SignalSchemas } from '../wire/step-types.js'
 import type * as T from '../wire/types.js'
+import { declaredSchema } from '../worker/steps/checks.js'
 
 /** @internal */
 export interface Sent {
@@ -15,7 +18,7 @@ export interface Sent {
   existingId?: string
 }
 
-export class JobHandle<Result = unknown> {
+export class JobHandle<Result = unknown, Signals extends SignalSchemas = SignalSchemas> {
   /** If the send was debounced, or refused by a key or policy, this is the ID of the existing job. */
   readonly id: string
   readonly queue: string
@@ -25,15 +28,22 @@ export class JobHandle<Result = unknown> {
   readonly reason: T.RefusalReason | undefined
   readonly #connection: Connection
   readonly #queue: JobQueue<unknown, Result>
+  readonly #signals: SignalSchemas | undefined
 
   /** @internal */
-  constructor(connection: Connection, queue: JobQueue<unknown, Result>, sent: Sent) {
+  constructor(
+    connection: Connection,
+    queue: JobQueue<unknown, Result>,
+    sent: Sent,
+    signals: SignalSchemas | undefined
+  ) {
     this.id = sent.existingId ?? sent.id
     this.queue = queue.name
     this.created = sent.created
     this.reason = sent.reason
     this.#connection = connection
     this.#queue = queue
+    this.#signals = signals
   }
 
   /** Waits for the job's result as {@link JobQueue.result} does. In a transaction, call it after the commit. */
@@ -61,8 +71,20 @@ export class JobHandle<Result = unknown> {
     return (await this.#queue.retryJobs(this.id, options)).length > 0
   }
 
-  /** Sends a signal, as {@link JobQueue.sendSignal} does. */
-  sendSignal(name: string, data?: unknown, options?: SignalOptions): Promise<SentSignal> {
+  /** Sends a signal, as {@link JobQueue.sendSignal} does, after checking it against the task's `signals`. */
+  async sendSignal<Name extends keyof Signals & string>(
+    name: Name,
+    data?: InputOf<Signals[Name]>,
+    options?: SignalOptions
+  ): Promise<SentSignal> {
+    const schema = declaredSchema(this.#signals, name)
+    if (schema)
+      await parse(
+        schema,
+        data === undefined ? data : JSON.parse(encode('data', data)),
+        `the data of signal ${JSON.stringify(name)}`,
+        'data'
+      )
     return this.#queue.sendSignal(this.id, name, data, options)
   }
 

@@ -3,8 +3,7 @@
 import { endOfTick } from '../base/clock.js'
 import { TerminalError } from '../base/errors.js'
 import { exactJson } from '../base/exact-json.js'
-import { jobKind, type Handler, type WorkContext } from '../queues/handler.js'
-import type { Steps } from '../wire/step-types.js'
+import { jobKind } from '../queues/handler.js'
 import type { ActiveJob } from '../wire/types.js'
 import { announcer } from '../worker/announcer.js'
 import type { WorkerKind } from '../worker/attempt.js'
@@ -23,7 +22,7 @@ export interface FailureSettings {
 /** @internal */
 export function taskKind(
   session: Session,
-  handler: Handler<unknown, unknown, WorkContext & Steps>,
+  handler: Parameters<typeof jobKind>[1],
   { logFailures, mayRetry }: FailureSettings
 ): WorkerKind<ActiveJob> {
   // Each handler starts in a tick of its own. One that blocks would otherwise use up the timeouts of the others of its

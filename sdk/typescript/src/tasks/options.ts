@@ -1,13 +1,16 @@
 /** The options of a task, and which of them belong to its jobs, its queue and its worker. */
 
 import { TIMER_MAX_MS } from '../base/clock.js'
-import { checkBoolean, checkInteger, invalidField, refuseUnknown } from '../base/errors.js'
+import { checkBoolean, checkInteger, checkObject, invalidField, refuseUnknown } from '../base/errors.js'
 import { toWire } from '../wire/convert.js'
 import type { StandardSchema } from '../wire/schema.js'
+import type { SignalSchemas } from '../wire/step-types.js'
 import type * as T from '../wire/types.js'
+import { checkName, checkSchema } from '../worker/steps/checks.js'
+import type { ErrorClass } from '../worker/steps/types.js'
 import { CONCURRENCY_MAX, type WorkerOptions } from '../worker/worker.js'
 import type { FailureSettings } from './kind.js'
-import { retryFilterOf, type ErrorClass } from './retry-filter.js'
+import { classesOf, retryFilterOf } from './retry-filter.js'
 
 const CONCURRENCY = 8
 const DAY_MS = 86_400_000
@@ -41,7 +44,8 @@ export const QUEUE_DEFAULTS: Required<Omit<T.JobQueueChanges, 'annotations' | 'f
 const JOB = [...Object.keys(JOB_DEFAULTS), 'priority']
 const QUEUE = [...Object.keys(QUEUE_DEFAULTS), 'policy', 'fair', 'tierWeights']
 const WORKER = ['concurrency', 'timeoutMs', 'groupLimit', 'minPriority', 'maxPriority', 'ignoreGroups']
-const OPTIONS = [...new Set(['schema', 'schedule', 'logFailures', 'retryOn', 'noRetryOn', ...WORKER, ...JOB, ...QUEUE])]
+const OWN = ['schema', 'signals', 'errors', 'schedule', 'logFailures', 'retryOn', 'noRetryOn']
+const OPTIONS = [...new Set([...OWN, ...WORKER, ...JOB, ...QUEUE])]
 const SCHEDULE = ['expression', 'intervalMs', 'timeZone', 'input', 'missed']
 
 export interface TaskSchedule<Input = unknown> extends Pick<T.ScheduleOptions<Input>, 'timeZone' | 'missed'> {
@@ -66,6 +70,10 @@ export interface TaskInterval<Input = unknown> extends Pick<TaskSchedule<Input>,
 export interface TaskOptions<Input = unknown> extends Omit<T.JobQueueOptions, 'annotations'>, T.JobFilter {
   /** Checks the input's JSON at the send and before the handler, which receives the schema's output. Default: none. */
   schema?: StandardSchema
+  /** The schema of each signal. The task's handles and waits check the data, and refuse other names. Default: any. */
+  signals?: SignalSchemas
+  /** The classes that a step's stored error keeps, beside the standard ones and those of `retryOn` and `noRetryOn`. */
+  errors?: ErrorClass | readonly ErrorClass[]
   /** A cron expression, an RRULE or an interval, on which the server sends jobs once `work` has run. Default: none. */
   schedule?: string | TaskSchedule<Input> | TaskInterval<Input>
   /** Maximum handler calls in flight for this task in each process, 1 to 10,000. Default: 8. */
@@ -98,6 +106,8 @@ export interface TaskOptions<Input = unknown> extends Omit<T.JobQueueOptions, 'a
 /** A task's options by their use. */
 export interface Settings extends FailureSettings {
   schema: StandardSchema | undefined
+  signals: SignalSchemas | undefined
+  errors: ErrorClass[]
   schedule: TaskSchedule | undefined
   job: T.SendOptions
   queue: T.JobQueueOptions
@@ -107,9 +117,22 @@ export interface Settings extends FailureSettings {
 /** Checks what can be checked without the server. */
 export function settingsOf(options: TaskOptions): Settings {
   refuseUnknown(options, OPTIONS)
-  const { schema, schedule, retryOn, noRetryOn, logFailures = true, concurrency = CONCURRENCY, ...rest } = options
-  if (schema !== undefined && typeof schema?.['~standard']?.validate !== 'function') {
-    throw invalidField('schema', schema, 'a Standard Schema, such as one of zod, Valibot or ArkType')
+  const {
+    schema,
+    signals,
+    errors,
+    schedule,
+    retryOn,
+    noRetryOn,
+    logFailures = true,
+    concurrency = CONCURRENCY,
+    ...rest
+  } = options
+  if (schema !== undefined) checkSchema('schema', schema)
+  if (signals !== undefined) checkObject('signals', signals)
+  for (const [name, each] of Object.entries(signals ?? {})) {
+    checkName(name)
+    checkSchema(`signals.${name}`, each)
   }
   checkBoolean('logFailures', logFailures)
   checkInteger('concurrency', concurrency, 1, CONCURRENCY_MAX)
@@ -119,6 +142,8 @@ export function settingsOf(options: TaskOptions): Settings {
     Object.fromEntries(Object.entries(rest).filter(([name, value]) => value !== undefined && names.includes(name)))
   return {
     schema,
+    signals,
+    errors: Object.entries({ errors, retryOn, noRetryOn }).flatMap(([field, given]) => classesOf(field, given) ?? []),
     schedule: schedule === undefined ? undefined : scheduleOf(schedule),
     logFailures,
     mayRetry: retryFilterOf(retryOn, noRetryOn),

@@ -1,7 +1,7 @@
 /** Sends prepared jobs, as a list or as a flow. Nothing is stored unless every input matches its schema. */
 
 import { hasCode, invalidField, MillpondError, refuseUnknown } from '../base/errors.js'
-import { newJobId } from '../base/ids.js'
+import { canonicalJobId, newJobId } from '../base/ids.js'
 import { sendFlow } from '../queues/multi-queue.js'
 import type { InTransaction } from '../transactions/index.js'
 import type * as T from '../wire/types.js'
@@ -78,7 +78,7 @@ export class FlowBuilder {
       throw invalidField('dependsOn', parents, "an array of handles from this flow's add()")
     }
     const dependsOn = parents.map((parent: JobHandle) => this.#refs.get(parent) as string)
-    const id = prepared.job.id ?? newJobId()
+    const id = canonicalJobId(String(prepared.job.id ?? newJobId()))
     if (id !== prepared.job.id) this.#generatedIds.push(id)
     const job = { ...prepared.job, id, ref, queue: prepared.task.name, dependsOn, onParentFailure }
     const handle = prepared.task.handle({ id })

@@ -2,8 +2,7 @@
 
 import { invalidField } from '../base/errors.js'
 import { RetryAfterError } from '../worker/delays.js'
-
-export type ErrorClass = abstract new (...args: never[]) => Error
+import type { ErrorClass } from '../worker/steps/types.js'
 
 /** Returns whether an attempt that failed with `error` may be retried. It never throws. */
 export type RetryFilter = (error: unknown) => boolean
@@ -33,7 +32,7 @@ function matches(error: unknown, classes: ErrorClass[]): boolean {
   return false
 }
 
-function classesOf(field: string, given: unknown): ErrorClass[] | undefined {
+export function classesOf(field: string, given: unknown): ErrorClass[] | undefined {
   if (given === undefined) return undefined
   if (isErrorClass(given)) return [given]
   if (!Array.isArray(given)) throw invalidField(field, given, 'an error class or an array of them')

@@ -10,8 +10,10 @@ import { JobQueue } from '../queues/job-queue.js'
 import type { InTransaction } from '../transactions/index.js'
 import { segment } from '../wire/paths.js'
 import { asJson, isPromise, parse, rethrowAsTerminal, type Json } from '../wire/schema.js'
+import type { SignalSchemas } from '../wire/step-types.js'
 import type * as T from '../wire/types.js'
-import { runLocally } from '../worker/steps/local.js'
+import { HandlerSteps } from '../worker/steps/handler-steps.js'
+import { LocalJournal } from '../worker/steps/local.js'
 import { JobHandle, type Sent } from './handle.js'
 import { taskJob, type TaskJob } from './job.js'
 import { QUEUE_DEFAULTS, settingsOf, type Settings, type TaskOptions } from './options.js'
@@ -20,7 +22,10 @@ import { linkedQueues } from './queues.js'
 const NAME = /^(?!\.\.?$)[\w.~-]{1,255}$/
 
 /** Returning completes the job with that result, which must be JSON. Throwing fails the attempt. */
-export type TaskHandler<Input, Output> = (input: Input, job: TaskJob) => Output | Promise<Output>
+export type TaskHandler<Input, Output, Signals extends SignalSchemas = SignalSchemas> = (
+  input: Input,
+  job: TaskJob<Signals>
+) => Output | Promise<Output>
 
 /** The options of one job. They override those of its task. */
 export interface EnqueueOptions extends T.SendOptions, T.RequestTimeout, InTransaction {}
@@ -66,7 +71,7 @@ declare module '../queues/job-batches/types.js' {
 }
 
 /** A task, from `Millpond.task`. */
-export class Task<Input = void, Output = unknown> {
+export class Task<Input = void, Output = unknown, Signals extends SignalSchemas = SignalSchemas> {
   readonly name: string
   /** The task's queue, for calls such as `pause` and `findJobs`. Its own sends skip the schema. */
   readonly queue: JobQueue<unknown, Json<Output>>
@@ -111,8 +116,8 @@ export class Task<Input = void, Output = unknown> {
   }
 
   /** Stores a job and returns its handle. With `db`, the job commits or rolls back with that transaction. */
-  enqueue(...args: Arguments<Input, EnqueueOptions>): Promise<JobHandle<Json<Output>>>
-  enqueue(input?: unknown, given?: EnqueueOptions): Promise<JobHandle<Json<Output>>> {
+  enqueue(...args: Arguments<Input, EnqueueOptions>): Promise<JobHandle<Json<Output>, Signals>>
+  enqueue(input?: unknown, given?: EnqueueOptions): Promise<JobHandle<Json<Output>, Signals>> {
     return this.registry.sending(async () => {
       const text = encode('input', input)
       const [data, options] = [JSON.parse(text) as unknown, this.#withDeclared(given)]
@@ -133,7 +138,7 @@ export class Task<Input = void, Output = unknown> {
   }
 
   /** Returns the handle of a job of this task, without a request. */
-  job(id: string): JobHandle<Json<Output>> {
+  job(id: string): JobHandle<Json<Output>, Signals> {
     segment('id', id)
     return this.handle({ id })
   }
@@ -157,9 +162,10 @@ export class Task<Input = void, Output = unknown> {
     }
     const { schema } = this.settings
     const parsed = schema ? await parse(schema, data, this.#subject) : data
-    return runLocally(String(job.id), job.signals ?? {}, async (steps) =>
-      handler(parsed, { ...steps, ...job } as TaskJob)
-    )
+    const journal = new LocalJournal(String(job.id), this.name, job.signals ?? {})
+    const steps = new HandlerSteps(() => journal)
+    steps.settings = this.settings
+    return steps.run(() => handler(parsed, { ...steps.calls, ...job } as TaskJob)) as Promise<Output>
   }
 
   /** @internal Checks a payload before its send. Returns a promise only if the schema is asynchronous. */
@@ -171,18 +177,19 @@ export class Task<Input = void, Output = unknown> {
   }
 
   /** @internal */
-  handle(sent: Sent): JobHandle<Json<Output>> {
-    return new JobHandle(this.registry.session.connection, this.queue, sent)
+  handle(sent: Sent): JobHandle<Json<Output>, Signals> {
+    return new JobHandle(this.registry.session.connection, this.queue, sent, this.settings.signals)
   }
 
   /** @internal Runs one attempt. */
-  attempt(job: T.ActiveJob, context: WorkContext): unknown {
+  attempt(job: T.ActiveJob, context: WorkContext, steps: HandlerSteps): unknown {
+    steps.settings = this.settings
     const handle = (input: unknown) => this.#handler?.(input, taskJob(this.queue, job, context))
     const { schema } = this.settings
     if (!schema) return handle(job.data)
     let input: unknown
     try {
-      input = parse(schema, job.data, this.#subject)
+      input = steps.input(job.data, () => parse(schema, job.data, this.#subject))
     } catch (error) {
       rethrowAsTerminal(error)
     }

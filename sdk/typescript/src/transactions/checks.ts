@@ -1,6 +1,7 @@
 /** Finds bad input before the SQL functions do, because their errors abort the caller's transaction. */
 
 import { checkInteger, invalidField, messageOf, MillpondError, refuseUnknown } from '../base/errors.js'
+import { canonicalJobId } from '../base/ids.js'
 import { fromWire } from '../wire/convert.js'
 import type { JobInput } from '../wire/parts.js'
 import type { NewJob } from '../wire/types.js'
@@ -52,7 +53,7 @@ const traceContext: Check = (field, value) => {
 const CHECKS: Record<keyof NewJob<unknown>, Check | undefined> = {
   data: undefined,
   id: (field, value) => {
-    if (typeof value !== 'string' || !UUID.test(value)) throw invalidField(field, value, 'a UUID')
+    if (typeof value !== 'string' || !UUID.test(canonicalJobId(value))) throw invalidField(field, value, 'a UUID')
   },
   priority: between(-(2 ** 31), 2 ** 31 - 1),
   startAt: (field, value) => {

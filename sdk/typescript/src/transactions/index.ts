@@ -1,7 +1,7 @@
 /** The native client's calls with the `db` option. */
 
 import { invalidField } from '../base/errors.js'
-import { newJobId } from '../base/ids.js'
+import { canonicalJobId, newJobId } from '../base/ids.js'
 import type { Connection } from '../http/connection.js'
 import { withCarrier, withoutCarrier } from '../tracing/carrier.js'
 import type { Instrumentation } from '../tracing/instrumentation.js'
@@ -92,7 +92,7 @@ export async function publishInTransaction(
 }
 
 function withId<Job extends JobInput>(job: Job): Job & { id: string } {
-  return { ...job, id: job.id?.toLowerCase() ?? newJobId() }
+  return { ...job, id: job.id ? canonicalJobId(job.id) : newJobId() }
 }
 
 /** Checks that the queues which a job names exist, and that it has a key if its own needs one. */

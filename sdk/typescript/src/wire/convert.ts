@@ -8,13 +8,13 @@ import { checkObject, invalidField, isObject, MillpondError } from '../base/erro
 
 /** Fields whose values, including their keys, belong to the user. */
 const VERBATIM = new Set([
-  ...['data', 'output', 'result', 'progress', 'annotations', 'tiers', 'extensions'],
+  ...['data', 'output', 'result', 'progress', 'annotations', 'tiers', 'extensions', 'error', 'replay', 'input'],
   ...['traceContext', 'trace_context', 'tierWeights', 'tier_weights']
 ])
 const TIME = /^(time|.*_time|start_at|seen_at|started_at|.*_until|since|until|deadline)$/
 const DURATIONS = new Set([
   ...['retry_delay', 'retry_delay_max', 'expire_in', 'retention', 'delete_after', 'heartbeat', 'delay', 'throttle'],
-  ...['wait', 'grace', 'min_interval', 'look_back', 'bucket', 'statistics_retention'],
+  ...['wait', 'grace', 'min_interval', 'look_back', 'bucket', 'statistics_retention', 'linger'],
   ...['visibility_timeout', 'max_wait', 'ttl', 'initial', 'per', 'dedup_window', 'debounce_delay', 'debounce_delay_max']
 ])
 

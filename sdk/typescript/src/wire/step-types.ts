@@ -7,19 +7,72 @@ import type { Json, OutputOf, StandardSchema } from './schema.js'
 export interface Steps {
   /**
    * Calls `run` and stores its result, which must be JSON of up to 1 MiB. Later runs of the job return that result
-   * without calling it. If `run` throws, nothing is stored, and a further step of that name fails the attempt.
+   * without calling it. They also get the same error if `run` throws, unless that error ended an attempt.
    */
-  step<Result>(this: void, name: string, run: (step: StepContext) => Result): Promise<Json<Awaited<Result>>>
-  /** Suspends the job for a number of milliseconds, or until a time. The handler then runs again from the top. */
+  step<Result>(
+    this: void,
+    name: string,
+    run: (step: StepContext) => Result,
+    options?: StepOptions
+  ): Promise<Json<Awaited<Result>>>
+  /** @deprecated Use `sleepFor` or `sleepUntil`. This call suspends the job by throwing, which runs `catch`. */
   sleep(this: void, name: string, until: number | Date): Promise<void>
-  /** Suspends the job until it has a signal of this name, and returns the schema's output for its data. */
+  /** @deprecated Use `receiveSignal`. This call suspends the job by throwing, which runs `catch`. */
   waitForSignal<Schema extends StandardSchema>(
     this: void,
     name: string,
     options: WaitOptions & { schema: Schema }
   ): Promise<OutputOf<Schema>>
-  /** Suspends the job until it has a signal of this name, and returns its data. The type is not checked at run time. */
+  /** @deprecated Use `receiveSignal`. */
   waitForSignal<Data = unknown>(this: void, name: string, options?: WaitOptions): Promise<Data>
+}
+
+/** The schemas of a task's signals, by name. */
+export type SignalSchemas = Readonly<Record<string, StandardSchema>>
+
+/**
+ * The calls that suspend a job. Their promises then stay pending, so neither `catch` nor `finally` runs, and the job's
+ * `signal` aborts. When one of them ends, the handler runs again from the top.
+ */
+export interface Waits<Signals extends SignalSchemas = SignalSchemas> {
+  /** Waits for a number of milliseconds, up to 100 years. */
+  sleepFor(this: void, name: string, durationMs: number): Promise<void>
+  sleepUntil(this: void, name: string, time: Date): Promise<void>
+  /** Waits for a signal of this name, and returns the schema's output for its data. */
+  receiveSignal<Schema extends StandardSchema>(
+    this: void,
+    name: keyof Signals & string,
+    options: WaitOptions & { schema: Schema }
+  ): Promise<OutputOf<Schema>>
+  /** Waits for a signal of this name, and returns its data through the task's schema for it. `Data` is not checked. */
+  receiveSignal<Data = never, Name extends keyof Signals & string = keyof Signals & string>(
+    this: void,
+    name: Name,
+    options?: WaitOptions
+  ): Promise<[Data] extends [never] ? OutputOf<Signals[Name]> : [Data][Data extends unknown ? 0 : never]>
+  /**
+   * Like `Promise.race`, but ends its losers until they are awaited again. A wait leaves its signal for a later one, and a
+   * step is neither retried nor waited for.
+   */
+  race<Branches extends readonly PromiseLike<unknown>[]>(
+    this: void,
+    branches: Branches
+  ): Promise<Awaited<Branches[number]>>
+  /** Also returns the key of the winner. */
+  race<Branches extends Record<string, PromiseLike<unknown>>>(
+    this: void,
+    branches: Branches
+  ): Promise<{ [Key in keyof Branches]: { key: Key; value: Awaited<Branches[Key]> } }[keyof Branches]>
+}
+
+export interface StepOptions {
+  /**
+   * How often the step is retried before the handler sees its error, 0 to 1,000,000. That failure is then final. The
+   * retries use no attempts of the job. Default: the handler sees each error, and the job's retries apply.
+   */
+  retries?: number
+  /** The delay before each of `retries`, during which the job is suspended. Default: the job's delay and backoff. */
+  retryDelayMs?: number
 }
 
 export interface StepContext {
@@ -30,7 +83,7 @@ export interface StepContext {
 export interface WaitOptions {
   /** Throw `SignalTimeoutError` after this long, up to 100 years. Default: no limit. */
   timeoutMs?: number
-  /** Checks the signal's data. A mismatch throws `TerminalError`. Default: none. */
+  /** Checks the signal's data. A mismatch throws `TerminalError`. Default: the task's schema for the signal. */
   schema?: StandardSchema
 }
 
@@ -63,15 +116,21 @@ export interface JobStep {
   state: StepState
   /** What a `run` returned, or the data of a wait's signal or of a pending signal. */
   result?: unknown
+  /** What a `run` threw last, unless it has succeeded since. */
+  error?: unknown
+  /** How often a `run` was tried, if it has failed at all. */
+  tries?: number
+  /** True for a failure after the step's own `retries`. */
+  final?: boolean
   startTime: Date
   endTime?: Date
-  /** When a sleep ends or a wait times out. */
+  /** When a sleep ends, a wait times out or a `run` is retried. */
   deadline?: Date
-  /** True for a wait whose timeout or signal failed the job. The next run waits again. */
+  /** True if later runs do not get this outcome, but run the step or wait again. */
   superseded?: boolean
 }
 
-/** The sleep or wait of a suspended job that ends first. */
+/** The sleep, wait or step's retry delay of a suspended job that ends first. */
 export interface JobWait extends Pick<JobStep, 'name' | 'deadline'> {
-  kind: 'sleep' | 'wait'
+  kind: 'sleep' | 'wait' | 'run'
 }

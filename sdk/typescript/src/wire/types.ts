@@ -185,6 +185,8 @@ export interface Job<Data = unknown, Output = unknown> extends StoredJobOptions 
   attempts?: FailedAttempt[]
   /** Set once the job has stored steps. */
   stepCount?: number
+  /** Set once the job has stored its schema's output, which is before its first step. */
+  hasInput?: boolean
   /** What the idempotency keys of its steps derive from, if that is not its ID. */
   stepScope?: string
   /** Set while a sleep or a wait for a signal suspends the job. */
@@ -240,6 +242,8 @@ export interface FailedAttempt {
   endTime: Date
   /** A summary on the first line, then any detail such as a stack. */
   error?: string
+  /** The step or wait whose error failed the attempt. */
+  step?: string
   /** The worker that made the attempt, as `HOST:PID`. */
   worker?: string
 }
@@ -309,6 +313,8 @@ export interface RateLimit {
   max: number
   /** 1 s to 31 days. */
   perMs: number
+  /** Whether a run after a sleep or wait counts as a start. Default: true. */
+  countResumes?: boolean
 }
 
 /** The end of a hold, up to 14 days from now. */

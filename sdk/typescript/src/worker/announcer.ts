@@ -13,7 +13,7 @@ const LOGGED_ERROR_LENGTH_MAX = 500
 export function announcer(logsFailures: boolean): WorkerKind<ActiveJob>['announce'] {
   /** The failures that wait for the server to say whether their job runs again, by job ID. */
   const pending = new Map<string, Promise<void>>()
-  return ({ session: { listeners }, report }, lease, { verb, output, reason: error }, durationMs) => {
+  return ({ session: { listeners }, report }, lease, { verb, output, reason: error, stepFailure }, durationMs) => {
     const hasFailed = verb === 'fail' || verb === 'terminal'
     if (listeners.isEmpty && !(hasFailed && logsFailures)) return
     const { job } = lease
@@ -26,7 +26,7 @@ export function announcer(logsFailures: boolean): WorkerKind<ActiveJob>['announc
     const announcing: Promise<void> = Promise.all([verb === 'fail' && runsAgain(lease), earlier])
       .then(([retried]) => {
         listeners.emit(retried ? 'retried' : 'failed', { job, error, durationMs }, report)
-        if (logsFailures) console.error(failureLine(job, retried, error))
+        if (logsFailures) console.error(failureLine(job, retried, error, stepFailure?.name))
       })
       .catch(report)
       .finally(() => pending.get(job.id) === announcing && pending.delete(job.id))
@@ -44,13 +44,19 @@ async function runsAgain(lease: Lease<ActiveJob>): Promise<boolean> {
   return job?.retry_count !== retryCount || (job.state !== 'failed' && job.state !== 'cancelled')
 }
 
-function failureLine({ queue, id, retryCount, retryLimit }: ActiveJob, retried: boolean, error: unknown): string {
+function failureLine(
+  { queue, id, retryCount, retryLimit }: ActiveJob,
+  retried: boolean,
+  error: unknown,
+  step?: string
+): string {
   const [own = '', ...causes] = (errorText(error) ?? 'no message').split('\nCaused by: ')
   // Libraries such as Drizzle and fetch give the reason only in the cause.
   const text = [own, ...causes.slice(-1)].map(headingOf).join('; caused by ')
   const attempt = `attempt ${retryCount + 1} of ${retryLimit + 1}`
   const fate = retried ? 'will be retried' : 'will not be retried'
-  return `millpond: task ${queue}: job ${id} failed in ${attempt} and ${fate}: ${text}`
+  const place = step === undefined ? '' : ` at step ${JSON.stringify(step)}`
+  return `millpond: task ${queue}: job ${id} failed${place} in ${attempt} and ${fate}: ${text}`
 }
 
 /** Returns an error's text without its stack, as one bounded line. */

@@ -49,6 +49,8 @@ export class AttemptTrace {
   /** Ends the `process` span. It fails if the handler was aborted or failed a job. */
   end(settlements: Settlement[], abortReason: Error | undefined): void {
     const failed = settlements.find(({ verb }) => verb === 'fail' || verb === 'terminal')
+    const step = failed?.stepFailure?.name
+    if (step !== undefined) this.#process.describe({ 'millpond.step.name': step })
     if (abortReason) this.#process.end({ reason: abortReason })
     else this.#process.end(failed && { reason: failed.reason })
   }

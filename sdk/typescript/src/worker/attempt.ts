@@ -61,7 +61,7 @@ export class Attempt<J extends LeasedJob = LeasedJob> {
   running: Promise<void> | undefined
   /** Set from the start of the handler, if it is traced. */
   trace: AttemptTrace | undefined
-  readonly #owner: Owner
+  readonly owner: Owner
   readonly #kind: WorkerKind<J>
   readonly #controllers = new Map<Lease<J> | undefined, AbortController>()
   /** The shortest heartbeat of the jobs, or infinity. */
@@ -81,7 +81,7 @@ export class Attempt<J extends LeasedJob = LeasedJob> {
 
   /** `fetchedAt` is when the fetch was sent. */
   constructor(owner: Owner, kind: WorkerKind<J>, jobs: J[], fetchedAt: number, action: 'run' | 'release') {
-    this.#owner = owner
+    this.owner = owner
     this.#kind = kind
     this.leases = jobs.map((job) => new Lease(owner, job, fetchedAt, kind.replaceRefused, kind.blocking?.thread))
     this.#heartbeatMs = jobs.reduce((least, job) => Math.min(least, job.heartbeatMs ?? least), Infinity)
@@ -94,6 +94,10 @@ export class Attempt<J extends LeasedJob = LeasedJob> {
     else this.#start()
   }
 
+  get remainingMs(): number {
+    return this.#deadline - now()
+  }
+
   /** Returns the signal of the call, or of one job. It is created on first use, since that costs more than a short job. */
   signal(lease?: Lease<J>): AbortSignal {
     // Jobs that have no heartbeats and share a timeout cannot end before each other.
@@ -103,7 +107,7 @@ export class Attempt<J extends LeasedJob = LeasedJob> {
 
   /** Passes a warning to the worker's listener. */
   report(warning: MillpondError): void {
-    this.#owner.report(warning)
+    this.owner.report(warning)
   }
 
   /** Throws if the handler has ended, was aborted or is past its timeout. */
@@ -122,10 +126,13 @@ export class Attempt<J extends LeasedJob = LeasedJob> {
     if (this.#decision) throw this.#decision.reason
   }
 
-  /** Ends a decided attempt whose handler will never return. */
-  abandon(): void {
-    this.running = undefined
-    this.#end(() => RELEASE)
+  undecide(): void {
+    if (this.#state !== 'ended') this.#decision = undefined
+  }
+
+  /** Aborts the signal of the call, and lets the attempt go on. */
+  abortSignal(reason: Error): void {
+    this.#controller(undefined).abort(reason)
   }
 
   /** Aborts the handler of a single job whose lease the server has refused, and returns the reason. */
@@ -205,7 +212,7 @@ export class Attempt<J extends LeasedJob = LeasedJob> {
         ask = this.#held().some(({ renewedAt }) => this.#mayBeEnding(renewedAt, 1))
       }
     } catch (error) {
-      if (this.#state === 'starting') this.#owner.report(error)
+      if (this.#state === 'starting') this.owner.report(error)
       return this.#end(() => RELEASE)
     }
     if (this.#state === 'starting') this.#start()
@@ -222,7 +229,7 @@ export class Attempt<J extends LeasedJob = LeasedJob> {
       if (this.#kind.blocking) this.#timeOutIfOverdue()
       this.#end(settlementOf)
     }
-    const trace = AttemptTrace.start(this.#owner.session.tracing, this.#kind.destination ?? this.#owner.queue, leases)
+    const trace = AttemptTrace.start(this.owner.session.tracing, this.#kind.destination ?? this.owner.queue, leases)
     this.trace = trace
     const run = () => this.#kind.run(leases, this)
     // The handlers of one fetch start in one tick, so without a scope they would see each other's `enterWith`.
@@ -246,13 +253,13 @@ export class Attempt<J extends LeasedJob = LeasedJob> {
   /** Fails each job at its own timeout, so that a short one does not cut off the rest of its batch. */
   #scheduleTimeout(startedAt: number): void {
     const rest = this.leases.filter((lease) => !this.#early.has(lease))
-    const timeoutMs = rest.reduce((least, { job }) => Math.min(least, this.#owner.timeoutMs(job)), Infinity)
+    const timeoutMs = rest.reduce((least, { job }) => Math.min(least, this.owner.timeoutMs(job)), Infinity)
     this.#deadline = startedAt + timeoutMs
     this.#timeOut = () => {
       const error = this.#kind.timeoutError(timeoutMs)
       const failure = this.#kind.failure(error)
-      const due = rest.filter(({ job }) => this.#owner.timeoutMs(job) <= timeoutMs)
-      const hasTimeLeft = (lease: Lease<J>) => this.#owner.timeoutMs(lease.job) > timeoutMs
+      const due = rest.filter(({ job }) => this.owner.timeoutMs(job) <= timeoutMs)
+      const hasTimeLeft = (lease: Lease<J>) => this.owner.timeoutMs(lease.job) > timeoutMs
       if (!this.#held().some(hasTimeLeft)) return this.#end(() => failure, error)
       for (const lease of due) this.#early.set(lease, this.#failEarly(lease, failure, error))
       this.#scheduleTimeout(startedAt)
@@ -278,7 +285,7 @@ export class Attempt<J extends LeasedJob = LeasedJob> {
     if (lease.state.name !== 'stored') return
     const { id } = lease.job
     const message = `lost the lease of job ${id}: it timed out while the handler of its batch kept running`
-    this.#owner.report(new MillpondError('lease_lost', message, { value: id, cause }))
+    this.owner.report(new MillpondError('lease_lost', message, { value: id, cause }))
     await this.#announce([lease], durationMs)
   }
 
@@ -291,14 +298,14 @@ export class Attempt<J extends LeasedJob = LeasedJob> {
         if (lease.hasEnded || lease.isRenewing) continue
         lease.renew().then(
           (held) => held || this.#onLost(lease),
-          (error: unknown) => lease.isHeld && this.#owner.report(error)
+          (error: unknown) => lease.isHeld && this.owner.report(error)
         )
       }
     })
   }
 
   #noteOutlived(lease: Lease<J>): void {
-    if (this.#kind.abortsOn === 'cancellation') this.#owner.loop?.onOutlived(lease, this.running, this.handled)
+    if (this.#kind.abortsOn === 'cancellation') this.owner.loop?.onOutlived(lease, this.running, this.handled)
   }
 
   #onLost(lease: Lease<J>): void {
@@ -328,7 +335,7 @@ export class Attempt<J extends LeasedJob = LeasedJob> {
     if (this.#kind.conclude) settlements = await this.#kind.conclude(leases, settlements)
     this.trace?.end(settlements, this.#abortReason)
     const holdMs = settlements.reduce((most, own) => Math.max(most, own.holdMs ?? 0), 0)
-    if (holdMs > 0) await this.#owner.loop?.hold(holdMs)
+    if (holdMs > 0) await this.owner.loop?.hold(holdMs)
     const settling = this.trace
       ? [this.trace.settle(leases, settlements)]
       : leases.map((lease, index) => lease.settle(settlements[index] as Settlement))
@@ -342,7 +349,7 @@ export class Attempt<J extends LeasedJob = LeasedJob> {
     let announcing: Promise<void>[] | undefined
     for (const lease of leases) {
       const { state } = lease
-      const own = state.name === 'stored' && this.#kind.announce?.(this.#owner, lease, state.settlement, durationMs)
+      const own = state.name === 'stored' && this.#kind.announce?.(this.owner, lease, state.settlement, durationMs)
       if (own) (announcing ??= []).push(own)
     }
     return announcing && Promise.all(announcing)

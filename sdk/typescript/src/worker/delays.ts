@@ -23,11 +23,11 @@ export class SnoozeError extends Error {
   /** Whether the whole queue is held for the same time. Default: false. */
   readonly holdQueue: boolean
 
-  constructor(options: { delayMs: number; holdQueue?: boolean }) {
-    refuseUnknown(options, ['delayMs', 'holdQueue'])
+  constructor(options: { delayMs: number; holdQueue?: boolean; cause?: unknown }) {
+    refuseUnknown(options, ['delayMs', 'holdQueue', 'cause'])
     const { delayMs, holdQueue = false } = options
     if (typeof holdQueue !== 'boolean') throw invalidField('holdQueue', holdQueue, 'a boolean')
-    super(`snoozed for ${delayMs} ms`)
+    super(`snoozed for ${delayMs} ms`, options)
     this.delayMs = checkDelay(delayMs, holdQueue ? HOLD_MAX_MS : DELAY_MAX_MS)
     this.holdQueue = holdQueue
   }

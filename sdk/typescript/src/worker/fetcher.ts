@@ -121,7 +121,7 @@ export class Fetcher {
 
   /** A fetch that cannot be abandoned gains nothing from a short timeout, and would lose its jobs. */
   #timeoutMs(queue: string): number {
-    return this.#connection.server.supports('watch') ? this.#timeouts.of(queue) : TRY_TIMEOUT_MS
+    return this.#connection.server.supports('fetch_number') ? this.#timeouts.of(queue) : TRY_TIMEOUT_MS
   }
 
   /** `deadline` is a function because the timeout is longer for the repeat that an older server needs. */

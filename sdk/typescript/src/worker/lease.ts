@@ -227,7 +227,7 @@ export class Lease<J extends LeasedJob = LeasedJob> implements RunningLease {
 
   /** Sends a settlement, with the last report if possible. Returns what listeners are to see, if it was stored. */
   async #store(settlement: Settlement): Promise<Settlement | undefined> {
-    const { verb, output } = settlement
+    const { verb, output, stepFailure } = settlement
     if (verb === 'none' || verb === 'refused') return undefined
     try {
       // JSON would turn it into null, which counts as no output.
@@ -241,6 +241,8 @@ export class Lease<J extends LeasedJob = LeasedJob> implements RunningLease {
     } catch (error) {
       // An older server cannot record the reason, and the completion matters more.
       if (settlement.outputError && hasCode(error, 'unknown_field')) return this.#store({ verb })
+      if (stepFailure?.numbers.length && hasCode(error, 'unknown_field'))
+        return this.#store({ ...settlement, stepFailure: { ...stepFailure, numbers: [] } })
       if (!isUnstorable(error) || output === undefined || settlement.isLastResort) throw error
       const stored = await this.#store(this.#replaceRefused(settlement, error, this.#owner))
       return stored?.verb === verb ? settlement : stored

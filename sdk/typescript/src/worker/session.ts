@@ -1,5 +1,6 @@
 /** What the handles and workers of one client share. */
 
+import { canonicalJobId } from '../base/ids.js'
 import { TransientMap } from '../base/transient-map.js'
 import type { Connection } from '../http/connection.js'
 import { JobBatcher } from '../send/batching.js'
@@ -62,7 +63,7 @@ export class Session {
   noteSettled(queue: string, jobs: readonly { id: string; leaseGeneration?: string }[]): void {
     if (this.leases.size === 0) return
     for (const job of jobs) {
-      const lease = this.leases.get(job.id.toLowerCase())
+      const lease = this.leases.get(canonicalJobId(job.id))
       if (lease?.queue !== queue) continue
       // The handler of an earlier attempt can still be running.
       if (job.leaseGeneration !== undefined && job.leaseGeneration !== lease.job.leaseGeneration) continue
@@ -72,7 +73,7 @@ export class Session {
 
   /** Sends what the handlers of these jobs have reported, if anything. The server refuses that once a job is settled. */
   sendReports(jobs: readonly { id: string }[]): Promise<unknown> | undefined {
-    const sending = jobs.flatMap(({ id }) => this.leases.get(id.toLowerCase())?.sendReports() ?? [])
+    const sending = jobs.flatMap(({ id }) => this.leases.get(canonicalJobId(id))?.sendReports() ?? [])
     return sending.length > 0 ? Promise.all(sending) : undefined
   }
 

@@ -20,6 +20,18 @@ export interface LeasedJob {
   traceContext?: TraceContext
 }
 
+/** The steps and waits whose errors a handler has passed on. */
+export interface StepFailure {
+  /** The name of the first. */
+  name: string | undefined
+  /** Those that are not final run again. */
+  numbers: number[]
+  /** The first wait among them, which is all that an older server accepts. */
+  wait: number | undefined
+  /** Whether a retry could only replay the error. */
+  isFinal: boolean
+}
+
 export interface Settlement {
   /** `none`: the handler settled the job, or lets the lease expire. `refused`: its own completion was refused. */
   verb: Exclude<Verb, 'touch'> | 'none' | 'refused'
@@ -30,8 +42,7 @@ export interface Settlement {
   delayMs?: number
   /** For `release`: the numbers of the sleeps and waits that suspend the job. */
   waitFor?: number[]
-  /** For `fail` and `terminal`: the number of the wait that threw `reason`, which the next run repeats. */
-  failedStep?: number
+  stepFailure?: StepFailure
   /** How long the worker holds the queue, before it sends the settlement. */
   holdMs?: number
   /** The settlement is sent once this resolves. */

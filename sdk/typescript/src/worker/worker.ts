@@ -136,6 +136,7 @@ export class Worker {
       report: (error) => defer(() => report(error)),
       timeoutMs: (job) => Math.min(timeoutMs, job.expireInMs),
       loop: {
+        stopping: this.#stopping.signal,
         completeWithFetch: (job) => this.#completeWithFetch(job),
         keepSlot: () => this.#keepSlot(),
         hold: (delayMs) => this.#hold(delayMs),

@@ -17,16 +17,22 @@ export function manualClock() {
       return timer
     },
     clearTimeout: (timer) => timers.delete(timer),
+    /** Returns the time until the next timer. */
+    idleMs: () => Math.min(...[...timers].map(({ at }) => at - time)),
+    fireNext() {
+      const [next] = [...timers].sort((a, b) => a.at - b.at)
+      if (!next) return
+      time = next.at
+      timers.delete(next)
+      next.callback()
+    },
     /** Fires each timer at its own time, and lets promises settle in between. */
     async advance(durationMs) {
       const end = time + durationMs
       for (;;) {
         await setImmediate()
-        const [next] = [...timers].sort((a, b) => a.at - b.at)
-        if (!next || next.at > end) break
-        time = next.at
-        timers.delete(next)
-        next.callback()
+        if (time + clock.idleMs() > end) break
+        clock.fireNext()
       }
       time = end
     }

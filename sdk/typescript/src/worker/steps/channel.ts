@@ -4,14 +4,17 @@ import { now } from '../../base/clock.js'
 import { hasCode, MillpondError, refuseUnknown } from '../../base/errors.js'
 import { encode } from '../../base/exact-json.js'
 import { newJobId } from '../../base/ids.js'
-import { call, list, toArray, type CallOptions } from '../../http/api.js'
+import { call, type CallOptions } from '../../http/api.js'
 import { bodyOf, Coalescer, type Item } from '../../http/coalescer.js'
 import type { Connection } from '../../http/connection.js'
 import { tryTimeoutMs } from '../../http/retry.js'
 import type * as wire from '../../wire/generated.js'
-import { jobQueuePath, segment } from '../../wire/paths.js'
+import { jobPath, jobQueuePath } from '../../wire/paths.js'
 import { BYTES_PER_REQUEST, STEPS_PER_REQUEST } from '../../wire/request-limits.js'
-import type { JobStep, SentSignal, SignalOptions } from '../../wire/step-types.js'
+import type { SentSignal, SignalOptions } from '../../wire/step-types.js'
+import type { StoredJournal } from './types.js'
+
+type Page = StoredJournal & { nextPageToken?: string }
 
 export class StepChannel {
   readonly #connection: Connection
@@ -29,8 +32,17 @@ export class StepChannel {
     return this.#steps.add(queue, { id: String(++this.#count), json })
   }
 
-  async list(queue: string, id: string, options?: CallOptions): Promise<JobStep[]> {
-    return toArray(list<JobStep>(this.#connection, `${jobPath(queue, id)}/steps`, 'steps', options)).catch(explain)
+  async read(queue: string, id: string, options?: CallOptions): Promise<StoredJournal> {
+    const readPage = (pageToken?: string) => {
+      const request = { ...options, query: { pageToken } }
+      return call<Page>(this.#connection, 'GET', `${jobPath(queue, id)}/steps`, request).catch(explain)
+    }
+    const first = await readPage()
+    for (let page = first; page.nextPageToken;) {
+      page = await readPage(page.nextPageToken)
+      first.steps.push(...page.steps)
+    }
+    return first
   }
 
   async signal(queue: string, id: string, name: string, data: unknown, options: SignalOptions): Promise<SentSignal> {
@@ -45,9 +57,9 @@ export class StepChannel {
     return idempotencyKey === options.idempotencyKey ? sent : { ...sent, created: true }
   }
 
-  /** Ends the job's sleeps and waits of this name. */
-  async wake(queue: string, id: string, name: string): Promise<void> {
-    await call(this.#connection, 'POST', `${jobPath(queue, id)}:wake`, { body: { name } })
+  /** Ends the job's sleeps and waits of a name, or with `lingerMs` only its suspension. */
+  async wake(queue: string, id: string, body: { name: string } | { lingerMs: number }): Promise<void> {
+    await call(this.#connection, 'POST', `${jobPath(queue, id)}:wake`, { body })
   }
 
   async #post(queue: string, steps: Item[]): Promise<wire.JobStepResult[]> {
@@ -56,10 +68,6 @@ export class StepChannel {
     const posting = this.#connection.request<wire.JobStepsStored>('POST', `${jobQueuePath(queue)}:step`, request)
     return (await posting.catch(explain)).results
   }
-}
-
-function jobPath(queue: string, id: string): string {
-  return `${jobQueuePath(queue)}/jobs/${segment('id', id)}`
 }
 
 /** Rethrows an error, and says what a missing route means. */

@@ -2,21 +2,60 @@
 
 import { types } from 'node:util'
 
-import { invalidField, messageOf, refuseUnknown, TerminalError } from '../../base/errors.js'
+import { checkInteger, invalidField, messageOf, refuseUnknown, TerminalError } from '../../base/errors.js'
 import { encode } from '../../base/exact-json.js'
 import { wellFormedJson } from '../../base/well-formed.js'
-import type { WaitOptions } from '../../wire/step-types.js'
+import { duration } from '../../wire/convert.js'
+import type { StandardSchema } from '../../wire/schema.js'
+import type { StepOptions, WaitOptions } from '../../wire/step-types.js'
 import { checkDelay, DELAY_MAX_MS } from '../delays.js'
+import type { StepSettings } from './types.js'
 
 /** The server's limits. */
 const NAME_BYTES_MAX = 255
 const RESULT_BYTES_MAX = 1024 * 1024
+const RETRIES_MAX = 1_000_000
 
 /** Returns the error with which a step fails its job for good. */
 export function refusal(name: unknown, cause: unknown): TerminalError {
   const step = typeof name === 'string' ? `step ${JSON.stringify(name.slice(0, NAME_BYTES_MAX))}` : 'a step'
   // The step's position in a shared request means nothing to a reader.
   return new TerminalError(`${step}: ${messageOf(cause).replace(/^steps\[\d+\]\./, '')}`)
+}
+
+export function needsNewerServer(name: string, feature: string): TerminalError {
+  return refusal(name, `this Millpond server does not support ${feature}; upgrade it`)
+}
+
+/** Returns the result of a step's check, or throws its refusal. */
+export function checked<T>(name: unknown, check: () => T): T {
+  try {
+    return check()
+  } catch (error) {
+    throw refusal(name, error)
+  }
+}
+
+export function checkStepOptions(options: StepOptions): void {
+  refuseUnknown(options, ['retries', 'retryDelayMs'])
+  const { retries, retryDelayMs } = options
+  if (retries !== undefined) checkInteger('retries', retries, 0, RETRIES_MAX)
+  if (retryDelayMs === undefined) return
+  if (retries === undefined) throw invalidField('retryDelayMs', retryDelayMs, 'none without retries')
+  duration('retryDelayMs', retryDelayMs)
+  checkDelay(retryDelayMs, DELAY_MAX_MS, 'retryDelayMs')
+}
+
+/** Returns the schema of a signal, and refuses a name that a task with signals does not declare. */
+export function declaredSchema(signals: StepSettings['signals'], name: string): StandardSchema | undefined {
+  if (!signals || Object.hasOwn(signals, name)) return signals?.[name]
+  throw invalidField('name', name, `one of the task's signals: ${Object.keys(signals).join(', ')}`)
+}
+
+export function checkSchema(field: string, schema: StandardSchema): void {
+  if (typeof schema?.['~standard']?.validate !== 'function') {
+    throw invalidField(field, schema, 'a Standard Schema, such as one of zod, Valibot or ArkType')
+  }
 }
 
 export function checkName(name: unknown): void {
@@ -36,15 +75,22 @@ export function resultJson(result: unknown): string | undefined {
 }
 
 export function sleepMs(until: number | Date): number {
-  return checkDelay(types.isDate(until) ? until.getTime() - Date.now() : until, DELAY_MAX_MS, 'the duration')
+  return types.isDate(until) ? sleepUntilMs(until) : sleepForMs(until)
+}
+
+export function sleepForMs(durationMs: number): number {
+  return checkDelay(durationMs, DELAY_MAX_MS, 'the duration')
+}
+
+export function sleepUntilMs(time: Date): number {
+  if (!types.isDate(time) || Number.isNaN(time.getTime())) throw invalidField('the time', time, 'a valid Date')
+  return sleepForMs(time.getTime() - Date.now())
 }
 
 /** Checks the options of a wait, and returns its timeout. */
 export function waitMs(options: WaitOptions): number | undefined {
   refuseUnknown(options, ['timeoutMs', 'schema'])
   const { timeoutMs, schema } = options
-  if (schema !== undefined && typeof schema?.['~standard']?.validate !== 'function') {
-    throw invalidField('schema', schema, 'a Standard Schema')
-  }
+  if (schema !== undefined) checkSchema('schema', schema)
   return timeoutMs === undefined ? undefined : checkDelay(timeoutMs, DELAY_MAX_MS, 'timeoutMs')
 }

@@ -2,7 +2,7 @@
 
 import { shareBetweenCopies, TerminalError } from '../../base/errors.js'
 
-/** Unwinds a handler whose job has to wait. The job is suspended even if the handler catches it. */
+/** The reason of a suspended job's signal. `sleep` and `waitForSignal` throw it, and catching it changes nothing. */
 export class SuspendedError extends Error {
   static {
     shareBetweenCopies(this, 'SuspendedError')
@@ -11,7 +11,7 @@ export class SuspendedError extends Error {
   override readonly name: string = 'SuspendedError'
 }
 
-/** A wait has timed out. Unless the handler catches it, the job fails for good. A manual retry waits again. */
+/** A wait has timed out. Unless the handler catches it, the job fails for good. */
 export class SignalTimeoutError extends TerminalError {
   static {
     shareBetweenCopies(this, 'SignalTimeoutError')

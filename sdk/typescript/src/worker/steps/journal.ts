@@ -1,30 +1,54 @@
 /** The stored steps of a leased job. Requests are repeated through an outage for as long as the attempt lasts. */
 
 import { hasCode, isQueueGone, MillpondError, TerminalError } from '../../base/errors.js'
-import { duration } from '../../wire/convert.js'
+import { wellFormedJson } from '../../base/well-formed.js'
+import { duration, fromWire } from '../../wire/convert.js'
 import type { ActiveJob } from '../../wire/types.js'
 import { type Attempt } from '../attempt.js'
 import type { Lease } from '../lease.js'
 import { rejection } from '../native-kind.js'
 import type { Session } from '../session.js'
+import type { Settlement } from '../settlement.js'
 import { refusal } from './checks.js'
-import type { Journal, StepKey, StoredStep } from './runner.js'
+import type { Journal, StepKey, StoredJournal, StoredStep, Write } from './types.js'
 
 /** The statuses of a step that a retry of the job could not store either. */
 const REFUSALS = [400, 404, 405, 413]
 
 export class LeaseJournal implements Journal {
   readonly scope: string
+  readonly job: ActiveJob
   readonly #session: Session
   readonly #attempt: Attempt<ActiveJob>
   readonly #lease: Lease<ActiveJob>
-  #earlier: Promise<Map<string, StoredStep>> | undefined
+  readonly #warnings = new Set<string>()
 
   constructor(session: Session, attempt: Attempt<ActiveJob>) {
     this.#session = session
     this.#attempt = attempt
     this.#lease = attempt.leases[0] as Lease<ActiveJob>
-    this.scope = this.#lease.job.stepScope ?? this.#lease.job.id
+    this.job = this.#lease.job
+    this.scope = this.job.stepScope ?? this.job.id
+  }
+
+  get time(): number {
+    return Date.now()
+  }
+
+  get timeoutMs(): number {
+    return this.#attempt.owner.timeoutMs(this.job)
+  }
+
+  get remainingMs(): number {
+    return this.#attempt.remainingMs
+  }
+
+  get isStopping(): boolean {
+    return this.#attempt.owner.loop?.stopping.aborted ?? false
+  }
+
+  get isWritable(): boolean {
+    return this.#lease.state.name === 'held' && !this.#lease.isSettledByHandler
   }
 
   throwIfEnded(): void {
@@ -32,55 +56,75 @@ export class LeaseJournal implements Journal {
     this.#attempt.throwIfEnded()
   }
 
-  find(key: StepKey): Promise<StoredStep | undefined> | undefined {
-    if (!this.#lease.job.stepCount) return undefined
-    return (this.#earlier ??= this.#list()).then((steps) => steps.get(textOf(key)))
+  async load(): Promise<StoredJournal> {
+    const options = { retry: false, untraced: true }
+    const stored = await this.#persist(() => this.#session.steps.read(this.#lease.queue, this.job.id, options))
+    this.throwIfEnded()
+    return stored
   }
 
-  async store(key: StepKey, durationMs: number | undefined, json?: string): Promise<StoredStep> {
-    const { queue, job } = this.#lease
-    const { kind, name, occurrence } = key
-    const length = durationMs === undefined ? undefined : duration('duration', durationMs)
-    const head = JSON.stringify({
-      id: job.id,
-      lease_generation: job.leaseGeneration,
-      kind,
-      name,
-      occurrence,
-      duration: length
-    })
-    const body = json === undefined ? head : `${head.slice(0, -1)},"result":${json}}`
-    const storing = this.#persist(() => this.#session.steps.store(queue, body))
-    const { outcome, step, error } = await storing.catch((cause: unknown) => {
-      throw cause instanceof MillpondError && REFUSALS.includes(cause.status ?? 0) ? refusal(name, cause) : cause
-    })
-    if (outcome === 'refused') throw new TerminalError(error)
-    if (!step) this.#lose()
-    if (outcome === 'stored' && json !== undefined) step.result = JSON.parse(json)
-    return step
+  async store(write: Write): Promise<StoredStep | undefined> {
+    const { server } = this.#session.connection
+    const isCurrent = server.supports('step_order')
+    if (!isCurrent && (write.error || write.number !== undefined || write.kind === 'input')) return undefined
+    try {
+      return await this.#send(isCurrent ? write : { ...write, order: undefined, replay: undefined })
+    } catch (error) {
+      if (!(error instanceof MillpondError && REFUSALS.includes(error.status ?? 0))) throw error
+      if (!isCurrent || (error.code !== 'unknown_field' && error.field?.endsWith('.kind') !== true))
+        throw refusal(write.name, error)
+      server.noteLacking('step_order')
+      return this.store(write)
+    }
   }
 
   trace<T>({ name, occurrence }: StepKey, run: () => Promise<T>): Promise<T> {
     return this.#attempt.trace?.step(name, occurrence, run) ?? run()
   }
 
-  decide(reason: unknown, waitFor?: number[]): void {
-    this.#attempt.decide(waitFor ? { verb: 'release', waitFor } : rejection(reason), reason)
+  decide(reason: unknown, release?: Partial<Settlement>): void {
+    this.#attempt.decide(release ? { verb: 'release', ...release } : rejection(reason), reason)
   }
 
-  abandon(): void {
-    this.#attempt.abandon()
+  undecide(): void {
+    this.#attempt.undecide()
+  }
+
+  abort(reason: Error): void {
+    this.#attempt.abortSignal(reason)
+  }
+
+  async wake(lingerMs: number): Promise<void> {
+    await this.#attempt.settled
+    const waking = () => this.#session.steps.wake(this.#lease.queue, this.job.id, { lingerMs })
+    await this.#lease.requests.persist(waking)
   }
 
   warn(message: string): void {
-    const { id } = this.#lease.job
+    if (this.#warnings.has(message)) return
+    this.#warnings.add(message)
+    const { id } = this.job
+    this.#lease.reporter?.log(`warning: ${message}`)
     this.#attempt.report(new MillpondError('invalid_state', `job ${id}: ${message}`, { value: id }))
   }
 
-  async #list(): Promise<Map<string, StoredStep>> {
-    const { queue, job } = this.#lease
-    const steps = await this.#persist(() => this.#session.steps.list(queue, job.id, { retry: false, untraced: true }))
-    return new Map(steps.filter((step) => !step.superseded).map((step) => [textOf(step), step]))
+  async #send({ resultJson, durationMs, retryDelayMs, ...fields }: Write): Promise<StoredStep | undefined> {
+    const head = JSON.stringify({
+      id: this.job.id,
+      lease_generation: this.job.leaseGeneration,
+      duration: durationMs === undefined ? undefined : duration('duration', durationMs),
+      retry_delay: retryDelayMs === undefined ? undefined : duration('retryDelayMs', retryDelayMs),
+      ...fields
+    })
+    const body = `${wellFormedJson(head).slice(0, -1)}${resultJson === undefined ? '' : `,"result":${resultJson}`}}`
+    const { outcome, step, error, retry_limit } = await this.#persist(() =>
+      this.#session.steps.store(this.#lease.queue, body)
+    )
+    if (outcome === 'refused') throw new TerminalError(error)
+    if (outcome === 'stale') this.#lose()
+    if (retry_limit !== undefined) this.job.retryLimit = retry_limit
+    if (step && outcome === 'stored' && resultJson !== undefined) step.result = JSON.parse(resultJson)
+    return fromWire(step)
   }
 
   async #persist<T>(request: () => Promise<T>): Promise<T> {
@@ -98,8 +142,4 @@ export class LeaseJournal implements Journal {
       throw new MillpondError('invalid_state', 'a step cannot be stored after complete')
     throw this.#attempt.abortLost(this.#lease)
   }
-}
-
-function textOf({ kind, occurrence, name }: StepKey): string {
-  return `${kind} ${occurrence} ${name}`
 }

@@ -1,42 +1,85 @@
-/** Steps without a server, for `Task.run`. Nothing is stored, and nothing waits. */
+/** Steps without a server, for `Task.run`. Time passes whenever the handler waits. */
 
 import { invalidField, MillpondError } from '../../base/errors.js'
-import type { Steps } from '../../wire/step-types.js'
 import { resultJson } from './checks.js'
-import { stepCalls, StepRunner, type StepKey, type StoredStep } from './runner.js'
+import type { Journal, StepKey, StoredStep, Write } from './types.js'
 
-/** Calls a handler. The first wait for each name in `signals` gets that data, and other waits time out. */
-export function runLocally<T>(
-  scope: string,
-  signals: Record<string, unknown>,
-  handler: (steps: Steps) => Promise<T>
-): Promise<T> {
-  if (typeof signals !== 'object' || signals === null)
-    throw invalidField('signals', signals, 'an object of data by name')
-  const outcomeOf = ({ kind, name, occurrence }: StepKey, durationMs?: number, json?: string): StoredStep => {
-    if (kind !== 'wait') return completed(json)
-    if (occurrence === 1 && Object.hasOwn(signals, name)) return completed(resultJson(signals[name]))
-    if (durationMs !== undefined) return { number: 0, state: 'timed_out' }
-    const remedy = 'pass signals or waitForSignal in the second argument of run'
-    throw new MillpondError('invalid_state', `the wait for signal ${JSON.stringify(name)} would never end: ${remedy}`)
+export class LocalJournal implements Journal {
+  readonly scope: string
+  readonly job: Journal['job']
+  readonly timeoutMs = Infinity
+  readonly remainingMs = Infinity
+  readonly isStopping = false
+  readonly isWritable = true
+  readonly #signals: Map<string, unknown>
+  readonly #steps: StoredStep[] = []
+  time = Date.now()
+
+  /** The first wait for each name in `signals` gets that data. */
+  constructor(scope: string, queue: string, signals: Record<string, unknown>) {
+    if (typeof signals !== 'object' || signals === null)
+      throw invalidField('signals', signals, 'an object of data by name')
+    this.scope = scope
+    this.job = { queue, retryCount: 0 }
+    this.#signals = new Map(Object.entries(signals))
   }
-  return new Promise((resolve, reject) => {
-    const runner = new StepRunner({
-      scope,
-      throwIfEnded() {},
-      find: () => undefined,
-      store: (...step) => Promise.resolve().then(() => outcomeOf(...step)),
-      trace: (_, run) => run(),
-      decide() {},
-      warn() {},
-      abandon: reject
-    })
-    Promise.allSettled([handler(stepCalls(() => runner))])
-      .then(([outcome]) => runner.finish(outcome) as Promise<T>)
-      .then(resolve, reject)
-  })
-}
 
-function completed(json: string | undefined): StoredStep {
-  return { number: 0, state: 'completed', result: json && JSON.parse(json) }
+  store(write: Write): Promise<StoredStep> {
+    const step = this.#steps[write.number ?? -1] ?? this.#create(write)
+    if (write.cancel && step.signalTime) this.#signals.set(step.name, step.result)
+    if (write.cancel) Object.assign(step, { state: 'cancelled', superseded: true })
+    return Promise.resolve({ ...step })
+  }
+
+  skipTime(numbers: number[]): void {
+    const endOf = (step: StoredStep) => Number(step.deadline ?? Number.MAX_VALUE)
+    const [first] = numbers.flatMap((number) => this.#steps[number] ?? []).sort((a, b) => endOf(a) - endOf(b))
+    if (!first?.deadline) {
+      const remedy = 'pass signals in the second argument of run'
+      throw new MillpondError(
+        'invalid_state',
+        `the wait for signal ${JSON.stringify(first?.name)} would never end: ${remedy}`
+      )
+    }
+    this.time = first.deadline.getTime()
+    first.endTime = first.deadline
+    first.state = first.kind === 'wait' ? 'timed_out' : 'completed'
+  }
+
+  trace<T>(_: StepKey, run: () => Promise<T>): Promise<T> {
+    return run()
+  }
+
+  warn(message: string): void {
+    process.emitWarning(`task ${this.job.queue}: ${message}`)
+  }
+
+  throwIfEnded(): void {}
+  decide(): void {}
+  undecide(): void {}
+  abort(): void {}
+  async wake(): Promise<void> {}
+
+  #create(write: Write): StoredStep {
+    const { kind, name, durationMs, error } = write
+    const startTime = new Date(this.time)
+    const step = {
+      ...write,
+      number: this.#steps.length,
+      state: error ? 'failed' : 'completed',
+      startTime
+    } as StoredStep
+    let json = write.resultJson
+    if (kind === 'wait' && this.#signals.has(name)) {
+      json = resultJson(this.#signals.get(name))
+      this.#signals.delete(name)
+      step.signalTime = startTime
+    } else if (kind !== 'run') {
+      step.state = 'pending'
+      if (durationMs !== undefined) step.deadline = new Date(this.time + durationMs)
+    }
+    if (json !== undefined) step.result = JSON.parse(json)
+    this.#steps.push(step)
+    return step
+  }
 }

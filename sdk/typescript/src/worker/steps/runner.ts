@@ -1,294 +1,319 @@
-/**
- * The steps of one call of a handler. Once the job is suspended or a step cannot be stored, the runner halts: no
- * further step starts, and that reason settles the job whatever the handler does.
- */
+/** The calls of one run of a handler, and the decision to suspend its job. README.md explains the parts. */
 
-import { AsyncLocalStorage } from 'node:async_hooks'
-import { createHash } from 'node:crypto'
+import { AsyncResource } from 'node:async_hooks'
 
-import { now, setImmediate } from '../../base/clock.js'
-import { invalidField, messageOf, MillpondError, TerminalError } from '../../base/errors.js'
-import { parse, rethrowAsTerminal, type StandardSchema } from '../../wire/schema.js'
-import type { JobStep, StepContext, Steps, WaitOptions } from '../../wire/step-types.js'
-import { checkName, refusal, resultJson, sleepMs, waitMs } from './checks.js'
-import { SignalTimeoutError, SuspendedError } from './errors.js'
+import { clearTimeout, setImmediate, setTimeout } from '../../base/clock.js'
+import { MillpondError } from '../../base/errors.js'
+import { Call, numbersOf, type Failure } from './call.js'
+import { History } from './history.js'
+import { Parked } from './parked.js'
+import { Sequence } from './sequence.js'
+import { Suspension } from './suspension.js'
+import type { Journal, StepKey, StepSettings, StoredJournal, Write } from './types.js'
+import { Unsaved } from './unsaved.js'
 
 /** Further calls of a halted handler never settle. A loop that catches every error would block the process. */
 const REFUSED_CALLS_MAX = 10
+const REPLAY_GRACE_MS = 2000
+/** The time for a branch that has got an outcome, such as the winner of a race, to make a quick query. */
+const BRANCH_LINGER_MS = 50
+/** The share of an attempt's remaining time for which it can linger. */
+const LINGER_SHARE_MAX = 0.9
 
-export type StepKey = Pick<JobStep, 'kind' | 'name' | 'occurrence'>
-export type StoredStep = Pick<JobStep, 'number' | 'state' | 'result'>
+/** Once the runner is suspended or halted, no further step starts, and that settles the job whatever the handler does. */
+export type RunnerState =
+  | { name: 'running' }
+  | { name: 'suspended'; suspension: Suspension }
+  | { name: 'halted'; reason: unknown; yieldsToStepError: boolean }
 
-/** Where the steps of a job are stored, and what ends its attempt. */
-export interface Journal {
-  /** The job's part of an idempotency key. */
-  readonly scope: string
-  /** Throws if no step may start. */
-  throwIfEnded(): void
-  /** Returns what an earlier run has stored. It returns no promise if that is known to be nothing. */
-  find(key: StepKey): Promise<StoredStep | undefined> | undefined
-  /** Stores a step unless it exists, and returns the stored one. */
-  store(key: StepKey, durationMs: number | undefined, json?: string): Promise<StoredStep>
-  /** Runs a step in its span. */
-  trace<T>(key: StepKey, run: () => Promise<T>): Promise<T>
-  /** Decides the attempt: it waits for the steps with these numbers, or else fails with `reason`. */
-  decide(reason: unknown, waitFor?: number[]): void
-  /** Ends the attempt without waiting for its handler. */
-  abandon(reason: unknown): void
-  /** Reports a warning about the job. */
-  warn(message: string): void
-}
-
-/** The step whose function is the caller. Only the async context tells that from a parallel branch. */
-const enclosing = new AsyncLocalStorage<{ runner: StepRunner | undefined; name: string }>()
+export type Outcome = { value: unknown } | Failure
 
 export class StepRunner {
-  readonly #journal: Journal
-  /** The last occurrence of each kind and name. */
-  readonly #counts = new Map<string, number>()
-  /** Rejects each pending sleep and wait, by its number. */
-  readonly #pending = new Map<number, (reason: unknown) => void>()
-  readonly #stepErrors = new Set<unknown>()
-  /** What the steps of each name have thrown last. */
-  readonly #thrown = new Map<string, { cause: unknown }>()
-  /** The number of the wait that threw each timeout or schema mismatch. */
-  readonly #waitErrors = new Map<unknown, number>()
-  #inFlight = 0
-  #onIdle: (() => void) | undefined
-  /** With `yieldsToStepError`, the error of a step counts instead if the handler passes it on. */
-  #halted: { reason: unknown; yieldsToStepError?: boolean } | undefined
-  /** Whether the code that runs is the handler's immediate reaction to the suspension. */
-  #isUnwinding = false
-  #hasWarned = false
-  #hasEnded = false
+  readonly journal: Journal
+  readonly settings: StepSettings
+  readonly history: History
+  readonly sequence: Sequence
+  readonly unsaved: Unsaved
+  readonly parked: Parked
+  /** The calls that have thrown, in that order. */
+  readonly failed: Call[] = []
+  hasRunStep = false
+  /** The positions at which the handler made the calls whose outcomes it has received. */
+  readonly answeredPositions = new Set<number>()
+  /** The latest position at which the handler called a sleep or wait that has since ended. */
+  waitedFrom = -1
+  #state: RunnerState = { name: 'running' }
+  readonly #lingerMs: number
+  /** Ends the attempt without waiting for its handler. */
+  readonly #leave: () => void
+  /** The calls whose function runs, or whose outcome is on its way. */
+  readonly #active = new Set<Call>()
+  readonly #unnumbered = new Map<Call, () => void>()
+  /** The calls that go on once nothing is left to replay. */
+  readonly #postponed = new Map<Call, () => void>()
+  /** The calls that go on once something awaits them. */
+  readonly #dormant = new Map<Call, () => void>()
+  /** The steps that the next run starts, each with its snooze unless the worker is stopping. */
+  readonly #declined = new Map<Call, unknown>()
+  /** Set while the handler is idle in a wait. */
+  #idle: { timer?: NodeJS.Timeout } | undefined
+  /** The position at which the handler last awaited a call. */
+  #awaitedAt = 0
+  /** What the handler's calls so far say about it. One that was written for version 0.4 relies on `finally`. */
+  #style: 'unknown' | 'pending' | 'unwinding' = 'unknown'
+  /** Set once the handler has ended. */
+  #onDrained: (() => void) | undefined
   #refusedCalls = 0
 
-  constructor(journal: Journal) {
-    this.#journal = journal
+  constructor(journal: Journal, stored: StoredJournal, settings: StepSettings, leave: () => void) {
+    this.journal = journal
+    this.settings = settings
+    this.#lingerMs = stored.lingerMs ?? 0
+    this.#leave = leave
+    this.history = new History(stored.steps)
+    this.sequence = new Sequence(this.history, {
+      onTick: () => this.#numberCalls(),
+      onEmpty: () => this.#onEmpty(),
+      graceMs: () => Math.min(Math.max(REPLAY_GRACE_MS, this.#lingerMs), journal.remainingMs / 4)
+    })
+    this.unsaved = new Unsaved(journal)
+    this.parked = new Parked(journal, this.sequence)
+    if (settings.signals) this.expectPending()
   }
 
-  step(name: string, run: (step: StepContext) => unknown): Promise<unknown> {
-    return this.#call(async () => {
-      if (this.#halted?.reason instanceof SuspendedError) await this.#warnIfLeftBehind(name)
-      const key = this.#nextKey('run', name)
-      const thrown = this.#thrown.get(name)
-      if (typeof run !== 'function') this.#halt(refusal(name, invalidField('run', run, 'a function')))
-      this.#inFlight += 1
-      try {
-        const finding = this.#journal.find(key)
-        const found = finding && (await finding.catch(this.#halt))
-        if (finding) this.#throwIfHalted()
-        // A retry needs the failed call's occurrence and a loop's next item needs its own, but they look the same.
-        if (thrown && !found) this.#halt(repeatedAfterError(name, thrown.cause), true)
-        return (found ?? (await this.#journal.trace(key, () => this.#runAndStore(key, run)))).result
-      } finally {
-        this.#land()
-      }
+  get state(): RunnerState {
+    return this.#state
+  }
+
+  /** Notes that the handler uses a feature with which a suspension leaves its promises pending. */
+  expectPending(): void {
+    if (this.#style === 'unknown') this.#style = 'pending'
+  }
+
+  /** Makes a call. `prepare` checks its arguments, and returns what works it once it is numbered. */
+  call(kind: StepKey['kind'], name: string, unwinds: boolean, prepare: (call: Call) => () => Promise<void>) {
+    const call = new Call(kind, name, unwinds, this.#onAwaited)
+    if (this.#state.name !== 'running' || this.#onDrained) return this.#refuse(call)
+    const { current, position } = this.sequence
+    call.after = current?.failure ? current : current?.after
+    call.position = position
+    if (unwinds) this.#style = 'unwinding'
+    else if (kind !== 'run') this.expectPending()
+    try {
+      this.journal.throwIfEnded()
+      const work = prepare(call)
+      const start = () => this.work(call, work)
+      if (this.history.claim(call)) start()
+      else this.#unnumbered.set(call, AsyncResource.bind(start))
+    } catch (error) {
+      call.reject(this.halt(error))
+    }
+    return call.promise
+  }
+
+  /** Delivers a call's outcome in its turn. `write` stores it, if it is not stored yet. */
+  deliver(call: Call, outcome: Outcome, write?: Write, onTurn?: () => void): void {
+    this.sequence.offer(call, () => {
+      onTurn?.()
+      call.state = 'delivered'
+      this.#active.delete(call)
+      this.answeredPositions.add(call.position)
+      if (write) this.unsaved.outcomes.set(call, write)
+      if (call.kind !== 'run') this.waitedFrom = Math.max(this.waitedFrom, call.position)
+      if ('value' in outcome) return call.resolve(outcome.value)
+      call.failure = outcome
+      this.failed.push(call)
+      call.reject(outcome.error)
     })
   }
 
-  sleep(name: string, until: number | Date): Promise<void> {
-    return this.#call(async () => {
-      await this.#wait(this.#nextKey('sleep', name), this.#checked(name, sleepMs, until))
+  /** Resolves if the call's pending step ends during this run. */
+  park(call: Call): Promise<void> {
+    return this.#pause(call, (resume) => this.parked.add(call, resume))
+  }
+
+  /** Resolves once nothing is left to replay. */
+  postpone(call: Call): Promise<void> {
+    return this.#pause(call, (resume) => this.#postponed.set(call, resume))
+  }
+
+  /** Resolves once something awaits the call. */
+  untilAwaited(call: Call): Promise<void> | undefined {
+    return call.isAwaited ? undefined : this.#pause(call, (resume) => this.#dormant.set(call, resume))
+  }
+
+  /** Runs a step's function. It never settles if the step has lost a race, and the attempt has ended without it. */
+  async invoke(call: Call, run: () => Promise<unknown>): Promise<unknown> {
+    this.hasRunStep = true
+    call.state = 'running'
+    try {
+      return await this.journal.trace(call, run)
+    } finally {
+      call.state = 'open'
+      this.#endIdle()
+      if (!this.#active.has(call)) await new Promise(() => {})
+    }
+  }
+
+  /** Leaves a step to the next run, and releases the job when the others are stored. */
+  decline(call: Call, snooze?: unknown): void {
+    void this.#pause(call, () => this.#declined.set(call, snooze))
+  }
+
+  /** Drops a call, whose promise stays pending. */
+  forget(call: Call): void {
+    this.#active.delete(call)
+    this.#postponed.delete(call)
+    this.parked.delete(call)
+    this.sequence.remove(call)
+  }
+
+  /** Fails the attempt, and returns `reason`. With `yieldsToStepError`, a step's error that is passed on counts instead. */
+  halt(reason: unknown, yieldsToStepError = false): unknown {
+    if (this.#state.name !== 'running') return reason
+    this.#state = { name: 'halted', reason, yieldsToStepError }
+    this.journal.decide(reason)
+    this.#endIdle()
+    this.sequence.skipMissing()
+    return reason
+  }
+
+  /** Throws if no step's function may start. */
+  throwIfHalted(): void {
+    if (this.#state.name === 'halted') throw this.#state.reason
+    this.journal.throwIfEnded()
+  }
+
+  /** Notes that the handler has ended, waits for the steps in flight, and returns the calls that are left open. */
+  async drain(hasReturned: boolean): Promise<Call[]> {
+    this.#endIdle()
+    const open = [...this.parked.clear(), ...this.#unnumbered.keys()]
+    this.#unnumbered.clear()
+    this.sequence.skipMissing()
+    await new Promise<void>((resolve) => (this.#onDrained = resolve))
+    if (hasReturned && [...this.#declined.keys()].some(({ hasLost }) => !hasLost) && this.#state.name === 'running')
+      this.#suspend()
+    if (this.#active.size > 0) this.journal.abort(new MillpondError('invalid_state', 'the handler has ended'))
+    this.#active.clear()
+    open.push(...this.parked.clear())
+    for (const call of open) if (call.unwinds) call.reject(handlerEnded())
+    return open
+  }
+
+  /** Works a numbered call. Any error halts the runner. */
+  work(call: Call, work: () => Promise<void>): void {
+    this.#activate(call)
+    work().catch((error: unknown) => {
+      this.forget(call)
+      call.reject(this.halt(error))
     })
   }
 
-  waitForSignal(name: string, options: WaitOptions = {}): Promise<unknown> {
-    return this.#call(async () => {
-      const step = await this.#wait(this.#nextKey('wait', name), this.#checked(name, waitMs, options))
-      try {
-        if (step.state === 'timed_out') throw new SignalTimeoutError(name)
-        return options.schema ? await this.#parseSignal(name, options.schema, step.result) : step.result
-      } catch (error) {
-        // Any other error is the validator's own, and the automatic retry needs the same signal.
-        if (error instanceof TerminalError) this.#waitErrors.set(error, step.number)
-        throw error
-      }
-    })
+  #activate(call: Call): void {
+    this.#active.add(call)
+    this.#endIdle()
   }
 
-  /** Returns the number of the wait whose timeout or schema mismatch is `error`. */
-  waitThatThrew(error: unknown): number | undefined {
-    return this.#waitErrors.get(error)
+  #pause(call: Call, keep: (resume: () => void) => void): Promise<void> {
+    this.#active.delete(call)
+    this.sequence.schedule()
+    return new Promise((resolve) =>
+      keep(() => {
+        this.#activate(call)
+        resolve()
+      })
+    )
   }
 
-  /** Takes the handler's outcome, waits for the steps in flight, and returns the job's. A suspension has no result. */
-  async finish<T>(outcome: PromiseSettledResult<T>): Promise<T | undefined> {
-    this.#hasEnded = true
-    await this.#idle()
-    if (this.#pending.size > 0) this.#rejectPending(this.#halted?.reason ?? handlerEnded())
-    if (this.#halted) {
-      const { reason, yieldsToStepError } = this.#halted
-      if (!yieldsToStepError || outcome.status === 'fulfilled' || !this.#stepErrors.has(outcome.reason)) {
-        if (reason instanceof SuspendedError) return undefined
-        throw reason
-      }
-      // A step had failed first, and the handler took longer to pass that on.
-      this.#journal.decide(outcome.reason)
-    }
-    if (outcome.status === 'rejected') throw outcome.reason
-    return outcome.value
+  #refuse(call: Call): Promise<unknown> {
+    const state = this.#state
+    if (state.name === 'suspended') state.suspension.noteActivity(call.label)
+    this.#refusedCalls += 1
+    if (this.#refusedCalls > REFUSED_CALLS_MAX) this.#leave()
+    else if (state.name === 'halted') call.reject(state.reason)
+    else if (state.name === 'running') call.reject(handlerEnded())
+    else if (state.suspension.unwinds || call.unwinds) call.reject(state.suspension.reason)
+    return call.promise
   }
 
-  #call<T>(body: () => Promise<T>): Promise<T> {
-    if (this.#refusedCalls >= REFUSED_CALLS_MAX) {
-      const halted = this.#halted
-      if (halted) void this.#idle().then(() => this.#journal.abandon(halted.reason))
-      return new Promise(() => {})
-    }
-    const result = body()
-    // A handler that awaits its calls one by one never reaches those after the first that throws.
-    result.catch(() => {})
-    return result
+  readonly #onAwaited = (call: Call): void => {
+    const resume = this.#dormant.get(call)
+    this.#dormant.delete(call)
+    if (resume && (this.#state.name !== 'running' || this.#onDrained)) void this.#refuse(call)
+    else if (resume) resume()
+    else if (this.#active.has(call)) this.#endIdle()
+    this.#awaitedAt = this.sequence.position
+    if (this.parked.has(call)) this.sequence.schedule()
   }
 
-  #nextKey(kind: StepKey['kind'], name: string): StepKey {
-    try {
-      if (this.#hasEnded && !this.#halted) throw handlerEnded()
-      this.#throwIfHalted()
-    } catch (error) {
-      this.#refusedCalls += 1
-      throw error
-    }
-    this.#checked(name, checkName, name)
-    const outer = enclosing.getStore()
-    if (outer?.runner === this) {
-      this.#halt(refusal(name, `it was called inside step ${JSON.stringify(outer.name)}; call it from the handler`))
-    }
-    return this.#count(kind, name)
-  }
-
-  #count(kind: StepKey['kind'], name: string): StepKey {
-    const occurrence = (this.#counts.get(`${kind} ${name}`) ?? 0) + 1
-    this.#counts.set(`${kind} ${name}`, occurrence)
-    return { kind, name, occurrence }
-  }
-
-  async #warnIfLeftBehind(name: string): Promise<void> {
-    if (this.#isUnwinding || (await this.#journal.find(this.#count('run', name))) || this.#hasWarned) return
-    this.#hasWarned = true
-    const rule = 'a branch beside a sleep or wait may await only steps'
-    this.#journal.warn(`step ${JSON.stringify(name)} did not run, because the job was already suspended; ${rule}`)
-  }
-
-  async #runAndStore(key: StepKey, run: (step: StepContext) => unknown): Promise<StoredStep> {
-    const { name, occurrence } = key
-    const hash = createHash('sha256').update(`${this.#journal.scope}/${occurrence}/${name}`)
-    const scope = { runner: this as StepRunner | undefined, name }
-    const startedAt = now()
-    let result: unknown
-    try {
-      const context = { idempotencyKey: hash.digest('hex').slice(0, 32) }
-      // The promise defers a synchronous throw until the other steps of a `Promise.all` have started.
-      result = await new Promise((resolve) => resolve(enclosing.run(scope, run, context)))
-    } catch (error) {
-      this.#thrown.set(name, { cause: error })
-      this.#stepErrors.add(error)
-      throw error
-    } finally {
-      scope.runner = undefined
-    }
-    return this.#journal.store(key, now() - startedAt, this.#checked(name, resultJson, result)).catch(this.#halt)
-  }
-
-  async #wait(key: StepKey, durationMs: number | undefined): Promise<StoredStep> {
-    this.#inFlight += 1
-    try {
-      const found = await this.#journal.find(key)
-      const step = found && found.state !== 'pending' ? found : await this.#journal.store(key, durationMs)
-      return step.state === 'pending' ? new Promise((_, reject) => this.#pending.set(step.number, reject)) : step
-    } catch (error) {
-      this.#halt(error)
-    } finally {
-      this.#land()
+  #numberCalls(): void {
+    for (const [call, start] of this.#unnumbered) {
+      if (!this.history.claim(call)) continue
+      this.#unnumbered.delete(call)
+      start()
     }
   }
 
-  async #parseSignal(name: string, schema: StandardSchema, data: unknown): Promise<unknown> {
-    // An asynchronous schema must end before another branch suspends the job.
-    this.#inFlight += 1
-    try {
-      return await parse(schema, data, `the data of signal ${JSON.stringify(name)}`, 'data')
-    } catch (error) {
-      rethrowAsTerminal(error)
-    } finally {
-      this.#land()
+  #onEmpty(): void {
+    if (!this.#onDrained) for (const resume of this.#postponed.values()) resume()
+    this.#postponed.clear()
+    for (const call of this.#active) if (call.state !== 'running' || !call.hasLost) return
+    if (this.#state.name === 'halted') {
+      const open = [...this.parked.clear(), ...this.#declined.keys(), ...this.#unnumbered.keys()]
+      for (const call of open) call.reject(this.#state.reason)
     }
+    if (this.#onDrained) return this.#onDrained()
+    if (this.#state.name !== 'running' || this.#idle) return
+    if (this.#declined.size > 0) return this.#beginIdle(0)
+    if (this.#unnumbered.size === 0 && !this.parked.calls.some(({ isAwaited }) => isAwaited)) return
+    const lingerMs = Math.max(this.#lingerMs, this.#awaitedAt < this.sequence.position ? BRANCH_LINGER_MS : 0)
+    this.#beginIdle(Math.min(lingerMs, this.journal.remainingMs * LINGER_SHARE_MAX))
   }
 
-  /** Notes that a call is no longer in flight. */
-  #land(): void {
-    if (--this.#inFlight > 0) return
-    this.#onIdle?.()
-    // The branch that has just got its result must first have the chance to start its next step.
-    if (this.#pending.size > 0) setImmediate(() => this.#suspendIfIdle())
+  #beginIdle(lingerMs: number): void {
+    const idle: { timer?: NodeJS.Timeout } = {}
+    const suspend = () => void this.#suspendIfStill(idle).catch((error: unknown) => this.halt(error))
+    if (lingerMs > 0) idle.timer = setTimeout(suspend, lingerMs)
+    else setImmediate(suspend)
+    this.#idle = idle
   }
 
-  async #idle(): Promise<void> {
-    if (this.#inFlight === 0) return
-    const earlier = this.#onIdle
-    await new Promise<void>((resolve) => (this.#onIdle = resolve))
-    earlier?.()
+  #endIdle(): void {
+    clearTimeout(this.#idle?.timer)
+    this.#idle = undefined
   }
 
-  #suspendIfIdle(): void {
-    if (this.#inFlight > 0 || this.#hasEnded) return
-    if (!this.#halted) {
-      this.#halted = {
-        reason: new SuspendedError('the job is suspended until its sleep or wait ends'),
-        yieldsToStepError: true
-      }
-      this.#journal.decide(this.#halted.reason, [...this.#pending.keys()])
-      this.#isUnwinding = true
-      // A tick that a microtask queues runs after all microtasks, and before any timer or I/O.
-      queueMicrotask(() => process.nextTick(() => (this.#isUnwinding = false)))
-    }
-    this.#rejectPending(this.#halted.reason)
+  async #suspendIfStill(idle: object): Promise<void> {
+    if (this.#idle === idle && (this.hasRunStep || !this.unsaved.hasOnlyWaits)) await this.unsaved.save()
+    if (this.#idle !== idle) return
+    if (!this.journal.skipTime) return this.#suspend()
+    if (this.#declined.size > 0) throw [...this.#declined.values()][0]
+    this.journal.skipTime(numbersOf(this.parked.calls))
+    await this.parked.poll()
   }
 
-  #rejectPending(reason: unknown): void {
-    for (const reject of this.#pending.values()) reject(reason)
-    this.#pending.clear()
+  #suspend(): void {
+    const parked = this.parked.clear()
+    const awaited = [...parked, ...this.#declined.keys()].filter(({ isAwaited }) => isAwaited)
+    const unwound = awaited.filter((call) => call.unwinds || (call.kind === 'run' && this.#style !== 'pending'))
+    const suspension = new Suspension(this.journal, this.#lingerMs, unwound.length > 0)
+    const { reason } = suspension
+    this.#state = { name: 'suspended', suspension }
+    const snooze = [...this.#declined.values()].find(Boolean)
+    if (snooze) this.journal.decide(snooze)
+    else
+      this.journal.decide(reason, {
+        waitFor: this.#declined.size > 0 ? undefined : numbersOf(parked.filter(({ hasLost }) => !hasLost))
+      })
+    if (this.#declined.size > 0) suspension.close()
+    for (const call of [...unwound, ...parked.filter(({ unwinds }) => unwinds)]) call.reject(reason)
+    const endsItself = suspension.unwinds && unwound.length === awaited.length && this.#unnumbered.size === 0
+    if (!endsItself || this.#active.size > 0) this.journal.abort(reason)
+    // A branch that awaits one of the others later is refused, like a new call.
+    for (const call of [...parked, ...this.#active, ...this.#declined.keys()])
+      if (!call.isAwaited) void this.untilAwaited(call)
+    if (!endsItself) this.#leave()
   }
-
-  #throwIfHalted(): void {
-    if (this.#halted) throw this.#halted.reason
-    try {
-      this.#journal.throwIfEnded()
-    } catch (error) {
-      this.#halt(error)
-    }
-  }
-
-  #checked<Given, Valid>(name: string, check: (given: Given) => Valid, given: Given): Valid {
-    try {
-      return check(given)
-    } catch (error) {
-      this.#halt(refusal(name, error))
-    }
-  }
-
-  readonly #halt: (reason: unknown, yieldsToStepError?: boolean) => never = (reason, yieldsToStepError) => {
-    if (!this.#halted) this.#journal.decide(reason)
-    this.#halted ??= { reason, yieldsToStepError }
-    throw reason
-  }
-}
-
-/** Returns a handler's calls. `runner` is not called for a job that uses none. */
-export function stepCalls(runner: () => StepRunner): Steps {
-  return {
-    step: (name, run) => runner().step(name, run) as Promise<never>,
-    sleep: (name, until) => runner().sleep(name, until),
-    waitForSignal: (name: string, options?: WaitOptions) => runner().waitForSignal(name, options)
-  }
-}
-
-function repeatedAfterError(name: string, cause: unknown): MillpondError {
-  const problem = `step ${JSON.stringify(name)} was called again after it threw (${messageOf(cause)})`
-  return new MillpondError('invalid_state', `${problem}; give each item its own name, or retry inside the step`, {
-    cause
-  })
 }
 
 function handlerEnded(): MillpondError {

@@ -1,0 +1,104 @@
+/** What the end of a handler means for the steps that have failed. */
+
+import { TerminalError } from '../../base/errors.js'
+import { errorsIn, fieldOf } from '../../base/stored-error.js'
+import { SnoozeError } from '../delays.js'
+import type { StepFailure } from '../settlement.js'
+import { numbersOf, type Call } from './call.js'
+import type { StepRunner } from './runner.js'
+import type { Write } from './types.js'
+
+/** Returns the calls whose errors the handler passes on by throwing `reason`. */
+export function passedOn({ failed }: StepRunner, reason: unknown): Call[] {
+  const calls = new Map(failed.map((call) => [call.failure?.error, call]))
+  return errorsIn(reason, calls).flatMap((error) => calls.get(error) ?? [])
+}
+
+/** Stores the failures that a handler has survived, so that they are shown. `open` has the calls that never ended. */
+export async function endReturned(runner: StepRunner, open: Call[]): Promise<void> {
+  for (const call of [...runner.failed, ...open]) {
+    if (call.kind === 'run' && !call.isAwaited && !call.isRacing)
+      runner.journal.warn(`${call.label} failed, and nothing awaited it`)
+  }
+  if (!runner.unsaved.hasOnlyWaits) await storeIfPossible(runner, () => runner.unsaved.save())
+}
+
+/** Decides which steps run again after the handler has thrown. With `isFree`, they do so without using an attempt. */
+export async function endThrown(
+  runner: StepRunner,
+  reason: unknown,
+  passed: Call[]
+): Promise<StepFailure & { isFree: boolean }> {
+  const { unsaved, journal, settings } = runner
+  const isTerminal = reason instanceof TerminalError
+  const isTimeout = ({ stored }: Call) => stored?.state === 'timed_out'
+  // A step that has started after a timeout may have acted on it.
+  const stands = (call: Call) => Boolean(call.stored?.final ?? (isTimeout(call) && call.stored?.order))
+  const repeated = passed.filter(
+    (call) => !stands(call) && !call.failure?.keepsSignal && (isTerminal || !isTimeout(call))
+  )
+  if (repeated.some(isTimeout)) repeated.push(...[...unsaved.outcomes.keys()].filter(isTimeout))
+  const isStale = ({ failure }: Call) =>
+    failure?.replayed !== undefined &&
+    (!failure.replayed.hasClass ||
+      (failure.replayed.retryCount !== journal.job.retryCount && settings.mayRetry?.(reason) !== false))
+  const isSnooze = reason instanceof SnoozeError
+  if (!isSnooze || passed.length === 0) warnAboutRetry(runner, passed, stands)
+  await storeIfPossible(runner, () =>
+    Promise.all([...unsaved.outcomes].map(([call, write]) => storeForRetry(runner, call, write)))
+  )
+  const final = passed.filter(({ stored }) => stored?.final)
+  return {
+    name: passed[0]?.name,
+    numbers: numbersOf(new Set([...repeated, ...final])),
+    wait: repeated.find(({ kind }) => kind === 'wait')?.stored?.number,
+    isFinal: final.length > 0 && repeated.length === 0,
+    isFree: !isTerminal && !isSnooze && repeated.length > 0 && repeated.every(isStale)
+  }
+}
+
+function warnAboutRetry(
+  { journal, unsaved, failed, hasRunStep }: StepRunner,
+  passed: Call[],
+  stands: (call: Call) => boolean
+): void {
+  for (const call of passed) {
+    if (stands(call)) {
+      if (!hasRunStep && journal.job.retryCount > 0)
+        journal.warn(`the outcome of ${call.label} is final; only a retry with discardSteps repeats it`)
+    } else if (call.failure?.replayed?.hasClass === false) {
+      journal.warn(
+        `the stored error of ${call.label} was passed on without its exact classes; add them to the option errors`
+      )
+    } else if (call.kind === 'run' && call.stored && !unsaved.outcomes.has(call)) {
+      const remedy = 'if they compensate for it, give it the option retries, which makes its failure final'
+      journal.warn(`a retry runs ${call.label} again, although steps ran after its failure; ${remedy}`)
+    }
+  }
+  const replayed = failed.findLast(({ failure, stored }) => failure?.replayed && !stored?.final)
+  if (replayed && passed.length === 0 && !hasRunStep) {
+    const remedy = 'to retry it, throw its error, or pass that as the cause of another'
+    journal.warn(`${replayed.label} did not run again, because the handler had caught its failure; ${remedy}`)
+  }
+}
+
+async function storeForRetry({ unsaved }: StepRunner, call: Call, write: Write): Promise<void> {
+  if (call.kind !== 'run' || call.failure?.error instanceof SnoozeError) return
+  await unsaved.store(call, {
+    ...write,
+    order: undefined,
+    replay: { after: write.replay?.after },
+    retry: true,
+    retryDelayMs: 0
+  })
+}
+
+/** Nothing depends on these writes, so they must not replace the handler's outcome. */
+async function storeIfPossible({ journal }: StepRunner, store: () => Promise<unknown> | undefined): Promise<void> {
+  if (!journal.isWritable) return
+  try {
+    await store()
+  } catch (error) {
+    if (journal.isWritable) journal.warn(String(fieldOf(error, 'message')))
+  }
+}

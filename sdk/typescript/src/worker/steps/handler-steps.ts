@@ -1,0 +1,187 @@
+/** Runs a handler with its steps. A job that uses none gets no runner and no journal. */
+
+import { checkFunction, invalidField, isObject } from '../../base/errors.js'
+import { errorsIn } from '../../base/stored-error.js'
+import { isPromise } from '../../wire/schema.js'
+import type { Steps, WaitOptions, Waits } from '../../wire/step-types.js'
+import type { StepFailure } from '../settlement.js'
+import type { Call } from './call.js'
+import {
+  checked,
+  checkName,
+  checkStepOptions,
+  declaredSchema,
+  sleepForMs,
+  sleepMs,
+  sleepUntilMs,
+  waitMs
+} from './checks.js'
+import { endReturned, endThrown, passedOn } from './ending.js'
+import { RunSteps } from './run-step.js'
+import { StepRunner } from './runner.js'
+import { changesOf, restore, snapshot } from './snapshot.js'
+import type { Journal, StepKey, StepSettings, StoredJournal } from './types.js'
+import { WaitSteps } from './waits.js'
+
+const EMPTY: StoredJournal = { steps: [] }
+
+interface Parts {
+  runner: StepRunner
+  runs: RunSteps
+  waits: WaitSteps
+}
+
+export class HandlerSteps {
+  readonly calls = {
+    step: (name, run, options = {}) =>
+      this.#call('run', name, false, (call, { runs }) => {
+        checkFunction('run', run)
+        checkStepOptions(options)
+        return () => runs.work(call, run, options)
+      }),
+    sleepFor: (name, durationMs) => this.#sleep(name, false, () => sleepForMs(durationMs)),
+    sleepUntil: (name, time) => this.#sleep(name, false, () => sleepUntilMs(time)),
+    receiveSignal: (name: string, options?: WaitOptions) => this.#wait(name, false, options),
+    race: (branches: object) => this.#race(branches),
+    sleep: (name, until) => this.#sleep(name, true, () => sleepMs(until)),
+    waitForSignal: (name: string, options?: WaitOptions) => this.#wait(name, true, options)
+  } as Steps & Waits
+  /** A task sets them before it calls its handler. */
+  settings: StepSettings | undefined
+  /** Set when the handler has thrown. */
+  failure: StepFailure | undefined
+  readonly #openJournal: () => Journal
+  readonly #stored: StoredJournal
+  /** Snapshots, because the schema and the handler can change these. */
+  #input: { given: unknown; parsed: unknown } | undefined
+  #parts: Parts | undefined
+  /** Ends `run`. It is unset once the handler has ended or was left behind. */
+  #resolve: ((result: unknown) => void) | undefined
+
+  constructor(openJournal: () => Journal, stored = EMPTY) {
+    this.#openJournal = openJournal
+    this.#stored = stored
+  }
+
+  /** Returns the job's result. A suspension has none, and need not wait for the handler. */
+  run(handler: () => unknown): Promise<unknown> {
+    return new Promise((resolve) => {
+      this.#resolve = resolve
+      new Promise((start) => start(handler())).then(
+        (value) => (this.#parts ? this.#onEnd({ status: 'fulfilled', value }) : resolve(value)),
+        (reason: unknown) => this.#onEnd({ status: 'rejected', reason })
+      )
+    })
+  }
+
+  /** Returns the input with which the job's first step ran, or else the result of `parse`. */
+  input(data: unknown, parse: () => unknown): unknown {
+    const stored = this.#stored.input?.parsed
+    if (stored !== undefined) return restore(stored, data)
+    const given = snapshot(data)
+    const keep = (input: unknown) => {
+      this.#input = { given, parsed: snapshot(input) }
+      return input
+    }
+    const input = parse()
+    return isPromise(input) ? input.then(keep) : keep(input)
+  }
+
+  /** Notes that the handler has reached something that a suspended job cannot do. */
+  noteActivity(subject: string): void {
+    const state = this.#parts?.runner.state
+    if (state?.name === 'suspended') state.suspension.noteActivity(subject)
+  }
+
+  #open(): Parts {
+    if (this.#parts) return this.#parts
+    const leave = () => this.#end({ status: 'fulfilled', value: undefined })
+    const runner = new StepRunner(this.#openJournal(), this.#stored, this.settings ?? {}, leave)
+    const parsed = this.#input && changesOf(this.#input.parsed, this.#input.given)
+    if (parsed !== undefined) runner.unsaved.input = { kind: 'input', name: 'input', replay: { parsed } }
+    this.#parts = { runner, runs: new RunSteps(runner), waits: new WaitSteps(runner) }
+    return this.#parts
+  }
+
+  #call(
+    kind: StepKey['kind'],
+    name: string,
+    unwinds: boolean,
+    prepare: (call: Call, parts: Parts) => () => Promise<void>
+  ) {
+    const parts = this.#open()
+    return parts.runner.call(kind, name, unwinds, (call) =>
+      checked(name, () => {
+        checkName(name)
+        parts.runs.refuseNested()
+        return prepare(call, parts)
+      })
+    )
+  }
+
+  #sleep(name: string, unwinds: boolean, check: () => number): Promise<unknown> {
+    return this.#call('sleep', name, unwinds, (call, { waits }) => {
+      const durationMs = check()
+      return () => waits.work(call, { durationMs })
+    })
+  }
+
+  #wait(name: string, unwinds: boolean, options: WaitOptions = {}): Promise<unknown> {
+    return this.#call('wait', name, unwinds, (call, { waits }) => {
+      const timeoutMs = waitMs(options)
+      const declared = declaredSchema(this.settings?.signals, name)
+      return () => waits.work(call, { durationMs: timeoutMs, schema: options.schema ?? declared })
+    })
+  }
+
+  #race(branches: unknown): Promise<unknown> {
+    const { runner, waits } = this.#open()
+    const promises = isObject(branches) && !isPromise(branches) ? Object.values(branches) : []
+    if (promises.length === 0 || !promises.every(isPromise)) {
+      return this.#call('run', 'race', false, () => {
+        throw invalidField('branches', branches, 'an array or object of one or more promises')
+      })
+    }
+    runner.expectPending()
+    const keys = Array.isArray(branches) ? undefined : Object.keys(branches as object)
+    return waits.race(promises, (value, index) => (keys ? { key: keys[index], value } : value))
+  }
+
+  #onEnd(outcome: PromiseSettledResult<unknown>): void {
+    const runner = this.#parts?.runner
+    if (runner?.state.name === 'suspended') {
+      const { suspension } = runner.state
+      const reason: unknown = outcome.status === 'rejected' && outcome.reason
+      const hasUnwound = suspension.unwinds && errorsIn(reason).includes(suspension.reason)
+      // While the job is still held, a step's error fails its attempt instead.
+      if (this.#resolve && passedOn(runner, reason).length > 0) suspension.close()
+      else if (!hasUnwound) suspension.noteActivity('the end of the handler')
+    }
+    this.#end(outcome)
+  }
+
+  #end(outcome: PromiseSettledResult<unknown>): void {
+    const resolve = this.#resolve
+    this.#resolve = undefined
+    resolve?.(this.#finish(outcome))
+  }
+
+  async #finish(outcome: PromiseSettledResult<unknown>): Promise<unknown> {
+    const runner = this.#parts?.runner
+    if (!runner) throw (outcome as PromiseRejectedResult).reason
+    const passed = outcome.status === 'rejected' ? passedOn(runner, outcome.reason) : []
+    const open = await runner.drain(outcome.status === 'fulfilled')
+    const { state, journal } = runner
+    if (state.name === 'halted' && !(state.yieldsToStepError && passed.length > 0)) throw state.reason
+    if (state.name === 'suspended' && passed.length === 0) return undefined
+    if (outcome.status === 'fulfilled') {
+      await endReturned(runner, open)
+      return outcome.value
+    }
+    journal.undecide()
+    const failure = await endThrown(runner, outcome.reason, passed)
+    if (failure.isFree) return journal.decide(outcome.reason, { stepFailure: failure })
+    this.failure = failure
+    throw outcome.reason
+  }
+}

@@ -1,0 +1,103 @@
+/** Matches the calls of a handler with the steps that its earlier runs have stored. */
+
+import type { Call } from './call.js'
+import type { StepKey, StoredStep } from './types.js'
+
+/** The order of every outcome that version 0.4 delivered. They keep the order of their calls. */
+const UNORDERED = 0
+
+/** The steps of one kind and name, by occurrence. */
+interface Series {
+  steps: Map<number, StoredStep>
+  claimed: Set<number>
+  firstUnclaimed: number
+}
+
+export class History {
+  readonly lastOrder: number
+  readonly #series = new Map<string, Series>()
+  readonly #byNumber = new Map<number, StoredStep>()
+  readonly #calls = new Map<StoredStep, Call>()
+  /** The outcomes that the handler should ask for, the earliest last. */
+  readonly #expected: StoredStep[]
+  readonly #lastUnorderedStart: number
+
+  constructor(steps: StoredStep[]) {
+    for (const step of steps) {
+      this.#seriesOf(step).steps.set(step.occurrence, step)
+      this.#byNumber.set(step.number, step)
+    }
+    // A reaction to a failure that was retried can belong to a path that is not taken again.
+    this.#expected = steps.filter((step) => step.order && !step.superseded && !this.#retriedCause(step))
+    this.#expected.sort((a, b) => currentOrder(b) - currentOrder(a))
+    this.lastOrder = Math.max(0, ...steps.map(({ order }) => order ?? 0))
+    const unordered = steps.filter((step) => step.order === undefined && step.kind !== 'signal' && !step.error)
+    this.#lastUnorderedStart = Math.max(
+      ...unordered.map(({ startTime, endTime, kind }) => Number(kind === 'run' ? endTime : startTime))
+    )
+  }
+
+  /** Returns the order of the first outcome after `last` that the handler has yet to ask for. */
+  missingAfter(last: number): number | undefined {
+    while (this.#calls.has(this.#expected.at(-1) as StoredStep)) this.#expected.pop()
+    return this.#expected.findLast((step) => currentOrder(step) > last && !this.#calls.has(step))?.order
+  }
+
+  /** Stops expecting outcomes, as after a deploy that has removed a step. */
+  skipMissing(): void {
+    this.#expected.length = 0
+  }
+
+  /** Returns the order in which the handler has received a step's outcome, if it has. */
+  orderOf(step: StoredStep | undefined): number | undefined {
+    if (!step || step.superseded || step.state === 'pending' || step.order === 0) return undefined
+    if (step.order !== undefined) return step.order
+    return step.kind === 'run' || Number(step.endTime) <= this.#lastUnorderedStart ? UNORDERED : undefined
+  }
+
+  /**
+   * Gives a call its occurrence and its stored step, or returns false if it has to wait. A step that ran in reaction to a
+   * failure, as in `finally`, is reserved while the failed step runs again: a parallel branch must not take it.
+   */
+  claim(call: Call): boolean {
+    const series = this.#seriesOf(call)
+    const { steps, claimed } = series
+    let occurrence = series.firstUnclaimed
+    const retried = this.#reservedFor(steps.get(occurrence))
+    if (retried) {
+      while (claimed.has(occurrence) || this.#reservedFor(steps.get(occurrence))) occurrence += 1
+      // Unless another branch had such a step too, the call can be that same reaction, as in a `catch` around `all`.
+      const other = steps.get(occurrence)
+      if (!other || (other.order ?? 0) > currentOrder(retried)) return false
+    }
+    claimed.add(occurrence)
+    while (claimed.delete(series.firstUnclaimed)) series.firstUnclaimed += 1
+    call.occurrence = occurrence
+    call.stored = steps.get(occurrence)
+    if (call.stored) this.#calls.set(call.stored, call)
+    return true
+  }
+
+  #reservedFor(step: StoredStep | undefined): StoredStep | undefined {
+    const failed = step && this.#retriedCause(step)
+    const call = failed && this.#calls.get(failed)
+    return call && call.state !== 'delivered' && !call.hasLost ? failed : undefined
+  }
+
+  #retriedCause({ replay, order = 0 }: StoredStep): StoredStep | undefined {
+    const failed = this.#byNumber.get(replay?.after ?? -1)
+    return failed && currentOrder(failed) > order ? failed : undefined
+  }
+
+  #seriesOf({ kind, name }: StepKey): Series {
+    const key = `${kind} ${name}`
+    const series = this.#series.get(key) ?? { steps: new Map(), claimed: new Set(), firstUnclaimed: 1 }
+    this.#series.set(key, series)
+    return series
+  }
+}
+
+/** A superseded step's next outcome comes after all that are stored. */
+function currentOrder(step: StoredStep): number {
+  return step.superseded ? Infinity : (step.order ?? 0)
+}

@@ -1,0 +1,177 @@
+/** Stores what a step throws, so that the handler's `catch` decides alike in every run. */
+
+import { types } from 'node:util'
+
+import { isObject, MillpondError, TerminalError } from '../../base/errors.js'
+import { briefError, errorsIn, fieldOf, isError, redact, REDACTED, storedError } from '../../base/stored-error.js'
+import { RetryAfterError, SnoozeError } from '../delays.js'
+import { className, guard, inheritedNames, prototypesOf } from './losses.js'
+import { isPlain, mapValues, restore, snapshot } from './snapshot.js'
+import type { ErrorClass, Journal } from './types.js'
+
+/** The field with the names of an error's classes, its own first. */
+const CLASSES = '$classes'
+const DEPTH_MAX = 8
+/** In characters. The error of an HTTP client can reach its sockets, so each of its fields has a share of its own. */
+const FIELD_LENGTH_MAX = 16_000
+const ERROR_LENGTH_MAX = 128_000
+const HIDDEN_FIELDS = ['name', 'message', 'stack', 'cause']
+
+const STANDARD = [
+  Error,
+  AggregateError,
+  DOMException,
+  EvalError,
+  RangeError,
+  ReferenceError,
+  SyntaxError,
+  TypeError,
+  URIError
+]
+const BUILT_IN = prototypesByName([...STANDARD, MillpondError, TerminalError, RetryAfterError, SnoozeError])
+
+/** The prototypes of what steps have thrown in this process, and those that it has warned about, by queue and classes. */
+const learned = new Map<string, object>()
+const reported = new Set<string>()
+
+/** Returns an error as a job's list of steps shows it. */
+export function shownError(error: unknown): object {
+  const stored = storedError(error)
+  if (JSON.stringify(stored).length <= FIELD_LENGTH_MAX && snapshot(stored)) return stored
+  return briefError(stored) ?? { message: 'the thrown value is too large to show' }
+}
+
+/** Returns a bounded copy of what was thrown, without credentials. */
+export function errorSnapshot(thrown: unknown): unknown {
+  const ancestors: unknown[] = []
+  let total = 0
+  let limit = FIELD_LENGTH_MAX
+  const copy = (value: unknown, isInInstance: boolean): unknown => {
+    if (typeof value === 'function' || typeof value === 'symbol') return undefined
+    if (typeof value === 'string') {
+      const text = value.slice(0, FIELD_LENGTH_MAX)
+      total += text.length
+      return text
+    }
+    if (!isObject(value) || types.isDate(value)) return value
+    if (ancestors.length === DEPTH_MAX || ancestors.includes(value) || ArrayBuffer.isView(value)) return undefined
+    if (value[Symbol.toStringTag as never] === 'Headers')
+      return { ...Object.fromEntries(value as unknown as Headers), [CLASSES]: ['Headers'] }
+    if (types.isSet(value) || types.isMap(value))
+      return { items: copy([...value], true), [CLASSES]: [types.isSet(value) ? 'Set' : 'Map'] }
+    const isInstance = !isPlain(value) && !isError(value)
+    if (isInstance && isInInstance) return undefined
+    const entries: [string, unknown][] = []
+    ancestors.push(value)
+    for (const [name, field] of fieldsOf(value)) {
+      if (ancestors.length === 1) limit = Math.min(total + FIELD_LENGTH_MAX, ERROR_LENGTH_MAX)
+      if (total >= limit) break
+      total += name.length + 1
+      const item = copy(field, isInInstance || isInstance)
+      if (item !== undefined || Array.isArray(value)) entries.push([name, item])
+    }
+    ancestors.pop()
+    if (isError(value) || (isInstance && value === thrown)) entries.push([CLASSES, prototypesOf(value).map(className)])
+    return Array.isArray(value) ? entries.map(([, item]) => item) : Object.fromEntries(entries)
+  }
+  try {
+    return redact(snapshot(copy(thrown, false)))
+  } catch {
+    // A proxy threw.
+    return undefined
+  }
+}
+
+/** Returns an object's fields. Its numbers and texts come first, and connections last, in case there is no room for all. */
+function fieldsOf(value: object): [string, unknown][] {
+  if (Array.isArray(value)) return Object.entries(value)
+  const own = isError(value) ? ['name', 'message', ...Object.getOwnPropertyNames(value)] : Object.keys(value)
+  const isPublic = (name: string) => isPlain(value) || isError(value) || !name.startsWith('_')
+  const names = [...new Set([...own, ...inheritedNames(value)])].filter(isPublic)
+  const weight = (field: unknown) => (isObject(field) ? (isPlain(field) || isError(field) ? 1 : 2) : 0)
+  return names
+    .map((name): [string, unknown] => [name, fieldOf(value, name)])
+    .sort(([, a], [, b]) => weight(a) - weight(b))
+}
+
+/** The classes with which the errors of one job are restored. */
+export class ErrorClasses {
+  readonly #journal: Journal
+  readonly #declared: readonly ErrorClass[]
+
+  constructor(journal: Journal, declared: readonly ErrorClass[] = []) {
+    this.#journal = journal
+    this.#declared = declared
+  }
+
+  learn(error: unknown): void {
+    for (const each of errorsIn(error).filter(isObject)) {
+      learned.set(this.#keyOf(prototypesOf(each).map(className)), Object.getPrototypeOf(each) as object)
+    }
+  }
+
+  /** Returns the error of a snapshot, or of `shown` if another SDK has stored the failure. */
+  restore(label: string, thrown: unknown, shown: unknown): { error: unknown; hasClass: boolean } {
+    const declared = prototypesByName(this.#declared)
+    let hasClass = true
+    const revive = (value: unknown): unknown => {
+      if (!isObject(value) || types.isDate(value)) return value
+      const copy = mapValues(value, revive) as Record<string, unknown>
+      const { [CLASSES]: classes, ...fields } = copy
+      if (!Array.isArray(classes)) return guardRedacted(label, copy)
+      if (classes[0] === 'Headers') return new Headers(fields as Record<string, string>)
+      if (classes[0] === 'Set') return new Set(fields.items as unknown[])
+      if (classes[0] === 'Map')
+        return new Map((fields.items as [unknown, unknown][] | undefined)?.filter(Array.isArray))
+      const known = (classes as string[]).map((name) => declared.get(name) ?? BUILT_IN.get(name))
+      const exact = known[0] ?? learned.get(this.#keyOf(classes))
+      hasClass &&= exact !== undefined
+      return guardRedacted(label, createError(exact ?? known.find(Boolean) ?? Error.prototype, fields))
+    }
+    const plain = thrown === undefined ? { ...(shown as object), [CLASSES]: ['Error'] } : restore(thrown)
+    const classes = (fieldOf(plain, CLASSES) ?? ['Error']) as [string, ...string[]]
+    const isDeclared = BUILT_IN.has(classes[0]) || classes.some((name) => declared.has(name) && !BUILT_IN.has(name))
+    const key = this.#keyOf(classes)
+    if (!isDeclared && !reported.has(key)) {
+      reported.add(key)
+      const remedy = 'add it to the option errors, so that instanceof and its methods work in every process'
+      this.#journal.warn(`the stored error of ${label} has the undeclared class ${classes[0]}; ${remedy}`)
+    }
+    return { error: revive(plain), hasClass }
+  }
+
+  #keyOf(classes: unknown[]): string {
+    return `${this.#journal.job.queue} ${classes.join()}`
+  }
+}
+
+/** Makes the fields that were taken for credentials fail by name, so that their placeholder reaches no later step. */
+function guardRedacted<Holder extends object>(label: string, holder: Holder): Holder {
+  const names = Array.isArray(holder) ? [] : Object.keys(holder).filter((name) => fieldOf(holder, name) === REDACTED)
+  for (const name of names) {
+    guard(
+      holder,
+      name,
+      () => new TerminalError(`${label}: its stored error lacks the field ${name}, which is named like a credential`)
+    )
+  }
+  return holder
+}
+
+/** Calls no constructor, whose parameters are unknown. Own fields stand in for the getters of private ones. */
+function createError(prototype: object, fields: object): Error {
+  const error = Object.setPrototypeOf(new Error(), prototype) as Error
+  for (const [name, value] of Object.entries(fields)) {
+    Object.defineProperty(error, name, {
+      value,
+      enumerable: !HIDDEN_FIELDS.includes(name),
+      writable: true,
+      configurable: true
+    })
+  }
+  return error
+}
+
+function prototypesByName(classes: readonly ErrorClass[]): Map<string, object> {
+  return new Map(classes.map((type) => [type.name, type.prototype as object]))
+}

@@ -1,0 +1,188 @@
+/** `job.step`: replays a stored outcome, or runs the function and stores its outcome. */
+
+import { AsyncLocalStorage } from 'node:async_hooks'
+import { createHash } from 'node:crypto'
+
+import { now } from '../../base/clock.js'
+import { messageOf, MillpondError, TerminalError } from '../../base/errors.js'
+import type { StepContext, StepOptions } from '../../wire/step-types.js'
+import { RetryAfterError, SnoozeError } from '../delays.js'
+import type { Call } from './call.js'
+import { checked, needsNewerServer, refusal, resultJson } from './checks.js'
+import { guardLosses, lossesOf } from './losses.js'
+import { ErrorClasses, errorSnapshot, shownError } from './replayed-error.js'
+import type { Outcome, StepRunner } from './runner.js'
+import type { StoredStep, Write } from './types.js'
+
+/** The step whose function is the caller. Only the async context tells that from a parallel branch. */
+const enclosing = new AsyncLocalStorage<{ steps: RunSteps | undefined; name: string }>()
+
+/** A failed step, for the next one of its name. `position` is that of the calls that react to it. */
+interface Predecessor {
+  call: Call
+  keyOccurrence: number
+  position: number
+}
+
+interface Step {
+  call: Call
+  run: (step: StepContext) => unknown
+  options: StepOptions
+  /** The occurrence in its idempotency key. */
+  keyOccurrence: number
+  predecessor: Predecessor | undefined
+}
+
+export class RunSteps {
+  readonly #runner: StepRunner
+  readonly #classes: ErrorClasses
+  readonly #predecessors = new Map<string, Predecessor>()
+
+  constructor(runner: StepRunner) {
+    this.#runner = runner
+    this.#classes = new ErrorClasses(runner.journal, runner.settings.errors)
+  }
+
+  /** Throws if the caller is the function of one of these steps. */
+  refuseNested(): void {
+    const outer = enclosing.getStore()
+    if (outer?.steps === this)
+      throw new Error(`it was called inside step ${JSON.stringify(outer.name)}; call it from the handler`)
+  }
+
+  async work(call: Call, run: Step['run'], options: StepOptions): Promise<void> {
+    const runner = this.#runner
+    if (options.retries !== undefined) runner.expectPending()
+    const predecessor = this.#predecessors.get(call.name)
+    this.#predecessors.delete(call.name)
+    // A loop that waits and calls a failed step again is taken for a retry.
+    const isRetry = predecessor && runner.waitedFrom >= predecessor.position
+    const step = {
+      call,
+      run,
+      options,
+      predecessor,
+      keyOccurrence: isRetry ? predecessor.keyOccurrence : call.occurrence
+    }
+    const order = runner.history.orderOf(call.stored)
+    if (order !== undefined) {
+      // An older server has stored no failure, and the next new step of this name must still be refused.
+      if (predecessor && order === 0) this.#predecessors.set(call.name, predecessor)
+      runner.sequence.replay(call, order)
+      return this.#deliver(step, this.#outcomeOf(call, call.stored as StoredStep))
+    }
+    if (runner.history.lastOrder > 0) {
+      // The handler first passes the promise to its race, which the replay may show to be lost.
+      await Promise.resolve()
+      if (call.isRacing) await runner.postpone(call)
+    }
+    do {
+      if (call.stored?.state === 'pending') await runner.park(call)
+      if (call.hasLost) await runner.untilAwaited(call)
+      if (runner.journal.isStopping) return runner.decline(call)
+      const saving = runner.unsaved.save()
+      if (saving) await saving
+      if (predecessor && !predecessor.call.stored) runner.halt(repeatedAfterError(predecessor.call), true)
+      runner.throwIfHalted()
+    } while ((await this.#try(step)) === 'retrying')
+  }
+
+  async #try(step: Step): Promise<'ended' | 'retrying'> {
+    const { call } = step
+    const { journal, sequence } = this.#runner
+    const after = call.after?.stored?.number
+    const startedAt = now()
+    let result: unknown
+    try {
+      result = await this.#runner.invoke(call, () => this.#invoke(step))
+    } catch (error) {
+      return this.#fail(step, error, now() - startedAt)
+    }
+    const durationMs = now() - startedAt
+    const json = checked(call.name, () => resultJson(result))
+    const lost = lossesOf(result)
+    const replay = after === undefined && !lost ? undefined : { after, lost }
+    const order = await sequence.arrive(call)
+    const stored = (await journal.store(call.write({ durationMs, resultJson: json, order, replay }))) as StoredStep
+    call.stored = { replay, ...stored }
+    this.#deliver(step, this.#outcomeOf(call, call.stored))
+    return 'ended'
+  }
+
+  async #invoke({ call, run, keyOccurrence, predecessor }: Step): Promise<unknown> {
+    const { journal } = this.#runner
+    const context = {
+      get idempotencyKey() {
+        if (predecessor) journal.warn(ambiguousKey(call, keyOccurrence))
+        return createHash('sha256').update(`${journal.scope}/${keyOccurrence}/${call.name}`).digest('hex').slice(0, 32)
+      }
+    }
+    const scope = { steps: this as RunSteps | undefined, name: call.name }
+    try {
+      return await enclosing.run(scope, run, context)
+    } finally {
+      scope.steps = undefined
+    }
+  }
+
+  async #fail(step: Step, error: unknown, durationMs: number): Promise<'ended' | 'retrying'> {
+    const { call, options } = step
+    const { journal, sequence, settings } = this.#runner
+    // An abort is no outcome.
+    this.#runner.throwIfHalted()
+    this.#classes.learn(error)
+    const tries = (call.stored?.tries ?? 0) + 1
+    const replay = {
+      after: call.after?.stored?.number,
+      thrown: errorSnapshot(error),
+      retryCount: journal.job.retryCount
+    }
+    const write = call.write({ durationMs, error: shownError(error), tries, replay })
+    if (options.retries === undefined) {
+      this.#deliver(step, { error }, { ...write, order: await sequence.arrive(call) })
+    } else if (error instanceof SnoozeError) {
+      this.#runner.decline(call, error)
+    } else if (tries > options.retries || error instanceof TerminalError || settings.mayRetry?.(error) === false) {
+      await this.#storeTry(call, { ...write, final: true, order: await sequence.arrive(call) })
+      this.#deliver(step, { error })
+    } else {
+      const retryDelayMs = error instanceof RetryAfterError ? error.delayMs : options.retryDelayMs
+      await this.#storeTry(call, { ...write, replay: undefined, retry: true, retryDelayMs })
+      return 'retrying'
+    }
+    return 'ended'
+  }
+
+  async #storeTry(call: Call, write: Write): Promise<void> {
+    call.stored = await this.#runner.journal.store(write)
+    if (!call.stored) throw needsNewerServer(call.name, 'retries')
+  }
+
+  #deliver({ call, options, keyOccurrence }: Step, outcome: Outcome, write?: Write): void {
+    this.#runner.deliver(call, outcome, write, () => {
+      if ('value' in outcome || options.retries !== undefined) return
+      this.#predecessors.set(call.name, { call, keyOccurrence, position: this.#runner.sequence.position })
+    })
+  }
+
+  #outcomeOf(call: Call, { state, result, error, replay }: StoredStep): Outcome {
+    if (state === 'failed') {
+      const restored = this.#classes.restore(call.label, replay?.thrown, error)
+      return { error: restored.error, replayed: { hasClass: restored.hasClass, retryCount: replay?.retryCount } }
+    }
+    guardLosses(result, replay?.lost, (problem) => this.#runner.halt(refusal(call.name, problem)))
+    return { value: result }
+  }
+}
+
+function ambiguousKey({ label, occurrence }: Call, keyOccurrence: number): string {
+  const key = keyOccurrence === occurrence ? 'a new idempotency key' : "the failed call's idempotency key"
+  return `${label} was called again after it failed, with ${key}; give each item its own name, or use the option retries`
+}
+
+/** Without a stored failure, a retry needs the failed call's occurrence and a loop's next item needs its own. */
+function repeatedAfterError({ label, failure }: Call): MillpondError {
+  const problem = `${label} was called again after it threw (${messageOf(failure?.error)})`
+  const remedy = 'upgrade the server, give each item its own name, or retry inside the step'
+  return new MillpondError('invalid_state', `${problem}; ${remedy}`, { cause: failure?.error })
+}

@@ -1,0 +1,152 @@
+/**
+ * Delivers outcomes to a handler one at a time, each in a tick of its own, so that its path depends only on their order.
+ * Stored outcomes keep their order, and new ones follow.
+ */
+
+import { clearTimeout, endOfTick, setTimeout } from '../../base/clock.js'
+import type { Call } from './call.js'
+import type { History } from './history.js'
+
+/** Bounds the delay of a run that lacks many of the stored steps. */
+const GAPS_MAX = 3
+
+/** A call's place in the order. Later ones wait until it has `deliver`. */
+interface Turn {
+  call: Call
+  order: number
+  deliver?: () => void
+}
+
+export interface SequenceEvents {
+  /** Runs when the handler has reacted to everything so far. */
+  onTick(): void
+  /** Runs when no outcome is left to deliver or to wait for. */
+  onEmpty(): void
+  /** Returns how long the handler may take to ask for its next stored outcome, since it can await other things. */
+  graceMs(): number
+}
+
+export class Sequence {
+  /** The call to whose outcome the handler is reacting. */
+  current: Call | undefined
+  /** The number of outcomes that it has received. */
+  position = 0
+  readonly #history: History
+  readonly #events: SequenceEvents
+  /** Sorted by order. */
+  readonly #turns: Turn[] = []
+  readonly #turnOf = new Map<Call, Turn>()
+  /** The new outcomes that have no order yet. */
+  readonly #arrivals = new Map<Call, (order: number) => void>()
+  #lastOrder: number
+  /** The order of the outcome that was delivered last, or that follows a skipped gap. */
+  #passedOrder = 0
+  #skippedGaps = 0
+  #holds = 0
+  #isScheduled = false
+  #grace: NodeJS.Timeout | undefined
+
+  constructor(history: History, events: SequenceEvents) {
+    this.#history = history
+    this.#events = events
+    this.#lastOrder = history.lastOrder
+  }
+
+  /** Gives a stored outcome its place. */
+  replay(call: Call, order: number): void {
+    const turn = { call, order }
+    this.#turns.splice(this.#turns.findLastIndex((each) => each.order <= order) + 1, 0, turn)
+    this.#turnOf.set(call, turn)
+  }
+
+  /** Gives a new outcome its place, and returns its order. */
+  arrive(call: Call): Promise<number> {
+    this.schedule()
+    return new Promise((resolve) => this.#arrivals.set(call, resolve))
+  }
+
+  /** Calls `deliver` in the call's turn, unless it has been removed. */
+  offer(call: Call, deliver: () => void): void {
+    const turn = this.#turnOf.get(call)
+    if (turn) turn.deliver = deliver
+    this.schedule()
+  }
+
+  remove(call: Call): void {
+    const turn = this.#turnOf.get(call)
+    if (turn) this.#turns.splice(this.#turns.indexOf(turn), 1)
+    this.#turnOf.delete(call)
+    this.#arrivals.delete(call)
+    this.schedule()
+  }
+
+  /** Orders nothing during a request that can reveal an earlier outcome. */
+  async hold<T>(request: Promise<T>): Promise<T> {
+    this.#holds += 1
+    try {
+      return await request
+    } finally {
+      this.#holds -= 1
+      this.schedule()
+    }
+  }
+
+  skipMissing(): void {
+    this.#history.skipMissing()
+    this.schedule()
+  }
+
+  schedule(): void {
+    if (this.#isScheduled) return
+    this.#isScheduled = true
+    void endOfTick().then(() => this.#advance())
+  }
+
+  #advance(): void {
+    this.#isScheduled = false
+    this.current = undefined
+    this.#events.onTick()
+    const firstOrder = this.#turns[0]?.order ?? Infinity
+    const hasGap = (this.#history.missingAfter(this.#passedOrder) ?? Infinity) < firstOrder
+    if (this.#holds === 0 && (hasGap || firstOrder > this.#history.lastOrder)) this.#orderArrivals()
+    if (hasGap) {
+      this.#grace ??= setTimeout(() => this.#skipGap(), this.#events.graceMs())
+      return
+    }
+    clearTimeout(this.#grace)
+    this.#grace = undefined
+    const [turn] = this.#turns
+    if (!turn) return this.#events.onEmpty()
+    if (!turn.deliver) return
+    this.current = turn.call
+    this.position += 1
+    this.#passedOrder = turn.order
+    this.remove(turn.call)
+    turn.deliver()
+  }
+
+  #skipGap(): void {
+    this.#grace = undefined
+    this.#passedOrder = this.#turns[0]?.order ?? Infinity
+    this.#skippedGaps += 1
+    if (this.#skippedGaps === GAPS_MAX) this.#history.skipMissing()
+    this.schedule()
+  }
+
+  #orderArrivals(): void {
+    if (this.#arrivals.size === 0) return
+    for (const [call, resolve] of [...this.#arrivals].sort(([a], [b]) => compareEnds(a, b))) {
+      this.#lastOrder += 1
+      this.replay(call, this.#lastOrder)
+      resolve(this.#lastOrder)
+    }
+    this.#arrivals.clear()
+  }
+}
+
+/** Sleeps and waits can have ended long ago, so they come first, in the order in which they ended. */
+function compareEnds(a: Call, b: Call): number {
+  const timeOf = ({ kind, stored }: Call) =>
+    kind === 'run' ? Number.MAX_VALUE : Number(stored?.signalTime ?? stored?.endTime)
+  return timeOf(a) - timeOf(b) || (a.stored?.signalNumber ?? 0) - (b.stored?.signalNumber ?? 0)
+}

@@ -1,0 +1,92 @@
+/** What the steps of a handler need from its job and its task. */
+
+import type { StandardSchema } from '../../wire/schema.js'
+import type { JobStep } from '../../wire/step-types.js'
+import type { Settlement } from '../settlement.js'
+
+export type StepKey = Pick<JobStep, 'kind' | 'name' | 'occurrence'>
+export type ErrorClass = abstract new (...args: never[]) => Error
+
+/** The path of an object in a result, its class, and the properties that its JSON lacks. */
+export type Loss = [path: string[], type: string, properties: string[]]
+
+/** What this SDK stores with a step for later runs. The server does not interpret it, but it is a stored format. */
+export interface Replay {
+  /** The number of the failed step to which this one was a reaction. */
+  after?: number
+  lost?: Loss[]
+  /** A snapshot of what the step threw, and the job's `retryCount` at that time. */
+  thrown?: unknown
+  retryCount?: number
+  /** A snapshot of a schema's output. */
+  parsed?: unknown
+  mismatch?: { message: string; field: string | undefined }
+}
+
+export interface StoredStep extends JobStep {
+  /** The position at which the handler received the outcome, or 0 if it has not. Version 0.4 stores none. */
+  order?: number
+  replay?: Replay
+  signalTime?: Date
+  signalNumber?: number
+}
+
+export interface StoredJournal {
+  steps: StoredStep[]
+  input?: Replay
+  lingerMs?: number
+}
+
+/** An item of the `:step` request. */
+export interface Write extends Partial<
+  Pick<StoredStep, 'occurrence' | 'number' | 'order' | 'replay' | 'tries' | 'final'>
+> {
+  kind: StepKey['kind'] | 'input'
+  name: string
+  durationMs?: number
+  resultJson?: string
+  error?: object
+  retry?: boolean
+  retryDelayMs?: number
+  cancel?: boolean
+}
+
+/** Where the steps of a job are stored, and what ends its attempt. */
+export interface Journal {
+  /** The job's part of an idempotency key. */
+  readonly scope: string
+  readonly job: { queue: string; retryCount: number }
+  /** The wall clock, in milliseconds. */
+  readonly time: number
+  readonly timeoutMs: number
+  readonly remainingMs: number
+  /** Whether the worker is stopping. */
+  readonly isStopping: boolean
+  /** False once the attempt has ended, or the handler has settled its job. */
+  readonly isWritable: boolean
+  /** Throws if no step may start. */
+  throwIfEnded(): void
+  /** Returns the step as it is stored, or nothing if the server is too old for such a write. */
+  store(write: Write): Promise<StoredStep | undefined>
+  /** Runs a step in its span. */
+  trace<T>(key: StepKey, run: () => Promise<T>): Promise<T>
+  /** Decides the attempt: it ends with `release`, or else as if the handler had thrown `reason`. */
+  decide(reason: unknown, release?: Pick<Settlement, 'waitFor' | 'stepFailure'>): void
+  /** Lets the handler's error settle the job after all. */
+  undecide(): void
+  /** Aborts the handler's signal. */
+  abort(reason: Error): void
+  /** Makes the job ready once it is suspended. Its later runs stay idle for `lingerMs` before they suspend it. */
+  wake(lingerMs: number): Promise<void>
+  /** Reports a warning about the job. */
+  warn(message: string): void
+  /** Set if the job is never suspended. Ends the first of these waits, or throws. */
+  skipTime?(numbers: number[]): void
+}
+
+/** The options of a task that concern its steps. */
+export interface StepSettings {
+  signals?: Readonly<Record<string, StandardSchema>> | undefined
+  errors?: readonly ErrorClass[] | undefined
+  mayRetry?: ((error: unknown) => boolean) | undefined
+}

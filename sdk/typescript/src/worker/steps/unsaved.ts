@@ -1,0 +1,57 @@
+/**
+ * What a handler has seen and the journal lacks: its input, failures, and the order of sleeps and waits. It is stored only
+ * before something can depend on it. A failure that ends the attempt first is thus retried, however it was reported.
+ */
+
+import type { Call } from './call.js'
+import type { Journal, Write } from './types.js'
+
+export class Unsaved {
+  readonly outcomes = new Map<Call, Write>()
+  input: Write | undefined
+  readonly #journal: Journal
+  /** These end the losers of races, which is safe only once the winners are stored. */
+  #cancellations: (() => Promise<void>)[] = []
+  #saving: Promise<void> | undefined
+
+  constructor(journal: Journal) {
+    this.#journal = journal
+  }
+
+  /** Whether a later run could work all of it out again, from the times at which the waits ended. */
+  get hasOnlyWaits(): boolean {
+    const isPlainWait = ({ kind, replay }: Write) => kind !== 'run' && replay?.parsed === undefined
+    return this.#cancellations.length === 0 && [...this.outcomes.values()].every(isPlainWait)
+  }
+
+  addCancellation(cancel: () => Promise<void>): void {
+    this.#cancellations.push(cancel)
+  }
+
+  /** Stores everything so far. It returns no promise if there is nothing to wait for. */
+  save(): Promise<void> | undefined {
+    if (!this.input && this.outcomes.size === 0 && this.#cancellations.length === 0) return this.#saving
+    const saving = this.#saveAfter(this.#saving).then(() => {
+      if (this.#saving === saving) this.#saving = undefined
+    })
+    this.#saving = saving
+    return saving
+  }
+
+  async store(call: Call, write: Write): Promise<void> {
+    call.stored = (await this.#journal.store(write)) ?? call.stored
+  }
+
+  async #saveAfter(earlier: Promise<void> | undefined): Promise<void> {
+    const { input } = this
+    const outcomes = [...this.outcomes]
+    const cancellations = this.#cancellations
+    this.input = undefined
+    this.outcomes.clear()
+    this.#cancellations = []
+    await earlier
+    if (input) await this.#journal.store(input)
+    await Promise.all(outcomes.map(([call, write]) => this.store(call, write)))
+    await Promise.all(cancellations.map((cancel) => cancel()))
+  }
+}

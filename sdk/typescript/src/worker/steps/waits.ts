@@ -1,0 +1,144 @@
+/** Sleeps, waits for signals, and the races that end them. */
+
+import { hasCode, TerminalError } from '../../base/errors.js'
+import { parse, type StandardSchema } from '../../wire/schema.js'
+import { CallPromise, type Call } from './call.js'
+import { needsNewerServer } from './checks.js'
+import { SignalTimeoutError } from './errors.js'
+import type { Outcome, StepRunner } from './runner.js'
+import { changesOf, restore, snapshot } from './snapshot.js'
+import type { Replay, StoredStep } from './types.js'
+
+interface Wait {
+  durationMs: number | undefined
+  schema?: StandardSchema | undefined
+}
+
+export class WaitSteps {
+  readonly #runner: StepRunner
+  /** The last request that creates or cancels each wait. */
+  readonly #requests = new Map<Call, Promise<void>>()
+  /** The waits that are being worked. A race removes its losers, and one that is awaited again gets a new entry. */
+  readonly #current = new Map<Call, Wait>()
+  /** The latest wait for each signal. */
+  readonly #latest = new Map<string, Call>()
+
+  constructor(runner: StepRunner) {
+    this.#runner = runner
+  }
+
+  async work(call: Call, wait: Wait): Promise<void> {
+    const runner = this.#runner
+    const { sequence } = runner
+    this.#current.set(call, wait)
+    const isCurrent = () => this.#current.get(call) === wait
+    if (call.kind === 'wait') this.#warnIfShadowed(call)
+    const received = runner.history.orderOf(call.stored)
+    if (received !== undefined) {
+      sequence.replay(call, received)
+      return runner.deliver(call, (await outcomeOf(call, wait.schema)).outcome)
+    }
+    // The replay is about to cancel it again, unless a retry takes another path.
+    if (call.stored?.state === 'cancelled') await runner.postpone(call)
+    const creating = this.#create(call, wait, this.#requests.get(call))
+    this.#requests.set(call, creating)
+    await sequence.hold(creating)
+    if (isCurrent() && call.stored?.state === 'pending') await runner.park(call)
+    // Until then, a race can still end it and return its signal.
+    if (isCurrent()) await runner.untilAwaited(call)
+    if (!isCurrent()) return
+    const order = await sequence.arrive(call)
+    const { outcome, replay } = await outcomeOf(call, wait.schema)
+    const after = call.after?.stored?.number
+    const receipt = { number: call.stored?.number, order, replay: after === undefined ? replay : { ...replay, after } }
+    if (isCurrent()) runner.deliver(call, outcome, call.write(receipt))
+  }
+
+  /** Settles as the first of `branches` does, through `resultOf`, and ends the calls that nothing else awaits. */
+  race(branches: Promise<unknown>[], resultOf: (value: unknown, index: number) => unknown): Promise<unknown> {
+    const calls = branches.flatMap((branch) => CallPromise.callsOf(branch))
+    const first = Promise.race(branches.map((branch, index) => branch.then((value) => resultOf(value, index))))
+    for (const call of calls) call.isRacing = true
+    const ended = first.finally(() => {
+      for (const call of calls.splice(0)) {
+        if (call.state === 'delivered' || !call.isAwaited) continue
+        call.consumers -= 1
+        if (call.hasLost) this.#cancel(call)
+      }
+      this.#runner.sequence.schedule()
+    })
+    return CallPromise.of(calls, true, (resolve) => resolve(ended))
+  }
+
+  async #create(call: Call, wait: Wait, earlier: Promise<void> | undefined): Promise<void> {
+    const { journal, unsaved } = this.#runner
+    const exists = () => call.stored && !call.stored.superseded
+    if (!earlier && exists()) return
+    // The save starts at once, because a later one can contain a cancellation that waits for this request.
+    await Promise.all([earlier, unsaved.save()])
+    if (exists()) return
+    const deadline = call.stored?.state === 'cancelled' && call.stored.deadline
+    const durationMs = deadline ? Math.max(deadline.getTime() - journal.time, 0) : wait.durationMs
+    call.stored = await journal.store(call.write({ durationMs, order: 0 }))
+  }
+
+  #cancel(call: Call): void {
+    const runner = this.#runner
+    const wait = this.#current.get(call)
+    if (!wait) return
+    this.#current.delete(call)
+    runner.forget(call)
+    const earlier = this.#requests.get(call)
+    runner.unsaved.addCancellation(async () => {
+      await earlier
+      if (this.#current.has(call) || this.#requests.get(call) !== earlier) return
+      if (call.stored?.superseded || runner.history.orderOf(call.stored) !== undefined) return
+      this.#requests.set(call, this.#storeCancellation(call))
+      await this.#requests.get(call)
+    })
+    runner.work(call, async () => {
+      await runner.untilAwaited(call)
+      return this.work(call, { ...wait })
+    })
+  }
+
+  async #storeCancellation(call: Call): Promise<void> {
+    call.stored = await this.#runner.journal.store(call.write({ number: call.stored?.number, cancel: true }))
+    if (!call.stored) throw needsNewerServer(call.name, 'job.race')
+  }
+
+  #warnIfShadowed(call: Call): void {
+    const earlier = this.#latest.get(call.name)
+    this.#latest.set(call.name, call)
+    if (call.stored || earlier?.state !== 'open' || earlier === call || earlier.hasLost) return
+    // The loser of a race began together with a call that has ended.
+    if (!this.#runner.answeredPositions.has(earlier.position)) return
+    const remedy = 'if that one has lost a Promise.race, use job.race, which ends it'
+    this.#runner.journal.warn(`${call.label} began beside an earlier one, which gets the next signal; ${remedy}`)
+  }
+}
+
+/** Returns the outcome of an ended sleep or wait, and what spares later runs its schema, which could differ then. */
+async function outcomeOf(
+  { name, stored }: Call,
+  schema?: StandardSchema
+): Promise<{ outcome: Outcome; replay?: Replay }> {
+  const { state, result, replay } = stored as StoredStep
+  if (state === 'timed_out') return { outcome: { error: new SignalTimeoutError(name) } }
+  if (replay?.mismatch) return { outcome: mismatched(replay.mismatch) }
+  if (replay?.parsed !== undefined) return { outcome: { value: restore(replay.parsed, result) } }
+  if (!schema) return { outcome: { value: result } }
+  const given = snapshot(result)
+  try {
+    const value = await parse(schema, result, `the data of signal ${JSON.stringify(name)}`, 'data')
+    return { outcome: { value }, replay: { parsed: changesOf(snapshot(value), given) } }
+  } catch (error) {
+    if (!hasCode(error, 'invalid_field')) return { outcome: { error, keepsSignal: true } }
+    const mismatch = { message: error.message, field: error.field }
+    return { outcome: mismatched(mismatch), replay: { mismatch } }
+  }
+}
+
+function mismatched({ message, field }: NonNullable<Replay['mismatch']>): Outcome {
+  return { error: Object.assign(new TerminalError(message), { field }) }
+}

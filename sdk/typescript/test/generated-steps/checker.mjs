@@ -1,0 +1,63 @@
+// The guarantee: once a later step has depended on an outcome, every run sees that outcome, in the same order. The one
+// exception is a retry of the error that ended an attempt.
+
+import assert from 'node:assert/strict'
+
+export class Checker {
+  /** The sites and outcomes on which a step has depended, in order. */
+  #fixed = []
+  #keys = new Map()
+  #stored = new Set()
+  #case
+  /** Whether a retry has undone a failure that had led to further calls. Shared names can then mean other sites. */
+  #hasForked = false
+
+  constructor(given) {
+    this.#case = given
+  }
+
+  get #identifiesSites() {
+    return !(this.#case.sharesNames && this.#hasForked)
+  }
+
+  /** `seen` is what the handler had seen when it called the step. */
+  stepStarted(site, key, seen) {
+    this.dependOn(seen)
+    if (!this.#identifiesSites) return
+    assert.ok(!this.#stored.has(site), `${site} ran again after it was stored`)
+    assert.equal(key, this.#keys.get(site) ?? key, `the key of ${site} changed`)
+    this.#keys.set(site, key)
+    if (!this.#case.sharesNames)
+      assert.equal(new Set(this.#keys.values()).size, this.#keys.size, 'two sites share a key')
+  }
+
+  dependOn(seen) {
+    for (const event of seen) if (!this.#fixed.some(({ site }) => site === event.site)) this.#fixed.push(event)
+  }
+
+  stepStored(site) {
+    this.#stored.add(site)
+  }
+
+  stepEnded(site, origin) {
+    if (this.#identifiesSites) assert.equal(origin, site, `${site} got the outcome of ${origin}`)
+  }
+
+  /** Checks the last event that a run has seen. */
+  saw(seen) {
+    const { site, outcome } = seen.at(-1)
+    const fixed = this.#fixed.find((event) => event.site === site)
+    assert.equal(outcome, fixed?.outcome ?? outcome, `the outcome of ${site} changed`)
+    // A deployed step delays one branch, and the reactions to an undone failure are replayed whenever they are called.
+    if (!this.#case.sharesNames && (this.#case.deploy || this.#hasForked)) return
+    assert.equal(site, this.#fixed[seen.length - 1]?.site ?? site, 'the order of the outcomes changed')
+  }
+
+  /** Notes that an attempt has ended with an error of this outcome. */
+  retried(outcome) {
+    const index = this.#fixed.findIndex((event) => event.outcome === outcome)
+    if (index < 0) return
+    this.#fixed.length = index
+    this.#hasForked = true
+  }
+}

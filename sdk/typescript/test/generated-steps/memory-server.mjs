@@ -1,0 +1,127 @@
+// One job and its journal in memory, behind the routes that a worker calls.
+
+export const RETRY_LIMIT = 3
+const RETRY_DELAY_MS = 1000
+
+const milliseconds = (duration) => Math.round(parseFloat(duration) * 1000)
+
+export class MemoryServer {
+  steps = []
+  state = 'ready'
+  retryCount = 0
+  #clock
+  #linger
+  #awaited
+  #signals = []
+  #signalCount = 0
+
+  constructor(clock) {
+    this.#clock = clock
+  }
+
+  fetch(leaseGeneration) {
+    this.state = 'active'
+    const { retryCount, steps } = this
+    return {
+      id: 'job',
+      queue: 'q',
+      leaseGeneration,
+      retryCount,
+      retryLimit: RETRY_LIMIT,
+      expireInMs: 900_000,
+      stepCount: steps.length
+    }
+  }
+
+  respond(route, body) {
+    if (route === 'steps') return { steps: this.steps, linger: this.#linger }
+    if (route === 'step')
+      return { results: body.steps.map((write) => ({ outcome: 'found', step: this.#store(write) })) }
+    if (route === 'wake') {
+      if (!(milliseconds(this.#linger) > milliseconds(body.linger))) this.#linger = body.linger
+      this.#resume()
+    } else if (route !== 'report' && route !== 'touch') {
+      this.#settle(route, body.jobs[0], body.terminal)
+    }
+    return { ids: ['job'] }
+  }
+
+  signal(name) {
+    this.#signalCount += 1
+    this.#offer({ name, result: this.#signalCount, signal_number: this.#signalCount, signal_time: this.#time() })
+  }
+
+  fail(isTerminal) {
+    this.state = isTerminal || this.retryCount === RETRY_LIMIT ? 'failed' : 'ready'
+    this.retryCount += 1
+  }
+
+  #settle(verb, { wait_for, failed_steps = [] }, isTerminal) {
+    for (const number of failed_steps) this.steps[number].superseded = !this.steps[number].final
+    this.#awaited = wait_for
+    if (verb === 'complete') this.state = 'completed'
+    else if (verb === 'fail') this.fail(isTerminal)
+    else this.state = wait_for?.every((number) => this.steps[number].state === 'pending') ? 'suspended' : 'ready'
+  }
+
+  #store(write) {
+    if (write.number !== undefined) return this.#amend(this.steps[write.number], write)
+    const found = this.steps.findLast((step) =>
+      ['kind', 'name', 'occurrence'].every((field) => step[field] === write[field])
+    )
+    if (found && (!found.superseded || write.tries <= found.tries)) return found
+    const number = found?.kind === 'run' ? found.number : this.steps.length
+    const step = { ...write, number, state: 'pending', start_time: this.#time() }
+    this.steps[number] = step
+    if (write.retry) {
+      this.#endAfter(step, write.retry_delay ? milliseconds(write.retry_delay) : RETRY_DELAY_MS, {
+        state: 'failed',
+        superseded: true
+      })
+    } else if (write.kind === 'run') {
+      this.#end(step, { state: write.error ? 'failed' : 'completed' })
+    } else {
+      for (const signal of this.#signals.splice(0)) this.#offer(signal)
+      if (write.duration)
+        this.#endAfter(step, milliseconds(write.duration), { state: write.kind === 'wait' ? 'timed_out' : 'completed' })
+    }
+    return step
+  }
+
+  #amend(step, { order, replay, cancel }) {
+    if (step.order) return step
+    if (order) Object.assign(step, { order, replay })
+    if (!cancel || step.superseded) return step
+    Object.assign(step, { state: 'cancelled', superseded: true })
+    const { name, result, signal_number, signal_time } = step
+    if (signal_number) this.#offer({ name, result, signal_number, signal_time })
+    return step
+  }
+
+  #offer(signal) {
+    const wait = this.steps.find(
+      ({ kind, name, state }) => kind === 'wait' && name === signal.name && state === 'pending'
+    )
+    if (wait) this.#end(wait, { ...signal, state: 'completed' })
+    else this.#signals = [...this.#signals, signal].sort((a, b) => a.signal_number - b.signal_number)
+  }
+
+  #endAfter(step, delayMs, fields) {
+    if (delayMs === 0) this.#end(step, fields)
+    else this.#clock.setTimeout(() => this.#end(step, fields), delayMs)
+  }
+
+  #end(step, fields) {
+    if (step.state !== 'pending') return
+    Object.assign(step, fields, { end_time: this.#time() })
+    if (this.#awaited?.includes(step.number)) this.#resume()
+  }
+
+  #resume() {
+    if (this.state === 'suspended') this.state = 'ready'
+  }
+
+  #time() {
+    return new Date(this.#clock.now()).toISOString()
+  }
+}

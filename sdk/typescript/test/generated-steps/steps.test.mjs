@@ -1,0 +1,237 @@
+// Runs generated handlers through the real worker code, with suspensions, stops, crashes and deploys, on a manual clock.
+// MILLPOND_TEST_HANDLERS sets their number, and MILLPOND_TEST_SEED the seed.
+
+import assert from 'node:assert/strict'
+import { test } from 'node:test'
+import { setImmediate } from 'node:timers/promises'
+import fc from 'fast-check'
+
+import { jobKind } from '../../dist/queues/handler.js'
+import { Attempt } from '../../dist/worker/attempt.js'
+import { Session } from '../../dist/worker/session.js'
+import { fakeConnection, manualClock } from '../support/clock.mjs'
+import { Checker } from './checker.mjs'
+import { cases, DAY, interpret } from './handlers.mjs'
+import { MemoryServer, RETRY_LIMIT } from './memory-server.mjs'
+
+const RUNS_MAX = 200
+const never = () => new Promise(() => {})
+const rootOf = (error) => (error.cause ? rootOf(error.cause) : error)
+const outcomeOf = (error) => `${rootOf(error).name}: ${rootOf(error).message}`
+
+/** A job, its server, and what the services that it calls have seen. */
+class World {
+  clock = manualClock()
+  server = new MemoryServer(this.clock)
+  tries = new Map()
+  signalled = new Set()
+  events = 0
+  problems = []
+
+  constructor(given) {
+    this.case = given
+    this.checker = new Checker(given)
+  }
+
+  pause(ms) {
+    return ms > 0 ? new Promise((resolve) => this.clock.setTimeout(resolve, ms)) : undefined
+  }
+
+  async workJob() {
+    const { server, clock } = this
+    let run
+    while (server.state !== 'completed' && server.state !== 'failed') {
+      if (server.state === 'ready') run = new Run(this, (run?.number ?? 0) + 1)
+      assert.ok(run.number < RUNS_MAX, 'the job never ends')
+      // The worker takes a turn of the event loop to suspend a job.
+      await setImmediate()
+      await setImmediate()
+      if (this.problems.length > 0) throw this.problems[0]
+      if (server.state !== 'active' && server.state !== 'suspended') continue
+      if (clock.idleMs() > DAY / 1000) this.#checkIdle(run)
+      clock.fireNext()
+    }
+    if (server.state === 'failed' && server.retryCount <= RETRY_LIMIT)
+      assert.ok(run.threwFinal, 'the job had retries left')
+    run.state = 'over'
+  }
+
+  #checkIdle(run) {
+    assert.equal(this.server.state, 'suspended', 'the job holds a worker while it waits')
+    assert.deepEqual(
+      [...run.unstarted].filter((site) => !run.lost.has(site)),
+      [],
+      'the job is suspended although it has work to do'
+    )
+    for (const { kind, name, order, superseded } of this.server.steps) {
+      if (kind === 'wait' && run.lost.has(name))
+        assert.ok(order || superseded, `${name} has lost, but can take a signal`)
+    }
+    if (this.clock.idleMs() < Infinity) return
+    assert.ok(this.case.sharesNames, 'a signal is lost')
+    // A retry can have more waits of a name than there were signals.
+    this.server.signal(this.server.steps.find(({ state }) => state === 'pending').name)
+  }
+}
+
+/** One run of the handler, on a worker of its own. */
+class Run {
+  state = 'running'
+  unstarted = new Set()
+  lost = new Set()
+  #seen = []
+  #stopping = new AbortController()
+  #loop = { stopping: this.#stopping.signal, completeWithFetch() {}, keepSlot: () => () => {}, onOutlived() {} }
+  #world
+
+  constructor(world, number) {
+    this.#world = world
+    this.number = number
+    const session = new Session(fakeConnection((_, path, options) => this.#request(path, options)))
+    const owner = { session, queue: 'q', report() {}, timeoutMs: ({ expireInMs }) => expireInMs, loop: this.#loop }
+    const kind = jobKind(session, (_, job) => this.#handle(job))
+    new Attempt(owner, kind, [world.server.fetch(String(number))], world.clock.now(), 'run')
+  }
+
+  query(ms) {
+    return this.#world.pause(this.#world.case.sharesNames ? 0 : ms / (1 + (this.number % 3)))
+  }
+
+  call(statement, site) {
+    const world = this.#world
+    const { type, ms, signalMs, timeoutMs } = statement
+    const name = world.case.sharesNames ? statement.name : site
+    if (type === 'step') return this.observe(site, this.#step(statement, site, name))
+    if (type === 'sleep')
+      return this.observe(
+        site,
+        this.job.sleepFor(name, ms).then(() => site)
+      )
+    if (!world.signalled.has(site)) world.clock.setTimeout(() => world.server.signal(name), signalMs)
+    world.signalled.add(site)
+    return this.observe(site, this.job.receiveSignal(name, { timeoutMs }))
+  }
+
+  observe(site, promise) {
+    const see = (outcome) => {
+      this.unstarted.delete(site)
+      if (this.state !== 'running') return
+      this.#seen.push({ site, outcome })
+      this.#check((checker) => checker.saw(this.#seen))
+    }
+    const seeError = (error) => {
+      if (this.state === 'running')
+        this.#check(() => assert.match(outcomeOf(error), /^(RangeError|SignalTimeoutError)/))
+      see(outcomeOf(error))
+      throw error
+    }
+    return promise.then((value) => see(JSON.stringify(value)) ?? value, seeError)
+  }
+
+  async race(site, promises) {
+    try {
+      await this.observe(site, this.job.race(promises))
+    } finally {
+      for (const index of promises.keys()) this.lost.add(`${site}|${index}`)
+    }
+  }
+
+  awaitAgain(site, promises) {
+    for (const index of promises.keys()) this.lost.delete(`${site}|${index}`)
+    return Promise.allSettled(promises)
+  }
+
+  async #handle(job) {
+    this.job = job
+    // A stop unwinds a handler that has used only plain steps.
+    await job.race([Promise.resolve()])
+    try {
+      await interpret(this.#world.case, this)
+    } catch (error) {
+      this.thrown = outcomeOf(error)
+      this.threwFinal = error.name === 'SignalTimeoutError' || rootOf(error).isFinal
+      throw error
+    } finally {
+      this.unstarted.add('the end')
+      if (this.state === 'running') this.state = 'returned'
+    }
+  }
+
+  #step({ takesMs, failures, retries }, site, name) {
+    const world = this.#world
+    const seen = [...this.#seen]
+    if (!world.tries.has(site)) this.unstarted.add(site)
+    const run = async ({ idempotencyKey }) => {
+      if (this.state === 'over') await never()
+      const tries = (world.tries.get(site) ?? 0) + 1
+      world.tries.set(site, tries)
+      this.unstarted.delete(site)
+      this.#check((checker) => checker.stepStarted(site, idempotencyKey, seen))
+      await this.#fault()
+      await world.pause(takesMs[tries % takesMs.length])
+      if (tries <= failures)
+        throw Object.assign(new RangeError(`try ${tries} of ${site}`), { site, isFinal: retries !== undefined })
+      return { site, tries }
+    }
+    const promise = this.job.step(name, run, { retries })
+    const check = (outcome) => outcome.site && this.#check((checker) => checker.stepEnded(site, outcome.site))
+    return promise.then(
+      (value) => (check(value), value),
+      (error) => (check(error), Promise.reject(error))
+    )
+  }
+
+  async #request(path, { json, body }) {
+    const world = this.#world
+    const { latenciesMs } = world.case
+    const route = path.split(/[:/]/).at(-1)
+    const request = json ? JSON.parse(json) : body
+    await this.#fault()
+    const response = JSON.stringify(world.server.respond(route, request))
+    for (const write of request?.steps ?? []) this.#noteWrite(write)
+    if (request?.jobs?.[0].failed_steps) world.checker.retried(this.thrown)
+    if (['complete', 'fail', 'release'].includes(route)) this.state = 'settled'
+    await world.pause(latenciesMs[world.events % latenciesMs.length])
+    await this.#fault()
+    return JSON.parse(response)
+  }
+
+  #noteWrite({ result, error, order }) {
+    if (result) this.#world.checker.stepStored(result.site)
+    if (error?.isFinal && order) this.#world.checker.stepStored(error.site)
+    // A stored failure can lead to waits, which have no function that would report it.
+    if (error && order)
+      this.#world.checker.dependOn(
+        this.#seen.slice(0, this.#seen.findIndex(({ outcome }) => outcome === outcomeOf(error)) + 1)
+      )
+  }
+
+  /** Counts a point at which the worker can stop or crash. After a crash, it never resolves. */
+  #fault() {
+    const world = this.#world
+    if (this.state === 'settled') return undefined
+    const fault = this.state !== 'over' && world.case.faults.find(({ at }) => at === world.events)
+    world.events += 1
+    if (fault?.type === 'stop') this.#stopping.abort()
+    if (fault?.type === 'crash') {
+      this.state = 'over'
+      world.server.fail(false)
+    }
+    return this.state === 'over' ? never() : undefined
+  }
+
+  /** The handler must not catch what a check throws. */
+  #check(check) {
+    try {
+      if (this.state !== 'over') check(this.#world.checker)
+    } catch (error) {
+      this.#world.problems.push(error)
+    }
+  }
+}
+
+test('a handler takes one path, however often its job is suspended, retried or moved', async () => {
+  const { MILLPOND_TEST_HANDLERS = 500, MILLPOND_TEST_SEED = 1 } = process.env
+  const property = fc.asyncProperty(cases, (given) => new World(given).workJob())
+  await fc.assert(property, { numRuns: Number(MILLPOND_TEST_HANDLERS), seed: Number(MILLPOND_TEST_SEED) })
+})

@@ -1,0 +1,223 @@
+// What becomes of the errors of steps.
+
+import assert from 'node:assert/strict'
+import { test } from 'node:test'
+import { RetryAfterError, SnoozeError, TerminalError } from 'millpond'
+
+import {
+  AT_ONCE,
+  declare,
+  drained,
+  enqueue,
+  failing,
+  finished,
+  HOUR,
+  logOf,
+  server,
+  statesOf
+} from './support/step-tasks.mjs'
+import { registerTelemetry } from './support/telemetry.mjs'
+import { eventually } from './support/wait.mjs'
+
+test('a caught failure is replayed, so only the fallback takes effect', async () => {
+  const charges = []
+  const card = failing(1, () => charges.push('card'))
+  const handle = await enqueue(async (job) => {
+    await job.step('card', card).catch(() => job.step('wallet', () => charges.push('wallet')))
+    await job.sleepFor('rest', HOUR)
+    if (job.retryCount === 0) throw new Error('unrelated')
+  }, AT_ONCE)
+  await server.skipSleep(handle)
+  assert.deepEqual([(await drained(handle)).state, charges], ['completed', ['wallet']])
+  assert.deepEqual(await statesOf(handle), ['card failed', 'wallet completed', 'rest completed'])
+  assert.equal((await handle.steps())[0].error.message, 'busy')
+  assert.match(await logOf(handle), /step "card" did not run again.*as the cause/)
+})
+
+test('a step whose error is logged in a step and passed on is retried, with a warning', async () => {
+  for (const wrap of [
+    (error) => error,
+    (cause) => new Error('own', { cause }),
+    (error) => new AggregateError([error])
+  ]) {
+    const ship = failing(2)
+    const handler = (job) =>
+      job.step('ship', ship).catch((error) => job.step('log', () => {}).then(() => Promise.reject(wrap(error))))
+    const handle = await enqueue(handler, AT_ONCE)
+    const { output, attempts } = await drained(handle)
+    assert.deepEqual([output, attempts.map(({ step }) => step)], ['ok', ['ship', 'ship']])
+    assert.match(await logOf(handle), /a retry runs step "ship" again.*retries/)
+  }
+})
+
+test('a failure on which no step has depended is retried, whatever the handler throws', async () => {
+  const ship = failing(1)
+  const handle = await enqueue((job) => job.step('ship', ship).catch(() => assert.fail('own')), AT_ONCE)
+  assert.deepEqual([(await drained(handle)).output, await logOf(handle)], ['ok', ''])
+})
+
+test('a step spends its retries unseen, and its failure then stands until the steps are discarded', async () => {
+  let refunds = 0
+  const ship = failing(3)
+  const handle = await enqueue(async (job) => {
+    try {
+      return await job.step('ship', ship, { retries: 2, retryDelayMs: HOUR })
+    } catch (error) {
+      await job.step('refund', () => ++refunds)
+      throw error
+    }
+  })
+  for (const tries of [1, 2]) {
+    assert.deepEqual(
+      [(await drained(handle)).waitingFor.kind, (await handle.steps())[0].tries, refunds],
+      ['run', tries, 0]
+    )
+    await server.runDeferred({ queues: [handle.queue] })
+  }
+  const { state, retryCount, attempts } = await drained(handle)
+  assert.deepEqual([state, retryCount, attempts[0].step], ['failed', 0, 'ship'])
+  await handle.retry()
+  assert.deepEqual([(await drained(handle)).output.message, refunds], ['busy', 1])
+  assert.match(await logOf(handle), /"ship" is final.*discardSteps/)
+  await handle.retry({ discardSteps: true })
+  assert.equal((await drained(handle)).output, 'ok')
+})
+
+test('the errors that choose a retry keep their meaning in a step with retries', async () => {
+  const cases = [
+    [new TerminalError('stolen'), 1, 'caught'],
+    [new RangeError('never retried'), 1, 'caught'],
+    [new RetryAfterError('soon', { delayMs: 0 }), 1, 'ok'],
+    [new SnoozeError({ delayMs: 0 }), 3, 'ok']
+  ]
+  for (const [error, count, expected] of cases) {
+    const run = failing(count, undefined, () => error)
+    const handler = (job) => job.step('pay', run, { retries: 1, retryDelayMs: HOUR }).catch(() => 'caught')
+    const { output, retryCount } = await drained(await enqueue(handler, { noRetryOn: RangeError }))
+    assert.deepEqual([output, retryCount], [expected, 0], error.name)
+  }
+})
+
+test('a snooze that passes through finally uses no attempt, and an abort is not stored', async () => {
+  const poll = failing(3, undefined, () => new SnoozeError({ delayMs: 0 }))
+  const snoozed = await drained(await enqueue((job) => job.step('poll', poll).finally(() => job.step('log', () => {}))))
+  assert.deepEqual([snoozed.output, snoozed.retryCount], ['ok', 0])
+  const aborted = ({ signal }) =>
+    new Promise((_, reject) => signal.addEventListener('abort', () => reject(signal.reason)))
+  const handler = (job) => job.step('slow', () => aborted(job), { retries: 0 }).catch(() => job.step('undo', () => {}))
+  const handle = await enqueue(handler, { timeoutMs: 20, retryLimit: 0 })
+  assert.deepEqual([(await drained(handle)).output.code, await handle.steps()], ['handler_timeout', []])
+})
+
+test("a job's retries renew when the failed step succeeds, and its events and spans follow", async (t) => {
+  const { spans } = registerTelemetry(t)
+  const pages = Array.from({ length: 4 }, () => failing(1))
+  const failed = []
+  const onFailed = ({ error }) => failed.push(error)
+  server.client.on('failed', onFailed)
+  t.after(() => server.client.off('failed', onFailed))
+  const handler = async (job) => {
+    for (const [index, page] of pages.entries()) await job.step(`page ${index}`, page)
+  }
+  const { state, retryCount } = await drained(await enqueue(handler, { ...AT_ONCE, retryLimit: 1 }))
+  assert.deepEqual([state, retryCount, failed], ['completed', 4, []])
+  const named = spans()
+    .filter(({ name }) => name.startsWith('process'))
+    .map(({ attributes }) => attributes['millpond.step.name'])
+  assert.deepEqual(named, ['page 0', 'page 1', 'page 2', 'page 3', undefined])
+})
+
+test('parallel branches keep their own cleanup in a retry, and one around them all runs once', async () => {
+  const ran = []
+  const handle = await enqueue(async (job) => {
+    const isFirst = job.retryCount === 0
+    const afterUndo = () => eventually('the undo', () => ran.includes('undo'))
+    const branch = (name, work) => job.step('work', work).finally(() => job.step('release', () => ran.push(name)))
+    const slow = () => handle.get().then(() => handle.get())
+    try {
+      await Promise.all([
+        branch('a', () => (isFirst ? assert.fail('a') : slow())),
+        branch('b', () => afterUndo().then(slow).then(slow))
+      ])
+    } finally {
+      await job.step('undo', () => ran.push('undo'))
+    }
+  }, AT_ONCE)
+  assert.deepEqual([(await drained(handle)).state, ran], ['completed', ['a', 'undo', 'b']])
+})
+
+test('a name that is repeated after its failure keeps its key only after a wait, and warns', async () => {
+  for (const waits of [true, false]) {
+    const keys = []
+    const handle = await enqueue(async (job) => {
+      const pay = ({ idempotencyKey }) => keys.push(idempotencyKey) === 3 || assert.fail('busy')
+      while (!(await job.step('pay', pay).catch(() => false))) if (waits) await job.sleepFor('pause', 20)
+    })
+    assert.deepEqual([(await finished(handle)).retryCount, keys.length, new Set(keys).size], [0, 3, waits ? 1 : 3])
+    assert.match(await logOf(handle), /"pay" was called again after it failed/)
+  }
+})
+
+test('a replayed error has its class, fields and cause, and no credentials', async () => {
+  class Declined extends Error {
+    #status = 402
+    response = { data: { reason: '$funds', at: new Date(0) }, headers: new Headers({ 'retry-after': '5' }) }
+    request = new Response(null, { status: 418, headers: { authorization: 'hunter2' } })
+    self = this
+    codes = new Set([1])
+    nextToken = 'hunter2'
+    get status() {
+      return this.#status
+    }
+    toJSON() {
+      return { message: this.message }
+    }
+  }
+  const thrown = [
+    new Declined('no', { cause: new DOMException('late', 'TimeoutError') }),
+    { code: 'PGRST116' },
+    'text',
+    undefined
+  ]
+  let caught
+  const handler = async (job) => {
+    caught = await Promise.all(thrown.map((error) => job.step('pay', () => Promise.reject(error)).catch((own) => own)))
+    await job.sleepFor('rest', HOUR)
+  }
+  const handle = await enqueue(handler, { errors: Declined })
+  await server.skipSleep(handle)
+  await drained(handle)
+  const [error, ...others] = caught
+  assert.ok(error !== thrown[0] && error instanceof Declined && error.cause instanceof DOMException)
+  const seen = ({ message, stack, status, cause, response, request }) => [
+    message,
+    stack,
+    status,
+    cause.name,
+    response.data,
+    response.headers.get('retry-after'),
+    request.status
+  ]
+  assert.deepEqual([seen(error), others], [seen(thrown[0]), thrown.slice(1)])
+  assert.deepEqual(error.codes, new Set([1]))
+  assert.throws(() => error.nextToken, /"pay".*lacks the field nextToken/)
+  assert.doesNotMatch(JSON.stringify(await handle.steps()), /hunter2/)
+})
+
+test('a passed-on error of an unknown class runs its step again without an attempt', async () => {
+  const task = declare((_, job) => job.step('pay', () => 'again'), { retryLimit: 0 })
+  const handle = await task.enqueue()
+  const [job] = await task.queue.fetch()
+  const replay = { thrown: { message: 'no', $classes: ['Elsewhere', 'Error'] }, retryCount: 0 }
+  const step = { id: job.id, lease_generation: job.leaseGeneration, name: 'pay', order: 1, error: {}, replay }
+  await server.client.registry.session.steps.store(task.name, JSON.stringify(step))
+  await task.queue.release(job)
+  assert.equal((await drained(handle)).output, 'again')
+  assert.match(await logOf(handle), /undeclared class Elsewhere; add it to the option errors/)
+})
+
+test('a failed step that nothing awaits is reported and listed', async () => {
+  const handle = await enqueue((job) => void job.step('mail', failing(1)))
+  assert.deepEqual([(await drained(handle)).state, await statesOf(handle)], ['completed', ['mail failed']])
+  assert.match(await logOf(handle), /step "mail" failed, and nothing awaited it/)
+})
