@@ -2,12 +2,16 @@
 // of STEPS steps and waits for its result. DBOS runs a workflow in its caller, without a queue, so only Millpond's rate
 // includes delivery. Each ratio is that of two adjacent runs, whose order alternates between rounds.
 //
+// A second table, which ONLY=resume prints alone, has the time from a signal to the result of a job that was suspended
+// after N steps, on PostgreSQL. That run loads and replays all of them.
+//
 // With ONLY=memory, prints the server's peak memory on SQLite while MESSAGES jobs go to sleep.
 
 import assert from 'node:assert/strict'
 import { once } from 'node:events'
 import { readFileSync } from 'node:fs'
 import { createRequire } from 'node:module'
+import { setTimeout } from 'node:timers/promises'
 import { isMainThread, parentPort, Worker, workerData } from 'node:worker_threads'
 
 import { Millpond } from '../../sdk/typescript/dist/index.js'
@@ -19,15 +23,17 @@ const CALLERS = 64
 const STEPS = Number(process.env.STEPS ?? 10)
 const SECONDS_EACH = Number(process.env.SECONDS_EACH ?? 3)
 const MESSAGES = Number(process.env.MESSAGES ?? 1_000_000)
+/** The wait is the last of the 1,000 steps that a job can have. */
+const RESUMED_STEPS = [0, 250, 500, 999]
 const JOBS_PER_REQUEST = 1000
 const STEPS_PER_REQUEST = 100
 const text = 'x'.repeat(256 - '{"text":""}'.length)
 
 const inParallel = (length, run) => Promise.all(Array.from({ length }, (_, index) => run(index)))
 
-async function runSteps(step) {
+async function runSteps(step, count = STEPS) {
   let length = 0
-  for (let number = 0; number < STEPS; number++) length += (await step(`step-${number}`, async () => ({ text }))).text.length
+  for (let number = 0; number < count; number++) length += (await step(`step-${number}`, async () => ({ text }))).text.length
   return length
 }
 
@@ -86,6 +92,41 @@ async function compare() {
   }
 }
 
+async function resumeMs(task, count) {
+  const job = await task.enqueue(count)
+  for (let stored = await job.get(); !stored.waitingFor; stored = await job.get()) {
+    assert.notEqual(stored.state, 'failed')
+    await setTimeout(50)
+  }
+  const start = performance.now()
+  const [length] = await Promise.all([job.result(), job.sendSignal('resume')])
+  assert.equal(length, count * text.length)
+  return performance.now() - start
+}
+
+async function resume() {
+  const postgres = await startPostgres({ fsync: 'on' })
+  const server = await startServer({ databaseUrl: await postgres.createDatabase() })
+  const app = new Millpond({ url: server.url })
+  const task = app.task('resume', async (count, job) => {
+    const length = await runSteps(job.step, count)
+    await job.receiveSignal('resume')
+    return length
+  })
+  try {
+    await app.work()
+    // Warms up the JIT compiler.
+    await resumeMs(task, RESUMED_STEPS.at(-1))
+    const results = await rounds(RESUMED_STEPS.map((count) => () => resumeMs(task, count)))
+    console.log('\n| Stored steps | Signal to result, ms |\n| ---: | ---: |')
+    for (const [index, count] of RESUMED_STEPS.entries()) console.log(`| ${count} | ${spread(results[index])} |`)
+  } finally {
+    await app.close()
+    await server.stop()
+    await postgres.stop()
+  }
+}
+
 /** Sends `count` jobs, and suspends as many for a day with the requests of a worker. */
 async function putToSleep(call, count) {
   await call('/sleepers:send', { jobs: Array(count).fill({ data: { text } }) })
@@ -94,7 +135,7 @@ async function putToSleep(call, count) {
     left -= jobs.length
     await inParallel(Math.ceil(jobs.length / STEPS_PER_REQUEST), async () => {
       const leases = jobs.splice(0, STEPS_PER_REQUEST).map(({ id, lease_generation }) => ({ id, lease_generation }))
-      const steps = leases.map((lease) => ({ ...lease, kind: 'sleep', name: 'pause', duration: '86400s' }))
+      const steps = leases.map((lease) => ({ ...lease, kind: 'sleep', name: 'pause', duration: '86400s', order: 0 }))
       const { results } = await call('/sleepers:step', { steps })
       await call('/sleepers:release', { jobs: leases.map((lease, at) => ({ ...lease, wait_for: [results[at].step.number] })) })
     })
@@ -133,8 +174,9 @@ async function memory() {
 
 if (isMainThread) {
   const { ONLY } = process.env
-  assert.ok(!ONLY || ONLY === 'memory', `ONLY must be memory, not ${ONLY}`)
-  await (ONLY ? memory() : compare())
+  assert.ok(!ONLY || ['memory', 'resume'].includes(ONLY), `ONLY must be memory or resume, not ${ONLY}`)
+  if (!ONLY) await compare()
+  await (ONLY === 'memory' ? memory() : resume())
 } else {
   const { runJob, stop } = await { millpond, dbos }[workerData.system](workerData)
   // Warms up the JIT compiler and the connections.
