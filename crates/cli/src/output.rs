@@ -158,7 +158,8 @@ pub(crate) fn settings<T: Serialize>(value: &T) -> Vec<(String, String)> {
 pub(crate) fn duration(length: Duration) -> String {
     let seconds = length.as_secs();
     if seconds < 60 {
-        return format!("{}s", length.as_secs_f64());
+        // `as_secs_f64` rounds twice, which turns 3.47 into 3.4699999999999998.
+        return format!("{}s", length.as_nanos() as f64 / 1e9);
     }
     let units = [
         (seconds / 86_400, "d"),
@@ -319,6 +320,7 @@ mod tests {
             ("5400s", "1h 30m"),
             ("0s", "0s"),
             ("1.5s", "1.5s"),
+            ("3.470s", "3.47s"),
             ("60.250s", "1m 250ms"),
         ] {
             let found = settings(&serde_json::json!({ "dead_letter": api, "retention": api }));

@@ -330,8 +330,10 @@ const QUEUES = {
       ...RETRIES,
       ...RETENTION,
       ...WEIGHTS,
-      rate_limit: ['100/1m', { max: 100, per: '60s' }],
-      group_rate_limit: ['5 / 10s', { max: 5, per: '10s' }],
+      rate_limit: ['100/1m', { max: 100, per: '60s', count_resumes: false }],
+      rate_limit_exempts_resumes: [true],
+      group_rate_limit: ['5 / 10s', { max: 5, per: '10s', count_resumes: false }],
+      group_rate_limit_exempts_resumes: [true],
       concurrency_max: [3],
       retry_backoff: [true],
       retry_delay_max: ['10m', '600s'],
@@ -339,7 +341,14 @@ const QUEUES = {
       delete_after: ['1d', '86400s'],
       dead_letter: ['dead']
     }
-    await c.submit(inputs, () => c.spec('jobQueues/q'))
+    await c.submit(inputs, async () => {
+      const spec = await c.spec('jobQueues/q')
+      return {
+        ...spec,
+        rate_limit_exempts_resumes: spec.rate_limit?.count_resumes === false,
+        group_rate_limit_exempts_resumes: spec.group_rate_limit?.count_resumes === false
+      }
+    })
   },
   async 'delete-job-queue'(c) {
     await c.copies()

@@ -244,13 +244,14 @@ export async function startJob({ api }, queue, host) {
 }
 
 /** Sends a job to a queue without ready jobs, stores its steps, and returns its ID. It waits if one is pending, and else fails. */
-export async function jobWithSteps(server, queue, steps) {
+export async function jobWithSteps(server, queue, steps, failed_steps = []) {
   const call = (verb, body) => server.api(`jobQueues/${queue}:${verb}`, body)
   await jobIn(server, queue, 'ready')
   const [{ id, lease_generation }] = (await call('fetch', {})).jobs
   const { results } = await call('step', { steps: steps.map(step => ({ id, lease_generation, ...step })) })
-  const wait_for = results.filter(({ step }) => step.state === 'pending').map(({ step }) => step.number)
+  const states = new Map(results.map(({ step }) => [step.number, step.state]))
+  const wait_for = [...states.keys()].filter(number => states.get(number) === 'pending')
   if (wait_for.length) await call('release', { jobs: [{ id, lease_generation, wait_for }] })
-  else await call('fail', { jobs: [{ id }] })
+  else await call('fail', { jobs: [{ id, lease_generation, failed_steps }] })
   return id
 }

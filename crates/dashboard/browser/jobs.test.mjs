@@ -267,3 +267,30 @@ test("a job's page lists its steps, and offers only the actions that apply to th
   assert.deepEqual((await actionsOf(waiting)).sort(), ['Send signal…', 'Stop waiting'])
   assert.match((await texts(section))[0], /write.*2(\.0+)? s.*"title": ?"Ponds".*check.*250 ms.*false.*approval/)
 })
+
+test("a job's page shows failed steps, cancelled waits and the step that failed an attempt", async t => {
+  const [env, page] = [await withQueues('failed-steps'), await open(t, server)]
+  const error = { name: 'Error', message: '<b>declined', stack: 'at charge' }
+  const card = { name: 'card', error, order: 1 }
+  const listed = () => texts(page.locator('[data-key=steps] li'))
+  await page.goto(env.at(`/ui/queues/videos/jobs/${await jobWithSteps(env, 'videos', [card], [0])}`))
+  assert.match((await listed())[0], /card Failed Retryable/)
+  assert.match((await texts(page.locator('[data-key=timeline]')))[0], /Attempt 1 Failed in step card/)
+
+  const id = await jobWithSteps(env, 'videos', [
+    card,
+    { name: 'wallet', error: { code: 7 }, order: 2, tries: 4, final: true },
+    { name: 'ship', error, tries: 2, retry: true, retry_delay: '1h' },
+    { name: 'paid', kind: 'wait', order: 0 },
+    { name: 'paid', number: 3, cancel: true }
+  ])
+  await page.goto(env.at(`/ui/queues/videos/jobs/${id}`))
+  await page.getByText('Stack trace').first().click()
+  const [caught, final, retrying, cancelled] = await listed()
+  assert.match(caught, /card Failed Caught.*Error: <b>declined.*at charge/)
+  assert.match(final, /wallet Failed Final.*try 4.*"code":7/)
+  assert.match(retrying, /ship Retrying.*try 2.*next try at \d/)
+  assert.match(cancelled, /paid Cancelled Wait/)
+  await click(page, 'Retry step now')
+  assert.match((await listed())[2], /ship Failed Retryable/)
+})

@@ -95,6 +95,23 @@ test('editing a job queue sends only the changed fields, and sets and clears a r
   assert.deepEqual((await env.api(path)).spec, { ...spec, ...meanwhile, retry_backoff: false })
 })
 
+test('a changed rate limit keeps its exemption of resumed jobs, which needs a limit', async t => {
+  const [env, page, path] = [await environment(server, 'resumes'), await open(t, server), 'jobQueues/q']
+  await env.api('jobQueues?queue_id=q', { rate_limit: { max: 1, per: '1s', count_resumes: false } })
+  await edit(page, env, path, { rate_limit: '2/1s' }, { retry_limit: 9 })
+  assert.deepEqual((await env.api(path)).spec.rate_limit, { max: 2, per: '1s', count_resumes: false })
+  await shows(page, 'rate_limit.count_resumes')
+
+  await click(page, 'Edit…')
+  await page.getByLabel('from the rate limit').uncheck()
+  await page.getByLabel('from the group rate limit').check()
+  await click(page, 'Save settings')
+  await shows(page, 'is required to exempt resumed jobs')
+  await page.getByLabel('from the group rate limit').uncheck()
+  await click(page, 'Save settings')
+  assert.deepEqual((await env.api(path)).spec.rate_limit, { max: 2, per: '1s' })
+})
+
 test('editing a plain queue sends only the changed fields, and an empty field restores the default', async t => {
   const [env, page, path] = [await environment(server, 'settings'), await open(t, server), 'queues/q']
   const { spec } = await env.api('queues?queue_id=dead', {})

@@ -72,7 +72,8 @@ pub(crate) fn readable_duration(text: &str) -> String {
     let Some(parsed) = duration::parse(text).ok().filter(|_| text.ends_with('s')) else {
         return text.to_owned();
     };
-    let seconds = parsed.as_secs_f64();
+    // `as_secs_f64` rounds twice, which turns 3.47 into 3.4699999999999998.
+    let seconds = parsed.as_nanos() as f64 / 1e9;
     let unit = TIME_UNITS[1..].iter().rfind(|(size, _)| seconds >= *size && seconds % size == 0.0);
     let (size, unit) = unit.unwrap_or(&TIME_UNITS[1]);
     format!("{}{unit}", seconds / size)
@@ -119,6 +120,7 @@ mod tests {
         assert_eq!([counted(1, "job"), counted(0, "job")], ["1 job", "0 jobs"]);
         assert_eq!([compact(0.0), compact(1_500.0), bytes(2_048)], ["0", "1.5k", "2 KiB"]);
         assert_eq!([seconds(0.25), seconds(90.0)], ["250 ms", "1.5 min"]);
+        assert_eq!(readable_duration("3.470s"), "3.47 s");
         assert_eq!(["1.500s", "90s", "345600s", "0"].map(readable_duration), ["1.5 s", "90 s", "4 d", "0"]);
     }
 

@@ -9,8 +9,9 @@ pub(super) fn append(mut text: String, attempts: &[Attempt]) -> String {
     for attempt in attempts {
         let Attempt { number, queue, .. } = attempt;
         let worker = attempt.worker.as_ref().map(|name| format!(" on worker {name}")).unwrap_or_default();
+        let step = attempt.step.as_ref().map(|name| format!(" in step {name:?}")).unwrap_or_default();
         let heading = format!(
-            "attempt {number} in {queue}: {} at {}{worker}",
+            "attempt {number} in {queue}: {}{step} at {}{worker}",
             outcome(attempt),
             when(attempt.end_time)
         );

@@ -235,11 +235,11 @@ pub(super) fn describe(queue: &JobQueue, more: &[(&str, String)]) -> String {
     // Rates and weights are shown as their flags accept them, instead of as JSON.
     let mut spec = queue.spec.clone();
     let rates = [("rate_limit", spec.rate_limit.take()), ("group_rate_limit", spec.group_rate_limit.take())];
-    pairs.extend(
-        rates.into_iter().filter_map(|(name, rate)| {
-            rate.map(|rate| (name, format!("{}/{}", rate.max, duration(rate.per))))
-        }),
-    );
+    pairs.extend(rates.into_iter().filter_map(|(name, rate)| {
+        let rate = rate?;
+        let option = if rate.count_resumes { "" } else { ",count_resumes=false" };
+        Some((name, format!("{}/{}{option}", rate.max, duration(rate.per))))
+    }));
     let weights = std::mem::take(&mut spec.tier_weights);
     let weights: Vec<_> = weights.iter().map(|(tier, weight)| format!("{tier}={weight}")).collect();
     pairs.push(("tier_weights", weights.join(",")));

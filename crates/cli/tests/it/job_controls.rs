@@ -3,7 +3,7 @@
 use std::time::{Duration, SystemTime};
 
 use millpond_test_wait::eventually;
-use serde_json::json;
+use serde_json::{Value, json};
 
 use crate::jobs::{QUEUE, fetch, send, server, show};
 use crate::process::{Ran, Server, binary};
@@ -179,4 +179,77 @@ fn a_waiting_job_is_explained_signalled_and_retried_from_the_start() {
     assert!(server.run(&["job", "signal", QUEUE, &id, "approval"]).failed(1).contains("its state is failed"));
     server.json_one("job-retry", &[QUEUE, &id, "--discard-steps"]);
     assert!(server.json("job-steps", &[QUEUE, &id]).is_empty());
+}
+
+#[test]
+fn a_changed_rate_keeps_count_resumes_unless_it_is_given() {
+    for (flag, field) in [("--rate-limit", "rate_limit"), ("--group-rate-limit", "group_rate_limit")] {
+        let (_directory, server) = server(&[flag, "1/1s,count_resumes=false"]);
+        let update = |rate| server.json_one("job-queue-update", &[QUEUE, flag, rate])["spec"][field].take();
+        assert_eq!(update("2/1s"), json!({ "max": 2, "per": "1s", "count_resumes": false }));
+        assert!(server.run(&["job-queue", "show", QUEUE]).done().contains("2/1s,count_resumes=false"));
+        assert_eq!(update("3/1s,count_resumes=true"), json!({ "max": 3, "per": "1s" }));
+        assert_eq!(server.run(&["job-queue", "update", QUEUE, flag, "1/1s,count_resumes=no"]).code, Some(2));
+    }
+}
+
+/// Stores steps of a new job, and then sends `settlement` to `verb`. Returns the job's ID.
+fn settle_after_steps(server: &Server, steps: &[Value], verb: &str, settlement: &Value) -> String {
+    let id = send(server, &[]);
+    let lease = fetch(server, &[]);
+    let post = |verb: &str, list: &str, item: &Value| {
+        let mut item = item.clone();
+        item["id"] = json!(id);
+        item["lease_generation"] = json!(lease.split_once('@').expect("a lease").1);
+        let (status, body) = server.post(&format!("/v1/jobQueues/{QUEUE}:{verb}"), &json!({ list: [item] }));
+        assert_eq!(status, 200, "{body}");
+    };
+    for step in steps {
+        post("step", "steps", step);
+    }
+    post(verb, "jobs", settlement);
+    id
+}
+
+#[test]
+fn failed_steps_show_their_error_and_what_follows() {
+    let (_directory, server) = server(&[]);
+    let assert_shows = |command: &str, id: &str, lines: &[&[&str]]| {
+        server.json(&format!("job-{command}"), &[QUEUE, id]);
+        let shown = server.run(&["job", command, QUEUE, id]).done();
+        for parts in lines {
+            assert!(
+                shown.lines().any(|line| parts.iter().all(|part| line.contains(part))),
+                "{parts:?}: {shown}"
+            );
+        }
+    };
+    let error = json!({ "name": "Error", "message": "declined" });
+    let steps = [
+        json!({ "name": "card", "error": error, "order": 1, "replay": {}, "duration": "3.47s" }),
+        json!({ "name": "wallet", "error": error, "order": 2, "tries": 4, "final": true }),
+        json!({ "name": "ship", "error": error, "tries": 2, "retry": true, "retry_delay": "1h" }),
+        json!({ "name": "paid", "kind": "wait", "order": 0 }),
+        json!({ "name": "paid", "number": 3, "cancel": true }),
+    ];
+    let id = settle_after_steps(&server, &steps, "release", &json!({ "wait_for": [2] }));
+    assert_shows(
+        "steps",
+        &id,
+        &[
+            &["card", "failed (caught)", " 3.47s ", "Error: declined"],
+            &["wallet", "failed (final)", "  4  "],
+            &["ship", "retry at 2"],
+            &["paid", "cancelled  "],
+        ],
+    );
+    assert_shows(
+        "show",
+        &id,
+        &[&["ship (retry of a step)"], &["step ship, try 2: retry at"], &["Error: declined"]],
+    );
+    assert!(server.run(&["job", "list", QUEUE]).done().contains("deferred (retry of step \"ship\")"));
+
+    let id = settle_after_steps(&server, &steps[..1], "fail", &json!({ "failed_steps": [0] }));
+    assert_shows("show", &id, &[&["attempt 1", "in step \"card\""], &["step card", "failed (retryable)"]]);
 }

@@ -8,7 +8,8 @@ use serde_json::{Value, json};
 use super::field::{Field, Kind, PAYLOAD, QUEUE, RESOURCE, TIER_WEIGHTS, fill};
 use super::outcome::Returns;
 use super::{ACTION, Action};
-use crate::error::Result;
+use crate::api::parse;
+use crate::error::{Error, Result};
 use crate::format::readable_duration;
 use crate::json::{for_template, text};
 use crate::visit::{Parameters, Visit};
@@ -44,6 +45,9 @@ const SETTINGS: Action = Action {
     ..ACTION
 };
 
+/// Follows the name of a rate in that of its checkbox, which stands for the rate's `count_resumes: false`.
+const EXEMPTS_RESUMES: &str = "_exempts_resumes";
+
 pub(super) const ACTIONS: &[Action] = &[
     Action {
         name: "edit-job-queue",
@@ -57,7 +61,20 @@ pub(super) const ACTIONS: &[Action] = &[
             CHANGES,
             Field::input("rate_limit", "Rate limit", "The most starts in any window, such as 100/1m.")
                 .of(Kind::Rate),
-            Field::input("group_rate_limit", "Group rate limit", "The same, for each group.").of(Kind::Rate),
+            Field::input(
+                "rate_limit_exempts_resumes",
+                "Exempt resumed jobs from the rate limit",
+                "A job that continues after a sleep or wait is neither counted nor delayed.",
+            )
+            .of(Kind::Flag),
+            Field::input("group_rate_limit", "Group rate limit", "The most starts of each group.")
+                .of(Kind::Rate),
+            Field::input(
+                "group_rate_limit_exempts_resumes",
+                "Exempt resumed jobs from the group rate limit",
+                "",
+            )
+            .of(Kind::Flag),
             CONCURRENCY,
             TIER_WEIGHTS,
             RETRY_LIMIT,
@@ -136,7 +153,11 @@ pub(super) async fn prefill(visit: &Visit, action: &Action, values: &mut Paramet
     };
     let short = |value: &Value| readable_duration(text(value)).replace(" min", "m").replace(' ', "");
     for field in action.fields.iter().filter(|field| field.is_input()) {
-        let shown = match (&current[field.name], field.kind) {
+        let value = match field.name.strip_suffix(EXEMPTS_RESUMES) {
+            Some(rate) => &Value::Bool(current[rate]["count_resumes"] == false),
+            None => &current[field.name],
+        };
+        let shown = match (value, field.kind) {
             (Value::Null | Value::Bool(false), _) => String::new(),
             (_, Kind::Flag) => "1".to_owned(),
             (value, Kind::Duration) => short(value),
@@ -154,12 +175,29 @@ pub(super) async fn prefill(visit: &Visit, action: &Action, values: &mut Paramet
 
 /// Returns a JSON object of the inputs that differ from their original values.
 pub(super) fn changes(action: &Action, values: &Parameters) -> Result<String> {
+    let is_changed = |name: &str| values.get(name).trim() != values.get(&format!("{ORIGINAL}{name}")).trim();
     let mut members = Vec::new();
-    for field in action.fields.iter().filter(|field| field.is_input()) {
-        let value = values.get(field.name).trim();
-        if value != values.get(&format!("{ORIGINAL}{}", field.name)).trim() {
-            members.push(format!("\"{}\":{}", field.name, field.json(value)?));
+    for field in
+        action.fields.iter().filter(|field| field.is_input() && !field.name.ends_with(EXEMPTS_RESUMES))
+    {
+        let checkbox = format!("{}{EXEMPTS_RESUMES}", field.name);
+        let checkbox = action.fields.iter().find(|other| other.name == checkbox);
+        if !is_changed(field.name) && !checkbox.is_some_and(|checkbox| is_changed(checkbox.name)) {
+            continue;
         }
+        let mut encoded = field.json(values.get(field.name).trim())?;
+        if let Some(checkbox) = checkbox
+            && checkbox.is_checked(values.get(checkbox.name))?
+        {
+            let mut rate: Value = parse(encoded.as_bytes())?;
+            if rate.is_object() {
+                rate["count_resumes"] = false.into();
+                encoded = rate.to_string();
+            } else if is_changed(checkbox.name) {
+                return Err(Error::invalid(format!("{} is required to exempt resumed jobs", field.name)));
+            }
+        }
+        members.push(format!("\"{}\":{encoded}", field.name));
     }
     Ok(format!("{{{}}}", members.join(",")))
 }

@@ -114,7 +114,7 @@ impl Field {
         self.is_input
     }
 
-    fn is_checked(&self, value: &str) -> Result<bool> {
+    pub(super) fn is_checked(&self, value: &str) -> Result<bool> {
         match value {
             "" | "1" => Ok(value == "1"),
             _ => Err(Error::invalid(format!("{} is {value:?}, expected 1 or nothing", self.name))),

@@ -20,7 +20,7 @@ use crate::visit::Visit;
 const RELATIVES_MAX: usize = 20;
 /// The largest flow whose graph is on the page of each of its jobs.
 const DRAWN_MAX: usize = 12;
-/// The most characters of a step's result that the page shows.
+/// The most characters of a step's result or error that the page shows.
 const RESULT_CHARS_MAX: usize = 2_000;
 
 /// Loads a job's page. A removed job still has one, which shows what its `why` knows.
@@ -67,13 +67,12 @@ async fn steps(visit: &Visit, job: &str) -> Result<Vec<Value>> {
         for mut step in
             page.steps.into_iter().filter(|own| own.kind != StepKind::Signal || own.end_time.is_none())
         {
-            let result =
-                step.result.take().map(|json| match json.text().char_indices().nth(RESULT_CHARS_MAX) {
-                    Some((end, _)) => format!("{}…", &json.text()[..end]),
-                    None => json.text().to_owned(),
-                });
+            let result = step.result.take().map(|json| shortened(json.text()));
+            let error = step.error.take().map(|json| show_error(&json));
+            step.replay = None;
             let mut shown = json!(step);
             shown["result"] = result.into();
+            shown["error"] = error.into();
             steps.push(shown);
         }
         if page.next_page_token.is_empty() {
@@ -82,6 +81,23 @@ async fn steps(visit: &Visit, job: &str) -> Result<Vec<Value>> {
         path = format!("{job}/steps?page_token={}", page.next_page_token);
     }
     Ok(steps)
+}
+
+fn shortened(text: &str) -> String {
+    match text.char_indices().nth(RESULT_CHARS_MAX) {
+        Some((end, _)) => format!("{}…", &text[..end]),
+        None => text.to_owned(),
+    }
+}
+
+/// Returns the `summary` and `stack` of a step's error. The summary of one without a message is its JSON.
+fn show_error(error: &Json) -> Value {
+    let fields: Value = serde_json::from_str(error.text()).unwrap_or_default();
+    let summary = match (fields["name"].as_str(), fields["message"].as_str()) {
+        (Some(name), Some(message)) => &format!("{name}: {message}"),
+        (_, message) => message.unwrap_or(error.text()),
+    };
+    json!({ "summary": shortened(summary), "stack": fields["stack"].as_str().map(shortened) })
 }
 
 fn show_output(output: &Json, job: &Job) -> Shown {

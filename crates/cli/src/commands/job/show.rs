@@ -1,11 +1,11 @@
 //! `millpond job show`, and the table of jobs that other commands print.
 
 use clap::Args;
-use millpond_client::jobs::{Job, JobReference};
+use millpond_client::jobs::{Job, JobReference, JobStep, JobWait, StepKind};
 use serde_json::value::RawValue;
 
 use super::failure::failed;
-use super::{batch, state};
+use super::{batch, state, steps};
 use crate::commands::{Common, attempts};
 use crate::exit::{Exit, Outcome};
 use crate::output::{Table, abbreviated, count_of, fields, print, print_bytes, print_json, settings, when};
@@ -38,13 +38,17 @@ impl Show {
         } else {
             let parents = jobs.parents(&self.queue, &job.id).await.map_err(failed)?;
             let children = jobs.children(&self.queue, &job.id).await.map_err(failed)?;
-            print(&describe(&job, &parents, &children))?;
+            let journal = match job.step_count {
+                Some(_) => jobs.steps(&self.queue, &job.id).await.map_err(failed)?,
+                None => Vec::new(),
+            };
+            print(&describe(&job, &parents, &children, &journal))?;
         }
         Ok(Exit::Done)
     }
 }
 
-fn describe(job: &Job, parents: &[JobReference], children: &[JobReference]) -> String {
+fn describe(job: &Job, parents: &[JobReference], children: &[JobReference], journal: &[JobStep]) -> String {
     let list = |jobs: &[JobReference]| {
         jobs.iter().map(|job| format!("{} in {}", job.id, job.queue)).collect::<Vec<_>>().join(", ")
     };
@@ -64,10 +68,7 @@ fn describe(job: &Job, parents: &[JobReference], children: &[JobReference]) -> S
         ("lease", job.lease_generation.map(|_| lease(job)).unwrap_or_default()),
         ("progress", json(job.progress.as_deref())),
         ("steps", job.step_count.map(|count| count.to_string()).unwrap_or_default()),
-        (
-            "waiting for",
-            job.waiting_for.as_ref().map(|own| format!("{} ({})", own.name, own.kind)).unwrap_or_default(),
-        ),
+        ("waiting for", job.waiting_for.as_ref().map(waiting_for).unwrap_or_default()),
         ("priority", job.priority.to_string()),
         ("retries", job.retry_count.to_string()),
         ("singleton key", job.singleton_key.clone().unwrap_or_default()),
@@ -94,7 +95,12 @@ fn describe(job: &Job, parents: &[JobReference], children: &[JobReference]) -> S
     pairs.extend(settings.iter().map(|(name, value)| (name.as_str(), value.clone())));
     pairs.extend([("data", json(Some(&job.data))), ("output", json(job.output.as_deref()))]);
     pairs.push(("output error", job.output_error.clone().unwrap_or_default()));
-    attempts::append(fields(&pairs), &job.attempts) + &logs(job)
+    attempts::append(fields(&pairs), &job.attempts) + &steps::failures(journal) + &logs(job)
+}
+
+fn waiting_for(wait: &JobWait) -> String {
+    let kind = if wait.kind == StepKind::Run { "retry of a step" } else { wait.kind.as_str() };
+    format!("{} ({kind})", wait.name)
 }
 
 /// Returns the job's log, with a line break before each line.

@@ -24,6 +24,7 @@ pub(crate) fn name(job: &Job) -> &str {
 pub(super) fn cell(job: &Job) -> String {
     match &job.waiting_for {
         Some(wait) if wait.kind == StepKind::Wait => format!("{} (signal {:?})", name(job), wait.name),
+        Some(wait) if wait.kind == StepKind::Run => format!("{} (retry of step {:?})", name(job), wait.name),
         Some(wait) => format!("{} ({} {:?})", name(job), wait.kind, wait.name),
         None => name(job).to_owned(),
     }

@@ -1,12 +1,13 @@
 //! `millpond job steps` and `job signal`.
 
 use clap::Args;
-use millpond_client::jobs::{JobStep, NewSignal};
+use millpond_client::jobs::{JobStep, NewSignal, StepState};
+use millpond_rules::evidence::error_summary;
 use serde_json::value::RawValue;
 
 use super::failure::failed;
 use super::input;
-use crate::commands::Common;
+use crate::commands::{Common, attempts};
 use crate::exit::{Exit, Outcome};
 use crate::output::{Table, abbreviated, duration, safe, when};
 
@@ -30,20 +31,51 @@ impl Steps {
         let mut table = Table::new(&["STEP", "KIND", "STATE", "STARTED", "DURATION", "RESULT"]);
         for step in &steps {
             table.row([
-                if step.occurrence > 1 {
-                    format!("{} #{}", step.name, step.occurrence)
-                } else {
-                    step.name.clone()
-                },
+                label(step),
                 step.kind.to_string(),
-                format!("{}{}", step.state, if step.superseded { " (superseded)" } else { "" }),
+                state(step),
                 when(step.start_time),
                 length(step),
                 abbreviated(step.result.as_deref().map_or("", RawValue::get)),
             ]);
         }
+        let tries = |step: &JobStep| step.tries.map(|tries| tries.to_string()).unwrap_or_default();
+        table.optional_column("TRIES", steps.iter().map(tries).collect());
+        table.optional_column("ERROR", steps.iter().map(|step| abbreviated(&error(step))).collect());
         self.common.format.list(&steps, &table, &format!("job {} has no steps", self.id))
     }
+}
+
+/// Returns the steps whose last try has failed, with a line break before each line.
+pub(super) fn failures(steps: &[JobStep]) -> String {
+    let mut text = String::new();
+    for step in steps.iter().filter(|step| step.error.is_some()) {
+        let heading = format!("step {}, try {}: {}", label(step), step.tries.unwrap_or(1), state(step));
+        text += &format!("\n{}\n{}", safe(&heading), attempts::indented(&error(step)));
+    }
+    text
+}
+
+fn label(step: &JobStep) -> String {
+    if step.occurrence > 1 { format!("{} #{}", step.name, step.occurrence) } else { step.name.clone() }
+}
+
+/// Returns a step's state, with what later runs do about a failure.
+fn state(step: &JobStep) -> String {
+    match (&step.state, step.deadline) {
+        (StepState::Pending, Some(deadline)) if step.error.is_some() => {
+            format!("retry at {}", when(deadline))
+        }
+        (StepState::Failed, _) if step.is_final => "failed (final)".to_owned(),
+        (StepState::Failed, _) if step.superseded => "failed (retryable)".to_owned(),
+        (StepState::Failed, _) => "failed (caught)".to_owned(),
+        (state, _) if step.superseded && *state != StepState::Cancelled => format!("{state} (superseded)"),
+        (state, _) => state.to_string(),
+    }
+}
+
+fn error(step: &JobStep) -> String {
+    step.error.as_ref().map(|error| error_summary(error.get())).unwrap_or_default()
 }
 
 fn length(step: &JobStep) -> String {

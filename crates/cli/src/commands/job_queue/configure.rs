@@ -1,13 +1,15 @@
 //! `millpond job-queue create` and `update`.
 
 use clap::Args;
-use millpond_client::jobs::{JobQueueUpdate, NewJobQueue, Policy};
+use millpond_client::ErrorCode;
+use millpond_client::jobs::{JobQueueUpdate, NewJobQueue, Policy, RateLimit};
 
 use super::Limits;
 use crate::commands::Common;
 use crate::commands::job::failure::failed;
 use crate::commands::job::options::{Options, word};
 use crate::exit::{Exit, Failure, Outcome};
+use crate::output::notice;
 use crate::value;
 
 #[derive(Debug, Args)]
@@ -41,8 +43,8 @@ impl Create {
         new.warning_size = self.limits.warning_size;
         new.fair = self.limits.fair;
         new.tier_weights = self.limits.tier_weights.clone().unwrap_or_default();
-        new.rate_limit = self.limits.rate_limit.flatten();
-        new.group_rate_limit = self.limits.group_rate_limit.flatten();
+        new.rate_limit = self.limits.rate_limit.flatten().map(|rate| rate.replacing(None));
+        new.group_rate_limit = self.limits.group_rate_limit.flatten().map(|rate| rate.replacing(None));
         new.concurrency_max = self.limits.concurrency_max.flatten();
         new.annotations.extend(self.annotations.iter().cloned());
         let queue = self.common.client()?.jobs().create_queue(&self.queue, &new).await;
@@ -79,8 +81,10 @@ impl Update {
         update.warning_size = self.limits.warning_size;
         update.fair = self.limits.fair.then_some(true);
         update.tier_weights.clone_from(&self.limits.tier_weights);
-        update.rate_limit = self.limits.rate_limit;
-        update.group_rate_limit = self.limits.group_rate_limit;
+        let [current, current_group] = self.current_rates(&what).await?;
+        update.rate_limit = self.limits.rate_limit.map(|rate| Some(rate?.replacing(current)));
+        update.group_rate_limit =
+            self.limits.group_rate_limit.map(|rate| Some(rate?.replacing(current_group)));
         update.concurrency_max = self.limits.concurrency_max;
         update.annotations =
             (!self.annotations.is_empty()).then(|| self.annotations.iter().cloned().collect());
@@ -92,5 +96,20 @@ impl Update {
         let queue = queue.map_err(|error| failed(&what, &error))?;
         self.common.format.show(&queue, || format!("updated job queue {}", queue.id))?;
         Ok(Exit::Done)
+    }
+
+    /// Reads the queue's and the groups' rate limit if a flag needs them, because the API replaces a limit whole.
+    async fn current_rates(&self, what: &str) -> Result<[Option<RateLimit>; 2], Failure> {
+        if !self.limits.omits_count_resumes() {
+            return Ok([None, None]);
+        }
+        match self.common.client()?.jobs().get_queue(&self.queue).await {
+            Ok(queue) => Ok([queue.spec.rate_limit, queue.spec.group_rate_limit]),
+            Err(error) if matches!(error.code(), Some(ErrorCode::CredentialScope)) => {
+                notice("this key cannot read the current limit, so count_resumes defaults to true");
+                Ok([None, None])
+            }
+            Err(error) => Err(failed(what, &error)),
+        }
     }
 }

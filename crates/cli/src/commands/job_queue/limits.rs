@@ -10,15 +10,31 @@ use crate::value;
 /// A limit, or `None` for the word `none`. Without the alias, clap would take the flag's value to be optional.
 type Limit<T> = Option<T>;
 
+/// A rate limit as its flag gives it.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Rate {
+    limit: RateLimit,
+    count_resumes: Option<bool>,
+}
+
+impl Rate {
+    /// Returns the limit, with the `count_resumes` of the one that it replaces unless the flag has its own.
+    pub(super) fn replacing(self, current: Option<RateLimit>) -> RateLimit {
+        let mut limit = self.limit;
+        limit.count_resumes = self.count_resumes.unwrap_or(current.unwrap_or(limit).count_resumes);
+        limit
+    }
+}
+
 #[derive(Clone, Debug, Args)]
 pub(crate) struct Limits {
-    /// Maximum job starts in any window, across all workers, such as 5/1s; none clears it
+    /// Maximum job starts in any window, across all workers, such as 5/1s, or 5/1s,count_resumes=false to exempt jobs that resume between steps; none clears it
     #[arg(long, value_name = "COUNT/DURATION", value_parser = rate)]
-    pub(super) rate_limit: Option<Limit<RateLimit>>,
+    pub(super) rate_limit: Option<Limit<Rate>>,
 
-    /// Maximum job starts of each group in any window, such as 100/1h; none clears it
+    /// Maximum job starts of each group in any window, such as 100/1h or 100/1h,count_resumes=false; none clears it
     #[arg(long, value_name = "COUNT/DURATION", value_parser = rate)]
-    pub(super) group_rate_limit: Option<Limit<RateLimit>>,
+    pub(super) group_rate_limit: Option<Limit<Rate>>,
 
     /// Maximum number of active jobs, across all workers; none clears it
     #[arg(long, value_name = "COUNT", value_parser = count)]
@@ -38,6 +54,12 @@ pub(crate) struct Limits {
 }
 
 impl Limits {
+    /// Returns whether a rate is given without its `count_resumes`.
+    pub(super) fn omits_count_resumes(&self) -> bool {
+        let rates = [self.rate_limit.flatten(), self.group_rate_limit.flatten()];
+        rates.iter().flatten().any(|rate| rate.count_resumes.is_none())
+    }
+
     /// Applies `--set concurrency_max=TEXT`, or without `text` its `--unset`.
     pub(crate) fn set_concurrency_max(&mut self, text: Option<&str>) -> Result<(), String> {
         if self.concurrency_max.replace(count(text.unwrap_or("none"))?).is_some() {
@@ -47,12 +69,17 @@ impl Limits {
     }
 }
 
-fn rate(text: &str) -> Result<Limit<RateLimit>, &'static str> {
+fn rate(text: &str) -> Result<Limit<Rate>, &'static str> {
     let parse = || {
-        let (max, per) = text.split_once('/')?;
-        Some(RateLimit::new(max.parse().ok()?, value::duration(per).ok()?))
+        let (rate, count_resumes) = match text.split_once(",count_resumes=") {
+            Some((rate, counts)) => (rate, Some(counts.parse().ok()?)),
+            None => (text, None),
+        };
+        let (max, per) = rate.split_once('/')?;
+        Some(Rate { limit: RateLimit::new(max.parse().ok()?, value::duration(per).ok()?), count_resumes })
     };
-    (text != "none").then(|| parse().ok_or("expected a rate like 5/1s or 100/1h, or none")).transpose()
+    let expected = "expected a rate like 5/1s or 100/1h,count_resumes=false, or none";
+    (text != "none").then(|| parse().ok_or(expected)).transpose()
 }
 
 fn count(text: &str) -> Result<Limit<u32>, &'static str> {
