@@ -38,7 +38,7 @@ export const issueInvoice = app.task(
 // The wait holds no worker and survives a restart. The handler then runs from the top, and skips the stored step.
 export const refund = app.task('refund', { schema: NewRefund.extend(ForTenant.shape) }, async ({ tenantId, cents }, job) => {
   await job.step('ask', () => console.log(`to finance: Approve refund ${job.id} of ${cents} cents?`))
-  const decision = await job.waitForSignal('approval', { schema: Decision, timeoutMs: 3 * DAY_MS }).catch((error) => {
+  const decision = await job.receiveSignal('approval', { schema: Decision, timeoutMs: 3 * DAY_MS }).catch((error) => {
     if (!(error instanceof SignalTimeoutError)) throw error
   })
   if (!decision) return { outcome: 'expired' }
