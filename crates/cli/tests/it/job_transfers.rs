@@ -1,4 +1,4 @@
-//! Jobs, flows, schedules and samples survive a backup and restore, and an export to PostgreSQL and back.
+//! Jobs, steps, flows, schedules and samples survive a backup and restore, and an export to PostgreSQL and back.
 
 use std::path::Path;
 
@@ -17,6 +17,7 @@ struct Contents {
     samples: Vec<Value>,
     large: String,
     flow: Value,
+    journal: Value,
 }
 
 /// Returns a JSON string of exactly 4 MiB in which no chunk repeats another.
@@ -43,6 +44,7 @@ impl Contents {
             "schedule-set",
             &[QUEUE, "0 0 29 2 *", "[2]", "--key", "leap", "--time-zone", "Asia/Tokyo"],
         );
+        store_steps(server);
         assert_eq!(server.post("/v1/jobs:supervise", &json!({ "sample": true })).0, 200);
         let contents = Self {
             jobs: jobs(server),
@@ -51,6 +53,7 @@ impl Contents {
             samples: server.json("stats", &[QUEUE]),
             large: large.trim_end().to_owned(),
             flow: schema::check("job-flow", &flow)[0]["ids"].clone(),
+            journal: journal(server),
         };
         assert_eq!((contents.jobs.len(), contents.samples.is_empty()), (7, false));
         contents
@@ -58,6 +61,7 @@ impl Contents {
 
     fn assert_in(&self, server: &Server) {
         assert_eq!(jobs(server), self.jobs);
+        assert_eq!(journal(server), self.journal);
         assert_eq!(queues(server), self.queues);
         assert_eq!(server.json("schedule-list", &[]), self.schedules);
         let samples = server.json("stats", &[QUEUE]);
@@ -76,6 +80,30 @@ impl Contents {
             assert_eq!(show(server, id)["state"], "completed");
         }
     }
+}
+
+const WITH_STEPS: &str = "0123456789abcdef0123456789abcdef";
+
+/// Creates a ready job with an input and a failed step.
+fn store_steps(server: &Server) {
+    let call = |target: &str, body| server.post(&format!("/v1/jobQueues{target}"), &body).1;
+    call("?queue_id=steps", json!({}));
+    call("/steps:send", json!({ "jobs": [{ "id": WITH_STEPS }] }));
+    let generation = call("/steps:fetch", json!({}))["jobs"][0]["lease_generation"].take();
+    for mut step in [
+        json!({ "kind": "input", "name": "input" }),
+        json!({ "name": "pay", "error": "declined", "order": 1 }),
+    ] {
+        step["id"] = json!(WITH_STEPS);
+        step["lease_generation"] = generation.clone();
+        step["replay"] = json!("x".repeat(200));
+        assert_eq!(call("/steps:step", json!({ "steps": [step] }))["results"][0]["outcome"], "stored");
+    }
+    server.run(&["job", "release", "steps", WITH_STEPS]).done();
+}
+
+fn journal(server: &Server) -> Value {
+    json!(["", "/steps"].map(|rest| server.get(&format!("/v1/jobQueues/steps/jobs/{WITH_STEPS}{rest}"))))
 }
 
 /// Returns every job. Long payloads are cut, so that a failed assertion stays readable.
@@ -129,6 +157,8 @@ fn jobs_survive_an_export_to_postgresql_and_back() {
 
     let url = cluster.url("postgres");
     local(&["export", "--data-dir", &path("data"), "--to", &path("one")]);
+    let exported = std::fs::read(path("one")).expect("the export");
+    assert!(exported.starts_with(br#"{"millpond_export":{"version":2,"#), "version 0.4 must refuse it");
     local(&["import", "--from", &path("one"), "--database-url", &url]);
     let server =
         Server::start_by(millpond().args(["serve", "--listen", "127.0.0.1:0", "--database-url", &url]));

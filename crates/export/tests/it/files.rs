@@ -128,9 +128,9 @@ fn lines_that_are_missing_doubled_or_too_many_are_noticed() {
 #[test]
 fn another_version_is_refused_by_its_number() {
     let file = String::from_utf8(export_of(&memory(14, 1))).expect("text");
-    let later = file.replacen("\"version\":1", "\"version\":2", 1);
+    let later = file.replacen("\"version\":1", "\"version\":3", 1);
     let error = import_of(later.as_bytes(), &MemoryDisk::new()).expect_err("it is refused");
-    assert_eq!(error.to_string(), "line 1: format version 2, expected 1");
+    assert_eq!(error.to_string(), "line 1: format version 3, expected 1 to 2");
 }
 
 /// A reader that returns these bytes and then fails.

@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use millpond_rules::id::QueueNumber;
-use millpond_rules::job::{GroupCounts, JobId, JobRef, JobState, JobValue, Policy};
+use millpond_rules::job::{GroupCounts, JobId, JobRef, JobState, JobValue, Policy, Resumption};
 use millpond_rules::record::Record;
 
 use super::rates;
@@ -29,11 +29,13 @@ pub(super) fn lane(job: &Job) -> Option<String> {
     let key = match job.policy {
         Policy::KeyStrictFifo => return Some(format!("lane/{}\u{1}", job.key())),
         Policy::Singleton | Policy::Stately => job.key(),
-        _ if job.is_fair => "",
+        _ if job.is_fair || job.row.has_binding_failure() => "",
         _ => group.map(|_| "")?,
     };
     let (id, tier) = group.map_or(("", ""), |group| (&group.id, group.tier.as_deref().unwrap_or_default()));
-    Some(format!("lane/{key}\u{1}{id}\u{1}{tier}\u{1}{}\u{1}", job.delivery.priority))
+    let failed = if job.row.has_binding_failure() { "/failed" } else { "" };
+    let resumed = if job.row.resumption == Some(Resumption::Apart) { "/resumed" } else { "" };
+    Some(format!("lane/{key}\u{1}{id}\u{1}{tier}\u{1}{}{failed}{resumed}\u{1}", job.delivery.priority))
 }
 
 pub(super) fn is_parked(job: &Job, stored: &Stored) -> bool {
@@ -44,7 +46,11 @@ pub(super) fn is_parked(job: &Job, stored: &Stored) -> bool {
 }
 
 fn place_in_lane(job: &Job) -> u64 {
-    if job.policy == Policy::KeyStrictFifo { job.order().0 } else { job.place().0 }
+    match job.policy {
+        Policy::KeyStrictFifo => job.order().0,
+        _ if job.keeps_key() => 0,
+        _ => job.place().0,
+    }
 }
 
 /// Returns the classes that allow only one job per key.
@@ -62,6 +68,7 @@ fn classes(job: &Job) -> Vec<String> {
     let window = job.row.throttled_at.filter(|_| state != JobState::Cancelled);
     let classes = [
         by_state.then(|| state.word().to_owned()),
+        job.keeps_key().then(|| "active".to_owned()),
         holds.then(|| "holder".to_owned()),
         window.map(|at| at.as_millis().to_string()),
     ];
@@ -112,6 +119,11 @@ impl Expected {
         if let Some(flow) = job.row.flow.as_ref().filter(|_| job.row.source.is_none()) {
             self.index(ordered(job, format_args!("flow/{}/", flow.id)), job)?;
         }
+        if let Some(first) =
+            job.row.sent_as.as_ref().filter(|_| job.row.source.is_none() && job.row.redriven_as().is_none())
+        {
+            self.index(ordered(job, format_args!("heir/{}/{}/", first.queue, first.id)), job)?;
+        }
         if job.row.key.is_some() || job.policy == Policy::KeyStrictFifo {
             let kind = if state.is_queued() { "queued" } else { "started" };
             self.index(ordered(job, format_args!("{kind}/{}\u{1}", job.key())), job)?;
@@ -145,6 +157,12 @@ impl Expected {
     /// Adds a due job, and returns whether a fetch considers it. Jobs are added by place, so the first of a lane is its
     /// head, unless a FIFO key is held.
     fn add_ready(&mut self, job: &Job, stored: &Stored) -> Result<bool, Breach> {
+        if job.row.resumption == Some(Resumption::Apart) {
+            self.index(
+                ordered(job, format_args!("resumed/{:08x}/", i32::MAX.abs_diff(job.delivery.priority))),
+                job,
+            )?;
+        }
         let mut is_head = true;
         if let Some(lane) = lane(job) {
             let prefix = key(job, &lane);
@@ -173,9 +191,11 @@ pub(super) fn check(stored: &Stored) -> Verdict {
     let ids: BTreeSet<_> = stored.jobs.values().map(|job| (job.delivery.queue, job.row.id)).collect();
     demand!(ids.len() == stored.jobs.len(), "two jobs of a queue share an ID: {:?}", stored.jobs);
     crate::invariants::check_histories(&stored.dump)?;
-    let mirrors = check_flow_mirrors(stored)?;
+    let mirrors = [check_mirrors(stored, "/flow/")?, check_mirrors(stored, "/heir/")?];
     for (key, value) in &stored.entries {
-        if matches!(value, JobValue::Batch(_) | JobValue::History(_)) || key.starts_with(&mirrors) {
+        if matches!(value, JobValue::Batch(_) | JobValue::History(_))
+            || mirrors.iter().any(|prefix| key.starts_with(prefix))
+        {
             continue;
         }
         let queue = QueueNumber(u32::from_str_radix(&key[..8], 16).unwrap_or(u32::MAX));
@@ -188,7 +208,7 @@ pub(super) fn check(stored: &Stored) -> Verdict {
                 check_edge(stored, &ids, key, queue, (*other, *id))?;
             }
         } else if !matches!(value, JobValue::Sample(_))
-            && kind != "unscheduled"
+            && !["journal", "source_journal", "step_index", "unscheduled"].contains(&kind)
             && !rates::KINDS.contains(&kind)
         {
             let value = if kind == "active" { &JobValue::Group(group_counts(value)) } else { value };
@@ -216,18 +236,18 @@ fn check_turns(stored: &Stored) -> Verdict {
     Ok(())
 }
 
-/// Checks that the flows' entries outside any queue are exactly those within the queues. Returns their prefix.
-fn check_flow_mirrors(stored: &Stored) -> Result<String, Breach> {
-    let prefix = format!("{:08x}/flow/", QueueNumber::NONE.0);
+/// Checks that the entries of a kind outside any queue are exactly those within the queues. Returns their prefix.
+fn check_mirrors(stored: &Stored, kind: &str) -> Result<String, Breach> {
+    let prefix = format!("{:08x}{kind}", QueueNumber::NONE.0);
     let entries = |is_mirror: bool| -> BTreeMap<_, _> {
-        let of_flows = stored.entries.iter().filter(|(key, _)| key[8..].starts_with("/flow/"));
-        of_flows
+        let of_kind = stored.entries.iter().filter(|(key, _)| key[8..].starts_with(kind));
+        of_kind
             .filter(|(key, _)| key.starts_with(&prefix) == is_mirror)
             .map(|(key, job)| (&key[8..], job))
             .collect()
     };
     let (mirrors, originals) = (entries(true), entries(false));
-    demand!(mirrors == originals, "flows list {mirrors:?}, but queues have {originals:?}");
+    demand!(mirrors == originals, "the mirrors are {mirrors:?}, but queues have {originals:?}");
     Ok(prefix)
 }
 

@@ -65,10 +65,15 @@ impl Job {
         Some((&dedup.key, dedup.until.or((self.state() <= JobState::Active).then_some(Timestamp::NEVER))?))
     }
 
+    /// Returns whether it holds its singleton key between two runs of one attempt.
+    pub(super) fn keeps_key(&self) -> bool {
+        self.policy == Policy::Singleton && self.row.key.is_some() && self.row.resumption.is_some()
+    }
+
     /// Returns whether it keeps other jobs with its key from starting.
     pub(super) fn holds_key(&self) -> bool {
         match self.policy {
-            Policy::Singleton | Policy::Stately => self.state() == JobState::Active,
+            Policy::Singleton | Policy::Stately => self.state() == JobState::Active || self.keeps_key(),
             Policy::KeyStrictFifo => {
                 matches!(self.state(), JobState::Retry | JobState::Active | JobState::Failed)
                     && self.row.redriven_as().is_none()

@@ -12,9 +12,10 @@ const SEEDS: u64 = 500;
 fn last_known_seed(fault: PlantedFault) -> u64 {
     match fault {
         PlantedFault::BlockerWithoutChild => 105,
-        PlantedFault::FinalJobReleasedAgain => 13,
+        PlantedFault::FinalJobReleasedAgain => 16,
         PlantedFault::ParentCountedTwice => 43,
         PlantedFault::PinIgnored => 82,
+        PlantedFault::ResumeWaitsForRate => 20,
         PlantedFault::ReviveKeepsEntered => 50,
         PlantedFault::RunMergeOffByOne => 159,
         PlantedFault::WakeLost => 52,

@@ -72,10 +72,10 @@ fn signals_and_waits_are_paired_in_order_without_reading_the_others() {
     };
     // Half of the signals come before their waits, and half after.
     assert!((1..=SIGNALS / 2).all(|number| signal(server, id, number)));
-    assert!((1..=SIGNALS).all(|number| matches!(wait(server, number), StepStored::Stored(_))));
+    assert!((1..=SIGNALS).all(|number| matches!(wait(server, number), StepStored::Stored(..))));
     for number in 1..=SIGNALS {
         assert_eq!(signal(server, id, number), number > SIGNALS / 2);
-        let StepStored::Found(step) = wait(server, number) else { panic!("wait {number} is lost") };
+        let StepStored::Found(step, _) = wait(server, number) else { panic!("wait {number} is lost") };
         assert_eq!(step.result, Some(number.to_string().into()));
     }
 }

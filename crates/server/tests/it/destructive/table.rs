@@ -68,7 +68,7 @@ pub(super) const DESTRUCTIVE: &[Call] = &[
     named("jobQueues.resumeSchedule", "key", ""),
     named("jobQueues.unsubscribe", "event", ""),
     named("jobQueues.delete", "", "allow_missing force"),
-    named("jobs.wake", "name", ""),
+    named("jobs.wake", "name linger", ""),
     named("messages.delete", "", ""),
     named("groups.deadLetters.delete", "", ""),
     named("queues.delete", "etag", "allow_missing force validate_only"),

@@ -2,6 +2,7 @@
 
 use serde_json::{Value, json};
 
+use super::steps::{approval, pick, scope};
 use super::workers::worker;
 use super::{Jobs, field};
 use Way::{Cancel, Complete, Delete, DeleteQueue, Expire, Fail, Purge, Redrive, TimeOut};
@@ -294,7 +295,7 @@ async fn steps_last_as_long_as_their_job_and_only_a_redriven_job_takes_signals_a
             DeleteQueue => assert_eq!(late["code"], "queue_not_found"),
             Redrive => {
                 assert_eq!(jobs.results(&late["id"]).await, json!(["early", "paid", "late"]));
-                assert_eq!(jobs.get(&late["id"]).await["step_scope"], id);
+                assert_eq!(jobs.get(&late["id"]).await["step_scope"], scope(&id));
             }
             _ if caller == GONE => {
                 assert_eq!(late["code"], GONE, "{way:?}");
@@ -305,5 +306,53 @@ async fn steps_last_as_long_as_their_job_and_only_a_redriven_job_takes_signals_a
                 assert_eq!(jobs.results(&id).await, json!(["early", "paid"]), "{way:?}");
             }
         }
+    }
+}
+
+#[tokio::test]
+async fn an_error_replay_data_and_the_input_last_as_long_as_their_job() {
+    let long = "x".repeat(200);
+    for Row { way, caller, .. } in TABLE.into_iter().filter(|row| row.way != DeleteQueue) {
+        let jobs = Jobs::for_endings(json!({})).await;
+        let id = jobs.send(subject(json!({}))).await;
+        let job = jobs.next_job().await;
+        jobs.store_step(&job, json!({ "kind": "input", "name": "input", "replay": "parsed" })).await;
+        jobs.store_step(&job, json!({ "name": "pay", "error": "declined", "replay": long })).await;
+        if way == Expire {
+            jobs.end_run("release", &job, json!({})).await;
+        }
+        jobs.end(way, &id).await;
+        let holder = match way {
+            Redrive => jobs.next_job().await["id"].take(),
+            _ if caller == GONE => jobs.send(json!({ "id": id })).await,
+            _ => id,
+        };
+        let journal = jobs.journal(&holder).await;
+        let expected =
+            if caller == GONE { json!([null, [null, null]]) } else { json!(["parsed", ["declined", long]]) };
+        assert_eq!(
+            json!([journal["input"], pick(&journal["steps"][0], "error replay")]),
+            expected,
+            "{way:?}"
+        );
+    }
+}
+
+#[tokio::test]
+async fn a_singleton_key_that_is_kept_between_steps_passes_on_after_every_end() {
+    for Row { way, .. } in TABLE.into_iter().filter(|row| row.way != DeleteQueue) {
+        let jobs = Jobs::for_endings(json!({ "policy": "singleton" })).await;
+        let id = jobs.send(subject(json!({ "singleton_key": "k" }))).await;
+        jobs.send(json!({ "singleton_key": "k", "data": "next" })).await;
+        jobs.suspend(&jobs.next_job().await, approval()).await;
+        assert_eq!(jobs.fetch().await, json!([]), "{way:?}");
+        if matches!(way, Complete | Expire | Purge | TimeOut) {
+            jobs.signal(&id, "yes").await.ok();
+        }
+        if matches!(way, Complete | Purge | TimeOut) {
+            assert_eq!(jobs.next_job().await["id"], id);
+        }
+        jobs.end(way, &id).await;
+        assert_eq!(jobs.fetch().await, json!(["next"]), "{way:?}");
     }
 }

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use axum::http::Method;
 use millpond_rules::job::limits::PAGE_BYTES;
 use millpond_runtime::{Engine, EngineSettings};
 use millpond_test_stores::new_store;
@@ -10,25 +11,58 @@ use serde_json::{Value, json};
 use super::{DAY, Jobs, assert_refused, field};
 use crate::harness::{ManualClock, Reply, Server};
 
-fn path(id: &Value, rest: &str) -> String {
+pub(super) fn path(id: &Value, rest: &str) -> String {
     format!("/v1/jobQueues/q/jobs/{}{rest}", id.as_str().expect("an ID"))
 }
 
-fn fenced(job: &Value, mut body: Value) -> Value {
+pub(super) fn fenced(job: &Value, mut body: Value) -> Value {
     (body["id"], body["lease_generation"]) = (job["id"].clone(), job["lease_generation"].clone());
     body
 }
 
-fn approval() -> Value {
+pub(super) fn approval() -> Value {
     json!({ "kind": "wait", "name": "approval", "duration": "30d" })
 }
 
+/// Returns the scope of a job that was sent to `q`.
+pub(super) fn scope(id: &Value) -> String {
+    format!("q:{}", id.as_str().expect("an ID"))
+}
+
+/// Returns the fields with these names, which spaces separate.
+pub(super) fn pick(object: &Value, names: &str) -> Value {
+    names.split(' ').map(|name| object[name].clone()).collect()
+}
+
 impl Jobs {
-    async fn next_job(&self) -> Value {
-        self.call("fetch", json!({})).await.ok()["jobs"][0].clone()
+    pub(super) async fn next_job(&self) -> Value {
+        self.post_as_current("/v1/jobQueues/q:fetch", json!({})).await["jobs"][0].clone()
     }
 
-    async fn started_job(&self) -> Value {
+    /// Sends the request of a worker that replays failed steps.
+    pub(super) async fn post_as_current(&self, path: &str, body: Value) -> Value {
+        let headers = [("content-type", "application/json"), ("millpond-steps", "2")];
+        self.server.call(Method::POST, path, &headers, body.to_string()).await.ok()
+    }
+
+    /// Fails or releases a job as its worker.
+    pub(super) async fn end_run(&self, verb: &str, job: &Value, target: Value) {
+        assert_eq!(
+            self.call(verb, json!({ "jobs": [fenced(job, target)] })).await.ok()["ids"],
+            json!([job["id"]])
+        );
+    }
+
+    pub(super) async fn journal(&self, id: &Value) -> Value {
+        self.server.get(&path(id, "/steps")).await.ok()
+    }
+
+    pub(super) async fn assert_explained(&self, id: &Value, part: &str) {
+        let why = self.server.get(&path(id, ":why")).await.ok();
+        assert!(why["sentence"].as_str().expect("text").contains(part), "{why}");
+    }
+
+    pub(super) async fn started_job(&self) -> Value {
         self.send(json!({})).await;
         self.next_job().await
     }
@@ -41,7 +75,7 @@ impl Jobs {
         self.call("release", json!({ "jobs": [fenced(job, json!({ "wait_for": [number] }))] })).await
     }
 
-    async fn suspend(&self, job: &Value, step: Value) {
+    pub(super) async fn suspend(&self, job: &Value, step: Value) {
         self.release_for(job, &self.store_step(job, step).await["step"]["number"]).await.ok();
     }
 
@@ -52,7 +86,7 @@ impl Jobs {
     }
 
     pub(super) async fn results(&self, id: &Value) -> Value {
-        field(&self.server.get(&path(id, "/steps")).await.ok()["steps"], "result")
+        field(&self.journal(id).await["steps"], "result")
     }
 }
 
@@ -185,10 +219,7 @@ async fn a_resumed_job_waits_on_unless_its_steps_are_discarded() {
     assert!(jobs.settle("cancel", id).await);
     jobs.call("resume", json!({ "jobs": [{ "id": id, "discard_steps": true }] })).await.ok();
     let again = jobs.next_job().await;
-    assert!(
-        again["step_count"].is_null() && again["step_scope"].is_string() && again["step_scope"] != *id,
-        "{again}"
-    );
+    assert!(again["step_count"].is_null() && again["step_scope"] == scope(id) + ".1", "{again}");
     assert_eq!(jobs.results(id).await, json!(["kept"]));
 }
 
@@ -268,7 +299,7 @@ async fn an_upsert_and_a_redrive_leave_a_suspended_job_alone() {
     jobs.signal(&id, "yes").await.ok();
     jobs.call("redrive", json!({ "destination": "other" })).await.ok();
     let moved = jobs.all("other").await[1].take();
-    assert_eq!(json!([moved["data"], moved["step_count"], moved["step_scope"]]), json!([1, 1, id]));
+    assert_eq!(json!([moved["data"], moved["step_count"], moved["step_scope"]]), json!([1, 1, scope(&id)]));
 }
 
 #[tokio::test]
@@ -297,4 +328,39 @@ async fn a_settlement_that_takes_several_commits_applies_once_to_each_job() {
     let failed = jobs.call("fail", json!({ "jobs": targets, "output": output })).await;
     assert_eq!(failed.ok()["ids"], json!(ids));
     assert_eq!(jobs.status().await["failed_count"], 0);
+}
+
+#[tokio::test]
+async fn jobs_with_one_id_have_different_scopes_and_a_key_is_an_id() {
+    let jobs = Jobs::with(json!({})).await;
+    jobs.create("other", json!({})).await;
+    let (key, id) = (json!("0123456789abcdef0123456789abcdef"), "01234567-89ab-cdef-0123-456789abcdef");
+    for queue in ["q", "other"] {
+        jobs.call_on(queue, "send", json!({ "jobs": [{ "id": key }] })).await.ok();
+        let job = jobs.call_on(queue, "fetch", json!({})).await.ok()["jobs"][0].take();
+        assert_eq!(pick(&job, "id step_scope"), json!([id, format!("{queue}:{id}")]));
+    }
+    assert_eq!(jobs.get(&key).await["id"], id);
+}
+
+#[tokio::test]
+async fn a_redriven_job_gets_its_signals_after_the_jobs_before_it_are_cleaned_up() {
+    for (first_kept_for, destination) in [("3s", "q"), ("3s", "other"), ("1d", "other")] {
+        let jobs = Jobs::with(json!({})).await;
+        let spec = json!({ "retry_limit": 0, "dead_letter": "dead", "delete_after": "3s" });
+        jobs.create("dead", json!({})).await;
+        jobs.create("other", spec.clone()).await;
+        jobs.server.patch("/v1/jobQueues/q", spec).await.ok();
+        let id = jobs.send(json!({ "delete_after": first_kept_for })).await;
+        let mut job = jobs.next_job().await;
+        for queue in ["q", destination] {
+            jobs.call_on(queue, "fail", json!({ "jobs": [{ "id": job["id"] }] })).await.ok();
+            jobs.pass(5).await;
+            jobs.call_on("dead", "redrive", json!({ "destination": destination })).await.ok();
+            job = jobs.call_on(destination, "fetch", json!({})).await.ok()["jobs"][0].take();
+        }
+        let jobs = jobs.restart(5).await;
+        assert_eq!(job["step_scope"], scope(&id));
+        assert_eq!(pick(&jobs.signal(&id, "yes").await.ok(), "queue id"), pick(&job, "queue id"));
+    }
 }

@@ -16,6 +16,14 @@ fn a_job_exists_only_if_its_transaction_commits() {
 }
 
 #[test]
+fn the_idempotency_key_of_a_step_is_an_id() {
+    let mut world = World::new();
+    let options = json!({"id": ID.replace('-', "")});
+    assert_eq!(world.sql.value(&format!("select millpond.send_job('q', null, '{options}')")), ID);
+    assert_eq!(world.fetch("q")["id"], ID);
+}
+
+#[test]
 fn every_option_reaches_the_job() {
     let mut world = World::new();
     world.create("dead", &json!({}));

@@ -65,6 +65,24 @@ fn large_bodies_and_long_polls_pass_through_another_server() {
 }
 
 #[test]
+fn a_forwarded_fetch_says_whether_its_worker_replays_failed_steps() {
+    let world = World::new();
+    let [_owner, other] = start_pair(&world.launch);
+    let call = |target: &str, headers: &[_], body| {
+        other.client().call("POST", &format!("/v1/jobQueues{target}"), headers, Some(&body)).expect(target)
+    };
+    call("?queue_id=q", &[], json!({}));
+    call("/q:send", &[], json!({"jobs": [{}]}));
+    let job = call("/q:fetch", &[], json!({}))["jobs"][0].take();
+    let step =
+        json!({"id": job["id"], "lease_generation": job["lease_generation"], "name": "pay", "error": 1});
+    call("/q:step", &[], json!({"steps": [step]}));
+    call("/q:release", &[], json!({"jobs": [{"id": job["id"]}]}));
+    assert_eq!(call("/q:fetch", &[], json!({}))["jobs"], json!([]));
+    assert_eq!(call("/q:fetch", &[("millpond-steps", "2")], json!({}))["jobs"][0]["id"], job["id"]);
+}
+
+#[test]
 fn a_forwarded_request_has_only_the_rights_of_its_caller() {
     let world = World::new();
     let servers: [_; 2] = start(&keyed(&world.launch));

@@ -3,9 +3,9 @@
 use std::sync::Arc;
 
 use millpond_rules::id::Sequence;
-use millpond_rules::job::{JobValue, Journal, StepKind, StepState, StepView};
+use millpond_rules::job::{JobState, JobValue, Journal, StepKind, StepState, StepView};
 
-use super::{NAMES, QUEUE};
+use super::{NAMES, QUEUE, outcomes};
 use crate::auditor::{Verdict, demand};
 use crate::driver::Driver;
 use crate::jobs::stored::{Job, Stored};
@@ -21,17 +21,25 @@ pub(super) fn resets(job: &Job) -> u32 {
     journal(job).0.resets
 }
 
+fn entry<'a>(stored: &'a Stored, job: &Job, part: &str) -> Option<&'a JobValue> {
+    stored.entries.get(&*format!(
+        "{:08x}/{}/{:012x}/{part}",
+        job.delivery.queue.0,
+        journal(job).1,
+        job.order().0
+    ))
+}
+
+fn text(stored: &Stored, job: &Job, part: &str) -> Option<Arc<str>> {
+    if let JobValue::Text(text) = entry(stored, job, part)? { Some(Arc::clone(text)) } else { None }
+}
+
 pub(super) fn steps(stored: &Stored, job: &Job) -> Vec<StepView> {
-    let prefix = format!("{:08x}/{}/{:012x}", job.delivery.queue.0, journal(job).1, job.order().0);
-    let entry = |part: &str, number: u32| stored.entries.get(&*format!("{prefix}/{part}/{number:012x}"));
-    let step = |number| {
-        let JobValue::Step(row) = entry("step", number)? else { return None };
-        let result = if let Some(JobValue::Text(text)) = entry("result", number) {
-            Some(Arc::clone(text))
-        } else {
-            None
-        };
-        Some(StepView { number, row: Arc::clone(row), result })
+    let step = |number: u32| {
+        let JobValue::Step(row) = entry(stored, job, &format!("step/{number:012x}"))? else { return None };
+        let [result, long_replay] =
+            ["result", "replay"].map(|part| text(stored, job, &format!("{part}/{number:012x}")));
+        Some(StepView { number, row: Arc::clone(row), result, long_replay })
     };
     (0..).map_while(step).collect()
 }
@@ -39,13 +47,6 @@ pub(super) fn steps(stored: &Stored, job: &Job) -> Vec<StepView> {
 /// Counts the signals and waits that hold some data.
 pub(super) fn copies(steps: &[StepView], data: Option<&str>) -> usize {
     steps.iter().filter(|step| step.result.as_deref() == data).count()
-}
-
-/// Returns a step as it is once it has failed its job, which only a wait can.
-pub(super) fn superseded(step: &StepView) -> StepView {
-    let mut step = step.clone();
-    Arc::make_mut(&mut step.row).superseded = step.row.kind == StepKind::Wait;
-    step
 }
 
 fn is_pending(step: &StepView, kind: StepKind) -> bool {
@@ -56,8 +57,18 @@ pub(super) fn check(before: &Stored, after: &Stored, driver: &mut Driver) -> Ver
     let mut entries = 0;
     for job in after.jobs.values() {
         let new = steps(after, job);
-        entries += new.len() + new.iter().filter(|step| step.result.is_some()).count();
+        let input = text(after, job, "input");
+        let texts = new.iter().flat_map(|step| [&step.result, &step.long_replay]).chain([&input]);
+        entries += new.len() + texts.flatten().count();
+        check_counts(job, &new, input.as_deref())?;
         check_journal(job, &new)?;
+        demand!(
+            job.row.turn.is_none() && !job.row.snoozed,
+            "a job that never snoozed lost its place: {job:?}"
+        );
+        if job.keeps_key() {
+            driver.note("kept keys");
+        }
         if job.row.suspension(&job.delivery).is_some() {
             driver.note("suspensions");
         }
@@ -65,8 +76,17 @@ pub(super) fn check(before: &Stored, after: &Stored, driver: &mut Driver) -> Ver
         let old = steps(before, was);
         if resets(was) == resets(job) {
             check_change(was, job, &old, &new)?;
+            outcomes::check_renewal(was, job, &old, &new, driver)?;
+            demand!(
+                text(before, was, "input").is_none_or(|first| Some(first) == input),
+                "{job:?} has another input"
+            );
+            if was.state() == JobState::Failed && job.state() != JobState::Failed {
+                outcomes::check_timeouts_repeat(&old, &new, driver)?;
+            }
         } else if was.lease().is_none() {
             driver.note("discards");
+            demand!(input.is_none(), "a discard has left the input of {job:?}");
             demand!(new.iter().all(|step| is_pending(step, StepKind::Signal)), "a discard has left {new:?}");
             check_kept(old.iter().filter(|step| is_pending(step, StepKind::Signal)), &new)?;
         }
@@ -74,6 +94,7 @@ pub(super) fn check(before: &Stored, after: &Stored, driver: &mut Driver) -> Ver
         if let Some(heir) = heir.and_then(|heir| after.find(QUEUE, heir.id)) {
             driver.note("redrives");
             check_kept(old.iter(), &steps(after, heir))?;
+            outcomes::check_timeouts_repeat(&old, &steps(after, heir), driver)?;
         }
     }
     let stored = after.entries.keys().filter(|key| key.contains("journal/")).count();
@@ -105,10 +126,35 @@ pub(super) fn check_one_grew(before: &Stored, after: &Stored) -> Verdict {
     Ok(())
 }
 
-fn check_journal(job: &Job, steps: &[StepView]) -> Verdict {
-    let (Journal { length, bytes, .. }, _) = journal(job);
-    let size: u64 = steps.iter().map(|step| step.row.size_bytes()).sum();
+fn check_counts(job: &Job, steps: &[StepView], input: Option<&str>) -> Verdict {
+    let (Journal { length, bytes, binding_failures, lapsed_failures, .. }, _) = journal(job);
+    let size_of = |text: Option<&str>| text.map_or(0, str::len) as u32;
+    let size = steps.iter().map(|step| step.row.size_bytes()).sum::<u64>() + u64::from(size_of(input));
     demand!((length as usize, bytes) == (steps.len(), size), "{job:?} miscounts {steps:?}");
+    let failures = || steps.iter().map(|step| &step.row).filter(|row| row.is_failure());
+    let lapsed = failures().filter(|row| row.superseded && row.deadline.is_none()).count() as u32;
+    let binding = failures().count() as u32 - lapsed;
+    demand!(
+        (binding_failures, lapsed_failures) == (binding, lapsed),
+        "{job:?} miscounts the failures in {steps:?}"
+    );
+    for step in steps {
+        let sizes = [step.result.as_deref(), step.long_replay.as_deref()].map(size_of);
+        demand!(sizes == [step.row.result_bytes, step.row.long_replay_bytes], "{step:?} has the wrong texts");
+    }
+    Ok(())
+}
+
+fn check_journal(job: &Job, steps: &[StepView]) -> Verdict {
+    let completed = |kind| {
+        steps.iter().filter(move |step| (step.row.kind, step.row.state) == (kind, StepState::Completed))
+    };
+    let mut taken: Vec<_> = completed(StepKind::Wait).filter_map(|wait| Some(wait.row.signal?.0)).collect();
+    taken.sort_unstable();
+    demand!(
+        completed(StepKind::Signal).map(|signal| signal.number).eq(taken),
+        "a signal is lost or doubled: {steps:?}"
+    );
     for name in NAMES {
         let has = |kind| steps.iter().any(|step| is_pending(step, kind) && *step.row.name == *name);
         demand!(!(has(StepKind::Signal) && has(StepKind::Wait)), "a wait has missed its signal: {steps:?}");
@@ -117,7 +163,7 @@ fn check_journal(job: &Job, steps: &[StepView]) -> Verdict {
         // A step can be seen to pass its deadline just before its job becomes ready.
         let is_open = steps.iter().map(|step| &step.row).any(|row| {
             (row.kind, &row.name, row.deadline) == (awaited.kind, &awaited.name, awaited.deadline)
-                && (row.ended_at.is_none() || row.ended_at == row.deadline)
+                && (row.is_failure() || row.ended_at.is_none() || row.ended_at == row.deadline)
         });
         demand!(is_open, "a job stays suspended although {awaited:?} has ended: {steps:?}");
     }
@@ -129,13 +175,17 @@ fn check_change(was: &Job, job: &Job, old: &[StepView], new: &[StepView]) -> Ver
     let attempt_ended = generation(was).is_some() && generation(was) != generation(job);
     for step in old {
         let now = new.get(step.number as usize);
-        let is_same = now == Some(step)
-            || attempt_ended && now == Some(&superseded(step))
-            || step.row.state == StepState::Pending
-                && now.is_some_and(|now| now.row.deadline == step.row.deadline);
+        let is_same = now.is_some_and(|now| outcomes::can_become(step, now, attempt_ended));
         demand!(is_same, "a stored step has changed from {step:?} to {now:?}");
     }
-    for step in new.iter().skip(old.len()).filter(|step| step.row.kind != StepKind::Signal) {
+    let is_suspended_now = attempt_ended && job.row.suspension(&job.delivery).is_some();
+    demand!(
+        !is_suspended_now || job.row.resumption.is_some(),
+        "a suspension has ended the attempt of {job:?}"
+    );
+    let is_new =
+        |step: &&StepView| old.get(step.number as usize).is_none_or(|old| old.row.tries != step.row.tries);
+    for step in new.iter().filter(is_new).filter(|step| step.row.kind != StepKind::Signal) {
         let is_of_lease = was.lease().is_some_and(|lease| {
             let prefix = format!("[{},", lease.generation.0);
             step.row.kind != StepKind::Run
@@ -148,7 +198,9 @@ fn check_change(was: &Job, job: &Job, old: &[StepView], new: &[StepView]) -> Ver
 
 /// Checks that no result, and no signal's data, is gone.
 fn check_kept<'a>(mut old: impl Iterator<Item = &'a StepView>, new: &[StepView]) -> Verdict {
-    let lost = old.find(|step| step.result.is_some() && copies(new, step.result.as_deref()) == 0);
+    let lost = old.find(|step| {
+        step.result.is_some() && !step.row.is_failure() && copies(new, step.result.as_deref()) == 0
+    });
     demand!(lost.is_none(), "{lost:?} is lost from {new:?}");
     Ok(())
 }
