@@ -10,7 +10,7 @@ from pathlib import Path
 from types import SimpleNamespace
 
 import pytest
-from support import BINARY, Postgres, Proxy, Server
+from support import BINARY, WAIT, Postgres, Proxy, Server
 
 from millpond import Millpond
 
@@ -118,3 +118,13 @@ def load_tasks(monkeypatch):
 @pytest.fixture
 def tasks(server, load_tasks):
     return load_tasks(url=server.url)
+
+
+@pytest.fixture
+def local(millpond_server):
+    return Millpond()
+
+
+@pytest.fixture
+def drain(millpond_server):
+    return lambda: millpond_server.drain(raise_errors=False, timeout=WAIT)

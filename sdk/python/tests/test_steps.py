@@ -14,20 +14,25 @@ from datetime import UTC, date, datetime, timedelta
 import pytest
 from support import WAIT, eventually, extend_tasks, failure, finish, ran_once, runs, started
 
-from millpond import JobSuspended, Millpond, MillpondError, SignalTimeoutError, current_job, current_step
+from millpond import Millpond, MillpondError, SignalTimeoutError, current_job, current_step
 
 HOUR = 3600
 AT_ONCE = {"retry_delay": 0, "retry_backoff": False}
 
 
 @pytest.fixture
-def local(millpond_server):
-    return Millpond()
+def older_server(millpond_server, monkeypatch):
+    """Refuses the fields that 0.4.0 lacks."""
+    request = millpond_server._connection.request
+    known = {"id", "lease_generation", "kind", "name", "occurrence", "result", "duration"}
 
+    def refuse(method, path, body=None, **options):
+        is_newer = path.endswith(":step") and any(step.keys() - known for step in body["steps"])
+        if is_newer or '"linger"' in json.dumps(body) or '"failed_steps"' in json.dumps(body):
+            raise MillpondError("unknown_field", "unknown field", status=400)
+        return request(method, path, body, **options)
 
-@pytest.fixture
-def drain(millpond_server):
-    return lambda: millpond_server.drain(raise_errors=False, timeout=WAIT)
+    monkeypatch.setattr(millpond_server._connection, "request", refuse)
 
 
 def states(handle):
@@ -53,15 +58,16 @@ def test_a_retry_gets_stored_results_until_they_are_discarded(local, drain):
 
     handle = pay.enqueue()
     drain()
-    assert results == [repr({"z": [name, 1.0], "a": 2**70}) for name in "abab"]
-    assert keys == [hashlib.sha256(f"{handle.id}/{count}/charge".encode()).hexdigest()[:32] for count in (1, 1, 2)]
+    assert results == [repr({"z": [name, 1.0], "a": 2**70}) for name in "ababab"]
+    scope = handle.get().raw.get("step_scope", handle.id)
+    assert keys == [hashlib.sha256(f"{scope}/{count}/charge".encode()).hexdigest()[:32] for count in (1, 2, 3)]
     assert handle.retry() and drain() and len(keys) == 3
-    assert handle.retry(discard_steps=True) and drain() and len(set(keys)) == 4
+    assert handle.retry(discard_steps=True) and drain() and len(set(keys)) == 5
     assert local.job_queue("default").retry_jobs(handle, discard_steps=True) and handle.steps() == []
 
 
 @pytest.mark.parametrize("error", [ValueError, asyncio.CancelledError])
-def test_a_name_that_is_repeated_after_an_error_fails_the_attempt(local, drain, error):
+def test_on_an_older_server_a_name_that_is_repeated_after_an_error_fails_the_attempt(older_server, local, drain, error):
     calls, caught = [], []
 
     async def pay(item):
@@ -87,7 +93,7 @@ def test_a_name_that_is_repeated_after_an_error_fails_the_attempt(local, drain, 
     assert "busy); give each item its own name" in str(caught[1]) and caught[1].__cause__ is caught[0]
 
 
-def test_an_error_spares_started_steps_of_its_name_and_wins_if_it_is_passed_on(local, drain):
+def test_an_error_spares_started_steps_of_its_name_and_wins_if_it_is_passed_on(older_server, local, drain):
     @local.task(retry_limit=0)
     async def pay():
         job = current_job()
@@ -101,16 +107,52 @@ def test_an_error_spares_started_steps_of_its_name_and_wins_if_it_is_passed_on(l
     assert [(step.occurrence, step.result) for step in handle.steps()] == [(2, 2)]
 
 
-def test_a_step_that_a_suspension_leaves_behind_is_logged(local, drain, caplog):
+def test_on_an_older_server_new_calls_fail_by_name_and_others_work(older_server, local, drain, millpond_server):
     @local.task
-    async def approve():
+    def retried():
+        current_job().using(retries=1).step("parse", int, "x")
+
+    @local.task
+    def raced():
+        current_job().step("act", str, current_job().receive_first_signal(["yes", "no"]).key)
+
+    @local.task(typed=True)
+    def released(day: date):
         job = current_job()
-        await asyncio.wait([asyncio.create_task(job.await_for_signal("ok"))])
-        await job.astep("mail", int)
+        return job.step("year", lambda: day.year) + job.wait_for_signal("go", timeout=HOUR, type=date).day
+
+    handles = retried.enqueue(), raced.enqueue(), released.enqueue(date(2020, 1, 1))
+    handles[1].send_signal("no")
+    drain()
+    assert "`retries` needs a newer" in failure(handles[0])["message"]
+    assert "lost a race, needs a newer" in failure(handles[1])["message"]
+    millpond_server.time_out_wait(handles[2])
+    assert drain() and handles[2].retry() and handles[2].send_signal("go", "2027-01-02") and drain()
+    assert handles[2].result(0) == 2022
+
+
+@pytest.mark.parametrize("is_older", [False, True])
+def test_a_thread_that_a_suspension_leaves_behind_runs_again_or_is_logged(request, local, drain, is_older):
+    if is_older:
+        request.getfixturevalue("older_server")
+    suspended = threading.Event()
+
+    @local.task
+    def approve():
+        job = current_job()
+        with ThreadPoolExecutor() as pool:
+            pool.submit(lambda: suspended.wait() and job.step("mail", handle.send_signal, "ok", 7))
+            try:
+                return job.receive_signal("ok")
+            finally:
+                suspended.set()
 
     handle = approve.enqueue()
     drain()
-    assert f"job {handle.id}: step 'mail' did not run" in caplog.text
+    if is_older:
+        assert "already suspended" in handle.get().logs[0] and states(handle) == {"ok": "pending"}
+    else:
+        assert handle.result(0) == 7 and ran_once(handle)
 
 
 def test_signals_precede_their_waits_and_have_types(local, drain):
@@ -136,10 +178,8 @@ def test_a_caught_sleep_suspends_and_a_deploy_adds_a_step(local, drain, millpond
     names, ran, events = ["old"], [], []
 
     def swallow(job):
-        try:
-            yield
-        except JobSuspended:
-            return "swallowed"
+        yield
+        return "swallowed"
 
     @local.task(retry_limit=0)
     def nap():
@@ -289,7 +329,11 @@ def test_a_parallel_failure_counts_and_steps_in_flight_are_stored(local, drain):
 
 
 MISUSES = {
-    "step 'a' ran, but its result is {1}": lambda job: job.step("a", set, [1]),
+    "step 'a' ran, but its result must be JSON": lambda job: len(job.step("a", set, [1])),
+    "step 'a' ran, but its result is <generator": lambda job: job.step("a", lambda: (yield)),
+    "retries is -1": lambda job: job.using(retries=-1),
+    "time is 1800000000": lambda job: job.sleep_until("a", 1_800_000_000),
+    "names is 'yes'": lambda job: job.receive_first_signal("yes"),
     "step 'a' ran, but its result has 1048578 bytes": lambda job: job.step("a", lambda: "x" * 2**20),
     "expected printable text of 1 to 255 bytes": lambda job: job.step("é" * 128, int),
     "'b' is inside the step 'a'": lambda job: job.step("a", job.sleep, "b", 1),
@@ -453,3 +497,44 @@ def test_jobs_that_shared_a_crashed_process_keep_their_steps(tasks, worker):
         finish(name)
         handle.send_signal("go")
         assert ran_once(handle) and len(runs(f"{name}-step")) == 1
+
+
+@pytest.mark.parametrize("concurrency", ["1", "8"])
+def test_a_stopping_worker_releases_its_job_between_steps(tasks, worker, concurrency):
+    extend_tasks("""
+        def pay(name):
+            record(name)
+            while name == "a" and not current_job()._is_stopping:
+                time.sleep(0.02)
+
+        @app.task
+        def stepped(names):
+            for name in names:
+                current_job().step(name, pay, name)
+    """)
+    first = worker("--concurrency", concurrency, "--shutdown-timeout", "3600")
+    handle = send_stepped(tasks.app, "ab")
+    started("a")
+    first.terminate()
+    assert first.wait(WAIT) == 0 and states(handle) == {"a": "completed"} and not runs("b")
+    worker()
+    assert ran_once(handle) and len(runs("a")) == len(runs("b")) == 1
+
+
+def test_a_branch_that_outlives_its_suspended_task_wakes_the_job(tasks, worker):
+    extend_tasks("""
+        async def ask(job):
+            while not Path("query.open").exists():
+                await asyncio.sleep(0.02)
+            await job.astep("ask", stepped.job(job.id).asend_signal, "answer", 7)
+
+        @app.task
+        async def stepped(name):
+            asking = asyncio.create_task(ask(current_job()))
+            return await current_job().areceive_signal("answer")
+    """)
+    worker()
+    handle = send_stepped(tasks.app, "a")
+    eventually(lambda: "waiting_for" in handle.get().raw)
+    finish("query")
+    assert handle.result(WAIT) == 7 and ran_once(handle)

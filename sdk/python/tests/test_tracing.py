@@ -46,6 +46,7 @@ def test_a_step_that_runs_is_a_child_span_and_a_suspension_is_no_error(millpond_
     assert (first.name, first.parent) == ("step first", suspended.context)
     assert (second.name, second.parent) == ("step second", failed.context)
     assert [each.status.is_ok for each in (first, suspended, second, failed)] == [True, True, False, False]
+    assert [each.attributes.get("millpond.step.name") for each in (suspended, failed)] == [None, "second"]
 
 
 def test_every_attempt_continues_the_senders_trace(tasks, worker, spans):

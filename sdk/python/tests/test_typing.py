@@ -44,6 +44,13 @@ async def main() -> None:
     assert_type(await current_job().astep("a", greet, name="b"), str)
     assert_type(await current_job().await_for_signal("a", type=list[int]), list[int])
     assert_type(await current_job().astep("a", lambda: asyncio.to_thread(add, 1, 2)), int)
+    job = current_job()
+    assert_type(job.using(retries=1).step("a", add, 1, 2), int)
+    assert_type(job.receive_signal("a", type=int), int)
+    assert_type(await job.race([job.astep("a", greet), job.astep("b", greet)]), str)
+    assert_type((await job.race({1: job.astep("a", greet)})).key, int)
+    await job.race({"paid": job.areceive_signal("paid", type=int), "late": job.asleep_for("late", 1)})
+    job.sleep_until("a", 1)  # type: ignore[arg-type]
     current_job().step("a", add, "1", 2)  # type: ignore[arg-type]
     add.enqueue("1", 2)  # type: ignore[arg-type]
     add.using(dely=1)  # type: ignore[call-arg]

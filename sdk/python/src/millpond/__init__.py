@@ -41,6 +41,7 @@ from ._records import (
 )
 from ._send import PreparedJob
 from ._step_call import StepContext, current_step
+from ._step_options import RaceWinner, StepsWithOptions
 from ._task import Task
 from ._version import __version__
 
@@ -78,11 +79,13 @@ __all__ = [
     "PreparedJob",
     "Queue",
     "QueueOptions",
+    "RaceWinner",
     "ResultTimeoutError",
     "RetryAfterError",
     "SignalTimeoutError",
     "SnoozeError",
     "StepContext",
+    "StepsWithOptions",
     "Task",
     "TaskInterrupted",
     "TaskTimeout",

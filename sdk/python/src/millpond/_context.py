@@ -5,23 +5,42 @@ import logging
 import sys
 import threading
 from collections import UserDict
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Iterable, Mapping
 from contextlib import suppress
-from contextvars import ContextVar
+from contextvars import Context, ContextVar
 from datetime import datetime
-from typing import Any, ParamSpec, TypeVar, cast, overload
+from typing import TYPE_CHECKING, Any, ParamSpec, TypeVar, cast, overload
 
 from ._batch import JobBatch, batch_of
 from ._client import Client
-from ._errors import MillpondError, invalid_field, output_unavailable
+from ._clock import now
+from ._errors import MillpondError, TerminalError, invalid_field, output_unavailable, seconds
 from ._http.attempt import AttemptRequests
 from ._operation import Operation, arun, run
-from ._options import Duration
+from ._options import Duration, parse_duration
 from ._records import Wire
+from ._step_call import running_step
+from ._step_options import RaceWinner, StepsWithOptions
+from ._steps import waits
+from ._steps.arguments import ParsedArguments
+from ._steps.lanes import Lane
 from ._steps.runner import Steps
+from ._steps.step import StepOptions, run_step
+from ._steps.store import InlineSteps, ServerSteps
 from ._task import Task
+from ._tasks.rules import DEFAULT_RULES, TaskRules
 from ._wire.json import copy_json, encode, valid_text
 
+if TYPE_CHECKING:
+    from typing_extensions import deprecated
+else:
+
+    def deprecated(_):
+        """Only type checkers report a deprecation, because test suites turn warnings into errors."""
+        return lambda function: function
+
+
+K = TypeVar("K")
 P = ParamSpec("P")
 R = TypeVar("R")
 
@@ -62,7 +81,14 @@ class _IncompleteOutputs(UserDict[str, Any]):
 
 
 class JobContext:
-    def __init__(self, client: Client, job: Wire, report: Callable[[str, object], None]) -> None:
+    def __init__(
+        self,
+        client: Client,
+        job: Wire,
+        report: Callable[[str, object], None],
+        rules: TaskRules = DEFAULT_RULES,
+        tasks: Mapping[str, Task[..., Any, Any]] | None = None,
+    ) -> None:
         self.id: str = job["id"]
         self.queue: str = job["queue"]
         self.retry_count: int = job["retry_count"]
@@ -81,10 +107,15 @@ class JobContext:
         self._cause = ""
         self._has_noticed = False
         self._coroutine: asyncio.Task[Any] | None = None
-        self._is_typed = False
+        self._rules = rules
+        self._tasks = tasks or {}
+        self._started = now()
+        self._is_stopping = False
+        self._keeps_input = True
+        self._unsaved_input: Wire = {}
         self._has_ended = False
         self._steps: Steps | None = None
-        """Created by the first step, sleep or wait."""
+        """Created from the stored steps, or by the first step, sleep or wait."""
 
     @property
     def cancelled(self) -> bool:
@@ -117,37 +148,117 @@ class JobContext:
     def step(self, name: str, function: Callable[P, R], /, *args: P.args, **kwargs: P.kwargs) -> R:
         """Calls the function and stores its result, or returns the result that an earlier run of the job has stored.
 
-        The result must be JSON, unless the task is typed and the function has a return annotation.
+        A result that the task uses must be JSON or a job's handle, unless it has a type: see `using`. An exception that
+        the task handles is stored too, and raised again in later runs.
         """
-        return cast(R, run(self._blocking_steps("step").run(name, function, args, kwargs)))
+        return cast(R, run(run_step(*self._blocking("step"), StepOptions(), name, function, args, kwargs)))
 
     async def astep(self, name: str, function: Callable[P, Awaitable[R]], /, *args: P.args, **kwargs: P.kwargs) -> R:
-        return cast(R, await arun(self._use_steps().run(name, function, args, kwargs)))
+        return cast(R, await arun(run_step(*self._awaited(), StepOptions(), name, function, args, kwargs)))
 
-    def sleep(self, name: str, duration: Duration | datetime) -> None:
+    def using(
+        self, *, retries: int | None = None, retry_delay: Duration | None = None, result_type: object = None
+    ) -> StepsWithOptions:
+        """Returns `step` and `astep` with options.
+
+        `retries`, from 0, are spent before the task sees the step's error, which is then final. Between them the job is
+        suspended for `retry_delay`, by default its own delay and backoff. Pydantic converts the result to `result_type`,
+        which in a typed task defaults to the function's return annotation.
+        """
+
+        def check() -> StepOptions:
+            if (retries is not None or retry_delay is not None) and (type(retries) is not int or retries < 0):
+                raise invalid_field("retries", retries, "an integer of at least 0")
+            return StepOptions(
+                retries, None if retry_delay is None else seconds("retry_delay", retry_delay), result_type
+            )
+
+        return StepsWithOptions(self, self._use_steps().gate.checked("using():", check))
+
+    def sleep_for(self, name: str, duration: Duration) -> None:
         """Suspends the job, without using a slot or an attempt. The task then runs again from the top."""
-        run(self._blocking_steps("sleep").sleep(name, duration))
+        run(waits.sleep(*self._blocking("sleep_for"), name, duration))
 
+    async def asleep_for(self, name: str, duration: Duration) -> None:
+        await arun(waits.sleep(*self._awaited(), name, duration))
+
+    def sleep_until(self, name: str, time: datetime) -> None:
+        """Suspends the job until a time, which needs a time zone."""
+        run(waits.sleep_until(*self._blocking("sleep_until"), name, time))
+
+    async def asleep_until(self, name: str, time: datetime) -> None:
+        await arun(waits.sleep_until(*self._awaited(), name, time))
+
+    @overload
+    def receive_signal(self, name: str, *, timeout: Duration | None = None, type: type[R]) -> R: ...
+    @overload
+    def receive_signal(self, name: str, *, timeout: Duration | None = None, type: object = None) -> Any: ...
+    def receive_signal(self, name: str, *, timeout: Duration | None = None, type: object = None) -> Any:
+        """Suspends the job until it has a signal of this name, and returns the data.
+
+        Pydantic converts that to `type`, or to its type in the task's `signals`. Raises `SignalTimeoutError` after
+        `timeout`.
+        """
+        return run(waits.receive(*self._blocking("receive_signal"), [name], timeout, type))[1]
+
+    @overload
+    async def areceive_signal(self, name: str, *, timeout: Duration | None = None, type: type[R]) -> R: ...
+    @overload
+    async def areceive_signal(self, name: str, *, timeout: Duration | None = None, type: object = None) -> Any: ...
+    async def areceive_signal(self, name: str, *, timeout: Duration | None = None, type: object = None) -> Any:
+        return (await arun(waits.receive(*self._awaited(), [name], timeout, type)))[1]
+
+    def receive_first_signal(self, names: Iterable[str], *, timeout: Duration | None = None) -> RaceWinner[str, Any]:
+        """Returns the name and data of the first signal with one of these names. Other signals stay for later waits."""
+        steps, lane = self._blocking("receive_first_signal")
+        return RaceWinner(*run(waits.receive(steps, lane, waits.signal_names(steps, names), timeout, None)))
+
+    async def areceive_first_signal(
+        self, names: Iterable[str], *, timeout: Duration | None = None
+    ) -> RaceWinner[str, Any]:
+        listed = waits.signal_names(self._use_steps(), names)
+        return await self.race({name: self.areceive_signal(name, timeout=timeout) for name in listed})
+
+    @overload
+    async def race(self, contestants: Mapping[K, Awaitable[R]], /) -> RaceWinner[K, R]: ...
+    @overload
+    async def race(self, contestants: Iterable[Awaitable[R]], /) -> R: ...
+    async def race(self, contestants: Mapping[Any, Awaitable[R]] | Iterable[Awaitable[R]], /) -> Any:
+        """Returns the first result, with its key for a dict, or raises the first error. Every run has the same winner.
+
+        The other coroutines are cancelled, which ends their sleeps and waits. A task that is passed in goes on.
+        """
+        if isinstance(contestants, Mapping):
+            return RaceWinner(*await waits.race(self._use_steps(), contestants))
+        return (await waits.race(self._use_steps(), dict(enumerate(contestants))))[1]
+
+    @deprecated("Use sleep_for() or sleep_until().")
+    def sleep(self, name: str, duration: Duration | datetime) -> None:
+        """Deprecated: use `sleep_for` or `sleep_until`, which store the same step."""
+        run(waits.sleep(*self._blocking("sleep"), name, duration))
+
+    @deprecated("Use asleep_for() or asleep_until().")
     async def asleep(self, name: str, duration: Duration | datetime) -> None:
-        await arun(self._use_steps().sleep(name, duration))
+        """Deprecated: use `asleep_for` or `asleep_until`, which store the same step."""
+        await arun(waits.sleep(*self._awaited(), name, duration))
 
     @overload
     def wait_for_signal(self, name: str, *, timeout: Duration | None = None, type: type[R]) -> R: ...
     @overload
     def wait_for_signal(self, name: str, *, timeout: Duration | None = None, type: object = None) -> Any: ...
+    @deprecated("Use receive_signal().")
     def wait_for_signal(self, name: str, *, timeout: Duration | None = None, type: object = None) -> Any:
-        """Suspends the job until it has a signal of this name, and returns the data, which Pydantic converts to `type`.
-
-        Raises `SignalTimeoutError` after `timeout`.
-        """
-        return run(self._blocking_steps("wait_for_signal").wait_for_signal(name, timeout, type))
+        """Deprecated: use `receive_signal`, which stores the same step."""
+        return run(waits.receive(*self._blocking("wait_for_signal"), [name], timeout, type))[1]
 
     @overload
     async def await_for_signal(self, name: str, *, timeout: Duration | None = None, type: type[R]) -> R: ...
     @overload
     async def await_for_signal(self, name: str, *, timeout: Duration | None = None, type: object = None) -> Any: ...
+    @deprecated("Use areceive_signal().")
     async def await_for_signal(self, name: str, *, timeout: Duration | None = None, type: object = None) -> Any:
-        return await arun(self._use_steps().wait_for_signal(name, timeout, type))
+        """Deprecated: use `areceive_signal`, which stores the same step."""
+        return await self.areceive_signal(name, timeout=timeout, type=type)
 
     @overload
     def parent_outputs(self, task: None = None) -> dict[str, Any]: ...
@@ -189,20 +300,88 @@ class JobContext:
         path = f"/jobQueues/{parent['queue']}/jobs/{parent['id']}"
         return task_name((yield from self._persist(lambda: self._client.connection.request("GET", path))))
 
+    @property
+    def _timeout(self) -> float:
+        return parse_duration(self._job["expire_in"])
+
+    @property
+    def _retry_limit(self) -> int:
+        """It rises when a step that failed an attempt succeeds."""
+        return max(int(self._job["retry_limit"]), self._steps.store.retry_limit if self._steps else 0)
+
+    def _is_retried_after(self, error: BaseException) -> bool:
+        is_final = self._steps is not None and self._steps.failures.is_final(error)
+        return self.retry_count < self._retry_limit and self._rules.retries(error) and not is_final
+
+    def _time_after(self, since: float, wait: float) -> float:
+        """Returns when a wait ends, which may use half of the attempt's remaining time."""
+        return since + min(wait, (self._started + self._timeout - since) / 2)
+
+    def _arguments(self, task: str, args: list[Any], kwargs: dict[str, Any]) -> tuple[list[Any], dict[str, Any]]:
+        """Returns the task's parsed arguments. Invalid ones fail the job for good."""
+        types = self._rules.types
+        parsed = ParsedArguments(types, self._steps and self._steps.stored_input)
+        try:
+            arguments = types.arguments(task, args, kwargs, parsed.load if self._keeps_input else types.load)
+        except MillpondError as error:
+            raise TerminalError(str(error)) from None
+        self._unsaved_input = parsed.snapshots
+        return arguments
+
+    def _note_changed_payload(self) -> None:
+        """Middleware may have decrypted the arguments, which must then not be stored."""
+        self._keeps_input = False
+
+    def _stop_between_steps(self) -> None:
+        self._is_stopping = True
+
+    def _open_store(self) -> InlineSteps | ServerSteps:
+        client = self._client
+        if not client.is_inline:
+            return ServerSteps(client.connection, self._job, lambda: self._is_cancelled)
+        store = client.inline_steps.setdefault(self.id, InlineSteps(client.connection, self._job))
+        store.begin(self.retry_count)
+        return store
+
+    def _load_steps(self) -> Operation[None]:
+        has_steps = any(map(self._job.get, ("step_count", "has_input", "has_run_under_lease")))
+        if self.id in self._client.inline_steps if self._client.is_inline else has_steps:
+            store = self._open_store()
+            self._steps = Steps(self, store, (yield from store.load()))
+            self._steps.gate.check_verdict()
+
     def _use_steps(self) -> Steps:
         with _creating_steps:
-            self._steps = self._steps or Steps(self)
+            self._steps = self._steps or Steps(self, self._open_store(), {})
+            if self._unsaved_input:
+                self._steps.keep_input(self._unsaved_input)
+                self._unsaved_input = {}
         return self._steps
 
-    def _blocking_steps(self, method: str) -> Steps:
+    def _blocking(self, method: str) -> tuple[Steps, Lane]:
         steps = self._use_steps()
         if self._coroutine and self._coroutine.get_loop() is asyncio._get_running_loop():
-            steps.fail(f"{method}() would block the event loop: use `await job.a{method}()`")
-        return steps
+            steps.gate.fail(f"{method}() would block the event loop: use `await job.a{method}()`")
+        return steps, steps.lane(is_async=False)
+
+    def _awaited(self) -> tuple[Steps, Lane]:
+        steps = self._use_steps()
+        return steps, steps.lane(is_async=True)
+
+    def _branch_test(self) -> Callable[[Context], bool]:
+        """Returns a test for the contexts of the caller's fellow branches, outside the functions of their steps."""
+        job = running.get(None)
+        outer_step = running_step.get()
+        return lambda context: context.get(running) is job and context.get(running_step) is outer_step
+
+    def _note_end(self) -> None:
+        if self._steps and not self._has_ended:
+            self._steps.suspension.note_late_branch()
+        self._has_ended = True
 
     def _end_steps(self) -> None:
         """Waits for the steps in flight, and raises their verdict. It belongs in a `finally` around the task."""
-        self._has_ended = True
+        self._note_end()
         if self._steps:
             run(self._steps.join())
             self._raise_verdict()
@@ -229,7 +408,8 @@ async def cancellable(awaitable: Awaitable[object]) -> object:
     try:
         return await awaitable
     finally:
-        context._coroutine, context._has_ended = None, True
+        context._coroutine = None
+        context._note_end()
         if context._steps:
             await arun(context._steps.join())
 

@@ -65,7 +65,7 @@ class SignalTimeoutError(TerminalError):
 
 
 class JobSuspended(BaseException):
-    """Ends a task's run at a sleep or a wait. The job is suspended even if the task catches this."""
+    """Ends a task's run at a sleep or wait, or between steps. The job is suspended even if the task catches this."""
 
 
 class RetryAfterError(Exception):
@@ -111,6 +111,28 @@ def invalid_field(field: str, value: object, expected: str) -> MillpondError:
     except ValueError:
         shown = "too large to show"
     return MillpondError("invalid_field", f"{field} is {shown}, expected {expected}", field=field, value=shown)
+
+
+def leaves(error: BaseException) -> list[BaseException]:
+    """Returns the members of a group at any depth, or else the error itself."""
+    if isinstance(error, BaseExceptionGroup):
+        return [leaf for member in error.exceptions for leaf in leaves(member)]
+    return [error]
+
+
+def chosen_outcome(error: BaseException) -> TerminalError | RetryAfterError | SnoozeError | None:
+    """Returns the error that chooses what happens to the job, which a TaskGroup may have wrapped."""
+    errors = [error] if isinstance(error, TerminalError | RetryAfterError | SnoozeError) else leaves(error)
+    for each in errors:
+        if isinstance(each, TerminalError):
+            return each
+    # A snooze uses no attempt, so it must not hide a failure.
+    snoozes = [each for each in errors if isinstance(each, SnoozeError)]
+    if len(snoozes) == len(errors):
+        return max(snoozes, key=lambda each: each.delay)
+    return max(
+        (each for each in errors if isinstance(each, RetryAfterError)), key=lambda each: each.delay, default=None
+    )
 
 
 def output_unavailable(id: str, why: str) -> MillpondError:

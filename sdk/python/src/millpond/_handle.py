@@ -89,8 +89,8 @@ class JobHandle(_Connected, Generic[R_co]):
     def _retry(self: "JobHandle[Any]", *, discard_steps: bool = False) -> Operation[bool]:
         """Runs the job once more if it has failed for good, and returns whether it had."""
         if had_failed := (yield from self._change("retry", discard_steps=discard_steps or None)):
-            if discard_steps and (inline := self._client.inline_steps.get(self.id)):
-                inline.discard()
+            if inline := self._client.inline_steps.get(self.id):
+                inline.retry(discard_steps=discard_steps)
             yield from self._client.run_inline([(self.queue, self.id)])
         return had_failed
 
@@ -98,6 +98,8 @@ class JobHandle(_Connected, Generic[R_co]):
         self: "JobHandle[Any]", name: str, data: object = None, *, idempotency_key: str | None = None
     ) -> Operation[bool]:
         """Sends JSON to the job's next wait of this name. Returns false if it already has a signal with this key."""
+        if self._types:
+            data = self._types.dump_signal(name, data)
         body = given(name=name, data=data, idempotency_key=new_id() if idempotency_key is None else idempotency_key)
         sent = yield from needing_steps(
             self._client.connection.request("POST", f"{self._path}:signal", body, idempotent=True)

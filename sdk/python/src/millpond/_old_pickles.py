@@ -1,11 +1,13 @@
 """Loads the pickles of 0.4.0, which contain the module names and attributes that private classes had then."""
 
+import dataclasses
 import sys
 from typing import Any
 
 from ._attached.server import AttachedServer, State
 from ._http import blocking, connection, transport
 from ._http.database_id import KnownDatabases
+from ._records import Attempt, JobStep
 from ._steps import store
 from ._tasks import inline, registry
 from ._wire import typed
@@ -30,7 +32,14 @@ def _restore_server(self: AttachedServer, state: dict[str, Any]) -> None:
     vars(self).update(state, _state=State.STOPPED, _output=b"", _failure=None)
 
 
+def _restore_record(self: Attempt | JobStep, state: list[Any]) -> None:
+    for at, field in enumerate(dataclasses.fields(self)):
+        object.__setattr__(self, field.name, state[at] if at < len(state) else field.default)
+
+
 def install() -> None:
     sys.modules.update(_MOVED)
+    Attempt.__setstate__ = _restore_record  # type: ignore[attr-defined]
+    JobStep.__setstate__ = _restore_record  # type: ignore[attr-defined]
     connection.Connection.__setstate__ = _restore_connection  # type: ignore[attr-defined]
     AttachedServer.__setstate__ = _restore_server  # type: ignore[attr-defined]

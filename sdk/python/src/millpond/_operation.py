@@ -4,6 +4,7 @@ import asyncio
 import functools
 import time
 from collections.abc import Callable, Coroutine, Generator
+from contextlib import suppress
 from dataclasses import dataclass
 from typing import Any, ParamSpec, Protocol, TypeAlias, TypeVar, cast
 
@@ -33,7 +34,7 @@ class Sleep:
 
 @dataclass(slots=True)
 class Shielded:
-    """An operation that finishes before its caller's first cancellation takes effect."""
+    """An operation that finishes before its caller's cancellation takes effect."""
 
     operation: Operation[Any]
 
@@ -41,11 +42,25 @@ class Shielded:
         return run(self.operation)
 
     async def arun(self) -> object:
-        task = asyncio.create_task(arun(self.operation))
+        ended = asyncio.Event()
+
+        async def finish() -> object:
+            try:
+                return await arun(self.operation)
+            finally:
+                # The done callback alone would cost each step another iteration of the loop.
+                ended.set()
+
+        task = asyncio.create_task(finish())
+        # It can be cancelled before it starts.
+        task.add_done_callback(lambda _: ended.set())
         try:
-            await asyncio.wait([task])
+            await ended.wait()
         except asyncio.CancelledError:
-            await asyncio.gather(task, return_exceptions=True)
+            ending = asyncio.gather(task, return_exceptions=True)
+            while not ending.done():
+                with suppress(asyncio.CancelledError):
+                    await asyncio.wait([ending])
             raise
         return task.result()
 

@@ -25,6 +25,8 @@ class GroupLimit(TypedDict):
 class RateLimit(TypedDict):
     max: int
     per: Duration
+    count_resumes: NotRequired[bool]
+    """Whether a job that resumes after a sleep or wait counts as a start. Default: true."""
 
 
 class JobSettings(TypedDict, total=False):
@@ -72,7 +74,7 @@ class JobUpdate(JobChanges, total=False):
 
 class JobOptions(JobChanges, total=False):
     id: str | UUID | None
-    """A UUID that is unique in the queue. Default: a new UUIDv7."""
+    """A UUID or a step's idempotency key, which is unique in the queue. Default: a new UUIDv7."""
     singleton_key: str | None
     """The key to which the queue's policy, `throttle` and `debounce_delay` apply."""
     throttle: Duration

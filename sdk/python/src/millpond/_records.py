@@ -23,6 +23,8 @@ class Attempt:
     worker: str | None
     start_time: datetime
     end_time: datetime
+    step: str | None = None
+    """The name of the step or wait whose error ended it."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -66,15 +68,26 @@ class JobStep:
     kind: Literal["run", "sleep", "wait", "signal"]
     name: str
     occurrence: int
-    state: Literal["completed", "pending", "timed_out"]
+    state: Literal["completed", "pending", "timed_out", "failed", "cancelled"]
     result: Any
     """As JSON, what a step returned, or the data of a wait's signal or of a pending signal."""
     start_time: datetime
     end_time: datetime | None
     deadline: datetime | None
-    """When a sleep ends or a wait times out."""
+    """When a sleep ends, a wait times out or a step is retried."""
     superseded: bool
-    """True for a wait whose timeout or signal failed the job. The next run waits again."""
+    """Whether later runs ignore this outcome, and run the step or wait again."""
+    order: int | None = None
+    """The position at which the task received the outcome, from 1. It is 0 or None until that is stored."""
+    error: Any = None
+    """What a step raised, normally with `name`, `message` and `stack`."""
+    tries: int | None = None
+    """How often a step has run, if it has ever failed."""
+    final: bool = False
+    """Whether a step has failed after its own retries, so that only `discard_steps` runs it again."""
+    signal_time: datetime | None = None
+    """When the signal of a wait was sent."""
+    signal_number: int | None = None
 
 
 @dataclass(frozen=True, slots=True)
@@ -180,6 +193,7 @@ def read_job(job: Wire) -> Job:
                 worker=attempt.get("worker"),
                 start_time=time(attempt["start_time"]),
                 end_time=time(attempt["end_time"]),
+                step=attempt.get("step"),
             )
             for attempt in job.get("attempts", [])
         ],
@@ -191,8 +205,11 @@ def read_job(job: Wire) -> Job:
 
 
 def read_step(step: Wire) -> JobStep:
-    times = {name: datetime.fromisoformat(step[name]) for name in step.keys() & {"start_time", "end_time", "deadline"}}
-    return JobStep(**_declared(JobStep, {"superseded": False} | step | times))
+    times = {
+        name: datetime.fromisoformat(step[name])
+        for name in step.keys() & {"start_time", "end_time", "deadline", "signal_time"}
+    }
+    return JobStep(**_declared(JobStep, {"superseded": False, "final": False} | step | times))
 
 
 def read_group(group: Wire) -> JobGroupStatus:

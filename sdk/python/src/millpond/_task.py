@@ -128,4 +128,4 @@ class Task(Generic[P, R, C]):
             raise TypeError(f"{self.name}: {error}") from None
         types = self._rules.types
         fields = self._options | {"data": types.payload(self.name, args, kwargs)}
-        return PreparedJob(self.queue, fields, types if types.has_result_type else None, self.name)
+        return PreparedJob(self.queue, fields, types if types.serves_handles else None, self.name)

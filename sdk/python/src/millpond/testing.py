@@ -14,7 +14,7 @@ from ._errors import MillpondError, seconds
 from ._events import event_after
 from ._handle import JobHandle
 from ._http.connection import Connection
-from ._operation import Operation, Sleep, both
+from ._operation import Operation, Sleep, both, run
 from ._options import Duration
 from ._records import Job, Wire, read_job
 from ._task import Task
@@ -79,10 +79,15 @@ class TestServer:
         return sorted(jobs, key=lambda job: job.create_time)
 
     def run_deferred(self) -> None:
-        """Makes delayed jobs, snoozed jobs and pending retries ready, and ends holds. It leaves sleeps and waits."""
+        """Ends delays, snoozes, holds, and the retry delays of jobs and steps. It leaves sleeps and waits."""
         for job in self.enqueued():
+            queue = self._inspector.job_queue(job.queue)
             if "waiting_for" not in job.raw:
-                self._inspector.job_queue(job.queue).update_jobs(job.id, delay=0)
+                queue.update_jobs(job.id, delay=0)
+            handle = queue.job(job.id)
+            steps = handle.steps() if job.raw.get("step_count") else []
+            for name in {step.name for step in steps if (step.kind, step.state) == ("run", "pending")}:
+                run(self._connection.request("POST", f"{handle._path}:wake", {"name": name}))
         for info in self._inspector.job_queues():
             self._inspector.job_queue(info.name).clear_hold()
 
@@ -168,7 +173,7 @@ class TestServer:
                 body["progress"] = reports["progress"][-1]
             yield from request("POST", f"{path}:report", body)
         if settlement.hold_queue:
-            yield from request("POST", f"{path}:hold", settlement.fields)
+            yield from request("POST", f"{path}:hold", {"delay": settlement.fields["delay"]})
         yield from settle_unfenced(execution, settlement.verb)
         stored = yield from request("GET", f"{path}/jobs/{job['id']}")
         if settlement.verb != "release":

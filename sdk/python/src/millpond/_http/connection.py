@@ -91,6 +91,8 @@ class Connection:
         self._prefix = f"/v1/{environment}" if environment else "/v1"
         # Firewalls commonly refuse a request that has no User-Agent.
         self._headers = {"content-type": "application/json", "user-agent": f"millpond-python/{__version__}"}
+        # Without it, the server delivers no job whose steps have a stored failure.
+        self._headers["millpond-steps"] = "2"
         if api_key:
             self._headers["authorization"] = f"Bearer {api_key}"
 

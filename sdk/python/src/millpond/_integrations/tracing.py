@@ -44,6 +44,13 @@ def step_span(client: Client, job: Wire, name: str, occurrence: int) -> Abstract
     return _Scope(_step_span(job, name, occurrence)) if _is_enabled(client) else nullcontext({})
 
 
+def name_failed_step(client: Client, name: str) -> None:
+    """Marks the span of the current attempt."""
+    if _is_enabled(client):
+        with harmless():
+            sys.modules["opentelemetry.trace"].get_current_span().set_attribute("millpond.step.name", name)
+
+
 def _is_enabled(client: Client) -> bool:
     trace = sys.modules.get("opentelemetry.trace")
     if client.tracing and trace:

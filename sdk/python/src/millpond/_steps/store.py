@@ -1,27 +1,36 @@
 """Where a job's steps are kept: on the server, or in memory for an inline job, which has no lease to store them with."""
 
+import threading
 from collections.abc import Callable
 from copy import deepcopy
-from datetime import UTC, datetime, timedelta
-from typing import TypeAlias, TypeVar
+from datetime import UTC, datetime
+from typing import TypeVar
 
-from .._errors import MillpondError
+from .._clock import now
+from .._errors import MillpondError, TerminalError
 from .._http.attempt import AttemptRequests
-from .._http.connection import Connection
-from .._operation import Operation
-from .._options import parse_duration
+from .._http.connection import REQUEST_TIMEOUT, RETRY_INTERVAL, Connection
+from .._operation import Operation, Sleep
+from .._options import duration, parse_duration
 from .._records import Wire
 from .._wire.names import new_id
+from .call import replay_of
+from .memory import MemoryJournal
 
 T = TypeVar("T")
-StepKey: TypeAlias = tuple[str, str, int]
 
-_STEPS_MAX = 1000
 _GONE = ("job_not_found", "queue_not_found", "environment_not_found")
+_NEWER_FIELDS = {"order", "replay", "error", "number"}
+# Not an attribute, because a client can be pickled with its inline jobs.
+_inline_lock = threading.Lock()
 
 
-def key_of(step: Wire) -> StepKey:
-    return step["kind"], step["name"], step["occurrence"]
+class StaleLease(Exception):
+    """The job is no longer active under this lease."""
+
+
+class OlderServer(Exception):
+    """The server stores only results and waits."""
 
 
 def needing_steps(request: Operation[T]) -> Operation[T]:
@@ -39,93 +48,159 @@ class ServerSteps:
     """The requests of one attempt, which are repeated through an outage until it is cancelled."""
 
     def __init__(self, server: Connection, job: Wire, is_cancelled: Callable[[], bool]) -> None:
+        self.scope: str = job.get("step_scope") or job["id"]
+        self.retry_limit = 0
+        """The job's new limit, once a step has renewed it."""
         self._server = server
-        self._job = job
-        self._path = f"/jobQueues/{job['queue']}"
+        self._fence = {name: job.get(name) for name in ("id", "lease_generation")}
+        self._queue_path = f"/jobQueues/{job['queue']}"
+        self._path = f"{self._queue_path}/jobs/{job['id']}"
         self._requests = AttemptRequests(server, job, is_cancelled)
 
-    def load(self) -> Operation[list[Wire]]:
-        if not self._job.get("step_count") and not self._job.get("has_run_under_lease"):
-            return []
-        return (
-            yield from self._persist(lambda: self._server.pages(f"{self._path}/jobs/{self._job['id']}/steps", "steps"))
-        )
+    def load(self) -> Operation[Wire]:
+        """Returns the `steps`, with any `input` and `linger`."""
+        pages = yield from self._persist(lambda: self._server.whole_pages(f"{self._path}/steps"))
+        return pages[0] | {"steps": [step for page in pages for step in page["steps"]]}
 
-    def store(self, step: Wire) -> Operation[Wire]:
-        """Returns the `outcome`, with its `step` or `error`."""
-        body = {"steps": [step | {name: self._job[name] for name in ("id", "lease_generation")}]}
+    def write(self, items: list[Wire]) -> Operation[list[Wire]]:
+        """Returns the `outcome` of each item, with its `step`. A refusal raises `TerminalError`."""
+        body = {"steps": [item | self._fence for item in items]}
         try:
             reply = yield from self._persist(
-                lambda: self._server.request("POST", f"{self._path}:step", body, retry=False)
+                lambda: self._server.request("POST", f"{self._queue_path}:step", body, retry=False)
             )
         except MillpondError as error:
             if error.code in _GONE:
-                return {"outcome": "stale"}
+                raise StaleLease from None
+            if error.code == "unknown_field" and any(item.keys() & _NEWER_FIELDS for item in items):
+                raise OlderServer from None
             if error.status not in (400, 404, 405, 413):
                 raise
-            return {"outcome": "refused", "error": f"step {step['name']!r} cannot be stored: {error}"}
-        return dict(reply["results"][0])
+            raise TerminalError(f"step {items[-1]['name']!r} cannot be stored: {error}") from None
+        for result in reply["results"]:
+            self.retry_limit = result.get("retry_limit", self.retry_limit)
+        return list(map(_accepted, reply["results"]))
 
-    def supersede(self, wait: Wire) -> Wire:
-        """Returns the fields with which the job's failure supersedes the wait."""
-        return {"failed_step": wait["number"]}
+    def wake(self, linger: float, *, is_settled: bool) -> Operation[None]:
+        """Stores how long later runs wait for their branches, and makes the job ready if it is suspended."""
+        deadline = now() + REQUEST_TIMEOUT
+        # The supervisor may still be sending the release, which would suspend the job after this request.
+        while (
+            is_settled
+            and now() < deadline
+            and (yield from self._server.request("GET", self._path))["state"] == "active"
+        ):
+            yield Sleep(RETRY_INTERVAL)
+        yield from self._server.request("POST", f"{self._path}:wake", {"linger": duration(linger)}, idempotent=True)
+
+    def supersede(self, steps: list[Wire]) -> Wire:
+        """Returns the fields with which the job's settlement has later runs repeat these steps."""
+        if any(step.keys() & {"order", "tries"} for step in steps):
+            return {"failed_steps": [step["number"] for step in steps]}
+        # The server can be an older one.
+        return {"failed_step": steps[0]["number"]} if steps else {}
 
     def _persist(self, request: Callable[[], Operation[T]]) -> Operation[T]:
         return self._requests.persist(lambda: needing_steps(request()))
 
 
 class InlineSteps:
-    """The steps of one inline job, across its attempts. Only its signals are on the server."""
+    """The steps of one inline job, across its attempts. Only its signals are on the server, and no time passes."""
 
     def __init__(self, server: Connection, job: Wire) -> None:
         self.scope: str = job["id"]
+        self.retry_limit: int = job["retry_limit"]
         self.suspended_attempt: int | None = None
         """The job's `retry_count`, while it waits for a signal."""
         self._server = server
         self._path = f"/jobQueues/{job['queue']}/jobs/{job['id']}/steps"
-        self._steps: dict[StepKey, Wire] = {}
-        self._taken: set[StepKey] = set()
-        self._loaded: set[StepKey] = set()
+        self._journal = MemoryJournal(_utc_now)
+        self._allowance = self.retry_limit
+        self._linger = 0.0
+        self._attempt: int = job["retry_count"]
+        self._passed_on: set[int] = set()
+        self._new_results: list[int] = []
+        self._lengths: dict[int, float] = {}
 
-    def load(self) -> Operation[list[Wire]]:
-        self._loaded = set(self._steps)
-        return self.listed()
+    def begin(self, attempt: int) -> None:
+        self._attempt = attempt
+        self._new_results = []
+
+    def load(self) -> Operation[Wire]:
+        return {"steps": (yield from self.listed()), "input": self._journal.input, "linger": duration(self._linger)}
 
     def listed(self) -> Operation[list[Wire]]:
-        steps = [*self._steps.values(), *(yield from self._pending_signals())]
-        return [deepcopy(step) | {"number": number} for number, step in enumerate(steps)]
+        yield from self._read_signals()
+        signals = enumerate(self._journal.pending_signals, max(self._journal.steps, default=-1) + 1)
+        return deepcopy([*self._journal.steps.values(), *(signal | {"number": number} for number, signal in signals)])
 
-    def store(self, step: Wire) -> Operation[Wire]:
-        if key_of(step) not in self._steps and len(self._steps) >= _STEPS_MAX:
-            return {"outcome": "refused", "error": f"step {step['name']!r} exceeds the limit of {_STEPS_MAX} steps"}
-        end, length = datetime.now(UTC), parse_duration(step.get("duration", "inf"))
-        start = end - timedelta(seconds=length if step["kind"] == "run" else 0)
-        step = step | {"number": len(self._steps), "state": "completed", "start_time": start.isoformat()}
-        if step["kind"] == "wait":
-            if signals := [each for each in (yield from self._pending_signals()) if each["name"] == step["name"]]:
-                self._taken.add(key_of(signals[0]))
-                step["result"] = signals[0].get("result")
-            else:
-                step["state"] = "pending" if length else "timed_out"
-        if step["state"] != "pending":
-            step["end_time"] = end.isoformat()
-        self._steps[key_of(step)] = deepcopy(step)
-        return {"outcome": "stored", "step": step}
+    def write(self, items: list[Wire]) -> Operation[list[Wire]]:
+        if any(item["kind"] == "wait" for item in items):
+            yield from self._read_signals()
+        with _inline_lock:
+            return [deepcopy(self._write(deepcopy(item))) for item in items]
 
-    def supersede(self, wait: Wire) -> Wire:
-        """Keeps the wait in the list, under a key that no call finds. The server needs no fields for that."""
-        old, unused = key_of(wait), ("wait", new_id(), 0)
-        self._steps[old]["superseded"] = True
-        self._steps = {unused if key == old else key: step for key, step in self._steps.items()}
+    def wake(self, linger: float, *, is_settled: bool) -> Operation[None]:
+        if is_settled:
+            raise MillpondError("invalid_state", "only a signal resumes an inline job")
+        self._linger = linger
+        yield from ()
+
+    def supersede(self, steps: list[Wire]) -> Wire:
+        numbers = [step["number"] for step in steps]
+        self._journal.supersede(numbers)
+        self._passed_on.update(numbers)
         return {}
 
-    def discard(self) -> None:
-        self._steps, self.scope = {}, new_id()
+    def resumes_at_once(self, numbers: list[int]) -> bool:
+        """Takes the waits of a suspension. In a race of only sleeps, the shortest ends."""
+        steps = [self._journal.steps[number] for number in numbers]
+        if all(step["kind"] == "sleep" for step in steps):
+            self._journal.expire(min(steps, key=lambda step: self._lengths[step["number"]]))
+        return any(step["state"] != "pending" for step in steps)
+
+    def retry(self, *, discard_steps: bool) -> None:
+        self._journal.reopen_timeouts()
+        if discard_steps:
+            self._journal.discard()
+            self._passed_on.clear()
+            self.scope = new_id()
 
     def roll_back(self) -> None:
         """Forgets the results of the current attempt, whose writes to the application's database were undone."""
-        self._steps = {key: step for key, step in self._steps.items() if key in self._loaded or step["kind"] != "run"}
+        self._journal.forget(self._new_results)
 
-    def _pending_signals(self) -> Operation[list[Wire]]:
+    def _write(self, item: Wire) -> Wire:
+        item.pop("retry_delay", None)
+        length = parse_duration(item.get("duration", "0s"))
+        if item["kind"] != "run" and length:
+            del item["duration"]
+            # A sleep that ended at once would win every race.
+            if item["kind"] == "sleep" and not replay_of(item).get("race"):
+                item["duration"] = "0s"
+        reply = _accepted(self._journal.write(item))
+        if item["kind"] == "sleep" and length:
+            self._lengths[reply["step"]["number"]] = length
+        if item["kind"] == "run" and reply["step"]["state"] == "completed":
+            self._new_results.append(reply["step"]["number"])
+            if reply["step"]["number"] in self._passed_on and self._allowance:
+                self._passed_on.remove(reply["step"]["number"])
+                self.retry_limit = self._attempt + self._allowance
+        return reply
+
+    def _read_signals(self) -> Operation[None]:
         signals = yield from needing_steps(self._server.pages(self._path, "steps"))
-        return [each for each in signals if key_of(each) not in self._taken]
+        with _inline_lock:
+            self._journal.add_signals(signals)
+
+
+def _utc_now() -> datetime:
+    return datetime.now(UTC)
+
+
+def _accepted(result: Wire) -> Wire:
+    if result["outcome"] == "stale":
+        raise StaleLease
+    if result["outcome"] == "refused":
+        raise TerminalError(result["error"])
+    return result

@@ -4,20 +4,31 @@ import asyncio
 import inspect
 import logging
 import sys
-from collections.abc import Callable, Iterator
-from contextlib import AbstractContextManager, contextmanager, nullcontext
+from collections.abc import Callable
+from contextlib import AbstractContextManager, nullcontext
+from copy import deepcopy
+from dataclasses import dataclass
 from typing import Literal, NamedTuple
 
 from .._client import EventName
 from .._clock import now
 from .._context import JobContext, cancellable, describe, running, task_logger
-from .._errors import JobSuspended, RetryAfterError, SnoozeError, TaskTimeout, TerminalError, UnknownTaskError
+from .._errors import (
+    JobSuspended,
+    RetryAfterError,
+    SnoozeError,
+    TaskTimeout,
+    TerminalError,
+    UnknownTaskError,
+    chosen_outcome,
+)
 from .._events import Announcement, CompletedEvent, FailureEvent
 from .._integrations import sentry, tracing
 from .._middleware import Chain
-from .._operation import wait_for
+from .._operation import Operation, arun, run, wait_for
 from .._options import duration
 from .._records import Wire
+from .._steps.failures import Blame
 from .._wire.stored_error import stored_error
 from .registry import Registry, Runner
 
@@ -25,7 +36,7 @@ from .registry import Registry, Runner
 class Settlement(NamedTuple):
     verb: Literal["complete", "fail", "terminal", "release"]
     fields: Wire
-    """The job's `output`, `delay`, `wait_for` and `failed_step`."""
+    """The job's `output`, `delay`, `wait_for` and `failed_steps`."""
     hold_queue: bool = False
 
 
@@ -43,9 +54,33 @@ def settle_request(queue: str, verb: str, jobs: list[Wire]) -> tuple[str, Wire]:
     return f"/jobQueues/{queue}:{verb}", {"jobs": jobs}
 
 
+@dataclass(slots=True)
+class _TaskCall:
+    """Calls the task, and waits for its steps in flight."""
+
+    function: Callable[[Wire], object]
+    context: JobContext
+    interruptible: AbstractContextManager[object]
+    loop: asyncio.AbstractEventLoop | None
+
+    def run(self) -> object:
+        try:
+            with self.interruptible:
+                output = self._call()
+            return wait_for(cancellable(output), self.loop) if inspect.isawaitable(output) else output
+        finally:
+            self.context._end_steps()
+
+    async def arun(self) -> object:
+        output = self._call()
+        return await cancellable(output) if inspect.isawaitable(output) else output
+
+    def _call(self) -> object:
+        return self.function(self.context._job | {"data": self.context.data})
+
+
 class Execution:
     def __init__(self, registry: Registry, job: Wire, report: Callable[[str, object], None]) -> None:
-        self.context = JobContext(registry.client, job, report)
         self.settlement = RELEASE
         self.error: BaseException | None = None
         self.unknown_task: str | None = None
@@ -63,23 +98,19 @@ class Execution:
             # Fails again inside the attempt, where the error is traced, logged and stored like any other.
             runner = Runner(lambda job: registry.resolve(job).call(job))
         self._call, self.is_async, self.rules = runner
-        self.context._is_typed = self.rules.is_typed
+        self.context = JobContext(registry.client, job, report, self.rules, registry.tasks)
+        self._blame = Blame({})
 
     def run(self, loop: asyncio.AbstractEventLoop | None = None) -> None:
         """Runs the task in this thread. If it returns a coroutine, as a decorated one can, that runs on `loop`."""
-        with self._attempt() as chain:
-            job = self._enter(chain)
-            try:
-                with self.interruptible:
-                    output = self._call(job)
-                chain.result = wait_for(cancellable(output), loop) if inspect.isawaitable(output) else output
-            finally:
-                self.context._end_steps()
+        run(self._attempt(loop))
 
     async def arun(self) -> None:
-        with self._attempt() as chain:
-            output = self._call(self._enter(chain))
-            chain.result = await cancellable(output) if inspect.isawaitable(output) else output
+        await arun(self._attempt(None))
+
+    def stop_between_steps(self) -> None:
+        """Releases the job before its next step, once those in flight are stored."""
+        self.context._stop_between_steps()
 
     def announcement(self, name: EventName) -> Announcement:
         if self.error is None:
@@ -91,13 +122,15 @@ class Execution:
         _drop_tracebacks(self.error)
         self.error = self._result = None
         if steps := self.context._steps:
-            _drop_tracebacks(steps.verdict)
-            steps.free()
+            for error in steps.free():
+                _drop_tracebacks(error)
 
-    def _enter(self, chain: Chain) -> Wire:
-        """Starts the middleware, and returns the job as that has left it."""
-        chain.enter(self._client.hooks.attempt, self.context)
-        return self._job | {"data": self.context.data}
+    def _enter(self, chain: Chain) -> None:
+        layers = self._client.hooks.attempt
+        payload = deepcopy(self.context.data) if layers and self.rules.is_typed else None
+        chain.enter(layers, self.context)
+        if payload and _arguments_of(payload) != _arguments_of(self.context.data):
+            self.context._note_changed_payload()
 
     def _raise_if_timed_out(self) -> None:
         """However a task ends after its timeout, the middleware sees a `TaskTimeout`."""
@@ -114,18 +147,17 @@ class Execution:
 
     def _fail(self, error: BaseException) -> None:
         self.error = error
-        fields: Wire = {"output": stored_error(error)}
-        if isinstance(error, RetryAfterError):
-            fields["delay"] = duration(error.delay)
-        if steps := self.context._steps:
-            fields |= steps.supersede_wait(error)
-        self.settlement = Settlement("fail" if self.rules.retries(error) else "terminal", fields)
+        fields: Wire = {"output": stored_error(error)} | self._blame.fields
+        is_retried = self.rules.retries(error) and not self._blame.is_final
+        if is_retried and isinstance(outcome := chosen_outcome(error), RetryAfterError):
+            fields["delay"] = duration(outcome.delay)
+        self.settlement = Settlement("fail" if is_retried else "terminal", fields)
         if not self.context._is_abandoned:
             number = self.context.retry_count + 1
-            task_logger().error("%s failed in attempt %d", describe(self._job), number, exc_info=True)
+            place = f" at step {self._blame.step!r}" if self._blame.step else ""
+            task_logger().error("%s failed in attempt %d%s", describe(self._job), number, place, exc_info=True)
 
-    @contextmanager
-    def _attempt(self) -> Iterator[Chain]:
+    def _attempt(self, loop: asyncio.AbstractEventLoop | None) -> Operation[None]:
         job, started = self._job, now()
         # A release would run the job again without limit.
         self.settlement = failure("UnreadableError", "the task raised an exception that cannot be stored")
@@ -134,36 +166,85 @@ class Execution:
             # Sentry's middleware also sees a result that cannot be stored.
             with tracing.span(self._client, "process", job["queue"], [job]), Chain("attempt") as outer:
                 outer.enter([sentry.middleware] if sentry.is_active() else [], self.context)
-                try:
-                    with Chain("attempt") as chain:
-                        try:
-                            yield chain
-                        finally:
-                            self._raise_if_timed_out()
-                            self.context._raise_verdict()
-                finally:
-                    # Middleware cannot overrule it either.
-                    self.context._raise_verdict()
-                self._complete(chain.result)
+                result, raised = yield from self._run_with_middleware(loop)
+                if self.context._steps:
+                    self._blame = yield from self.context._steps.conclude(raised)
+                self._settle(result, raised)
         except SnoozeError as snooze:
-            self.settlement = Settlement("release", {"delay": duration(snooze.delay)}, snooze.hold_queue)
+            fields = {"delay": duration(snooze.delay)} | self._blame.fields
+            self.settlement = Settlement("release", fields, snooze.hold_queue)
             task_logger().info("%s is snoozed for %g s", describe(job), snooze.delay)
             _drop_tracebacks(snooze)
         except BaseException as error:  # noqa: BLE001 - even `sys.exit()` ends only the task, since its process runs others
-            steps = self.context._steps
-            if steps and isinstance(error, JobSuspended) and steps.pending:
-                self.settlement = Settlement("release", {"wait_for": sorted(steps.pending)})
-                task_logger().info("%s: %s", describe(job), error)
-            elif steps and steps.is_stale:
+            if self.context._steps and self.context._steps.gate.is_stale:
                 self.settlement = RELEASE
             else:
                 self._fail(error)
         else:
-            if task_logger().isEnabledFor(logging.INFO) and not self.context._is_cancelled:
+            if (
+                task_logger().isEnabledFor(logging.INFO)
+                and self.settlement.verb == "complete"
+                and not self.context._is_cancelled
+            ):
                 task_logger().info("%s returned after %.3f s", describe(job), now() - started)
         finally:
             self._duration = now() - started
             running.reset(token)
+
+    def _run_with_middleware(
+        self, loop: asyncio.AbstractEventLoop | None
+    ) -> Operation[tuple[object, BaseException | None]]:
+        """Returns the result or the exception, because a generator cannot pass a StopIteration on."""
+        context = self.context
+        try:
+            yield from context._load_steps()
+            with Chain("attempt") as chain:
+                try:
+                    try:
+                        self._enter(chain)
+                        chain.result = yield _TaskCall(self._call, context, self.interruptible, loop)
+                    finally:
+                        self._raise_if_timed_out()
+                        context._raise_verdict()
+                except JobSuspended:
+                    # Middleware sees a return, so that its transaction commits what the stored steps have written.
+                    if not (context._steps and context._steps.gate.is_suspended):
+                        raise
+                    chain.result = None
+        except BaseException as error:  # noqa: BLE001 - raised again once the steps are stored
+            return None, error
+        return chain.result, None
+
+    def _settle(self, result: object, error: BaseException | None) -> None:
+        """Raises the error that fails or snoozes the job. Middleware cannot overrule the verdict of the steps."""
+        gate = self.context._steps.gate if self.context._steps and not self.context._has_timed_out else None
+        if gate and gate.is_suspended:
+            if isinstance(error, Exception):
+                task_logger().error("middleware raised after %s was suspended", describe(self._job), exc_info=error)
+            self.settlement = Settlement("release", gate.release, gate.holds_queue)
+            task_logger().info("%s: %s", describe(self._job), gate.verdict)
+        elif gate and gate.verdict:
+            raise gate.verdict
+        elif error is None:
+            self._complete(result)
+        elif snooze := _snooze_in(error):
+            raise snooze
+        elif self._blame.runs_again:
+            self.settlement = Settlement("release", self._blame.fields)
+        else:
+            if self._blame.step:
+                tracing.name_failed_step(self._client, self._blame.step)
+            raise error
+
+
+def _snooze_in(error: BaseException) -> SnoozeError | None:
+    # Any other error is not read here, because its own attributes can raise.
+    outcome = chosen_outcome(error) if issubclass(type(error), SnoozeError | BaseExceptionGroup) else None
+    return outcome if isinstance(outcome, SnoozeError) else None
+
+
+def _arguments_of(payload: object) -> object:
+    return [payload.get("args"), payload.get("kwargs")] if isinstance(payload, dict) else payload
 
 
 def _drop_tracebacks(error: BaseException | None) -> None:

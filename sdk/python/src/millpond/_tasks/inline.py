@@ -43,7 +43,7 @@ def settle_unfenced(execution: Execution, verb: str) -> Operation[None]:
     job, fields = execution.context, execution.settlement.fields
     if verb == "terminal":
         fields = {name: value for name, value in fields.items() if name != "delay"}
-    if "wait_for" in fields or "failed_step" in fields:
+    if fields.keys() & {"wait_for", "failed_step", "failed_steps"}:
         fields = fields | {"lease_generation": job._job["lease_generation"]}
     path, body = settle_request(job.queue, verb, [{"id": job.id} | fields])
     yield from job._client.connection.request(
@@ -68,7 +68,8 @@ def run_inline(registry: Registry, paths: Iterable[str]) -> Operation[None]:
             task_logger().warning("%s does not run inline: a task that schedules itself would never end", describe(job))
         else:
             # A failed job that is retried gets one more attempt.
-            yield from _run_attempts(registry, job, job["retry_limit"] if job["state"] == "retry" else 0)
+            limit = max(job["retry_limit"], steps.retry_limit if steps else 0)
+            yield from _run_attempts(registry, job, limit if job["state"] == "retry" else 0)
 
 
 def _resume(registry: Registry, job: Wire, count: int) -> Operation[None]:
@@ -98,12 +99,13 @@ def _run_attempts(registry: Registry, job: Wire, count: int) -> Operation[None]:
         if execution.error is not None and not isinstance(execution.error, Exception | SystemExit):
             raise execution.error
         verb, fields, _ = execution.settlement
-        if "wait_for" in fields:
-            registry.client.inline_steps[job["id"]].suspended_attempt = count
+        steps = registry.client.inline_steps.get(job["id"])
+        if steps and "wait_for" in fields and not steps.resumes_at_once(fields["wait_for"]):
+            steps.suspended_attempt = count
             return
         if verb == "release":
-            yield Sleep(parse_duration(fields["delay"]))
-        elif verb == "fail" and count < job["retry_limit"]:
+            yield Sleep(parse_duration(fields.get("delay", "0s")))
+        elif verb == "fail" and count < execution.context._retry_limit:
             count += 1
             yield RunHere(execution.announcement("retried"))
         else:

@@ -10,7 +10,7 @@ from dataclasses import dataclass, field
 from typing import Any, NamedTuple
 
 from .._client import Client
-from .._context import task_name
+from .._context import current_job, task_name
 from .._errors import TerminalError, UnknownTaskError, invalid_field
 from .._records import Job, Wire, read_job
 from .._send import PreparedJob
@@ -101,7 +101,7 @@ class Registry:
 
 
 def _call(task: Task[..., Any, Any], job: Wire) -> object:
-    args, kwargs = task._rules.arguments(*read_payload(job["data"]))
+    args, kwargs = current_job()._arguments(*read_payload(job["data"]))
     return task.function(*args, **kwargs)
 
 

@@ -1,9 +1,9 @@
 """The options of a task that its code applies, and that its jobs do not store."""
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from typing import Any, TypeAlias
 
-from .._errors import MillpondError, RetryAfterError, SignalTimeoutError, TaskTimeout, TerminalError, invalid_field
+from .._errors import RetryAfterError, TaskTimeout, TerminalError, chosen_outcome, invalid_field
 from .._options import JobOptions
 from .._wire.json import encode
 from .._wire.typed import Types
@@ -20,11 +20,17 @@ class TaskOptions(JobOptions, total=False):
     """Retries only these exceptions. Default: all."""
     no_retry_on: ExceptionTypes
     """Never retries these exceptions, even if they match `retry_on`."""
+    errors: ExceptionTypes
+    """Classes for the stored errors of steps, if they are imported late or have moved. Loaded ones need no entry."""
+    signals: Mapping[str, object]
+    """The only signals of the task, each with the type of its data, or None for any JSON. Default: any signal."""
 
 
 def take_rule_options(options: Any) -> dict[str, Any]:
     """Removes and returns the options that are not job options."""
-    return {name: options.pop(name) for name in ("typed", "retry_on", "no_retry_on") if name in options}
+    return {
+        name: options.pop(name) for name in ("typed", "retry_on", "no_retry_on", "errors", "signals") if name in options
+    }
 
 
 class TaskRules:
@@ -37,24 +43,24 @@ class TaskRules:
         typed: bool = False,
         retry_on: ExceptionTypes = BaseException,
         no_retry_on: ExceptionTypes = (),
+        errors: ExceptionTypes = (),
+        signals: Mapping[str, object] | None = None,
     ) -> None:
         self.is_typed = typed
-        self.types = Types(function, typed, skipped, normalize)
+        self.types = Types(function, typed, skipped, normalize, signals)
+        self.errors = _exception_types("errors", errors)
         self._retry_on = _exception_types("retry_on", retry_on)
-        self._no_retry_on = (*_exception_types("no_retry_on", no_retry_on), SignalTimeoutError)
+        self._no_retry_on = _exception_types("no_retry_on", no_retry_on)
         self.retries_timeout = self.retries(TaskTimeout())
 
     def retries(self, error: BaseException) -> bool:
-        if isinstance(error, TerminalError | RetryAfterError):
-            return not isinstance(error, TerminalError)
-        return _matches(error, self._retry_on) and not _matches(error, self._no_retry_on)
+        is_wanted = isinstance(chosen_outcome(error), RetryAfterError) or _matches(error, self._retry_on)
+        return is_wanted and not self.forbids_retry(error)
 
-    def arguments(self, task: str, args: list[Any], kwargs: dict[str, Any]) -> tuple[list[Any], dict[str, Any]]:
-        """Returns a stored job's arguments. Invalid ones fail it for good."""
-        try:
-            return self.types.arguments(task, args, kwargs)
-        except MillpondError as error:
-            raise TerminalError(str(error)) from None
+    def forbids_retry(self, error: BaseException) -> bool:
+        if isinstance(chosen_outcome(error), TerminalError):
+            return True
+        return not isinstance(error, RetryAfterError) and _matches(error, self._no_retry_on)
 
     def output(self, result: object) -> object:
         """A result that cannot be stored fails the job for good, because a retry would only repeat the task's effects."""

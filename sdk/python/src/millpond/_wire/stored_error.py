@@ -13,6 +13,7 @@ _SECRET = (
     "(?:authorization|cookie|passw(?:or)?d|passphrase|secret|token|signature|credentials?"
     r"|\b(?:auth|pass|pwd)|(?:api|access|private|secret)[-_]?key)"
 )
+_SECRET_NAME = re.compile(rf"(?:{_SECRET}|cookies|secrets)$", re.IGNORECASE)
 # Each pattern keeps its first group. Repetitions are bounded or end the match, so that long texts take linear time.
 _PATTERNS = [
     re.compile(pattern, re.IGNORECASE)
@@ -39,6 +40,18 @@ def redact(text: str) -> str:
     for pattern in _PATTERNS:
         text = pattern.sub(r"\1[redacted]", text)
     return valid_text(text)
+
+
+def is_secret_name(name: str) -> bool:
+    return bool(_SECRET_NAME.search(name.lstrip("_")))
+
+
+def message_of(error: BaseException, length: int = _LENGTH_MAX) -> str:
+    try:
+        message = str(error)
+    except Exception:  # noqa: BLE001 - an exception's own attributes can raise anything
+        message = reprlib.repr(error.args)
+    return redact(message[: 2 * length])[:length]
 
 
 def stored_error(error: BaseException) -> dict[str, Any]:
@@ -78,13 +91,9 @@ def error_text(error: BaseException | str, size: int) -> str:
 def _heading(error: BaseException, length: int) -> dict[str, Any]:
     kind = type(error)
     module = "millpond" if kind.__module__ == "millpond._errors" else kind.__module__
-    try:
-        message = str(error)
-    except Exception:  # noqa: BLE001 - an exception's own attributes can raise anything
-        message = reprlib.repr(error.args)
     heading: dict[str, Any] = {
         "name": "TaskTimeout" if kind is TaskTimeout else f"{module}.{kind.__qualname__}".removeprefix("builtins."),
-        "message": redact(message[: 2 * length])[:length],
+        "message": message_of(error, length),
     }
     # A property is not called, because it may raise or warn.
     code = inspect.getattr_static(error, "code", None)

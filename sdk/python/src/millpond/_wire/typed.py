@@ -6,6 +6,7 @@ Only the function's annotations choose a type. A payload holds plain JSON, and n
 import dataclasses
 import functools
 import inspect
+import re
 import typing
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
@@ -19,6 +20,8 @@ from .json import copy_json, encode
 
 _PYDANTIC_MIN = (2, 11)
 _RESULT = "return"
+_PLAIN = (Any, int, str, float, bool, "Any", "int", "str", "float", "bool")
+_HANDLE = re.compile(r"\b(JobHandle|JobBatch|TaskResult)\[")
 
 
 def require_pydantic(field: str = "typed", usage: str = "typed=True") -> None:
@@ -33,8 +36,15 @@ def require_pydantic(field: str = "typed", usage: str = "typed=True") -> None:
 class Types:
     """The conversions of one function. Unless it is `typed`, and where it has no annotation, values must be JSON."""
 
+    _signals: Mapping[str, object] | None = None
+
     def __init__(
-        self, function: Callable[..., object], typed: bool, skipped: int, normalize: Callable[[object], object]
+        self,
+        function: Callable[..., object],
+        typed: bool,
+        skipped: int,
+        normalize: Callable[[object], object],
+        signals: Mapping[str, object] | None = None,
     ) -> None:
         """`skipped` counts the leading parameters that the caller does not pass. `normalize` prepares untyped values."""
         if not isinstance(typed, bool):
@@ -57,6 +67,33 @@ class Types:
         self._globals = getattr(inspect.unwrap(function), "__globals__", {})
         self._adapters: dict[str, Any] = {}
         self._normalize = normalize
+        if signals is not None:
+            self._signals = _checked_signals(signals)
+
+    @property
+    def serves_handles(self) -> bool:
+        """Whether the handle of a job needs these conversions."""
+        return self.has_result_type or self._signals is not None
+
+    def is_plain(self, parameter: str) -> bool:
+        """Returns whether parsing an argument always gives the same value."""
+        return self._annotations.get(parameter, Any) in _PLAIN
+
+    def signal_type(self, name: str, stated: object = None) -> object:
+        if self._signals is not None and name not in self._signals:
+            raise invalid_field("name", name, f"one of the task's signals: {', '.join(self._signals) or 'it has none'}")
+        return self._signals[name] if self._signals and stated is None else stated
+
+    def dump_signal(self, name: str, data: object) -> object:
+        """Checks a signal against its declaration. JSON is sent as it is, so that no validator changes it twice."""
+        if (hint := self.signal_type(name)) is None:
+            return data
+        try:
+            plain = copy_json("data", data)
+        except MillpondError:
+            return _returning(hint)._dump(_RESULT, "data", data)
+        load_as("data", hint)(plain)
+        return plain
 
     def payload(self, task: str, args: Sequence[object], kwargs: Mapping[str, object]) -> dict[str, Any]:
         # Otherwise a bad annotation would fail the job after it has run.
@@ -66,14 +103,16 @@ class Types:
         args, kwargs = self._convert_all(self._dump, task, args, kwargs)
         return {"task": task, "args": args, "kwargs": kwargs}
 
-    def arguments(self, task: str, args: list[Any], kwargs: dict[str, Any]) -> tuple[list[Any], dict[str, Any]]:
-        return self._convert_all(self._load, task, args, kwargs) if self._annotations else (args, kwargs)
+    def arguments(
+        self, task: str, args: list[Any], kwargs: dict[str, Any], load: Callable[[str, str, object], object]
+    ) -> tuple[list[Any], dict[str, Any]]:
+        return self._convert_all(load, task, args, kwargs) if self._annotations else (args, kwargs)
 
     def dump_result(self, value: object) -> object:
         return self._dump(_RESULT, "its result", value)
 
     def load_result(self, value: object) -> Any:
-        return self._load(_RESULT, "result", value)
+        return self.load(_RESULT, "result", value)
 
     def _check_positions(self, task: str, args: Sequence[object], kwargs: Mapping[str, object]) -> None:
         """If a decorator supplies an argument, the position of another does not tell its annotation."""
@@ -116,7 +155,7 @@ class Types:
                 raise invalid_field(path, type(part), "a value that its annotation restores from JSON")
         return whole
 
-    def _load(self, parameter: str, field: str, value: object) -> object:
+    def load(self, parameter: str, field: str, value: object) -> object:
         if not (adapter := self._adapter(parameter)):
             return value
         with _naming(field, value):
@@ -149,17 +188,38 @@ class Types:
 _UNTYPED = Types(lambda: None, False, 0, lambda value: value)
 
 
-def result_types(function: Callable[..., object], typed: bool) -> Types:
+def result_types(function: Callable[..., object], typed: bool, stated: object = None) -> Types:
     """Returns the conversions of a step's result. A bad annotation fails here, before the function has run."""
     if not callable(function):
         raise invalid_field("function", function, "a function, followed by its arguments")
+    if stated is not None:
+        require_pydantic("result_type", "result_type")
+        return _returning(stated)
     while isinstance(function, functools.partial):
         function = function.func
     if not typed or _RESULT not in getattr(inspect.unwrap(function), "__annotations__", ()):
         return _UNTYPED
     types = Types(function, True, 0, lambda value: value)
+    # Steps store the handles that a send returns in their own way.
+    if _HANDLE.search(str(types._annotations.get(_RESULT))):
+        return _UNTYPED
     types._adapter(_RESULT)
     return types
+
+
+def _returning(hint: object) -> Types:
+    def function() -> None: ...
+
+    function.__annotations__ = {_RESULT: hint}
+    return result_types(function, True)
+
+
+def _checked_signals(signals: object) -> dict[str, object]:
+    if not isinstance(signals, Mapping) or not all(isinstance(name, str) for name in signals):
+        raise invalid_field("signals", signals, "a dict from each name to a type or None")
+    if any(hint is not None for hint in signals.values()):
+        require_pydantic("signals", "a signal's type")
+    return dict(signals)
 
 
 def load_as(field: str, hint: Any) -> Callable[[object], object]:

@@ -110,6 +110,9 @@ class Child:
                     self._send("stack", number, stored_stack(parts))
             case ["raise", number] if attempt := self._running.get(number):
                 attempt.interruptible.interrupt(attempt.interruption())
+            case ["stop"]:
+                for each in [*self._running.values()]:
+                    each.stop_between_steps()
             case ["event", number, None]:
                 self._end_event(number)
             case ["event", number, event]:

@@ -215,8 +215,9 @@ class Leases:
 
     async def _prepare_and_send(self, lease: Lease, settlement: Settlement) -> None:
         if settlement.hold_queue:
+            hold = {"delay": settlement.fields["delay"]}
             try:
-                await self._link.persist(lambda: self._link.post(f"/jobQueues/{lease.queue}:hold", settlement.fields))
+                await self._link.persist(lambda: self._link.post(f"/jobQueues/{lease.queue}:hold", hold))
             except MillpondError as error:
                 logger.error("cannot hold the queue %s: %s", lease.queue, error)
         if lease.reporter:

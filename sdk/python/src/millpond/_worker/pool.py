@@ -85,7 +85,7 @@ class Pool:
     def stop(self) -> None:
         self._is_stopping = True
         for process in self.processes:
-            process.is_retired = True
+            process.stop()
 
     def check(self) -> None:
         # The time of the previous check, because a supervisor that was frozen has unread messages.

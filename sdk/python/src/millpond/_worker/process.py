@@ -116,6 +116,12 @@ class Process(asyncio.Protocol):
         self._listening[number] = ListenerSlot(event["job"]["id"])
         self._deliver(number, event)
 
+    def stop(self) -> None:
+        """Retires the process. Its tasks finish, or return their jobs before their next step."""
+        self.is_retired = True
+        if self.is_ready and self.slots:
+            self._send("stop")
+
     def interrupt(self, cause: str, wait: float = INTERRUPT_WAIT) -> None:
         """Ends all tasks, and returns their jobs without using an attempt."""
         self._kill_at = min(self._kill_at, now() + wait)

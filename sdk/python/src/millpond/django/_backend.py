@@ -25,7 +25,7 @@ from django.utils.module_loading import autodiscover_modules
 from .._app import Millpond
 from .._client import QUEUE_DEFAULTS, Hooks
 from .._context import cancellable, current_job
-from .._errors import JobSuspended, MillpondError, SnoozeError, TerminalError, UnknownTaskError
+from .._errors import JobSuspended, MillpondError, SnoozeError, TerminalError, UnknownTaskError, chosen_outcome
 from .._operation import run
 from .._options import Duration, ScheduleOptions, given, schedule_fields
 from .._records import Job
@@ -226,7 +226,7 @@ class MillpondBackend(BaseTaskBackend):
         if rule_options.keys() & {"retry_on", "no_retry_on"} and "retry_limit" not in queue_options:
             fields = {"retry_limit": QUEUE_DEFAULTS["retry_limit"]} | fields
         fields = fields | given(priority=int(task.priority), start_at=start_at) | {"data": payload}
-        return PreparedJob(task.queue_name, fields, types if types.has_result_type else None, task.module_path)
+        return PreparedJob(task.queue_name, fields, types if types.serves_handles else None, task.module_path)
 
     def _run(self, job: Job) -> object:
         if job.retry_count:
@@ -238,7 +238,7 @@ class MillpondBackend(BaseTaskBackend):
         signals.task_started.send(type(self), task_result=result)
         try:
             context = [TaskContext(task_result=result)] if task.takes_context else []
-            args, kwargs = rules.arguments(task.module_path, result.args, result.kwargs)
+            args, kwargs = current_job()._arguments(task.module_path, result.args, result.kwargs)
             with _Savepoints() if self.options.get("inline") else nullcontext():
                 try:
                     value = task.func(*context, *args, **kwargs)
@@ -246,12 +246,12 @@ class MillpondBackend(BaseTaskBackend):
                 finally:
                     current_job()._end_steps()
             value = rules.types.load_result(rules.output(value))
-        except (SnoozeError, JobSuspended):
-            raise
         except BaseException as error:
+            if isinstance(error, JobSuspended) or isinstance(chosen_outcome(error), SnoozeError):
+                raise
             stored = stored_error(error)
             result.errors.append(task_error(stored["name"], stored["stack"]))
-            if job.retry_count >= job.retry_limit or not rules.retries(error):
+            if not current_job()._is_retried_after(error):
                 update(result, status=TaskResultStatus.FAILED, finished_at=timezone.now())
             else:
                 update(result, status=TaskResultStatus.READY)

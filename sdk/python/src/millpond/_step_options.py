@@ -1,0 +1,34 @@
+"""What `job.using()` and a race return."""
+
+from collections.abc import Awaitable, Callable
+from typing import TYPE_CHECKING, Generic, NamedTuple, ParamSpec, TypeVar, cast
+
+from ._operation import arun, run
+from ._steps.step import StepOptions, run_step
+
+if TYPE_CHECKING:
+    from ._context import JobContext
+
+K = TypeVar("K")
+P = ParamSpec("P")
+R = TypeVar("R")
+
+
+class RaceWinner(NamedTuple, Generic[K, R]):
+    key: K
+    """The key of the winning entry, or the name of the first signal."""
+    value: R
+
+
+class StepsWithOptions:
+    """The steps of a job, with the options of `job.using()`."""
+
+    def __init__(self, context: "JobContext", options: StepOptions) -> None:
+        self._context = context
+        self._options = options
+
+    def step(self, name: str, function: Callable[P, R], /, *args: P.args, **kwargs: P.kwargs) -> R:
+        return cast(R, run(run_step(*self._context._blocking("step"), self._options, name, function, args, kwargs)))
+
+    async def astep(self, name: str, function: Callable[P, Awaitable[R]], /, *args: P.args, **kwargs: P.kwargs) -> R:
+        return cast(R, await arun(run_step(*self._context._awaited(), self._options, name, function, args, kwargs)))

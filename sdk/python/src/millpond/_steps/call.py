@@ -1,0 +1,125 @@
+"""One call of a step, sleep or wait, and how its thread or coroutine blocks."""
+
+import asyncio
+import threading
+from collections.abc import Callable
+from contextlib import suppress
+from dataclasses import dataclass, field
+from datetime import datetime
+from typing import Any, NamedTuple
+
+from .._records import Wire
+
+
+class StepKey(NamedTuple):
+    kind: str
+    name: str
+    occurrence: int
+
+
+def key_of(step: Wire) -> StepKey:
+    return StepKey(step["kind"], step["name"], step["occurrence"])
+
+
+def replay_of(step: Wire) -> Wire:
+    """Another client can have stored any JSON there."""
+    replay = step.get("replay")
+    return replay if isinstance(replay, dict) else {}
+
+
+def current_task() -> asyncio.Task[Any] | None:
+    return asyncio.current_task() if asyncio._get_running_loop() else None
+
+
+def current_branch() -> object:
+    return current_task() or threading.current_thread()
+
+
+@dataclass(eq=False, slots=True)
+class Call:
+    key: StepKey
+    position: int
+    """Its place among the calls of this run."""
+    entry: Wire
+    """What the journal has under its key, which can be superseded or empty."""
+    order: int | None
+    """The place of its outcome among the job's, once it has one. All outcomes that were stored without one have 0."""
+    after: "Call | None"
+    """The failed call to which it reacts, directly or down its chain."""
+    task: asyncio.Task[Any] | None
+    """None for a blocking call."""
+    is_replayed: bool
+    replay: Wire = field(default_factory=dict)
+    """What each of its writes stores for later runs."""
+    error: BaseException | None = None
+    _is_woken: bool = False
+    _waker: Callable[[], object] | None = None
+
+    @property
+    def state(self) -> str:
+        """The state of its entry, or `absent` if it has to run or to be created."""
+        return "absent" if not self.entry or self.entry.get("superseded") else str(self.entry["state"])
+
+    @property
+    def arrival(self) -> tuple[datetime, float, int]:
+        """Sorts the sleeps and waits that have ended."""
+        time = datetime.fromisoformat(self.entry.get("signal_time") or self.entry["end_time"])
+        return time, self.entry.get("signal_number", float("inf")), self.position
+
+    def adopt(self, entry: Wire) -> None:
+        self.entry = entry
+
+    def place(self, order: int) -> None:
+        self.order = order
+
+    def fail(self, error: BaseException) -> None:
+        self.error = error
+
+    def wake(self) -> None:
+        self._is_woken = True
+        if waker := self._waker:
+            waker()
+
+    def listen(self, waker: Callable[[], object]) -> None:
+        self._waker = waker
+        if self._is_woken:
+            waker()
+
+    def stop_listening(self) -> None:
+        self._waker = None
+        self._is_woken = False
+
+
+@dataclass(slots=True)
+class Park:
+    """Blocks until any thread wakes the call. That can be spurious, so the caller checks its condition again."""
+
+    call: Call
+    timeout: float | None = None
+
+    def run(self) -> None:
+        woken = threading.Event()
+        self.call.listen(woken.set)
+        woken.wait(self.timeout)
+        self.call.stop_listening()
+
+    async def arun(self) -> None:
+        loop = asyncio.get_running_loop()
+        woken = loop.create_future()
+
+        def wake() -> None:
+            if asyncio._get_running_loop() is not loop:
+                # The loop may have closed meanwhile.
+                with suppress(RuntimeError):
+                    loop.call_soon_threadsafe(wake)
+            elif not woken.done():
+                woken.set_result(None)
+
+        timer = None if self.timeout is None else loop.call_later(self.timeout, wake)
+        self.call.listen(wake)
+        try:
+            await woken
+        finally:
+            self.call.stop_listening()
+            if timer:
+                timer.cancel()

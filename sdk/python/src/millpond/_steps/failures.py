@@ -1,0 +1,178 @@
+"""The errors that steps and waits have raised in a run, and what it means when the task ends with one."""
+
+import asyncio
+import dis
+from collections.abc import Iterator
+from contextlib import suppress
+from typing import NamedTuple
+
+from .._errors import MillpondError, SnoozeError, TerminalError, leaves
+from .._operation import Operation
+from .._records import Wire
+from .branches import has_unread_exception
+from .call import Call, replay_of
+from .gate import Gate
+from .replayed_error import is_unknown
+from .store import InlineSteps, ServerSteps, StaleLease
+from .writer import Write, Writer
+
+_RUNS_AGAIN = {"retry": True, "retry_delay": "0s"}
+
+
+class Blame(NamedTuple):
+    """What the steps add to the settlement of an attempt that has raised."""
+
+    fields: Wire
+    step: str | None = None
+    is_final: bool = False
+    runs_again: bool = False
+    """Whether the job is released, because only a replay of an old failure has ended it."""
+
+
+class Failures:
+    def __init__(self, gate: Gate, writer: Writer, store: InlineSteps | ServerSteps) -> None:
+        self._gate = gate
+        self._writer = writer
+        self._store = store
+        self._calls: list[Call] = []
+        self._by_error: dict[int, Call] = {}
+        self._followed: set[Call | None] = set()
+        self._unseen: set[Call] = set()
+        self._retried: set[Call] = set()
+        self._interrupted: Call | None = None
+
+    def add(self, call: Call, error: BaseException) -> None:
+        call.fail(error)
+        self._calls.append(call)
+        # `except*` splits a group into new ones.
+        self._by_error |= {id(each): call for each in (error, *leaves(error))}
+        if isinstance(error, asyncio.CancelledError):
+            self._interrupted = call
+        elif self._gate.context._has_ended:
+            self._unseen.add(call)
+
+    def note_step(self, call: Call) -> None:
+        self._followed.add(call.after)
+
+    def note_retry(self, call: Call) -> None:
+        self._retried.add(call)
+
+    def is_unsaved_step_error(self, error: BaseException) -> bool:
+        calls = [self._by_error.get(id(each)) for each in leaves(error)]
+        return any(call and call.key.kind == "run" and call.state == "absent" for call in calls)
+
+    def is_final(self, error: BaseException) -> bool:
+        calls = self._passed_on(error)
+        return bool(calls) and all(call.entry.get("final") for call in calls)
+
+    def after_return(self) -> Operation[None]:
+        for call in self._calls:
+            if call.key.kind == "run" and (call in self._unseen or _has_ended_unread_task(call)):
+                self._writer.warn(f"step {call.key.name!r} raised {type(call.error).__name__}, but nothing awaited it")
+        for call in self._retried:
+            if call.order is None and not (call.task and call.task.cancelling()):
+                self._writer.warn(
+                    f"step {call.key.name!r} has failed, and the task has ended without awaiting its retry"
+                )
+        unsaved = self._writer.unsaved
+        if any(write.fields.keys() & {"error", "cancel"} for write in unsaved):
+            yield from self._show(unsaved)
+
+    def after_error(self, error: BaseException, *, has_run_steps: bool) -> Operation[Blame]:
+        context = self._gate.context
+        calls = self._passed_on(error)
+        is_final = self.is_final(error)
+        is_terminal = not context._rules.retries(error)
+        repeated = [call for call in calls if _is_repeated(call, is_terminal)]
+        unknown = [call for call in repeated if is_unknown(call.error)]
+        is_old = [call in unknown or _is_from_earlier_attempt(call, context.retry_count) for call in repeated]
+        # `retry_on` may list the class that is missing.
+        may_run_again = not is_terminal or (bool(unknown) and not context._rules.forbids_retry(error))
+        runs_again = bool(repeated) and all(is_old) and may_run_again
+        if not isinstance(error, SnoozeError):
+            self._warn(calls, repeated, unknown if runs_again else [], has_run_steps)
+        yield from self._show([_superseded(write) for write in self._writer.unsaved if _is_real_failure(write)])
+        named = [call.entry for call in calls if call.entry and (call in repeated or call.entry.get("final"))]
+        return Blame(self._store.supersede(named), calls[0].key.name if calls else None, is_final, runs_again)
+
+    def free(self) -> list[BaseException | None]:
+        errors = [call.error for call in self._calls]
+        self._calls.clear()
+        self._by_error.clear()
+        return errors
+
+    def _show(self, writes: list[Write]) -> Operation[None]:
+        """No later run depends on these writes, so their failure does not change the attempt's outcome."""
+        with suppress(MillpondError, TerminalError, StaleLease):
+            yield from self._writer.write(writes)
+
+    def _warn(self, calls: list[Call], repeated: list[Call], unknown: list[Call], has_run_steps: bool) -> None:
+        for call in repeated:
+            if call in unknown:
+                self._writer.warn(
+                    f"step {call.key.name!r} runs again, because the class {type(call.error).__qualname__} of its stored "
+                    "error is not loaded; list it in the task's `errors`"
+                )
+            elif call.state == "failed" and call in self._followed:
+                self._writer.warn(
+                    f"a retry runs step {call.key.name!r} again, although steps have run after its failure; if they undo "
+                    "earlier work, make the failure final with job.using(retries=…)"
+                )
+        stuck = [call for call in calls or self._calls if call.is_replayed or call.key.kind == "wait"]
+        if stuck and not repeated and not has_run_steps:
+            self._writer.warn(
+                f"the attempt failed after the stored failure or timeout of {stuck[-1].key.name!r}, which no retry "
+                "repeats; retry(discard_steps=True) runs the job from the start"
+            )
+
+    def _passed_on(self, error: BaseException) -> list[Call]:
+        return list(dict.fromkeys(self._search(error, set())))
+
+    def _search(self, error: BaseException | None, seen: set[int]) -> Iterator[Call]:
+        while error is not None and id(error) not in seen:
+            seen.add(id(error))
+            # Each task and `gather` on the way can replace a CancelledError.
+            is_cancellation = isinstance(error, asyncio.CancelledError)
+            if call := self._by_error.get(id(error), self._interrupted if is_cancellation else None):
+                yield call
+                return
+            for member in error.exceptions if isinstance(error, BaseExceptionGroup) else ():
+                yield from self._search(member, seen)
+            error = _replaced_error(error) if error.__cause__ is None else error.__cause__
+
+
+def _replaced_error(error: BaseException) -> BaseException | None:
+    """Returns the error whose `except` block has raised this one. A fallback that fails there passes nothing on."""
+    handled = error.__context__
+    if isinstance(error, TimeoutError) and isinstance(handled, asyncio.CancelledError):
+        return handled
+    origin = error.__traceback__
+    while origin and origin.tb_next:
+        origin = origin.tb_next
+    if handled is None or not origin or not handled.__traceback__:
+        return None
+    is_raise = dis.opname[origin.tb_frame.f_code.co_code[origin.tb_lasti]] == "RAISE_VARARGS"
+    return handled if is_raise and origin.tb_frame is handled.__traceback__.tb_frame else None
+
+
+def _is_repeated(call: Call, is_terminal: bool) -> bool:
+    """Returns whether the next run repeats a call whose error was passed on."""
+    if call.state == "timed_out":
+        return is_terminal and not call.entry.get("order")
+    return not call.entry.get("final")
+
+
+def _is_from_earlier_attempt(call: Call, attempt: int) -> bool:
+    return call.is_replayed and replay_of(call.entry).get("attempt", attempt) != attempt
+
+
+def _has_ended_unread_task(call: Call) -> bool:
+    return has_unread_exception(call.task) and getattr(call.task, "_exception", None) is call.error
+
+
+def _is_real_failure(write: Write) -> bool:
+    return bool(write.call and "error" in write.fields and not isinstance(write.call.error, SnoozeError))
+
+
+def _superseded(write: Write) -> Write:
+    return Write(write.call, {name: value for name, value in write.fields.items() if name != "order"} | _RUNS_AGAIN)

@@ -1,0 +1,100 @@
+"""Whether the steps of a run may go on. A verdict stands whatever the task does with its exception."""
+
+import threading
+from collections.abc import Callable
+from typing import TYPE_CHECKING, NoReturn, TypeVar
+
+from .._errors import JobSuspended, TaskInterrupted, TerminalError
+from .._operation import Operation
+from .._records import Wire
+from .call import current_task
+from .store import StaleLease
+
+if TYPE_CHECKING:
+    from .._context import JobContext
+
+T = TypeVar("T")
+
+
+class Gate:
+    def __init__(self, context: "JobContext") -> None:
+        self.lock = threading.RLock()
+        """Guards all the state of the run. It is never held during I/O."""
+        self.verdict: BaseException | None = None
+        self.release: Wire = {}
+        """The fields of `:release` for a suspension."""
+        self.holds_queue = False
+        self.is_stale = False
+        self.context = context
+
+    @property
+    def is_open(self) -> bool:
+        return not (self.verdict or self.context._is_cancelled or self.context._has_ended)
+
+    @property
+    def is_suspended(self) -> bool:
+        return isinstance(self.verdict, JobSuspended)
+
+    def check_verdict(self) -> None:
+        """Raises no `Exception`, because a loop that retries a step would never end."""
+        if self.verdict:
+            _stop_branch(self.verdict if self.is_suspended else TaskInterrupted(str(self.verdict)))
+        if self.context.cancelled:
+            _stop_branch(TaskInterrupted(self.context._cause))
+
+    def check_open(self) -> None:
+        self.check_verdict()
+        if self.context._has_ended:
+            _stop_branch(TaskInterrupted("a step, sleep or wait cannot go on after its task has ended"))
+
+    def halt(self, verdict: BaseException) -> NoReturn:
+        with self.lock:
+            if self.verdict:
+                self.check_verdict()
+            self.verdict = verdict
+        _stop_branch(verdict)
+
+    def fail(self, message: str) -> NoReturn:
+        self.halt(TerminalError(message))
+
+    def suspend(self, reason: str, release: Wire, *, hold_queue: bool = False) -> NoReturn:
+        with self.lock:
+            self.check_open()
+            self.release = release
+            self.holds_queue = hold_queue
+            self.halt(JobSuspended(reason))
+
+    def replace_verdict(self, verdict: BaseException | None) -> None:
+        self.verdict = verdict
+
+    def resume_at_once(self) -> None:
+        self.release = {}
+
+    def checked(self, subject: str, convert: Callable[[], T]) -> T:
+        try:
+            return convert()
+        except Exception as error:  # noqa: BLE001 - a model's own validator or serializer can raise anything
+            self.fail(f"{subject} {error}")
+
+    def guard(self, request: Operation[T]) -> Operation[T]:
+        """An error of the store fails the attempt. The task must not take it for a failure of the step's function."""
+        try:
+            return (yield from request)
+        except TerminalError as refusal:
+            self.halt(refusal)
+        except Exception as error:
+            with self.lock:
+                self.is_stale |= isinstance(error, StaleLease)
+                if self.is_stale and not self.context._is_cancelled:
+                    self.context._cancel("the job lost its lease")
+                if not self.verdict and not self.context._is_cancelled:
+                    self.verdict = error
+                self.check_verdict()
+            raise
+
+
+def _stop_branch(error: BaseException) -> NoReturn:
+    """The task may end without awaiting this branch, which asyncio would log as an error."""
+    if task := current_task():
+        task.add_done_callback(lambda done: done.cancelled() or done.exception())
+    raise error from error.__cause__

@@ -1,0 +1,106 @@
+"""The stored steps as one run sees them: which entry belongs to a call, and which outcome comes next."""
+
+import asyncio
+import itertools
+from collections import Counter, defaultdict
+from typing import Any
+
+from .._options import parse_duration
+from .._records import Wire
+from .call import Call, StepKey, key_of, replay_of
+
+
+class Journal:
+    def __init__(self, listing: Wire) -> None:
+        steps = [step for step in listing.get("steps", []) if step["kind"] != "signal"]
+        self.is_empty = not steps
+        self.linger = parse_duration(listing.get("linger") or "0s")
+        self.calls: dict[StepKey, Call] = {}
+        """Those that have not returned."""
+        self.position = 0
+        """That of the latest call."""
+        self._entries = {key_of(step): step for step in steps}
+        self._orders = itertools.count(max((step.get("order", 0) for step in steps), default=0) + 1)
+        self._last_unordered_start = max((step["start_time"] for step in steps if _is_unordered(step)), default="")
+        ordered = [(step["order"], key_of(step)) for step in steps if step.get("order") and not step.get("superseded")]
+        self._expected = sorted(ordered, reverse=True)
+        self._claimed: set[StepKey] = set()
+        self._counts: Counter[tuple[str, str]] = Counter()
+        """By kind and name, the occurrence up to which all are claimed."""
+        self._causes = _repeated_causes(steps)
+        self._own_causes = _repeated_causes(steps, within_branch=True)
+
+    def open(self, kind: str, name: str, after: Call | None, task: asyncio.Task[Any] | None) -> Call:
+        key = self._number(kind, name)
+        self._claimed.add(key)
+        while (kind, name, self._counts[kind, name] + 1) in self._claimed:
+            self._counts[kind, name] += 1
+        self.position += 1
+        entry = self._entries.pop(key, {})
+        order = self._stored_order(entry)
+        self.calls[key] = Call(key, self.position, entry, order, after, task, is_replayed=order is not None)
+        return self.calls[key]
+
+    def close(self, call: Call) -> None:
+        del self.calls[call.key]
+
+    def place(self, call: Call) -> None:
+        """Puts a new outcome after all others."""
+        call.place(next(self._orders))
+
+    def has_gap(self, above: int, below: float) -> bool:
+        """Returns whether no call has asked for a stored outcome between these orders."""
+        while self._expected and (self._expected[-1][0] <= above or self._expected[-1][1] in self._claimed):
+            self._expected.pop()
+        return bool(self._expected) and self._expected[-1][0] < below
+
+    def is_repeated(self, key: StepKey) -> bool:
+        return key.occurrence > 1 or key._replace(occurrence=2) in self._entries
+
+    def free(self) -> None:
+        self._entries.clear()
+
+    def _number(self, kind: str, name: str) -> StepKey:
+        """An entry that reacted to a failure is left to that step's branch while the step is running again.
+
+        If the reaction came from another task, as around a `gather`, a second failure can lead to the same call, which
+        must find its entry. So that entry is passed over only in favour of another stored one.
+        """
+        fallback = None
+        occurrence = self._counts[kind, name]
+        while True:
+            occurrence += 1
+            key = StepKey(kind, name, occurrence)
+            if key in self._claimed or any(cause in self.calls for cause in self._own_causes.get(key, ())):
+                continue
+            if key not in self._entries:
+                return fallback or key
+            if not any(cause in self.calls for cause in self._causes.get(key, ())):
+                return key
+            fallback = fallback or key
+
+    def _stored_order(self, entry: Wire) -> int | None:
+        if not entry or entry.get("superseded") or entry["state"] == "pending":
+            return None
+        if "order" in entry:
+            return entry["order"] or None
+        return 0 if entry["kind"] == "run" or entry["end_time"] <= self._last_unordered_start else None
+
+
+def _is_unordered(step: Wire) -> bool:
+    """Returns whether a worker or a server of 0.4.0 has stored it."""
+    return "order" not in step and "error" not in step
+
+
+def _repeated_causes(steps: list[Wire], *, within_branch: bool = False) -> dict[StepKey, frozenset[StepKey]]:
+    """Returns for each entry the failures that led to it, and that were superseded since."""
+    by_number = {step["number"]: step for step in steps}
+    causes: dict[StepKey, frozenset[StepKey]] = defaultdict(frozenset)
+    for step in steps:
+        replay = replay_of(step)
+        cause = by_number.get(replay.get("after"))
+        if cause and not (within_branch and replay.get("joined")):
+            inherited = causes[key_of(cause)]
+            is_repeated = cause.get("superseded") or cause.get("tries", 1) > 1
+            causes[key_of(step)] = inherited | {key_of(cause)} if is_repeated else inherited
+    return causes

@@ -1,0 +1,125 @@
+"""A job's journal in memory, which takes the items of `:step` and follows the server's rules."""
+
+from collections.abc import Callable, Iterable
+from datetime import datetime, timedelta
+
+from .._options import parse_duration
+from .._records import Wire
+
+_STEPS_MAX = 1000
+_STORED_FIELDS = ("kind", "name", "occurrence", "order", "replay", "result", "error", "tries", "final")
+
+
+class MemoryJournal:
+    def __init__(self, clock: Callable[[], datetime]) -> None:
+        self.steps: dict[int, Wire] = {}
+        """By number."""
+        self.input: object = None
+        self._clock = clock
+        self._numbers: dict[tuple[str, str, int], int] = {}
+        self._signals: dict[int, Wire] = {}
+        self._taken: set[int] = set()
+
+    @property
+    def pending_signals(self) -> list[Wire]:
+        return [signal for number, signal in self._signals.items() if number not in self._taken]
+
+    def write(self, item: Wire) -> Wire:
+        """Returns the `outcome`, with its `step` or `error`."""
+        if item.get("kind") == "input":
+            self.input = item["replay"]
+            return {"outcome": "stored"}
+        if "number" in item:
+            return self._update(self.steps[item["number"]], item)
+        key = item["kind"], item["name"], item["occurrence"]
+        earlier = self.steps.get(self._numbers.get(key, -1))
+        if earlier and (not earlier.get("superseded") or ("error" in item and item["tries"] <= earlier["tries"])):
+            return {"outcome": "found", "step": earlier}
+        step = self._create(item)
+        if earlier and item["kind"] == "run":
+            step.setdefault("tries", earlier["tries"] + 1)
+        elif len(self.steps) >= _STEPS_MAX:
+            return {"outcome": "refused", "error": f"step {item['name']!r} exceeds the limit of {_STEPS_MAX} steps"}
+        else:
+            self._numbers[key] = next(reversed(self.steps), -1) + 1
+        step["number"] = self._numbers[key]
+        self.steps[step["number"]] = step
+        self._advance(step)
+        return {"outcome": "stored", "step": step}
+
+    def add_signals(self, signals: Iterable[Wire]) -> None:
+        """Takes signals in the format of the server's list. It ignores those that it has."""
+        self._signals |= {signal["number"]: signal for signal in signals}
+        self.advance()
+
+    def advance(self) -> None:
+        """Ends the pending steps that have a signal or have reached their deadline."""
+        for step in self.steps.values():
+            self._advance(step)
+
+    def expire(self, step: Wire) -> None:
+        self._end(step, {"run": "failed", "sleep": "completed", "wait": "timed_out"}[step["kind"]])
+        if step["kind"] == "run":
+            step["superseded"] = True
+
+    def supersede(self, numbers: Iterable[int]) -> None:
+        for number in numbers:
+            if not self.steps[number].get("final"):
+                self.steps[number]["superseded"] = True
+
+    def reopen_timeouts(self) -> None:
+        """Supersedes the timeouts on which nothing depends, as a manual retry does."""
+        self.supersede(n for n, step in self.steps.items() if step["state"] == "timed_out" and step.get("order") == 0)
+
+    def forget(self, numbers: Iterable[int]) -> None:
+        for number in list(numbers):
+            del self.steps[number]
+        self._numbers = {key: number for key, number in self._numbers.items() if number in self.steps}
+
+    def discard(self) -> None:
+        self.forget(self.steps)
+        self.input = None
+
+    def _create(self, item: Wire) -> Wire:
+        step = {name: item[name] for name in _STORED_FIELDS if name in item} | {"state": "pending"}
+        is_run = item["kind"] == "run"
+        length = parse_duration(item.get("duration", "0s"))
+        step["start_time"] = self._time(-length if is_run else 0)
+        if item.get("retry"):
+            step["deadline"] = self._time(parse_duration(item.get("retry_delay", "0s")))
+        elif is_run:
+            self._end(step, "failed" if "error" in item else "completed")
+        elif "duration" in item:
+            step["deadline"] = self._time(length)
+        return step
+
+    def _update(self, step: Wire, item: Wire) -> Wire:
+        if step.get("order") or step["state"] == "cancelled" or not item.keys() & {"order", "cancel"}:
+            return {"outcome": "found", "step": step}
+        if item.get("cancel"):
+            self._end(step, "cancelled")
+            step["superseded"] = True
+            step.pop("result", None)
+            self._taken.discard(step.pop("signal_number", -1))
+            self.advance()
+        else:
+            step |= {name: item[name] for name in ("order", "replay") if name in item}
+        return {"outcome": "stored", "step": step}
+
+    def _advance(self, step: Wire) -> None:
+        if step["state"] != "pending":
+            return
+        signal = next((each for each in self.pending_signals if each["name"] == step["name"]), None)
+        if signal and step["kind"] == "wait":
+            self._taken.add(signal["number"])
+            step.update(result=signal.get("result"), signal_time=signal["start_time"], signal_number=signal["number"])
+            self._end(step, "completed")
+        elif "deadline" in step and step["deadline"] <= self._time():
+            self.expire(step)
+            step["end_time"] = step["deadline"]
+
+    def _end(self, step: Wire, state: str) -> None:
+        step.update(state=state, end_time=self._time())
+
+    def _time(self, offset: float = 0) -> str:
+        return (self._clock() + timedelta(seconds=offset)).isoformat(timespec="microseconds")

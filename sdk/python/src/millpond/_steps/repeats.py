@@ -1,0 +1,143 @@
+"""Steps that repeat a name. A loop that retries needs one idempotency key, and a loop over items needs one for each."""
+
+import dataclasses
+import functools
+import hashlib
+import itertools
+from collections.abc import Callable, Iterator, Sequence
+from datetime import date
+from decimal import Decimal
+from enum import Enum
+from pathlib import PurePath
+from typing import Any
+from uuid import UUID
+
+from .._step_call import StepContext
+from .call import Call, replay_of
+from .journal import Journal
+from .writer import Writer
+
+# A digest reads only the start of large arguments.
+_PARTS_MAX = 100
+_TEXT_LENGTH_MAX = 1000
+_DEPTH_MAX = 4
+
+
+class _WatchedStep(StepContext):
+    """Reports that its key is read."""
+
+    on_read: Callable[[], None] | None = None
+
+    def __getattribute__(self, name: str) -> Any:
+        if name == "idempotency_key" and self.on_read:
+            self.on_read()
+        return super().__getattribute__(name)
+
+
+class Repeats:
+    def __init__(self, job_id: str, scope: str, journal: Journal, writer: Writer) -> None:
+        self._job_id = job_id
+        self._scope = scope
+        self._journal = journal
+        self._writer = writer
+        self._failed: dict[str, tuple[Call, int]] = {}
+        """By name, the failed call that no call has followed, with the run's position at its failure."""
+        self._raised: dict[str, BaseException] = {}
+        self._kept: dict[Call, int] = {}
+        """The occurrence whose key a call has taken over."""
+        self._doubtful: set[Call] = set()
+        self._changed: set[str] = set()
+        self._last_wait_position = 0
+
+    def note_call(
+        self, call: Call, function: "functools.partial[object]", *, has_retries: bool
+    ) -> BaseException | None:
+        """Returns what a step of this name has raised last."""
+        name = call.key.name
+        if digest := _digest(self._scope, function):
+            call.replay["arguments"] = digest
+            if call.state != "absent" and replay_of(call.entry).get("arguments", digest) != digest:
+                self._changed.add(name)
+        if name in self._changed and self._journal.is_repeated(call.key):
+            self._writer.warn(
+                f"step {name!r} is repeated with other arguments than in an earlier run, so an item may get the result "
+                "of another; give each item its own name, or read the list in a step",
+                f"arguments {name}",
+            )
+        if (failure := self._failed.pop(name, None)) and not has_retries:
+            failed, position = failure
+            has_waited = self._last_wait_position > position
+            is_same = digest == failed.replay.get("arguments")
+            if has_waited and is_same:
+                self._kept[call] = self._kept.get(failed, failed.key.occurrence)
+            if not digest or has_waited != is_same:
+                self._doubtful.add(call)
+        return self._raised.get(name)
+
+    def note_error(self, call: Call, error: BaseException) -> None:
+        self._failed[call.key.name] = call, self._journal.position
+        self._raised[call.key.name] = error
+
+    def note_receipt(self, wait: Call) -> None:
+        self._last_wait_position = max(self._last_wait_position, wait.position)
+
+    def step_context(self, call: Call) -> StepContext:
+        _, name, occurrence = call.key
+        key = hashlib.sha256(f"{self._scope}/{self._kept.get(call, occurrence)}/{name}".encode()).hexdigest()[:32]
+        if call not in self._doubtful:
+            return StepContext(self._job_id, name, occurrence, key)
+        message = (
+            f"step {name!r} is repeated after it failed, with {'the same' if call in self._kept else 'a new'} "
+            "idempotency key; use job.using(retries=…) for a retry, or give each item its own name"
+        )
+        step = _WatchedStep(self._job_id, name, occurrence, key)
+        vars(step)["on_read"] = functools.partial(self._writer.warn, message, f"key {name}")
+        return step
+
+    def free(self) -> None:
+        self._failed.clear()
+        self._raised.clear()
+
+
+def _digest(scope: str, function: "functools.partial[object]") -> str | None:
+    """It is too short to reveal a secret among the arguments."""
+    if not function.args and not function.keywords:
+        return None
+    values: Sequence[object] = [*function.args, function.keywords] if function.keywords else function.args
+    if all(type(value) is int or (type(value) is str and len(value) < _TEXT_LENGTH_MAX) for value in values):
+        # The common case, in the format of `_parts` at a fraction of its cost.
+        text = "\0".join([hex(value) if type(value) is int else repr(value) for value in values])
+    else:
+        text = "\0".join(filter(None, itertools.islice(_parts(values, -1), _PARTS_MAX)))
+    return hashlib.sha256(f"{scope}{text}".encode(errors="replace")).hexdigest()[:6] if text else None
+
+
+def _parts(value: Any, depth: int) -> Iterator[str | None]:
+    """Yields the text of each piece of data, and None for other objects, which differ between runs as connections do."""
+    # `isinstance` would evaluate a lazy object.
+    kind = type(value)
+    if issubclass(kind, str | bytes):
+        yield repr(value[:_TEXT_LENGTH_MAX])
+    elif issubclass(kind, Enum):
+        yield value.name
+    elif issubclass(kind, int):
+        yield hex(value)
+    elif value is None or issubclass(kind, float | UUID | date | Decimal | PurePath):
+        yield str(value)
+    elif depth >= _DEPTH_MAX:
+        yield None
+    elif issubclass(kind, list | tuple | dict):
+        # The order of a dict can come from a set, and so differ between processes.
+        items = [value[key] for key in sorted(value, key=str)[:_PARTS_MAX]] if issubclass(kind, dict) else value
+        for item in items:
+            yield from _parts(item, depth + 1)
+    elif hasattr(kind, "_meta") and hasattr(kind, "pk"):
+        yield from _parts(value.pk, depth + 1)
+    elif dataclasses.is_dataclass(kind) or hasattr(kind, "model_fields"):
+        fields = getattr(value, "__dict__", None) or [
+            getattr(value, name, None) for name in getattr(kind, "__slots__", ())
+        ]
+        parts = list(itertools.islice(_parts(fields, depth), _PARTS_MAX))
+        yield from [None] if None in parts else parts
+    else:
+        yield None

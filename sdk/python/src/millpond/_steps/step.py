@@ -1,0 +1,191 @@
+"""Runs, retries or replays one step."""
+
+import asyncio
+import functools
+from collections.abc import Callable
+from typing import Any, NamedTuple
+
+from .._clock import now
+from .._errors import RetryAfterError, SnoozeError, chosen_outcome
+from .._integrations import tracing
+from .._operation import Operation, Shielded, Sleep
+from .._options import duration
+from .._records import Wire
+from .._step_call import StepCall
+from .._wire.stored_error import stored_error
+from .._wire.typed import result_types
+from .call import Call, replay_of
+from .lanes import CHECK_INTERVAL, GRACE, Lane
+from .replayed_error import dump_error, load_error
+from .results import Results
+from .runner import Steps
+from .writer import Write
+
+
+class StepOptions(NamedTuple):
+    retries: int | None = None
+    retry_delay: float | None = None
+    result_type: object = None
+
+
+def run_step(
+    steps: Steps, lane: Lane, options: StepOptions, name: str, function: Callable[..., object], args: Any, kwargs: Any
+) -> Operation[Any]:
+    is_typed = steps.context._rules.is_typed
+    types = steps.gate.checked(f"step {name!r}:", lambda: result_types(function, is_typed, options.result_type))
+    [call] = yield from steps.open(lane, "run", [name])
+    try:
+        bound = functools.partial(function, *args, **kwargs)
+        return (yield from _Step(steps, lane, call, options, bound, Results(steps.gate, name, types)).run())
+    finally:
+        steps.close(lane, call)
+
+
+class _Step:
+    def __init__(
+        self,
+        steps: Steps,
+        lane: Lane,
+        call: Call,
+        options: StepOptions,
+        function: "functools.partial[object]",
+        results: Results,
+    ) -> None:
+        self._steps = steps
+        self._gate = steps.gate
+        self._context = steps.context
+        self._lane = lane
+        self._call = call
+        self._name = call.key.name
+        self._options = options
+        self._function = function
+        self._results = results
+        self._error: BaseException | None = None
+        self._started = now()
+        self._duration = 0.0
+        self._earlier_error = steps.repeats.note_call(call, function, has_retries=options.retries is not None)
+        steps.failures.note_step(call)
+
+    def run(self) -> Operation[Any]:
+        call = self._call
+        try:
+            if self._was_interrupted:
+                yield from self._await_cancellation()
+            while call.order is None:
+                if call.state == "pending":
+                    self._steps.failures.note_retry(call)
+                yield from self._steps.suspension.until_one_ends(self._lane, [call])
+                yield from self._try()
+            yield from self._lane.deliver(call)
+        except asyncio.CancelledError as cancellation:
+            yield from self._lane.deliver_cancellation(call)
+            self._note_cancellation(cancellation)
+            raise
+        if call.state == "completed":
+            return self._results.load(call.entry)
+        error = load_error(call.entry, self._context._rules.errors) if self._error is None else self._error
+        if call.state == "absent":
+            self._steps.defer(Write(call, self._failure(error) | {"order": call.order}))
+        self._steps.failures.add(call, error)
+        self._steps.repeats.note_error(call, error)
+        raise error
+
+    @property
+    def _was_interrupted(self) -> bool:
+        return self._call.is_replayed and "cancelled_after" in replay_of(self._call.entry)
+
+    def _try(self) -> Operation[None]:
+        call = self._call
+        yield from self._lane.start(call)
+        yield from self._steps.suspension.hold_while_stopping(self._lane, call)
+        with self._lane.working(call):
+            yield from self._steps.writer.flush_before(call)
+            self._gate.check_verdict()
+            if self._earlier_error is not None and self._steps.writer.is_older_server:
+                self._steps.refuse_repeat(self._name, self._earlier_error)
+            self._steps.note_effect()
+            self._error = None
+            try:
+                with tracing.step_span(self._context._client, self._context._job, self._name, call.key.occurrence):
+                    yield from self._run_function()
+            except Exception as error:
+                if error is not self._error or error is self._gate.verdict or self._context._is_cancelled:
+                    raise
+                yield from self._fail(error)
+
+    def _run_function(self) -> Operation[None]:
+        self._started = now()
+        try:
+            result = yield StepCall(self._steps.repeats.step_context(self._call), self._function)
+        except Exception as error:
+            self._error = error
+            raise
+        finally:
+            self._duration = now() - self._started
+        if self._context._has_noticed:
+            # It may have returned early because it was asked to.
+            self._gate.check_verdict()
+        fields, feature = self._results.dump(result)
+        # A TaskGroup that cancels this branch must not lose the result of a function that has run.
+        yield Shielded(self._store_in_order(fields | {"duration": duration(self._duration)}, feature))
+
+    def _fail(self, error: Exception) -> Operation[None]:
+        retries = self._options.retries
+        if retries is None:
+            yield from self._lane.place(self._call)
+            return
+        outcome = chosen_outcome(error)
+        if isinstance(outcome, SnoozeError):
+            release = {"delay": duration(outcome.delay)}
+            self._gate.suspend(f"step {self._name!r} has snoozed the job", release, hold_queue=outcome.hold_queue)
+        fields = self._failure(error)
+        feature = f"step {self._name!r} raised {fields['error']['name']}, and its option `retries`"
+        if fields["tries"] > retries or not self._context._rules.retries(error):
+            yield Shielded(self._store_in_order(fields | {"final": True}, feature))
+            return
+        delay = outcome.delay if isinstance(outcome, RetryAfterError) else self._options.retry_delay
+        if delay is not None:
+            fields["retry_delay"] = duration(delay)
+        yield Shielded(self._store(fields | {"retry": True}, feature))
+
+    def _store_in_order(self, fields: Wire, feature: str | None) -> Operation[None]:
+        yield from self._lane.place(self._call)
+        yield from self._store(fields | {"order": self._call.order}, feature)
+
+    def _store(self, fields: Wire, feature: str | None) -> Operation[None]:
+        return self._gate.guard(self._steps.writer.write([Write(self._call, fields, feature)]))
+
+    def _failure(self, error: BaseException, **replay: object) -> Wire:
+        return {
+            "error": stored_error(error),
+            "tries": self._call.entry.get("tries", 0) + 1,
+            "duration": duration(self._duration),
+            "replay": {"error": dump_error(error), "attempt": self._context.retry_count} | replay,
+        }
+
+    def _note_cancellation(self, cancellation: asyncio.CancelledError) -> None:
+        """A replay repeats a cancellation that reacts to an outcome. Any other, such as a timeout, has to be stored."""
+        call = self._call
+        is_unprompted = self._lane.cause is None and call.state == "absent" and self._gate.is_open
+        if is_unprompted:
+            self._steps.journal.place(call)
+            error = TimeoutError(f"the task cancelled step {self._name!r}")
+            fields = self._failure(error, cancelled_after=round(now() - self._context._started, 3))
+            self._steps.defer(Write(call, fields | {"order": call.order}))
+        if is_unprompted or self._was_interrupted:
+            self._steps.failures.add(call, cancellation)
+            self._lane.react_to(call)
+        if call.error is not None or self._steps.writer.is_older_server:
+            self._steps.repeats.note_error(call, cancellation)
+
+    def _await_cancellation(self) -> Operation[None]:
+        """Lets the task's timeout expire again. If the attempt has no time for that, the stored TimeoutError stands in."""
+        self._lane.hold(self._call)
+        seconds = replay_of(self._call.entry)["cancelled_after"] + GRACE
+        while now() < self._started + seconds:
+            if now() >= self._context._started + self._context._timeout / 2:
+                return
+            self._gate.check_open()
+            yield Sleep(CHECK_INTERVAL)
+        release = self._steps.store.supersede([self._call.entry])
+        self._gate.suspend(f"step {self._name!r} runs again, because the task no longer cancels it", release)

@@ -1,0 +1,182 @@
+"""Polls the pending sleeps, waits and retries of a run, and suspends the job once it has nothing else to do."""
+
+import math
+import sys
+from collections.abc import Callable
+from contextlib import suppress
+from datetime import UTC, datetime
+
+from .._clock import now
+from .._errors import MillpondError, TerminalError, leaves
+from .._operation import Operation
+from .branches import Activity
+from .call import Call, Park, current_branch
+from .gate import Gate
+from .journal import Journal
+from .lanes import CHECK_INTERVAL, GRACE, Lane, LoopLane
+from .store import InlineSteps, ServerSteps
+from .writer import POLL_INTERVAL, Writer
+
+_REFRESH_INTERVAL = 1.0
+# A branch that calls a step this soon after a suspension may only be reacting to it.
+_REACTION_TIME = 0.1
+_ADVICE = "put slow work beside a sleep or wait in a step"
+
+
+class Suspension:
+    def __init__(self, gate: Gate, journal: Journal, writer: Writer, store: InlineSteps | ServerSteps) -> None:
+        self.waiting: dict[Call, object] = {}
+        """The calls that cannot go on, with their branches."""
+        self._gate = gate
+        self._journal = journal
+        self._writer = writer
+        self._store = store
+        self._watchers: dict[Lane, dict[Call, None]] = {}
+        """The first call of each lane polls for the others."""
+        self._refresh_at = math.inf
+        self._change_count = 0
+        self._idle_since = now()
+        self._suspended_at = math.inf
+        self._unwinding: set[object] = set()
+        self._may_leave_work = False
+        self._working: set[object] = set()
+        self._linger: float | None = None
+
+    def note_change(self) -> None:
+        if self._gate.is_open:
+            self._change_count += 1
+            self._idle_since = now()
+
+    def until_one_ends(self, lane: Lane, calls: list[Call]) -> Operation[None]:
+        """Returns when one of these is no longer pending, unless the job is suspended first."""
+        if all(call.state == "pending" for call in calls):
+            self._refresh_at = min(self._refresh_at, *map(_next_refresh, calls))
+            yield from self._wait(lane, calls, lambda: all(call.state == "pending" for call in calls))
+
+    def hold_while_stopping(self, lane: Lane, call: Call) -> Operation[None]:
+        """A stopping worker starts no step, unless the task has ended, so that no later run would."""
+        context = self._gate.context
+        if context._is_stopping:
+            yield from self._wait(lane, [call], lambda: not context._has_ended)
+
+    def has_abandoned_wait(self, lane: Lane, name: str) -> bool:
+        tasks = (call.task for call in self.waiting.copy() if call.key[:2] == ("wait", name))
+        return isinstance(lane, LoopLane) and any(
+            task and not task.cancelling() and not lane.branches.is_awaited(task) for task in tasks
+        )
+
+    def note_late_branch(self) -> None:
+        """Takes a branch that goes on after the suspension. If it was still working, the next run waits longer."""
+        branch = current_branch()
+        error = sys.exception()
+        if not self._may_leave_work or branch in self._unwinding or (error and self._gate.verdict in leaves(error)):
+            return
+        if self._journal.linger and branch not in self._working and now() < self._suspended_at + _REACTION_TIME:
+            return
+        self._may_leave_work = False
+        self._linger = min(max(2 * (now() - self._idle_since), GRACE), self._gate.context._timeout / 2)
+
+    def wake_for_late_branch(self, *, is_settled: bool) -> Operation[None]:
+        linger = self._linger
+        self._linger = None
+        if linger is None:
+            return
+        if linger > self._journal.linger:
+            with suppress(MillpondError):
+                yield from self._store.wake(linger, is_settled=is_settled)
+                self._gate.resume_at_once()
+                return
+        self._writer.warn(f"a branch could not go on, because the job was already suspended; {_ADVICE}")
+
+    def free(self) -> None:
+        if not self._may_leave_work:
+            self._unwinding.clear()
+
+    def _wait(self, lane: Lane, calls: list[Call], is_waiting: Callable[[], bool]) -> Operation[None]:
+        own = calls[0]
+        with self._gate.lock:
+            watchers = self._watchers.setdefault(lane, {})
+            watchers[own] = None
+            self.waiting |= dict.fromkeys(calls, current_branch())
+            self.note_change()
+        try:
+            while is_waiting():
+                self._gate.check_open()
+                if next(iter(watchers)) is own:
+                    yield from self._watch(lane, own)
+                else:
+                    yield Park(own)
+        finally:
+            with self._gate.lock:
+                for call in calls:
+                    del self.waiting[call]
+                del watchers[own]
+                if watchers:
+                    next(iter(watchers)).wake()
+                else:
+                    del self._watchers[lane]
+
+    def _watch(self, lane: Lane, own: Call) -> Operation[None]:
+        # A thread whose step has just ended gets an interval to start its next.
+        change_count = self._change_count
+        yield Park(own, POLL_INTERVAL if now() < self._idle_since + CHECK_INTERVAL else CHECK_INTERVAL)
+        with self._gate.lock:
+            if not self._gate.is_open:
+                return
+            if change_count == self._change_count and len(self.waiting) == len(self._journal.calls):
+                self._suspend_if_idle(lane)
+        if now() >= self._refresh_at:
+            yield from self._gate.guard(self._refresh())
+
+    def _refresh(self) -> Operation[None]:
+        calls = [call for call in self.waiting.copy() if call.state == "pending"]
+        self._refresh_at = min(map(_next_refresh, calls), default=math.inf)
+        try:
+            # The server refuses to return too much data at once. The next run lists it.
+            with suppress(TerminalError):
+                yield from self._writer.refresh(calls)
+        finally:
+            for call in calls:
+                if call.state != "pending":
+                    call.wake()
+
+    def _suspend_if_idle(self, lane: Lane) -> None:
+        context = self._gate.context
+        if any(call.state != "pending" for call in self.waiting):
+            if context._is_stopping:
+                self._gate.suspend("the worker is stopping, so the job continues on another", {})
+            return
+        if isinstance(lane, LoopLane) and len(self._watchers) == 1:
+            if not self._is_loop_idle(lane):
+                return
+        elif now() < context._time_after(self._idle_since, self._journal.linger):
+            return
+        else:
+            self._may_leave_work = True
+        self._suspended_at = now()
+        self._unwinding.update(self.waiting.values())
+        kind, name, _ = next(iter(self.waiting)).key
+        reason = f"the job is suspended at the {'retry of step' if kind == 'run' else kind} {name!r}"
+        for call in self.waiting:
+            call.wake()
+        self._gate.suspend(reason, {"wait_for": sorted(call.entry["number"] for call in self.waiting)})
+
+    def _is_loop_idle(self, lane: LoopLane) -> bool:
+        activities = lane.activities()
+        # Between the end of an await and the reaction to it, every task can look blocked.
+        least = Activity.BUSY if lane.branches.can_run() else Activity.BLOCKED
+        activity = max([least, *activities.values()])
+        if lane.is_reacting or (activity and now() < lane.patience(activity, self._idle_since)):
+            return False
+        if activity is Activity.BUSY:
+            self._writer.warn(f"the job is suspended while a branch awaits something else; {_ADVICE}")
+        self._may_leave_work = activity >= Activity.BACKGROUND
+        self._unwinding.update(task for task, each in activities.items() if each < Activity.BACKGROUND)
+        self._working = activities.keys() - self._unwinding
+        return True
+
+
+def _next_refresh(call: Call) -> float:
+    deadline = call.entry.get("deadline")
+    left = (datetime.fromisoformat(deadline) - datetime.now(UTC)).total_seconds() if deadline else 0
+    return now() + (left + POLL_INTERVAL if 0 < left < _REFRESH_INTERVAL else _REFRESH_INTERVAL)

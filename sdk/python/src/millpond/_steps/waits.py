@@ -1,0 +1,168 @@
+"""Sleeps, waits for signals, and races."""
+
+import asyncio
+import contextvars
+from collections.abc import Awaitable, Callable, Iterable, Mapping
+from contextlib import suppress
+from datetime import UTC, datetime
+from typing import Any, TypeVar
+
+from .._errors import MillpondError, SignalTimeoutError, TerminalError, delay_seconds, invalid_field
+from .._operation import Operation, Shielded
+from .._options import Duration, duration
+from .._records import Wire
+from .._wire.snapshot import Unsupported, restore, snapshot
+from .._wire.typed import load_as
+from .call import Call, replay_of
+from .lanes import Lane
+from .runner import Steps
+from .writer import Write
+
+K = TypeVar("K")
+T = TypeVar("T")
+
+_racing: contextvars.ContextVar[Steps | None] = contextvars.ContextVar("millpond_race", default=None)
+
+
+def sleep(steps: Steps, lane: Lane, name: str, length: Duration | datetime) -> Operation[None]:
+    fields = steps.gate.checked(f"sleep {name!r}:", lambda: _length("duration", length))
+    yield from _first_of(steps, lane, "sleep", [name], fields)
+
+
+def sleep_until(steps: Steps, lane: Lane, name: str, time: datetime) -> Operation[None]:
+    # A Unix time would be taken for a duration of decades.
+    if not isinstance(time, datetime):
+        steps.gate.fail(f"sleep {name!r}: {invalid_field('time', time, 'a datetime with a time zone')}")
+    return sleep(steps, lane, name, time)
+
+
+def signal_names(steps: Steps, names: Iterable[str]) -> list[str]:
+    if isinstance(names, str) or not (listed := list(dict.fromkeys(names))):
+        steps.gate.fail(str(invalid_field("names", names, "a list with the name of at least one signal")))
+    return listed
+
+
+def receive(
+    steps: Steps, lane: Lane, names: list[str], timeout: Duration | None, hint: object
+) -> Operation[tuple[str, Any]]:
+    """Returns the name and data of the first signal with one of these names."""
+    shown = " or ".join(map(repr, names))
+    declared = steps.context._rules.types.signal_type
+    fields = {} if timeout is None else steps.gate.checked(f"wait {shown}:", lambda: _length("timeout", timeout))
+    loaders = steps.gate.checked(
+        f"wait {shown}:", lambda: {name: load_as("data", declared(name, hint)) for name in names}
+    )
+    call = yield from _first_of(steps, lane, "wait", names, fields)
+    try:
+        if call.state == "timed_out":
+            raise SignalTimeoutError(f"the signal {shown} did not arrive in time")
+        return call.key.name, _parse(steps, call, loaders[call.key.name])
+    except TerminalError as error:
+        steps.failures.add(call, error)
+        raise error from None
+
+
+async def race(steps: Steps, contestants: Mapping[K, Awaitable[T]]) -> tuple[K, T]:
+    """Returns the first to end, once the others have been cancelled. Tasks that the caller has created go on."""
+    if not contestants:
+        steps.gate.fail("race() needs at least one step, sleep or wait")
+    token = _racing.set(steps)
+    try:
+        tasks = {key: asyncio.ensure_future(each) for key, each in contestants.items()}
+    finally:
+        _racing.reset(token)
+    own = [task for key, task in tasks.items() if task is not contestants[key]]
+    try:
+        await asyncio.wait(tasks.values(), return_when=asyncio.FIRST_COMPLETED)
+        winner = next(key for key, task in tasks.items() if task.done())
+    finally:
+        for task in own:
+            task.cancel()
+        await asyncio.gather(*own, return_exceptions=True)
+        if steps.gate.is_suspended:
+            steps.gate.check_verdict()
+    return winner, tasks[winner].result()
+
+
+def _first_of(steps: Steps, lane: Lane, kind: str, names: list[str], fields: Wire) -> Operation[Call]:
+    calls = yield from steps.open(lane, kind, names)
+    is_race = len(calls) > 1 or _racing.get() is steps
+    try:
+        if replayed := [call for call in calls if call.is_replayed]:
+            winner = min(replayed, key=lambda call: call.order or 0)
+        else:
+            if absent := [call for call in calls if call.state == "absent"]:
+                yield from _create(steps, lane, absent, fields | {"replay": {"race": True}} if is_race else fields)
+            yield from steps.suspension.until_one_ends(lane, calls)
+            winner = min((call for call in calls if call.state != "pending"), key=lambda call: call.arrival)
+        yield from lane.deliver(winner)
+    except asyncio.CancelledError:
+        yield from lane.deliver_cancellation(calls[0])
+        # Any other sleep keeps its deadline for a retry, but a wait would take a signal that nothing receives.
+        if steps.gate.is_open and (is_race or kind == "wait"):
+            _cancel(steps, calls, is_race)
+        raise
+    else:
+        _record_receipt(steps, winner)
+        steps.repeats.note_receipt(winner)
+        _cancel(steps, [call for call in calls if call is not winner], is_race)
+        return winner
+    finally:
+        for call in calls:
+            steps.close(lane, call)
+
+
+def _create(steps: Steps, lane: Lane, calls: list[Call], fields: Wire) -> Operation[None]:
+    first = calls[0]
+    yield from lane.start(first)
+    if first.key.kind == "wait" and steps.suspension.has_abandoned_wait(lane, first.key.name):
+        steps.writer.warn(
+            f"an earlier wait for {first.key.name!r}, which nothing awaits, takes the next signal; cancel its task, "
+            "or use job.race()",
+            f"abandoned {first.key.name}",
+        )
+    with lane.working(first):
+        steps.gate.check_open()
+        yield from steps.writer.flush_before(first)
+        yield Shielded(steps.gate.guard(steps.writer.write([Write(call, fields | {"order": 0}) for call in calls])))
+
+
+def _record_receipt(steps: Steps, call: Call, **fields: object) -> None:
+    if not call.is_replayed:
+        steps.defer(Write(call, {"number": call.entry["number"], "order": call.order} | fields))
+
+
+def _cancel(steps: Steps, calls: list[Call], is_race: bool) -> None:
+    for call in calls:
+        if call.state != "absent" and not call.is_replayed:
+            feature = f"ending {call.key.name!r}, which has lost a race," if is_race else None
+            steps.defer(Write(call, {"number": call.entry["number"], "cancel": True}, feature))
+
+
+def _parse(steps: Steps, call: Call, load: Callable[[object], object]) -> object:
+    """Validates a signal only once, because a validator can read the time, and a default can be random."""
+    replay = replay_of(call.entry)
+    data = call.entry.get("result")
+    if "mismatch" in replay:
+        raise TerminalError(replay["mismatch"])
+    if "value" in replay:
+        with suppress(Unsupported):
+            return restore(replay["value"])
+    try:
+        value = load(data)
+    except MillpondError as error:
+        message = f"signal {call.key.name!r}: {error}"
+        _record_receipt(steps, call, replay={"mismatch": message})
+        raise TerminalError(message) from None
+    if value is not data:
+        with suppress(Unsupported):
+            _record_receipt(steps, call, replay={"value": snapshot(value)})
+    return value
+
+
+def _length(field: str, value: Duration | datetime) -> Wire:
+    if isinstance(value, datetime):
+        if value.utcoffset() is None:
+            raise invalid_field(field, value, "a datetime with a time zone")
+        value = value - datetime.now(UTC)
+    return {"duration": duration(delay_seconds(value, field))}

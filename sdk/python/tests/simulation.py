@@ -1,0 +1,126 @@
+"""Runs one job through the SDK's runner, with a journal in memory in place of the server, and a virtual clock."""
+
+import asyncio
+import functools
+import inspect
+import json
+import selectors
+from copy import deepcopy
+from datetime import UTC, datetime, timedelta
+
+from millpond import Millpond, _clock
+from millpond._operation import Sleep
+from millpond._steps.memory import MemoryJournal
+from millpond._tasks.execution import Execution
+
+EPOCH = datetime(2020, 1, 1, tzinfo=UTC)
+HOUR = 3600
+
+
+class SkippingSelector(selectors.SelectSelector):
+    """Advances the clock instead of waiting."""
+
+    def __init__(self, time=0.0):
+        super().__init__()
+        self.time = time
+
+    def select(self, timeout=None):
+        assert timeout is not None and self.time < 1000 * HOUR, "the task hangs"
+        self.time += timeout
+        return []
+
+
+class Simulation:
+    def __init__(self, function, *args, **options):
+        self.clock = SkippingSelector()
+        self.journal = MemoryJournal(self.date)
+        self.is_async = inspect.iscoroutinefunction(function)
+        self.linger = None
+        self.logs = []
+        self.requests = []
+        self.execution = None
+        self.signal_count = 0
+        self.app = Millpond(url="http://127.0.0.1:1", tracing=False)
+        self.app._client.own.request = self.request
+        self.app.task(name="task", **options)(function)
+        self.job = {"id": "job", "queue": "default", "lease_generation": "1", "expire_in": "900s"}
+        self.job |= {"retry_count": 0, "retry_limit": 3, "data": {"task": "task", "args": list(args)}}
+
+    def date(self):
+        return EPOCH + timedelta(seconds=self.clock.time)
+
+    def latency(self):
+        return 0.001
+
+    def write(self, items):
+        return [self.journal.write(item) for item in items]
+
+    def request(self, method, path, body=None, **_):
+        self.requests.append(body)
+        if self.is_async:
+            yield Sleep(self.latency())
+        self.journal.advance()
+        if path.endswith(":step"):
+            reply = {"results": self.write(json.loads(json.dumps(body["steps"])))}
+        elif path.endswith(":wake"):
+            self.linger = body["linger"]
+            reply = {}
+        else:
+            reply = {"steps": list(self.journal.steps.values()), "input": self.journal.input, "linger": self.linger}
+        text = json.dumps(reply)
+        if self.is_async:
+            yield Sleep(self.latency())
+        return json.loads(text)
+
+    def signal(self, name, data=None):
+        self.skip(0.001)
+        self.signal_count += 1
+        signal = {"number": self.signal_count, "name": name, "result": data, "start_time": self.date().isoformat()}
+        self.journal.add_signals([signal])
+
+    def skip(self, seconds=HOUR):
+        self.clock.time += seconds
+        self.journal.advance()
+
+    def execute(self):
+        job = self.job | {"step_count": len(self.journal.steps), "has_input": self.journal.input is not None}
+        create = functools.partial(Execution, self.app._registry, deepcopy(job), lambda _, it: self.logs.append(it))
+        if not self.is_async:
+            self.execution = create()
+            self.execution.run()
+            return self.execution.settlement
+        self.clock = SkippingSelector(self.clock.time)
+        loop = asyncio.SelectorEventLoop(self.clock)
+        # Unlike the exception of a callback, that of a task which the handler has abandoned is expected.
+        crashes = []
+        loop.time = lambda: self.clock.time
+        loop.set_exception_handler(lambda _, event: crashes.append(event) if "handle" in event else None)
+        real_clock = _clock._CLOCK
+        _clock._CLOCK = (loop.time,)
+        try:
+            self.execution = create()
+            with asyncio.Runner(loop_factory=lambda: loop) as runner:
+                runner.get_loop().run_until_complete(self.execution.arun())
+        finally:
+            _clock._CLOCK = real_clock
+        assert not crashes
+        return self.execution.settlement
+
+    def settle(self, settlement):
+        self.journal.supersede(settlement.fields.get("failed_steps", []))
+        self.job["retry_count"] += settlement.verb in ("fail", "terminal")
+
+    def run(self):
+        """Runs the task once, and returns `suspend` or the verb of its settlement."""
+        settlement = self.execute()
+        self.settle(settlement)
+        return "suspend" if "wait_for" in settlement.fields else settlement.verb
+
+    def result(self):
+        """Runs the job through its sleeps and retries."""
+        for _ in range(20):
+            if (verb := self.run()) in ("complete", "terminal"):
+                break
+            self.skip()
+        assert verb == "complete", self.execution.settlement
+        return self.execution.settlement.fields.get("output")

@@ -1,0 +1,294 @@
+"""However often a job is suspended, retried or moved, its handler takes one path.
+
+Once a step has depended on an outcome, every run must see that outcome, in the same order. The exception is the error
+that ended an attempt. MILLPOND_TEST_HANDLERS sets the number of handlers, and MILLPOND_TEST_SEED selects others.
+"""
+
+import asyncio
+import logging
+import os
+import random
+from collections import Counter
+
+import pytest
+from generated_handlers import SIGNALS, Step, Wait, read_scenario
+from hypothesis import HealthCheck, given, seed, settings, strategies
+from simulation import Simulation
+
+from millpond import SignalTimeoutError, current_job, current_step
+
+HANDLERS = int(os.environ.get("MILLPOND_TEST_HANDLERS", "250"))
+SEED = int(os.environ.get("MILLPOND_TEST_SEED", "0"))
+# Hypothesis keeps every example of a test in memory.
+HANDLERS_PER_TEST = 2500
+RUNS_MAX = 200
+SCENARIOS = strategies.binary(min_size=120, max_size=120).map(read_scenario)
+
+
+class Declined(Exception):
+    """Its argument is the site of its step: the path to the call in the handler."""
+
+
+class Wrapped(Exception):
+    pass
+
+
+def roots(error):
+    if isinstance(error, BaseExceptionGroup):
+        return [root for member in error.exceptions for root in roots(member)]
+    return roots(error.__cause__) if isinstance(error, Wrapped) else [error]
+
+
+class Oracle:
+    """What the handler has seen. It knows nothing about the journal."""
+
+    def __init__(self):
+        self.violations = []
+        self.seen = []
+        self.binding = {}
+        """By site, the outcomes on which a step has depended."""
+        self.order = []
+        self.keys = {}
+        self.has_changed_path = False
+        """Whether a deploy, or the retry of an error on which steps depended, has allowed other calls."""
+
+    def expect(self, condition, message):
+        if not condition:
+            self.violations.append(message)
+
+    def see(self, site, outcome, *, is_positional):
+        """The outcome of a positional call, such as a repeated name, depends on the calls before it."""
+        if not (is_positional and self.has_changed_path):
+            earlier = self.binding.get(site, outcome)
+            self.expect(earlier == outcome, f"outcome changed: {site} had {earlier}, and now has {outcome}")
+        if not self.has_changed_path and len(self.seen) < len(self.order):
+            self.expect(self.order[len(self.seen)] == site, f"order changed: {site} is out of place in {self.order}")
+        self.seen.append((site, outcome))
+
+    def start_step(self, site, seen_count, *, is_positional):
+        if not (is_positional and self.has_changed_path):
+            self.expect(site not in self.binding, f"ran again: {site} after {self.binding.get(site)}")
+        if not is_positional:
+            key = current_step().idempotency_key
+            self.expect(self.keys.setdefault(site, key) == key, f"key changed: {site}")
+        self.binding |= self.seen[:seen_count]
+        if seen_count > len(self.order):
+            self.order = [site for site, _ in self.seen[:seen_count]]
+
+    def retry(self, sites):
+        if self.binding.keys() & sites:
+            self.has_changed_path = True
+            self.binding = {site: it for site, it in self.binding.items() if site not in sites and it[0] != "winner"}
+
+
+class World(Simulation):
+    """Interprets a scenario as a task, and disturbs its runs."""
+
+    def __init__(self, scenario):
+        super().__init__(self.async_task if scenario.is_async else self.sync_task)
+        self.scenario = scenario
+        self.random = random.Random(scenario.seed)
+        self.oracle = Oracle()
+        self.tries = Counter()
+        self.final_sites = set()
+        self.passed_on = set()
+        self.version = 1
+        self.has_crashed = False
+
+    def latency(self):
+        return self.random.choice((0, 0.001, 0.001, 0.004, 0.02))
+
+    def write(self, items):
+        self.disturb()
+        results = [] if self.has_crashed else super().write(items)
+        self.disturb()
+        return [{"outcome": "stale"}] * len(items) if self.has_crashed else results
+
+    def disturb(self):
+        chance = self.random.random()
+        if chance < 0.03:
+            self.has_crashed = True
+        elif chance < 0.05:
+            self.execution.stop_between_steps()
+        elif chance < 0.08:
+            self.signal(self.random.choice(SIGNALS), self.signal_count)
+
+    def check(self):
+        """Runs the job to its end, and returns the violations."""
+        for run in range(RUNS_MAX):
+            if run == self.scenario.deploy_at_run:
+                self.version = 2
+                self.oracle.has_changed_path = True
+            self.has_crashed = False
+            self.oracle.seen = []
+            self.passed_on = set()
+            settlement = self.execute()
+            if self.oracle.violations or (not self.has_crashed and self.ends_with(settlement)):
+                return self.oracle.violations
+        return ["the job never ends"]
+
+    def ends_with(self, settlement):
+        errors = roots(self.execution.error) if self.execution.error else []
+        self.oracle.expect(all(isinstance(each, Declined | SignalTimeoutError) for each in errors), repr(errors))
+        signals = [outcome for _, outcome in self.oracle.seen if outcome[0] == "signal"]
+        self.oracle.expect(len(signals) == len(set(signals)), f"a signal arrived twice: {signals}")
+        self.settle(settlement)
+        self.oracle.retry(self.passed_on)
+        if waits := [self.journal.steps[number] for number in settlement.fields.get("wait_for", [])]:
+            while all(wait["state"] == "pending" for wait in waits) or self.random.random() < 0.4:
+                self.skip(self.random.choice((1, 50)))
+                if self.random.random() < 0.5:
+                    self.signal(self.random.choice(SIGNALS), self.signal_count)
+        return settlement.verb in ("complete", "terminal") or self.job["retry_count"] > 5
+
+    def sync_task(self):
+        # It makes only blocking calls, so it never yields.
+        next(self.async_task().__await__(), None)
+
+    async def async_task(self):
+        try:
+            await self.evaluate(self.scenario.body, "")
+        except Exception as error:
+            self.passed_on = {each.args[0] for each in roots(error)} - self.final_sites
+            raise
+
+    def see(self, site, *outcome, is_positional=False):
+        if not self.has_crashed:
+            self.oracle.see(site, outcome, is_positional=is_positional)
+
+    async def call(self, target, method, *args, **options):
+        if self.scenario.is_async:
+            return await getattr(target, f"a{method}")(*args, **options)
+        return getattr(target, method)(*args, **options)
+
+    async def evaluate(self, node, site):
+        if isinstance(node, Step):
+            if node.only_in_version in (None, self.version):
+                await self.step(node, site)
+        elif isinstance(node, Wait):
+            await self.wait(node, site)
+        else:
+            parts = node.parts * 2 if node.kind == "loop" else node.parts
+            branches = [lambda at=at: self.evaluate(parts[at], f"{site}/{at}") for at in range(len(parts))]
+            await getattr(self, f"run_{node.kind}")(site, *branches)
+
+    async def step(self, node, site):
+        seen_count = len(self.oracle.seen)
+        is_shared = node.name is not None
+
+        def end(number):
+            if number in node.fails_on:
+                raise Declined(site)
+            return site
+
+        async def end_later(number):
+            await asyncio.sleep(node.seconds)
+            return end(number)
+
+        def function():
+            if not self.has_crashed:
+                self.oracle.start_step(site, seen_count, is_positional=is_shared)
+                self.tries[site] += 1
+            return (end_later if node.seconds and self.scenario.is_async else end)(self.tries[site])
+
+        def receive(kind, origin):
+            may_differ = self.has_crashed or (is_shared and self.oracle.has_changed_path)
+            self.oracle.expect(origin == site or may_differ, f"swapped: {site} got the {kind} of {origin}")
+            self.see(site, kind, is_positional=is_shared)
+
+        job = current_job()
+        if node.retries is not None:
+            self.final_sites.add(site)
+            job = job.using(retries=node.retries, retry_delay=node.seconds * 10)
+        try:
+            receive("result", await self.call(job, "step", node.name or site, function))
+        except Declined as error:
+            receive("failure", error.args[0])
+            raise
+
+    async def wait(self, node, site):
+        if not node.signal:
+            await self.call(current_job(), "sleep_for", site, node.seconds)
+            self.see(site, "slept")
+            return
+        try:
+            data = await self.call(current_job(), "receive_signal", node.signal, timeout=node.seconds)
+        except SignalTimeoutError:
+            self.see(site, "timeout", is_positional=True)
+            raise
+        self.see(site, "signal", data, is_positional=True)
+
+    async def run_first_signal(self, site):
+        self.see(site, "signal", current_job().receive_first_signal(SIGNALS).value, is_positional=True)
+
+    async def run_sequence(self, site, *branches):
+        for branch in branches:
+            await branch()
+
+    run_loop = run_sequence
+
+    async def run_except(self, site, body, handler):
+        try:
+            await body()
+        except* (Declined, Wrapped, SignalTimeoutError):
+            await handler()
+
+    async def run_reraise(self, site, body, handler):
+        try:
+            await body()
+        except Exception:
+            await handler()
+            raise
+
+    async def run_wrap(self, site, *branches):
+        try:
+            await self.run_sequence(site, *branches)
+        except Declined as error:
+            raise Wrapped from error
+
+    async def run_finally(self, site, body, handler):
+        try:
+            await body()
+        finally:
+            await handler()
+
+    async def run_gather(self, site, *branches):
+        await asyncio.gather(*(branch() for branch in branches))
+
+    async def run_return_exceptions(self, site, *branches):
+        for result in await asyncio.gather(*(branch() for branch in branches), return_exceptions=True):
+            if result is not None and not isinstance(result, Exception):
+                raise result
+
+    async def run_task_group(self, site, *branches):
+        async with asyncio.TaskGroup() as group:
+            for branch in branches:
+                group.create_task(branch())
+
+    async def run_wait_first(self, site, *branches):
+        tasks = [asyncio.create_task(branch()) for branch in branches]
+        done, _ = await asyncio.wait(tasks, return_when=asyncio.FIRST_COMPLETED)
+        winner = min(map(tasks.index, done))
+        tasks[winner].result()
+        self.see(site, "winner", winner, is_positional=True)
+
+    async def run_race(self, site, *branches):
+        winner = await current_job().race({at: branch() for at, branch in enumerate(branches)})
+        self.see(site, "winner", winner.key, is_positional=True)
+
+
+@pytest.mark.parametrize("first", range(0, HANDLERS, HANDLERS_PER_TEST))
+def test_a_handler_takes_one_path(first, request, monkeypatch):
+    # Formatting the stacks of stored errors would take a third of the time.
+    monkeypatch.setattr("sys.tracebacklimit", 0, raising=False)
+    logging.disable()
+    request.addfinalizer(lambda: logging.disable(logging.NOTSET))
+    count = min(HANDLERS - first, HANDLERS_PER_TEST)
+
+    @seed(f"{SEED} {first}")
+    @settings(max_examples=count, deadline=None, database=None, suppress_health_check=list(HealthCheck))
+    @given(SCENARIOS)
+    def check(scenario):
+        assert World(scenario).check() == [], scenario
+
+    check()
