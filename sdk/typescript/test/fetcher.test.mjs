@@ -68,7 +68,7 @@ test('the timeout of a fetch grows on a slow link, and shrinks again', async (t)
 test('a fetch that cannot be abandoned keeps the long timeout', async (t) => {
   const { server, fetch } = onStoppedClock(t)
   await fetch({ jobs: [job({ heartbeat: '1s' })] })
-  server.noteLacking('watch')
+  server.noteLacking('fetch_number')
   assert.deepEqual(await fetch({}), [5000])
 })
 

@@ -183,6 +183,7 @@ test('a replayed error has its class, fields and cause, and no credentials', asy
   const handler = async (job) => {
     caught = await Promise.all(thrown.map((error) => job.step('pay', () => Promise.reject(error)).catch((own) => own)))
     await job.sleepFor('rest', HOUR)
+    return caught[0].nextToken
   }
   const handle = await enqueue(handler, { errors: Declined })
   await server.skipSleep(handle)
@@ -200,7 +201,7 @@ test('a replayed error has its class, fields and cause, and no credentials', asy
   ]
   assert.deepEqual([seen(error), others], [seen(thrown[0]), thrown.slice(1)])
   assert.deepEqual(error.codes, new Set([1]))
-  assert.throws(() => error.nextToken, /"pay".*lacks the field nextToken/)
+  assert.match(await logOf(handle), /field nextToken of the stored error of step "pay" is redacted/)
   assert.doesNotMatch(JSON.stringify(await handle.steps()), /hunter2/)
 })
 

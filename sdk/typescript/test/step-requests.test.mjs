@@ -128,3 +128,28 @@ test('such a server spares the steps of that name that have started, and refuses
   }
   assert.deepEqual(seen, ['second', 'invalid_state', 'second', 'invalid_state'])
 })
+
+test('only a job that may have a busy branch asks to be resumed, and only once', async (t) => {
+  const { queue, proxy, proxied } = await setUp(t)
+  const query = () => new Promise(() => {})
+  const approval = async (job) => await job.receiveSignal('ok')
+  const cases = [
+    [approval, false],
+    [(job) => job.race([job.receiveSignal('yes'), job.receiveSignal('no')]), false],
+    [(job) => Promise.all([approval(job), query()]), true],
+    [(job) => Promise.race([approval(job), job.step('win', () => {})]).then(query), true]
+  ]
+  await proxied.work(({ data }, job) => cases[data][0](job))
+  for (const [index, [, asks]] of cases.entries()) {
+    const { id } = await queue.send(index)
+    const releases = () => proxy.requests.filter(({ verbs, body }) => verbs.includes('release') && body.includes(id))
+    await eventually('the job waits', async () => (await queue.getJob(id)).waitingFor)
+    await queue.updateJobs({ id }, { delayMs: 0 })
+    await eventually('it waits again', () => releases().length === 2)
+    assert.deepEqual(
+      releases().map(({ body }) => body.includes('resume_after')),
+      [asks, false],
+      `case ${index}`
+    )
+  }
+})

@@ -119,6 +119,41 @@ test('a step that has lost job.race is neither retried nor waited for, until it 
   assert.equal((await drained(handle)).output, true)
 })
 
+test('a signal that arrives during a retry delay wins before the step is tried again', async () => {
+  let tries = 0
+  const handle = await enqueue(async (job) => {
+    const charge = job.step('charge', () => assert.fail(`try ${++tries}`), { retries: 1, retryDelayMs: HOUR })
+    return job.race([charge, job.receiveSignal('cancel')])
+  })
+  await drained(handle)
+  await handle.sendSignal('cancel', 'cancelled')
+  await server.runDeferred({ queues: [handle.queue] })
+  assert.deepEqual([(await drained(handle)).output, tries], ['cancelled', 1])
+})
+
+test('nested races leave a wait that another branch awaits, and report a loser that they cannot end', async () => {
+  const handle = await enqueue(async (job) => {
+    const ok = job.receiveSignal('ok')
+    const helper = async () => job.sleepFor('long', HOUR)
+    return (await Promise.all([ok, job.race([job.race([ok, job.sleepFor('now', 0)]), helper()])]))[0]
+  })
+  await drained(handle)
+  await handle.sendSignal('ok', 1)
+  assert.equal((await drained(handle)).output, 1)
+  assert.match(await logOf(handle), /^warning: branch 1 has lost a job.race but goes on[^\n]*$/)
+})
+
+test('a deadline that several races share wins against the signals that came after it', async () => {
+  const handle = await enqueue(async (job) => {
+    const deadline = job.sleepFor('deadline', 200)
+    await job.race([deadline, job.receiveSignal('bid')])
+    await job.step('take', () => setTimeout(250).then(() => handle.sendSignal('bid')))
+    return (await job.race({ bid: job.receiveSignal('bid'), deadline })).key
+  })
+  await handle.sendSignal('bid')
+  assert.equal((await finished(handle)).output, 'deadline')
+})
+
 for (const wait of ['receiveSignal', 'waitForSignal']) {
   const ask = (job, handle) =>
     setTimeout(300, null, { signal: job.signal }).then(() => job.step('ask', () => handle.sendSignal('answer', 'yes')))

@@ -28,6 +28,8 @@ import type { JobStep, RetryOptions, SentSignal, SignalOptions, Steps, Waits } f
 import type * as T from '../wire/types.js'
 import { completeInTransaction } from '../worker/completion.js'
 import type { Session } from '../worker/session.js'
+import { classesOf } from '../worker/steps/checks.js'
+import type { ErrorClass } from '../worker/steps/types.js'
 import { Worker, WORKER_OPTIONS, type BatchWorkerOptions, type WorkerOptions } from '../worker/worker.js'
 import type { BatchHandler, BatchWorkContext, Handler, WorkContext } from './handler.js'
 import { batchKind, jobKind } from './handler.js'
@@ -191,11 +193,16 @@ export class JobQueue<Data = unknown, Output = unknown> {
   /** Starts a worker that calls `handler` for each job. Fails if the queue is missing or an option is invalid. */
   async work(
     handler: Handler<Data, Output, WorkContext<Output> & Steps & Waits>,
-    options: WorkerOptions = {}
+    given: WorkerOptions & { errors?: ErrorClass | readonly ErrorClass[] } = {}
   ): Promise<Worker> {
-    refuseUnknown(options, WORKER_OPTIONS)
+    refuseUnknown(given, [...WORKER_OPTIONS, 'errors'])
+    const { errors, ...options } = given
+    const settings = { errors: classesOf('errors', errors) }
     checkFunction('handler', handler)
-    const kind = jobKind<Data>(this.#session, (job, context) => handler(job, context))
+    const kind = jobKind<Data>(this.#session, (job, context, steps) => {
+      steps.settings = settings
+      return handler(job, context)
+    })
     return Worker.start(this.#session, this.name, kind, { ...options, batchSize: 1 })
   }
 
@@ -334,7 +341,7 @@ export class JobQueue<Data = unknown, Output = unknown> {
     return waitForResult(this.#connection, this.name, id, options)
   }
 
-  /** Sends a signal, which the job keeps until its `waitForSignal` takes it. A finished job rejects with `invalid_state`. */
+  /** Sends a signal, which the job keeps until its `receiveSignal` takes it. A finished job rejects with `invalid_state`. */
   sendSignal(id: string, name: string, data?: unknown, options: SignalOptions = {}): Promise<SentSignal> {
     return this.#session.steps.signal(this.name, id, name, data, options)
   }

@@ -6,11 +6,11 @@ import { toWire } from '../wire/convert.js'
 import type { StandardSchema } from '../wire/schema.js'
 import type { SignalSchemas } from '../wire/step-types.js'
 import type * as T from '../wire/types.js'
-import { checkName, checkSchema } from '../worker/steps/checks.js'
+import { checkName, checkSchema, classesOf } from '../worker/steps/checks.js'
 import type { ErrorClass } from '../worker/steps/types.js'
 import { CONCURRENCY_MAX, type WorkerOptions } from '../worker/worker.js'
 import type { FailureSettings } from './kind.js'
-import { classesOf, retryFilterOf } from './retry-filter.js'
+import { retryFilterOf } from './retry-filter.js'
 
 const CONCURRENCY = 8
 const DAY_MS = 86_400_000

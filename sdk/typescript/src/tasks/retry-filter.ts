@@ -1,7 +1,7 @@
 /** The task options `retryOn` and `noRetryOn`. */
 
-import { invalidField } from '../base/errors.js'
 import { RetryAfterError } from '../worker/delays.js'
+import { classesOf } from '../worker/steps/checks.js'
 import type { ErrorClass } from '../worker/steps/types.js'
 
 /** Returns whether an attempt that failed with `error` may be retried. It never throws. */
@@ -30,20 +30,4 @@ function matches(error: unknown, classes: ErrorClass[]): boolean {
     if (each instanceof AggregateError) for (const member of each.errors) errors.add(member)
   }
   return false
-}
-
-export function classesOf(field: string, given: unknown): ErrorClass[] | undefined {
-  if (given === undefined) return undefined
-  if (isErrorClass(given)) return [given]
-  if (!Array.isArray(given)) throw invalidField(field, given, 'an error class or an array of them')
-  return Array.from(given, (each: unknown, index) => {
-    if (isErrorClass(each)) return each
-    throw invalidField(`${field}[${index}]`, each, 'an error class')
-  })
-}
-
-/** A test runner's sandbox has its own `Error`, and `ZodError` defines `instanceof` without extending it. */
-function isErrorClass(value: unknown): value is ErrorClass {
-  if (typeof value !== 'function') return false
-  return 'message' in Object(value.prototype) || Object.hasOwn(value, Symbol.hasInstance)
 }

@@ -48,7 +48,11 @@ export class LeaseRequests {
   }
 
   /** Sends a settlement, and repeats it through an outage unless its report may be the cause. */
-  async settle(verb: Verb, { output, outputError, delayMs, waitFor, stepFailure }: Settlement, report?: Report) {
+  async settle(
+    verb: Verb,
+    { output, outputError, delayMs, waitFor, resumeAfterMs, stepFailure }: Settlement,
+    report?: Report
+  ) {
     const { session, queue, loop } = this.#owner
     const { id, leaseGeneration: lease_generation } = this.#job
     const delay = delayMs === undefined ? undefined : duration('delayMs', delayMs)
@@ -59,6 +63,7 @@ export class LeaseRequests {
       output_error: outputError,
       delay,
       wait_for: waitFor,
+      resume_after: resumeAfterMs === undefined ? undefined : duration('resumeAfterMs', resumeAfterMs),
       failed_steps: stepFailure?.numbers.length ? stepFailure.numbers : undefined,
       failed_step: stepFailure?.numbers.length || verb === 'release' ? undefined : stepFailure?.wait,
       report

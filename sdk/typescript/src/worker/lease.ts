@@ -241,6 +241,8 @@ export class Lease<J extends LeasedJob = LeasedJob> implements RunningLease {
     } catch (error) {
       // An older server cannot record the reason, and the completion matters more.
       if (settlement.outputError && hasCode(error, 'unknown_field')) return this.#store({ verb })
+      if (settlement.resumeAfterMs && hasCode(error, 'unknown_field'))
+        return this.#store({ ...settlement, resumeAfterMs: undefined })
       if (stepFailure?.numbers.length && hasCode(error, 'unknown_field'))
         return this.#store({ ...settlement, stepFailure: { ...stepFailure, numbers: [] } })
       if (!isUnstorable(error) || output === undefined || settlement.isLastResort) throw error

@@ -42,6 +42,8 @@ export interface Settlement {
   delayMs?: number
   /** For `release`: the numbers of the sleeps and waits that suspend the job. */
   waitFor?: number[]
+  /** With `waitFor`: the job also runs again after this long. */
+  resumeAfterMs?: number
   stepFailure?: StepFailure
   /** How long the worker holds the queue, before it sends the settlement. */
   holdMs?: number

@@ -2,27 +2,39 @@
 
 import type { StepKey, StoredStep, Write } from './types.js'
 
-/** A promise that knows its calls, as do those that `then` derives from it. `await` also calls `then` on a subclass. */
+/** A callback that was passed to `then`. */
+export type Reaction = (value: never) => unknown
+
+/** A call or a race. Its consumers are the branches and races that await it. */
+export interface Source {
+  isRacing: boolean
+  readonly hasEnded: boolean
+  addConsumer(): void
+  removeConsumer(): void
+  noteReaction(reaction: Reaction): void
+}
+
+/** A promise that knows its source, as do those that `then` derives from it. `await` also calls `then` on a subclass. */
 export class CallPromise<T> extends Promise<T> {
-  #calls: readonly Call[] = []
-  /** Whether its calls already count it as a consumer, so that its first `then` only continues that. */
+  #source: Source | undefined
+  /** Whether its source already counts it as a consumer, so that its first `then` only continues that. */
   #isCounted = false
 
   static of(
-    calls: readonly Call[],
+    source: Source,
     isCounted: boolean,
     executor: ConstructorParameters<typeof Promise<unknown>>[0]
   ): Promise<unknown> {
     const promise = new CallPromise(executor)
     // A handler that awaits its calls one by one never reaches those after the first that throws.
     promise.catch(() => {})
-    promise.#calls = calls
+    promise.#source = source
     promise.#isCounted = isCounted
     return promise
   }
 
-  static callsOf(value: unknown): readonly Call[] {
-    return value instanceof CallPromise ? value.#calls : []
+  static sourceOf(value: unknown): Source | undefined {
+    return value instanceof CallPromise ? value.#source : undefined
   }
 
   override then<A = T, B = never>(
@@ -30,9 +42,10 @@ export class CallPromise<T> extends Promise<T> {
     onError?: ((reason: unknown) => B | PromiseLike<B>) | null
   ): Promise<A | B> {
     const derived = super.then(onValue, onError) as CallPromise<A | B>
-    derived.#calls = this.#calls
+    derived.#source = this.#source
     derived.#isCounted = true
-    if (!this.#isCounted) for (const call of this.#calls) call.addConsumer()
+    if (onValue) this.#source?.noteReaction(onValue)
+    if (!this.#isCounted) this.#source?.addConsumer()
     this.#isCounted = false
     return derived
   }
@@ -47,7 +60,7 @@ export interface Failure {
   replayed?: { hasClass: boolean; retryCount: number | undefined }
 }
 
-export class Call {
+export class Call implements Source {
   readonly kind: StepKey['kind']
   readonly name: string
   /** Whether a suspension rejects it. */
@@ -57,8 +70,8 @@ export class Call {
   occurrence = 0
   /** `running` lasts while a step's function runs. */
   state: 'open' | 'running' | 'delivered' = 'open'
-  /** The number of branches and races that await it. */
-  consumers = 0
+  readonly reactions: Reaction[] = []
+  onLost: (() => void) | undefined
   isRacing = false
   stored: StoredStep | undefined
   failure: Failure | undefined
@@ -68,6 +81,7 @@ export class Call {
   position = 0
   resolve!: (value: unknown) => void
   reject!: (reason: unknown) => void
+  #consumers = 0
   readonly #onAwaited: (call: Call) => void
 
   constructor(kind: StepKey['kind'], name: string, unwinds: boolean, onAwaited: (call: Call) => void) {
@@ -75,14 +89,18 @@ export class Call {
     this.name = name
     this.unwinds = unwinds
     this.#onAwaited = onAwaited
-    this.promise = CallPromise.of([this], false, (resolve, reject) => {
+    this.promise = CallPromise.of(this, false, (resolve, reject) => {
       this.resolve = resolve
       this.reject = reject
     })
   }
 
+  get hasEnded(): boolean {
+    return this.state === 'delivered'
+  }
+
   get isAwaited(): boolean {
-    return this.consumers > 0
+    return this.#consumers > 0
   }
 
   /** Whether it has lost a `job.race`, and nothing else awaits it. */
@@ -100,8 +118,18 @@ export class Call {
   }
 
   addConsumer(): void {
-    this.consumers += 1
+    this.#consumers += 1
     this.#onAwaited(this)
+  }
+
+  removeConsumer(): void {
+    if (this.hasEnded) return
+    this.#consumers -= 1
+    if (this.hasLost) this.onLost?.()
+  }
+
+  noteReaction(reaction: Reaction): void {
+    this.reactions.push(reaction)
   }
 }
 

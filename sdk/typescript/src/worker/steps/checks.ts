@@ -9,7 +9,7 @@ import { duration } from '../../wire/convert.js'
 import type { StandardSchema } from '../../wire/schema.js'
 import type { StepOptions, WaitOptions } from '../../wire/step-types.js'
 import { checkDelay, DELAY_MAX_MS } from '../delays.js'
-import type { StepSettings } from './types.js'
+import type { ErrorClass, StepSettings } from './types.js'
 
 /** The server's limits. */
 const NAME_BYTES_MAX = 255
@@ -93,4 +93,20 @@ export function waitMs(options: WaitOptions): number | undefined {
   const { timeoutMs, schema } = options
   if (schema !== undefined) checkSchema('schema', schema)
   return timeoutMs === undefined ? undefined : checkDelay(timeoutMs, DELAY_MAX_MS, 'timeoutMs')
+}
+
+export function classesOf(field: string, given: unknown): ErrorClass[] | undefined {
+  if (given === undefined) return undefined
+  if (isErrorClass(given)) return [given]
+  if (!Array.isArray(given)) throw invalidField(field, given, 'an error class or an array of them')
+  return Array.from(given, (each: unknown, index) => {
+    if (isErrorClass(each)) return each
+    throw invalidField(`${field}[${index}]`, each, 'an error class')
+  })
+}
+
+/** A test runner's sandbox has its own `Error`, and `ZodError` defines `instanceof` without extending it. */
+function isErrorClass(value: unknown): value is ErrorClass {
+  if (typeof value !== 'function') return false
+  return 'message' in Object(value.prototype) || Object.hasOwn(value, Symbol.hasInstance)
 }

@@ -20,7 +20,7 @@ export async function endReturned(runner: StepRunner, open: Call[]): Promise<voi
     if (call.kind === 'run' && !call.isAwaited && !call.isRacing)
       runner.journal.warn(`${call.label} failed, and nothing awaited it`)
   }
-  if (!runner.unsaved.hasOnlyWaits) await storeIfPossible(runner, () => runner.unsaved.save())
+  if (runner.unsaved.hasFailureOrLoser) await storeIfPossible(runner, () => runner.unsaved.save())
 }
 
 /** Decides which steps run again after the handler has thrown. With `isFree`, they do so without using an attempt. */

@@ -17,6 +17,7 @@ import {
   waitMs
 } from './checks.js'
 import { endReturned, endThrown, passedOn } from './ending.js'
+import { Race } from './race.js'
 import { RunSteps } from './run-step.js'
 import { StepRunner } from './runner.js'
 import { changesOf, restore, snapshot } from './snapshot.js'
@@ -135,7 +136,7 @@ export class HandlerSteps {
   }
 
   #race(branches: unknown): Promise<unknown> {
-    const { runner, waits } = this.#open()
+    const { runner } = this.#open()
     const promises = isObject(branches) && !isPromise(branches) ? Object.values(branches) : []
     if (promises.length === 0 || !promises.every(isPromise)) {
       return this.#call('run', 'race', false, () => {
@@ -144,7 +145,12 @@ export class HandlerSteps {
     }
     runner.expectPending()
     const keys = Array.isArray(branches) ? undefined : Object.keys(branches as object)
-    return waits.race(promises, (value, index) => (keys ? { key: keys[index], value } : value))
+    const warn = (index: number) => {
+      if (!runner.hasAdvanced) return
+      const problem = `branch ${JSON.stringify(keys?.[index] ?? index)} has lost a job.race but goes on`
+      runner.journal.warn(`${problem}; only a single step, sleep, wait or race can be ended`)
+    }
+    return new Race(promises, (value, index) => (keys ? { key: keys[index], value } : value), warn).promise
   }
 
   #onEnd(outcome: PromiseSettledResult<unknown>): void {

@@ -31,10 +31,6 @@ export class LeaseJournal implements Journal {
     this.scope = this.job.stepScope ?? this.job.id
   }
 
-  get time(): number {
-    return Date.now()
-  }
-
   get timeoutMs(): number {
     return this.#attempt.owner.timeoutMs(this.job)
   }
@@ -92,6 +88,10 @@ export class LeaseJournal implements Journal {
 
   abort(reason: Error): void {
     this.#attempt.abortSignal(reason)
+  }
+
+  abortAtEnd(): void {
+    void this.#attempt.handled.then(() => this.abort(new MillpondError('invalid_state', 'the handler has ended')))
   }
 
   async wake(lingerMs: number): Promise<void> {

@@ -1,5 +1,6 @@
 /** Steps without a server, for `Task.run`. Time passes whenever the handler waits. */
 
+import { now } from '../../base/clock.js'
 import { invalidField, MillpondError } from '../../base/errors.js'
 import { resultJson } from './checks.js'
 import type { Journal, StepKey, StoredStep, Write } from './types.js'
@@ -13,7 +14,8 @@ export class LocalJournal implements Journal {
   readonly isWritable = true
   readonly #signals: Map<string, unknown>
   readonly #steps: StoredStep[] = []
-  time = Date.now()
+  /** Turns the monotonic time into the job's own. */
+  #offsetMs = Date.now() - now()
 
   /** The first wait for each name in `signals` gets that data. */
   constructor(scope: string, queue: string, signals: Record<string, unknown>) {
@@ -26,6 +28,7 @@ export class LocalJournal implements Journal {
 
   store(write: Write): Promise<StoredStep> {
     const step = this.#steps[write.number ?? -1] ?? this.#create(write)
+    if (step.state === 'pending' && Number(step.deadline) <= now() + this.#offsetMs) timeOut(step)
     if (write.cancel && step.signalTime) this.#signals.set(step.name, step.result)
     if (write.cancel) Object.assign(step, { state: 'cancelled', superseded: true })
     return Promise.resolve({ ...step })
@@ -41,9 +44,8 @@ export class LocalJournal implements Journal {
         `the wait for signal ${JSON.stringify(first?.name)} would never end: ${remedy}`
       )
     }
-    this.time = first.deadline.getTime()
-    first.endTime = first.deadline
-    first.state = first.kind === 'wait' ? 'timed_out' : 'completed'
+    this.#offsetMs = first.deadline.getTime() - now()
+    timeOut(first)
   }
 
   trace<T>(_: StepKey, run: () => Promise<T>): Promise<T> {
@@ -58,11 +60,12 @@ export class LocalJournal implements Journal {
   decide(): void {}
   undecide(): void {}
   abort(): void {}
+  abortAtEnd(): void {}
   async wake(): Promise<void> {}
 
   #create(write: Write): StoredStep {
     const { kind, name, durationMs, error } = write
-    const startTime = new Date(this.time)
+    const startTime = new Date(now() + this.#offsetMs)
     const step = {
       ...write,
       number: this.#steps.length,
@@ -76,10 +79,18 @@ export class LocalJournal implements Journal {
       step.signalTime = startTime
     } else if (kind !== 'run') {
       step.state = 'pending'
-      if (durationMs !== undefined) step.deadline = new Date(this.time + durationMs)
+      const cancelled = this.#steps.findLast(
+        (each) => each.kind === kind && each.name === name && each.occurrence === step.occurrence
+      )
+      if (durationMs !== undefined) step.deadline = cancelled?.deadline ?? new Date(startTime.getTime() + durationMs)
     }
     if (json !== undefined) step.result = JSON.parse(json)
     this.#steps.push(step)
     return step
   }
+}
+
+function timeOut(step: StoredStep): void {
+  step.endTime = step.deadline
+  step.state = step.kind === 'wait' ? 'timed_out' : 'completed'
 }

@@ -59,21 +59,18 @@ export function guardLosses(result: unknown, losses: Loss[] | undefined, fail: (
     if (!isObject(holder)) continue
     for (const name of names) {
       const field = ['result', ...path, name].join('.')
-      guard(holder, name, () =>
-        fail(`${field} was read, but the JSON of ${type} lacks it; return the values that you need from the step`)
-      )
+      onRead(holder, name, () => {
+        throw fail(`${field} was read, but the JSON of ${type} lacks it; return the values that you need from the step`)
+      })
     }
   }
 }
 
-/** Makes a property throw until it is assigned. Copies and logs skip it. */
-export function guard(holder: object, name: string, error: () => unknown): void {
+/** Gives a property a getter until it is assigned. Copies and logs skip one that did not exist. */
+export function onRead(holder: object, name: string, get: () => unknown): void {
   Object.defineProperty(holder, name, {
     configurable: true,
-    enumerable: false,
-    get() {
-      throw error()
-    },
+    get,
     set(value: unknown) {
       Object.defineProperty(holder, name, { value, enumerable: true, writable: true })
     }

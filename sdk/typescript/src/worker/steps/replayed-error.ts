@@ -5,7 +5,7 @@ import { types } from 'node:util'
 import { isObject, MillpondError, TerminalError } from '../../base/errors.js'
 import { briefError, errorsIn, fieldOf, isError, redact, REDACTED, storedError } from '../../base/stored-error.js'
 import { RetryAfterError, SnoozeError } from '../delays.js'
-import { className, guard, inheritedNames, prototypesOf } from './losses.js'
+import { className, inheritedNames, onRead, prototypesOf } from './losses.js'
 import { isPlain, mapValues, restore, snapshot } from './snapshot.js'
 import type { ErrorClass, Journal } from './types.js'
 
@@ -118,7 +118,7 @@ export class ErrorClasses {
       if (!isObject(value) || types.isDate(value)) return value
       const copy = mapValues(value, revive) as Record<string, unknown>
       const { [CLASSES]: classes, ...fields } = copy
-      if (!Array.isArray(classes)) return guardRedacted(label, copy)
+      if (!Array.isArray(classes)) return this.#watchRedacted(label, copy)
       if (classes[0] === 'Headers') return new Headers(fields as Record<string, string>)
       if (classes[0] === 'Set') return new Set(fields.items as unknown[])
       if (classes[0] === 'Map')
@@ -126,7 +126,7 @@ export class ErrorClasses {
       const known = (classes as string[]).map((name) => declared.get(name) ?? BUILT_IN.get(name))
       const exact = known[0] ?? learned.get(this.#keyOf(classes))
       hasClass &&= exact !== undefined
-      return guardRedacted(label, createError(exact ?? known.find(Boolean) ?? Error.prototype, fields))
+      return this.#watchRedacted(label, createError(exact ?? known.find(Boolean) ?? Error.prototype, fields))
     }
     const plain = thrown === undefined ? { ...(shown as object), [CLASSES]: ['Error'] } : restore(thrown)
     const classes = (fieldOf(plain, CLASSES) ?? ['Error']) as [string, ...string[]]
@@ -140,22 +140,23 @@ export class ErrorClasses {
     return { error: revive(plain), hasClass }
   }
 
+  /** Reports the use of a field that was only taken for a credential, such as a page's token. */
+  #watchRedacted<Holder extends object>(label: string, holder: Holder): Holder {
+    for (const name of Array.isArray(holder) ? [] : Object.keys(holder)) {
+      if (fieldOf(holder, name) !== REDACTED || !/token$/i.test(name)) continue
+      onRead(holder, name, () => {
+        this.#journal.warn(
+          `the field ${name} of the stored error of ${label} is redacted; return such a value from a step`
+        )
+        return REDACTED
+      })
+    }
+    return holder
+  }
+
   #keyOf(classes: unknown[]): string {
     return `${this.#journal.job.queue} ${classes.join()}`
   }
-}
-
-/** Makes the fields that were taken for credentials fail by name, so that their placeholder reaches no later step. */
-function guardRedacted<Holder extends object>(label: string, holder: Holder): Holder {
-  const names = Array.isArray(holder) ? [] : Object.keys(holder).filter((name) => fieldOf(holder, name) === REDACTED)
-  for (const name of names) {
-    guard(
-      holder,
-      name,
-      () => new TerminalError(`${label}: its stored error lacks the field ${name}, which is named like a credential`)
-    )
-  }
-  return holder
 }
 
 /** Calls no constructor, whose parameters are unknown. Own fields stand in for the getters of private ones. */

@@ -53,6 +53,7 @@ export class RunSteps {
   async work(call: Call, run: Step['run'], options: StepOptions): Promise<void> {
     const runner = this.#runner
     if (options.retries !== undefined) runner.expectPending()
+    call.onLost = () => runner.sequence.schedule()
     const predecessor = this.#predecessors.get(call.name)
     this.#predecessors.delete(call.name)
     // A loop that waits and calls a failed step again is taken for a retry.
@@ -71,11 +72,8 @@ export class RunSteps {
       runner.sequence.replay(call, order)
       return this.#deliver(step, this.#outcomeOf(call, call.stored as StoredStep))
     }
-    if (runner.history.lastOrder > 0) {
-      // The handler first passes the promise to its race, which the replay may show to be lost.
-      await Promise.resolve()
-      if (call.isRacing) await runner.postpone(call)
-    }
+    // The rest of the replay can show that it has lost a race.
+    if (runner.isReplaying) await runner.postpone(call)
     do {
       if (call.stored?.state === 'pending') await runner.park(call)
       if (call.hasLost) await runner.untilAwaited(call)

@@ -8,7 +8,7 @@ import { Call, numbersOf, type Failure } from './call.js'
 import { History } from './history.js'
 import { Parked } from './parked.js'
 import { Sequence } from './sequence.js'
-import { Suspension } from './suspension.js'
+import { hasSiblings, RECHECK_MS, Suspension } from './suspension.js'
 import type { Journal, StepKey, StepSettings, StoredJournal, Write } from './types.js'
 import { Unsaved } from './unsaved.js'
 
@@ -37,7 +37,10 @@ export class StepRunner {
   readonly parked: Parked
   /** The calls that have thrown, in that order. */
   readonly failed: Call[] = []
+  isReplaying: boolean
   hasRunStep = false
+  /** Whether this run has done more than replay, and receive timeouts. */
+  hasAdvanced = false
   /** The positions at which the handler made the calls whose outcomes it has received. */
   readonly answeredPositions = new Set<number>()
   /** The latest position at which the handler called a sleep or wait that has since ended. */
@@ -70,6 +73,7 @@ export class StepRunner {
     this.settings = settings
     this.#lingerMs = stored.lingerMs ?? 0
     this.#leave = leave
+    this.isReplaying = stored.steps.length > 0
     this.history = new History(stored.steps)
     this.sequence = new Sequence(this.history, {
       onTick: () => this.#numberCalls(),
@@ -145,12 +149,14 @@ export class StepRunner {
   /** Runs a step's function. It never settles if the step has lost a race, and the attempt has ended without it. */
   async invoke(call: Call, run: () => Promise<unknown>): Promise<unknown> {
     this.hasRunStep = true
+    this.hasAdvanced = true
     call.state = 'running'
     try {
       return await this.journal.trace(call, run)
     } finally {
       call.state = 'open'
       this.#endIdle()
+      if (call.hasLost && !this.journal.isWritable) this.forget(call)
       if (!this.#active.has(call)) await new Promise(() => {})
     }
   }
@@ -193,7 +199,7 @@ export class StepRunner {
     await new Promise<void>((resolve) => (this.#onDrained = resolve))
     if (hasReturned && [...this.#declined.keys()].some(({ hasLost }) => !hasLost) && this.#state.name === 'running')
       this.#suspend()
-    if (this.#active.size > 0) this.journal.abort(new MillpondError('invalid_state', 'the handler has ended'))
+    if (this.#active.size > 0) this.journal.abortAtEnd()
     this.#active.clear()
     open.push(...this.parked.clear())
     for (const call of open) if (call.unwinds) call.reject(handlerEnded())
@@ -255,7 +261,8 @@ export class StepRunner {
   }
 
   #onEmpty(): void {
-    if (!this.#onDrained) for (const resume of this.#postponed.values()) resume()
+    this.isReplaying = false
+    for (const [call, resume] of this.#postponed) if (!this.#onDrained || call.kind === 'run') resume()
     this.#postponed.clear()
     for (const call of this.#active) if (call.state !== 'running' || !call.hasLost) return
     if (this.#state.name === 'halted') {
@@ -284,27 +291,29 @@ export class StepRunner {
   }
 
   async #suspendIfStill(idle: object): Promise<void> {
-    if (this.#idle === idle && (this.hasRunStep || !this.unsaved.hasOnlyWaits)) await this.unsaved.save()
+    // A timeout stays unsaved if it can, so that a manual retry waits again.
+    if (this.#idle === idle && (this.hasAdvanced || this.unsaved.hasFailureOrLoser)) await this.unsaved.save()
+    const mayBeEarly =
+      this.hasAdvanced && (this.#awaitedAt < this.sequence.position || (await hasSiblings(this.parked.calls)))
     if (this.#idle !== idle) return
-    if (!this.journal.skipTime) return this.#suspend()
+    if (!this.journal.skipTime) return this.#suspend(mayBeEarly ? RECHECK_MS : undefined)
     if (this.#declined.size > 0) throw [...this.#declined.values()][0]
     this.journal.skipTime(numbersOf(this.parked.calls))
     await this.parked.poll()
   }
 
-  #suspend(): void {
+  #suspend(resumeAfterMs?: number): void {
     const parked = this.parked.clear()
     const awaited = [...parked, ...this.#declined.keys()].filter(({ isAwaited }) => isAwaited)
     const unwound = awaited.filter((call) => call.unwinds || (call.kind === 'run' && this.#style !== 'pending'))
-    const suspension = new Suspension(this.journal, this.#lingerMs, unwound.length > 0)
+    const unwinds = unwound.length > 0 || (this.#declined.size > 0 && this.#style !== 'pending')
+    const suspension = new Suspension(this.journal, this.#lingerMs, unwinds)
     const { reason } = suspension
     this.#state = { name: 'suspended', suspension }
     const snooze = [...this.#declined.values()].find(Boolean)
     if (snooze) this.journal.decide(snooze)
-    else
-      this.journal.decide(reason, {
-        waitFor: this.#declined.size > 0 ? undefined : numbersOf(parked.filter(({ hasLost }) => !hasLost))
-      })
+    else if (this.#declined.size > 0) this.journal.decide(reason, {})
+    else this.journal.decide(reason, { waitFor: numbersOf(parked.filter(({ hasLost }) => !hasLost)), resumeAfterMs })
     if (this.#declined.size > 0) suspension.close()
     for (const call of [...unwound, ...parked.filter(({ unwinds }) => unwinds)]) call.reject(reason)
     const endsItself = suspension.unwinds && unwound.length === awaited.length && this.#unnumbered.size === 0

@@ -5,9 +5,14 @@
 
 import { endOfTick, now } from '../../base/clock.js'
 import { messageOf } from '../../base/errors.js'
+import { fieldOf } from '../../base/stored-error.js'
+import type { Call, Reaction } from './call.js'
 import { SuspendedError } from './errors.js'
 import type { Journal } from './types.js'
 
+/** A job that may have such a branch runs once more after this long, in case its worker ends before the wake. */
+export const RECHECK_MS = 60_000
+const FRAMES_MAX = 100
 const LINGER_MARGIN_MS = 1000
 /** A branch that still ends with each abort of the signal, after this long, waits for nothing else. */
 const ABORTED_LINGER_MAX_MS = 30_000
@@ -55,4 +60,28 @@ export class Suspension {
     if (this.unwinds) return delayMs < this.#lingerMs / 2
     return delayMs < LINGER_MARGIN_MS && this.#lingerMs >= ABORTED_LINGER_MAX_MS
   }
+}
+
+/** Returns whether one of these calls is in a branch of `Promise.all` or the like. */
+export async function hasSiblings(calls: Call[]): Promise<boolean> {
+  for (const reaction of calls.flatMap(({ reactions }) => reactions)) {
+    if (/async Promise\.(all|any)/.test(await asyncStackOf(reaction))) return true
+  }
+  return false
+}
+
+/** V8's async stack trace lists what awaits the running function. The probe never ends, so `reaction` is not called. */
+function asyncStackOf(reaction: Reaction): Promise<string> {
+  return new Promise((resolve) => {
+    const probe = async (): Promise<never> => {
+      await Promise.resolve()
+      const { stackTraceLimit } = Error
+      Reflect.set(Error, 'stackTraceLimit', FRAMES_MAX)
+      const error = new Error()
+      Reflect.set(Error, 'stackTraceLimit', stackTraceLimit)
+      resolve(String(fieldOf(error, 'stack')))
+      return new Promise(() => {})
+    }
+    void probe().then(reaction)
+  })
 }

@@ -56,8 +56,6 @@ export interface Journal {
   /** The job's part of an idempotency key. */
   readonly scope: string
   readonly job: { queue: string; retryCount: number }
-  /** The wall clock, in milliseconds. */
-  readonly time: number
   readonly timeoutMs: number
   readonly remainingMs: number
   /** Whether the worker is stopping. */
@@ -71,11 +69,13 @@ export interface Journal {
   /** Runs a step in its span. */
   trace<T>(key: StepKey, run: () => Promise<T>): Promise<T>
   /** Decides the attempt: it ends with `release`, or else as if the handler had thrown `reason`. */
-  decide(reason: unknown, release?: Pick<Settlement, 'waitFor' | 'stepFailure'>): void
+  decide(reason: unknown, release?: Pick<Settlement, 'waitFor' | 'resumeAfterMs' | 'stepFailure'>): void
   /** Lets the handler's error settle the job after all. */
   undecide(): void
   /** Aborts the handler's signal. */
   abort(reason: Error): void
+  /** Aborts it once middleware has returned, which could take that for a failure. */
+  abortAtEnd(): void
   /** Makes the job ready once it is suspended. Its later runs stay idle for `lingerMs` before they suspend it. */
   wake(lingerMs: number): Promise<void>
   /** Reports a warning about the job. */

@@ -18,10 +18,8 @@ export class Unsaved {
     this.#journal = journal
   }
 
-  /** Whether a later run could work all of it out again, from the times at which the waits ended. */
-  get hasOnlyWaits(): boolean {
-    const isPlainWait = ({ kind, replay }: Write) => kind !== 'run' && replay?.parsed === undefined
-    return this.#cancellations.length === 0 && [...this.outcomes.values()].every(isPlainWait)
+  get hasFailureOrLoser(): boolean {
+    return this.#cancellations.length > 0 || [...this.outcomes.keys()].some(({ kind }) => kind === 'run')
   }
 
   addCancellation(cancel: () => Promise<void>): void {

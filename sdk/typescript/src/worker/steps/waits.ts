@@ -1,8 +1,8 @@
-/** Sleeps, waits for signals, and the races that end them. */
+/** Sleeps and waits for signals. */
 
 import { hasCode, TerminalError } from '../../base/errors.js'
 import { parse, type StandardSchema } from '../../wire/schema.js'
-import { CallPromise, type Call } from './call.js'
+import type { Call } from './call.js'
 import { needsNewerServer } from './checks.js'
 import { SignalTimeoutError } from './errors.js'
 import type { Outcome, StepRunner } from './runner.js'
@@ -31,6 +31,7 @@ export class WaitSteps {
     const runner = this.#runner
     const { sequence } = runner
     this.#current.set(call, wait)
+    call.onLost = () => this.#cancel(call)
     const isCurrent = () => this.#current.get(call) === wait
     if (call.kind === 'wait') this.#warnIfShadowed(call)
     const received = runner.history.orderOf(call.stored)
@@ -49,25 +50,10 @@ export class WaitSteps {
     if (!isCurrent()) return
     const order = await sequence.arrive(call)
     const { outcome, replay } = await outcomeOf(call, wait.schema)
+    runner.hasAdvanced ||= call.stored?.state !== 'timed_out'
     const after = call.after?.stored?.number
     const receipt = { number: call.stored?.number, order, replay: after === undefined ? replay : { ...replay, after } }
     if (isCurrent()) runner.deliver(call, outcome, call.write(receipt))
-  }
-
-  /** Settles as the first of `branches` does, through `resultOf`, and ends the calls that nothing else awaits. */
-  race(branches: Promise<unknown>[], resultOf: (value: unknown, index: number) => unknown): Promise<unknown> {
-    const calls = branches.flatMap((branch) => CallPromise.callsOf(branch))
-    const first = Promise.race(branches.map((branch, index) => branch.then((value) => resultOf(value, index))))
-    for (const call of calls) call.isRacing = true
-    const ended = first.finally(() => {
-      for (const call of calls.splice(0)) {
-        if (call.state === 'delivered' || !call.isAwaited) continue
-        call.consumers -= 1
-        if (call.hasLost) this.#cancel(call)
-      }
-      this.#runner.sequence.schedule()
-    })
-    return CallPromise.of(calls, true, (resolve) => resolve(ended))
   }
 
   async #create(call: Call, wait: Wait, earlier: Promise<void> | undefined): Promise<void> {
@@ -77,9 +63,8 @@ export class WaitSteps {
     // The save starts at once, because a later one can contain a cancellation that waits for this request.
     await Promise.all([earlier, unsaved.save()])
     if (exists()) return
-    const deadline = call.stored?.state === 'cancelled' && call.stored.deadline
-    const durationMs = deadline ? Math.max(deadline.getTime() - journal.time, 0) : wait.durationMs
-    call.stored = await journal.store(call.write({ durationMs, order: 0 }))
+    call.stored = await journal.store(call.write({ durationMs: wait.durationMs, order: 0 }))
+    this.#runner.hasAdvanced = true
   }
 
   #cancel(call: Call): void {
@@ -113,7 +98,7 @@ export class WaitSteps {
     if (call.stored || earlier?.state !== 'open' || earlier === call || earlier.hasLost) return
     // The loser of a race began together with a call that has ended.
     if (!this.#runner.answeredPositions.has(earlier.position)) return
-    const remedy = 'if that one has lost a Promise.race, use job.race, which ends it'
+    const remedy = 'to end a wait that loses a race, pass it to job.race and to nothing else'
     this.#runner.journal.warn(`${call.label} began beside an earlier one, which gets the next signal; ${remedy}`)
   }
 }
