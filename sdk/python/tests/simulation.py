@@ -4,7 +4,6 @@ import asyncio
 import functools
 import inspect
 import json
-import selectors
 from copy import deepcopy
 from datetime import UTC, datetime, timedelta
 
@@ -17,17 +16,28 @@ EPOCH = datetime(2020, 1, 1, tzinfo=UTC)
 HOUR = 3600
 
 
-class SkippingSelector(selectors.SelectSelector):
+class SkippingSelector:
     """Advances the clock instead of waiting."""
 
-    def __init__(self, time=0.0):
-        super().__init__()
-        self.time = time
+    def __init__(self):
+        self.time = 0.0
 
     def select(self, timeout=None):
         assert timeout is not None and self.time < 1000 * HOUR, "the task hangs"
         self.time += timeout
         return []
+
+
+class VirtualLoop(asyncio.BaseEventLoop):
+    """It has no sockets, which would cost each run several system calls."""
+
+    def __init__(self, clock):
+        super().__init__()
+        self._selector = clock
+        self._process_events = self._write_to_self = lambda *_: None
+
+    def time(self):
+        return self._selector.time
 
 
 class Simulation:
@@ -89,11 +99,9 @@ class Simulation:
             self.execution = create()
             self.execution.run()
             return self.execution.settlement
-        self.clock = SkippingSelector(self.clock.time)
-        loop = asyncio.SelectorEventLoop(self.clock)
+        loop = VirtualLoop(self.clock)
         # Unlike the exception of a callback, that of a task which the handler has abandoned is expected.
         crashes = []
-        loop.time = lambda: self.clock.time
         loop.set_exception_handler(lambda _, event: crashes.append(event) if "handle" in event else None)
         real_clock = _clock._CLOCK
         _clock._CLOCK = (loop.time,)

@@ -48,7 +48,12 @@ class Oracle:
         self.binding = {}
         """By site, the outcomes on which a step has depended."""
         self.order = []
+        self.cancelled = []
+        self.lost = set()
+        """The sites of the cancelled steps that another step has followed."""
         self.keys = {}
+        self.succeeded = set()
+        """The sites whose functions have returned since the last crash, and whose results are therefore stored."""
         self.has_changed_path = False
         """Whether a deploy, or the retry of an error on which steps depended, has allowed other calls."""
 
@@ -65,12 +70,17 @@ class Oracle:
             self.expect(self.order[len(self.seen)] == site, f"order changed: {site} is out of place in {self.order}")
         self.seen.append((site, outcome))
 
-    def start_step(self, site, seen_count, *, is_positional):
+    def start_step(self, site, seen_count, cancelled, *, is_positional):
         if not (is_positional and self.has_changed_path):
             self.expect(site not in self.binding, f"ran again: {site} after {self.binding.get(site)}")
+        if not self.has_changed_path:
+            self.expect(site not in self.lost, f"ran again: {site} after its cancellation")
         if not is_positional:
+            self.expect(site not in self.succeeded, f"ran again: {site} after its success")
             key = current_step().idempotency_key
             self.expect(self.keys.setdefault(site, key) == key, f"key changed: {site}")
+            self.expect(len({*self.keys.values()}) == len(self.keys), f"key shared: {site}")
+        self.lost.update(cancelled)
         self.binding |= self.seen[:seen_count]
         if seen_count > len(self.order):
             self.order = [site for site, _ in self.seen[:seen_count]]
@@ -92,6 +102,7 @@ class World(Simulation):
         self.tries = Counter()
         self.final_sites = set()
         self.passed_on = set()
+        self.open_waits = set()
         self.version = 1
         self.has_crashed = False
 
@@ -119,8 +130,11 @@ class World(Simulation):
             if run == self.scenario.deploy_at_run:
                 self.version = 2
                 self.oracle.has_changed_path = True
+            if self.has_crashed:
+                self.oracle.succeeded.clear()
             self.has_crashed = False
             self.oracle.seen = []
+            self.oracle.cancelled = []
             self.passed_on = set()
             settlement = self.execute()
             if self.oracle.violations or (not self.has_crashed and self.ends_with(settlement)):
@@ -132,6 +146,13 @@ class World(Simulation):
         self.oracle.expect(all(isinstance(each, Declined | SignalTimeoutError) for each in errors), repr(errors))
         signals = [outcome for _, outcome in self.oracle.seen if outcome[0] == "signal"]
         self.oracle.expect(len(signals) == len(set(signals)), f"a signal arrived twice: {signals}")
+        # A wait that the task has abandoned, or that only an earlier attempt reached, can keep its signal.
+        if settlement.verb == "complete" and not (
+            self.open_waits or self.oracle.has_changed_path or self.job["retry_count"]
+        ):
+            self.oracle.expect(
+                len(signals) + len(self.journal.pending_signals) == self.signal_count, "a signal is lost"
+            )
         self.settle(settlement)
         self.oracle.retry(self.passed_on)
         if waits := [self.journal.steps[number] for number in settlement.fields.get("wait_for", [])]:
@@ -174,11 +195,13 @@ class World(Simulation):
 
     async def step(self, node, site):
         seen_count = len(self.oracle.seen)
+        cancelled = self.oracle.cancelled.copy()
         is_shared = node.name is not None
 
         def end(number):
             if number in node.fails_on:
                 raise Declined(site)
+            self.oracle.succeeded.add(site)
             return site
 
         async def end_later(number):
@@ -187,7 +210,7 @@ class World(Simulation):
 
         def function():
             if not self.has_crashed:
-                self.oracle.start_step(site, seen_count, is_positional=is_shared)
+                self.oracle.start_step(site, seen_count, cancelled, is_positional=is_shared)
                 self.tries[site] += 1
             return (end_later if node.seconds and self.scenario.is_async else end)(self.tries[site])
 
@@ -205,17 +228,27 @@ class World(Simulation):
         except Declined as error:
             receive("failure", error.args[0])
             raise
+        except asyncio.CancelledError:
+            self.oracle.cancelled.append(site)
+            raise
 
     async def wait(self, node, site):
         if not node.signal:
             await self.call(current_job(), "sleep_for", site, node.seconds)
             self.see(site, "slept")
             return
+        self.open_waits.add(site)
         try:
             data = await self.call(current_job(), "receive_signal", node.signal, timeout=node.seconds)
+        except asyncio.CancelledError:
+            if self.execution.context._steps.gate.is_open:
+                self.open_waits.remove(site)
+            raise
         except SignalTimeoutError:
+            self.open_waits.remove(site)
             self.see(site, "timeout", is_positional=True)
             raise
+        self.open_waits.remove(site)
         self.see(site, "signal", data, is_positional=True)
 
     async def run_first_signal(self, site):

@@ -7,11 +7,12 @@ import sys
 import threading
 import weakref
 from contextlib import suppress
+from datetime import timedelta
 
 import pytest
-from simulation import HOUR, Simulation
+from simulation import EPOCH, HOUR, Simulation
 
-from millpond import current_job, current_step
+from millpond import SnoozeError, current_job, current_step
 from millpond._steps.branches import Branches
 
 
@@ -52,7 +53,16 @@ async def waited(*branches):
     await asyncio.wait([asyncio.create_task(branch) for branch in branches])
 
 
-@pytest.mark.parametrize("together", [asyncio.gather, in_group, first_unawaited, as_completed, wrapped, waited])
+async def in_generator(*branches):
+    async def pages():
+        yield await waited(*branches)
+
+    return [page async for page in pages()]
+
+
+@pytest.mark.parametrize(
+    "together", [asyncio.gather, in_group, first_unawaited, as_completed, wrapped, waited, in_generator]
+)
 def test_a_job_is_suspended_as_soon_as_a_branch_has_finished_its_other_work(together):
     async def ask():
         await asyncio.sleep(10)
@@ -126,6 +136,86 @@ def test_branches_and_races_keep_their_order(monkeypatch, loop_is_opaque):
         return [*saved, winner.result()]
 
     assert Simulation(task).result() == [2, 1, "fast"]
+
+
+@pytest.mark.parametrize("first", "abc")
+def test_the_first_signal_wins_a_race_of_tasks_that_have_all_ended(first):
+    async def task():
+        job = current_job()
+        a, b, c = (asyncio.create_task(job.areceive_signal(name)) for name in "abc")
+        inner = asyncio.create_task(job.race([b, c]))
+        await step("work", asyncio.sleep, 1)
+        winner = await step("note", str, await job.race([a, inner]))
+        await nap()
+        return winner + await job.race([c, b, a])
+
+    world = Simulation(task)
+    for name in first + "abc":
+        world.signal(name, name)
+    assert world.result() == first * 2
+
+
+def test_a_deadline_that_has_passed_wins_against_later_signals():
+    async def task():
+        job = current_job()
+        deadline = EPOCH + timedelta(hours=1.5)
+        votes = []
+        while vote := await job.race([job.areceive_signal("vote"), job.asleep_until("close", deadline)]):
+            votes.append(vote)
+        return votes
+
+    world = Simulation(task)
+    for vote in "abcd":
+        world.signal("vote", vote)
+        world.skip()
+    assert world.result() == ["a", "b"]
+
+
+@pytest.mark.parametrize(("together", "try_count", "warning_count"), [(asyncio.gather, 3, 1), (in_group, 1, 0)])
+def test_a_retry_that_outlives_its_gather_is_reported(together, try_count, warning_count):
+    tries = []
+
+    async def task():
+        ship = current_job().using(retries=2, retry_delay=60).astep("ship", lambda: int(tries.append(None)))
+        try:
+            await together(ship, step("pay", int, "x"))
+        except* ValueError:
+            await step("refund")
+        for _ in range(3):
+            await nap()
+
+    world = Simulation(task)
+    world.result()
+    assert (len(tries), sum("gather() has raised" in line for line in world.logs)) == (try_count, warning_count)
+
+
+@pytest.mark.parametrize("timeout", [None, 60])
+def test_a_wait_with_only_an_asyncio_timeout_is_reported(timeout):
+    async def task():
+        async with asyncio.timeout(60):
+            await current_job().areceive_signal("go", timeout=timeout)
+
+    world = Simulation(task)
+    assert world.run() == world.run() == "suspend"
+    assert ["asyncio timeout" in line for line in world.logs] == [True] * (timeout is None)
+
+
+def test_a_redacted_token_and_a_snooze_that_repeats_nothing_are_reported():
+    def read():
+        error = OSError()
+        error.next_token = "page 2"
+        raise error
+
+    async def task():
+        with suppress(OSError):
+            await step("read", read)
+        await step("log")
+        raise SnoozeError(60)
+
+    world = Simulation(task)
+    assert world.run() == world.run() == "release"
+    redacted, stuck = world.logs
+    assert "next_token" in redacted and "snoozes after the stored failure of 'read'" in stuck
 
 
 def test_a_retry_gives_each_branch_its_own_finally_and_repeats_no_shared_one():

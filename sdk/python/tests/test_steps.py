@@ -12,7 +12,7 @@ from contextlib import suppress
 from datetime import UTC, date, datetime, timedelta
 
 import pytest
-from support import WAIT, eventually, extend_tasks, failure, finish, ran_once, runs, started
+from support import UNHURRIED_STOP, WAIT, eventually, extend_tasks, failure, finish, ran_once, runs, started
 
 from millpond import Millpond, MillpondError, SignalTimeoutError, current_job, current_step
 
@@ -521,7 +521,37 @@ def test_a_stopping_worker_releases_its_job_between_steps(tasks, worker, concurr
     assert ran_once(handle) and len(runs("a")) == len(runs("b")) == 1
 
 
-def test_a_branch_that_outlives_its_suspended_task_wakes_the_job(tasks, worker):
+def test_a_stopping_worker_lets_a_transaction_around_steps_commit(tasks, worker):
+    extend_tasks("""
+        import sqlite3
+
+        def pay(database, name):
+            database.execute("insert into paid values (?)", [name])
+            record(name)
+            while not current_job()._is_stopping:
+                time.sleep(0.02)
+
+        @app.task
+        def stepped(names):
+            with sqlite3.connect("shop.db") as database:
+                database.execute("create table if not exists paid (name)")
+                for name in names:
+                    current_job().step(name, pay, database, name)
+            return current_job().step("count", lambda: len(database.execute("select * from paid").fetchall()))
+    """)
+    first = worker("--shutdown-timeout", "3600")
+    handle = send_stepped(tasks.app, "ab")
+    started("a")
+    first.terminate()
+    assert first.wait(WAIT) == 0 and list(states(handle)) == ["a", "b"]
+    worker()
+    assert handle.result(WAIT) == 2
+
+
+@pytest.mark.parametrize("worker_stops", [False, True])
+def test_a_branch_that_outlives_its_suspended_task_wakes_the_job(tasks, worker, worker_stops):
+    extend_tasks(UNHURRIED_STOP)
+    extend_tasks(f"from millpond._worker import child; child._WAKE_WAIT = process._EXIT_WAIT = {WAIT}")
     extend_tasks("""
         async def ask(job):
             while not Path("query.open").exists():
@@ -533,8 +563,12 @@ def test_a_branch_that_outlives_its_suspended_task_wakes_the_job(tasks, worker):
             asking = asyncio.create_task(ask(current_job()))
             return await current_job().areceive_signal("answer")
     """)
-    worker()
+    first = worker()
     handle = send_stepped(tasks.app, "a")
     eventually(lambda: "waiting_for" in handle.get().raw)
+    if worker_stops:
+        first.terminate()
+        assert first.wait(WAIT) == 0
+        worker()
     finish("query")
     assert handle.result(WAIT) == 7 and ran_once(handle)

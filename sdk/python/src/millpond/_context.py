@@ -408,6 +408,9 @@ async def cancellable(awaitable: Awaitable[object]) -> object:
     try:
         return await awaitable
     finally:
+        if context._is_cancelled and context._coroutine:
+            # Since Python 3.13, a TaskGroup that raises an error leaves the cancellation pending for the next await.
+            context._coroutine.uncancel()
         context._coroutine = None
         context._note_end()
         if context._steps:

@@ -5,6 +5,7 @@ import functools
 import time
 from collections.abc import Callable, Coroutine, Generator
 from contextlib import suppress
+from contextvars import Context
 from dataclasses import dataclass
 from typing import Any, ParamSpec, Protocol, TypeAlias, TypeVar, cast
 
@@ -52,8 +53,9 @@ class Shielded:
                 ended.set()
 
         task = asyncio.create_task(finish())
-        # It can be cancelled before it starts.
-        task.add_done_callback(lambda _: ended.set())
+        # It can be cancelled before it starts. In the job's context, the callback would look like a branch that can run,
+        # and each step's result would wait for it.
+        task.add_done_callback(lambda _: ended.set(), context=Context())
         try:
             await ended.wait()
         except asyncio.CancelledError:

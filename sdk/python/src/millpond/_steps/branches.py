@@ -5,6 +5,8 @@ suspension and loses no work.
 """
 
 import asyncio
+import gc
+import inspect
 from collections.abc import Callable, Container
 from contextvars import Context
 from enum import IntEnum
@@ -32,12 +34,15 @@ class Branches:
     def can_run(self) -> bool | None:
         """Returns whether the loop is about to run code of the job, or None for a loop that hides that, like uvloop."""
         ready = getattr(self.loop, "_ready", None)
-        return None if ready is None else any(self._is_own(handle._context) for handle in ready.copy())
+        return None if ready is None else any(self._is_own(handle._context) for handle in [*ready])
 
     def activities(self, in_calls: Container[object]) -> dict[object, Activity]:
         """Returns what each task does, apart from those in `in_calls`."""
-        tasks = [task for task in asyncio.all_tasks(self.loop) if task not in in_calls and self._owns(task)]
-        return {task: self._activity(task) for task in tasks}
+        return {task: self._activity(task) for task in self.tasks(in_calls)}
+
+    def tasks(self, excluded: Container[object] = ()) -> list[asyncio.Task[Any]]:
+        tasks = (task for task in asyncio.all_tasks(self.loop) if task not in excluded)
+        return [task for task in tasks if task is self.main or self._owns(task)]
 
     def is_awaited(self, task: asyncio.Task[Any]) -> bool:
         return task is self.main or any(
@@ -55,7 +60,7 @@ class Branches:
 
     def _activity(self, task: asyncio.Task[Any]) -> Activity:
         future = getattr(task, "_fut_waiter", None)
-        frames = _frames(task)
+        frames = frames_of(task)
         if future is not None and not future.done():
             if self._is_branch(future) or any(map(self._joins_branches, frames[-2:])):
                 return Activity.BLOCKED
@@ -88,15 +93,33 @@ def has_unread_exception(task: asyncio.Task[Any] | None) -> bool:
     return bool(getattr(task, "_log_traceback", False))
 
 
+def has_outlived_gather(task: asyncio.Task[Any] | None) -> bool:
+    """Returns whether only a `gather` that has already raised refers to the task."""
+    joins = [
+        inspect.getclosurevars(callback).nonlocals.get("outer") if inspect.isfunction(callback) else None
+        for callback, _ in _callbacks(task)
+    ]
+    return bool(joins) and all(asyncio.isfuture(join) and join.done() for join in joins)
+
+
+def has_timeout(task: asyncio.Task[Any]) -> bool:
+    """Returns whether the task is inside `asyncio.timeout`, which `wait_for` uses since Python 3.12."""
+    owners = (getattr(timer._callback, "__self__", None) for timer in getattr(task.get_loop(), "_scheduled", ()))
+    return any(isinstance(owner, asyncio.Timeout) and getattr(owner, "_task", None) is task for owner in owners)
+
+
 def _callbacks(future: object) -> list[tuple[object, Context]]:
     return getattr(future, "_callbacks", None) or []
 
 
-def _frames(task: asyncio.Task[Any]) -> list[FrameType]:
+def frames_of(task: asyncio.Task[Any]) -> list[FrameType]:
     """Returns the frames of the coroutines that await each other, outermost first."""
     frames = []
     coroutine: Any = task.get_coro()
-    while frame := getattr(coroutine, "cr_frame", None):
+    while frame := getattr(coroutine, "cr_frame", None) or getattr(coroutine, "ag_frame", None):
         frames.append(frame)
-        coroutine = coroutine.cr_await
+        coroutine = getattr(coroutine, "cr_await", None) or getattr(coroutine, "ag_await", None)
+        if type(coroutine).__name__ in ("async_generator_asend", "async_generator_athrow"):
+            # These have no attribute for their generator.
+            coroutine = next(filter(inspect.isasyncgen, gc.get_referents(coroutine)), None)
     return frames

@@ -63,7 +63,8 @@ class Call:
     @property
     def arrival(self) -> tuple[datetime, float, int]:
         """Sorts the sleeps and waits that have ended."""
-        time = datetime.fromisoformat(self.entry.get("signal_time") or self.entry["end_time"])
+        due = replay_of(self.entry).get("due")
+        time = datetime.fromisoformat(due or self.entry.get("signal_time") or self.entry["end_time"])
         return time, self.entry.get("signal_number", float("inf")), self.position
 
     def adopt(self, entry: Wire) -> None:

@@ -137,6 +137,13 @@ def attributes_of(value: object) -> dict[str, Any]:
     return {name: item for name, item in found.items() if not name.startswith("__")}
 
 
+def redacted_tokens(error: BaseException) -> list[str]:
+    """Returns the redacted fields that may be no credential, such as `next_token`."""
+    return [
+        name for name, value in attributes_of(error).items() if name.lower().endswith("token") and value == _REDACTED
+    ]
+
+
 def _is_secret(name: object, value: object) -> bool:
     text = name.decode("latin-1") if isinstance(name, bytes) else name
     return isinstance(text, str) and value is not None and not isinstance(value, bool) and is_secret_name(text)

@@ -91,6 +91,8 @@ class Failures:
         runs_again = bool(repeated) and all(is_old) and may_run_again
         if not isinstance(error, SnoozeError):
             self._warn(calls, repeated, unknown if runs_again else [], has_run_steps)
+        elif not calls and not has_run_steps:
+            self._warn_of_snooze()
         yield from self._show([_superseded(write) for write in self._writer.unsaved if _is_real_failure(write)])
         named = [call.entry for call in calls if call.entry and (call in repeated or call.entry.get("final"))]
         return Blame(self._store.supersede(named), calls[0].key.name if calls else None, is_final, runs_again)
@@ -123,6 +125,13 @@ class Failures:
             self._writer.warn(
                 f"the attempt failed after the stored failure or timeout of {stuck[-1].key.name!r}, which no retry "
                 "repeats; retry(discard_steps=True) runs the job from the start"
+            )
+
+    def _warn_of_snooze(self) -> None:
+        if stuck := [call for call in self._calls if call.is_replayed and call.key.kind == "run"]:
+            self._writer.warn(
+                f"the job snoozes after the stored failure of {stuck[-1].key.name!r}, which does not run again; to repeat "
+                "it, raise the SnoozeError from its error"
             )
 
     def _passed_on(self, error: BaseException) -> list[Call]:

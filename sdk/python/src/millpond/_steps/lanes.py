@@ -11,6 +11,7 @@ import math
 from collections.abc import Iterator
 from contextlib import AbstractContextManager, contextmanager, nullcontext, suppress
 from contextvars import Context
+from weakref import WeakKeyDictionary
 
 from .._clock import now
 from .._operation import Operation, Sleep
@@ -25,7 +26,7 @@ GRACE = 2.0
 """How long the run waits for a branch that may be about to call a step."""
 
 # It is limited because a heartbeat that never ends looks like a slow query.
-_BUSY_WAIT = 30.0
+BUSY_WAIT = 30.0
 # The iterations of the loop after which a reaction counts as complete. A branch can spin on `sleep(0)`.
 _TURNS_MAX = 64
 
@@ -77,7 +78,7 @@ class Lane:
 
     def patience(self, activity: Activity, since: float) -> float:
         """Returns the time until which the run waits for branches that are not in a call."""
-        seconds = max(_BUSY_WAIT if activity is Activity.BUSY else GRACE, self._journal.linger) if activity else 0
+        seconds = max(BUSY_WAIT if activity is Activity.BUSY else GRACE, self._journal.linger) if activity else 0
         return self._gate.context._time_after(since, seconds)
 
 
@@ -97,6 +98,8 @@ class LoopLane(Lane):
         self._working: dict[Call, int] = {}
         """With the cancellations that each call's task had before."""
         self._creating: set[Call] = set()
+        self._last_orders: WeakKeyDictionary[object, float] = WeakKeyDictionary()
+        """By task, the order of its latest outcome."""
         self._replayed_order = 0
         self._skips_gaps = False
         self._held_since = math.inf
@@ -150,6 +153,15 @@ class LoopLane(Lane):
             self.hold(call)
             yield from self._park(call)
         yield from super().deliver(call)
+        if call.task and call.task is not self.branches.main:
+            self._last_orders[call.task] = call.order or 0
+
+    def last_order(self, task: object) -> float:
+        return self._last_orders.get(task, math.inf)
+
+    def note_winner(self, task: object) -> None:
+        """The caller can itself be a contestant of another race."""
+        self._last_orders[asyncio.current_task()] = self.last_order(task)
 
     def deliver_cancellation(self, call: Call) -> Operation[None]:
         """A TaskGroup cancels in no fixed order, and a running function takes longer to stop than a replayed one."""
@@ -250,6 +262,8 @@ class LoopLane(Lane):
         return False
 
     def _has_gap(self, call: Call | None) -> bool:
+        if self._journal.is_empty:
+            return False
         below = math.inf if not call or call.order is None else call.order
         with self._gate.lock:
             return not self._skips_gaps and self._journal.has_gap(self._replayed_order, below)

@@ -21,6 +21,7 @@ from .writer import Writer
 _PARTS_MAX = 100
 _TEXT_LENGTH_MAX = 1000
 _DEPTH_MAX = 4
+_SORTED_KEYS_MAX = 1000
 
 
 class _WatchedStep(StepContext):
@@ -124,12 +125,14 @@ def _parts(value: Any, depth: int) -> Iterator[str | None]:
         yield hex(value)
     elif value is None or issubclass(kind, float | UUID | date | Decimal | PurePath):
         yield str(value)
-    elif depth >= _DEPTH_MAX:
+    elif depth >= _DEPTH_MAX or (issubclass(kind, dict) and len(value) > _SORTED_KEYS_MAX):
         yield None
-    elif issubclass(kind, list | tuple | dict):
-        # The order of a dict can come from a set, and so differ between processes.
-        items = [value[key] for key in sorted(value, key=str)[:_PARTS_MAX]] if issubclass(kind, dict) else value
-        for item in items:
+    elif issubclass(kind, dict):
+        # The order of a dict can come from a set, and so differ between processes. Another thread can change it.
+        for _, item in sorted(dict.items(value), key=lambda pair: str(pair[0])):
+            yield from _parts(item, depth + 1)
+    elif issubclass(kind, list | tuple):
+        for item in value:
             yield from _parts(item, depth + 1)
     elif hasattr(kind, "_meta") and hasattr(kind, "pk"):
         yield from _parts(value.pk, depth + 1)

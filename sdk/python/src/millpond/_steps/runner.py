@@ -14,6 +14,7 @@ from .._errors import JobSuspended, MillpondError, TerminalError, invalid_field,
 from .._operation import Operation, Sleep
 from .._records import Wire
 from .._step_call import running_step
+from .blocks import can_unwind
 from .branches import Branches
 from .call import Call, current_task
 from .failures import Blame, Failures
@@ -55,6 +56,11 @@ class Steps:
         if is_async:
             lane = LoopLane(self.gate, self.journal, Branches(self.context._branch_test(), self.context._coroutine))
         return self._lanes.setdefault(owner, lane or Lane(self.gate, self.journal))
+
+    def can_unwind(self, lane: Lane) -> bool:
+        """Returns whether a suspension here leaves the effects of the stored steps in place."""
+        branches = lane.branches if isinstance(lane, LoopLane) else None
+        return len(self._lanes) == 1 and can_unwind(branches, self.journal.calls.copy().values())
 
     def keep_input(self, parsed: Wire) -> None:
         # An older server reports the first thing that it does not know, which must be a field.

@@ -14,7 +14,9 @@ from .._records import Wire
 from .._step_call import StepCall
 from .._wire.stored_error import stored_error
 from .._wire.typed import result_types
+from .branches import has_outlived_gather
 from .call import Call, replay_of
+from .error_fields import redacted_tokens
 from .lanes import CHECK_INTERVAL, GRACE, Lane
 from .replayed_error import dump_error, load_error
 from .results import Results
@@ -74,7 +76,7 @@ class _Step:
             while call.order is None:
                 if call.state == "pending":
                     self._steps.failures.note_retry(call)
-                yield from self._steps.suspension.until_one_ends(self._lane, [call])
+                    yield from self._steps.suspension.until_one_ends(self._lane, [call])
                 yield from self._try()
             yield from self._lane.deliver(call)
         except asyncio.CancelledError as cancellation:
@@ -83,7 +85,7 @@ class _Step:
             raise
         if call.state == "completed":
             return self._results.load(call.entry)
-        error = load_error(call.entry, self._context._rules.errors) if self._error is None else self._error
+        error = self._replayed_error() if self._error is None else self._error
         if call.state == "absent":
             self._steps.defer(Write(call, self._failure(error) | {"order": call.order}))
         self._steps.failures.add(call, error)
@@ -94,10 +96,31 @@ class _Step:
     def _was_interrupted(self) -> bool:
         return self._call.is_replayed and "cancelled_after" in replay_of(self._call.entry)
 
+    def _may_release(self) -> bool:
+        """A task has to expect a suspension at a step with retries, but not at any other."""
+        return bool(self._options.retries) or self._steps.can_unwind(self._lane)
+
+    def _replayed_error(self) -> BaseException:
+        error = load_error(self._call.entry, self._context._rules.errors)
+        for field in redacted_tokens(error):
+            self._steps.writer.warn(
+                f"the field {field} of the stored error of step {self._name!r} is redacted; if the task needs it, return "
+                "it from the step",
+                f"redacted {self._name} {field}",
+            )
+        return error
+
     def _try(self) -> Operation[None]:
         call = self._call
         yield from self._lane.start(call)
-        yield from self._steps.suspension.hold_while_stopping(self._lane, call)
+        if self._context._is_stopping:
+            yield from self._steps.suspension.hold_while_stopping(self._lane, call, self._may_release)
+        if self._options.retries and call.entry and has_outlived_gather(call.task):
+            self._steps.writer.warn(
+                f"step {self._name!r} is retried although its gather() has raised; before you compensate, cancel the "
+                "other branches with a TaskGroup, or await them with return_exceptions=True",
+                f"gather {self._name}",
+            )
         with self._lane.working(call):
             yield from self._steps.writer.flush_before(call)
             self._gate.check_verdict()

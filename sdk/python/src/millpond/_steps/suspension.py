@@ -1,19 +1,21 @@
 """Polls the pending sleeps, waits and retries of a run, and suspends the job once it has nothing else to do."""
 
+import asyncio
 import math
 import sys
 from collections.abc import Callable
 from contextlib import suppress
 from datetime import UTC, datetime
+from weakref import WeakSet
 
 from .._clock import now
 from .._errors import MillpondError, TerminalError, leaves
-from .._operation import Operation
+from .._operation import Operation, arun
 from .branches import Activity
 from .call import Call, Park, current_branch
 from .gate import Gate
 from .journal import Journal
-from .lanes import CHECK_INTERVAL, GRACE, Lane, LoopLane
+from .lanes import BUSY_WAIT, CHECK_INTERVAL, GRACE, Lane, LoopLane
 from .store import InlineSteps, ServerSteps
 from .writer import POLL_INTERVAL, Writer
 
@@ -21,6 +23,14 @@ _REFRESH_INTERVAL = 1.0
 # A branch that calls a step this soon after a suspension may only be reacting to it.
 _REACTION_TIME = 0.1
 _ADVICE = "put slow work beside a sleep or wait in a step"
+
+# The context of each such branch keeps its entry alive.
+_with_working_branches: "WeakSet[Suspension]" = WeakSet()
+
+
+async def wake_unfinished_jobs() -> None:
+    """Wakes the suspended jobs whose branches are about to end with this process, and so can never wake them."""
+    await asyncio.gather(*(arun(each.wake_for_lost_branch()) for each in list(_with_working_branches)))
 
 
 class Suspension:
@@ -53,11 +63,13 @@ class Suspension:
             self._refresh_at = min(self._refresh_at, *map(_next_refresh, calls))
             yield from self._wait(lane, calls, lambda: all(call.state == "pending" for call in calls))
 
-    def hold_while_stopping(self, lane: Lane, call: Call) -> Operation[None]:
+    def hold_while_stopping(self, lane: Lane, call: Call, may_release: Callable[[], bool]) -> Operation[None]:
         """A stopping worker starts no step, unless the task has ended, so that no later run would."""
         context = self._gate.context
-        if context._is_stopping:
-            yield from self._wait(lane, [call], lambda: not context._has_ended)
+        yield from self._wait(lane, [call], lambda: not context._has_ended and may_release())
+        # A step that was held earlier must not release the job in the middle of this branch's block.
+        for held in self.waiting.copy():
+            held.wake()
 
     def has_abandoned_wait(self, lane: Lane, name: str) -> bool:
         tasks = (call.task for call in self.waiting.copy() if call.key[:2] == ("wait", name))
@@ -87,6 +99,13 @@ class Suspension:
                 self._gate.resume_at_once()
                 return
         self._writer.warn(f"a branch could not go on, because the job was already suspended; {_ADVICE}")
+
+    def wake_for_lost_branch(self) -> Operation[None]:
+        """Wakes a job at most once, because the branch can be a heartbeat that never ends."""
+        is_working = any(isinstance(task, asyncio.Task) and not task.done() for task in self._working)
+        if is_working and self._may_leave_work and now() < self._suspended_at + self._gate.context._timeout:
+            self._linger = BUSY_WAIT
+            yield from self.wake_for_late_branch(is_settled=True)
 
     def free(self) -> None:
         if not self._may_leave_work:
@@ -173,6 +192,8 @@ class Suspension:
         self._may_leave_work = activity >= Activity.BACKGROUND
         self._unwinding.update(task for task, each in activities.items() if each < Activity.BACKGROUND)
         self._working = activities.keys() - self._unwinding
+        if self._working:
+            _with_working_branches.add(self)
         return True
 
 

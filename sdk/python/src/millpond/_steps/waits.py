@@ -5,7 +5,7 @@ import contextvars
 from collections.abc import Awaitable, Callable, Iterable, Mapping
 from contextlib import suppress
 from datetime import UTC, datetime
-from typing import Any, TypeVar
+from typing import Any, TypeVar, cast
 
 from .._errors import MillpondError, SignalTimeoutError, TerminalError, delay_seconds, invalid_field
 from .._operation import Operation, Shielded
@@ -13,8 +13,9 @@ from .._options import Duration, duration
 from .._records import Wire
 from .._wire.snapshot import Unsupported, restore, snapshot
 from .._wire.typed import load_as
+from .branches import has_timeout
 from .call import Call, replay_of
-from .lanes import Lane
+from .lanes import Lane, LoopLane
 from .runner import Steps
 from .writer import Write
 
@@ -26,6 +27,9 @@ _racing: contextvars.ContextVar[Steps | None] = contextvars.ContextVar("millpond
 
 def sleep(steps: Steps, lane: Lane, name: str, length: Duration | datetime) -> Operation[None]:
     fields = steps.gate.checked(f"sleep {name!r}:", lambda: _length("duration", length))
+    if isinstance(length, datetime) and length < datetime.now(UTC):
+        # It ends only now, but must win a race against the signals that were sent after its time.
+        fields["replay"] = {"due": length.isoformat()}
     yield from _first_of(steps, lane, "sleep", [name], fields)
 
 
@@ -66,6 +70,7 @@ async def race(steps: Steps, contestants: Mapping[K, Awaitable[T]]) -> tuple[K, 
     """Returns the first to end, once the others have been cancelled. Tasks that the caller has created go on."""
     if not contestants:
         steps.gate.fail("race() needs at least one step, sleep or wait")
+    lane = cast(LoopLane, steps.lane(is_async=True))
     token = _racing.set(steps)
     try:
         tasks = {key: asyncio.ensure_future(each) for key, each in contestants.items()}
@@ -74,7 +79,9 @@ async def race(steps: Steps, contestants: Mapping[K, Awaitable[T]]) -> tuple[K, 
     own = [task for key, task in tasks.items() if task is not contestants[key]]
     try:
         await asyncio.wait(tasks.values(), return_when=asyncio.FIRST_COMPLETED)
-        winner = next(key for key, task in tasks.items() if task.done())
+        # Several of the caller's tasks can have ended before the race.
+        winner = min((key for key, task in tasks.items() if task.done()), key=lambda key: lane.last_order(tasks[key]))
+        lane.note_winner(tasks[winner])
     finally:
         for task in own:
             task.cancel()
@@ -87,12 +94,14 @@ async def race(steps: Steps, contestants: Mapping[K, Awaitable[T]]) -> tuple[K, 
 def _first_of(steps: Steps, lane: Lane, kind: str, names: list[str], fields: Wire) -> Operation[Call]:
     calls = yield from steps.open(lane, kind, names)
     is_race = len(calls) > 1 or _racing.get() is steps
+    if is_race:
+        fields = fields | {"replay": fields.get("replay", {}) | {"race": True}}
     try:
         if replayed := [call for call in calls if call.is_replayed]:
             winner = min(replayed, key=lambda call: call.order or 0)
         else:
             if absent := [call for call in calls if call.state == "absent"]:
-                yield from _create(steps, lane, absent, fields | {"replay": {"race": True}} if is_race else fields)
+                yield from _create(steps, lane, absent, fields)
             yield from steps.suspension.until_one_ends(lane, calls)
             winner = min((call for call in calls if call.state != "pending"), key=lambda call: call.arrival)
         yield from lane.deliver(winner)
@@ -120,6 +129,12 @@ def _create(steps: Steps, lane: Lane, calls: list[Call], fields: Wire) -> Operat
             f"an earlier wait for {first.key.name!r}, which nothing awaits, takes the next signal; cancel its task, "
             "or use job.race()",
             f"abandoned {first.key.name}",
+        )
+    if "duration" not in fields and first.task and has_timeout(first.task):
+        steps.writer.warn(
+            f"an asyncio timeout cannot end the wait for {first.key.name!r} once the job is suspended; pass `timeout` to "
+            "the wait",
+            f"timeout {first.key.name}",
         )
     with lane.working(first):
         steps.gate.check_open()
