@@ -38,6 +38,7 @@ test('a step whose error is logged in a step and passed on is retried, with a wa
   for (const wrap of [
     (error) => error,
     (cause) => new Error('own', { cause }),
+    ({ message }) => new Error(`cannot ship: ${message}`),
     (error) => new AggregateError([error])
   ]) {
     const ship = failing(2)
@@ -164,6 +165,7 @@ test('a replayed error has its class, fields and cause, and no credentials', asy
     response = { data: { reason: '$funds', at: new Date(0) }, headers: new Headers({ 'retry-after': '5' }) }
     request = new Response(null, { status: 418, headers: { authorization: 'hunter2' } })
     self = this
+    body = Buffer.from([0, 255])
     codes = new Set([1])
     nextToken = 'hunter2'
     get status() {
@@ -200,21 +202,57 @@ test('a replayed error has its class, fields and cause, and no credentials', asy
     request.status
   ]
   assert.deepEqual([seen(error), others], [seen(thrown[0]), thrown.slice(1)])
-  assert.deepEqual(error.codes, new Set([1]))
+  assert.deepEqual([error.codes, error.body], [thrown[0].codes, thrown[0].body])
   assert.match(await logOf(handle), /field nextToken of the stored error of step "pay" is redacted/)
   assert.doesNotMatch(JSON.stringify(await handle.steps()), /hunter2/)
 })
 
-test('a passed-on error of an unknown class runs its step again without an attempt', async () => {
-  const task = declare((_, job) => job.step('pay', () => 'again'), { retryLimit: 0 })
+/** Returns a job whose step `card` has failed in another process, followed by `reactions`. */
+async function failedElsewhere(classes, reactions, handler) {
+  const task = declare((_, job) => handler(job), { retryLimit: 0 })
   const handle = await task.enqueue()
   const [job] = await task.queue.fetch()
-  const replay = { thrown: { message: 'no', $classes: ['Elsewhere', 'Error'] }, retryCount: 0 }
-  const step = { id: job.id, lease_generation: job.leaseGeneration, name: 'pay', order: 1, error: {}, replay }
-  await server.client.registry.session.steps.store(task.name, JSON.stringify(step))
+  const failure = { name: 'card', error: {}, replay: { thrown: { message: 'no', $classes: classes }, retryCount: 0 } }
+  for (const [index, step] of [failure, ...reactions.map((name) => ({ name, replay: { after: 0 } }))].entries()) {
+    const write = { id: job.id, lease_generation: job.leaseGeneration, order: index + 1, ...step }
+    await server.client.registry.session.steps.store(task.name, JSON.stringify(write))
+  }
   await task.queue.release(job)
+  return handle
+}
+
+test('instanceof finds the undeclared class of a replayed error, and is unchanged for others', async () => {
+  class Payment extends TerminalError {}
+  class Other extends Error {}
+  class Declined extends Payment {
+    describe() {
+      return `declined: ${this.message}`
+    }
+  }
+  const inspect = (error) => [
+    ...[Other, Payment, Declined, TypeError].map((type) => error instanceof type),
+    error.describe()
+  ]
+  const handle = await failedElsewhere(['Declined', 'Payment', 'TerminalError', 'Error'], [], (job) =>
+    job.step('card', () => {}).catch(inspect)
+  )
+  assert.deepEqual(
+    [(await drained(handle)).output, await logOf(handle)],
+    [[false, true, true, false, 'declined: no'], '']
+  )
+  assert.deepEqual(
+    [new Other(), new Error(), null].map((value) => value instanceof Other),
+    [true, false, false]
+  )
+})
+
+test('a passed-on error of an unknown class runs its step again without an attempt, but not after a fallback', async () => {
+  const handler = (job) => job.step('card', () => 'again')
+  const handle = await failedElsewhere(['Renamed', 'Error'], [], handler)
   assert.equal((await drained(handle)).output, 'again')
-  assert.match(await logOf(handle), /undeclared class Elsewhere; add it to the option errors/)
+  assert.match(await logOf(handle), /"card".*option errors/)
+  const paid = await failedElsewhere(['Renamed', 'Error'], ['wallet'], handler)
+  assert.match((await drained(paid)).output.message, /"card", which an earlier run handled; add its class/)
 })
 
 test('a failed step that nothing awaits is reported and listed', async () => {

@@ -2,10 +2,12 @@
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
+import * as timers from 'node:timers'
 import { setTimeout } from 'node:timers/promises'
 import { SuspendedError, TerminalError } from 'millpond'
 import { z } from 'zod'
 
+import { useClock } from '../dist/base/clock.js'
 import { declare, drained, enqueue, failing, finished, HOUR, logOf, server, statesOf } from './support/step-tasks.mjs'
 import { eventually } from './support/wait.mjs'
 
@@ -176,25 +178,40 @@ for (const wait of ['receiveSignal', 'waitForSignal']) {
   }
 }
 
-for (const isReleasedStyle of [true, false])
-  test(`a stopping worker releases the job between steps${isReleasedStyle ? ', through finally' : ''}`, async () => {
+const STOPS = {
+  'releases the job between steps': { waits: true, passedMs: 0, before: [] },
+  'lets a handler of plain steps go on briefly': { waits: false, passedMs: 0, before: ['second', 'closed'] },
+  'then releases its job through finally': { waits: false, passedMs: 200_000, before: ['closed'] }
+}
+let skippedMs = 0
+useClock({ ...timers, now: () => performance.now() + skippedMs })
+
+for (const [name, { waits, passedMs, before }] of Object.entries(STOPS)) {
+  test(`a stopping worker ${name}`, async () => {
     const seen = []
     let stopping
-    const task = declare(async (_, job) => {
-      if (!isReleasedStyle) await job.sleepFor('now', 0)
+    const handler = async (_, job) => {
+      if (waits) await job.sleepFor('now', 0)
       await job.step('first', async () => {
         seen.push('first')
-        stopping = (await starting).stop()
+        stopping = (await starting).stop({ timeoutMs: 1_000_000 })
+        await setTimeout(0)
+        skippedMs += passedMs
       })
       await job.step('second', () => seen.push('second')).finally(() => seen.push('closed'))
-    })
+    }
+    const task = declare(handler)
     const starting = server.client.work({ tasks: [task], handleSignals: false })
     const handle = await task.enqueue()
     await eventually('the stop begins', () => Boolean(stopping))
     await stopping
-    assert.deepEqual(seen.splice(0), isReleasedStyle ? ['first', 'closed'] : ['first'])
-    assert.deepEqual([(await drained(handle)).retryCount, seen], [0, ['second', 'closed']])
+    assert.deepEqual(seen, ['first', ...before])
+    assert.deepEqual(
+      [(await drained(handle)).retryCount, seen.filter((each) => each !== 'closed')],
+      [0, ['first', 'second']]
+    )
   })
+}
 
 test('a manual retry repeats timed-out waits, unless a step has started since', async () => {
   for (const compensates of [false, true]) {

@@ -32,7 +32,7 @@ def handle() -> str:
                 case ["log", text]:
                     job.log(text)
                 case ["step", text]:
-                    job.step(text, lambda: control.sendall(b"step\n"))
+                    job.using(retries=0).step(text, lambda: control.sendall(b"step\n"))
                 case ["parents"]:
                     job.parent_outputs()
                 case ["add"] if job.batch:

@@ -23,7 +23,7 @@ async function handle(id, { signal, log, step, parentOutputs, batch }) {
     if (command === 'return') return text
     if (command === 'throw') throw new Error(text)
     if (command === 'log') log(text)
-    if (command === 'step') await step(text, () => send('step'))
+    if (command === 'step') await step(text, () => send('step'), { retries: 0 })
     if (command === 'parents') await parentOutputs()
     if (command === 'add') await batch.add([{ queue: 'q', delayMs: 3_600_000 }])
   }

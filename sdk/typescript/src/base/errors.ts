@@ -74,7 +74,7 @@ export function shareBetweenCopies(type: { prototype: object }, name: string): v
   Object.defineProperty(type.prototype, brand, { value: true })
   Object.defineProperty(type, Symbol.hasInstance, {
     value(this: unknown, value: unknown): boolean {
-      if (this !== type) return Function.prototype[Symbol.hasInstance].call(this, value)
+      if (this !== type) return Error[Symbol.hasInstance].call(this, value)
       return isObject(value) && brand in ((Object.getPrototypeOf(value) ?? {}) as object)
     }
   })

@@ -17,8 +17,8 @@ export interface Owner {
 
 /** What a `Worker` does for its attempts. */
 export interface FetchLoop {
-  /** Aborts when the worker begins to stop. */
-  stopping: AbortSignal
+  /** Returns the share of a stop's timeout that has passed, or undefined unless the worker is stopping. */
+  stopProgress(): number | undefined
   /** Tries to send a completion with the next fetch. The result is undefined if it was not sent. */
   completeWithFetch(job: FencedJob): Promise<boolean | undefined> | undefined
   /** Counts a finished job against the worker's concurrency while reports have a backlog, until the result is called. */

@@ -99,6 +99,7 @@ export class Worker {
   /** Whether the last fetch returned all that it asked for, so that more jobs are likely. */
   #backlog = false
   #wake: (() => void) | undefined
+  #stop: { startedAt: number; deadline: number } | undefined
   #giveUp!: () => void
   /** Set from a fetch that the heartbeat thread abandoned until the next response. */
   #endRepeat: (() => void) | undefined
@@ -136,7 +137,8 @@ export class Worker {
       report: (error) => defer(() => report(error)),
       timeoutMs: (job) => Math.min(timeoutMs, job.expireInMs),
       loop: {
-        stopping: this.#stopping.signal,
+        stopProgress: () =>
+          this.#stop && (now() - this.#stop.startedAt) / Math.max(this.#stop.deadline - this.#stop.startedAt, 1),
         completeWithFetch: (job) => this.#completeWithFetch(job),
         keepSlot: () => this.#keepSlot(),
         hold: (delayMs) => this.#hold(delayMs),
@@ -169,6 +171,8 @@ export class Worker {
   /** Stops fetching and waits for running handlers. A later call can shorten the wait. */
   async stop(options: StopOptions = {}): Promise<void> {
     const deadline = now() + stopTimeoutMs(options)
+    this.#stop ??= { startedAt: now(), deadline }
+    this.#stop.deadline = Math.min(this.#stop.deadline, deadline)
     this.#stopping.abort()
     this.#watch.withdraw()
     this.#wake?.()

@@ -80,8 +80,7 @@ class Run {
   unstarted = new Set()
   lost = new Set()
   #seen = []
-  #stopping = new AbortController()
-  #loop = { stopping: this.#stopping.signal, completeWithFetch() {}, keepSlot: () => () => {}, onOutlived() {} }
+  #loop = { stopProgress() {}, completeWithFetch() {}, keepSlot: () => () => {}, onOutlived() {} }
   #world
 
   constructor(world, number) {
@@ -212,7 +211,7 @@ class Run {
     if (this.state === 'settled') return undefined
     const fault = this.state !== 'over' && world.case.faults.find(({ at }) => at === world.events)
     world.events += 1
-    if (fault?.type === 'stop') this.#stopping.abort()
+    if (fault?.type === 'stop') this.#loop.stopProgress = () => 0
     if (fault?.type === 'crash') {
       this.state = 'over'
       world.server.fail(false)

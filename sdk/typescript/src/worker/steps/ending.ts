@@ -9,9 +9,17 @@ import type { StepRunner } from './runner.js'
 import type { Write } from './types.js'
 
 /** Returns the calls whose errors the handler passes on by throwing `reason`. */
-export function passedOn({ failed }: StepRunner, reason: unknown): Call[] {
+export function passedOn({ failed, sequence }: StepRunner, reason: unknown): Call[] {
   const calls = new Map(failed.map((call) => [call.failure?.error, call]))
-  return errorsIn(reason, calls).flatMap((error) => calls.get(error) ?? [])
+  const passed = errorsIn(reason, calls).flatMap((error) => calls.get(error) ?? [])
+  // An error that quotes a step's message wraps it too, unless it came from other I/O, which can fail with the same text.
+  const text = fieldOf(reason, 'message')
+  if (passed.length > 0 || !sequence.current || typeof text !== 'string') return passed
+  const quoted = failed.findLast(({ failure }) => {
+    const message = fieldOf(failure?.error, 'message')
+    return typeof message === 'string' && message !== '' && text.includes(`: ${message}`)
+  })
+  return quoted ? [quoted] : []
 }
 
 /** Stores the failures that a handler has survived, so that they are shown. `open` has the calls that never ended. */
@@ -30,6 +38,14 @@ export async function endThrown(
   passed: Call[]
 ): Promise<StepFailure & { isFree: boolean }> {
   const { unsaved, journal, settings } = runner
+  const misread = passed.find(
+    (call) => call.failure?.replayed?.hasClass === false && runner.history.lacksReactionTo(call)
+  )
+  if (misread) {
+    // Running the step again could add its effect to that of its fallback.
+    const problem = `the handler has passed on the stored error of ${misread.label}, which an earlier run handled`
+    throw new TerminalError(`${problem}; add its class to the option errors, and retry the job`, { cause: reason })
+  }
   const isTerminal = reason instanceof TerminalError
   const isTimeout = ({ stored }: Call) => stored?.state === 'timed_out'
   // A step that has started after a timeout may have acted on it.

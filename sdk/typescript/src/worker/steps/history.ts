@@ -43,6 +43,13 @@ export class History {
     return this.#expected.findLast((step) => currentOrder(step) > last && !this.#calls.has(step))?.order
   }
 
+  /** Returns whether a stored reaction to this call's failure has not been called again. */
+  lacksReactionTo({ stored }: Call): boolean {
+    return [...this.#byNumber.values()].some(
+      (step) => step.replay?.after === stored?.number && !this.#calls.has(step) && !this.#retriedCause(step)
+    )
+  }
+
   /** Stops expecting outcomes, as after a deploy that has removed a step. */
   skipMissing(): void {
     this.#expected.length = 0

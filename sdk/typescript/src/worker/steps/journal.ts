@@ -39,8 +39,8 @@ export class LeaseJournal implements Journal {
     return this.#attempt.remainingMs
   }
 
-  get isStopping(): boolean {
-    return this.#attempt.owner.loop?.stopping.aborted ?? false
+  get stopProgress(): number | undefined {
+    return this.#attempt.owner.loop?.stopProgress()
   }
 
   get isWritable(): boolean {

@@ -10,7 +10,6 @@ export class LocalJournal implements Journal {
   readonly job: Journal['job']
   readonly timeoutMs = Infinity
   readonly remainingMs = Infinity
-  readonly isStopping = false
   readonly isWritable = true
   readonly #signals: Map<string, unknown>
   readonly #steps: StoredStep[] = []

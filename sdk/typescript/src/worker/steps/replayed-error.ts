@@ -5,12 +5,15 @@ import { types } from 'node:util'
 import { isObject, MillpondError, TerminalError } from '../../base/errors.js'
 import { briefError, errorsIn, fieldOf, isError, redact, REDACTED, storedError } from '../../base/stored-error.js'
 import { RetryAfterError, SnoozeError } from '../delays.js'
+import { awaitClass } from './late-class.js'
 import { className, inheritedNames, onRead, prototypesOf } from './losses.js'
 import { isPlain, mapValues, restore, snapshot } from './snapshot.js'
 import type { ErrorClass, Journal } from './types.js'
 
 /** The field with the names of an error's classes, its own first. */
 const CLASSES = '$classes'
+/** Marks one whose constructor does not inherit from `Error`, so that only a declaration can restore its class. */
+const UNRELATED = '$unrelated'
 const DEPTH_MAX = 8
 /** In characters. The error of an HTTP client can reach its sockets, so each of its fields has a share of its own. */
 const FIELD_LENGTH_MAX = 16_000
@@ -54,6 +57,8 @@ export function errorSnapshot(thrown: unknown): unknown {
       return text
     }
     if (!isObject(value) || types.isDate(value)) return value
+    if (Buffer.isBuffer(value) && !isInInstance)
+      return { latin1: copy(value.toString('latin1', 0, FIELD_LENGTH_MAX), true), [CLASSES]: ['Buffer'] }
     if (ancestors.length === DEPTH_MAX || ancestors.includes(value) || ArrayBuffer.isView(value)) return undefined
     if (value[Symbol.toStringTag as never] === 'Headers')
       return { ...Object.fromEntries(value as unknown as Headers), [CLASSES]: ['Headers'] }
@@ -72,6 +77,8 @@ export function errorSnapshot(thrown: unknown): unknown {
     }
     ancestors.pop()
     if (isError(value) || (isInstance && value === thrown)) entries.push([CLASSES, prototypesOf(value).map(className)])
+    if (value === thrown && !isPlain(value) && !Object.prototype.isPrototypeOf.call(Error, value.constructor))
+      entries.push([UNRELATED, true])
     return Array.isArray(value) ? entries.map(([, item]) => item) : Object.fromEntries(entries)
   }
   try {
@@ -117,22 +124,26 @@ export class ErrorClasses {
     const revive = (value: unknown): unknown => {
       if (!isObject(value) || types.isDate(value)) return value
       const copy = mapValues(value, revive) as Record<string, unknown>
+      delete copy[UNRELATED]
       const { [CLASSES]: classes, ...fields } = copy
       if (!Array.isArray(classes)) return this.#watchRedacted(label, copy)
       if (classes[0] === 'Headers') return new Headers(fields as Record<string, string>)
+      if (classes[0] === 'Buffer') return Buffer.from(String(fields.latin1), 'latin1')
       if (classes[0] === 'Set') return new Set(fields.items as unknown[])
       if (classes[0] === 'Map')
         return new Map((fields.items as [unknown, unknown][] | undefined)?.filter(Array.isArray))
       const known = (classes as string[]).map((name) => declared.get(name) ?? BUILT_IN.get(name))
       const exact = known[0] ?? learned.get(this.#keyOf(classes))
       hasClass &&= exact !== undefined
-      return this.#watchRedacted(label, createError(exact ?? known.find(Boolean) ?? Error.prototype, fields))
+      const error = createError(exact ?? known.find(Boolean) ?? Error.prototype, fields)
+      if (!exact) awaitClass(error, classes as string[])
+      return this.#watchRedacted(label, error)
     }
     const plain = thrown === undefined ? { ...(shown as object), [CLASSES]: ['Error'] } : restore(thrown)
     const classes = (fieldOf(plain, CLASSES) ?? ['Error']) as [string, ...string[]]
     const isDeclared = BUILT_IN.has(classes[0]) || classes.some((name) => declared.has(name) && !BUILT_IN.has(name))
     const key = this.#keyOf(classes)
-    if (!isDeclared && !reported.has(key)) {
+    if (!isDeclared && fieldOf(plain, UNRELATED) && !reported.has(key)) {
       reported.add(key)
       const remedy = 'add it to the option errors, so that instanceof and its methods work in every process'
       this.#journal.warn(`the stored error of ${label} has the undeclared class ${classes[0]}; ${remedy}`)

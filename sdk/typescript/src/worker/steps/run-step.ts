@@ -77,7 +77,7 @@ export class RunSteps {
     do {
       if (call.stored?.state === 'pending') await runner.park(call)
       if (call.hasLost) await runner.untilAwaited(call)
-      if (runner.journal.isStopping) return runner.decline(call)
+      if (runner.mustStop) return runner.decline(call)
       const saving = runner.unsaved.save()
       if (saving) await saving
       if (predecessor && !predecessor.call.stored) runner.halt(repeatedAfterError(predecessor.call), true)

@@ -19,6 +19,8 @@ const REPLAY_GRACE_MS = 2000
 const BRANCH_LINGER_MS = 50
 /** The share of an attempt's remaining time for which it can linger. */
 const LINGER_SHARE_MAX = 0.9
+/** The share of a stop's timeout in which a handler can finish before it is unwound, which rolls back its transactions. */
+const STOP_GRACE_SHARE = 0.1
 
 /** Once the runner is suspended or halted, no further step starts, and that settles the job whatever the handler does. */
 export type RunnerState =
@@ -87,6 +89,11 @@ export class StepRunner {
 
   get state(): RunnerState {
     return this.#state
+  }
+
+  /** Whether the next step is left to another worker. */
+  get mustStop(): boolean {
+    return (this.journal.stopProgress ?? -1) >= (this.#style === 'pending' ? 0 : STOP_GRACE_SHARE)
   }
 
   /** Notes that the handler uses a feature with which a suspension leaves its promises pending. */

@@ -58,8 +58,8 @@ export interface Journal {
   readonly job: { queue: string; retryCount: number }
   readonly timeoutMs: number
   readonly remainingMs: number
-  /** Whether the worker is stopping. */
-  readonly isStopping: boolean
+  /** The share of a stop's timeout that has passed, if the worker is stopping. */
+  readonly stopProgress?: number | undefined
   /** False once the attempt has ended, or the handler has settled its job. */
   readonly isWritable: boolean
   /** Throws if no step may start. */
