@@ -260,3 +260,14 @@ test('a failed step that nothing awaits is reported and listed', async () => {
   assert.deepEqual([(await drained(handle)).state, await statesOf(handle)], ['completed', ['mail failed']])
   assert.match(await logOf(handle), /step "mail" failed, and nothing awaited it/)
 })
+
+test('other I/O that fails with the same text does not revive a failure that has had its fallback', async () => {
+  const card = failing(1, () => 'card')
+  const handle = await enqueue(async (job) => {
+    const paid = await job.step('card', card).catch(() => job.step('wallet', () => 'wallet'))
+    await handle.get()
+    await job.step('log', () => {})
+    return job.retryCount === 0 ? assert.fail('mail failed: busy') : paid
+  }, AT_ONCE)
+  assert.equal((await drained(handle)).output, 'wallet')
+})

@@ -77,6 +77,8 @@ export class Call implements Source {
   failure: Failure | undefined
   /** The failed call to which this one is a reaction, directly or through others. */
   after: Call | undefined
+  /** Whether it is the `after` of another. */
+  hasReaction = false
   /** The number of outcomes that the handler had received when it made this call. */
   position = 0
   resolve!: (value: unknown) => void

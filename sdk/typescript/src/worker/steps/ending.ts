@@ -15,9 +15,11 @@ export function passedOn({ failed, sequence }: StepRunner, reason: unknown): Cal
   // An error that quotes a step's message wraps it too, unless it came from other I/O, which can fail with the same text.
   const text = fieldOf(reason, 'message')
   if (passed.length > 0 || !sequence.current || typeof text !== 'string') return passed
-  const quoted = failed.findLast(({ failure }) => {
-    const message = fieldOf(failure?.error, 'message')
-    return typeof message === 'string' && message !== '' && text.includes(`: ${message}`)
+  const quoted = failed.findLast((call) => {
+    // The handler has dealt with this failure, and moved on to other I/O.
+    if (call.hasReaction && sequence.current?.after !== call) return false
+    const message = fieldOf(call.failure?.error, 'message')
+    return typeof message === 'string' && message !== '' && text.endsWith(`: ${message}`)
   })
   return quoted ? [quoted] : []
 }

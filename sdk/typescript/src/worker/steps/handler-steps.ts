@@ -146,7 +146,7 @@ export class HandlerSteps {
     runner.expectPending()
     const keys = Array.isArray(branches) ? undefined : Object.keys(branches as object)
     const warn = (index: number) => {
-      if (!runner.hasAdvanced) return
+      if (!runner.hasAdvanced && !runner.hasRunStep) return
       const problem = `branch ${JSON.stringify(keys?.[index] ?? index)} has lost a job.race but goes on`
       runner.journal.warn(`${problem}; only a single step, sleep, wait or race can be ended`)
     }

@@ -1,5 +1,6 @@
 /** The stored steps of a leased job. Requests are repeated through an outage for as long as the attempt lasts. */
 
+import { now, until } from '../../base/clock.js'
 import { hasCode, isQueueGone, MillpondError, TerminalError } from '../../base/errors.js'
 import { wellFormedJson } from '../../base/well-formed.js'
 import { duration, fromWire } from '../../wire/convert.js'
@@ -14,6 +15,8 @@ import type { Journal, StepKey, StoredJournal, StoredStep, Write } from './types
 
 /** The statuses of a step that a retry of the job could not store either. */
 const REFUSALS = [400, 404, 405, 413]
+/** Middleware that takes longer may be waiting for what a race's loser holds. */
+const MIDDLEWARE_MS = 1000
 
 export class LeaseJournal implements Journal {
   readonly scope: string
@@ -91,7 +94,9 @@ export class LeaseJournal implements Journal {
   }
 
   abortAtEnd(): void {
-    void this.#attempt.handled.then(() => this.abort(new MillpondError('invalid_state', 'the handler has ended')))
+    void until(now() + MIDDLEWARE_MS, this.#attempt.handled).then(() =>
+      this.abort(new MillpondError('invalid_state', 'the handler has ended'))
+    )
   }
 
   async wake(lingerMs: number): Promise<void> {

@@ -20,7 +20,10 @@ export function awaitClass(error: object, classes: string[]): void {
     configurable: true,
     writable: true,
     value(this: { prototype: object }, value: unknown): boolean {
-      return isInstance.call(this, value) || (isObject(value) && adopt(value, this.prototype))
+      return (
+        isInstance.call(this, value) ||
+        (isObject(value) && Object.hasOwn(this, 'prototype') && adopt(value, this.prototype))
+      )
     }
   })
 }

@@ -107,6 +107,7 @@ export class StepRunner {
     if (this.#state.name !== 'running' || this.#onDrained) return this.#refuse(call)
     const { current, position } = this.sequence
     call.after = current?.failure ? current : current?.after
+    if (call.after) call.after.hasReaction = true
     call.position = position
     if (unwinds) this.#style = 'unwinding'
     else if (kind !== 'run') this.expectPending()
@@ -156,7 +157,6 @@ export class StepRunner {
   /** Runs a step's function. It never settles if the step has lost a race, and the attempt has ended without it. */
   async invoke(call: Call, run: () => Promise<unknown>): Promise<unknown> {
     this.hasRunStep = true
-    this.hasAdvanced = true
     call.state = 'running'
     try {
       return await this.journal.trace(call, run)
@@ -165,6 +165,7 @@ export class StepRunner {
       this.#endIdle()
       if (call.hasLost && !this.journal.isWritable) this.forget(call)
       if (!this.#active.has(call)) await new Promise(() => {})
+      this.hasAdvanced = true
     }
   }
 
