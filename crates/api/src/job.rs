@@ -294,11 +294,21 @@ const WAIT_FOR: Field = optional(
     "Suspends the job until one of the steps with these numbers ends. Excludes `delay`.",
 );
 
+const RESUME_AFTER: Field = optional(
+    "resume_after",
+    Duration(0, CENTURY),
+    "Resumes the job after this time at the latest, without ending a step. Needs `wait_for`.",
+);
+
 /// `:release`.
 pub const RELEASE: Shape = Object(&[&[
     required(
         "jobs",
-        List(&Object(&[TARGET, &[OWN_DELAY, ABORT, WAIT_FOR, FAILED_STEPS, LAST_REPORT]]), 1, JOBS_MAX),
+        List(
+            &Object(&[TARGET, &[OWN_DELAY, ABORT, WAIT_FOR, RESUME_AFTER, FAILED_STEPS, LAST_REPORT]]),
+            1,
+            JOBS_MAX,
+        ),
         "The jobs.",
     ),
     optional("delay", Duration(0, CENTURY), "How long the jobs wait before they run again. Default: 0s."),

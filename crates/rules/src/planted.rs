@@ -160,6 +160,8 @@ mod faults {
         OlderWorkerGetsFailure,
         /// A wait that the handler has received gets another order, or is cancelled.
         ReceiptOverwritten,
+        /// A cancelled wait that is created again gets a new deadline.
+        ReopenedWaitRestarts,
         /// A rate limit that ignores resumed jobs still holds them back.
         ResumeWaitsForRate,
         /// A suspension counts as a snooze.
@@ -297,7 +299,7 @@ mod faults {
             [Self::GraceForgotten, Self::LateFetchAccepted, Self::StallUnnoticed, Self::WakeNotPassedOn];
 
         /// The faults that appear only in the simulation of steps. They are not in [`Self::ALL`].
-        pub const STEPS: [Self; 17] = [
+        pub const STEPS: [Self; 18] = [
             Self::EarlySignalMissed,
             Self::MemoryNotCharged,
             Self::SignalDoesNotWake,
@@ -310,6 +312,7 @@ mod faults {
             Self::HeirNotFound,
             Self::OlderWorkerGetsFailure,
             Self::ReceiptOverwritten,
+            Self::ReopenedWaitRestarts,
             Self::ResumeWaitsForRate,
             Self::ResumedJobGoesLast,
             Self::RetriesNotRenewed,

@@ -26,7 +26,7 @@ const STEP: Shape = Object(&[&[
     optional(
         "duration",
         Duration(0, CENTURY),
-        "How long a run took, the length of a sleep, or the timeout of a wait.",
+        "How long a run took, the length of a sleep, or the timeout of a wait. One that was cancelled keeps its deadline.",
     ),
     optional(
         "order",

@@ -249,6 +249,10 @@ fn failed_steps_show_their_error_and_what_follows() {
         &[&["ship (retry of a step)"], &["step ship, try 2: retry at"], &["Error: declined"]],
     );
     assert!(server.run(&["job", "list", QUEUE]).done().contains("deferred (retry of step \"ship\")"));
+    server.run(&["job", "cancel", QUEUE, &id]).done();
+    for command in ["steps", "show"] {
+        assert_shows(command, &id, &[&["ship", "failed (not retried)"]]);
+    }
 
     let id = settle_after_steps(&server, &steps[..1], "fail", &json!({ "failed_steps": [0] }));
     assert_shows("show", &id, &[&["attempt 1", "in step \"card\""], &["step card", "failed (retryable)"]]);

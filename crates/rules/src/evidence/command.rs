@@ -76,7 +76,8 @@ pub struct Trail {
     pub is_copy: bool,
     /// The job that replaces it, if it is a failed job whose dead letter was redriven.
     pub redriven_as: Option<Box<Successor>>,
-    /// What it waits for, if it is a blocked, rate-limited or abandoned job. Only [`EvidenceCommand::Locate`] sets it.
+    /// What it waits for, if it is a job that is blocked, rate-limited, abandoned or retrying a step.
+    /// Only [`EvidenceCommand::Locate`] sets it.
     pub blocker: Option<Box<Blocker>>,
     /// The names of a job's signals that no wait has taken. Only [`EvidenceCommand::Locate`] sets them.
     pub pending_signals: Box<[Box<str>]>,
@@ -94,6 +95,8 @@ pub enum Blocker {
     GroupRate(Box<str>, RateLimit),
     /// The queue, ID and state of a parent that has not completed.
     Parent(Box<str>, JobId, JobState),
+    /// The job waits to retry a step, whose error has this summary.
+    StepRetry(Box<str>),
     /// The job is active, but the worker with this name was last seen at this time.
     WorkerMissing(Box<str>, Timestamp),
 }

@@ -156,6 +156,9 @@ impl Transaction<'_> {
             Some(job) if job.delivery.state == DeliveryState::Ready => {
                 self.limited_group(&job)?.map(|(group, limit)| Blocker::GroupRate(group, limit))
             }
+            Some(job) if job.delivery.state == DeliveryState::Delayed => {
+                self.error_of_awaited_step(&job)?.map(Blocker::StepRetry)
+            }
             Some(job) => {
                 let holder = self.core.jobs.holders.worker_of(job.delivery.sequence);
                 match self.core.missing_worker(holder.map(|worker| (worker.id, 1)).into_iter(), self.now) {

@@ -59,16 +59,18 @@ impl Transaction<'_> {
         walks.extend(fetch.ignore_start.then(|| Walk::new(queue, JobIndex::Deferred, fetch)));
         let (mut leased, mut bytes, mut output_bytes, mut seen) = (Vec::new(), 0, 0, 0);
         let mut last_resumed = None;
+        let mut advance = |transaction: &mut Self, ahead| {
+            if skips_resumes && transaction.starts_allowed(queue)? == 0 {
+                transaction.next_resumed(queue, fetch, &mut last_resumed, ahead)
+            } else {
+                transaction.next_candidate(&mut walks, ahead)
+            }
+        };
         while leased.len() < most && bytes < PAGE_BYTES && output_bytes < FETCHED_OUTPUT_BYTES {
             // The read-ahead grows with the number of jobs skipped, so that a long skip does not take
             // quadratic time.
             let ahead = PREFETCH.max(most).max(seen);
-            let candidate = if skips_resumes && self.starts_allowed(queue)? == 0 {
-                self.next_resumed(queue, fetch, &mut last_resumed, ahead)?
-            } else {
-                self.next_candidate(&mut walks, ahead)?
-            };
-            let Some(candidate) = candidate else { break };
+            let Some(candidate) = advance(self, ahead)? else { break };
             seen += 1;
             match self.try_lease(queue, candidate, fetch, &mut why) {
                 Ok(Some(job)) => {
@@ -82,7 +84,7 @@ impl Transaction<'_> {
                 Ok(None) if why == Some(JobWhy::Cancelling) && seen - leased.len() >= PREFETCH => break,
                 Ok(None) => {}
                 Err(missed) => {
-                    self.prefetch(queue, candidate, &mut walks, ahead);
+                    self.prefetch(queue, candidate, advance, ahead);
                     return Err(missed);
                 }
             }
@@ -104,10 +106,16 @@ impl Transaction<'_> {
     }
 
     /// Requests what the next candidates will need. Misses are recorded, and otherwise ignored.
-    fn prefetch(&mut self, queue: &Arc<JobQueueRow>, missed: JobRef, walks: &mut [Walk], ahead: usize) {
+    fn prefetch(
+        &mut self,
+        queue: &Arc<JobQueueRow>,
+        missed: JobRef,
+        mut advance: impl FnMut(&mut Self, usize) -> Step<Option<JobRef>>,
+        ahead: usize,
+    ) {
         let mut candidates = vec![missed];
         while candidates.len() < ahead
-            && let Ok(Some(next)) = self.next_candidate(walks, ahead)
+            && let Ok(Some(next)) = advance(self, ahead)
         {
             candidates.push(next);
         }

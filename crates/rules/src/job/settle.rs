@@ -139,7 +139,7 @@ impl Transaction<'_> {
         let mut next = job.clone();
         let start_at = match target.delay {
             Some(delay) => self.core.jump.end(self.now, delay.duration()),
-            None => self.suspend(&mut next, &target.wait_for)?,
+            None => self.suspend(&mut next, &target.wait_for, target.resume_after)?,
         };
         // Only a retry holds its FIFO key while it is deferred. This job has just held it, so there is no conflict.
         next.edit().retrying |= job.is_fifo();

@@ -257,8 +257,15 @@ impl<'a> Transaction<'a> {
         let entries = |row: Option<&DeliveryRow>| {
             row.map_or([None; 3], |row| row.job_keys().map(|key| Some((key?, row.job_ref()))))
         };
-        let before = entries(self.known_delivery(sequence).flatten());
+        let old_row = self.known_delivery(sequence).flatten();
+        let before = entries(old_row);
         let after = entries(row.as_ref());
+        if let Some((key, _)) = old_row.and_then(DeliveryRow::resumed_entry) {
+            self.put(key, None);
+        }
+        if let Some((key, job)) = row.as_ref().and_then(DeliveryRow::resumed_entry) {
+            self.put(key, Some(job));
+        }
         for (old, new) in before.into_iter().zip(after).filter(|(old, new)| old != new) {
             // The next head of a fair lane may already have taken over the key.
             let holder = |key: &IndexKey| self.writes.index.get(key)?.as_ref()?.job();

@@ -157,12 +157,6 @@ impl Expected {
     /// Adds a due job, and returns whether a fetch considers it. Jobs are added by place, so the first of a lane is its
     /// head, unless a FIFO key is held.
     fn add_ready(&mut self, job: &Job, stored: &Stored) -> Result<bool, Breach> {
-        if job.row.resumption == Some(Resumption::Apart) {
-            self.index(
-                ordered(job, format_args!("resumed/{:08x}/", i32::MAX.abs_diff(job.delivery.priority))),
-                job,
-            )?;
-        }
         let mut is_head = true;
         if let Some(lane) = lane(job) {
             let prefix = key(job, &lane);
@@ -172,6 +166,14 @@ impl Expected {
         }
         if job.policy == Policy::KeyStrictFifo {
             is_head = job.holds_key() || is_head && !stored.sharing_key(job).any(Job::holds_key);
+        }
+        if job.row.resumption == Some(Resumption::Apart) {
+            self.count(key(job, "resumed_count/"));
+            if is_head {
+                let rank = i32::MAX.abs_diff(job.delivery.priority);
+                let turn = job.delivery.turn.unwrap_or(job.order()).0;
+                self.index(ordered(job, format_args!("resumed/{rank:08x}/{turn:016x}/")), job)?;
+            }
         }
         Ok(is_head)
     }

@@ -36,6 +36,7 @@ const RETRY_LIMIT: u32 = 1;
 pub(crate) struct World {
     driver: Driver,
     calls: BTreeMap<Ticket, JobCommand>,
+    cancels: outcomes::Cancels,
     held: Vec<Held>,
     /// The redriven job that each signal in flight should reach.
     heirs: BTreeMap<Ticket, JobId>,
@@ -46,8 +47,8 @@ pub(crate) struct World {
 
 impl Simulation for World {
     fn new(driver: Driver) -> Self {
-        let (calls, held, heirs, old_job, stored) = Default::default();
-        Self { driver, calls, held, heirs, old_job, stored }
+        let (calls, cancels, held, heirs, old_job, stored) = Default::default();
+        Self { driver, calls, cancels, held, heirs, old_job, stored }
     }
 
     fn driver(&mut self) -> &mut Driver {
@@ -92,7 +93,7 @@ impl Simulation for World {
             journals::check_one_grew(&before, &self.stored)?;
         }
         entries::check(&self.stored)?;
-        journals::check(&before, &self.stored, &mut self.driver)
+        journals::check(&before, &self.stored, &self.cancels, &mut self.driver)
     }
 
     fn receive(&mut self, action: Action) -> Verdict {
@@ -174,6 +175,12 @@ impl World {
             self.driver.note("signals to heirs");
             self.heirs.insert(ticket, heir.row.id);
         }
+        if let JobCommand::StoreSteps(_, steps) = &command {
+            self.cancels.extend(steps.iter().filter_map(|step| match step.action {
+                StepAction::Cancel(number) => Some((step.id, number)),
+                _ => None,
+            }));
+        }
         self.calls.insert(ticket, command);
     }
 
@@ -244,6 +251,8 @@ impl World {
             2..5 => settle(JobAction::Release, id, |target| {
                 target.generation = Some(generation);
                 target.wait_for = held.pending();
+                let rechecks = !target.wait_for.is_empty() && random.chance(200);
+                target.resume_after = rechecks.then(|| Span(random.one_of(&[0, 2_000])));
             }),
             _ => JobCommand::StoreSteps(
                 QUEUE.into(),
@@ -305,7 +314,10 @@ impl World {
     fn check_returned(&self, id: JobId, step: &StepView) -> Verdict {
         let stored = self.journal(id).filter(|_| step.row.state != StepState::Pending);
         let has_it = |steps: &Vec<StepView>| {
-            steps.get(step.number as usize).is_some_and(|stored| outcomes::can_become(step, stored, true))
+            steps.get(step.number as usize).is_some_and(|stored| {
+                outcomes::can_become(step, stored, true)
+                    || outcomes::can_reopen_as(step, stored, id, &self.cancels)
+            })
         };
         demand!(stored.as_ref().is_none_or(has_it), "{step:?} is not among {stored:?}");
         Ok(())

@@ -3,7 +3,8 @@
 use std::time::Duration;
 
 use millpond_rules::job::{
-    Fetch, JobId, NewJob, NewSignal, NewStep, Policy, SentJob, Signalled, Span, StepKind, StepStored,
+    Fetch, JobAction, JobGroup, JobId, JobQueueChange, JobTarget, NewJob, NewSignal, NewStep, Policy,
+    RateLimit, SentJob, SettleJobs, Signalled, Span, StepKind, StepStored,
 };
 use millpond_rules::{Command, JobCommand, JobOutcome, Outcome};
 
@@ -94,4 +95,41 @@ fn a_debounce_holds_behind_any_backlog_of_its_key() {
         let second = send(server, vec![debounced.clone()]);
         assert_eq!(second.refusal.map(|refusal| refusal.existing), Some(first.id));
     }
+}
+
+#[test]
+fn a_rate_limited_fetch_steps_over_the_resumed_jobs_of_a_group_at_once() {
+    const JOBS: usize = 1_000;
+    let server = &mut Server::uncached(Duration::ZERO);
+    let mut change = JobQueueChange::default();
+    change.rate_limit = Some(Some(RateLimit { max: JOBS as u32, per: Span::seconds(3_600) }));
+    change.rate_skips_resumes = true;
+    server.call(Command::Job(JobCommand::CreateQueue("q".into(), Policy::Standard, change.into())));
+    let mut group = JobGroup::default();
+    group.id = "g".into();
+    let mut job = NewJob::default();
+    job.group = Some(group);
+    send(server, vec![job; JOBS]);
+    let mut fetch = Fetch::default();
+    fetch.max_jobs = JOBS;
+    let JobOutcome::Fetched(jobs) = call(server, JobCommand::Fetch("q".into(), fetch.clone()), usize::MAX)
+    else {
+        panic!("the fetch has failed")
+    };
+    assert_eq!(jobs.len(), JOBS);
+    let mut steps = Vec::new();
+    let mut release = SettleJobs::default();
+    release.action = JobAction::Release;
+    for job in jobs {
+        let generation = job.delivery.lease_generation;
+        steps.push(NewStep { id: job.row.id, generation, name: "a".into(), ..NewStep::default() });
+        let mut target = JobTarget::default();
+        target.id = job.row.id;
+        release.jobs.push(target);
+    }
+    call(server, JobCommand::StoreSteps("q".into(), steps), usize::MAX);
+    call(server, JobCommand::Settle("q".into(), release), usize::MAX);
+    fetch.max_jobs = 1;
+    fetch.ignore_groups.extend([Box::from("g")]);
+    assert_eq!(call(server, JobCommand::Fetch("q".into(), fetch), JOBS / 2), JobOutcome::Fetched(Vec::new()));
 }

@@ -20,6 +20,7 @@ fn steps_and_signals_survive_faults() {
             "receipts",
             "redrives",
             "renewed retries",
+            "reopened waits",
             "repeated signals",
             "repeated steps",
             "repeated timeouts",

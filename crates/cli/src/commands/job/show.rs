@@ -95,7 +95,9 @@ fn describe(job: &Job, parents: &[JobReference], children: &[JobReference], jour
     pairs.extend(settings.iter().map(|(name, value)| (name.as_str(), value.clone())));
     pairs.extend([("data", json(Some(&job.data))), ("output", json(job.output.as_deref()))]);
     pairs.push(("output error", job.output_error.clone().unwrap_or_default()));
-    attempts::append(fields(&pairs), &job.attempts) + &steps::failures(journal) + &logs(job)
+    attempts::append(fields(&pairs), &job.attempts)
+        + &steps::failures(journal, job.state.is_finished())
+        + &logs(job)
 }
 
 fn waiting_for(wait: &JobWait) -> String {

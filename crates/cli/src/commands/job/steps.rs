@@ -1,7 +1,8 @@
 //! `millpond job steps` and `job signal`.
 
 use clap::Args;
-use millpond_client::jobs::{JobStep, NewSignal, StepState};
+use millpond_client::jobs::{JobStep, Jobs, NewSignal, StepState};
+use millpond_client::{Error, ErrorCode};
 use millpond_rules::evidence::error_summary;
 use serde_json::value::RawValue;
 
@@ -26,14 +27,17 @@ pub(crate) struct Steps {
 
 impl Steps {
     pub(super) async fn run(&self) -> Outcome {
-        let steps = self.common.client()?.jobs().steps(&self.queue, &self.id).await;
-        let steps = steps.map_err(|error| failed(&format!("list the steps of job {}", self.id), &error))?;
+        let jobs = self.common.client()?.jobs();
+        let failed = |error| failed(&format!("list the steps of job {}", self.id), &error);
+        let steps = jobs.steps(&self.queue, &self.id).await.map_err(failed)?;
+        let job_has_ended =
+            steps.iter().any(awaits_retry) && self.job_has_ended(&jobs).await.map_err(failed)?;
         let mut table = Table::new(&["STEP", "KIND", "STATE", "STARTED", "DURATION", "RESULT"]);
         for step in &steps {
             table.row([
                 label(step),
                 step.kind.to_string(),
-                state(step),
+                state(step, job_has_ended),
                 when(step.start_time),
                 length(step),
                 abbreviated(step.result.as_deref().map_or("", RawValue::get)),
@@ -44,13 +48,26 @@ impl Steps {
         table.optional_column("ERROR", steps.iter().map(|step| abbreviated(&error(step))).collect());
         self.common.format.list(&steps, &table, &format!("job {} has no steps", self.id))
     }
+
+    async fn job_has_ended(&self, jobs: &Jobs) -> Result<bool, Error> {
+        match jobs.get(&self.queue, &self.id).await {
+            // A worker's key can list the steps of a job that it cannot read.
+            Err(error) if matches!(error.code(), Some(ErrorCode::CredentialScope)) => Ok(false),
+            job => Ok(job?.state.is_finished()),
+        }
+    }
+}
+
+fn awaits_retry(step: &JobStep) -> bool {
+    step.state == StepState::Pending && step.error.is_some()
 }
 
 /// Returns the steps whose last try has failed, with a line break before each line.
-pub(super) fn failures(steps: &[JobStep]) -> String {
+pub(super) fn failures(steps: &[JobStep], job_has_ended: bool) -> String {
     let mut text = String::new();
     for step in steps.iter().filter(|step| step.error.is_some()) {
-        let heading = format!("step {}, try {}: {}", label(step), step.tries.unwrap_or(1), state(step));
+        let heading =
+            format!("step {}, try {}: {}", label(step), step.tries.unwrap_or(1), state(step, job_has_ended));
         text += &format!("\n{}\n{}", safe(&heading), attempts::indented(&error(step)));
     }
     text
@@ -61,9 +78,10 @@ fn label(step: &JobStep) -> String {
 }
 
 /// Returns a step's state, with what later runs do about a failure.
-fn state(step: &JobStep) -> String {
+fn state(step: &JobStep, job_has_ended: bool) -> String {
     match (&step.state, step.deadline) {
-        (StepState::Pending, Some(deadline)) if step.error.is_some() => {
+        _ if awaits_retry(step) && job_has_ended => "failed (not retried)".to_owned(),
+        (_, Some(deadline)) if awaits_retry(step) => {
             format!("retry at {}", when(deadline))
         }
         (StepState::Failed, _) if step.is_final => "failed (final)".to_owned(),

@@ -2,6 +2,7 @@
 
 use super::{Place, StepKind, StepRow, StepState, StepStored, StepView};
 use crate::apply::Step;
+use crate::evidence::error_summary;
 use crate::job::limits::RETRY_LIMIT_MAX;
 use crate::job::transaction::{Job, Transaction};
 use crate::job::{JobAction, JobRow, JobTarget, Span};
@@ -110,6 +111,23 @@ impl Transaction<'_> {
         })?;
         next.failed_step = names.into_iter().next();
         self.replace(job, &next).map(|()| next)
+    }
+
+    /// Returns the summary of the error of the step for whose next try a job is suspended.
+    pub(crate) fn error_of_awaited_step(&mut self, job: &Job) -> Step<Option<Box<str>>> {
+        let Some(awaited) = job.row.suspension(&job.delivery).filter(|awaited| awaited.kind == StepKind::Run)
+        else {
+            return Ok(None);
+        };
+        let place = Place::own(job);
+        let is_awaited = |step: &StepView| {
+            step.row.is(StepKind::Run, &awaited.name) && step.row.deadline == awaited.deadline
+        };
+        let Some(step) = self.steps_at(&place, 0..job.journal_length())?.into_iter().find(is_awaited) else {
+            return Ok(None);
+        };
+        let error = self.text(&place.result(step.number), step.row.result_bytes.into())?;
+        Ok(error.map(|error| error_summary(&error).into()))
     }
 
     /// Lets a failed job that runs again repeat the timed-out waits on which no step depends.

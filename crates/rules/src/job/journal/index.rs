@@ -123,10 +123,10 @@ impl Transaction<'_> {
         }
     }
 
-    /// Restores the entry of a signal that is pending again.
-    pub(super) fn index_as_pending(&mut self, job: &Job, signal: &StepView) {
-        if signal.number < job.indexed_steps() {
-            self.put(job.pending_key(&signal.row), Some(JobValue::Count(u64::from(signal.number) + 1)));
+    /// Restores the entry of a signal or a wait that is pending again.
+    pub(super) fn index_as_pending(&mut self, job: &Job, step: &StepView) {
+        if step.number < job.indexed_steps() {
+            self.put(job.pending_key(&step.row), Some(JobValue::Count(u64::from(step.number) + 1)));
         }
     }
 

@@ -1,6 +1,7 @@
-//! Records that the handler has received a sleep or a wait, or cancels one. Whichever comes first stands.
+//! Records that the handler has received a sleep or a wait, or cancels one. A receipt stands, while a cancelled
+//! wait can be reopened.
 
-use super::{NewStep, Place, StepAction, StepKind, StepState, StepStored, StepView};
+use super::{NewStep, Place, StepAction, StepKind, StepRow, StepState, StepStored, StepView};
 use crate::apply::Step;
 use crate::job::transaction::{Job, Transaction};
 use crate::planted;
@@ -50,5 +51,38 @@ impl Transaction<'_> {
         row.ended_at = Some(self.now);
         self.put_step(&Place::own(job), &step);
         Ok(StepStored::Stored(step, None))
+    }
+
+    /// Starts a cancelled sleep or wait again, as if it had never stopped. Workers order outcomes by time, so a deadline
+    /// that moved would never win a race against queued signals.
+    pub(super) fn reopen_wait(
+        &mut self,
+        job: &Job,
+        cancelled: &StepRow,
+        mut step: StepView,
+        signal: Option<StepView>,
+    ) -> Step<StepStored> {
+        let place = Place::own(job);
+        let row = step.edit();
+        row.started_at = cancelled.started_at;
+        if !planted!(ReopenedWaitRestarts) {
+            row.deadline = cancelled.deadline;
+        }
+        let passed = row.deadline.filter(|deadline| *deadline <= self.core.elapsed_to(self.now));
+        let signal = signal.filter(|signal| passed.is_none_or(|deadline| signal.row.started_at < deadline));
+        let signal = signal.map(|signal| self.with_result(&place, signal)).transpose()?;
+        let mut next = job.clone();
+        self.rewrite(&mut next, cancelled, &step);
+        step.long_replay = None;
+        if let Some(signal) = signal {
+            self.deliver(&place, signal, &mut step);
+            step.edit().complete(passed.unwrap_or(self.now));
+        } else if let Some(deadline) = passed {
+            step.edit().time_out(deadline);
+        } else if step.row.kind == StepKind::Wait {
+            self.index_as_pending(job, &step);
+        }
+        self.put_step(&place, &step);
+        self.replace(job, &next).map(|()| StepStored::Stored(step, None))
     }
 }

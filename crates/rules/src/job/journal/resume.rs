@@ -6,10 +6,11 @@ use std::ops::Bound::{Excluded, Included};
 use serde::{Deserialize, Serialize};
 
 use crate::apply::Step;
-use crate::job::limits::JOBS_MAX;
+use crate::id::QueueNumber;
 use crate::job::transaction::{Job, Transaction};
-use crate::job::{Fetch, JobKey, JobQueueRow, JobRef, JobWhy, Policy};
+use crate::job::{Fetch, JobKey, JobQueueRow, JobRef, JobValue, JobWhy, Policy};
 use crate::planted;
+use crate::queue::{DeliveryRow, DeliveryState};
 
 /// How a queued job waits to continue its attempt.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
@@ -21,10 +22,27 @@ pub enum Resumption {
     InLine,
 }
 
+/// Returns the prefix of a priority in the index of the jobs that resume apart. Higher priorities sort first.
+fn resumed(queue: QueueNumber, priority: i32) -> JobKey {
+    JobKey::new(queue, "resumed", format_args!("{:08x}/", i32::MAX.abs_diff(priority)))
+}
+
 impl JobQueueRow {
-    /// Returns the prefix of the ready jobs of a priority that resume apart. Higher priorities sort first.
-    fn resumed(&self, priority: i32) -> JobKey {
-        JobKey::new(self.queue, "resumed", format_args!("{:08x}/", i32::MAX.abs_diff(priority)))
+    /// Returns the key of the count of its ready jobs that resume apart.
+    pub(in crate::job) fn resumed_count(&self) -> JobKey {
+        JobKey::new(self.queue, "resumed_count", "")
+    }
+}
+
+impl DeliveryRow {
+    /// Returns its entry among the jobs that resume apart. These are a subset of the ready index in the same order, so a
+    /// fetch steps over a lane once, and fair lanes take turns.
+    pub(in crate::job) fn resumed_entry(&self) -> Option<(JobKey, JobValue)> {
+        let is_next = self.listed && self.state == DeliveryState::Ready;
+        (is_next && self.job.as_ref()?.resumption == Some(Resumption::Apart)).then(|| {
+            let turn = format!("{:016x}/", self.turn.unwrap_or(self.entered).0);
+            (resumed(self.queue, self.priority).with(&turn).at(self.entered), JobValue::Ref(self.job_ref()))
+        })
     }
 }
 
@@ -53,10 +71,6 @@ impl Job {
             && self.row.key.is_some()
             && !planted!(SuspensionFreesKey)
     }
-
-    pub(in crate::job) fn resumed_entry(&self) -> Option<JobKey> {
-        self.resumes_apart().then(|| self.queue.resumed(self.delivery.priority).at(self.delivery.entered))
-    }
 }
 
 impl Transaction<'_> {
@@ -68,22 +82,14 @@ impl Transaction<'_> {
         after: &mut Option<JobKey>,
         ahead: usize,
     ) -> Step<Option<JobRef>> {
-        let (start, end) = (queue.resumed(fetch.max_priority), queue.resumed(fetch.min_priority).end());
+        let (start, end) =
+            (resumed(queue.queue, fetch.max_priority), resumed(queue.queue, fetch.min_priority).end());
         let found = self.first(after.as_ref().map_or(Included(&start), Excluded), &end, ahead)?;
         let Some((key, job)) = found.and_then(|(key, value)| Some((key, value.job()?))) else {
             return Ok(None);
         };
-        if self.row(job).is_err() {
-            let following = self.scan(Included(&key), &end, ahead)?;
-            self.each(following.iter().filter_map(|(_, value)| value.job()), Self::row)?;
-        }
         *after = Some(key);
         Ok(Some(job))
-    }
-
-    /// Counts the ready jobs that resume apart, up to [`JOBS_MAX`].
-    pub(in crate::job) fn count_resumed(&mut self, queue: &JobQueueRow) -> Step<u64> {
-        Ok(self.refs(&JobKey::new(queue.queue, "resumed", ""), None, JOBS_MAX)?.len() as u64)
     }
 
     /// Returns why a job could not take its key.
@@ -91,7 +97,7 @@ impl Transaction<'_> {
         if job.queue.policy == Policy::Singleton
             && let Some(holder) = self.get_ref(&job.unique("active"))?
             && let Some(holder) = self.load(&job.queue, holder)?
-            && holder.row.suspension(&holder.delivery).is_some()
+            && holder.delivery.state == DeliveryState::Delayed
         {
             return Ok(JobWhy::KeySuspended(job.key().into(), holder.row.id));
         }

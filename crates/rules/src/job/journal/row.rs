@@ -239,9 +239,11 @@ impl StepRow {
             + u64::from(self.long_replay_bytes)
     }
 
-    /// A superseded run still matches, because its next try takes its place. A wait is repeated as a new step.
+    /// A superseded run or a cancelled wait still matches, because it is repeated in place. Any other wait is repeated
+    /// as a new step.
     pub(super) fn is(&self, kind: StepKind, name: &str) -> bool {
-        self.kind == kind && *self.name == *name && (!self.superseded || kind == StepKind::Run)
+        let repeats_in_place = kind == StepKind::Run || self.state == StepState::Cancelled;
+        self.kind == kind && *self.name == *name && (!self.superseded || repeats_in_place)
     }
 
     pub(super) fn is_pending(&self) -> bool {

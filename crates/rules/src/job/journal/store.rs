@@ -4,7 +4,7 @@
 use std::sync::Arc;
 
 use super::index::Wanted;
-use super::{AfterFailure, Place, StepKind, StepRow, StepView};
+use super::{AfterFailure, Place, StepKind, StepRow, StepState, StepView};
 use crate::apply::Step;
 use crate::id::LeaseGeneration;
 use crate::job::limits::{NAME_BYTES_MAX, PAGE_BYTES, SPAN_MAX, STEPS_LOADED_BYTES_MAX};
@@ -85,10 +85,11 @@ impl NewStep {
         StepStored::Refused(format!("step {:?} cannot be stored: {reason}", self.name))
     }
 
-    /// Returns whether it is a later try of a stored run.
+    /// Returns whether it is a later try of a stored run, or repeats a cancelled sleep or wait.
     fn replaces(&self, stored: &StepRow) -> bool {
         let is_repeat = matches!(self.action, StepAction::Fail { tries, .. } if tries <= stored.tries);
-        stored.is_failure() && (stored.superseded || planted!(CaughtFailureReplaced)) && !is_repeat
+        stored.state == StepState::Cancelled
+            || stored.is_failure() && (stored.superseded || planted!(CaughtFailureReplaced)) && !is_repeat
     }
 
     fn check(&self) -> Result<(), Rejection> {
@@ -193,15 +194,18 @@ impl Transaction<'_> {
         if let Some(reason) = refusal(job, &row, stored.map(|step| &*step.row)) {
             return Ok(new.refused(&reason));
         }
-        if let Some(failure) = stored {
-            let step =
-                StepView { number: failure.number, row: row.into(), result: new.result.clone(), long_replay };
-            return self.store_next_try(job, &failure.row, step);
-        }
-        let signal = steps.into_iter().find(|step| {
+        let signal = steps.iter().find(|step| {
             new.kind == StepKind::Wait && step.row.is(StepKind::Signal, &new.name) && step.row.is_pending()
         });
-        let signal = signal.filter(|_| !planted!(EarlySignalMissed));
+        let signal = signal.filter(|_| !planted!(EarlySignalMissed)).cloned();
+        if let Some(old) = stored {
+            let step =
+                StepView { number: old.number, row: row.into(), result: new.result.clone(), long_replay };
+            return match new.kind {
+                StepKind::Run => self.store_next_try(job, &old.row, step),
+                _ => self.reopen_wait(job, &old.row, step, signal),
+            };
+        }
         let signal = signal.map(|signal| self.with_result(&place, signal)).transpose()?;
         let mut next = job.clone();
         self.extend_index(&mut next)?;

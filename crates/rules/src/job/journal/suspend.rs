@@ -24,7 +24,12 @@ impl Job {
 impl Transaction<'_> {
     /// Notes that a released job waits for these steps, and returns its start time. That is now if one of them has
     /// ended since the worker saw it pending.
-    pub(in crate::job) fn suspend(&mut self, job: &mut Job, numbers: &[u32]) -> Step<Timestamp> {
+    pub(in crate::job) fn suspend(
+        &mut self,
+        job: &mut Job,
+        numbers: &[u32],
+        resume_after: Option<Span>,
+    ) -> Step<Timestamp> {
         let steps = self.each(numbers, |transaction, number| transaction.step_of(job, *number))?;
         let mut awaited = Vec::new();
         for (number, step) in numbers.iter().zip(steps) {
@@ -35,6 +40,8 @@ impl Transaction<'_> {
         let first = awaited.into_iter().min_by_key(|row| row.deadline.unwrap_or(Timestamp::NEVER));
         let Some(first) = first.filter(|_| must_wait) else { return Ok(self.now) };
         let until = first.deadline.unwrap_or_else(|| self.now.plus(SPAN_MAX.duration()));
+        let until =
+            resume_after.map_or(until, |span| until.min(self.core.jump.end(self.now, span.duration())));
         job.journal_mut().suspension =
             Some(Suspension { kind: first.kind, name: first.name.clone(), deadline: first.deadline, until });
         Ok(until)

@@ -13,7 +13,8 @@
 //! | `parent`, `child` | ID, other queue, other ID | edge | each side of a dependency |
 //! | `flow` | flow, order | reference | jobs of a flow; also under [`QueueNumber::NONE`], to list a flow across queues |
 //! | `heir` | first queue, first ID, order | reference | redriven jobs; also under [`QueueNumber::NONE`], where a signal looks |
-//! | `resumed` | priority, order | reference | due jobs that continue an attempt, if a rate limit ignores those |
+//! | `resumed` | priority, turn, order | reference | jobs in the ready index that continue an attempt, if a rate limit ignores those |
+//! | `resumed_count` | none | count | those jobs and the others in their lanes |
 //! | `stuck` | order | reference | blocked jobs with a parent that has failed, or was cancelled or deleted |
 //! | `active` | group | counts | groups with queued or active jobs; version 0.3 stored a count of the active ones |
 //! | `batch` | ID, newest first | batch, or edge | batches, under [`QueueNumber::NONE`]; an edge to it in each of its queues |

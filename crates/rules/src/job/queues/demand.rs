@@ -66,12 +66,12 @@ impl Transaction<'_> {
         let startable = if row.runs_one_per_key() {
             self.free_keys(row)?
         } else if row.group_rate_limit.is_some() || core.jobs.group_limits.contains_key(&row.queue) {
-            let resumed = if row.group_rate_skips_resumes { self.count_resumed(row)? } else { 0 };
+            let resumed = if row.group_rate_skips_resumes { self.count(&row.resumed_count())? } else { 0 };
             counters.ready.saturating_sub(self.beyond_group_limits(row)?).max(resumed)
         } else {
             most
         };
-        let resumed = if row.resumes_despite_rate(self.now) { self.count_resumed(row)? } else { 0 };
+        let resumed = if row.resumes_despite_rate(self.now) { self.count(&row.resumed_count())? } else { 0 };
         Ok(counters.leased + most.min(startable).min(self.starts_allowed(row)?.saturating_add(resumed)))
     }
 

@@ -159,6 +159,10 @@ pub(in crate::job) fn check_target(action: JobAction, target: &JobTarget) -> Res
             "none, unless the job is released without a delay",
         ));
     }
+    if target.resume_after.is_some() && target.wait_for.is_empty() {
+        return Err(Rejection::out_of_range("resume_after", "set", "none, unless wait_for is set"));
+    }
+    check_span("resume_after", target.resume_after, Span::ZERO, SPAN_MAX)?;
     if let Some(number) = target.failed_step
         && !(target.is_fenced() && matches!(action, JobAction::Fail | JobAction::FailTerminal))
     {

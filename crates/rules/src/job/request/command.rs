@@ -371,6 +371,8 @@ pub struct JobTarget {
     pub delay: Option<Span>,
     /// The numbers of the sleeps and waits for which a released job is suspended, until one of them ends.
     pub wait_for: Vec<u32>,
+    /// The longest time for which `wait_for` suspends the job. Its steps stay pending. Default: no limit.
+    pub resume_after: Option<Span>,
     /// The number of the wait whose outcome fails the job. The next run waits again.
     pub failed_step: Option<u32>,
     /// The numbers of the failed runs and ended waits that the next run repeats, after a failure or a release.

@@ -96,7 +96,6 @@ impl Job {
         }
         if self.is_due() {
             entries.extend(self.lane().map(|lane| (lane.at(self.place()), None)));
-            entries.extend(self.resumed_entry().map(|key| (key, None)));
         }
         entries
     }
@@ -105,6 +104,9 @@ impl Job {
     fn counted_in(&self) -> Option<JobKey> {
         if self.is_blocked() {
             return Some(JobKey::new(self.queue.queue, "blocked", ""));
+        }
+        if self.is_due() && self.resumes_apart() {
+            return Some(self.queue.resumed_count());
         }
         self.row.replaced.then(|| JobKey::new(self.queue.queue, "redriven", ""))
     }

@@ -292,6 +292,7 @@ pub(crate) fn settle(body: &Parsed<'_>, action: JobAction) -> SettleJobs {
             target.failed_step = job.get("failed_step").number();
         }
         if action == Release {
+            target.resume_after = span(job.get("resume_after"));
             target.wait_for = job.get("wait_for").items().iter().filter_map(Parsed::number).collect();
         }
         target.discard_steps = matches!(action, Resume | Retry) && job.get("discard_steps").flag();

@@ -77,7 +77,11 @@ impl Located {
             }
         };
         let noun = if trail.job.is_some() { "job" } else { "message" };
-        let error = trail.attempts.last().and_then(Attempt::summary).filter(|_| reason != "damaged");
+        let failure = match trail.blocker.as_deref() {
+            _ if reason == "damaged" => String::new(),
+            Some(Blocker::StepRetry(error)) => last_error(Some(error)),
+            _ => trail.attempts.last().map(about_attempt).unwrap_or_default(),
+        };
         let worker = match trail.blocker.as_deref() {
             Some(Blocker::WorkerMissing(name, seen_at)) => {
                 format!("; its worker {name} has not been seen since {}", at(*seen_at))
@@ -88,7 +92,7 @@ impl Located {
         let has_deadline = matches!(row.state, DeliveryState::Delayed | DeliveryState::Leased);
         let is_held = has_deadline && of_queue.reason == "server_paused";
         let pause = if is_held { format!(" ({})", of_queue.detail) } else { String::new() };
-        (reason, format!("the {noun} {state}{pause}{}{}{worker}", about_steps(row, trail), last_error(error)))
+        (reason, format!("the {noun} {state}{pause}{}{failure}{worker}", about_steps(row, trail)))
     }
 
     fn waiting(&self, row: &DeliveryRow, trail: &Trail) -> (&'static str, String) {
@@ -170,10 +174,14 @@ fn about_steps(row: &DeliveryRow, trail: &Trail) -> String {
         let more = if signals.len() > names.len() { " and others" } else { "" };
         clauses.push(format!("; no wait has taken the signal{plural} {}{more}", names.join(", ")));
     }
-    if let Some(Attempt { number, step: Some(step), .. }) = trail.attempts.last() {
-        clauses.push(format!("; attempt {number} failed in step {step:?}"));
-    }
     clauses.concat()
+}
+
+/// Returns the clauses about a failed attempt.
+fn about_attempt(attempt: &Attempt) -> String {
+    let step =
+        attempt.step.as_ref().map(|step| format!("; attempt {} failed in step {step:?}", attempt.number));
+    step.unwrap_or_default() + &last_error(attempt.summary())
 }
 
 fn dead(row: &DeliveryRow, trail: &Trail) -> (&'static str, String) {

@@ -2,8 +2,8 @@
 
 use serde_json::json;
 
-use super::Jobs;
-use super::steps::approval;
+use super::steps::{approval, fenced};
+use super::{Jobs, assert_refused};
 
 #[tokio::test]
 async fn a_job_keeps_its_singleton_key_between_steps_even_from_older_and_more_urgent_jobs() {
@@ -90,4 +90,54 @@ async fn a_rate_limit_counts_resumed_runs_by_default() {
     jobs.suspend(&job, approval()).await;
     jobs.signal(&job["id"], "yes").await.ok();
     assert_eq!(json!([jobs.fetch().await, jobs.why().await]), json!([[], "rate_limited"]));
+}
+
+#[tokio::test]
+async fn the_resumed_jobs_of_a_fair_queue_take_turns_while_its_rate_limit_is_reached() {
+    let limit = json!({ "max": 4, "per": "1h", "count_resumes": false });
+    let jobs = Jobs::with(json!({ "fair": true, "rate_limit": limit })).await;
+    for group in ["a", "a", "b", "b"] {
+        jobs.send(json!({ "data": group, "group": { "id": group } })).await;
+        jobs.suspend(&jobs.next_job().await, json!({ "kind": "sleep", "name": "nap", "duration": "1s" }))
+            .await;
+    }
+    jobs.pass(1).await;
+    assert_eq!(jobs.server.get("/v1/demand?queues=q").await.ok()["demand"], 4);
+    assert_eq!(jobs.fetch().await, json!(["a", "b", "a", "b"]));
+}
+
+#[tokio::test]
+async fn why_blames_the_key_of_a_suspended_job_whose_start_was_changed() {
+    let jobs = Jobs::with(json!({ "policy": "singleton" })).await;
+    let id = jobs.send(json!({ "singleton_key": "k" })).await;
+    jobs.suspend(&jobs.next_job().await, approval()).await;
+    jobs.call("update", json!({ "id": id, "job": { "delay": "1h" } })).await.ok();
+    jobs.send(json!({ "singleton_key": "k" })).await;
+    assert_eq!(json!([jobs.fetch().await, jobs.why().await]), json!([[], "keys_busy"]));
+}
+
+#[tokio::test]
+async fn resume_after_ends_a_suspension_unless_a_signal_or_a_deadline_comes_first() {
+    for (resume_after, state) in [("10s", "pending"), ("1h", "completed"), ("1h", "timed_out")] {
+        let jobs = Jobs::with(json!({ "policy": "singleton" })).await;
+        let id = jobs.send(json!({ "singleton_key": "k" })).await;
+        jobs.send(json!({ "singleton_key": "k" })).await;
+        let job = jobs.next_job().await;
+        let wait =
+            jobs.store_step(&job, json!({ "kind": "wait", "name": "approval", "duration": "20s" })).await;
+        let alone = fenced(&job, json!({ "resume_after": resume_after }));
+        assert_refused(&jobs.call("release", json!({ "jobs": [alone] })).await, "resume_after");
+        jobs.end_run("release", &job, json!({ "wait_for": [0], "resume_after": resume_after })).await;
+        let jobs = jobs.restart(9).await;
+        assert_eq!(jobs.fetch().await, json!([]));
+        assert_eq!(jobs.get(&id).await["waiting_for"]["deadline"], wait["step"]["deadline"]);
+        jobs.assert_explained(&id, "waits for the signal").await;
+        match state {
+            "completed" => drop(jobs.signal(&id, "yes").await.ok()),
+            "pending" => jobs.pass(1).await,
+            _ => jobs.pass(11).await,
+        }
+        assert_eq!(jobs.next_job().await["id"], id);
+        assert_eq!(jobs.journal(&id).await["steps"][0]["state"], state);
+    }
 }

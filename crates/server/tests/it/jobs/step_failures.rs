@@ -198,3 +198,15 @@ async fn fields_that_contradict_each_other_are_refused() {
         assert_refused(&jobs.call("fail", json!({ "jobs": [target] })).await, "failed_steps");
     }
 }
+
+#[tokio::test]
+async fn why_gives_the_error_of_the_step_that_waits_for_its_retry() {
+    let jobs = Jobs::with(json!({})).await;
+    let first = jobs.started_job().await;
+    jobs.store_step(&first, json!({ "name": "pay", "error": "earlier" })).await;
+    jobs.end_run("fail", &first, json!({ "failed_steps": [0], "output": "earlier" })).await;
+    let failure = declined(json!({ "occurrence": 2, "retry": true, "retry_delay": "1h" }));
+    jobs.suspend(&jobs.next_job().await, failure).await;
+    let jobs = jobs.restart(1).await;
+    jobs.assert_explained(&first["id"], "to try step \"pay\" again; last error: declined").await;
+}

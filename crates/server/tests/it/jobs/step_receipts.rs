@@ -119,3 +119,51 @@ async fn why_names_a_signal_that_no_wait_takes() {
     jobs.signal(&job["id"], "yes").await.ok();
     jobs.assert_explained(&job["id"], "no wait has taken the signal \"approval\"").await;
 }
+
+#[tokio::test]
+async fn a_cancelled_sleep_reopens_in_place_with_its_deadline_even_in_a_full_journal() {
+    let jobs = Jobs::with(json!({})).await;
+    let job = jobs.started_job().await;
+    let sleep = json!({ "kind": "sleep", "name": "approval", "order": 0, "duration": "10s" });
+    let deadline = jobs.store_step(&job, sleep.clone()).await["step"]["deadline"].take();
+    jobs.store_runs(&job, 999).await;
+    for (state, end) in [("pending", &Value::Null), ("completed", &deadline), ("completed", &deadline)] {
+        jobs.address(&job, 0, json!({ "cancel": true })).await;
+        jobs.pass(6).await;
+        let step = jobs.store_step(&job, sleep.clone()).await["step"].take();
+        assert_eq!(
+            pick(&step, "number state deadline end_time superseded"),
+            json!([0, state, deadline, end, null])
+        );
+    }
+}
+
+#[tokio::test]
+async fn a_reopened_wait_takes_only_a_signal_that_was_sent_before_its_deadline() {
+    for (sent_after, state, next_result) in [(9, "completed", None), (10, "timed_out", Some("yes"))] {
+        let jobs = Jobs::with(json!({})).await;
+        let job = jobs.started_job().await;
+        let deadline = jobs.store_step(&job, wait(1)).await["step"]["deadline"].take();
+        jobs.address(&job, 0, json!({ "cancel": true })).await;
+        jobs.pass(sent_after).await;
+        jobs.signal(&job["id"], "yes").await.ok();
+        let jobs = jobs.restart(5).await;
+        assert_eq!(
+            pick(&jobs.store_step(&job, wait(1)).await["step"], "state end_time"),
+            json!([state, deadline])
+        );
+        assert_eq!(jobs.store_step(&job, wait(2)).await["step"]["result"], json!(next_result));
+    }
+}
+
+#[tokio::test]
+async fn a_signal_finds_a_wait_that_was_reopened_in_a_long_journal() {
+    let jobs = Jobs::with(json!({})).await;
+    let job = jobs.started_job().await;
+    jobs.store_step(&job, wait(1)).await;
+    jobs.address(&job, 0, json!({ "cancel": true })).await;
+    jobs.store_runs(&job, 40).await;
+    jobs.suspend(&job, wait(1)).await;
+    jobs.signal(&job["id"], "yes").await.ok();
+    assert_eq!(jobs.results(&jobs.next_job().await["id"]).await[0], "yes");
+}

@@ -5,7 +5,8 @@ use std::sync::Arc;
 use millpond_rules::id::Sequence;
 use millpond_rules::job::{JobState, JobValue, Journal, StepKind, StepState, StepView};
 
-use super::{NAMES, QUEUE, outcomes};
+use super::outcomes::{self, Cancels};
+use super::{NAMES, QUEUE};
 use crate::auditor::{Verdict, demand};
 use crate::driver::Driver;
 use crate::jobs::stored::{Job, Stored};
@@ -53,7 +54,7 @@ fn is_pending(step: &StepView, kind: StepKind) -> bool {
     step.row.kind == kind && step.row.state == StepState::Pending
 }
 
-pub(super) fn check(before: &Stored, after: &Stored, driver: &mut Driver) -> Verdict {
+pub(super) fn check(before: &Stored, after: &Stored, cancels: &Cancels, driver: &mut Driver) -> Verdict {
     let mut entries = 0;
     for job in after.jobs.values() {
         let new = steps(after, job);
@@ -75,7 +76,14 @@ pub(super) fn check(before: &Stored, after: &Stored, driver: &mut Driver) -> Ver
         let Some(was) = before.jobs.get(&job.order()) else { continue };
         let old = steps(before, was);
         if resets(was) == resets(job) {
-            check_change(was, job, &old, &new)?;
+            check_change(was, job, &old, &new, cancels)?;
+            if old
+                .iter()
+                .zip(&new)
+                .any(|(old, new)| old.row.state == StepState::Cancelled && !new.row.superseded)
+            {
+                driver.note("reopened waits");
+            }
             outcomes::check_renewal(was, job, &old, &new, driver)?;
             demand!(
                 text(before, was, "input").is_none_or(|first| Some(first) == input),
@@ -170,12 +178,15 @@ fn check_journal(job: &Job, steps: &[StepView]) -> Verdict {
     Ok(())
 }
 
-fn check_change(was: &Job, job: &Job, old: &[StepView], new: &[StepView]) -> Verdict {
+fn check_change(was: &Job, job: &Job, old: &[StepView], new: &[StepView], cancels: &Cancels) -> Verdict {
     let generation = |job: &Job| job.lease().map(|lease| lease.generation);
     let attempt_ended = generation(was).is_some() && generation(was) != generation(job);
     for step in old {
         let now = new.get(step.number as usize);
-        let is_same = now.is_some_and(|now| outcomes::can_become(step, now, attempt_ended));
+        let is_same = now.is_some_and(|now| {
+            outcomes::can_become(step, now, attempt_ended)
+                || outcomes::can_reopen_as(step, now, job.row.id, cancels)
+        });
         demand!(is_same, "a stored step has changed from {step:?} to {now:?}");
     }
     let is_suspended_now = attempt_ended && job.row.suspension(&job.delivery).is_some();

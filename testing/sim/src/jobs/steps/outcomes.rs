@@ -1,11 +1,26 @@
 //! The few ways in which the stored outcome of a step can change, and what must follow from them.
 
-use millpond_rules::job::{StepKind, StepState, StepView};
+use std::collections::BTreeSet;
+
+use millpond_rules::job::{JobId, StepKind, StepState, StepView};
 
 use super::RETRY_LIMIT;
 use crate::auditor::{Verdict, demand};
 use crate::driver::Driver;
 use crate::jobs::stored::Job;
+
+/// The jobs and numbers of the steps that a worker has asked to cancel.
+pub(super) type Cancels = BTreeSet<(JobId, u32)>;
+
+/// Returns whether `new` can be the sleep or wait `old` of a job, reopened. One commit can also contain its cancellation.
+pub(super) fn can_reopen_as(old: &StepView, new: &StepView, job: JobId, cancels: &Cancels) -> bool {
+    let (was, is) = (&old.row, &new.row);
+    let was_open =
+        matches!(was.kind, StepKind::Sleep | StepKind::Wait) && !was.superseded && was.order <= Some(0);
+    (was.state == StepState::Cancelled || was_open && cancels.contains(&(job, old.number)))
+        && (was.kind, &was.name, was.occurrence, was.started_at, was.deadline)
+            == (is.kind, &is.name, is.occurrence, is.started_at, is.deadline)
+}
 
 fn is_unreceived_timeout(step: &StepView) -> bool {
     step.row.state == StepState::TimedOut && step.row.order == Some(0)
