@@ -13,6 +13,7 @@ import pytest
 from simulation import EPOCH, HOUR, Simulation
 
 from millpond import SnoozeError, current_job, current_step
+from millpond._steps import timeouts
 from millpond._steps.branches import Branches
 
 
@@ -190,10 +191,10 @@ def test_a_retry_that_outlives_its_gather_is_reported(together, try_count, warni
 
 
 @pytest.mark.parametrize("timeout", [None, 60])
-def test_a_wait_with_only_an_asyncio_timeout_is_reported(timeout):
+def test_a_deprecated_wait_with_only_an_asyncio_timeout_is_reported(timeout):
     async def task():
         async with asyncio.timeout(60):
-            await current_job().areceive_signal("go", timeout=timeout)
+            await current_job().await_for_signal("go", timeout=timeout)
 
     world = Simulation(task)
     assert world.run() == world.run() == "suspend"
@@ -382,3 +383,61 @@ def test_a_run_frees_the_variables_of_its_task(request, text):
     world.run()
     world.execution.free()
     assert references[0]() is None
+
+
+@pytest.mark.parametrize(("seconds", "delay"), [(0, None), (HOUR, "60s")])
+def test_a_job_with_a_working_branch_is_resumed_only_after_progress(seconds, delay):
+    async def task():
+        await first_unawaited(asyncio.sleep(seconds), nap())
+
+    world = Simulation(task)
+    assert [world.execute().fields.get("resume_after") for _ in range(2)] == [delay, None]
+
+
+async def in_timeout(branch, seconds):
+    async with asyncio.timeout(seconds):
+        await branch
+
+
+def raced(branch):
+    return current_job().race([branch, current_job().areceive_signal("go")])
+
+
+@pytest.mark.parametrize("loop_is_opaque", [False, True])
+@pytest.mark.parametrize("limit", [asyncio.wait_for, in_timeout])
+@pytest.mark.parametrize("wrap", [lambda branch: branch, asyncio.gather, in_group, raced])
+def test_an_asyncio_timeout_that_a_suspension_would_lose_fails_the_job(monkeypatch, loop_is_opaque, limit, wrap):
+    if loop_is_opaque:
+        monkeypatch.setattr(timeouts, "scheduled_timeouts", lambda _: {})
+
+    async def task(seconds):
+        async with asyncio.timeout(1) as ended:
+            await step("first")
+        assert not ended.expired()
+        await limit(wrap(nap()), seconds)
+
+    assert Simulation(task, 2 * HOUR).run() == "suspend"
+    verb, fields, _ = Simulation(task, 2).execute()
+    assert verb == "terminal" and "timeout around the sleep 'nap'" in fields["output"]["message"]
+
+
+def test_the_timeout_of_another_branch_does_not_fail_a_sleep():
+    async def task():
+        await first_unawaited(in_timeout(asyncio.sleep(HOUR), 60), nap())
+
+    assert Simulation(task).run() == "suspend"
+
+
+@pytest.mark.parametrize(("delay", "state"), [(1, "completed"), (HOUR, "timed_out")])
+def test_a_cancelled_wait_that_is_created_again_keeps_its_number_and_deadline(delay, state):
+    async def task():
+        await current_job().areceive_signal("go", timeout=60)
+
+    world = Simulation(task)
+    world.run()
+    world.write([{"number": 0, "cancel": True}])
+    world.skip(delay)
+    world.signal("go")
+    world.skip()
+    world.run()
+    assert [each["state"] for each in world.journal.steps.values()] == [state]

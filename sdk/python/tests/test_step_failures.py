@@ -1,8 +1,10 @@
 """Stored failures, retries and races, on a server and inline."""
 
 import asyncio
+import ipaddress
 import sqlite3
 from collections import Counter
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 
 import pytest
@@ -238,3 +240,58 @@ def test_a_rate_limit_can_leave_out_resumes(local, drain):
     local.declare_queue("default", rate_limit={"max": 1, "per": HOUR, "count_resumes": False})
     handle = local.task(lambda: current_job().receive_signal("go")).enqueue()
     assert drain() and handle.send_signal("go", 7) and drain() and handle.result(0) == 7
+
+
+@pytest.mark.parametrize(("origin", "try_count"), [("task", 2), ("library", 1), ("helper", 1)])
+def test_an_error_of_the_task_that_quotes_a_failure_passes_it_on(either, origin, try_count):
+    app, work = either
+    call = Service()
+
+    @app.task(retry_limit=1, **AT_ONCE)
+    async def pay():
+        [error] = await asyncio.gather(current_job().astep("card", call, "card", 9), return_exceptions=True)
+        await current_job().astep("note", int)
+        if origin == "library":
+            ipaddress.ip_address("card")
+        if origin == "helper":
+            Service()("card", 1)
+        raise RuntimeError(f"failed: {error}")
+
+    handle = pay.enqueue()
+    work()
+    assert "card" in failure(handle)["message"] and call["card"] == try_count
+
+
+@pytest.mark.parametrize("step_count", [0, 2])
+def test_a_deadline_in_a_task_loses_to_signals(either, step_count):
+    app, work = either
+
+    @app.task
+    async def poll():
+        job = current_job()
+        await job.areceive_signal("open")
+        deadline = asyncio.create_task(job.asleep_for("close", HOUR))
+        for _ in range(step_count):
+            await job.astep("invite", asyncio.sleep, 0.01)
+        return [await job.race([deadline, job.areceive_signal("vote")]) for _ in range(2)]
+
+    handle = poll.enqueue()
+    for data, name in enumerate(["vote", "open", "vote"]):
+        handle.send_signal(name, data)
+        work()
+    assert handle.result(0) == [0, 2]
+
+
+def test_a_step_on_another_thread_knows_its_job_and_stores_no_frames_of_the_runner(either):
+    app, work = either
+
+    @app.task(retry_limit=0)
+    def pay():
+        with ThreadPoolExecutor() as pool:
+            pool.submit(current_job().step, "card", lambda: Service()(current_job().id, 1)).result()
+
+    handle = pay.enqueue()
+    work()
+    for error in (failure(handle), handle.steps()[0].error):
+        assert error["message"] == handle.id
+        assert "raise ConnectionError" in error["stack"] and "millpond/_" not in error["stack"]

@@ -1,5 +1,6 @@
 """Results, arguments, signals and errors are the same in every run."""
 
+import io
 import json
 import subprocess
 import urllib.error
@@ -183,6 +184,13 @@ ERRORS = [
 def test_a_replayed_error_has_its_class_message_and_fields(error, read):
     again = replayed(error)
     assert (str(again), read(again)) == (str(error), read(error))
+
+
+def test_the_stream_of_an_error_stays_unread_and_its_replay_says_where_to_read_it():
+    error = urllib.error.HTTPError(str(URL), 404, "gone", {}, io.BytesIO(b"body"))
+    with pytest.raises(AttributeError, match="read that inside the step"):
+        replayed(error).read()
+    assert error.read() == b"body"
 
 
 def test_a_replayed_database_error_has_its_diagnostics(database):

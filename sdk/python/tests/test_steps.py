@@ -12,7 +12,7 @@ from contextlib import suppress
 from datetime import UTC, date, datetime, timedelta
 
 import pytest
-from support import UNHURRIED_STOP, WAIT, eventually, extend_tasks, failure, finish, ran_once, runs, started
+from support import WAIT, eventually, extend_tasks, failure, finish, ran_once, runs, started
 
 from millpond import Millpond, MillpondError, SignalTimeoutError, current_job, current_step
 
@@ -548,10 +548,7 @@ def test_a_stopping_worker_lets_a_transaction_around_steps_commit(tasks, worker)
     assert handle.result(WAIT) == 2
 
 
-@pytest.mark.parametrize("worker_stops", [False, True])
-def test_a_branch_that_outlives_its_suspended_task_wakes_the_job(tasks, worker, worker_stops):
-    extend_tasks(UNHURRIED_STOP)
-    extend_tasks(f"from millpond._worker import child; child._WAKE_WAIT = process._EXIT_WAIT = {WAIT}")
+def test_a_branch_that_outlives_its_suspended_task_wakes_the_job(tasks, worker):
     extend_tasks("""
         async def ask(job):
             while not Path("query.open").exists():
@@ -563,12 +560,25 @@ def test_a_branch_that_outlives_its_suspended_task_wakes_the_job(tasks, worker, 
             asking = asyncio.create_task(ask(current_job()))
             return await current_job().areceive_signal("answer")
     """)
-    first = worker()
+    worker()
     handle = send_stepped(tasks.app, "a")
     eventually(lambda: "waiting_for" in handle.get().raw)
-    if worker_stops:
-        first.terminate()
-        assert first.wait(WAIT) == 0
-        worker()
     finish("query")
     assert handle.result(WAIT) == 7 and ran_once(handle)
+
+
+@pytest.mark.parametrize("is_older", [False, True])
+def test_only_a_newer_server_is_asked_to_resume_a_job_with_a_working_branch(request, local, drain, is_older):
+    if is_older:
+        request.getfixturevalue("older_server")
+
+    @local.task
+    async def approve():
+        branch = asyncio.create_task(asyncio.sleep(HOUR))
+        await current_job().areceive_signal("go")
+        await branch
+
+    handle = approve.enqueue()
+    drain()
+    start = datetime.fromisoformat(handle.get().raw["start_at"])
+    assert (start > datetime.now(UTC) + timedelta(hours=1)) == is_older

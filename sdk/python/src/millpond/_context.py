@@ -6,7 +6,7 @@ import sys
 import threading
 from collections import UserDict
 from collections.abc import Awaitable, Callable, Iterable, Mapping
-from contextlib import suppress
+from contextlib import AbstractContextManager, ExitStack, suppress
 from contextvars import Context, ContextVar
 from datetime import datetime
 from typing import TYPE_CHECKING, Any, ParamSpec, TypeVar, cast, overload
@@ -240,7 +240,7 @@ class JobContext:
     @deprecated("Use asleep_for() or asleep_until().")
     async def asleep(self, name: str, duration: Duration | datetime) -> None:
         """Deprecated: use `asleep_for` or `asleep_until`, which store the same step."""
-        await arun(waits.sleep(*self._awaited(), name, duration))
+        await arun(waits.sleep(*self._awaited(), name, duration, is_deprecated=True))
 
     @overload
     def wait_for_signal(self, name: str, *, timeout: Duration | None = None, type: type[R]) -> R: ...
@@ -258,7 +258,7 @@ class JobContext:
     @deprecated("Use areceive_signal().")
     async def await_for_signal(self, name: str, *, timeout: Duration | None = None, type: object = None) -> Any:
         """Deprecated: use `areceive_signal`, which stores the same step."""
-        return await self.areceive_signal(name, timeout=timeout, type=type)
+        return (await arun(waits.receive(*self._awaited(), [name], timeout, type, is_deprecated=True)))[1]
 
     @overload
     def parent_outputs(self, task: None = None) -> dict[str, Any]: ...
@@ -367,6 +367,13 @@ class JobContext:
     def _awaited(self) -> tuple[Steps, Lane]:
         steps = self._use_steps()
         return steps, steps.lane(is_async=True)
+
+    def _as_current(self) -> AbstractContextManager[object]:
+        """The thread of a pool does not inherit the task's context. `contextmanager` would fail on a frozen error."""
+        stack = ExitStack()
+        if running.get(None) is not self:
+            stack.callback(running.reset, running.set(self))
+        return stack
 
     def _branch_test(self) -> Callable[[Context], bool]:
         """Returns a test for the contexts of the caller's fellow branches, outside the functions of their steps."""

@@ -7,7 +7,7 @@ suspension and loses no work.
 import asyncio
 import gc
 import inspect
-from collections.abc import Callable, Container
+from collections.abc import Callable, Container, Iterator
 from contextvars import Context
 from enum import IntEnum
 from types import FrameType
@@ -96,16 +96,12 @@ def has_unread_exception(task: asyncio.Task[Any] | None) -> bool:
 def has_outlived_gather(task: asyncio.Task[Any] | None) -> bool:
     """Returns whether only a `gather` that has already raised refers to the task."""
     joins = [
-        inspect.getclosurevars(callback).nonlocals.get("outer") if inspect.isfunction(callback) else None
+        inspect.getclosurevars(callback).nonlocals.get("outer")
+        if inspect.isfunction(callback) and callback.__module__ == "asyncio.tasks"
+        else None
         for callback, _ in _callbacks(task)
     ]
     return bool(joins) and all(asyncio.isfuture(join) and join.done() for join in joins)
-
-
-def has_timeout(task: asyncio.Task[Any]) -> bool:
-    """Returns whether the task is inside `asyncio.timeout`, which `wait_for` uses since Python 3.12."""
-    owners = (getattr(timer._callback, "__self__", None) for timer in getattr(task.get_loop(), "_scheduled", ()))
-    return any(isinstance(owner, asyncio.Timeout) and getattr(owner, "_task", None) is task for owner in owners)
 
 
 def _callbacks(future: object) -> list[tuple[object, Context]]:
@@ -113,13 +109,15 @@ def _callbacks(future: object) -> list[tuple[object, Context]]:
 
 
 def frames_of(task: asyncio.Task[Any]) -> list[FrameType]:
-    """Returns the frames of the coroutines that await each other, outermost first."""
-    frames = []
+    return [getattr(each, "cr_frame", None) or each.ag_frame for each in coroutines_of(task)]
+
+
+def coroutines_of(task: asyncio.Task[Any]) -> Iterator[Any]:
+    """Yields the coroutines that await each other, outermost first."""
     coroutine: Any = task.get_coro()
-    while frame := getattr(coroutine, "cr_frame", None) or getattr(coroutine, "ag_frame", None):
-        frames.append(frame)
+    while getattr(coroutine, "cr_frame", None) or getattr(coroutine, "ag_frame", None):
+        yield coroutine
         coroutine = getattr(coroutine, "cr_await", None) or getattr(coroutine, "ag_await", None)
         if type(coroutine).__name__ in ("async_generator_asend", "async_generator_athrow"):
             # These have no attribute for their generator.
             coroutine = next(filter(inspect.isasyncgen, gc.get_referents(coroutine)), None)
-    return frames

@@ -2,13 +2,16 @@
 
 import asyncio
 import dis
+import traceback
 from collections.abc import Iterator
 from contextlib import suppress
+from types import FrameType
 from typing import NamedTuple
 
 from .._errors import MillpondError, SnoozeError, TerminalError, leaves
 from .._operation import Operation
 from .._records import Wire
+from .._wire.stored_error import message_of
 from .branches import has_unread_exception
 from .call import Call, replay_of
 from .gate import Gate
@@ -17,6 +20,7 @@ from .store import InlineSteps, ServerSteps, StaleLease
 from .writer import Write, Writer
 
 _RUNS_AGAIN = {"retry": True, "retry_delay": "0s"}
+_CALLERS_OF_TASKS = ("millpond", "asyncio", "concurrent", "contextlib", "asgiref", "django", "django_tasks")
 
 
 class Blame(NamedTuple):
@@ -135,7 +139,22 @@ class Failures:
             )
 
     def _passed_on(self, error: BaseException) -> list[Call]:
-        return list(dict.fromkeys(self._search(error, set())))
+        calls = list(self._search(error, set())) or filter(None, map(self._quoted, leaves(error)))
+        return list(dict.fromkeys(calls))
+
+    def _quoted(self, error: BaseException) -> Call | None:
+        """Returns the latest failure whose message the task has put in its own error."""
+        if not self._calls or not _is_raised_by_task(error, self._gate.context._rules.module):
+            return None
+        text = message_of(error)
+        for call in reversed(self._calls):
+            if call.key.kind == "run" and isinstance(call.error, Exception) and call not in self._unseen:
+                message = message_of(call.error)
+                # A helper that the step has used can fail in the same way outside it.
+                is_lookalike = message == text and type(call.error).__name__ == type(error).__name__
+                if message and message in text and not is_lookalike:
+                    return call
+        return None
 
     def _search(self, error: BaseException | None, seen: set[int]) -> Iterator[Call]:
         while error is not None and id(error) not in seen:
@@ -155,13 +174,28 @@ def _replaced_error(error: BaseException) -> BaseException | None:
     handled = error.__context__
     if isinstance(error, TimeoutError) and isinstance(handled, asyncio.CancelledError):
         return handled
+    if handled is None or not handled.__traceback__:
+        return None
+    return handled if _raising_frame(error) is handled.__traceback__.tb_frame else None
+
+
+def _raising_frame(error: BaseException) -> FrameType | None:
+    """Returns the frame in which the error began, if a `raise` statement was its origin."""
     origin = error.__traceback__
     while origin and origin.tb_next:
         origin = origin.tb_next
-    if handled is None or not origin or not handled.__traceback__:
-        return None
-    is_raise = dis.opname[origin.tb_frame.f_code.co_code[origin.tb_lasti]] == "RAISE_VARARGS"
-    return handled if is_raise and origin.tb_frame is handled.__traceback__.tb_frame else None
+    if origin and dis.opname[origin.tb_frame.f_code.co_code[origin.tb_lasti]] == "RAISE_VARARGS":
+        return origin.tb_frame
+    return None
+
+
+def _is_raised_by_task(error: BaseException, module: str | None) -> bool:
+    if module is None or module.startswith("millpond."):
+        # The rules of a handler or an adapter do not name the application's function.
+        modules = (str(frame.f_globals.get("__name__")) for frame, _ in traceback.walk_tb(error.__traceback__))
+        module = next((name for name in modules if name.partition(".")[0] not in _CALLERS_OF_TASKS), None)
+    frame = _raising_frame(error)
+    return frame is not None and frame.f_globals.get("__name__") == module
 
 
 def _is_repeated(call: Call, is_terminal: bool) -> bool:

@@ -70,6 +70,9 @@ class Gate:
     def resume_at_once(self) -> None:
         self.release = {}
 
+    def resume_after(self, delay: str) -> None:
+        self.release = self.release | {"resume_after": delay}
+
     def checked(self, subject: str, convert: Callable[[], T]) -> T:
         try:
             return convert()

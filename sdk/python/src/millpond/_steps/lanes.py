@@ -11,7 +11,7 @@ import math
 from collections.abc import Iterator
 from contextlib import AbstractContextManager, contextmanager, nullcontext, suppress
 from contextvars import Context
-from weakref import WeakKeyDictionary
+from weakref import WeakKeyDictionary, WeakSet
 
 from .._clock import now
 from .._operation import Operation, Sleep
@@ -88,6 +88,8 @@ class LoopLane(Lane):
     def __init__(self, gate: Gate, journal: Journal, branches: Branches) -> None:
         super().__init__(gate, journal)
         self.branches = branches
+        self.contestants: WeakSet[object] = WeakSet()
+        """The tasks that have been in a race."""
         self._parked: set[Call] = set()
         self._starting: list[Call] = []
         self._arrived: set[Call] = set()
@@ -162,6 +164,16 @@ class LoopLane(Lane):
     def note_winner(self, task: object) -> None:
         """The caller can itself be a contestant of another race."""
         self._last_orders[asyncio.current_task()] = self.last_order(task)
+
+    def enters_race(self, task: asyncio.Task[object]) -> Operation[bool]:
+        """Returns whether a task is raced. One that nothing awaits yet can be, after the steps that come first."""
+        limit = self.patience(Activity.BUSY, now())
+        while task not in self.contestants and not self.branches.is_awaited(task) and now() < limit:
+            calls = self._journal.calls.copy().values()
+            if not self.is_reacting and all(call.key.kind == "sleep" or call.state == "pending" for call in calls):
+                break
+            yield Sleep(POLL_INTERVAL)
+        return task in self.contestants
 
     def deliver_cancellation(self, call: Call) -> Operation[None]:
         """A TaskGroup cancels in no fixed order, and a running function takes longer to stop than a replayed one."""

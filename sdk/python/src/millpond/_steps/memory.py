@@ -38,13 +38,16 @@ class MemoryJournal:
         step = self._create(item)
         if earlier and item["kind"] == "run":
             step.setdefault("tries", earlier["tries"] + 1)
+        elif earlier and earlier["state"] == "cancelled":
+            step.pop("deadline", None)
+            step |= {name: earlier[name] for name in ("start_time", "deadline") if name in earlier}
         elif len(self.steps) >= _STEPS_MAX:
             return {"outcome": "refused", "error": f"step {item['name']!r} exceeds the limit of {_STEPS_MAX} steps"}
         else:
             self._numbers[key] = next(reversed(self.steps), -1) + 1
         step["number"] = self._numbers[key]
         self.steps[step["number"]] = step
-        self._advance(step)
+        self._advance(step, is_reopened=bool(earlier and earlier["state"] == "cancelled"))
         return {"outcome": "stored", "step": step}
 
     def add_signals(self, signals: Iterable[Wire]) -> None:
@@ -106,15 +109,17 @@ class MemoryJournal:
             step |= {name: item[name] for name in ("order", "replay") if name in item}
         return {"outcome": "stored", "step": step}
 
-    def _advance(self, step: Wire) -> None:
+    def _advance(self, step: Wire, *, is_reopened: bool = False) -> None:
         if step["state"] != "pending":
             return
         signal = next((each for each in self.pending_signals if each["name"] == step["name"]), None)
-        if signal and step["kind"] == "wait":
+        is_due = "deadline" in step and step["deadline"] <= self._time()
+        cutoff = datetime.fromisoformat(step["deadline"]) if is_reopened and is_due else None
+        if signal and step["kind"] == "wait" and (not cutoff or datetime.fromisoformat(signal["start_time"]) < cutoff):
             self._taken.add(signal["number"])
             step.update(result=signal.get("result"), signal_time=signal["start_time"], signal_number=signal["number"])
             self._end(step, "completed")
-        elif "deadline" in step and step["deadline"] <= self._time():
+        elif is_due:
             self.expire(step)
             step["end_time"] = step["deadline"]
 

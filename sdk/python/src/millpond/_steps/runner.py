@@ -160,6 +160,7 @@ class Steps:
             self.gate.replace_verdict(error)
             return
         yield from self.suspension.wake_for_late_branch(is_settled=False)
+        self.suspension.limit_for_working_branch()
 
     def _in_flight(self) -> list[Call]:
         return [call for call in self.journal.calls.copy().values() if call.state != "pending"]

@@ -139,7 +139,8 @@ class _Step:
     def _run_function(self) -> Operation[None]:
         self._started = now()
         try:
-            result = yield StepCall(self._steps.repeats.step_context(self._call), self._function)
+            with self._context._as_current():
+                result = yield StepCall(self._steps.repeats.step_context(self._call), self._function)
         except Exception as error:
             self._error = error
             raise

@@ -1,42 +1,35 @@
 """Polls the pending sleeps, waits and retries of a run, and suspends the job once it has nothing else to do."""
 
-import asyncio
 import math
 import sys
 from collections.abc import Callable
 from contextlib import suppress
 from datetime import UTC, datetime
-from weakref import WeakSet
 
 from .._clock import now
 from .._errors import MillpondError, TerminalError, leaves
-from .._operation import Operation, arun
+from .._operation import Operation
 from .branches import Activity
 from .call import Call, Park, current_branch
 from .gate import Gate
 from .journal import Journal
-from .lanes import BUSY_WAIT, CHECK_INTERVAL, GRACE, Lane, LoopLane
+from .lanes import CHECK_INTERVAL, GRACE, Lane, LoopLane
 from .store import InlineSteps, ServerSteps
+from .timeouts import Timeouts
 from .writer import POLL_INTERVAL, Writer
 
 _REFRESH_INTERVAL = 1.0
 # A branch that calls a step this soon after a suspension may only be reacting to it.
 _REACTION_TIME = 0.1
 _ADVICE = "put slow work beside a sleep or wait in a step"
-
-# The context of each such branch keeps its entry alive.
-_with_working_branches: "WeakSet[Suspension]" = WeakSet()
-
-
-async def wake_unfinished_jobs() -> None:
-    """Wakes the suspended jobs whose branches are about to end with this process, and so can never wake them."""
-    await asyncio.gather(*(arun(each.wake_for_lost_branch()) for each in list(_with_working_branches)))
+_RESUME_AFTER = "60s"
 
 
 class Suspension:
     def __init__(self, gate: Gate, journal: Journal, writer: Writer, store: InlineSteps | ServerSteps) -> None:
         self.waiting: dict[Call, object] = {}
         """The calls that cannot go on, with their branches."""
+        self.timeouts = Timeouts()
         self._gate = gate
         self._journal = journal
         self._writer = writer
@@ -100,12 +93,11 @@ class Suspension:
                 return
         self._writer.warn(f"a branch could not go on, because the job was already suspended; {_ADVICE}")
 
-    def wake_for_lost_branch(self) -> Operation[None]:
-        """Wakes a job at most once, because the branch can be a heartbeat that never ends."""
-        is_working = any(isinstance(task, asyncio.Task) and not task.done() for task in self._working)
-        if is_working and self._may_leave_work and now() < self._suspended_at + self._gate.context._timeout:
-            self._linger = BUSY_WAIT
-            yield from self.wake_for_late_branch(is_settled=True)
+    def limit_for_working_branch(self) -> None:
+        """A branch that ends with its process cannot wake the job. Only progress counts, as it may be a heartbeat."""
+        may_limit = "wait_for" in self._gate.release and not self._writer.is_older_server
+        if may_limit and self._working and self._writer.has_stored:
+            self._gate.resume_after(_RESUME_AFTER)
 
     def free(self) -> None:
         if not self._may_leave_work:
@@ -172,6 +164,12 @@ class Suspension:
             return
         else:
             self._may_leave_work = True
+        if isinstance(lane, LoopLane) and (cut := self.timeouts.first_cut_short(lane.branches, self.waiting)):
+            self._may_leave_work = False
+            self._gate.fail(
+                f"the asyncio timeout around the {cut.key.kind} {cut.key.name!r} cannot expire while the job is "
+                "suspended; pass `timeout=` to a wait, or use job.race() with a sleep"
+            )
         self._suspended_at = now()
         self._unwinding.update(self.waiting.values())
         kind, name, _ = next(iter(self.waiting)).key
@@ -192,8 +190,6 @@ class Suspension:
         self._may_leave_work = activity >= Activity.BACKGROUND
         self._unwinding.update(task for task, each in activities.items() if each < Activity.BACKGROUND)
         self._working = activities.keys() - self._unwinding
-        if self._working:
-            _with_working_branches.add(self)
         return True
 
 

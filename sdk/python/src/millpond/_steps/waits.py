@@ -2,21 +2,23 @@
 
 import asyncio
 import contextvars
+import math
 from collections.abc import Awaitable, Callable, Iterable, Mapping
-from contextlib import suppress
+from contextlib import nullcontext, suppress
 from datetime import UTC, datetime
 from typing import Any, TypeVar, cast
 
 from .._errors import MillpondError, SignalTimeoutError, TerminalError, delay_seconds, invalid_field
 from .._operation import Operation, Shielded
-from .._options import Duration, duration
+from .._options import Duration, duration, parse_duration
 from .._records import Wire
 from .._wire.snapshot import Unsupported, restore, snapshot
 from .._wire.typed import load_as
-from .branches import has_timeout
 from .call import Call, replay_of
 from .lanes import Lane, LoopLane
 from .runner import Steps
+from .store import InlineSteps
+from .timeouts import scheduled_timeouts
 from .writer import Write
 
 K = TypeVar("K")
@@ -25,12 +27,14 @@ T = TypeVar("T")
 _racing: contextvars.ContextVar[Steps | None] = contextvars.ContextVar("millpond_race", default=None)
 
 
-def sleep(steps: Steps, lane: Lane, name: str, length: Duration | datetime) -> Operation[None]:
+def sleep(
+    steps: Steps, lane: Lane, name: str, length: Duration | datetime, *, is_deprecated: bool = False
+) -> Operation[None]:
     fields = steps.gate.checked(f"sleep {name!r}:", lambda: _length("duration", length))
     if isinstance(length, datetime) and length < datetime.now(UTC):
         # It ends only now, but must win a race against the signals that were sent after its time.
         fields["replay"] = {"due": length.isoformat()}
-    yield from _first_of(steps, lane, "sleep", [name], fields)
+    yield from _first_of(steps, lane, "sleep", [name], fields, is_deprecated)
 
 
 def sleep_until(steps: Steps, lane: Lane, name: str, time: datetime) -> Operation[None]:
@@ -47,7 +51,7 @@ def signal_names(steps: Steps, names: Iterable[str]) -> list[str]:
 
 
 def receive(
-    steps: Steps, lane: Lane, names: list[str], timeout: Duration | None, hint: object
+    steps: Steps, lane: Lane, names: list[str], timeout: Duration | None, hint: object, *, is_deprecated: bool = False
 ) -> Operation[tuple[str, Any]]:
     """Returns the name and data of the first signal with one of these names."""
     shown = " or ".join(map(repr, names))
@@ -56,7 +60,7 @@ def receive(
     loaders = steps.gate.checked(
         f"wait {shown}:", lambda: {name: load_as("data", declared(name, hint)) for name in names}
     )
-    call = yield from _first_of(steps, lane, "wait", names, fields)
+    call = yield from _first_of(steps, lane, "wait", names, fields, is_deprecated)
     try:
         if call.state == "timed_out":
             raise SignalTimeoutError(f"the signal {shown} did not arrive in time")
@@ -76,6 +80,7 @@ async def race(steps: Steps, contestants: Mapping[K, Awaitable[T]]) -> tuple[K, 
         tasks = {key: asyncio.ensure_future(each) for key, each in contestants.items()}
     finally:
         _racing.reset(token)
+    lane.contestants.update(tasks.values())
     own = [task for key, task in tasks.items() if task is not contestants[key]]
     try:
         await asyncio.wait(tasks.values(), return_when=asyncio.FIRST_COMPLETED)
@@ -91,18 +96,23 @@ async def race(steps: Steps, contestants: Mapping[K, Awaitable[T]]) -> tuple[K, 
     return winner, tasks[winner].result()
 
 
-def _first_of(steps: Steps, lane: Lane, kind: str, names: list[str], fields: Wire) -> Operation[Call]:
+def _first_of(
+    steps: Steps, lane: Lane, kind: str, names: list[str], fields: Wire, is_deprecated: bool
+) -> Operation[Call]:
     calls = yield from steps.open(lane, kind, names)
     is_race = len(calls) > 1 or _racing.get() is steps
     if is_race:
-        fields = fields | {"replay": fields.get("replay", {}) | {"race": True}}
+        fields = _in_race(fields)
     try:
         if replayed := [call for call in calls if call.is_replayed]:
             winner = min(replayed, key=lambda call: call.order or 0)
         else:
             if absent := [call for call in calls if call.state == "absent"]:
-                yield from _create(steps, lane, absent, fields)
-            yield from steps.suspension.until_one_ends(lane, calls)
+                yield from _create(steps, lane, absent, fields, is_deprecated)
+            task = None if is_deprecated else calls[0].task
+            seconds = parse_duration(fields["duration"]) if "duration" in fields else math.inf
+            with steps.suspension.timeouts.watch(calls[0], task, seconds) if task else nullcontext():
+                yield from steps.suspension.until_one_ends(lane, calls)
             winner = min((call for call in calls if call.state != "pending"), key=lambda call: call.arrival)
         yield from lane.deliver(winner)
     except asyncio.CancelledError:
@@ -121,8 +131,15 @@ def _first_of(steps: Steps, lane: Lane, kind: str, names: list[str], fields: Wir
             steps.close(lane, call)
 
 
-def _create(steps: Steps, lane: Lane, calls: list[Call], fields: Wire) -> Operation[None]:
+def _in_race(fields: Wire) -> Wire:
+    return fields | {"replay": fields.get("replay", {}) | {"race": True}}
+
+
+def _create(steps: Steps, lane: Lane, calls: list[Call], fields: Wire, is_deprecated: bool) -> Operation[None]:
     first = calls[0]
+    is_skipped = first.key.kind == "sleep" and isinstance(steps.store, InlineSteps)
+    if is_skipped and not is_deprecated and first.task and (yield from cast(LoopLane, lane).enters_race(first.task)):
+        fields = _in_race(fields)
     yield from lane.start(first)
     if first.key.kind == "wait" and steps.suspension.has_abandoned_wait(lane, first.key.name):
         steps.writer.warn(
@@ -130,7 +147,7 @@ def _create(steps: Steps, lane: Lane, calls: list[Call], fields: Wire) -> Operat
             "or use job.race()",
             f"abandoned {first.key.name}",
         )
-    if "duration" not in fields and first.task and has_timeout(first.task):
+    if is_deprecated and "duration" not in fields and first.task in scheduled_timeouts(asyncio.get_running_loop()):
         steps.writer.warn(
             f"an asyncio timeout cannot end the wait for {first.key.name!r} once the job is suspended; pass `timeout` to "
             "the wait",

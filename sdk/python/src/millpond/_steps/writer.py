@@ -36,6 +36,7 @@ class Write(NamedTuple):
 class Writer:
     def __init__(self, gate: Gate, store: InlineSteps | ServerSteps, listing: Wire) -> None:
         self.is_older_server = False
+        self.has_stored = False
         self._gate = gate
         self._store = store
         self._unsaved: dict[Call | None, tuple[int, Write]] = {}
@@ -112,6 +113,7 @@ class Writer:
             items = [self._item(write) for write in page]
             for write, item, reply in zip(page, items, (yield from self._store.write(items)), strict=True):
                 if write.call:
+                    self.has_stored |= reply["outcome"] == "stored"
                     # The reply to a write leaves out what the worker has.
                     known = write.call.entry | item if "number" in item else item
                     write.call.adopt(known | reply["step"] if reply["outcome"] == "stored" else reply["step"])

@@ -51,6 +51,7 @@ class TaskRules:
         self.errors = _exception_types("errors", errors)
         self._retry_on = _exception_types("retry_on", retry_on)
         self._no_retry_on = _exception_types("no_retry_on", no_retry_on)
+        self.module = getattr(function, "__module__", None)
         self.retries_timeout = self.retries(TaskTimeout())
 
     def retries(self, error: BaseException) -> bool:

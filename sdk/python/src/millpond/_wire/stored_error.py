@@ -1,6 +1,7 @@
 """The output of a failed attempt. Everyone who can read jobs sees it, so it is stored without credentials."""
 
 import inspect
+import os
 import re
 import reprlib
 import traceback
@@ -34,6 +35,9 @@ _CAUSES_KEPT = 3
 # Room for the summary that the server puts first, which would otherwise displace the causes.
 _SUMMARY_BYTES = 201
 _CAUSE_BYTES_MAX = 300
+_PACKAGE = re.escape(os.path.dirname(os.path.dirname(__file__)) + os.sep)
+# The frames between a task and the function of its step. A group indents those of its members.
+_STEP_FRAME = re.compile(rf'[ |]+File "{_PACKAGE}_(?:step|context|operation)')
 
 
 def redact(text: str) -> str:
@@ -63,7 +67,7 @@ def stored_error(error: BaseException) -> dict[str, Any]:
     except Exception:  # noqa: BLE001 - an exception's own attributes can raise anything
         parts = traceback.format_tb(frames)
     stored = innermost = _heading(error, _LENGTH_MAX)
-    stored["stack"] = stored_stack(parts)
+    stored["stack"] = stored_stack([part for part in parts if not _STEP_FRAME.match(part)])
     for cause in _causes(error)[-_CAUSES_KEPT:]:
         innermost["cause"] = _heading(cause, _CAUSE_LENGTH_MAX)
         innermost = innermost["cause"]

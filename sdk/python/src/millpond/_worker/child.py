@@ -7,7 +7,7 @@ import math
 import os
 import signal
 from collections.abc import Callable, Coroutine
-from contextlib import AsyncExitStack, suppress
+from contextlib import AsyncExitStack
 from typing import Any
 
 from .._clock import now
@@ -17,7 +17,6 @@ from .._events import EVENTS_OF, Announcement
 from .._integrations import sentry
 from .._options import parse_duration
 from .._records import Wire
-from .._steps.suspension import wake_unfinished_jobs
 from .._tasks.execution import Execution
 from .._tasks.registry import Registry
 from .._wire.stored_error import stored_stack
@@ -28,9 +27,6 @@ from .memory import exceeds_memory_limit
 from .settings import Settings, enable_logging, refuse_green_threads
 from .threads import Executor, Interruptible, MainThread, Threads
 from .unknown import UnknownTasks
-
-# It leaves the lifespans time to end while the server is unreachable.
-_WAKE_WAIT = 3.0
 
 
 def interrupt_signal() -> int:
@@ -90,8 +86,6 @@ class Child:
             self._loop.add_reader(self._channel.socket, self._read)
             self._send("ready")
             await self._closed.wait()
-            with suppress(TimeoutError):
-                await asyncio.wait_for(wake_unfinished_jobs(), _WAKE_WAIT)
 
     def _read(self) -> None:
         try:
