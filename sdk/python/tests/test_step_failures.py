@@ -242,7 +242,7 @@ def test_a_rate_limit_can_leave_out_resumes(local, drain):
     assert drain() and handle.send_signal("go", 7) and drain() and handle.result(0) == 7
 
 
-@pytest.mark.parametrize(("origin", "try_count"), [("task", 2), ("library", 1), ("helper", 1)])
+@pytest.mark.parametrize(("origin", "try_count"), [("task", 2), ("library", 1), ("helper", 1), ("wrapper", 1)])
 def test_an_error_of_the_task_that_quotes_a_failure_passes_it_on(either, origin, try_count):
     app, work = either
     call = Service()
@@ -255,6 +255,8 @@ def test_an_error_of_the_task_that_quotes_a_failure_passes_it_on(either, origin,
             ipaddress.ip_address("card")
         if origin == "helper":
             Service()("card", 1)
+        if origin == "wrapper":
+            raise RuntimeError(f"mail failed: {error}") from ConnectionError(str(error))
         raise RuntimeError(f"failed: {error}")
 
     handle = pay.enqueue()

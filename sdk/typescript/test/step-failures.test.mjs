@@ -77,6 +77,7 @@ test('a step spends its retries unseen, and its failure then stands until the st
   }
   const { state, retryCount, attempts } = await drained(handle)
   assert.deepEqual([state, retryCount, attempts[0].step], ['failed', 0, 'ship'])
+  assert.match(await handle.why(), /a retry gets the same error.*unless it discards the steps/)
   await handle.retry()
   assert.deepEqual([(await drained(handle)).output.message, refunds], ['busy', 1])
   assert.match(await logOf(handle), /"ship" is final.*discardSteps/)

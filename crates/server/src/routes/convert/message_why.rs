@@ -164,8 +164,13 @@ fn suspended(Suspension { kind, name, deadline, .. }: &Suspension) -> (&'static 
 /// Returns the clauses about a job's steps and signals.
 fn about_steps(row: &DeliveryRow, trail: &Trail) -> String {
     let mut clauses = Vec::new();
-    if row.state == DeliveryState::Ready && row.job.as_ref().is_some_and(|job| job.has_binding_failure()) {
-        clauses.push("; it has a failed step, so it needs a worker whose SDK is newer than 0.4".to_owned());
+    let has_failure = row.job.as_ref().is_some_and(|job| job.has_binding_failure());
+    if row.state == DeliveryState::Ready && has_failure {
+        clauses.push("; it has a failed step, so it goes only to SDKs newer than 0.4".to_owned());
+    }
+    if row.state == DeliveryState::Dead && has_failure {
+        let replay = "a retry gets the same error from any caught or final step";
+        clauses.push(format!("; {replay}, unless it discards the steps, which repeats all of them"));
     }
     let signals = &trail.pending_signals;
     if !signals.is_empty() {

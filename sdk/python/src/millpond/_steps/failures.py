@@ -146,13 +146,14 @@ class Failures:
         """Returns the latest failure whose message the task has put in its own error."""
         if not self._calls or not _is_raised_by_task(error, self._gate.context._rules.module):
             return None
+        # It wraps other I/O, which can fail with the same text.
+        if (inner := error.__cause__ or error.__context__) and id(inner) not in self._by_error:
+            return None
         text = message_of(error)
         for call in reversed(self._calls):
             if call.key.kind == "run" and isinstance(call.error, Exception) and call not in self._unseen:
                 message = message_of(call.error)
-                # A helper that the step has used can fail in the same way outside it.
-                is_lookalike = message == text and type(call.error).__name__ == type(error).__name__
-                if message and message in text and not is_lookalike:
+                if message and text.endswith(f": {message}"):
                     return call
         return None
 

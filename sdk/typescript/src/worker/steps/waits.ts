@@ -45,6 +45,8 @@ export class WaitSteps {
     this.#requests.set(call, creating)
     await sequence.hold(creating)
     if (isCurrent() && call.stored?.state === 'pending') await runner.park(call)
+    // A repeat of its cancellation can reach the server after the wait was reopened.
+    if (isCurrent() && call.stored?.state === 'cancelled') return this.work(call, wait)
     // Until then, a race can still end it and return its signal.
     if (isCurrent()) await runner.untilAwaited(call)
     if (!isCurrent()) return
