@@ -75,7 +75,7 @@ export class History {
       while (claimed.has(occurrence) || this.#reservedFor(steps.get(occurrence))) occurrence += 1
       // Unless another branch had such a step too, the call can be that same reaction, as in a `catch` around `all`.
       const other = steps.get(occurrence)
-      if (!other || (other.order ?? 0) > currentOrder(retried)) return false
+      if (!other?.order || other.superseded || other.order > currentOrder(retried)) return false
     }
     claimed.add(occurrence)
     while (claimed.delete(series.firstUnclaimed)) series.firstUnclaimed += 1
@@ -86,7 +86,8 @@ export class History {
   }
 
   #reservedFor(step: StoredStep | undefined): StoredStep | undefined {
-    const failed = step && this.#retriedCause(step)
+    // Only an outcome that stands gives every run the same answer.
+    const failed = step?.order && !step.superseded ? this.#retriedCause(step) : undefined
     const call = failed && this.#calls.get(failed)
     return call && call.state !== 'delivered' && !call.hasLost ? failed : undefined
   }
