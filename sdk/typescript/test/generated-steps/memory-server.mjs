@@ -70,8 +70,9 @@ export class MemoryServer {
       ['kind', 'name', 'occurrence'].every((field) => step[field] === write[field])
     )
     if (found && (!found.superseded || write.tries <= found.tries)) return found
-    const number = found?.kind === 'run' ? found.number : this.steps.length
-    const step = { ...write, number, state: 'pending', start_time: this.#time() }
+    const reopens = found?.state === 'cancelled'
+    const number = reopens || found?.kind === 'run' ? found.number : this.steps.length
+    const step = { ...write, number, state: 'pending', start_time: reopens ? found.start_time : this.#time() }
     this.steps[number] = step
     if (write.retry) {
       this.#endAfter(step, write.retry_delay ? milliseconds(write.retry_delay) : RETRY_DELAY_MS, {
@@ -82,8 +83,8 @@ export class MemoryServer {
       this.#end(step, { state: write.error ? 'failed' : 'completed' })
     } else {
       for (const signal of this.#signals.splice(0)) this.#offer(signal)
-      if (write.duration)
-        this.#endAfter(step, milliseconds(write.duration), { state: write.kind === 'wait' ? 'timed_out' : 'completed' })
+      const leftMs = Math.max(Date.parse(step.start_time) + milliseconds(write.duration) - this.#clock.now(), 0)
+      if (write.duration) this.#endAfter(step, leftMs, { state: write.kind === 'wait' ? 'timed_out' : 'completed' })
     }
     return step
   }

@@ -8,7 +8,7 @@ import type { Call } from './call.js'
 import type { History } from './history.js'
 
 /** Bounds the delay of a run that lacks many of the stored steps. */
-const GAPS_MAX = 3
+const GAPS_MAX = 5
 
 /** A call's place in the order. Later ones wait until it has `deliver`. */
 interface Turn {
@@ -39,8 +39,10 @@ export class Sequence {
   /** The new outcomes that have no order yet. */
   readonly #arrivals = new Map<Call, (order: number) => void>()
   #lastOrder: number
-  /** The order of the outcome that was delivered last, or that follows a skipped gap. */
+  /** The outcomes before this order are no longer expected. */
   #passedOrder = 0
+  /** The last gap that outlasted its grace, and whether an outcome may still pass it. */
+  #overdue: { order: number; isOpen: boolean } | undefined
   #skippedGaps = 0
   #holds = 0
   #isScheduled = false
@@ -107,7 +109,8 @@ export class Sequence {
     this.current = undefined
     this.#events.onTick()
     const firstOrder = this.#turns[0]?.order ?? Infinity
-    const hasGap = (this.#history.missingAfter(this.#passedOrder) ?? Infinity) < firstOrder
+    const missingOrder = this.#history.missingAfter(this.#passedOrder) ?? Infinity
+    const hasGap = missingOrder < firstOrder && !this.#overdue?.isOpen
     if (this.#holds === 0 && (hasGap || firstOrder > this.#history.lastOrder)) this.#orderArrivals()
     if (hasGap) {
       this.#grace ??= setTimeout(() => this.#skipGap(), this.#events.graceMs())
@@ -120,14 +123,18 @@ export class Sequence {
     if (!turn.deliver) return
     this.current = turn.call
     this.position += 1
-    this.#passedOrder = turn.order
+    if (this.#overdue) this.#overdue.isOpen = false
     this.remove(turn.call)
     turn.deliver()
   }
 
+  /** First lets one outcome pass, which can be that of an added step. If the gap remains, its steps were removed. */
   #skipGap(): void {
     this.#grace = undefined
-    this.#passedOrder = this.#turns[0]?.order ?? Infinity
+    const order = this.#history.missingAfter(this.#passedOrder) ?? Infinity
+    const isRemoved = this.#overdue?.order === order
+    if (isRemoved) this.#passedOrder = this.#turns[0]?.order ?? Infinity
+    this.#overdue = { order, isOpen: !isRemoved }
     this.#skippedGaps += 1
     if (this.#skippedGaps === GAPS_MAX) this.#history.skipMissing()
     this.schedule()

@@ -18,6 +18,7 @@ export class WaitSteps {
   readonly #runner: StepRunner
   /** The last request that creates or cancels each wait. */
   readonly #requests = new Map<Call, Promise<void>>()
+  readonly #cancelling = new Set<Call>()
   /** The waits that are being worked. A race removes its losers, and one that is awaited again gets a new entry. */
   readonly #current = new Map<Call, Wait>()
   /** The latest wait for each signal. */
@@ -61,12 +62,12 @@ export class WaitSteps {
   async #create(call: Call, wait: Wait, earlier: Promise<void> | undefined): Promise<void> {
     const { journal, unsaved } = this.#runner
     const exists = () => call.stored && !call.stored.superseded
-    if (!earlier && exists()) return
+    if (exists() && !this.#cancelling.has(call)) return
     // The save starts at once, because a later one can contain a cancellation that waits for this request.
     await Promise.all([earlier, unsaved.save()])
     if (exists()) return
+    this.#runner.hasAdvanced ||= call.stored?.state !== 'cancelled'
     call.stored = await journal.store(call.write({ durationMs: wait.durationMs, order: 0 }))
-    this.#runner.hasAdvanced = true
   }
 
   #cancel(call: Call): void {
@@ -90,7 +91,9 @@ export class WaitSteps {
   }
 
   async #storeCancellation(call: Call): Promise<void> {
+    this.#cancelling.add(call)
     call.stored = await this.#runner.journal.store(call.write({ number: call.stored?.number, cancel: true }))
+    this.#cancelling.delete(call)
     if (!call.stored) throw needsNewerServer(call.name, 'job.race')
   }
 
