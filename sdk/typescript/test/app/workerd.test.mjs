@@ -104,7 +104,7 @@ async function inHost(t, cases) {
       return body.queues[0].max_jobs > 0 && leased < cases.length ? { ready: [0] } : undefined
     }
     if (url.endsWith(':lease')) {
-      if (leased === cases.length) return { current_version: 1 }
+      if (leased === cases.length) return { current_version: 1, messages: [] }
       const messages = IDS.map((id) => ({ id, send_time: new Date(), attempts: 1, json: cases[leased] }))
       const batch = { queue: 'jobs', batch: leased++, lease_generation: '1' }
       return { current_version: 1, batch, timeout: '30s', messages }
@@ -114,9 +114,10 @@ async function inHost(t, cases) {
       if (own) return retry(own.delay)
       return body.acks.includes(id) || body.outcome === 'ok' ? 'ack' : 'retry'
     })
-    results[/batches\/(\d+):settle$/.exec(url)[1]] = { outcome: body.outcome, messages }
+    const batch = Number(/batches\/(\d+):settle$/.exec(url)[1])
+    results[batch] = { outcome: body.outcome, messages }
     settled += 1
-    return {}
+    return { queue: 'jobs', batch }
   })
   const connection = await connect({ url: mock.url })
   const options = { connection, directory: projectDirectory(), listen: '127.0.0.1:0', stderr: new Capture() }
