@@ -505,8 +505,8 @@ const SHUTDOWN = [
   },
   {
     name: 'a stop releases the job before its next step',
-    script: [...running(), ['stop'], ['untilDraining'], ['step', 'a', 'pay'], ['untilExit']],
-    jobs: { a: { ...RELEASED, stepRuns: 0 } },
+    script: [...running(), ['repeatSteps', 'a'], ['stop'], ['untilExit']],
+    jobs: { a: RELEASED },
     differences: [NO_STEPS]
   },
   {

@@ -4,6 +4,7 @@ import json
 import os
 import select
 import socket
+import time
 
 from millpond import Millpond, current_job
 
@@ -32,7 +33,10 @@ def handle() -> str:
                 case ["log", text]:
                     job.log(text)
                 case ["step", text]:
-                    job.using(retries=0).step(text, lambda: control.sendall(b"step\n"))
+                    job.step(text, lambda: control.sendall(b"step\n"))
+                case ["steps"]:
+                    while True:
+                        job.using(retries=1).step("poll", time.sleep, 0.25)
                 case ["parents"]:
                     job.parent_outputs()
                 case ["add"] if job.batch:

@@ -2,6 +2,7 @@
 
 import { connect } from 'node:net'
 import { createInterface } from 'node:readline'
+import { setTimeout } from 'node:timers/promises'
 
 import { Millpond } from '../../../sdk/typescript/dist/index.js'
 
@@ -23,7 +24,8 @@ async function handle(id, { signal, log, step, parentOutputs, batch }) {
     if (command === 'return') return text
     if (command === 'throw') throw new Error(text)
     if (command === 'log') log(text)
-    if (command === 'step') await step(text, () => send('step'), { retries: 0 })
+    if (command === 'step') await step(text, () => send('step'))
+    while (command === 'steps') await step('poll', () => setTimeout(250), { retries: 1 })
     if (command === 'parents') await parentOutputs()
     if (command === 'add') await batch.add([{ queue: 'q', delayMs: 3_600_000 }])
   }

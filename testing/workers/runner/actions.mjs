@@ -53,6 +53,7 @@ const HANDLERS = {
   throw: (stage, name) => command(stage, name, 'throw', 'declined'),
   log: (stage, name, line) => command(stage, name, 'log', line),
   step: (stage, name, step) => command(stage, name, 'step', step),
+  repeatSteps: (stage, name) => command(stage, name, 'steps'),
   readParents: (stage, name) => command(stage, name, 'parents'),
   addToBatch: (stage, name) => command(stage, name, 'add'),
   untilRun: (stage, name, number = 1) => stage.until(`${name} starts`, () => stage.runs(name).length >= number),
