@@ -190,6 +190,44 @@ def test_a_retry_that_outlives_its_gather_is_reported(together, try_count, warni
     assert (len(tries), sum("gather() has raised" in line for line in world.logs)) == (try_count, warning_count)
 
 
+async def all_settled(*branches):
+    for outcome in await asyncio.gather(*branches, return_exceptions=True):
+        if isinstance(outcome, BaseException):
+            raise outcome
+
+
+@pytest.mark.parametrize("loses_try", [False, True])
+@pytest.mark.parametrize("delay", [0, 60])
+@pytest.mark.parametrize(("together", "try_count"), [(asyncio.gather, 1), (in_group, 1), (all_settled, 3)])
+def test_no_try_starts_after_a_task_has_compensated_and_failed(together, try_count, delay, loses_try):
+    effects = []
+
+    async def charge():
+        effects.append("charge")
+        await asyncio.sleep(1)
+        raise OSError
+
+    async def task():
+        job = current_job()
+        try:
+            await together(
+                job.using(retries=2, retry_delay=delay).astep("charge", charge),
+                job.using(retries=0).astep("ship", int, "x"),
+            )
+        except Exception:
+            await step("refund", lambda: effects.append("refund"))
+            raise
+
+    world = Simulation(task)
+    while world.run() == "suspend":
+        world.skip()
+    if loses_try:
+        # As after a crash while the try was in flight.
+        world.journal.forget(number for number, each in world.journal.steps.items() if not each.get("order"))
+    world.skip()
+    assert (world.run(), effects) == ("terminal", ["charge"] * try_count + ["refund"])
+
+
 @pytest.mark.parametrize("timeout", [None, 60])
 def test_a_deprecated_wait_with_only_an_asyncio_timeout_is_reported(timeout):
     async def task():
@@ -204,7 +242,7 @@ def test_a_deprecated_wait_with_only_an_asyncio_timeout_is_reported(timeout):
 def test_a_redacted_token_and_a_snooze_that_repeats_nothing_are_reported():
     def read():
         error = OSError()
-        error.next_token = "page 2"
+        error.upload_token = "part 2"
         raise error
 
     async def task():
@@ -215,8 +253,8 @@ def test_a_redacted_token_and_a_snooze_that_repeats_nothing_are_reported():
 
     world = Simulation(task)
     assert world.run() == world.run() == "release"
-    redacted, stuck = world.logs
-    assert "next_token" in redacted and "snoozes after the stored failure of 'read'" in stuck
+    redacted, snoozed = world.logs
+    assert "upload_token" in redacted and "snoozes after the stored failure of 'read'" in snoozed
 
 
 def test_a_retry_gives_each_branch_its_own_finally_and_repeats_no_shared_one():
@@ -399,12 +437,16 @@ async def in_timeout(branch, seconds):
         await branch
 
 
+async def in_timed_wait(branch, seconds):
+    await asyncio.wait([asyncio.ensure_future(branch)], timeout=seconds)
+
+
 def raced(branch):
     return current_job().race([branch, current_job().areceive_signal("go")])
 
 
 @pytest.mark.parametrize("loop_is_opaque", [False, True])
-@pytest.mark.parametrize("limit", [asyncio.wait_for, in_timeout])
+@pytest.mark.parametrize("limit", [asyncio.wait_for, in_timeout, in_timed_wait])
 @pytest.mark.parametrize("wrap", [lambda branch: branch, asyncio.gather, in_group, raced])
 def test_an_asyncio_timeout_that_a_suspension_would_lose_fails_the_job(monkeypatch, loop_is_opaque, limit, wrap):
     if loop_is_opaque:
@@ -421,9 +463,18 @@ def test_an_asyncio_timeout_that_a_suspension_would_lose_fails_the_job(monkeypat
     assert verb == "terminal" and "timeout around the sleep 'nap'" in fields["output"]["message"]
 
 
-def test_the_timeout_of_another_branch_does_not_fail_a_sleep():
+@pytest.mark.parametrize(("timeout", "verb"), [(None, "terminal"), (30, "suspend")])
+def test_an_asyncio_timeout_around_a_wait_for_several_signals_is_checked(timeout, verb):
     async def task():
-        await first_unawaited(in_timeout(asyncio.sleep(HOUR), 60), nap())
+        await in_timeout(current_job().areceive_first_signal(["yes", "no"], timeout=timeout), 60)
+
+    assert Simulation(task).run() == verb
+
+
+@pytest.mark.parametrize("limit", [in_timeout, in_timed_wait])
+def test_the_timeout_of_another_branch_does_not_fail_a_sleep(limit):
+    async def task():
+        await first_unawaited(limit(asyncio.sleep(HOUR), 60), nap())
 
     assert Simulation(task).run() == "suspend"
 

@@ -297,3 +297,33 @@ def test_a_step_on_another_thread_knows_its_job_and_stores_no_frames_of_the_runn
     for error in (failure(handle), handle.steps()[0].error):
         assert error["message"] == handle.id
         assert "raise ConnectionError" in error["stack"] and "millpond/_" not in error["stack"]
+
+
+def test_a_manual_retry_does_not_charge_an_order_that_was_refunded(either):
+    app, work = either
+    call = Service()
+
+    @app.task
+    async def checkout():
+        job = current_job()
+        refunded = asyncio.Event()
+
+        async def charge():
+            await refunded.wait()
+            call("charge", 1)
+
+        try:
+            await asyncio.gather(
+                job.using(retries=5, retry_delay=0).astep("charge", charge),
+                job.using(retries=0).astep("ship", call, "ship", 1),
+            )
+        except ConnectionError:
+            await job.astep("refund", call, "refund")
+            refunded.set()
+            raise
+
+    handle = checkout.enqueue()
+    work()
+    handle.retry()
+    work()
+    assert failure(handle)["message"] == "ship" and call == {"charge": 1, "ship": 1, "refund": 1}

@@ -21,6 +21,7 @@ from pydantic import BaseModel, Field, HttpUrl, TypeAdapter, ValidationError, fi
 from simulation import Simulation
 
 from millpond import MillpondError, RetryAfterError, current_job, current_step
+from millpond._wire.stored_error import stored_error
 
 SECRET = "hunter" + "2"
 validations = []
@@ -148,6 +149,20 @@ def test_a_replayed_http_error_has_its_response_and_no_credentials():
     assert error.response.headers["RETRY-after"] == "3" and SECRET.encode() not in error.response.content
     with pytest.raises(AttributeError, match="read that inside the step"):
         error.response.iter_lines()
+
+
+@pytest.mark.parametrize(
+    "name", ["page_token", "NextToken", "nextPageToken", "x-continuation-token", "resume_token", "total_tokens"]
+)
+def test_a_replayed_error_keeps_its_cursors_and_no_other_tokens(name):
+    kinds = ["", "access_", "refresh_", "bearer_", "id_", "auth_", "session_", "github_", "page_access_"]
+    body = {name: "second"} | {f"{kind}token": SECRET for kind in kinds}
+    error = OSError(body)
+    vars(error).update({name: "second"}, response=httpx.Response(429, headers=body, json=body))
+    again = replayed(error)
+    for fields in (vars(again), again.args[0], again.response.headers, again.response.json()):
+        assert fields[name] == "second"
+    assert ("second" in json.dumps(stored_error(error))) == (name == "total_tokens")
 
 
 class Declined(Exception):

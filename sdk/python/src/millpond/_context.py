@@ -383,7 +383,7 @@ class JobContext:
 
     def _note_end(self) -> None:
         if self._steps and not self._has_ended:
-            self._steps.suspension.note_late_branch()
+            self._steps.note_end(sys.exception())
         self._has_ended = True
 
     def _end_steps(self) -> None:

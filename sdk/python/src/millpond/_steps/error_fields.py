@@ -10,9 +10,12 @@ from types import MemberDescriptorType, ModuleType
 from typing import Any
 
 from .._wire.snapshot import Codec
-from .._wire.stored_error import is_secret_name, redact
+from .._wire.stored_error import Redactor
 
 _REDACTED = "[redacted]"
+# A task continues from such a token. Any other can be a credential with the name of its service.
+_CURSORS = ("page", "paging", "pagination", "next", "continuation", "resume", "cursor", "sync", "idempotency")
+_REDACTOR = Redactor(kept_tokens=_CURSORS)
 _DEPTH_MAX = 7
 _ITEMS_MAX = 100
 _TEXT_LENGTH_MAX = 16_000
@@ -121,7 +124,7 @@ class FieldCodec(Codec):
         if isinstance(value, bytes):
             return str(self._text(value[: 2 * _TEXT_LENGTH_MAX].decode("latin-1"))).encode("latin-1")
         length = min(max(self._budget, 100), _TEXT_LENGTH_MAX)
-        text = redact(value[: 2 * length])[:length]
+        text = _REDACTOR.redact(value[: 2 * length])[:length]
         self._budget -= len(text)
         return text
 
@@ -138,7 +141,7 @@ def attributes_of(value: object) -> dict[str, Any]:
 
 
 def redacted_tokens(error: BaseException) -> list[str]:
-    """Returns the redacted fields that may be no credential, such as `next_token`."""
+    """Returns the redacted fields that may be no credential, such as `upload_token`."""
     return [
         name for name, value in attributes_of(error).items() if name.lower().endswith("token") and value == _REDACTED
     ]
@@ -146,7 +149,7 @@ def redacted_tokens(error: BaseException) -> list[str]:
 
 def _is_secret(name: object, value: object) -> bool:
     text = name.decode("latin-1") if isinstance(name, bytes) else name
-    return isinstance(text, str) and value is not None and not isinstance(value, bool) and is_secret_name(text)
+    return isinstance(text, str) and value is not None and not isinstance(value, bool) and _REDACTOR.is_secret(text)
 
 
 def _data_of(value: Any) -> dict[str, Any]:

@@ -69,6 +69,9 @@ class Failures:
         calls = self._passed_on(error)
         return bool(calls) and all(call.entry.get("final") for call in calls)
 
+    def is_replayed(self, error: BaseException) -> bool:
+        return any(call.is_replayed for call in self._passed_on(error))
+
     def after_return(self) -> Operation[None]:
         for call in self._calls:
             if call.key.kind == "run" and (call in self._unseen or _has_ended_unread_task(call)):
@@ -124,18 +127,18 @@ class Failures:
                     f"a retry runs step {call.key.name!r} again, although steps have run after its failure; if they undo "
                     "earlier work, make the failure final with job.using(retries=…)"
                 )
-        stuck = [call for call in calls or self._calls if call.is_replayed or call.key.kind == "wait"]
-        if stuck and not repeated and not has_run_steps:
+        stored = [call for call in calls or self._calls if call.is_replayed or call.key.kind == "wait"]
+        if stored and not repeated and not has_run_steps:
             self._writer.warn(
-                f"the attempt failed after the stored failure or timeout of {stuck[-1].key.name!r}, which no retry "
+                f"the attempt failed after the stored failure or timeout of {stored[-1].key.name!r}, which no retry "
                 "repeats; retry(discard_steps=True) runs the job from the start"
             )
 
     def _warn_of_snooze(self) -> None:
-        if stuck := [call for call in self._calls if call.is_replayed and call.key.kind == "run"]:
+        if replayed := [call for call in self._calls if call.is_replayed and call.key.kind == "run"]:
             self._writer.warn(
-                f"the job snoozes after the stored failure of {stuck[-1].key.name!r}, which does not run again; to repeat "
-                "it, raise the SnoozeError from its error"
+                f"the job snoozes after the stored failure of {replayed[-1].key.name!r}, which does not run again; to "
+                "repeat it, raise the SnoozeError from its error"
             )
 
     def _passed_on(self, error: BaseException) -> list[Call]:

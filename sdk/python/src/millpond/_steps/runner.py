@@ -46,6 +46,7 @@ class Steps:
         self.repeats = Repeats(context.id, store.scope, self.journal, self.writer)
         self._lanes: dict[object, Lane] = {}
         self._has_run_steps = False
+        self._has_failed_by_replay = False
         self._is_settled = False
         self._refusal: MillpondError | None = None
 
@@ -90,6 +91,17 @@ class Steps:
 
     def note_effect(self) -> None:
         self._has_run_steps = True
+
+    def note_end(self, error: BaseException | None) -> None:
+        self._has_failed_by_replay = error is not None and self.failures.is_replayed(error)
+        self.suspension.note_late_branch()
+
+    def check_try(self, *, is_retry: bool) -> None:
+        """A step that the task has just called counts as in flight at its end. Any other try could follow a refund."""
+        if is_retry or self._has_failed_by_replay:
+            self.gate.check_open()
+        else:
+            self.gate.check_verdict()
 
     def refuse_repeat(self, name: str, cause: BaseException) -> NoReturn:
         """An older server stores no failure, so a later run could not tell which call a result belongs to."""

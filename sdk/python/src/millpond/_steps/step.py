@@ -74,8 +74,9 @@ class _Step:
             if self._was_interrupted:
                 yield from self._await_cancellation()
             while call.order is None:
-                if call.state == "pending":
+                if self._is_retry:
                     self._steps.failures.note_retry(call)
+                if call.state == "pending":
                     yield from self._steps.suspension.until_one_ends(self._lane, [call])
                 yield from self._try()
             yield from self._lane.deliver(call)
@@ -96,6 +97,10 @@ class _Step:
     def _was_interrupted(self) -> bool:
         return self._call.is_replayed and "cancelled_after" in replay_of(self._call.entry)
 
+    @property
+    def _is_retry(self) -> bool:
+        return bool(self._options.retries and self._call.entry)
+
     def _may_release(self) -> bool:
         """A task has to expect a suspension at a step with retries, but not at any other."""
         return bool(self._options.retries) or self._steps.can_unwind(self._lane)
@@ -115,15 +120,15 @@ class _Step:
         yield from self._lane.start(call)
         if self._context._is_stopping:
             yield from self._steps.suspension.hold_while_stopping(self._lane, call, self._may_release)
-        if self._options.retries and call.entry and has_outlived_gather(call.task):
-            self._steps.writer.warn(
-                f"step {self._name!r} is retried although its gather() has raised; before you compensate, cancel the "
-                "other branches with a TaskGroup, or await them with return_exceptions=True",
-                f"gather {self._name}",
-            )
         with self._lane.working(call):
             yield from self._steps.writer.flush_before(call)
-            self._gate.check_verdict()
+            self._steps.check_try(is_retry=self._is_retry)
+            if self._is_retry and has_outlived_gather(call.task):
+                self._steps.writer.warn(
+                    f"step {self._name!r} is retried although its gather() has raised; before you compensate, await "
+                    "all branches with return_exceptions=True",
+                    f"gather {self._name}",
+                )
             if self._earlier_error is not None and self._steps.writer.is_older_server:
                 self._steps.refuse_repeat(self._name, self._earlier_error)
             self._steps.note_effect()

@@ -3,7 +3,7 @@
 import asyncio
 import gc
 import math
-from collections.abc import Collection, Iterator
+from collections.abc import Collection, Iterator, Mapping
 from contextlib import contextmanager
 from contextvars import Context
 from types import MethodType
@@ -65,8 +65,8 @@ def _block_expiry(task: asyncio.Task[Any]) -> float:
     held = (each.__self__ if type(each) is MethodType else each for each in gc.get_referents(*coroutines_of(task)))
     timeouts = (vars(each) for each in held if type(each) is asyncio.Timeout)
     timers = [timeout.get("_timeout_handler") for timeout in timeouts if timeout.get("_task") is task]
-    # Python 3.11 has a timer of its own there.
-    timers += [each.f_locals.get("timeout_handle") for each in frames_of(task) if each.f_code.co_name == "wait_for"]
+    # `wait`, and `wait_for` in Python 3.11, have a timer of their own.
+    timers.append(_asyncio_locals(task).get("timeout_handle"))
     return min((timer.when() for timer in timers if timer and hasattr(timer, "when")), default=math.inf)
 
 
@@ -80,8 +80,14 @@ def _awaited_by(task: asyncio.Task[Any]) -> set[object]:
             continue
         found.add(future)
         pending += [getattr(future, "_fut_waiter", None), *getattr(future, "_children", ())]
-        for frame in frames_of(future)[-1:] if isinstance(future, asyncio.Task) else ():
-            if frame.f_globals.get("__name__") in ("asyncio.tasks", "asyncio.taskgroups"):
-                names = frame.f_locals
-                pending += [names.get("fut"), *names.get("fs", ()), *getattr(names.get("self"), "_tasks", ())]
+        if isinstance(future, asyncio.Task):
+            names = _asyncio_locals(future)
+            pending += [names.get("fut"), *names.get("fs", ()), *getattr(names.get("self"), "_tasks", ())]
     return found
+
+
+def _asyncio_locals(task: asyncio.Task[Any]) -> Mapping[str, Any]:
+    """Returns the variables of the asyncio function in which the task is blocked, if any."""
+    frames = frames_of(task)
+    is_asyncio = frames and frames[-1].f_globals.get("__name__") in ("asyncio.tasks", "asyncio.taskgroups")
+    return frames[-1].f_locals if is_asyncio else {}

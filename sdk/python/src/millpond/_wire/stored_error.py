@@ -14,20 +14,17 @@ _SECRET = (
     "(?:authorization|cookie|passw(?:or)?d|passphrase|secret|token|signature|credentials?"
     r"|\b(?:auth|pass|pwd)|(?:api|access|private|secret)[-_]?key)"
 )
-_SECRET_NAME = re.compile(rf"(?:{_SECRET}|cookies|secrets)$", re.IGNORECASE)
+_SECRET_NAME = rf"(?:{_SECRET}|cookies|secrets)$"
 # Each pattern keeps its first group. Repetitions are bounded or end the match, so that long texts take linear time.
-_PATTERNS = [
-    re.compile(pattern, re.IGNORECASE)
-    for pattern in (
-        r"(://[^\s:/@]{0,256}:)[^\s/]{1,1024}(?=@)",
-        r"(\bBearer )[\w.~+/=-]{16,}",
-        r"""((?:authorization|cookie|api-key|-token): )[^\r\n'"]+""",
-        rf"""({_SECRET}(?:['"]?: ?|['"], | ?= ?)b?")[^"\n]+""",
-        rf"""({_SECRET}(?:['"]?: ?|['"], | ?= ?)b?')[^'\n]+""",
-        r"""(\bauth(?:['"]: ?|=)\()[^)\n]+""",
-        rf"""({_SECRET}=)[^\s&'"]+""",
-    )
-]
+_PATTERNS = (
+    r"(://[^\s:/@]{0,256}:)[^\s/]{1,1024}(?=@)",
+    r"(\bBearer )[\w.~+/=-]{16,}",
+    r"""((?:authorization|cookie|api-key|-token): )[^\r\n'"]+""",
+    rf"""({_SECRET}(?:['"]?: ?|['"], | ?= ?)b?")[^"\n]+""",
+    rf"""({_SECRET}(?:['"]?: ?|['"], | ?= ?)b?')[^'\n]+""",
+    r"""(\bauth(?:['"]: ?|=)\()[^)\n]+""",
+    rf"""({_SECRET}=)[^\s&'"]+""",
+)
 # In characters, so that an error stays far below the limits of the server and of proxies.
 _LENGTH_MAX = 16_000
 _CAUSE_LENGTH_MAX = 1_000
@@ -40,14 +37,23 @@ _PACKAGE = re.escape(os.path.dirname(os.path.dirname(__file__)) + os.sep)
 _STEP_FRAME = re.compile(rf'[ |]+File "{_PACKAGE}_(?:step|context|operation)')
 
 
-def redact(text: str) -> str:
-    for pattern in _PATTERNS:
-        text = pattern.sub(r"\1[redacted]", text)
-    return valid_text(text)
+class Redactor:
+    def __init__(self, kept_tokens: tuple[str, ...] = ()) -> None:
+        """With `page` in `kept_tokens`, names that end in `page_token` or `pageToken` are not taken for credentials."""
+        token = "token" + "".join(f"(?<!{kind}token)(?<!{kind}[-_]token)" for kind in kept_tokens)
+        self._name = _SECRET_NAME.replace("token", token)
+        self._patterns = [pattern.replace("token", token) for pattern in _PATTERNS]
+
+    def redact(self, text: str) -> str:
+        for pattern in self._patterns:
+            text = re.sub(pattern, r"\1[redacted]", text, flags=re.IGNORECASE)
+        return valid_text(text)
+
+    def is_secret(self, name: str) -> bool:
+        return bool(re.search(self._name, name.lstrip("_"), re.IGNORECASE))
 
 
-def is_secret_name(name: str) -> bool:
-    return bool(_SECRET_NAME.search(name.lstrip("_")))
+redact = Redactor().redact
 
 
 def message_of(error: BaseException, length: int = _LENGTH_MAX) -> str:
