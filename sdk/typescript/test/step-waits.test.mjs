@@ -1,6 +1,7 @@
 // When a job is suspended, and what its handler sees of that.
 
 import assert from 'node:assert/strict'
+import { spawnSync } from 'node:child_process'
 import { test } from 'node:test'
 import * as timers from 'node:timers'
 import { setTimeout } from 'node:timers/promises'
@@ -212,6 +213,45 @@ for (const [name, { waits, passedMs, before }] of Object.entries(STOPS)) {
     )
   })
 }
+
+test('a stop unwinds a branch that is awaited later, without an unhandled rejection', async () => {
+  const seen = []
+  let stopping
+  const task = declare(async (_, job) => {
+    await job.step('first', async () => {
+      stopping = (await starting).stop({ timeoutMs: 1_000_000 })
+      await setTimeout(0)
+      skippedMs += 200_000
+    })
+    const upload = async () => {
+      try {
+        await job.step('upload', () => seen.push('upload'))
+      } finally {
+        await setTimeout(0)
+        seen.push('closed')
+      }
+    }
+    const uploading = upload()
+    await job.step('second', () => {})
+    await uploading
+  })
+  const starting = server.client.work({ tasks: [task], handleSignals: false })
+  const handle = await task.enqueue()
+  await eventually('the branch unwinds', () => seen.length > 0)
+  await stopping
+  const { state, retryCount } = await drained(handle)
+  assert.deepEqual([state, retryCount, seen], ['completed', 0, ['closed', 'upload', 'closed']])
+})
+
+test('any other unhandled rejection still ends the process after such a stop', () => {
+  const program = `
+    import { ignoreUnhandledSuspensions } from '${new URL('../dist/worker/steps/suspension.js', import.meta.url)}'
+    ignoreUnhandledSuspensions()
+    Promise.reject(new Error('own'))`
+  const { status, stderr } = spawnSync(process.execPath, ['--input-type=module', '-e', program], { encoding: 'utf8' })
+  assert.equal(status, 1)
+  assert.match(stderr, /Error: own/)
+})
 
 test('a manual retry repeats timed-out waits, unless a step has started since', async () => {
   for (const compensates of [false, true]) {

@@ -8,7 +8,7 @@ import { Call, numbersOf, type Failure } from './call.js'
 import { History } from './history.js'
 import { Parked } from './parked.js'
 import { Sequence } from './sequence.js'
-import { hasSiblings, RECHECK_MS, Suspension } from './suspension.js'
+import { hasSiblings, ignoreUnhandledSuspensions, RECHECK_MS, Suspension } from './suspension.js'
 import type { Journal, StepKey, StepSettings, StoredJournal, Write } from './types.js'
 import { Unsaved } from './unsaved.js'
 
@@ -323,6 +323,7 @@ export class StepRunner {
     else if (this.#declined.size > 0) this.journal.decide(reason, {})
     else this.journal.decide(reason, { waitFor: numbersOf(parked.filter(({ hasLost }) => !hasLost)), resumeAfterMs })
     if (this.#declined.size > 0) suspension.close()
+    if (this.#declined.size > 0 && unwinds) ignoreUnhandledSuspensions()
     for (const call of [...unwound, ...parked.filter(({ unwinds }) => unwinds)]) call.reject(reason)
     const endsItself = suspension.unwinds && unwound.length === awaited.length && this.#unnumbered.size === 0
     if (!endsItself || this.#active.size > 0) this.journal.abort(reason)

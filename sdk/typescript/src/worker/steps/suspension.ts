@@ -5,7 +5,7 @@
 
 import { endOfTick, now } from '../../base/clock.js'
 import { messageOf } from '../../base/errors.js'
-import { fieldOf } from '../../base/stored-error.js'
+import { errorsIn, fieldOf } from '../../base/stored-error.js'
 import type { Call, Reaction } from './call.js'
 import { SuspendedError } from './errors.js'
 import type { Journal } from './types.js'
@@ -60,6 +60,22 @@ export class Suspension {
     if (this.unwinds) return delayMs < this.#lingerMs / 2
     return delayMs < LINGER_MARGIN_MS && this.#lingerMs >= ABORTED_LINGER_MAX_MS
   }
+}
+
+let isIgnoring = false
+
+/**
+ * A stop also unwinds a branch that the handler has yet to await, whose promise the worker cannot reach. Its rejection
+ * would end the process. A listener would not do: it disables Node's default for other errors, and the application's own
+ * listener could still exit.
+ */
+export function ignoreUnhandledSuspensions(): void {
+  if (isIgnoring) return
+  isIgnoring = true
+  const emit = process.emit.bind(process) as (...args: unknown[]) => boolean
+  const isIgnored = ([event, reason]: unknown[]) =>
+    event === 'unhandledRejection' && errorsIn(reason).some((error) => error instanceof SuspendedError)
+  Reflect.set(process, 'emit', (...args: unknown[]) => isIgnored(args) || emit(...args))
 }
 
 /** Returns whether one of these calls is in a branch of `Promise.all` or the like. */
