@@ -168,7 +168,7 @@ test('a replayed error has its class, fields and cause, and no credentials', asy
     self = this
     body = Buffer.from([0, 255])
     codes = new Set([1])
-    nextToken = 'hunter2'
+    accessToken = 'hunter2'
     get status() {
       return this.#status
     }
@@ -186,7 +186,7 @@ test('a replayed error has its class, fields and cause, and no credentials', asy
   const handler = async (job) => {
     caught = await Promise.all(thrown.map((error) => job.step('pay', () => Promise.reject(error)).catch((own) => own)))
     await job.sleepFor('rest', HOUR)
-    return caught[0].nextToken
+    return caught[0].accessToken
   }
   const handle = await enqueue(handler, { errors: Declined })
   await server.skipSleep(handle)
@@ -204,7 +204,7 @@ test('a replayed error has its class, fields and cause, and no credentials', asy
   ]
   assert.deepEqual([seen(error), others], [seen(thrown[0]), thrown.slice(1)])
   assert.deepEqual([error.codes, error.body], [thrown[0].codes, thrown[0].body])
-  assert.match(await logOf(handle), /field nextToken of the stored error of step "pay" is redacted/)
+  assert.match(await logOf(handle), /field accessToken of the stored error of step "pay" is redacted/)
   assert.doesNotMatch(JSON.stringify(await handle.steps()), /hunter2/)
 })
 
@@ -271,4 +271,57 @@ test('other I/O that fails with the same text does not revive a failure that has
     return job.retryCount === 0 ? assert.fail('mail failed: busy') : paid
   }, AT_ONCE)
   assert.equal((await drained(handle)).output, 'wallet')
+})
+
+test('a quoted error is retried after a step that was not awaited, or that failed too', async () => {
+  for (const report of [
+    (job) => void job.step('log', () => {}),
+    (job) => job.step('alert', () => assert.fail('down')).catch(() => job.step('log', () => {}))
+  ]) {
+    const ship = failing(1)
+    const handler = (job) =>
+      job.step('ship', ship).catch(async ({ message }) => {
+        await report(job)
+        throw new Error(`cannot ship: ${message}`)
+      })
+    assert.equal((await drained(await enqueue(handler, AT_ONCE))).output, 'ok')
+  }
+})
+
+test('the cursors of an error are replayed whole, but not shown', async () => {
+  const cursors = {
+    pageToken: 'cursor',
+    NextToken: 'cursor',
+    next_page_token: 'cursor',
+    continuationToken: '{"token":"cursor"}',
+    resumeToken: { _data: 'cursor' },
+    body: { syncToken: 'cursor', next: '/items?pageToken=cursor' }
+  }
+  const credentials = (value) => ({ token: value, pageAccessToken: value, url: `/?nextToken=1&id_token=${value}` })
+  const thrown = Object.assign(new Error('partial'), cursors, credentials('hunter2'))
+  const handle = await enqueue(async (job) => {
+    const error = await job.step('list', () => Promise.reject(thrown)).catch((own) => own)
+    await job.sleepFor('rest', HOUR)
+    return { ...error }
+  })
+  await server.skipSleep(handle)
+  assert.deepEqual((await drained(handle)).output, { ...cursors, ...credentials('[redacted]') })
+  assert.doesNotMatch(JSON.stringify((await handle.steps())[0].error), /cursor|hunter2/)
+})
+
+test('compensation after allSettled follows the last try of every step, also in a manual retry', async () => {
+  const effects = []
+  const charge = failing(1, () => effects.push('charge'))
+  const ship = failing(1, () => effects.push('ship'))
+  const handle = await enqueue(async (job) => {
+    const results = await Promise.allSettled([
+      job.step('charge', charge, { retries: 1, retryDelayMs: 20 }),
+      job.step('ship', ship, { retries: 0 })
+    ])
+    await job.step('refund', () => effects.push('refund'))
+    throw new AggregateError(results.flatMap(({ reason }) => reason ?? []))
+  })
+  assert.equal((await finished(handle)).retryCount, 0)
+  await handle.retry()
+  assert.deepEqual([(await finished(handle)).state, effects], ['failed', ['charge', 'refund']])
 })

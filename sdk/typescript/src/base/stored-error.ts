@@ -9,15 +9,11 @@ export const REDACTED = '[redacted]'
 /** The endings of the names of credentials, in properties, headers, queries and forms. */
 const SECRET = String.raw`(?:authorization|cookie|passw(?:or)?d|passphrase|secret|token|signature|credentials?|(?:api|access|private|secret)[-_]?key)`
 const SECRET_NAME = new RegExp(`(?:${SECRET}|^_?auth|^pass)$`, 'i')
-/** Each pattern keeps its first group. Repetitions are bounded or end the match, so that long texts take linear time. */
-const SECRET_TEXTS = [
-  /(:\/\/[^\s:/@]{0,256}:)[^\s/]{1,1024}(?=@)/g,
-  /(\bBearer )[\w.~+/=-]{16,}/g,
-  /((?:authorization|cookie|api-key|-token): )[^\r\n'"]+/gi,
-  new RegExp(String.raw`(${SECRET}=)[^\s&'"]+`, 'gi'),
-  new RegExp(String.raw`(${SECRET}"?: ?")[^"]+`, 'gi'),
-  new RegExp(String.raw`(${SECRET}'?: ')[^']+`, 'gi')
-]
+/** The endings of the names of tokens from which a handler continues. Any other can be a credential. */
+const CURSOR = String.raw`(?:page|paging|pagination|next|continuation|resume|cursor|sync|idempotency)[-_]?token`
+const CURSOR_NAME = new RegExp(`${CURSOR}$`, 'i')
+const SECRET_TEXTS = secretTexts('')
+const SECRET_TEXTS_EXCEPT_CURSORS = secretTexts(`(?<!${CURSOR})`)
 /** In characters. The few texts of a brief error stay far below the limits of the server and of proxies. */
 const BRIEF_LENGTH_MAX = 16_000
 /** Ends a chain of causes that is cyclic or endless. */
@@ -100,9 +96,25 @@ export function fieldOf(value: unknown, field: string): unknown {
   }
 }
 
+/** Each pattern keeps its first group. Repetitions are bounded or end the match, so that long texts take linear time. */
+function secretTexts(afterName: string): RegExp[] {
+  return [
+    /(:\/\/[^\s:/@]{0,256}:)[^\s/]{1,1024}(?=@)/g,
+    /(\bBearer )[\w.~+/=-]{16,}/g,
+    new RegExp(String.raw`((?:authorization|cookie|api-key|-token)${afterName}: )[^\r\n'"]+`, 'gi'),
+    new RegExp(String.raw`(${SECRET}${afterName}=)[^\s&'"]+`, 'gi'),
+    new RegExp(String.raw`(${SECRET}${afterName}"?: ?")[^"]+`, 'gi'),
+    new RegExp(String.raw`(${SECRET}${afterName}'?: ')[^']+`, 'gi')
+  ]
+}
+
 /** Replaces the passwords of URLs, and the credentials in headers, queries, forms and JSON. */
 export function redactText(text: string): string {
-  return SECRET_TEXTS.reduce((rest, pattern) => rest.replace(pattern, `$1${REDACTED}`), text)
+  return redactMatches(text, SECRET_TEXTS)
+}
+
+function redactMatches(text: string, patterns: RegExp[]): string {
+  return patterns.reduce((rest, pattern) => rest.replace(pattern, `$1${REDACTED}`), text)
 }
 
 /** Also recognizes the errors of another realm, such as a `vm` context. */
@@ -111,13 +123,15 @@ export function isError(value: unknown): value is Error {
 }
 
 /** Copies through JSON, because the result of an error's own `toJSON` can hold objects of any class. */
-export function redact(value: unknown): unknown {
+export function redact(value: unknown, { keepsCursors = false } = {}): unknown {
+  const patterns = keepsCursors ? SECRET_TEXTS_EXCEPT_CURSORS : SECRET_TEXTS
   const text = JSON.stringify(value, function (this: unknown, name, item: unknown) {
     // Raw headers are a list in which each value follows its name.
     const label: unknown = Array.isArray(this) ? this[Number(name) - 1] : name
     const isSecret = typeof label === 'string' && /^[\w-]{1,64}$/.test(label) && SECRET_NAME.test(label)
+    if (isSecret && keepsCursors && CURSOR_NAME.test(label)) return item
     if (isSecret && item && typeof item !== 'boolean') return REDACTED
-    return typeof item === 'string' ? redactText(item) : item
+    return typeof item === 'string' ? redactMatches(item, patterns) : item
   })
   return JSON.parse(text)
 }

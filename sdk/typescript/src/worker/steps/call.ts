@@ -115,6 +115,11 @@ export class Call implements Source {
     return `${this.kind === 'run' ? 'step' : this.kind} ${JSON.stringify(this.name)}`
   }
 
+  /** Returns whether it is that call or a reaction to it, also through further failures. */
+  stemsFrom(failed: Call): boolean {
+    return this === failed || (this.after?.stemsFrom(failed) ?? false)
+  }
+
   write(fields: Omit<Write, keyof StepKey>): Write {
     return { kind: this.kind, name: this.name, occurrence: this.occurrence, ...fields }
   }

@@ -17,7 +17,7 @@ export function passedOn({ failed, sequence }: StepRunner, reason: unknown): Cal
   if (passed.length > 0 || !sequence.current || typeof text !== 'string') return passed
   const quoted = failed.findLast((call) => {
     // The handler has dealt with this failure, and moved on to other I/O.
-    if (call.hasReaction && sequence.current?.after !== call) return false
+    if (call.hasReaction && !sequence.current?.stemsFrom(call)) return false
     const message = fieldOf(call.failure?.error, 'message')
     return typeof message === 'string' && message !== '' && text.endsWith(`: ${message}`)
   })

@@ -82,7 +82,7 @@ export function errorSnapshot(thrown: unknown): unknown {
     return Array.isArray(value) ? entries.map(([, item]) => item) : Object.fromEntries(entries)
   }
   try {
-    return redact(snapshot(copy(thrown, false)))
+    return redact(snapshot(copy(thrown, false)), { keepsCursors: true })
   } catch {
     // A proxy threw.
     return undefined
@@ -151,7 +151,7 @@ export class ErrorClasses {
     return { error: revive(plain), hasClass }
   }
 
-  /** Reports the use of a field that was only taken for a credential, such as a page's token. */
+  /** Reports the use of a field that may only look like a credential, such as a cursor with an unusual name. */
   #watchRedacted<Holder extends object>(label: string, holder: Holder): Holder {
     for (const name of Array.isArray(holder) ? [] : Object.keys(holder)) {
       if (fieldOf(holder, name) !== REDACTED || !/token$/i.test(name)) continue
