@@ -7,6 +7,7 @@ import { test } from 'node:test'
 import { Millpond } from 'millpond'
 import { PgBoss } from 'millpond/pg-boss'
 
+import { connect, reachesServer } from '../dist/http/connection.js'
 import { useClient } from './support/client.mjs'
 import { startProxy } from './support/proxy.mjs'
 import { startServer } from './support/server.mjs'
@@ -71,6 +72,18 @@ test('JSON that the server cannot parse fails only its own call', async (t) => {
     assert.ok(takeVerbs(proxy).includes('combine'))
   }
   assert.deepEqual(await stored(queues[1]), [1, 1])
+})
+
+test('a call that can share a request shows that the server responds, although a proxy refuses reads', async (t) => {
+  const { proxy, direct } = await setUp(t, 1)
+  const connection = await connect({ url: proxy.url })
+  t.after(() => connection.close())
+  proxy.refuse = ({ verbs }) => verbs.length === 0 && 403
+  const time = performance.now()
+  t.mock.method(performance, 'now', () => time)
+  assert.equal(await reachesServer(connection), false)
+  await connection.request('POST', `/jobQueues/${direct[0].name}:fetch`, { body: {} })
+  assert.equal(await reachesServer(connection), true)
 })
 
 test('each call has its own deadline', async (t) => {

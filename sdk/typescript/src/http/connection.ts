@@ -13,10 +13,12 @@ import { Server } from './server.js'
 import { Transport, type Endpoint, type Method, type Request } from './transport.js'
 
 const DEFAULT_URL = 'http://127.0.0.1:8400'
-/** Firewalls commonly refuse a request that has no `User-Agent`. */
 /** How long a success shows that the server can be reached. It spans a default heartbeat's interval. */
 const REACHED_MS = 15_000
-/** Without `millpond-steps`, a worker gets no job that has a stored failure. */
+/**
+ * Firewalls commonly refuse a request that has no `User-Agent`. Without `millpond-steps`, a worker gets no job that
+ * has a stored failure.
+ */
 const HEADERS = { 'user-agent': `millpond-typescript/${VERSION}`, 'millpond-steps': '2' }
 /** The default time for a call, including its retries. */
 export const REQUEST_TIMEOUT_MS = 30_000
@@ -311,11 +313,8 @@ class HttpConnection implements Connection {
   }
 
   async #sendOnce(request: Request, deadline: number, { signal, raw }: RequestOptions): Promise<unknown> {
-    const sentAt = now()
     const response = await this.#transport.send(request, deadline, signal)
-    const body = raw && response.status < 300 ? response.body : decode(response, request)
-    this.server.reachedAt = Math.max(this.server.reachedAt, sentAt)
-    return body
+    return raw && response.status < 300 ? response.body : decode(response, request)
   }
 
   /** With a `target`, each try can share a request with other calls. */
@@ -337,7 +336,10 @@ class HttpConnection implements Connection {
       signal?.throwIfAborted()
       if (this.#closing) throw closed(uncertain)
       try {
-        return (await (options.untraced ? withoutTracing(send) : send())) as T
+        const sentAt = now()
+        const result = await (options.untraced ? withoutTracing(send) : send())
+        this.server.reachedAt = Math.max(this.server.reachedAt, sentAt)
+        return result as T
       } catch (error) {
         signal?.throwIfAborted()
         if (!(error instanceof MillpondError)) throw error
