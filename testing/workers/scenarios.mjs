@@ -463,15 +463,22 @@ const TIMEOUTS = [
   {
     name: 'a handler that ignores its timeout uses one attempt for each run',
     script: [
+      ['quickenTimeouts'],
       ['start', { cleanupSeconds: 1, stopSeconds: 0 }],
       ['untilWaiting'],
-      ['send', 'a', { expire_in: '2s', retry_limit: 1 }]
+      ['send', 'a', { expire_in: '3600s', retry_limit: 1 }]
     ],
     jobs: { a: { state: 'failed', runs: 2, failures: 2, error: /timed out|did not finish/ } }
   },
   {
     name: 'a result that is returned after the timeout does not count',
-    script: [...IDLE, ['send', 'a', { expire_in: '2s' }], ['untilAborted', 'a'], ['return', 'a']],
+    script: [
+      ['quickenTimeouts'],
+      ...IDLE,
+      ['send', 'a', { expire_in: '3600s' }],
+      ['untilAborted', 'a'],
+      ['return', 'a']
+    ],
     jobs: { a: { ...FAILED, aborts: 1, error: /timed out|did not finish/ } },
     prints: { typescript: /aborted: handler_timeout/, rust: /aborted: TimedOut/ },
     differences: [

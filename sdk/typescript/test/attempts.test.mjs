@@ -2,20 +2,28 @@
 
 import assert from 'node:assert/strict'
 import { AsyncLocalStorage } from 'node:async_hooks'
+import { execFileSync } from 'node:child_process'
 import { once } from 'node:events'
 import { describe, test } from 'node:test'
 import { RetryAfterError, SnoozeError, TerminalError } from 'millpond'
 
+import { useClock } from '../dist/base/clock.js'
 import { Chains } from '../dist/send/middleware.js'
+import { HeartbeatThread } from '../dist/worker/heartbeat/thread.js'
 import { untilState, useClient } from './support/client.mjs'
+import { heartbeatObserver, HOUR_MS } from './support/heartbeats.mjs'
 import { observe } from './support/observed.mjs'
 import { eventually } from './support/wait.mjs'
 
 const fixture = useClient()
 const start = async (t, options) => observe(t, fixture.server.url, await fixture.newQueue(options))
-const block = (ms) => void Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, ms)
 const raise = (error) => () => Promise.reject(error)
 const untilAborted = (_, { signal }) => once(signal, 'abort')
+
+let blockedMs = 0
+useClock({ now: () => performance.now() + blockedMs, setTimeout, clearTimeout })
+/** Moves the SDK's clock without firing a timer, as a handler that blocks does. */
+const block = (ms) => void (blockedMs += ms)
 
 describe('events', () => {
   const plain = new Error('plain')
@@ -220,24 +228,33 @@ describe("a task's worker", () => {
 
   test('times out a handler that blocks past its timeout, but not the others of its fetch', async (t) => {
     const { queue, workTask } = await start(t, { retryLimit: 0 })
-    const [before, blocking, after] = await queue.sendAll([0, 1100, 0].map((data) => ({ data })))
-    await workTask(({ data }) => block(data), { concurrency: 3, timeoutMs: 1000 })
+    const [before, blocking, after] = await queue.sendAll([0, 110_000, 0].map((data) => ({ data })))
+    await workTask(({ data }) => block(data), { concurrency: 3, timeoutMs: 100_000 })
     assert.equal((await untilState(queue, blocking.id, 'failed')).output.code, 'handler_timeout')
     await Promise.all([queue.result(before.id), queue.result(after.id)])
   })
 
   test('does not count the time of other blocking handlers after they renew their leases together', async (t) => {
-    const { queue, workTask } = await start(t, { heartbeatMs: 2000, retryLimit: 0 })
-    const jobs = await queue.sendAll(Array(4).fill({ data: 1100 }))
-    await workTask(({ data }) => block(data), { concurrency: 4, timeoutMs: 3200 })
+    const { session, queue, workTask } = await start(t, { heartbeatMs: 200_000, retryLimit: 0 })
+    const jobs = await queue.sendAll(Array(4).fill({ data: 110_000 }))
+    const handler = ({ data }) => {
+      block(data)
+      // Their heartbeat timers would now be overdue.
+      for (const lease of session.leases.values()) void lease.renew()
+    }
+    await workTask(handler, { concurrency: 4, timeoutMs: 200_000 })
     for (const { id } of jobs) await queue.result(id)
     assert.equal((await queue.get()).status.completedCount, 4)
   })
 
   test('keeps every lease of a fetch while its first handler blocks', async (t) => {
-    const { queue, errors, workTask } = await start(t, { retryLimit: 0, heartbeatMs: 2000 })
-    const sent = await queue.sendAll([4000, 0].map((data) => ({ data })))
-    await workTask(({ data }) => block(data), { concurrency: 2 })
+    const { session, queue, errors, workTask } = await start(t, { retryLimit: 0, heartbeatMs: HOUR_MS })
+    const thread = HeartbeatThread.of(session.connection)
+    const keep = thread.keep.bind(thread)
+    t.mock.method(thread, 'keep', (name, job) => keep(name, { ...job, heartbeatMs: 1000 }))
+    const sent = await queue.sendAll([true, false].map((data) => ({ data })))
+    const observer = heartbeatObserver({ url: fixture.server.url }, queue, sent, 2)
+    await workTask(({ data }) => void (data && execFileSync(...observer)), { concurrency: 2 })
     await Promise.all(sent.map(({ id }) => queue.result(id)))
     assert.deepEqual(errors, [])
   })

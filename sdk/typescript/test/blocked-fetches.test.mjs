@@ -5,8 +5,9 @@ import { execFile } from 'node:child_process'
 import { describe, test } from 'node:test'
 import { promisify } from 'node:util'
 
-import { untilState, useClient } from './support/client.mjs'
-import { startProxy } from './support/proxy.mjs'
+import { useClient } from './support/client.mjs'
+import { HOUR_MS, untilHeartbeats } from './support/heartbeats.mjs'
+import { quickenHeartbeats, startProxy } from './support/proxy.mjs'
 import { eventually } from './support/wait.mjs'
 
 /** Works two queues, and prints each job's data. The job `block` blocks until stdin ends. Warnings go to stderr. */
@@ -39,9 +40,10 @@ describe('a blocked event loop costs no attempt, repeats no job and warns of not
     ['with a request that arrives late and carries a completion', 'refuse', (body) => body.includes('"complete"')]
   ]) {
     test(name, async (t) => {
-      const newQueue = (heartbeatMs) => fixture.newQueue({ heartbeatMs, retryLimit: 0 })
-      const [blocking, other, clock] = await Promise.all([3000, 3000, 4000].map(newQueue))
+      const newQueue = () => fixture.newQueue({ heartbeatMs: HOUR_MS, retryLimit: 0 })
+      const [blocking, other] = await Promise.all([newQueue(), newQueue()])
       const proxy = await startProxy(t, fixture.server.url)
+      proxy.rewrite = quickenHeartbeats
       const args = ['--input-type=module', '-e', PROGRAM, proxy.url, blocking.name, other.name]
       const running = promisify(execFile)(process.execPath, args, { cwd: import.meta.dirname })
       t.after(() => running.child.kill('SIGKILL'))
@@ -63,10 +65,15 @@ describe('a blocked event loop costs no attempt, repeats no job and warns of not
       const blockers = await sendAll(blocking, ['block', 'sibling'])
       await eventually('the handler blocks', () => printed.includes('block'))
 
-      // This lease outlasts the others, and the deadlines of the requests in flight.
-      const { id } = await clock.send({})
-      await clock.fetch()
-      await untilState(clock, id, 'failed')
+      // These outlast a lease as the worker sees it, and the deadlines of the requests in flight.
+      await Promise.all(blockers.map(({ id }) => untilHeartbeats(blocking, id, 4)))
+      await eventually('the fetch is abandoned', () => proxy.requests.some(({ verbs }) => verbs.includes('abandon')))
+      for (const { id } of others) {
+        await eventually('no lease is left to expire', async () => {
+          const { state, startTime, heartbeatTime } = await other.getJob(id)
+          return state !== 'active' || heartbeatTime > startTime
+        })
+      }
       release()
       running.child.stdin.end()
 

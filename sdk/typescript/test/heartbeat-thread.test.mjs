@@ -14,20 +14,12 @@ import { Millpond } from 'millpond'
 import { connect } from '../dist/http/connection.js'
 import { HeartbeatThread } from '../dist/worker/heartbeat/thread.js'
 import { untilState } from './support/client.mjs'
+import { heartbeatObserver, HOUR_MS } from './support/heartbeats.mjs'
 import { startServer, temporaryDirectory, uniqueEnvironment } from './support/server.mjs'
 import { eventually } from './support/wait.mjs'
 
 const KEY = '0123456789abcdef0123456789abcdef'
 const HERE = import.meta.dirname
-/** Exits once the jobs in its argument have failed. */
-const UNTIL_FAILED = `
-  import { Millpond } from 'millpond'
-  import { eventually } from './support/wait.mjs'
-  const { options, jobs } = JSON.parse(process.argv[1])
-  const client = await Millpond.connect(options)
-  for (const [queue, id] of jobs)
-    await eventually('the job fails', async () => (await client.jobQueue(queue).getJob(id)).state === 'failed')
-  await client.close()`
 
 let server, remote
 let queues = 0
@@ -46,67 +38,75 @@ async function setUp(t, options) {
   const client = Millpond.over(connection)
   async function fill(count, settings) {
     const queue = client.jobQueue(`queue-${++queues}`)
-    await queue.create({ heartbeatMs: 1000, retryLimit: 0, ...settings })
+    await queue.create({ heartbeatMs: HOUR_MS, retryLimit: 0, ...settings })
     await queue.sendAll(Array.from({ length: count }, () => ({ data: {} })))
     return queue
   }
   return { connection, thread: HeartbeatThread.of(connection), fill, warnings }
 }
 
-/** Returns the arguments of `execFileSync` that block until each `[queue name, job ID]` has failed. */
-function untilFailed(options, ...jobs) {
-  const input = JSON.stringify({ options, jobs })
-  return [process.execPath, ['--input-type=module', '-e', UNTIL_FAILED, input], { cwd: HERE }]
-}
+/** Shows the thread a short heartbeat, while the lease stays long on the server. */
+const quick = (job, heartbeatMs = 1000) => ({ ...job, heartbeatMs })
 
 for (const transport of ['TCP', 'a Unix socket']) {
-  test(`a lease outlasts three heartbeats of a blocked event loop, over ${transport}`, async (t) => {
+  test(`only held leases get heartbeats while the event loop is blocked, over ${transport}`, async (t) => {
     const options = transport === 'TCP' ? remote : { dataDir: temporaryDirectory() }
     const { thread, fill } = await setUp(t, options)
-    const [queue, hung] = [await fill(2), await fill(1, { expireInMs: 3000 })]
+    const queue = await fill(2)
     t.mock.timers.enable()
     t.after(await thread.retain())
     t.mock.timers.reset()
-    const [[kept, released], [expiring]] = await Promise.all([queue.fetch({ maxJobs: 2 }), hung.fetch()])
+    const [kept, released] = (await queue.fetch({ maxJobs: 2 })).map((job) => quick(job))
 
     const release = thread.keep(queue.name, released)
     release()
     thread.keep(queue.name, kept)
     // The slot now belongs to another lease.
     release()
-    thread.keep(hung.name, expiring)
     // The lease of an earlier attempt does not renew this one.
     thread.keep(queue.name, { ...released, leaseGeneration: `${released.leaseGeneration}0` })
     thread.keep(queue.name, { ...kept, leaseGeneration: `${kept.leaseGeneration}0` })
-    execFileSync(...untilFailed(options, [queue.name, released.id], [hung.name, expiring.id]))
+    execFileSync(...heartbeatObserver(options, queue, [kept], 3))
 
+    assert.deepEqual((await queue.getJob(released.id)).heartbeatTime, released.heartbeatTime)
     assert.deepEqual(await queue.complete(kept), [kept.id])
   })
 }
 
-test('more leases than one request holds outlast stalls with brief gaps', async (t) => {
+/** Blocks the event loop, with brief gaps, until `work` settles. */
+function stallDuring(work) {
+  const stall = () => {
+    Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 150)
+    next = setImmediate(stall)
+  }
+  let next = setImmediate(stall)
+  return work.finally(() => clearImmediate(next))
+}
+
+test("the thread's heartbeats do not keep a hung attempt past its timeout", async (t) => {
   const { thread, fill } = await setUp(t, remote)
-  const queue = await fill(1100, { heartbeatMs: 2000 })
+  const queue = await fill(1, { expireInMs: 1000 })
+  t.after(await thread.retain())
+  const [job] = await queue.fetch()
+  thread.keep(queue.name, quick(job))
+  await stallDuring(untilState(queue, job.id, 'failed'))
+})
+
+test('more leases than one request holds get heartbeats through stalls with brief gaps', async (t) => {
+  const { thread, fill } = await setUp(t, remote)
+  const queue = await fill(1100)
   t.after(await thread.retain())
   const jobs = (await Promise.all([queue.fetch({ maxJobs: 1000 }), queue.fetch({ maxJobs: 1000 })])).flat()
-  const uncovered = jobs.pop()
-  for (const job of jobs) thread.keep(queue.name, job)
+  for (const job of jobs) thread.keep(queue.name, quick(job, 2000))
 
-  let isStalling = true
-  const stall = () => {
-    if (!isStalling) return
-    Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 150)
-    setImmediate(stall)
-  }
-  stall()
-  await untilState(queue, uncovered.id, 'failed').finally(() => (isStalling = false))
+  await stallDuring(promisify(execFile)(...heartbeatObserver(remote, queue, jobs)))
   const completed = await Promise.all([queue.complete(jobs.slice(0, 1000)), queue.complete(jobs.slice(1000))])
-  assert.equal(completed.flat().length, 1099)
+  assert.equal(completed.flat().length, 1100)
 })
 
 test('the thread leaves heartbeats to an event loop that runs', async (t) => {
   const { thread, fill } = await setUp(t, remote)
-  const queue = await fill(1)
+  const queue = await fill(1, { heartbeatMs: 1000 })
   t.after(await thread.retain())
   const [job] = await queue.fetch()
   thread.keep(queue.name, job)
@@ -116,10 +116,10 @@ test('the thread leaves heartbeats to an event loop that runs', async (t) => {
 test('a thread that ends is restarted with its leases, and the last release stops it', async (t) => {
   const { connection, thread, fill, warnings } = await setUp(t, remote)
   assert.equal(HeartbeatThread.of(connection), thread)
-  const queue = await fill(2, { heartbeatMs: 3000 })
+  const queue = await fill(1)
   const [[first], ...releases] = await Promise.all([once(process, 'worker'), thread.retain(), thread.retain()])
-  const [kept, uncovered] = await queue.fetch({ maxJobs: 2 })
-  thread.keep(queue.name, kept)
+  const [kept] = await queue.fetch()
+  thread.keep(queue.name, quick(kept))
   releases[0]()
   releases[0]()
 
@@ -128,7 +128,7 @@ test('a thread that ends is restarted with its leases, and the last release stop
   await first.terminate()
   await eventually('the thread restarts', () => second)
   assert.match(warnings.join(), /^the heartbeat thread ended unexpectedly \(exit code 1\) and is restarting$/)
-  execFileSync(...untilFailed(remote, [queue.name, uncovered.id]))
+  execFileSync(...heartbeatObserver(remote, queue, [kept], 2))
   assert.deepEqual(await queue.complete(kept), [kept.id])
 
   releases[1]()
@@ -138,11 +138,11 @@ test('a thread that ends is restarted with its leases, and the last release stop
 
 test('the thread runs from a minified bundle without preloads, and lets the process exit', async (t) => {
   const { fill } = await setUp(t, remote)
-  const queue = await fill(2)
+  const queue = await fill(1)
+  const [job] = await queue.fetch()
   const directory = temporaryDirectory()
   const [outfile, preload] = [join(directory, 'bundle.cjs'), join(directory, 'preload.cjs')]
   writeFileSync(preload, "if (!require('node:worker_threads').isMainThread) throw new Error('preloaded')")
-  const [program, args, settings] = untilFailed(remote, [queue.name, 'UNCOVERED'])
   const contents = `
     import { execFileSync } from 'node:child_process'
     import { connect } from '../dist/http/connection.js'
@@ -150,19 +150,16 @@ test('the thread runs from a minified bundle without preloads, and lets the proc
     connect(${JSON.stringify(remote)}).then(async (connection) => {
       const thread = HeartbeatThread.of(connection)
       await thread.retain()
-      const post = (verb, body) => connection.request('POST', '/jobQueues/${queue.name}:' + verb, { body })
-      const [{ id, lease_generation }, uncovered] = (await post('fetch', { max_jobs: 2 })).jobs
-      thread.keep('${queue.name}', { id, leaseGeneration: lease_generation, heartbeatMs: 1000 })
-      const args = ${JSON.stringify(args)}.map((text) => text.replace('UNCOVERED', uncovered.id))
-      execFileSync(${JSON.stringify(program)}, args, ${JSON.stringify(settings)})
-      console.log((await post('complete', { jobs: [{ id, lease_generation }] })).ids.length)
+      thread.keep('${queue.name}', ${JSON.stringify(quick(job))})
+      execFileSync(...${JSON.stringify(heartbeatObserver(remote, queue, [job]))})
+      console.log('renewed')
     })`
   const bundling = { bundle: true, minify: true, keepNames: true, platform: 'node', logLevel: 'error' }
   await build({ ...bundling, stdin: { contents, resolveDir: HERE }, outfile })
 
   const env = { ...process.env, NODE_OPTIONS: `--require ${preload}` }
   const output = await promisify(execFile)(process.execPath, ['--require', preload, outfile], { env, timeout: 90_000 })
-  assert.deepEqual(output, { stdout: '1\n', stderr: '' })
+  assert.deepEqual(output, { stdout: 'renewed\n', stderr: '' })
 })
 
 test('the thread trusts NODE_EXTRA_CA_CERTS, keeps a base path, and retries through an outage', async (t) => {

@@ -7,7 +7,9 @@ import { join } from 'node:path'
 import { test } from 'node:test'
 import { Millpond } from 'millpond'
 
-import { useClient } from './support/client.mjs'
+import { untilState, useClient } from './support/client.mjs'
+import { HOUR_MS } from './support/heartbeats.mjs'
+import { quickenHeartbeats, startProxy } from './support/proxy.mjs'
 import { temporaryDirectory } from './support/server.mjs'
 import { eventually } from './support/wait.mjs'
 
@@ -36,7 +38,9 @@ function untilNoWorker(client, queue) {
 }
 
 test("a task's job runs again after its worker's SIGKILL", async (t) => {
-  const worker = await startWorker(t, { names: ['killed'], options: { heartbeatMs: 1000, retryDelayMs: 1 } })
+  // A stalled machine can lose further leases.
+  const options = { heartbeatMs: 1000, retryDelayMs: 1, retryLimit: 50 }
+  const worker = await startWorker(t, { names: ['killed'], options })
   const task = fixture.millpond.task('killed', (_, job) => job.retryCount)
   const handle = await task.enqueue({})
   await worker.printed('started')
@@ -52,8 +56,10 @@ test("a task's job runs again after its worker's SIGKILL", async (t) => {
 })
 
 test('a task that blocks for three heartbeats runs once', async (t) => {
-  await startWorker(t, { names: ['blocks'], options: { heartbeatMs: 2000 } })
-  const handle = await fixture.millpond.task('blocks').enqueue({ blockMs: 6000 })
+  const proxy = await startProxy(t, fixture.server.url)
+  proxy.rewrite = quickenHeartbeats
+  await startWorker(t, { connect: { url: proxy.url }, names: ['blocks'], options: { heartbeatMs: HOUR_MS } })
+  const handle = await fixture.millpond.task('blocks').enqueue({ blockedHeartbeats: 3 })
   assert.equal(await handle.result(), 0)
   assert.equal((await handle.get()).attempts, undefined)
 })
@@ -108,8 +114,7 @@ test('a second signal releases the running job at once', async (t) => {
   const handle = await fixture.millpond.task('twice').enqueue({})
   await worker.printed('started')
   await eventually('the worker exits', () => !worker.child.kill('SIGTERM'))
-  const { state, retryCount } = await handle.get()
-  assert.deepEqual([state, retryCount], ['created', 0])
+  assert.equal((await untilState(fixture.millpond.jobQueue('twice'), handle.id, 'created')).retryCount, 0)
 })
 
 test('an application that listens keeps its process and its client', async (t) => {

@@ -140,7 +140,7 @@ test('a handle follows its job to each end', async (t) => {
     await eventually('the handler runs', () => signal)
     await (end === 'cancelled' ? handle.cancel() : workers.stop({ timeoutMs: 0 }))
     await eventually('the handler is aborted', () => signal.aborted)
-    assert.equal((await handle.get()).state, end)
+    await eventually(`the job is ${end}`, async () => (await handle.get()).state === end)
     assert.match(await handle.why(), /\w/)
   }
 })

@@ -4,12 +4,19 @@ import { connect } from 'node:net'
 import { createInterface } from 'node:readline'
 import { setTimeout } from 'node:timers/promises'
 
+import { now, useClock } from '../../../sdk/typescript/dist/base/clock.js'
 import { Millpond } from '../../../sdk/typescript/dist/index.js'
 
-const { SERVER_URL, CONTROL_PORT, CONCURRENCY, STOP_SECONDS } = process.env
+const { SERVER_URL, CONTROL_PORT, CONCURRENCY, STOP_SECONDS, CLEANUP_SECONDS } = process.env
 const concurrency = Number(CONCURRENCY)
 const timeoutMs = STOP_SECONDS * 1000
 const onError = ({ code, message }) => console.error(`${code}: ${message}`)
+
+/** Stretches the second that a stop waits past its timeout to CLEANUP_SECONDS. The worker has no such option. */
+function slowTimers() {
+  const factor = Math.max(CLEANUP_SECONDS, 1)
+  useClock({ now, clearTimeout, setTimeout: (callback, delayMs) => globalThis.setTimeout(callback, delayMs * factor) })
+}
 
 async function handle(id, { signal, log, step, parentOutputs, batch }) {
   const socket = connect(Number(CONTROL_PORT), '127.0.0.1').setNoDelay()
@@ -18,6 +25,7 @@ async function handle(id, { signal, log, step, parentOutputs, batch }) {
   signal.addEventListener('abort', () => {
     console.error(`aborted: ${signal.reason.code}`)
     send('aborted')
+    if (signal.reason.code === 'worker_stopped') slowTimers()
   })
   for await (const line of createInterface(socket)) {
     const [command, text] = JSON.parse(line)

@@ -118,6 +118,10 @@ const PROXY = {
   quickenHeartbeats(stage) {
     stage.proxy.rewrite = quickenHeartbeats
   },
+  /** Shows the worker an hour's timeout as 2 s. The lease stays long, so only the worker can end the attempt. */
+  quickenTimeouts(stage) {
+    stage.proxy.rewrite = (body) => body.replaceAll('"expire_in":"3600s"', '"expire_in":"2s"')
+  },
   untilFaults: (stage) => stage.until('every fault has occurred', () => stage.faults.haveOccurred),
   /** Counts from the start of the scenario, refused requests included. */
   untilRequests: (stage, kind, count = 1) =>

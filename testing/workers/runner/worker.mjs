@@ -16,7 +16,7 @@ export const DRIVERS = {
     language: 'python',
     command: ({ CONCURRENCY, STOP_SECONDS }) => [
       process.env.WORKER_PYTHON,
-      ...['-m', 'millpond', 'worker', 'python_driver:app'],
+      ...['python_worker.py', 'worker', 'python_driver:app'],
       ...['--concurrency', CONCURRENCY, '--shutdown-timeout', STOP_SECONDS]
     ],
     cleanExit: 0

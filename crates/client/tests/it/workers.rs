@@ -12,11 +12,14 @@ use millpond_test_stores::new_store;
 use millpond_test_wait::eventually_async;
 use tokio::sync::{Semaphore, watch};
 
+use crate::proxy::{Proxy, Route, pass};
 use crate::server::Server;
 
-/// Returns a queue with the minimum visibility timeout, so that extensions happen soon.
-fn short_leases() -> NewQueue {
-    let spec = QueueSpec { visibility_timeout: Some(Duration::from_secs(1)), ..QueueSpec::default() };
+/// So long that only `pass` brings an extension or an expiry about. It does not move the engine's clock.
+const LEASE: Duration = Duration::from_secs(3_600);
+
+fn long_leases() -> NewQueue {
+    let spec = QueueSpec { visibility_timeout: Some(LEASE), ..QueueSpec::default() };
     NewQueue { spec, ..NewQueue::named("q") }
 }
 
@@ -30,6 +33,11 @@ async fn send(server: &Server, count: u32) {
 
 fn worker(server: &Server) -> Worker {
     Worker::new(server.client.clone(), "q")
+}
+
+/// Returns a worker that keeps no idle connection, which the server would close when the clock moves.
+async fn unpooled_worker(server: &Server) -> Worker {
+    Worker::new(Proxy::start(server, |_, _| Route::Forward).await.client, "q")
 }
 
 fn number(delivery: &Delivery) -> u32 {
@@ -113,10 +121,11 @@ async fn a_failure_or_panic_is_reported_and_its_message_is_redelivered() {
 
 #[tokio::test]
 async fn a_slow_handler_keeps_its_lease() {
-    let server = Server::with_queue(short_leases()).await;
+    let server = Server::with_queue(long_leases()).await;
     send(&server, 2).await;
     let (renewals, renewed) = watch::channel(0);
-    let tally = worker(&server)
+    let tally = unpooled_worker(&server)
+        .await
         .concurrency(2)
         .until_empty()
         .observe(move |event| {
@@ -127,9 +136,13 @@ async fn a_slow_handler_keeps_its_lease() {
         .run(CancellationToken::new(), move |delivery| {
             let mut renewed = renewed.clone();
             async move {
-                // This takes at least 4/3 of the timeout, so without extensions the messages would have been
-                // redelivered.
-                renewed.wait_for(|count| *count >= 4).await?;
+                // This takes 4/3 of the timeout, so without extensions the leases would be lost.
+                for round in 1..=4 {
+                    if number(&delivery) == 0 {
+                        pass(LEASE / 3).await;
+                    }
+                    renewed.wait_for(|count| *count >= round).await?;
+                }
                 assert_eq!(delivery.message.delivery_count, 1);
                 assert!(!delivery.lost.is_cancelled());
                 Ok(())
@@ -143,10 +156,11 @@ async fn a_slow_handler_keeps_its_lease() {
 
 #[tokio::test]
 async fn a_handler_is_notified_when_its_lease_is_lost() {
-    let server = Server::with_queue(short_leases()).await;
+    let server = Server::with_queue(long_leases()).await;
     send(&server, 1).await;
     let client = server.client.clone();
-    let tally = worker(&server)
+    let tally = unpooled_worker(&server)
+        .await
         .until_empty()
         .run(CancellationToken::new(), move |delivery| {
             let client = client.clone();
@@ -154,6 +168,7 @@ async fn a_handler_is_notified_when_its_lease_is_lost() {
                 // The message is acked outside the worker, and the next extension detects that.
                 let stale = client.ack("q", std::slice::from_ref(&delivery.message.lease)).await?;
                 assert!(stale.is_empty());
+                pass(LEASE / 3).await;
                 delivery.lost.cancelled().await;
                 Ok(())
             }
@@ -267,7 +282,7 @@ async fn a_delayed_message_is_waited_for_before_the_queue_counts_as_empty() {
 async fn a_worker_outlives_a_restart_of_the_server() {
     let disk = Arc::new(new_store());
     let server = Server::start_on("127.0.0.1:0", Arc::clone(&disk)).await;
-    server.client.create_queue(&short_leases()).await.expect("it is made");
+    server.client.create_queue(&long_leases()).await.expect("it is made");
     send(&server, 1).await;
     let (troubles, troubled) = watch::channel(0);
     let begun = Arc::new(Semaphore::new(0));
@@ -299,6 +314,7 @@ async fn a_worker_outlives_a_restart_of_the_server() {
     begun.acquire().await.expect("it is begun").forget();
     let address = server.address.clone();
     server.stop().await;
+    pass(LEASE / 3).await;
     seen.wait_for(|count| *count >= 2).await.expect("it notices");
     let server = Server::start_on(&address, disk).await;
     let tally = run.await.expect("no panic").expect("it works");
@@ -309,7 +325,7 @@ async fn a_worker_outlives_a_restart_of_the_server() {
 
 #[tokio::test]
 async fn a_worker_gives_up_after_the_configured_time() {
-    let server = Server::with_queue(short_leases()).await;
+    let server = Server::with_queue(long_leases()).await;
     let (address, url) = (server.address.clone(), server.client.url().to_owned());
     let client = millpond_client::Client::builder(url).retry(RetryPolicy::never()).build().expect("a client");
     let begun = Arc::new(Semaphore::new(0));
@@ -331,6 +347,7 @@ async fn a_worker_gives_up_after_the_configured_time() {
     });
     begun.acquire().await.expect("it is begun").forget();
     server.stop().await;
+    pass(LEASE).await;
     gone.cancel();
     let error = run.await.expect("no panic").expect_err("it gives up");
     assert!(error.is_retryable(), "{error} at {address}");

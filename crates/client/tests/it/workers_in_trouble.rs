@@ -7,9 +7,12 @@ use millpond_client::{CancellationToken, Nack, Tally, Worker, WorkerEvent};
 use tokio::sync::{Notify, watch};
 use tokio::time::Instant;
 
+use crate::proxy::pass;
 use crate::server::{Reacting, Reaction};
 
 const STALE_NONE: &str = r#"{"stale_leases": []}"#;
+/// The time between the extensions of an hour's lease.
+const INTERVAL: Duration = Duration::from_secs(1_200);
 
 fn queue(visibility_timeout: &str) -> Reaction {
     Reaction::Ok(format!(
@@ -69,7 +72,7 @@ fn watch_renewals() -> (impl Fn(WorkerEvent<'_>) + Send + Sync + 'static, watch:
 
 #[tokio::test]
 async fn leases_and_extensions_send_the_workers_visibility_timeout() {
-    let server = server("1s", 1, |_, _| Reaction::Ok(STALE_NONE.to_owned())).await;
+    let server = server("3600s", 1, |_, _| Reaction::Ok(STALE_NONE.to_owned())).await;
     let (observer, renewed) = watch_renewals();
     let stop = CancellationToken::new();
     let at_end = stop.clone();
@@ -77,6 +80,7 @@ async fn leases_and_extensions_send_the_workers_visibility_timeout() {
     let tally = worker.run(stop, move |_| {
         let (mut renewed, stop) = (renewed.clone(), at_end.clone());
         async move {
+            pass(INTERVAL).await;
             renewed.wait_for(|count| *count >= 1).await?;
             stop.cancel();
             Ok(())
@@ -86,7 +90,7 @@ async fn leases_and_extensions_send_the_workers_visibility_timeout() {
     for verb in [":lease ", ":extend "] {
         let requests = server.requests();
         let request = requests.iter().find(|request| request.contains(verb)).expect("it was made");
-        assert!(request.contains(r#""visibility_timeout":"1s""#), "{request}");
+        assert!(request.contains(r#""visibility_timeout":"3600s""#), "{request}");
     }
 }
 
@@ -98,15 +102,25 @@ async fn a_lease_at_its_maximum_duration_does_not_block_other_extensions() {
         }
         Reaction::Ok(STALE_NONE.to_owned())
     };
-    let server = server("3s", 3, react).await;
+    let server = server("3600s", 3, react).await;
     let (observer, renewed) = watch_renewals();
     let stop = CancellationToken::new();
     let at_end = stop.clone();
-    let worker = Worker::new(server.client.clone(), "q").concurrency(3).observe(observer);
+    let refused = CancellationToken::new();
+    let at_refusal = refused.clone();
+    let worker = Worker::new(server.client.clone(), "q").concurrency(3).observe(move |event| match event {
+        WorkerEvent::Trouble { .. } => at_refusal.cancel(),
+        _ => observer(event),
+    });
     let tally = worker.run(stop, move |delivery| {
-        let (mut renewed, stop) = (renewed.clone(), at_end.clone());
+        let (mut renewed, stop, refused) = (renewed.clone(), at_end.clone(), refused.clone());
         async move {
             if delivery.message.message_id == "msg_1" {
+                for round in 1..=3 {
+                    pass(INTERVAL).await;
+                    refused.cancelled().await;
+                    renewed.wait_for(|count| *count >= 2 * round).await?;
+                }
                 delivery.lost.cancelled().await;
                 stop.cancel();
                 return Ok(());
@@ -127,19 +141,28 @@ async fn a_lease_at_its_maximum_duration_does_not_block_other_extensions() {
 
 #[tokio::test]
 async fn an_extension_that_hangs_leaves_time_for_another() {
-    let mut hung = false;
+    let hung = CancellationToken::new();
+    let at_hang = hung.clone();
     let react = move |verb: &str, _: &str| match verb {
-        "extend" if !std::mem::replace(&mut hung, true) => Reaction::Hang,
+        "extend" if !at_hang.is_cancelled() => {
+            at_hang.cancel();
+            Reaction::Hang
+        }
         _ => Reaction::Ok(STALE_NONE.to_owned()),
     };
-    let server = server("6s", 1, react).await;
+    // Nearly the longest lease that would expire during a request with the default timeout.
+    let server = server("42s", 1, react).await;
     let (observer, renewed) = watch_renewals();
     let stop = CancellationToken::new();
     let at_end = stop.clone();
     let worker = Worker::new(server.client.clone(), "q").observe(observer);
     let tally = worker.run(stop, move |delivery| {
-        let (mut renewed, stop) = (renewed.clone(), at_end.clone());
+        let (mut renewed, stop, hung) = (renewed.clone(), at_end.clone(), hung.clone());
         async move {
+            let third = Duration::from_secs(14);
+            pass(third).await;
+            hung.cancelled().await;
+            pass(third).await;
             tokio::select! {
                 _ = renewed.wait_for(|count| *count >= 1) => {}
                 () = delivery.lost.cancelled() => {}

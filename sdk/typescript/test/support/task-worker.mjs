@@ -1,14 +1,17 @@
 // A process that works tasks. Its handlers print `started`, and those of `hold` end with a line on stdin.
 
+import { execFileSync } from 'node:child_process'
 import { once } from 'node:events'
 import { Millpond } from 'millpond'
+
+import { heartbeatObserver } from './heartbeats.mjs'
 
 const { connect, names, options, listens, reraises, work, queue } = JSON.parse(process.argv[2])
 const apps = names.map((name) => {
   const app = new Millpond(connect)
-  app.task(name, options, async ({ blockMs, releases = 1 }, job) => {
+  app.task(name, options, async ({ blockedHeartbeats, releases = 1 }, job) => {
     console.log('started')
-    if (blockMs) Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, blockMs)
+    if (blockedHeartbeats) execFileSync(...heartbeatObserver(connect, { name }, [job], blockedHeartbeats))
     else for (let count = 0; count < releases; count++) await once(process.stdin, 'data')
     return job.retryCount
   })
