@@ -46,6 +46,9 @@ impl Transaction<'_> {
             self.return_signal(job, &mut step)?;
         }
         let row = step.edit();
+        if !has_signal {
+            row.timed_out_at = row.ended_at;
+        }
         row.state = StepState::Cancelled;
         row.superseded = true;
         row.ended_at = Some(self.now);
@@ -68,7 +71,9 @@ impl Transaction<'_> {
         if !planted!(ReopenedWaitRestarts) {
             row.deadline = cancelled.deadline;
         }
-        let passed = row.deadline.filter(|deadline| *deadline <= self.core.elapsed_to(self.now));
+        row.timed_out_at = cancelled.timed_out_at;
+        let elapsed = self.core.elapsed_to(self.now);
+        let passed = row.timed_out_at.or(row.deadline.filter(|deadline| *deadline <= elapsed));
         let signal = signal.filter(|signal| passed.is_none_or(|deadline| signal.row.started_at < deadline));
         let signal = signal.map(|signal| self.with_result(&place, signal)).transpose()?;
         let mut next = job.clone();

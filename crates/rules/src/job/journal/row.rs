@@ -177,6 +177,9 @@ pub struct StepRow {
     /// When a sleep ends, a wait times out or a run is tried again.
     #[serde(skip_serializing_if = "is_default")]
     pub deadline: Option<Timestamp>,
+    /// When its deadline or a wake ended a sleep or wait that was then cancelled. Reopening it does not undo that.
+    #[serde(skip_serializing_if = "is_default")]
+    pub timed_out_at: Option<Timestamp>,
     /// The size of its result or error; 0 if it has none.
     #[serde(skip_serializing_if = "is_default")]
     pub result_bytes: u32,

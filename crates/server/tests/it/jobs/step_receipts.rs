@@ -167,3 +167,26 @@ async fn a_signal_finds_a_wait_that_was_reopened_in_a_long_journal() {
     jobs.signal(&job["id"], "yes").await.ok();
     assert_eq!(jobs.results(&jobs.next_job().await["id"]).await[0], "yes");
 }
+
+#[tokio::test]
+async fn a_wake_stands_when_its_wait_is_cancelled_and_reopened() {
+    let sleep = json!({ "kind": "sleep", "name": "approval", "order": 0, "duration": "1h" });
+    let endless = json!({ "kind": "wait", "name": "approval", "order": 0 });
+    for (step, state) in [(sleep, "completed"), (wait(1), "timed_out"), (endless, "timed_out")] {
+        let mut jobs = Jobs::with(json!({})).await;
+        let job = jobs.started_job().await;
+        jobs.store_step(&job, step.clone()).await;
+        let woken = jobs.server.post(&path(&job["id"], ":wake"), json!({})).await.ok()["steps"][0].take();
+        jobs.signal(&job["id"], "late").await.ok();
+        for _ in 0..2 {
+            jobs.pass(1).await;
+            assert_eq!(jobs.address(&job, 0, json!({ "cancel": true })).await["step"]["state"], "cancelled");
+            jobs = jobs.restart(1).await;
+            assert_eq!(
+                pick(&jobs.store_step(&job, step.clone()).await["step"], "state end_time deadline"),
+                json!([state, woken["end_time"], woken["deadline"]])
+            );
+        }
+        assert_eq!(jobs.store_step(&job, wait(2)).await["step"]["result"], "late");
+    }
+}
