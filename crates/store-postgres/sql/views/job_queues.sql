@@ -21,7 +21,11 @@ select q.environment_name as environment, q.name as queue, queue_uid(q.uid) as u
        (j.stored #>> '{group_rate_limit,max}')::integer as group_rate_limit_max,
        duration((j.stored #>> '{group_rate_limit,per}')::bigint) as group_rate_limit_per,
        at((j.stored ->> 'held_until')::bigint) as held_until,
-       coalesce((j.stored ->> 'fair')::boolean, false) as fair, j.stored -> 'tier_weights' as tier_weights
+       coalesce((j.stored ->> 'fair')::boolean, false) as fair, j.stored -> 'tier_weights' as tier_weights,
+       case when j.stored ->> 'rate_limit' is not null
+            then (j.stored ->> 'rate_skips_resumes')::boolean is not true end as rate_limit_count_resumes,
+       case when j.stored ->> 'group_rate_limit' is not null
+            then (j.stored ->> 'group_rate_skips_resumes')::boolean is not true end as group_rate_limit_count_resumes
 from allowed_queues q
 cross join lateral (select record_json(r.value) -> 'job_queue' as stored from record r
     where r.environment = q.environment and r.key = 'job_queue/' || lpad(to_hex(q.number), 8, '0') offset 0) j

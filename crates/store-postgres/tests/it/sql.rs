@@ -2,12 +2,12 @@
 
 use millpond_rules::external::{ExternalAction, ExternalCommand};
 use millpond_rules::id::{MessageId, QueueNumber, Sequence};
-use millpond_rules::job::JobQueueRow;
+use millpond_rules::job::{JobQueueRow, RateLimit, Span};
 use millpond_rules::queue::{DeliveryRow, DeliveryState, QueueRow};
 use millpond_rules::record::Record;
 use millpond_rules::time::Timestamp;
 use millpond_store::{StoreFactory as _, StoreReader};
-use millpond_store_conformance::rows::{Owner, delivery, insert, queue};
+use millpond_store_conformance::rows::{Owner, counters, delivery, insert, queue};
 use millpond_store_postgres::PostgresFactory;
 use millpond_test_postgres::Cluster;
 
@@ -254,7 +254,7 @@ fn a_role_does_what_it_was_granted_and_sees_its_environments_only() {
     for owner in [&mut owner, &mut other] {
         owner.commit(|changes| {
             changes.queues_put.push(QueueRow { name: "q".into(), ..queue(1) });
-            changes.counters.push(millpond_store_conformance::rows::counters(1, 1));
+            changes.counters.push(counters(1, 1));
         });
     }
     let sql = |text: &str| cluster.sql("postgres", text);
@@ -416,4 +416,23 @@ fn a_cancellation_by_an_older_transaction_comes_on_the_page_of_its_send() {
     let page = taken(&mut owner, 1);
     assert!(matches!(page[..], [ExternalCommand::Send(_), ExternalCommand::Cancel(_)]), "{page:?}");
     assert_eq!(taken(&mut owner, 9).len(), 1);
+}
+
+#[test]
+fn the_view_of_job_queues_shows_whether_each_rate_limit_counts_resumes() {
+    let (cluster, _factory, mut owner) = with_job_queue();
+    owner.commit(|changes| changes.counters.push(counters(1, 1)));
+    let limit = Some(RateLimit { max: 1, per: Span(1_000) });
+    for (limit, skips, shown) in [(None, false, "(,)"), (limit, false, "(t,f)"), (limit, true, "(f,t)")] {
+        let mut row = JobQueueRow::default();
+        row.queue = QueueNumber(1);
+        row.rate_limit = limit;
+        row.rate_skips_resumes = skips;
+        row.group_rate_limit = limit;
+        row.group_rate_skips_resumes = !skips;
+        owner.commit(|changes| changes.records_put.push(Record::JobQueue(row.into())));
+        let sql =
+            "select (rate_limit_count_resumes, group_rate_limit_count_resumes) from millpond.job_queues";
+        assert_eq!(cluster.sql("postgres", sql).expect("the view can be read"), [[Some(shown.to_owned())]]);
+    }
 }
