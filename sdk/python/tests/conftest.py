@@ -13,6 +13,7 @@ import pytest
 from support import BINARY, WAIT, Postgres, Proxy, Server
 
 from millpond import Millpond
+from millpond._warnings import warn_once
 
 
 def pytest_collection_modifyitems(items):
@@ -26,6 +27,7 @@ def isolated(monkeypatch, tmp_path):
         if name.startswith(("MILLPOND_", "PG", "SENTRY_")) and not name.startswith("MILLPOND_TEST_"):
             monkeypatch.delenv(name)
     monkeypatch.chdir(tmp_path)
+    monkeypatch.setenv("PYTHONPATH", str(tmp_path / "patches"), prepend=os.pathsep)
     monkeypatch.setenv("MILLPOND_BINARY", BINARY)
     # Otherwise every process that imports aiohttp parses the system's certificates.
     monkeypatch.setenv("SSL_CERT_FILE", os.devnull)
@@ -128,3 +130,10 @@ def local(millpond_server):
 @pytest.fixture
 def drain(millpond_server):
     return lambda: millpond_server.drain(raise_errors=False, timeout=WAIT)
+
+
+@pytest.fixture
+def logged(caplog):
+    """Returns the SDK's warnings, including those that a process logs only once."""
+    warn_once.cache_clear()
+    return lambda: [record.getMessage() for record in caplog.records if record.name == "millpond"]

@@ -94,7 +94,7 @@ def test_an_error_cancels_the_batch(app, queue, small_pages):
     pytest.raises(MillpondError, app.send_batch, interrupted(), final=job).match("the async form")
     pytest.raises(MillpondError, app.send_batch, job, final=job).match("members is")
     pytest.raises(MillpondError, app.send_batch, [job], final=None).match("final is None")
-    pytest.raises(MillpondError, app.send_batch, [job], final=job, connection=object()).match("connection is not")
+    pytest.raises(MillpondError, app.send_batch, [job], final=job, connection=object()).match("connection is a")
     debounced = queue.prepare(singleton_key="k", debounce_delay=1)
     pytest.raises(MillpondError, app.send_batch, [debounced], final=job).match("debounce_delay")
     assert [each.state for each in app.job_batches()] == ["cancelled"] * 3

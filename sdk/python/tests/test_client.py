@@ -330,7 +330,7 @@ def test_a_caller_that_polls_gets_the_result_of_a_job_that_is_deleted_at_once(pr
     assert handle.result(0) == 7
 
 
-def test_a_superseded_job_names_the_other(app):
+def test_a_superseded_job_leads_to_the_other_or_names_it(app):
     queue = app.declare_queue("q", policy="stately")
     handles = [queue.send()]
     # The first release still finds a place, as a retry.
@@ -339,6 +339,8 @@ def test_a_superseded_job_names_the_other(app):
         handles.append(queue.send())
         queue.release(running, delay=3600)
     first, second, third = handles
+    assert second.get().id in (first.id, third.id)
+    queue.delete_jobs([first, third])
     pytest.raises(JobCancelledError, second.result, 0).match(f"superseded by job ({first.id}|{third.id})")
 
 

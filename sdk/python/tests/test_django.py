@@ -7,8 +7,9 @@ import textwrap
 from pathlib import Path
 
 import django
+import psycopg
 import pytest
-from support import ROOT, WAIT, Server, blocks, timeouts_after
+from support import ROOT, WAIT, Server, blocks, patch_worker, timeouts_after
 
 # The fixtures hide the certificates that an install needs.
 ENVIRONMENT = dict(os.environ)
@@ -131,7 +132,8 @@ def test_results_errors_and_signals(run):
             pytest.raises(exceptions.TaskResultDoesNotExist, backend.get_result, id)
         pytest.raises(TypeError, add.enqueue, 1, tomorrow).match("the argument b is")
     """
-    output = run(script, tasks=timeouts_after("hang"), data_dir="data")
+    patch_worker(timeouts_after("hang"))
+    output = run(script, data_dir="data")
     assert output.count("(millpond.W001) The periodic task shop.tasks.echo") == 1
     signals = [line.split() for line in Path("signals").read_text().splitlines()]
     assert [status for name, status in signals if name == "add"] == ["READY", "RUNNING", "SUCCESSFUL"]
@@ -438,3 +440,31 @@ def test_the_guide_on_django_6_0_and_the_error_for_an_old_backport(run, spawn):
     if django.VERSION >= (6,):
         Path("django").symlink_to(packages / "django")
         assert "Django 6.0" in follow_the_guide(spawn)
+
+
+def test_a_job_that_another_client_sends_by_name_has_its_tasks_options(run):
+    script = """
+        from millpond import Millpond
+        queue = Millpond(data_dir="data").job_queue("default")
+        failing, retried = (queue.send({"task": f"shop.tasks.{name}"}) for name in ("fail", "flaky"))
+        backend.app.job_queue("emails").ensure(retry_limit=5)
+        drain()
+        assert backend.app.job_queue("emails").get().raw["declaration"]["overrides"] == ["retry_limit"]
+        assert (failing.get().state, failing.get().retry_count, retried.result(0)) == ("failed", 0, 1)
+    """
+    run(script, data_dir="data")
+
+
+@pytest.mark.parametrize("schema_exists", [False, True])
+def test_the_attached_server_assumes_djangos_role_unless_the_login_owns_its_schema(
+    run, on_postgres, database, schema_exists
+):
+    name = on_postgres["NAME"]
+    role = f"Owner of {name}"
+    with psycopg.connect(database, autocommit=True) as admin:
+        admin.execute(f'create role "{role}"; create role {name} login in role "{role}"')
+        admin.execute(f'alter database {name} owner to "{role}"')
+        if schema_exists:
+            run("add.enqueue(0, 0); backend.app.job_queue('default').purge(['created'])", on_postgres | {"USER": name})
+            admin.execute("select millpond.grant_access(%s)", [role])
+    run(ROLLBACK, on_postgres | {"USER": name, "OPTIONS": {"assume_role": role}})

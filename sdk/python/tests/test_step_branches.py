@@ -7,7 +7,7 @@ import sys
 import threading
 import weakref
 from contextlib import suppress
-from datetime import timedelta
+from datetime import UTC, datetime, timedelta
 
 import pytest
 from simulation import EPOCH, HOUR, Simulation
@@ -492,3 +492,14 @@ def test_a_cancelled_wait_that_is_created_again_keeps_its_number_and_deadline(de
     world.skip()
     world.run()
     assert [each["state"] for each in world.journal.steps.values()] == [state]
+
+
+def test_an_asyncio_timeout_is_compared_with_the_rest_of_a_resumed_sleep():
+    timeouts = [HOUR / 2, None]
+
+    async def task():
+        await asyncio.wait_for(nap(), timeouts.pop())
+
+    world = Simulation(task)
+    world.journal._clock = lambda: datetime.now(UTC) - timedelta(seconds=0.9 * HOUR)
+    assert world.run() == world.run() == "suspend"

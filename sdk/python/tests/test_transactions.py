@@ -11,9 +11,11 @@ from sqlalchemy.ext.asyncio import AsyncSession, create_async_engine
 from sqlalchemy.orm import Session
 from support import WAIT, Server, eventually
 
-from millpond import JobCancelledError, Millpond, MillpondError
+from millpond import Millpond, MillpondError
 
 TEXT = "it's 100%s :queue \\u0000 é"
+ORDERS = sqlalchemy.Table("orders", sqlalchemy.MetaData())
+CACHE = sqlalchemy.Table("cache", sqlalchemy.MetaData())
 
 
 def engine(url, create=sqlalchemy.create_engine, driver="psycopg"):
@@ -31,10 +33,17 @@ def tasks(database, load_tasks):
 
 @pytest.mark.parametrize(
     "connect",
-    [psycopg.connect, psycopg2.connect, lambda url: engine(url).connect(), lambda url: Session(engine(url))],
-    ids=["psycopg", "psycopg2", "sqlalchemy", "session"],
+    [
+        psycopg.connect,
+        psycopg2.connect,
+        lambda url: engine(url).connect(),
+        lambda url: Session(engine(url)),
+        lambda url: Session(binds={ORDERS: engine(url), CACHE: sqlalchemy.create_engine("sqlite://")}),
+        lambda url: psycopg.connect(url, cursor_factory=psycopg.RawCursor),
+    ],
+    ids=["psycopg", "psycopg2", "sqlalchemy", "session", "binds", "raw cursor"],
 )
-def test_a_rollback_enqueues_nothing(tasks, database, connect):
+def test_a_rollback_enqueues_nothing(tasks, database, connect, logged):
     with closing(connect(database)) as connection:
         task = tasks.echo.using(connection=connection, delay=600.5, group="g", dead_letter="dead")
         task.enqueue("undone")
@@ -44,10 +53,11 @@ def test_a_rollback_enqueues_nothing(tasks, database, connect):
         connection.commit()
     assert handle.get().raw["group"] == {"id": "g"}
     assert stored(tasks) == [[TEXT]]
+    assert logged() == []
 
 
 @pytest.mark.parametrize("driver", [None, "psycopg", "asyncpg"])
-def test_an_async_rollback_enqueues_nothing(tasks, database, driver):
+def test_an_async_rollback_enqueues_nothing(tasks, database, driver, logged):
     async def main():
         opened = AsyncSession(engine(database, create_async_engine, driver)) if driver else None
         async with opened or await psycopg.AsyncConnection.connect(database) as connection:
@@ -61,6 +71,7 @@ def test_an_async_rollback_enqueues_nothing(tasks, database, driver):
 
     asyncio.run(main())
     assert eventually(lambda: stored(tasks)) == [[TEXT]]
+    assert logged() == []
 
 
 def test_flows_and_batches_run_after_the_commit(tasks, database, worker):
@@ -72,8 +83,7 @@ def test_flows_and_batches_run_after_the_commit(tasks, database, worker):
         job = tasks.add.using(dedup_key="k", dedup_window=3600).prepare(1, 2)
         first, second = tasks.app.enqueue_all([job, job], connection=connection)
     assert (child.result(WAIT), first.result(WAIT)) == ({"parent": 1}, 3)
-    with pytest.raises(JobCancelledError, match="duplicate_key"):
-        second.result(WAIT)
+    assert (second.result(WAIT), second.get().id) == (3, first.id)
 
 
 def test_a_debounced_send_has_the_result_of_the_job_that_took_its_payload(tasks, database, worker):
@@ -180,3 +190,27 @@ def test_a_client_that_never_matched_refuses_an_unconfirmed_database(database, p
             send_to(copy, app)
         assert refusal.value.code in ("unreachable", "timeout")
         send_to(database, app)
+
+
+def test_a_session_with_several_databases_is_refused_by_name(tasks, database):
+    session = Session(binds={ORDERS: engine(database), CACHE: engine(database)})
+    pytest.raises(MillpondError, tasks.echo.using(connection=session).enqueue, 1).match("2 PostgreSQL engines")
+
+
+@pytest.mark.parametrize("driver", ["psycopg", "psycopg2", "sqlalchemy"])
+def test_autocommit_is_reported_by_a_send_and_refused_by_a_batch(tasks, database, driver, logged):
+    if driver == "sqlalchemy":
+        connection = engine(database).execution_options(isolation_level="AUTOCOMMIT").connect()
+    else:
+        connection = (psycopg if driver == "psycopg" else psycopg2).connect(database)
+        connection.autocommit = True
+    with closing(connection):
+        echo = tasks.echo.using(connection=connection)
+        if driver != "sqlalchemy":
+            with connection.transaction() if driver == "psycopg" else connection:
+                echo.enqueue(0)
+        assert logged() == []
+        assert echo.enqueue(1).get().state == "created"
+        assert ["autocommit" in line for line in logged()] == [True]
+        with pytest.raises(MillpondError, match="autocommit"):
+            tasks.app.create_batch(final=tasks.echo.prepare(2), connection=connection)

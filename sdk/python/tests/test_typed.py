@@ -11,7 +11,7 @@ from typing import Any
 from uuid import UUID
 
 import pytest
-from pydantic import BaseModel, Field, SecretStr
+from pydantic import BaseModel, ConfigDict, Field, SecretStr
 
 from millpond import Millpond, MillpondError, current_job
 
@@ -138,3 +138,38 @@ def test_a_bad_payload_or_result_fails_the_job_without_a_retry(millpond_server, 
 def test_without_pydantic_the_declaration_says_what_to_install(monkeypatch):
     monkeypatch.setitem(sys.modules, "pydantic", None)
     pytest.raises(MillpondError, Millpond().task(typed=True), lambda: None).match("pip install 'pydantic")
+
+
+class Quote(BaseModel):
+    model_config = ConfigDict(serialize_by_alias=True)
+    total_cents: int = Field(alias="totalCents")
+    is_final: bool = Field(False, alias="isFinal")
+
+
+class TaxedQuote(Quote):
+    tax: int
+
+
+class Receipt(BaseModel):
+    model_config = ConfigDict(serialize_by_alias=True)
+    paid_cents: int = Field(serialization_alias="paidCents")
+
+
+def test_aliases_follow_the_model_and_field_names_still_load(millpond_server, app, logged):
+    @app.task(name="echo")
+    def echo(quote: Quote) -> Quote:
+        return quote
+
+    @app.task
+    def file(receipt: Receipt) -> None: ...
+
+    handle = echo.enqueue(Quote(totalCents=5))
+    app.job_queue("default").send({"task": "echo", "args": [{"total_cents": 5}]})
+    assert [job.output for job in millpond_server.drain()] == [{"totalCents": 5, "isFinal": False}] * 2
+    assert (handle.get().data["args"], handle.result(0).total_cents, logged()) == ([{"totalCents": 5}], 5, [])
+    assert file.prepare(Receipt(paid_cents=1)).fields["data"]["args"] == [{"paid_cents": 1}]
+    for _ in range(2):
+        echo.prepare(TaxedQuote(totalCents=5, tax=1))
+    aliases, subclass = logged()
+    assert "Receipt is written with its field names" in aliases
+    assert "TaxedQuote arrives as its annotated class Quote, without tax" in subclass

@@ -20,6 +20,16 @@ def add(a: int, b: int) -> int:
 async def greet(name: str = "") -> str:
     return name
 
+@app.queue_task("count", fair=True, concurrency=2)
+async def count(words: list[str]) -> int:
+    return len(words)
+
+@app.queue_task
+def tick() -> str:
+    return ""
+
+remote = app.queue_task("remote", input=list[str], result=int, retry_limit=0)
+
 def around(job: JobContext) -> Iterator[None]:
     yield
 
@@ -44,6 +54,14 @@ async def main() -> None:
     assert_type(await current_job().astep("a", greet, name="b"), str)
     assert_type(await current_job().await_for_signal("a", type=list[int]), list[int])
     assert_type(await current_job().astep("a", lambda: asyncio.to_thread(add, 1, 2)), int)
+    assert_type(count.using(delay=1).enqueue(["a"]).result(), int)
+    assert_type(tick.enqueue().result(), str)
+    assert_type(remote.enqueue(["a"]).result(), int)
+    assert_type(app.queue_task("now", result=float).enqueue().result(), float)
+    assert_type(current_job().parent_outputs(remote), dict[str, int])
+    assert_type(current_job().complete(connection=object(), output=add(1, 2)), int)
+    app.queue_task("log", input=str).enqueue(1)  # type: ignore[arg-type]
+    remote.enqueue("a")  # type: ignore[arg-type]
     job = current_job()
     assert_type(job.using(retries=1).step("a", add, 1, 2), int)
     assert_type(job.receive_signal("a", type=int), int)

@@ -25,9 +25,11 @@ from ._handle import JobHandle
 from ._job_queue import JobQueue
 from ._middleware import OutgoingJob
 from ._options import Duration, JobOptions, JobQueueOptions, QueueOptions
+from ._queue_task import QueueTask
 from ._queues import ConsumerGroup, Queue, Topic
 from ._records import (
     Attempt,
+    BatchReport,
     Job,
     JobBatchStatus,
     JobGroupStatus,
@@ -38,6 +40,7 @@ from ._records import (
     JobStep,
     MemberCounts,
     Message,
+    SkippedJob,
 )
 from ._send import PreparedJob
 from ._step_call import StepContext, current_step
@@ -49,6 +52,7 @@ _old_pickles.install()
 
 __all__ = [
     "Attempt",
+    "BatchReport",
     "CompletedEvent",
     "ConsumerGroup",
     "Duration",
@@ -79,10 +83,12 @@ __all__ = [
     "PreparedJob",
     "Queue",
     "QueueOptions",
+    "QueueTask",
     "RaceWinner",
     "ResultTimeoutError",
     "RetryAfterError",
     "SignalTimeoutError",
+    "SkippedJob",
     "SnoozeError",
     "StepContext",
     "StepsWithOptions",

@@ -6,7 +6,7 @@ import inspect
 import os
 from collections.abc import AsyncGenerator, AsyncIterator, Callable, Coroutine, Iterable, Mapping, Sequence
 from contextlib import asynccontextmanager
-from typing import Any, Literal, ParamSpec, Protocol, Self, TypeVar, Unpack, cast, overload
+from typing import Any, Literal, NoReturn, ParamSpec, Protocol, Self, TypeVar, Unpack, cast, overload
 from uuid import UUID
 
 from ._attached import TemporaryStore
@@ -33,6 +33,7 @@ from ._options import (
     schedule_fields,
     to_wire,
 )
+from ._queue_task import ABSENT, Decorator, QueueTask, QueueTaskOptions, StubOptions, stub_function
 from ._queues import Queue, Topic
 from ._records import Job, JobBatchStatus, JobQueueInfo, Wire, read_batch, read_job_queue
 from ._send import PreparedJob, Sender
@@ -45,6 +46,7 @@ from ._wire.names import check_id, check_name
 
 P = ParamSpec("P")
 R = TypeVar("R")
+T = TypeVar("T")
 AnyTask = TypeVar("AnyTask", bound=Task[..., Any, Any])
 Handler = TypeVar("Handler", bound=Callable[[Job], object])
 OnCompleted = TypeVar("OnCompleted", bound=Callable[[CompletedEvent], object])
@@ -57,6 +59,13 @@ class _TaskDecorator(Protocol):
     def __call__(self, function: Callable[P, Coroutine[Any, Any, R]], /) -> Task[P, R, Coroutine[Any, Any, R]]: ...
     @overload
     def __call__(self, function: Callable[P, R], /) -> Task[P, R, R]: ...
+
+
+class _QueueTaskDecorator(Protocol):
+    @overload
+    def __call__(self, function: Callable[P, Coroutine[Any, Any, R]], /) -> QueueTask[P, R, Coroutine[Any, Any, R]]: ...
+    @overload
+    def __call__(self, function: Callable[P, R], /) -> QueueTask[P, R, R]: ...
 
 
 class Millpond:
@@ -136,6 +145,68 @@ class Millpond:
             return task
 
         return register if function is None else register(function)
+
+    @overload
+    def queue_task(
+        self, function: Callable[P, Coroutine[Any, Any, R]], /
+    ) -> QueueTask[P, R, Coroutine[Any, Any, R]]: ...
+    @overload
+    def queue_task(self, function: Callable[P, R], /) -> QueueTask[P, R, R]: ...
+    @overload
+    def queue_task(self, name: str | None = None, /, **options: Unpack[QueueTaskOptions]) -> _QueueTaskDecorator: ...
+    @overload
+    def queue_task(
+        self, name: str, /, *, input: type[T], result: type[R], **options: Unpack[StubOptions]
+    ) -> QueueTask[[T], R, NoReturn]: ...
+    @overload
+    def queue_task(
+        self, name: str, /, *, input: type[T], result: object = ..., **options: Unpack[StubOptions]
+    ) -> QueueTask[[T], Any, NoReturn]: ...
+    @overload
+    def queue_task(
+        self, name: str, /, *, input: None = None, result: type[R], **options: Unpack[StubOptions]
+    ) -> QueueTask[[], R, NoReturn]: ...
+    @overload
+    def queue_task(
+        self, name: str, /, *, input: None = None, result: object = ..., **options: Unpack[StubOptions]
+    ) -> QueueTask[[], Any, NoReturn]: ...
+    @overload
+    def queue_task(
+        self, name: str, /, *, input: object, result: type[R], **options: Unpack[StubOptions]
+    ) -> QueueTask[[Any], R, NoReturn]: ...
+    @overload
+    def queue_task(
+        self, name: str, /, *, input: object, result: object = ..., **options: Unpack[StubOptions]
+    ) -> QueueTask[[Any], Any, NoReturn]: ...
+    def queue_task(
+        self, name: Any = None, /, *, input: object = ABSENT, result: object = ABSENT, **options: Any
+    ) -> Any:
+        """Registers a function of one input with its own queue `name`, by default the function's name.
+
+        The payload is the bare input, as for a TypeScript task. With the type of its `input` or `result`, it returns a
+        stub instead, which sends to a task that another program runs.
+        """
+        if input is not ABSENT or result is not ABSENT:
+            stub: QueueTask[..., Any, Any] = QueueTask(
+                self._client, stub_function(name, input, result), name, options, StubOptions
+            )
+            self._registry.add_stub(stub)
+            return stub
+        if callable(name):
+            return self.queue_task(**options)(name)
+        schedule = options.pop("schedule", None)
+
+        def register(function: Callable[..., Any]) -> QueueTask[..., Any, Any]:
+            queue = getattr(function, "__name__", "") if name is None else name
+            task: QueueTask[..., Any, Any] = QueueTask(self._client, function, queue, dict(options), QueueTaskOptions)
+            self._registry.add_queue_task(task)
+            if schedule is None:
+                return task
+            fields = dict(schedule) if isinstance(schedule, Mapping) else {"expression": schedule}
+            args = [fields.pop("input")] if "input" in fields else []
+            return self.periodic(fields.pop("expression", None), args=args, **fields)(task)
+
+        return Decorator(register)
 
     def periodic(
         self,
@@ -256,28 +327,51 @@ class Millpond:
         return await arun(Sender(self._client, connection, request_timeout).send(jobs))
 
     def send_batch(
-        self, members: Iterable[PreparedJob[Any]], *, final: PreparedJob[R], **options: Unpack[BatchOptions]
+        self,
+        members: Iterable[PreparedJob[Any]],
+        *,
+        final: PreparedJob[R],
+        connection: object = None,
+        **options: Unpack[BatchOptions],
     ) -> JobBatch[R]:
         """Streams any number of jobs into a batch and seals it, so that `final` runs after them.
 
         An error cancels the batch, unless `final` has an `id`: the same call then resumes it without duplicates.
         """
-        return run(start_batch(self._client, members, final, options, seal=True))
+        return run(start_batch(self._client, members, final, options, connection, seal=True))
 
     async def asend_batch(
-        self, members: Members, *, final: PreparedJob[R], **options: Unpack[BatchOptions]
+        self, members: Members, *, final: PreparedJob[R], connection: object = None, **options: Unpack[BatchOptions]
     ) -> JobBatch[R]:
-        return await arun(start_batch(self._client, members, final, options, seal=True))
+        return await arun(start_batch(self._client, members, final, options, connection, seal=True))
 
-    def create_batch(self, *, final: PreparedJob[R], **options: Unpack[BatchOptions]) -> JobBatch[R]:
+    def create_batch(
+        self, *, final: PreparedJob[R], connection: object = None, **options: Unpack[BatchOptions]
+    ) -> JobBatch[R]:
         """Creates an open batch, whose final job waits until it is sealed."""
-        return run(start_batch(self._client, (), final, options, seal=False))
+        return run(start_batch(self._client, (), final, options, connection, seal=False))
 
-    async def acreate_batch(self, *, final: PreparedJob[R], **options: Unpack[BatchOptions]) -> JobBatch[R]:
-        return await arun(start_batch(self._client, (), final, options, seal=False))
+    async def acreate_batch(
+        self, *, final: PreparedJob[R], connection: object = None, **options: Unpack[BatchOptions]
+    ) -> JobBatch[R]:
+        return await arun(start_batch(self._client, (), final, options, connection, seal=False))
 
     def job_batch(self, id: str | UUID) -> JobBatch[Any]:
         return JobBatch(self._client, check_id(id))
+
+    def _find_job(self, id: str | UUID) -> Operation[JobHandle[Any] | None]:
+        """Returns the handle of the job with this ID in any queue, or None."""
+        id = check_id(id)
+        listing = Listing(self._client, "/jobs:find", "jobs", dict[str, Any], {"ids": [id]})
+        jobs: list[Wire] = []
+        while listing.token != "":
+            jobs += yield from listing.next_page()
+        if len(jobs) > 1:
+            queues = ", ".join(sorted(job["queue"] for job in jobs))
+            raise invalid_field(
+                "id", id, f"the ID of one job, but it is in the queues {queues}: use job_queue(name).job(id)"
+            )
+        return self.job_queue(jobs[0]["queue"]).job(id) if jobs else None
 
     def _job_batches(self) -> Listing[JobBatchStatus]:
         """Iterates over the batches, newest first."""
@@ -314,6 +408,7 @@ class Millpond:
             parent, _, name = server.environment.rpartition("/")
             yield from server.request("POST", f"/v1/{parent}", query={"env_id": name}, idempotent=True)
 
+    find_job, afind_job = both(_find_job)
     publish, apublish = both(_publish)
     job_queues, ajob_queues = both(_job_queues)
     job_batches, ajob_batches = both_iterators(_job_batches)

@@ -13,9 +13,21 @@ from ._http.connection import TRY_TIMEOUT
 from ._listing import Listing, both_iterators
 from ._operation import Operation, arun, both, run
 from ._options import BatchOptions, Duration, given, to_wire
-from ._records import Job, JobBatchStatus, JobStateFilter, MemberCounts, Wire, read_batch, read_counts, read_job
-from ._send import PreparedJob, check_prepared, with_id
-from ._sending.batch import BatchSender, Members, Repeats
+from ._records import (
+    BatchReport,
+    Job,
+    JobBatchStatus,
+    JobStateFilter,
+    MemberCounts,
+    Wire,
+    read_batch,
+    read_counts,
+    read_job,
+)
+from ._send import PreparedJob, Sender, check_prepared, with_id
+from ._sending.batch import BatchSender, Members, add_in_transaction
+from ._sending.repeats import Repeats
+from ._sending.sql import require_transaction
 
 R = TypeVar("R")
 R_co = TypeVar("R_co", covariant=True)
@@ -24,8 +36,15 @@ R_co = TypeVar("R_co", covariant=True)
 class JobBatch(Generic[R_co]):
     """A handle to a batch."""
 
-    def __init__(self, client: Client, id: str, final: JobHandle[R_co] | None = None) -> None:
+    def __init__(
+        self, client: Client, id: str, final: JobHandle[R_co] | None = None, report: BatchReport | None = None
+    ) -> None:
         self.id = id
+        self._report = report or BatchReport(skipped_count=0, skipped=[])
+        self.skipped_count = self._report["skipped_count"]
+        """After `send_batch`, the number of its jobs that an ID, a key or a policy has refused."""
+        self.skipped = self._report["skipped"]
+        """The first 1,000 of those."""
         self.counts: MemberCounts | None = None
         """In the final job, the counts when its attempt started. Elsewhere, use `status()`."""
         self._client = client
@@ -48,14 +67,27 @@ class JobBatch(Generic[R_co]):
     async def aresult(self, timeout: Duration | None = None) -> R_co:
         return await (await arun(self._final_job())).aresult(timeout)
 
-    def _add(self: "JobBatch[Any]", members: Members) -> Operation[None]:
-        """Adds prepared jobs. Once the batch is sealed, only a member's `current_job().batch` can."""
-        return BatchSender(self._client, given(member=self._member), self._repeats, self.id, self._requests).send(
-            members
+    def _add(self: "JobBatch[Any]", members: Members, *, connection: object = None) -> Operation[BatchReport]:
+        """Adds prepared jobs. Once the batch is sealed, only a member's `current_job().batch` can, without `connection`."""
+        if self._repeats and connection is not None:
+            raise MillpondError("invalid_field", "a member cannot add jobs in a transaction", field="connection")
+        sender = BatchSender(
+            Sender(self._client, connection), given(member=self._member), self._repeats, self.id, self._requests
         )
+        yield from sender.send(members)
+        # Keys are how a crawler avoids repeats, but an ID that is taken is rarely intended.
+        if sender.has_skipped_id:
+            sender.warn_of_skipped()
+        return sender.report
 
-    def _seal(self: "JobBatch[Any]") -> Operation[None]:
+    def _seal(self: "JobBatch[Any]", *, connection: object = None) -> Operation[None]:
         """Lets the final job run once no member is pending."""
+        sender = Sender(self._client, connection)
+        if sender.connection is not None:
+            yield from require_transaction(connection)
+            final = self._final or (yield from self._final_job())
+            yield from add_in_transaction(sender, self.id, [final.queue], [], seal=True)
+            return
         yield from self._client.connection.request("POST", f"{self._path}:add", {"seal": True}, idempotent=True)
         yield from self._finish_inline()
 
@@ -118,26 +150,27 @@ def batch_of(client: Client, job: Wire, has_ended: Callable[[], bool]) -> JobBat
         batch.counts = read_counts(job["batch_counts"])
     elif "lease_generation" in job:
         batch._member = {name: job[name] for name in ("queue", "id", "lease_generation")}
-        batch._repeats = Repeats()
+        batch._repeats = Repeats(job["id"])
         batch._requests = AttemptRequests(client.connection, job, has_ended)
     else:
-        batch._repeats = Repeats(inline_member=job["id"])
+        batch._repeats = Repeats(job["id"])
     return batch
 
 
 def start_batch(
-    client: Client, members: Members, final: PreparedJob[R], options: BatchOptions, *, seal: bool
+    client: Client, members: Members, final: PreparedJob[R], options: BatchOptions, connection: object, *, seal: bool
 ) -> Operation[JobBatch[R]]:
     check_prepared(final, "final")
     final_job = with_id(final) | {"queue": final.queue}
     can_resume = final.fields.get("id") is not None
     fields = to_wire(options, BatchOptions) | {"final_job": final_job}
-    sender = BatchSender(client, fields, Repeats() if can_resume else None)
+    sender = BatchSender(Sender(client, connection), fields, Repeats(final_job["id"]) if can_resume else None)
+    cancels_on_error = not can_resume and sender.sender.connection is None
     try:
         # An inline member has no lease, so it can add jobs only while the batch is open.
         yield from sender.send(members, seal=seal and not client.is_inline)
     except BaseException as error:
-        if sender.id and not can_resume and not isinstance(error, GeneratorExit):
+        if sender.id and cancels_on_error and not isinstance(error, GeneratorExit):
             # An interrupted caller should not wait for the end of an outage.
             with suppress(MillpondError):
                 yield from _cancel_batch(
@@ -145,7 +178,8 @@ def start_batch(
                 )
         raise
     handle: JobHandle[R] = JobHandle(client, final.queue, final_job["id"])
-    batch = JobBatch(client, sender.id, handle._with_types(final._types))
+    batch = JobBatch(client, sender.id, handle._with_types(final._types), sender.report)
+    sender.warn_of_skipped()
     if seal and client.is_inline:
         yield from batch._seal()
     return batch

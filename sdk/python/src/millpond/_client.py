@@ -8,25 +8,20 @@ from dataclasses import dataclass, field
 from typing import Any, ClassVar, Literal, TypeAlias, get_args
 
 from ._attached import AttachedServer, on_database, on_directory
+from ._declarations import Declarations, QueueDeclaration, linked_queues
 from ._errors import MillpondError, invalid_field
 from ._http.connection import Connection
 from ._middleware import Layer
 from ._operation import Operation
+from ._queue_setup import QUEUE_DEFAULTS, change_queue, create_queue
 from ._records import Wire
+from ._sending.shared_keys import SharedKeys
 from ._steps.store import InlineSteps
-from ._wire.names import check_name
 
 EventName: TypeAlias = Literal["completed", "retried", "failed"]
 
 DEFAULT_SCHEMA = "millpond"
 _DEFAULT_URL = "http://127.0.0.1:8400"
-QUEUE_DEFAULTS = {
-    "retry_limit": 3,
-    "retry_delay": "1s",
-    "retry_backoff": True,
-    "retry_delay_max": "1h",
-    "heartbeat": "30s",
-}
 
 
 def select_server(
@@ -48,11 +43,6 @@ def select_server(
     if database is not None:
         return on_database(database, schema)
     return _DEFAULT_URL if data_dir is None else on_directory(data_dir)
-
-
-def linked_queues(options: Wire) -> list[str]:
-    """Returns the queues that receive copies of jobs with these options."""
-    return [check_name(name, options[name]) for name in ("dead_letter", "on_complete") if options.get(name)]
 
 
 class Hooks:
@@ -78,6 +68,11 @@ class Client:
     """In inline mode, runs the jobs at these paths."""
     inline_steps: dict[str, InlineSteps] = field(default_factory=dict)
     """By job ID."""
+    queue_task_options: dict[str, Wire] = field(default_factory=dict)
+    """What each queue task or stub declares."""
+    task_options: dict[str, dict[str, Wire]] = field(default_factory=dict)
+    """What the other tasks declare, by queue and name."""
+    shared_keys: SharedKeys = field(default_factory=SharedKeys)
 
     @property
     def connection(self) -> Connection:
@@ -92,39 +87,31 @@ class Client:
         if self.inline and not Client.test_server:
             yield from self.inline(f"/jobQueues/{queue}/jobs/{id}" for queue, id in jobs)
 
-    def create_queues(
-        self, names: Iterable[str], deadline: float | None = None, referrers: tuple[str, ...] = ()
-    ) -> Operation[None]:
+    @property
+    def _own_defaults(self) -> Wire:
+        limit = self.queue_defaults["retry_limit"]
+        return {} if limit == QUEUE_DEFAULTS["retry_limit"] else {"retry_limit": limit}
+
+    def declaration(self, name: str) -> QueueDeclaration:
+        """Returns what a sender creates a queue with."""
+        if name in self.queue_task_options:
+            return {"options": self.queue_options.get(name, {}) | self.queue_task_options[name]}
+        declaration: QueueDeclaration = {"defaults": self._own_defaults}
+        if name in self.queue_options:
+            declaration["options"] = self.queue_options[name]
+        if self.is_inline:
+            # No worker will declare them.
+            declaration["tasks"] = self.task_options.get(name, {})
+        return declaration
+
+    def create_queues(self, names: Iterable[str], deadline: float | None = None) -> Operation[None]:
         """Creates those job queues that are missing, with their declared options."""
-        for name in dict.fromkeys(names):
-            if name not in referrers:
-                yield from self._create_queue(name, self.queue_options.get(name, {}), deadline, referrers)
+        wanted = list(names)
+        queues = {name: self.declaration(name) for name in (*wanted, *self.queue_options, *self.queue_task_options)}
+        return Declarations(self.connection, {"queues": queues, "applied": []}).ensure(wanted, deadline)
 
     def ensure_queue(self, name: str, options: Wire) -> Operation[Wire]:
         """Creates a job queue, or applies the options to the existing one."""
-        queue = yield from self._create_queue(name, options, None, ())
-        if queue:
-            return queue
-        changes = dict(options)
-        for option, noun in (("policy", "policy"), ("fair", "fairness")):
-            if (wanted := changes.pop(option, None)) is not None:
-                actual = (yield from self.connection.request("GET", f"/jobQueues/{name}"))["spec"].get(option, False)
-                if actual != wanted:
-                    raise invalid_field(option, wanted, f"{actual!r}: the {noun} of the queue {name} cannot change")
-        return dict((yield from self.connection.request("PATCH", f"/jobQueues/{name}", changes, idempotent=True)))
-
-    def _create_queue(
-        self, name: str, options: Wire, deadline: float | None, referrers: tuple[str, ...]
-    ) -> Operation[Wire | None]:
-        yield from self.create_queues(linked_queues(options), deadline, (*referrers, name))
-        body = self.queue_defaults | options
-        try:
-            queue: Wire = yield from self.connection.request(
-                "POST", "/jobQueues", body, query={"queue_id": name}, idempotent=True, deadline=deadline
-            )
-        except MillpondError as error:
-            if error.code == "queue_already_exists":
-                return None
-            error.message = f"cannot create the job queue {name}: {error}"
-            raise
-        return queue
+        yield from self.create_queues(linked for linked in linked_queues(options) if linked != name)
+        created = yield from create_queue(self.connection, name, self._own_defaults | options)
+        return created or (yield from change_queue(self.connection, name, options))

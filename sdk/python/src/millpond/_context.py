@@ -18,7 +18,7 @@ from ._errors import MillpondError, TerminalError, invalid_field, output_unavail
 from ._http.attempt import AttemptRequests
 from ._operation import Operation, arun, run
 from ._options import Duration, parse_duration
-from ._records import Wire
+from ._records import Wire, task_name
 from ._step_call import running_step
 from ._step_options import RaceWinner, StepsWithOptions
 from ._steps import waits
@@ -28,11 +28,14 @@ from ._steps.runner import Steps
 from ._steps.step import StepOptions, run_step
 from ._steps.store import InlineSteps, ServerSteps
 from ._task import Task
+from ._tasks.completion import Completion, complete
 from ._tasks.rules import DEFAULT_RULES, TaskRules
 from ._wire.json import copy_json, encode, valid_text
 
 if TYPE_CHECKING:
     from typing_extensions import deprecated
+
+    from ._tasks.execution import Settlement
 else:
 
     def deprecated(_):
@@ -59,11 +62,6 @@ def task_logger() -> logging.Logger:
     return _logger
 
 
-def task_name(job: Wire) -> str | None:
-    name = job["data"].get("task") if isinstance(job["data"], dict) else None
-    return name if isinstance(name, str) else None
-
-
 def describe(job: Wire) -> str:
     task = task_name(job)
     name = f" ({task[:200]})" if task and task.isprintable() else ""
@@ -81,11 +79,19 @@ class _IncompleteOutputs(UserDict[str, Any]):
 
 
 class JobContext:
+    _postpone: "Callable[[JobContext, str], Operation[Settlement | None]] | None" = None
+    """A worker's way to leave a refused input to another worker. It returns None once the job has waited too long."""
+    _refusal: TerminalError | None = None
+    _postponement: "Settlement | None" = None
+    _completion: Completion | None = None
+    _local_steps: InlineSteps | None = None
+    _stubs: Mapping[str, Callable[..., object]] = {}
+
     def __init__(
         self,
         client: Client,
         job: Wire,
-        report: Callable[[str, object], None],
+        report: Callable[[str, object], object],
         rules: TaskRules = DEFAULT_RULES,
         tasks: Mapping[str, Task[..., Any, Any]] | None = None,
     ) -> None:
@@ -93,7 +99,7 @@ class JobContext:
         self.queue: str = job["queue"]
         self.retry_count: int = job["retry_count"]
         """0 in the first attempt."""
-        self.task = task_name(job)
+        self.task = self.queue if rules.is_bare else task_name(job)
         """The task's name, or None for another payload."""
         self.data: Any = job["data"]
         """The payload, which for a task has `args` and `kwargs` as JSON."""
@@ -144,6 +150,27 @@ class JobContext:
     def log(self, line: str) -> None:
         """Appends a line to the job's log. It does not wait for the server."""
         self._report("log", valid_text(str(line)[:_LINE_LENGTH_MAX]))
+
+    @overload
+    def complete(self, *, connection: object) -> None: ...
+    @overload
+    def complete(self, *, connection: object, output: R) -> R: ...
+    def complete(self, *, connection: object, output: object = None) -> object:
+        """Completes the job when the connection's transaction commits, and returns `output`.
+
+        After a commit, the task's own result or exception is ignored. After a rollback, it settles the job as usual.
+        Raises `lease_lost` if the attempt has ended, so that the transaction rolls back.
+        """
+        self._completion = run(complete(self, connection, output))
+        return output
+
+    @overload
+    async def acomplete(self, *, connection: object) -> None: ...
+    @overload
+    async def acomplete(self, *, connection: object, output: R) -> R: ...
+    async def acomplete(self, *, connection: object, output: object = None) -> object:
+        self._completion = await arun(complete(self, connection, output))
+        return output
 
     def step(self, name: str, function: Callable[P, R], /, *args: P.args, **kwargs: P.kwargs) -> R:
         """Calls the function and stores its result, or returns the result that an earlier run of the job has stored.
@@ -287,7 +314,7 @@ class JobContext:
         parents = {job.get("ref", job["id"]): job for page in pages for job in page["jobs"]}
         outputs = {}
         for ref, job in parents.items():
-            if job["state"] != "completed" or (task and (yield from self._task_of(job)) != task.name):
+            if job["state"] != "completed" or (task and not (yield from self._is_job_of(task, job))):
                 continue
             if "output_error" in job:
                 outputs[ref] = output_unavailable(job["id"], job["output_error"])
@@ -296,9 +323,11 @@ class JobContext:
         is_whole = not any(isinstance(output, MillpondError) for output in outputs.values())
         return outputs if is_whole else cast(dict[str, Any], _IncompleteOutputs(outputs))
 
-    def _task_of(self, parent: Wire) -> Operation[str | None]:
+    def _is_job_of(self, task: Task[..., Any, Any], parent: Wire) -> Operation[bool]:
+        if task._rules.is_bare:
+            return bool(parent["queue"] == task.queue)
         path = f"/jobQueues/{parent['queue']}/jobs/{parent['id']}"
-        return task_name((yield from self._persist(lambda: self._client.connection.request("GET", path))))
+        return task.name == task_name((yield from self._persist(lambda: self._client.connection.request("GET", path))))
 
     @property
     def _timeout(self) -> float:
@@ -318,15 +347,35 @@ class JobContext:
         return since + min(wait, (self._started + self._timeout - since) / 2)
 
     def _arguments(self, task: str, args: list[Any], kwargs: dict[str, Any]) -> tuple[list[Any], dict[str, Any]]:
-        """Returns the task's parsed arguments. Invalid ones fail the job for good."""
+        """Returns the task's parsed arguments. Invalid ones fail the job for good, unless it is postponed."""
         types = self._rules.types
         parsed = ParsedArguments(types, self._steps and self._steps.stored_input)
         try:
+            self._rules.check_call(task, args, kwargs)
+        except TypeError as error:
+            raise self._refuse_input(error) from None
+        try:
             arguments = types.arguments(task, args, kwargs, parsed.load if self._keeps_input else types.load)
         except MillpondError as error:
-            raise TerminalError(str(error)) from None
+            raise self._refuse_input(error) from None
         self._unsaved_input = parsed.snapshots
         return arguments
+
+    def _refuse_input(self, cause: Exception) -> TerminalError:
+        self._refusal = TerminalError(str(cause))
+        return self._refusal
+
+    def _postpone_refused_input(self) -> "Operation[Settlement | None]":
+        """Returns the job's release, if it waits for another worker. The worker decides once."""
+        if self._refusal and (postpone := self._postpone):
+            self._postpone = None
+            self._postponement = yield from postpone(self, str(self._refusal))
+        return self._postponement
+
+    def _isolate(self, steps: InlineSteps, stubs: Mapping[str, Callable[..., object]]) -> None:
+        """For a unit test, keeps the steps in memory and replaces their functions by name."""
+        self._local_steps = steps
+        self._stubs = stubs
 
     def _note_changed_payload(self) -> None:
         """Middleware may have decrypted the arguments, which must then not be stored."""
@@ -337,6 +386,8 @@ class JobContext:
 
     def _open_store(self) -> InlineSteps | ServerSteps:
         client = self._client
+        if self._local_steps:
+            return self._local_steps
         if not client.is_inline:
             return ServerSteps(client.connection, self._job, lambda: self._is_cancelled)
         store = client.inline_steps.setdefault(self.id, InlineSteps(client.connection, self._job))

@@ -1,6 +1,5 @@
 """The events for attempts whose end the server has stored."""
 
-import asyncio
 import inspect
 from collections.abc import Iterator
 from contextlib import contextmanager
@@ -10,7 +9,7 @@ from typing import Any
 from ._client import EventName
 from ._context import JobContext, describe, task_logger
 from ._integrations import sentry
-from ._operation import wait_for
+from ._operation import Loop, wait_for
 from ._records import Wire
 
 
@@ -55,7 +54,7 @@ class Announcement:
         self._listeners = list(event.job._client.hooks.listeners[name])
         self.is_async = bool(self._listeners) and all(map(inspect.iscoroutinefunction, self._listeners))
 
-    def run(self, loop: asyncio.AbstractEventLoop | None = None) -> None:
+    def run(self, loop: Loop = None) -> None:
         for listener in self._listeners:
             with self._isolated():
                 if inspect.iscoroutine(result := listener(self.event)):

@@ -3,6 +3,7 @@
 import asyncio
 import math
 import warnings
+from collections.abc import Callable
 from contextvars import ContextVar
 from dataclasses import InitVar, dataclass, field
 from typing import Any, Generic, Literal, Self, TypeVar, cast
@@ -26,6 +27,10 @@ _POLL_INTERVAL = 1.0
 _POLLS_PER_SECOND_MAX = 500
 # For 10 s after a poll, the server keeps the result whatever the job's `delete_after`.
 _POLL_INTERVAL_MAX = 8.0
+# How the workers of both SDKs begin the log line of a job that they leave to another.
+_POSTPONEMENTS = ("a worker refused this input", "a worker lacks this task")
+_MERGE_REASONS = ("debounced", "superseded")
+_REFUSAL_KEYS = {"duplicate_key": "dedup_key", "policy": "singleton_key", "throttled": "singleton_key"}
 
 worker_is_importing = ContextVar("worker_is_importing", default=False)
 
@@ -51,6 +56,8 @@ class _Connected:
 
 @dataclass(frozen=True)
 class JobHandle(_Connected, Generic[R_co]):
+    """A job. If that was cancelled in favour of another with its key, every call applies to the other."""
+
     client: InitVar[Client]
     queue: str
     id: str
@@ -76,18 +83,24 @@ class JobHandle(_Connected, Generic[R_co]):
 
     def _get(self: "JobHandle[Any]") -> Operation[Job]:
         """Returns the job with its state, progress, logs and failed attempts."""
-        return read_job((yield from self._client.connection.request("GET", self._path)))
+        return read_job((yield from self._follow((yield from self._read()))))
 
     def _why(self: "JobHandle[Any]") -> Operation[str]:
         """Explains what the job waits for, or what became of it."""
-        return str((yield from self._client.connection.request("GET", f"{self._path}:why"))["sentence"])
+        why = yield from self._client.connection.request("GET", f"{self._path}:why")
+        if "cancelled" in why.values() and (survivor := (yield from self._survivor())):
+            why = yield from self._client.connection.request("GET", f"{survivor._path}:why")
+        return str(why["sentence"])
 
     def _cancel(self: "JobHandle[Any]") -> Operation[bool]:
         """Cancels the job if it is queued or active, and returns whether it was."""
-        return self._change("cancel")
+        return self._or_survivor(lambda handle: handle._change("cancel"))
 
     def _retry(self: "JobHandle[Any]", *, discard_steps: bool = False) -> Operation[bool]:
         """Runs the job once more if it has failed for good, and returns whether it had."""
+        return self._or_survivor(lambda handle: handle._retry_own(discard_steps))
+
+    def _retry_own(self, discard_steps: bool) -> Operation[bool]:
         if had_failed := (yield from self._change("retry", discard_steps=discard_steps or None)):
             if inline := self._client.inline_steps.get(self.id):
                 inline.retry(discard_steps=discard_steps)
@@ -101,16 +114,31 @@ class JobHandle(_Connected, Generic[R_co]):
         if self._types:
             data = self._types.dump_signal(name, data)
         body = given(name=name, data=data, idempotency_key=new_id() if idempotency_key is None else idempotency_key)
+        try:
+            created = yield from self._signal(body)
+        except MillpondError as error:
+            if is_outage(error) or not (survivor := (yield from self._survivor())):
+                raise
+            created = yield from survivor._signal(body)
+        # Only an earlier try of this call can have used a generated key.
+        return idempotency_key is None or created
+
+    def _signal(self, body: Wire) -> Operation[bool]:
         sent = yield from needing_steps(
             self._client.connection.request("POST", f"{self._path}:signal", body, idempotent=True)
         )
         if (inline := self._client.inline_steps.get(self.id)) and inline.suspended_attempt is not None:
             yield from self._client.run_inline([(self.queue, self.id)])
-        # Only an earlier try of this call can have used a generated key.
-        return idempotency_key is None or bool(sent["created"])
+        return bool(sent["created"])
 
     def _steps(self: "JobHandle[Any]") -> Operation[list[JobStep]]:
         """Returns the job's steps, sleeps, waits and signals, in the order in which they were stored."""
+        steps = yield from self._own_steps()
+        if all(step.kind == "signal" for step in steps) and (survivor := (yield from self._survivor())):
+            return (yield from survivor._own_steps())
+        return steps
+
+    def _own_steps(self) -> Operation[list[JobStep]]:
         inline = self._client.inline_steps.get(self.id)
         listing = inline.listed() if inline else self._client.connection.pages(f"{self._path}/steps", "steps")
         return [read_step(step) for step in (yield from needing_steps(listing))]
@@ -126,6 +154,46 @@ class JobHandle(_Connected, Generic[R_co]):
     def _path(self) -> str:
         return f"/jobQueues/{self.queue}/jobs/{self.id}"
 
+    def _read(self) -> Operation[Wire]:
+        return self._client.connection.request("GET", self._path)
+
+    def _sibling(self, id: str) -> "JobHandle[Any]":
+        sibling: JobHandle[Any] = JobHandle(self._client, self.queue, id)
+        return sibling._with_types(self._types)
+
+    def _follow(self, job: Wire) -> Operation[Wire]:
+        """Returns the last of the jobs that have taken this one's place, or else the job itself."""
+        seen = {job["id"]}
+        while (existing_id := _existing_id(job)) and existing_id not in seen:
+            seen.add(existing_id)
+            try:
+                existing = yield from self._sibling(existing_id)._read()
+            except MillpondError as error:
+                if error.code != "job_not_found":
+                    raise
+                break
+            if _is_bystander(job, existing):
+                break
+            job = existing
+        return job
+
+    def _survivor(self) -> "Operation[JobHandle[Any] | None]":
+        """Looks for another job only after a call has had no effect, so the ordinary case costs nothing."""
+        try:
+            job = yield from self._follow((yield from self._read()))
+        except MillpondError as error:
+            # The caller's key need not allow reads.
+            if error.status not in (403, 404):
+                raise
+            return None
+        return None if job["id"] == self.id else self._sibling(job["id"])
+
+    def _or_survivor(self, change: "Callable[[JobHandle[Any]], Operation[bool]]") -> Operation[bool]:
+        if (yield from change(self)):
+            return True
+        survivor = yield from self._survivor()
+        return survivor is not None and (yield from change(survivor))
+
     def _change(self, verb: str, **fields: object) -> Operation[bool]:
         body = {"jobs": [given(id=self.id, **fields)]}
         return bool(
@@ -140,12 +208,14 @@ class JobHandle(_Connected, Generic[R_co]):
         server = self._client.connection
         server.awaited_results.add(caller := object())
         can_wait = True
+        current: JobHandle[Any] = self
         try:
             while True:
                 sent_at, callers = now(), len(server.awaited_results)
                 wait = min(max(end - sent_at, 0), LONG_POLL) if callers <= _LONG_POLLS_MAX else 0
                 try:
-                    job = yield from self._poll(wait if can_wait else None, end)
+                    polled = yield from current._poll(wait if can_wait else None, end)
+                    job = yield from self._follow(polled)
                 except MillpondError as error:
                     if can_wait and error.field == "wait":
                         # An older server.
@@ -155,12 +225,11 @@ class JobHandle(_Connected, Generic[R_co]):
                         raise
                     reason, interval = str(error), RETRY_INTERVAL
                 else:
-                    if existing_id := _debounced_into(job):
-                        existing: JobHandle[Any] = JobHandle(self._client, self.queue, existing_id)
-                        left = None if timeout is None else max(end - now(), 0)
-                        return (yield from existing._with_types(self._types)._result(left))
                     if job["state"] in ("completed", "failed", "cancelled"):
                         return self._types.load_result(_output(job)) if self._types else _output(job)
+                    if job is not polled:
+                        current = self._sibling(job["id"])
+                        continue
                     reason = _describe(job)
                     interval = min(max(_POLL_INTERVAL, callers / _POLLS_PER_SECOND_MAX), _POLL_INTERVAL_MAX)
                 if now() >= end:
@@ -182,12 +251,24 @@ class JobHandle(_Connected, Generic[R_co]):
         return server.request("GET", self._path, query=query, deadline=now() + TRY_TIMEOUT, wait=wait, retry=False)
 
 
-def _debounced_into(job: Wire) -> str | None:
-    """Returns the job that took the payload of a send from a transaction."""
+def _existing_id(job: Wire) -> str | None:
+    """Returns the job in whose favour the server has cancelled this one."""
     output = job.get("output")
-    if job["state"] == "cancelled" and isinstance(output, dict) and output.get("reason") == "debounced":
+    if (
+        job["state"] == "cancelled"
+        and isinstance(output, dict)
+        and output.get("reason") in (*_MERGE_REASONS, *_REFUSAL_KEYS)
+    ):
         return output.get("existing_id")
     return None
+
+
+def _is_bystander(job: Wire, existing: Wire) -> bool:
+    """The other jobs of a refused flow have the same output as the refused one, but not its key or throttle."""
+    reason = job["output"]["reason"]
+    if reason == "throttled" and "throttle_time" not in job:
+        return True
+    return reason in _REFUSAL_KEYS and job.get(_REFUSAL_KEYS[reason]) != existing.get(_REFUSAL_KEYS[reason])
 
 
 def _output(job: Wire) -> Any:
@@ -219,6 +300,9 @@ def _describe(job: Wire) -> str:
     if job.get("blocked"):
         return "it waits for its batch" if "batch_id" in job else "it waits for a parent in its flow"
     if job["state"] == "created":
+        for line in job.get("logs", []):
+            if line["text"].startswith(_POSTPONEMENTS) and "waiting_for" not in job:
+                return str(line["text"])
         return "it has not started; why() gives the reason, such as that no worker is running"
     failure = f", and an attempt failed with {_summary(job['output'])}" if job.get("output") else ""
     return f"its state is {job['state']}{failure}"

@@ -6,7 +6,8 @@ from datetime import datetime
 from typing import Any, TypeAlias, Unpack
 from uuid import UUID
 
-from ._client import Client, linked_queues
+from ._client import Client
+from ._declarations import linked_queues
 from ._errors import MillpondError, invalid_field, seconds
 from ._handle import JobHandle
 from ._integrations import tracing

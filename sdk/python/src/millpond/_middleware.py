@@ -102,14 +102,14 @@ def around_send(
     """Calls `send` with the jobs as the middleware has left them. It gets copies, since a prepared job can be reused."""
     if not layers:
         return (yield from send(jobs))
-    outgoing = tuple(map(_outgoing, queues, map(deepcopy, jobs)))
+    outgoing = tuple(map(outgoing_job, queues, map(deepcopy, jobs)))
     with Chain("send") as chain:
         chain.enter(layers, outgoing)
         chain.result = yield from send(list(map(_changed, queues, jobs, outgoing)))
     return cast(T, chain.result)
 
 
-def _outgoing(queue: str, job: Wire) -> OutgoingJob:
+def outgoing_job(queue: str, job: Wire) -> OutgoingJob:
     options = from_wire({name: value for name, value in job.items() if name in JobOptions.__annotations__})
     return OutgoingJob(queue, job.get("data"), cast(JobOptions, options))
 

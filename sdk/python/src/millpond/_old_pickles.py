@@ -5,9 +5,10 @@ import sys
 from typing import Any
 
 from ._attached.server import AttachedServer, State
+from ._client import Client
 from ._http import blocking, connection, transport
 from ._http.database_id import KnownDatabases
-from ._records import Attempt, JobStep
+from ._records import Attempt, JobStep, MemberCounts
 from ._steps import store
 from ._tasks import inline, registry
 from ._wire import typed
@@ -29,17 +30,28 @@ def _restore_connection(self: connection.Connection, state: dict[str, Any]) -> N
 
 def _restore_server(self: AttachedServer, state: dict[str, Any]) -> None:
     # One that has a process cannot be pickled.
+    state = {"_settings" if name == "settings" else name: value for name, value in state.items()}
     vars(self).update(state, _state=State.STOPPED, _output=b"", _failure=None)
 
 
-def _restore_record(self: Attempt | JobStep, state: list[Any]) -> None:
+def _restore_record(self: Attempt | JobStep | MemberCounts, state: list[Any]) -> None:
     for at, field in enumerate(dataclasses.fields(self)):
         object.__setattr__(self, field.name, state[at] if at < len(state) else field.default)
+
+
+def _restore_with_defaults(self: Client | registry.Registry, state: dict[str, Any]) -> None:
+    for field in dataclasses.fields(self):
+        if field.default_factory is not dataclasses.MISSING:
+            setattr(self, field.name, field.default_factory())
+    vars(self).update(state)
 
 
 def install() -> None:
     sys.modules.update(_MOVED)
     Attempt.__setstate__ = _restore_record  # type: ignore[attr-defined]
     JobStep.__setstate__ = _restore_record  # type: ignore[attr-defined]
+    MemberCounts.__setstate__ = _restore_record  # type: ignore[attr-defined]
+    Client.__setstate__ = _restore_with_defaults  # type: ignore[attr-defined]
+    registry.Registry.__setstate__ = _restore_with_defaults  # type: ignore[attr-defined]
     connection.Connection.__setstate__ = _restore_connection  # type: ignore[attr-defined]
     AttachedServer.__setstate__ = _restore_server  # type: ignore[attr-defined]

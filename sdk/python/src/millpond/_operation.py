@@ -5,7 +5,7 @@ import functools
 import time
 from collections.abc import Callable, Coroutine, Generator
 from contextlib import suppress
-from contextvars import Context
+from contextvars import Context, copy_context
 from dataclasses import dataclass
 from typing import Any, ParamSpec, Protocol, TypeAlias, TypeVar, cast
 
@@ -20,6 +20,7 @@ class Effect(Protocol):
 
 
 Operation: TypeAlias = Generator[Effect, Any, T]
+Loop: TypeAlias = asyncio.AbstractEventLoop | asyncio.Runner | None
 
 
 @dataclass(slots=True)
@@ -95,8 +96,10 @@ async def arun(operation: Operation[T]) -> T:
         return cast(T, end.value)
 
 
-def wait_for(coroutine: Coroutine[Any, Any, T], loop: asyncio.AbstractEventLoop | None) -> T:
-    """Runs a coroutine on the loop of another thread, or else on a new one."""
+def wait_for(coroutine: Coroutine[Any, Any, T], loop: Loop) -> T:
+    """Runs a coroutine on this thread's runner, on the loop of another thread, or else on a new one."""
+    if isinstance(loop, asyncio.Runner):
+        return loop.run(coroutine, context=copy_context())
     return asyncio.run_coroutine_threadsafe(coroutine, loop).result() if loop else asyncio.run(coroutine)
 
 

@@ -95,9 +95,9 @@ class JobOptions(JobChanges, total=False):
 
 class JobQueueOptions(JobSettings, total=False):
     policy: Literal["standard", "short", "singleton", "stately", "exclusive", "key_strict_fifo"]
-    """Limits the jobs that share a `singleton_key`. It cannot change. Default: `standard`."""
+    """Limits the jobs that share a `singleton_key`. Only a declaration changes it. Default: `standard`."""
     fair: bool
-    """Serves the groups of a `standard` queue in turn. It cannot change. Default: false."""
+    """Serves the groups of a `standard` queue in turn. Only a declaration changes it. Default: false."""
     tier_weights: dict[str, int] | None
     """The jobs that a group of each tier starts per turn, from 1 to 1,000. Pass it with `fair=True`. Default: 1."""
     rate_limit: RateLimit | None

@@ -2,7 +2,7 @@
 
 from dataclasses import dataclass, field
 from datetime import datetime
-from typing import Any, Literal, TypeAlias
+from typing import Any, Literal, TypeAlias, TypedDict
 
 JobState: TypeAlias = Literal["created", "retry", "active", "completed", "cancelled", "failed"]
 JobStateFilter: TypeAlias = JobState | Literal["ready", "deferred", "blocked"]
@@ -133,6 +133,26 @@ class MemberCounts:
     cancelled: int
     deleted: int
     """Deleted or expired while pending."""
+    skipped: int = 0
+    """Offered, but refused by an ID, a key or a policy. They are not part of `total`."""
+
+
+class SkippedJob(TypedDict):
+    """A job that did not become a member of its batch."""
+
+    index: int
+    """Its position among the jobs of the call."""
+    queue: str
+    reason: Literal["duplicate_id", "duplicate_key", "policy", "throttled"]
+    existing_id: str
+
+
+class BatchReport(TypedDict):
+    """The outcome of adding jobs. It is JSON, so a step or a task can return it."""
+
+    skipped_count: int
+    skipped: list[SkippedJob]
+    """The first 1,000."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -170,6 +190,11 @@ class Message:
     delivery_count: int
     lease_expire_time: datetime
     lease: Wire = field(repr=False)
+
+
+def task_name(job: Wire) -> str | None:
+    name = job["data"].get("task") if isinstance(job["data"], dict) else None
+    return name if isinstance(name, str) else None
 
 
 def read_job(job: Wire) -> Job:
@@ -217,7 +242,7 @@ def read_group(group: Wire) -> JobGroupStatus:
 
 
 def read_counts(counts: Wire) -> MemberCounts:
-    return MemberCounts(**_declared(MemberCounts, counts))
+    return MemberCounts(**_declared(MemberCounts, {"skipped": 0} | counts))
 
 
 def read_batch(batch: Wire) -> JobBatchStatus:

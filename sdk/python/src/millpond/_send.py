@@ -9,8 +9,9 @@ from dataclasses import dataclass, field
 from typing import Any, Generic, TypeVar
 from urllib.parse import quote
 
-from ._client import Client, linked_queues
+from ._client import Client
 from ._clock import now
+from ._declarations import linked_queues
 from ._errors import MillpondError, invalid_field, seconds
 from ._handle import JobHandle
 from ._http.connection import JOBS_PER_REQUEST, PROBE_INTERVAL
@@ -19,7 +20,7 @@ from ._middleware import around_send
 from ._operation import Operation
 from ._options import Duration
 from ._records import Wire
-from ._sending.sql import send_in_transaction
+from ._sending.sql import call_in_transaction, send_in_transaction
 from ._wire.json import encode
 from ._wire.names import check_id, new_id
 from ._wire.typed import Types
@@ -61,7 +62,7 @@ class Sender:
     timeout: Duration | None = None
 
     def __post_init__(self) -> None:
-        if self.client.is_inline:
+        if self.client.is_inline or self.client.connection.is_recorder:
             self.connection = None
         if self.connection is None or not Client.test_server:
             return
@@ -120,7 +121,7 @@ class Sender:
             if self.connection is None:
                 yield from self.post("/jobs:flow", lambda traced: {"jobs": traced}, jobs, carrier, queues)
             else:
-                content = encode(_traced(jobs, carrier))
+                content = encode(with_context(jobs, carrier))
                 yield from send_in_transaction(
                     self.client, self.connection, "send_flow", queues, content, self._deadline()
                 )
@@ -137,15 +138,22 @@ class Sender:
         queues = [queue, *(name for job in jobs for name in linked_queues(job))]
         with tracing.span(self.client, "send", queue, jobs) as carrier:
             if self.connection is not None:
-                content = encode(_traced(jobs, carrier))
+                content = encode(with_context(jobs, carrier))
                 yield from send_in_transaction(
                     self.client, self.connection, "send_jobs", queues, content, self._deadline()
                 )
                 return [JobHandle(self.client, queue, job["id"]) for job in jobs]
             path = f"/jobQueues/{queue}:send"
             response = yield from self.post(path, lambda traced: {"jobs": traced}, jobs, carrier, queues)
-        results = zip(prepared, response["results"], strict=True)
+        results = list(zip(prepared, response["results"], strict=True))
+        for job, result in results:
+            if job._task and result.get("reason") == "duplicate_key" and (existing := result.get("existing_id")):
+                yield from self.client.shared_keys.note_refusal(self.client.connection, queue, job._task, existing)
         return [self._handle(result, generated=job.fields.get("id") is None) for job, result in results]
+
+    def call(self, function: str, queues: list[str], argument: Wire) -> Operation[str]:
+        """Calls a SQL function in the transaction."""
+        return call_in_transaction(self.client, self.connection, function, queues, argument, self._deadline())
 
     def post(
         self,
@@ -160,7 +168,7 @@ class Sender:
         idempotent = "id" in jobs[0] or "repeat" in jobs[0]
         while True:
             carrier = carrier if now() >= server.untraced_until else {}
-            content = body(_traced(jobs, carrier))
+            content = body(with_context(jobs, carrier))
             try:
                 return (yield from server.request("POST", path, content, idempotent=idempotent, deadline=deadline))
             except MillpondError as error:
@@ -194,7 +202,7 @@ def _with_debounce_key(job: PreparedJob[Any], fields: Wire) -> Wire:
     return fields | {"singleton_key": f"{quote(job._task)}:{key}"}
 
 
-def _traced(jobs: list[Wire], carrier: tracing.Carrier) -> list[Wire]:
+def with_context(jobs: list[Wire], carrier: tracing.Carrier) -> list[Wire]:
     return [{"trace_context": carrier} | job for job in jobs] if carrier else jobs
 
 

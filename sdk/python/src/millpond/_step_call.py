@@ -3,7 +3,7 @@
 import inspect
 from collections.abc import Callable
 from contextvars import ContextVar
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 
 
 @dataclass(frozen=True, slots=True)
@@ -19,6 +19,20 @@ class StepContext:
 running_step: ContextVar[StepContext | None] = ContextVar("millpond_step", default=None)
 
 
+@dataclass(frozen=True, slots=True)
+class StepTry:
+    """One call of a step's function."""
+
+    job_id: str
+    identity: str
+    """The same in every try that has the step's idempotency key, and after a retry that discards the steps."""
+    added: dict[bytes, int] = field(default_factory=dict)
+    """Counts the equal jobs that it has added to the job's batch."""
+
+
+running_try: ContextVar[StepTry | None] = ContextVar("millpond_step_try", default=None)
+
+
 def current_step() -> StepContext:
     """Returns the step whose function is calling."""
     if step := running_step.get():
@@ -29,19 +43,24 @@ def current_step() -> StepContext:
 @dataclass(slots=True)
 class StepCall:
     step: StepContext
+    identity: str
     function: Callable[[], object]
 
     def run(self) -> object:
         token = running_step.set(self.step)
+        try_token = running_try.set(StepTry(self.step.job_id, self.identity))
         try:
             return self.function()
         finally:
+            running_try.reset(try_token)
             running_step.reset(token)
 
     async def arun(self) -> object:
         token = running_step.set(self.step)
+        try_token = running_try.set(StepTry(self.step.job_id, self.identity))
         try:
             result = self.function()
             return await result if inspect.isawaitable(result) else result
         finally:
+            running_try.reset(try_token)
             running_step.reset(token)

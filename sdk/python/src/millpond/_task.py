@@ -61,8 +61,6 @@ class Task(Generic[P, R, C]):
         self._client = client
         self._options = options
         self._rules = TaskRules(function, **rules)
-        # A decorator can supply arguments itself, so only its own signature says which calls are valid.
-        self._accepted = inspect.signature(function, follow_wrapped=False)
         self._connection: object = None
         self._request_timeout: Duration | None = None
 
@@ -122,10 +120,8 @@ class Task(Generic[P, R, C]):
         return Sender(self._client, self._connection, self._request_timeout)
 
     def _prepare(self, args: tuple[object, ...], kwargs: dict[str, object]) -> PreparedJob[R]:
-        try:
-            self._accepted.bind(*args, **kwargs)
-        except TypeError as error:
-            raise TypeError(f"{self.name}: {error}") from None
+        self._rules.check_call(self.name, args, kwargs)
+        self._client.shared_keys.note_job(self.queue, self.name, self._options.get("dedup_key"))
         types = self._rules.types
         fields = self._options | {"data": types.payload(self.name, args, kwargs)}
         return PreparedJob(self.queue, fields, types if types.serves_handles else None, self.name)

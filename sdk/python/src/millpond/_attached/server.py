@@ -12,6 +12,7 @@ import re
 import socket
 import subprocess
 import threading
+from collections.abc import Callable
 from contextlib import suppress
 from enum import Enum, auto
 from pathlib import Path
@@ -51,7 +52,7 @@ class State(Enum):
 class AttachedServer:
     def __init__(self, path: Path, settings: dict[str, str], not_inherited: re.Pattern[str] = _NOT_INHERITED) -> None:
         self.url = f"unix:{path}"
-        self.settings = settings
+        self._settings: dict[str, str] | Callable[[], dict[str, str]] = settings
         self._path = path
         self._not_inherited = not_inherited
         self._process: subprocess.Popen[bytes] | None = None
@@ -64,6 +65,14 @@ class AttachedServer:
         self._launch_at = 0.0
         self._checked = False
         self._has_responded = False
+
+    @property
+    def settings(self) -> dict[str, str]:
+        return self._settings() if callable(self._settings) else self._settings
+
+    def choose_settings_with(self, choose: Callable[[], dict[str, str]]) -> None:
+        """For settings that depend on the state of the database at each launch."""
+        self._settings = choose
 
     def check_host(self) -> None:
         if not self._checked:
@@ -120,8 +129,9 @@ class AttachedServer:
             logger.warning("the attached server ended with status %d and is restarting", self._process.returncode)
         # The previous server still runs if only its socket file was deleted.
         self._release()
+        settings = self.settings
         try:
-            if directory := self.settings.get("data_dir"):
+            if directory := settings.get("data_dir"):
                 os.makedirs(directory, 0o700, exist_ok=True)
             # In its own session, Ctrl-Z or a group kill does not stop the server that other processes use.
             process = subprocess.Popen(
@@ -142,7 +152,7 @@ class AttachedServer:
         _launched.add(self)
         os.set_blocking(process.stdout.fileno(), False)
         with suppress(BrokenPipeError):
-            process.stdin.write(json.dumps({"socket": str(self._path), **self.settings}).encode() + b"\n")
+            process.stdin.write(json.dumps({"socket": str(self._path), **settings}).encode() + b"\n")
 
     def _poll(self) -> None:
         if self._pid != os.getpid():

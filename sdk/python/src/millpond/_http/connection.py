@@ -64,6 +64,9 @@ def retry_pause(error: MillpondError) -> float:
 
 
 class Connection:
+    is_recorder = False
+    """Whether it stands in for the server in a unit test."""
+
     def __init__(
         self,
         server: str | AttachedServer,

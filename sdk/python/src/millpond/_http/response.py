@@ -16,7 +16,7 @@ _EXPECTED_FIELDS = [
     (re.compile(r"/jobQueues/[^/]+:(send|fetch|complete|fail|release|touch|report|step)$"), ("results", "jobs", "ids")),
     (re.compile(r"/workers:(watch|abandon)$"), ("ready", "released_count")),
     (re.compile(r"/v1(/orgs(/[^/]+){5})?/jobQueues/[^/]+/jobs/[^/:]+(/steps|/parents)?$"), ("state", "steps", "jobs")),
-    (re.compile(r"/jobBatches/[^/]+:add$"), ("results",)),
+    (re.compile(r"/jobBatches/[^/]+:add$|/jobs:declare$"), ("results",)),
     (re.compile(r"/jobQueues/[^/]+:(hold|schedule)$"), ("spec", "expression")),
     (re.compile(r"/v1(/orgs(/[^/]+){5})?/(jobQueues|jobSchedules)$"), ("job_queues", "spec", "schedules")),
     (re.compile(r"^(GET|PATCH) .*/v1(/orgs(/[^/]+){5})?/jobQueues/[^/:]+$"), ("spec",)),

@@ -1,1 +1,1 @@
-"""Sends jobs into a batch, or in the application's transaction."""
+"""Sends jobs into a batch or in the application's transaction, and checks their keys."""

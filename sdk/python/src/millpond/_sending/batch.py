@@ -1,26 +1,27 @@
 """Streams jobs into a batch. Each has an ID, or a `repeat` from which the server derives one, so requests can be retried."""
 
 import functools
-import hashlib
-import json
-import threading
 from collections.abc import AsyncIterable, AsyncIterator, Iterable, Iterator
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import Any, TypeAlias
-from uuid import UUID, uuid5
 
-from .._client import Client, linked_queues
+from .._declarations import linked_queues
 from .._errors import MillpondError, invalid_field
 from .._http.attempt import AttemptRequests
 from .._http.connection import JOBS_PER_REQUEST
 from .._integrations import tracing
 from .._middleware import around_send
 from .._operation import Operation
-from .._records import Wire
-from .._send import REQUEST_BYTES_MAX, PreparedJob, Sender, check_prepared, locate, with_id
+from .._records import BatchReport, SkippedJob, Wire
+from .._send import REQUEST_BYTES_MAX, PreparedJob, Sender, check_prepared, locate, with_context, with_id
+from .._warnings import logger
 from .._wire.json import encode
+from .repeats import Repeats, for_older_server
+from .sql import abort_transaction, require_transaction
 
 Members: TypeAlias = Iterable[PreparedJob[Any]] | AsyncIterable[PreparedJob[Any]]
+
+_SKIPPED_LISTED_MAX = 1000
 
 
 class _Pages:
@@ -65,34 +66,11 @@ class _Pages:
         return full
 
 
-class Repeats:
-    """Numbers equal jobs, so that they get different IDs, and the same ones when their sender runs again."""
-
-    def __init__(self, inline_member: str | None = None) -> None:
-        self._inline_member = inline_member
-        self._counts: dict[bytes, int] = {}
-        self._lock = threading.Lock()
-
-    def number(self, job: Wire) -> Wire:
-        if job.get("id") is not None:
-            return job
-        # Jobs that are equal for the server must be equal here, or it would drop one as a duplicate.
-        keys = [job.get("singleton_key"), job.get("dedup_key"), (job.get("group") or {}).get("id")]
-        content = json.dumps([job["queue"], job.get("data"), [key or "" for key in keys]], sort_keys=True)
-        digest = hashlib.blake2b(content.encode(), digest_size=12).digest()
-        with self._lock:
-            repeat = self._counts[digest] = self._counts.get(digest, -1) + 1
-        if self._inline_member:
-            # It has no lease, without which the server cannot tell its jobs from another member's.
-            return job | {"id": str(uuid5(UUID(self._inline_member), f"{digest.hex()} {repeat}"))}
-        return job | {"repeat": repeat}
-
-
 @dataclass
 class BatchSender:
     """One call that adds jobs. Until `id` is known, a request also creates the batch."""
 
-    client: Client
+    sender: Sender
     fields: Wire
     """What the next request has besides its jobs: those of a creation, or `member`."""
     repeats: Repeats | None
@@ -100,8 +78,25 @@ class BatchSender:
     requests: AttemptRequests | None = None
     """Set if a running member adds the jobs."""
     sent_count: int = 0
+    report: BatchReport = field(default_factory=lambda: BatchReport(skipped_count=0, skipped=[]))
+    has_skipped_id: bool = False
 
     def send(self, members: Members, *, seal: bool = False) -> Operation[None]:
+        connection = self.sender.connection
+        if connection is not None:
+            yield from require_transaction(connection)
+        try:
+            yield from self._send_pages(members, seal)
+        except BaseException as error:
+            if connection is not None and self.sent_count and not isinstance(error, GeneratorExit):
+                yield from abort_transaction(connection)
+                logger.warning(
+                    "the transaction is aborted, because it has only a part of the jobs of batch %s", self.id
+                )
+            raise
+
+    def _send_pages(self, members: Members, seal: bool) -> Operation[None]:
+        client = self.sender.client
         pages = _Pages(members)
         while pages.has_more:
             page = yield pages
@@ -110,20 +105,40 @@ class BatchSender:
                 jobs.append(self.fields["final_job"])
             if jobs:
                 results: list[Wire] = []
-                send = functools.partial(self._send_page, results, seal and not pages.has_more)
-                yield from around_send(self.client.hooks.send, [job["queue"] for job in jobs], jobs, send)
-                yield from self.client.run_inline((each["queue"], each["id"]) for each in results if each["created"])
+                send = functools.partial(self._send_page, results, seal and not pages.has_more, jobs)
+                yield from around_send(client.hooks.send, [job["queue"] for job in jobs], jobs, send)
+                yield from client.run_inline((each["queue"], each["id"]) for each in results if each["created"])
 
-    def _send_page(self, results: list[Wire], seal: bool, jobs: list[Wire]) -> Operation[None]:
+    def warn_of_skipped(self) -> None:
+        for first in self.report["skipped"][:1]:
+            logger.warning(
+                "batch %s has skipped %d of the jobs, and does not wait for them; the first, at index %d, conflicts "
+                "with job %s in %s (%s)",
+                self.id,
+                self.report["skipped_count"],
+                first["index"],
+                first["existing_id"],
+                first["queue"],
+                first["reason"],
+            )
+
+    def _send_page(self, results: list[Wire], seal: bool, offered: list[Wire], jobs: list[Wire]) -> Operation[None]:
         """Takes the jobs as the middleware has left them."""
         if not self.id:
             *jobs, self.fields["final_job"] = jobs
-        results += yield from self._send_or_split(list(map(self.repeats.number, jobs)) if self.repeats else jobs, seal)
+        if self.repeats:
+            # Without a lease, as inline or in SQL, the server cannot tell one member's jobs from another's.
+            needs_id = self.sender.client.is_inline or self.sender.connection is not None
+            jobs = [self.repeats.number(*pair, needs_id=needs_id) for pair in zip(offered, jobs, strict=False)]
+        results += yield from self._send_or_split(jobs, seal)
 
     def _send_or_split(self, jobs: list[Wire], seal: bool) -> Operation[list[Wire]]:
         try:
             return (yield from self._post(jobs, seal))
         except MillpondError as error:
+            is_numbering = (error.field or "").rpartition(".")[2] in ("digest", "repeat")
+            if is_numbering and (older := list(map(for_older_server, jobs))) != jobs:
+                return (yield from self._send_or_split(older, seal))
             if error.status != 413 or len(jobs) < 2:
                 locate(error, self.sent_count)
                 raise
@@ -139,14 +154,44 @@ class BatchSender:
         path = f"/jobBatches/{self.id}:add" if self.id else "/jobBatches"
         jobs = members if self.id else [*members, self.fields["final_job"]]
         queues = list(dict.fromkeys(job["queue"] for job in jobs))
-        with tracing.span(self.client, "send", queues[0] if len(queues) == 1 else None, jobs) as carrier:
+        with tracing.span(self.sender.client, "send", queues[0] if len(queues) == 1 else None, jobs) as carrier:
             queues += [name for job in jobs for name in linked_queues(job)]
 
             def post() -> Operation[Any]:
-                return Sender(self.client).post(path, body, jobs, carrier, queues)
+                return self.sender.post(path, body, jobs, carrier, queues)
 
-            response = yield from (self.requests.persist(post) if self.requests else post())
+            if self.sender.connection is not None:
+                response = yield from self._call(queues, body(with_context(jobs, carrier)))
+            else:
+                response = yield from (self.requests.persist(post) if self.requests else post())
         if not self.id:
-            self.id, self.fields = response["batch"]["id"], {}
+            self.id = response["batch"]["id"]
+            self.fields = {}
+        self._note_skipped(response["results"])
         self.sent_count += len(members)
         return list(response["results"])
+
+    def _call(self, queues: list[str], body: Wire) -> Operation[Wire]:
+        """There are no results, because the server decides on conflicts after the commit."""
+        if self.id:
+            yield from add_in_transaction(self.sender, self.id, queues, body["jobs"], seal=body["seal"])
+            return {"results": []}
+        return {"results": [], "batch": {"id": (yield from self.sender.call("create_job_batch", queues, body))}}
+
+    def _note_skipped(self, results: list[Wire]) -> None:
+        for index, result in enumerate(results, self.sent_count):
+            # An older server does not say whether an ID is that of a member.
+            if result["created"] or not result.get("skipped", result["reason"] != "duplicate_id"):
+                continue
+            self.report["skipped_count"] += 1
+            self.has_skipped_id |= result["reason"] == "duplicate_id"
+            if len(self.report["skipped"]) < _SKIPPED_LISTED_MAX:
+                existing_id = result.get("existing_id") or result["id"]
+                skipped = SkippedJob(
+                    index=index, queue=result["queue"], reason=result["reason"], existing_id=existing_id
+                )
+                self.report["skipped"].append(skipped)
+
+
+def add_in_transaction(sender: Sender, id: str, queues: list[str], jobs: list[Wire], *, seal: bool) -> Operation[str]:
+    return sender.call("add_to_job_batch", queues, {"id": id, "jobs": jobs, "options": {"seal": seal}})

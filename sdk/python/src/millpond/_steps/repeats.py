@@ -82,9 +82,12 @@ class Repeats:
     def note_receipt(self, wait: Call) -> None:
         self._last_wait_position = max(self._last_wait_position, wait.position)
 
+    def identity(self, call: Call) -> str:
+        return f"{self._kept.get(call, call.key.occurrence)}/{call.key.name}"
+
     def step_context(self, call: Call) -> StepContext:
         _, name, occurrence = call.key
-        key = hashlib.sha256(f"{self._scope}/{self._kept.get(call, occurrence)}/{name}".encode()).hexdigest()[:32]
+        key = hashlib.sha256(f"{self._scope}/{self.identity(call)}".encode()).hexdigest()[:32]
         if call not in self._doubtful:
             return StepContext(self._job_id, name, occurrence, key)
         message = (

@@ -110,7 +110,7 @@ class Results:
         if isinstance(value, JobBatch):
             final = self._without_handles(value._final, [*path, "final"], found)
             found.append({"path": path})
-            return {"batch_id": value.id, "final": final}
+            return {"batch_id": value.id, "final": final} | ({"report": value._report} if value.skipped else {})
         if isinstance(value, JobHandle):
             names = (name for name, task in self._gate.context._tasks.items() if task._rules.types is value._types)
             found.append({"path": path, "task": next(names, None)})
@@ -124,6 +124,6 @@ class Results:
     def _handle(self, fields: Wire, task_name: str | None) -> object:
         context = self._gate.context
         if "batch_id" in fields:
-            return JobBatch(context._client, fields["batch_id"], fields["final"])
+            return JobBatch(context._client, fields["batch_id"], fields["final"], fields.get("report"))
         task = context._tasks.get(task_name or "")
         return JobHandle(context._client, **fields)._with_types(task._rules.types if task else None)

@@ -37,7 +37,7 @@ def run_step(
     types = steps.gate.checked(f"step {name!r}:", lambda: result_types(function, is_typed, options.result_type))
     [call] = yield from steps.open(lane, "run", [name])
     try:
-        bound = functools.partial(function, *args, **kwargs)
+        bound = functools.partial(steps.context._stubs.get(name, function), *args, **kwargs)
         return (yield from _Step(steps, lane, call, options, bound, Results(steps.gate, name, types)).run())
     finally:
         steps.close(lane, call)
@@ -145,7 +145,8 @@ class _Step:
         self._started = now()
         try:
             with self._context._as_current():
-                result = yield StepCall(self._steps.repeats.step_context(self._call), self._function)
+                repeats = self._steps.repeats
+                result = yield StepCall(repeats.step_context(self._call), repeats.identity(self._call), self._function)
         except Exception as error:
             self._error = error
             raise

@@ -110,7 +110,7 @@ def _first_of(
             if absent := [call for call in calls if call.state == "absent"]:
                 yield from _create(steps, lane, absent, fields, is_deprecated)
             task = None if is_deprecated else calls[0].task
-            seconds = parse_duration(fields["duration"]) if "duration" in fields else math.inf
+            seconds = _seconds_left(calls[0], fields, is_new=calls[0] in absent)
             with steps.suspension.timeouts.watch(calls[0], task, seconds) if task else nullcontext():
                 yield from steps.suspension.until_one_ends(lane, calls)
             winner = min((call for call in calls if call.state != "pending"), key=lambda call: call.arrival)
@@ -129,6 +129,13 @@ def _first_of(
     finally:
         for call in calls:
             steps.close(lane, call)
+
+
+def _seconds_left(call: Call, fields: Wire, *, is_new: bool) -> float:
+    """A new call's length is exact, whereas a deadline is on the server's clock."""
+    if not is_new and "deadline" in call.entry:
+        return (datetime.fromisoformat(call.entry["deadline"]) - datetime.now(UTC)).total_seconds()
+    return parse_duration(fields["duration"]) if "duration" in fields else math.inf
 
 
 def _in_race(fields: Wire) -> Wire:

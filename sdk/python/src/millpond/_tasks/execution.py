@@ -1,6 +1,5 @@
 """Runs one attempt of a job, and turns its end into a settlement."""
 
-import asyncio
 import inspect
 import logging
 import sys
@@ -25,7 +24,7 @@ from .._errors import (
 from .._events import Announcement, CompletedEvent, FailureEvent
 from .._integrations import sentry, tracing
 from .._middleware import Chain
-from .._operation import Operation, arun, run, wait_for
+from .._operation import Loop, Operation, arun, run, wait_for
 from .._options import duration
 from .._records import Wire
 from .._steps.failures import Blame
@@ -61,7 +60,7 @@ class _TaskCall:
     function: Callable[[Wire], object]
     context: JobContext
     interruptible: AbstractContextManager[object]
-    loop: asyncio.AbstractEventLoop | None
+    loop: Loop
 
     def run(self) -> object:
         try:
@@ -80,7 +79,7 @@ class _TaskCall:
 
 
 class Execution:
-    def __init__(self, registry: Registry, job: Wire, report: Callable[[str, object], None]) -> None:
+    def __init__(self, registry: Registry, job: Wire, report: Callable[[str, object], object]) -> None:
         self.settlement = RELEASE
         self.error: BaseException | None = None
         self.unknown_task: str | None = None
@@ -98,10 +97,10 @@ class Execution:
             # Fails again inside the attempt, where the error is traced, logged and stored like any other.
             runner = Runner(lambda job: registry.resolve(job).call(job))
         self._call, self.is_async, self.rules = runner
-        self.context = JobContext(registry.client, job, report, self.rules, registry.tasks)
+        self.context = JobContext(registry.client, job, report, self.rules, registry.senders)
         self._blame = Blame({})
 
-    def run(self, loop: asyncio.AbstractEventLoop | None = None) -> None:
+    def run(self, loop: Loop = None) -> None:
         """Runs the task in this thread. If it returns a coroutine, as a decorated one can, that runs on `loop`."""
         run(self._attempt(loop))
 
@@ -112,6 +111,12 @@ class Execution:
         """Releases the job before its next step, once those in flight are stored."""
         self.context._stop_between_steps()
 
+    def adopt_commit(self) -> None:
+        """Notes that the task's own transaction has completed the job, however the task then ended."""
+        _drop_tracebacks(self.error)
+        self.error = None
+        self._result = self.context._completion and self.context._completion.result
+
     def announcement(self, name: EventName) -> Announcement:
         if self.error is None:
             return Announcement(name, CompletedEvent(self.context, self._result, self._duration))
@@ -120,6 +125,7 @@ class Execution:
     def free(self) -> None:
         """Frees the task's variables, which its exception would keep until the next full garbage collection."""
         _drop_tracebacks(self.error)
+        _drop_tracebacks(self.context._refusal)
         self.error = self._result = None
         if steps := self.context._steps:
             for error in steps.free():
@@ -129,8 +135,13 @@ class Execution:
         layers = self._client.hooks.attempt
         payload = deepcopy(self.context.data) if layers and self.rules.is_typed else None
         chain.enter(layers, self.context)
-        if payload and _arguments_of(payload) != _arguments_of(self.context.data):
+        if payload and self._arguments_of(payload) != self._arguments_of(self.context.data):
             self.context._note_changed_payload()
+
+    def _arguments_of(self, payload: object) -> object:
+        if self.rules.is_bare or not isinstance(payload, dict):
+            return payload
+        return [payload.get("args"), payload.get("kwargs")]
 
     def _raise_if_timed_out(self) -> None:
         """However a task ends after its timeout, the middleware sees a `TaskTimeout`."""
@@ -142,7 +153,11 @@ class Execution:
             # It may have returned early because it was asked to.
             self.settlement = RELEASE
             return
-        output = self.rules.output(result)
+        if (completion := self.context._completion) and completion.is_simulated:
+            result = completion.result
+            output = completion.fields["output"]
+        else:
+            output = self.rules.output(result)
         self._result, self.settlement = result, Settlement("complete", {} if output is None else {"output": output})
 
     def _fail(self, error: BaseException) -> None:
@@ -157,7 +172,7 @@ class Execution:
             place = f" at step {self._blame.step!r}" if self._blame.step else ""
             task_logger().error("%s failed in attempt %d%s", describe(self._job), number, place, exc_info=True)
 
-    def _attempt(self, loop: asyncio.AbstractEventLoop | None) -> Operation[None]:
+    def _attempt(self, loop: Loop) -> Operation[None]:
         job, started = self._job, now()
         # A release would run the job again without limit.
         self.settlement = failure("UnreadableError", "the task raised an exception that cannot be stored")
@@ -167,6 +182,9 @@ class Execution:
             with tracing.span(self._client, "process", job["queue"], [job]), Chain("attempt") as outer:
                 outer.enter([sentry.middleware] if sentry.is_active() else [], self.context)
                 result, raised = yield from self._run_with_middleware(loop)
+                if raised is not None and (release := (yield from self.context._postpone_refused_input())):
+                    self.settlement = release
+                    return
                 if self.context._steps:
                     self._blame = yield from self.context._steps.conclude(raised)
                 self._settle(result, raised)
@@ -191,9 +209,7 @@ class Execution:
             self._duration = now() - started
             running.reset(token)
 
-    def _run_with_middleware(
-        self, loop: asyncio.AbstractEventLoop | None
-    ) -> Operation[tuple[object, BaseException | None]]:
+    def _run_with_middleware(self, loop: Loop) -> Operation[tuple[object, BaseException | None]]:
         """Returns the result or the exception, because a generator cannot pass a StopIteration on."""
         context = self.context
         try:
@@ -241,10 +257,6 @@ def _snooze_in(error: BaseException) -> SnoozeError | None:
     # Any other error is not read here, because its own attributes can raise.
     outcome = chosen_outcome(error) if issubclass(type(error), SnoozeError | BaseExceptionGroup) else None
     return outcome if isinstance(outcome, SnoozeError) else None
-
-
-def _arguments_of(payload: object) -> object:
-    return [payload.get("args"), payload.get("kwargs")] if isinstance(payload, dict) else payload
 
 
 def _drop_tracebacks(error: BaseException | None) -> None:

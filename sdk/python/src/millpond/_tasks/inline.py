@@ -2,19 +2,43 @@
 
 import asyncio
 import contextvars
+import os
+import threading
+import weakref
 from collections.abc import Iterable
 from concurrent.futures import ThreadPoolExecutor
 from copy import deepcopy
 from dataclasses import dataclass
 
 from .._batch import JobBatch
-from .._context import describe, running, task_logger, task_name
+from .._context import describe, running, task_logger
 from .._events import Announcement
 from .._operation import Operation, Sleep
 from .._options import parse_duration
 from .._records import Wire, read_job
 from .execution import Execution, settle_request
 from .registry import Registry
+
+_local = threading.local()
+
+
+def thread_runner() -> asyncio.Runner:
+    """A thread's tasks share one loop, as in a worker, because a pool or a lock is bound to the first that uses it."""
+    pid = os.getpid()
+    runners: dict[int, asyncio.Runner] = vars(_local).setdefault("runners", {})
+    if pid not in runners:
+        runners[pid] = asyncio.Runner(loop_factory=asyncio.new_event_loop)
+        weakref.finalize(runners[pid], _close, runners[pid].get_loop(), pid)
+    return runners[pid]
+
+
+def _close(loop: asyncio.AbstractEventLoop, pid: int) -> None:
+    """`Runner.close` would start a thread, which fails at the exit. A forked process shares its parent's selector."""
+    if os.getpid() == pid and not loop.is_running() and not asyncio._get_running_loop():
+        for task in asyncio.all_tasks(loop):
+            task.cancel()
+        loop.run_until_complete(loop.shutdown_asyncgens())
+        loop.close()
 
 
 @dataclass
@@ -26,7 +50,7 @@ class RunHere:
     def run(self) -> None:
         context = contextvars.copy_context()
         if not asyncio._get_running_loop():
-            return context.run(self.work.run)
+            return context.run(self.work.run, thread_runner())
         # The caller blocks its loop, and a thread cannot run a second one.
         with ThreadPoolExecutor(1) as thread:
             thread.submit(context.run, self.work.run).result()
@@ -64,7 +88,7 @@ def run_inline(registry: Registry, paths: Iterable[str]) -> Operation[None]:
         elif (steps := registry.client.inline_steps.get(job["id"])) and steps.suspended_attempt is not None:
             count, steps.suspended_attempt = steps.suspended_attempt, None
             yield from _resume(registry, job, count)
-        elif (sender := running.get(None)) and sender.task == task_name(job) and _is_delayed(job):
+        elif (sender := running.get(None)) and sender.task == registry.task_of(job) and _is_delayed(job):
             task_logger().warning("%s does not run inline: a task that schedules itself would never end", describe(job))
         else:
             # A failed job that is retried gets one more attempt.

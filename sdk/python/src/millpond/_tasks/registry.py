@@ -4,18 +4,21 @@ import functools
 import inspect
 import itertools
 import weakref
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from contextlib import AbstractAsyncContextManager
 from dataclasses import dataclass, field
 from typing import Any, NamedTuple
 
 from .._client import Client
-from .._context import current_job, task_name
+from .._context import current_job
+from .._declarations import TASKS_PER_QUEUE, Declared, QueueDeclaration, declarable
 from .._errors import TerminalError, UnknownTaskError, invalid_field
-from .._records import Job, Wire, read_job
+from .._queue_task import QueueTask
+from .._records import Job, Wire, read_job, task_name
 from .._send import PreparedJob
-from .._task import Task
+from .._task import Task, default_name
 from .discovery import import_task_modules
+from .plan import Plan
 from .rules import DEFAULT_RULES, TaskRules
 
 registries: "weakref.WeakValueDictionary[int, Registry]" = weakref.WeakValueDictionary()
@@ -30,7 +33,9 @@ def read_payload(data: object) -> tuple[str, list[Any], dict[str, Any]]:
         if isinstance(name, str) and isinstance(args, list) and isinstance(kwargs, dict):
             return name, args, kwargs
     expected = '{"task": NAME, "args": [...], "kwargs": {...}}'
-    raise TerminalError(f"the payload is not of the form {expected}; @app.handler takes other payloads")
+    raise TerminalError(
+        f"the payload is not of the form {expected}; @app.queue_task or @app.handler takes other payloads"
+    )
 
 
 class Runner(NamedTuple):
@@ -52,6 +57,12 @@ class Registry:
     schedules: dict[tuple[str, str], Wire] = field(default_factory=dict)
     """The body of each `:schedule` request, by queue and key."""
     lifespans: list[Callable[[], AbstractAsyncContextManager[object]]] = field(default_factory=list)
+    queue_tasks: dict[str, QueueTask[..., Any, Any]] = field(default_factory=dict)
+    """Those that have a function."""
+    senders: dict[str, Task[..., Any, Any]] = field(default_factory=dict)
+    """Every task and stub, under the name with which a step stores its handles."""
+    task_finder: Callable[[], dict[str, dict[str, Wire]]] = dict
+    """Returns what the tasks of the `rule_finders` declare, by queue and name."""
 
     def __post_init__(self) -> None:
         registries[next(_numbers)] = self
@@ -60,15 +71,32 @@ class Registry:
     def queues(self) -> list[str]:
         """The queues that a worker takes jobs from by default."""
         scheduled = (queue for queue, _ in self.schedules)
-        return sorted({*self.handlers, *(task.queue for task in self.tasks.values()), *scheduled})
+        return sorted({*self.handlers, *self.queue_tasks, *(task.queue for task in self.tasks.values()), *scheduled})
 
     def add_task(self, task: Task[..., Any, Any]) -> None:
-        if task.queue in self.handlers:
-            raise invalid_field("queue", task.queue, "a queue without a handler")
+        if task.queue in self.handlers or task.queue in self.client.queue_task_options:
+            raise invalid_field("queue", task.queue, "a queue without a handler or a queue task")
         # A module registers its tasks twice if it is reloaded, or is both run as a script and imported.
         if (other := self.tasks.get(task.name)) and not _is_same_definition(other.function, task.function):
             raise invalid_field("name", task.name, "a name that no other task has")
         self.tasks[task.name] = task
+        self.senders[task.name] = task
+        self.client.task_options.setdefault(task.queue, {})[task.name] = declarable(task._options)
+
+    def add_queue_task(self, task: QueueTask[..., Any, Any]) -> None:
+        other = self.queue_tasks.get(task.name)
+        if task.name in self.queues and not (other and _is_same_definition(other.function, task.function)):
+            raise invalid_field("name", task.name, "the name of a queue without another task or a handler")
+        self.queue_tasks[task.name] = task
+        self.senders[f"queue task {task.name}"] = task
+        self.client.queue_task_options[task.name] = task._declared
+
+    def add_stub(self, stub: QueueTask[..., Any, Any]) -> None:
+        if stub.name in self.client.task_options or stub.name in self.rule_finders:
+            raise invalid_field("name", stub.name, "the name of a queue without other tasks")
+        self.senders[f"stub {stub.name}"] = stub
+        if stub.name not in self.queue_tasks:
+            self.client.queue_task_options[stub.name] = stub._declared
 
     def add_handler(self, queue: str, handler: Callable[[Job], object]) -> None:
         if queue in self.queues and not _is_same_definition(self.handlers.get(queue), handler):
@@ -76,7 +104,9 @@ class Registry:
         self.handlers[queue] = handler
 
     def add_schedule(self, job: PreparedJob[Any], fields: Wire) -> None:
-        schedule = {"key": job.fields["data"]["task"], "job": job.fields} | fields
+        if job._task is None and job.queue not in self.queue_tasks:
+            raise invalid_field("the periodic task", job.queue, "a task with a function, not a stub")
+        schedule: Wire = {"key": job._task or job.queue, "job": job.fields} | fields
         if self.schedules.setdefault((job.queue, schedule["key"]), schedule) != schedule:
             raise invalid_field("key", schedule["key"], "a different key for each schedule of a queue")
 
@@ -84,10 +114,61 @@ class Registry:
         while self.undiscovered:
             import_task_modules(self.undiscovered.pop(0))
 
+    def plan(self, selected: Sequence[str]) -> Plan:
+        """Takes the queues of `--queues`, if any."""
+        queues = list(dict.fromkeys(selected)) or self.queues
+        filters = {name: self.fetch_options.get(name, {}) | task._filters for name, task in self.queue_tasks.items()}
+        return {
+            "queues": queues,
+            "default_queues": self.queues,
+            "undeclared": sorted({*queues} - {*self.queues, *self.client.queue_options}),
+            "fetch_options": self.fetch_options | filters,
+            "with_metadata": list(self.handlers),
+            "concurrency": {name: task._concurrency for name, task in self.queue_tasks.items() if task._concurrency},
+            "schedules": [{"queue": queue} | schedule for (queue, _), schedule in self.schedules.items()],
+            "declarations": self.declared(queues, also=list(self.client.queue_options)),
+        }
+
+    def declared(self, worked: Sequence[str], also: Sequence[str] = ()) -> Declared:
+        """Returns what a worker of these queues declares. It applies the queues in `also` without working them."""
+        client = self.client
+        own = {*worked, *self.queues}
+        tasks = client.task_options | self.task_finder()
+        queues = {name: client.declaration(name) for name in (*client.queue_options, *client.queue_task_options)}
+        # Declaring no options for another program's queue would remove that program's.
+        applied = list(dict.fromkeys([*(name for name in also if name in own or client.queue_options[name]), *worked]))
+        for name in applied:
+            queues[name] = self._declaration(name, tasks, is_own=name in own)
+        return {"queues": queues, "applied": applied}
+
+    def _declaration(self, queue: str, tasks: dict[str, dict[str, Wire]], *, is_own: bool) -> QueueDeclaration:
+        client = self.client
+        declaration = client.declaration(queue)
+        if queue in self.queue_tasks:
+            return declaration
+        if queue in client.queue_task_options:
+            # A stub's options are only for creating the queue.
+            declaration = {"options": client.queue_options[queue]} if queue in client.queue_options else {}
+        if not is_own:
+            return declaration | {"keep_defaults": True, "defaults": {}}
+        if (handler := self.handlers.get(queue)) and queue not in self.rule_finders:
+            name = default_name(handler if hasattr(handler, "__qualname__") else type(handler))
+            return declaration | {"keep_defaults": True, "tasks": {name: {}}}
+        # A queue that only `using` names can hold any task.
+        named = tasks.get(queue) or {name: options for each in tasks.values() for name, options in each.items()}
+        with_options_first = sorted(named.items(), key=lambda item: not item[1])
+        return declaration | {"tasks": dict(with_options_first[:TASKS_PER_QUEUE])}
+
+    def task_of(self, job: Wire) -> str | None:
+        return job["queue"] if job["queue"] in self.queue_tasks else task_name(job)
+
     def can_run(self, job: Wire) -> bool:
-        return job["queue"] in self.handlers or task_name(job) in self.tasks
+        return job["queue"] in self.handlers or job["queue"] in self.queue_tasks or task_name(job) in self.tasks
 
     def resolve(self, job: Wire) -> Runner:
+        if owner := self.queue_tasks.get(job["queue"]):
+            call = functools.partial(_call_with_input, owner)
+            return Runner(call, inspect.iscoroutinefunction(owner.function), owner._rules)
         if handler := self.handlers.get(job["queue"]):
             find_rules = self.rule_finders.get(job["queue"])
             rules = find_rules(read_payload(job["data"])[0]) if find_rules else DEFAULT_RULES
@@ -103,6 +184,11 @@ class Registry:
 def _call(task: Task[..., Any, Any], job: Wire) -> object:
     args, kwargs = current_job()._arguments(*read_payload(job["data"]))
     return task.function(*args, **kwargs)
+
+
+def _call_with_input(task: QueueTask[..., Any, Any], job: Wire) -> object:
+    args, _ = current_job()._arguments(task.name, task._arguments_for(job["data"]), {})
+    return task.function(*args)
 
 
 def _is_same_definition(first: Any, second: Any) -> bool:

@@ -6,7 +6,7 @@ from typing import Any, TypeAlias
 from .._errors import RetryAfterError, TaskTimeout, TerminalError, chosen_outcome, invalid_field
 from .._options import JobOptions
 from .._wire.json import encode
-from .._wire.typed import Types
+from .._wire.typed import Types, signature_of
 
 ExceptionTypes: TypeAlias = type[BaseException] | Sequence[type[BaseException]]
 
@@ -40,6 +40,7 @@ class TaskRules:
         *,
         skipped: int = 0,
         normalize: Callable[[object], object] = lambda value: value,
+        is_bare: bool = False,
         typed: bool = False,
         retry_on: ExceptionTypes = BaseException,
         no_retry_on: ExceptionTypes = (),
@@ -47,12 +48,29 @@ class TaskRules:
         signals: Mapping[str, object] | None = None,
     ) -> None:
         self.is_typed = typed
-        self.types = Types(function, typed, skipped, normalize, signals)
+        self.is_bare = is_bare
+        """Whether the payload is the only argument, as in a queue task."""
+        self.types = Types(function, typed, skipped, normalize, signals, is_bare)
+        # A decorator can supply arguments itself, so only its own signature says which calls are valid.
+        self._accepted = signature_of(function, follow_wrapped=False)
+        self._supplied = (None,) * skipped
+        self._last_valid_call: tuple[object, ...] = ()
         self.errors = _exception_types("errors", errors)
         self._retry_on = _exception_types("retry_on", retry_on)
         self._no_retry_on = _exception_types("no_retry_on", no_retry_on)
         self.module = getattr(function, "__module__", None)
         self.retries_timeout = self.retries(TaskTimeout())
+
+    def check_call(self, task: str, args: Sequence[object], kwargs: Mapping[str, object]) -> None:
+        # Binding is slow, and most calls of a task have one shape.
+        shape = (len(args), *kwargs)
+        if shape == self._last_valid_call:
+            return
+        try:
+            self._accepted.bind(*self._supplied, *args, **kwargs)
+        except TypeError as error:
+            raise TypeError(f"{task}: {error}") from None
+        self._last_valid_call = shape
 
     def retries(self, error: BaseException) -> bool:
         is_wanted = isinstance(chosen_outcome(error), RetryAfterError) or _matches(error, self._retry_on)

@@ -3,25 +3,25 @@
 Only the function's annotations choose a type. A payload holds plain JSON, and names none.
 """
 
-import dataclasses
 import functools
 import inspect
 import re
+import sys
 import typing
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
-from datetime import datetime
-from enum import Enum
 from types import NoneType, SimpleNamespace
 from typing import Any
 
 from .._errors import MillpondError, invalid_field
+from .._warnings import warn_once
+from .dumped import differences, with_utc_times, without_defaults, without_unset_nulls
 from .json import copy_json, encode
 
 _PYDANTIC_MIN = (2, 11)
 _RESULT = "return"
 _PLAIN = (Any, int, str, float, bool, "Any", "int", "str", "float", "bool")
-_HANDLE = re.compile(r"\b(JobHandle|JobBatch|TaskResult)\[")
+_HANDLE = re.compile(r"\b(JobHandle|JobBatch|TaskResult)\[|\[millpond\._operation\.Effect\b")
 
 
 def require_pydantic(field: str = "typed", usage: str = "typed=True") -> None:
@@ -33,10 +33,20 @@ def require_pydantic(field: str = "typed", usage: str = "typed=True") -> None:
     raise MillpondError("invalid_field", f"{usage} needs Pydantic: pip install 'pydantic>=2.11'", field=field)
 
 
+def signature_of(function: Callable[..., object], *, follow_wrapped: bool = True) -> inspect.Signature:
+    """Allows an annotation to name a class that is defined later, or imported only for type checkers."""
+    if sys.version_info >= (3, 14):
+        from annotationlib import Format
+
+        return inspect.signature(function, follow_wrapped=follow_wrapped, annotation_format=Format.FORWARDREF)
+    return inspect.signature(function, follow_wrapped=follow_wrapped)
+
+
 class Types:
     """The conversions of one function. Unless it is `typed`, and where it has no annotation, values must be JSON."""
 
     _signals: Mapping[str, object] | None = None
+    _is_portable = False
 
     def __init__(
         self,
@@ -45,13 +55,17 @@ class Types:
         skipped: int,
         normalize: Callable[[object], object],
         signals: Mapping[str, object] | None = None,
+        is_portable: bool = False,
     ) -> None:
-        """`skipped` counts the leading parameters that the caller does not pass. `normalize` prepares untyped values."""
+        """`skipped` counts the leading parameters that the caller does not pass. `normalize` prepares untyped values.
+
+        `is_portable` writes JSON for a reader in another language.
+        """
         if not isinstance(typed, bool):
             raise invalid_field("typed", typed, "True or False")
         if typed:
             require_pydantic()
-        signature = inspect.signature(function)
+        signature = signature_of(function)
         parameters = list(signature.parameters.values())[skipped:]
         self._signature = signature.replace(parameters=parameters)
         self._positional = [each.name for each in parameters if each.kind <= each.POSITIONAL_OR_KEYWORD]
@@ -67,6 +81,7 @@ class Types:
         self._globals = getattr(inspect.unwrap(function), "__globals__", {})
         self._adapters: dict[str, Any] = {}
         self._normalize = normalize
+        self._is_portable = is_portable
         if signals is not None:
             self._signals = _checked_signals(signals)
 
@@ -91,7 +106,7 @@ class Types:
         try:
             plain = copy_json("data", data)
         except MillpondError:
-            return _returning(hint)._dump(_RESULT, "data", data)
+            return _returning(hint, self._is_portable)._dump(_RESULT, "data", data)
         load_as("data", hint)(plain)
         return plain
 
@@ -144,16 +159,33 @@ class Types:
             return copy_json(field, self._normalize(value), repair=parameter == _RESULT)
         with _naming(field, value):
             value = adapter.validate_python(value, by_name=True)
-            whole = copy_json(field, adapter.dump_python(value, mode="json", round_trip=True, by_alias=False))
-            if parameter != _RESULT and (sparse := _without_defaults(value, whole)) != whole:
-                # A union can need a default to tell its members apart.
-                with suppress(ValueError):
-                    if not any(_differences(field, value, adapter.validate_json(encode(sparse), by_name=True))):
-                        return sparse
-            # A SecretStr would arrive as asterisks, and a datetime in a `dict[str, Any]` as a string.
-            for path, part in _differences(field, value, adapter.validate_json(encode(whole), by_name=True)):
-                raise invalid_field(path, type(part), "a value that its annotation restores from JSON")
-        return whole
+            try:
+                dumped = self._restorable(parameter, field, value, by_alias=self._is_portable or None)
+            except (ValueError, MillpondError):
+                dumped = self._restorable(parameter, field, value, by_alias=False)
+                warn_once(
+                    f"a {type(value).__name__} is written with its field names, because it cannot load its own aliases; "
+                    "use alias instead of serialization_alias"
+                )
+        return dumped
+
+    def _restorable(self, parameter: str, field: str, value: object, *, by_alias: bool | None) -> object:
+        """Returns JSON from which the annotation restores the value. A `by_alias` of None follows each model."""
+        adapter = self._adapter(parameter)
+        whole = copy_json(field, adapter.dump_python(value, mode="json", round_trip=True, by_alias=by_alias))
+        if self._is_portable:
+            sparse = without_unset_nulls(value, whole)
+        else:
+            sparse = whole if parameter == _RESULT else without_defaults(value, whole)
+        if sparse != whole:
+            # A union can need a default to tell its members apart.
+            with suppress(ValueError):
+                if not any(differences(field, value, adapter.validate_json(encode(sparse), by_name=True))):
+                    return without_unset_nulls(value, with_utc_times(value, whole)) if self._is_portable else sparse
+        # A SecretStr would arrive as asterisks, and a datetime in a `dict[str, Any]` as a string.
+        for path, part in differences(field, value, adapter.validate_json(encode(whole), by_name=True)):
+            raise invalid_field(path, type(part), "a value that its annotation restores from JSON")
+        return with_utc_times(value, whole) if self._is_portable else whole
 
     def load(self, parameter: str, field: str, value: object) -> object:
         if not (adapter := self._adapter(parameter)):
@@ -197,9 +229,15 @@ def result_types(function: Callable[..., object], typed: bool, stated: object = 
         return _returning(stated)
     while isinstance(function, functools.partial):
         function = function.func
-    if not typed or _RESULT not in getattr(inspect.unwrap(function), "__annotations__", ()):
-        return _UNTYPED
-    types = Types(function, True, 0, lambda value: value)
+    # Since Python 3.14, reading the annotations evaluates them all.
+    with suppress(NameError):
+        if not typed or _RESULT not in getattr(inspect.unwrap(function), "__annotations__", ()):
+            return _UNTYPED
+    return _annotated_result(function, False)
+
+
+def _annotated_result(function: Callable[..., object], is_portable: bool) -> Types:
+    types = Types(function, True, 0, lambda value: value, None, is_portable)
     # Steps store the handles that a send returns in their own way.
     if _HANDLE.search(str(types._annotations.get(_RESULT))):
         return _UNTYPED
@@ -207,11 +245,11 @@ def result_types(function: Callable[..., object], typed: bool, stated: object = 
     return types
 
 
-def _returning(hint: object) -> Types:
+def _returning(hint: object, is_portable: bool = False) -> Types:
     def function() -> None: ...
 
     function.__annotations__ = {_RESULT: hint}
-    return result_types(function, True)
+    return _annotated_result(function, is_portable)
 
 
 def _checked_signals(signals: object) -> dict[str, object]:
@@ -252,48 +290,3 @@ def _naming(field: str, value: object) -> Iterator[None]:
         raise invalid_field(path, first["input"], f"its annotated type: {first['msg']}") from None
     except ValueError as error:
         raise invalid_field(field, value, f"a value that can be written as JSON: {error}") from None
-
-
-def _without_defaults(value: Any, dumped: object) -> object:
-    """Leaves out unset fields, so that a partial update stays partial. A factory could later return another value."""
-    if isinstance(dumped, dict) and (fields := getattr(type(value), "model_fields", None)):
-        constant = {name for name, field in fields.items() if field.default_factory in (None, list, dict, set)}
-        unset = constant - value.model_fields_set
-        return {
-            name: _without_defaults(vars(value).get(name), item) for name, item in dumped.items() if name not in unset
-        }
-    if isinstance(dumped, dict) and isinstance(value, dict) and len(dumped) == len(value):
-        return dict(zip(dumped, map(_without_defaults, value.values(), dumped.values()), strict=True))
-    if isinstance(dumped, list) and isinstance(value, list | tuple) and len(dumped) == len(value):
-        return list(map(_without_defaults, value, dumped))
-    return dumped
-
-
-def _field_names(value: Any) -> list[str] | None:
-    if dataclasses.is_dataclass(type(value)):
-        return [each.name for each in dataclasses.fields(value) if each.init]
-    return [*type(value).model_fields, *(value.model_extra or ())] if hasattr(type(value), "model_fields") else None
-
-
-def _differences(path: str, sent: object, arriving: object) -> Iterator[tuple[str, object]]:
-    """Yields the parts that would change. A tuple may arrive as a list, and a subclass as its base."""
-    if (names := _field_names(arriving)) is not None and isinstance(sent, type(arriving)):
-        for name in names:
-            yield from _differences(f"{path}.{name}", getattr(sent, name, None), getattr(arriving, name))
-    elif isinstance(sent, dict) and isinstance(arriving, dict) and sent.keys() == arriving.keys():
-        for key in sent:
-            yield from _differences(f"{path}.{key}", sent[key], arriving[key])
-    elif isinstance(sent, list | tuple) and isinstance(arriving, list | tuple) and len(sent) == len(arriving):
-        for index, item in enumerate(sent):
-            yield from _differences(f"{path}.{index}", item, arriving[index])
-    elif not _is_same(sent, arriving):
-        yield path, sent
-
-
-def _is_same(sent: object, arriving: object) -> bool:
-    """A time zone may arrive as its offset, and an enum as its value, which `use_enum_values` asks for."""
-    if isinstance(sent, Enum):
-        return arriving in (sent, sent.value)
-    if isinstance(sent, datetime) and isinstance(arriving, datetime):
-        return sent.isoformat() == arriving.isoformat()
-    return sent == arriving or (type(sent) is type(arriving) and type(sent).__eq__ is object.__eq__)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import dataclasses
+import functools
 import importlib
 import inspect
 import os
@@ -23,15 +24,18 @@ from django.utils import timezone
 from django.utils.module_loading import autodiscover_modules
 
 from .._app import Millpond
-from .._client import QUEUE_DEFAULTS, Hooks
+from .._attached.roles import settings_for_role
+from .._client import DEFAULT_SCHEMA, Hooks
 from .._context import cancellable, current_job
+from .._declarations import declarable
 from .._errors import JobSuspended, MillpondError, SnoozeError, TerminalError, UnknownTaskError, chosen_outcome
 from .._operation import run
 from .._options import Duration, ScheduleOptions, given, schedule_fields
-from .._records import Job
+from .._queue_setup import QUEUE_DEFAULTS
+from .._records import Job, Wire
 from .._send import PreparedJob, Sender
 from .._steps.store import InlineSteps
-from .._wire.names import new_id
+from .._wire.names import check_id, new_id
 from .._wire.stored_error import stored_error
 from ._api import (
     BaseTaskBackend,
@@ -44,7 +48,7 @@ from ._api import (
     task_backends,
 )
 from ._results import find_task, task_error, task_result, update
-from ._task import MillpondTask, options_of, rules_of
+from ._task import MillpondTask, defined_tasks, options_of, rules_of
 
 P = ParamSpec("P")
 R = TypeVar("R")
@@ -145,7 +149,8 @@ class MillpondBackend(BaseTaskBackend):
                 raise
             self.import_tasks()
             try:
-                result = task_result(job, self.alias)
+                # The handle may have led to the job that took this one's place.
+                result = task_result(dataclasses.replace(job, id=check_id(result_id)), self.alias)
             except (TerminalError, UnknownTaskError) as error:
                 raise TaskResultDoesNotExist(f"{result_id}: {error}") from None
             if result.status == TaskResultStatus.SUCCESSFUL:
@@ -204,11 +209,18 @@ class MillpondBackend(BaseTaskBackend):
             app.declare_queue(queue, **self.options.get("queue_options", {}).get(queue, {}))
             app.handler(queue)(self._run)
             app._registry.rule_finders[queue] = lambda path: rules_of(find_task(path), self.options)
+        app._registry.task_finder = self._declared_tasks
         app._client.hooks = _hooks.setdefault(self.alias, app._client.hooks)
         # Django's API promises no retries, so tasks that were written for it need not be safe to repeat.
         app._client.queue_defaults["retry_limit"] = 0
         if "database" in options and (connection := self._shared_connection()) is not None:
             _close_with_test_database(app, type(connection.creation))
+            role = connection.settings_dict["OPTIONS"].get("assume_role")
+            if role and not self._names_a_store() and (server := app._client.own.attached):
+                target = options["database"], options.get("database_schema") or DEFAULT_SCHEMA
+                server.choose_settings_with(
+                    functools.partial(settings_for_role, connection.Database.__name__, *target, role)
+                )
         return app
 
     def _prepare(self, task: Task[..., Any], args: tuple[object, ...], kwargs: dict[str, object]) -> PreparedJob[Any]:
@@ -220,13 +232,25 @@ class MillpondBackend(BaseTaskBackend):
         start_at = task.run_after
         if start_at and timezone.is_naive(start_at):
             start_at = timezone.make_aware(start_at)
-        fields, rule_options = options_of(task)
-        queue_options = self.app._client.queue_options.get(task.queue_name, {})
-        # Either would have no effect without retries.
-        if rule_options.keys() & {"retry_on", "no_retry_on"} and "retry_limit" not in queue_options:
-            fields = {"retry_limit": QUEUE_DEFAULTS["retry_limit"]} | fields
-        fields = fields | given(priority=int(task.priority), start_at=start_at) | {"data": payload}
+        fields = self._job_options(task) | given(priority=int(task.priority), start_at=start_at) | {"data": payload}
+        self.app._client.shared_keys.note_job(task.queue_name, task.module_path, fields.get("dedup_key"))
         return PreparedJob(task.queue_name, fields, types if types.serves_handles else None, task.module_path)
+
+    def _job_options(self, task: Task[..., Any]) -> Wire:
+        fields, rule_options = options_of(task)
+        # Either would have no effect without retries.
+        needs_retries = rule_options.keys() & {"retry_on", "no_retry_on"}
+        if needs_retries and "retry_limit" not in self.app._client.queue_options.get(task.queue_name, {}):
+            return {"retry_limit": QUEUE_DEFAULTS["retry_limit"]} | fields
+        return fields
+
+    def _declared_tasks(self) -> dict[str, dict[str, Wire]]:
+        queues: dict[str, dict[str, Wire]] = {}
+        for name, task in defined_tasks.copy().items():
+            if task.backend == self.alias:
+                options = declarable(self._job_options(task)) | given(priority=int(task.priority) or None)
+                queues.setdefault(task.queue_name, {})[name] = options
+        return queues
 
     def _run(self, job: Job) -> object:
         if job.retry_count:
@@ -248,6 +272,8 @@ class MillpondBackend(BaseTaskBackend):
             value = rules.types.load_result(rules.output(value))
         except BaseException as error:
             if isinstance(error, JobSuspended) or isinstance(chosen_outcome(error), SnoozeError):
+                raise
+            if run(current_job()._postpone_refused_input()):
                 raise
             stored = stored_error(error)
             result.errors.append(task_error(stored["name"], stored["stack"]))

@@ -17,6 +17,8 @@ Function = TypeVar("Function", bound=Callable[..., object])
 
 _ATTRIBUTE = "millpond_options"
 _rules: dict[tuple[object, ...], TaskRules] = {}
+defined_tasks: dict[str, MillpondTask] = {}
+"""By name, as their decorators have created them."""
 
 
 def task_options(**options: Unpack[TaskOptions]) -> Callable[[Function], Function]:
@@ -53,6 +55,7 @@ class MillpondTask(Task):  # type: ignore[type-arg]
         if is_new:
             # Refuses a bad option at the definition.
             rules_of(self, self.get_backend().options)
+            defined_tasks[self.module_path] = self
 
     def using(self, **options: Any) -> MillpondTask:
         standard = {name: options.pop(name, None) for name in ("priority", "queue_name", "run_after", "backend")}

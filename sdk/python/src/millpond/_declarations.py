@@ -1,0 +1,176 @@
+"""Sends the options of queues and tasks to the server, which weighs them against its defaults and an operator's."""
+
+import re
+from collections.abc import Iterable
+from contextlib import suppress
+from typing import TypedDict
+
+from ._errors import MillpondError
+from ._http.connection import Connection
+from ._operation import Operation
+from ._options import JobSettings, given
+from ._queue_setup import change_queue, create_queue
+from ._records import Wire
+from ._wire.names import check_name
+
+RENEW_INTERVAL = 10.0
+TASKS_PER_QUEUE = 2000
+
+_QUEUES_PER_REQUEST = 1000
+_PLAIN_QUEUE_RETRY_LIMIT = 2
+_TASK_NAME_BYTES_MAX = 255
+_DECLARABLE = {*JobSettings.__annotations__, "priority"}
+
+
+class QueueDeclaration(TypedDict, total=False):
+    options: Wire
+    tasks: dict[str, Wire]
+    keep_defaults: bool
+    defaults: Wire
+    """The application's replacements for the server's task defaults, such as Django's."""
+
+
+class Declared(TypedDict):
+    """Plain JSON, so that a process without the application can send it."""
+
+    queues: dict[str, QueueDeclaration]
+    applied: list[str]
+    """The queues that a worker changes. It only creates the others."""
+
+
+def linked_queues(options: Wire) -> list[str]:
+    """Returns the queues that receive copies of jobs with these options."""
+    return [check_name(name, options[name]) for name in ("dead_letter", "on_complete") if options.get(name)]
+
+
+def declarable(options: Wire) -> Wire:
+    """Leaves out the job options that describe one send, such as keys and delays."""
+    return {name: value for name, value in options.items() if name in _DECLARABLE}
+
+
+class Declarations:
+    def __init__(self, server: Connection, declared: Declared) -> None:
+        self._server = server
+        self._queues = declared["queues"]
+        self._applied = declared["applied"]
+
+    def ensure(self, names: Iterable[str], deadline: float | None = None) -> Operation[None]:
+        """Creates those queues that are missing, and changes no other."""
+        queues = self._with_linked(names, set())
+        results = yield from self._declare("ensure", queues, None, deadline)
+        if results is None:
+            yield from self._set_up_older_server(queues, [], deadline)
+        else:
+            yield from self._annotate(result["queue"] for result in results if result["created"])
+
+    def apply(self, worker_id: str | None) -> Operation[list[str]]:
+        """Returns the server's warnings."""
+        queues = self._with_linked(self._applied, set())
+        yield from self.ensure(name for name in queues if name not in self._applied)
+        chosen = yield from self._chosen_retry_limits()
+        results = yield from self._declare("apply", self._applied, worker_id)
+        if results is None:
+            yield from self._set_up_older_server(queues, self._applied)
+            return []
+        for name, limit in chosen.items():
+            yield from change_queue(self._server, name, {"retry_limit": limit})
+        yield from self._annotate(self._applied)
+        return _warnings(results)
+
+    def renew(self, worker_id: str) -> Operation[list[str]]:
+        """Replaces what workers that have since stopped have declared."""
+        with suppress(MillpondError):
+            return _warnings((yield from self._declare("renew", self._applied, worker_id)) or [])
+        return []
+
+    def _declare(
+        self, mode: str, names: list[str], worker_id: str | None, deadline: float | None = None
+    ) -> Operation[list[Wire] | None]:
+        """Returns None if the route is missing. That is not remembered, because a proxy's 404 can pass."""
+        results: list[Wire] = []
+        for start in range(0, len(names), _QUEUES_PER_REQUEST):
+            page = names[start : start + _QUEUES_PER_REQUEST]
+            body = given(mode=mode, worker_id=worker_id) | {"queues": list(map(self._entry, page))}
+            try:
+                response = yield from self._server.request(
+                    "POST", "/jobs:declare", body, idempotent=True, deadline=deadline, retry=mode != "renew"
+                )
+            except MillpondError as error:
+                if error.status in (404, 405) and error.code != "environment_not_found":
+                    return None
+                _name_queue(error, "create" if mode == "ensure" else "declare", page)
+                raise
+            results += response["results"]
+        return results
+
+    def _chosen_retry_limits(self) -> Operation[dict[str, int]]:
+        """Django's default is sent as an option, so a queue's first declaration would discard an operator's value."""
+        chosen = {}
+        for name in self._applied:
+            default = self._queues[name].get("defaults", {}).get("retry_limit")
+            if default is None or "retry_limit" in self._options(name):
+                continue
+            try:
+                queue = yield from self._server.request("GET", f"/jobQueues/{name}")
+            except MillpondError as error:
+                if error.code != "queue_not_found":
+                    raise
+                continue
+            limit = queue["spec"]["retry_limit"]
+            if "declaration" not in queue and limit not in (default, _PLAIN_QUEUE_RETRY_LIMIT):
+                chosen[name] = limit
+        return chosen
+
+    def _entry(self, name: str) -> Wire:
+        entry: Wire = {"queue": name, **self._queues.get(name, {})}
+        defaults = entry.pop("defaults", {})
+        if defaults or "options" in entry:
+            entry["options"] = defaults | self._options(name, without="annotations")
+        if tasks := entry.get("tasks"):
+            # The server refuses other names. Such a task's own sends still carry its options.
+            names = (task for task in tasks if task.isprintable() and len(task.encode()) <= _TASK_NAME_BYTES_MAX)
+            entry["tasks"] = {task: tasks[task] for task in names}
+        return entry
+
+    def _options(self, name: str, without: str = "") -> Wire:
+        return {key: value for key, value in self._queues.get(name, {}).get("options", {}).items() if key != without}
+
+    def _with_linked(self, names: Iterable[str], seen: set[str]) -> list[str]:
+        """Puts the queues that each one refers to before it."""
+        ordered: list[str] = []
+        for name in names:
+            if name not in seen:
+                seen.add(name)
+                referrers = [self._options(name), *self._queues.get(name, {}).get("tasks", {}).values()]
+                ordered += self._with_linked((linked for each in referrers for linked in linked_queues(each)), seen)
+                ordered.append(name)
+        return ordered
+
+    def _annotate(self, names: Iterable[str]) -> Operation[None]:
+        for name in names:
+            if "annotations" in (options := self._options(name)):
+                yield from change_queue(self._server, name, {"annotations": options["annotations"]})
+
+    def _set_up_older_server(
+        self, names: list[str], changed: list[str], deadline: float | None = None
+    ) -> Operation[None]:
+        for name in names:
+            options = self._options(name, without="priority")
+            defaults = self._queues.get(name, {}).get("defaults", {})
+            created = yield from create_queue(self._server, name, defaults | options, deadline)
+            if not created and name in changed:
+                yield from change_queue(self._server, name, options)
+
+
+def _warnings(results: list[Wire]) -> list[str]:
+    return [warning for result in results for warning in result.get("warnings", [])]
+
+
+def _name_queue(error: MillpondError, verb: str, names: list[str]) -> None:
+    """Replaces a queue's position in the request with its name."""
+    if error.field and (place := re.match(r"queues\[(\d+)\]\.(?:options\.)?", error.field)):
+        names = [names[int(place[1])]]
+        error.field = error.field.removeprefix(place[0])
+        error.message = error.message.replace(place[0], "")
+    subject = f"queue {names[0]}" if len(names) == 1 else "queues"
+    error.message = f"cannot {verb} the job {subject}: {error}"

@@ -1,0 +1,116 @@
+"""A task with its own queue, whose payload is the bare input. It is the counterpart of a TypeScript task."""
+
+from collections.abc import Callable
+from typing import Any, NoReturn, ParamSpec, Required, TypeVar
+
+from ._client import Client
+from ._errors import MillpondError, invalid_field
+from ._options import Duration, GroupLimit, JobOptions, JobQueueOptions, ScheduleOptions, to_wire
+from ._records import Wire
+from ._send import PreparedJob
+from ._task import Task
+from ._tasks.rules import TaskOptions, take_rule_options
+from ._wire.names import check_name
+from ._wire.typed import signature_of
+
+P = ParamSpec("P")
+R = TypeVar("R")
+C = TypeVar("C")
+
+ABSENT: Any = object()
+
+_CONCURRENCY_MAX = 10_000
+_FILTERS = ("group_limit", "min_priority", "max_priority", "ignore_groups")
+
+
+class StubOptions(TaskOptions, JobQueueOptions, total=False):
+    """The options of a task's jobs and of its queue."""
+
+
+class TaskSchedule(ScheduleOptions, total=False):
+    expression: Required[str | Duration]
+    input: object
+
+
+class QueueTaskOptions(StubOptions, total=False):
+    schedule: str | Duration | TaskSchedule
+    """Cron, an RRULE or an interval, or a dict with that `expression`. Default: none."""
+    concurrency: int
+    """The most of its jobs that one worker runs at once, from 1 to 10,000. Default: as many as it has slots."""
+    group_limit: int | GroupLimit
+    """The most active jobs of one group, across all workers."""
+    min_priority: int
+    """This and the next two select the jobs that a worker takes. Default: all."""
+    max_priority: int
+    ignore_groups: list[str]
+
+
+class QueueTask(Task[P, R, C]):
+    """A function of at most one input, or the stub of one that another program runs."""
+
+    def __init__(self, client: Client, function: Callable[P, C], name: str, options: Wire, known: type) -> None:
+        signature = signature_of(function)
+        parameters = list(signature.parameters.values())
+        if len(parameters) > 1 or any(each.kind > each.POSITIONAL_OR_KEYWORD for each in parameters):
+            raise invalid_field("the task", function, "a function with one positional parameter, or none")
+        hints = [signature.return_annotation, *(each.annotation for each in parameters)]
+        has_types = any(hint not in (signature.empty, None, "None", Any) for hint in hints)
+        rules = {"typed": has_types, "is_bare": True} | take_rule_options(options)
+        fields = to_wire(options, known)
+        job = _select(fields, *JobOptions.__annotations__)
+        super().__init__(client, function, check_name("name", name), name, job, rules)
+        self._input = parameters[0] if parameters else None
+        self._declared = _select(fields, *JobQueueOptions.__annotations__, "priority")
+        self._filters = _select(fields, *_FILTERS)
+        self._concurrency = limit = fields.get("concurrency")
+        if limit is not None and (type(limit) is not int or not 1 <= limit <= _CONCURRENCY_MAX):
+            raise invalid_field("concurrency", limit, f"an integer from 1 to {_CONCURRENCY_MAX}")
+
+    def _arguments_for(self, data: object) -> list[object]:
+        """JSON cannot tell a missing input from null, so that selects the parameter's default."""
+        if self._input is None or (data is None and self._input.default is not self._input.empty):
+            return []
+        return [data]
+
+    def _prepare(self, args: tuple[object, ...], kwargs: dict[str, object]) -> PreparedJob[R]:
+        if self.queue != self.name:
+            raise invalid_field("queue", self.queue, f"{self.name!r}, because a queue task has its own")
+        self._rules.check_call(self.name, args, kwargs)
+        types = self._rules.types
+        payload = types.payload(self.name, [*args, *kwargs.values()], {})
+        fields = self._options | {"data": next(iter(payload["args"]), None)}
+        return PreparedJob(self.queue, fields, types if types.serves_handles else None)
+
+
+class Decorator:
+    """A call without a function or a type looks like a stub of TypeScript, so this explains the difference."""
+
+    def __init__(self, register: Callable[[Any], object]) -> None:
+        self._register = register
+
+    def __call__(self, function: object) -> object:
+        return self._register(function)
+
+    def __getattr__(self, name: str) -> NoReturn:
+        raise AttributeError(
+            f"this queue_task() is a decorator, which has no {name}; for a stub, pass input= or result="
+        )
+
+
+def stub_function(name: str, input_type: object, result_type: object) -> Callable[..., object]:
+    """Returns a function with these annotations, which cannot be called."""
+
+    def without_input() -> object:
+        raise MillpondError("invalid_state", f"the task {name} is a stub, which another program runs: use enqueue()")
+
+    def with_input(input: object) -> object:
+        return without_input()
+
+    function: Callable[..., object] = without_input if input_type is ABSENT or input_type is None else with_input
+    hints = {"input": input_type, "return": result_type}
+    function.__annotations__ = {parameter: hint for parameter, hint in hints.items() if hint is not ABSENT}
+    return function
+
+
+def _select(fields: Wire, *names: str) -> Wire:
+    return {name: value for name, value in fields.items() if name in names}

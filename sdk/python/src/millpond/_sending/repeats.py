@@ -1,0 +1,66 @@
+"""Numbers the equal jobs of a batch, so that they get different IDs, and the same ones when their sender runs again."""
+
+import hashlib
+import json
+import threading
+from uuid import UUID, uuid5
+
+from .._records import Wire
+from .._step_call import running_try
+from .._wire.json import encode
+
+# Leaves half of the server's range for counting.
+_OFFSET_BITS = 52
+_OLDER_SERVER_RANGE = 1 << 32
+
+
+class Repeats:
+    def __init__(self, sender_id: str) -> None:
+        """Takes the ID of the member that adds the jobs, or of the final job of a batch that can be resumed."""
+        self._sender_id = sender_id
+        self._counts: dict[bytes, int] = {}
+        self._lock = threading.Lock()
+
+    def number(self, offered: Wire, sent: Wire, *, needs_id: bool) -> Wire:
+        """Identifies a job as it was `offered`, because middleware can add a value that varies."""
+        if offered.get("id") is not None:
+            return sent
+        # Jobs that are equal for the server must be equal here, or it would drop one as a duplicate.
+        content = json.dumps([offered["queue"], offered.get("data"), _keys(offered)], sort_keys=True)
+        identity = hashlib.blake2b(content.encode(), digest_size=12).digest()
+        repeat = self._next(identity)
+        if needs_id:
+            return sent | {"id": str(uuid5(UUID(self._sender_id), f"{identity.hex()} {repeat}"))}
+        if sent is not offered and (digest := _digest(offered)) != _digest(sent):
+            return sent | {"repeat": repeat, "digest": digest}
+        return sent | {"repeat": repeat}
+
+    def _next(self, identity: bytes) -> int:
+        """A later run skips the steps that are stored, so each step counts on its own, in its own range."""
+        counts = self._counts
+        offset = 0
+        if (step := running_try.get()) and step.job_id == self._sender_id:
+            counts = step.added
+            offset = int(hashlib.sha256(step.identity.encode()).hexdigest()[: _OFFSET_BITS // 4], 16)
+        with self._lock:
+            counts[identity] = counts.get(identity, -1) + 1
+            return offset + counts[identity]
+
+
+def for_older_server(job: Wire) -> Wire:
+    """It has no `digest` and a smaller `repeat`. Jobs that middleware has made equal must still differ."""
+    if "repeat" not in job:
+        return job
+    repeat = (job["repeat"] + int(job.get("digest", "0"), 16)) % _OLDER_SERVER_RANGE
+    return {name: value for name, value in job.items() if name != "digest"} | {"repeat": repeat}
+
+
+def _keys(job: Wire) -> list[object]:
+    return [key or "" for key in (job.get("singleton_key"), job.get("dedup_key"), (job.get("group") or {}).get("id"))]
+
+
+def _digest(job: Wire) -> str:
+    """Returns what the server computes for a job that has no `digest`."""
+    data = b"" if job.get("data") is None else encode(job["data"])
+    parts = [job["queue"].encode(), data, *(str(key).encode() for key in _keys(job))]
+    return hashlib.sha256(b"".join(len(part).to_bytes(8) + part for part in parts)).hexdigest()

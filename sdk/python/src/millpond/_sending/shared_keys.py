@@ -1,0 +1,47 @@
+"""Warns when two tasks of a queue use one `dedup_key`, so that a job of one refuses the other's."""
+
+from contextlib import suppress
+
+from .._clock import now
+from .._errors import MillpondError
+from .._http.connection import Connection
+from .._operation import Operation
+from .._records import task_name
+from .._warnings import warn_once
+
+_KEYS_MAX = 1000
+# Refusals can be frequent, so each task reads the job behind only some of them.
+_LOOKUP_INTERVAL = 1.0
+_LOOKUP_TIMEOUT = 5.0
+
+
+class SharedKeys:
+    def __init__(self) -> None:
+        self._senders: dict[tuple[str, str], str] = {}
+        self._look_up_at: dict[str, float] = {}
+
+    def note_job(self, queue: str, task: str, key: object) -> None:
+        """Compares the jobs of this process, which covers sends that get no response, as in a transaction."""
+        if isinstance(key, str):
+            if len(self._senders) >= _KEYS_MAX:
+                self._senders.clear()
+            _compare(queue, task, self._senders.setdefault((queue, key), task))
+
+    def note_refusal(self, server: Connection, queue: str, task: str, existing_id: str) -> Operation[None]:
+        if now() < self._look_up_at.get(task, 0):
+            return
+        self._look_up_at[task] = now() + _LOOKUP_TIMEOUT
+        # A sender's key need not allow reads.
+        with suppress(MillpondError):
+            path = f"/jobQueues/{queue}/jobs/{existing_id}"
+            existing = yield from server.request("GET", path, deadline=now() + _LOOKUP_TIMEOUT, retry=False)
+            _compare(queue, task, task_name(existing))
+        self._look_up_at[task] = now() + _LOOKUP_INTERVAL
+
+
+def _compare(queue: str, task: str, other: str | None) -> None:
+    if other is not None and other != task:
+        warn_once(
+            f"the tasks {' and '.join(map(repr, sorted([task, other])))} share a dedup_key, which spans the queue {queue}: "
+            "a job of one refuses the other's, whose handle then returns the wrong result; put the task's name in the key"
+        )

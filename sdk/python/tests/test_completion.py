@@ -1,0 +1,77 @@
+"""A job is completed by its task's transaction if that commits, and otherwise ends as usual."""
+
+import asyncio
+
+import psycopg
+import pytest
+from support import failure
+
+from millpond import MillpondError, SnoozeError, TerminalError, current_job
+
+
+@pytest.fixture
+def millpond_database(database):
+    with psycopg.connect(database) as connection:
+        connection.execute("create table charges (id integer)")
+    return database
+
+
+def charges(database):
+    with psycopg.connect(database) as connection:
+        return connection.execute("select count(*) from charges").fetchone()[0]
+
+
+@pytest.mark.parametrize("commits", [True, False])
+def test_the_transaction_decides_however_the_task_ends(local, drain, database, commits):
+    errors = {"fail": OSError(), "terminal": TerminalError(), "snooze": SnoozeError(3600)}
+    outputs = []
+    local.on("completed", lambda event: outputs.append(event.output))
+
+    @local.task(retry_delay=3600)
+    def charge(ending):
+        with psycopg.connect(database) as connection:
+            connection.execute("insert into charges values (1)")
+            assert current_job().complete(connection=connection, output="committed") == "committed"
+            if not commits:
+                connection.rollback()
+        if ending == "sleep":
+            current_job().sleep_for("pause", 3600)
+        if ending in errors:
+            raise errors[ending]
+        return "returned"
+
+    handles = [charge.enqueue(ending) for ending in ("return", "sleep", *errors)]
+    drain()
+    if commits:
+        assert [handle.result(0) for handle in handles] == outputs == ["committed"] * 5
+    else:
+        assert [handle.get().state for handle in handles] == ["completed", "created", "retry", "failed", "created"]
+        assert outputs == ["returned"]
+    assert charges(database) == 5 * commits
+
+
+def test_an_attempt_that_has_ended_cannot_commit(local, millpond_server, database):
+    @local.task
+    async def charge(is_cancelled):
+        async with await psycopg.AsyncConnection.connect(database) as connection:
+            await connection.execute("insert into charges values (1)")
+            if is_cancelled:
+                await charge.job(current_job().id).acancel()
+            await current_job().acomplete(connection=connection)
+
+    completed = charge.enqueue(False)
+    charge.enqueue(True)
+    assert pytest.raises(MillpondError, asyncio.run, millpond_server.adrain()).value.code == "lease_lost"
+    assert (completed.result(0), charges(database)) == (None, 1)
+
+
+def test_autocommit_and_an_output_that_is_not_json_are_refused(local, drain, database):
+    @local.task(retry_limit=0)
+    def charge(autocommit):
+        with psycopg.connect(database, autocommit=autocommit) as connection:
+            current_job().complete(connection=connection, output=autocommit or {1})
+
+    outside, invalid = charge.enqueue(True), charge.enqueue(False)
+    drain()
+    assert "autocommit" in failure(outside)["message"]
+    assert "not set" in failure(invalid)["message"]

@@ -1,0 +1,156 @@
+"""A raw job queue stands in for the other language, so each test states the JSON that both sides see."""
+
+import asyncio
+from dataclasses import dataclass
+from datetime import datetime, timedelta, timezone
+
+import pytest
+from pydantic import BaseModel, ConfigDict
+from pydantic.alias_generators import to_camel
+from support import eventually, failure
+
+from millpond import JobFailedError, Millpond, MillpondError, ResultTimeoutError, current_job
+
+NOON = datetime(2027, 1, 2, 14, tzinfo=timezone(timedelta(hours=2)))
+
+
+@dataclass
+class Stop:
+    arrives_at: datetime
+    gate: str | None = None
+
+
+class Trip(BaseModel):
+    model_config = ConfigDict(alias_generator=to_camel, validate_by_name=True)
+    all_stops: list[Stop]
+    seat_count: int = 1
+    promo_code: str | None = None
+    paid_by: str | None = None
+
+
+TRIP = Trip(all_stops=[Stop(NOON)], paid_by=None)
+TRIP_JSON = {"allStops": [{"arrivesAt": "2027-01-02T12:00:00Z"}], "seatCount": 1, "paidBy": None}
+
+
+def test_a_stub_sends_bare_json_and_reads_results_and_errors(local, drain):
+    book = local.queue_task("book", input=Trip, result=Trip, retry_limit=0, fair=True, signals={"change": Trip})
+    booked = book.using(singleton_key="k", debounce_delay=0).enqueue(TRIP)
+    refused = book.enqueue(TRIP)
+    booked.send_signal("change", TRIP)
+    assert drain() == []
+    queue = local.job_queue("book")
+    first, second = queue.fetch(2)
+    assert (first.data, booked.steps()[0].result, first.raw["singleton_key"]) == (TRIP_JSON, TRIP_JSON, "k")
+    assert queue.get().raw["spec"]["fair"]
+    queue.complete(first, TRIP_JSON)
+    queue.fail(second, {"name": "RangeError", "message": "sold out"})
+    assert booked.result(0) == TRIP
+    pytest.raises(JobFailedError, refused.result, 0).match("RangeError: sold out")
+    pytest.raises(MillpondError, book, TRIP).match("is a stub")
+    pytest.raises(MillpondError, book.enqueue, {}).match("input.allStops is missing")
+
+
+def test_a_task_takes_bare_json_through_steps_flows_and_batches(local, drain):
+    @local.queue_task(signals={"change": Trip})
+    async def book(trip: Trip) -> Trip:
+        assert (current_job().task, trip) == ("book", TRIP)
+        return await current_job().areceive_signal("change")
+
+    @local.queue_task("count-seats")
+    def count():
+        return [trip.seat_count for trip in current_job().parent_outputs(book).values()]
+
+    @local.queue_task
+    def page(size: int = 20) -> int:
+        return size
+
+    flow = local.flow()
+    raw = flow.add("raw", local.job_queue("book").prepare(TRIP_JSON | {"task": "another"}))
+    last = flow.add("last", count.prepare(), depends_on=[raw, flow.add("page", page.prepare(size=3))])
+    flow.enqueue()
+    batch = local.send_batch([page.prepare(1)], final=page.prepare())
+    drain()
+    raw.send_signal("change", TRIP_JSON)
+    drain()
+    assert (raw.result(0), last.result(0), batch.result(0)) == (TRIP_JSON, [1], 20)
+
+
+def test_a_step_keeps_the_type_of_a_stubs_handle(local, drain):
+    clock = local.queue_task("clock", result=datetime)
+
+    @local.task
+    def ask():
+        handle = current_job().step("ask", clock.enqueue)
+        local.job_queue("clock").complete(local.job_queue("clock").fetch(), "2027-01-02T12:00:00.000Z")
+        return handle.result(0) == NOON
+
+    handle = ask.enqueue()
+    drain()
+    assert handle.result(0) is True
+
+
+def test_without_a_worker_a_refused_type_or_signature_fails_at_once(local, drain):
+    @local.queue_task
+    def book(trip: Trip) -> None: ...
+
+    local.task(name="old")(lambda: None)
+    by_type = local.job_queue("book").send({})
+    by_signature = local.job_queue("default").send({"task": "old", "kwargs": {"new": 1}})
+    assert [job.state for job in drain()] == ["failed"] * 2
+    assert "trip.allStops is missing" in failure(by_type)["message"]
+    assert "unexpected keyword argument 'new'" in failure(by_signature)["message"]
+
+
+def test_a_worker_gets_the_options_of_tasks_and_not_of_stubs():
+    app = Millpond()
+    app.queue_task("remote", input=int, concurrency_max=1)
+    app.queue_task("tick", schedule=60, concurrency=2, group_limit=1, priority=4, policy="short")(lambda: None)
+    app.queue_task("tick", input=None, priority=9)
+    plan = app._registry.plan([])
+    assert plan["queues"] == plan["declarations"]["applied"] == ["tick"]
+    assert plan["declarations"]["queues"]["tick"] == {"options": {"priority": 4, "policy": "short"}}
+    assert (plan["concurrency"], plan["fetch_options"]) == ({"tick": 2}, {"tick": {"group_limit": {"default": 1}}})
+    assert [(each["key"], each["job"]) for each in plan["schedules"]] == [("tick", {"priority": 4, "data": None})]
+
+
+def test_a_bad_declaration_is_refused_by_name():
+    app = Millpond()
+    task = app.queue_task("taken")(lambda: None)
+    for declare, message in [
+        (lambda: app.queue_task("a")(lambda first, second: None), "one positional parameter"),
+        (lambda: app.queue_task("a", concurrency=0)(lambda: None), "concurrency is 0"),
+        (lambda: app.queue_task("a", input=int, schedule=60), "schedule is not an option"),
+        (lambda: app.periodic(60)(app.queue_task("a", input=None)), "not a stub"),
+        (lambda: app.queue_task("taken")(lambda: None), "without another task"),
+        (lambda: app.task(queue="taken")(lambda: None), "or a queue task"),
+        (lambda: app.handler("taken")(print), "without tasks"),
+        (task.using(queue="other").prepare, "has its own"),
+    ]:
+        pytest.raises(MillpondError, declare).match(message)
+    pytest.raises(AttributeError, lambda: app.queue_task("a").enqueue()).match("pass input= or result=")
+
+
+def test_a_schedule_has_an_input_and_a_time_zone():
+    app = Millpond()
+    app.queue_task("a", schedule={"expression": "0 2 * * *", "input": 7, "time_zone": "Asia/Tokyo"})(lambda days: None)
+    [schedule] = app._registry.plan([])["schedules"]
+    assert (schedule["job"], schedule["time_zone"]) == ({"data": 7}, "Asia/Tokyo")
+
+
+def test_the_timeout_of_a_result_quotes_a_workers_refusal(tasks, worker):
+    worker()
+    handle = tasks.app.job_queue(tasks.add.queue).send({"task": tasks.add.name, "kwargs": {"a": 1}})
+    eventually(lambda: "refused this input" in str(pytest.raises(ResultTimeoutError, handle.result, 0).value))
+    assert handle.get().retry_count == 0
+
+
+def test_inline_tasks_share_an_event_loop():
+    loops = []
+    with Millpond(inline=True) as app:
+
+        @app.queue_task
+        async def note() -> None:
+            loops.append(asyncio.get_running_loop())
+
+        app.enqueue_all([note.prepare()] * 2)
+    assert loops[0] is loops[1]
