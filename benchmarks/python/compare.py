@@ -18,6 +18,7 @@ ROUNDS = int(os.environ.get("ROUNDS", "5"))
 TASKS = int(os.environ.get("MESSAGES", "5000"))
 MEMORY_TASKS = int(os.environ.get("MEMORY_MESSAGES", "1000000"))
 FAILING_TASKS = 10_000
+MODEL_MEGABYTES = 150
 ENQUEUES = 1000
 MILLPOND = "millpond worker on_millpond:app --processes 2 --log-level warning"
 CELERY = "celery -q -A on_celery worker -c 2 -l error --without-gossip --without-mingle --without-heartbeat"
@@ -99,6 +100,27 @@ def follow_memory(task: str, count: int) -> None:
             print(f"The worker after {tenth * step:,} {task} tasks: {megabytes(worker):.1f} MB", flush=True)
 
 
+def worker_megabytes(model_megabytes: int) -> float:
+    """Returns the memory of a worker with one process, after a task, if its module loads a model of this size."""
+    command = [sys.executable, "-m", *MILLPOND.split(), "--processes", "1"]
+    with (
+        opened("on_millpond", "directory") as system,
+        running("env", f"MODEL_MEGABYTES={model_megabytes}", *command) as worker,
+    ):
+        system.enqueue()
+        reach(system, 0)
+        return megabytes(worker)
+
+
+def count_model_copies() -> None:
+    without = worker_megabytes(0)
+    loaded = worker_megabytes(MODEL_MEGABYTES)
+    copies = (loaded - without) / MODEL_MEGABYTES
+    print(
+        f"Copies of a {MODEL_MEGABYTES} MB model: {copies:.2f} ({loaded:.0f} MB, against {without:.0f} MB without it)"
+    )
+
+
 def spread(values: tuple[float, ...], form: str) -> str:
     return f"{statistics.median(values):{form}} ({min(values):{form}}–{max(values):{form}})"
 
@@ -113,6 +135,7 @@ def main() -> None:
     for name, rounds in results.items():
         rates, times = zip(*rounds, strict=True)
         print(f"| {name} | {spread(rates, ',.0f')} | {spread(times, '.2f')} |", flush=True)
+    count_model_copies()
     follow_memory("empty", MEMORY_TASKS)
     follow_memory("failing", FAILING_TASKS)
 

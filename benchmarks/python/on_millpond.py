@@ -6,6 +6,7 @@ from millpond import Millpond
 
 store = os.environ["STORE"]
 app = Millpond(database=store) if "://" in store else Millpond(data_dir=store)
+model = os.urandom(1_000_000) * int(os.environ.get("MODEL_MEGABYTES", "0"))
 
 
 @app.task

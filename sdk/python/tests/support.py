@@ -29,7 +29,6 @@ BINARY = os.environ.get("MILLPOND_BINARY") or str(ROOT / "target/release/millpon
 WAIT = 120
 # Source with which a worker waits for its tasks' clean-up and for their release, however slow the machine is.
 UNHURRIED_STOP = f"""
-    from millpond._worker import process, supervisor
     assert process._CANCEL_WAIT < process.INTERRUPT_WAIT, "a task would be killed before it gets its exception"
     interrupt = process.Process.interrupt
     process.Process.interrupt = lambda self, cause, *_: interrupt(self, cause, {WAIT})
@@ -62,6 +61,14 @@ def finish(name):
 def extend_tasks(source):
     """Appends to the module that workers import."""
     with open("tasks.py", "a") as file:
+        print(textwrap.dedent(source), file=file)
+
+
+def patch_worker(source):
+    """Runs this at the start of every interpreter, because a supervisor does not import the application."""
+    Path("patches").mkdir(exist_ok=True)
+    with open("patches/sitecustomize.py", "a") as file:
+        print("from millpond._worker import child, log_relay, pool, process, supervisor", file=file)
         print(textwrap.dedent(source), file=file)
 
 

@@ -4,9 +4,10 @@ import json
 from datetime import datetime, timedelta
 
 import pytest
-from support import WAIT, eventually, extend_tasks, failure, ran_once, request
+from support import WAIT, eventually, extend_tasks, failure, patch_worker, ran_once, request
 
 from millpond import Millpond, MillpondError
+from millpond._declarations import Declarations
 from millpond._operation import run
 from millpond._worker.schedules import Schedules
 
@@ -28,9 +29,43 @@ def test_a_drain_ends_behind_hundreds_of_them(tasks, worker):
     assert known.result(0) == 3
 
 
-def test_it_fails_after_15_minutes(tasks, worker, server, proxy):
-    handle = tasks.app.job_queue("default").send({"task": "new"}, retry_limit=0)
-    minutes, delays = [0, 14, 15], []
+@pytest.mark.parametrize("kind", ["def", "async def"])
+def test_a_job_whose_input_is_refused_waits_for_a_newer_worker(tasks, worker, kind):
+    extend_tasks(f"""
+        Size = str if os.environ.get("NEW") else int
+
+        @app.queue_task("resize", retry_limit=0)
+        {kind} resize(size: Size) -> None: ...
+    """)
+    handle = tasks.app.job_queue("resize").send("large")
+    old = worker("--drain")
+    assert old.wait(WAIT) == 0
+    [line] = handle.get().logs
+    assert line.startswith("a worker refused this input") and "large" in line and "large" in old.output()
+    worker(NEW="1")
+    assert ran_once(handle)
+
+
+def test_the_declaration_of_the_remaining_worker_holds(tasks, worker):
+    def retry_limit():
+        return tasks.app.job_queue("default").get().raw["spec"]["retry_limit"]
+
+    patch_worker("supervisor.RENEW_INTERVAL = 0.1")
+    extend_tasks("app.declare_queue('default', retry_limit=int(os.environ['LIMIT']))")
+    new = worker(LIMIT="7")
+    eventually(lambda: "working" in new.output())
+    old = worker(LIMIT="5")
+    eventually(lambda: retry_limit() == 5)
+    old.terminate()
+    eventually(lambda: retry_limit() == 7)
+
+
+@pytest.mark.parametrize(
+    ("task", "limit", "error"), [("new", 15, "UnknownTaskError"), ("tasks.add", 10, "TerminalError")]
+)
+def test_a_job_fails_once_it_has_waited_too_long(tasks, worker, server, proxy, task, limit, error):
+    handle = tasks.app.job_queue("default").send({"task": task}, retry_limit=0)
+    minutes, delays = [0, limit - 1, limit], []
 
     def move_the_clock(path, body):
         if path.endswith(":release"):
@@ -43,7 +78,7 @@ def test_it_fails_after_15_minutes(tasks, worker, server, proxy):
 
     proxy.before = move_the_clock
     worker(STORE=proxy.url)
-    assert failure(handle)["name"] == "millpond.UnknownTaskError"
+    assert failure(handle)["name"] == f"millpond.{error}"
     assert (minutes, list(filter(None, delays)), len(handle.get().logs)) == ([], ["2.000s"] * 2, 1)
 
 
@@ -68,7 +103,9 @@ def test_schedules_end_up_as_the_remaining_workers_declare_them(app, proxy):
         release = Millpond(url=proxy.url)
         for name, expression in expressions.items():
             release.periodic(expression)(release.task(name=name)(lambda: None))
-        schedules = Schedules(release._registry, ["default"], id)
+        server = release._client.connection
+        plan = release._registry.plan(["default"])
+        schedules = Schedules(server, plan, Declarations(server, plan["declarations"]), id)
         run(schedules.set_up(can_wait=True))
         connected.add(id)
         return schedules

@@ -13,6 +13,7 @@ from support import (
     failure,
     finish,
     is_running,
+    patch_worker,
     ran_once,
     runs,
     started,
@@ -107,8 +108,10 @@ def test_an_attempt_frees_its_variables_without_a_garbage_collection(send, worke
 def test_a_process_over_its_memory_limit_is_replaced_after_its_tasks(tasks, send, worker):
     process = worker("--max-memory-per-process", "250MB")
     neighbour = tasks.wait.enqueue("a")
-    assert started("a") == send("pid").result(WAIT) == send("leak").result(WAIT) != send("pid").result(WAIT)
+    assert started("a") == send("pid").result(WAIT) == send("leak").result(WAIT)
+    later = send("pid")
     finish("a")
+    assert later.result(WAIT) != started("a")
     assert ran_once(neighbour) and started("shutdown") == started("a")
     assert "limit 250 MB" in process.output()
 
@@ -120,12 +123,32 @@ def test_a_lone_task_has_the_main_thread_and_the_loop_goes_on(send, worker):
     assert runs("closed-on-MainThread")
 
 
+def test_a_lone_function_can_run_the_event_loop_of_the_import_or_else_a_new_one(send, worker):
+    extend_tasks("""
+        asyncio.set_event_loop(imported := asyncio.new_event_loop())
+
+        @app.task
+        def run_loop(then=None):
+            loop = asyncio.get_event_loop()
+            loop.run_until_complete(asyncio.sleep(0))
+            if then == "close":
+                loop.close()
+            if then == "remove":
+                asyncio.run(asyncio.sleep(0))
+            return loop is imported
+    """)
+    calls = [["run_loop"], ["ause_signal"], ["run_loop", "close"], ["run_loop", "remove"], ["run_loop"]]
+    handles = [send(*call, retry_limit=0) for call in calls]
+    worker("--concurrency", "1")
+    assert [handle.result(WAIT) for handle in handles] == [True, None, True, False, False]
+
+
 @pytest.mark.parametrize(
     ("name", "concurrency", "pause"), [("stubborn", "1", 1000), ("astubborn", "1", 1000), ("stubborn", "8", 0.01)]
 )
 def test_a_timeout_lets_a_task_clean_up_and_stores_its_stack(send, worker, name, concurrency, pause):
-    extend_tasks(timeouts_after("command"))
-    extend_tasks(UNHURRIED_STOP)
+    patch_worker(timeouts_after("command"))
+    patch_worker(UNHURRIED_STOP)
     worker("--concurrency", concurrency)
     error = failure(handle := send(name, pause, expire_in=1))
     assert (error["name"], handle.get().retry_count) == ("TaskTimeout", 0)
@@ -137,7 +160,7 @@ def test_a_timeout_lets_a_task_clean_up_and_stores_its_stack(send, worker, name,
 
 @pytest.mark.parametrize(("concurrency", "pause"), [("1", 1000), ("8", 0.01)])
 def test_a_shutdown_lets_a_task_clean_up(send, worker, concurrency, pause):
-    extend_tasks(UNHURRIED_STOP)
+    patch_worker(UNHURRIED_STOP)
     process = worker("--concurrency", concurrency, "--shutdown-timeout", "0")
     handle = send("stubborn", pause)
     started("command")
@@ -147,15 +170,16 @@ def test_a_shutdown_lets_a_task_clean_up(send, worker, concurrency, pause):
 
 
 def test_the_jobs_of_a_shared_process_that_dies_run_again_alone(tasks, worker):
-    culprit, healthy, cancelled = (tasks.wait.using(retry_limit=0).enqueue(name, True) for name in "abc")
+    healthy, cancelled, culprit = (tasks.wait.using(retry_limit=0).enqueue(name, True) for name in "bca")
     worker()
     [shared] = {started(name) for name in "abc"}
     worker()
     started("startup", 2)
     os.kill(shared, signal.SIGKILL)
-    assert len({started(name, 2) for name in "abc"}) == 3
     os.kill(started("a", 2), signal.SIGKILL)
     assert failure(culprit)["name"] == "ProcessDied"
+    started("c", 2)
+    assert runs("b") == [shared]
     cancelled.cancel()
     started("c-end"), finish("b")
     assert ran_once(healthy)

@@ -496,6 +496,7 @@ def test_jobs_that_shared_a_crashed_process_keep_their_steps(tasks, worker):
     for name, handle in handles.items():
         finish(name)
         handle.send_signal("go")
+    for name, handle in handles.items():
         assert ran_once(handle) and len(runs(f"{name}-step")) == 1
 
 

@@ -4,7 +4,8 @@ from pathlib import Path
 import psycopg
 import pytest
 
-from millpond import MillpondError
+from millpond import Millpond, MillpondError
+from millpond.testing import TestServer
 
 
 @pytest.fixture
@@ -41,6 +42,37 @@ def test_a_context_variable_does_not_outlive_its_job(millpond_server, tasks):
     for drain in (millpond_server.drain, lambda: asyncio.run(millpond_server.adrain())):
         tasks.app.enqueue_all(task.prepare("a") for task in [tasks.enter, tasks.aenter, tasks.wrapped_enter] * 2)
         assert [job.output for job in drain()] == [None] * 6
+
+
+def test_tasks_and_listeners_share_one_event_loop_across_drains_and_servers():
+    app = Millpond()
+    loops = []
+
+    async def note_loop(*_):
+        loops.append(asyncio.get_running_loop())
+
+    tasks = [app.task(note_loop), app.task(name="wrapped")(lambda: note_loop())]
+    app.on("completed", note_loop)
+    for task in tasks:
+        with TestServer() as server:
+            task.enqueue(), task.enqueue()
+            server.drain()
+    assert loops == [loops[0]] * 8
+
+
+def test_drain_applies_declarations_and_fails_refused_input_at_once(millpond_server, local):
+    local.task(name="charge", retry_limit=0)(lambda: 1 / 0)
+
+    @local.queue_task("double")
+    def double(number: int) -> int:
+        return 2 * number
+
+    sender = Millpond()
+    handles = [sender.job_queue("default").send({"task": "charge"}), sender.job_queue("double").send("x")]
+    doubled = double.enqueue(2)
+    assert [job.data for job in millpond_server.enqueued(double)] == ["x", 2]
+    millpond_server.drain(raise_errors=False)
+    assert ([handle.get().state for handle in handles], doubled.result(0)) == (["failed", "failed"], 4)
 
 
 def test_an_endless_drain_times_out(millpond_server, tasks):

@@ -15,6 +15,7 @@ from support import (
     failure,
     finish,
     is_running,
+    patch_worker,
     ran_once,
     runs,
     started,
@@ -156,6 +157,27 @@ def test_slots_and_group_limits_bound_the_active_jobs(tasks, worker):
     assert runs("b") == []
 
 
+def test_a_queue_task_has_its_own_concurrency_group_limit_and_schedule(tasks, worker):
+    extend_tasks("""
+        @app.queue_task("render", concurrency=2, group_limit=1)
+        def render(name: str) -> str:
+            return wait(name)
+
+        @app.queue_task("tick", schedule="* * * * * *")
+        def tick() -> None:
+            record("tick")
+    """)
+    queue = tasks.app.job_queue("render")
+    for name, group in ("ax", "bx", "cy", "dz"):
+        queue.send(name, group=group)
+    worker("--processes", "2")
+    started("a"), started("c"), started("tick")
+    assert queue.get().active_count == 2
+    finish("c")
+    started("d")
+    assert runs("b") == []
+
+
 def test_a_queue_that_is_never_empty_does_not_starve_another(tasks, worker):
     for _ in range(20):
         tasks.chain.enqueue(10**9)
@@ -208,30 +230,26 @@ def test_a_task_that_holds_the_gil_keeps_its_heartbeat_and_no_other_job(tasks, w
     assert ran_once(blocker)
 
 
-def test_a_timeout_kills_a_function_with_its_commands_and_spares_the_attempts_of_others(tasks, worker):
-    extend_tasks(timeouts_after("b"))
-    worker("--shutdown-timeout", "1")
-    bystander = tasks.wait.enqueue("a")
-    first = started("a")
+def test_a_timeout_kills_a_function_with_its_commands(tasks, worker):
+    patch_worker(timeouts_after("b"))
+    worker()
+    first = started("startup")
     error = failure(tasks.run_command.using(expire_in=1, retry_limit=0).enqueue("b"))
     assert "command.wait()" in error.pop("stack")
     assert error == {"name": "TaskTimeout", "message": "the task did not finish within its expire_in of 1 s"}
     assert not is_running(first)
     eventually(lambda: not any(map(is_running, runs("b"))))
-    assert started("a", 2) not in (first, tasks.pid.enqueue().result(WAIT))
-    finish("a")
-    assert ran_once(bystander)
 
 
 def test_a_timeout_cancels_a_coroutine(tasks, worker):
-    extend_tasks(timeouts_after("a"))
+    patch_worker(timeouts_after("a"))
     worker()
     assert failure(tasks.sleep.using(expire_in=1, retry_limit=0).enqueue("a"))["name"] == "TaskTimeout"
     assert runs("a-end") == runs("a")
 
 
 def test_a_timeout_ends_the_thread_that_a_coroutine_awaits(tasks, worker):
-    extend_tasks(timeouts_after("a"))
+    patch_worker(timeouts_after("a"))
     worker()
     assert failure(tasks.wait_on_loop.using(expire_in=1, retry_limit=0).enqueue("a", True))["name"] == "TaskTimeout"
     assert not any(map(is_running, runs("a")))
@@ -300,7 +318,7 @@ def test_sigterm_drains_even_if_every_process_gets_it(tasks, worker):
 
 @pytest.mark.parametrize("timeout", ["0.2", "1000"])
 def test_the_timeout_or_a_second_signal_releases_running_jobs(tasks, worker, timeout):
-    extend_tasks(UNHURRIED_STOP)
+    patch_worker(UNHURRIED_STOP)
     process = worker("--shutdown-timeout", timeout)
     handles = [tasks.wait.enqueue("a"), tasks.sleep.enqueue("b"), tasks.wait.enqueue("c", True)]
     started("a"), started("b"), started("c")

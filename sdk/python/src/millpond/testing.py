@@ -9,21 +9,22 @@ from ._app import Millpond
 from ._attached import TemporaryStore, on_database
 from ._client import DEFAULT_SCHEMA, Client
 from ._clock import now
-from ._context import task_name
+from ._declarations import Declarations
 from ._errors import MillpondError, seconds
 from ._events import event_after
-from ._handle import JobHandle
 from ._http.connection import Connection
 from ._operation import Operation, Sleep, both, run
 from ._options import Duration
-from ._records import Job, Wire, read_job
+from ._queue_task import QueueTask
+from ._records import Job, Wire, read_job, task_name
 from ._task import Task
 from ._tasks.execution import Execution
-from ._tasks.inline import RunHere, settle_unfenced
+from ._tasks.inline import RunHere, settle_unfenced, thread_runner
 from ._tasks.registry import Registry, registries
+from ._tasks.unit import TestJob
 from ._wire.names import new_id
 
-__all__ = ["TestServer"]
+__all__ = ["TestJob", "TestServer"]
 
 _LINES_MAX = 1000
 _POLL_INTERVAL = 0.05
@@ -66,11 +67,16 @@ class TestServer:
 
     def __exit__(self, *_: object) -> None:
         Client.test_server = self._previous
+        if not asyncio._get_running_loop():
+            # The tasks' loop outlasts the test, as do the application's clients that are bound to it.
+            thread_runner().run(self._connection.transport.aclose())
         self._connection.close()
         self._store.remove()
 
     def enqueued(self, task: Task[..., Any, Any] | None = None, *, queue: str | None = None) -> list[Job]:
         """Returns the waiting jobs in creation order, including retries and deferred or blocked jobs."""
+        if isinstance(task, QueueTask):
+            return self.enqueued(queue=task.queue) if queue in (None, task.queue) else []
         jobs: list[Job] = []
         for info in self._inspector.job_queues():
             if queue in (None, info.name):
@@ -100,7 +106,8 @@ class TestServer:
         for registry in [*registries.values()]:
             registry.import_tasks()
         done: list[Job] = []
-        while found := (yield from self._next_job()):
+        declared: set[tuple[int, str]] = set()
+        while found := (yield from self._next_job(declared)):
             done.append((yield from self._work(*found, raise_errors)))
             if now() >= deadline and (yield from self._ready_queues()):
                 raise MillpondError("drain_timeout", f"jobs are still ready after {timeout} s and {len(done)} attempts")
@@ -120,7 +127,9 @@ class TestServer:
 
     def _wake(self, id: str, kind: str, name: str | None, timeout: Duration) -> Operation[None]:
         deadline = now() + seconds("timeout", timeout)
-        handle = yield from self._find(id)
+        handle = yield from self._inspector._find_job(id)
+        if handle is None:
+            raise MillpondError("job_not_found", f"the test server has no job {id}", value=id)
         while not (yield from handle._get()).finish_time:
             for step in (yield from handle._steps()):
                 if (step.kind, step.state) == (kind, "pending") and name in (None, step.name):
@@ -133,21 +142,10 @@ class TestServer:
         why = yield from handle._why()
         raise MillpondError("invalid_state", f"drain() or a worker must first run job {id} up to its {wanted}: {why}")
 
-    def _find(self, id: str) -> Operation[JobHandle[Any]]:
-        for info in (yield from self._inspector._job_queues()):
-            handle = self._inspector.job_queue(info.name).job(id)
-            try:
-                yield from handle._get()
-                return handle
-            except MillpondError as error:
-                if error.code != "job_not_found":
-                    raise
-        raise MillpondError("job_not_found", f"the test server has no job {id}", value=id)
-
     def _ready_queues(self) -> Operation[list[str]]:
         return [info.name for info in (yield from self._inspector._job_queues()) if info.ready_count]
 
-    def _next_job(self) -> Operation[tuple[Registry, Wire] | None]:
+    def _next_job(self, declared: set[tuple[int, str]]) -> Operation[tuple[Registry, Wire] | None]:
         newest_first = [*registries.values()][::-1]
         for queue in (yield from self._ready_queues()):
             owners = [registry for registry in newest_first if queue in registry.queues]
@@ -155,36 +153,78 @@ class TestServer:
             first = yield from self._inspector.job_queue(queue)._find_jobs(states=["created", "retry"], limit=1)
             if not (owners := owners or [each for job in first for each in newest_first if _knows(each, job.raw)]):
                 continue
+            # Not every owner, because the application of an earlier test can still exist.
+            for registry in (_registry_for(job.raw, owners[0], newest_first) for job in first):
+                if (id(registry), queue) not in declared:
+                    declared.add((id(registry), queue))
+                    yield from Declarations(self._connection, registry.declared([queue])).apply(None)
             fetched = yield from self._connection.request(
                 "POST", f"/jobQueues/{queue}:fetch", {"include_metadata": True}
             )
             for job in fetched["jobs"]:
-                return next((registry for registry in newest_first if _knows(registry, job)), owners[0]), job
+                return _registry_for(job, owners[0], newest_first), job
         return None
 
     def _work(self, registry: Registry, job: Wire, raise_errors: bool) -> Operation[Job]:
-        reports: dict[str, list[object]] = {"progress": [], "log": []}
-        execution = Execution(registry, job, lambda kind, value: reports[kind].append(value))
+        reports = _Reports(self._connection, job)
+        execution = Execution(registry, job, reports.add)
         yield _Run(execution)
-        path, settlement, request = f"/jobQueues/{job['queue']}", execution.settlement, self._connection.request
-        if any(reports.values()):
-            body = {"id": job["id"], "lease_generation": job["lease_generation"], "logs": reports["log"][-_LINES_MAX:]}
-            if reports["progress"]:
-                body["progress"] = reports["progress"][-1]
-            yield from request("POST", f"{path}:report", body)
-        if settlement.hold_queue:
-            yield from request("POST", f"{path}:hold", {"delay": settlement.fields["delay"]})
-        yield from settle_unfenced(execution, settlement.verb)
-        stored = yield from request("GET", f"{path}/jobs/{job['id']}")
-        if settlement.verb != "release":
-            yield RunHere(execution.announcement(event_after(settlement.verb, job, stored)))
-        if execution.error and (raise_errors or not isinstance(execution.error, Exception | SystemExit)):
-            raise execution.error
+        path = f"/jobQueues/{job['queue']}"
+        job_path = f"{path}/jobs/{job['id']}"
+        request = self._connection.request
+        verb, fields, holds_queue = execution.settlement
+        error = execution.error
+        if reports.may_commit and (yield from request("GET", job_path))["state"] == "completed":
+            execution.adopt_commit()
+            verb = "complete"
+        else:
+            yield from reports.store()
+            if holds_queue:
+                yield from request("POST", f"{path}:hold", {"delay": fields["delay"]})
+            yield from settle_unfenced(execution, verb)
+        stored = yield from request("GET", job_path)
+        if verb != "release":
+            yield RunHere(execution.announcement(event_after(verb, job, stored)))
+        if error and (raise_errors or not isinstance(error, Exception | SystemExit)):
+            raise error
         return read_job(stored)
+
+
+def _registry_for(job: Wire, owner: Registry, candidates: list[Registry]) -> Registry:
+    if job["queue"] in owner.queue_tasks:
+        return owner
+    return next((registry for registry in candidates if _knows(registry, job)), owner)
 
 
 def _knows(registry: Registry, job: Wire) -> bool:
     return task_name(job) in registry.tasks
+
+
+class _Reports:
+    """The progress and logs of one attempt."""
+
+    def __init__(self, server: Connection, job: Wire) -> None:
+        self.may_commit = False
+        self._server = server
+        self._job = job
+        self._fields: Wire = {}
+
+    def add(self, kind: str, value: object) -> None:
+        if kind == "progress":
+            self._fields["progress"] = value
+        elif kind == "log":
+            self._fields.setdefault("logs", []).append(value)
+        else:
+            self.may_commit = True
+            # The server refuses them after the commit.
+            run(self.store())
+
+    def store(self) -> Operation[None]:
+        if fields := self._fields:
+            self._fields = {}
+            fence = {"id": self._job["id"], "lease_generation": self._job["lease_generation"]}
+            body = fence | fields | {"logs": fields.get("logs", [])[-_LINES_MAX:]}
+            yield from self._server.request("POST", f"/jobQueues/{self._job['queue']}:report", body)
 
 
 class _Run(RunHere):
@@ -193,4 +233,4 @@ class _Run(RunHere):
     def run(self) -> None:
         if self.work.is_async and asyncio._get_running_loop():
             raise RuntimeError("drain() cannot run an async task inside an event loop: use `await adrain()`")
-        contextvars.copy_context().run(self.work.run)
+        contextvars.copy_context().run(self.work.run, thread_runner())

@@ -4,7 +4,9 @@ It exchanges JSON with each of its processes, which send lines and receive frame
 
 | From | Message | Meaning |
 | --- | --- | --- |
-| process | `["ready"]` or `["refused", reason]` | The application is imported, or cannot run here. |
+| process | `["imported", application or null]` | The first process describes the application, which the supervisor never imports. |
+| supervisor | `["start", concurrency]` | Run the lifespans. |
+| process | `["ready"]` or `["refused", reason]` | It takes jobs, or cannot run the application. |
 | supervisor | `["run", start_by, [[number, job], ...]]` | Run these, unless the monotonic time `start_by` has passed. |
 | process | `["starting", number, retries_timeout]` | Sent before it reads the clock, so silence until `start_by` means no start. |
 | process | `["progress" or "log", number, value]` | |
@@ -14,5 +16,11 @@ It exchanges JSON with each of its processes, which send lines and receive frame
 | supervisor | `["cancel", number, cause]` | The task should end. |
 | process | `["stack", number, text]` | Where a `def` was when it timed out. |
 | supervisor | `["raise", number]` | Raise an exception in the task. A process with one slot gets a signal instead. |
+| process | `["contained", number, bool]` | Whether a task that got its exception can do no more work. |
 | process | `["retire"]` | It has exceeded its memory limit. |
+| supervisor | `["stop"]` | Release jobs before their next step. |
+| process | `["committing", number, completion or null, ticket]` | The task's transaction completes its job, or no longer does. |
+| supervisor | `["noted", ticket]`, on the side channel | The job's progress and logs are stored. |
+| supervisor | `["record", fields]`, on the side channel | A log record. The process responds with `["handled"]`. |
+| process | `["finished"]` | Its channel and its lifespans have ended. It exits when the side channel ends. |
 """

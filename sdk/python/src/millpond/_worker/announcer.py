@@ -44,7 +44,7 @@ class Announcer:
             if earlier:
                 await earlier.wait()
             event = {"name": name, "job": lease.job, "output": lease.entry.get("output")}
-            event |= {"duration": lease.duration, "is_reported": is_reported}
+            event |= {"duration": lease.duration, "is_reported": is_reported, "is_committed": lease.is_committed}
             if not deliver(event if name else None) and name:
                 self.orphans.append(event)
             if name:

@@ -9,6 +9,12 @@ from typing import Any
 from .._wire.json import encode
 
 
+def frame(*message: object) -> bytes:
+    """Returns a message of the supervisor."""
+    content = encode(message)
+    return len(content).to_bytes(4) + content
+
+
 class Lines:
     """Splits the stream from a process into messages."""
 

@@ -7,6 +7,7 @@ import math
 import os
 import signal
 from collections.abc import Callable, Coroutine
+from concurrent.futures import Future
 from contextlib import AsyncExitStack
 from typing import Any
 
@@ -15,6 +16,7 @@ from .._context import JobContext, running
 from .._errors import TaskInterrupted, TaskTimeout
 from .._events import EVENTS_OF, Announcement
 from .._integrations import sentry
+from .._operation import run as run_operation
 from .._options import parse_duration
 from .._records import Wire
 from .._tasks.execution import Execution
@@ -25,8 +27,14 @@ from .announcer import rebuild_event
 from .channel import Channel
 from .memory import exceeds_memory_limit
 from .settings import Settings, enable_logging, refuse_green_threads
+from .side_channel import SideChannel
 from .threads import Executor, Interruptible, MainThread, Threads
-from .unknown import UnknownTasks
+from .unknown import Postponer
+
+CLEAN_UP_WAIT = 5.0
+"""How long a task has to end after its exception."""
+
+_CONTAINMENT_INTERVAL = 0.1
 
 
 def interrupt_signal() -> int:
@@ -37,6 +45,10 @@ def interrupt_signal() -> int:
 class _Attempt(Execution):
     interruptible: Interruptible
     deadline = math.inf
+    has_returned = False
+    """Whether its own function has ended. A call of `asyncio.to_thread` can still be running."""
+    may_commit = False
+    """Whether it has completed its job in a transaction."""
 
     def cancel(self, cause: str) -> None:
         if not self.context._is_cancelled:
@@ -54,16 +66,17 @@ class _Attempt(Execution):
 
 class Child:
     def __init__(
-        self, registry: Registry, channel: Channel, settings: Settings, loop: asyncio.AbstractEventLoop
+        self, registry: Registry, channel: Channel, side_channel: SideChannel, settings: Settings, threads: Threads
     ) -> None:
         self._registry = registry
         self._channel = channel
         self._send = channel.send
-        self._loop = loop
-        self._threads = MainThread(loop) if settings.concurrency == 1 else Threads(loop)
+        self._side_channel = side_channel
+        self._loop = threads.loop
+        self._threads = threads
         self._executor = Executor(settings.concurrency)
         self._memory_limit = settings.max_memory_per_process
-        self._unknown = UnknownTasks(settings.drain)
+        self._postponer = Postponer(settings.drain)
         self._running: dict[int, _Attempt] = {}
         self._listening: dict[int, _Attempt | None] = {}
         """The slots that wait for an event or run its listeners. An attempt of another process is None."""
@@ -73,8 +86,8 @@ class Child:
 
     def run(self) -> None:
         self._loop.set_default_executor(self._executor)
-        if isinstance(self._threads, MainThread):
-            signal.signal(interrupt_signal(), self._on_interrupt)
+        is_alone = isinstance(self._threads, MainThread)
+        signal.signal(interrupt_signal(), self._on_interrupt if is_alone else self._unblock_loop)
         self._threads.run_until_done(self._loop.create_task(self._serve()))
 
     async def _serve(self) -> None:
@@ -109,7 +122,9 @@ class Child:
                     parts = ["Traceback (most recent call last):\n", *frames, f"TaskTimeout: {cause}\n"]
                     self._send("stack", number, stored_stack(parts))
             case ["raise", number] if attempt := self._running.get(number):
-                attempt.interruptible.interrupt(attempt.interruption())
+                self._spawn(self._contain(number, attempt))
+            case ["raise", number]:
+                self._send("contained", number, True)
             case ["stop"]:
                 for each in [*self._running.values()]:
                     each.stop_between_steps()
@@ -126,6 +141,40 @@ class Child:
                 raise error
             attempt.interruptible.interrupt(error)
 
+    def _unblock_loop(self, *_: object) -> None:
+        """Raises in a coroutine that has timed out while it blocks the loop, which the other tasks need."""
+        for attempt in [*self._running.values()]:
+            is_current = attempt.is_async and attempt.context._coroutine and running.get(None) is attempt.context
+            if is_current and now() >= attempt.deadline and not attempt.context._is_cancelled:
+                raise attempt.interruption()
+
+    async def _contain(self, number: int, attempt: _Attempt) -> None:
+        """Raises in the task's threads, and reports whether it can do no more work, so that its retry may start."""
+        calls = [attempt.interruptible, *self._executor.calls_of(attempt.context).values()]
+        for call in calls:
+            call.interrupt(attempt.interruption())
+        clean_up_until = now() + CLEAN_UP_WAIT
+        was_contained = False
+        has_ended = False
+        while not has_ended:
+            await asyncio.sleep(_CONTAINMENT_INTERVAL)
+            has_ended = number not in self._running
+            is_contained = has_ended or (now() >= clean_up_until and self._is_blocked(attempt))
+            if is_contained != was_contained:
+                for call in calls:
+                    call.kill_subprocesses()
+                self._send("contained", number, is_contained)
+            was_contained = is_contained
+
+    def _is_blocked(self, attempt: _Attempt) -> bool:
+        calls = self._executor.calls_of(attempt.context).values()
+        return (attempt.has_returned or attempt.interruptible.is_blocked) and all(call.is_blocked for call in calls)
+
+    def _spawn(self, work: Coroutine[Any, Any, None]) -> None:
+        task = self._loop.create_task(work)
+        self._tasks.add(task)
+        task.add_done_callback(self._tasks.discard)
+
     def _on_loop(self, work: Coroutine[Any, Any, None], end: Callable[[], None]) -> None:
         async def run() -> None:
             django_connections.close_for_coroutines(is_alone=not self._coroutine_count)
@@ -138,8 +187,7 @@ class Child:
                 end()
 
         self._threads.return_loop()
-        self._tasks.add(task := self._loop.create_task(run()))
-        task.add_done_callback(self._tasks.discard)
+        self._spawn(run())
 
     def _in_thread(self, work: Callable[[], None], end: Callable[[], None]) -> None:
         def run() -> None:
@@ -154,7 +202,8 @@ class Child:
         self._threads.submit(call, len(self._running) + len(self._listening))
 
     def _dispatch(self, number: int, job: Wire, start_by: float) -> None:
-        attempt = _Attempt(self._registry, job, lambda kind, value: self._send(kind, number, value))
+        attempt = _Attempt(self._registry, job, functools.partial(self._report, number))
+        attempt.context._postpone = self._postponer.refused_input
         attempt.interruptible = Interruptible()
         self._running[number] = attempt
         end = functools.partial(self._end, number)
@@ -162,6 +211,14 @@ class Child:
             self._on_loop(self._arun(number, start_by), end)
         else:
             self._in_thread(functools.partial(self._run, number, start_by), end)
+
+    def _report(self, number: int, kind: str, value: object) -> Future[None] | None:
+        if kind != "committing":
+            self._send(kind, number, value)
+            return None
+        if attempt := self._running.get(number):
+            attempt.may_commit = True
+        return self._side_channel.note_commit(number, value)
 
     def _start(self, number: int, start_by: float) -> _Attempt | None:
         attempt = self._running[number]
@@ -178,7 +235,8 @@ class Child:
     def _run(self, number: int, start_by: float) -> None:
         if not (attempt := self._start(number, start_by)):
             return
-        if attempt.unknown_task and (release := self._unknown.postpone(attempt.context, attempt.unknown_task)):
+        reason = attempt.unknown_task
+        if reason and (release := run_operation(self._postponer.unknown_task(attempt.context, reason))):
             attempt.settlement = release
             return
         attempt.run(self._loop)
@@ -187,13 +245,14 @@ class Child:
 
     def _end(self, number: int) -> None:
         attempt = self._running[number]
+        attempt.has_returned = True
         if attempt.context._is_cancelled:
-            for future, owner in self._executor.pending.copy().items():
-                if owner is attempt.context and not future.done():
-                    return future.add_done_callback(lambda _: self._end(number))
+            for future in self._executor.calls_of(attempt.context):
+                return future.add_done_callback(lambda _: self._end(number))
         del self._running[number]
         listeners = self._registry.client.hooks.listeners
-        if has_listeners := any(map(listeners.get, EVENTS_OF[attempt.settlement.verb])):
+        events = EVENTS_OF[attempt.settlement.verb] + (EVENTS_OF["complete"] if attempt.may_commit else ())
+        if has_listeners := any(map(listeners.get, events)):
             self._listening[number] = attempt
         else:
             self._free(attempt)
@@ -201,6 +260,8 @@ class Child:
 
     def _announce(self, number: int, event: Wire) -> None:
         attempt = self._listening.setdefault(number, None)
+        if attempt and event["is_committed"]:
+            attempt.adopt_commit()
         # The supervisor can have turned a completion into a failure.
         if attempt and (attempt.error is None) == (event["name"] == "completed"):
             announcement = attempt.announcement(event["name"])

@@ -2,19 +2,24 @@
 
 import asyncio
 import dataclasses
+import logging
 import os
 import re
 import sys
 from argparse import ArgumentParser, ArgumentTypeError
 from collections.abc import Callable, Mapping, Sequence
-from contextlib import suppress
-from typing import Any
+from contextlib import ExitStack, closing, suppress
+from typing import Any, NamedTuple, NoReturn
 
 from .._errors import MillpondError
+from .._http.connection import Connection
 from .._integrations import tracing
-from .django_connections import uses_sqlite
-from .reload import Reloader, has_reloader
-from .settings import Settings, StartError, load, logger
+from .application import Application, connect_like, describe_application
+from .interpreter import replace_with
+from .launch import Launched, launch, read_application
+from .log_relay import LogRelay
+from .reload import has_reloader, keep_reloader, run_reloader
+from .settings import Settings, StartError, load, logger, set_up_logging
 from .supervisor import Supervisor
 
 _CONCURRENCY = 8
@@ -87,28 +92,72 @@ def add_arguments(parser: ArgumentParser) -> None:
 def reload_if_asked(arguments: Mapping[str, Any], *directories: str) -> None:
     """With `--reload`, runs the worker in other processes and then exits. A broken application must not end this one."""
     if arguments["reload"] and not has_reloader() and os.name == "posix":
-        sys.exit(Reloader().run({os.getcwd(), *directories}))
+        replace_with(run_reloader, sys.orig_argv[1:], [os.getcwd(), *directories])
 
 
-def run_worker(target: list[str], arguments: Mapping[str, Any], entry_command: Sequence[str] = ()) -> int:
-    """Runs until a signal or the end of a drain, and returns the exit code."""
-    given = {name: arguments[name] for name in Settings.__annotations__ if name in arguments}
+def become_worker(target: list[str], arguments: Mapping[str, Any], entry_command: Sequence[str]) -> NoReturn:
+    """Replaces a program that has imported the application with a supervisor that has not."""
+    keep_reloader()
+    replace_with(run_worker, target, _settings_among(arguments), entry_command)
+
+
+def run_worker(
+    target: list[str], arguments: Mapping[str, Any], entry_command: Sequence[str] = (), *, is_embedded: bool = False
+) -> int:
+    """Runs until a signal or the end of a drain, and returns the exit code.
+
+    A worker that is embedded in another program uses the application and the logging that this program has set up.
+    """
+    given = _settings_among(arguments)
     given |= {"concurrency": arguments["concurrency"] or _CONCURRENCY, "entry_command": list(entry_command)}
     settings = Settings(target, **given)
     try:
         if os.name != "posix":
             raise StartError("the worker does not run on Windows")
-        registry = load(settings)
-        if not arguments["concurrency"] and uses_sqlite():
-            logger.info("Django's database is SQLite, which has one writer, so a process runs one task at a time")
-            settings = dataclasses.replace(settings, concurrency=1)
-        try:
-            # Each poll and heartbeat would start a trace. Tasks run in other processes.
-            with tracing.suppressed():
-                asyncio.run(Supervisor(registry, settings).run())
-        except MillpondError as error:
-            raise StartError(error) from error
+        with ExitStack() as stack:
+            application, server, first, relay = _load_here(settings) if is_embedded else _load_apart(settings, stack)
+            if not arguments["concurrency"] and application["uses_sqlite"]:
+                logger.info("Django's database is SQLite, which has one writer, so a process runs one task at a time")
+                settings = dataclasses.replace(settings, concurrency=1)
+            try:
+                # Each poll and heartbeat would start a trace. Tasks run in other processes.
+                with tracing.suppressed():
+                    asyncio.run(Supervisor(application["plan"], server, settings, relay).run(first))
+            except MillpondError as error:
+                raise StartError(error) from error
     except StartError as error:
         print(f"millpond: {error}", file=sys.stderr)
         return 1
     return 0
+
+
+def _settings_among(arguments: Mapping[str, Any]) -> dict[str, Any]:
+    return {name: arguments[name] for name in Settings.__annotations__ if name in arguments}
+
+
+class _Loaded(NamedTuple):
+    application: Application
+    server: Connection
+    first: Launched | None = None
+    relay: LogRelay | None = None
+
+
+def _load_here(settings: Settings) -> _Loaded:
+    registry = load(settings)
+    return _Loaded(describe_application(registry, settings), registry.client.connection)
+
+
+def _load_apart(settings: Settings, stack: ExitStack) -> _Loaded:
+    """The first process imports alone, because a first import can download a model or create tables."""
+    first = launch(settings, is_first=True)
+    try:
+        application = read_application(first)
+    except BaseException:
+        first.kill()
+        raise
+    relay = stack.enter_context(closing(LogRelay())) if application["has_own_logging"] else None
+    if relay:
+        logging.root.handlers = [relay]
+    set_up_logging(settings)
+    logger.setLevel(application["log_level"])
+    return _Loaded(application, connect_like(application), first, relay)

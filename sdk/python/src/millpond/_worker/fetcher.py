@@ -8,12 +8,12 @@ from collections.abc import Callable
 from contextlib import suppress
 
 from .._clock import now
+from .._declarations import Declarations
 from .._errors import MillpondError
 from .._http.connection import JOBS_PER_REQUEST, TRY_TIMEOUT, is_worker_outage, retry_pause
 from .._operation import arun
 from .._options import duration
 from .._records import Wire
-from .._tasks.registry import Registry
 from .leases import GRACE, Lease, Leases, lease_length, take_batch
 from .link import Link
 from .pool import Pool
@@ -27,11 +27,17 @@ _LATENCY_FACTOR = 3
 
 class Fetcher:
     def __init__(
-        self, registry: Registry, link: Link, leases: Leases, pool: Pool, watcher: Watcher, wake: Callable[[], None]
+        self,
+        declarations: Declarations,
+        link: Link,
+        leases: Leases,
+        pool: Pool,
+        watcher: Watcher,
+        wake: Callable[[], None],
     ) -> None:
         self.sources: list[Source] = []
         self.fetched_count = 0
-        self._registry = registry
+        self._declarations = declarations
         self._link = link
         self._leases = leases
         self._pool = pool
@@ -58,8 +64,8 @@ class Fetcher:
         self._watcher.cover(self.sources, wanted, free)
         for source in idle:
             completed = completions[source.name]
-            if free > 0 and (source.is_ready or completed) and now() >= source.retry_at:
-                count = min(free, JOBS_PER_REQUEST)
+            is_due = free > 0 and (source.is_ready or completed) and now() >= source.retry_at
+            if is_due and (count := min(free, self._room(source), JOBS_PER_REQUEST)) > 0:
                 free -= count
                 self._reserved += count
                 source.is_fetching, source.is_ready = True, False
@@ -70,11 +76,16 @@ class Fetcher:
                 self._leases.send("complete", list(completed))
                 completed.clear()
 
+    def _room(self, source: Source) -> int:
+        if source.concurrency is None:
+            return JOBS_PER_REQUEST
+        return source.concurrency - self._leases.count_running(source.name)
+
     async def _fetch(self, source: Source, count: int, completed: list[Lease]) -> None:
         body: Wire = source.filters | {"max_jobs": count, "grace": duration(GRACE)}
         if completed:
             body["complete"] = [lease.entry for lease in completed]
-        if source.name in self._registry.handlers:
+        if source.needs_metadata:
             body["include_metadata"] = True
         timeout = TRY_TIMEOUT
         if self._link.has_watches:
@@ -126,7 +137,7 @@ class Fetcher:
 
     async def _recreate(self, source: Source) -> None:
         try:
-            await arun(self._registry.client.create_queues([source.name]))
+            await arun(self._declarations.ensure([source.name]))
         except MillpondError as error:
             logger.error("the queue %s was deleted: %s", source.name, error)
             source.retry_at = now() + TRY_TIMEOUT

@@ -10,44 +10,81 @@ import signal
 import socket
 import subprocess
 import sys
+from contextlib import suppress
+from typing import NamedTuple, cast
 
+from .._records import Wire
+from .._tasks.registry import Registry
+from .application import Application, describe_application
 from .channel import Channel
 from .child import Child
+from .interpreter import command_for
 from .settings import Settings, StartError, load, refuse_green_threads
+from .side_channel import SideChannel
+from .threads import MainThread, Threads, current_loop
 
 _STOP_SIGNALS = (signal.SIGTERM, signal.SIGINT)
-# A new interpreter, because a fork would share the application's connections and lose its threads.
-_PROGRAM = (
-    "import json, sys; sys.path[:] = json.loads(sys.argv[2])['import_path']; "
-    "from millpond._worker.launch import main; main()"
-)
+_EXIT_WAIT = 10.0
 
-_assignment: tuple[Channel, Settings] | None = None
+_assignment: tuple[Channel, Channel, Settings, bool] | None = None
 
 
-def launch(settings: Settings, channel: socket.socket) -> subprocess.Popen[bytes]:
-    arguments = [str(channel.fileno()), json.dumps(dataclasses.asdict(settings))]
-    # In its own session, it does not get the terminal's Ctrl-C, and a kill includes the commands that it runs.
-    return subprocess.Popen(
-        [sys.executable, *_interpreter_flags(), "-P", "-c", _PROGRAM, *arguments],
-        cwd=settings.directory,
-        stdin=subprocess.PIPE,
-        pass_fds=[channel.fileno()],
-        start_new_session=True,
-    )
+class Launched(NamedTuple):
+    child: subprocess.Popen[bytes]
+    channel: socket.socket
+    side_channel: socket.socket
+    is_first: bool
+
+    def kill(self) -> None:
+        with suppress(ProcessLookupError, PermissionError):
+            os.killpg(self.child.pid, signal.SIGKILL)
 
 
-def _interpreter_flags() -> list[str]:
-    """Returns those that `multiprocessing` passes on, and the ones that it omits."""
-    flags: list[str] = subprocess._args_from_interpreter_flags()  # type: ignore[attr-defined]
-    flags += [f"-X{name}" if value is True else f"-X{name}={value}" for name, value in sys._xoptions.items()]
-    return [*flags, "-u"] if getattr(sys.__stdout__, "write_through", False) else flags
+def launch(settings: Settings, *, is_first: bool = False) -> Launched:
+    """Starts a new interpreter, because a fork would share the application's connections and lose its threads."""
+    channel, their_channel = socket.socketpair()
+    side_channel, their_side_channel = socket.socketpair()
+    with their_channel, their_side_channel:
+        descriptors = [their_channel.fileno(), their_side_channel.fileno()]
+        # In its own session, it does not get the terminal's Ctrl-C, and a kill includes the commands that it runs.
+        child = subprocess.Popen(
+            command_for(main, [descriptors, dataclasses.asdict(settings), is_first], settings.import_path),
+            cwd=settings.directory,
+            stdin=subprocess.PIPE,
+            pass_fds=descriptors,
+            start_new_session=True,
+        )
+    return Launched(child, channel, side_channel, is_first)
 
 
-def main() -> None:
+def read_application(first: Launched) -> Application:
+    """Waits for the first process's import. If that raises or exits, so does the worker, with the same code."""
+    with first.channel.makefile("rb") as lines:
+        message = json.loads(lines.readline() or "null")
+    match message:
+        case ["imported", application]:
+            return cast(Application, application)
+        case ["refused", reason]:
+            with suppress(subprocess.TimeoutExpired):
+                first.child.wait(_EXIT_WAIT)
+            raise StartError(reason)
+    if (status := first.child.wait()) < 0:
+        raise StartError(f"a worker process {describe_exit(status)} while it imported the application")
+    sys.exit(status)
+
+
+def describe_exit(status: int) -> str:
+    if status >= 0:
+        return f"exited with code {status}"
+    return f"was killed by signal {-status} ({signal.strsignal(-status)})"
+
+
+def main(descriptors: list[int], fields: Wire, is_first: bool) -> None:
     global _assignment
-    _assignment = channel, settings = Channel(int(sys.argv[1])), Settings(**json.loads(sys.argv[2]))
-    _follow_supervisor(channel.socket)
+    channel, side = map(Channel, descriptors)
+    settings = Settings(**fields)
+    _assignment = (channel, side, settings, is_first)
+    _follow_supervisor(channel.socket, side.socket)
     if isinstance(sys.stdout, io.TextIOWrapper):
         sys.stdout.reconfigure(line_buffering=True)
     match settings.entry_command:
@@ -64,21 +101,40 @@ def serve_if_launched() -> None:
     """In a process that a supervisor has launched, runs tasks and then exits."""
     if not _assignment:
         return
-    channel, settings = _assignment
+    channel, side, settings, is_first = _assignment
     try:
         registry = load(settings)
         refuse_green_threads()
         # The application may have set a default timeout for sockets.
         channel.socket.settimeout(None)
-        with asyncio.Runner() as runner:
-            Child(registry, channel, settings, runner.get_loop()).run()
+        side.socket.settimeout(None)
+        if is_first and (attached := registry.client.connection.attached):
+            # The import can have started it. The supervisor starts one that outlasts this process.
+            attached.stop()
+        channel.send("imported", describe_application(registry, settings) if is_first else None)
+        side_channel = SideChannel(channel, side)
+        _serve(registry, channel, side_channel, settings)
     except StartError as error:
         channel.send("refused", str(error))
         sys.exit(1)
+    side_channel.finish()
     sys.exit(0)
 
 
-def _follow_supervisor(channel: socket.socket) -> None:
+def _serve(registry: Registry, channel: Channel, side_channel: SideChannel, settings: Settings) -> None:
+    try:
+        _, concurrency = channel.receive()
+    except OSError:
+        return
+    settings = dataclasses.replace(settings, concurrency=concurrency)
+    # The import can have bound clients to it.
+    own_loop = current_loop() if concurrency == 1 else None
+    with asyncio.Runner() as runner:
+        threads = MainThread(runner.get_loop(), own_loop) if own_loop else Threads(runner.get_loop())
+        Child(registry, channel, side_channel, settings, threads).run()
+
+
+def _follow_supervisor(*channels: socket.socket) -> None:
     """Leaves stopping to the supervisor, and dies with it even while a task holds the GIL."""
     # systemd signals every process of a service. Unlike SIG_IGN, a handler is not inherited by a task's commands.
     for number in _STOP_SIGNALS:
@@ -95,9 +151,11 @@ def _follow_supervisor(channel: socket.socket) -> None:
         fcntl.fcntl(lifeline, fcntl.F_SETFL, os.O_ASYNC)
 
     def leave() -> None:
-        channel.close()
+        for channel in channels:
+            channel.close()
         for number in _STOP_SIGNALS:
             signal.signal(number, signal.SIG_DFL)
 
-    channel.set_inheritable(False)
+    for channel in channels:
+        channel.set_inheritable(False)
     os.register_at_fork(after_in_child=leave)

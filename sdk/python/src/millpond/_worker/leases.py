@@ -68,6 +68,14 @@ class Lease:
         """Whether an earlier try may have stored the settlement."""
         self.was_stored: asyncio.Future[bool] | None = None
         """If set, it learns whether the server has confirmed the settlement."""
+        self.completion: Wire | None = None
+        """The fields of the completion in its task's own transaction, which may yet commit or roll back."""
+        self.is_committed = False
+
+    def adopt_commit(self) -> None:
+        self.is_committed = True
+        self.verb = "complete"
+        self.entry = self.fence | (self.completion or {})
 
 
 def take_batch(waiting: deque[Lease]) -> list[Lease]:
@@ -120,6 +128,21 @@ class Leases:
         lease.reporter = lease.reporter or Reporter(self._link, lease.queue, lease.fence)
         lease.reporter.add(kind, value)
 
+    def note_commit(self, lease: Lease, completion: Wire | None, on_noted: Callable[[], None]) -> None:
+        """Calls `on_noted` once the job's reports are stored, because the server refuses them after the commit."""
+        lease.completion = completion
+
+        async def flush() -> None:
+            if lease.reporter:
+                await lease.reporter.flush()
+            on_noted()
+
+        self._link.spawn(flush())
+
+    def count_running(self, queue: str) -> int:
+        running = [*(lease for lease in self.held.values() if lease.is_open), *self.stopping]
+        return sum(lease.queue == queue for lease in running)
+
     def settle(self, lease: Lease, settlement: Settlement, size: int = 0) -> None:
         """Takes a lease whose task has ended or will not start. A lost lease has only its last report to store."""
         was_running, lease.on_lost = lease.on_lost is not None, None
@@ -149,14 +172,10 @@ class Leases:
         stored = set(stored_ids)
         for lease in leases:
             was_stored = lease.job["id"] in stored
-            if not self._forget(lease, was_stored) or was_stored:
-                continue
-            if lease.uncertain:
-                logger.info(
-                    "%s was settled by a request whose response was lost, or had lost its lease", describe(lease.job)
-                )
-            else:
-                _warn_of_loss(lease)
+            if not was_stored and lease.completion is not None and _key(lease.job) in self.held:
+                self._link.spawn(self._follow_transaction(lease))
+            elif self._forget(lease, was_stored) and not was_stored:
+                _log_refusal(lease)
 
     def send_heartbeats(self) -> None:
         due: defaultdict[str, list[Lease]] = defaultdict(list)
@@ -186,10 +205,31 @@ class Leases:
             if lease.job["id"] in touched:
                 lease.touch_at = sent_at + lease.heartbeat / 3
                 lease.certain_until = min(sent_at + lease.heartbeat, lease.expires_at)
+            elif lease.completion is not None:
+                # The transaction has committed, or locks the job and can still roll back.
+                lease.touch_at = sent_at + lease.heartbeat / 3
             # A heartbeat that crosses the settlement says nothing about the lease.
             elif lease.is_open:
                 _warn_of_loss(lease)
                 self._lose(lease, _LOST)
+
+    async def _follow_transaction(self, lease: Lease) -> None:
+        """The server also refuses the settlement of a job that its task's transaction has completed, or still locks."""
+        path = f"/jobQueues/{lease.queue}/jobs/{lease.job['id']}"
+        try:
+            job = await self._link.persist(lambda: self._link.get(path))
+        except MillpondError as error:
+            # A completed job can be deleted at once.
+            is_committed = error.code == "job_not_found" or error.status == 403
+        else:
+            if job["state"] == "active" and job.get("lease_generation") == lease.job["lease_generation"]:
+                await asyncio.sleep(RETRY_INTERVAL)
+                return self.send(lease.verb, [lease])
+            is_committed = job["state"] == "completed" and job["retry_count"] == lease.job["retry_count"]
+        if is_committed:
+            lease.adopt_commit()
+        if self._forget(lease, is_committed) and not is_committed:
+            _log_refusal(lease)
 
     def _forget(self, lease: Lease, was_stored: bool = False) -> bool:
         """Returns whether the lease was still held."""
@@ -261,6 +301,13 @@ class Leases:
                 await self._store(substitute.verb, [lease])
             else:
                 self._forget(lease)
+
+
+def _log_refusal(lease: Lease) -> None:
+    if lease.uncertain:
+        logger.info("%s was settled by a request whose response was lost, or had lost its lease", describe(lease.job))
+    else:
+        _warn_of_loss(lease)
 
 
 def _warn_of_loss(lease: Lease) -> None:

@@ -1,39 +1,45 @@
-"""Keeps the configured number of processes running, and divides jobs among them."""
+"""Keeps the configured number of processes running, and divides jobs among them.
 
-import dataclasses
-import math
-from collections import OrderedDict, deque
+Each holds a copy of the application, so a replacement waits for its predecessor's exit. There is at most one more: for the
+suspects of a crash, or as the stand-in for a retired process whose tasks go on.
+"""
+
+import asyncio
 from collections.abc import Callable
 
 from .._clock import now
 from .._tasks.execution import RELEASE
 from .announcer import Announcer
-from .leases import GRACE, Lease, Leases
+from .launch import Launched, launch
+from .leases import Lease, Leases
 from .link import Link
-from .process import Process
+from .log_relay import LogRelay
+from .process import Phase, Process
 from .settings import Settings, StartError, logger
+from .suspects import Suspects
+
+TICK = 0.05
+"""The time between two checks."""
 
 _RESTART_DELAY = 2.0
-_RESERVED_PROCESSES_MAX = 8
-_SUSPECTS_MAX = 10_000
-# A lease that is no older still covers a whole attempt.
-_FRESH_LEASE_AGE = 2.0
+_LAST_RECORDS_WAIT = 5.0
 
 
 class Pool:
-    def __init__(self, settings: Settings, link: Link, leases: Leases, wake: Callable[[], None]) -> None:
+    def __init__(
+        self, settings: Settings, link: Link, leases: Leases, relay: LogRelay | None, wake: Callable[[], None]
+    ) -> None:
         self.processes: list[Process] = []
         self._settings = settings
         self._link = link
         self._leases = leases
-        self._suspects: OrderedDict[str, None] = OrderedDict()
-        """The jobs that died with a process. They run alone next, so that one cannot keep taking the others along."""
-        self._waiting: deque[Lease] = deque()
-        """The suspects that wait for a process of their own."""
+        self._relay = relay
+        self._suspects = Suspects(leases)
         self._announcer = Announcer(link, leases)
         self._wake = wake
         self._checked_at = now()
         self._start_at = 0.0
+        self._is_open = False
         self._has_started = False
         self._is_stopping = False
 
@@ -42,15 +48,31 @@ class Pool:
         """Tasks in retired processes count too, so that the worker never runs more than its concurrency."""
         if self._is_stopping:
             return 0
-        free, unused = 0, self._settings.processes * self._settings.concurrency - len(self._waiting)
+        free = 0
+        unused = self._settings.processes * self._settings.concurrency - len(self._suspects.waiting)
         for process in self.processes:
-            free, unused = free + process.free, unused - process.busy
+            free += 0 if process.is_reserved else process.free
+            unused -= process.busy
         return min(free, unused)
 
     @property
     def is_idle(self) -> bool:
         """Whether no task or listener is running or about to."""
         return self._announcer.is_idle and not any(process.busy for process in self.processes)
+
+    @property
+    def has_finished(self) -> bool:
+        return all(process.phase is Phase.FINISHED for process in self.processes)
+
+    def adopt(self, launched: Launched) -> Process:
+        process = Process(launched, self._settings, self._leases, self._announcer, self._wake)
+        self.processes.append(process)
+        self._link.spawn(process.connect())
+        return process
+
+    def open(self) -> None:
+        """Lets processes start, and run their lifespans."""
+        self._is_open = True
 
     def announce_orphans(self, reserved: int) -> None:
         """`reserved` counts the free slots for which a fetch is in flight."""
@@ -66,11 +88,12 @@ class Pool:
         return self._is_stopping and any(process.free for process in self.processes)
 
     def start(self, leases: list[Lease]) -> None:
-        free = {process: process.free for process in self.processes if not self._is_stopping}
+        free = {
+            process: process.free for process in self.processes if not self._is_stopping and not process.is_reserved
+        }
         shares: dict[Process, list[Lease]] = {}
         for lease in leases:
-            if lease.job["id"] in self._suspects and self._settings.concurrency > 1:
-                self._waiting.append(lease)
+            if self._settings.concurrency > 1 and self._suspects.take(lease):
                 continue
             process = max(free, key=free.__getitem__, default=None)
             # A process can end, or the worker stop, during a fetch.
@@ -88,55 +111,87 @@ class Pool:
             process.stop()
 
     def check(self) -> None:
-        # The time of the previous check, because a supervisor that was frozen has unread messages.
-        read_until, self._checked_at = self._checked_at, now()
         self._has_started |= any(process.is_ready for process in self.processes)
-        for process in [process for process in self.processes if not process.check(read_until)]:
-            self.processes.remove(process)
-            # They keep their leases, because another worker would run them together again.
-            self._waiting += process.survivors
-            self._suspects |= dict.fromkeys(slot.lease.job["id"] for slot in process.slots.values() if slot.has_started)
-            while len(self._suspects) > _SUSPECTS_MAX:
-                self._suspects.popitem(last=False)
+        for process in self._remove_ended():
+            self._suspects.add_jobs_of(process)
             if not process.is_ready:
                 if not self._has_started and not self._is_stopping:
                     raise StartError(process.refusal or "a worker process ended before it could run tasks")
                 if process.refusal:
                     logger.error("%s", process.refusal)
                 self._start_at = now() + _RESTART_DELAY
-        serving = sum(not (each.is_reserved or (each.is_retired and each.is_ready)) for each in self.processes)
-        # A stopping worker starts a process only for the listeners of an attempt whose own has ended.
-        wanted = min(len(self._announcer.orphans), 1) if self._is_stopping else self._settings.processes
-        if not wanted:
+        if self._is_stopping:
+            self._wind_down()
+        elif self._is_open:
+            self._replenish()
+        for process in self.processes:
+            if self._is_open:
+                process.open()
+            if process.phase is Phase.FINISHED and not self._is_kept_for_records(process):
+                process.dismiss()
+
+    def kill_tasks(self) -> None:
+        for process in self.processes:
+            if process.phase not in (Phase.WAITING, Phase.FINISHED):
+                process.kill()
+
+    async def close(self) -> None:
+        """Has the supervisor's last log records handled, and waits for the process that does so."""
+        if self._relay:
+            self._relay.advance(self.processes)
+        for process in [process for process in self.processes if not process.can_log]:
+            process.kill()
+            self.processes.remove(process)
+        if self._relay and self._relay.has_warnings and not self.processes:
+            self._add_process()
+        deadline = now() + _LAST_RECORDS_WAIT
+        while self.processes:
+            self._remove_ended()
+            if not self._relay or self._relay.is_idle or now() >= deadline:
+                self.stop()
+                for process in self.processes:
+                    if process.phase is Phase.FINISHED:
+                        process.dismiss()
+            await asyncio.sleep(TICK)
+
+    def _remove_ended(self) -> list[Process]:
+        # The time of the previous check, because a supervisor that was frozen has unread messages.
+        read_until = self._checked_at
+        self._checked_at = now()
+        ended = [process for process in self.processes if not process.check(read_until)]
+        for process in ended:
+            self.processes.remove(process)
+        if self._relay:
+            self._relay.advance(self.processes)
+        return ended
+
+    def _replenish(self) -> None:
+        serving = sum(not process.is_reserved and not process.needs_stand_in for process in self.processes)
+        for _ in range(self._settings.processes - serving):
+            self._add_process()
+        reserved = next((process for process in self.processes if process.is_reserved), None)
+        if self._suspects.waiting and not reserved and (reserved := self._add_process()):
+            reserved.reserve()
+        self._suspects.advance(reserved)
+
+    def _wind_down(self) -> None:
+        self._suspects.release_all()
+        if not self._announcer.orphans:
             self.stop()
-        for _ in range(wanted - serving):
-            self._add_process(self._settings)
-        self._waiting = deque(lease for lease in self._waiting if not self._run_alone(lease))
+        # A stopping worker starts a process only for the listeners of an attempt whose own has ended.
+        elif all(process.is_retired and process.is_ready for process in self.processes):
+            self._add_process()
 
-    def _run_alone(self, lease: Lease) -> bool:
-        """Starts or releases a suspect, or returns False if it has to wait."""
-        time_left = lease.expires_at - GRACE - now()
-        is_fresh = time_left >= lease.timeout - _FRESH_LEASE_AGE
-        if self._is_stopping or not lease.is_open or not (is_fresh or time_left >= lease.timeout / 2):
-            self._leases.settle(lease, RELEASE)
-            return True
-        has_room = sum(process.is_reserved for process in self.processes) < _RESERVED_PROCESSES_MAX
-        if not has_room or not (process := self._add_process(dataclasses.replace(self._settings, concurrency=1))):
-            return False
-        if is_fresh:
-            self._suspects.pop(lease.job["id"], None)
-        process.reserve(lease, math.inf if is_fresh else lease.expires_at - GRACE / 2)
-        return True
+    def _is_kept_for_records(self, process: Process) -> bool:
+        is_last = not any(other.can_log for other in self.processes if other is not process)
+        return bool(self._relay) and self._is_stopping and is_last
 
-    def _add_process(self, settings: Settings) -> Process | None:
-        if now() < self._start_at:
+    def _add_process(self) -> Process | None:
+        if now() < self._start_at or len(self.processes) > self._settings.processes:
             return None
         try:
-            process = Process(settings, self._leases, self._announcer, self._wake)
+            return self.adopt(launch(self._settings))
         except OSError as error:
             logger.error("cannot start a process: %s", error)
             self._start_at = now() + _RESTART_DELAY
             return None
-        self.processes.append(process)
-        self._link.spawn(process.connect())
-        return process

@@ -2,6 +2,8 @@
 
 A task is stopped in three steps: it is cancelled, it gets an exception, and its process is killed. The exception can
 leave locks held, and threads or commands running. So it retires the process, and the job is settled after the exit.
+If other tasks are running there, they finish, and the job is settled once its task is contained: its commands are killed,
+and it has ended, or is blocked in a call after which it gets the exception.
 """
 
 import asyncio
@@ -9,24 +11,21 @@ import functools
 import itertools
 import json
 import math
-import os
-import signal
-import socket
 import sys
 from collections.abc import Callable
 from contextlib import suppress
+from enum import Enum, auto
 from typing import cast
 
 from .._clock import now
 from .._context import describe
 from .._records import Wire
 from .._tasks.execution import RELEASE, Settlement, failure
-from .._wire.json import encode
 from .announcer import Announcer
-from .channel import Lines
-from .child import interrupt_signal
-from .launch import launch
-from .leases import GRACE, Lease, Leases
+from .channel import Lines, frame
+from .child import CLEAN_UP_WAIT, interrupt_signal
+from .launch import Launched, describe_exit
+from .leases import Lease, Leases
 from .settings import Settings, logger
 from .slot import ListenerSlot, Slot
 
@@ -35,10 +34,10 @@ INTERRUPT_WAIT = 2.5
 
 # How long a cancelled task has to end by itself.
 _CANCEL_WAIT = 1.0
-# How long other tasks may go on in a process whose task has timed out.
-_BYSTANDER_WAIT_MAX = 10.0
-# How long tasks then have to clean up. A lease's grace covers these three waits.
-_CLEAN_UP_WAIT = 5.0
+# How long other tasks may go on beside one that is not contained. A lease's grace covers both waits and the clean-up.
+_BYSTANDER_WAIT = 10.0
+# How long a long task may keep the other slots of a retired process unused. It may be waiting for a job that needs one.
+_STALL_WAIT = 30.0
 # A process that is blocked for longer loses the jobs that it has not started.
 _START_WAIT = 2.0
 _EXIT_WAIT = 10.0
@@ -47,36 +46,80 @@ _LISTENER_WAIT = 60.0
 _numbers = itertools.count()
 
 
+class Phase(Enum):
+    IMPORTING = auto()
+    WAITING = auto()
+    """It has imported the application, and handles log records."""
+    STARTED = auto()
+    """It runs its lifespans, and then tasks."""
+    CLOSING = auto()
+    FINISHED = auto()
+    """Its lifespans have ended, and it only handles log records."""
+    EXITING = auto()
+
+
 class Process(asyncio.Protocol):
-    def __init__(self, settings: Settings, leases: Leases, announcer: Announcer, wake: Callable[[], None]) -> None:
+    def __init__(
+        self, launched: Launched, settings: Settings, leases: Leases, announcer: Announcer, wake: Callable[[], None]
+    ) -> None:
         self.slots: dict[int, Slot] = {}
+        self.phase = Phase.WAITING if launched.is_first else Phase.IMPORTING
         self.is_ready = False
         self.is_reserved = False
+        """Whether it runs only the suspects of a crash."""
         self.is_retired = False
         """Whether it takes no more jobs, and exits when it has none."""
         self.refusal: str | None = None
         """Why it cannot run the application."""
         self.survivors: list[Lease] = []
         """The unsettled jobs that shared it when it crashed."""
-        self._settings = settings
+        self.suspect_ids: list[str] = []
+        """The jobs that may have caused its end, or that lost their work in it."""
+        self.unhandled_records = 0
+        self._launched = launched
+        self._child = launched.child
+        self._concurrency = settings.concurrency
         self._leases = leases
         self._announcer = announcer
         self._wake = wake
         self._listening: dict[int, ListenerSlot] = {}
         self._lines = Lines()
         self._transport: asyncio.Transport | None = None
+        self._side: asyncio.Transport | None = None
         self._tasks_left = settings.max_tasks_per_process or sys.maxsize
         self._is_blocked = False
-        self._give_up_at = self._evict_at = self._kill_at = self._exited_at = math.inf
+        self._evict_at: dict[int, float] = {}
+        """For each task that got an exception, when the others are stopped too. That is never, while it is contained."""
+        self._stuck: set[int] = set()
+        """The tasks that are still blocked, although their jobs are settled."""
+        self._stalled_since = math.inf
+        self._kill_at = math.inf
+        self._exited_at = math.inf
         self._warn_at = now() + _IMPORT_WAIT
         self._was_killed = False
-        self._is_closing = False
-        self._channel, theirs = socket.socketpair()
-        with theirs:
-            self._child = launch(settings, theirs)
 
     async def connect(self) -> None:
-        await asyncio.get_running_loop().create_unix_connection(lambda: self, sock=self._channel)
+        connect = asyncio.get_running_loop().create_unix_connection
+        self._side, _ = await connect(asyncio.Protocol, sock=self._launched.side_channel)
+        await connect(lambda: self, sock=self._launched.channel)
+
+    @property
+    def can_log(self) -> bool:
+        return bool(self._transport) and not self._was_killed and self.phase not in (Phase.IMPORTING, Phase.EXITING)
+
+    @property
+    def needs_stand_in(self) -> bool:
+        """Whether its replacement should start before it exits, because its remaining tasks may take long."""
+        is_due = bool(self._evict_at) or now() >= self._stalled_since + _STALL_WAIT
+        return is_due and self._has_bystanders
+
+    @property
+    def _is_closing(self) -> bool:
+        return self.phase in (Phase.CLOSING, Phase.FINISHED, Phase.EXITING)
+
+    @property
+    def _has_bystanders(self) -> bool:
+        return bool(self._listening) or any(slot.has_started and not slot.verdict for slot in self.slots.values())
 
     @property
     def busy(self) -> int:
@@ -86,25 +129,42 @@ class Process(asyncio.Protocol):
     def free(self) -> int:
         if not self.is_ready or self.is_retired or self._is_blocked:
             return 0
-        return min(max(self._settings.concurrency - self.busy, 0), self._tasks_left)
+        return min(max(self._concurrency - self.busy, 0), self._tasks_left)
 
-    def start(self, leases: list[Lease]) -> None:
+    def open(self) -> None:
+        """Lets it run its lifespans, once it has imported the application."""
+        if self.phase is Phase.WAITING and self._transport and not self.is_retired:
+            self.phase = Phase.STARTED
+            self._warn_at = now() + _IMPORT_WAIT
+            self._send("start", self._concurrency)
+
+    def start(self, leases: list[Lease], give_up_at: float = math.inf) -> None:
         start_by = min(now() + _START_WAIT, *(lease.certain_until for lease in leases))
         jobs = []
         for lease in leases:
             number = next(_numbers)
-            self.slots[number] = Slot(lease, start_by)
+            self.slots[number] = Slot(lease, start_by, give_up_at)
             lease.on_lost = functools.partial(self._send, "cancel", number)
             jobs.append((number, lease.job))
         self._send("run", start_by, jobs)
         self._tasks_left -= len(leases)
         self.is_retired |= self._tasks_left == 0
 
-    def reserve(self, lease: Lease, give_up_at: float) -> None:
-        """Makes a new process run only this job, which returns to its queue if it still runs at `give_up_at`."""
-        self.is_reserved = self.is_retired = True
-        self.slots[next(_numbers)] = Slot(lease, min(now() + _IMPORT_WAIT, lease.expires_at - GRACE / 2))
-        self._give_up_at = give_up_at
+    def reserve(self) -> None:
+        """Makes a new process run one job at a time."""
+        self.is_reserved = True
+        self._concurrency = 1
+
+    def log(self, record: Wire) -> None:
+        self.unhandled_records += 1
+        self._send_aside("record", record)
+
+    def dismiss(self) -> None:
+        """Lets a process that has finished exit."""
+        self.phase = Phase.EXITING
+        self._kill_at = min(self._kill_at, now() + _EXIT_WAIT)
+        if self._side:
+            self._side.close()
 
     def waits_for_event(self, job_id: str) -> bool:
         slots = self._listening.values()
@@ -124,7 +184,9 @@ class Process(asyncio.Protocol):
 
     def interrupt(self, cause: str, wait: float = INTERRUPT_WAIT) -> None:
         """Ends all tasks, and returns their jobs without using an attempt."""
-        self._kill_at = min(self._kill_at, now() + wait)
+        self.is_retired = True
+        if self.phase is not Phase.FINISHED:
+            self._kill_at = min(self._kill_at, now() + wait)
         for number, slot in self.slots.items():
             if not slot.verdict:
                 self._cancel(number, RELEASE, cause)
@@ -132,8 +194,7 @@ class Process(asyncio.Protocol):
     def kill(self) -> None:
         self.is_retired = True
         self._was_killed |= self._child.poll() is None
-        with suppress(ProcessLookupError, PermissionError):
-            os.killpg(self._child.pid, signal.SIGKILL)
+        self._launched.kill()
 
     def check(self, read_until: float) -> bool:
         """Enforces deadlines, given that the messages sent before `read_until` have been read. Returns whether it lives."""
@@ -144,7 +205,7 @@ class Process(asyncio.Protocol):
                 return True
             self._on_exit(status)
             return False
-        if not self.is_ready and read_until >= self._warn_at:
+        if not self.is_ready and self.phase is not Phase.WAITING and read_until >= self._warn_at:
             logger.warning("process %d is still importing the application or running its lifespan", self._child.pid)
             self._warn_at += _IMPORT_WAIT
         for number, slot in self.slots.items():
@@ -170,6 +231,8 @@ class Process(asyncio.Protocol):
     def data_received(self, data: bytes) -> None:
         for line in self._lines.feed(data):
             match json.loads(line):
+                case ["ended", number, *_] if number in self._stuck:
+                    self._stuck.remove(number)
                 case ["ended", number, has_listeners, *settlement]:
                     (slot := self.slots[number]).end(Settlement(*settlement))
                     if not slot.was_raised:
@@ -180,7 +243,17 @@ class Process(asyncio.Protocol):
                 case ["announced", number]:
                     self._end_listening(number)
                 case ["ready"]:
-                    self._on_ready()
+                    self.is_ready = True
+                case ["imported", _] if self.phase is Phase.IMPORTING:
+                    self.phase = Phase.WAITING
+                case ["handled"]:
+                    self.unhandled_records -= 1
+                case ["finished"]:
+                    self._on_finished()
+                case ["contained", number, is_contained]:
+                    self._evict_at[number] = math.inf if is_contained else now() + _BYSTANDER_WAIT
+                case ["committing", number, completion, ticket]:
+                    self._on_committing(number, completion, ticket)
                 case ["refused", reason]:
                     self.refusal = reason
                 case ["retire"]:
@@ -191,14 +264,19 @@ class Process(asyncio.Protocol):
                     self._leases.report(self.slots[number].lease, kind, value)
         self._wake()
 
-    def _on_ready(self) -> None:
-        self.is_ready = True
-        reserved, self.slots = self.slots, {}
-        for slot in reserved.values():
-            if slot.lease.is_open and not slot.verdict:
-                self.start([slot.lease])
-            else:
-                self._leases.settle(slot.lease, RELEASE)
+    def _on_finished(self) -> None:
+        if self.slots:
+            # Their settlements wait for the exit.
+            return self.dismiss()
+        self.phase = Phase.FINISHED
+        self._kill_at = math.inf
+
+    def _on_committing(self, number: int, completion: Wire | None, ticket: int) -> None:
+        respond = functools.partial(self._send_aside, "noted", ticket)
+        if slot := self.slots.get(number):
+            self._leases.note_commit(slot.lease, completion, respond)
+        else:
+            respond()
 
     def _check_slot(self, number: int, slot: Slot, read_until: float) -> None:
         lease = slot.lease
@@ -215,12 +293,13 @@ class Process(asyncio.Protocol):
             message = f"the task did not finish within its expire_in of {lease.timeout:g} s"
             logger.warning("%s: %s", describe(lease.job), message)
             self._cancel(number, failure("TaskTimeout", message, terminal=not slot.retries_timeout), message)
+        elif read_until >= slot.give_up_at and not slot.verdict:
+            self.interrupt("its lease ran out after a crash of its first process", CLEAN_UP_WAIT)
         elif read_until >= slot.raise_at and not slot.was_raised:
             slot.was_raised = self.is_retired = True
-            self._evict_at = min(self._evict_at, now() + min(self._settings.shutdown_timeout, _BYSTANDER_WAIT_MAX))
-            if self._settings.concurrency == 1:
-                self._child.send_signal(interrupt_signal())
-            else:
+            self._evict_at[number] = now() + _BYSTANDER_WAIT
+            self._child.send_signal(interrupt_signal())
+            if self._concurrency > 1:
                 self._send("raise", number)
 
     def _cancel(self, number: int, verdict: Settlement, cause: str) -> None:
@@ -229,58 +308,72 @@ class Process(asyncio.Protocol):
         self._send("cancel", number, cause)
 
     def _check_end(self, read_until: float) -> None:
-        slots = self.slots.values()
-        started = [slot for slot in slots if slot.has_started]
-        if read_until >= self._evict_at or (started and all(slot.was_raised for slot in started)):
-            self.interrupt("another task in its process timed out", _CLEAN_UP_WAIT)
-        if read_until >= self._give_up_at:
-            self.interrupt("its lease ran out after a crash of its first process", _CLEAN_UP_WAIT)
-        is_idle = not self._listening and all(slot.has_ended for slot in slots)
+        if self._evict_at:
+            self._check_interrupted(read_until)
+        if self.is_retired and self.busy < self._concurrency:
+            self._stalled_since = min(self._stalled_since, now())
+        is_idle = not self._listening and all(slot.has_ended for slot in self.slots.values())
         if self.is_retired and is_idle and not self._is_closing and self._transport:
-            self._is_closing = True
-            self._kill_at = min(self._kill_at, read_until + (_EXIT_WAIT if self.is_ready or self.refusal else 0))
-            self._transport.close()
+            can_close = (self.is_ready or self.refusal or self.phase is Phase.WAITING) and not self._stuck
+            self.phase = Phase.CLOSING
+            self._kill_at = min(self._kill_at, read_until + (_EXIT_WAIT if can_close else 0))
+            # It can have died since the check.
+            with suppress(OSError):
+                self._transport.write_eof()
         if read_until >= self._kill_at:
             self.kill()
 
+    def _check_interrupted(self, read_until: float) -> None:
+        started = [slot for slot in self.slots.values() if slot.has_started]
+        is_alone = started and not self._listening and all(slot.was_raised for slot in started)
+        if is_alone or read_until >= min(self._evict_at.values()):
+            self.interrupt("another task in its process timed out, and could not be stopped", CLEAN_UP_WAIT)
+        elif self._has_bystanders:
+            for number in [number for number in self.slots if self._evict_at.get(number) == math.inf]:
+                slot = self.slots.pop(number)
+                if not slot.has_ended:
+                    self._stuck.add(number)
+                self._settle(number, slot)
+
     def _on_exit(self, status: int) -> None:
-        how = (
-            f"exited with code {status}"
-            if status >= 0
-            else f"was killed by signal {-status} ({signal.strsignal(-status)})"
-        )
+        how = describe_exit(status)
         running = [slot for slot in self.slots.values() if slot.has_started and not slot.has_ended]
         has_crashed = not self._was_killed and not (self._is_closing and status == 0)
         if has_crashed or any(slot.verdict is not RELEASE for slot in running):
             jobs = ", ".join(describe(slot.lease.job) for slot in running)
             logger.error("process %d %s while it ran %s", self._child.pid, how, jobs or "no job")
-        if self.slots:
+        self.suspect_ids = [slot.lease.job["id"] for slot in running]
+        if self.slots or self._evict_at:
             # The commands that its tasks started must not overlap with the retries.
             self.kill()
         for number in list(self._listening):
             self._end_listening(number)
         for number, slot in self.slots.items():
             if has_crashed and slot.has_started and not slot.verdict and slot.lease.is_open:
-                if len(running) > 1:
+                if len(running) == 1:
+                    slot.verdict = failure("ProcessDied", f"the process that ran the task {how}")
+                # One whose transaction may have committed is released instead, which the server then refuses.
+                elif slot.lease.completion is None:
                     slot.lease.on_lost = None
                     # Its `step_count` is from the fetch, and misses the steps that it has stored since.
                     slot.lease.job["has_run_under_lease"] = True
                     self.survivors.append(slot.lease)
                     continue
-                slot.verdict = failure("ProcessDied", f"the process that ran the task {how}")
             self._settle(number, slot)
         assert self._child.stdin
         self._child.stdin.close()
-        if self._transport:
-            self._transport.abort()
+        for transport in filter(None, (self._transport, self._side)):
+            if not transport.is_closing():
+                transport.abort()
 
     def _settle(self, number: int, slot: Slot, has_listeners: bool = False, size: int = 0) -> None:
         lease, settlement = slot.lease, slot.settlement
         lease.duration = now() - slot.started_at if slot.started_at else 0
-        if settlement is RELEASE and slot.has_started and lease.is_open:
+        if settlement is RELEASE and slot.has_started and lease.is_open and lease.completion is None:
             logger.warning("%s returns to its queue: %s", describe(lease.job), slot.cause or "its process was killed")
+        may_have_event = settlement is not RELEASE or lease.completion is not None
         # Only a process that proposed the settlement, and goes on, can tell that there are no listeners.
-        may_have_listeners = has_listeners or (settlement is not RELEASE and (slot.cause or not slot.has_ended))
+        may_have_listeners = has_listeners or (may_have_event and (slot.cause or not slot.has_ended))
         if has_listeners:
             self._listening[number] = ListenerSlot(lease.job["id"])
         if may_have_listeners and lease.is_open:
@@ -302,6 +395,9 @@ class Process(asyncio.Protocol):
             self._announcer.finish(slot.job_id)
 
     def _send(self, *message: object) -> None:
-        if self._transport and not self._transport.is_closing():
-            frame = encode(message)
-            self._transport.write(len(frame).to_bytes(4) + frame)
+        if self.phase is Phase.STARTED and self._transport and not self._transport.is_closing():
+            self._transport.write(frame(*message))
+
+    def _send_aside(self, *message: object) -> None:
+        if self._side and not self._side.is_closing():
+            self._side.write(frame(*message))

@@ -21,8 +21,19 @@ def has_lost_reloader() -> bool:
     return _reloader not in (None, str(os.getppid()))
 
 
-class Reloader:
-    def __init__(self) -> None:
+def keep_reloader() -> None:
+    """Passes the reloader on to the interpreter that replaces this one."""
+    if _reloader:
+        os.environ[_VARIABLE] = _reloader
+
+
+def run_reloader(arguments: list[str], directories: list[str]) -> int:
+    return _Reloader(arguments).run(set(directories))
+
+
+class _Reloader:
+    def __init__(self, arguments: list[str]) -> None:
+        self._arguments = arguments
         self._worker: subprocess.Popen[bytes] | None = None
         self._is_stopping = False
 
@@ -62,7 +73,7 @@ class Reloader:
         if not self._is_stopping:
             # In its own session, it gets a Ctrl-C only once, from here.
             self._worker = subprocess.Popen(
-                [sys.executable, *sys.orig_argv[1:]],
+                [sys.executable, *self._arguments],
                 env=os.environ | {_VARIABLE: str(os.getpid())},
                 start_new_session=True,
             )

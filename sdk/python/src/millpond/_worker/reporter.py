@@ -30,6 +30,7 @@ class Reporter:
         self._number = 0
         self._refused = False
         self._lone_failures = 0
+        self._flush_count = 0
         self._ending = asyncio.Event()
         self._idle = asyncio.Event()
         self._idle.set()
@@ -50,8 +51,13 @@ class Reporter:
             self._link.spawn(self._send_all())
 
     async def flush(self) -> None:
+        self._flush_count += 1
         self._ending.set()
         await self._idle.wait()
+        self._flush_count -= 1
+        # A task can go on after its transaction has rolled back.
+        if not self._flush_count:
+            self._ending.clear()
 
     async def _send_all(self) -> None:
         while (self._fields or self._lines) and not self._refused:

@@ -6,13 +6,14 @@ others remove or take it over only after that worker has gone.
 
 from contextlib import suppress
 
-from .._client import linked_queues
 from .._clock import now
+from .._declarations import Declarations, linked_queues
 from .._errors import MillpondError
+from .._http.connection import Connection
 from .._operation import Operation
 from .._options import duration
 from .._records import Wire
-from .._tasks.registry import Registry
+from .._tasks.plan import Plan
 from .settings import logger
 
 CHECK_INTERVAL = 5.0
@@ -31,10 +32,11 @@ Name = tuple[str, str]
 
 
 class Schedules:
-    def __init__(self, registry: Registry, queues: list[str], worker_id: str) -> None:
-        self._registry = registry
-        self._server = registry.client.connection
-        self._queues = queues
+    def __init__(self, server: Connection, plan: Plan, declarations: Declarations, worker_id: str) -> None:
+        self._server = server
+        self._declarations = declarations
+        self._declared: dict[Name, Wire] = {(each["queue"], each["key"]): each for each in plan["schedules"]}
+        self._queues = plan["queues"]
         self._worker_id = worker_id
         self._leftovers: dict[Name, int] = {}
         """The undeclared schedules of the start, each with the number of checks since its worker went. They stay here
@@ -44,17 +46,17 @@ class Schedules:
 
     @property
     def needs_checks(self) -> bool:
-        return bool(self._registry.schedules or self._leftovers)
+        return bool(self._declared or self._leftovers)
 
     def set_up(self, *, can_wait: bool) -> Operation[None]:
         """A worker that cannot wait for another to go removes its schedules at once. That one then restores them."""
-        for name in self._registry.schedules:
+        for name in self._declared:
             yield from self._set(name)
         stored = yield from self._list()
         connected = (yield from self._connected()) if stored and can_wait else set()
         for name, annotations in stored.items():
             queues = annotations.get(_QUEUES, "").split()
-            if queues and {name[0], *queues}.intersection(self._queues) and name not in self._registry.schedules:
+            if queues and {name[0], *queues}.intersection(self._queues) and name not in self._declared:
                 self._leftovers[name] = 0
                 if annotations.get(_WORKER) not in connected:
                     yield from self._remove(name)
@@ -67,7 +69,7 @@ class Schedules:
         abandoned = {
             name for name, annotations in stored.items() if is_listed and annotations.get(_WORKER) not in connected
         }
-        for name in self._registry.schedules:
+        for name in self._declared:
             if name not in stored:
                 yield from self._restore(name)
             elif name in abandoned and _QUEUES in stored[name]:
@@ -83,7 +85,7 @@ class Schedules:
         schedules = yield from self._server.pages("/jobSchedules", "schedules")
         named = {(each["queue"], each["key"]): each for each in schedules}
         self._paused -= named.keys()
-        self._paused |= {name for name in self._registry.schedules if named.get(name, {}).get("paused")}
+        self._paused |= {name for name in self._declared if named.get(name, {}).get("paused")}
         return {name: each["annotations"] for name, each in named.items()}
 
     def _connected(self) -> Operation[set[str]]:
@@ -101,9 +103,9 @@ class Schedules:
         logger.info("restored the schedule %s of %s, which was deleted; pause it to stop it", name[1], name[0])
 
     def _set(self, name: Name, **changes: object) -> Operation[None]:
-        schedule = self._registry.schedules[name]
+        schedule = {field: value for field, value in self._declared[name].items() if field != "queue"}
         queues = "".join(f"{queue} " for queue in sorted(self._queues))[:_ANNOTATION_LENGTH_MAX].rpartition(" ")[0]
-        yield from self._registry.client.create_queues([name[0], *linked_queues(schedule["job"])])
+        yield from self._declarations.ensure([name[0], *linked_queues(schedule["job"])])
         try:
             annotations = {_QUEUES: queues, _WORKER: self._worker_id}
             yield from self._post(name, "schedule", schedule | changes | {"annotations": annotations})

@@ -9,9 +9,12 @@ from dataclasses import dataclass, field
 
 from .._app import Millpond
 from .._handle import worker_is_importing
+from .._integrations import sentry
 from .._tasks.registry import Registry
 
 logger = logging.getLogger("millpond.worker")
+default_handler = logging.StreamHandler()
+default_handler.setFormatter(logging.Formatter("%(asctime)s %(levelname)s [%(process)d] %(name)s: %(message)s"))
 
 
 class StartError(Exception):
@@ -44,12 +47,24 @@ def load(settings: Settings) -> Registry:
         app._registry.import_tasks()
     finally:
         worker_is_importing.reset(token)
+    set_up_logging(settings)
+    return app._registry
+
+
+def set_up_logging(settings: Settings) -> None:
     level = settings.log_level.upper()
     if not logger.hasHandlers():
-        logging.basicConfig(level=level, format="%(asctime)s %(levelname)s [%(process)d] %(name)s: %(message)s")
+        # The application can have replaced it.
+        default_handler.stream = sys.stderr
+        logging.basicConfig(level=level, handlers=[default_handler])
     logging.getLogger("millpond").setLevel(level)
     enable_logging()
-    return app._registry
+
+
+def has_own_logging() -> bool:
+    """Returns whether the application handles or filters the worker's log records."""
+    is_filtered = bool(logger.filters or logging.root.manager.disable)
+    return default_handler not in logging.root.handlers or is_filtered or sentry.is_active()
 
 
 def enable_logging() -> None:

@@ -25,6 +25,8 @@ class ListenerSlot:
 class Slot:
     lease: Lease
     start_by: float
+    give_up_at: float
+    """When its lease runs out, if that is before its timeout."""
     started_at: float | None = None
     retries_timeout: bool = True
     verdict: Settlement | None = None

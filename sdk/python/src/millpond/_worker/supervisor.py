@@ -7,56 +7,50 @@ from typing import Any
 
 from .._clock import now
 from .._context import describe
+from .._declarations import RENEW_INTERVAL, Declarations
 from .._errors import MillpondError
-from .._http.connection import is_outage
+from .._http.connection import Connection, is_outage
 from .._operation import Operation, arun
-from .._tasks.registry import Registry
-from .._wire.names import check_name
+from .._tasks.plan import Plan
 from .fetcher import Fetcher
+from .launch import Launched
 from .leases import Leases, lease_length
 from .link import Link
-from .pool import Pool
+from .log_relay import LogRelay
+from .pool import TICK, Pool
 from .process import INTERRUPT_WAIT
 from .reload import has_lost_reloader
 from .schedules import CHECK_INTERVAL, Schedules
 from .settings import Settings, StartError, logger
 from .watcher import Source, Watcher
 
-_CHECK_INTERVAL = 0.05
 # How long a stop waits for the server to take back the jobs of interrupted tasks.
 _STOP_MARGIN = 2.0
-_QUEUES_MAX = 1000
 
 
 class Supervisor:
-    def __init__(self, registry: Registry, settings: Settings) -> None:
-        self._queues = [check_name("--queues", name) for name in dict.fromkeys(settings.queues)] or registry.queues
-        if registry.client.inline:
-            raise StartError("the application has inline=True, so it runs its own tasks and needs no worker")
-        if not registry.queues:
-            raise StartError(
-                f"{settings.target[0]} has no tasks: import their modules in its module, or call autodiscover"
-            )
-        if len(self._queues) > _QUEUES_MAX:
-            raise StartError(
-                f"the worker has {len(self._queues)} queues, limit {_QUEUES_MAX}: select some with --queues"
-            )
-        for name in sorted({*self._queues} - {*registry.queues, *registry.client.queue_options}):
-            logger.warning("the application does not declare the queue %s; it has %s", name, ", ".join(registry.queues))
-        self._registry = registry
+    def __init__(self, plan: Plan, server: Connection, settings: Settings, relay: LogRelay | None) -> None:
+        known = ", ".join(plan["default_queues"])
+        for name in plan["undeclared"]:
+            logger.warning("the application does not declare the queue %s; it has %s", name, known)
+        self._plan = plan
+        self._server = server
         self._settings = settings
-        self._link = Link(registry.client.connection)
+        self._relay = relay
+        self._declarations = Declarations(server, plan["declarations"])
+        self._link = Link(server)
+        self._id = str(self._link.worker["id"])
         self._leases = Leases(self._link, self._wake)
-        self._pool = Pool(settings, self._link, self._leases, self._wake)
+        self._pool = Pool(settings, self._link, self._leases, relay, self._wake)
         self._watcher = Watcher(self._link, self._leases, settings.processes * settings.concurrency, self._wake)
-        self._fetcher = Fetcher(registry, self._link, self._leases, self._pool, self._watcher, self._wake)
+        self._fetcher = Fetcher(self._declarations, self._link, self._leases, self._pool, self._watcher, self._wake)
         self._is_awake = False
         self._is_running = True
         self._interrupt_at: float | None = None
         self._give_up_at = math.inf
         self._drained_count = -1
 
-    async def run(self) -> None:
+    async def run(self, first: Launched | None) -> None:
         loop = asyncio.get_running_loop()
         loop.set_exception_handler(self._on_crash)
         for number in (signal.SIGTERM, signal.SIGINT):
@@ -64,7 +58,30 @@ class Supervisor:
         # Under nohup it stays ignored.
         if signal.getsignal(signal.SIGHUP) is signal.SIG_DFL:
             loop.add_signal_handler(signal.SIGHUP, self._stop)
+        if first:
+            self._pool.adopt(first)
         self._link.spawn(self._start())
+        try:
+            await self._supervise()
+        except (StartError, MillpondError):
+            raise
+        except Exception as error:
+            # Sentry's hook for uncaught exceptions is only in the processes.
+            if self._relay:
+                logger.critical("the supervisor has failed: %s", repr(error), exc_info=True)
+            raise
+        else:
+            for lease in self._leases.held.values():
+                logger.warning(
+                    "the server has not confirmed the settlement of %s, so its lease may expire", describe(lease.job)
+                )
+            await self._watcher.leave()
+            logger.info("stopped")
+        finally:
+            await self._pool.close()
+            await self._link.close()
+
+    async def _supervise(self) -> None:
         try:
             while not self._has_stopped():
                 if self._link.crash:
@@ -76,39 +93,57 @@ class Supervisor:
                 if self._interrupt_at is None and has_lost_reloader():
                     self._stop()
                 self._wake()
-                await asyncio.sleep(_CHECK_INTERVAL)
+                await asyncio.sleep(TICK)
         finally:
             self._is_running = False
-            for process in self._pool.processes:
-                process.kill()
+            self._pool.kill_tasks()
             await self._link.close()
-        for lease in self._leases.held.values():
-            logger.warning(
-                "the server has not confirmed the settlement of %s, so its lease may expire", describe(lease.job)
-            )
-        await self._watcher.leave()
-        logger.info("stopped")
 
     async def _start(self) -> None:
         link = self._link
-        schedules = Schedules(self._registry, self._queues, str(link.worker["id"]))
+        schedules = Schedules(self._server, self._plan, self._declarations, self._id)
+        # An attached server that a lifespan has started would end with that process.
+        if not self._server.attached:
+            self._pool.open()
         # Single tries first, so that a server which is down is reported at once.
         await link.persist(lambda: link.get("/jobQueues?page_size=1"), at_start=True)
+        self._pool.open()
         self._fetcher.sources = await link.persist(lambda: arun(self._set_up(schedules)), at_start=True)
         slots = f"--processes {self._settings.processes} --concurrency {self._settings.concurrency}"
-        logger.info("working %s with %s", ", ".join(self._queues), slots)
+        logger.info("working %s with %s", ", ".join(self._plan["queues"]), slots)
+        link.spawn(self._renew_declarations())
         await self._keep(schedules)
 
     def _set_up(self, schedules: Schedules) -> Operation[list[Source]]:
         """Brings the server's queues and schedules in line with what the application declares."""
-        client = self._registry.client
+        plan = self._plan
+        for warning in (yield from self._declarations.apply(self._id)):
+            logger.warning("%s", warning)
         sources = []
-        for name in dict.fromkeys([*client.queue_options, *self._queues]):
-            queue = yield from client.ensure_queue(name, client.queue_options.get(name, {}))
-            if name in self._queues:
-                sources.append(Source(name, self._registry.fetch_options.get(name, {}), lease_length(queue["spec"])))
+        for name in plan["queues"]:
+            queue = yield from self._server.request("GET", f"/jobQueues/{name}")
+            source = Source(
+                name,
+                plan["fetch_options"].get(name, {}),
+                lease_length(queue["spec"]),
+                needs_metadata=name in plan["with_metadata"],
+                concurrency=plan["concurrency"].get(name),
+            )
+            sources.append(source)
         yield from schedules.set_up(can_wait=not self._settings.drain)
         return sources
+
+    async def _renew_declarations(self) -> None:
+        logged: list[str] = []
+        while True:
+            await asyncio.sleep(RENEW_INTERVAL)
+            if self._interrupt_at is not None:
+                return
+            warnings = await arun(self._declarations.renew(self._id))
+            for warning in warnings:
+                if warning not in logged:
+                    logger.warning("%s", warning)
+            logged = warnings
 
     async def _keep(self, schedules: Schedules) -> None:
         logged = ""
@@ -180,5 +215,5 @@ class Supervisor:
             self._give_up_at = now() + INTERRUPT_WAIT + _STOP_MARGIN
             for process in self._pool.processes:
                 process.interrupt("the worker is stopping")
-        is_busy = self._pool.processes or self._leases.held or self._leases.stopping or not self._fetcher.is_idle
+        is_busy = not self._pool.has_finished or self._leases.held or self._leases.stopping or not self._fetcher.is_idle
         return now() >= self._give_up_at or (not is_busy and self._pool.is_idle)

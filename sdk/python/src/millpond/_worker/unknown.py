@@ -1,19 +1,28 @@
-"""Leaves a job whose task this worker lacks to a newer worker, as during a rolling deploy."""
+"""Leaves a job whose task this worker lacks, or whose input it refuses, to a newer worker, as during a rolling deploy."""
 
 from contextlib import suppress
 from datetime import datetime, timedelta
+from typing import NamedTuple
 
 from .._clock import now
 from .._context import JobContext, describe
 from .._errors import MillpondError
-from .._handle import JobHandle
+from .._operation import Operation
 from .._options import duration
 from .._tasks.execution import Settlement
+from .._wire.stored_error import error_text
 from .settings import logger
 
-_WAIT_MAX = timedelta(minutes=15)
-# The time of this line in the job's log starts the wait, for every worker and across their restarts.
-_LOG_LINE = "a worker lacks this task, so the job waits up to 15 minutes for one that has it"
+
+class _Wait(NamedTuple):
+    minutes: int
+    log_line: str
+    """The first line of the job's log that begins so starts the wait, for every worker and across their restarts."""
+
+
+_FOR_TASK = _Wait(15, "a worker lacks this task, so the job waits up to 15 minutes for one that has it")
+_FOR_INPUT = _Wait(10, "a worker refused this input, so the job waits up to 10 minutes for one that accepts it")
+_REASON_BYTES_MAX = 1000
 _DELAY_MIN = 2.0
 _DELAY_MAX = 60.0
 # Thousands of such jobs would otherwise return faster than they can be released. A snoozed job waits only behind those of
@@ -24,27 +33,38 @@ _WARNING_INTERVAL = 60.0
 _NAMES_MAX = 1000
 
 
-class UnknownTasks:
+class Postponer:
     def __init__(self, is_draining: bool) -> None:
         self._is_draining = is_draining
         self._seen: set[str] = set()
         self._last_due = 0.0
-        self._warn_at: dict[str | None, float] = {}
+        self._warn_at: dict[str, float] = {}
 
-    def postpone(self, job: JobContext, reason: str) -> Settlement | None:
+    def unknown_task(self, job: JobContext, reason: str) -> Operation[Settlement | None]:
+        # Older workers look for exactly this line.
+        return self._postpone(job, _FOR_TASK, _FOR_TASK.log_line, reason)
+
+    def refused_input(self, job: JobContext, reason: str) -> Operation[Settlement | None]:
+        reason = error_text(reason, _REASON_BYTES_MAX)
+        return self._postpone(job, _FOR_INPUT, f"{_FOR_INPUT.log_line}: {reason}", reason)
+
+    def _postpone(self, job: JobContext, wait: _Wait, log_line: str, reason: str) -> Operation[Settlement | None]:
         """Returns the job's release, or None if it has waited too long."""
         with suppress(MillpondError):
-            stored = JobHandle[object](job._client, job.queue, job.id).get()
-            times = [line["time"] for line in stored.raw.get("logs", []) if line["text"] == _LOG_LINE]
+            stored = yield from job._client.connection.request("GET", f"/jobQueues/{job.queue}/jobs/{job.id}")
+            times = [line["time"] for line in stored.get("logs", []) if line["text"].startswith(wait.log_line)]
             if not times:
-                job.log(_LOG_LINE)
-            elif stored.start_time and stored.start_time - datetime.fromisoformat(times[0]) >= _WAIT_MAX:
-                return None
-        if now() >= self._warn_at.get(job.task, 0):
+                job.log(log_line)
+            elif start := stored.get("start_time"):
+                waited = datetime.fromisoformat(start) - datetime.fromisoformat(times[0])
+                if waited >= timedelta(minutes=wait.minutes):
+                    return None
+        name = job.task or job.queue
+        if now() >= self._warn_at.get(name, 0):
             if len(self._warn_at) >= _NAMES_MAX:
                 self._warn_at.clear()
-            self._warn_at[job.task] = now() + _WARNING_INTERVAL
-            logger.warning("%s waits up to 15 minutes for another worker: %s", describe(job._job), reason)
+            self._warn_at[name] = now() + _WARNING_INTERVAL
+            logger.warning("%s waits up to %d minutes for another worker: %s", describe(job._job), wait.minutes, reason)
         return Settlement("release", {"delay": duration(self._delay(job.id))})
 
     def _delay(self, id: str) -> float:

@@ -27,6 +27,9 @@ class Source:
     name: str
     filters: Wire
     shortest_lease: float
+    needs_metadata: bool
+    concurrency: int | None
+    """The most jobs of it that the worker runs at once."""
     is_ready: bool = True
     """Whether it may have a job, so that the worker should fetch instead of watch."""
     is_fetching: bool = False
@@ -98,7 +101,12 @@ class Watcher:
     def _body(self, sources: list[Source], wanted: set[Source], free: int) -> Wire:
         queues = []
         for source in sources:
-            queue: Wire = {"queue": source.name, "slots": self._slots, "max_jobs": free if source in wanted else 0}
+            slots = min(source.concurrency or self._slots, self._slots)
+            queue: Wire = {
+                "queue": source.name,
+                "slots": slots,
+                "max_jobs": min(free, slots) if source in wanted else 0,
+            }
             if ids := self._sent.stopping.get(source.name):
                 queue["stopping"] = sorted(ids)[:_STOPPING_MAX]
             queues.append(source.filters | queue)

@@ -7,7 +7,7 @@ from typing import Any
 from django.core.exceptions import ImproperlyConfigured
 from django.core.management.base import BaseCommand, CommandError, CommandParser
 
-from ...._worker.command import add_arguments, reload_if_asked, run_worker
+from ...._worker.command import add_arguments, become_worker, reload_if_asked, run_worker
 from ...._worker.launch import serve_if_launched
 from ...._worker.settings import green_threads
 from ..._backend import worker_app
@@ -17,6 +17,11 @@ _NAME = "millpond_worker"
 
 class Command(BaseCommand):
     help = "Runs the tasks of a Millpond backend."
+    _is_whole_program = False
+
+    def run_from_argv(self, argv: list[str]) -> None:
+        self._is_whole_program = _NAME in sys.argv[1:]
+        super().run_from_argv(argv)
 
     def add_arguments(self, parser: CommandParser) -> None:
         parser.add_argument("--backend", default="default", help="the alias in the TASKS setting (default: default)")
@@ -35,7 +40,11 @@ class Command(BaseCommand):
             raise CommandError(error) from None
         if unknown := set(options["queues"]) - set(known):
             raise CommandError(f"--queues names {min(unknown)!r}, expected one of the backend's: {', '.join(known)}")
-        if code := run_worker([f"{worker_app.__module__}:worker_app", options["backend"]], options, _entry_command()):
+        target = [f"{worker_app.__module__}:worker_app", options["backend"]]
+        # The caller of `call_command`, or a subclass, has code of its own that must go on.
+        if self._is_whole_program and type(self) is Command and os.name == "posix":
+            become_worker(target, options, _entry_command())
+        if code := run_worker(target, options, _entry_command(), is_embedded=True):
             sys.exit(code)
 
 

@@ -1,0 +1,83 @@
+"""What the supervisor knows of the application. It gets this as JSON, because an import would load every model again."""
+
+import importlib
+import os
+import pickle
+import ssl
+from pathlib import Path
+from typing import TypedDict
+
+from .._attached import AttachedServer
+from .._errors import MillpondError
+from .._http.connection import Connection
+from .._records import Wire
+from .._tasks.plan import Plan
+from .._tasks.registry import Registry
+from .._wire.names import check_name
+from .django_connections import uses_sqlite
+from .settings import Settings, StartError, has_own_logging, logger
+
+_QUEUES_MAX = 1000
+
+
+class Application(TypedDict):
+    plan: Plan
+    uses_sqlite: bool
+    """Whether Django's database is SQLite."""
+    has_own_logging: bool
+    log_level: int
+    url: str
+    attached: str | None
+    """The settings of its attached server, pickled, because they can be a function that reads the database at a launch."""
+    connection: Wire
+    variables: dict[str, str]
+    """The environment after the import, which can have added passwords and certificates. Each character is a byte."""
+    directory: str
+    uses_truststore: bool
+
+
+def describe_application(registry: Registry, settings: Settings) -> Application:
+    server = registry.client.connection
+    transport = server.transport
+    api_key = server._headers.get("authorization", "").removeprefix("Bearer ") or None
+    return Application(
+        plan=_plan(registry, settings),
+        uses_sqlite=uses_sqlite(),
+        has_own_logging=has_own_logging(),
+        log_level=logger.getEffectiveLevel(),
+        url=f"unix:{transport.socket_path}" if transport.socket_path else transport.origin + server._base,
+        attached=pickle.dumps(server.attached._settings).hex() if server.attached else None,
+        connection={"api_key": api_key, "environment": server.environment, "timeout": server.timeout},
+        variables={name.decode("latin-1"): value.decode("latin-1") for name, value in os.environb.items()},
+        directory=os.getcwd(),
+        uses_truststore=ssl.SSLContext.__module__.startswith("truststore"),
+    )
+
+
+def connect_like(application: Application) -> Connection:
+    """Gives this process the application's environment, and returns a connection to its server."""
+    os.environb.clear()
+    for name, value in application["variables"].items():
+        os.environb[name.encode("latin-1")] = value.encode("latin-1")
+    os.chdir(application["directory"])
+    if application["uses_truststore"]:
+        importlib.import_module("truststore").inject_into_ssl()
+    url = application["url"]
+    if not application["attached"]:
+        return Connection(url, **application["connection"])
+    server = AttachedServer(Path(url.removeprefix("unix:")), pickle.loads(bytes.fromhex(application["attached"])))
+    return Connection(server, **application["connection"])
+
+
+def _plan(registry: Registry, settings: Settings) -> Plan:
+    try:
+        plan = registry.plan([check_name("--queues", name) for name in dict.fromkeys(settings.queues)])
+    except MillpondError as error:
+        raise StartError(error) from error
+    if registry.client.inline:
+        raise StartError("the application has inline=True, so it runs its own tasks and needs no worker")
+    if not plan["default_queues"]:
+        raise StartError(f"{settings.target[0]} has no tasks: import their modules in its module, or call autodiscover")
+    if (count := len(plan["queues"])) > _QUEUES_MAX:
+        raise StartError(f"the worker has {count} queues, limit {_QUEUES_MAX}: select some with --queues")
+    return plan

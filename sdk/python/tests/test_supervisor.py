@@ -1,0 +1,205 @@
+"""The copies of the application that a worker holds, and what a supervisor without one still takes from it."""
+
+import json
+import os
+import signal
+import sys
+from pathlib import Path
+
+import pytest
+from support import WAIT, Forwarder, eventually, extend_tasks, finish, is_running, patch_worker, ran_once, runs, started
+
+# Each import records how many copies exist. The kernel drops the lock with the interpreter, also at an `exec`.
+MODEL = """
+import fcntl, itertools
+
+for copies in itertools.count(1):
+    weights = open(f"copy-{copies}", "w")
+    try:
+        fcntl.flock(weights, fcntl.LOCK_EX | fcntl.LOCK_NB)
+    except BlockingIOError:
+        continue
+    break
+with open("copies.runs", "a") as file:
+    print(copies, file=file)
+"""
+LOGGING = """
+    import json, logging
+
+    class AsJson(logging.Formatter):
+        def format(self, record):
+            return json.dumps([record.process, record.getMessage()])
+
+    handler = logging.FileHandler("log")
+    handler.setFormatter(AsJson())
+    logging.getLogger("millpond").addHandler(handler)
+"""
+
+
+def logged(process):
+    return [text for pid, text in map(json.loads, Path("log").read_text().splitlines()) if pid == process.pid]
+
+
+@pytest.mark.parametrize("flags", [[], ["--reload"], ["--max-tasks-per-process=1"], ["--max-memory-per-process=1MB"]])
+def test_one_process_means_one_copy(tasks, worker, flags):
+    extend_tasks(MODEL)
+    worker(*flags)
+    for _ in range(2):
+        tasks.pid.enqueue().result(WAIT)
+    assert max(runs("copies")) == 1
+
+
+@pytest.fixture
+def django_job(app, server, monkeypatch):
+    pytest.importorskip("django.tasks")
+    backend = {"BACKEND": "millpond.django.MillpondBackend", "OPTIONS": {"url": server.url}}
+    Path("settings.py").write_text(f"INSTALLED_APPS = ['millpond.django', 'shop']\nTASKS = {{'default': {backend}}}")
+    Path("manage.py").write_text("from django.core import management\nmanagement.execute_from_command_line()")
+    Path("shop").mkdir()
+    Path("shop/__init__.py").write_text(MODEL)
+    Path("shop/tasks.py").write_text("from django.tasks import task\n@task\ndef predict(): return 7")
+    monkeypatch.setenv("DJANGO_SETTINGS_MODULE", "settings")
+    return app.job_queue("default").send({"task": "shop.tasks.predict"})
+
+
+@pytest.mark.parametrize("flags", [[], ["--reload"]])
+def test_djangos_command_drops_the_copy_of_its_set_up(app, django_job, spawn, flags):
+    process = spawn(sys.executable, "manage.py", "millpond_worker", *flags)
+    assert (django_job.result(WAIT), max(runs("copies"))) == (7, 1)
+    assert "manage.py\0millpond_worker" in Path(f"/proc/{process.pid}/cmdline").read_text()
+    [listed] = eventually(app.workers)
+    process.kill()
+    eventually(lambda: not is_running(listed["process_id"]))
+
+
+def test_call_command_returns_to_its_caller(django_job, spawn):
+    program = (
+        "import django.core.management as m; m.django.setup(); m.call_command('millpond_worker', drain=True); exit(5)"
+    )
+    assert spawn(sys.executable, "-c", program).wait(WAIT) == 5
+    assert django_job.result(0) == 7
+
+
+def test_a_crash_adds_one_copy_until_its_jobs_have_run(tasks, worker):
+    extend_tasks(MODEL)
+    handles = {name: tasks.wait.enqueue(name) for name in "abcde"}
+    worker()
+    [shared] = set(map(started, handles))
+    os.kill(shared, signal.SIGKILL)
+    alone = started("e", 2)
+    assert tasks.pid.enqueue().result(WAIT) != alone
+    for name in handles:
+        finish(name)
+    assert all(map(ran_once, handles.values()))
+    assert {started(name, 2) for name in handles} == {alone}
+    eventually(lambda: not is_running(alone))
+    assert max(runs("copies")) == 2
+
+
+def test_a_retired_process_whose_task_awaits_another_job_gets_a_stand_in(tasks, worker):
+    patch_worker("process._STALL_WAIT = 0.1")
+    extend_tasks(f"app.task(name='parent')(lambda: add.enqueue(1, 2).result({WAIT}))")
+    worker("--max-tasks-per-process", "1")
+    assert tasks.app.job_queue("default").send({"task": "parent"}).result(WAIT) == 3
+
+
+@pytest.mark.parametrize("processes", ["1", "2"])
+def test_the_applications_handlers_get_the_supervisors_records_up_to_the_last(tasks, worker, processes):
+    patch_worker(f"pool._LAST_RECORDS_WAIT = log_relay._DELAY_MAX = {WAIT}")
+    extend_tasks(LOGGING)
+    process = worker("--processes", processes)
+    started("startup", int(processes))
+    tasks.pid.enqueue().result(WAIT)
+    process.terminate()
+    assert (process.wait(WAIT), process.output()) == (0, "")
+    assert logged(process)[0].startswith("working default") and logged(process)[-1] == "stopped"
+    assert not any(map(is_running, runs("startup")))
+
+
+def test_they_also_get_those_that_follow_the_end_of_the_last_process(tasks, worker):
+    patch_worker(f"pool._LAST_RECORDS_WAIT = log_relay._DELAY_MAX = supervisor._STOP_MARGIN = {WAIT}")
+    extend_tasks(LOGGING)
+    process = worker("--shutdown-timeout", "0")
+    tasks.hold_gil.enqueue("a")
+    started("a")
+    process.terminate()
+    assert (process.wait(WAIT), process.output(), len(runs("startup"))) == (0, "", 1)
+    assert "returns to its queue" in logged(process)[-2]
+
+
+def test_a_record_that_no_process_can_handle_goes_to_stderr(tasks, worker):
+    patch_worker("log_relay._DELAY_MAX = 0")
+    extend_tasks(LOGGING)
+    process = worker()
+    first = tasks.pid.enqueue().result(WAIT)
+    extend_tasks("wait('import')")
+    os.kill(first, signal.SIGKILL)
+    eventually(lambda: "killed by signal 9" in process.output())
+    finish("import")
+    eventually(lambda: "killed by signal 9" in str(logged(process)))
+
+
+def test_sentry_gets_the_supervisors_errors(tasks, worker):
+    extend_tasks("""
+        import sentry_sdk
+        from sentry_sdk.integrations.logging import LoggingIntegration
+
+        class ToOutput(sentry_sdk.transport.Transport):
+            def capture_envelope(self, envelope):
+                print("Sentry:", envelope.get_event()["logentry"]["message"])
+
+        errors = LoggingIntegration(level=None, event_level=40)
+        sentry_sdk.init(transport=ToOutput(), integrations=[errors], auto_enabling_integrations=False)
+    """)
+    process = worker()
+    os.kill(tasks.pid.enqueue().result(WAIT), signal.SIGKILL)
+    eventually(lambda: "Sentry: process %d %s while it ran %s" in process.output())
+
+
+def test_the_supervisor_uses_the_applications_key_and_environment(worker, proxy, monkeypatch):
+    seen = []
+    monkeypatch.setattr(Forwarder, "do_GET", lambda self: seen.append((self.path, self.headers["authorization"])))
+    options = {"url": proxy.url, "api_key": "secret", "environment": "orgs/a/projects/b/envs/c"}
+    Path("tasks.py").write_text(f"import millpond\napp = millpond.Millpond(**{options})\napp.task(lambda: None)")
+    worker()
+    assert eventually(lambda: seen)[0] == ("/prefix/v1/orgs/a/projects/b/envs/c/jobQueues?page_size=1", "Bearer secret")
+
+
+def test_the_supervisor_runs_the_attached_server_with_the_variables_that_the_import_has_set(load_tasks, worker):
+    load_tasks(data_dir="data")
+    extend_tasks(f"os.environ['MILLPOND_BINARY'] = {os.environ['MILLPOND_BINARY']!r}\nwait.enqueue('a')")
+    process = worker(MILLPOND_BINARY="/nonexistent")
+    started("a")
+    children = Path(f"/proc/{process.pid}/task/{process.pid}/children").read_text().split()
+    assert any("--attached" in Path(f"/proc/{child}/cmdline").read_text() for child in children)
+
+
+@pytest.mark.parametrize(
+    ("source", "code", "text"),
+    [
+        ("1 / 0", 1, "ZeroDivisionError"),
+        ("print('no'); sys.exit(3)", 3, "no"),
+        ("os.kill(os.getpid(), 9)", 1, "by signal 9"),
+    ],
+)
+def test_an_import_that_fails_ends_the_worker_and_is_reported_once(tasks, worker, source, code, text):
+    extend_tasks(source)
+    process = worker("--processes", "2")
+    assert (process.wait(WAIT), process.output().count(text)) == (code, 1)
+
+
+def test_a_reload_lets_a_task_and_its_async_listener_finish(tasks, worker):
+    extend_tasks("""
+        @app.on("completed")
+        async def listen(_):
+            await asyncio.to_thread(wait, "listener")
+    """)
+    process = worker("--reload", "--shutdown-timeout", "1000")
+    handle = tasks.wait.enqueue("a")
+    first = started("a")
+    extend_tasks("pass")
+    eventually(lambda: "stopping" in process.output())
+    finish("a")
+    assert ran_once(handle) and started("listener") == first
+    finish("listener")
+    assert started("listener-end") == first != tasks.pid.enqueue().result(WAIT)
