@@ -3,7 +3,8 @@
 import { now, until } from './base/clock.js'
 import { CONNECT_OPTIONS, type ConnectOptions } from './base/connect-options.js'
 import { checkBoolean, checkFunction, invalidField, MillpondError, refuseUnknown, unless } from './base/errors.js'
-import { call, list } from './http/api.js'
+import { isJobId } from './base/ids.js'
+import { call, list, pages, toArray } from './http/api.js'
 import { connect, warnIfOverridden, type Connection } from './http/connection.js'
 import { LazyConnection, targetOf, type Target } from './http/lazy-connection.js'
 import { STOP_MARGIN_MS } from './http/retry.js'
@@ -15,6 +16,7 @@ import { Queue } from './queues/queue.js'
 import type { AttemptEvents, Listener } from './send/events.js'
 import { MessageBatcher } from './send/message-batching.js'
 import type { Middleware } from './send/middleware.js'
+import { JobHandle } from './tasks/handle.js'
 import type { TaskOptions } from './tasks/options.js'
 import { enqueueAll, FlowBuilder, type JobHandles } from './tasks/prepared.js'
 import { Registry } from './tasks/registry.js'
@@ -123,6 +125,24 @@ export class Millpond {
     return this.registry.sending(() => enqueueAll(this.registry, jobs, options)) as Promise<JobHandles<Jobs>>
   }
 
+  /** Returns the handle of the job with this ID in any queue, or undefined. Rejects if several queues have that ID. */
+  async findJob<Result = unknown>(id: string): Promise<JobHandle<Result> | undefined> {
+    if (!isJobId(id)) throw invalidField('id', id, 'a UUID')
+    const search = pages<'jobs', T.Job>('jobs', (pageToken) =>
+      call(this.#connection, 'POST', '/jobs:find', { body: { ids: [id], pageToken }, idempotent: true })
+    )
+    const jobs = await toArray(search)
+    if (jobs.length > 1) {
+      const queues = jobs.map(({ queue }) => queue).join(', ')
+      const message = `job ${id} is in several queues: ${queues}; use job(id) of its task`
+      throw new MillpondError('invalid_state', message, { value: id })
+    }
+    const [job] = jobs
+    if (!job) return undefined
+    const signals = this.registry.tasks.get(job.queue)?.settings.signals
+    return new JobHandle(this.#connection, this.jobQueue<unknown, Result>(job.queue), { id: job.id }, signals)
+  }
+
   /** Adds middleware around the sends and attempts of tasks and job queues. The first that is added is outermost. */
   use(middleware: Middleware): this {
     this.#session.middleware.use(middleware)
@@ -203,6 +223,7 @@ export class Millpond {
   /**
    * Sends any number of jobs as a sealed batch, whose final job runs after them. If it fails partway, it tries to cancel
    * the batch. If the final job has an `id`, the batch stays open instead, and the same call resumes it without duplicates.
+   * With `db`, such a failure aborts that transaction.
    */
   sendBatch<Result = unknown>(jobs: BatchJobs, options: JobBatchOptions<Result>): Promise<JobBatch<Result>> {
     return this.registry.sending(() => createBatch(this.#session, options, { jobs, seal: true }))

@@ -2,6 +2,7 @@ export type { ConnectOptions, DatabaseConfig } from './base/connect-options.js'
 export { MillpondError, TerminalError, type Effect } from './base/errors.js'
 export { newJobId } from './base/ids.js'
 export { Millpond, type ClientOptions } from './client.js'
+export type { RecordedSend } from './http/recording.js'
 export type {
   BatchHandler,
   BatchHandlerContext,
@@ -12,7 +13,14 @@ export type {
   WorkContext
 } from './queues/handler.js'
 export type { JobBatch } from './queues/job-batches/handle.js'
-export type { BatchJob, BatchJobs, JobBatchOptions, JobBatchStatus } from './queues/job-batches/types.js'
+export type {
+  BatchJob,
+  BatchJobs,
+  BatchReport,
+  JobBatchOptions,
+  JobBatchStatus,
+  SkippedJob
+} from './queues/job-batches/types.js'
 export { JobQueue } from './queues/job-queue.js'
 export {
   Queue,

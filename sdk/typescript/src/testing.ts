@@ -13,6 +13,7 @@ import { connectToSocket } from './http/connection.js'
 import { LazyConnection, type Target } from './http/lazy-connection.js'
 import { toArray } from './http/api.js'
 import type { FailureEvent } from './send/events.js'
+import { JobHandle } from './tasks/handle.js'
 import { TaskWorkers } from './tasks/workers.js'
 import type { JobWait } from './wire/step-types.js'
 import type { Job, JobAddress, JobQueueInfo } from './wire/types.js'
@@ -80,6 +81,7 @@ export class TestServer {
     this.#inspector = Millpond.over(connectToSocket(socket))
     this.#clients = app ? [this.client, app] : [this.client]
     this.#discard = discard
+    for (const { registry } of this.#clients) registry.failRefusedInput()
     for (const client of this.#clients) client.on('retried', this.#onFailure).on('failed', this.#onFailure)
   }
 
@@ -211,9 +213,10 @@ export class TestServer {
     const stopWorkers = (timeoutMs?: number) => Promise.all(workers.map((each) => each.stop({ timeoutMs })))
     try {
       await Promise.all(workers.map((each) => each.start({ close: () => this.stop(), schedules: false })))
-      const pending = await this.#untilPending(job, kind, name)
+      const { queue, id } = job instanceof JobHandle ? await job.get() : job
+      const pending = await this.#untilPending({ queue, id }, kind, name)
       await stopWorkers()
-      await this.#inspector.registry.session.steps.wake(job.queue, job.id, { name: pending })
+      await this.#inspector.registry.session.steps.wake(queue, id, { name: pending })
     } finally {
       await stopWorkers(0)
     }

@@ -172,7 +172,7 @@ test('bad input is refused by name and stores nothing', async (t) => {
   ]) {
     await assert.rejects(client.sendBatch(jobs, { final, ...options }), { field, effect: 'none' })
   }
-  await assert.rejects(client.jobBatch(newJobId()).add([], { db: {} }), { field: 'db' })
+  await assert.rejects(client.jobBatch(newJobId()).add([job(1)], { db: {} }), { field: 'db' })
   assert.deepEqual(await payloads(queue.findJobs()), [])
 })
 
@@ -183,4 +183,55 @@ test('the result is that of a redriven final job', async (t) => {
   await dead.redrive()
   await queue.complete(await queue.fetch(), { output: 'done' })
   assert.equal(await batch.result(), 'done')
+})
+
+test('a failed upload of jobs with IDs can be repeated', async (t) => {
+  const { client, job, final } = await setUp(t)
+  const jobs = Array.from({ length: 1002 }, (_, n) => job(n, { id: newJobId() }))
+  await assert.rejects(client.sendBatch([...jobs, undefined], { final }), { sentCount: 1000 })
+  const batch = await client.sendBatch(jobs, { final })
+  assert.deepEqual([batch.skippedCount, (await batch.status()).counts], [0, { ...NONE, total: 1002, pending: 1002 }])
+})
+
+test('skipped jobs are reported and counted once, even after a lost response', async (t) => {
+  const { client, proxy, queue, job, final } = await setUp(t)
+  const warnings = t.mock.method(process, 'emitWarning', () => {}).mock
+  const { id } = await queue.send(0, { dedupKey: 'k' })
+  const taken = job(1, { dedupKey: 'k' })
+  proxy.drop = () => uploads(proxy).length % 2 === 1
+  const sent = await client.sendBatch([job(1), ...Array(1001).fill(taken)], { final })
+  assert.deepEqual([sent.skippedCount, sent.skipped.length, (await sent.status()).counts.skipped], [1001, 1000, 1001])
+  assert.deepEqual(sent.skipped.at(-1), { index: 1000, queue: queue.name, reason: 'duplicate_key', existingId: id })
+  assert.match(warnings.calls[0].arguments[0], /skipped 1001 .*jobs\[1\]/)
+
+  const open = await client.createBatch({ final })
+  assert.deepEqual([(await open.add([taken])).skippedCount, warnings.callCount()], [1, 1])
+  assert.deepEqual([(await open.add([job(1, { id })])).skipped[0].reason, warnings.callCount()], ['duplicate_id', 2])
+})
+
+for (const lacks of [undefined, 'digest']) {
+  test(`a resumed batch distinguishes payloads that only middleware encodes${lacks ? ', on an older server' : ''}`, async (t) => {
+    const { client, proxy, job } = await setUp(t)
+    proxy.lacks = lacks
+    client.use({
+      send(jobs, next) {
+        for (const outgoing of jobs) outgoing.data = [...outgoing.data].join()
+        return next()
+      }
+    })
+    const options = { final: job([], { id: newJobId() }) }
+    proxy.refuse = ({ url, body }) => body.includes('"seal":true') && (url.endsWith(':add') ? 400 : 413)
+    const [one, two] = [job(new Set([1n])), job(new Set([2n]))]
+    await assert.rejects(client.sendBatch([one, two], options), { sentCount: 1 })
+    proxy.refuse = () => false
+    assert.deepEqual(await payloads((await client.sendBatch([two, one], options)).members()), ['1', '2'])
+  })
+}
+
+test('a batch handler that returns its add completes its jobs', async (t) => {
+  const { client, proxied, job, final } = await setUp(t)
+  const batch = await client.sendBatch([job('parent')], { final })
+  await proxied.workBatches(([own], { batchOf }) => batchOf(own).add([]), { batchSize: 1 })
+  await batch.result()
+  assert.deepEqual((await batch.status()).counts, { ...NONE, total: 1, completed: 1 })
 })

@@ -70,3 +70,41 @@ test('on PostgreSQL, jobs follow their transaction, and each schema is dropped',
   }
   assert.deepEqual(await query(postgres.url, "select from pg_namespace where nspname like 'millpond%'"), [])
 })
+
+test('run records every kind of send, and reaches no server', async () => {
+  const own = new Millpond({ dataDir })
+  const mail = own.task('mail', { retryLimit: 1 })
+  const queue = own.jobQueue('plain')
+  const task = own.task('everything', async (tag, job) => {
+    const handle = await job.step('mail', () => mail.enqueue(tag, { delayMs: 5, db: {} }))
+    await own.enqueueAll([mail.prepare(tag)])
+    await queue.send(tag)
+    await queue.updateJobs({ singletonKey: 'k', upsert: true }, { data: tag })
+    const flow = own.flow()
+    flow.add('only', mail.prepare(tag))
+    await flow.enqueue()
+    const batch = await own.sendBatch([mail.prepare(tag)], { final: { queue: 'final', data: tag } })
+    await batch.add([mail.prepare(tag)])
+    await own.publish('event', tag)
+    await own.queue('messages').send(tag)
+    await assert.rejects(mail.job(handle.id).result(), { code: 'invalid_state', message: /reaches no server/ })
+  })
+  const recordings = [[], []]
+  await Promise.all(recordings.map((sent, tag) => task.run(tag, { sent })))
+  for (const [tag, sent] of recordings.entries()) {
+    assert.equal(sent.map((each) => each.queue).join(), 'mail,mail,plain,plain,mail,mail,final,mail,event,messages')
+    assert.ok(sent.every(({ data }) => data === tag))
+    assert.deepEqual(sent[0].options, { retryLimit: 1, delayMs: 5 })
+  }
+  assert.ok(!existsSync(dataDir))
+})
+
+test('run replaces steps by name', async () => {
+  const task = new Millpond({ dataDir }).task('stubbed', (_, job) =>
+    Promise.all(['value', 'function', 'toString'].map((name) => job.step(name, () => 'real')))
+  )
+  const steps = { value: new Date(0), function: ({ idempotencyKey }) => idempotencyKey.length }
+  assert.deepEqual(await task.run(null, { steps }), [new Date(0).toJSON(), 32, 'real'])
+  await assert.rejects(task.run(null, { steps: { value: () => Promise.reject(error) } }), error)
+  for (const field of ['sent', 'steps']) await assert.rejects(task.run(null, { [field]: true }), { field })
+})

@@ -73,7 +73,7 @@ for (const [name, schema] of Object.entries({
   test(`a ${name} schema names the wrong field, and nothing is stored or retried`, async (t) => {
     const app = newApp(t)
     const task = app.task(name, { schema, logFailures: false }, ({ to }) => to)
-    await app.work()
+    await app.work({ onError() {} })
     const [good, bad] = [{ to: ['a'] }, { to: [1] }]
     await assert.rejects(task.enqueue(bad), { code: 'invalid_field', field: 'input.to[0]' })
     await assert.rejects(app.enqueueAll([task.prepare(good), task.prepare(bad)]), { field: 'jobs[1].input.to[0]' })
@@ -83,7 +83,8 @@ for (const [name, schema] of Object.entries({
     assert.equal((await task.queue.get()).status.totalCount, 0)
 
     const stored = task.job((await task.queue.send(bad)).id)
-    await assert.rejects(stored.result(), { code: 'job_failed', message: /input\.to\[0\]/ })
+    const [line] = await eventually('the job says why it waits', async () => (await stored.get()).logs)
+    assert.match(line.text, /input\.to\[0\]/)
     assert.equal((await stored.get()).retryCount, 0)
     assert.deepEqual(await (await task.enqueue(good)).result(), ['a'])
   })
@@ -237,6 +238,8 @@ test("a deploy changes and removes options and schedules, but not an operator's"
   assert.deepEqual(await deploy({ report: { retryLimit: 1 } }), ['report/', 'unrelated/unrelated'])
   const { retryLimit, expireInMs, rateLimit, concurrencyMax } = (await queue.get()).spec
   assert.deepEqual([retryLimit, expireInMs, rateLimit, concurrencyMax], [1, 900_000, undefined, 4])
+  await queue.send({})
+  await queue.fetch()
   await assert.rejects(deploy({ report: { policy: 'short' } }), { field: 'policy' })
 })
 

@@ -41,7 +41,7 @@ test('groups are listed by backlog, and jobs are found by group, flow and batch'
   assert.deepEqual(await payloads(queue.findJobs({ batchId: batch.id })), ['member'])
 })
 
-test('a deploy changes and removes the weights of a task, but cannot change fair', async () => {
+test('a deploy changes and removes the weights of a task, and changes fair unless a job is active', async () => {
   async function deploy(name, options) {
     const app = new Millpond({ url: fixture.server.url })
     app.task(name, options, () => {})
@@ -51,8 +51,11 @@ test('a deploy changes and removes the weights of a task, but cannot change fair
   assert.equal((await deploy('fair', { fair: true, tierWeights: { paid: 2 } })).fair, true)
   assert.deepEqual((await deploy('fair', { fair: true, tierWeights: { gold: 3 } })).tierWeights, { gold: 3 })
   assert.equal((await deploy('fair', { fair: true })).tierWeights, undefined)
-  await assert.rejects(deploy('fair', { fair: false }), { field: 'fair' })
-  await assert.rejects(deploy((await newQueue()).name, { fair: true }), { field: 'fair', message: /needs a new queue/ })
+  assert.equal((await deploy('fair', { fair: false })).fair, undefined)
+  const busy = await newQueue()
+  await busy.send({})
+  await busy.fetch()
+  await assert.rejects(deploy(busy.name, { fair: true }), { field: 'fair', message: /active/ })
   await assert.rejects(deploy('short', { fair: true, policy: 'short' }), { field: 'fair' })
 })
 

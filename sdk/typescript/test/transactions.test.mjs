@@ -73,6 +73,8 @@ const byMethod = (root, method) => [root, (run) => root[method](run)]
 const LIBRARIES = {
   'node-postgres': () => [pool, inTransaction],
   'postgres.js': () => byMethod(closing(postgres(cluster.url), 'end'), 'begin'),
+  'postgres.js with transform': () =>
+    byMethod(closing(postgres(cluster.url, { transform: postgres.pascal }), 'end'), 'begin'),
   'Drizzle on node-postgres': () => byMethod(drizzle(pool), 'transaction'),
   'Drizzle on postgres.js': async () => {
     // The driver's entry point imports postgres.js, which is not installed beside Drizzle.
@@ -127,6 +129,13 @@ for (const [name, open] of Object.entries(LIBRARIES)) {
     assert.equal(await queue.result(job.id), 'done')
   })
 }
+
+test('a transform of postgres.js that changes text is refused by name', async () => {
+  const queue = await newQueue()
+  const transform = { value: { from: (value) => (typeof value === 'string' ? value.toUpperCase() : value) } }
+  const sending = closing(postgres(cluster.url, { transform }), 'end').begin((db) => queue.send(1, { db }))
+  await assert.rejects(sending, { field: 'db', message: /transform\.value/ })
+})
 
 test("each library's transaction has the type Db", () => {
   const options = '--ignoreConfig --noEmit --strict --skipLibCheck --module nodenext --types node'.split(' ')

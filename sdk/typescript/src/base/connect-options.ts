@@ -41,9 +41,12 @@ export interface ConnectOptions {
   requestTimeoutMs?: number
   /** @internal Whether an unreachable `url` fails `connect` without a retry. */
   failsFast?: boolean
+  /** @internal Whether a large integer is rounded without a warning, as in pg-boss. */
+  ignoresRounding?: boolean
   /**
    * Called when the attached server or the heartbeat thread crashes or cannot be started, when `MILLPOND_URL`
-   * overrides an option, and when a purge skips jobs. Default: a process warning.
+   * overrides an option, when a purge or a batch skips jobs, when a task's declared option does not apply, and when a
+   * large integer is rounded. Default: a process warning.
    */
   onWarning?: (message: string, data: Record<string, unknown>) => void
 }

@@ -3,6 +3,7 @@
 import { randomUUID } from 'node:crypto'
 
 const COUNTER_MAX = 0xfff
+const UUID = /^[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}$/i
 
 let millisecond = -1
 let counter = 0
@@ -27,6 +28,10 @@ export function newJobId(): string {
 /** Returns an ID as the server does. It also accepts capitals, and the 32 digits of a step's idempotency key. */
 export function canonicalJobId(id: string): string {
   return id.toLowerCase().replace(/^(\w{8})(\w{4})(\w{4})(\w{4})(\w{12})$/, '$1-$2-$3-$4-$5')
+}
+
+export function isJobId(value: unknown): boolean {
+  return typeof value === 'string' && UUID.test(canonicalJobId(value))
 }
 
 /** Returns an idempotency key that the server keeps for only ten minutes. */

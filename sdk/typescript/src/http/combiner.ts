@@ -10,6 +10,7 @@ import { MillpondError } from '../base/errors.js'
 import { CALLS_PER_REQUEST } from '../wire/request-limits.js'
 import { decode, decodeCombined } from './response.js'
 import { PROBE_INTERVAL_MS, TRY_TIMEOUT_MS } from './retry.js'
+import type { RoundingCheck } from './rounding.js'
 import type { Server } from './server.js'
 import type { Request, Transport } from './transport.js'
 
@@ -55,13 +56,15 @@ export class Combiner {
   /** Until when each path gets requests of its own, after a failure or a large response. */
   readonly #separateUntil = new Map<string, number>()
   readonly #server: Server
+  readonly #rounding: RoundingCheck | undefined
   #waiting: Call[] = []
   #combinedInFlight = 0
   #lastPath = ''
   #repeats = 0
 
   /** `prefix` is the path of the environment. */
-  constructor(transport: Transport, server: Server, prefix: string) {
+  constructor(transport: Transport, server: Server, prefix: string, rounding: RoundingCheck | undefined) {
+    this.#rounding = rounding
     this.#server = server
     this.#transport = transport
     this.#path = `${prefix}/jobs:combine`
@@ -128,7 +131,7 @@ export class Combiner {
     try {
       const response = await this.#transport.send(request, deadline)
       if (response.body.length > RESULT_LENGTH_MAX) this.#separate(request, PROBE_INTERVAL_MS)
-      return decode(response, request)
+      return decode(response, request, this.#rounding)
     } catch (error) {
       this.#noteFailure(request, error)
       throw error
@@ -144,7 +147,7 @@ export class Combiner {
         this.#expire(calls, error)
       )
       const mayBeLarge = response.body.length > RESULT_LENGTH_MAX
-      decodeCombined(response, calls.length).forEach((result, index) => {
+      decodeCombined(response, calls.length, this.#rounding).forEach((result, index) => {
         const call = calls[index] as Call
         if (result.error) return this.#fail(call, result.error)
         if (mayBeLarge && JSON.stringify(result.body).length > RESULT_LENGTH_MAX)

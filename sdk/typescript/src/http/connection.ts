@@ -7,8 +7,10 @@ import { checkInteger, hasCode, invalidField, messageOf, MillpondError } from '.
 import { VERSION } from '../base/version.js'
 import { withoutTracing } from '../tracing/api.js'
 import { combinableTarget, Combiner, type Target } from './combiner.js'
+import { isRecording, refuseWhileRecording } from './recording.js'
 import { decode } from './response.js'
 import { isOutage, RETRY_MS, TRY_TIMEOUT_MS } from './retry.js'
+import { RoundingCheck } from './rounding.js'
 import { Server } from './server.js'
 import { Transport, type Endpoint, type Method, type Request } from './transport.js'
 
@@ -109,7 +111,7 @@ export interface Connection {
  * certificate authorities to trust, as PEM.
  */
 export async function connect(options: ConnectOptions = {}, ca?: string): Promise<Connection> {
-  const { environment, requestTimeoutMs, databaseSchema, onWarning } = options
+  const { environment, requestTimeoutMs, databaseSchema, onWarning, ignoresRounding } = options
   checkConnectOptions(options)
   const apiKey = options.apiKey ?? (process.env.MILLPOND_API_KEY || undefined)
   if (apiKey !== undefined && !/^[!-~]+$/.test(apiKey)) {
@@ -123,7 +125,7 @@ export async function connect(options: ConnectOptions = {}, ca?: string): Promis
   }
   warnIfOverridden(options, 'dataDir')
   const schema = databaseSchema ?? (options.database === undefined ? undefined : 'millpond')
-  const settings = { environment, apiKey, requestTimeoutMs, databaseSchema: schema, onWarning }
+  const settings = { environment, apiKey, requestTimeoutMs, databaseSchema: schema, onWarning, ignoresRounding }
   if (url === undefined && (options.database !== undefined || options.dataDir !== undefined)) {
     // Imported here so that clients of a separate server do not load node-postgres.
     const attachment = await (await import('../attached/index.js')).attach(options)
@@ -243,6 +245,7 @@ class HttpConnection implements Connection {
   readonly #attachment: Attachment | undefined
   readonly #transport: Transport
   readonly #combiner: Combiner
+  readonly #rounding: RoundingCheck | undefined
   readonly #base: string
   readonly #root: string
   readonly #prefix: string
@@ -262,7 +265,8 @@ class HttpConnection implements Connection {
     this.#base = base
     this.#root = `${base}/v1`
     this.#prefix = environment === undefined ? this.#root : `${this.#root}/${environment}`
-    this.#combiner = new Combiner(transport, this.server, this.#prefix)
+    this.#rounding = options.ignoresRounding ? undefined : new RoundingCheck({ onWarning })
+    this.#combiner = new Combiner(transport, this.server, this.#prefix, this.#rounding)
     this.#headers = apiKey === undefined ? HEADERS : { ...HEADERS, authorization: `Bearer ${apiKey}` }
     this.#jsonHeaders = { ...this.#headers, 'content-type': 'application/json' }
   }
@@ -281,6 +285,7 @@ class HttpConnection implements Connection {
   }
 
   request<T>(method: Method, path: string, options: RequestOptions = {}): Promise<T> {
+    if (isRecording()) return refuseWhileRecording(method, path)
     const { signal, query, idempotencyKey, raw, json, body } = options
     const isPlain = method === 'POST' && (json ?? body) && !signal && !query && !raw && idempotencyKey === undefined
     return this.#call(method, this.#prefix + path, options, isPlain ? combinableTarget(path) : undefined)
@@ -314,7 +319,7 @@ class HttpConnection implements Connection {
 
   async #sendOnce(request: Request, deadline: number, { signal, raw }: RequestOptions): Promise<unknown> {
     const response = await this.#transport.send(request, deadline, signal)
-    return raw && response.status < 300 ? response.body : decode(response, request)
+    return raw && response.status < 300 ? response.body : decode(response, request, this.#rounding)
   }
 
   /** With a `target`, each try can share a request with other calls. */

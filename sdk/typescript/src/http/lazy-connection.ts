@@ -5,6 +5,7 @@ import type { ConnectOptions } from '../base/connect-options.js'
 import { MillpondError } from '../base/errors.js'
 import type { Connection, RequestOptions, Route } from './connection.js'
 import { checkConnectOptions, connect, REQUEST_TIMEOUT_MS, warnIfOverridden } from './connection.js'
+import { isRecording, refuseWhileRecording } from './recording.js'
 import { Server } from './server.js'
 import type { Method } from './transport.js'
 
@@ -64,6 +65,7 @@ export class LazyConnection implements Connection {
   }
 
   request<T>(method: Method, path: string, options?: RequestOptions): Promise<T> {
+    if (isRecording()) return refuseWhileRecording(method, path)
     if (this.#open) return this.#open.request(method, path, options)
     return this.#connect().then((connection) => connection.request(method, path, options))
   }

@@ -2,6 +2,7 @@
 
 import { MillpondError } from '../base/errors.js'
 import type { Problem } from '../wire/generated.js'
+import type { RoundingCheck } from './rounding.js'
 import type { Request, Response } from './transport.js'
 
 const SHOWN_LENGTH_MAX = 200
@@ -12,7 +13,7 @@ const EXPECTED_FIELDS: [route: RegExp, fields: string[]][] = [
   [/\/jobQueues\/[^/]+:(send|fetch|complete|fail|release|touch|report|step)$/, ['results', 'jobs', 'ids']],
   [/\/workers:(watch|abandon)$/, ['ready', 'released_count']],
   [/\/v1(\/orgs(\/[^/]+){5})?\/jobQueues\/[^/]+\/jobs\/[^/:]+(\/steps|\/parents)?$/, ['state', 'steps', 'jobs']],
-  [/\/(jobBatches\/[^/]+:add|jobs:commit)$/, ['results', 'affected_counts']],
+  [/\/(jobBatches\/[^/]+:add|jobs:(commit|declare))$/, ['results', 'affected_counts']],
   [/\/jobQueues\/[^/]+:(hold|schedule)$/, ['spec', 'expression']],
   [/\/v1(\/orgs(\/[^/]+){5})?\/(jobQueues|jobSchedules)$/, ['job_queues', 'spec', 'schedules']],
   [/\/app\/queues\/[^/]+(:send|:lease|\/batches\/[^/]+:settle)$/, ['message_ids', 'messages', 'batch']],
@@ -21,7 +22,11 @@ const EXPECTED_FIELDS: [route: RegExp, fields: string[]][] = [
 ]
 
 /** Returns the body of a successful response, and throws the error of any other. */
-export function decode(response: Response, request?: Pick<Request, 'method' | 'path'>): unknown {
+export function decode(
+  response: Response,
+  request?: Pick<Request, 'method' | 'path'>,
+  rounding?: RoundingCheck
+): unknown {
   const { status } = response
   const text = response.body.toString()
   let body: unknown
@@ -30,13 +35,21 @@ export function decode(response: Response, request?: Pick<Request, 'method' | 'p
   } catch {
     body = undefined
   }
-  if (status < 300 && body !== undefined && (!request || suits(Object(body) as object, request))) return body
+  if (status < 300 && body !== undefined && (!request || suits(Object(body) as object, request))) {
+    rounding?.inspect(text, body)
+    return body
+  }
   throw serverError(status, body) ?? proxyError(response, text)
 }
 
 /** Returns the outcome of each of the `count` calls of a `jobs:combine`, and throws if the whole request failed. */
-export function decodeCombined(response: Response, count: number): { body?: unknown; error?: MillpondError }[] {
-  const results = (decode(response) as { results?: { status: number; body: unknown }[] } | null)?.results
+export function decodeCombined(
+  response: Response,
+  count: number,
+  rounding?: RoundingCheck
+): { body?: unknown; error?: MillpondError }[] {
+  const results = (decode(response, undefined, rounding) as { results?: { status: number; body: unknown }[] } | null)
+    ?.results
   const unexpected = () => proxyError(response, response.body.toString())
   if (!Array.isArray(results) || results.length !== count) throw unexpected()
   return results.map(({ status, body }) =>

@@ -47,6 +47,7 @@ export class Session extends ClientSession {
       ...{ url, apiKey, dataDir, database, requestTimeoutMs },
       // `start` has its own option for retries.
       failsFast: true,
+      ignoresRounding: true,
       directDatabaseUrl: host.config.directDatabaseUrl,
       databaseSchema: database && databaseSchema,
       environment: host.config.environment ?? environmentOf(schema),

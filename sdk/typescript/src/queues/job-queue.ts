@@ -13,12 +13,13 @@ import {
 import { isError, storedError } from '../base/stored-error.js'
 import { call, list, pages, type CallOptions } from '../http/api.js'
 import { checkRequestTimeout, type Connection } from '../http/connection.js'
+import { isRecording, record } from '../http/recording.js'
 import { createdIds } from '../send/batching.js'
 import { throughMiddleware } from '../send/outgoing.js'
 import { postJobs } from '../send/traced.js'
 import { withCarrier } from '../tracing/carrier.js'
 import { sendInTransaction, type Db, type InTransaction } from '../transactions/index.js'
-import { fromWire, rethrowWithClientField, toWire } from '../wire/convert.js'
+import { fromWire, rethrowWithClientField, toWire, wireName } from '../wire/convert.js'
 import { checkFilters, purgeSkipped } from '../wire/filters.js'
 import type { JobFetchInput } from '../wire/generated.js'
 import type { JobInput } from '../wire/parts.js'
@@ -93,8 +94,11 @@ export class JobQueue<Data = unknown, Output = unknown> {
   }
 
   /** Changes the queue's limits, and the defaults of jobs that are sent from now on. */
-  update(changes: T.JobQueueChanges): Promise<T.JobQueueInfo> {
-    return call(this.#connection, 'PATCH', this.#path, { body: changes, idempotent: true })
+  update(changes: T.JobQueueUpdate): Promise<T.JobQueueInfo> {
+    const body = Array.isArray(changes?.reset)
+      ? { ...changes, reset: changes.reset.map(String).map(wireName) }
+      : changes
+    return call(this.#connection, 'PATCH', this.#path, { body, idempotent: true })
   }
 
   /** Deletes the queue and its jobs, if it exists. */
@@ -129,7 +133,7 @@ export class JobQueue<Data = unknown, Output = unknown> {
   // Repeated because `ReturnType` and `Parameters` read the last signature.
   send(data: Data, options?: SendOptions): Promise<T.SendResult>
   send(data: Data, options: SendOptions & InTransaction = {}): Promise<T.SendResult | T.PendingSendResult> {
-    const isPlain = options?.db === undefined && this.#session.middleware.send.isEmpty
+    const isPlain = options?.db === undefined && this.#session.middleware.send.isEmpty && !isRecording()
     return isPlain ? this.#send(data, options) : this.#sendIndirectly(data, options)
   }
 
@@ -138,6 +142,7 @@ export class JobQueue<Data = unknown, Output = unknown> {
     const { db, requestTimeoutMs, ...job }: T.NewJob<Data> & T.RequestTimeout & InTransaction = options
     checkRequestTimeout(requestTimeoutMs)
     if (job.data !== undefined) throw invalidField('options.data', job.data, 'data as the first argument')
+    if (isRecording()) return record(this.name, { ...job, data })
     return throughMiddleware(this.#session, this.name, [{ ...job, data }], async (jobs) => {
       const { data: payload, ...changed } = jobs[0]!
       if (db === undefined) return this.#send(payload, { ...changed, requestTimeoutMs })
@@ -173,6 +178,7 @@ export class JobQueue<Data = unknown, Output = unknown> {
     refuseUnknown(options, ['requestTimeoutMs', 'db'])
     const { requestTimeoutMs: timeoutMs, db } = options
     checkRequestTimeout(timeoutMs)
+    if (isRecording()) return jobs.map((job) => record(this.name, job))
     const send = (changed: typeof jobs): Promise<(T.SendResult | T.PendingSendResult)[]> => {
       const inputs = changed.map((job) => toWire<JobInput>(job))
       if (db === undefined) return this.#sendAll(inputs, timeoutMs)
@@ -310,6 +316,8 @@ export class JobQueue<Data = unknown, Output = unknown> {
   /** Changes waiting jobs. */
   async updateJobs(target: T.UpdateTarget, changes: T.JobChanges<Data>): Promise<T.UpdateResult> {
     if (!target?.upsert) return this.#updateJobs(target, changes)
+    if (isRecording())
+      return { ids: [record(this.name, { ...changes, ...target }).id], updatedCount: 0, insertedCount: 1 }
     return throughMiddleware(this.#session, this.name, [changes], (jobs) => this.#updateJobs(target, jobs[0]!))
   }
 

@@ -1,6 +1,8 @@
 /** The sends that reach several queues in one commit. */
 
 import { invalidField, isObject, refuseUnknown } from '../base/errors.js'
+import { newJobId } from '../base/ids.js'
+import { isRecording, record } from '../http/recording.js'
 import { createdIds } from '../send/batching.js'
 import { throughMiddleware } from '../send/outgoing.js'
 import { postJobs } from '../send/traced.js'
@@ -20,6 +22,10 @@ export async function sendFlow(session: Session, jobs: readonly T.FlowJob[], opt
     const { ref, queue, dependsOn, onParentFailure, ...rest } = job
     return { place: { ref, queue, dependsOn, onParentFailure }, job: rest }
   })
+  if (isRecording()) {
+    const ids = jobs.map((job: T.FlowJob) => [job.ref, record(job.queue, job).id] as const)
+    return { flowId: newJobId(), ids: Object.fromEntries(ids) }
+  }
   const send = (changed: readonly T.NewJob<unknown>[]) => {
     const inputs = changed.map((job, index) => toWire<FlowJobInput>({ ...job, ...parts[index]!.place }))
     return postFlow(session, inputs, options.db)
@@ -55,6 +61,10 @@ export async function publish(
   options: T.SendOptions & InTransaction
 ): Promise<T.PublishResult[]> {
   const { db, ...job } = { ...options, data }
+  if (isRecording()) {
+    record(event, job)
+    return []
+  }
   return throughMiddleware(session, event, [job], (jobs) => postEvent(session, event, toWire(jobs[0]!), db))
 }
 

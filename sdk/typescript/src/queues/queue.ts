@@ -6,6 +6,7 @@ import { errorText } from '../base/error-text.js'
 import { retryKey } from '../base/ids.js'
 import { call, type CallOptions } from '../http/api.js'
 import { checkRequestTimeout, type Connection, type RequestOptions } from '../http/connection.js'
+import { isRecording, record } from '../http/recording.js'
 import { isUnknownField } from '../http/server.js'
 import type { MessageBatcher, WireLease } from '../send/message-batching.js'
 import { rethrowWithClientField, toWire } from '../wire/convert.js'
@@ -115,6 +116,7 @@ export class Queue<Data = unknown> {
   async send(data: Data, options: MessageOptions = {}): Promise<string> {
     const { delayMs, priority, ttlMs, idempotencyKey, requestTimeoutMs, ...attributes } = options
     checkRequestTimeout(requestTimeoutMs)
+    if (isRecording()) return record(this.name, { ...options, data }).id
     const { id = idempotencyKey ?? randomUUID(), source = 'millpond-sdk', type = 'message' } = attributes
     const event = { ...attributes, id, source, type, data }
     const query = { delayMs, priority, ttlMs }

@@ -17,6 +17,9 @@ const LONG_POLLS_MAX = 256
 const POLL_INTERVAL_MS = 1000
 /** The time between two of those polls, so that they cannot crowd out the client's sends and heartbeats. */
 const POLL_SPACING_MS = 1
+/** The time of this line in a job's log starts the wait, for the workers of every SDK and across their restarts. */
+export const REFUSED_INPUT_LINE =
+  'a worker refused this input, so the job waits up to 10 minutes for one that accepts it'
 
 const pollers = new WeakMap<Connection, { longPolls: number; nextPollAt: number }>()
 
@@ -136,6 +139,8 @@ function jobCancelled({ id, output, batch_id: batchId }: Job): MillpondError {
 }
 
 function stateOf(job: Job | undefined): string {
+  const line = job?.logs?.at(-1)?.text
+  if (line?.startsWith(REFUSED_INPUT_LINE)) return `its state is ${job?.state}, and its log says: ${line}`
   if (!job?.blocked) return `its state is ${job?.state}`
   return job.batch_id ? 'it waits for its batch' : 'it waits for a parent in its flow'
 }

@@ -1,6 +1,10 @@
 /** The events for the attempts that a client's workers have ended. */
 
+import { AsyncLocalStorage } from 'node:async_hooks'
+import { types } from 'node:util'
+
 import { invalidField } from '../base/errors.js'
+import { isPromise } from '../wire/schema.js'
 import type { ActiveJob } from '../wire/types.js'
 
 export interface CompletedEvent {
@@ -20,7 +24,8 @@ export interface FailureEvent {
 
 /**
  * Each is emitted once the server has stored the attempt's end. A snooze, a suspension, a stop's release and a lost
- * lease emit none. Listeners are not awaited, and their errors go to the worker's `onError`.
+ * lease emit none. Listeners hold no slot, but the job's next event and a stop wait for them. Their errors go to the
+ * worker's `onError`.
  */
 export interface AttemptEvents {
   completed: CompletedEvent
@@ -32,7 +37,14 @@ export interface AttemptEvents {
 
 export type Listener<Name extends keyof AttemptEvents> = (event: AttemptEvents[Name]) => unknown
 
+/** Ends the wait for the listener that is the caller. */
+const asyncCaller = new AsyncLocalStorage<() => void>()
+
 export class Listeners {
+  /** The last event of each job whose listeners are still running. */
+  readonly #running = new Map<string, Promise<unknown>>()
+  /** As `asyncCaller`, for other functions. Before Node 24, an async context slows every promise of the process. */
+  #plainCaller: (() => void) | undefined
   readonly #byName: { [Name in keyof AttemptEvents]: Set<Listener<Name>> } = {
     completed: new Set(),
     retried: new Set(),
@@ -44,13 +56,50 @@ export class Listeners {
     return completed.size + retried.size + failed.size === 0
   }
 
-  /** Calls the listeners of an event. `report` receives what they throw or reject with. */
+  /**
+   * Calls the listeners of an event, after those of the job's earlier events. Returns a promise unless all have ended.
+   * `report` receives what they throw or reject with.
+   */
   emit<Name extends keyof AttemptEvents>(
     name: Name,
     event: AttemptEvents[Name],
     report: (error: unknown) => void
-  ): void {
-    for (const listener of [...this.of(name)]) new Promise((resolve) => resolve(listener(event))).catch(report)
+  ): Promise<unknown> | undefined {
+    const callAll = () => {
+      const calls = [...this.of(name)].flatMap((listener) => this.#call(listener, event, report) ?? [])
+      return calls.length > 0 ? Promise.all(calls) : undefined
+    }
+    const { id } = event.job
+    const running = this.#running.get(id)?.then(callAll) ?? callAll()
+    if (running) this.#running.set(id, running)
+    return running?.then(() => this.#running.get(id) === running && this.#running.delete(id))
+  }
+
+  /** Stops waiting for the listener that is the caller, if any. One that awaits a stop would otherwise wait for itself. */
+  excuseCaller(): void {
+    const excuse = this.#plainCaller ?? asyncCaller.getStore()
+    excuse?.()
+  }
+
+  #call<Event>(
+    listener: (event: Event) => unknown,
+    event: Event,
+    report: (error: unknown) => void
+  ): Promise<void> | undefined {
+    let end!: () => void
+    const ended = new Promise<void>((resolve) => (end = resolve))
+    this.#plainCaller = end
+    try {
+      const result = types.isAsyncFunction(listener) ? asyncCaller.run(end, listener, event) : listener(event)
+      if (!isPromise(result)) return undefined
+      void Promise.resolve(result).catch(report).then(end)
+      return ended
+    } catch (error) {
+      report(error)
+      return undefined
+    } finally {
+      this.#plainCaller = undefined
+    }
   }
 
   /** Returns the listeners of an event, which the caller may change. */

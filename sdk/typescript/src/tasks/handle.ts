@@ -1,9 +1,12 @@
-/** A reference to one job of a task. */
+/** A reference to one job of a task. If another job has taken its place, every call acts on that one. */
 
+import { now } from '../base/clock.js'
+import { hasCode, unless } from '../base/errors.js'
 import { encode } from '../base/exact-json.js'
-import { call } from '../http/api.js'
 import type { Connection } from '../http/connection.js'
 import type { JobQueue } from '../queues/job-queue.js'
+import { waitForResult } from '../queues/result.js'
+import { readSurvivor } from '../queues/survivor.js'
 import { jobPath } from '../wire/paths.js'
 import { parse, type InputOf } from '../wire/schema.js'
 import type { JobStep, RetryOptions, SentSignal, SignalOptions, SignalSchemas } from '../wire/step-types.js'
@@ -47,28 +50,31 @@ export class JobHandle<Result = unknown, Signals extends SignalSchemas = SignalS
   }
 
   /** Waits for the job's result as {@link JobQueue.result} does. In a transaction, call it after the commit. */
-  result(options?: T.ResultOptions): Promise<Result> {
-    return this.#queue.result(this.id, options)
+  result(options: T.ResultOptions = {}): Promise<Result> {
+    const startedAt = now()
+    return this.#follow((id) => waitForResult<Result>(this.#connection, this.queue, id, options, startedAt))
   }
 
   /** Returns the job with its state, progress, logs and failed attempts. Rejects with `job_not_found`. */
   async get(): Promise<T.Job<unknown, Result>> {
-    return call(this.#connection, 'GET', jobPath(this.queue, this.id))
+    return (await readSurvivor(this.#connection, this.queue, this.id)) as T.Job<unknown, Result>
   }
 
   /** Returns a sentence that explains what the job waits for, or what became of it. */
   async why(): Promise<string> {
-    return (await this.#connection.request<{ sentence: string }>('GET', `${jobPath(this.queue, this.id)}:why`)).sentence
+    const ask = (id: string) =>
+      this.#connection.request<{ reason: string; sentence: string }>('GET', `${jobPath(this.queue, id)}:why`)
+    return (await this.#follow(ask, ({ reason }) => reason === 'cancelled')).sentence
   }
 
   /** Cancels the job if it is queued or active, and returns whether it was. */
   async cancel(): Promise<boolean> {
-    return (await this.#queue.cancelJobs(this.id)).length > 0
+    return (await this.#follow((id) => this.#queue.cancelJobs(id), isEmpty)).length > 0
   }
 
   /** Runs the job once more if it has failed for good, and returns whether it had. */
   async retry(options?: RetryOptions): Promise<boolean> {
-    return (await this.#queue.retryJobs(this.id, options)).length > 0
+    return (await this.#follow((id) => this.#queue.retryJobs(id, options), isEmpty)).length > 0
   }
 
   /** Sends a signal, as {@link JobQueue.sendSignal} does, after checking it against the task's `signals`. */
@@ -85,11 +91,39 @@ export class JobHandle<Result = unknown, Signals extends SignalSchemas = SignalS
         `the data of signal ${JSON.stringify(name)}`,
         'data'
       )
-    return this.#queue.sendSignal(this.id, name, data, options)
+    return this.#follow((id) => this.#queue.sendSignal(id, name, data, options))
   }
 
   /** Returns the job's steps, sleeps, waits and signals, in the order in which they were stored. */
   steps(): Promise<JobStep[]> {
-    return this.#queue.steps(this.id)
+    return this.#follow((id) => this.#queue.steps(id), isEmpty)
   }
+
+  /** Makes a call, and looks for a job in this one's place only if the outcome is that of a cancelled job. */
+  async #follow<Value>(
+    act: (id: string) => Promise<Value>,
+    mayBeCancelled?: (value: Value) => boolean
+  ): Promise<Value> {
+    const tried = new Set<string>()
+    for (let id = this.id; ;) {
+      tried.add(id)
+      const outcome = act(id)
+      if (!(await outcome.then((value) => mayBeCancelled?.(value), isOfFinishedJob))) return outcome
+      // A key that may cancel or signal a job need not be allowed to read it.
+      const survivor = await unless(
+        ['job_not_found', 'credential_scope'],
+        readSurvivor(this.#connection, this.queue, id)
+      )
+      if (!survivor || tried.has(survivor.id)) return outcome
+      id = survivor.id
+    }
+  }
+}
+
+function isEmpty(items: unknown[]): boolean {
+  return items.length === 0
+}
+
+function isOfFinishedJob(error: unknown): boolean {
+  return hasCode(error, 'job_cancelled') || hasCode(error, 'invalid_state')
 }

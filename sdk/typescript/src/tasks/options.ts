@@ -65,7 +65,8 @@ export interface TaskInterval<Input = unknown> extends Pick<TaskSchedule<Input>,
 
 /**
  * A sender creates the task's queue with these options, and gives each job the job options. `work` also applies them
- * to a queue that exists, and restores the default of an option that is no longer declared.
+ * to a queue that exists, and restores the default of an option that is no longer declared. An operator's change
+ * stays until that option's declaration changes.
  */
 export interface TaskOptions<Input = unknown> extends Omit<T.JobQueueOptions, 'annotations'>, T.JobFilter {
   /** Checks the input's JSON at the send and before the handler, which receives the schema's output. Default: none. */
@@ -97,7 +98,7 @@ export interface TaskOptions<Input = unknown> extends Omit<T.JobQueueOptions, 'a
   retryDelayMs?: number
   /** Double the delay after each failure, with jitter. Default: true. */
   retryBackoff?: boolean
-  /** Upper bound of the backoff; `null` removes it. Default: 1 hour. */
+  /** Upper bound of the backoff; `null` removes it. Default: 1 hour, or `retryDelayMs` if that is longer. */
   retryDelayMaxMs?: number | null
   /** How soon a dead worker's attempt fails, 1 s to 14 days; `null` turns it off. Default: 30 s. */
   heartbeatMs?: number | null

@@ -17,11 +17,21 @@ export class Registry {
   >()
   readonly #declaredInThisTick = new Set<string>()
   #sendCount = 0
+  #postponesRefusedInput = true
   readonly #onDrained: (() => void)[] = []
 
   constructor(session: Session) {
     this.session = session
-    this.queues = new TaskQueues(session, (name) => this.tasks.get(name)?.settings.queue)
+    this.queues = new TaskQueues(session, (name) => this.tasks.get(name)?.settings)
+  }
+
+  get postponesRefusedInput(): boolean {
+    return this.#postponesRefusedInput
+  }
+
+  /** Makes input that a schema refuses fail its job at once, because a test has no newer worker to wait for. */
+  failRefusedInput(): void {
+    this.#postponesRefusedInput = false
   }
 
   /** A name that returns in a later tick is a reloaded module, as in a development server. In one tick, it is a clash. */

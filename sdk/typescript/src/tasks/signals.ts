@@ -7,7 +7,9 @@ import { constants } from 'node:os'
 
 import { now } from '../base/clock.js'
 
-const SIGNALS = ['SIGTERM', 'SIGINT'] as const
+/** nodemon restarts a process with it. It has other uses, so it stops workers only if it would kill the process. */
+const RESTART = 'SIGUSR2'
+const SIGNALS = ['SIGTERM', 'SIGINT', RESTART] as const
 /** A signal to a process group arrives twice if a parent such as npm also forwards it. */
 const ECHO_MS = 100
 /** Marks the listener of every copy of the SDK in the process. */
@@ -46,6 +48,7 @@ function updateListeners(): void {
 
 async function onSignal(signal: NodeJS.Signals): Promise<void> {
   const exits = !applicationListens(signal)
+  if (signal === RESTART && !exits) return
   if (draining) {
     // An application that has cleaned up, as NestJS does, removes its listener and raises the signal again to exit.
     if (exits && !draining.exits) {
@@ -57,7 +60,8 @@ async function onSignal(signal: NodeJS.Signals): Promise<void> {
   }
   const drain = { since: now(), members: [...members], exits }
   draining = drain
-  await Promise.allSettled(drain.members.map((member) => member.stop(exits)))
+  const options = signal === RESTART ? ({ timeoutMs: 0 } as const) : undefined
+  await Promise.allSettled(drain.members.map((member) => member.stop(exits, options)))
   // Closing would cut the wait for the client's other workers to its own default.
   await draining.exiting
   if (drain.exits) await Promise.allSettled(drain.members.map((member) => member.close()))

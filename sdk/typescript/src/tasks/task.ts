@@ -1,16 +1,25 @@
 /** A handler with its own queue. A job's payload is the bare input, so any client can send or work it. */
 
-import { checkFunction, invalidField, isObject, MillpondError } from '../base/errors.js'
+import {
+  checkFunction,
+  checkObject,
+  hasCode,
+  invalidField,
+  isObject,
+  MillpondError,
+  TerminalError
+} from '../base/errors.js'
 import { encode } from '../base/exact-json.js'
 import { newJobId } from '../base/ids.js'
+import { recordSends, type RecordedSend } from '../http/recording.js'
 import type { WorkContext } from '../queues/handler.js'
 import type { JobBatch } from '../queues/job-batches/handle.js'
-import type { TaskSender } from '../queues/job-batches/types.js'
+import type { BatchJobs, TaskSender } from '../queues/job-batches/types.js'
 import { JobQueue } from '../queues/job-queue.js'
 import type { InTransaction } from '../transactions/index.js'
 import { segment } from '../wire/paths.js'
-import { asJson, isPromise, parse, rethrowAsTerminal, type Json } from '../wire/schema.js'
-import type { SignalSchemas } from '../wire/step-types.js'
+import { asJson, isPromise, parse, type Json } from '../wire/schema.js'
+import type { SignalSchemas, Steps } from '../wire/step-types.js'
 import type * as T from '../wire/types.js'
 import { HandlerSteps } from '../worker/steps/handler-steps.js'
 import { LocalJournal } from '../worker/steps/local.js'
@@ -18,6 +27,7 @@ import { JobHandle, type Sent } from './handle.js'
 import { taskJob, type TaskJob } from './job.js'
 import { QUEUE_DEFAULTS, settingsOf, type Settings, type TaskOptions } from './options.js'
 import { linkedQueues } from './queues.js'
+import type { RefusedInputs } from './refused-inputs.js'
 
 const NAME = /^(?!\.\.?$)[\w.~-]{1,255}$/
 
@@ -37,7 +47,11 @@ type Arguments<Input, Options> = undefined extends Input
 
 /** The parts of a running job that a unit test provides. */
 type JobStub = Partial<Omit<TaskJob, 'batch'>> & {
-  batch?: Partial<JobBatch> | undefined
+  batch?: Partial<Omit<JobBatch, 'add'> & { add(jobs: BatchJobs, options?: object): Promise<unknown> }> | undefined
+  /** Receives the handler's sends, and no call reaches a server. Default: calls go to the client's server. */
+  sent?: RecordedSend[]
+  /** Replaces the function of each step of these names, with a result or another function. */
+  steps?: Record<string, unknown>
   /** The data that the first wait for each name receives. Other waits time out at once. */
   signals?: Record<string, unknown>
 }
@@ -152,20 +166,25 @@ export class Task<Input = void, Output = unknown, Signals extends SignalSchemas 
   async run(input?: unknown, overrides?: JobStub): Promise<Output> {
     const handler = this.#handler
     if (!handler) throw new MillpondError('invalid_state', `task ${this.name} has no handler`)
+    const { sent, steps: stubs = {}, ...fields } = overrides ?? {}
+    if (sent !== undefined && !Array.isArray(sent)) throw invalidField('sent', sent, 'an array')
+    checkObject('steps', stubs)
     const data = asJson(input)
     const job: JobStub = {
       ...{ id: newJobId(), queue: this.name, data, retryCount: 0, signal: new AbortController().signal },
       retryLimit: this.settings.job.retryLimit ?? QUEUE_DEFAULTS.retryLimit,
       ...{ progress() {}, log() {}, complete: ({ output }) => Promise.resolve(output as never) },
       parentOutputs: () => Promise.resolve({} as never),
-      ...overrides
+      ...fields
     }
     const { schema } = this.settings
     const parsed = schema ? await parse(schema, data, this.#subject) : data
     const journal = new LocalJournal(String(job.id), this.name, job.signals ?? {})
     const steps = new HandlerSteps(() => journal)
     steps.settings = this.settings
-    return steps.run(() => handler(parsed, { ...steps.calls, ...job } as TaskJob)) as Promise<Output>
+    const step = withStubs(steps.calls.step, stubs)
+    const run = () => steps.run(() => handler(parsed, { ...steps.calls, step, ...job } as TaskJob)) as Promise<Output>
+    return sent ? recordSends(sent, run) : run()
   }
 
   /** @internal Checks a payload before its send. Returns a promise only if the schema is asynchronous. */
@@ -181,19 +200,25 @@ export class Task<Input = void, Output = unknown, Signals extends SignalSchemas 
     return new JobHandle(this.registry.session.connection, this.queue, sent, this.settings.signals)
   }
 
-  /** @internal Runs one attempt. */
-  attempt(job: T.ActiveJob, context: WorkContext, steps: HandlerSteps): unknown {
+  /** @internal Runs one attempt. Without `refused`, input that the schema refuses fails the job at once. */
+  attempt(refused: RefusedInputs | undefined, job: T.ActiveJob, context: WorkContext, steps: HandlerSteps): unknown {
     steps.settings = this.settings
     const handle = (input: unknown) => this.#handler?.(input, taskJob(this.queue, job, context))
     const { schema } = this.settings
     if (!schema) return handle(job.data)
+    const refuse = async (error: unknown) => {
+      // An error of the validator itself is retried.
+      if (!hasCode(error, 'invalid_field')) throw error
+      const snooze = await refused?.postpone(job, context, error)
+      throw snooze ?? Object.assign(new TerminalError(error.message), { field: error.field })
+    }
     let input: unknown
     try {
       input = steps.input(job.data, () => parse(schema, job.data, this.#subject))
     } catch (error) {
-      rethrowAsTerminal(error)
+      return refuse(error)
     }
-    return isPromise(input) ? input.then(handle, rethrowAsTerminal) : handle(input)
+    return isPromise(input) ? input.then(handle, refuse) : handle(input)
   }
 
   #withDeclared<Options extends T.SendOptions>(given: Options | undefined): Options | T.SendOptions {
@@ -202,5 +227,13 @@ export class Task<Input = void, Output = unknown, Signals extends SignalSchemas 
     const options: Record<string, unknown> = { ...this.settings.job }
     for (const [name, value] of Object.entries(given)) if (value !== undefined) options[name] = value
     return options
+  }
+}
+
+function withStubs(step: Steps['step'], stubs: Record<string, unknown>): Steps['step'] {
+  return (name, run, options) => {
+    if (!Object.hasOwn(stubs, name)) return step(name, run, options)
+    const stub = stubs[name]
+    return step(name, (typeof stub === 'function' ? stub : () => stub) as typeof run, options)
   }
 }

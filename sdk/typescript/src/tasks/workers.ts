@@ -1,6 +1,6 @@
 /** Runs one worker for each of a client's tasks. Either all of them start or none stays running. */
 
-import { now, TIMER_MAX_MS, until } from '../base/clock.js'
+import { clearTimeout, defer, now, setTimeout, TIMER_MAX_MS, until } from '../base/clock.js'
 import {
   checkBoolean,
   checkFunction,
@@ -13,7 +13,9 @@ import {
 } from '../base/errors.js'
 import { STOP_MARGIN_MS } from '../http/retry.js'
 import { stopTimeoutMs, Worker, type StopOptions, type WorkerOptions } from '../worker/worker.js'
+import { isUnderFileWatcher } from './file-watcher.js'
 import { taskKind } from './kind.js'
+import { RefusedInputs } from './refused-inputs.js'
 import type { Registry } from './registry.js'
 import { TaskSchedules } from './schedules.js'
 import { drainOnSignals } from './signals.js'
@@ -21,6 +23,7 @@ import type { Task } from './task.js'
 
 /** Ends before the 30 s after which Kubernetes and Heroku kill a process. */
 const SHUTDOWN_TIMEOUT_MS = 25_000
+const RENEW_INTERVAL_MS = 10_000
 
 export interface WorkOptions extends Pick<WorkerOptions, 'onError'> {
   /** The tasks to work, or their names. Default: all that have a handler. */
@@ -30,7 +33,10 @@ export interface WorkOptions extends Pick<WorkerOptions, 'onError'> {
    * application listens for the signal too, the client is then closed and the signal raised again. Default: true.
    */
   handleSignals?: boolean
-  /** How long handlers may finish after a signal or `stop()`, up to 2^31 − 1. Default: 25 s. */
+  /**
+   * How long handlers and listeners may finish after a signal or `stop()`, up to 2^31 − 1. Default: 25 s, but none after
+   * a signal under `tsx watch` or `node --watch`.
+   */
   shutdownTimeoutMs?: number
 }
 
@@ -45,7 +51,8 @@ export class TaskWorkers {
   readonly #registry: Registry
   readonly #options: WorkOptions
   readonly #schedules: TaskSchedules
-  #isStopping = false
+  readonly #stopping = new AbortController()
+  #renewal: NodeJS.Timeout | undefined
   #workers: Promise<Worker>[] = []
   #ignoreSignals: (() => void) | undefined
 
@@ -60,14 +67,21 @@ export class TaskWorkers {
     this.coversAll = tasks === undefined
     this.#registry = registry
     this.#schedules = new TaskSchedules(registry, this.tasks)
-    this.#options = { handleSignals, onError }
+    this.#options = { ...options, handleSignals }
+  }
+
+  get #isStopping(): boolean {
+    return this.#stopping.signal.aborted
   }
 
   /** @internal `close` closes the client after a signal. */
   async start({ close, schedules }: { close: () => Promise<void>; schedules: boolean }): Promise<this> {
     this.#registry.running.add(this)
     if (this.#options.handleSignals) {
-      this.#ignoreSignals = drainOnSignals({ stop: (exits, options) => this.#stopOnSignal(exits, options), close })
+      // A developer is waiting for the restart, and tsx kills the process after 5 s.
+      const usual = this.#options.shutdownTimeoutMs === undefined && isUnderFileWatcher() ? { timeoutMs: 0 } : undefined
+      const stop = (exits: boolean, options = usual) => this.#stopOnSignal(exits, options)
+      this.#ignoreSignals = drainOnSignals({ stop, close })
     }
     try {
       await this.#setUp(this.tasks, schedules)
@@ -75,6 +89,7 @@ export class TaskWorkers {
       if (!this.#isStopping) this.#workers = this.tasks.map((task) => this.#startWorker(task, schedules))
       await Promise.all(this.#workers)
       if (schedules) this.#schedules.watch()
+      this.#keepDeclared()
     } catch (error) {
       // A stop during the start is not a failure.
       if (this.#isStopping) return this
@@ -88,7 +103,9 @@ export class TaskWorkers {
   async stop(options: StopOptions = {}): Promise<void> {
     stopTimeoutMs(options)
     const deadline = now() + (options.timeoutMs ?? this.timeoutMs)
-    this.#isStopping = true
+    this.#registry.session.listeners.excuseCaller()
+    this.#stopping.abort()
+    clearTimeout(this.#renewal)
     this.#schedules.stop()
     const stop = async (starting: Promise<Worker>) => {
       const worker = await starting.catch(() => undefined)
@@ -108,8 +125,17 @@ export class TaskWorkers {
   }
 
   async #setUp(tasks: readonly Task<never>[], schedules: boolean): Promise<void> {
-    await Promise.all(tasks.map(({ name }) => this.#registry.queues.apply(name)))
+    await this.#registry.queues.apply(tasks.map(({ name }) => name))
     if (schedules) for (const task of tasks) await this.#schedules.set(task)
+  }
+
+  /** Renews the declarations until `stop`. That fails silently, because the workers report an outage. */
+  #keepDeclared(): void {
+    if (this.#isStopping) return
+    const names = this.tasks.map(({ name }) => name)
+    const again = () => this.#keepDeclared()
+    const renew = () => void this.#registry.queues.renew(names, this.#stopping.signal).then(again, again)
+    this.#renewal = setTimeout(renew, RENEW_INTERVAL_MS).unref()
   }
 
   #startWorker(task: Task<never>, schedules: boolean): Promise<Worker> {
@@ -119,8 +145,10 @@ export class TaskWorkers {
       if (hasCode(error, 'queue_not_found') && !this.#isStopping) this.#setUp([task], schedules).catch(report)
       report(error)
     }
-    const { session } = this.#registry
-    const kind = taskKind(session, task.attempt.bind(task), task.settings)
+    const { session, postponesRefusedInput } = this.#registry
+    const onRefusal = (error: unknown) => defer(() => report(error))
+    const refused = postponesRefusedInput ? new RefusedInputs(task.queue, onRefusal) : undefined
+    const kind = taskKind(session, task.attempt.bind(task, refused), task.settings)
     return Worker.start(session, task.name, kind, { ...task.settings.worker, onError, batchSize: 1 })
   }
 }

@@ -25,6 +25,12 @@ export interface PrismaTransactionLike {
   $queryRawUnsafe(query: string, ...values: unknown[]): PromiseLike<unknown>
 }
 
+export interface Prisma8Transaction {
+  readonly invalidated: boolean
+  readonly raw: { sql(strings: TemplateStringsArray, ...values: never[]): unknown }
+  query(plan: never): PromiseLike<unknown>
+}
+
 export interface BunReservedSqlLike {
   unsafe(text: string, values?: unknown[]): PromiseLike<unknown>
 }
@@ -57,6 +63,18 @@ export function fromDrizzle(transaction: DrizzleTransactionLike, sql: DrizzleSql
 
 export function fromPrisma(transaction: PrismaTransactionLike): Db {
   return adapter((text, values) => transaction.$queryRawUnsafe(text, ...values))
+}
+
+/** Prisma 8 needs the columns in advance, so this runs only statements whose one column is the text `result`. */
+export function fromPrisma8(transaction: Prisma8Transaction): Db {
+  return adapter((text, values) => {
+    const { fragments, bound } = splitAtParameters(text, values)
+    const template = Object.assign([...fragments], { raw: fragments })
+    const raw = transaction.raw.sql(template, ...(bound as never[])) as {
+      returnsRow(columns: object): { build(): unknown }
+    }
+    return transaction.query(raw.returnsRow({ result: 'pg/text@1' }).build() as never)
+  })
 }
 
 export function fromBunSql(transaction: BunSqlLike): Db {

@@ -1,7 +1,7 @@
 /** Finds bad input before the SQL functions do, because their errors abort the caller's transaction. */
 
 import { checkInteger, invalidField, messageOf, MillpondError, refuseUnknown } from '../base/errors.js'
-import { canonicalJobId } from '../base/ids.js'
+import { isJobId } from '../base/ids.js'
 import { fromWire } from '../wire/convert.js'
 import type { JobInput } from '../wire/parts.js'
 import type { NewJob } from '../wire/types.js'
@@ -12,7 +12,6 @@ const TRACE_ENTRIES_MAX = 16
 const TRACE_BYTES_MAX = 8 << 10
 const DAY_MS = 86_400_000
 const CENTURY_MS = 36_525 * DAY_MS
-const UUID = /^[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}$/i
 /** The escapes that `jsonb` refuses. An escaped backslash is matched so that it is skipped. */
 const ESCAPE = /\\(?:\\|u0000|ud[89a-f][0-9a-f]{2})/g
 
@@ -53,7 +52,7 @@ const traceContext: Check = (field, value) => {
 const CHECKS: Record<keyof NewJob<unknown>, Check | undefined> = {
   data: undefined,
   id: (field, value) => {
-    if (typeof value !== 'string' || !UUID.test(canonicalJobId(value))) throw invalidField(field, value, 'a UUID')
+    if (!isJobId(value)) throw invalidField(field, value, 'a UUID')
   },
   priority: between(-(2 ** 31), 2 ** 31 - 1),
   startAt: (field, value) => {

@@ -1,7 +1,15 @@
 /** Recognises the transactions of database libraries by their shape, so that the SDK imports none of them. */
 
 import { MillpondError } from '../base/errors.js'
-import { adapter, fromBunSql, fromKnex, fromKysely, fromPrisma } from './adapters.js'
+import {
+  adapter,
+  fromBunSql,
+  fromKnex,
+  fromKysely,
+  fromPrisma,
+  fromPrisma8,
+  type Prisma8Transaction
+} from './adapters.js'
 import type { SqlExecutor } from './sql.js'
 
 /** An open transaction on the PostgreSQL database that the Millpond server uses. */
@@ -9,6 +17,7 @@ export type Db =
   | SqlExecutor
   | NodePostgresClient
   | DrizzleTransaction
+  | Prisma8Transaction
   | Parameters<typeof fromBunSql | typeof fromKnex | typeof fromKysely | typeof fromPrisma>[0]
 
 export interface InTransaction {
@@ -34,9 +43,15 @@ const ACCEPTED =
   'a PostgreSQL transaction of node-postgres, postgres.js, Drizzle, Kysely, Knex or Prisma, or an object with executeSql'
 
 export function executorOf(db: Db): SqlExecutor {
+  if (isNeonHttp(db)) {
+    throw invalidDb(
+      "is Neon's HTTP driver, which cannot keep a transaction open. Use a transaction of its Pool or Client, or leave db out"
+    )
+  }
   if (isPool(db)) throw notInTransaction()
   if (has<SqlExecutor>(db, 'executeSql')) return db
   if (has(db, '$queryRawUnsafe')) return fromPrisma(db)
+  if (isPrisma8(db)) return fromPrisma8(db)
   if (has(db, 'executeQuery')) return fromKysely(db)
   if (has(db, 'raw', 'queryBuilder')) return fromKnex(db)
   // Bun's SQL client has the interface of postgres.js.
@@ -69,9 +84,20 @@ function isPool(db: unknown): boolean {
   const { idleCount, isTransaction, $client } = db as Record<string, unknown>
   if (has(db, 'executeSql')) return false
   if (has(db, '$queryRawUnsafe')) return has(db, '$connect')
+  if (isPrisma8(db)) return db.invalidated === undefined
   if (has(db, 'executeQuery') || has(db, 'raw', 'queryBuilder')) return !isTransaction
   if (has(db, 'unsafe', 'begin')) return !has(db, 'savepoint') && !has(db, 'release')
   return typeof idleCount === 'number' || isPool($client)
+}
+
+function isPrisma8(db: unknown): db is Prisma8Transaction {
+  return has<{ raw?: unknown }>(db, 'query', 'execute') && has(db.raw, 'sql')
+}
+
+/** Bun's client has `transaction` too, as another name for `begin`. */
+function isNeonHttp(db: unknown): boolean {
+  const driver = (db as { $client?: unknown } | null)?.$client ?? db
+  return typeof driver === 'function' && has(driver, 'query', 'unsafe', 'transaction') && !has(driver, 'begin')
 }
 
 function has<Shape = never>(value: unknown, ...methods: string[]): value is Shape {

@@ -1,7 +1,7 @@
 /** The native client's calls with the `db` option. */
 
-import { invalidField } from '../base/errors.js'
-import { canonicalJobId, newJobId } from '../base/ids.js'
+import { invalidField, MillpondError } from '../base/errors.js'
+import { canonicalJobId, isJobId, newJobId } from '../base/ids.js'
 import type { Connection } from '../http/connection.js'
 import { withCarrier, withoutCarrier } from '../tracing/carrier.js'
 import type { Instrumentation } from '../tracing/instrumentation.js'
@@ -10,9 +10,9 @@ import type { FlowJobInput, JobInput } from '../wire/parts.js'
 import { JOBS_PER_REQUEST } from '../wire/request-limits.js'
 import type { PendingSendResult, TraceContext } from '../wire/types.js'
 import { checkJob } from './checks.js'
-import type { Db } from './db.js'
+import { executorOf, type Db } from './db.js'
 import { statementChunks } from './sql.js'
-import { Transaction } from './transaction.js'
+import { ABORTED, Transaction } from './transaction.js'
 
 export type { Db, InTransaction } from './db.js'
 
@@ -84,11 +84,53 @@ export async function publishInTransaction(
   const transaction = new Transaction(session.connection, db)
   if (typeof event !== 'string' || event === '') throw invalidField('event', event, 'a name')
   checkJob(input, '')
-  // Any queue will do to verify the database, and without one there are no subscribers.
-  const page = await session.connection.request<JobQueueList>('GET', '/jobQueues', { query: { page_size: 1 } })
+  const queue = await anyQueue(session.connection)
   await transaction.check()
   const [job] = await traced(transaction, [input], carrier)
-  for (const queue of page.job_queues) await transaction.call('publish', queue.id, { event, job })
+  // Without a queue there are no subscribers.
+  if (queue !== undefined) await transaction.call('publish', queue, { event, job })
+}
+
+type BatchInput = JobInput & { queue: string }
+
+/** @internal Adds jobs to the batch `id`, or creates one, and returns its ID. Errors count the jobs from `offset`. */
+export async function batchInTransaction(
+  connection: Connection,
+  db: Db,
+  id: string | undefined,
+  body: { final_job?: BatchInput; jobs: BatchInput[]; seal: boolean },
+  offset: number
+): Promise<string> {
+  const transaction = new Transaction(connection, db)
+  if (id !== undefined && !isJobId(id)) throw invalidField('id', id, 'a UUID')
+  const pathOf: PathOf = (index) => (index < body.jobs.length ? listPath(offset + index) : 'final.')
+  const all = body.jobs.concat(body.final_job ?? [])
+  for (const [index, job] of all.entries()) {
+    checkJob(job, pathOf(index), ['queue'])
+    await checkQueues(transaction, job.queue, job, pathOf(index))
+  }
+  const queue = all[0]?.queue ?? (await anyQueue(connection))
+  if (queue === undefined) throw new MillpondError('job_not_found', `batch ${id} does not exist`, { value: id })
+  await transaction.checkBatches()
+  const item = { ...body, id, final_job: body.final_job && withId(body.final_job), jobs: body.jobs.map(withId) }
+  const createdId = await transaction.call(id === undefined ? 'createBatch' : 'addToBatch', queue, item, pathOf)
+  return id ?? createdId
+}
+
+/** @internal Keeps a transaction that holds part of a call's jobs from committing, and returns the error to throw. */
+export async function abortTransaction(db: Db, error: unknown): Promise<unknown> {
+  const failing = "select 'Millpond aborts this transaction, because it holds only part of a batch'::integer as result"
+  await executorOf(db)
+    .executeSql(failing, [])
+    .catch(() => {})
+  if (!(error instanceof MillpondError) || error.message.endsWith(ABORTED)) return error
+  return new MillpondError(error.code, error.message + ABORTED, { ...error, cause: error })
+}
+
+/** Any queue will do to verify the database. */
+async function anyQueue(connection: Connection): Promise<string | undefined> {
+  const page = await connection.request<JobQueueList>('GET', '/jobQueues', { query: { page_size: 1 } })
+  return page.job_queues[0]?.id
 }
 
 function withId<Job extends JobInput>(job: Job): Job & { id: string } {

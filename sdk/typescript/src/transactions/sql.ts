@@ -1,6 +1,6 @@
 /**
  * Runs Millpond's SQL functions on the caller's connection. The server applies them after the commit. Every parameter
- * and result is text, the one type that all drivers treat alike.
+ * and result is text, the one type that all drivers treat alike, and each statement has one column, `result`.
  */
 
 import type { Connection } from '../http/connection.js'
@@ -22,6 +22,8 @@ const CALLS = {
   send: 'MILLPOND.send_jobs($1::text, item, $2::text::jsonb)',
   flow: 'MILLPOND.send_flow(item, $2::text::jsonb)',
   publish: "MILLPOND.publish_job(item->>'event', item->'job', $2::text::jsonb)",
+  createBatch: 'MILLPOND.create_job_batch(item, $2::text::jsonb)',
+  addToBatch: "MILLPOND.add_to_job_batch((item->>'id')::uuid, item->'jobs', $2::text::jsonb || (item - 'id' - 'jobs'))",
   cancel: "MILLPOND.cancel_job($1::text, (item->>'id')::uuid, $2::text::jsonb)",
   complete: "MILLPOND.complete_job($1::text, (item->>'id')::uuid, item->'output', $2::text::jsonb || (item->'fence'))",
   fail: "MILLPOND.fail_job($1::text, (item->>'id')::uuid, item->'output', $2::text::jsonb || (item->'fence'))",
@@ -78,7 +80,7 @@ export async function isOtherDatabase(db: SqlExecutor, databaseId: string | unde
 
 async function readDatabaseId(db: SqlExecutor): Promise<string> {
   const { rows } = await db.executeSql(`select ${DATABASE_ID} as result`, [])
-  return (rows[0] as { result: string }).result
+  return resultOf(rows[0])
 }
 
 async function execute(
@@ -103,7 +105,13 @@ async function execute(
     text.replaceAll('MILLPOND', () => quoteIdentifier(schema)),
     values
   )
-  return (rows as { result: string }[]).map((row) => row.result)
+  return rows.map(resultOf)
+}
+
+/** Returns the column of a row, whose name a library may have changed, as the `transform` of postgres.js does. */
+export function resultOf(row: unknown): string {
+  const columns = Object.entries(row ?? {})
+  return String((columns.find(([name]) => /result/i.test(name)) ?? columns[0])?.[1])
 }
 
 const hasTracing = new WeakSet<Connection>()

@@ -7,21 +7,31 @@ import type * as wire from '../wire/generated.js'
 import { jobQueuePath } from '../wire/paths.js'
 import { knownDatabases } from './database-id.js'
 import { executorOf, invalidDb, notInTransaction, type Db } from './db.js'
-import { acceptsContexts, callSql, DEFAULT_SCHEMA, TRANSACTION_ID, type SqlCall, type SqlExecutor } from './sql.js'
+import {
+  acceptsContexts,
+  callSql,
+  DEFAULT_SCHEMA,
+  resultOf,
+  TRANSACTION_ID,
+  type SqlCall,
+  type SqlExecutor
+} from './sql.js'
 
-/** Returns a row if the schema `$1` has the functions. Calling a missing one would abort the transaction. */
+/** Returns a row if the schema `$1` has the function `$2`. Calling a missing one would abort the transaction. */
 const PROBE = `
-  select ${TRANSACTION_ID} as id, has_function_privilege(p.oid, 'execute')::text as allowed
+  select 'Allowed ' || has_function_privilege(p.oid, 'execute')::text || ' in ' || ${TRANSACTION_ID} as result
   from pg_proc p join pg_namespace n on n.oid = p.pronamespace
-  where n.nspname = $1::text and p.proname = 'job_queue_uid'`
+  where n.nspname = $1::text and p.proname = $2::text`
 
 const SERVER_DATABASE = "must be a transaction on the Millpond server's PostgreSQL database"
 const REMEDY = 'Otherwise make the call after the commit, without db'
+export const ABORTED = '; the transaction is aborted'
 
 /** The error codes of the SQLSTATEs that the functions raise. */
 const CODES: Record<string, string> = {
   '22023': 'invalid_field',
   '42704': 'queue_not_found',
+  '55000': 'invalid_state',
   MP011: 'lease_lost',
   MP012: 'invalid_field'
 }
@@ -65,6 +75,14 @@ export class Transaction {
     this.#id ??= await this.#probe()
   }
 
+  /** Checks that the functions for batches exist too. */
+  async checkBatches(): Promise<void> {
+    this.#id ??= await this.#probeFor('create_job_batch')
+    if (this.#id !== undefined) return
+    await this.check()
+    throw invalidDb(`needs a server of version 0.5.0 or later for a batch. ${REMEDY}`)
+  }
+
   async acceptsContexts(): Promise<boolean> {
     await this.check()
     return acceptsContexts(this.#connection, this.#db, this.#schema)
@@ -90,14 +108,23 @@ export class Transaction {
   }
 
   async #probe(): Promise<string> {
-    const { rows } = await this.#db.executeSql(PROBE, [this.#schema]).catch((error: unknown) => {
+    const id = await this.#probeFor('job_queue_uid')
+    if (id !== undefined) return id
+    throw this.#otherDatabase(`its database has no Millpond schema ${this.#schema} (see databaseSchema)`)
+  }
+
+  /** Returns the `TRANSACTION_ID`, or undefined if the function is missing. */
+  async #probeFor(name: string): Promise<string | undefined> {
+    const { rows } = await this.#db.executeSql(PROBE, [this.#schema, name]).catch((error: unknown) => {
       const { code, message } = driverError(error)
       if (!/sqlite|unrecognized token|ER_PARSE_ERROR/i.test(`${code} ${message}`)) throw error
       throw invalidDb(`${SERVER_DATABASE}, but it is on SQLite or MySQL. ${REMEDY}`, error)
     })
-    const [row] = rows as { id: string; allowed: string }[]
-    if (!row) throw this.#otherDatabase(`its database has no Millpond schema ${this.#schema} (see databaseSchema)`)
-    if (row.allowed === 'true') return row.id
+    if (rows.length === 0) return undefined
+    const [, allowed, id] = /^Allowed (true|false) in ([\d .]+)$/.exec(resultOf(rows[0])) ?? []
+    if (allowed === 'true') return id
+    if (!allowed)
+      throw invalidDb('changes the text that a query returns, as transform.value or transform.row of postgres.js can')
     throw invalidDb(`has a role that may not use Millpond. Allow it with: select ${this.#schema}.grant_access('ROLE')`)
   }
 
@@ -115,24 +142,29 @@ export class Transaction {
 function fromSqlError(error: unknown, pathOf?: (index: number) => string): unknown {
   const { code = '', message } = driverError(error)
   if (!CODES[code]) return error
-  const [, index, rest = ''] = /^(?:jobs\[(\d+)\]: )?(?:options? )?(.*)/s.exec(message) ?? []
-  const path = index === undefined ? '' : (pathOf?.(Number(index)) ?? '')
+  const [, index, final, rest = ''] = /^(?:jobs\[(\d+)\]: |(final)_job: )?(?:options? )?(.*)/s.exec(message) ?? []
+  const path = index === undefined ? (final ? 'final.' : '') : (pathOf?.(Number(index)) ?? '')
   const name = code === '22023' ? /^[a-z_]+/.exec(rest)?.[0] : undefined
   const field = code === 'MP012' ? 'db' : name && path + clientField(name).name
   const problem = name ? field + rest.slice(name.length) : rest
   const hint = code === 'MP012' ? ' in a snapshot from before the first use of settledBySql' : ''
-  return new MillpondError(CODES[code], `${problem}${hint}; the transaction is aborted`, { field, cause: error })
+  const isMissingBatch = code === '42704' && message.startsWith('there is no batch ')
+  return new MillpondError(isMissingBatch ? 'job_not_found' : CODES[code], `${problem}${hint}${ABORTED}`, {
+    field,
+    cause: error
+  })
 }
 
 interface WrappedError {
   code?: string
+  sqlState?: string
   cause?: unknown
   meta?: { driverAdapterError?: { cause?: { originalCode?: string; originalMessage?: string } } }
 }
 
 /** Drizzle and Prisma wrap the driver's error, and Knex puts the statement before its message. */
 function driverError(error: unknown): { code: string | undefined; message: string } {
-  const { code, cause, meta } = (error ?? {}) as WrappedError
+  const { sqlState, code = sqlState, cause, meta } = (error ?? {}) as WrappedError
   const original = meta?.driverAdapterError?.cause
   if (original) return { code: original.originalCode, message: original.originalMessage ?? '' }
   if (code === undefined && cause) return driverError(cause)

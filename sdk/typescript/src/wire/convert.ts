@@ -19,7 +19,7 @@ const DURATIONS = new Set([
 ])
 
 const DB_REFUSAL =
-  'db is not an option here; only sends, flows, publish and complete can join a transaction, with db in the options ' +
+  'db is not an option here; only sends, flows, batches, publish and complete can join a transaction, with db in the options ' +
   'of the whole call'
 
 /** `max` is a duration in a backoff, and a count in a rate limit. */
@@ -29,7 +29,7 @@ function isDuration(key: string, parent?: string): boolean {
 
 export interface Field {
   name: string
-  kind: 'verbatim' | 'time' | 'duration' | 'other'
+  kind: 'verbatim' | 'time' | 'duration' | 'declaration' | 'other'
   /** The last time or duration of this field, which the jobs of one response often share. */
   last?: { text: string; ms: number }
 }
@@ -44,7 +44,7 @@ export function toWire<Body = Record<string, unknown>>(options: object, parent?:
   for (const [name, value] of Object.entries(options)) {
     if (value === undefined) continue
     if (name === 'db') throw new MillpondError('unknown_field', DB_REFUSAL, { field: name })
-    const snake = /[A-Z]/.test(name) ? name.replace(/[A-Z]/g, (letter) => `_${letter.toLowerCase()}`) : name
+    const snake = snakeCase(name)
     if (snake.endsWith('_ms') && isDuration(snake.slice(0, -3), parent)) {
       body[snake.slice(0, -3)] = value === null ? null : duration(name, value)
     } else if (isDuration(snake, parent)) {
@@ -56,6 +56,15 @@ export function toWire<Body = Record<string, unknown>>(options: object, parent?:
     }
   }
   return body as Body
+}
+
+function snakeCase(name: string): string {
+  return /[A-Z]/.test(name) ? name.replace(/[A-Z]/g, (letter) => `_${letter.toLowerCase()}`) : name
+}
+
+/** Returns the name of an option in the HTTP API. */
+export function wireName(name: string): string {
+  return snakeCase(name).replace(/_ms$/, '')
 }
 
 export function duration(name: string, given: unknown): string {
@@ -99,7 +108,17 @@ export function convertField(result: Record<string, unknown>, key: string, value
   if (field.kind === 'verbatim' || value === null) result[field.name] = value
   else if (field.kind === 'time') result[field.name] = new Date(milliseconds(field, value as string))
   else if (field.kind === 'duration') result[field.name] = milliseconds(field, value as string)
+  else if (field.kind === 'declaration') result[field.name] = declarationOf(value as object)
   else result[field.name] = fromWire(value)
+}
+
+/** The names of tasks belong to the user, and `overrides` has names of options as its values. */
+function declarationOf({ options = {}, tasks = {}, overrides = [] as string[] }): object {
+  return {
+    options: fromWire(options),
+    tasks: Object.fromEntries(Object.entries(tasks).map(([name, declared]) => [name, fromWire(declared)])),
+    overrides: overrides.map((key) => clientField(key).name)
+  }
 }
 
 export function milliseconds(field: Field, text: string): number {
@@ -112,6 +131,7 @@ export function milliseconds(field: Field, text: string): number {
 export function clientField(key: string, parent?: string): Field {
   const name = key.replace(/_([a-z])/g, (_, letter: string) => letter.toUpperCase())
   if (isDuration(key, parent)) return { name: `${name}Ms`, kind: 'duration' }
+  if (key === 'declaration') return { name, kind: key }
   return { name, kind: VERBATIM.has(key) ? 'verbatim' : TIME.test(key) ? 'time' : 'other' }
 }
 

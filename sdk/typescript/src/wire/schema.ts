@@ -1,6 +1,6 @@
 /** A task's input: its JSON form, and its check by a Standard Schema validator. */
 
-import { hasCode, MillpondError, TerminalError } from '../base/errors.js'
+import { MillpondError } from '../base/errors.js'
 import { encode } from '../base/exact-json.js'
 
 const ISSUES_SHOWN = 5
@@ -69,12 +69,6 @@ export function parse(schema: StandardSchema, data: unknown, subject: string, fi
       return missing.value
     })
   })
-}
-
-/** A payload that the schema refuses would be refused again. An error of the validator itself is retried. */
-export function rethrowAsTerminal(error: unknown): never {
-  if (!hasCode(error, 'invalid_field')) throw error
-  throw Object.assign(new TerminalError(error.message), { field: error.field })
 }
 
 export function isPromise<T>(value: T | Promise<T>): value is Promise<T> {

@@ -201,7 +201,7 @@ export interface Job<Data = unknown, Output = unknown> extends StoredJobOptions 
 
 /** The members of a batch, by outcome. */
 export interface MemberCounts {
-  /** The sum of the other counts. */
+  /** The sum of the other counts, except `skipped`. */
   total: number
   /** Queued or active. */
   pending: number
@@ -210,6 +210,8 @@ export interface MemberCounts {
   cancelled: number
   /** Deleted or expired while pending. */
   deleted: number
+  /** The jobs that an ID, a key or a policy kept from becoming members. Absent if there are none. */
+  skipped?: number
 }
 
 export interface LogLine {
@@ -340,8 +342,25 @@ export interface JobQueueChanges extends JobOptions {
 }
 
 export interface JobQueueOptions extends JobQueueChanges {
-  /** Cannot be changed later. Default: `standard`. */
+  /** Only a task's declaration can change it later. Default: `standard`. */
   policy?: Policy
+}
+
+/** The name of an option of a job queue. */
+export type JobQueueSetting = Exclude<keyof JobQueueOptions, 'annotations'>
+
+export interface JobQueueUpdate extends JobQueueChanges {
+  /** The options whose overrides are removed, so that they follow the declaration or the default again. */
+  reset?: readonly JobQueueSetting[]
+}
+
+/** What the tasks of a queue have declared. */
+export interface JobQueueDeclaration {
+  options: Omit<JobQueueOptions, 'annotations'> & Pick<SendOptions, 'priority'>
+  /** The options of each Python task that shares the queue. */
+  tasks: Record<string, JobOptions & Pick<SendOptions, 'priority'>>
+  /** The options that an operator has set. */
+  overrides: JobQueueSetting[]
 }
 
 export interface JobQueueInfo {
@@ -364,6 +383,8 @@ export interface JobQueueInfo {
     groupRateLimit?: RateLimit
     concurrencyMax?: number
   }
+  /** Absent unless a task has declared the queue. */
+  declaration?: JobQueueDeclaration
   /** The events that the queue subscribes to. */
   events: string[]
   /** The same events, with the first and last time that the queue subscribed to each. */

@@ -13,19 +13,25 @@ const LOGGED_ERROR_LENGTH_MAX = 500
 export function announcer(logsFailures: boolean): WorkerKind<ActiveJob>['announce'] {
   /** The failures that wait for the server to say whether their job runs again, by job ID. */
   const pending = new Map<string, Promise<void>>()
-  return ({ session: { listeners }, report }, lease, { verb, output, reason: error, stepFailure }, durationMs) => {
+  return (
+    { session: { listeners }, report, loop },
+    lease,
+    { verb, output, reason: error, stepFailure },
+    durationMs
+  ) => {
     const hasFailed = verb === 'fail' || verb === 'terminal'
     if (listeners.isEmpty && !(hasFailed && logsFailures)) return
     const { job } = lease
+    const track = (running: Promise<unknown> | undefined) => running && loop?.onListening(running)
     const earlier = pending.get(job.id)
     if (verb === 'complete') {
-      const emit = () => listeners.emit('completed', { job, output, durationMs }, report)
+      const emit = () => track(listeners.emit('completed', { job, output, durationMs }, report))
       return earlier ? earlier.then(emit) : Promise.resolve(emit())
     }
     if (!hasFailed) return
     const announcing: Promise<void> = Promise.all([verb === 'fail' && runsAgain(lease), earlier])
       .then(([retried]) => {
-        listeners.emit(retried ? 'retried' : 'failed', { job, error, durationMs }, report)
+        track(listeners.emit(retried ? 'retried' : 'failed', { job, error, durationMs }, report))
         if (logsFailures) console.error(failureLine(job, retried, error, stepFailure?.name))
       })
       .catch(report)

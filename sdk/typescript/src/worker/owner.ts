@@ -25,6 +25,8 @@ export interface FetchLoop {
   keepSlot(): () => void
   /** Holds the queue for a settlement with `holdMs`. It must not reject. */
   hold(delayMs: number): Promise<void>
+  /** Receives the listeners of an event that are still running. They must not reject. */
+  onListening(running: Promise<unknown>): void
   /** Receives, possibly more than once, a lease that ends before its handler has ended and sent its last report. */
   onOutlived(lease: RunningLease, running: Promise<void> | undefined, handled: Promise<unknown>): void
 }

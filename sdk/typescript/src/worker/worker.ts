@@ -61,8 +61,8 @@ export interface BatchWorkerOptions extends WorkerOptions {
 
 export interface StopOptions {
   /**
-   * How long running handlers may finish. They are then aborted, and the server has 1 s more to take their jobs
-   * back. Default: 30 s.
+   * How long running handlers and listeners may finish. Handlers are then aborted, and the server has 1 s more to take
+   * their jobs back. Default: 30 s.
    */
   timeoutMs?: number
 }
@@ -78,7 +78,7 @@ interface Completion {
 
 /** A running worker, from `JobQueue.work` or `JobQueue.workBatches`. It keeps the process alive until it stops. */
 export class Worker {
-  /** Resolves when the worker has stopped and its jobs are settled, or a stop has timed out. */
+  /** Resolves when the worker has stopped, its jobs are settled and their listeners have ended, or a stop has timed out. */
   readonly stopped: Promise<void>
   readonly #owner: Owner
   readonly #kind: WorkerKind<ActiveJob>
@@ -111,6 +111,10 @@ export class Worker {
   readonly #outlived = new Set<RunningLease>()
   /** The holds of the queue that are in flight. */
   readonly #holds = new Set<Promise<unknown>>()
+  /** The events whose listeners are still running. */
+  readonly #listening = new Set<Promise<unknown>>()
+  #onStopTimeout!: () => void
+  readonly #stopTimedOut = new Promise<void>((resolve) => (this.#onStopTimeout = resolve))
 
   /** @internal */
   static async start(session: Session, queue: string, kind: WorkerKind<ActiveJob>, options: BatchWorkerOptions) {
@@ -142,6 +146,10 @@ export class Worker {
         completeWithFetch: (job) => this.#completeWithFetch(job),
         keepSlot: () => this.#keepSlot(),
         hold: (delayMs) => this.#hold(delayMs),
+        onListening: (running) => {
+          this.#listening.add(running)
+          void running.then(() => this.#listening.delete(running))
+        },
         onOutlived: (lease, running, handled) => void this.#listAsStopping(lease, running, handled)
       }
     }
@@ -168,15 +176,17 @@ export class Worker {
     })
   }
 
-  /** Stops fetching and waits for running handlers. A later call can shorten the wait. */
+  /** Stops fetching and waits for running handlers and listeners. A later call can shorten the wait. */
   async stop(options: StopOptions = {}): Promise<void> {
     const deadline = now() + stopTimeoutMs(options)
+    this.#owner.session.listeners.excuseCaller()
     this.#stop ??= { startedAt: now(), deadline }
     this.#stop.deadline = Math.min(this.#stop.deadline, deadline)
     this.#stopping.abort()
     this.#watch.withdraw()
     this.#wake?.()
     if (await until(deadline, this.stopped)) return
+    this.#onStopTimeout()
     for (const attempt of this.#attempts.values()) attempt.interrupt()
     if (await until(now() + STOP_MARGIN_MS, this.stopped)) return
     for (const attempt of this.#attempts.values()) attempt.giveUp()
@@ -207,6 +217,7 @@ export class Worker {
     // The jobs of an abandoned fetch would otherwise stay active until they expire.
     await this.#watch.fetcher.drain()
     await this.#watch.close()
+    await Promise.race([Promise.all(this.#listening), this.#stopTimedOut])
   }
 
   /** Waits until a handler finishes or the queue has a job, and fetches. */

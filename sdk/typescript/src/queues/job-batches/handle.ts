@@ -1,35 +1,46 @@
 /** The calls on one batch: any number of jobs, and a final job that runs after them. */
 
-import { refuseUnknown } from '../../base/errors.js'
+import { warn } from '../../base/connect-options.js'
+import { invalidField, refuseUnknown } from '../../base/errors.js'
 import { call, pages } from '../../http/api.js'
+import type { InTransaction } from '../../transactions/index.js'
 import { toWire } from '../../wire/convert.js'
 import { jobBatchPath } from '../../wire/paths.js'
 import { JOBS_PER_REQUEST } from '../../wire/request-limits.js'
 import type * as T from '../../wire/types.js'
 import type { Lease } from '../../worker/lease.js'
 import type { Session } from '../../worker/session.js'
+import { enclosingStep } from '../../worker/steps/run-step.js'
 import { waitForBatchResult } from '../result.js'
 import { checkJob } from './pages.js'
-import type { JobBatchOptions, JobBatchStatus, BatchJobs } from './types.js'
-import { Repeats, Upload, type UploadSettings } from './upload.js'
+import { Repeats } from './repeats.js'
+import type { BatchJobs, BatchReport, JobBatchOptions, JobBatchStatus, SkippedJob } from './types.js'
+import { Upload, type UploadSettings } from './upload.js'
 
 /** What the creator of a handle already knows. */
 interface Known extends Pick<UploadSettings, 'member'> {
   counts?: T.MemberCounts
+  report?: BatchReport
 }
 
 export class JobBatch<Result = unknown> {
   readonly id: string
   /** In the final job's handler, the counts when that attempt started. Elsewhere, call `status`. */
   readonly counts: T.MemberCounts | undefined
+  /** From `sendBatch` without `db`: how many jobs an ID, a key or a policy refused, and the first 1,000 of them. */
+  readonly skippedCount: number | undefined
+  readonly skipped: SkippedJob[] | undefined
   readonly #session: Session
   readonly #known: Known
-  #repeats: Repeats | undefined
+  /** By the try of a step, or outside steps by the attempt's lease. */
+  #repeats: WeakMap<object, Repeats> | undefined
 
   /** @internal */
   constructor(session: Session, id: string, known: Known = {}) {
     this.id = id
     this.counts = known.counts
+    this.skippedCount = known.report?.skippedCount
+    this.skipped = known.report?.skipped
     this.#session = session
     this.#known = known
   }
@@ -38,16 +49,35 @@ export class JobBatch<Result = unknown> {
    * Adds members, in atomic requests of up to 1,000. Once the batch is sealed, only a member's handler can, through its
    * own `batch`. A retry of that member adds nothing twice, provided that it adds identical payloads.
    */
-  async add(jobs: BatchJobs, options: Record<string, never> = {}): Promise<void> {
-    refuseUnknown(options, [])
+  add(jobs: BatchJobs, options?: { db?: undefined }): Promise<BatchReport>
+  /** Adds members to an open batch. With `db` there is no report, because jobs are skipped only after the commit. */
+  add(jobs: BatchJobs, options: InTransaction): Promise<BatchReport | undefined>
+  async add(jobs: BatchJobs, options: InTransaction = {}): Promise<BatchReport | undefined> {
+    refuseUnknown(options, ['db'])
+    const { db } = options
     const { member } = this.#known
-    const repeats = member && (this.#repeats ??= new Repeats())
-    await new Upload(this.#session, { target: this.id, seal: false, member, repeats }).run(jobs)
+    if (member && db !== undefined)
+      throw invalidField('db', typeof db, "none, because a member's add cannot join a transaction")
+    const repeats = member && this.#repeatsOf(member)
+    const upload = new Upload(this.#session, { target: this.id, seal: false, member, repeats, db })
+    await upload.run(jobs)
+    // Keys are the usual way to drop duplicates, as in a crawl.
+    await warnOfSkipped(this.#session, upload, upload.firstDuplicateId)
+    return upload.report
+  }
+
+  #repeatsOf(member: Lease): Repeats {
+    const step = enclosingStep(member.job)
+    this.#repeats ??= new WeakMap()
+    const repeats = this.#repeats.get(step ?? member) ?? new Repeats(step)
+    this.#repeats.set(step ?? member, repeats)
+    return repeats
   }
 
   /** Lets the final job run once no member is pending. */
-  async seal(): Promise<void> {
-    await new Upload(this.#session, { target: this.id, seal: true }).run([])
+  async seal(options: InTransaction = {}): Promise<void> {
+    refuseUnknown(options, ['db'])
+    await new Upload(this.#session, { target: this.id, seal: true, db: options.db }).run([])
   }
 
   /** Returns the state, the counts and the final job. Rejects with `job_not_found`. */
@@ -101,18 +131,33 @@ export async function createBatch<Result>(
   options: JobBatchOptions<Result>,
   { jobs, seal }: { jobs: BatchJobs; seal: boolean }
 ): Promise<JobBatch<Result>> {
-  refuseUnknown(options, ['final', 'name', 'onParentFailure'])
-  const { final: given, ...fields } = options
+  refuseUnknown(options, ['final', 'name', 'onParentFailure', 'db'])
+  const { final: given, db, ...fields } = options
   const final = await checkJob(session, given, 'final')
   const isResumable = Boolean(final.job.id)
-  const repeats = isResumable ? new Repeats() : undefined
-  const upload = new Upload(session, { target: { final, fields: toWire(fields) }, seal, repeats })
+  const repeats = isResumable && db === undefined ? new Repeats() : undefined
+  const upload = new Upload(session, { target: { final, fields: toWire(fields) }, seal, repeats, db })
   try {
     await upload.run(jobs)
   } catch (error) {
     // If the cancellation fails too, the first error is the one that explains why.
-    if (upload.batch && !isResumable) await new JobBatch(session, upload.batch.id).cancel().catch(() => {})
+    if (upload.batchId && !isResumable && db === undefined)
+      await new JobBatch(session, upload.batchId).cancel().catch(() => {})
     throw error
   }
-  return new JobBatch(session, upload.batch!.id)
+  await warnOfSkipped(session, upload, upload.report?.skipped[0])
+  return new JobBatch(session, upload.batchId!, { report: upload.report })
+}
+
+async function warnOfSkipped(
+  session: Session,
+  { batchId, report }: Upload,
+  example: SkippedJob | undefined
+): Promise<void> {
+  if (!example || !report) return
+  const { skippedCount } = report
+  const message =
+    `batch ${batchId} skipped ${skippedCount} of the jobs and does not wait for them; for example, ` +
+    `jobs[${example.index}] conflicts with job ${example.existingId} in ${example.queue} (${example.reason})`
+  warn(await session.connection.route(), message, { type: 'batch_skipped', batchId, skippedCount })
 }

@@ -1,6 +1,7 @@
 /** The inputs and the status of a batch. */
 
-import type { JobAddress, JobState, MemberCounts, NewJob, ParentFailure } from '../../wire/types.js'
+import type { InTransaction } from '../../transactions/index.js'
+import type { JobAddress, JobState, MemberCounts, NewJob, ParentFailure, RefusalReason } from '../../wire/types.js'
 import type { Session } from '../../worker/session.js'
 
 /** @internal What a task needs from its client in order to send. */
@@ -27,13 +28,29 @@ export type BatchJob<Result = unknown> = TaskMember<Result> | (NewJob<unknown> &
 /** Any number of jobs. They are read as they are sent, so they need not fit in memory. */
 export type BatchJobs = Iterable<BatchJob> | AsyncIterable<BatchJob>
 
-export interface JobBatchOptions<Result = unknown> {
+export interface JobBatchOptions<Result = unknown> extends InTransaction {
   /** The job that is released once, when the batch is sealed and no member is pending. */
   final: BatchJob<Result>
   /** Shown in lists and the dashboard. It need not be unique. Default: none. */
   name?: string
   /** What happens to the final job if a member does not complete. Default: `run`. */
   onParentFailure?: ParentFailure
+}
+
+/** A job that was offered to a batch and did not become a member, so the final job does not wait for it. */
+export interface SkippedJob {
+  /** Its position among the jobs of the call. */
+  index: number
+  queue: string
+  reason: RefusalReason
+  /** The job that has its ID or key. */
+  existingId?: string
+}
+
+export interface BatchReport {
+  skippedCount: number
+  /** The first 1,000. */
+  skipped: SkippedJob[]
 }
 
 export interface JobBatchStatus {

@@ -1,35 +1,35 @@
 /** Sends the jobs of a batch. Each has an ID, or one that the server derives, so every request is safe to repeat. */
 
-import { createHash } from 'node:crypto'
-
 import { MillpondError } from '../../base/errors.js'
 import { newJobId } from '../../base/ids.js'
 import { isRefusedByProxy } from '../../http/connection.js'
+import { isRecording, record } from '../../http/recording.js'
 import { throughMiddleware } from '../../send/outgoing.js'
 import { withCarrier } from '../../tracing/carrier.js'
-import { fromWire, rethrowWithClientField, toWire } from '../../wire/convert.js'
-import type { JobInput } from '../../wire/parts.js'
+import { abortTransaction, batchInTransaction, type Db } from '../../transactions/index.js'
+import { rethrowWithClientField, toWire } from '../../wire/convert.js'
+import type { JobInput, SendOutcome } from '../../wire/parts.js'
 import { jobBatchPath } from '../../wire/paths.js'
 import { BYTES_PER_REQUEST } from '../../wire/request-limits.js'
 import type { Lease } from '../../worker/lease.js'
 import type { Session } from '../../worker/session.js'
 import { pagesOf, type CheckedJob } from './pages.js'
-import type { JobBatchStatus, BatchJobs } from './types.js'
+import type { Numbering, Repeats } from './repeats.js'
+import type { BatchJobs, BatchReport, SkippedJob } from './types.js'
 
-type Input = JobInput & { queue: string; repeat?: number }
+const SKIPPED_LISTED_MAX = 1000
 
-/** Numbers equal jobs, so that the server derives distinct IDs for them, and the same IDs in a second run. */
-export class Repeats {
-  readonly #counts = new Map<number, number>()
+type Input = JobInput & { queue: string }
 
-  next({ queue, data, singleton_key, dedup_key, group }: Input): number {
-    const identity = JSON.stringify([queue, data, singleton_key, dedup_key, group?.id])
-    // A collision only skips a number, so a short digest is enough.
-    const digest = createHash('sha256').update(identity).digest().readUIntBE(0, 6)
-    const repeat = this.#counts.get(digest) ?? 0
-    this.#counts.set(digest, repeat + 1)
-    return repeat
-  }
+interface Member {
+  input: Input
+  /** Set if the server derives its ID. */
+  numbering: Numbering | undefined
+}
+
+interface Added {
+  batch: { id: string }
+  results: (SendOutcome & { queue: string; skipped?: boolean })[]
 }
 
 export interface UploadSettings {
@@ -41,12 +41,16 @@ export interface UploadSettings {
   repeats?: Repeats
   /** The running member that adds the jobs. */
   member?: Lease
+  db?: Db
 }
 
 /** One call that creates a batch or adds to one. */
 export class Upload {
-  /** The batch after the last request that succeeded. */
-  batch: JobBatchStatus | undefined
+  /** Set once a request has succeeded. */
+  batchId: string | undefined
+  /** Undefined in a transaction. */
+  readonly report: BatchReport | undefined
+  firstDuplicateId: SkippedJob | undefined
   readonly #session: Session
   readonly #settings: UploadSettings
   #target: UploadSettings['target']
@@ -56,17 +60,29 @@ export class Upload {
     this.#session = session
     this.#settings = settings
     this.#target = settings.target
+    this.report = settings.db === undefined ? { skippedCount: 0, skipped: [] } : undefined
   }
 
   async run(jobs: BatchJobs): Promise<void> {
+    if (isRecording()) return this.#record(jobs)
     try {
       for await (const { page, isLast } of pagesOf(this.#session, jobs)) {
         await this.#sendPage(page, isLast && this.#settings.seal)
       }
     } catch (error) {
-      if (!this.batch || !(error instanceof MillpondError)) throw error
+      if (!this.batchId) throw error
+      const { db } = this.#settings
+      if (db !== undefined) throw await abortTransaction(db, error)
+      if (!(error instanceof MillpondError)) throw error
       throw Object.assign(error, { effect: 'unknown', sentCount: this.#sentCount })
     }
+  }
+
+  async #record(jobs: BatchJobs): Promise<void> {
+    for await (const { page } of pagesOf(this.#session, jobs)) for (const { queue, job } of page) record(queue, job)
+    if (typeof this.#target === 'string') return
+    record(this.#target.final.queue, this.#target.final.job)
+    this.batchId = newJobId()
   }
 
   async #sendPage(page: CheckedJob[], seal: boolean): Promise<void> {
@@ -79,40 +95,54 @@ export class Upload {
       queueOf,
       all.map(({ job }) => job),
       (changed) => {
+        const numberings: Numbering[] = []
         const jobs = changed.map((job, index) => {
           const input = toWire<Input>(job)
           const repeats = index < page.length && this.#settings.repeats
           input.queue = queueOf(index)
-          if (repeats && !input.id) input.repeat = repeats.next(input)
+          if (repeats && !input.id) numberings[index] = repeats.next(input.queue, page[index]!.job, job)
           else input.id ??= newJobId()
           return input
         })
         return this.#session.tracing.send({ name: 'batch', destination, jobs }, (carrier) => {
           const traced = jobs.map((job) => withCarrier(job, carrier))
-          return this.#post(all, traced.slice(0, page.length), seal, traced[page.length])
+          const members = page.map((_, index) => ({ input: traced[index]!, numbering: numberings[index] }))
+          return this.#post(all, members, seal, traced[page.length])
         })
       }
     )
   }
 
   /** Sends one request, or its halves if it is too large for the server or a proxy. */
-  async #post(page: CheckedJob[], jobs: Input[], seal: boolean, final?: Input): Promise<void> {
+  async #post(page: CheckedJob[], jobs: Member[], seal: boolean, final?: Input): Promise<void> {
+    const { connection } = this.#session
+    const { db, member: lease } = this.#settings
     const target = this.#target
-    const lease = this.#settings.member
     const member = lease && { queue: lease.queue, id: lease.job.id, lease_generation: lease.job.leaseGeneration }
-    const [path, fields] =
-      typeof target === 'string'
-        ? [`${jobBatchPath(target)}:add`, { member }]
-        : ['/jobBatches', { ...target.fields, final_job: final }]
-    const json = JSON.stringify({ ...fields, jobs, seal })
+    const [id, fields] =
+      typeof target === 'string' ? [target, { member }] : [undefined, { ...target.fields, final_job: final }]
+    const version = connection.server.supports('digest') ? 'current' : 'older'
+    const body = {
+      ...fields,
+      jobs: jobs.map(({ input, numbering }) => (numbering ? { ...input, ...numbering[version] } : input)),
+      seal
+    }
+    const json = JSON.stringify(body)
     const canSplit = jobs.length > 1
-    if (!canSplit || Buffer.byteLength(json) <= BYTES_PER_REQUEST) {
+    // PostgreSQL adds spaces to JSON.
+    if (!canSplit || Buffer.byteLength(json) <= BYTES_PER_REQUEST / (db === undefined ? 1 : 2)) {
       try {
-        this.batch = await withTaskQueues(page, () => this.#request(path, json))
-        this.#target = this.batch.id
+        this.batchId = await withTaskQueues(page, () =>
+          db === undefined ? this.#request(id, json) : batchInTransaction(connection, db, id, body, this.#sentCount)
+        )
+        this.#target = this.batchId
         this.#sentCount += jobs.length
         return
       } catch (error) {
+        if (version === 'current' && this.#settings.repeats && refusesNumbering(error)) {
+          connection.server.noteLacking('digest')
+          return this.#post(page, jobs, seal, final)
+        }
         if (!canSplit || !isRefusedByProxy(error)) throw error
       }
     }
@@ -121,11 +151,26 @@ export class Upload {
     await this.#post(page, jobs.slice(half), seal)
   }
 
-  async #request(path: string, json: string): Promise<JobBatchStatus> {
+  #noteSkipped(results: Added['results']): void {
+    const { report } = this
+    for (const [position, { queue, reason, skipped, existing_id: existingId }] of results.entries()) {
+      // A server before 0.5.0 does not distinguish a taken ID from the repeat of a member.
+      if (!report || !reason || !(skipped ?? reason !== 'duplicate_id')) continue
+      const job = { index: this.#sentCount + position, queue, reason, existingId }
+      report.skippedCount += 1
+      if (report.skipped.length < SKIPPED_LISTED_MAX) report.skipped.push(job)
+      if (reason === 'duplicate_id') this.firstDuplicateId ??= job
+    }
+  }
+
+  /** Returns the ID of the batch, which it creates unless `id` is given. */
+  async #request(id: string | undefined, json: string): Promise<string> {
+    const path = id === undefined ? '/jobBatches' : `${jobBatchPath(id)}:add`
     try {
-      const post = () => this.#session.connection.request<{ batch: unknown }>('POST', path, { json, idempotent: true })
-      const response = await (this.#settings.member?.persist(post) ?? post())
-      return fromWire(response.batch)
+      const post = () => this.#session.connection.request<Added>('POST', path, { json, idempotent: true })
+      const { batch, results } = await (this.#settings.member?.persist(post) ?? post())
+      this.#noteSkipped(results)
+      return batch.id
     } catch (error) {
       if (!(error instanceof MillpondError) || error.field === undefined) throw error
       const field = error.field
@@ -135,6 +180,10 @@ export class Upload {
       rethrowWithClientField(new MillpondError(error.code, message, { ...error, field }))
     }
   }
+}
+
+function refusesNumbering(error: unknown): boolean {
+  return error instanceof MillpondError && /\.(digest|repeat)$/.test(error.field ?? '')
 }
 
 /** Runs `send` once the queues of the page's tasks exist. */

@@ -14,8 +14,28 @@ import { ErrorClasses, errorSnapshot, shownError } from './replayed-error.js'
 import type { Outcome, StepRunner } from './runner.js'
 import type { StoredStep, Write } from './types.js'
 
+/** One call of a step's function. */
+export interface StepTry {
+  readonly name: string
+  readonly keyOccurrence: number
+}
+
+interface Scope extends StepTry {
+  /** Unset once the function has ended. */
+  runner: StepRunner | undefined
+  /** The step that has called this handler through `task.run`. */
+  outer: Scope | undefined
+}
+
 /** The step whose function is the caller. Only the async context tells that from a parallel branch. */
-const enclosing = new AsyncLocalStorage<{ steps: RunSteps | undefined; name: string }>()
+const enclosing = new AsyncLocalStorage<Scope>()
+
+/** Returns the running step of this job whose function is the caller. */
+export function enclosingStep(job: object): StepTry | undefined {
+  let scope = enclosing.getStore()
+  while (scope && scope.runner?.journal.job !== job) scope = scope.outer
+  return scope
+}
 
 /** A failed step, for the next one of its name. `position` is that of the calls that react to it. */
 interface Predecessor {
@@ -46,7 +66,7 @@ export class RunSteps {
   /** Throws if the caller is the function of one of these steps. */
   refuseNested(): void {
     const outer = enclosing.getStore()
-    if (outer?.steps === this)
+    if (outer?.runner === this.#runner)
       throw new Error(`it was called inside step ${JSON.stringify(outer.name)}; call it from the handler`)
   }
 
@@ -115,11 +135,12 @@ export class RunSteps {
         return createHash('sha256').update(`${journal.scope}/${keyOccurrence}/${call.name}`).digest('hex').slice(0, 32)
       }
     }
-    const scope = { steps: this as RunSteps | undefined, name: call.name }
+    const scope: Scope = { runner: this.#runner, outer: enclosing.getStore(), name: call.name, keyOccurrence }
     try {
       return await enclosing.run(scope, run, context)
     } finally {
-      scope.steps = undefined
+      scope.runner = undefined
+      scope.outer = undefined
     }
   }
 
