@@ -4,8 +4,11 @@ import assert from 'node:assert/strict'
 import { availableParallelism } from 'node:os'
 import { describe, test } from 'node:test'
 
+import { DEPLOYS } from '../deploys.mjs'
 import { SCENARIOS } from '../scenarios.mjs'
 import { ACTIONS } from './actions.mjs'
+import { Fleet, KINDS } from './fleet.mjs'
+import { followGuide } from './guide.mjs'
 import { Stage } from './stage.mjs'
 import { DRIVERS } from './worker.mjs'
 
@@ -50,16 +53,33 @@ async function run(t, driver, scenario) {
   }
 }
 
-const filter = new RegExp(process.env.SCENARIO_FILTER ?? '')
-const cases = SCENARIOS.flatMap((scenario) =>
-  Object.entries(DRIVERS).map(([worker, driver]) => {
+async function runDeploy(t, kind, deploy) {
+  const fleet = await Fleet.open(t, kind)
+  try {
+    await deploy(fleet)
+  } catch (cause) {
+    throw new Error(`${cause.message}\nstderr: ${fleet.stderr}`, { cause })
+  }
+}
+
+const faults = SCENARIOS.flatMap((scenario) =>
+  Object.entries(DRIVERS).flatMap(([worker, driver]) => {
     const difference = scenario.differences?.find(({ workers }) => workers.includes(worker))
     assert.ok(!difference || difference.because, `a difference in "${scenario.name}" has no reason`)
-    return { name: `${worker}: ${scenario.name}`, driver, scenario: { ...scenario, ...difference } }
+    if (difference?.applies === false) return []
+    return { name: `${worker}: ${scenario.name}`, body: (t) => run(t, driver, { ...scenario, ...difference }) }
   })
-).filter(({ name, scenario }) => filter.test(name) && scenario.applies !== false)
+)
+const deploys = Object.entries(DEPLOYS).flatMap(([name, deploy]) =>
+  Object.keys(KINDS).map((kind) => ({ name: `${kind}: deploy: ${name}`, body: (t) => runDeploy(t, kind, deploy) }))
+)
+const guide = { name: 'guide: TypeScript and Python call each other', body: followGuide }
+
+const filter = new RegExp(process.env.SCENARIO_FILTER ?? '')
+// Deploys take longest, so they start first.
+const cases = [...deploys, guide, ...faults].filter(({ name }) => filter.test(name))
 assert.ok(cases.length > 0, `no scenario matches ${filter}`)
 
 describe('workers', { concurrency: CONCURRENCY }, () => {
-  for (const { name, driver, scenario } of cases) test(name, (t) => run(t, driver, scenario))
+  for (const { name, body } of cases) test(name, body)
 })

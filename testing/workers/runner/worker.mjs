@@ -24,28 +24,33 @@ export const DRIVERS = {
   rust: { language: 'rust', command: () => [join(target, 'debug/examples/scenario-driver')], cleanExit: 0 }
 }
 
+export const PROCESS_ENV = {
+  ...process.env,
+  PYTHONPATH: join(repository, 'sdk/python/src'),
+  // Otherwise every process parses these certificates as it starts.
+  SSL_CERT_FILE: '/dev/null',
+  NODE_EXTRA_CA_CERTS: undefined
+}
+
 /** Returns `{ child, stderr, exit }`. `exit` is the code or signal, once the process has ended. */
-export async function startWorker(t, driver, url, controlPort, options = {}) {
+export async function startProcess(t, [program, ...args], folder, env) {
+  const child = spawn(program, args, { cwd: join(import.meta.dirname, '..', folder), env: { ...PROCESS_ENV, ...env } })
+  t.after(() => child.kill('SIGKILL'))
+  const started = { child, stderr: '', exit: undefined }
+  child.stderr.on('data', (chunk) => (started.stderr += chunk))
+  child.on('close', (code, signal) => (started.exit = code ?? signal))
+  await once(child, 'spawn')
+  return started
+}
+
+export function startWorker(t, driver, url, controlPort, options = {}) {
   const { concurrency = 2, stopSeconds = 3600, cleanupSeconds = 55 } = options
   const env = {
-    ...process.env,
     SERVER_URL: url,
     CONTROL_PORT: controlPort,
     CONCURRENCY: concurrency,
     STOP_SECONDS: stopSeconds,
-    CLEANUP_SECONDS: cleanupSeconds,
-    PYTHONPATH: join(repository, 'sdk/python/src'),
-    // Otherwise every process parses these certificates as it starts.
-    SSL_CERT_FILE: '/dev/null',
-    NODE_EXTRA_CA_CERTS: undefined
+    CLEANUP_SECONDS: cleanupSeconds
   }
-  const [program, ...args] = driver.command(env)
-  const cwd = join(import.meta.dirname, '../drivers')
-  const child = spawn(program, args, { cwd, env, stdio: ['ignore', 'ignore', 'pipe'] })
-  t.after(() => child.kill('SIGKILL'))
-  const worker = { child, stderr: '', exit: undefined }
-  child.stderr.on('data', (chunk) => (worker.stderr += chunk))
-  child.on('close', (code, signal) => (worker.exit = code ?? signal))
-  await once(child, 'spawn')
-  return worker
+  return startProcess(t, driver.command(env), 'drivers', env)
 }
