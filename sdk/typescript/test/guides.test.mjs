@@ -75,7 +75,9 @@ follow('run-a-flow')
 follow('run-a-batch')
 follow('run-steps')
 follow('serve-many-tenants')
-follow('run-cpu-heavy-work')
+
+// This page's `sh` block starts a Python worker, which does not exit.
+test('run-cpu-heavy-work', { timeout }, (t) => runProgram(t, read('run-cpu-heavy-work')))
 
 // The CLI's tests run this page's `sh` blocks.
 test('enqueue-in-a-transaction', { timeout }, async (t) => {
