@@ -49,20 +49,18 @@ def test_each_offered_job_is_sent_once_under_retries_steps_and_middleware(millpo
 
     def add(number, payloads, failure_count):
         # The priority identifies a job without being part of its identity.
-        report = current_job().batch.add(
-            rows.prepare(data, priority=10 * number + at) for at, data in enumerate(payloads)
-        )
+        current_job().batch.add(rows.prepare(data, priority=10 * number + at) for at, data in enumerate(payloads))
         failures[number] += 1
         if failures[number] <= failure_count:
             raise OSError
-        return report
+        return current_job().batch.skipped_count
 
     @app.task(name="member", retry_limit=20, retry_delay=0, retry_backoff=False)
     def member():
         for number, (place, *arguments) in enumerate(actions):
             job = current_job().using(retries=5, retry_delay=0) if "retries" in place else current_job()
-            report = add(number, *arguments) if place == "outside" else job.step(place, add, number, *arguments)
-            assert report == {"skipped_count": 0, "skipped": []}
+            skipped = add(number, *arguments) if place == "outside" else job.step(place, add, number, *arguments)
+            assert skipped == 0
 
     app.use(send=change)
     batch = app.send_batch([member.prepare()], final=app.job_queue("final").prepare())
@@ -87,8 +85,11 @@ def test_refused_jobs_are_reported_and_counted(app, logged):
     jobs = [queue.prepare(), queue.prepare(), queue.prepare(dedup_key="k"), queue.prepare(id=taken.id)]
     growing = app.create_batch(final=queue.prepare())
     by_key = {"index": 2, "queue": "q", "reason": "duplicate_key", "existing_id": taken.id}
-    assert (growing.add(jobs[:3]), logged()) == ({"skipped_count": 1, "skipped": [by_key]}, [])
-    assert (growing.add(jobs[3:])["skipped_count"], len(logged())) == (1, 1)
+    assert (growing.add(jobs[:3]), growing.skipped, logged()) == (None, [by_key], [])
+    growing.add(jobs[3:])
+    assert (growing.skipped_count, len(logged())) == (2, 1)
+    pytest.raises(OSError, growing.add, cut_off([jobs[2]] * 3))
+    assert growing.skipped_count == len(growing.skipped) == growing.status().counts.skipped == 4
     batch = app.send_batch(jobs, final=queue.prepare())
     assert batch.skipped == [by_key, by_key | {"index": 3, "reason": "duplicate_id"}]
     assert batch.skipped_count == batch.status().counts.skipped == batch.status().counts.total == len(logged()) == 2

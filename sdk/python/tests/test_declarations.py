@@ -92,3 +92,20 @@ def test_a_missing_route_falls_back_for_that_call_only(proxy):
         proxy.before = lambda *_: None
         start(app)
         assert app.job_queue("q").send().get().priority == 1
+
+
+@pytest.mark.parametrize(("creator", "limit"), [("older SDK", 0), ("older SDK", 2), ("older SDK", 3), ("sender", 2)])
+def test_djangos_default_leaves_an_earlier_retry_limit_to_queued_and_later_jobs(local, creator, limit):
+    queue = local.job_queue("default")
+    if creator == "sender":
+        run(local._client.create_queues(["default"]))
+    queue.ensure(retry_limit=limit)
+    app = Millpond()
+    app.task(name="plain")(lambda: None)
+    app._client.queue_defaults["retry_limit"] = 0
+    for _ in range(3):
+        queue.send({"task": "plain"})
+        start(app)
+    assert [job.retry_limit for job in queue.fetch(3)] == [limit] * 3
+    run(app._client.connection.request("PATCH", "/jobQueues/default", {"reset": ["retry_limit"]}))
+    assert queue.send({"task": "plain"}).get().retry_limit == 0

@@ -1,6 +1,8 @@
 """A raw job queue stands in for the other language, so each test states the JSON that both sides see."""
 
 import asyncio
+import functools
+import inspect
 from dataclasses import dataclass
 from datetime import datetime, timedelta, timezone
 
@@ -154,3 +156,57 @@ def test_inline_tasks_share_an_event_loop():
 
         app.enqueue_all([note.prepare()] * 2)
     assert loops[0] is loops[1]
+
+
+def test_a_failure_has_the_public_json_attributes_of_its_exception(local, drain):
+    cycle = []
+    cycle.append(cycle)
+    left_out = {"_own": 1, "client": object(), "cycle": cycle, "rate": float("nan"), "rows": [0] * 9999, "cause": 1}
+    left_out |= {"name": "Ada", "params": ["Ada"], "nothing": None}
+    kept = {"balance": 1.5, "limits": {"daily": [1, None]}, "hide_parameters": True}
+    changed = {"api_key": "k", "sent": {"headers": [("Cookie", "c")], "url": "x://u:p@h"}, "body": "a" * 9999}
+
+    @local.queue_task(retry_limit=0)
+    def charge():
+        error = ValueError("declined")
+        vars(error).update(left_out | kept | changed)
+        raise error
+
+    handle = charge.enqueue()
+    drain()
+    stored = failure(handle)
+    assert "in charge" in stored.pop("stack")
+    assert stored == kept | {
+        "name": "ValueError",
+        "message": "declined",
+        "api_key": "[redacted]",
+        "sent": {"headers": [["Cookie", "[redacted]"]], "url": "x://u:[redacted]@h"},
+        "body": "a" * 1000,
+    }
+
+
+@pytest.mark.parametrize("is_logged", [True, False])
+def test_a_task_chooses_whether_its_failures_are_logged(local, drain, caplog, is_logged):
+    handle = local.queue_task("q", retry_limit=0, log_failures=is_logged)(lambda: 1 / 0).enqueue()
+    drain()
+    assert (failure(handle)["name"], "failed in attempt" in caplog.text) == ("ZeroDivisionError", is_logged)
+
+
+@pytest.mark.parametrize("copies_signature", [False, True])
+def test_a_decorator_can_supply_arguments(local, drain, copies_signature):
+    def price(trip: Trip, *, fare: int) -> int:
+        return trip.seat_count * fare
+
+    @functools.wraps(price)
+    def with_fare(*args, **kwargs):
+        return price(*args, fare=7, **kwargs)
+
+    if copies_signature:
+        with_fare.__signature__ = inspect.signature(price)
+    local.task(name="price", typed=True)(with_fare)
+    task = local.queue_task(with_fare)
+    handles = [local.job_queue("default").send({"task": "price", "args": [TRIP_JSON]}), task.enqueue(TRIP)]
+    drain()
+    assert [handle.result(0) for handle in handles] == [7, 7]
+    pytest.raises(TypeError, task.enqueue, TRIP, fare=1).match("price: .*'fare'")
+    pytest.raises(TypeError, local.queue_task("undecorated"), price).match("'fare'")

@@ -29,7 +29,6 @@ from ._queue_task import QueueTask
 from ._queues import ConsumerGroup, Queue, Topic
 from ._records import (
     Attempt,
-    BatchReport,
     Job,
     JobBatchStatus,
     JobGroupStatus,
@@ -52,7 +51,6 @@ _old_pickles.install()
 
 __all__ = [
     "Attempt",
-    "BatchReport",
     "CompletedEvent",
     "ConsumerGroup",
     "Duration",

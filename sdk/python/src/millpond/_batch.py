@@ -1,5 +1,6 @@
 """Any number of jobs, and a final job that runs after them."""
 
+import threading
 from collections.abc import Callable, Sequence
 from contextlib import suppress
 from typing import Any, Generic, TypeVar
@@ -19,32 +20,33 @@ from ._records import (
     JobBatchStatus,
     JobStateFilter,
     MemberCounts,
+    SkippedJob,
     Wire,
     read_batch,
     read_counts,
     read_job,
 )
 from ._send import PreparedJob, Sender, check_prepared, with_id
-from ._sending.batch import BatchSender, Members, add_in_transaction
+from ._sending.batch import SKIPPED_LISTED_MAX, BatchSender, Members, add_in_transaction
 from ._sending.repeats import Repeats
 from ._sending.sql import require_transaction
 
 R = TypeVar("R")
 R_co = TypeVar("R_co", covariant=True)
 
+_reporting = threading.RLock()
+
 
 class JobBatch(Generic[R_co]):
     """A handle to a batch."""
+
+    _report: BatchReport | None = None
 
     def __init__(
         self, client: Client, id: str, final: JobHandle[R_co] | None = None, report: BatchReport | None = None
     ) -> None:
         self.id = id
-        self._report = report or BatchReport(skipped_count=0, skipped=[])
-        self.skipped_count = self._report["skipped_count"]
-        """After `send_batch`, the number of its jobs that an ID, a key or a policy has refused."""
-        self.skipped = self._report["skipped"]
-        """The first 1,000 of those."""
+        self._report = report
         self.counts: MemberCounts | None = None
         """In the final job, the counts when its attempt started. Elsewhere, use `status()`."""
         self._client = client
@@ -60,6 +62,16 @@ class JobBatch(Generic[R_co]):
     def __reduce__(self) -> str:
         raise TypeError("a JobBatch cannot be pickled or copied: keep its id, and call app.job_batch(id)")
 
+    @property
+    def skipped_count(self) -> int:
+        """The number of jobs that an ID, a key or a policy has refused, in `send_batch` and each `add` of this handle."""
+        return self._report["skipped_count"] if self._report else 0
+
+    @property
+    def skipped(self) -> list[SkippedJob]:
+        """The first 1,000 of those jobs."""
+        return self._report["skipped"] if self._report else []
+
     def result(self, timeout: Duration | None = None) -> R_co:
         """Waits for the final job's output, as `JobHandle.result` does."""
         return run(self._final_job()).result(timeout)
@@ -67,18 +79,25 @@ class JobBatch(Generic[R_co]):
     async def aresult(self, timeout: Duration | None = None) -> R_co:
         return await (await arun(self._final_job())).aresult(timeout)
 
-    def _add(self: "JobBatch[Any]", members: Members, *, connection: object = None) -> Operation[BatchReport]:
+    def _add(self: "JobBatch[Any]", members: Members, *, connection: object = None) -> Operation[None]:
         """Adds prepared jobs. Once the batch is sealed, only a member's `current_job().batch` can, without `connection`."""
         if self._repeats and connection is not None:
             raise MillpondError("invalid_field", "a member cannot add jobs in a transaction", field="connection")
         sender = BatchSender(
             Sender(self._client, connection), given(member=self._member), self._repeats, self.id, self._requests
         )
-        yield from sender.send(members)
+        try:
+            yield from sender.send(members)
+        finally:
+            self._note_skipped(sender.report)
         # Keys are how a crawler avoids repeats, but an ID that is taken is rarely intended.
         if sender.has_skipped_id:
             sender.warn_of_skipped()
-        return sender.report
+
+    def _note_skipped(self, report: BatchReport) -> None:
+        with _reporting:
+            listed = (self.skipped + report["skipped"])[:SKIPPED_LISTED_MAX]
+            self._report = BatchReport(skipped_count=self.skipped_count + report["skipped_count"], skipped=listed)
 
     def _seal(self: "JobBatch[Any]", *, connection: object = None) -> Operation[None]:
         """Lets the final job run once no member is pending."""

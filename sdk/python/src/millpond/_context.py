@@ -351,7 +351,8 @@ class JobContext:
         types = self._rules.types
         parsed = ParsedArguments(types, self._steps and self._steps.stored_input)
         try:
-            self._rules.check_call(task, args, kwargs)
+            if self._rules.has_exact_signature:
+                self._rules.check_call(task, args, kwargs)
         except TypeError as error:
             raise self._refuse_input(error) from None
         try:

@@ -17,7 +17,6 @@ RENEW_INTERVAL = 10.0
 TASKS_PER_QUEUE = 2000
 
 _QUEUES_PER_REQUEST = 1000
-_PLAIN_QUEUE_RETRY_LIMIT = 2
 _TASK_NAME_BYTES_MAX = 255
 _DECLARABLE = {*JobSettings.__annotations__, "priority"}
 
@@ -67,13 +66,12 @@ class Declarations:
         """Returns the server's warnings."""
         queues = self._with_linked(self._applied, set())
         yield from self.ensure(name for name in queues if name not in self._applied)
-        chosen = yield from self._chosen_retry_limits()
+        for name in self._applied:
+            yield from self._keep_retry_limit(name, worker_id)
         results = yield from self._declare("apply", self._applied, worker_id)
         if results is None:
             yield from self._set_up_older_server(queues, self._applied)
             return []
-        for name, limit in chosen.items():
-            yield from change_queue(self._server, name, {"retry_limit": limit})
         yield from self._annotate(self._applied)
         return _warnings(results)
 
@@ -103,23 +101,27 @@ class Declarations:
             results += response["results"]
         return results
 
-    def _chosen_retry_limits(self) -> Operation[dict[str, int]]:
-        """Django's default is sent as an option, so a queue's first declaration would discard an operator's value."""
-        chosen = {}
-        for name in self._applied:
-            default = self._queues[name].get("defaults", {}).get("retry_limit")
-            if default is None or "retry_limit" in self._options(name):
-                continue
-            try:
-                queue = yield from self._server.request("GET", f"/jobQueues/{name}")
-            except MillpondError as error:
-                if error.code != "queue_not_found":
-                    raise
-                continue
-            limit = queue["spec"]["retry_limit"]
-            if "declaration" not in queue and limit not in (default, _PLAIN_QUEUE_RETRY_LIMIT):
-                chosen[name] = limit
-        return chosen
+    def _keep_retry_limit(self, name: str, worker_id: str | None) -> Operation[None]:
+        """Django's default is sent as an option, so its first declaration would discard an operator's value."""
+        own = self._queues[name]
+        default = own.get("defaults", {}).get("retry_limit")
+        if default is None or "retry_limit" in self._options(name):
+            return
+        try:
+            queue = yield from self._server.request("GET", f"/jobQueues/{name}")
+        except MillpondError as error:
+            if error.code != "queue_not_found":
+                raise
+            return
+        kept = {"retry_limit": queue["spec"]["retry_limit"]}
+        if kept["retry_limit"] == default or not _has_undeclared_retry_limit(queue):
+            return
+        # Queued jobs follow a declaration but not a PATCH, so the tasks have the value until the queue has it again.
+        interim = own.copy()
+        interim["tasks"] = {task: kept | options for task, options in own.get("tasks", {}).items()}
+        declarations = Declarations(self._server, {"queues": {name: interim}, "applied": [name]})
+        if (yield from declarations._declare("apply", [name], worker_id)):
+            yield from change_queue(self._server, name, kept)
 
     def _entry(self, name: str) -> Wire:
         entry: Wire = {"queue": name, **self._queues.get(name, {})}
@@ -160,6 +162,11 @@ class Declarations:
             created = yield from create_queue(self._server, name, defaults | options, deadline)
             if not created and name in changed:
                 yield from change_queue(self._server, name, options)
+
+
+def _has_undeclared_retry_limit(queue: Wire) -> bool:
+    stored = queue.get("declaration")
+    return stored is None or ("retry_limit" in stored["overrides"] and "retry_limit" not in stored["options"])
 
 
 def _warnings(results: list[Wire]) -> list[str]:

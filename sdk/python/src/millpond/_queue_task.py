@@ -11,7 +11,7 @@ from ._send import PreparedJob
 from ._task import Task
 from ._tasks.rules import TaskOptions, take_rule_options
 from ._wire.names import check_name
-from ._wire.typed import signature_of
+from ._wire.typed import require_pydantic, signature_of
 
 P = ParamSpec("P")
 R = TypeVar("R")
@@ -50,15 +50,24 @@ class QueueTask(Task[P, R, C]):
 
     def __init__(self, client: Client, function: Callable[P, C], name: str, options: Wire, known: type) -> None:
         signature = signature_of(function)
-        parameters = list(signature.parameters.values())
-        if len(parameters) > 1 or any(each.kind > each.POSITIONAL_OR_KEYWORD for each in parameters):
-            raise invalid_field("the task", function, "a function with one positional parameter, or none")
+        positional = [each for each in signature.parameters.values() if each.kind <= each.VAR_POSITIONAL]
+        parameters = [each for each in positional[:1] if each.kind != each.VAR_POSITIONAL]
+        if any(each.default is each.empty for each in positional[len(parameters) :]):
+            expected = (
+                "a function with one positional parameter, or none; make those that a decorator supplies keyword-only"
+            )
+            raise invalid_field("the task", function, expected)
         hints = [signature.return_annotation, *(each.annotation for each in parameters)]
         has_types = any(hint not in (signature.empty, None, "None", Any) for hint in hints)
+        if has_types and "typed" not in options:
+            require_pydantic(usage=f"without typed=False, the annotated queue task {name}")
         rules = {"typed": has_types, "is_bare": True} | take_rule_options(options)
         fields = to_wire(options, known)
         job = _select(fields, *JobOptions.__annotations__)
         super().__init__(client, function, check_name("name", name), name, job, rules)
+        if self._rules.has_exact_signature:
+            self._rules.check_call(name, [None] * len(parameters), {})
+        self._signature = signature.replace(parameters=parameters)
         self._input = parameters[0] if parameters else None
         self._declared = _select(fields, *JobQueueOptions.__annotations__, "priority")
         self._filters = _select(fields, *_FILTERS)
@@ -75,7 +84,11 @@ class QueueTask(Task[P, R, C]):
     def _prepare(self, args: tuple[object, ...], kwargs: dict[str, object]) -> PreparedJob[R]:
         if self.queue != self.name:
             raise invalid_field("queue", self.queue, f"{self.name!r}, because a queue task has its own")
-        self._rules.check_call(self.name, args, kwargs)
+        if kwargs or len(args) != len(self._signature.parameters):
+            try:
+                self._signature.bind(*args, **kwargs)
+            except TypeError as error:
+                raise TypeError(f"{self.name}: {error}") from None
         types = self._rules.types
         payload = types.payload(self.name, [*args, *kwargs.values()], {})
         fields = self._options | {"data": next(iter(payload["args"]), None)}

@@ -148,7 +148,7 @@ class SkippedJob(TypedDict):
 
 
 class BatchReport(TypedDict):
-    """The outcome of adding jobs. It is JSON, so a step or a task can return it."""
+    """The outcome of adding jobs. It is JSON, so a step can store it with a handle."""
 
     skipped_count: int
     skipped: list[SkippedJob]

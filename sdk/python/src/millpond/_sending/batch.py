@@ -21,7 +21,7 @@ from .sql import abort_transaction, require_transaction
 
 Members: TypeAlias = Iterable[PreparedJob[Any]] | AsyncIterable[PreparedJob[Any]]
 
-_SKIPPED_LISTED_MAX = 1000
+SKIPPED_LISTED_MAX = 1000
 
 
 class _Pages:
@@ -185,7 +185,7 @@ class BatchSender:
                 continue
             self.report["skipped_count"] += 1
             self.has_skipped_id |= result["reason"] == "duplicate_id"
-            if len(self.report["skipped"]) < _SKIPPED_LISTED_MAX:
+            if len(self.report["skipped"]) < SKIPPED_LISTED_MAX:
                 existing_id = result.get("existing_id") or result["id"]
                 skipped = SkippedJob(
                     index=index, queue=result["queue"], reason=result["reason"], existing_id=existing_id

@@ -6,9 +6,10 @@ from collections.abc import Iterator, Mapping
 from contextlib import suppress
 from enum import Enum
 from pathlib import PurePath
-from types import MemberDescriptorType, ModuleType
+from types import ModuleType
 from typing import Any
 
+from .._wire.error_attributes import attributes_of
 from .._wire.snapshot import Codec
 from .._wire.stored_error import Redactor
 
@@ -127,17 +128,6 @@ class FieldCodec(Codec):
         text = _REDACTOR.redact(value[: 2 * length])[:length]
         self._budget -= len(text)
         return text
-
-
-def attributes_of(value: object) -> dict[str, Any]:
-    """Returns what is in the object's `__dict__` and slots."""
-    found = dict(getattr(value, "__dict__", {}))
-    for kind in type(value).__mro__:
-        for name, member in vars(kind).items():
-            if isinstance(member, MemberDescriptorType):
-                with suppress(AttributeError):
-                    found[name] = member.__get__(value)
-    return {name: item for name, item in found.items() if not name.startswith("__")}
 
 
 def redacted_tokens(error: BaseException) -> list[str]:

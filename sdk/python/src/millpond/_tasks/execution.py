@@ -28,6 +28,7 @@ from .._operation import Loop, Operation, arun, run, wait_for
 from .._options import duration
 from .._records import Wire
 from .._steps.failures import Blame
+from .._wire.error_attributes import public_attributes
 from .._wire.stored_error import stored_error
 from .registry import Registry, Runner
 
@@ -162,12 +163,13 @@ class Execution:
 
     def _fail(self, error: BaseException) -> None:
         self.error = error
-        fields: Wire = {"output": stored_error(error)} | self._blame.fields
+        attributes = public_attributes(error) if self.rules.is_bare else {}
+        fields: Wire = {"output": stored_error(error) | attributes} | self._blame.fields
         is_retried = self.rules.retries(error) and not self._blame.is_final
         if is_retried and isinstance(outcome := chosen_outcome(error), RetryAfterError):
             fields["delay"] = duration(outcome.delay)
         self.settlement = Settlement("fail" if is_retried else "terminal", fields)
-        if not self.context._is_abandoned:
+        if self.rules.logs_failures and not self.context._is_abandoned:
             number = self.context.retry_count + 1
             place = f" at step {self._blame.step!r}" if self._blame.step else ""
             task_logger().error("%s failed in attempt %d%s", describe(self._job), number, place, exc_info=True)

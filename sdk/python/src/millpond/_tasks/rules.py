@@ -1,6 +1,7 @@
 """The options of a task that its code applies, and that its jobs do not store."""
 
 from collections.abc import Callable, Mapping, Sequence
+from types import FunctionType, MethodType
 from typing import Any, TypeAlias
 
 from .._errors import RetryAfterError, TaskTimeout, TerminalError, chosen_outcome, invalid_field
@@ -24,13 +25,14 @@ class TaskOptions(JobOptions, total=False):
     """Classes for the stored errors of steps, if they are imported late or have moved. Loaded ones need no entry."""
     signals: Mapping[str, object]
     """The only signals of the task, each with the type of its data, or None for any JSON. Default: any signal."""
+    log_failures: bool
+    """Whether the exception of each failed attempt is logged. Default: true."""
 
 
 def take_rule_options(options: Any) -> dict[str, Any]:
     """Removes and returns the options that are not job options."""
-    return {
-        name: options.pop(name) for name in ("typed", "retry_on", "no_retry_on", "errors", "signals") if name in options
-    }
+    names = (name for name in TaskOptions.__annotations__ if name not in JobOptions.__annotations__)
+    return {name: options.pop(name) for name in names if name in options}
 
 
 class TaskRules:
@@ -46,13 +48,18 @@ class TaskRules:
         no_retry_on: ExceptionTypes = (),
         errors: ExceptionTypes = (),
         signals: Mapping[str, object] | None = None,
+        log_failures: bool = True,
     ) -> None:
+        if not isinstance(log_failures, bool):
+            raise invalid_field("log_failures", log_failures, "True or False")
+        self.logs_failures = log_failures
         self.is_typed = typed
         self.is_bare = is_bare
         """Whether the payload is the only argument, as in a queue task."""
         self.types = Types(function, typed, skipped, normalize, signals, is_bare)
         # A decorator can supply arguments itself, so only its own signature says which calls are valid.
         self._accepted = signature_of(function, follow_wrapped=False)
+        self.has_exact_signature = _has_exact_signature(function)
         self._supplied = (None,) * skipped
         self._last_valid_call: tuple[object, ...] = ()
         self.errors = _exception_types("errors", errors)
@@ -92,6 +99,12 @@ class TaskRules:
         if (size := len(encode(output))) > _OUTPUT_BYTES_MAX:
             raise TerminalError(f"the task ran, but its result has {size} bytes, limit {_OUTPUT_BYTES_MAX}")
         return output
+
+
+def _has_exact_signature(function: object) -> bool:
+    """A proxy, or a wrapper that sets `__signature__`, can show parameters that it supplies itself."""
+    plain = function.__func__ if type(function) is MethodType else function
+    return type(plain) is FunctionType and not hasattr(plain, "__signature__")
 
 
 def _exception_types(field: str, value: object) -> tuple[type[BaseException], ...]:

@@ -113,7 +113,7 @@ class Types:
     def payload(self, task: str, args: Sequence[object], kwargs: Mapping[str, object]) -> dict[str, Any]:
         # Otherwise a bad annotation would fail the job after it has run.
         self._adapter(_RESULT)
-        if args and self._annotations:
+        if args and self._annotations and not self._is_portable:
             self._check_positions(task, args, kwargs)
         args, kwargs = self._convert_all(self._dump, task, args, kwargs)
         return {"task": task, "args": args, "kwargs": kwargs}
