@@ -118,6 +118,10 @@ def test_schedules_end_up_as_the_remaining_workers_declare_them(app, proxy):
     proxy.before = list_workers
     old = start("old", dropped="1 0 1 1 *", changed="1 0 1 1 *")
     new = start("new", added="2 0 1 1 *", changed="2 0 1 1 *")
+    connected.remove("new")
+    run(old.check())
+    connected.add("new")
+    assert after_checks(old, new)["changed"] == "2", "a worker sets its schedules before it connects"
     restarted = start("restarted", dropped="1 0 1 1 *", changed="1 0 1 1 *")
     assert after_checks(new, old, restarted).keys() == {"added", "changed", "dropped"}
     connected.remove("restarted")

@@ -3,11 +3,24 @@
 import json
 import os
 import signal
+import subprocess
 import sys
 from pathlib import Path
 
 import pytest
-from support import WAIT, Forwarder, eventually, extend_tasks, finish, is_running, patch_worker, ran_once, runs, started
+from support import (
+    WAIT,
+    Forwarder,
+    Server,
+    eventually,
+    extend_tasks,
+    finish,
+    is_running,
+    patch_worker,
+    ran_once,
+    runs,
+    started,
+)
 
 # Each import records how many copies exist. The kernel drops the lock with the interpreter, also at an `exec`.
 MODEL = """
@@ -103,6 +116,17 @@ def test_a_retired_process_whose_task_awaits_another_job_gets_a_stand_in(tasks, 
     assert tasks.app.job_queue("default").send({"task": "parent"}).result(WAIT) == 3
 
 
+def test_a_worker_whose_stand_in_is_retired_too_says_why_it_waits(tasks, worker):
+    patch_worker("process._STALL_WAIT = 0.1")
+    for name in "abc":
+        tasks.wait.enqueue(name)
+    process = worker("--max-tasks-per-process", "1")
+    eventually(lambda: "no new job starts" in process.output())
+    assert runs("c") == []
+    finish("a")
+    assert started("c") not in (started("a"), started("b"))
+
+
 @pytest.mark.parametrize("processes", ["1", "2"])
 def test_the_applications_handlers_get_the_supervisors_records_up_to_the_last(tasks, worker, processes):
     patch_worker(f"pool._LAST_RECORDS_WAIT = log_relay._DELAY_MAX = {WAIT}")
@@ -163,6 +187,46 @@ def test_the_supervisor_uses_the_applications_key_and_environment(worker, proxy,
     Path("tasks.py").write_text(f"import millpond\napp = millpond.Millpond(**{options})\napp.task(lambda: None)")
     worker()
     assert eventually(lambda: seen)[0] == ("/prefix/v1/orgs/a/projects/b/envs/c/jobQueues?page_size=1", "Bearer secret")
+
+
+@pytest.mark.parametrize(
+    "source",
+    [
+        "os.chdir('trusted'); os.environ['SSL_CERT_FILE'] = 'cert'",
+        "import truststore; truststore.inject_into_ssl()",
+    ],
+)
+def test_the_supervisor_trusts_the_certificates_that_the_import_has_chosen(request, tasks, worker, source):
+    Path("trusted").mkdir()
+    options = "-newkey rsa:2048 -nodes -keyout key -out trusted/cert -subj /CN=a -addext subjectAltName=IP:127.0.0.1"
+    subprocess.run(["openssl", "req", "-x509", *options.split()], check=True, capture_output=True)
+    server = Server("--data-dir", "data", "--tls-cert", "trusted/cert", "--tls-key", "key")
+    request.addfinalizer(server.kill)
+    # Stands in for the system's store, which only truststore reads.
+    patch_worker("import truststore._openssl as store; store._CA_FILE_CANDIDATES[:] = ['trusted/cert']")
+    extend_tasks(source)
+    process = worker("--drain", STORE=f"https://127.0.0.1:{server.port}", SSL_CERT_DIR="none")
+    assert process.wait(WAIT) == 0
+
+
+def test_the_supervisor_logs_in_the_time_zone_that_the_import_has_set(tasks, worker):
+    patch_worker("log_relay.default_handler.formatter.datefmt = '%z'")
+    extend_tasks("os.environ['TZ'] = 'JST-9'; time.tzset()")
+    process = worker("--drain", TZ="UTC")
+    assert process.wait(WAIT) == 0
+    assert {line.split()[0] for line in process.output().splitlines()} == {"+0900"}
+
+
+@pytest.mark.parametrize("number", [signal.SIGTERM, signal.SIGINT])
+def test_a_slow_first_import_is_reported_and_a_signal_ends_it(tasks, worker, number):
+    patch_worker("from millpond._worker import launch; launch.IMPORT_WAIT = 0.1")
+    extend_tasks("wait('import')")
+    process = worker()
+    first = started("import")
+    eventually(lambda: f"process {first} is still importing" in process.output())
+    process.send_signal(number)
+    assert process.wait(WAIT) == 0 and "Traceback" not in process.output()
+    eventually(lambda: not is_running(first))
 
 
 def test_the_supervisor_runs_the_attached_server_with_the_variables_that_the_import_has_set(load_tasks, worker):

@@ -99,3 +99,28 @@ def test_a_refused_heartbeat_and_a_timeout_after_the_commit_change_nothing(tasks
     handle = send(tasks, "wait", heartbeat=10, expire_in=5)
     assert eventually(lambda: events(handle)) == ["committed"]
     assert ran_once(handle) and "lost the lease" not in process.output()
+
+
+@pytest.mark.parametrize(("ending", "output"), [("commit", "committed"), ("rollback", "retried")])
+def test_a_failure_waits_for_a_transaction_that_outlasts_its_task(tasks, worker, ending, output):
+    extend_tasks("""
+        shared = psycopg.connect(os.environ["STORE"])
+
+        @app.task(retry_limit=1)
+        def leave_open(_):
+            if current_job().retry_count:
+                return "retried"
+            current_job().complete(connection=shared, output="committed")
+            raise ValueError
+
+        @app.task
+        def end(ending):
+            getattr(shared, ending)()
+    """)
+    process = worker()
+    handle = send(tasks, None, "leave_open")
+    eventually(lambda: "commit or roll back" in process.output())
+    assert (handle.get().state, events(handle)) == ("active", [])
+    send(tasks, ending, "end")
+    assert (handle.result(WAIT), eventually(lambda: events(handle))) == (output, [output])
+    assert "lost the lease" not in process.output()

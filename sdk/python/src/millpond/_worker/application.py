@@ -4,6 +4,7 @@ import importlib
 import os
 import pickle
 import ssl
+import time
 from pathlib import Path
 from typing import TypedDict
 
@@ -59,6 +60,7 @@ def connect_like(application: Application) -> Connection:
     os.environb.clear()
     for name, value in application["variables"].items():
         os.environb[name.encode("latin-1")] = value.encode("latin-1")
+    time.tzset()
     os.chdir(application["directory"])
     if application["uses_truststore"]:
         importlib.import_module("truststore").inject_into_ssl()

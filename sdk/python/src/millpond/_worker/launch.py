@@ -6,6 +6,7 @@ import io
 import json
 import os
 import runpy
+import select
 import signal
 import socket
 import subprocess
@@ -22,6 +23,9 @@ from .interpreter import command_for
 from .settings import Settings, StartError, load, refuse_green_threads
 from .side_channel import SideChannel
 from .threads import MainThread, Threads, current_loop
+
+IMPORT_WAIT = 60.0
+"""The time between two warnings that a process is not ready."""
 
 _STOP_SIGNALS = (signal.SIGTERM, signal.SIGINT)
 _EXIT_WAIT = 10.0
@@ -59,6 +63,11 @@ def launch(settings: Settings, *, is_first: bool = False) -> Launched:
 
 def read_application(first: Launched) -> Application:
     """Waits for the first process's import. If that raises or exits, so does the worker, with the same code."""
+    # A container's first process ignores a signal that has no handler, so the worker would go on to take jobs.
+    for number in _STOP_SIGNALS:
+        signal.signal(number, lambda *_: sys.exit(0))
+    while not select.select([first.channel], [], [], IMPORT_WAIT)[0]:
+        print(f"millpond: process {first.child.pid} is still importing the application", file=sys.stderr)
     with first.channel.makefile("rb") as lines:
         message = json.loads(lines.readline() or "null")
     match message:

@@ -26,6 +26,7 @@ _TOUCH_TIMEOUT_MIN = 1.0
 # Below the default limit of nginx.
 _BATCH_BYTES_MAX = 512 << 10
 _EARLY_CANCELLATIONS_MAX = 10_000
+_LOCKED_TRIES_BEFORE_WARNING = 5
 _CAUSES = {
     "cancelled": "was cancelled",
     "deleted": "was deleted",
@@ -71,6 +72,8 @@ class Lease:
         self.completion: Wire | None = None
         """The fields of the completion in its task's own transaction, which may yet commit or roll back."""
         self.is_committed = False
+        self.locked_count = 0
+        """How often that transaction's lock has kept its settlement from being stored."""
 
     def adopt_commit(self) -> None:
         self.is_committed = True
@@ -223,6 +226,12 @@ class Leases:
             is_committed = error.code == "job_not_found" or error.status == 403
         else:
             if job["state"] == "active" and job.get("lease_generation") == lease.job["lease_generation"]:
+                lease.locked_count += 1
+                if lease.locked_count == _LOCKED_TRIES_BEFORE_WARNING:
+                    logger.warning(
+                        "%s has ended, but stays active until you commit or roll back the transaction of its complete()",
+                        describe(lease.job),
+                    )
                 await asyncio.sleep(RETRY_INTERVAL)
                 return self.send(lease.verb, [lease])
             is_committed = job["state"] == "completed" and job["retry_count"] == lease.job["retry_count"]

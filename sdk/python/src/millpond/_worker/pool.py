@@ -42,6 +42,7 @@ class Pool:
         self._is_open = False
         self._has_started = False
         self._is_stopping = False
+        self._was_stalled = False
 
     @property
     def free(self) -> int:
@@ -167,6 +168,13 @@ class Pool:
 
     def _replenish(self) -> None:
         serving = sum(not process.is_reserved and not process.needs_stand_in for process in self.processes)
+        is_stalled = not serving and len(self.processes) > self._settings.processes
+        if is_stalled and not self._was_stalled:
+            logger.warning(
+                "no new job starts until a process has finished its tasks and can be replaced: "
+                "give long tasks their own worker, or use --concurrency 1 with more --processes"
+            )
+        self._was_stalled = is_stalled
         for _ in range(self._settings.processes - serving):
             self._add_process()
         reserved = next((process for process in self.processes if process.is_reserved), None)

@@ -24,7 +24,7 @@ from .._tasks.execution import RELEASE, Settlement, failure
 from .announcer import Announcer
 from .channel import Lines, frame
 from .child import CLEAN_UP_WAIT, interrupt_signal
-from .launch import Launched, describe_exit
+from .launch import IMPORT_WAIT, Launched, describe_exit
 from .leases import Lease, Leases
 from .settings import Settings, logger
 from .slot import ListenerSlot, Slot
@@ -41,7 +41,6 @@ _STALL_WAIT = 30.0
 # A process that is blocked for longer loses the jobs that it has not started.
 _START_WAIT = 2.0
 _EXIT_WAIT = 10.0
-_IMPORT_WAIT = 60.0
 _LISTENER_WAIT = 60.0
 _numbers = itertools.count()
 
@@ -95,7 +94,7 @@ class Process(asyncio.Protocol):
         self._stalled_since = math.inf
         self._kill_at = math.inf
         self._exited_at = math.inf
-        self._warn_at = now() + _IMPORT_WAIT
+        self._warn_at = now() + IMPORT_WAIT
         self._was_killed = False
 
     async def connect(self) -> None:
@@ -135,7 +134,7 @@ class Process(asyncio.Protocol):
         """Lets it run its lifespans, once it has imported the application."""
         if self.phase is Phase.WAITING and self._transport and not self.is_retired:
             self.phase = Phase.STARTED
-            self._warn_at = now() + _IMPORT_WAIT
+            self._warn_at = now() + IMPORT_WAIT
             self._send("start", self._concurrency)
 
     def start(self, leases: list[Lease], give_up_at: float = math.inf) -> None:
@@ -207,7 +206,7 @@ class Process(asyncio.Protocol):
             return False
         if not self.is_ready and self.phase is not Phase.WAITING and read_until >= self._warn_at:
             logger.warning("process %d is still importing the application or running its lifespan", self._child.pid)
-            self._warn_at += _IMPORT_WAIT
+            self._warn_at += IMPORT_WAIT
         for number, slot in self.slots.items():
             self._check_slot(number, slot, read_until)
         for number in [number for number, each in self._listening.items() if read_until >= each.deadline]:

@@ -42,6 +42,8 @@ class Schedules:
         """The undeclared schedules of the start, each with the number of checks since its worker went. They stay here
         after their removal, because another old worker can restore them."""
         self._paused: set[Name] = set()
+        self._owners: dict[Name, str | None] = {}
+        """The worker that each schedule named in the latest list."""
         self._checked_at = now()
 
     @property
@@ -63,11 +65,13 @@ class Schedules:
 
     def check(self) -> Operation[None]:
         started = now()
+        earlier = self._owners
         stored, connected = (yield from self._list()), (yield from self._connected())
         # A server that does not list this worker, as after its restart, may lack others too.
         is_listed = self._worker_id in connected
+        # A starting worker sets its schedules before it connects, so a new owner has until the next check.
         abandoned = {
-            name for name, annotations in stored.items() if is_listed and annotations.get(_WORKER) not in connected
+            name for name, owner in self._owners.items() & earlier.items() if is_listed and owner not in connected
         }
         for name in self._declared:
             if name not in stored:
@@ -81,9 +85,10 @@ class Schedules:
         self._checked_at = started
 
     def _list(self) -> Operation[dict[Name, Wire]]:
-        """Returns the annotations of each schedule, and notes which are paused."""
+        """Returns the annotations of each schedule, and notes its owner and whether it is paused."""
         schedules = yield from self._server.pages("/jobSchedules", "schedules")
         named = {(each["queue"], each["key"]): each for each in schedules}
+        self._owners = {name: each["annotations"].get(_WORKER) for name, each in named.items()}
         self._paused -= named.keys()
         self._paused |= {name for name in self._declared if named.get(name, {}).get("paused")}
         return {name: each["annotations"] for name, each in named.items()}
