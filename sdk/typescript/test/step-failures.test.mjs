@@ -148,6 +148,37 @@ test('parallel branches keep their own cleanup in a retry, and one around them a
   assert.deepEqual([(await drained(handle)).state, ran], ['completed', ['a', 'undo', 'b']])
 })
 
+for (const [retries, state] of [
+  [3, 'failed'],
+  [3, 'completed'],
+  [undefined, 'failed']
+]) {
+  test(`a sibling with ${retries ?? 'no'} retries starts no try after the handler has compensated and ${state}`, async () => {
+    const ran = []
+    let hasEnded = false
+    const ship = async () => {
+      ran.push('ship')
+      await eventually('the handler has ended', () => hasEnded)
+      throw new Error('busy')
+    }
+    const handle = await enqueue(async (job) => {
+      try {
+        await Promise.all([
+          job.step('ship', ship, retries && { retries, retryDelayMs: 0 }),
+          job.step('reserve', failing(1), { retries: 0 })
+        ])
+      } catch (error) {
+        await job.step('refund', () => ran.push('refund'))
+        hasEnded = true
+        if (state === 'failed') throw error
+      }
+    }, AT_ONCE)
+    assert.deepEqual([(await drained(handle)).state, ran], [state, ['ship', 'refund']])
+    assert.equal(await handle.retry(), state === 'failed')
+    assert.deepEqual([(await drained(handle)).state, ran], [state, ['ship', 'refund']])
+  })
+}
+
 test('a name that is repeated after its failure keeps its key only after a wait, and warns', async () => {
   for (const waits of [true, false]) {
     const keys = []

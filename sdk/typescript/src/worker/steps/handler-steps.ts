@@ -176,7 +176,7 @@ export class HandlerSteps {
     const runner = this.#parts?.runner
     if (!runner) throw (outcome as PromiseRejectedResult).reason
     const passed = outcome.status === 'rejected' ? passedOn(runner, outcome.reason) : []
-    const open = await runner.drain(outcome.status === 'fulfilled')
+    const open = await runner.drain(outcome.status === 'fulfilled', passed)
     const { state, journal } = runner
     if (state.name === 'halted' && !(state.yieldsToStepError && passed.length > 0)) throw state.reason
     if (state.name === 'suspended' && passed.length === 0) return undefined

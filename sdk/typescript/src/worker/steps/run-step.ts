@@ -94,12 +94,21 @@ export class RunSteps {
     }
     // The rest of the replay can show that it has lost a race.
     if (runner.isReplaying) await runner.postpone(call)
+    await this.#tryUntilEnded(step)
+  }
+
+  async #tryUntilEnded(step: Step): Promise<void> {
+    const { call, options, predecessor } = step
+    const runner = this.#runner
     do {
+      const isRetry = Boolean(options.retries && call.stored)
       if (call.stored?.state === 'pending') await runner.park(call)
       if (call.hasLost) await runner.untilAwaited(call)
+      if (runner.dropIfLate(call, isRetry)) return
       if (runner.mustStop) return runner.decline(call)
       const saving = runner.unsaved.save()
       if (saving) await saving
+      if (runner.dropIfLate(call, isRetry)) return
       if (predecessor && !predecessor.call.stored) runner.halt(repeatedAfterError(predecessor.call), true)
       runner.throwIfHalted()
     } while ((await this.#try(step)) === 'retrying')

@@ -68,6 +68,9 @@ export class StepRunner {
   #style: 'unknown' | 'pending' | 'unwinding' = 'unknown'
   /** Set once the handler has ended. */
   #onDrained: (() => void) | undefined
+  #hasFailedByReplay = false
+  /** The steps whose next try came after the handler's end. */
+  readonly #late: Call[] = []
   #refusedCalls = 0
 
   constructor(journal: Journal, stored: StoredJournal, settings: StepSettings, leave: () => void) {
@@ -182,6 +185,17 @@ export class StepRunner {
     this.sequence.remove(call)
   }
 
+  /**
+   * Drops a step whose try would start after the handler's end, and so possibly after its compensation. One that the
+   * handler has just called for the first time counts as in flight. Returns whether it was dropped.
+   */
+  dropIfLate(call: Call, isRetry: boolean): boolean {
+    if (!this.#onDrained || !(isRetry || this.#hasFailedByReplay)) return false
+    this.#late.push(call)
+    this.forget(call)
+    return true
+  }
+
   /** Fails the attempt, and returns `reason`. With `yieldsToStepError`, a step's error that is passed on counts instead. */
   halt(reason: unknown, yieldsToStepError = false): unknown {
     if (this.#state.name !== 'running') return reason
@@ -199,7 +213,8 @@ export class StepRunner {
   }
 
   /** Notes that the handler has ended, waits for the steps in flight, and returns the calls that are left open. */
-  async drain(hasReturned: boolean): Promise<Call[]> {
+  async drain(hasReturned: boolean, passedOn: Call[]): Promise<Call[]> {
+    this.#hasFailedByReplay = passedOn.some(({ failure }) => failure?.replayed)
     this.#endIdle()
     const open = [...this.parked.clear(), ...this.#unnumbered.keys()]
     this.#unnumbered.clear()
@@ -209,7 +224,7 @@ export class StepRunner {
       this.#suspend()
     if (this.#active.size > 0) this.journal.abortAtEnd()
     this.#active.clear()
-    open.push(...this.parked.clear())
+    open.push(...this.parked.clear(), ...this.#late)
     for (const call of open) if (call.unwinds) call.reject(handlerEnded())
     return open
   }

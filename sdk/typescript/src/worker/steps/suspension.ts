@@ -62,7 +62,8 @@ export class Suspension {
   }
 }
 
-let isIgnoring = false
+/** A library such as signal-exit can put an earlier `process.emit` back. */
+let ignoringEmit: unknown
 
 /**
  * A stop also unwinds a branch that the handler has yet to await, whose promise the worker cannot reach. Its rejection
@@ -70,12 +71,12 @@ let isIgnoring = false
  * listener could still exit.
  */
 export function ignoreUnhandledSuspensions(): void {
-  if (isIgnoring) return
-  isIgnoring = true
+  if (process.emit === ignoringEmit) return
   const emit = process.emit.bind(process) as (...args: unknown[]) => boolean
   const isIgnored = ([event, reason]: unknown[]) =>
     event === 'unhandledRejection' && errorsIn(reason).some((error) => error instanceof SuspendedError)
-  Reflect.set(process, 'emit', (...args: unknown[]) => isIgnored(args) || emit(...args))
+  ignoringEmit = (...args: unknown[]) => isIgnored(args) || emit(...args)
+  Reflect.set(process, 'emit', ignoringEmit)
 }
 
 /** Returns whether one of these calls is in a branch of `Promise.all` or the like. */
