@@ -45,6 +45,15 @@ test("an old worker's restart keeps an added schedule, and changes another only 
   assert.equal((await scheduleOf('changed')).expression, NEW)
 })
 
+test('a worker that has set a schedule has until the next check to connect', async (t) => {
+  const older = await start(t, { starting: OLD })
+  await (await start(t, { starting: NEW })).stop()
+  for (const expected of [NEW, OLD]) {
+    await older.check()
+    assert.equal((await scheduleOf('starting')).expression, expected)
+  }
+})
+
 test('dropped schedules go with the last old worker, even one that restored them', async (t) => {
   const release = { dropped: OLD, deleted: OLD }
   const left = async () => (await Promise.all(Object.keys(release).map(scheduleOf))).filter(Boolean).length

@@ -30,7 +30,7 @@ export class TaskSchedules {
   readonly #names: Set<string>
   readonly #workerId: string
   /** The declared schedules as the server last had them. */
-  readonly #seen = new Map<string, { at: number; paused?: boolean; isLost?: boolean }>()
+  readonly #seen = new Map<string, { at: number; paused?: boolean; isLost?: boolean; setter?: string }>()
   /**
    * The schedules that were undeclared at the start, with the number of consecutive checks that found them unused.
    * An entry outlasts the removal, because an old worker can set its schedule again.
@@ -118,8 +118,10 @@ export class TaskSchedules {
       const lookBackMs = Math.min(Math.ceil(now() - seen.at), LOOK_BACK_MAX_MS)
       return this.set(task, seen.paused ? { pause: true } : { lookBackMs })
     }
-    this.#seen.set(task.name, { at: now(), paused: schedule?.paused })
-    if (isOrphan) await this.set(task)
+    const setter = schedule?.annotations[SETTER_ANNOTATION] ?? ''
+    this.#seen.set(task.name, { at: now(), paused: schedule?.paused, setter })
+    // A starting worker sets its schedules before it connects, so a new setter has until the next check.
+    if (isOrphan && setter === seen.setter) await this.set(task)
   }
 
   #isUndeclared({ queue, annotations }: Schedule): boolean {
