@@ -39,13 +39,29 @@ test('a stop leaves a listener behind after its timeout', async (t) => {
   await assert.doesNotReject(beforeTimers(workers.stop({ timeoutMs: 10 }), DEADLINE_MS))
 })
 
-for (const kind of ['plain', 'async']) {
-  test(`a listener that closes its client does not wait for itself: ${kind}`, async (t) => {
-    let isClosed = false
+for (const [kind, listener] of Object.entries({
+  plain: (close) => close(),
+  chained: (close, read) => read().then(close),
+  async: async (close, read) => read().then(close),
+  nested: async function nested(close, read, depth = 20) {
+    await read()
+    await Promise.all([depth > 0 ? nested(close, read, depth - 1) : close()])
+  }
+})) {
+  test(`a listener that closes its client waits for the others, but not for itself: ${kind}`, async (t) => {
+    const seen = []
+    const hasLeft = async () => (await collect(fixture.millpond.workers(kind))).length === 0
     await runJob(t, kind, (app) => {
-      const plain = () => app.close(UNHURRIED).then(() => (isClosed = true))
-      app.on('completed', kind === 'plain' ? plain : async () => app.jobQueue(kind).get().then(plain))
+      const close = () => app.close(UNHURRIED).then(() => seen.push('closed'))
+      const read = () => app.jobQueue(kind).get()
+      app.on('completed', () =>
+        eventually('the worker has left', hasLeft)
+          .then(read)
+          .then(() => seen.push('other'))
+      )
+      app.on('completed', () => listener(close, read))
     })
-    await eventually('the client is closed', () => isClosed)
+    await eventually('the client is closed', () => seen.includes('closed'))
+    assert.deepEqual(seen, ['other', 'closed'])
   })
 }

@@ -1,8 +1,6 @@
 /** The events for the attempts that a client's workers have ended. */
 
-import { AsyncLocalStorage } from 'node:async_hooks'
-import { types } from 'node:util'
-
+import { callerNames } from '../base/callers.js'
 import { invalidField } from '../base/errors.js'
 import { isPromise } from '../wire/schema.js'
 import type { ActiveJob } from '../wire/types.js'
@@ -37,13 +35,14 @@ export interface AttemptEvents {
 
 export type Listener<Name extends keyof AttemptEvents> = (event: AttemptEvents[Name]) => unknown
 
-/** Ends the wait for the listener that is the caller. */
-const asyncCaller = new AsyncLocalStorage<() => void>()
+let waitCount = 0
 
 export class Listeners {
   /** The last event of each job whose listeners are still running. */
   readonly #running = new Map<string, Promise<unknown>>()
-  /** As `asyncCaller`, for other functions. Before Node 24, an async context slows every promise of the process. */
+  /** These end the waits for running listeners, by the name of the function that awaits each. */
+  readonly #waits = new Map<string, () => void>()
+  /** Ends the wait for the listener that has yet to return. */
   #plainCaller: (() => void) | undefined
   readonly #byName: { [Name in keyof AttemptEvents]: Set<Listener<Name>> } = {
     completed: new Set(),
@@ -77,8 +76,8 @@ export class Listeners {
 
   /** Stops waiting for the listener that is the caller, if any. One that awaits a stop would otherwise wait for itself. */
   excuseCaller(): void {
-    const excuse = this.#plainCaller ?? asyncCaller.getStore()
-    excuse?.()
+    this.#plainCaller?.()
+    if (this.#waits.size > 0) for (const name of callerNames()) this.#waits.get(name)?.()
   }
 
   #call<Event>(
@@ -90,9 +89,9 @@ export class Listeners {
     const ended = new Promise<void>((resolve) => (end = resolve))
     this.#plainCaller = end
     try {
-      const result = types.isAsyncFunction(listener) ? asyncCaller.run(end, listener, event) : listener(event)
+      const result = listener(event)
       if (!isPromise(result)) return undefined
-      void Promise.resolve(result).catch(report).then(end)
+      void this.#waitFor(result, end).catch(report).then(end)
       return ended
     } catch (error) {
       report(error)
@@ -100,6 +99,15 @@ export class Listeners {
     } finally {
       this.#plainCaller = undefined
     }
+  }
+
+  /** Awaits a listener in a function with a unique name, which is then in the async stack of the listener's calls. */
+  #waitFor(result: Promise<unknown>, end: () => void): Promise<void> {
+    waitCount += 1
+    const name = `millpondListener${waitCount}`
+    const wait = Object.defineProperty(async () => void (await result), 'name', { value: name })
+    this.#waits.set(name, end)
+    return wait().finally(() => this.#waits.delete(name))
   }
 
   /** Returns the listeners of an event, which the caller may change. */
