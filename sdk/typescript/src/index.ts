@@ -13,14 +13,7 @@ export type {
   WorkContext
 } from './queues/handler.js'
 export type { JobBatch } from './queues/job-batches/handle.js'
-export type {
-  BatchJob,
-  BatchJobs,
-  BatchReport,
-  JobBatchOptions,
-  JobBatchStatus,
-  SkippedJob
-} from './queues/job-batches/types.js'
+export type { BatchJob, BatchJobs, JobBatchOptions, JobBatchStatus, SkippedJob } from './queues/job-batches/types.js'
 export { JobQueue } from './queues/job-queue.js'
 export {
   Queue,

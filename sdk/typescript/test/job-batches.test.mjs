@@ -205,8 +205,12 @@ test('skipped jobs are reported and counted once, even after a lost response', a
   assert.match(warnings.calls[0].arguments[0], /skipped 1001 .*jobs\[1\]/)
 
   const open = await client.createBatch({ final })
-  assert.deepEqual([(await open.add([taken])).skippedCount, warnings.callCount()], [1, 1])
-  assert.deepEqual([(await open.add([job(1, { id })])).skipped[0].reason, warnings.callCount()], ['duplicate_id', 2])
+  assert.deepEqual([await open.add([taken]), open.skippedCount, warnings.callCount()], [undefined, 1, 1])
+  await open.add([job(1, { id })])
+  assert.deepEqual([open.skippedCount, open.skipped[1].reason, warnings.callCount()], [2, 'duplicate_id', 2])
+  await assert.rejects(open.add([...Array(1002).fill(taken), undefined]), { sentCount: 1000 })
+  assert.deepEqual([open.skippedCount, open.skipped.length], [1002, 1000])
+  assert.equal(JSON.stringify(sent), JSON.stringify({ id: sent.id }), 'the output of a handler that returns it')
 })
 
 for (const lacks of [undefined, 'digest']) {

@@ -101,7 +101,7 @@ test('a batch of several pages commits or rolls back whole, and counts what it s
   const batch = await transact(send)
   const { name, state, counts } = await batch.status()
   assert.deepEqual([name, state, counts.total, counts.skipped], ['rows', 'running', 1001, 1])
-  assert.equal(batch.skippedCount, undefined)
+  assert.equal(batch.skippedCount, 0)
 })
 
 test('a batch is created, filled and sealed in separate transactions', async () => {

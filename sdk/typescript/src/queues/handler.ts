@@ -14,7 +14,6 @@ import type { Settlement } from '../worker/settlement.js'
 import { HandlerSteps } from '../worker/steps/handler-steps.js'
 import { LeaseJournal } from '../worker/steps/journal.js'
 import { batchOfAttempt, type JobBatch } from './job-batches/handle.js'
-import type { BatchReport } from './job-batches/types.js'
 import { readParentOutputs } from './relatives.js'
 
 const REORDERED =
@@ -90,7 +89,7 @@ export type Handler<Data, Output, Context = HandlerContext> = (
 export type BatchHandler<Data, Output, Context = HandlerContext> = (
   jobs: ActiveJob<Data>[],
   context: Context
-) => void | PromiseSettledResult<Output>[] | Promise<void | BatchReport | PromiseSettledResult<Output>[]>
+) => void | PromiseSettledResult<Output>[] | Promise<void | PromiseSettledResult<Output>[]>
 
 /** @internal `completion` returns the settlement for the handler's result. */
 export function jobKind<Data>(
@@ -152,7 +151,7 @@ export function batchKind<Data>(
         ? handler(jobs, context)
         : middleware.attempt.run(subjectOf(attempt, leases), async () => handler(jobs, context)))
       const settlements = settlementsOf(result, leases)
-      const positions = Array.isArray(result) && positionsAfterReordering(jobs, leases)
+      const positions = result && positionsAfterReordering(jobs, leases)
       if (!positions) return settlements
       if (!hasWarned) attempt.report(new MillpondError('batch_reordered', REORDERED))
       hasWarned = true
@@ -219,9 +218,8 @@ function positionsAfterReordering(jobs: ActiveJob[], leases: Lease[]): number[] 
   return positions.length === leases.length ? positions : undefined
 }
 
-function settlementsOf(result: void | BatchReport | PromiseSettledResult<unknown>[], leases: Lease[]): Settlement[] {
-  // A handler can end by returning the call of a batch's `add`.
-  if (result === undefined || 'skippedCount' in Object(result)) return leases.map(() => ({ verb: 'complete' }))
+function settlementsOf(result: void | PromiseSettledResult<unknown>[], leases: Lease[]): Settlement[] {
+  if (result === undefined) return leases.map(() => ({ verb: 'complete' }))
   const valid = (outcome?: { status?: string }) => outcome?.status === 'fulfilled' || outcome?.status === 'rejected'
   if (!Array.isArray(result) || result.length !== leases.length || !result.every(valid))
     throw invalidField("the handler's result", result, `undefined or ${leases.length} results of Promise.allSettled`)

@@ -14,7 +14,7 @@ import { newJobId } from '../base/ids.js'
 import { recordSends, type RecordedSend } from '../http/recording.js'
 import type { WorkContext } from '../queues/handler.js'
 import type { JobBatch } from '../queues/job-batches/handle.js'
-import type { BatchJobs, TaskSender } from '../queues/job-batches/types.js'
+import type { TaskSender } from '../queues/job-batches/types.js'
 import { JobQueue } from '../queues/job-queue.js'
 import type { InTransaction } from '../transactions/index.js'
 import { segment } from '../wire/paths.js'
@@ -47,7 +47,7 @@ type Arguments<Input, Options> = undefined extends Input
 
 /** The parts of a running job that a unit test provides. */
 type JobStub = Partial<Omit<TaskJob, 'batch'>> & {
-  batch?: Partial<Omit<JobBatch, 'add'> & { add(jobs: BatchJobs, options?: object): Promise<unknown> }> | undefined
+  batch?: Partial<JobBatch> | undefined
   /** Receives the handler's sends, and no call reaches a server. Default: calls go to the client's server. */
   sent?: RecordedSend[]
   /** Replaces the function of each step of these names, with a result or another function. */

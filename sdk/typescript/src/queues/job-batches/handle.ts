@@ -15,7 +15,7 @@ import { waitForBatchResult } from '../result.js'
 import { checkJob } from './pages.js'
 import { Repeats } from './repeats.js'
 import type { BatchJobs, BatchReport, JobBatchOptions, JobBatchStatus, SkippedJob } from './types.js'
-import { Upload, type UploadSettings } from './upload.js'
+import { SKIPPED_LISTED_MAX, Upload, type UploadSettings } from './upload.js'
 
 /** What the creator of a handle already knows. */
 interface Known extends Pick<UploadSettings, 'member'> {
@@ -27,9 +27,7 @@ export class JobBatch<Result = unknown> {
   readonly id: string
   /** In the final job's handler, the counts when that attempt started. Elsewhere, call `status`. */
   readonly counts: T.MemberCounts | undefined
-  /** From `sendBatch` without `db`: how many jobs an ID, a key or a policy refused, and the first 1,000 of them. */
-  readonly skippedCount: number | undefined
-  readonly skipped: SkippedJob[] | undefined
+  readonly #report: BatchReport
   readonly #session: Session
   readonly #known: Known
   /** By the try of a step, or outside steps by the attempt's lease. */
@@ -39,20 +37,29 @@ export class JobBatch<Result = unknown> {
   constructor(session: Session, id: string, known: Known = {}) {
     this.id = id
     this.counts = known.counts
-    this.skippedCount = known.report?.skippedCount
-    this.skipped = known.report?.skipped
+    this.#report = known.report ?? { skippedCount: 0, skipped: [] }
     this.#session = session
     this.#known = known
+  }
+
+  /**
+   * How many jobs an ID, a key or a policy refused in this handle's `sendBatch` and `add` calls. With `db`, jobs are
+   * skipped after the commit, so only `status` counts them.
+   */
+  get skippedCount(): number {
+    return this.#report.skippedCount
+  }
+
+  /** The first 1,000 of those jobs. */
+  get skipped(): SkippedJob[] {
+    return this.#report.skipped
   }
 
   /**
    * Adds members, in atomic requests of up to 1,000. Once the batch is sealed, only a member's handler can, through its
    * own `batch`. A retry of that member adds nothing twice, provided that it adds identical payloads.
    */
-  add(jobs: BatchJobs, options?: { db?: undefined }): Promise<BatchReport>
-  /** Adds members to an open batch. With `db` there is no report, because jobs are skipped only after the commit. */
-  add(jobs: BatchJobs, options: InTransaction): Promise<BatchReport | undefined>
-  async add(jobs: BatchJobs, options: InTransaction = {}): Promise<BatchReport | undefined> {
+  async add(jobs: BatchJobs, options: InTransaction = {}): Promise<void> {
     refuseUnknown(options, ['db'])
     const { db } = options
     const { member } = this.#known
@@ -60,10 +67,14 @@ export class JobBatch<Result = unknown> {
       throw invalidField('db', typeof db, "none, because a member's add cannot join a transaction")
     const repeats = member && this.#repeatsOf(member)
     const upload = new Upload(this.#session, { target: this.id, seal: false, member, repeats, db })
-    await upload.run(jobs)
+    try {
+      await upload.run(jobs)
+    } finally {
+      this.#report.skippedCount += upload.report.skippedCount
+      this.skipped.push(...upload.report.skipped.slice(0, SKIPPED_LISTED_MAX - this.skipped.length))
+    }
     // Keys are the usual way to drop duplicates, as in a crawl.
     await warnOfSkipped(this.#session, upload, upload.firstDuplicateId)
-    return upload.report
   }
 
   #repeatsOf(member: Lease): Repeats {
@@ -145,7 +156,7 @@ export async function createBatch<Result>(
       await new JobBatch(session, upload.batchId).cancel().catch(() => {})
     throw error
   }
-  await warnOfSkipped(session, upload, upload.report?.skipped[0])
+  await warnOfSkipped(session, upload, upload.report.skipped[0])
   return new JobBatch(session, upload.batchId!, { report: upload.report })
 }
 
@@ -154,7 +165,7 @@ async function warnOfSkipped(
   { batchId, report }: Upload,
   example: SkippedJob | undefined
 ): Promise<void> {
-  if (!example || !report) return
+  if (!example) return
   const { skippedCount } = report
   const message =
     `batch ${batchId} skipped ${skippedCount} of the jobs and does not wait for them; for example, ` +

@@ -17,7 +17,7 @@ import { pagesOf, type CheckedJob } from './pages.js'
 import type { Numbering, Repeats } from './repeats.js'
 import type { BatchJobs, BatchReport, SkippedJob } from './types.js'
 
-const SKIPPED_LISTED_MAX = 1000
+export const SKIPPED_LISTED_MAX = 1000
 
 type Input = JobInput & { queue: string }
 
@@ -48,8 +48,7 @@ export interface UploadSettings {
 export class Upload {
   /** Set once a request has succeeded. */
   batchId: string | undefined
-  /** Undefined in a transaction. */
-  readonly report: BatchReport | undefined
+  readonly report: BatchReport = { skippedCount: 0, skipped: [] }
   firstDuplicateId: SkippedJob | undefined
   readonly #session: Session
   readonly #settings: UploadSettings
@@ -60,7 +59,6 @@ export class Upload {
     this.#session = session
     this.#settings = settings
     this.#target = settings.target
-    this.report = settings.db === undefined ? { skippedCount: 0, skipped: [] } : undefined
   }
 
   async run(jobs: BatchJobs): Promise<void> {
@@ -155,7 +153,7 @@ export class Upload {
     const { report } = this
     for (const [position, { queue, reason, skipped, existing_id: existingId }] of results.entries()) {
       // A server before 0.5.0 does not distinguish a taken ID from the repeat of a member.
-      if (!report || !reason || !(skipped ?? reason !== 'duplicate_id')) continue
+      if (!reason || !(skipped ?? reason !== 'duplicate_id')) continue
       const job = { index: this.#sentCount + position, queue, reason, existingId }
       report.skippedCount += 1
       if (report.skipped.length < SKIPPED_LISTED_MAX) report.skipped.push(job)
