@@ -210,3 +210,18 @@ def test_a_decorator_can_supply_arguments(local, drain, copies_signature):
     assert [handle.result(0) for handle in handles] == [7, 7]
     pytest.raises(TypeError, task.enqueue, TRIP, fare=1).match("price: .*'fare'")
     pytest.raises(TypeError, local.queue_task("undecorated"), price).match("'fare'")
+
+
+def test_the_shared_loop_closes_the_connections_of_a_closed_client():
+    sessions = []
+    app = Millpond(inline=True)
+
+    @app.queue_task
+    async def connect() -> None:
+        await app.ajob_queues()
+        sessions.append(await app._client.connection.transport.session(False))
+
+    for _ in range(2):
+        with app:
+            connect.enqueue().result(0)
+    assert sessions[0].closed

@@ -4,6 +4,7 @@ import asyncio
 import os
 import ssl
 from collections.abc import AsyncGenerator
+from contextlib import suppress
 from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
@@ -56,7 +57,8 @@ class Transport:
                 try:
                     yield
                 finally:
-                    self._sessions.pop(key, None)
+                    if session in self._sessions.get(key, ()):
+                        self._sessions.pop(key, None)
                     await session.close()
 
             self._sessions[key] = (session, closer := close_with_loop())
@@ -72,6 +74,12 @@ class Transport:
         pool, self._pool = self._pool, None
         if pool:
             pool.close()
+        # An idle loop, such as that of `drain`, can outlive this client. It closes its sessions when it next runs.
+        for key in list(self._sessions):
+            loop = key[0]
+            if not loop.is_running() and not loop.is_closed() and (entry := self._sessions.pop(key, None)):
+                with suppress(RuntimeError):
+                    loop.call_soon_threadsafe(_start_closing, entry[1])
 
     async def aclose(self) -> None:
         self.close()
@@ -84,6 +92,11 @@ class Transport:
         if self._pid != os.getpid():
             _inherited.append(self._sessions)
             self._pool, self._sessions, self._pid = None, {}, os.getpid()
+
+
+def _start_closing(closer: AsyncGenerator[None, None]) -> None:
+    # The loop refers to the task until the sockets have closed.
+    _ = asyncio.ensure_future(closer.aclose())
 
 
 @dataclass(slots=True)

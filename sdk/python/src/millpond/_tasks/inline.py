@@ -19,6 +19,8 @@ from .._records import Wire, read_job
 from .execution import Execution, settle_request
 from .registry import Registry
 
+_CLEAN_UP_WAIT = 1.0
+
 _local = threading.local()
 
 
@@ -37,8 +39,14 @@ def _close(loop: asyncio.AbstractEventLoop, pid: int) -> None:
     if os.getpid() == pid and not loop.is_running() and not asyncio._get_running_loop():
         for task in asyncio.all_tasks(loop):
             task.cancel()
+        loop.run_until_complete(_let_tasks_end())
         loop.run_until_complete(loop.shutdown_asyncgens())
         loop.close()
+
+
+async def _let_tasks_end() -> None:
+    if others := asyncio.all_tasks() - {asyncio.current_task()}:
+        await asyncio.wait(others, timeout=_CLEAN_UP_WAIT)
 
 
 @dataclass
