@@ -116,15 +116,35 @@ def test_a_retired_process_whose_task_awaits_another_job_gets_a_stand_in(tasks, 
     assert tasks.app.job_queue("default").send({"task": "parent"}).result(WAIT) == 3
 
 
-def test_a_worker_whose_stand_in_is_retired_too_says_why_it_waits(tasks, worker):
-    patch_worker("process._STALL_WAIT = 0.1")
-    for name in "abc":
-        tasks.wait.enqueue(name)
-    process = worker("--max-tasks-per-process", "1")
-    eventually(lambda: "no new job starts" in process.output())
-    assert runs("c") == []
+def test_stand_ins_get_stand_ins_until_every_slot_is_used(tasks, worker):
+    patch_worker("process._STALL_WAIT = -1")
+    extend_tasks(MODEL)
+    handles = {name: tasks.wait.enqueue(name) for name in "abc"}
+    process = worker("--max-tasks-per-process", "1", "--concurrency", "3")
+    assert len(set(map(started, handles))) == 3
+    for name in handles:
+        finish(name)
+    assert all(map(ran_once, handles.values()))
+    assert "grows to 3 processes" in process.output() and "grows to 4" not in process.output()
+    assert max(runs("copies")) == 3
+
+
+def test_signals_reach_the_handlers_that_the_import_has_installed(tasks, worker):
+    extend_tasks("""
+        import faulthandler, signal
+        faulthandler.register(signal.SIGUSR1)
+        signal.signal(signal.SIGHUP, lambda *_: print("rotated"))
+    """)
+    handle = tasks.wait.enqueue("a")
+    process = worker()
+    first = started("a")
+    for number, text in [(signal.SIGUSR1, "most recent call first"), (signal.SIGHUP, "rotated")]:
+        # This one has no handler.
+        process.send_signal(signal.SIGUSR2)
+        process.send_signal(number)
+        eventually(lambda text=text: text in process.output())
     finish("a")
-    assert started("c") not in (started("a"), started("b"))
+    assert ran_once(handle) and tasks.pid.enqueue().result(WAIT) == first
 
 
 @pytest.mark.parametrize("processes", ["1", "2"])

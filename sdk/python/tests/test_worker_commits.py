@@ -70,8 +70,22 @@ def test_the_transaction_decides_the_event(tasks, worker):
     def drain():
         process = worker("--drain")
         assert process.wait(WAIT) == 0 and "lost the lease" not in process.output()
+        assert process.output().count("did not commit") == 2
 
     check_endings(tasks, drain)
+
+
+def test_a_return_without_a_commit_is_reported(tasks, worker):
+    extend_tasks("""
+        @app.task
+        def close(_):
+            connection = psycopg.connect(os.environ["STORE"])
+            current_job().complete(connection=connection)
+            connection.close()
+    """)
+    send(tasks, None, "close")
+    process = worker("--drain")
+    assert process.wait(WAIT) == 0 and "did not commit" in process.output()
 
 
 def test_it_does_on_a_test_server(tasks, database):

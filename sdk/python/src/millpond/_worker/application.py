@@ -3,6 +3,7 @@
 import importlib
 import os
 import pickle
+import signal
 import ssl
 import time
 from pathlib import Path
@@ -35,6 +36,13 @@ class Application(TypedDict):
     """The environment after the import, which can have added passwords and certificates. Each character is a byte."""
     directory: str
     uses_truststore: bool
+    signals: list[int]
+    """Those that are for its own handlers."""
+
+
+def user_signals() -> list[int]:
+    """These always count as the application's, because `getsignal` does not show a handler of `faulthandler`."""
+    return [signal.SIGUSR1, signal.SIGUSR2]
 
 
 def describe_application(registry: Registry, settings: Settings) -> Application:
@@ -52,6 +60,7 @@ def describe_application(registry: Registry, settings: Settings) -> Application:
         variables={name.decode("latin-1"): value.decode("latin-1") for name, value in os.environb.items()},
         directory=os.getcwd(),
         uses_truststore=ssl.SSLContext.__module__.startswith("truststore"),
+        signals=user_signals() + ([] if signal.getsignal(signal.SIGHUP) is signal.SIG_DFL else [signal.SIGHUP]),
     )
 
 
@@ -60,7 +69,9 @@ def connect_like(application: Application) -> Connection:
     os.environb.clear()
     for name, value in application["variables"].items():
         os.environb[name.encode("latin-1")] = value.encode("latin-1")
-    time.tzset()
+    # Some cross-compiled interpreters lack it.
+    if hasattr(time, "tzset"):
+        time.tzset()
     os.chdir(application["directory"])
     if application["uses_truststore"]:
         importlib.import_module("truststore").inject_into_ssl()

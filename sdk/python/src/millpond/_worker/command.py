@@ -122,7 +122,8 @@ def run_worker(
             try:
                 # Each poll and heartbeat would start a trace. Tasks run in other processes.
                 with tracing.suppressed():
-                    asyncio.run(Supervisor(application["plan"], server, settings, relay).run(first))
+                    supervisor = Supervisor(application["plan"], server, settings, relay)
+                    asyncio.run(supervisor.run(first, application["signals"]))
             except MillpondError as error:
                 raise StartError(error) from error
     except StartError as error:

@@ -16,7 +16,7 @@ from typing import NamedTuple, cast
 
 from .._records import Wire
 from .._tasks.registry import Registry
-from .application import Application, describe_application
+from .application import Application, describe_application, user_signals
 from .channel import Channel
 from .child import Child
 from .interpreter import command_for
@@ -66,6 +66,7 @@ def read_application(first: Launched) -> Application:
     # A container's first process ignores a signal that has no handler, so the worker would go on to take jobs.
     for number in _STOP_SIGNALS:
         signal.signal(number, lambda *_: sys.exit(0))
+    _survive_user_signals()
     while not select.select([first.channel], [], [], IMPORT_WAIT)[0]:
         print(f"millpond: process {first.child.pid} is still importing the application", file=sys.stderr)
     with first.channel.makefile("rb") as lines:
@@ -94,6 +95,7 @@ def main(descriptors: list[int], fields: Wire, is_first: bool) -> None:
     settings = Settings(**fields)
     _assignment = (channel, side, settings, is_first)
     _follow_supervisor(channel.socket, side.socket)
+    _survive_user_signals()
     if isinstance(sys.stdout, io.TextIOWrapper):
         sys.stdout.reconfigure(line_buffering=True)
     match settings.entry_command:
@@ -141,6 +143,12 @@ def _serve(registry: Registry, channel: Channel, side_channel: SideChannel, sett
     with asyncio.Runner() as runner:
         threads = MainThread(runner.get_loop(), own_loop) if own_loop else Threads(runner.get_loop())
         Child(registry, channel, side_channel, settings, threads).run()
+
+
+def _survive_user_signals() -> None:
+    for number in user_signals():
+        if signal.getsignal(number) is signal.SIG_DFL:
+            signal.signal(number, lambda *_: None)
 
 
 def _follow_supervisor(*channels: socket.socket) -> None:

@@ -175,6 +175,11 @@ class Leases:
         stored = set(stored_ids)
         for lease in leases:
             was_stored = lease.job["id"] in stored
+            if was_stored and lease.completion is not None:
+                logger.warning(
+                    "%s did not commit the transaction of its complete(), so those writes are not stored",
+                    describe(lease.job),
+                )
             if not was_stored and lease.completion is not None and _key(lease.job) in self.held:
                 self._link.spawn(self._follow_transaction(lease))
             elif self._forget(lease, was_stored) and not was_stored:

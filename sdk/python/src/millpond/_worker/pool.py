@@ -1,7 +1,8 @@
 """Keeps the configured number of processes running, and divides jobs among them.
 
-Each holds a copy of the application, so a replacement waits for its predecessor's exit. There is at most one more: for the
-suspects of a crash, or as the stand-in for a retired process whose tasks go on.
+Each holds a copy of the application, so a replacement waits for its predecessor's exit. There can be one more: for the
+suspects of a crash, or as the stand-in for a retired process whose tasks go on. Stalled processes do not count while a slot
+is unused, because their tasks may wait for a job that needs it. Each holds a slot, which bounds their number.
 """
 
 import asyncio
@@ -42,7 +43,6 @@ class Pool:
         self._is_open = False
         self._has_started = False
         self._is_stopping = False
-        self._was_stalled = False
 
     @property
     def free(self) -> int:
@@ -131,6 +131,10 @@ class Pool:
             if process.phase is Phase.FINISHED and not self._is_kept_for_records(process):
                 process.dismiss()
 
+    def forward(self, number: int) -> None:
+        for process in self.processes:
+            process.forward(number)
+
     def kill_tasks(self) -> None:
         for process in self.processes:
             if process.phase not in (Phase.WAITING, Phase.FINISHED):
@@ -168,13 +172,6 @@ class Pool:
 
     def _replenish(self) -> None:
         serving = sum(not process.is_reserved and not process.needs_stand_in for process in self.processes)
-        is_stalled = not serving and len(self.processes) > self._settings.processes
-        if is_stalled and not self._was_stalled:
-            logger.warning(
-                "no new job starts until a process has finished its tasks and can be replaced: "
-                "give long tasks their own worker, or use --concurrency 1 with more --processes"
-            )
-        self._was_stalled = is_stalled
         for _ in range(self._settings.processes - serving):
             self._add_process()
         reserved = next((process for process in self.processes if process.is_reserved), None)
@@ -194,9 +191,21 @@ class Pool:
         is_last = not any(other.can_log for other in self.processes if other is not process)
         return bool(self._relay) and self._is_stopping and is_last
 
+    def _has_room(self) -> bool:
+        slots = self._settings.processes * self._settings.concurrency
+        has_unused_slot = sum(process.busy for process in self.processes) < slots
+        stalled = sum(process.is_stalled for process in self.processes) if has_unused_slot else 0
+        return len(self.processes) - stalled <= self._settings.processes
+
     def _add_process(self) -> Process | None:
-        if now() < self._start_at or len(self.processes) > self._settings.processes:
+        if now() < self._start_at or not self._has_room():
             return None
+        if len(self.processes) > self._settings.processes:
+            logger.warning(
+                "the worker grows to %d processes, because long tasks keep old ones from exiting: "
+                "to save memory, give those tasks their own worker, or use --concurrency 1 with more --processes",
+                len(self.processes) + 1,
+            )
         try:
             return self.adopt(launch(self._settings))
         except OSError as error:

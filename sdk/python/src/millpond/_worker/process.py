@@ -109,8 +109,12 @@ class Process(asyncio.Protocol):
     @property
     def needs_stand_in(self) -> bool:
         """Whether its replacement should start before it exits, because its remaining tasks may take long."""
-        is_due = bool(self._evict_at) or now() >= self._stalled_since + _STALL_WAIT
-        return is_due and self._has_bystanders
+        return self.is_stalled or (bool(self._evict_at) and self._has_bystanders)
+
+    @property
+    def is_stalled(self) -> bool:
+        """Whether it is retired, and its remaining tasks have kept its other slots unused for too long."""
+        return now() >= self._stalled_since + _STALL_WAIT and self._has_bystanders
 
     @property
     def _is_closing(self) -> bool:
@@ -189,6 +193,11 @@ class Process(asyncio.Protocol):
         for number, slot in self.slots.items():
             if not slot.verdict:
                 self._cancel(number, RELEASE, cause)
+
+    def forward(self, number: int) -> None:
+        """Sends it a signal, unless the application's handlers may be missing."""
+        if self.phase not in (Phase.IMPORTING, Phase.EXITING):
+            self._child.send_signal(number)
 
     def kill(self) -> None:
         self.is_retired = True

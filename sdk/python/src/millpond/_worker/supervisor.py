@@ -50,7 +50,8 @@ class Supervisor:
         self._give_up_at = math.inf
         self._drained_count = -1
 
-    async def run(self, first: Launched | None) -> None:
+    async def run(self, first: Launched | None, signals: list[int]) -> None:
+        """Without a first process, the application and its handlers of `signals` are in this one."""
         loop = asyncio.get_running_loop()
         loop.set_exception_handler(self._on_crash)
         for number in (signal.SIGTERM, signal.SIGINT):
@@ -60,6 +61,10 @@ class Supervisor:
             loop.add_signal_handler(signal.SIGHUP, self._stop)
         if first:
             self._pool.adopt(first)
+            for each in signals:
+                # New processes would not inherit nohup's setting from a supervisor with a handler.
+                if signal.getsignal(each) is not signal.SIG_IGN:
+                    loop.add_signal_handler(each, self._pool.forward, each)
         self._link.spawn(self._start())
         try:
             await self._supervise()
