@@ -9,7 +9,7 @@ from datetime import datetime, timedelta, timezone
 import pytest
 from pydantic import BaseModel, ConfigDict
 from pydantic.alias_generators import to_camel
-from support import eventually, failure
+from support import eventually, extend_tasks, failure
 
 from millpond import JobFailedError, Millpond, MillpondError, ResultTimeoutError, current_job
 
@@ -121,6 +121,7 @@ def test_a_bad_declaration_is_refused_by_name():
     for declare, message in [
         (lambda: app.queue_task("a")(lambda first, second: None), "one positional parameter"),
         (lambda: app.queue_task("a", concurrency=0)(lambda: None), "concurrency is 0"),
+        (lambda: app.queue_task("a", timeout=0)(lambda: None), "timeout is 0"),
         (lambda: app.queue_task("a", input=int, schedule=60), "schedule is not an option"),
         (lambda: app.periodic(60)(app.queue_task("a", input=None)), "not a stub"),
         (lambda: app.queue_task("taken")(lambda: None), "without another task"),
@@ -210,6 +211,19 @@ def test_a_decorator_can_supply_arguments(local, drain, copies_signature):
     assert [handle.result(0) for handle in handles] == [7, 7]
     pytest.raises(TypeError, task.enqueue, TRIP, fare=1).match("price: .*'fare'")
     pytest.raises(TypeError, local.queue_task("undecorated"), price).match("'fare'")
+
+
+def test_a_timeout_holds_against_a_senders_expire_in(tasks, worker):
+    extend_tasks("""
+        import asyncio, datetime
+
+        @app.queue_task(timeout=datetime.timedelta(seconds=0.2), retry_limit=0)
+        async def endless():
+            await asyncio.Event().wait()
+    """)
+    worker()
+    stored = failure(tasks.app.job_queue("endless").send(expire_in=3600))
+    assert (stored["name"], stored["message"]) == ("TaskTimeout", "the task did not finish within its timeout of 0.2 s")
 
 
 def test_the_shared_loop_closes_the_connections_of_a_closed_client():

@@ -138,3 +138,33 @@ def test_a_failure_waits_for_a_transaction_that_outlasts_its_task(tasks, worker,
     send(tasks, ending, "end")
     assert (handle.result(WAIT), eventually(lambda: events(handle))) == (output, [output])
     assert "lost the lease" not in process.output()
+
+
+FORGETFUL = """
+    @app.task(retry_limit=0)
+    def forget(commits):
+        connection = psycopg.connect(os.environ["STORE"])
+        current_job().complete(connection=connection, output="committed")
+        if commits:
+            connection.commit()
+            connection.execute("select 1")
+"""
+
+
+def test_a_forgotten_commit_fails_the_attempt_and_a_later_transaction_does_not(tasks, worker):
+    extend_tasks(FORGETFUL)
+    forgotten, committed = (send(tasks, commits, "forget") for commits in (False, True))
+    assert worker("--drain").wait(WAIT) == 0
+    assert (events(forgotten), events(committed)) == (["failed"], ["committed"])
+    assert "commit the transaction" in forgotten.get().output["message"]
+
+
+@pytest.mark.filterwarnings("ignore::ResourceWarning")
+def test_drain_raises_for_a_forgotten_commit(tasks, database):
+    extend_tasks(FORGETFUL)
+    with TestServer(database) as server, runpy.run_path("tasks.py", run_name="tasks")["app"]:
+        send(tasks, True, "forget")
+        assert [job.state for job in server.drain(timeout=WAIT)] == ["completed"]
+        send(tasks, False, "forget")
+        with pytest.raises(Exception, match="commit the transaction"):
+            server.drain(timeout=WAIT)

@@ -2,6 +2,7 @@
 
 import asyncio
 import logging
+import math
 import sys
 import threading
 from collections import UserDict
@@ -331,7 +332,7 @@ class JobContext:
 
     @property
     def _timeout(self) -> float:
-        return parse_duration(self._job["expire_in"])
+        return min(parse_duration(self._job["expire_in"]), self._rules.timeout or math.inf)
 
     @property
     def _retry_limit(self) -> int:

@@ -4,7 +4,7 @@ from collections.abc import Callable
 from typing import Any, NoReturn, ParamSpec, Required, TypeVar
 
 from ._client import Client
-from ._errors import MillpondError, invalid_field
+from ._errors import MillpondError, invalid_field, seconds
 from ._options import Duration, GroupLimit, JobOptions, JobQueueOptions, ScheduleOptions, to_wire
 from ._records import Wire
 from ._send import PreparedJob
@@ -37,6 +37,8 @@ class QueueTaskOptions(StubOptions, total=False):
     """Cron, an RRULE or an interval, or a dict with that `expression`. Default: none."""
     concurrency: int
     """The most of its jobs that one worker runs at once, from 1 to 10,000. Default: as many as it has slots."""
+    timeout: Duration
+    """The longest attempt, even if a job's `expire_in` is longer. Default: that."""
     group_limit: int | GroupLimit
     """The most active jobs of one group, across all workers."""
     min_priority: int
@@ -62,7 +64,12 @@ class QueueTask(Task[P, R, C]):
         if has_types and "typed" not in options:
             require_pydantic(usage=f"without typed=False, the annotated queue task {name}")
         rules = {"typed": has_types, "is_bare": True} | take_rule_options(options)
+        if "timeout" in options:
+            options["timeout"] = seconds("timeout", options["timeout"])
+            if not options["timeout"]:
+                raise invalid_field("timeout", 0, "more than 0 seconds")
         fields = to_wire(options, known)
+        rules |= _select(fields, "timeout")
         job = _select(fields, *JobOptions.__annotations__)
         super().__init__(client, function, check_name("name", name), name, job, rules)
         if self._rules.has_exact_signature:

@@ -18,6 +18,7 @@ from ._options import Duration
 from ._queue_task import QueueTask
 from ._records import Job, Wire, read_job, task_name
 from ._task import Task
+from ._tasks.completion import NotCommittedError
 from ._tasks.execution import Execution
 from ._tasks.inline import RunHere, settle_unfenced, thread_runner
 from ._tasks.registry import Registry, registries
@@ -177,6 +178,7 @@ class TestServer:
         if reports.may_commit and (yield from request("GET", job_path))["state"] == "completed":
             execution.adopt_commit()
             verb = "complete"
+            error = None if isinstance(error, NotCommittedError) else error
         else:
             yield from reports.store()
             if holds_queue:

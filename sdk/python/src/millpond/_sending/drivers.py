@@ -14,6 +14,7 @@ REMEDY = "Otherwise enqueue after the commit, without connection"
 
 _PARAMETER = re.compile(r":(\w+)")
 _IDLE = 0
+_OPEN_OR_ABORTED = (2, 3)
 
 
 def invalid_connection(problem: str) -> MillpondError:
@@ -25,6 +26,14 @@ class Outcome(NamedTuple):
     """None if there was no row."""
     has_committed: bool
     """Whether the driver shows that the statement ran outside a transaction."""
+    driver: object
+
+
+def is_in_transaction(driver: Any) -> bool:
+    """Sends nothing, because a pool may have given the connection to another task."""
+    if hasattr(driver, "is_in_transaction"):
+        return not driver.is_closed() and bool(driver.is_in_transaction())
+    return getattr(getattr(driver, "info", None), "transaction_status", None) in _OPEN_OR_ABORTED
 
 
 @dataclass(slots=True)
@@ -110,7 +119,7 @@ def _outcome(rows: list[Any], driver: Any) -> Outcome:
         has_committed = not driver.is_in_transaction()
     else:
         has_committed = getattr(getattr(driver, "info", None), "transaction_status", None) == _IDLE
-    return Outcome(_id_column(rows[0]) if rows else None, has_committed)
+    return Outcome(_id_column(rows[0]) if rows else None, has_committed, driver)
 
 
 def _id_column(row: Any) -> str:

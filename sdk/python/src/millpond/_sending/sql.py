@@ -38,12 +38,14 @@ _CODES = {
 }
 
 
-def require_transaction(connection: object) -> Operation[None]:
+def require_transaction(connection: object) -> Operation[object]:
+    """Returns the driver's own connection."""
     outcome: Outcome = yield Statement(connection, "select 1 as id", {})
     if outcome.has_committed:
         raise invalid_connection(
             "is in autocommit mode: begin a transaction, so that this call commits with your writes"
         )
+    return outcome.driver
 
 
 def abort_transaction(connection: object) -> Operation[None]:
@@ -113,7 +115,7 @@ def _execute(
     expected = server.databases.expected
     outcome: Outcome = yield Statement(connection, text, parameters | {"database": expected})
     if expected and outcome.value is None:
-        found, _ = yield Statement(connection, f"select {DATABASE_ID} as id", {})
+        found, *_ = yield Statement(connection, f"select {DATABASE_ID} as id", {})
         if found == expected or not (yield from server.databases.accept(server.request, queue, found)):
             return None
         outcome = yield Statement(connection, text, parameters | {"database": found})

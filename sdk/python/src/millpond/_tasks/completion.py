@@ -20,13 +20,24 @@ if TYPE_CHECKING:
 _RENEWALS_MAX = 3
 
 
-@dataclass(frozen=True, slots=True)
+class NotCommittedError(Exception):
+    """A task has returned with its connection in a transaction. If that is a later one, the server refuses the failure."""
+
+
+@dataclass(slots=True)
 class Completion:
     result: object
     fields: Wire
     """Its `output` as JSON."""
     is_simulated: bool
     """Whether the server cannot see the transaction, as in inline mode. A return then counts as the commit."""
+    connection: object = None
+    """Kept until the attempt ends, because freeing it would roll back and hide a forgotten commit."""
+    driver: object = None
+
+    def free(self) -> None:
+        self.connection = None
+        self.driver = None
 
 
 @dataclass(slots=True)
@@ -54,7 +65,7 @@ def complete(context: "JobContext", connection: object, result: object) -> Opera
     sender = Sender(context._client, connection)
     if sender.connection is None:
         return Completion(result, fields, True)
-    yield from require_transaction(connection)
+    driver = yield from require_transaction(connection)
     yield from _allow_sql_settlement(context)
     try:
         # First, because a heartbeat can cross the statement, and the server refuses logs after the commit.
@@ -63,7 +74,7 @@ def complete(context: "JobContext", connection: object, result: object) -> Opera
     except BaseException:
         context._report("committing", context._completion and context._completion.fields)
         raise
-    return Completion(result, fields, False)
+    return Completion(result, fields, False, connection, driver)
 
 
 def _allow_sql_settlement(context: "JobContext") -> Operation[None]:

@@ -27,9 +27,11 @@ from .._middleware import Chain
 from .._operation import Loop, Operation, arun, run, wait_for
 from .._options import duration
 from .._records import Wire
+from .._sending.drivers import is_in_transaction
 from .._steps.failures import Blame
 from .._wire.error_attributes import public_attributes
 from .._wire.stored_error import stored_error
+from .completion import NotCommittedError
 from .registry import Registry, Runner
 
 
@@ -154,7 +156,11 @@ class Execution:
             # It may have returned early because it was asked to.
             self.settlement = RELEASE
             return
-        if (completion := self.context._completion) and completion.is_simulated:
+        if (completion := self.context._completion) and is_in_transaction(completion.driver):
+            self.error = NotCommittedError("commit the transaction of complete() before the task returns")
+            self.settlement = Settlement("fail", {"output": stored_error(self.error)})
+            return
+        if completion and completion.is_simulated:
             result = completion.result
             output = completion.fields["output"]
         else:
@@ -210,6 +216,8 @@ class Execution:
         finally:
             self._duration = now() - started
             running.reset(token)
+            if self.context._completion:
+                self.context._completion.free()
 
     def _run_with_middleware(self, loop: Loop) -> Operation[tuple[object, BaseException | None]]:
         """Returns the result or the exception, because a generator cannot pass a StopIteration on."""

@@ -49,10 +49,12 @@ class TaskRules:
         errors: ExceptionTypes = (),
         signals: Mapping[str, object] | None = None,
         log_failures: bool = True,
+        timeout: float | None = None,
     ) -> None:
         if not isinstance(log_failures, bool):
             raise invalid_field("log_failures", log_failures, "True or False")
         self.logs_failures = log_failures
+        self.timeout = timeout
         self.is_typed = typed
         self.is_bare = is_bare
         """Whether the payload is the only argument, as in a queue task."""

@@ -17,7 +17,6 @@ from .._errors import TaskInterrupted, TaskTimeout
 from .._events import EVENTS_OF, Announcement
 from .._integrations import sentry
 from .._operation import run as run_operation
-from .._options import parse_duration
 from .._records import Wire
 from .._tasks.execution import Execution
 from .._tasks.registry import Registry
@@ -222,8 +221,8 @@ class Child:
 
     def _start(self, number: int, start_by: float) -> _Attempt | None:
         attempt = self._running[number]
-        attempt.deadline = now() + parse_duration(attempt.context._job["expire_in"])
-        self._send("starting", number, attempt.rules.retries_timeout)
+        attempt.deadline = now() + attempt.context._timeout
+        self._send("starting", number, attempt.rules.retries_timeout, attempt.context._timeout)
         return attempt if now() < start_by and not attempt.context.cancelled else None
 
     async def _arun(self, number: int, start_by: float) -> None:

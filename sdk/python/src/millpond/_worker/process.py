@@ -245,9 +245,10 @@ class Process(asyncio.Protocol):
                     (slot := self.slots[number]).end(Settlement(*settlement))
                     if not slot.was_raised:
                         self._settle(number, self.slots.pop(number), has_listeners, len(line))
-                case ["starting", number, retries_timeout]:
+                case ["starting", number, retries_timeout, timeout]:
                     slot = self.slots[number]
                     slot.started_at, slot.retries_timeout, self._is_blocked = now(), retries_timeout, False
+                    slot.timeout = timeout
                 case ["announced", number]:
                     self._end_listening(number)
                 case ["ready"]:
@@ -297,8 +298,9 @@ class Process(asyncio.Protocol):
             # No task's timeout ends a process that is blocked outside any task.
             if read_until > slot.start_by + _EXIT_WAIT and not any(other.has_started for other in self.slots.values()):
                 self._kill_at = read_until
-        elif read_until >= slot.started_at + lease.timeout and not slot.verdict:
-            message = f"the task did not finish within its expire_in of {lease.timeout:g} s"
+        elif read_until >= slot.started_at + slot.timeout and not slot.verdict:
+            option = "timeout" if slot.timeout < lease.timeout else "expire_in"
+            message = f"the task did not finish within its {option} of {slot.timeout:g} s"
             logger.warning("%s: %s", describe(lease.job), message)
             self._cancel(number, failure("TaskTimeout", message, terminal=not slot.retries_timeout), message)
         elif read_until >= slot.give_up_at and not slot.verdict:

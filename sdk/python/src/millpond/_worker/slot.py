@@ -28,6 +28,7 @@ class Slot:
     give_up_at: float
     """When its lease runs out, if that is before its timeout."""
     started_at: float | None = None
+    timeout: float = math.inf
     retries_timeout: bool = True
     verdict: Settlement | None = None
     """The settlement of a task that was asked to end, which is sent once it has."""
