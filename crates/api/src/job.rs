@@ -1,6 +1,7 @@
 //! The request bodies of the job API.
 
 pub mod batch;
+pub mod declaration;
 pub mod step;
 
 use crate::limits::{ANNOTATION_VALUE_BYTES_MAX, ANNOTATIONS_MAX, LEASED_MAX, PAGE_TOKEN_BYTES_MAX};
@@ -74,10 +75,12 @@ const GROUP: Shape = Object(&[&[
     optional("tier", NAME, "Selects a weight in `tier_weights`, and a limit in a fetch's `group_limit`."),
 ]]);
 
+const PRIORITY: Field = optional("priority", Signed, "Higher priorities are fetched first. Default: 0.");
+
 /// The fields that an update can change, besides the options.
 const EDITABLE: &[Field] = &[
     clearable("data", DATA, "The payload: any JSON of up to 4 MiB."),
-    optional("priority", Signed, "Higher priorities are fetched first. Default: 0."),
+    PRIORITY,
     optional("start_at", Time, "When the job may start. Excludes `delay`."),
     optional("delay", Duration(0, CENTURY), "How long from now the job may start."),
     clearable("group", GROUP, "The concurrency key."),
@@ -124,7 +127,7 @@ const RATE_LIMIT: Shape = Object(&[&[
 ]]);
 
 const QUEUE: &[Field] = &[
-    optional("fair", Boolean, "Serves the groups of a standard queue in turn. It is fixed at creation."),
+    optional("fair", Boolean, "Serves the groups of a standard queue in turn. An update cannot change it."),
     clearable(
         "tier_weights",
         Map(&Integer(1, 1_000), 100),
@@ -138,22 +141,21 @@ const QUEUE: &[Field] = &[
         Integer(0, COUNT_MAX),
         "The backlog above which the queue warns; 0 means 10,000.",
     ),
-    ANNOTATIONS,
 ];
 
+const POLICY: Field =
+    optional("policy", Word(Policy::WORDS), "The restriction on jobs that share a key. Default: `standard`.");
+const RESET: Field = optional(
+    "reset",
+    List(&Word(declaration::RESETTABLE), 0, declaration::RESETTABLE.len()),
+    "The settings that return to their declared value, or else their default.",
+);
+
 /// Creates a job queue.
-pub const CREATE_QUEUE: Shape = Object(&[
-    &[optional(
-        "policy",
-        Word(Policy::WORDS),
-        "The restriction on jobs that share a key. Default: `standard`.",
-    )],
-    OPTIONS,
-    QUEUE,
-]);
+pub const CREATE_QUEUE: Shape = Object(&[&[POLICY], OPTIONS, QUEUE, &[ANNOTATIONS]]);
 
 /// Updates a job queue.
-pub const UPDATE_QUEUE: Shape = Object(&[OPTIONS, QUEUE]);
+pub const UPDATE_QUEUE: Shape = Object(&[OPTIONS, QUEUE, &[ANNOTATIONS, RESET]]);
 
 /// `:hold`.
 pub const HOLD: Shape = Object(&[&[
@@ -546,7 +548,7 @@ pub const SUPERVISE: Shape = Object(&[&[
 ]]);
 
 /// Every body, by the name of its OpenAPI component.
-pub const BODIES: [(&str, Shape); 32] = [
+pub const BODIES: [(&str, Shape); 33] = [
     ("JobBatchAddInput", batch::ADD),
     ("JobBatchInput", batch::CREATE),
     ("JobBatchRetryInput", batch::RETRY),
@@ -555,6 +557,7 @@ pub const BODIES: [(&str, Shape); 32] = [
     ("JobCombineInput", COMBINE),
     ("JobCommitInput", COMMIT),
     ("JobCompleteInput", COMPLETE),
+    ("JobDeclareInput", declaration::DECLARE),
     ("JobFailInput", FAIL),
     ("JobFetchInput", FETCH),
     ("JobFindAllInput", FIND_ALL),

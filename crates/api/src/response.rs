@@ -4,6 +4,7 @@
 //! An `Option` that is skipped when it is `None` is optional in the schema, and any other is nullable.
 
 mod batch;
+mod declaration;
 mod demand;
 mod flow;
 mod job;
@@ -23,6 +24,7 @@ use std::io;
 use serde::Serialize;
 
 pub use batch::{FinalJob, JobBatch, JobBatchAdded, JobBatchList, MemberCounts};
+pub use declaration::{DeclaredQueue, JobDeclaration, JobsDeclared};
 pub use demand::Demand;
 pub use flow::{FlowMember, JobFlow, JobFlowList, JobFlowStatus, JobFlowSummary, JobReferences, RelatedJob};
 pub use job::{

@@ -33,6 +33,8 @@ pub enum Shape {
     List(&'static Shape, usize, usize),
     /// An object with at most this many members of any name.
     Map(&'static Shape, usize),
+    /// As [`Self::Counter`], but from 0.
+    Natural,
     /// An object with the fields of these tables.
     Object(&'static [&'static [Field]]),
     /// The id of a plain queue.
@@ -197,10 +199,13 @@ impl Shape {
         Ok(match *self {
             Self::Body => Parsed::Json(node.text()),
             Self::Boolean => Parsed::Boolean(node.boolean()?),
-            Self::Counter => {
-                let value = node.text().parse().ok().filter(|value| (1..=COUNTER_MAX).contains(value));
+            Self::Counter | Self::Natural => {
+                let least = i64::from(*self == Self::Counter);
+                let value = node.text().parse().ok().filter(|value| (least..=COUNTER_MAX).contains(value));
                 Parsed::Number(
-                    value.ok_or_else(|| refuse(Fault::new(format!("an integer from 1 to {COUNTER_MAX}"))))?,
+                    value.ok_or_else(|| {
+                        refuse(Fault::new(format!("an integer from {least} to {COUNTER_MAX}")))
+                    })?,
                 )
             }
             Self::Duration(least, most) => {
@@ -255,6 +260,7 @@ impl Shape {
             Self::Map(member, most) => {
                 json!({ "type": "object", "additionalProperties": member.schema(), "maxProperties": most })
             }
+            Self::Natural => json_schema::integer(0..=COUNTER_MAX),
             Self::Object(tables) => object_schema(tables),
             Self::PlainQueueId => json_schema::id(),
             Self::QueueId => json_schema::job_queue_id(),

@@ -62,8 +62,8 @@ pub use self::input::{JobGroup, JobOptions, NewJob};
 pub use self::job::{Job, JobSettings, JobSource, JobState};
 pub use self::limits::{Hold, RateLimit};
 pub use self::queues::{
-    DeleteJobQueue, JobQueue, JobQueueSpec, JobQueueStatus, JobQueueUpdate, JobSubscription, NewJobQueue,
-    Policy, Supervise,
+    DeleteJobQueue, JobDeclaration, JobQueue, JobQueueSpec, JobQueueStatus, JobQueueUpdate, JobSubscription,
+    NewJobQueue, Policy, Supervise,
 };
 pub use self::report::{JobReport, LogLine};
 pub use self::roster::{HeldJob, WorkerQueue, WorkerState, WorkerStatus};

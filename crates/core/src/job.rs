@@ -354,6 +354,7 @@ impl From<inner::JobOutcome> for JobOutcome {
             inner::JobOutcome::Schedules(own) => Self::Schedules(own),
             inner::JobOutcome::Batch(..)
             | inner::JobOutcome::Batches(..)
+            | inner::JobOutcome::Declared(_)
             | inner::JobOutcome::Flows(_)
             | inner::JobOutcome::Groups(_)
             | inner::JobOutcome::Searched(_)

@@ -7,6 +7,7 @@
 //! The structs are non-exhaustive: start from `default()`, then set the public fields.
 
 mod batch;
+mod declaration;
 pub(crate) mod due;
 pub(crate) mod fetch;
 pub(crate) mod flow;
@@ -26,8 +27,12 @@ pub(crate) mod transaction;
 pub mod worker;
 
 pub use batch::{
-    AddMembers, BatchPlace, JobBatchRow, JobBatchState, JobBatchView, MemberCounts, NewBatch, NewMember,
-    Verdict,
+    AddMembers, BatchPlace, ExternalBatch, JobBatchRow, JobBatchState, JobBatchView, MemberCounts, NewBatch,
+    NewMember, Verdict,
+};
+pub use declaration::{
+    Declaration, Declare, DeclareMode, Declared, DeclaredTask, QueueDeclaration, QueueOptions, Setting,
+    SettingSet,
 };
 pub use fetch::rate::RateLimit;
 pub use flow::{FlowMember, FlowPlace, Members, OnParentFailure};

@@ -198,10 +198,20 @@ mod faults {
         SingletonRunsTwice,
         /// A debounced send replaces the payload of a job that has already started once.
         DebounceReplacesStarted,
+        /// The retry of a debounced job can run after a newer job of its key.
+        DebouncedJobsUnordered,
+        /// The late repeat of a debounced send replaces a newer payload.
+        DebouncedRepeatApplied,
         /// Retrying a member of a finished batch blocks its final job, which is then released again.
         FinalJobReleasedAgain,
         /// A final job is released before its batch is sealed.
         FinalJobReleasedEarly,
+        /// A batch does not count a job that it skips.
+        SkipNotCounted,
+        /// A batch counts a skipped job again when its request is repeated.
+        SkipCountedTwice,
+        /// A job that was sent before a declaration keeps its old options.
+        BacklogMissesDeclaration,
         /// Leases and delays end while the server is paused.
         PausedTimersRun,
         /// A group of a fair queue keeps its turn after it has started its jobs.
@@ -261,7 +271,7 @@ mod faults {
             [Self::EventIdentityLost, Self::FanOutForgotten, Self::FanOutProgressLost];
 
         /// The faults that appear only in the simulation of jobs. They are not in [`Self::ALL`].
-        pub const JOBS: [Self; 18] = [
+        pub const JOBS: [Self; 20] = [
             Self::BlockerWithoutChild,
             Self::ChildNotBlocked,
             Self::DedupFreedAtStart,
@@ -275,6 +285,8 @@ mod faults {
             Self::ScheduleProgressLost,
             Self::SingletonRunsTwice,
             Self::DebounceReplacesStarted,
+            Self::DebouncedJobsUnordered,
+            Self::DebouncedRepeatApplied,
             Self::FinalJobReleasedAgain,
             Self::FinalJobReleasedEarly,
             Self::PausedTimersRun,
@@ -290,6 +302,10 @@ mod faults {
             Self::CrashSpendsRetry,
             Self::OperationsNotStored,
         ];
+
+        /// The faults that appear only in the simulation of tasks. They are not in [`Self::ALL`].
+        pub const TASKS: [Self; 3] =
+            [Self::BacklogMissesDeclaration, Self::SkipCountedTwice, Self::SkipNotCounted];
 
         /// The faults that appear only in the simulation of work pools. They are not in [`Self::ALL`].
         pub const POOLS: [Self; 2] = [Self::CancelAllForgotten, Self::CancelNotNotified];

@@ -156,4 +156,6 @@ pub struct FanOutRow {
     pub nonce_seed: u64,
     /// One entry per remaining copy.
     pub queues: Vec<QueueNumber>,
+    /// The task that its payload names, if one of those is a job queue.
+    pub task: Option<Box<str>>,
 }

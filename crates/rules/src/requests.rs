@@ -17,10 +17,11 @@ use crate::id::{MessageId, Sequence, UploadId};
 use crate::job::statistics::Sample;
 use crate::job::worker::{Cancellation, Watch, WorkerCommand, WorkerId, WorkerOutcome, WorkerView};
 use crate::job::{
-    AddMembers, Fetch, Find, FlowJob, FlowMember, GroupCounts, JobAction, JobBatchView, JobCommand, JobId,
-    JobOutcome, JobQueueChange, JobQueueView, JobStep, JobView, Members, NewBatch, NewJob, NewReport,
-    NewSchedule, NewSignal, NewStep, OutputPage, Policy, Redrive, Redriven, Relation, ScheduleRow, Search,
-    Searched, SentJob, SettleJobs, Signalled, Span, StartTime, StepPage, StepStored, Supervise, UpdateJobs,
+    AddMembers, Declare, Declared, Fetch, Find, FlowJob, FlowMember, GroupCounts, JobAction, JobBatchView,
+    JobCommand, JobId, JobOutcome, JobQueueChange, JobQueueView, JobStep, JobView, Members, NewBatch, NewJob,
+    NewReport, NewSchedule, NewSignal, NewStep, OutputPage, Policy, Redrive, Redriven, Relation, ScheduleRow,
+    Search, Searched, SentJob, SettleJobs, Signalled, Span, StartTime, StepPage, StepStored, Supervise,
+    UpdateJobs,
 };
 use crate::outcome::Outcome;
 use crate::queue::{
@@ -138,6 +139,7 @@ requests! { [Event]
 requests! { [Job]
     add_to_job_batch(batch: JobId, add: AddMembers) -> (JobBatchView, Vec<SentJob>) =
         JobCommand::AddToBatch(batch, Box::new(add)), JobOutcome::Batch(view, sent) => (*view, sent);
+    await_backlogs(queues: Vec<Box<str>>) -> () = JobCommand::AwaitBacklogs(queues), JobOutcome::Done => ();
     await_cancellation(batch: JobId) -> JobBatchView = JobCommand::AwaitCancellation(batch), JobOutcome::Batch(view, _) => *view;
     blocked_keys(queue: Box<str>, after: Option<Box<str>>, limit: usize) -> Vec<Box<str>> =
         JobCommand::BlockedKeys(queue, after, limit), JobOutcome::Keys(keys) => keys;
@@ -147,6 +149,8 @@ requests! { [Job]
         JobCommand::CreateBatch(Box::new(new), Box::new(add)), JobOutcome::Batch(view, sent) => (*view, sent);
     create_job_queue(name: Box<str>, policy: Policy, change: JobQueueChange) -> JobQueueView =
         JobCommand::CreateQueue(name, policy, Box::new(change)), JobOutcome::Queue(view) => *view;
+    declare_queues(declare: Declare) -> Vec<Declared> =
+        JobCommand::Declare(Box::new(declare)), JobOutcome::Declared(results) => results;
     delete_schedule(queue: Box<str>, key: Box<str>) -> () = JobCommand::DeleteSchedule(queue, key), JobOutcome::Done => ();
     fetch_jobs(queue: Box<str>, fetch: Fetch) -> Vec<JobView> =
         JobCommand::Fetch(queue, fetch), JobOutcome::Fetched(jobs) => jobs;

@@ -35,7 +35,7 @@ use crate::http::client::Client;
 use crate::http::extract::Environment;
 use crate::pushes::Pushes;
 pub use audit::AUDIT_TARGET;
-pub(crate) use audit::Audit;
+pub(crate) use audit::{Audit, audit_declaration};
 pub(crate) use caller::{CALLER, Caller, Kind, caller};
 use failures::{Attempt, FailureLimit};
 pub(crate) use keys::{Keyring, state_of};

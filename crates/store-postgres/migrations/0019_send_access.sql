@@ -1,4 +1,5 @@
 -- Send-only roles, checks of null arguments, job IDs without hyphens, and a version that a schema-only copy keeps.
+-- Batches of jobs can be created and filled.
 -- The view `job_queues` gains `count_resumes` of both rate limits. No table of jobs is locked.
 
 -- An attempt ends before PostgreSQL would abort a reader of the view for a deadlock.
@@ -97,7 +98,8 @@ language plpgsql volatile security definer set search_path = @schema@, pg_temp s
 begin
     perform grant_environment(role, environment, send_only => true);
     execute format('grant usage on schema %I to %I', @name@, role);
-    execute format('grant execute on function send, send_bytes, send_batch, send_job, send_jobs, send_flow, publish_job, job_queue_uid to %I', role);
+    execute format('grant execute on function send, send_bytes, send_batch, send_job, send_jobs, send_flow, publish_job, job_queue_uid, '
+        || 'create_job_batch, add_to_job_batch to %I', role);
     if is_granted(role, environment_number(environment, even_importing => true)) then
         raise warning using message = format('role %s keeps its full access to environment %s', role, environment_name(environment)),
             hint = format('To limit it to sends, call %I.revoke_access for it and for any role from which it inherits access, and then grant_send again.', @name@);
@@ -564,6 +566,7 @@ begin
         end if;
         made := jsonb_strip_nulls(jsonb_build_object(
             'priority', option_integer(job, 'priority', -2147483648, 2147483647),
+            'has_zero_priority', case when job ->> 'priority' = '0' then true end,
             'start', case when job ?| array['delay', 'start_at'] then job_start(job) end,
             'key', job_text(job -> 'singleton_key', 'option singleton_key', 1024),
             'throttle', throttle,
@@ -618,3 +621,172 @@ cross join lateral (select coalesce((select (r.value::jsonb #>> '{job,1,count}')
 offset 0;
 comment on view job_queues is 'Job queues with their defaults and exact counts.';
 -- End of generated text.
+
+-- Generated from sql/functions/job_queue.sql
+-- Looks up a job queue. `field` names the argument in errors.
+-- It reads only the start of the record, which is long if the queue has many tasks.
+create or replace function job_queue(target integer, wanted text, field text, out number bigint, out policy text, out settled_by_sql boolean)
+language plpgsql volatile as $$
+begin
+    select q.number, q.settled_by_sql, (select split_part(split_part(substr(r.value, 1, 100), '"policy":"', 2), '"', 1) from record r
+            where r.environment = target and r.key = 'job_queue/' || lpad(to_hex(q.number), 8, '0'))
+        into number, settled_by_sql, policy
+        from queue q where q.environment = target and q.name = wanted and not q.deleted;
+    if not found then
+        raise exception using errcode = '42704', message = format('there is no %s %L', field, wanted);
+    elsif policy is null then
+        raise exception using errcode = '22023', message = format('%s %L is not a job queue', field, wanted);
+    end if;
+end $$;
+-- End of generated text.
+
+-- Generated from sql/functions/new_batch_job.sql
+-- Converts a member or the final job of a batch to its queue and its `NewJob`.
+create or replace function new_batch_job(target integer, given jsonb) returns jsonb
+language plpgsql volatile as $$
+declare
+    queue pg_catalog.text;
+    job pg_catalog.jsonb;
+begin
+    perform check_job_fields(given, array['queue']);
+    queue := job_text(given -> 'queue', 'queue', 255);
+    if queue is null then
+        raise exception using errcode = '22023', message = 'queue is required';
+    elsif given ->> 'debounce_delay' is not null then
+        raise exception using errcode = '22023', message = 'option debounce_delay is not allowed in a batch';
+    end if;
+    job := new_job(given - 'queue', new_job_id());
+    perform check_job_fits(target, queue, (job_queue(target, queue, 'queue')).policy, job);
+    return jsonb_build_object('queue', queue, 'job', job);
+end $$;
+-- End of generated text.
+
+-- Generated from sql/functions/put_job_batch.sql
+-- Writes the command that adds jobs to a batch. With `created` it first creates the batch, which otherwise has to be stored or in
+-- the intake.
+create or replace function put_job_batch(target integer, batch uuid, created jsonb, jobs jsonb, seal boolean) returns void
+language plpgsql volatile as $$
+declare
+    own pg_catalog.xid8 := pg_current_xact_id();
+    prefix pg_catalog.bytea := convert_to(format('{"batch": ["%s"', batch), 'UTF8');
+    -- Batches belong to no queue, and sort newest first, so the key has the complement of the ID.
+    entry pg_catalog.text := job_key(4294967295, 'batch', translate(batch::text, '0123456789abcdef-', 'fedcba9876543210'));
+    stored pg_catalog.jsonb;
+    is_pending boolean;
+    ahead bigint;
+    given pg_catalog.jsonb;
+    members pg_catalog.jsonb[] := '{}';
+begin
+    perform check_job_count(jobs, 0);
+    if created is null then
+        -- One statement, because the server may be moving the batch from the intake to its record.
+        select r.batch, r.batch is null and exists (select from intake i
+                   where i.environment = target and i.kind in (6, 7) and substr(i.data, 1, length(prefix)) = prefix),
+               (select i.id from intake i where i.environment = target and i.transaction > own and i.kind in (6, 7)
+                   and substr(i.data, 1, length(prefix)) = prefix order by i.transaction desc, i.id desc limit 1)
+            into stored, is_pending, ahead
+            from (select (select record_json(t.value) #> '{job,1,batch}' from record t
+                where t.environment = target and t.key = entry) as batch offset 0) r;
+        if stored is null and not is_pending then
+            raise exception using errcode = '42704', message = format('there is no batch %s', batch);
+        elsif stored -> 'cancelled' = 'true' then
+            raise exception using errcode = '55000', message = format('batch %s was cancelled', batch);
+        elsif stored -> 'sealed' = 'true' and jobs <> '[]' then
+            raise exception using errcode = '55000', message = format('batch %s is sealed', batch);
+        end if;
+    end if;
+    begin
+        for given in select jsonb_array_elements(jobs) loop
+            members := array_append(members, new_batch_job(target, given));
+        end loop;
+    exception when invalid_parameter_value or undefined_object then
+        raise exception using errcode = sqlstate, message = format('jobs[%s]: %s', cardinality(members), sqlerrm);
+    end;
+    perform put_job_command(target, jsonb_build_object('batch', jsonb_build_array(batch,
+        jsonb_build_object('new', created, 'jobs', members, 'seal', seal is true))), cardinality(members) + 1, behind => ahead);
+end $$;
+-- End of generated text.
+
+-- Generated from sql/functions/create_job_batch.sql
+create or replace function create_job_batch(batch jsonb, options jsonb default '{}') returns uuid
+language plpgsql volatile security definer set search_path = @schema@, pg_temp set enable_seqscan = off set jit = off as $$
+declare
+    target integer;
+    choice pg_catalog.text := coalesce(batch ->> 'on_parent_failure', 'run');
+    created pg_catalog.jsonb;
+    final_delivery bigint;
+    existing pg_catalog.uuid;
+    batch_id pg_catalog.uuid;
+begin
+    perform check_options(options, array['environment']);
+    target := send_environment(options ->> 'environment');
+    if jsonb_typeof(batch) is distinct from 'object' then
+        raise exception using errcode = '22023', message = format('batch is %s: it has to be a JSON object', left(coalesce(batch, 'null')::text, 100));
+    end if;
+    perform check_options(batch, array['final_job', 'jobs', 'name', 'on_parent_failure', 'seal']);
+    if choice not in ('block', 'cancel', 'run') then
+        raise exception using errcode = '22023', message = format(
+            'on_parent_failure is %s: it has to be block, cancel or run', left((batch -> 'on_parent_failure')::text, 100));
+    end if;
+    begin
+        created := new_batch_job(target, batch -> 'final_job');
+    exception when invalid_parameter_value or undefined_object then
+        raise exception using errcode = sqlstate, message = format('final_job: %s', sqlerrm);
+    end;
+    created := created || jsonb_build_object('name', job_text(batch -> 'name', 'name', 255), 'on_parent_failure', choice);
+    final_delivery := job_delivery(target, (job_queue(target, created ->> 'queue', 'queue')).number, (created #>> '{job,id}')::uuid);
+    select record_json(d.job) #>> '{batch,final}' into existing from delivery d where d.environment = target and d.sequence = final_delivery;
+    batch_id := coalesce(existing, new_job_id());
+    perform put_job_batch(target, batch_id, case when existing is null then created end,
+        coalesce(nullif(batch -> 'jobs', 'null'), '[]'), option_boolean(batch, 'seal'));
+    return batch_id;
+end $$;
+comment on function create_job_batch(jsonb, jsonb) is
+'Creates a batch of jobs when this transaction commits, and returns its ID. batch: final_job and, optionally, jobs, name, on_parent_failure and seal. Each job also has queue. options: environment.';
+-- End of generated text.
+
+-- Generated from sql/functions/add_to_job_batch.sql
+create or replace function add_to_job_batch(id uuid, jobs jsonb, options jsonb default '{}') returns void
+language plpgsql volatile security definer set search_path = @schema@, pg_temp set enable_seqscan = off set jit = off as $$
+declare
+    target integer;
+begin
+    perform check_options(options, array['environment', 'seal']);
+    target := send_environment(options ->> 'environment');
+    if id is null then
+        raise exception using errcode = '22023', message = 'id is null: it has to be a UUID';
+    end if;
+    perform put_job_batch(target, id, null, jobs, option_boolean(options, 'seal'));
+end $$;
+comment on function add_to_job_batch(uuid, jsonb, jsonb) is
+'Adds a JSON array of up to 1,000 jobs to an open batch when this transaction commits. Each job also has queue. options: environment, seal.';
+-- End of generated text.
+
+-- Generated from sql/functions/public_functions.sql
+-- What a role that may use an environment is granted.
+create or replace function public_functions() returns text[]
+language sql immutable as $$
+    select array['send(text, jsonb, jsonb)', 'send_bytes(text, bytea, jsonb)', 'send_batch(text, jsonb[], jsonb)', 'complete(text, bigint, jsonb, jsonb)',
+                 'fail(text, bigint, jsonb, jsonb)', 'extend(text, bigint, interval, jsonb)', 'cancel(text, text, jsonb)',
+                 'allow_sql_settle(text, jsonb)', 'allowed_environments(name)', 'message_id(bigint, bigint, bigint)',
+                 'base32(bigint, integer)', 'data_text(smallint, bytea)', 'at(bigint)', 'state_name(smallint)',
+                 'send_job(text, jsonb, jsonb)', 'send_jobs(text, jsonb, jsonb)', 'send_flow(jsonb, jsonb)', 'publish_job(text, jsonb, jsonb)',
+                 'cancel_job(text, uuid, jsonb)', 'complete_job(text, uuid, jsonb, jsonb)', 'fail_job(text, uuid, jsonb, jsonb)',
+                 'touch_job(text, uuid, jsonb)', 'delete_job(text, uuid, jsonb)', 'job_queue_uid(text, jsonb)',
+                 'job_key(bigint, text, text)', 'record_json(text)', 'embedded_json(text)', 'duration(bigint)', 'queue_uid(bytea)',
+                 'cancel_all_jobs(text, jsonb)',
+                 'check_environment(text)', 'command_jobs(bytea)', 'create_pg_boss_views(name, text)', 'payload_jsonb(text)',
+                 'pg_boss_edit(text, jsonb, jsonb)', 'pg_boss_insert(text, jsonb)', 'pg_boss_refuse(text, text)', 'pg_boss_seconds(text)',
+                 'pg_boss_sent(text, jsonb, jsonb, bigint)', 'pg_boss_trigger()',
+                 'costly_null()', 'create_pg_boss_extra_views(name, text)', 'pg_boss_scans()', 'pg_boss_sends(text)',
+                 'pg_boss_unschedule(text, text, text)', 'create_job_batch(jsonb, jsonb)', 'add_to_job_batch(uuid, jsonb, jsonb)']
+$$;
+-- End of generated text.
+
+revoke all on function new_batch_job, put_job_batch, create_job_batch, add_to_job_batch from public;
+select revoke_defaults('function new_batch_job, put_job_batch, create_job_batch, add_to_job_batch');
+
+-- Roles that already have access to an environment get the new functions.
+select grant_objects(r.rolname) from pg_roles r where r.oid in (select a.grantee from pg_type t, aclexplode(t.typacl) a
+    where t.typnamespace = (select n.oid from pg_namespace n where n.nspname = @name@) and t.typname ~ '^environment_[0-9]+$'
+        and a.grantee <> t.typowner);

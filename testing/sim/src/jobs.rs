@@ -29,6 +29,7 @@ mod statistics;
 pub(crate) mod steps;
 mod stored;
 mod succession;
+pub(crate) mod tasks;
 mod tenants;
 mod turns;
 pub(crate) mod workers;

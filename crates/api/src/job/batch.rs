@@ -1,21 +1,26 @@
 //! The request bodies for batches of jobs.
 
 use super::{AT_SEND, EDITABLE, JOBS_MAX, NAME, OPTIONS, PAGE_TOKEN};
-use crate::shape::Shape::{self, Boolean, Generation, Integer, List, Object, QueueId, Uuid, Word};
+use crate::shape::Shape::{self, Boolean, Generation, List, Natural, Object, QueueId, Text, Uuid, Word};
 use crate::shape::{Field, optional, required};
 use crate::words::OnParentFailure;
 
 const QUEUE: Field = required("queue", QueueId, "Its queue.");
 const REPEAT: Field = optional(
     "repeat",
-    Integer(0, u32::MAX),
+    Natural,
     "Derives its ID from its content and this number, which distinguishes equal jobs. Excludes `id`.",
+);
+const DIGEST: Field = optional(
+    "digest",
+    Text(64, 64),
+    "Hexadecimal digits that stand for its content in a derived ID. Excludes `id`.",
 );
 
 const ADDING: &[Field] = &[
     optional(
         "jobs",
-        List(&Object(&[&[QUEUE, REPEAT], EDITABLE, AT_SEND, OPTIONS]), 0, JOBS_MAX),
+        List(&Object(&[&[QUEUE, REPEAT, DIGEST], EDITABLE, AT_SEND, OPTIONS]), 0, JOBS_MAX),
         "The members to add.",
     ),
     optional("seal", Boolean, "Then seals the batch, so that its final job can run."),

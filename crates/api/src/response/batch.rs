@@ -33,7 +33,7 @@ pub struct JobBatch {
 /// The members of a batch or a flow, by outcome.
 #[derive(Clone, Copy, Debug, Default, Serialize, Deserialize, JsonSchema)]
 pub struct MemberCounts {
-    /// The sum of the other counts.
+    /// The sum of the other counts, except `skipped`.
     pub total: u64,
     /// The queued and active jobs.
     pub pending: u64,
@@ -45,6 +45,13 @@ pub struct MemberCounts {
     pub cancelled: u64,
     /// The jobs of a batch that were deleted or expired while they were pending.
     pub deleted: u64,
+    /// The jobs that were offered to a batch, but that an ID, a key or a policy refused. Absent if there are none.
+    #[serde(default, skip_serializing_if = "is_zero")]
+    pub skipped: u64,
+}
+
+fn is_zero(count: &u64) -> bool {
+    *count == 0
 }
 
 /// The final job of a batch.

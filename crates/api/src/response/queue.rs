@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use super::declaration::JobDeclaration;
 use super::sample::Sample;
 use super::settings::JobSettings;
 use super::value::{Span, Time};
@@ -29,6 +30,9 @@ pub struct JobQueue {
     pub update_time: Time,
     /// Its settings.
     pub spec: JobQueueSpec,
+    /// What workers have declared for it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub declaration: Option<JobDeclaration>,
     /// The events to which it is subscribed.
     pub events: Vec<String>,
     /// The `events`, and when it first and last subscribed.

@@ -28,6 +28,9 @@ pub struct SentJob {
     /// The job with which it conflicts.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub existing_id: Option<Uuid>,
+    /// `true` if the batch to which it was offered counts it as skipped.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub skipped: Option<bool>,
 }
 
 /// The result of an update or an upsert.

@@ -29,6 +29,7 @@ const RESPONSES: &[fn(&mut SchemaGenerator) -> Schema] = &[
     SchemaGenerator::subschema_for::<response::JobsChanged>,
     SchemaGenerator::subschema_for::<response::JobCallResults>,
     SchemaGenerator::subschema_for::<response::JobsCommitted>,
+    SchemaGenerator::subschema_for::<response::JobsDeclared>,
     SchemaGenerator::subschema_for::<response::JobsFetched>,
     SchemaGenerator::subschema_for::<response::JobsPurged>,
     SchemaGenerator::subschema_for::<response::JobsRedriven>,

@@ -6,7 +6,7 @@ use std::time::{Duration, SystemTime};
 use hyper::Method;
 use serde::de::IgnoredAny;
 use serde::{Deserialize, Serialize};
-use serde_json::json;
+use serde_json::{Value, json};
 
 use super::{JobOptions, JobSettings, Jobs, RateLimit};
 use crate::call::Call;
@@ -52,6 +52,9 @@ pub struct JobQueue {
     pub update_time: SystemTime,
     /// The policy and the defaults for new jobs.
     pub spec: JobQueueSpec,
+    /// What workers have declared for it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub declaration: Option<JobDeclaration>,
     /// The events to which it is subscribed.
     pub events: Vec<String>,
     /// The same events, with the times of their subscriptions.
@@ -59,6 +62,18 @@ pub struct JobQueue {
     pub subscriptions: Vec<JobSubscription>,
     /// Job counts and delivery status.
     pub status: JobQueueStatus,
+}
+
+/// What workers have declared for a job queue. Options have the names and values of the HTTP API.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct JobDeclaration {
+    /// The queue's declared options.
+    pub options: BTreeMap<String, Value>,
+    /// The options of each named task.
+    pub tasks: BTreeMap<String, BTreeMap<String, Value>>,
+    /// The settings in which an operator overrides the declaration or its defaults.
+    pub overrides: Vec<String>,
 }
 
 /// A job queue's subscription to an event.
@@ -211,6 +226,9 @@ pub struct JobQueueUpdate {
     /// Replaces all annotations.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub annotations: Option<BTreeMap<String, String>>,
+    /// The settings that return to their declared value, or else their default, such as `retry_limit`.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub reset: Vec<String>,
 }
 
 /// Options for deleting a job queue.

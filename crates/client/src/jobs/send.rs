@@ -65,6 +65,9 @@ pub struct SentJob {
     /// Why it was not.
     #[serde(flatten)]
     pub refusal: Option<Refusal>,
+    /// Whether the batch to which it was offered counts it as skipped.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub skipped: bool,
 }
 
 impl SentJob {

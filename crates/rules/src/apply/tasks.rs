@@ -108,10 +108,13 @@ impl Core {
 
     fn run_task(&mut self, task: Task, stamp: &Stamp) -> Step<()> {
         match task {
-            Task::Cancel(_) | Task::CountGroups(_) | Task::Schedules if self.space_exhausted => {
+            Task::Backlog(_) | Task::Cancel(_) | Task::CountGroups(_) | Task::Schedules
+                if self.space_exhausted =>
+            {
                 Err(Stop::Watch)
             }
             Task::Schedules if self.is_server_paused() => Err(Stop::Watch),
+            Task::Backlog(queue) => self.continue_pass(queue, stamp),
             Task::Call(id) => self.run_call(id, stamp),
             Task::Cancel(queue) => {
                 self.cancel_queued_jobs(queue, stamp).and_then(|()| self.cancel_members(queue, stamp))
@@ -130,6 +133,7 @@ impl Core {
             Task::Serve(_) if self.jobs.is_intake_partial => Err(Stop::Watch),
             Task::Serve(queue) if self.awaits_batch(queue) => self.serve_batches(queue, stamp),
             Task::Serve(queue) => self.serve_fetches(queue, stamp),
+            Task::Skipped(queue) => self.forget_skipped(queue, stamp),
             Task::Stopping => {
                 self.free_overdue_places(stamp.now);
                 Ok(())

@@ -9,6 +9,8 @@
 
 mod add;
 mod cancel;
+mod intake;
+mod offer;
 mod row;
 
 use std::ops::Bound::{Excluded, Included};
@@ -16,9 +18,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 pub use self::add::{AddMembers, NewBatch, NewMember};
+pub use self::intake::ExternalBatch;
 pub use self::row::{BatchPlace, JobBatchRow, JobBatchState, MemberCounts, Verdict};
 use super::settle::end::End;
-use super::transaction::{Job, Transaction};
+use super::transaction::{Job, Tally, Transaction};
 use crate::apply::Step;
 use crate::id::QueueNumber;
 use crate::job::{JobId, JobKey, JobOutcome, JobState, JobValue, OnParentFailure};
@@ -123,6 +126,9 @@ impl Transaction<'_> {
     fn delete_batch(&mut self, id: JobId) -> Step<()> {
         let Some(row) = self.batch(id)? else { return Ok(()) };
         self.writes.batches.remove(&id);
+        if row.skipped > 0 {
+            row.pending.keys().for_each(|queue| self.tally(*queue, Tally::BatchDeleted(id)));
+        }
         row.pending
             .keys()
             .chain([&QueueNumber::NONE])
@@ -256,6 +262,10 @@ impl Transaction<'_> {
     pub(super) fn get_batch(&mut self, id: JobId) -> Step<JobBatchView> {
         let view = self.batch(id)?.map_or(Ok(None), |row| self.batch_view(row))?;
         Ok(view.ok_or(Rejection::JobBatchNotFound(id))?)
+    }
+
+    pub(super) fn show_batch(&mut self, id: JobId) -> Step<JobOutcome> {
+        Ok(JobOutcome::Batch(Box::new(self.get_batch(id)?), Vec::new()))
     }
 
     pub(super) fn list_batches(&mut self, after: Option<JobId>, limit: usize) -> Step<JobOutcome> {

@@ -9,7 +9,7 @@ use crate::apply::{Step, Stop};
 use crate::change::LeaseKey;
 use crate::id::{QueueNumber, Sequence};
 use crate::job::limits::{HELD_WITHOUT_SPACE, RERUNS_MAX};
-use crate::job::{IndexKey, JobKey, JobRef, JobState, JobValue};
+use crate::job::{IndexKey, JobKey, JobRef, JobState, JobValue, Setting, SettingSet};
 use crate::queue::claim::next_claim_check;
 use crate::queue::{DeliveryRow, DeliveryState, DueKey, Hold, LeaseRef};
 use crate::record::RecordKey;
@@ -113,7 +113,7 @@ impl Transaction<'_> {
     }
 
     /// Returns the first entries with a prefix, which can be of any size, and whether they are all.
-    fn first_entries(&mut self, prefix: &JobKey) -> Step<(Vec<(JobKey, JobValue)>, bool)> {
+    pub(super) fn first_entries(&mut self, prefix: &JobKey) -> Step<(Vec<(JobKey, JobValue)>, bool)> {
         let (end, most) = (prefix.end(), self.core.step_jobs());
         let mut page: Vec<(JobKey, JobValue)> = Vec::new();
         while page.len() < most && !self.is_full() {
@@ -148,7 +148,12 @@ impl Transaction<'_> {
         let Some(queue) = self.core.jobs.queues.get(&delivery.queue) else { return Ok(()) };
         let (visible_at, expires_at) = (delivery.order_at, delivery.expires_at);
         let mut job = self.blank(queue, delivery);
+        let task = self.take_task_of_message(&job)?;
+        job.configure_as(task, job.delivery.priority != 0);
         self.start(&mut job, visible_at);
+        if expires_at < job.row.keep_until {
+            job.pin(SettingSet::of([Setting::Retention]));
+        }
         job.edit().keep_until = job.row.keep_until.min(expires_at);
         job.enqueue(self.now);
         if let Some(refusal) = self.save(None, Some(&job))? {

@@ -156,6 +156,12 @@ impl Transaction<'_> {
             why.get_or_insert(JobWhy::WorkersOutdated(job.row.id));
             return Ok(None);
         }
+        if job.row.behind {
+            if why.is_none() {
+                *why = Some(self.why_behind(&job)?);
+            }
+            return Ok(None);
+        }
         let places = &self.core.jobs.places;
         if let Some(place) = places.in_queue(queue.queue).find(|place| place.excludes(&job)) {
             why.get_or_insert_with(|| place.why());
@@ -196,9 +202,10 @@ impl Transaction<'_> {
 
     fn leased(&self, job: &Job, fetch: &Fetch) -> Job {
         let mut leased = job.clone();
+        leased.catch_up();
         leased.forget_suspension(self.now);
         leased.end_resumption();
-        if job.row.settings.heartbeat.is_some() {
+        if leased.row.settings.heartbeat.is_some() {
             leased.edit().grace = fetch.grace;
         }
         if job.row.outage_graces > 0 || job.row.snoozed {
@@ -206,14 +213,14 @@ impl Transaction<'_> {
             leased.edit().snoozed = false;
         }
         let leased_at =
-            self.core.jump.start(self.now, job.row.settings.expire_in.duration() + fetch.grace.duration());
+            self.core.jump.start(self.now, leased.row.settings.expire_in.duration() + fetch.grace.duration());
         let delivery = &mut leased.delivery;
         delivery.lease_generation = self.generation_for(delivery);
         delivery.state = DeliveryState::Leased;
         delivery.hold = Hold::Granted;
         delivery.leased_at = leased_at;
         delivery.delivery_count = delivery.delivery_count.saturating_add(1);
-        leased.delivery.due_at = leased.lease_end(self.beat(job), fetch.grace);
+        leased.delivery.due_at = leased.lease_end(self.beat(&leased), fetch.grace);
         leased
     }
 

@@ -99,6 +99,7 @@ impl Transaction<'_> {
             queue: flow.queue.clone(),
             id: job.row.id,
             refusal: None,
+            skipped: false,
             flow: job.row.flow.as_ref().map(|flow| flow.id),
         };
         Ok(JobOutcome::Sent(jobs.iter().zip(&drafted).map(sent).collect()))

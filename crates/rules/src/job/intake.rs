@@ -96,6 +96,7 @@ impl Transaction<'_> {
 
     fn take_job(&mut self, command: &ExternalJob) -> Step<()> {
         match command {
+            ExternalJob::Batch(id, batch) => self.take_batch(*id, batch),
             ExternalJob::CancelAll(name) => match self.cancel_all(name) {
                 Ok(_) | Err(Stop::Rejected(_)) => Ok(()),
                 Err(missed) => Err(missed),
@@ -173,7 +174,7 @@ impl Transaction<'_> {
     }
 
     /// Keeps the message of a job that no queue can take, so that its sender can find it in the `refused` view.
-    fn keep_unsendable(&mut self, name: &str, new: &NewJob) {
+    pub(super) fn keep_unsendable(&mut self, name: &str, new: &NewJob) {
         let nowhere = Arc::new(JobQueueRow { queue: QueueNumber::NONE, ..JobQueueRow::default() });
         let (job, payload) = self.draft(&nowhere, new);
         let reason =

@@ -109,3 +109,17 @@ pub const REPLAY_BYTES_MAX: usize = 2 << 20;
 pub const STEP_OVERHEAD_BYTES: u64 = 128;
 /// The most memory for the earlier steps that one command reads in order to store new ones.
 pub const STEPS_LOADED_BYTES_MAX: u64 = 64 << 20;
+/// The most tasks that one request declares for a queue.
+pub const TASKS_DECLARED_MAX: usize = 2_000;
+/// The most tasks that a queue keeps.
+pub const TASKS_KEPT_MAX: usize = 2 * TASKS_DECLARED_MAX;
+/// How long a worker without a watch counts as alive after a declaration. Workers renew theirs every 10 s.
+pub const DECLARER_ALIVE_FOR: Duration = Duration::from_secs(25);
+/// The default `retry_limit` of tasks.
+pub const TASK_RETRY_LIMIT: u32 = 3;
+/// The default `retry_delay` of tasks, which have backoff.
+pub const TASK_RETRY_DELAY: Span = Span::seconds(1);
+/// The default `retry_delay_max` of tasks.
+pub const TASK_RETRY_DELAY_MAX: Span = Span::seconds(3600);
+/// The default `heartbeat` of tasks.
+pub const TASK_HEARTBEAT: Span = Span::seconds(30);

@@ -16,7 +16,7 @@ use crate::job::limits::{EVENTS_MAX, HOLD_MAX, JOBS_MAX, NAME_BYTES_MAX, WARNING
 use crate::job::statistics::Sample;
 use crate::job::{
     EventTimes, IndexKey, JobCounts, JobId, JobIndex, JobKey, JobOutcome, JobQueueChange, JobQueueRow,
-    JobQueueView, JobWhy, Policy, Span, StartTime,
+    JobQueueView, JobWhy, Policy, SettingSet, Span, StartTime,
 };
 use crate::limits::LEASED_MAX;
 use crate::outcome::Rejection;
@@ -58,23 +58,38 @@ impl Core {
         stamp: &Stamp,
     ) -> Step<JobOutcome> {
         check_queue_name(name)?;
-        let blank = JobQueueRow {
-            queue: self.environment.next_queue,
-            policy,
-            fair: change.fair.unwrap_or_default(),
-            groups_counted_to: Sequence::LAST,
-            scoped_from: Some(Sequence(0)),
-            ..JobQueueRow::default()
-        };
-        let row = Arc::new(self.changed(name, &blank, change)?);
+        let blank = JobQueueRow { policy, fair: change.fair.unwrap_or_default(), ..self.blank_job_queue() };
+        let new = self.operated(name, &blank, change)?;
         if self.number_of(name).is_some() {
             return Err(Rejection::QueueAlreadyExists { name: name.into() }.into());
         }
         self.role_of_new(name)?;
+        let row = self.add_job_queue(name, new.row, new.concurrency_max, stamp);
+        self.job_queue_outcome(row, Status::default(), stamp)
+    }
+
+    pub(super) fn blank_job_queue(&self) -> JobQueueRow {
+        JobQueueRow {
+            queue: self.environment.next_queue,
+            groups_counted_to: Sequence::LAST,
+            scoped_from: Some(Sequence(0)),
+            chosen: Some(SettingSet::default()),
+            ..JobQueueRow::default()
+        }
+    }
+
+    pub(super) fn add_job_queue(
+        &mut self,
+        name: &str,
+        row: JobQueueRow,
+        concurrency_max: Option<u32>,
+        stamp: &Stamp,
+    ) -> Arc<JobQueueRow> {
+        let row = Arc::new(row);
         // Each job has its own retry limit and retention.
         let spec = QueueSpec {
             attempt_limit: None,
-            concurrency_max: change.concurrency_max.flatten(),
+            concurrency_max,
             leased_max: LEASED_MAX,
             order: Order::Sent,
             retention: None,
@@ -83,10 +98,10 @@ impl Core {
         self.add_queue(self.new_queue_row(Role::Queue, name, spec, "{}", stamp));
         self.batch.records.insert(RecordKey::JobQueue(row.queue));
         self.jobs.queues.insert(row.queue, Arc::clone(&row));
-        self.job_queue_outcome(row, Status::default(), stamp)
+        row
     }
 
-    fn changed(
+    pub(super) fn changed(
         &self,
         name: &str,
         row: &JobQueueRow,
@@ -111,17 +126,28 @@ impl Core {
         change: &JobQueueChange,
         stamp: &Stamp,
     ) -> Step<JobOutcome> {
-        let row = self.changed(name, self.job_queue(name)?, change)?;
+        let new = self.operated(name, self.job_queue(name)?, change)?;
+        let status = self.transact(stamp, |transaction| transaction.status(&new.row))?;
+        let row = self.revise_job_queue(new.row, new.concurrency_max, stamp);
+        self.job_queue_outcome(row, status, stamp)
+    }
+
+    /// Stores a queue's new settings.
+    pub(super) fn revise_job_queue(
+        &mut self,
+        row: JobQueueRow,
+        concurrency_max: Option<u32>,
+        stamp: &Stamp,
+    ) -> Arc<JobQueueRow> {
         let number = row.queue;
-        let status = self.transact(stamp, |transaction| transaction.status(&row))?;
         if let Some(queue) = self.queue_mut(number) {
-            queue.row.spec.concurrency_max = change.concurrency_max.unwrap_or(queue.row.spec.concurrency_max);
+            queue.row.spec.concurrency_max = concurrency_max;
             queue.row.generation += 1;
             queue.row.revision += 1;
             queue.row.updated_at = stamp.now;
         }
         self.touch_queue(number);
-        self.put_job_queue(row, status, stamp)
+        self.store_job_queue(row)
     }
 
     pub(super) fn hold_job_queue(
@@ -175,14 +201,22 @@ impl Core {
     }
 
     fn put_job_queue(&mut self, row: JobQueueRow, status: Status, stamp: &Stamp) -> Step<JobOutcome> {
+        let row = self.store_job_queue(row);
+        self.job_queue_outcome(row, status, stamp)
+    }
+
+    fn store_job_queue(&mut self, row: JobQueueRow) -> Arc<JobQueueRow> {
         let row = Arc::new(row);
+        if row.pass.is_some() {
+            self.tasks.add(Task::Backlog(row.queue));
+        }
         if row.has_rate_work() {
             self.tasks.add(Task::Rates(row.queue));
         }
         self.recheck_fetches(row.queue);
         self.batch.records.insert(RecordKey::JobQueue(row.queue));
         self.jobs.queues.insert(row.queue, Arc::clone(&row));
-        self.job_queue_outcome(row, status, stamp)
+        row
     }
 
     pub(crate) fn get_job_queue(&mut self, name: &str, stamp: &Stamp) -> Step<JobOutcome> {

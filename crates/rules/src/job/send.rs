@@ -24,6 +24,18 @@ use crate::stamp::nonce;
 use crate::state::Totals;
 use crate::time::Timestamp;
 
+impl Refusal {
+    /// Returns the output of a job that is cancelled for this conflict.
+    pub(super) fn output(self) -> String {
+        let (reason, existing) = (self.reason.word(), self.existing);
+        let message = match self.reason {
+            RefusalReason::Debounced => format!("debounced: job {existing} runs with its payload"),
+            _ => format!("refused because it conflicts with job {existing}"),
+        };
+        serde_json::json!({ "message": message, "reason": reason, "existing_id": existing }).to_string()
+    }
+}
+
 impl Job {
     /// Puts the job in the queued state that its start time and parents call for.
     pub(super) fn enqueue(&mut self, now: Timestamp) {
@@ -113,7 +125,13 @@ impl Transaction<'_> {
         let sent = self.each(jobs, |transaction, (queue, new)| {
             let (job, payload) = transaction.draft(queue, new);
             let refusal = transaction.admit_or_debounce(&job, &payload, new)?;
-            Ok(SentJob { queue: transaction.core.name_of(queue.queue), id: job.row.id, refusal, flow: None })
+            Ok(SentJob {
+                queue: transaction.core.name_of(queue.queue),
+                id: job.row.id,
+                refusal,
+                flow: None,
+                skipped: false,
+            })
         })?;
         self.check_quotas()?;
         Ok(JobOutcome::Sent(sent))
@@ -145,8 +163,13 @@ impl Transaction<'_> {
     /// Returns a job with its queue's settings that may start now.
     pub(super) fn blank(&self, queue: &Arc<JobQueueRow>, delivery: DeliveryRow) -> Job {
         let id = JobId::generate(self.stamp, delivery.entered);
-        let row =
-            JobRow { id, delivery: delivery.sequence, settings: queue.settings.clone(), ..JobRow::default() };
+        let row = JobRow {
+            id,
+            delivery: delivery.sequence,
+            settings: queue.settings.clone(),
+            detached: queue.is_detaching(),
+            ..JobRow::default()
+        };
         let mut job = Job { queue: Arc::clone(queue), row: Arc::new(row), delivery, failed_step: None };
         self.start(&mut job, self.now);
         job
@@ -163,12 +186,11 @@ impl Transaction<'_> {
     /// Builds a job without storing it.
     pub(super) fn draft(&mut self, queue: &Arc<JobQueueRow>, new: &NewJob) -> (Job, Payload) {
         let (mut job, now) = (self.fresh(queue), self.now);
-        job.delivery.priority = new.priority;
+        job.configure(new);
         let row = job.edit();
         row.id = new.id.unwrap_or(row.id);
         row.key = new.key.clone();
         row.group = new.group.clone();
-        row.settings = new.options.over(&queue.settings);
         row.trace_context =
             (!new.trace_context.is_empty()).then(|| serde_json::json!(new.trace_context).to_string().into());
         row.debounced = new.debounce_delay.is_some();
@@ -188,6 +210,8 @@ impl Transaction<'_> {
         job.delivery.priority = priority;
         job.delivery.chunks = chunks;
         job.delivery.size_bytes = size_bytes;
+        job.configure_as(source.row.task.clone(), source.has_own_priority());
+        self.start(&mut job, self.now);
         let row = job.edit();
         row.key = source.row.key.clone();
         row.group = source.row.group.clone();
@@ -219,6 +243,12 @@ impl Transaction<'_> {
             return Ok(Some(Refusal { reason: RefusalReason::DuplicateId, existing: job.row.id }));
         }
         let refusal = match self.replace_waiting(&job.queue, new)? {
+            None if job.keeps_debounce_order() => {
+                self.supersede_earlier(job)?;
+                let mut job = job.clone();
+                job.edit().behind = self.is_behind(&job)?;
+                self.admit(&job, payload)?
+            }
             None => self.admit(job, payload)?,
             replaced => replaced,
         };
@@ -233,13 +263,7 @@ impl Transaction<'_> {
 
     /// Cancels a rejected job whose sender cannot receive an error, with the reason as its output.
     pub(super) fn mark_refused(&mut self, job: &mut Job, refusal: Refusal) {
-        let (reason, existing) = (refusal.reason.word(), refusal.existing);
-        let message = match refusal.reason {
-            RefusalReason::Debounced => format!("debounced: job {existing} runs with its payload"),
-            _ => format!("refused because it conflicts with job {existing}"),
-        };
-        let output = serde_json::json!({ "message": message, "reason": reason, "existing_id": existing });
-        self.set_output(job, Some(&output.to_string()));
+        self.set_output(job, Some(&refusal.output()));
         self.finish_as(job, DeliveryState::Cancelled, Some(DeadReason::Refused));
     }
 }

@@ -217,6 +217,10 @@ impl Transaction<'_> {
         if may_retry && job.row.stopping {
             return self.end(job, End::Cancelled(None));
         }
+        if may_retry && let Some(newer) = self.superseding(job)? {
+            self.record_attempt(job, error)?;
+            return self.supersede(&job.with_failure(error), newer).map(|()| true);
+        }
         if may_retry && self.save(Some(job), Some(&self.retried(&job.with_failure(error))))?.is_none() {
             return self.record_failure(job, error).map(|()| true);
         }
@@ -257,6 +261,9 @@ impl Transaction<'_> {
         if job.row.stopping {
             return self.end(job, End::Cancelled(None)).map(drop);
         }
+        if let Some(newer) = self.superseding(job)? {
+            return self.supersede(job, newer);
+        }
         let mut next = job.clone();
         next.delivery.delivery_count = job.retry_count();
         // The attempt does not count, so neither does the time that it took.
@@ -276,6 +283,11 @@ impl Transaction<'_> {
         if self.save(Some(job), Some(&next))?.is_none() {
             return Ok(());
         }
+        self.supersede(job, existing)
+    }
+
+    /// Cancels a job whose work a newer one does.
+    pub(super) fn supersede(&mut self, job: &Job, existing: JobId) -> Step<()> {
         let message = format!("superseded by job {existing}, which has the same key");
         let reason =
             serde_json::json!({ "message": message, "reason": "superseded", "existing_id": existing });
@@ -284,10 +296,15 @@ impl Transaction<'_> {
 
     /// Resumes a cancelled job or retries a failed one.
     fn requeue(&mut self, job: &Job) -> Step<()> {
+        if let Some(refusal) = self.debounce_conflict(job)? {
+            return Err(Stop::Rejected(Rejection::JobConflict(job.row.id, refusal)));
+        }
         let (mut next, has_failed) = (job.clone(), job.state() == JobState::Failed);
         let row = next.edit();
+        row.behind = self.is_behind(job)?;
         row.retrying = has_failed;
         row.stopping = false;
+        row.detached = job.queue.is_detaching();
         row.successor = None;
         row.add_retries(has_failed.into());
         self.start(&mut next, job.row.start_at.max(self.now));

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use crate::command::WaiterId;
 use crate::id::{QueueNumber, Sequence};
+use crate::job::declaration::Declarers;
 use crate::job::search::Searching;
 use crate::job::settle::wait::Waiters;
 use crate::job::statistics::state::Statistics;
@@ -33,6 +34,7 @@ pub(crate) struct Jobs {
     /// The times at which a queue's waiting fetches and watches are rechecked.
     pub(crate) deadlines: BTreeSet<(Timestamp, QueueNumber, WaiterId)>,
     pub(crate) roster: Roster,
+    pub(crate) declarers: Declarers,
     pub(crate) holders: Holders,
     pub(crate) cancellations: Cancellations,
     pub(crate) places: Places,
@@ -154,8 +156,9 @@ impl Jobs {
 
     /// Returns when a closed environment has to be opened for its jobs.
     pub(crate) fn next_due_when_closed(&self, tasks: &Tasks) -> Option<Timestamp> {
-        let unfinished =
-            tasks.any(|task| matches!(task, Task::Cancel(_) | Task::Due(_) | Task::Expire | Task::Sweep));
+        let unfinished = tasks.any(|task| {
+            matches!(task, Task::Backlog(_) | Task::Cancel(_) | Task::Due(_) | Task::Expire | Task::Sweep)
+        });
         if unfinished { Some(Timestamp::ZERO) } else { self.next_occurrence() }
     }
 }
@@ -224,6 +227,7 @@ impl Core {
                 own.take_while(|(_, row)| *row.queue == *name).map(|(id, _)| id.clone()).collect();
             own.into_iter().for_each(|id| self.write_schedule(id, None));
             self.jobs.held_back.remove(&queue);
+            self.jobs.declarers.forget(queue);
             self.jobs.group_limits.remove(&queue);
             self.jobs.roster.pollers.remove(&queue);
             self.abort_holders_in(queue);

@@ -86,6 +86,8 @@ pub(super) enum Payload {
 pub(crate) enum Tally {
     /// Another client ended this lease of a worker.
     Aborted(Worker, Arc<JobRow>, LeaseGeneration, AbortReason),
+    /// This batch, which had skipped jobs, was deleted.
+    BatchDeleted(JobId),
     /// A start counts towards a rate limit until this time.
     CountedUntil(Timestamp),
     /// A dead letter arrived.

@@ -35,6 +35,12 @@ impl Core {
                     {
                         self.tasks.add(Task::Cancel(row.queue));
                     }
+                    if row.pass.is_some() {
+                        self.tasks.add(Task::Backlog(row.queue));
+                    }
+                    if !row.deleted_batches.is_empty() {
+                        self.tasks.add(Task::Skipped(row.queue));
+                    }
                     if row.has_uncounted_jobs() {
                         self.tasks.add(Task::CountGroups(row.queue));
                     }

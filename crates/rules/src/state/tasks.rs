@@ -14,6 +14,8 @@ use crate::time::Timestamp;
 /// A unit of work. Each is queued at most once.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub(crate) enum Task {
+    /// A queue's stored jobs, after its declaration has changed.
+    Backlog(QueueNumber),
     /// A client's command.
     Call(WaiterId),
     /// A queue's stored requests to cancel its queued jobs, or the members of batches.
@@ -36,6 +38,8 @@ pub(crate) enum Task {
     Schedules,
     /// A queue's waiting fetches.
     Serve(QueueNumber),
+    /// A queue's entries for the jobs that deleted batches have skipped.
+    Skipped(QueueNumber),
     /// The places that the handlers of aborted jobs keep.
     Stopping,
     /// The entries of deleted queues.

@@ -71,6 +71,9 @@ impl Core {
     /// Routes a message that has just been written.
     pub(crate) fn route(&mut self, sequence: Sequence, content: &Arc<MessageContent>) {
         let Some(row) = self.rows.live(sequence) else { return };
+        if let Some(task) = self.task_of_message(content, &[row.queue]) {
+            return self.keep_task_of_message(row.queue, row.entered, Some(&task));
+        }
         let queues = self.subscribed_queues(row.queue, content);
         if queues.is_empty() {
             return;
@@ -82,6 +85,7 @@ impl Core {
             size_bytes: row.size_bytes,
             visible_at: row.due_at,
             nonce_seed: row.nonce,
+            task: self.task_of_message(content, &queues),
             queues,
         };
         let fits = fan_out.queues.len() <= self.copies_allowed(fan_out.size_bytes);
@@ -166,6 +170,7 @@ impl Core {
                 Some(content) => self.batch.messages.push((sequence, Arc::clone(content), row.chunks)),
                 None => self.batch.copies.push(MessageCopy { from: fan_out.message, to: sequence }),
             }
+            self.keep_task_of_message(*number, row.entered, fan_out.task.as_deref());
             self.write_row(row);
         }
     }

@@ -50,6 +50,9 @@ fn job_command_bytes(command: &JobCommand) -> usize {
             })
             .sum(),
         JobCommand::CreateBatch(new, add) => job(&new.job) + members(add),
+        JobCommand::Declare(declare) => {
+            declare.queues.iter().map(|queue| (1 + queue.tasks.len()) * JOB_BYTES).sum()
+        }
         JobCommand::Flow(jobs) => jobs.iter().map(|flow| job(&flow.job)).sum(),
         JobCommand::Publish(_, new) => job(new),
         JobCommand::Send(_, jobs) | JobCommand::SendAfter(_, jobs, _) => jobs.iter().map(job).sum(),

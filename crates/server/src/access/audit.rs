@@ -12,6 +12,13 @@ use crate::operation::{Mount, Operation};
 /// The log target of audit lines, which are written at level `info`.
 pub const AUDIT_TARGET: &str = "millpond_audit";
 
+/// Logs that a declaration has created or changed a queue. Its request is not audited, because workers keep repeating it.
+pub(crate) fn audit_declaration(caller: &Caller, target: &Target<'_>, queue: &str) {
+    if caller.kind != Kind::Anonymous {
+        tracing::info!(target: AUDIT_TARGET, caller = caller.id, environment = target.environment.text, queue, "declared a job queue");
+    }
+}
+
 /// Writes its line when dropped, so that a client cannot escape the log by disconnecting.
 pub(crate) struct Audit<'a> {
     caller: &'a Caller,

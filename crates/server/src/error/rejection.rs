@@ -9,7 +9,7 @@ use millpond_api::{ErrorCode, time};
 use millpond_rules::Rejection;
 use millpond_rules::app::limits::DAILY_OPERATIONS;
 use millpond_rules::id::MessageId;
-use millpond_rules::job::{JobBatchState, JobId, Refusal};
+use millpond_rules::job::{JobBatchState, JobId, Refusal, RefusalReason};
 use millpond_rules::queue::DeadLetterProblem;
 use millpond_rules::time::Timestamp;
 use millpond_rules::topic::TriggersOf;
@@ -274,7 +274,13 @@ fn batch_closed(id: JobId, state: JobBatchState) -> String {
 }
 
 fn job_conflict(id: JobId, refusal: Refusal) -> ApiError {
-    let detail = format!("job {id} conflicts with job {} ({})", refusal.existing, refusal.reason.word());
+    let existing = refusal.existing;
+    let detail = match refusal.reason {
+        RefusalReason::Debounced => {
+            format!("job {id} cannot run again, because job {existing} has a newer payload of its key")
+        }
+        reason => format!("job {id} conflicts with job {existing} ({})", reason.word()),
+    };
     ApiError::new(ErrorCode::JobConflict, detail)
 }
 

@@ -1,6 +1,7 @@
 //! The job API, on a clock that the tests move.
 
 mod bad_input;
+mod batch_offers;
 mod batches;
 mod by_filter;
 mod cancellations;
@@ -9,6 +10,8 @@ mod combined;
 mod complete_and_fetch;
 mod dead_letters;
 mod debounce;
+mod declarations;
+mod declared_jobs;
 mod dedup;
 mod delays;
 mod demand;

@@ -31,6 +31,7 @@ begin
         end if;
         made := jsonb_strip_nulls(jsonb_build_object(
             'priority', option_integer(job, 'priority', -2147483648, 2147483647),
+            'has_zero_priority', case when job ->> 'priority' = '0' then true end,
             'start', case when job ?| array['delay', 'start_at'] then job_start(job) end,
             'key', job_text(job -> 'singleton_key', 'option singleton_key', 1024),
             'throttle', throttle,

@@ -14,5 +14,5 @@ language sql immutable as $$
                  'pg_boss_edit(text, jsonb, jsonb)', 'pg_boss_insert(text, jsonb)', 'pg_boss_refuse(text, text)', 'pg_boss_seconds(text)',
                  'pg_boss_sent(text, jsonb, jsonb, bigint)', 'pg_boss_trigger()',
                  'costly_null()', 'create_pg_boss_extra_views(name, text)', 'pg_boss_scans()', 'pg_boss_sends(text)',
-                 'pg_boss_unschedule(text, text, text)']
+                 'pg_boss_unschedule(text, text, text)', 'create_job_batch(jsonb, jsonb)', 'add_to_job_batch(uuid, jsonb, jsonb)']
 $$;

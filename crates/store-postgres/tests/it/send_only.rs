@@ -8,13 +8,14 @@ use crate::failures::{DATABASE, sql, wait_for};
 use crate::sql::{taken, with_job_queue};
 
 const OTHER: &str = "orgs/a/projects/b/envs/c";
-const SENDS: [&str; 7] = [
+const SENDS: [&str; 8] = [
     "send('plain', '1')",
     "send_bytes('plain', 'x')",
     "send_batch('plain', array['1']::jsonb[])",
     "send_job('q', '1')",
     "send_jobs('q', '[{}]')",
     r#"send_flow('[{"ref": "a", "queue": "q"}]')"#,
+    r#"create_job_batch('{"final_job": {"queue": "q"}}')"#,
     "publish_job('paid', '{}')",
 ];
 
@@ -34,6 +35,7 @@ fn a_sender_can_only_send_and_only_to_its_environment() {
     }
     assert_eq!(taken(&mut owner, 100).len(), SENDS.len());
     select("job_queue_uid('q')").expect("the SDKs call it");
+    assert_refused("add_to_job_batch(gen_random_uuid(), '[]')", "there is no batch");
     for from in ["jobs", "messages", "intake", "cancel_all_jobs('q')", "grant_send('app')"] {
         assert_refused(from, "permission denied");
     }

@@ -65,7 +65,7 @@ pub fn record_to_text(record: &Record) -> String {
         Record::Job(JobEntry { key, value }) => {
             StoredRecord::Job(Cow::Borrowed(&key.0), StoredValue::of(value))
         }
-        Record::JobQueue(row) => StoredRecord::JobQueue(Cow::Borrowed(row)),
+        Record::JobQueue(row) => StoredRecord::JobQueue(Box::new(Cow::Borrowed(row))),
         Record::SampleRetention(span) => StoredRecord::SampleRetention(*span),
         Record::Schedule(row) => StoredRecord::Schedule(Box::new(ScheduleRow::clone(row))),
         Record::Subscription(row) => StoredRecord::Subscription(Arc::clone(row)),
@@ -121,7 +121,7 @@ enum StoredRecord<'a> {
     FanOut(#[serde(with = "StoredFanOut")] FanOutRow),
     Fetch(Cow<'a, FetchRow>),
     Job(Cow<'a, str>, StoredValue<'a>),
-    JobQueue(Cow<'a, JobQueueRow>),
+    JobQueue(Box<Cow<'a, JobQueueRow>>),
     SampleRetention(Span),
     Schedule(Box<ScheduleRow>),
     Subscription(#[serde(with = "StoredSubscription")] Arc<SubscriptionRow>),
@@ -191,6 +191,8 @@ struct StoredFanOut {
     nonce_seed: u64,
     #[serde(with = "As::<Vec<StoredQueueNumber>>")]
     queues: Vec<QueueNumber>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    task: Option<Box<str>>,
 }
 
 #[derive(Serialize, Deserialize)]

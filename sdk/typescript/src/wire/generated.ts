@@ -168,6 +168,17 @@ export interface components {
             }[];
             output?: unknown;
         };
+        JobDeclaration: {
+            options: {
+                [key: string]: unknown;
+            };
+            overrides: string[];
+            tasks: {
+                [key: string]: {
+                    [key: string]: unknown;
+                };
+            };
+        };
         JobFailInput: {
             delay?: string | null;
             jobs: {
@@ -294,6 +305,7 @@ export interface components {
         JobQueue: {
             create_time: string;
             database_id?: string;
+            declaration?: components["schemas"]["JobDeclaration"];
             events: string[];
             id: string;
             name: string;
@@ -409,6 +421,7 @@ export interface components {
                 per: string;
             } | null;
             rerun_lost?: boolean | null;
+            reset?: ("retry_limit" | "retry_delay" | "retry_backoff" | "retry_delay_max" | "expire_in" | "retention" | "delete_after" | "heartbeat" | "dead_letter" | "retry_factor_permille" | "on_complete" | "rerun_lost" | "policy" | "fair" | "tier_weights" | "concurrency_max" | "rate_limit" | "group_rate_limit" | "warning_size")[] | null;
             retention?: string | null;
             retry_backoff?: boolean | null;
             retry_delay?: string | null;
@@ -700,6 +713,7 @@ export interface components {
             deleted: number;
             failed: number;
             pending: number;
+            skipped?: number;
             total: number;
         };
         Missed: "skip" | "once";
@@ -765,6 +779,7 @@ export interface components {
             id: string;
             queue: string;
             reason?: components["schemas"]["RefusalReason"];
+            skipped?: boolean;
         };
         SkipReason: "missed" | "duplicate_key" | "policy" | "throttled";
         StepKind: "run" | "sleep" | "wait" | "signal";
@@ -822,6 +837,7 @@ export type FetchedJob = components['schemas']['FetchedJob'];
 export type Job = components['schemas']['Job'];
 export type JobCommitInput = components['schemas']['JobCommitInput'];
 export type JobCompleteInput = components['schemas']['JobCompleteInput'];
+export type JobDeclaration = components['schemas']['JobDeclaration'];
 export type JobFailInput = components['schemas']['JobFailInput'];
 export type JobFetchInput = components['schemas']['JobFetchInput'];
 export type JobFindInput = components['schemas']['JobFindInput'];

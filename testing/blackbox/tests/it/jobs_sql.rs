@@ -2,6 +2,7 @@
 
 mod access;
 mod bad_input;
+mod batches;
 mod consistency;
 mod options;
 mod sending;

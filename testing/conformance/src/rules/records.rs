@@ -32,6 +32,7 @@ pub(super) fn records_are_put_replaced_and_removed(place: &mut dyn Place) {
         visible_at: at(5),
         nonce_seed: u64::MAX,
         queues: vec![QueueNumber(9), QueueNumber(9), QueueNumber(1)],
+        task: Some("mail".into()),
     });
     let mut owner = Owner::open(&*place.factory());
     owner.commit(|changes| {

@@ -64,7 +64,7 @@ impl Workload {
         format!("{prefix} {}{}\"", self.drawn, " ".repeat(self.random.size(0, 20))).into()
     }
 
-    fn fresh_id(&mut self) -> JobId {
+    pub(super) fn fresh_id(&mut self) -> JobId {
         self.drawn += 1;
         JobId(u128::from(self.random.bits()) << 64 | self.drawn)
     }

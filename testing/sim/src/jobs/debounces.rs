@@ -1,6 +1,8 @@
 //! Draws debounced sends, and checks that the last one's payload reaches a job that has never started. That job then
 //! runs as any other must.
 
+pub(super) mod order;
+
 use std::collections::BTreeSet;
 
 use millpond_rules::id::LeaseGeneration;
@@ -70,7 +72,9 @@ impl<'a> Causes<'a> {
 
 impl Job {
     fn is_replaceable(&self) -> bool {
-        self.delivery.lease_generation == LeaseGeneration::default() && self.row.debounced
+        self.delivery.lease_generation == LeaseGeneration::default()
+            && self.row.debounced
+            && self.row.root.is_none()
     }
 
     fn has_payload_of(&self, send: &NewJob) -> bool {

@@ -29,13 +29,17 @@ pub(super) fn lane(job: &Job) -> Option<String> {
     let key = match job.policy {
         Policy::KeyStrictFifo => return Some(format!("lane/{}\u{1}", job.key())),
         Policy::Singleton | Policy::Stately => job.key(),
-        _ if job.is_fair || job.row.has_binding_failure() => "",
+        _ if job.is_fair || job.row.has_binding_failure() || job.row.behind => "",
         _ => group.map(|_| "")?,
     };
     let (id, tier) = group.map_or(("", ""), |group| (&group.id, group.tier.as_deref().unwrap_or_default()));
     let failed = if job.row.has_binding_failure() { "/failed" } else { "" };
     let resumed = if job.row.resumption == Some(Resumption::Apart) { "/resumed" } else { "" };
-    Some(format!("lane/{key}\u{1}{id}\u{1}{tier}\u{1}{}{failed}{resumed}\u{1}", job.delivery.priority))
+    let behind = if job.row.behind { "/behind" } else { "" };
+    Some(format!(
+        "lane/{key}\u{1}{id}\u{1}{tier}\u{1}{}{failed}{resumed}{behind}\u{1}",
+        job.delivery.priority
+    ))
 }
 
 pub(super) fn is_parked(job: &Job, stored: &Stored) -> bool {
@@ -111,6 +115,10 @@ impl Expected {
             let own = own.replace('%', "%25;").replace('\u{1}', "%1;");
             self.index(ordered(job, format_args!("dedup/{own}\u{1}{:016x}/", until.as_millis())), job)?;
         }
+        if job.row.debounced && state != JobState::Cancelled {
+            let kind = if state <= JobState::Active { "debounce" } else { "debounced" };
+            self.index(ordered(job, format_args!("{kind}/{}\u{1}", job.key())), job)?;
+        }
         if job.row.report_bytes > 0 {
             let report = stored.entries.get(&*ordered(job, "report/"));
             demand!(matches!(report, Some(JobValue::Report(_))), "{job:?} has the report {report:?}");
@@ -135,7 +143,7 @@ impl Expected {
                 self.index(ordered(job, "stuck/"), job)?;
             }
         } else if job.is_ready() {
-            is_listed = self.add_ready(job, stored)?;
+            is_listed = !job.row.detached && self.add_ready(job, stored)?;
         } else if state.is_queued() {
             is_listed = true;
         } else if job.row.redriven_as().is_some() {
@@ -206,11 +214,11 @@ pub(super) fn check(stored: &Stored) -> Verdict {
             let is_owed = stored.dump.records.contains(&Record::DeletedQueue(queue));
             demand!(is_owed, "{key:?} belongs to a deleted queue and will never be removed");
         } else if let JobValue::Edge(other, id) = value {
-            if kind != "batch" {
+            if kind != "batch" && kind != "merged" {
                 check_edge(stored, &ids, key, queue, (*other, *id))?;
             }
         } else if !matches!(value, JobValue::Sample(_))
-            && !["journal", "source_journal", "step_index", "unscheduled"].contains(&kind)
+            && !["journal", "skipped", "source_journal", "step_index", "task", "unscheduled"].contains(&kind)
             && !rates::KINDS.contains(&kind)
         {
             let value = if kind == "active" { &JobValue::Group(group_counts(value)) } else { value };

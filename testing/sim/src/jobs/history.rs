@@ -63,6 +63,7 @@ impl Commit<'_> {
             self.check_outcomes(schedule)?;
         }
         self.check_batches(coverage)?;
+        self.check_debounce_order(coverage)?;
         self.check_succession(coverage)?;
         self.check_parent_failures(coverage)?;
         self.check_waiting_children(coverage)?;
@@ -100,8 +101,7 @@ impl Commit<'_> {
     fn is_superseded(&self, job: &Job) -> bool {
         let output =
             self.after.entries.get(&*format!("{:08x}/output/{:012x}", job.delivery.queue.0, job.order().0));
-        job.policy == Policy::Stately
-            && job.delivery.delivery_count > 0
+        (job.policy == Policy::Stately && job.delivery.delivery_count > 0 || self.has_newer_debounce(job))
             && matches!(output, Some(JobValue::Text(text)) if text.contains("\"superseded\""))
     }
 
@@ -111,6 +111,7 @@ impl Commit<'_> {
         demand!(fetches().next().is_some(), "a job was leased without a fetch: {job:?}");
         let waited = |other: &&Job| {
             other.is_ready()
+                && !other.row.behind
                 && other.delivery.expires_at > self.after.now()
                 && self.before.jobs.get(&other.order()) == Some(other)
                 && !self.cancels_batch_of(other)

@@ -17,6 +17,7 @@ use super::batches::REPEATED;
 use super::cancellations::Doomed;
 use super::commands::{SENT, is_reused};
 use super::debounces::Payloads;
+use super::debounces::order::Merges;
 use super::history::{COMPLETIONS, Commit};
 use super::rates::Starts;
 use super::requests::Call;
@@ -55,6 +56,7 @@ pub(super) struct Ledger {
     starts: Starts,
     rounds: Rounds,
     debounced: Payloads,
+    merges: Merges,
     pub(super) doomed: Doomed,
 }
 
@@ -116,6 +118,7 @@ impl Ledger {
         self.starts.committed(commit, coverage)?;
         self.rounds.committed(commit, coverage)?;
         self.debounced.committed(commit, coverage)?;
+        self.merges.committed(commit, coverage)?;
         self.doomed.committed(commit, coverage)?;
         self.check_occurrences(after)?;
         commit.check_edits(|job| self.is_held(job, commit), coverage)?;

@@ -170,10 +170,19 @@ impl<'a> Causes<'a> {
         self.commands().any(|own| matches!(own, JobCommand::Redrive(_, own) if own.ids.contains(&job.row.id)))
     }
 
+    /// Returns whether a job's ID is offered to a batch, which frees it if its own batch was cancelled.
+    fn offers(&self, job: &Job) -> bool {
+        self.commands().any(|own| {
+            matches!(own, JobCommand::AddToBatch(_, add) | JobCommand::CreateBatch(_, add)
+                if add.jobs.iter().any(|new| new.job.id == Some(job.row.id) && *new.queue == *job.queue))
+        })
+    }
+
     /// Returns whether a command may have deleted this job.
     pub(super) fn deletes(&self, job: &Job) -> bool {
         self.redrives(job)
             || self.edit_deletes(job)
+            || job.member_of().is_some() && self.offers(job)
             || self.settlements(job).any(|(action, _)| action == JobAction::Delete)
             || self.commands().any(|own| matches!(own, JobCommand::Purge(queue, _) if **queue == *job.queue))
     }

@@ -140,7 +140,8 @@ impl Stored {
             };
             let content = contents.get(&delivery.sequence).filter(|_| row.delivery == delivery.sequence);
             let content = Arc::clone(content.ok_or_else(|| Breach(format!("{row:?} has lost its message")))?);
-            let (queue, policy, is_fair, row) = (Arc::clone(name), queue.policy, queue.fair, Arc::clone(row));
+            let policy = if row.detached { Policy::Standard } else { queue.policy };
+            let (queue, is_fair, row) = (Arc::clone(name), queue.fair, Arc::clone(row));
             let job = Job { queue, policy, is_fair, row, delivery: delivery.clone(), content };
             demand!(
                 self.jobs.insert(delivery.entered, job).is_none(),
@@ -215,7 +216,7 @@ impl Stored {
         let is_behind = |job: &Job, other: &Job| {
             job.policy == Policy::KeyStrictFifo && other.is_ready() && other.order() < job.order()
         };
-        let mut ready = own().filter(|job| job.is_ready() && !self.is_limited(job, now));
+        let mut ready = own().filter(|job| job.is_ready() && !job.row.behind && !self.is_limited(job, now));
         ready.find(|job| !self.sharing_key(job).any(|other| other.holds_key() || is_behind(job, other)))
     }
 }

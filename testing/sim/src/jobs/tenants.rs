@@ -20,7 +20,7 @@ impl Workload {
         let queue = fair.map_or_else(|| self.queue(), |(name, _)| (**name).into());
         match self.random.below(40) {
             0..4 => JobCommand::Send(queue, (0..4).map(|_| self.backlog_job()).collect()),
-            4..11 => JobCommand::Send(queue, self.debounced_jobs(now)),
+            4..11 => self.debounced_send(queue, stored, now),
             11..17 => self.snooze().unwrap_or_else(|| JobCommand::Fetch(queue, self.fetch())),
             17..24 => {
                 let ids = self.pick_ids(stored, &queue, |job| job.lease().is_some());

@@ -81,7 +81,10 @@ impl Commit<'_> {
     }
 
     fn stays_ready(&self, job: &Job) -> bool {
-        job.is_ready() && self.before.jobs.get(&job.order()) == Some(job) && !self.requeues(job)
+        job.is_ready()
+            && !job.row.behind
+            && self.before.jobs.get(&job.order()) == Some(job)
+            && !self.requeues(job)
     }
 
     /// Returns whether every fetch in this commit could have started a job of this one's lane.

@@ -15,6 +15,7 @@ use millpond_rules::{Command, JobCommand};
 
 use super::blocked_flows::{overview, waiting_children};
 use super::commands::{EVENTS, FIRST_FRESH_ID, GROUPS, SCHEDULES, TIER};
+use super::debounces::order::Repeats;
 use super::stored::{Job, Stored};
 use crate::auditor::{Verdict, demand};
 use crate::random::Random;
@@ -41,6 +42,7 @@ pub(super) struct Workload {
     pub(super) held: Vec<Held>,
     /// Whether the run has fair queues and debounced sends.
     pub(super) has_tenants: bool,
+    pub(super) repeats: Repeats,
     has_batches: bool,
     /// The last jobs that a member added, and their batch.
     pub(super) last_addition: Option<(JobId, Box<AddMembers>)>,
@@ -75,6 +77,7 @@ impl Workload {
             held: Vec::new(),
             has_tenants,
             has_batches,
+            repeats: Repeats::default(),
             last_addition: None,
         }
     }

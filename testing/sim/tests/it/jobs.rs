@@ -4,9 +4,9 @@ use millpond_sim::run_jobs;
 
 use crate::driven::{assert_replays, assert_seeds_pass};
 
-const SEEDS_BY_DEFAULT: u64 = 12;
+const SEEDS_BY_DEFAULT: u64 = 16;
 
-pub(crate) const EVENTS: [&str; 46] = [
+pub(crate) const EVENTS: [&str; 48] = [
     "SQL debounces",
     "SQL edits applied",
     "SQL edits skipped",
@@ -21,6 +21,7 @@ pub(crate) const EVENTS: [&str; 46] = [
     "crashes",
     "dead letters",
     "debounced sends",
+    "debounces behind another",
     "deleted members",
     "duplicate keys",
     "ended snoozes",
@@ -39,6 +40,7 @@ pub(crate) const EVENTS: [&str; 46] = [
     "redriven jobs",
     "refused jobs",
     "released children",
+    "repeated debounces",
     "released final jobs",
     "restarts with uncounted groups",
     "restores",

@@ -20,6 +20,7 @@ mod seeds;
 mod server;
 mod slow_reads;
 mod steps;
+mod tasks;
 mod transactions;
 mod warm;
 mod workers;

@@ -2,7 +2,8 @@
 
 use millpond_rules::planted::PlantedFault;
 use millpond_sim::{
-    Trace, run, run_apps, run_fan_out, run_jobs, run_pools, run_steps, run_transactions, run_workers,
+    Trace, run, run_apps, run_fan_out, run_jobs, run_pools, run_steps, run_tasks, run_transactions,
+    run_workers,
 };
 
 /// The number of seeds within which a fault must be detected.
@@ -40,6 +41,8 @@ fn first_seed_that_fails(fault: PlantedFault) -> Option<(u64, String)> {
             run_workers(seed, Trace::default()).err()
         } else if PlantedFault::STEPS.contains(&fault) {
             run_steps(seed, Trace::default()).err()
+        } else if PlantedFault::TASKS.contains(&fault) {
+            run_tasks(seed, Trace::default()).err()
         } else if in_transactions {
             run_transactions(seed, Trace::default()).err()
         } else {
@@ -68,6 +71,11 @@ fn every_planted_fault_of_apps_is_found() {
 #[test]
 fn every_planted_fault_of_pools_is_found() {
     assert_found(&PlantedFault::POOLS);
+}
+
+#[test]
+fn every_planted_fault_of_tasks_is_found() {
+    assert_found(&PlantedFault::TASKS);
 }
 
 #[test]

@@ -51,7 +51,7 @@ pub struct JobBatchStatus {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct MemberCounts {
-    /// The sum of the other counts.
+    /// The sum of the other counts, except `skipped`.
     pub total: u64,
     /// The queued and active jobs.
     pub pending: u64,
@@ -63,6 +63,13 @@ pub struct MemberCounts {
     pub cancelled: u64,
     /// The jobs that were deleted or expired while they were pending.
     pub deleted: u64,
+    /// The jobs that were offered to a batch, but that an ID, a key or a policy refused.
+    #[serde(default, skip_serializing_if = "is_zero")]
+    pub skipped: u64,
+}
+
+fn is_zero(count: &u64) -> bool {
+    *count == 0
 }
 
 /// The final job of a batch.

@@ -153,7 +153,7 @@ impl Upload {
         let Added { batch, results } = attempted.finish()?;
         (self.batch.id, self.new) = (batch.id, None);
         for (job, sent) in jobs.iter().zip(results) {
-            let may_exist = is_repeated || job.has_derived_id;
+            let may_exist = !sent.skipped && (is_repeated || job.has_derived_id);
             match sent.refusal.filter(|refusal| !may_exist || refusal.existing_id != sent.id) {
                 None => self.added.added_count += 1,
                 Some(refusal) => {

@@ -3,13 +3,15 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use serde::Deserialize;
 use sha2::{Digest, Sha256};
 
+use super::offer::Offered;
 use super::{BatchPlace, JobBatchRow, JobBatchState, Verdict};
 use crate::apply::Step;
 use crate::job::limits::{BATCH_QUEUES_MAX, JOBS_MAX, NAME_BYTES_MAX};
 use crate::job::request::check::check_text;
-use crate::job::transaction::Transaction;
+use crate::job::transaction::{Job, Payload, Transaction};
 use crate::job::{
     JobId, JobOutcome, JobQueueRow, JobTarget, NewJob, OnParentFailure, Refusal, RefusalReason, SentJob,
 };
@@ -17,7 +19,7 @@ use crate::outcome::Rejection;
 use crate::queue::create::check_range;
 
 /// Arguments of [`crate::JobCommand::CreateBatch`].
-#[derive(Clone, PartialEq, Eq, Debug, Default)]
+#[derive(Clone, PartialEq, Eq, Debug, Default, Deserialize)]
 pub struct NewBatch {
     /// Its name; at most 255 bytes.
     pub name: Option<Box<str>>,
@@ -41,7 +43,7 @@ pub struct AddMembers {
 }
 
 /// A job to add to a batch. If a member adds it or it has `repeat`, its default ID is derived from its content.
-#[derive(Clone, PartialEq, Eq, Debug, Default)]
+#[derive(Clone, PartialEq, Eq, Debug, Default, Deserialize)]
 pub struct NewMember {
     /// Its queue.
     pub queue: Box<str>,
@@ -49,6 +51,8 @@ pub struct NewMember {
     pub job: NewJob,
     /// Distinguishes equal jobs. Default: the number of them that precede it in the request.
     pub repeat: Option<u64>,
+    /// Replaces the digest of its content, for a client that changes the content with each send.
+    pub digest: Option<[u8; 32]>,
 }
 
 impl NewMember {
@@ -69,15 +73,16 @@ impl NewMember {
 fn derived_ids(batch: JobId, adder: Option<JobId>, jobs: &[NewMember]) -> Vec<Option<JobId>> {
     let mut repeats = BTreeMap::new();
     let mut derive = |member: &NewMember| {
-        let digest = member.digest();
+        let digest = member.digest.unwrap_or_else(|| member.digest());
         let earlier = *repeats.entry(digest).and_modify(|count| *count += 1).or_insert(0);
         let numbers = [batch.0, adder.unwrap_or_default().0, member.repeat.unwrap_or(earlier).into()];
         let hash =
             Sha256::new_with_prefix(digest).chain_update(numbers.map(u128::to_be_bytes).as_flattened());
         batch.with_random_bits(hash.finalize().iter().fold(0, |bits, byte| bits << 8 | u128::from(*byte)))
     };
-    let needs_id =
-        |member: &NewMember| member.job.id.is_none() && (adder.is_some() || member.repeat.is_some());
+    let needs_id = |member: &NewMember| {
+        member.job.id.is_none() && (adder.is_some() || member.repeat.is_some() || member.digest.is_some())
+    };
     jobs.iter().map(|member| needs_id(member).then(|| derive(member))).collect()
 }
 
@@ -100,6 +105,20 @@ impl<'a> Transaction<'a> {
             return self.add_to_batch(id, add);
         }
         let id = JobId::generate(self.stamp, self.allocate_sequence());
+        let (job, payload) = self.draft_batch(id, queue, new);
+        if let Some(refusal) = self.admit_or_debounce(&job, &payload, &new.job)? {
+            return Err(Rejection::JobConflict(job.row.id, refusal).into());
+        }
+        self.add_to_batch(id, add)
+    }
+
+    /// Begins a batch, and returns its final job for the caller to store.
+    pub(super) fn draft_batch(
+        &mut self,
+        id: JobId,
+        queue: &Arc<JobQueueRow>,
+        new: &NewBatch,
+    ) -> (Job, Payload) {
         let row = JobBatchRow {
             id,
             name: new.name.clone(),
@@ -111,10 +130,7 @@ impl<'a> Transaction<'a> {
         job.edit().batch = Some(Box::new(BatchPlace::Final(id)));
         Verdict::Waiting.apply_to(job.edit());
         job.enqueue(self.now);
-        if let Some(refusal) = self.admit_or_debounce(&job, &payload, &new.job)? {
-            return Err(Rejection::JobConflict(job.row.id, refusal).into());
-        }
-        self.add_to_batch(id, add)
+        (job, payload)
     }
 
     pub(in crate::job) fn add_to_batch(&mut self, id: JobId, add: &AddMembers) -> Step<JobOutcome> {
@@ -123,23 +139,37 @@ impl<'a> Transaction<'a> {
             .each(&add.jobs, |transaction, member| transaction.check_batch_job(&member.queue, &member.job))?;
         let batch = self.get_batch(id)?.row;
         let adder = add.member.as_ref().map(|(queue, target)| self.adder(id, queue, target)).transpose()?;
+        let may_add = batch.state() == JobBatchState::Open || adder.is_some();
         let (jobs, mut derived) =
             (add.jobs.iter().zip(queues).zip(derived_ids(id, adder, &add.jobs)), BTreeSet::new());
         let sent = self.each(jobs, |transaction, ((member, queue), derived_id)| {
             let (mut job, payload) = transaction.draft(queue, &member.job);
-            let row = job.edit();
-            row.id = derived_id.unwrap_or(row.id);
-            row.batch = Some(Box::new(BatchPlace::Member(id)));
-            let is_taken = match derived_id {
+            job.edit().id = derived_id.unwrap_or(job.row.id);
+            let has_id = derived_id.or(member.job.id).is_some();
+            let earlier = if has_id { transaction.earlier_skip(&batch, &job) } else { Ok(None) };
+            let is_member = match derived_id {
                 // A new batch has another ID each time that the transaction runs, so a lookup would always miss.
-                Some(id) if batch.spans.is_empty() => !derived.insert(id),
+                Some(id) if batch.spans.is_empty() => !derived.insert(id) && matches!(earlier, Ok(None)),
                 Some(id) => transaction.find_id(queue.queue, id)?.is_some(),
                 None => false,
             };
-            let refusal = if is_taken {
-                Some(Refusal { reason: RefusalReason::DuplicateId, existing: job.row.id })
-            } else {
-                transaction.admit_or_debounce(&job, &payload, &member.job)?
+            let offered = match earlier {
+                _ if is_member => Offered::Repeated,
+                Ok(Some(refusal)) if !may_add => Offered::Skipped(refusal),
+                _ => transaction.offer(&batch, &mut job, &payload, &member.job)?,
+            };
+            let skipped = matches!(offered, Offered::Skipped(_));
+            if has_id {
+                transaction.account_for(id, &job, offered, earlier?.is_some())?;
+            } else if skipped {
+                transaction.count_skipped(id, 1)?;
+            }
+            let refusal = match offered {
+                Offered::Added => None,
+                Offered::Repeated => {
+                    Some(Refusal { reason: RefusalReason::DuplicateId, existing: job.row.id })
+                }
+                Offered::Skipped(refusal) => Some(refusal),
             };
             // The final job would otherwise run without any member, because it holds their key while it waits.
             if let Some(refusal) =
@@ -147,9 +177,8 @@ impl<'a> Transaction<'a> {
             {
                 return Err(Rejection::JobConflict(job.row.id, refusal).into());
             }
-            Ok(SentJob { queue: member.queue.clone(), id: job.row.id, refusal, flow: None })
+            Ok(SentJob { queue: member.queue.clone(), id: job.row.id, refusal, flow: None, skipped })
         })?;
-        let may_add = batch.state() == JobBatchState::Open || adder.is_some();
         if batch.cancelled || !may_add && sent.iter().any(|job| job.refusal.is_none()) {
             return Err(Rejection::JobBatchClosed(id, batch.state()).into());
         }
@@ -168,7 +197,7 @@ impl<'a> Transaction<'a> {
         Ok(JobOutcome::Batch(Box::new(self.get_batch(id)?), sent))
     }
 
-    fn check_batch_job(&self, name: &str, job: &NewJob) -> Step<&'a Arc<JobQueueRow>> {
+    pub(super) fn check_batch_job(&self, name: &str, job: &NewJob) -> Step<&'a Arc<JobQueueRow>> {
         let queue = self.core.job_queue(name)?;
         job.refuse_debounce_in("a batch")?;
         self.core.check_new_job(queue, job)?;

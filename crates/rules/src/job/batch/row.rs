@@ -6,6 +6,7 @@ use std::ops::Range;
 use serde::{Deserialize, Serialize};
 
 use crate::id::{QueueNumber, Sequence};
+use crate::job::model::row::is_default;
 use crate::job::{JobId, JobRow, JobState, OnParentFailure};
 use crate::planted;
 use crate::time::Timestamp;
@@ -84,6 +85,8 @@ pub struct MemberCounts {
     pub cancelled: u64,
     /// The members that were deleted while they were pending.
     pub deleted: u64,
+    /// The offered jobs that did not become members.
+    pub skipped: u64,
 }
 
 impl MemberCounts {
@@ -125,6 +128,9 @@ pub struct JobBatchRow {
     pub finished: BTreeMap<JobState, u64>,
     /// The number of members that were deleted while they were pending.
     pub deleted: u64,
+    /// The number of offered jobs that did not become members.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub skipped: u64,
     /// Ascending ranges of creation order that contain every member, and possibly other jobs.
     pub spans: Vec<Range<Sequence>>,
 }
@@ -141,6 +147,7 @@ impl JobBatchRow {
             failed,
             cancelled,
             deleted: self.deleted,
+            skipped: self.skipped,
         }
     }
 

@@ -36,6 +36,9 @@ pub(in crate::job) struct Listing {
 impl Job {
     /// Returns the prefix of the job's lane, or `None` if no key, group, turn or failed step can hold it back.
     pub(crate) fn lane(&self) -> Option<JobKey> {
+        if self.row.detached {
+            return None;
+        }
         let (queue, separator) = (self.queue.queue, JobKey::SEPARATOR);
         if self.is_fifo() {
             return Some(JobKey::named(queue, "lane", self.key()));
@@ -47,10 +50,16 @@ impl Job {
         let tier = group.and_then(|group| group.tier.as_deref()).unwrap_or_default();
         let failed = if self.row.has_binding_failure() { "/failed" } else { "" };
         let resumed = if self.resumes_apart() { "/resumed" } else { "" };
+        let behind = if self.row.behind { "/behind" } else { "" };
         let priority = self.delivery.priority;
-        let lane =
-            format_args!("{key}{separator}{id}{separator}{tier}{separator}{priority}{failed}{resumed}");
-        let has_lane = one_active || group.is_some() || self.queue.fair || self.row.has_binding_failure();
+        let lane = format_args!(
+            "{key}{separator}{id}{separator}{tier}{separator}{priority}{failed}{resumed}{behind}"
+        );
+        let has_lane = one_active
+            || group.is_some()
+            || self.queue.fair
+            || self.row.has_binding_failure()
+            || self.row.behind;
         has_lane.then(|| JobKey::named(queue, "lane", lane))
     }
 
@@ -101,7 +110,9 @@ impl Transaction<'_> {
     pub(in crate::job) fn relist(&mut self, lanes: &[Touched<'_>], new: Option<&Job>) -> Step<Listing> {
         let has_started = new.is_some_and(|job| job.state() == JobState::Active);
         let in_lanes = self.each(lanes, |transaction, lane| transaction.relist_lane(lane, has_started))?;
-        let Some(new) = new.filter(|job| job.is_due()) else { return Ok(Listing::default()) };
+        let Some(new) = new.filter(|job| job.is_due() && !job.row.detached) else {
+            return Ok(Listing::default());
+        };
         Ok(match in_lanes.into_iter().find(|listing| listing.is_listed) {
             Some(listing) => Listing { turn: listing.turn.or(new.row.turn), ..listing },
             None if new.lane().is_none() => Listing { is_listed: true, turn: new.row.turn },

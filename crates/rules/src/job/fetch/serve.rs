@@ -116,6 +116,7 @@ impl Core {
         // A deferred job that is due must take its place in its key before a later one can be fetched.
         queue.policy == Policy::KeyStrictFifo && self.has_due_jobs(queue.queue, asked_at)
             || queue.cancel_before.is_some()
+            || queue.is_converting()
     }
 
     /// Records why a fetch skipped jobs, for the queue's `why` and its demand.

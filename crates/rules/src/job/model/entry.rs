@@ -18,8 +18,12 @@
 //! | `stuck` | order | reference | blocked jobs with a parent that has failed, or was cancelled or deleted |
 //! | `active` | group | counts | groups with queued or active jobs; version 0.3 stored a count of the active ones |
 //! | `batch` | ID, newest first | batch, or edge | batches, under [`QueueNumber::NONE`]; an edge to it in each of its queues |
+//! | `skipped` | batch, ID | text: the conflict | jobs with an ID that a batch has skipped |
+//! | `task` | order | text | plain messages that name a task, until they become jobs |
 //! | `blocked`, `redriven` | none | count | the queue's blocked jobs; its failed jobs that a redrive has replaced |
 //! | `dedup` | key, end of the window, order | reference | jobs that hold or held a deduplication key |
+//! | `debounce`, `debounced` | key, order | reference | debounced jobs that are unfinished; that have completed or failed |
+//! | `merged` | hour, ID | edge | recent debounced sends whose payload another job took |
 //! | `report` | order | report | jobs with progress or a log |
 //! | `journal`, `source_journal` | order, and `input`, or `step`, `result` or `replay` and a number | step, or text | jobs with steps or signals, and their dead letters |
 //! | `step_index` | order, name, search | count: the step's number plus 1 | jobs with long journals |
@@ -224,7 +228,7 @@ pub enum JobValue {
     Batch(Arc<JobBatchRow>),
     /// A count above zero.
     Count(u64),
-    /// The other job of a dependency, or with [`QueueNumber::NONE`] a batch.
+    /// The other job of a dependency or a merged send, or with [`QueueNumber::NONE`] a batch.
     Edge(QueueNumber, JobId),
     /// A group's jobs.
     Group(GroupCounts),

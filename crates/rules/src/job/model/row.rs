@@ -7,6 +7,7 @@ use std::ops::Range;
 use serde::{Deserialize, Serialize};
 
 use crate::id::{LeaseGeneration, QueueNumber, Sequence};
+use crate::job::declaration::{Declaration, Pass, SettingSet};
 use crate::job::model::settings::SparseSettings;
 use crate::job::{
     BatchPlace, Dedup, FlowPlace, JobGroup, JobId, JobSettings, Journal, Policy, RateLimit, Resumption,
@@ -86,6 +87,15 @@ pub struct JobRow {
     /// Its settings.
     #[serde(with = "SparseSettings", skip_serializing_if = "is_default")]
     pub settings: JobSettings,
+    /// The settings that its sender gave, which no declaration changes.
+    #[serde(skip_serializing_if = "is_default")]
+    pub own: SettingSet,
+    /// The task that its payload names.
+    #[serde(skip_serializing_if = "is_default")]
+    pub task: Option<Box<str>>,
+    /// Whether it has no lane and holds no key of the policy, because of a change to its queue's policy or fairness.
+    #[serde(skip_serializing_if = "is_default")]
+    pub detached: bool,
     /// The earliest time of its next attempt.
     #[serde(skip_serializing_if = "is_default")]
     pub start_at: Timestamp,
@@ -180,6 +190,9 @@ pub struct JobRow {
     /// Whether it was sent with a trailing debounce, so that a later send can replace it.
     #[serde(skip_serializing_if = "is_default")]
     pub debounced: bool,
+    /// Whether it waits for an earlier debounced job of its key.
+    #[serde(skip_serializing_if = "is_default")]
+    pub behind: bool,
     /// Whether it takes a new turn when it is due.
     #[serde(skip_serializing_if = "is_default")]
     pub snoozed: bool,
@@ -204,7 +217,7 @@ impl JobRow {
 
     /// Returns the size of its texts that can be long.
     pub(crate) fn text_bytes(&self) -> u64 {
-        let texts = [&self.key, &self.output_error, &self.trace_context].into_iter().flatten();
+        let texts = [&self.key, &self.output_error, &self.task, &self.trace_context].into_iter().flatten();
         texts.map(|text| text.len() as u64).sum()
     }
 
@@ -281,7 +294,7 @@ pub struct Successor {
 pub struct JobQueueRow {
     /// The queue.
     pub queue: QueueNumber,
-    /// The policy, which never changes.
+    /// The policy. SQL finds it at the start of the JSON.
     pub policy: Policy,
     /// The defaults for new jobs.
     pub settings: JobSettings,
@@ -318,7 +331,7 @@ pub struct JobQueueRow {
     /// The end of its last hold, before which no job starts.
     #[serde(default, skip_serializing_if = "is_default")]
     pub held_until: Option<Timestamp>,
-    /// Whether it serves its groups in turn. This never changes.
+    /// Whether it serves its groups in turn.
     #[serde(default, skip_serializing_if = "is_default")]
     pub fair: bool,
     /// The jobs that a group starts per turn, by tier.
@@ -330,6 +343,21 @@ pub struct JobQueueRow {
     /// The batches that are being cancelled, each with the ranges of creation order that remain.
     #[serde(default, skip_serializing_if = "is_default")]
     pub cancelled_batches: BTreeMap<JobId, Vec<Range<Sequence>>>,
+    /// The deleted batches whose skipped jobs still have entries.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub deleted_batches: BTreeSet<JobId>,
+    /// What workers have declared.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub declaration: Option<Box<Declaration>>,
+    /// The settings that an operator has chosen. Version 0.4 did not record this.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub(crate) chosen: Option<SettingSet>,
+    /// The pass that applies a declaration to its stored jobs.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub(crate) pass: Option<Pass>,
+    /// Whether it has received a plain message that names a task.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub(crate) has_task_messages: bool,
 }
 
 /// The times of a job queue's subscription to an event.

@@ -8,8 +8,8 @@ use serde::{Deserialize, Serialize};
 use crate::id::{LeaseGeneration, MessageId, Sequence};
 use crate::job::worker::Worker;
 use crate::job::{
-    AddMembers, JobEdit, JobGroup, JobId, JobOptions, JobState, NewBatch, NewReport, NewSchedule, NewSignal,
-    NewStep, OnParentFailure, Policy, RateLimit, Search, Span,
+    AddMembers, Declare, ExternalBatch, JobEdit, JobGroup, JobId, JobOptions, JobState, NewBatch, NewReport,
+    NewSchedule, NewSignal, NewStep, OnParentFailure, Policy, RateLimit, Search, SettingSet, Span,
 };
 use crate::time::Timestamp;
 
@@ -19,6 +19,8 @@ use crate::time::Timestamp;
 pub enum JobCommand {
     /// Adds jobs to the batch with this ID, or seals it.
     AddToBatch(JobId, Box<AddMembers>),
+    /// Waits for up to 2 s until the stored jobs of these queues follow their declarations.
+    AwaitBacklogs(Vec<Box<str>>),
     /// Reads the batch with this ID once its cancellation is done, or after 2 s.
     AwaitCancellation(JobId),
     /// Lists up to this many keys, after the given one, that a failed job blocks in a FIFO queue.
@@ -31,6 +33,8 @@ pub enum JobCommand {
     CreateBatch(Box<NewBatch>, Box<AddMembers>),
     /// Creates a job queue with a policy.
     CreateQueue(Box<str>, Policy, Box<JobQueueChange>),
+    /// Declares queues and their tasks.
+    Declare(Box<Declare>),
     /// Deletes the schedule with this key, if it exists.
     DeleteSchedule(Box<str>, Box<str>),
     /// Leases jobs.
@@ -128,6 +132,8 @@ pub enum ExternalJob {
     Settle(Box<str>, SettleJobs),
     /// Deletes the schedule with this queue and key, if it exists.
     Unschedule(Box<str>, Box<str>),
+    /// Creates the batch with this ID, or adds to it.
+    Batch(JobId, Box<ExternalBatch>),
 }
 
 /// One step of [`JobCommand::Commit`]. The first field is the queue's name.
@@ -167,6 +173,8 @@ pub struct JobQueueChange {
     pub fair: Option<bool>,
     /// The jobs that a group of a fair queue starts per turn, for up to 100 tiers. Range: 1 to 1,000. Default: 1.
     pub tier_weights: Option<BTreeMap<Box<str>, u32>>,
+    /// The settings that return to their declared value, or else their default.
+    pub reset: SettingSet,
 }
 
 /// When a job may start.
@@ -191,6 +199,9 @@ pub struct NewJob {
     pub data: Option<Box<str>>,
     /// Higher priorities are fetched first. Default: 0.
     pub priority: i32,
+    /// Whether a `priority` of 0 was given, so that a declared one does not apply.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub has_zero_priority: bool,
     /// When it may start. Default: now.
     pub start: Option<StartTime>,
     /// The singleton key, to which the queue's policy and `throttle` apply; 1 to 1,024 bytes.

@@ -33,6 +33,7 @@ impl Core {
         let mut transact = |rule: &dyn Fn(&mut Transaction<'_>) -> _| self.transact(stamp, rule);
         let outcome = match command {
             C::AddToBatch(batch, add) => transact(&|transaction| transaction.add_to_batch(*batch, add)),
+            C::AwaitBacklogs(queues) => self.await_backlogs(id, queues, stamp),
             C::AwaitCancellation(batch) => self.await_cancellation(id, *batch, stamp),
             C::BlockedKeys(queue, after, limit) => {
                 transact(&|transaction| transaction.blocked_keys(queue, after.as_deref(), *limit))
@@ -41,14 +42,13 @@ impl Core {
             C::Commit(steps) => transact(&|transaction| transaction.run_steps(steps)),
             C::CreateBatch(new, add) => transact(&|transaction| transaction.create_batch(new, add)),
             C::CreateQueue(name, policy, change) => self.create_job_queue(name, *policy, change, stamp),
+            C::Declare(declare) => self.declare_queues(declare, stamp),
             C::DeleteSchedule(queue, key) => self.delete_schedule(queue, key, stamp),
             C::Fetch(queue, fetch) => return self.begin_fetch(id, queue, fetch, stamp).map(|()| None),
             C::Find(queue, find) => transact(&|transaction| transaction.find(queue, find)),
             C::FirstFlows(ranges) => transact(&|transaction| transaction.first_flows(ranges)),
             C::Flow(jobs) => transact(&|transaction| transaction.send_flow(jobs)),
-            C::GetBatch(batch) => self
-                .transact(stamp, |transaction| transaction.get_batch(*batch))
-                .map(|view| JobOutcome::Batch(Box::new(view), Vec::new())),
+            C::GetBatch(batch) => transact(&|transaction| transaction.show_batch(*batch)),
             C::GetFlow(flow) => transact(&|transaction| transaction.flow_members(*flow)),
             C::GetQueue(name) => self.get_job_queue(name, stamp),
             C::GroupWaits(name, groups) => self.group_waits(name, groups, stamp),

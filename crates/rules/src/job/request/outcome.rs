@@ -3,12 +3,14 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use serde::{Deserialize, Serialize};
+
 use crate::evidence::Blocker;
 use crate::id::Sequence;
 use crate::job::statistics::Sample;
 use crate::job::{
-    GroupCounts, JobBatchView, JobId, JobQueueRow, JobReport, JobRow, JobState, MemberCounts, Members,
-    Policy, RateLimit, ScheduleRow, Searched, Signalled, StepPage, StepStored,
+    Declared, GroupCounts, JobBatchView, JobId, JobQueueRow, JobReport, JobRow, JobState, MemberCounts,
+    Members, Policy, RateLimit, ScheduleRow, Searched, Signalled, StepPage, StepStored,
 };
 use crate::queue::{DeliveryRow, LeaseRef, MessageContent, QueueView};
 use crate::time::Timestamp;
@@ -24,6 +26,8 @@ pub enum JobOutcome {
     Batches(Vec<JobBatchView>, Option<JobId>),
     /// The number of jobs that each step of a commit affected.
     Committed(Vec<u64>),
+    /// The result for each queue of a declaration.
+    Declared(Vec<Declared>),
     /// The command has no result.
     Done,
     /// Leased jobs.
@@ -132,10 +136,12 @@ pub struct SentJob {
     pub refusal: Option<Refusal>,
     /// The ID of its flow.
     pub flow: Option<JobId>,
+    /// Whether the batch to which it was offered counts it as skipped.
+    pub skipped: bool,
 }
 
 /// A conflict with another job.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct Refusal {
     /// The rule that the job would break.
@@ -145,7 +151,8 @@ pub struct Refusal {
 }
 
 /// A rule that allows only one job.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
 #[non_exhaustive]
 pub enum RefusalReason {
     /// The ID is in use.

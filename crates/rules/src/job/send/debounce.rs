@@ -1,6 +1,9 @@
 //! The trailing debounce: an upsert of the key's job that has never started.
 //!
-//! Invariant: a job starts after the last send, with its payload.
+//! Invariant: a job starts after the last send, with its payload, and no older payload runs after it.
+
+mod merged;
+mod order;
 
 use std::ops::Bound::Included;
 use std::sync::Arc;
@@ -55,9 +58,10 @@ impl NewJob {
 
 impl Job {
     fn is_replaceable(&self) -> bool {
-        // A release takes its attempt off the count, but leaves its generation.
-        let is_new =
-            self.state() == JobState::Created && self.delivery.lease_generation == LeaseGeneration::default();
+        // A release takes its attempt off the count, but leaves its generation. A redrive leaves its root.
+        let is_new = self.state() == JobState::Created
+            && self.delivery.lease_generation == LeaseGeneration::default()
+            && self.row.root.is_none();
         self.row.debounced && (is_new || planted!(DebounceReplacesStarted))
     }
 }
@@ -71,7 +75,13 @@ impl Transaction<'_> {
     ) -> Step<Option<Refusal>> {
         let (Some(delay), Some(key)) = (new.debounce_delay, &new.key) else { return Ok(None) };
         let queued = JobKey::named(queue.queue, "queued", key);
-        let Some(newest) = self.last_ref(&queued)? else { return Ok(None) };
+        let newest = self.last_ref(&queued);
+        if let Some(id) = new.id.filter(|_| !planted!(DebouncedRepeatApplied))
+            && let Some(existing) = self.merged_into(queue.queue, id)?
+        {
+            return Ok(Some(Refusal { reason: RefusalReason::Debounced, existing }));
+        }
+        let Some(newest) = newest? else { return Ok(None) };
         let Some(job) = self
             .load(queue, newest)?
             .filter(|job| job.is_replaceable() && !self.has_expired(job) && !self.precedes_cancel_all(job))
@@ -82,16 +92,18 @@ impl Transaction<'_> {
         let start_at = latest.into_iter().fold(self.start_time(StartTime::After(delay)), Ord::min);
         let update = UpdateJobs {
             data: Some(new.data.clone()),
-            priority: Some(new.priority),
             start: Some(StartTime::At(start_at)),
             group: Some(new.group.clone()),
-            options: new.options.clone(),
             ..UpdateJobs::default()
         };
         // The options of earlier sends must not linger.
         let mut plain = job.clone();
-        plain.edit().settings = queue.settings.clone();
+        plain.configure(new);
+        self.replace(&job, &plain)?;
         self.update_one(&plain, &update)?;
+        if let Some(id) = new.id {
+            self.remember_merge(queue.queue, id, job.row.id)?;
+        }
         Ok(Some(Refusal { reason: RefusalReason::Debounced, existing: job.row.id }))
     }
 

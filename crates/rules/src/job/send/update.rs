@@ -29,6 +29,7 @@ impl Transaction<'_> {
                 id: update.id,
                 data: update.data.clone().flatten(),
                 priority: update.priority.unwrap_or_default(),
+                has_zero_priority: update.priority == Some(0),
                 start: update.start,
                 key: update.key.clone(),
                 group: update.group.clone().flatten(),
@@ -82,9 +83,8 @@ impl Transaction<'_> {
 
     pub(in crate::job) fn update_one(&mut self, job: &Job, update: &UpdateJobs) -> Step<()> {
         let mut next = job.clone();
-        next.delivery.priority = update.priority.unwrap_or(job.delivery.priority);
+        next.reconfigure(update);
         let row = next.edit();
-        row.settings = update.options.over(&row.settings);
         if update.options.retry_limit.is_some() {
             row.retries_added = 0;
         }

@@ -24,6 +24,10 @@ impl Core {
     pub(crate) fn cancel_queued_jobs(&mut self, number: QueueNumber, stamp: &Stamp) -> Step<()> {
         let Some(queue) = self.jobs.queues.get(&number).cloned() else { return Ok(()) };
         let (Some(before), most) = (queue.cancel_before, self.step_jobs()) else { return Ok(()) };
+        // Detached jobs are not in the ready index.
+        if queue.is_converting() {
+            return Err(Stop::Watch);
+        }
         if self.maintain(stamp, |transaction| {
             Ok(transaction.unpark_any(&queue, most)? + transaction.cancel_page(&queue, before, most)?)
         })? > 0

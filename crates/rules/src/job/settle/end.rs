@@ -3,6 +3,7 @@
 //! | Dependent | Effect |
 //! | --- | --- |
 //! | Keys and limits | They follow from the job's state, so [`Transaction::save`] frees them. |
+//! | The next debounced job of its key | It may start. |
 //! | Callers that wait | They are woken, and the job is kept for them. |
 //! | Its schedule | It records the outcome. |
 //! | Dead-letter and `on_complete` queues | They receive a copy, unless it is deleted. |
@@ -94,6 +95,7 @@ impl Transaction<'_> {
         if state != DeliveryState::Cancelled {
             self.tally(job.queue.queue, Tally::Finished(Box::new(next.delivery.clone()), job.row.start_at));
         }
+        self.release_next_debounced(job)?;
         self.announce(job, Some(next.state()));
         self.notify_end(&next, output).map(|()| true)
     }
@@ -113,7 +115,8 @@ impl Transaction<'_> {
         if job.state() <= JobState::Active {
             self.announce(job, Some(JobState::Cancelled));
         }
-        self.save(Some(job), None).map(drop)
+        self.save(Some(job), None)?;
+        self.release_next_debounced(job)
     }
 
     /// Passes a job's final state on to the callers that wait for it and to its schedule. `None` means that it is queued

@@ -2,7 +2,7 @@
 
 use crate::apply::Step;
 use crate::job::transaction::{Job, Tally, Transaction};
-use crate::job::{JobState, JobValue, Source, Successor};
+use crate::job::{JobState, JobValue, Setting, SettingSet, Source, Successor};
 use crate::planted;
 
 impl Transaction<'_> {
@@ -32,6 +32,7 @@ impl Transaction<'_> {
         if job.row.root.is_none() {
             self.set_root(job, &mut copy);
         }
+        copy.pin(SettingSet::of([Setting::DeadLetter, Setting::OnComplete]));
         let row = copy.edit();
         // Two queues that name each other would otherwise pass a job back and forth forever.
         row.settings.dead_letter = None;

@@ -6,8 +6,8 @@ use crate::apply::Step;
 use crate::job::request::check::check_count;
 use crate::job::settle::dead_letters::Origin;
 use crate::job::settle::end::End;
-use crate::job::transaction::{Job, Transaction, Writes};
-use crate::job::{JobKey, JobOutcome, JobQueueRow, Redrive, Redriven, Successor};
+use crate::job::transaction::{Job, Payload, Transaction, Writes};
+use crate::job::{JobKey, JobOutcome, JobQueueRow, Redrive, Redriven, Refusal, Successor};
 use crate::outcome::Rejection;
 
 impl Transaction<'_> {
@@ -76,7 +76,7 @@ impl Transaction<'_> {
         self.inherit_flow(predecessor, &mut copy)?;
         self.inherit_batch(predecessor, &mut copy)?;
         let name = self.core.name_of(destination.queue);
-        let Some(refusal) = self.admit(&copy, &payload)? else {
+        let Some(refusal) = self.admit_heir(failed, &mut copy, &payload)? else {
             self.hand_over_flow(predecessor, &copy)?;
             let predecessor = self.leave_batch(predecessor)?;
             let job = if failed.is_some() {
@@ -97,6 +97,25 @@ impl Transaction<'_> {
             "singletonKey": job.row.key,
         });
         self.end(job, End::Failed(Some(&output.to_string()))).map(|_| Redriven::Conflict(name))
+    }
+
+    /// Stores a redriven job. That of a debounced job keeps the order of its key.
+    fn admit_heir(
+        &mut self,
+        failed: Option<&Job>,
+        heir: &mut Job,
+        payload: &Payload,
+    ) -> Step<Option<Refusal>> {
+        if let Some(failed) =
+            failed.filter(|job| job.keeps_debounce_order() && job.queue.queue == heir.queue.queue)
+        {
+            if let Some(refusal) = self.debounce_conflict(failed)? {
+                return Ok(Some(refusal));
+            }
+            heir.edit().debounced = true;
+            heir.edit().behind = self.is_behind(failed)?;
+        }
+        self.admit(heir, payload)
     }
 
     /// Marks a failed job as redriven. In its own FIFO queue, its heir takes the key, so that no later job overtakes it.

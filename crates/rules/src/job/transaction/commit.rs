@@ -79,6 +79,10 @@ impl Core {
                 let cancellation = self.note_cancelled(worker.id, number, job.id, generation, reason);
                 self.keep_place(worker, number, cancellation, job);
             }
+            Tally::BatchDeleted(id) => {
+                self.edit_job_queue(number, |row| _ = row.deleted_batches.insert(id));
+                self.tasks.add(Task::Skipped(number));
+            }
             Tally::CountedUntil(at) => self.tasks.add_at(Task::Rates(number), at),
             Tally::DeadLetter => self.note_dead_letter_queue(number),
             Tally::Delivered => counters.total_delivered += 1,

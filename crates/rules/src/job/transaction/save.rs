@@ -22,7 +22,7 @@ impl Job {
     }
 
     pub(in crate::job) fn is_fifo(&self) -> bool {
-        self.queue.policy == Policy::KeyStrictFifo
+        self.queue.policy == Policy::KeyStrictFifo && !self.row.detached
     }
 
     pub(in crate::job) fn unique(&self, class: &str) -> JobKey {
@@ -50,6 +50,7 @@ impl Job {
     fn unique_classes(&self) -> &'static [&'static str] {
         use JobState::{Active, Created, Failed, Retry};
         match (self.queue.policy, self.state()) {
+            _ if self.row.detached => &[],
             (Policy::Short | Policy::Stately, Created) => &["created"],
             (Policy::Stately, Retry) => &["retry"],
             (Policy::Singleton, Active) if planted!(SingletonRunsTwice) => &[],
@@ -69,6 +70,7 @@ impl Job {
         let (queue, order, state) = (self.queue.queue, self.delivery.entered, self.state());
         let mut entries = Vec::new();
         entries.extend(self.dedup_entry().map(|key| (key, Some(RefusalReason::DuplicateKey))));
+        entries.extend(self.debounce_entry().map(|key| (key, None)));
         if let Some(window) = self.row.throttled_at.filter(|_| state != JobState::Cancelled) {
             entries.push((
                 JobKey::unique(queue, window.as_millis(), self.key()),

@@ -27,7 +27,8 @@ pub(crate) struct Place {
 impl Place {
     /// Returns whether a job must wait for it, as the same job or by its key.
     pub(crate) fn excludes(&self, job: &Job) -> bool {
-        let runs_one_per_key = !matches!(job.queue.policy, Policy::Standard | Policy::Short);
+        let runs_one_per_key = !matches!(job.queue.policy, Policy::Standard | Policy::Short)
+            || self.job.debounced && job.row.debounced;
         self.job.id == job.row.id || runs_one_per_key && self.job.key == job.row.key
     }
 

@@ -5,7 +5,7 @@
 
 use millpond_rules::app::AppCommand;
 use millpond_rules::job::worker::WorkerCommand;
-use millpond_rules::job::{JobAction, JobStep, JobTarget, NewJob, Policy};
+use millpond_rules::job::{DeclareMode, JobAction, JobStep, JobTarget, NewJob, Policy};
 use millpond_rules::outcome::Rejection;
 use millpond_rules::{Command, Core, JobCommand, Outcome, planted};
 
@@ -42,6 +42,7 @@ fn job_awaits(core: &Core, command: &JobCommand) -> Awaits {
     match command {
         JobCommand::Commit(steps) => steps.iter().map(of_step).max().unwrap_or(Awaits::Nothing),
         JobCommand::CreateQueue(..) | JobCommand::Report(..) | JobCommand::StoreSteps(..) => Awaits::Nothing,
+        JobCommand::Declare(declare) if declare.mode != DeclareMode::Apply => Awaits::Nothing,
         JobCommand::Fetch(..) if planted!(FetchMissesSql) => Awaits::Nothing,
         JobCommand::Flow(jobs) if !jobs.iter().any(|own| may_conflict(core, &own.queue, &own.job)) => {
             Awaits::Nothing

@@ -42,7 +42,7 @@ pub(crate) fn summary(id: JobId, found: &Searched) -> Option<response::JobFlowSu
         name: text(last.row.flow.as_ref()?.name.as_deref()),
         queue: found.queues.get(&last.delivery.queue)?.to_string(),
         create_time: time(id.generated_at()),
-        counts: counts(MemberCounts { pending, completed, failed, cancelled, deleted: 0 }),
+        counts: counts(MemberCounts { pending, completed, failed, cancelled, deleted: 0, skipped: 0 }),
     })
 }
 

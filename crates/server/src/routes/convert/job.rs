@@ -155,5 +155,6 @@ pub(crate) fn sent(job: &SentJob) -> response::SentJob {
         created: job.refusal.is_none(),
         reason: job.refusal.map(|refusal| variant(refusal.reason.word())),
         existing_id: job.refusal.map(|refusal| uuid(refusal.existing)),
+        skipped: job.skipped.then_some(true),
     }
 }

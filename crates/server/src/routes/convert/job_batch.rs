@@ -38,7 +38,21 @@ fn new_member(body: &Parsed<'_>) -> Result<NewMember, ApiError> {
     if job.id.is_some() && repeat.is_some() {
         return Err(excluded("repeat", "id"));
     }
-    Ok(NewMember { queue: body.get("queue").boxed().unwrap_or_default(), job, repeat })
+    let digest = body.get("digest").text().map(digest).transpose()?;
+    if job.id.is_some() && digest.is_some() {
+        return Err(excluded("digest", "id"));
+    }
+    Ok(NewMember { queue: body.get("queue").boxed().unwrap_or_default(), job, repeat, digest })
+}
+
+fn digest(text: &str) -> Result<[u8; 32], ApiError> {
+    let byte = |pair: &[u8]| {
+        pair.iter().try_fold(0, |byte: u8, digit| Some(byte << 4 | char::from(*digit).to_digit(16)? as u8))
+    };
+    let bytes: Option<Vec<u8>> = text.as_bytes().chunks(2).map(byte).collect();
+    bytes.and_then(|bytes| bytes.try_into().ok()).ok_or_else(|| {
+        ApiError::field("digest", text, format!("digest is {text}, expected 64 hexadecimal digits"))
+    })
 }
 
 pub(crate) fn batch(view: &JobBatchView) -> response::JobBatch {
@@ -61,6 +75,6 @@ pub(crate) fn batch(view: &JobBatchView) -> response::JobBatch {
 }
 
 pub(super) fn counts(counts: MemberCounts) -> response::MemberCounts {
-    let MemberCounts { pending, completed, failed, cancelled, deleted } = counts;
-    response::MemberCounts { total: counts.total(), pending, completed, failed, cancelled, deleted }
+    let MemberCounts { pending, completed, failed, cancelled, deleted, skipped } = counts;
+    response::MemberCounts { total: counts.total(), pending, completed, failed, cancelled, deleted, skipped }
 }

@@ -7,8 +7,8 @@ use millpond_api::shape::Parsed;
 use millpond_rules::id::LeaseGeneration;
 use millpond_rules::job::{
     Fetch, FlowJob, GroupLimit, JobAction, JobGroup, JobId, JobOptions, JobQueueChange, JobState, JobStep,
-    JobTarget, Matching, NewJob, NewReport, NewSchedule, OnParentFailure, RateLimit, SettleJobs, Span,
-    StartTime, UpdateJobs,
+    JobTarget, Matching, NewJob, NewReport, NewSchedule, OnParentFailure, Policy, RateLimit, SettleJobs,
+    Span, StartTime, UpdateJobs,
 };
 use millpond_rules::time::Timestamp;
 
@@ -34,7 +34,7 @@ fn strings(map: &Parsed<'_>) -> Option<BTreeMap<String, String>> {
     map.members().map(|members| members.iter().map(member).collect())
 }
 
-fn options(body: &Parsed<'_>) -> JobOptions {
+pub(super) fn options(body: &Parsed<'_>) -> JobOptions {
     let mut options = JobOptions::default();
     options.retry_limit = body.get("retry_limit").number();
     options.retry_delay = span(body.get("retry_delay"));
@@ -51,11 +51,20 @@ fn options(body: &Parsed<'_>) -> JobOptions {
     options
 }
 
+pub(crate) fn policy(body: &Parsed<'_>) -> Option<Policy> {
+    Policy::ALL.into_iter().find(|policy| Some(policy.word()) == body.get("policy").text())
+}
+
 pub(crate) fn queue_change(body: &Parsed<'_>) -> JobQueueChange {
+    let mut change = queue_settings(body);
+    change.annotations = strings(body.get("annotations"));
+    change
+}
+
+pub(super) fn queue_settings(body: &Parsed<'_>) -> JobQueueChange {
     let mut change = JobQueueChange::default();
     change.options = options(body);
     change.warning_size = body.get("warning_size").number();
-    change.annotations = strings(body.get("annotations"));
     change.concurrency_max = body.get("concurrency_max").change(Parsed::number);
     change.rate_limit = body.get("rate_limit").change(rate_limit);
     change.group_rate_limit = body.get("group_rate_limit").change(rate_limit);
@@ -125,7 +134,9 @@ pub(crate) fn new_job(body: &Parsed<'_>) -> Result<NewJob, ApiError> {
     let mut job = NewJob::default();
     job.id = job_id(body.get("id"));
     job.data = body.get("data").boxed();
-    job.priority = body.get("priority").number().unwrap_or_default();
+    let priority: Option<i32> = body.get("priority").number();
+    job.priority = priority.unwrap_or_default();
+    job.has_zero_priority = priority == Some(0);
     job.start = start(body, "start_at")?;
     job.key = body.get("singleton_key").boxed();
     job.throttle = span(body.get("throttle"));

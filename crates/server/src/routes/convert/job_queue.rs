@@ -4,6 +4,7 @@ use millpond_api::response;
 use millpond_rules::job::statistics::Sample;
 use millpond_rules::job::{JobQueueView, RateLimit, Span};
 
+use super::job_declaration::declaration;
 use super::job_settings::settings;
 use super::value::{span, time, variant};
 use super::why::job_why;
@@ -28,19 +29,23 @@ pub(crate) fn queue(
         create_time: time(queue.created_at),
         update_time: time(queue.updated_at),
         spec: spec(view),
+        declaration: declaration(view),
         events: row.events.iter().map(ToString::to_string).collect(),
         subscriptions: row.events.iter().map(|event| subscription(event)).collect(),
         status: status(view),
     }
 }
 
-fn spec(view: &JobQueueView) -> response::JobQueueSpec {
-    let row = &view.row;
-    let rate = |limit: RateLimit, skips_resumes: bool| response::JobRateLimit {
+pub(super) fn rate(limit: RateLimit, skips_resumes: bool) -> response::JobRateLimit {
+    response::JobRateLimit {
         max: limit.max,
         per: span(limit.per),
         count_resumes: skips_resumes.then_some(false),
-    };
+    }
+}
+
+fn spec(view: &JobQueueView) -> response::JobQueueSpec {
+    let row = &view.row;
     response::JobQueueSpec {
         policy: variant(row.policy),
         fair: row.fair.then_some(true),

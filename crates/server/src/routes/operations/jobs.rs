@@ -71,6 +71,10 @@ fn job_queues() -> Vec<Operation> {
             .returns("Empty").codes(QUEUE_ERRORS).codes(&[InvalidState]),
         read("jobQueues/{job_queue}/blockedKeys", "list_blocked_keys", handler!(queues::blocked_keys))
             .named(QUEUES, "jobQueues.blockedKeys", "List the keys that failed jobs block in a FIFO queue").query("page_size", json!({ "type": "integer", "minimum": 0 }), "Default 50, at most 1,000.").query("page_token", text(0..=KEY_BYTES_MAX), "The last key of the previous page.").codes(&[PageTokenInvalid]).returns("BlockedKeyList"),
+        Operation::new(POST, Environment, "jobs:declare", "declare_jobs", Consumes, handler!(queues::declare))
+            .named(QUEUES, "jobs.declare", "Declare job queues and their tasks")
+            .description("Jobs that have not started get the declared options, except those that their sender gave.")
+            .body("JobDeclareInput").returns("JobsDeclared").codes(&[MissingField, QueueLimit, UnsuitedResource]),
         on_queue("jobs:supervise", "supervise_jobs", Consumes, handler!(queues::supervise))
             .named(QUEUES, "jobs.supervise", "Wait for due work")
             .description("Returns when the expiry, retention and schedules that are due have been handled, or after 10 s.")

@@ -99,7 +99,7 @@ pub(super) const OTHERS: &[&str] = &[
     // The settings of one resource.
     "alertSettings.update app.update app.deploy apps.deploy groups.pause groups.resume groups.update",
     "jobQueues.hold jobQueues.schedule jobQueues.subscribe jobQueues.update queues.pause queues.resume",
-    "queues.update signingSecret.rotate subscriptions.update topics.update",
+    "jobs.declare queues.update signingSecret.rotate subscriptions.update topics.update",
     // A worker's own leases.
     "app.batches.settle app.queues.lease jobQueues.fetch jobQueues.report jobQueues.step jobQueues.touch",
     "queues.ack queues.extend queues.lease queues.nack queues.settle workers.abandon",

@@ -28,6 +28,9 @@ fn calls(options: &str) -> Vec<String> {
         format!("send_job('q', '1', '{options}')"),
         format!("send_jobs('q', '[{{}}]', '{options}')"),
         format!(r#"send_flow('[{{"ref": "a", "queue": "q"}}]', '{options}')"#),
+        format!(
+            r#"add_to_job_batch(millpond.create_job_batch('{{"final_job": {{"queue": "q"}}}}', '{options}'), '[]', '{options}')"#
+        ),
         format!("publish_job('e', '{{}}', '{options}')"),
         format!("cancel_job('q', '{ID}', '{options}')"),
         format!("cancel_all_jobs('q', '{options}')"),
@@ -74,7 +77,7 @@ fn a_role_uses_only_the_environments_that_it_was_granted() {
     calls("{}").iter().for_each(|call| assert!(app.error(call).starts_with("42501"), "{call}"));
     calls(&other).iter().for_each(|call| _ = app.run(call));
     world.applied();
-    assert_eq!(app.run("select environment from millpond.jobs"), [OTHER; 4]);
+    assert_eq!(app.run("select environment from millpond.jobs"), [OTHER; 5]);
 }
 
 /// Deletes the push targets of a release's dump, because any program on this machine could be listening there.

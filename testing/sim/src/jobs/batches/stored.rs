@@ -65,6 +65,14 @@ pub(in crate::jobs) fn check_entries(stored: &Stored) -> Verdict {
     });
     let found: BTreeSet<_> = found.collect();
     demand!(found == expected, "batches have the entries {found:?} instead of {expected:?}");
+    let deleted = stored.queues.values().flat_map(|queue| &queue.deleted_batches);
+    let known: BTreeSet<_> = stored.batches.keys().chain(deleted).map(JobId::to_string).collect();
+    for queue in stored.queues.values() {
+        let prefix = format!("{:08x}/skipped/", queue.queue.0);
+        let mut skips = stored.entries.keys().filter_map(|key| key.strip_prefix(&prefix)?.split_once('/'));
+        let orphan = skips.find(|(batch, _)| !known.contains(*batch));
+        demand!(orphan.is_none(), "the skipped job {orphan:?} outlives its batch");
+    }
     for (job, id) in stored.jobs.values().filter_map(|job| Some((job, job.final_of()?))) {
         let named = stored.batches.get(&id).map(|batch| batch.final_job);
         demand!(

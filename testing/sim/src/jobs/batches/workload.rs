@@ -58,7 +58,7 @@ impl Workload {
         let (queue, mut job) = (self.queue(), self.job(now));
         job.key = Some(self.key());
         job.options.dead_letter = self.maybe(800, Self::queue).filter(|other| *other != queue).map(Some);
-        NewMember { queue, job, repeat: self.maybe(200, |_| 0) }
+        NewMember { queue, job, repeat: self.maybe(200, |_| 0), digest: None }
     }
 
     fn members(&mut self, now: Timestamp) -> Box<AddMembers> {

@@ -1,22 +1,23 @@
-//! Creates, reads, changes and deletes job queues.
+//! Creates, declares, reads, changes and deletes job queues.
 
 use axum::body::Body;
 use axum::http::request::Parts;
 use axum::response::Response;
 use millpond_api::limits::PAGE_TOKEN_BYTES_MAX;
 use millpond_api::name::check_job_queue_id;
-use millpond_api::response::{BlockedKeyList, JobQueueList};
+use millpond_api::response::{BlockedKeyList, JobQueueList, JobsDeclared};
 use millpond_api::{ErrorCode, job as request};
 use millpond_rules::job::limits::KEY_BYTES_MAX;
-use millpond_rules::job::{JobQueueView, Policy, Supervise};
+use millpond_rules::job::{JobQueueView, Supervise};
 use millpond_rules::queue::DeleteQueue;
 use millpond_rules::requests::{self, Request};
 
 use super::{cut_page, paging, queue_of, read, read_unkeyed, submit};
+use crate::access::{audit_declaration, caller};
 use crate::app::App;
 use crate::error::ApiError;
 use crate::http::extract::{Query, Target, check_no_fields};
-use crate::routes::convert::{job_input, job_queue};
+use crate::routes::convert::{job_declaration, job_input, job_queue};
 use crate::routes::handlers::{json, respond};
 
 async fn show(app: &App, target: &Target<'_>, request: Request<JobQueueView>) -> Result<Response, ApiError> {
@@ -35,9 +36,29 @@ pub(crate) async fn create(
     check_job_queue_id(name).map_err(|fault| fault.at("queue_id", name))?;
     let body = read_unkeyed(app, parts, body).await?;
     let body = request::CREATE_QUEUE.parse(&body)?;
-    let policy = Policy::ALL.into_iter().find(|policy| Some(policy.word()) == body.get("policy").text());
+    let policy = job_input::policy(&body);
     let change = job_input::queue_change(&body);
     show(app, target, requests::create_job_queue(name.into(), policy.unwrap_or_default(), change)).await
+}
+
+pub(crate) async fn declare(
+    app: &App,
+    target: &Target<'_>,
+    parts: &Parts,
+    body: Body,
+) -> Result<Response, ApiError> {
+    let body = read(app, parts, body).await?;
+    let declare = job_declaration::declare(&request::declaration::DECLARE.parse(&body)?);
+    let results = submit(app, target, requests::declare_queues(declare)).await?;
+    for result in results.iter().filter(|own| own.created || own.changed) {
+        audit_declaration(&caller(), target, &result.queue);
+    }
+    let changed: Vec<_> = results.iter().filter(|own| own.changed).map(|own| own.queue.clone()).collect();
+    if !changed.is_empty() {
+        // The declaration is stored, so a failure to read its progress is not an error.
+        _ = submit(app, target, requests::await_backlogs(changed)).await;
+    }
+    Ok(respond(&JobsDeclared { results: results.into_iter().map(job_declaration::declared).collect() }))
 }
 
 pub(crate) async fn get(
@@ -73,7 +94,9 @@ pub(crate) async fn update(
     body: Body,
 ) -> Result<Response, ApiError> {
     let body = read(app, parts, body).await?;
-    let change = job_input::queue_change(&request::UPDATE_QUEUE.parse(&body)?);
+    let body = request::UPDATE_QUEUE.parse(&body)?;
+    let mut change = job_input::queue_change(&body);
+    change.reset = job_declaration::settings(body.get("reset"));
     show(app, target, requests::update_job_queue(queue_of(target)?, change)).await
 }
 

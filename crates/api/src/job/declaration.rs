@@ -1,0 +1,54 @@
+//! The request body that declares queues and tasks.
+
+use super::{JOBS_MAX, OPTIONS, POLICY, PRIORITY, QUEUE};
+use crate::shape::Shape::{self, Boolean, List, Map, Object, QueueId, Uuid, Word};
+use crate::shape::{optional, required};
+
+/// The settings that an operator can override.
+pub const RESETTABLE: &[&str] = &[
+    "retry_limit",
+    "retry_delay",
+    "retry_backoff",
+    "retry_delay_max",
+    "expire_in",
+    "retention",
+    "delete_after",
+    "heartbeat",
+    "dead_letter",
+    "retry_factor_permille",
+    "on_complete",
+    "rerun_lost",
+    "policy",
+    "fair",
+    "tier_weights",
+    "concurrency_max",
+    "rate_limit",
+    "group_rate_limit",
+    "warning_size",
+];
+
+const DECLARATION: Shape = Object(&[&[
+    required("queue", QueueId, "The job queue."),
+    optional(
+        "options",
+        Object(&[&[POLICY, PRIORITY], OPTIONS, QUEUE]),
+        "Replaces its declared options. Without it they stay, unless they came with one of these tasks.",
+    ),
+    optional(
+        "tasks",
+        Map(&Object(&[&[PRIORITY], OPTIONS]), 2_000),
+        "The options of jobs by the `task` in their payload. Other tasks keep theirs.",
+    ),
+    optional("keep_defaults", Boolean, "Keeps an existing queue from moving to the defaults of tasks."),
+]]);
+
+/// `jobs:declare`.
+pub const DECLARE: Shape = Object(&[&[
+    optional("worker_id", Uuid, "The ID with which the worker watches and fetches."),
+    required(
+        "mode",
+        Word(&["ensure", "apply", "renew"]),
+        "`ensure` only creates queues, `apply` also changes them, and `renew` changes only what no living worker has declared.",
+    ),
+    required("queues", List(&DECLARATION, 0, JOBS_MAX), "The queues, each once."),
+]]);

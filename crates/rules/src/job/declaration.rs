@@ -1,0 +1,53 @@
+//! Declarations: the options that workers state for their queues and tasks.
+//!
+//! Invariant: a job first starts with the options that its sender gave, then its task's, then its queue's. Each setting
+//! of a queue is an operator's, or else declared, or else a default. A queue's row holds the result, so no other rule
+//! knows where a setting came from.
+
+mod backlog;
+mod declare;
+mod jobs;
+mod options;
+mod renewal;
+mod sources;
+mod task_name;
+
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize};
+
+pub(crate) use self::backlog::Pass;
+pub use self::declare::{Declare, DeclareMode, Declared, QueueDeclaration};
+use self::jobs::Inherited;
+pub use self::options::{QueueOptions, Setting, SettingSet};
+pub(crate) use self::renewal::Declarers;
+use super::model::row::is_default;
+use crate::id::Sequence;
+
+/// What workers have declared for a queue. Its JSON is part of the storage format.
+#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Declaration {
+    /// The queue's options, if any worker has declared them.
+    pub options: Option<QueueOptions>,
+    /// The tasks that payloads name.
+    pub tasks: BTreeMap<Box<str>, DeclaredTask>,
+    /// Whether its defaults are those of tasks.
+    has_task_defaults: bool,
+    /// The creation order at which a declaration last changed the options of jobs.
+    changed_at: Sequence,
+    /// What the jobs before that inherit. It is a copy, because an operator's later change must not reach them.
+    inherited: Inherited,
+}
+
+/// A task that shares its queue with others.
+#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct DeclaredTask {
+    /// Its job options and priority.
+    #[serde(skip_serializing_if = "is_default")]
+    pub options: QueueOptions,
+    /// Whether its worker declared the queue's options, which a later release of that worker can therefore remove.
+    #[serde(skip_serializing_if = "is_default")]
+    owns_queue: bool,
+}

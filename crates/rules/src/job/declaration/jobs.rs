@@ -1,0 +1,153 @@
+//! Gives a job the options of its task and its queue. It stores which options are its own, so that the others can follow
+//! a declaration until it starts.
+
+use serde::{Deserialize, Serialize};
+
+use super::task_name::task_name;
+use super::{Declaration, QueueOptions, Setting, SettingSet};
+use crate::job::limits::TASK_RETRY_DELAY_MAX;
+use crate::job::transaction::Job;
+use crate::job::{JobOptions, JobQueueRow, JobSettings, NewJob, UpdateJobs};
+use crate::planted;
+
+/// The settings to which more specific options apply.
+#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+pub(super) struct Inherited {
+    pub(super) settings: JobSettings,
+    /// Whether `retry_delay_max` is only the task default, which never shortens a `retry_delay`.
+    pub(super) has_default_cap: bool,
+}
+
+impl Inherited {
+    pub(super) fn under(&self, options: &JobOptions) -> Self {
+        let mut settings = options.over(&self.settings);
+        let has_default_cap = self.has_default_cap && options.retry_delay_max.is_none();
+        if has_default_cap {
+            settings.retry_delay_max = Some(settings.retry_delay.max(TASK_RETRY_DELAY_MAX));
+        }
+        Self { settings, has_default_cap }
+    }
+}
+
+impl Declaration {
+    pub(super) fn priority(&self) -> Option<i32> {
+        self.options.as_ref()?.priority
+    }
+}
+
+impl JobQueueRow {
+    pub(super) fn inherited(&self) -> Inherited {
+        let has_default_cap = self.declaration.as_ref().is_some_and(|declaration| {
+            declaration.has_task_defaults
+                && declaration.options.as_ref().is_none_or(|options| options.job.retry_delay_max.is_none())
+                && !self.chosen.unwrap_or_default().contains(Setting::RetryDelayMax)
+        });
+        Inherited { settings: self.settings.clone(), has_default_cap }
+    }
+}
+
+impl Job {
+    fn task_options(&self) -> Option<&QueueOptions> {
+        Some(&self.queue.declaration.as_ref()?.tasks.get(self.row.task.as_ref()?)?.options)
+    }
+
+    /// Replaces its settings, and its priority if one is given or declared.
+    fn inherit(&mut self, queue: &Inherited, own: &QueueOptions) {
+        let task = self.task_options();
+        let of_task = task.map(|task| queue.under(&task.job));
+        let priority =
+            own.priority.or_else(|| task?.priority).or_else(|| self.queue.declaration.as_ref()?.priority());
+        self.delivery.priority = priority.unwrap_or(self.delivery.priority);
+        let row = self.edit();
+        row.settings = of_task.as_ref().unwrap_or(queue).under(&own.job).settings;
+        row.own = own.given();
+    }
+
+    fn inherit_again(&mut self, queue: &Inherited) {
+        let all = QueueOptions {
+            priority: Some(self.delivery.priority),
+            ..QueueOptions::of_settings(&self.row.settings)
+        };
+        // A dead letter has the priority of its source.
+        if self.row.source.is_none() {
+            self.delivery.priority = 0;
+        }
+        self.inherit(queue, &all.only(self.row.own));
+    }
+
+    /// Replaces its task, settings and priority with those of a send.
+    pub(in crate::job) fn configure(&mut self, new: &NewJob) {
+        let priority = (new.priority != 0 || new.has_zero_priority).then_some(new.priority);
+        self.delivery.priority = new.priority;
+        self.edit().task = new.data.as_deref().and_then(task_name);
+        self.inherit(
+            &self.queue.inherited(),
+            &QueueOptions { job: new.options.clone(), priority, ..QueueOptions::default() },
+        );
+    }
+
+    /// Configures a job that has no options of its own, except perhaps its priority.
+    pub(in crate::job) fn configure_as(&mut self, task: Option<Box<str>>, keeps_priority: bool) {
+        let priority = keeps_priority.then_some(self.delivery.priority);
+        self.edit().task = task;
+        self.inherit(&self.queue.inherited(), &QueueOptions { priority, ..QueueOptions::default() });
+    }
+
+    /// Returns whether its sender gave its priority.
+    pub(in crate::job) fn has_own_priority(&self) -> bool {
+        self.row.own.contains(Setting::Priority) || !self.knows_own_options() && self.delivery.priority != 0
+    }
+
+    /// Keeps declarations from changing these settings.
+    pub(in crate::job) fn pin(&mut self, settings: SettingSet) {
+        self.edit().own = self.row.own | settings;
+    }
+
+    /// Applies the options and the priority of an update, and the task that its payload names.
+    pub(in crate::job) fn reconfigure(&mut self, update: &UpdateJobs) {
+        let given = QueueOptions {
+            job: update.options.clone(),
+            priority: update.priority,
+            ..QueueOptions::default()
+        };
+        let queue = self.queue.inherited();
+        let has_default_cap = given.job.retry_delay.is_some()
+            && queue.has_default_cap
+            && !self.row.own.contains(Setting::RetryDelayMax)
+            && self.task_options().is_none_or(|task| task.job.retry_delay_max.is_none());
+        let stored = Inherited { settings: self.row.settings.clone(), has_default_cap };
+        self.delivery.priority = update.priority.unwrap_or(self.delivery.priority);
+        self.edit().settings = stored.under(&given.job).settings;
+        self.pin(given.given());
+        let Some(data) = &update.data else { return };
+        let before = self.task_options().cloned();
+        self.edit().task = data.as_deref().and_then(task_name);
+        if self.task_options() != before.as_ref() && self.follows_declarations() {
+            self.inherit_again(&queue);
+        }
+    }
+
+    /// Version 0.4 did not store them. The version that does is also the first to scope steps by queue.
+    fn knows_own_options(&self) -> bool {
+        self.is_scoped_by_queue()
+    }
+
+    /// A job that a worker has released untouched, because it did not know the task, has not started.
+    fn follows_declarations(&self) -> bool {
+        let has_started =
+            self.delivery.delivery_count > 0 || self.row.resumption.is_some() || self.row.retries_added > 0;
+        !has_started && self.knows_own_options()
+    }
+
+    /// Applies the declarations that were made since it was sent, unless it has started.
+    pub(in crate::job) fn catch_up(&mut self) {
+        if let Some(declaration) = &self.queue.declaration
+            && self.delivery.entered < declaration.changed_at
+            && self.follows_declarations()
+            && !planted!(BacklogMissesDeclaration)
+        {
+            let inherited = declaration.inherited.clone();
+            self.inherit_again(&inherited);
+        }
+    }
+}

@@ -1,0 +1,69 @@
+//! Remembers the worker that last declared each stored value, so that another's renewal leaves it alone while that
+//! worker lives. Like the roster it is kept in memory only, and so a renewal costs no write.
+
+use std::collections::BTreeMap;
+
+use crate::id::QueueNumber;
+use crate::job::limits::DECLARER_ALIVE_FOR;
+use crate::job::worker::WorkerId;
+use crate::state::Core;
+use crate::time::Timestamp;
+
+/// The name of the part that is a queue's own options. The other parts are its tasks, whose names are not empty.
+pub(super) const OPTIONS: &str = "";
+
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Declarer {
+    pub(super) worker: Option<WorkerId>,
+    pub(super) at: Timestamp,
+}
+
+#[derive(Debug, Default)]
+pub(crate) struct Declarers(BTreeMap<QueueNumber, BTreeMap<Box<str>, Declarer>>);
+
+impl Declarers {
+    pub(super) fn get(&self, queue: QueueNumber, part: &str) -> Option<Declarer> {
+        self.0.get(&queue)?.get(part).copied()
+    }
+
+    /// Records the declarer of some parts, and forgets the tasks that are no longer stored.
+    pub(super) fn record(
+        &mut self,
+        queue: QueueNumber,
+        parts: &[&str],
+        declarer: Declarer,
+        is_stored: impl Fn(&str) -> bool,
+    ) {
+        let known = self.0.entry(queue).or_default();
+        known.extend(parts.iter().map(|part| ((*part).into(), declarer)));
+        known.retain(|part, _| &**part == OPTIONS || is_stored(part));
+    }
+
+    pub(crate) fn forget(&mut self, queue: QueueNumber) {
+        self.0.remove(&queue);
+    }
+}
+
+impl Core {
+    /// Returns whether a worker other than the caller may still stand by a part. After a restart, the declarer of a stored
+    /// one gets time to renew it.
+    pub(super) fn is_upheld(
+        &self,
+        queue: QueueNumber,
+        part: &str,
+        is_stored: bool,
+        caller: Declarer,
+    ) -> bool {
+        let is_recent = |at: Timestamp| caller.at.since(at) < DECLARER_ALIVE_FOR;
+        let Some(last) = self.jobs.declarers.get(queue, part) else {
+            return is_stored && is_recent(self.jobs.resumed_at);
+        };
+        let Some(worker) = last.worker.filter(|_| last.worker != caller.worker) else { return false };
+        match self.jobs.roster.get(worker) {
+            // It has left, unless it has declared since.
+            Some(member) if member.entries.is_empty() => member.seen_at < last.at && is_recent(last.at),
+            Some(member) if last.at < member.missing_at => caller.at < member.missing_at,
+            _ => is_recent(last.at),
+        }
+    }
+}

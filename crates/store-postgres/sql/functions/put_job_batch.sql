@@ -1,0 +1,43 @@
+-- Writes the command that adds jobs to a batch. With `created` it first creates the batch, which otherwise has to be stored or in
+-- the intake.
+create or replace function put_job_batch(target integer, batch uuid, created jsonb, jobs jsonb, seal boolean) returns void
+language plpgsql volatile as $$
+declare
+    own pg_catalog.xid8 := pg_current_xact_id();
+    prefix pg_catalog.bytea := convert_to(format('{"batch": ["%s"', batch), 'UTF8');
+    -- Batches belong to no queue, and sort newest first, so the key has the complement of the ID.
+    entry pg_catalog.text := job_key(4294967295, 'batch', translate(batch::text, '0123456789abcdef-', 'fedcba9876543210'));
+    stored pg_catalog.jsonb;
+    is_pending boolean;
+    ahead bigint;
+    given pg_catalog.jsonb;
+    members pg_catalog.jsonb[] := '{}';
+begin
+    perform check_job_count(jobs, 0);
+    if created is null then
+        -- One statement, because the server may be moving the batch from the intake to its record.
+        select r.batch, r.batch is null and exists (select from intake i
+                   where i.environment = target and i.kind in (6, 7) and substr(i.data, 1, length(prefix)) = prefix),
+               (select i.id from intake i where i.environment = target and i.transaction > own and i.kind in (6, 7)
+                   and substr(i.data, 1, length(prefix)) = prefix order by i.transaction desc, i.id desc limit 1)
+            into stored, is_pending, ahead
+            from (select (select record_json(t.value) #> '{job,1,batch}' from record t
+                where t.environment = target and t.key = entry) as batch offset 0) r;
+        if stored is null and not is_pending then
+            raise exception using errcode = '42704', message = format('there is no batch %s', batch);
+        elsif stored -> 'cancelled' = 'true' then
+            raise exception using errcode = '55000', message = format('batch %s was cancelled', batch);
+        elsif stored -> 'sealed' = 'true' and jobs <> '[]' then
+            raise exception using errcode = '55000', message = format('batch %s is sealed', batch);
+        end if;
+    end if;
+    begin
+        for given in select jsonb_array_elements(jobs) loop
+            members := array_append(members, new_batch_job(target, given));
+        end loop;
+    exception when invalid_parameter_value or undefined_object then
+        raise exception using errcode = sqlstate, message = format('jobs[%s]: %s', cardinality(members), sqlerrm);
+    end;
+    perform put_job_command(target, jsonb_build_object('batch', jsonb_build_array(batch,
+        jsonb_build_object('new', created, 'jobs', members, 'seal', seal is true))), cardinality(members) + 1, behind => ahead);
+end $$;
