@@ -72,6 +72,7 @@ millpond job list reports --state failed
 millpond job list --flow FLOW_ID
 millpond job parents reports JOB
 millpond job show reports JOB
+millpond job show JOB
 millpond job update reports JOB --priority 10
 millpond job fetch reports --max 10 --wait 20s
 millpond job complete reports JOB@1048577 --output '{"pages": 12}'
@@ -104,6 +105,7 @@ millpond job-queue groups imports
 millpond job-queue show reports
 millpond job-queue update reports --set expire_in=1h --unset heartbeat
 millpond job-queue update reports --rate-limit 5/1s --concurrency-max none
+millpond job-queue update reports --reset retry_limit,rate_limit
 millpond job-queue pause reports
 millpond job-queue resume reports
 millpond job-queue hold reports --delay 10m

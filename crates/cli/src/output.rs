@@ -144,14 +144,22 @@ pub(crate) fn fields(pairs: &[(&str, String)]) -> String {
 /// Returns the names and values of policies or job options for [`fields`], with durations as `--set` accepts them.
 pub(crate) fn settings<T: Serialize>(value: &T) -> Vec<(String, String)> {
     let value = serde_json::to_value(value).expect("a struct can be written as JSON");
-    // A queue's ID can look like a duration.
-    let names_queue = |name: &str| matches!(name, "dead_letter" | "dead_letter_queue" | "on_complete");
-    let text = |name: &str, value: &serde_json::Value| match value.as_str() {
-        Some(text) if names_queue(name) => text.to_owned(),
+    value
+        .as_object()
+        .into_iter()
+        .flatten()
+        .map(|(name, value)| (name.clone(), setting(name, value)))
+        .collect()
+}
+
+/// Formats one value of [`settings`].
+pub(crate) fn setting(name: &str, value: &serde_json::Value) -> String {
+    match value.as_str() {
+        // A queue's ID can look like a duration.
+        Some(text) if matches!(name, "dead_letter" | "dead_letter_queue" | "on_complete") => text.to_owned(),
         Some(text) => crate::value::duration(text).map_or_else(|_| text.to_owned(), duration),
         None => value.to_string(),
-    };
-    value.as_object().into_iter().flatten().map(|(name, value)| (name.clone(), text(name, value))).collect()
+    }
 }
 
 /// Formats a duration exactly, in days, hours, minutes and seconds: `14d`, `1h 30m`, `1.5s`.

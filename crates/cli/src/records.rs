@@ -256,6 +256,11 @@ pub(crate) fn suggest_split(name: &str, noun: &str) {
     ));
 }
 
+/// Warns of an input without records, which a failed export often leaves.
+pub(crate) fn warn_of_empty(name: &str) {
+    crate::output::notice(&format!("warning: {name} is empty, so there is nothing to send"));
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

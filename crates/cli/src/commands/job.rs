@@ -15,6 +15,7 @@ pub(super) mod send;
 mod show;
 pub(super) mod state;
 mod steps;
+pub(super) mod survivor;
 mod update;
 mod wait;
 pub(super) mod work;

@@ -1,6 +1,7 @@
 //! `millpond job-queue`: job queue management.
 
 mod configure;
+mod declaration;
 mod groups;
 mod hold;
 mod limits;
@@ -20,7 +21,7 @@ use super::reader::Reader;
 use super::why::{advice, findings};
 use crate::confirm::Confirm;
 use crate::exit::{Exit, Failure, Outcome};
-use crate::output::{Table, count_of, duration, fields, safe, settings, when};
+use crate::output::{Table, count_of, fields, safe, when};
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum JobQueueCommand {
@@ -40,7 +41,7 @@ pub(crate) enum JobQueueCommand {
     Pause(Named),
     /// Resume delivery
     Resume(Named),
-    /// Show a job queue's options, counts and delivery status
+    /// Show a job queue's options, declared tasks, counts and delivery status
     Show(Named),
     /// Subscribe a job queue to the jobs published for an event
     Subscribe(Subscription),
@@ -232,21 +233,10 @@ pub(super) fn describe(queue: &JobQueue, more: &[(&str, String)]) -> String {
         ("why", advice::job_sentence(&queue.id, &status.why)),
         ("events", queue.events.join(", ")),
     ];
-    // Rates and weights are shown as their flags accept them, instead of as JSON.
-    let mut spec = queue.spec.clone();
-    let rates = [("rate_limit", spec.rate_limit.take()), ("group_rate_limit", spec.group_rate_limit.take())];
-    pairs.extend(rates.into_iter().filter_map(|(name, rate)| {
-        let rate = rate?;
-        let option = if rate.count_resumes { "" } else { ",count_resumes=false" };
-        Some((name, format!("{}/{}{option}", rate.max, duration(rate.per))))
-    }));
-    let weights = std::mem::take(&mut spec.tier_weights);
-    let weights: Vec<_> = weights.iter().map(|(tier, weight)| format!("{tier}={weight}")).collect();
-    pairs.push(("tier_weights", weights.join(",")));
-    let spec = settings(&spec);
+    let spec = declaration::settings(queue);
     pairs.extend(spec.iter().map(|(name, value)| (name.as_str(), value.clone())));
     pairs.extend_from_slice(more);
-    fields(&pairs)
+    fields(&pairs) + &declaration::appendix(queue)
 }
 
 #[derive(Debug, Args)]

@@ -7,6 +7,7 @@ mod app;
 mod attention;
 pub(super) mod findings;
 mod missing;
+mod related;
 
 use clap::builder::Resettable;
 use clap::{ArgGroup, Args};
@@ -193,7 +194,8 @@ impl Why {
         // The server refuses a replay while a dead-letter queue is set.
         let can_replay =
             found.reason == MessageReason::Dead && reader.dead_letter_queue(client).await.is_none();
-        let advice = advice::on_message(reader, &found, can_replay);
+        let on_related = related::advice(&client.jobs(), &reader.words(), &found).await;
+        let advice = on_related.unwrap_or_else(|| advice::on_message(reader, &found, can_replay));
         self.common.format.show(&MessageAnswer { found: &found, advice: &advice }, || {
             let text = attempts::append(safe(&found.sentence), &found.attempts);
             if advice.is_empty() { text } else { format!("{text}\nwhat to do: {}", safe(&advice)) }

@@ -76,6 +76,25 @@ fn an_array_is_one_message_unless_it_is_split() {
 }
 
 #[test]
+fn an_empty_file_gets_a_warning() {
+    let (directory, server) = jobs::server(&[]);
+    server.run(&["queue", "create", "q"]).done();
+    let batch = server.run(&["job", "batch", "create", QUEUE]).done();
+    for (command, code, stdout) in [
+        (&["job", "batch", "add", batch.trim(), QUEUE, "--split", "--file"][..], 0, "added 0 jobs\n"),
+        (&["job", "send", QUEUE, "--split", "--file"], 0, ""),
+        (&["send", "q", "--split", "--file"], 0, "sent 0 messages to q\n"),
+        (&["job", "flow"], 1, ""),
+    ] {
+        for bytes in [Vec::new(), powershell("\n"), b"[]".to_vec()] {
+            let ran = with_input(&server, directory.path(), &[command, &["FILE"]].concat(), &bytes);
+            assert_eq!((ran.code, ran.stdout.as_str()), (Some(code), stdout));
+            assert_eq!(ran.stderr.matches("warning: FILE is empty").count(), 1, "{ran:?}");
+        }
+    }
+}
+
+#[test]
 fn csv_is_refused_by_name() {
     let (directory, server) = jobs::server(&[]);
     for command in [&["send", "q", "--file", "FILE"][..], &["job", "send", QUEUE, "--file", "FILE"]] {

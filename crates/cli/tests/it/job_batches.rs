@@ -51,11 +51,12 @@ fn a_stream_reports_how_much_of_it_was_added() {
     let (_directory, server) = server(&[]);
     let batch = &create(&server, &["--on-parent-failure", "cancel"]);
     let add = ["job", "batch", "add", batch, QUEUE, "--file", "-"];
-    assert_eq!(server.feed(&add, "").done(), "added 0 jobs\n");
     let error = server.feed(&add, &("1\n".repeat(1_001) + "x\n")).failed(2);
     assert!(error.contains("line 1002") && error.contains("the first 1000 jobs"), "{error}");
     let error = server.feed(&[&add[..], &["--dedup-key", "k"]].concat(), "1\n2\n3\n").failed(1);
     assert!(error.contains("cannot add 2 jobs") && error.contains("duplicate_key"), "{error}");
+    assert!(error.contains("skipped 2 of 3 jobs"), "{error}");
+    assert!(server.run(&["job", "batch", "show", batch]).done().contains("1001 pending; 2 more skipped"));
     let status = server.json_one("job-batch-list", &[]);
     assert_eq!(
         json!([status["state"], status["counts"]["total"], status["on_parent_failure"]]),

@@ -241,9 +241,9 @@ fn describe(batch: &JobBatchStatus) -> String {
     ])
 }
 
-/// Formats counts as `7 of 10 completed, 2 pending, 1 failed`.
+/// Formats counts as `7 of 10 completed, 2 pending, 1 failed; 3 more skipped`.
 pub(super) fn members(counts: MemberCounts) -> String {
-    let MemberCounts { total, pending, completed, failed, cancelled, deleted, .. } = counts;
+    let MemberCounts { total, pending, completed, failed, cancelled, deleted, skipped, .. } = counts;
     let mut text = format!("{completed} of {total} completed");
     for (count, outcome) in
         [(pending, "pending"), (failed, "failed"), (cancelled, "cancelled"), (deleted, "deleted")]
@@ -251,6 +251,9 @@ pub(super) fn members(counts: MemberCounts) -> String {
         if count > 0 {
             text += &format!(", {count} {outcome}");
         }
+    }
+    if skipped > 0 {
+        text += &format!("; {skipped} more skipped");
     }
     text
 }

@@ -1,7 +1,10 @@
 //! The two forms of a job's ID: its UUID, and the `msg_…` ID under which the message API shows it.
 
-use millpond_client::jobs::Jobs;
+use millpond_client::jobs::{JobQuery, Jobs};
 use millpond_client::{Error, ErrorCode};
+
+use super::failure::failed;
+use crate::exit::{Exit, Failure, Outcome};
 
 pub(crate) fn is_message_id(id: &str) -> bool {
     id.starts_with("msg_")
@@ -16,11 +19,47 @@ fn is_bare_uuid(id: &str) -> bool {
     id.len() == 32 && id.bytes().all(|byte| byte.is_ascii_hexdigit())
 }
 
+/// Returns a bare UUID in the form that responses have.
+fn hyphenated(id: &str) -> String {
+    [&id[..8], &id[8..12], &id[12..16], &id[16..20], &id[20..]].join("-")
+}
+
+/// Returns the one queue of the environment that has a job with this UUID.
+pub(super) async fn queue_of(jobs: &Jobs, id: &str) -> Outcome<String> {
+    let what = format!("find job {id}");
+    let failure = |exit, why: &str| Failure::new(exit, format!("cannot {what}"), why);
+    let advice = "name the queue too, as in `millpond job show QUEUE JOB`";
+    let bare = id.replace('-', "");
+    if !is_bare_uuid(&bare) {
+        return Err(failure(Exit::WrongUsage, "it is not a UUID").advise(advice));
+    }
+    let mut query = JobQuery::default();
+    query.ids = Some(vec![hyphenated(&bare)]);
+    let mut queues = Vec::new();
+    loop {
+        let page = jobs.find_all(&query).await.map_err(|error| failed(&what, &error))?;
+        queues.extend(page.jobs.into_iter().map(|job| job.queue));
+        if page.next_page_token.is_empty() {
+            break;
+        }
+        query.page_token = page.next_page_token;
+    }
+    queues.sort_unstable();
+    match &queues[..] {
+        [queue] => Ok(queue.clone()),
+        [] => Err(failure(Exit::Refused, "no job queue has it")
+            .advise("check the ID and --environment; the job may have been deleted or have expired")),
+        _ => {
+            Err(failure(Exit::Refused, &format!("several queues have it: {}", queues.join(", ")))
+                .advise(advice))
+        }
+    }
+}
+
 /// Returns the UUID for either form, because request bodies take only UUIDs. A UUID needs no request.
 pub(crate) async fn uuid(jobs: &Jobs, queue: &str, id: &str) -> Result<String, Error> {
     if is_bare_uuid(id) {
-        // Responses have the hyphenated form.
-        return Ok([&id[..8], &id[8..12], &id[12..16], &id[16..20], &id[20..]].join("-"));
+        return Ok(hyphenated(id));
     }
     if is_message_id(id) { Ok(jobs.get(queue, id).await?.id) } else { Ok(id.to_owned()) }
 }

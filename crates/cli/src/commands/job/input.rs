@@ -8,7 +8,7 @@ use serde_json::value::{RawValue, to_raw_value};
 use crate::exit::{Failure, Outcome};
 use crate::output::notice;
 use crate::reading;
-use crate::records::{Cause, Record, Records, Unreadable};
+use crate::records::{Cause, Record, Records, Unreadable, warn_of_empty};
 
 #[derive(Debug, Args)]
 pub(crate) struct Payload {
@@ -46,8 +46,12 @@ pub(crate) async fn payload(argument: Option<&str>) -> Outcome<Option<Box<RawVal
     Ok(Some(json_or_text(&text)))
 }
 
-/// Iterates over the records of an input, which errors call `name`.
+/// Iterates over the records of an input, which errors call `name`, and warns if it has none.
 pub(super) fn checked<R: BufRead>(records: Records<R>, name: &str) -> impl Iterator<Item = Outcome<Record>> {
+    let mut records = records.peekable();
+    if records.peek().is_none() {
+        warn_of_empty(name);
+    }
     records.map(move |record| {
         record.map_err(|Unreadable { line, cause }| match cause {
             Cause::Io(error) => reading::unreadable(name, &error),

@@ -5,18 +5,19 @@ use millpond_client::jobs::{Job, JobReference, JobStep, JobWait, StepKind};
 use serde_json::value::RawValue;
 
 use super::failure::failed;
-use super::{batch, state, steps};
+use super::{batch, id, state, steps, survivor};
 use crate::commands::{Common, attempts};
 use crate::exit::{Exit, Outcome};
 use crate::output::{Table, abbreviated, count_of, fields, print, print_bytes, print_json, settings, when};
 
 #[derive(Debug, Args)]
 pub(crate) struct Show {
-    /// ID or full name of the job queue
-    queue: String,
+    /// ID or full name of the job queue, or only a job's UUID, to search every queue
+    #[arg(value_name = "QUEUE")]
+    queue_or_id: String,
 
     /// ID of the job: its UUID or msg_…
-    id: String,
+    id: Option<String>,
 
     /// Write only the payload, exactly as it was sent
     #[arg(long, conflicts_with = "json")]
@@ -29,17 +30,21 @@ pub(crate) struct Show {
 impl Show {
     pub(super) async fn run(&self) -> Outcome {
         let jobs = self.common.client()?.jobs();
-        let failed = |error| failed(&format!("show job {}", self.id), &error);
-        let job = jobs.get(&self.queue, &self.id).await.map_err(failed)?;
+        let (queue, id) = match &self.id {
+            Some(id) => (self.queue_or_id.clone(), id),
+            None => (id::queue_of(&jobs, &self.queue_or_id).await?, &self.queue_or_id),
+        };
+        let failed = |error| failed(&format!("show job {id}"), &error);
+        let job = jobs.get(&queue, id).await.map_err(failed)?;
         if self.data {
             print_bytes(job.data.get().as_bytes())?;
         } else if self.common.format.json {
             print_json(&job)?;
         } else {
-            let parents = jobs.parents(&self.queue, &job.id).await.map_err(failed)?;
-            let children = jobs.children(&self.queue, &job.id).await.map_err(failed)?;
+            let parents = jobs.parents(&queue, &job.id).await.map_err(failed)?;
+            let children = jobs.children(&queue, &job.id).await.map_err(failed)?;
             let journal = match job.step_count {
-                Some(_) => jobs.steps(&self.queue, &job.id).await.map_err(failed)?,
+                Some(_) => jobs.steps(&queue, &job.id).await.map_err(failed)?,
                 None => Vec::new(),
             };
             print(&describe(&job, &parents, &children, &journal))?;
@@ -65,6 +70,7 @@ fn describe(job: &Job, parents: &[JobReference], children: &[JobReference], jour
         ("message id", job.message_id.clone()),
         ("queue", job.queue.clone()),
         ("state", state::name(job).to_owned()),
+        ("replaced by", survivor::id(job).unwrap_or_default()),
         ("lease", job.lease_generation.map(|_| lease(job)).unwrap_or_default()),
         ("progress", json(job.progress.as_deref())),
         ("steps", job.step_count.map(|count| count.to_string()).unwrap_or_default()),

@@ -1,12 +1,14 @@
 //! `millpond job send --wait`. Without `--json`, stdout gets only the output of a completed job.
 
-use std::time::Duration;
+use std::collections::HashSet;
+use std::time::{Duration, Instant};
 
 use millpond_client::Error;
 use millpond_client::jobs::{Job, JobState, Jobs, RefusalReason, SentJob};
 use serde::Serialize;
 
 use super::failure::failed;
+use super::survivor;
 use crate::exit::{Exit, Failure, Outcome};
 use crate::output::{Format, print_json};
 
@@ -25,6 +27,28 @@ pub(super) fn awaited_id(sent: &SentJob) -> Option<&str> {
     }
 }
 
+/// Waits for a job, and then for any that replaces it. Returns the last.
+async fn follow(jobs: &Jobs, queue: &str, id: &str, timeout: Option<Duration>) -> Outcome<Job> {
+    let started_at = Instant::now();
+    let mut id = id.to_owned();
+    // Senders can reuse an ID, so replacements can form a cycle.
+    let mut followed = HashSet::new();
+    loop {
+        let left = timeout.map(|timeout| timeout.saturating_sub(started_at.elapsed()));
+        let job = match jobs.wait(queue, &id, left).await {
+            // `--json` prints the job however it ended.
+            Err(Error::OutputUnavailable { .. }) => jobs.get(queue, &id).await,
+            result => result,
+        };
+        let job = job.map_err(|error| failed(&format!("wait for job {id}, which was sent"), &error))?;
+        followed.insert(id);
+        match survivor::id(&job) {
+            Some(next) if !followed.contains(&next) => id = next,
+            _ => return Ok(job),
+        }
+    }
+}
+
 /// Waits for a job that has been sent, prints its result, and fails unless it completed and its output was stored.
 pub(super) async fn result(
     jobs: &Jobs,
@@ -33,13 +57,8 @@ pub(super) async fn result(
     timeout: Option<Duration>,
     format: Format,
 ) -> Outcome {
-    let id = awaited_id(sent).unwrap_or(&sent.id);
-    let job = match jobs.wait(queue, id, timeout).await {
-        // `--json` prints the job however it ended.
-        Err(Error::OutputUnavailable { .. }) => jobs.get(queue, id).await,
-        result => result,
-    };
-    let job = job.map_err(|error| failed(&format!("wait for job {id}, which was sent"), &error))?;
+    let job = follow(jobs, queue, awaited_id(sent).unwrap_or(&sent.id), timeout).await?;
+    let id = &job.id;
     let printed = match &job.output {
         _ if format.json => print_json(&Awaited { sent, job: &job }),
         Some(output) if job.state == JobState::Completed => print_json(output),

@@ -4,7 +4,7 @@ use clap::Args;
 use millpond_client::ErrorCode;
 use millpond_client::jobs::{JobQueueUpdate, NewJobQueue, Policy, RateLimit};
 
-use super::Limits;
+use super::{Limits, declaration};
 use crate::commands::Common;
 use crate::commands::job::failure::failed;
 use crate::commands::job::options::{Options, word};
@@ -17,7 +17,7 @@ pub(crate) struct Create {
     /// Queue ID: 1 to 255 characters from A-Z, a-z, 0-9, _, ., ~ and -
     pub(crate) queue: String,
 
-    /// Restriction on jobs that share a singleton key; cannot be changed later [default: standard]
+    /// Restriction on jobs that share a singleton key; a worker's declaration can change it later [default: standard]
     #[arg(long, value_name = "POLICY", value_parser = word::<Policy>(Policy::NAMES))]
     pub(crate) policy: Option<Policy>,
 
@@ -65,6 +65,10 @@ pub(crate) struct Update {
     #[command(flatten)]
     pub(crate) limits: Limits,
 
+    /// Remove the override of a setting, such as retry_limit or rate_limit, so that its declared or default value applies
+    #[arg(long, value_name = "SETTING", value_delimiter = ',')]
+    pub(crate) reset: Vec<String>,
+
     /// Metadata for tools, which replaces all existing annotations; can be repeated
     #[arg(long = "annotation", value_name = "KEY=VALUE", value_parser = value::pair)]
     pub(crate) annotations: Vec<(String, String)>,
@@ -86,6 +90,7 @@ impl Update {
         update.group_rate_limit =
             self.limits.group_rate_limit.map(|rate| Some(rate?.replacing(current_group)));
         update.concurrency_max = self.limits.concurrency_max;
+        update.reset.clone_from(&self.reset);
         update.annotations =
             (!self.annotations.is_empty()).then(|| self.annotations.iter().cloned().collect());
         if update == JobQueueUpdate::default() {
@@ -94,6 +99,7 @@ impl Update {
         }
         let queue = self.common.client()?.jobs().update_queue(&self.queue, &update).await;
         let queue = queue.map_err(|error| failed(&what, &error))?;
+        declaration::warn_of_caveats(&queue, &update);
         self.common.format.show(&queue, || format!("updated job queue {}", queue.id))?;
         Ok(Exit::Done)
     }

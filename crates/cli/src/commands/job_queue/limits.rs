@@ -40,7 +40,7 @@ pub(crate) struct Limits {
     #[arg(long, value_name = "COUNT", value_parser = count)]
     pub(super) concurrency_max: Option<Limit<u32>>,
 
-    /// Serve groups, such as tenants, in turn; needs the standard policy, and is fixed at creation, so an update only checks it
+    /// Serve groups, such as tenants, in turn; needs the standard policy, and is set at creation or by a declaration, so an update only checks it
     #[arg(long)]
     pub(super) fair: bool,
 

@@ -44,7 +44,7 @@ impl Given<Update> {
                 self.any_of(&MESSAGE_API_ONLY),
             )?;
             let (queue, annotations, common) = (queue.clone(), Vec::new(), common.clone());
-            job_queue::Update { queue, options, limits, annotations, common }.run().await
+            job_queue::Update { queue, options, limits, reset: Vec::new(), annotations, common }.run().await
         };
         match &flag {
             Some(flag) => kind::naming(flag, queue, on_jobs().await),

@@ -13,7 +13,7 @@ use super::input::Input;
 use super::{EVENT_BYTES, Send, send_batch, unreadable};
 use crate::exit::{Exit, Failure, Outcome};
 use crate::output::{count_of, print};
-use crate::records::{Layout, Position, Record, suggest_split};
+use crate::records::{Layout, Position, Record, suggest_split, warn_of_empty};
 
 /// The server's limit on the events in a request.
 const BATCH_EVENTS: usize = 100;
@@ -50,6 +50,9 @@ pub(super) async fn send(send: &Send, client: Client, key: &str, mut input: Inpu
             (false, _) => format!("{count} sent so far; {again}"),
         };
         return Err(failure.advise(advice));
+    }
+    if sender.sent == 0 {
+        warn_of_empty(&input.name);
     }
     if sender.sent == 1 && sender.was_array && send.layout()? == Layout::Json {
         suggest_split(&input.name, "message");

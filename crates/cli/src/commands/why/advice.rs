@@ -112,7 +112,7 @@ pub(super) fn advice_on_job_queue(queue: &str, reason: &str) -> String {
             list("failed")
         ),
         "all_delayed" => format!("wait, or inspect them with {}", list("deferred")),
-        "all_leased" | "keys_busy" => {
+        "all_leased" => {
             format!("wait for the workers, or list their jobs with {}", list("active"))
         }
         "cancelling" => "wait: jobs start when the cancellation is done; a handler that is still stopping delays them by at most 30 s".to_owned(),
@@ -128,6 +128,10 @@ pub(super) fn advice_on_job_queue(queue: &str, reason: &str) -> String {
         "held" => format!("wait, or end the hold with `millpond job-queue hold {queue} --clear`"),
         "key_blocked" => format!(
             "run `millpond job retry {queue} JOB` or `millpond job delete {queue} JOB`; `millpond job-queue blocked-keys {queue}` lists all such keys"
+        ),
+        "keys_busy" => format!(
+            "wait for the earlier jobs to end, since more workers would not help; find them with {}",
+            list("active,deferred")
         ),
         "leased_limit" => format!(
             "wait for the workers, or raise the limit with `millpond queue update {queue} --set leased_max=N`"

@@ -60,7 +60,13 @@ impl Add {
         let count = added_count + refused_count;
         let progress =
             (count > 0).then(|| format!("the first {} of the input were sent", count_of(count, "job")));
-        sent.map_err(|failure| failure.detail(progress))?;
+        let skipped = (refused_count > 0).then(|| {
+            format!(
+                "skipped {refused_count} of {}; the final job does not wait for a skipped job",
+                count_of(count, "job")
+            )
+        });
+        sent.map_err(|failure| failure.detail(progress.into_iter().chain(skipped.clone())))?;
         // A member's stdout is its output.
         if member.is_none() || self.common.format.json {
             let result = json!({ "added_count": added_count, "refused_count": refused_count });
@@ -70,7 +76,7 @@ impl Add {
         let what = format!("cannot add {} to batch {}", count_of(refused_count, "job"), self.batch);
         let advice =
             format!("inspect the existing job with `millpond job show {} {}`", self.queue, first.existing_id);
-        Err(Failure::new(Exit::Refused, what, first.to_string()).advise(advice))
+        Err(Failure::new(Exit::Refused, what, first.to_string()).detail(skipped).advise(advice))
     }
 
     async fn stream(&self, batch: &JobBatch, path: &Path, total: &mut MembersAdded) -> Outcome<()> {
