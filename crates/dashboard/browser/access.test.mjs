@@ -116,6 +116,7 @@ test('a read-only key sees jobs, flows, batches, workers and settings, and canno
     'copy-job': { queue, id: ids.completed },
     'edit-job': { queue, id: ids.ready, priority: 9 },
     'edit-job-queue': { queue, rate_limit: '1/1m' },
+    'reset-setting': { queue, setting: 'retry_limit' },
     'edit-queue': { resource: resources.queue, max_deliveries: 9 },
     'edit-group': { resource: resources.group, max_deliveries: 9 },
     'edit-topic': { resource: resources.topic, delay: '9s' },

@@ -6,7 +6,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 
-import { ACTIONS, ADMIN_KEY, click, counts, environment, failingQueue, jobIn, open, send, shows, signIn, startServer } from './harness.mjs'
+import { ACTIONS, ADMIN_KEY, click, counts, declare, environment, failingQueue, jobIn, open, send, shows, signIn, startServer } from './harness.mjs'
 import { BULK } from './bulk-cases.mjs'
 import { STEPS } from './step-cases.mjs'
 
@@ -322,6 +322,12 @@ const QUEUES = {
     await c.submit({ id: ['q'], policy: [{ option: 'stately' }, 'stately'], ...shared }, () => c.spec('jobQueues/q'), Object.keys(fair))
     await c.press('', 'Create job queue')
     await c.submit({ id: ['fair'], ...fair, ...shared }, () => c.spec('jobQueues/fair'), ['policy'])
+  },
+  async 'reset-setting'(c) {
+    await declare(c, 'q', { options: { retry_limit: 0 } }, { retry_limit: 7, heartbeat: null })
+    await c.press('queues/q/settings', 'Reset', keyed('retry_limit'))
+    const { spec, declaration } = await c.api('jobQueues/q')
+    assert.deepEqual([spec.retry_limit, declaration.overrides], [0, ['heartbeat']])
   },
   async 'edit-job-queue'(c) {
     await Promise.all([c.jobQueue('dead'), c.jobQueue('q', { fair: true, tier_weights: { old: 2 } })])

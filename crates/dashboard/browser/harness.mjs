@@ -58,9 +58,9 @@ export async function startServer(key, databaseUrl) {
   })
   const [line] = await Promise.race([once(createInterface(child.stdout), 'line'), exited])
   const url = /^listening on (.+)/.exec(line)?.[1] ?? assert.fail(`the server did not start: ${line}`)
-  const api = async (path, body, headers) => {
+  const api = async (path, body, headers, method = body ? 'POST' : 'GET') => {
     const response = await fetch(`${url}/v1/${path}`, {
-      method: body ? 'POST' : 'GET',
+      method,
       headers: { 'content-type': 'application/json', ...(key && { authorization: `Bearer ${key}` }), ...headers },
       body: body?.constructor === Object ? JSON.stringify(body) : body
     })
@@ -75,7 +75,7 @@ export async function environment(server, name) {
   await server.api(`orgs/acme/projects/shop/envs?env_id=${name}`, {})
   return {
     url: server.url,
-    api: (path, body) => server.api(`orgs/acme/projects/shop/envs/${name}/${path}`, body),
+    api: (path, ...rest) => server.api(`orgs/acme/projects/shop/envs/${name}/${path}`, ...rest),
     at: path => `${path}${path.includes('?') ? '&' : '?'}env=acme/shop/${name}`
   }
 }
@@ -199,6 +199,12 @@ export async function failingQueue(server, queue, errors, spec = {}) {
 export async function counts({ api }, path) {
   const { status } = await api(path)
   return [status.ready_count, status.dead_letter_count].map(Number)
+}
+
+/** Declares a job queue's `options` and `tasks` as a starting worker does, and then overrides some settings. */
+export async function declare({ api }, queue, declaration, overrides) {
+  await api('jobs:declare', { mode: 'apply', queues: [{ queue, ...declaration }] })
+  if (overrides) await api(`jobQueues/${queue}`, overrides, {}, 'PATCH')
 }
 
 /** Sends jobs, and returns their IDs. */

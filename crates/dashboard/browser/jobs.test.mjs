@@ -298,3 +298,17 @@ test("a job's page shows failed steps, cancelled waits and the step that failed 
   await click(page, 'Retry step now')
   assert.match((await listed())[2], /ship Failed Retryable/)
 })
+
+test('a superseded job links to the job that replaced it', async t => {
+  const env = await environment(server, 'superseded')
+  const page = await open(t, server)
+  await env.api('jobQueues?queue_id=q', {})
+  const job = { singleton_key: 'k', debounce_delay: '1ms', retry_limit: 1 }
+  const older = await jobIn(env, 'q', 'active', job)
+  const newer = await jobIn(env, 'q', 'ready', job)
+  await env.api('jobQueues/q:fail', { jobs: [{ id: older }] })
+  await page.goto(env.at(`/ui/search?q=${older}`))
+  await shows(page, `Job ${newer} has replaced it.`)
+  await click(page, newer)
+  assert.equal(await page.locator('h1').innerText(), newer)
+})

@@ -10,7 +10,7 @@ import { test } from 'node:test'
 import axeCore from 'axe-core'
 
 import {
-  ADMIN_KEY, click, eventually, failingQueue, finishJobs, jobIn, jobWithSteps, listen, open, send, sendBatch, shows, signIn,
+  ADMIN_KEY, click, declare, eventually, failingQueue, finishJobs, jobIn, jobWithSteps, listen, open, send, sendBatch, shows, signIn,
   startJob, startServer
 } from './harness.mjs'
 
@@ -115,6 +115,16 @@ const messages = await fillQueues()
 const [event] = await Promise.all([fillTopics(), fillApp()])
 const { jobs, flow, large } = await fillStates()
 const { batch, unsealed } = await fillBatches()
+const skipping = await sendBatch(server, 'rows', 0, { jobs: Array(3).fill({ queue: 'rows', dedup_key: 'same' }) })
+await declare(
+  server,
+  'charges',
+  {
+    options: { retry_limit: 0, expire_in: '60s', fair: true, tier_weights: { [MARKUP]: 3 } },
+    tasks: { [MARKUP]: {}, 'shop.refund': { retry_limit: 1, dead_letter: 'rows' } }
+  },
+  { retry_limit: 5, heartbeat: null, tier_weights: { [MARKUP]: 2 } }
+)
 const waiting = await fillSteps()
 const job = await fillJobs()
 await api('keys', { scopes: ['events:read'], display_name: MARKUP })
@@ -136,6 +146,7 @@ const PAGES = [
   ['message', `/ui/queues/inbox/messages/${messages.json}`, `"id": ${LARGE_INTEGER},`],
   ['message-moved', `/ui/queues/inbox/messages/${messages.moved}`, 'Dead-letter origin'],
   ['job-queue', '/ui/queues/reports?range=7d', 'Blocked keys'],
+  ['job-queue-settings', '/ui/queues/charges/settings', `${MARKUP}=3`],
   ['queue-jobs', '/ui/queues/reports/jobs?state=failed', MARKUP],
   ['jobs', `/ui/jobs?key=${markup}&search=injected`, 'none remain'],
   ...Object.entries(jobs).map(([state, id]) => [`jobs-${state}`, `/ui/jobs?queue=videos&state=${state}`, id]),
@@ -147,6 +158,7 @@ const PAGES = [
   ['flow', `/ui/flows/${flow.flow_id}`, MARKUP],
   ['flow-large', `/ui/flows/${large.flow_id}`, 'too many jobs or dependencies to draw'],
   ['flows', '/ui/flows', MARKUP],
+  ['batch-with-skipped', `/ui/batches/${skipping.id}`, 'The batch skipped 2 more jobs'],
   ['batches', '/ui/batches', MARKUP],
   ['batch', `/ui/batches/${batch.id}`, 'The final job is blocked by 1 member'],
   ['queue-groups', '/ui/queues/videos/groups', MARKUP],
@@ -189,6 +201,7 @@ const VARIANTS = [
   [`/ui/actions/cancel-matching?state=pending&group_id=${markup}&text=${markup}`, `Group\n${MARKUP}`],
   [`/ui/actions/cancel-batch?batch_id=${batch.id}`, MARKUP],
   [`/ui/batches/${unsealed.id}`, 'until the application seals it'],
+  ['/ui/batches', '0 of 1 finished, 2 more skipped'],
   [`/ui/batches/${job}`, 'job_not_found'],
   ['/ui/queues/rows/settings', MARKUP],
   ['/ui/queues/rows/groups', 'No groups'],

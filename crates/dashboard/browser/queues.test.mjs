@@ -3,7 +3,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 
-import { click, environment, eventually, failingQueue, jobIn, navigate, open, shows, startServer, texts } from './harness.mjs'
+import { click, declare, environment, eventually, failingQueue, jobIn, navigate, open, shows, startServer, texts } from './harness.mjs'
 
 const server = await startServer()
 
@@ -93,6 +93,32 @@ test('editing a job queue sends only the changed fields, and sets and clears a r
   await page.getByLabel('Exponential backoff').uncheck()
   await click(page, 'Save settings')
   assert.deepEqual((await env.api(path)).spec, { ...spec, ...meanwhile, retry_backoff: false })
+})
+
+test('only edited settings become overrides, which are shown beside their declared values', async t => {
+  const env = await environment(server, 'declared')
+  const page = await open(t, server)
+  const options = { retry_limit: 0, retry_delay: '1.5s', priority: 4, rate_limit: { max: 5, per: '60s' } }
+  await declare(env, 'q', { options, tasks: { charge: { expire_in: '120s', heartbeat: null }, mail: {} } })
+  await page.goto(env.at('/ui/queues/q/settings'))
+  await click(page, 'Edit…')
+  await declare(env, 'q', { options: { ...options, retry_delay: '9s' } })
+  await click(page, 'Save settings')
+  assert.deepEqual((await env.api('jobQueues/q')).declaration.overrides, [])
+  await shows(page, 'retry_delay\nDeclared 9 s')
+  await shows(page, 'priority\nDeclared 4')
+
+  await edit(page, env, 'jobQueues/q', { retry_limit: '7', heartbeat: '1m', rate_limit: '' })
+  const rows = async key => (await texts(page.locator(`[data-key=${key}] tbody tr`))).sort()
+  assert.deepEqual(await rows('overrides'), [
+    'heartbeat The value declared by 1 task takes precedence. 1 min The default Reset',
+    'rate_limit none 5 per 1 min Reset',
+    'retry_limit Senders that declare it still send their own value, which takes precedence. 7 0 Reset'
+  ])
+  assert.deepEqual(await rows('tasks'), ['charge expire_in 2 min, heartbeat none', 'mail Those of the queue'])
+  await page.goto(env.at('/ui/queues/q'))
+  await click(page, '3 overrides')
+  await shows(page, 'retry_limit\nOverride 7')
 })
 
 test('a changed rate limit keeps its exemption of resumed jobs, which needs a limit', async t => {

@@ -31,10 +31,11 @@ static TEMPLATES: LazyLock<Environment<'static>> = LazyLock::new(|| {
     templates.add_filter("sparkline", chart::sparkline);
     format::add_filters(&mut templates);
     for (name, source) in templates![
-        "action" "activity" "batch" "batches" "deployments" "environments" "error" "failure_groups" "failures"
-        "failures_all" "flow" "flows" "job" "job_list" "job_ui" "jobs" "key_created" "keys" "layout" "message"
-        "messages" "overview" "pools" "progress_ui" "queue_groups" "queue_jobs" "resource" "schedules"
-        "search" "servers" "settings" "sign_in" "subscriptions" "topic" "topics" "trigger" "ui" "workers"
+        "action" "activity" "batch" "batches" "declaration_ui" "deployments" "environments" "error"
+        "failure_groups" "failures" "failures_all" "flow" "flows" "job" "job_list" "job_ui" "jobs" "key_created"
+        "keys" "layout" "message" "messages" "overview" "pools" "progress_ui" "queue_groups" "queue_jobs"
+        "resource" "schedules" "search" "servers" "settings" "sign_in" "subscriptions" "topic" "topics"
+        "trigger" "ui" "workers"
     ] {
         templates.add_template(name, source).expect("a test parses every template");
     }
@@ -93,6 +94,8 @@ mod tests {
         for (name, variable, schema) in [
             ("batch", "batch.", "JobBatch"),
             ("batches", "batch.", "JobBatch"),
+            ("declaration_ui", "declaration.", "JobDeclaration"),
+            ("declaration_ui", "queue.", "JobQueue"),
             ("flow", "job.", "FlowMember"),
             ("flows", "flow.", "JobFlowSummary"),
             ("job", "attempt.", "Attempt"),

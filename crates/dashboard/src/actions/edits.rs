@@ -1,6 +1,7 @@
 //! The actions that edit settings or a job. Their forms start with the current values.
 //!
-//! Only the fields that the user changes are sent, so a form that was left open does not undo another change.
+//! Only the fields that the user changes are sent, so a form that was left open does not undo another change, and an
+//! untouched setting does not become an override of a worker's declaration.
 
 use millpond_api::response::{Job, JobQueue};
 use serde_json::{Value, json};
@@ -51,7 +52,8 @@ const EXEMPTS_RESUMES: &str = "_exempts_resumes";
 pub(super) const ACTIONS: &[Action] = &[
     Action {
         name: "edit-job-queue",
-        explanation: "The first three limits and the weights apply at once. The other settings apply to new jobs.",
+        explanation: "The first three limits and the weights apply at once. The other settings apply to new jobs, \
+                      unless their sender or task has its own value.",
         edits: Some("jobQueues/$queue"),
         request: "PATCH jobQueues/$queue",
         body: "$changes",

@@ -85,7 +85,7 @@ pub(super) const ACTIONS: &[Action] = &[
             Field::input(
                 "fair",
                 "Fair",
-                "Serves its groups in turn. It needs the standard policy, and cannot change.",
+                "Serves its groups in turn. It needs the standard policy, and cannot be edited.",
             )
             .of(Kind::Flag),
             TIER_WEIGHTS,
@@ -101,6 +101,17 @@ pub(super) const ACTIONS: &[Action] = &[
         ],
         done: "Created the job queue",
         next: Some("queues/$id"),
+        ..ACTION
+    },
+    Action {
+        name: "reset-setting",
+        title: "Reset setting",
+        explanation: "It returns to its declared value, or else to the default.",
+        request: "PATCH jobQueues/$queue",
+        body: r#"{"reset":[$setting]}"#,
+        returns: Returns::Unused,
+        fields: &[QUEUE, Field::given("setting", "Setting").required()],
+        done: "Removed the override",
         ..ACTION
     },
     Action {

@@ -3,9 +3,10 @@
 use std::collections::BTreeMap;
 
 use millpond_api::response::{Job, JobReferences, JobStepList, Json, RelatedJob};
-use millpond_api::words::StepKind;
+use millpond_api::words::{JobState, StepKind};
 use serde_json::value::RawValue;
 use serde_json::{Value, json};
+use uuid::Uuid;
 
 use super::flow::Flow;
 use crate::actions::EDITED_BYTES_MAX;
@@ -31,6 +32,7 @@ pub(super) async fn load(visit: &Visit, queue: &str, job: &str) -> Result<Value>
     let Some(item) = item else { return Ok(data) };
     data["item"] = describe(&item)?;
     data["id"] = json!(item.id);
+    data["survivor"] = json!(survivor(&item));
     data["payload"] = json!(Payload::of_json(item.data.text()).show());
     data["is_editable"] = (item.data.text().len() <= EDITED_BYTES_MAX).into();
     let traceparent = item.trace_context.as_ref().and_then(|context| context.get("traceparent"));
@@ -58,6 +60,19 @@ pub(super) async fn load(visit: &Visit, queue: &str, job: &str) -> Result<Value>
         }
     }
     Ok(data)
+}
+
+/// Returns the job of the same queue that does the work of one that was superseded, debounced or deduplicated.
+fn survivor(job: &Job) -> Option<Uuid> {
+    let output = job.output.as_ref().filter(|_| job.state == JobState::Cancelled)?;
+    let output: Value = serde_json::from_str(output.text()).ok()?;
+    let existing = output["existing_id"].as_str()?.parse().ok()?;
+    match output["reason"].as_str()? {
+        "debounced" | "superseded" => Some(existing),
+        // Every job of a refused flow names the conflict, even if it was another's.
+        "duplicate_key" | "policy" | "throttled" if job.flow_id.is_none() => Some(existing),
+        _ => None,
+    }
 }
 
 /// Lists a job's steps. A signal that a wait has taken appears as that wait's result.
