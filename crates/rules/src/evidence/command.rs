@@ -89,12 +89,16 @@ pub struct Trail {
 pub enum Blocker {
     /// The batch of which it is the final job.
     Batch(Arc<JobBatchRow>),
+    /// The earlier debounced job of its key.
+    Debounced(JobId),
     /// A parent was deleted before it completed.
     Gone,
     /// This group, which is the job's, has reached its rate limit.
     GroupRate(Box<str>, RateLimit),
     /// The queue, ID and state of a parent that has not completed.
     Parent(Box<str>, JobId, JobState),
+    /// A worker released the job with a delay, and its log ends with this line.
+    Snoozed(Box<str>),
     /// The job waits to retry a step, whose error has this summary.
     StepRetry(Box<str>),
     /// The job is active, but the worker with this name was last seen at this time.

@@ -153,9 +153,15 @@ impl Transaction<'_> {
         let pending_signals = signals.into_iter().flatten().collect();
         let blocker = match job {
             Some(job) if job.is_blocked() => Some(self.blocker(&job)?),
+            Some(job) if job.delivery.state == DeliveryState::Ready && job.row.behind => {
+                self.first_debounced(&job)?.map(|first| Blocker::Debounced(first.row.id))
+            }
             Some(job) if job.delivery.state == DeliveryState::Ready => {
                 self.limited_group(&job)?.map(|(group, limit)| Blocker::GroupRate(group, limit))
             }
+            Some(job) if job.delivery.state == DeliveryState::Delayed && job.row.snoozed => self
+                .report_of(&job)?
+                .and_then(|report| Some(Blocker::Snoozed(report.lines.back()?.text.clone()))),
             Some(job) if job.delivery.state == DeliveryState::Delayed => {
                 self.error_of_awaited_step(&job)?.map(Blocker::StepRetry)
             }

@@ -147,6 +147,10 @@ impl Jobs {
         self.server.get("/v1/jobQueues/q").await.ok()["status"].clone()
     }
 
+    async fn why_of(&self, id: &Value) -> Value {
+        self.lookup(&json!(format!("{}:why", id.as_str().expect("an ID")))).await.ok()
+    }
+
     async fn why(&self) -> Value {
         self.server.get("/v1/queues/q:why").await.ok()["why"]["reason"].clone()
     }

@@ -126,7 +126,7 @@ impl Transaction<'_> {
             && (job.state() == JobState::Active || was_aborted)
     }
 
-    pub(in crate::job) fn report_of(&mut self, job: &Job) -> Step<Option<Arc<JobReport>>> {
+    pub(crate) fn report_of(&mut self, job: &Job) -> Step<Option<Arc<JobReport>>> {
         let bytes = job.row.report_bytes.into();
         let stored = if bytes > 0 { self.get_large(&job.entry("report"), bytes)? } else { None };
         Ok(if let Some(JobValue::Report(report)) = stored { Some(report) } else { None })

@@ -83,6 +83,7 @@ impl Located {
             _ => trail.attempts.last().map(about_attempt).unwrap_or_default(),
         };
         let worker = match trail.blocker.as_deref() {
+            Some(Blocker::Snoozed(line)) => format!("; last log line: {line}"),
             Some(Blocker::WorkerMissing(name, seen_at)) => {
                 format!("; its worker {name} has not been seen since {}", at(*seen_at))
             }
@@ -100,9 +101,13 @@ impl Located {
             return suspended(suspension);
         }
         let due = at(row.due_at);
-        if let Some(blocker) = trail.blocker.as_deref() {
+        if let Some(blocker) = trail.blocker.as_deref().filter(|own| !matches!(own, Blocker::Snoozed(_))) {
             return match blocker {
                 Blocker::Batch(_) | Blocker::Parent(..) => ("blocked", waits_for(blocker)),
+                Blocker::Debounced(id) => (
+                    "ready",
+                    format!("has been ready since {due}, but waits for the earlier job {id} of its key"),
+                ),
                 Blocker::GroupRate(group, limit) => {
                     ("ready", format!("has been ready since {due}, but its group {group} {}", reached(limit)))
                 }

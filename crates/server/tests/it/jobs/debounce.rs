@@ -192,3 +192,12 @@ async fn a_late_repeat_of_a_send_changes_nothing() {
     assert_eq!(jobs.try_send(repeated).await, result);
     assert_eq!(jobs.status().await["total_count"], 1);
 }
+
+#[tokio::test]
+async fn why_names_the_job_for_which_the_next_version_waits() {
+    let (jobs, first) = running(json!({})).await;
+    let second = jobs.send(version(2)).await;
+    jobs.pass(10).await;
+    let why = jobs.why_of(&second).await;
+    assert!(why["sentence"].to_string().contains(first.as_str().expect("an ID")), "{why}");
+}

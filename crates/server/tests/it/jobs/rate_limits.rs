@@ -125,7 +125,7 @@ async fn a_job_explains_the_limit_of_its_own_group() {
     jobs.fetch().await;
     for (group, is_limited) in [("a", true), ("b", false)] {
         let id = jobs.send(json!({ "group": { "id": group } })).await;
-        let why = jobs.lookup(&json!(format!("{}:why", id.as_str().expect("an ID")))).await.ok();
+        let why = jobs.why_of(&id).await;
         assert_eq!(why.to_string().contains("its group a has reached its rate limit"), is_limited, "{why}");
     }
 }

@@ -99,3 +99,14 @@ async fn a_settlement_stores_its_report_once_even_after_an_abort() {
         );
     }
 }
+
+#[tokio::test]
+async fn why_quotes_the_log_of_a_job_that_a_worker_has_deferred() {
+    let jobs = Jobs::with(json!({})).await;
+    let id = jobs.send(json!({})).await;
+    report(&jobs, &start(&jobs).await, json!({ "logs": ["started", "no such field"] })).await.ok();
+    jobs.call("release", json!({ "jobs": [{ "id": id, "delay": "2s" }] })).await.ok();
+    let why = jobs.restart(0).await.why_of(&id).await;
+    assert_eq!(why["reason"], "delayed");
+    assert!(why["sentence"].to_string().contains("; last log line: no such field"), "{why}");
+}

@@ -158,6 +158,9 @@ fn a_debounced_send_replaces_the_waiting_job() {
     let ids = world.sql.run(&send("q"));
     assert_fields(&world.job("q", &ids[0]), &json!({"state": "created", "data": 3}));
     assert_fields(&world.job("q", &ids[2])["output"], &json!({"reason": "debounced", "existing_id": ids[0]}));
+    let older = json!({"jobs": [{"id": ids[1]}]});
+    let resumed = world.client.call("POST", "/v1/jobQueues/q:resume", &[], Some(&older));
+    assert_eq!(resumed.expect_err("its payload is older").code(), "job_conflict");
 }
 
 #[test]

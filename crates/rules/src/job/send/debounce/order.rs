@@ -7,7 +7,7 @@ use crate::apply::Step;
 use crate::job::transaction::{Job, Transaction};
 use crate::job::{JobId, JobKey, JobState, JobWhy, Policy, Refusal, RefusalReason};
 use crate::planted;
-use crate::queue::DeliveryState;
+use crate::queue::{DeadReason, DeliveryState};
 
 const UNFINISHED: &str = "debounce";
 const FINISHED: &str = "debounced";
@@ -51,7 +51,7 @@ impl Transaction<'_> {
     /// Returns whether a job that is about to be queued has to wait for an earlier one.
     pub(in crate::job) fn is_behind(&mut self, job: &Job) -> Step<bool> {
         Ok(job.keeps_debounce_order()
-            && self.first_debounced(job)?.is_some_and(|first| first.delivery.entered != job.delivery.entered))
+            && self.first_debounced(job)?.is_some_and(|first| first.delivery.entered < job.delivery.entered))
     }
 
     /// Lets the next job start, once `ended` has been saved as finished or deleted.
@@ -88,7 +88,7 @@ impl Transaction<'_> {
     }
 
     /// Returns the oldest unfinished job of this one's key.
-    fn first_debounced(&mut self, job: &Job) -> Step<Option<Job>> {
+    pub(crate) fn first_debounced(&mut self, job: &Job) -> Step<Option<Job>> {
         self.first_ref(&job.debounces(UNFINISHED))?.map_or(Ok(None), |first| self.load(&job.queue, first))
     }
 
@@ -96,9 +96,15 @@ impl Transaction<'_> {
         if !job.keeps_debounce_order() {
             return Ok(None);
         }
-        let Some(later) = self.refs(&job.debounces(kind), Some(job.delivery.entered), 1)?.pop() else {
-            return Ok(None);
+        // SQL stores a merged send as cancelled, after the job that took its payload and any newer one.
+        let is_merged =
+            job.delivery.dead_letter.as_ref().is_some_and(|dead| dead.reason == DeadReason::Refused);
+        let later = if is_merged {
+            self.last_ref(&job.debounces(kind))?
+        } else {
+            self.refs(&job.debounces(kind), Some(job.delivery.entered), 1)?.pop()
         };
+        let Some(later) = later else { return Ok(None) };
         Ok(self.row(later)?.map(|row| row.id))
     }
 }
