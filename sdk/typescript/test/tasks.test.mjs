@@ -7,6 +7,7 @@ import { Millpond, RetryAfterError, SnoozeError, TerminalError } from 'millpond'
 import * as v from 'valibot'
 import { z } from 'zod'
 
+import { Fetcher } from '../dist/worker/fetcher.js'
 import { collect, useClient } from './support/client.mjs'
 import { temporaryDirectory } from './support/server.mjs'
 import { eventually } from './support/wait.mjs'
@@ -286,6 +287,18 @@ test('a reloaded module replaces the handler of a running task', async (t) => {
   app.task('reloaded', () => 'old')
   await app.work()
   assert.equal(await (await app.task('reloaded', () => 'new').enqueue()).result(), 'new')
+})
+
+test('a worker goes on after its first fetch is abandoned and its second fails', async (t) => {
+  const app = newApp(t)
+  const task = app.task('unwatched', () => 1)
+  t.mock.method(Fetcher.prototype, 'fetch').mock.mockImplementationOnce(async () => {
+    await task.queue.delete()
+    return { jobs: [], sentAt: 0, isAbandoned: true }
+  })
+  await app.work({ handleSignals: false, onError() {} })
+  await eventually('the queue exists again', () => task.queue.get().catch(() => false))
+  assert.equal(await (await task.enqueue()).result({ timeoutMs: 60_000 }), 1)
 })
 
 test('work starts all workers or none, and a worker restores its deleted queue', async (t) => {

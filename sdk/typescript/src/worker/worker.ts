@@ -224,7 +224,8 @@ export class Worker {
   async #step(): Promise<void> {
     const completions: Completion[] = []
     this.#completions = completions
-    let ready = this.#backlog
+    // If the first fetch was abandoned, no watch covers this worker until another one succeeds.
+    let ready = this.#backlog || !this.#watch.announced
     try {
       if (!this.#mayFetch()) await new Promise<void>((resolve) => (this.#wake = resolve))
       else ready ||= await this.#watch.wait(this.#maxJobs())
