@@ -54,7 +54,6 @@ for (const [end, name, finish, state, events, errors] of [
   ['commit', 'returns', () => 'own', 'completed', [['completed', 'sql']], []],
   ['commit', 'throws', () => Promise.reject(thrown), 'completed', [['completed', 'sql']], [thrown]],
   ['commit', 'snoozes', () => Promise.reject(new SnoozeError({ delayMs: 0 })), 'completed', [['completed', 'sql']], []],
-  ['rollback', 'returns', () => 'own', 'completed', [['completed', 'own']], []],
   ['rollback', 'throws', () => Promise.reject(thrown), 'failed', [['failed', thrown]], []]
 ]) {
   test(`a handler that ${name} after a ${end} leaves its job ${state}`, async (t) => {
@@ -66,6 +65,16 @@ for (const [end, name, finish, state, events, errors] of [
     if (state === 'completed') assert.equal(job.output, events[0][1])
   })
 }
+
+test('a handler that returns after a rollback completes its job, with a warning', async (t) => {
+  const { job, events, errors } = await run(t, (context) => {
+    context.log('before')
+    return completing('rollback', context).then(() => 'own')
+  })
+  assert.deepEqual([job.state, job.output, job.logs.length, events], ['completed', 'own', 1, [['completed', 'own']]])
+  assert.equal(errors.length, 1)
+  assert.match(errors[0].message, /did not commit the transaction of its complete/)
+})
 
 test('a purge warns of a job that an open transaction is completing', async (t) => {
   const warnings = []

@@ -44,9 +44,11 @@ test('a lease takes exactly the transitions of the diagram, and always ends', as
     const pending = []
     const scene = { ...leaseOn(() => new Promise((resolve) => pending.push(resolve))), pending, undos: [] }
     const { lease, session, errors, clock } = scene
+    let isUncommitted = false
     for (const event of [...events, 'complete', ...Array(5).fill('accept')]) {
       for (const step of [() => EVENTS[event](scene), () => clock.advance(300)]) {
         const before = lease.state.name
+        if (!lease.hasEnded) isUncommitted = lease.state.completion !== undefined
         await step()
         const transition = `${before} --> ${lease.state.name}`
         if (before === lease.state.name) continue
@@ -58,7 +60,8 @@ test('a lease takes exactly the transitions of the diagram, and always ends', as
     assert.equal(session.leases.size, 0)
     assert.ok(errors.length <= 1, errors.join())
     if (!events.some((event) => ['leave', 'revoke', 'giveUp', 'refuse'].includes(event))) {
-      assert.deepEqual([lease.state.name, errors], ['stored', []])
+      const warnings = isUncommitted ? ['invalid_state'] : []
+      assert.deepEqual([lease.state.name, errors.map(({ code }) => code)], ['stored', warnings])
     }
   }
   await fc.assert(fc.asyncProperty(fc.array(fc.constantFrom(...Object.keys(EVENTS))), check), {

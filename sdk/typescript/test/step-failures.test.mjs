@@ -179,6 +179,29 @@ for (const [retries, state] of [
   })
 }
 
+test('a retry warns during the compensation of its Promise.all, but not during that of another branch', async () => {
+  for (const isAroundAll of [true, false]) {
+    let isRefunding = false
+    let tries = 0
+    const ship = async () => {
+      await eventually('the refund has begun', () => isRefunding)
+      if (++tries === 1) throw new Error('busy')
+    }
+    const refund = async () => {
+      isRefunding = true
+      await eventually('the retry has run', () => tries === 2)
+    }
+    const handle = await enqueue(async (job) => {
+      const compensate = () => job.step('refund', refund)
+      const shipping = job.step('ship', ship, { retries: 1, retryDelayMs: 0 })
+      const reserving = job.step('reserve', failing(1), { retries: 0 })
+      await Promise.all([shipping, isAroundAll ? reserving : reserving.catch(compensate)]).catch(compensate)
+    })
+    assert.equal((await finished(handle)).state, 'completed')
+    assert.equal(/"ship" is retried although/.test(await logOf(handle)), isAroundAll)
+  }
+})
+
 test('a name that is repeated after its failure keeps its key only after a wait, and warns', async () => {
   for (const waits of [true, false]) {
     const keys = []

@@ -166,6 +166,7 @@ export class Lease<J extends LeasedJob = LeasedJob> implements RunningLease {
       if (flushing) await flushing
       if (verb === 'none') return settlement.committed ? this.#end({ name: 'stored', settlement }) : this.#close()
       const stored = (await this.#store(settlement)) ?? (await this.#explainRefusal(settlement))
+      if (stored?.verb === 'complete') this.#warnUnlessCommitted(stored)
       if (stored) this.#end({ name: 'stored', settlement: stored })
       else this.#closeAsLost()
     } catch (error) {
@@ -201,6 +202,13 @@ export class Lease<J extends LeasedJob = LeasedJob> implements RunningLease {
 
   #closeAsLost(): void {
     this.#close(this.#settledBy === 'worker' ? (this.loss ?? leaseLost(this.job.id)) : undefined)
+  }
+
+  #warnUnlessCommitted(stored: Settlement): void {
+    if (!this.#completion || this.#completion === stored) return
+    const { id } = this.job
+    const message = `job ${id} did not commit the transaction of its complete(), so those writes are not stored`
+    this.#owner.report(new MillpondError('invalid_state', message, { value: id }))
   }
 
   /** Returns once the server has responded to a heartbeat, which a lost lease sends only for this. */

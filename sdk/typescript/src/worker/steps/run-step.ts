@@ -12,6 +12,7 @@ import { checked, needsNewerServer, refusal, resultJson } from './checks.js'
 import { guardLosses, lossesOf } from './losses.js'
 import { ErrorClasses, errorSnapshot, shownError } from './replayed-error.js'
 import type { Outcome, StepRunner } from './runner.js'
+import { hasOutlivedGroup } from './suspension.js'
 import type { StoredStep, Write } from './types.js'
 
 /** One call of a step's function. */
@@ -111,7 +112,15 @@ export class RunSteps {
       if (runner.dropIfLate(call, isRetry)) return
       if (predecessor && !predecessor.call.stored) runner.halt(repeatedAfterError(predecessor.call), true)
       runner.throwIfHalted()
+      if (isRetry) void this.#warnIfCompensated(call)
     } while ((await this.#try(step)) === 'retrying')
+  }
+
+  async #warnIfCompensated(call: Call): Promise<void> {
+    const { failed, journal } = this.#runner
+    if (!failed.some((each) => each.hasReaction && !call.stemsFrom(each)) || !(await hasOutlivedGroup(call))) return
+    const remedy = 'before you compensate, await all branches with Promise.allSettled'
+    journal.warn(`${call.label} is retried although its Promise.all has rejected; ${remedy}`)
   }
 
   async #try(step: Step): Promise<'ended' | 'retrying'> {

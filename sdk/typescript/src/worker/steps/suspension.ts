@@ -87,6 +87,12 @@ export async function hasSiblings(calls: Call[]): Promise<boolean> {
   return false
 }
 
+/** Returns whether a call is in a branch of a `Promise.all` that nothing awaits any more. */
+export async function hasOutlivedGroup({ reactions }: Call): Promise<boolean> {
+  const stacks = await Promise.all(reactions.map(asyncStackOf))
+  return stacks.length > 0 && stacks.every((stack) => /async Promise\.all \(index \d+\)$/.test(stack))
+}
+
 /** V8's async stack trace lists what awaits the running function. The probe never ends, so `reaction` is not called. */
 function asyncStackOf(reaction: Reaction): Promise<string> {
   return new Promise((resolve) => {
