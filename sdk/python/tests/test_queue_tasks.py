@@ -123,6 +123,8 @@ def test_a_bad_declaration_is_refused_by_name():
         (lambda: app.queue_task("a", concurrency=0)(lambda: None), "concurrency is 0"),
         (lambda: app.queue_task("a", timeout=0)(lambda: None), "timeout is 0"),
         (lambda: app.queue_task("a", input=int, schedule=60), "schedule is not an option"),
+        (lambda: app.queue_task("b", schedule=60)(lambda days: None), "schedule is 60.*b needs an input"),
+        (lambda: app.queue_task("c", schedule={"expression": 60, "input": 1})(lambda: None), "c takes none"),
         (lambda: app.periodic(60)(app.queue_task("a", input=None)), "not a stub"),
         (lambda: app.queue_task("taken")(lambda: None), "without another task"),
         (lambda: app.task(queue="taken")(lambda: None), "or a queue task"),

@@ -204,6 +204,15 @@ class Millpond:
                 return task
             fields = dict(schedule) if isinstance(schedule, Mapping) else {"expression": schedule}
             args = [fields.pop("input")] if "input" in fields else []
+            try:
+                task._signature.bind(*args)
+            except TypeError:
+                expected = (
+                    f"no input, because the task {queue} takes none"
+                    if args
+                    else f'{{"expression": ..., "input": ...}}, because the task {queue} needs an input'
+                )
+                raise invalid_field("schedule", schedule, expected) from None
             return self.periodic(fields.pop("expression", None), args=args, **fields)(task)
 
         return Decorator(register)
