@@ -129,7 +129,10 @@ def test_stand_ins_get_stand_ins_until_every_slot_is_used(tasks, worker):
     assert max(runs("copies")) == 3
 
 
-def test_signals_reach_the_handlers_that_the_import_has_installed(tasks, worker):
+@pytest.mark.parametrize("inherited", [signal.SIG_DFL, signal.SIG_IGN], ids=["plain", "nohup"])
+def test_signals_reach_the_handlers_that_the_import_has_installed(tasks, worker, request, inherited):
+    before = signal.signal(signal.SIGHUP, inherited)
+    request.addfinalizer(lambda: signal.signal(signal.SIGHUP, before))
     extend_tasks("""
         import faulthandler, signal
         faulthandler.register(signal.SIGUSR1)

@@ -38,11 +38,21 @@ class Application(TypedDict):
     uses_truststore: bool
     signals: list[int]
     """Those that are for its own handlers."""
+    handles_hangup: bool
 
 
 def user_signals() -> list[int]:
     """These always count as the application's, because `getsignal` does not show a handler of `faulthandler`."""
     return [signal.SIGUSR1, signal.SIGUSR2]
+
+
+def forwarded_signals(application: Application) -> list[int]:
+    """Keeps nohup's setting for new processes to inherit, unless the application replaces it anyway."""
+    return [
+        number
+        for number in application["signals"]
+        if signal.getsignal(number) is not signal.SIG_IGN or (number == signal.SIGHUP and application["handles_hangup"])
+    ]
 
 
 def describe_application(registry: Registry, settings: Settings) -> Application:
@@ -61,6 +71,7 @@ def describe_application(registry: Registry, settings: Settings) -> Application:
         directory=os.getcwd(),
         uses_truststore=ssl.SSLContext.__module__.startswith("truststore"),
         signals=user_signals() + ([] if signal.getsignal(signal.SIGHUP) is signal.SIG_DFL else [signal.SIGHUP]),
+        handles_hangup=callable(signal.getsignal(signal.SIGHUP)),
     )
 
 

@@ -14,7 +14,7 @@ from typing import Any, NamedTuple, NoReturn
 from .._errors import MillpondError
 from .._http.connection import Connection
 from .._integrations import tracing
-from .application import Application, connect_like, describe_application
+from .application import Application, connect_like, describe_application, forwarded_signals
 from .interpreter import replace_with
 from .launch import Launched, launch, read_application
 from .log_relay import LogRelay
@@ -123,7 +123,7 @@ def run_worker(
                 # Each poll and heartbeat would start a trace. Tasks run in other processes.
                 with tracing.suppressed():
                     supervisor = Supervisor(application["plan"], server, settings, relay)
-                    asyncio.run(supervisor.run(first, application["signals"]))
+                    asyncio.run(supervisor.run(first, forwarded_signals(application)))
             except MillpondError as error:
                 raise StartError(error) from error
     except StartError as error:

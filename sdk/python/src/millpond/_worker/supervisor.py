@@ -62,9 +62,7 @@ class Supervisor:
         if first:
             self._pool.adopt(first)
             for each in signals:
-                # New processes would not inherit nohup's setting from a supervisor with a handler.
-                if signal.getsignal(each) is not signal.SIG_IGN:
-                    loop.add_signal_handler(each, self._pool.forward, each)
+                loop.add_signal_handler(each, self._pool.forward, each)
         self._link.spawn(self._start())
         try:
             await self._supervise()
