@@ -10,6 +10,7 @@ mod jobs;
 mod options;
 mod renewal;
 mod sources;
+mod standing;
 mod task_name;
 
 use std::collections::BTreeMap;
@@ -21,6 +22,7 @@ pub use self::declare::{Declare, DeclareMode, Declared, QueueDeclaration};
 use self::jobs::Inherited;
 pub use self::options::{QueueOptions, Setting, SettingSet};
 pub(crate) use self::renewal::Declarers;
+pub(crate) use self::standing::Standing;
 use super::model::row::is_default;
 use crate::id::Sequence;
 
@@ -34,6 +36,8 @@ pub struct Declaration {
     pub tasks: BTreeMap<Box<str>, DeclaredTask>,
     /// Whether its defaults are those of tasks.
     has_task_defaults: bool,
+    /// Whether a worker has declared it, and not only a sender.
+    has_had_worker: bool,
     /// The creation order at which a declaration last changed the options of jobs.
     changed_at: Sequence,
     /// What the jobs before that inherit. It is a copy, because an operator's later change must not reach them.

@@ -64,8 +64,9 @@ impl Core {
             return Err(Rejection::QueueAlreadyExists { name: name.into() }.into());
         }
         self.role_of_new(name)?;
-        let row = self.add_job_queue(name, new.row, new.concurrency_max, stamp);
-        self.job_queue_outcome(row, Status::default(), stamp)
+        self.add_job_queue(name, new.row, new.concurrency_max, stamp);
+        self.restore_declarations(name, stamp);
+        self.job_queue_outcome(Arc::clone(self.job_queue(name)?), Status::default(), stamp)
     }
 
     pub(super) fn blank_job_queue(&self) -> JobQueueRow {
@@ -84,8 +85,7 @@ impl Core {
         row: JobQueueRow,
         concurrency_max: Option<u32>,
         stamp: &Stamp,
-    ) -> Arc<JobQueueRow> {
-        let row = Arc::new(row);
+    ) {
         // Each job has its own retry limit and retention.
         let spec = QueueSpec {
             attempt_limit: None,
@@ -97,8 +97,7 @@ impl Core {
         };
         self.add_queue(self.new_queue_row(Role::Queue, name, spec, "{}", stamp));
         self.batch.records.insert(RecordKey::JobQueue(row.queue));
-        self.jobs.queues.insert(row.queue, Arc::clone(&row));
-        row
+        self.jobs.queues.insert(row.queue, Arc::new(row));
     }
 
     pub(super) fn changed(

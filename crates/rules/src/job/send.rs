@@ -39,6 +39,10 @@ impl Refusal {
 impl Job {
     /// Puts the job in the queued state that its start time and parents call for.
     pub(super) fn enqueue(&mut self, now: Timestamp) {
+        // The pass may have gone by while it was active.
+        if self.queue.is_detaching() {
+            self.edit().detached = true;
+        }
         if self.row.resumption.is_some() {
             // The queue's rate limits may have changed while it was suspended.
             self.await_resumption();

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use crate::command::WaiterId;
 use crate::id::{QueueNumber, Sequence};
-use crate::job::declaration::Declarers;
+use crate::job::declaration::{Declarers, Standing};
 use crate::job::search::Searching;
 use crate::job::settle::wait::Waiters;
 use crate::job::statistics::state::Statistics;
@@ -35,6 +35,7 @@ pub(crate) struct Jobs {
     pub(crate) deadlines: BTreeSet<(Timestamp, QueueNumber, WaiterId)>,
     pub(crate) roster: Roster,
     pub(crate) declarers: Declarers,
+    pub(crate) standing: Standing,
     pub(crate) holders: Holders,
     pub(crate) cancellations: Cancellations,
     pub(crate) places: Places,
@@ -228,6 +229,7 @@ impl Core {
             own.into_iter().for_each(|id| self.write_schedule(id, None));
             self.jobs.held_back.remove(&queue);
             self.jobs.declarers.forget(queue);
+            self.prune_standing();
             self.jobs.group_limits.remove(&queue);
             self.jobs.roster.pollers.remove(&queue);
             self.abort_holders_in(queue);

@@ -12,9 +12,9 @@ const SEEDS: u64 = 500;
 /// Returns the seed that last detected a rare fault, where the search starts. A stale seed only costs time.
 fn last_known_seed(fault: PlantedFault) -> u64 {
     match fault {
-        PlantedFault::BlockerWithoutChild => 105,
-        PlantedFault::FinalJobReleasedAgain => 16,
-        PlantedFault::ParentCountedTwice => 43,
+        PlantedFault::BlockerWithoutChild => 106,
+        PlantedFault::FinalJobReleasedAgain => 18,
+        PlantedFault::ParentCountedTwice => 47,
         PlantedFault::PinIgnored => 82,
         PlantedFault::ResumeWaitsForRate => 20,
         PlantedFault::ReviveKeepsEntered => 50,

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use serde::Deserialize;
 use sha2::{Digest, Sha256};
 
-use super::offer::Offered;
+use super::offer::{Offered, variants};
 use super::{BatchPlace, JobBatchRow, JobBatchState, Verdict};
 use crate::apply::Step;
 use crate::job::limits::{BATCH_QUEUES_MAX, JOBS_MAX, NAME_BYTES_MAX};
@@ -140,10 +140,21 @@ impl<'a> Transaction<'a> {
         let batch = self.get_batch(id)?.row;
         let adder = add.member.as_ref().map(|(queue, target)| self.adder(id, queue, target)).transpose()?;
         let may_add = batch.state() == JobBatchState::Open || adder.is_some();
-        let (jobs, mut derived) =
-            (add.jobs.iter().zip(queues).zip(derived_ids(id, adder, &add.jobs)), BTreeSet::new());
-        let sent = self.each(jobs, |transaction, ((member, queue), derived_id)| {
+        let jobs =
+            add.jobs.iter().zip(queues).zip(derived_ids(id, adder, &add.jobs)).zip(variants(&add.jobs));
+        let mut derived = BTreeSet::new();
+        let sent = self.each(jobs, |transaction, (((member, queue), derived_id), variant)| {
             let (mut job, payload) = transaction.draft(queue, &member.job);
+            if variant > 0 {
+                let refusal = Some(transaction.skip_variant(&batch, &job, variant)?);
+                return Ok(SentJob {
+                    queue: member.queue.clone(),
+                    id: job.row.id,
+                    refusal,
+                    flow: None,
+                    skipped: true,
+                });
+            }
             job.edit().id = derived_id.unwrap_or(job.row.id);
             let has_id = derived_id.or(member.job.id).is_some();
             let earlier = if has_id { transaction.earlier_skip(&batch, &job) } else { Ok(None) };

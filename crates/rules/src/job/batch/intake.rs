@@ -5,7 +5,7 @@
 
 use serde::Deserialize;
 
-use super::offer::Offered;
+use super::offer::{Offered, variants};
 use super::{BatchPlace, JobBatchRow, NewBatch, NewMember};
 use crate::apply::Step;
 use crate::job::limits::BATCH_QUEUES_MAX;
@@ -31,8 +31,8 @@ impl Transaction<'_> {
             self.take_final_job(id, new)?;
         }
         let batch = self.batch(id)?;
-        self.each(&command.jobs, |transaction, member| {
-            transaction.take_member(id, batch.as_deref(), member)
+        self.each(command.jobs.iter().zip(variants(&command.jobs)), |transaction, (member, variant)| {
+            transaction.take_member(id, batch.as_deref(), member, variant)
         })?;
         if command.seal
             && let Some(row) = self.edit_batch(id)?
@@ -57,7 +57,13 @@ impl Transaction<'_> {
         self.admit(&job, &payload).map(drop)
     }
 
-    fn take_member(&mut self, id: JobId, batch: Option<&JobBatchRow>, member: &NewMember) -> Step<()> {
+    fn take_member(
+        &mut self,
+        id: JobId,
+        batch: Option<&JobBatchRow>,
+        member: &NewMember,
+        variant: usize,
+    ) -> Step<()> {
         let latest = self.batch(id)?;
         let queue = self.check_batch_job(&member.queue, &member.job).ok().filter(|queue| {
             latest.is_none_or(|row| {
@@ -69,6 +75,9 @@ impl Transaction<'_> {
             return self.count_skipped(id, 1);
         };
         let (mut job, payload) = self.draft(queue, &member.job);
+        if let Some(batch) = batch.filter(|_| variant > 0) {
+            return self.skip_variant(batch, &job, variant).map(drop);
+        }
         let earlier = batch.map_or(Ok(None), |batch| self.earlier_skip(batch, &job));
         let Some(batch) = batch.filter(|batch| !batch.sealed && !batch.cancelled) else {
             return if earlier?.is_some() { Ok(()) } else { self.take_latecomer(id, job, &payload) };

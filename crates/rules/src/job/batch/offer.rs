@@ -3,7 +3,9 @@
 //! Invariant: it is a member once, or is counted as skipped once. A skipped job with an ID has an entry for as long as its
 //! batch, by which a repeated request is recognised.
 
-use super::{BatchPlace, JobBatchRow};
+use std::collections::BTreeMap;
+
+use super::{BatchPlace, JobBatchRow, NewMember};
 use crate::apply::{Step, Stop};
 use crate::id::QueueNumber;
 use crate::job::settle::end::End;
@@ -24,6 +26,18 @@ pub(super) enum Offered {
 
 fn skipped_of(queue: QueueNumber, batch: JobId) -> JobKey {
     JobKey::new(queue, "skipped", format_args!("{batch}/"))
+}
+
+/// Numbers the distinct payloads that a request offers under each ID, from 0. Only the first can become a member.
+pub(super) fn variants(jobs: &[NewMember]) -> Vec<usize> {
+    let mut by_id = BTreeMap::<_, BTreeMap<_, _>>::new();
+    let numbers = jobs.iter().map(|member| {
+        let Some(id) = member.job.id else { return 0 };
+        let payloads = by_id.entry((&member.queue, id)).or_default();
+        let next = payloads.len();
+        *payloads.entry(member.job.data.as_deref()).or_insert(next)
+    });
+    numbers.collect()
 }
 
 impl Job {
@@ -78,11 +92,31 @@ impl Transaction<'_> {
 
     /// Returns why a job was skipped before. `batch` is as it was before this request.
     pub(super) fn earlier_skip(&mut self, batch: &JobBatchRow, job: &Job) -> Step<Option<Refusal>> {
+        self.recorded_skip(batch, &job.skipped_entry(batch.id))
+    }
+
+    /// Skips a job whose ID an earlier job of its request has with another payload.
+    pub(super) fn skip_variant(&mut self, batch: &JobBatchRow, job: &Job, variant: usize) -> Step<Refusal> {
+        let entry = job.skipped_entry(batch.id).with(&format!("-{variant}"));
+        let refusal = Refusal { reason: RefusalReason::DuplicateId, existing: job.row.id };
+        if self.recorded_skip(batch, &entry)?.is_none() {
+            self.record_skip(batch.id, job, entry, refusal)?;
+        }
+        Ok(refusal)
+    }
+
+    fn record_skip(&mut self, batch: JobId, job: &Job, entry: JobKey, refusal: Refusal) -> Step<()> {
+        self.enter_queue(batch, job.queue.queue)?;
+        self.put(entry, Some(JobValue::Text(serde_json::json!(refusal).to_string().into())));
+        self.count_skipped(batch, 1)
+    }
+
+    fn recorded_skip(&mut self, batch: &JobBatchRow, entry: &JobKey) -> Step<Option<Refusal>> {
         let value = if batch.skipped > 0 {
-            self.get(&job.skipped_entry(batch.id))?
+            self.get(entry)?
         } else if self.writes.batches.get(&batch.id).is_some_and(|row| row.skipped > 0) {
             // A new batch has another ID each time that the transaction runs, so a read would always miss.
-            self.writes.entries.get(&job.skipped_entry(batch.id)).cloned().flatten()
+            self.writes.entries.get(entry).cloned().flatten()
         } else {
             None
         };
@@ -99,10 +133,7 @@ impl Transaction<'_> {
     ) -> Step<()> {
         match offered {
             Offered::Skipped(refusal) if !was_skipped || planted!(SkipCountedTwice) => {
-                self.enter_queue(batch, job.queue.queue)?;
-                let text = serde_json::json!(refusal).to_string();
-                self.put(job.skipped_entry(batch), Some(JobValue::Text(text.into())));
-                self.count_skipped(batch, 1)
+                self.record_skip(batch, job, job.skipped_entry(batch), refusal)
             }
             Offered::Added if was_skipped => {
                 self.put(job.skipped_entry(batch), None);

@@ -111,7 +111,9 @@ impl Core {
         }
     }
 
-    /// Begins to change a queue's kind, unless it has active jobs. Returns a warning.
+    /// Begins to change a queue's kind, unless its jobs prevent that. Returns a warning.
+    ///
+    /// Active jobs hold the keys of a policy, but are in no lane, so they do not prevent a change of fairness.
     pub(super) fn convert(
         &self,
         name: &str,
@@ -124,20 +126,27 @@ impl Core {
             return Ok(None);
         }
         let counters = self.queues.get(&row.queue).map(|queue| queue.counters).unwrap_or_default();
-        if counters.leased > 0 {
-            let reason = format!(
-                "it cannot change while the queue {name} has active jobs. Stop its workers or pause it, and try again when those jobs have ended"
-            );
-            let (setting, from, to) =
-                if kind.policy == old.policy || kind.fair != old.fair && required.contains(Setting::Fair) {
-                    (Setting::Fair, old.fair.to_string(), kind.fair.to_string())
-                } else {
-                    (Setting::Policy, old.policy.word().to_owned(), kind.policy.word().to_owned())
-                };
-            if required.contains(setting) {
-                return Err(Rejection::out_of_range(setting.word(), to, format!("{from}: {reason}")));
+        let queued = self.queued_in(row);
+        let may_cancel =
+            queued > 0 && matches!(kind.policy, Policy::Short | Policy::Stately | Policy::Exclusive);
+        let is_in_use =
+            counters.total_delivered > 0 || row.declaration.as_ref().is_some_and(|own| own.has_had_worker);
+        let obstacle = if counters.leased > 0 && kind.policy != old.policy {
+            Some("active jobs. Stop its workers or pause it, and try again when those jobs have ended")
+        } else if may_cancel && is_in_use {
+            Some(
+                "queued jobs, which the new policy could cancel. Try again when they have run, or cancel them",
+            )
+        } else {
+            None
+        };
+        if let Some(obstacle) = obstacle {
+            let limit =
+                format!("{}: it cannot change while the queue {name} has {obstacle}", old.policy.word());
+            if required.contains(Setting::Policy) {
+                return Err(Rejection::out_of_range("policy", kind.policy.word(), limit));
             }
-            return Ok(Some(format!("{} stays {from}: {reason}", setting.word())));
+            return Ok(Some(format!("policy stays {limit}")));
         }
         if counters.messages() == 0 {
             row.policy = kind.policy;
@@ -146,9 +155,6 @@ impl Core {
             return Ok(None);
         }
         row.pass = Some(self.new_pass(Stage::Detach(kind)));
-        let queued = self.queued_in(row);
-        let may_cancel =
-            queued > 1 && matches!(kind.policy, Policy::Short | Policy::Stately | Policy::Exclusive);
         Ok(may_cancel.then(|| {
             format!("the queue {name} changes to the policy {} with {queued} queued jobs: those that it does not allow are cancelled", kind.policy.word())
         }))

@@ -62,12 +62,15 @@ pub struct Declared {
     pub changed: bool,
     /// What is not as declared.
     pub warnings: Vec<String>,
+    /// The values of the overrides that it has removed, and the values that replace them.
+    pub replaced: (QueueOptions, QueueOptions),
 }
 
 struct Plan<'a> {
     queue: Configured,
     /// The parts that are as the caller has declared them.
     parts: Vec<&'a str>,
+    replaced: (QueueOptions, QueueOptions),
 }
 
 impl QueueDeclaration {
@@ -119,8 +122,30 @@ impl Core {
         }
         let mut results: Vec<_> =
             plans.into_iter().map(|(name, plan)| self.store_plan(name, plan, caller, stamp)).collect();
+        for result in results.iter().filter(|result| result.created) {
+            self.restore_declarations(&result.queue, stamp);
+        }
+        for queue in &declare.queues {
+            self.record_standing(queue, declare.mode, caller);
+        }
         results.truncate(declare.queues.len());
         Ok(JobOutcome::Declared(results))
+    }
+
+    /// Renews a recreated queue for its living workers, because one may start a job before its own next renewal.
+    pub(in crate::job) fn restore_declarations(&mut self, name: &str, stamp: &Stamp) {
+        let living: Vec<_> = self
+            .jobs
+            .standing
+            .of(name)
+            .filter(|(_, last)| self.is_declarer_alive(*last, stamp.now))
+            .cloned()
+            .collect();
+        for (wanted, last) in living {
+            let caller = Declarer { at: stamp.now, ..last };
+            let plan = self.plan_declaration(&wanted, DeclareMode::Renew, caller).ok().flatten();
+            self.store_plan(name, plan, caller, stamp);
+        }
     }
 
     /// Returns the linked queues to ensure as well.
@@ -180,6 +205,7 @@ impl Core {
         } else {
             sources.use_task_defaults();
         }
+        let overrides = sources.overrides();
         let parts = self.merge_declaration(before.queue, &mut sources, wanted, mode, caller);
         self.forget_old_tasks(before.queue, &mut sources.declaration, wanted);
         let required: SettingSet = wanted
@@ -188,16 +214,32 @@ impl Core {
             .filter(|_| mode != DeclareMode::Renew)
             .map(QueueOptions::given)
             .unwrap_or_default();
+        if mode == DeclareMode::Renew || self.is_running(wanted, caller.at) {
+            sources.keep(overrides - SettingSet::KIND);
+        } else if !sources.declaration.has_had_worker {
+            // The options that it omits were only a sender's.
+            sources.keep(overrides - required);
+        }
         let hidden = sources.overrides() & required;
+        let omitted = (sources.overrides() - overrides) & SettingSet::KIND;
         let mut queue = self.configured(name, before, sources, required)?;
         queue.warnings.extend(hidden.iter().map(|setting| {
             format!("an operator has overridden {} of the queue {name}, so its declared value is not in effect until the override is reset", setting.word())
         }));
+        queue.warnings.extend(omitted.iter().map(|setting| {
+            format!("{} of the queue {name} is not declared, so it stays as it is. To change it, declare another value", setting.word())
+        }));
+        if let Some(declaration) = &mut queue.row.declaration {
+            declaration.has_had_worker |= mode != DeclareMode::Ensure;
+        }
         if parts.contains(&OPTIONS) {
             queue.row.annotations.remove(ANNOTATION);
         }
         self.update_backlog(before, &mut queue.row);
-        Ok(Some(Plan { queue, parts }))
+        let old = QueueOptions::of_queue(before, self.concurrency_of(before));
+        let new = QueueOptions::of_queue(&queue.row, queue.concurrency_max);
+        let lost = overrides & old.differences(&new);
+        Ok(Some(Plan { queue, parts, replaced: (old.only(lost), new.only(lost)) }))
     }
 
     /// Returns the parts that are now as wanted.
@@ -255,7 +297,8 @@ impl Core {
         caller: Declarer,
         stamp: &Stamp,
     ) -> Declared {
-        let Some(Plan { queue: Configured { row, concurrency_max, warnings }, parts }) = plan else {
+        let Some(Plan { queue: Configured { row, concurrency_max, warnings }, parts, replaced }) = plan
+        else {
             return Declared { queue: name.into(), ..Declared::default() };
         };
         let stored = self.job_queue(name).ok();
@@ -269,6 +312,6 @@ impl Core {
         } else if changed {
             self.revise_job_queue(row, concurrency_max, stamp);
         }
-        Declared { queue: name.into(), created, changed, warnings }
+        Declared { queue: name.into(), created, changed, warnings, replaced }
     }
 }

@@ -101,6 +101,9 @@ settings! {
 pub struct SettingSet(u32);
 
 impl SettingSet {
+    /// The settings that decide a job's entries.
+    pub(super) const KIND: Self = Self(1 << Setting::Policy as u32 | 1 << Setting::Fair as u32);
+
     /// Returns the set of these settings.
     pub fn of(settings: impl IntoIterator<Item = Setting>) -> Self {
         Self(settings.into_iter().fold(0, |bits, setting| bits | 1 << setting as u32))

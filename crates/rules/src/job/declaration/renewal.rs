@@ -18,6 +18,12 @@ pub(super) struct Declarer {
     pub(super) at: Timestamp,
 }
 
+impl Declarer {
+    pub(super) fn is_recent(self, now: Timestamp) -> bool {
+        now.since(self.at) < DECLARER_ALIVE_FOR
+    }
+}
+
 #[derive(Debug, Default)]
 pub(crate) struct Declarers(BTreeMap<QueueNumber, BTreeMap<Box<str>, Declarer>>);
 
@@ -54,16 +60,19 @@ impl Core {
         is_stored: bool,
         caller: Declarer,
     ) -> bool {
-        let is_recent = |at: Timestamp| caller.at.since(at) < DECLARER_ALIVE_FOR;
         let Some(last) = self.jobs.declarers.get(queue, part) else {
-            return is_stored && is_recent(self.jobs.resumed_at);
+            return is_stored && caller.at.since(self.jobs.resumed_at) < DECLARER_ALIVE_FOR;
         };
-        let Some(worker) = last.worker.filter(|_| last.worker != caller.worker) else { return false };
+        last.worker != caller.worker && self.is_declarer_alive(last, caller.at)
+    }
+
+    pub(super) fn is_declarer_alive(&self, last: Declarer, now: Timestamp) -> bool {
+        let Some(worker) = last.worker else { return false };
         match self.jobs.roster.get(worker) {
             // It has left, unless it has declared since.
-            Some(member) if member.entries.is_empty() => member.seen_at < last.at && is_recent(last.at),
-            Some(member) if last.at < member.missing_at => caller.at < member.missing_at,
-            _ => is_recent(last.at),
+            Some(member) if member.entries.is_empty() => member.seen_at < last.at && last.is_recent(now),
+            Some(member) if last.at < member.missing_at => now < member.missing_at,
+            _ => last.is_recent(now),
         }
     }
 }

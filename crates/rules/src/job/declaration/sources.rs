@@ -87,10 +87,18 @@ impl Sources {
         self.declaration.options.clone().unwrap_or_default()
     }
 
+    /// Omitting the policy or fairness makes it an override, because senders and other workers may rely on it.
     pub(super) fn declare(&mut self, options: Option<QueueOptions>) {
         let before = self.declared();
         self.declaration.options = options;
+        let omitted = (before.given() - self.declared().given()) & SettingSet::KIND;
         self.chosen = self.chosen - before.differences(&self.declared());
+        self.keep(omitted & self.current.differences(&self.defaults()));
+    }
+
+    /// Makes the current values of these settings an operator's.
+    pub(super) fn keep(&mut self, settings: SettingSet) {
+        self.chosen = self.chosen | settings;
     }
 
     fn defaults(&self) -> QueueOptions {

@@ -270,6 +270,9 @@ pub struct Source {
     /// Whether that job has been retried, so that this dead letter cannot be redriven.
     #[serde(default, skip_serializing_if = "is_default")]
     pub retried: bool,
+    /// That job's creation order if it was debounced, so that a redrive can find newer jobs after it is deleted.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub debounced_at: Option<Sequence>,
     /// A copy of that job's steps and signals, for a redrive.
     #[serde(default, skip_serializing_if = "is_default")]
     pub journal: Option<Box<Journal>>,

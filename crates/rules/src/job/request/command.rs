@@ -169,7 +169,7 @@ pub struct JobQueueChange {
     pub rate_skips_resumes: bool,
     /// The same for its `group_rate_limit`.
     pub group_rate_skips_resumes: bool,
-    /// Whether a standard queue serves its groups in turn. It is fixed at creation. Default: `false`.
+    /// Whether a standard queue serves its groups in turn. An update cannot set it. Default: `false`.
     pub fair: Option<bool>,
     /// The jobs that a group of a fair queue starts per turn, for up to 100 tiers. Range: 1 to 1,000. Default: 1.
     pub tier_weights: Option<BTreeMap<Box<str>, u32>>,

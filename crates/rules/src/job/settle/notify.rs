@@ -46,6 +46,7 @@ impl Transaction<'_> {
             output_bytes: output.map_or(0, str::len) as u64,
             output_error: job.row.output_error.clone(),
             retried: false,
+            debounced_at: job.row.debounced.then_some(job.delivery.entered),
             journal: None,
         }));
         if let Some(output) = output {

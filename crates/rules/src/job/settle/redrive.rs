@@ -76,7 +76,7 @@ impl Transaction<'_> {
         self.inherit_flow(predecessor, &mut copy)?;
         self.inherit_batch(predecessor, &mut copy)?;
         let name = self.core.name_of(destination.queue);
-        let Some(refusal) = self.admit_heir(failed, &mut copy, &payload)? else {
+        let Some(refusal) = self.admit_heir(job, &mut copy, &payload)? else {
             self.hand_over_flow(predecessor, &copy)?;
             let predecessor = self.leave_batch(predecessor)?;
             let job = if failed.is_some() {
@@ -100,20 +100,23 @@ impl Transaction<'_> {
     }
 
     /// Stores a redriven job. That of a debounced job keeps the order of its key.
-    fn admit_heir(
-        &mut self,
-        failed: Option<&Job>,
-        heir: &mut Job,
-        payload: &Payload,
-    ) -> Step<Option<Refusal>> {
-        if let Some(failed) =
-            failed.filter(|job| job.keeps_debounce_order() && job.queue.queue == heir.queue.queue)
-        {
-            if let Some(refusal) = self.debounce_conflict(failed)? {
+    fn admit_heir(&mut self, dead_letter: &Job, heir: &mut Job, payload: &Payload) -> Step<Option<Refusal>> {
+        let source = dead_letter
+            .dead_letter_source()
+            .filter(|source| self.core.number_of(&source.queue) == Some(heir.queue.queue));
+        // The failed job may have been deleted, so this stands in for it.
+        let failed = source.and_then(|source| source.debounced_at).map(|order| {
+            let mut failed = heir.clone();
+            failed.edit().debounced = true;
+            failed.delivery.entered = order;
+            failed
+        });
+        if let Some(failed) = failed.filter(Job::keeps_debounce_order) {
+            if let Some(refusal) = self.debounce_conflict(&failed)? {
                 return Ok(Some(refusal));
             }
             heir.edit().debounced = true;
-            heir.edit().behind = self.is_behind(failed)?;
+            heir.edit().behind = self.is_behind(&failed)?;
         }
         self.admit(heir, payload)
     }

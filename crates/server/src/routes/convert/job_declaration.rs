@@ -51,7 +51,12 @@ pub(crate) fn settings(names: &Parsed<'_>) -> SettingSet {
 }
 
 pub(crate) fn declared(result: Declared) -> response::DeclaredQueue {
-    response::DeclaredQueue { queue: result.queue.into(), created: result.created, warnings: result.warnings }
+    let Declared { queue, created, mut warnings, replaced: (old, new), .. } = result;
+    let new = json!(fields(&new));
+    warnings.extend(fields(&old).iter().map(|(setting, old)| {
+        format!("the declaration of the queue {queue} has changed, which removes an override: {setting} was {old}, and is now {}", new[setting])
+    }));
+    response::DeclaredQueue { queue: queue.into(), created, warnings }
 }
 
 pub(super) fn declaration(view: &JobQueueView) -> Option<response::JobDeclaration> {

@@ -59,3 +59,16 @@ async fn a_digest_stands_for_a_payload_that_changes() {
     assert_refused(&add(4, "g").await, "digest");
     assert_eq!(jobs.fetch().await, json!([1, 3]));
 }
+
+#[tokio::test]
+async fn another_payload_with_the_same_id_is_skipped() {
+    let jobs = Jobs::with(json!({})).await;
+    let members = [1, 2, 1, 3].map(|data| json!({ "queue": "q", "id": with_id(1)["id"], "data": data }));
+    let body = json!({ "final_job": with_id(9), "jobs": members, "seal": true });
+    for _ in 0..2 {
+        let added = jobs.server.post("/v1/jobBatches", body.clone()).await.ok();
+        assert_eq!(field(&added["results"], "skipped"), json!([null, true, null, true]));
+    }
+    assert_eq!(jobs.server.get("/v1/jobBatches").await.ok()["batches"][0]["counts"]["skipped"], 2);
+    assert_eq!(jobs.fetch().await, json!([1]));
+}

@@ -201,3 +201,16 @@ async fn why_names_the_job_for_which_the_next_version_waits() {
     let why = jobs.why_of(&second).await;
     assert!(why["sentence"].to_string().contains(first.as_str().expect("an ID")), "{why}");
 }
+
+#[tokio::test]
+async fn an_older_version_is_not_redriven_after_its_failed_job_is_deleted() {
+    let jobs = Jobs::with(json!({ "retry_limit": 0 })).await;
+    jobs.create("dead", json!({})).await;
+    jobs.operate(json!({ "dead_letter": "dead" })).await;
+    let first = jobs.send(version(1)).await;
+    assert!(jobs.settle("fail", &first).await);
+    assert!(jobs.settle("delete", &first).await);
+    jobs.send(version(2)).await;
+    let jobs = jobs.restart(0).await;
+    assert_eq!(jobs.call_on("dead", "redrive", json!({})).await.ok()["conflict_count"], 1);
+}

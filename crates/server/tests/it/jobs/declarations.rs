@@ -87,6 +87,7 @@ async fn an_override_stays_until_its_declaration_changes_or_it_is_reset() {
     let jobs = Jobs::with(json!({ "retry_limit": 2 })).await;
     jobs.apply(json!({ "options": { "concurrency_max": 4 } })).await;
     assert_eq!(jobs.limit_and_overrides().await, json!([2, ["retry_limit"]]));
+    assert!(jobs.apply(limit(5)).await[0].to_string().contains("retry_limit was 2, and is now 5"));
     assert_eq!(jobs.apply(limit(5)).await, json!([]));
     assert_eq!(jobs.limit_and_overrides().await, json!([5, []]));
     let before = jobs.operate(json!({ "retry_limit": 9, "heartbeat": "30s" })).await;
@@ -184,4 +185,60 @@ async fn tasks_that_are_long_gone_make_room_for_new_ones() {
     }
     let tasks = jobs.described().await["declaration"]["tasks"].take();
     assert_eq!(json!([tasks["x0"], tasks["y0"], tasks["z1999"]]), json!([{}, {}, null]));
+}
+
+#[tokio::test]
+async fn a_recreated_queue_has_the_declaration_of_its_living_worker() {
+    let jobs = Jobs::with(json!({})).await;
+    jobs.declare(Some(OLD), "apply", limit(1)).await.ok();
+    jobs.declare(Some(NEW), "apply", limit(0)).await.ok();
+    for (creator, seconds, retry_limit) in [("stub", 0, 0), ("operator", 0, 0), ("stub", 26, 3)] {
+        jobs.server.delete("/v1/jobQueues/q").await.ok();
+        jobs.pass(seconds).await;
+        if creator == "stub" {
+            jobs.declare(None, "ensure", json!({ "options": {} })).await.ok();
+        } else {
+            jobs.create("q", json!({})).await;
+        }
+        assert_eq!(jobs.limit_and_overrides().await, json!([retry_limit, []]), "{creator}");
+    }
+}
+
+#[tokio::test]
+async fn only_a_new_release_removes_an_override() {
+    let jobs = Jobs::with(json!({})).await;
+    jobs.server.delete("/v1/jobQueues/q").await.ok();
+    jobs.declare(None, "ensure", limit(1)).await.ok();
+    jobs.operate(json!({ "retry_limit": 9 })).await;
+    let old = json!({ "options": {} });
+    jobs.declare(Some(OLD), "apply", old.clone()).await.ok();
+    assert_eq!(jobs.limit_and_overrides().await[0], 9);
+    jobs.declare(Some(NEW), "apply", limit(7)).await.ok();
+    assert_eq!(jobs.limit_and_overrides().await[0], 7);
+    jobs.operate(json!({ "retry_limit": 9 })).await;
+    jobs.declare(Some(OLD), "apply", old.clone()).await.ok();
+    jobs.pass(26).await;
+    jobs.declare(Some(NEW), "renew", limit(7)).await.ok();
+    assert_eq!(jobs.limit_and_overrides().await[0], 9);
+    jobs.declare(Some(OLD), "apply", old).await.ok();
+    assert_eq!(jobs.limit_and_overrides().await[0], 3);
+}
+
+#[tokio::test]
+async fn omitting_the_policy_or_fairness_changes_neither() {
+    for (name, value) in [("policy", json!("key_strict_fifo")), ("fair", json!(true))] {
+        for mode in ["ensure", "apply"] {
+            let jobs = Jobs::with(json!({})).await;
+            jobs.server.delete("/v1/jobQueues/q").await.ok();
+            let declared = json!({ "options": { name: value } });
+            jobs.declare(None, mode, declared.clone()).await.ok();
+            assert!(jobs.apply(limit(1)).await[0].to_string().contains("stays as it is"));
+            assert_eq!(jobs.apply(limit(1)).await, json!([]));
+            assert_eq!(jobs.described().await["spec"][name], value);
+            assert_eq!(jobs.apply(declared).await, json!([]));
+            let older_worker = json!({ "annotations": { "typescript-task-options": "" } });
+            assert_eq!(jobs.operate(older_worker).await["spec"][name], value);
+            assert_ne!(jobs.operate(json!({ "reset": [name] })).await["spec"][name], value);
+        }
+    }
 }

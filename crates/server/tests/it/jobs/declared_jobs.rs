@@ -69,7 +69,7 @@ async fn a_job_keeps_its_own_options_and_those_with_which_it_started() {
 }
 
 #[tokio::test]
-async fn a_backlog_becomes_fair_unless_a_job_is_active() {
+async fn fairness_changes_even_while_jobs_are_active() {
     let jobs = Jobs::with(json!({})).await;
     for group in ["a", "b"] {
         jobs.call("send", json!({ "jobs": vec![json!({ "data": group, "group": { "id": group } }); 300] }))
@@ -78,11 +78,10 @@ async fn a_backlog_becomes_fair_unless_a_job_is_active() {
     }
     assert_eq!(jobs.apply(json!({ "options": { "fair": true } })).await, json!([]));
     assert_eq!(jobs.fetch().await, json!(["a", "b"].repeat(50)));
-    assert_refused(&jobs.declare(None, "apply", json!({ "options": { "fair": false } })).await, "fair");
-    assert!(jobs.apply(json!({ "options": {} })).await[0].to_string().contains("fair stays true"));
-    jobs.pass(31).await;
-    jobs.declare(None, "renew", json!({ "options": {} })).await.ok();
+    assert_eq!(jobs.apply(json!({ "options": { "fair": false } })).await, json!([]));
     assert_eq!(jobs.fetch().await, json!(["a"].repeat(100)));
+    let singleton = json!({ "options": { "policy": "singleton" } });
+    assert_refused(&jobs.declare(None, "apply", singleton).await, "policy");
 }
 
 #[tokio::test]
@@ -100,5 +99,28 @@ async fn a_new_policy_applies_to_queued_jobs() {
         assert_eq!(all[1]["state"], state);
         assert_eq!(all[1]["output"]["existing_id"] == all[0]["id"], state == "cancelled");
         assert_eq!(warnings != json!([]), state == "cancelled");
+    }
+}
+
+#[tokio::test]
+async fn a_new_policy_cancels_no_job_of_a_queue_that_has_had_a_worker() {
+    for is_declared in [true, false] {
+        let jobs = Jobs::with(json!({})).await;
+        let ids = [jobs.send(json!({})).await, jobs.send(json!({})).await];
+        if is_declared {
+            jobs.apply(json!({})).await;
+        } else {
+            jobs.call("fetch", json!({ "max_jobs": 1 })).await.ok();
+            assert!(jobs.settle("release", &ids[0]).await);
+        }
+        let jobs = jobs.restart(0).await;
+        let exclusive = json!({ "options": { "policy": "exclusive" } });
+        assert_refused(&jobs.declare(None, "apply", exclusive.clone()).await, "policy");
+        jobs.declare(None, "renew", exclusive.clone()).await.ok();
+        for id in &ids {
+            assert!(jobs.settle("cancel", id).await);
+        }
+        assert_eq!(jobs.apply(exclusive).await, json!([]));
+        assert_eq!(jobs.described().await["spec"]["policy"], "exclusive");
     }
 }

@@ -112,9 +112,9 @@ impl World {
     }
 
     pub(super) fn declare(&mut self) -> Verdict {
-        let kind = match self.random.below(8) {
-            0 => (Policy::Standard, true),
-            1..4 => (self.random.one_of(&Policy::ALL), false),
+        let kind = match self.random.below(10) {
+            0..3 => (Policy::Standard, !self.model.kind.1),
+            3..6 => (self.random.one_of(&Policy::ALL), false),
             _ => self.model.kind,
         };
         let (queue, task, options) = (self.options(), self.random.size(0, TASKS.len() - 1), self.options());
@@ -122,20 +122,25 @@ impl World {
             lasting(QUEUE, QueueOptions { policy: Some(kind.0), fair: Some(kind.1), ..queue.declared() });
         declared.tasks.insert(TASKS[task].into(), options.declared());
         let mode = if self.random.chance(150) { DeclareMode::Ensure } else { DeclareMode::Apply };
-        let may_refuse =
-            kind != self.model.kind && self.stored.jobs.values().any(|job| job.lease().is_some());
+        let is_busy = self.stored.jobs.values().any(|job| job.lease().is_some());
+        let may_cancel = matches!(kind.0, Policy::Short | Policy::Stately | Policy::Exclusive)
+            && self.stored.jobs.values().any(|job| *job.queue == *QUEUE && job.state().is_queued());
+        let may_refuse = kind.0 != self.model.kind.0 && (is_busy || may_cancel);
         match self.job_request(JobCommand::Declare(Box::new(Declare {
             worker: None,
             mode,
             queues: vec![declared],
         })))? {
             Outcome::Rejected(rejection) => {
-                let names_kind = matches!(rejection, Rejection::OutOfRange { field: "policy" | "fair", .. });
+                let names_kind = matches!(rejection, Rejection::OutOfRange { field: "policy", .. });
                 demand!(may_refuse && names_kind, "a declaration is refused: {rejection:?}");
                 self.driver.note("refused conversions");
             }
             _ if mode == DeclareMode::Ensure => {}
             _ => {
+                if is_busy && kind != self.model.kind {
+                    self.driver.note("busy conversions");
+                }
                 self.model.kind = kind;
                 self.model.declare(queue, task, options);
             }

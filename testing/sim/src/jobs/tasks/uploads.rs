@@ -17,7 +17,18 @@ pub(super) struct Upload {
     /// The number of batches so far, which is also the ID of its final job.
     number: u64,
     batch: Option<JobId>,
-    offered: BTreeSet<JobId>,
+    /// Each ID, with the number of jobs that had it earlier in the same request. All payloads differ.
+    offered: BTreeSet<(JobId, usize)>,
+}
+
+impl Upload {
+    fn record(&mut self, ids: impl Iterator<Item = JobId>) {
+        let mut earlier = Vec::new();
+        for id in ids {
+            self.offered.insert((id, earlier.iter().filter(|other| **other == id).count()));
+            earlier.push(id);
+        }
+    }
 }
 
 impl World {
@@ -79,8 +90,13 @@ impl World {
             Outcome::Rejected(Rejection::MessageLimit { .. }) => Vec::new(),
             other => return Err(Breach(format!("an addition got {other:?}"))),
         };
+        self.upload.record(sent.iter().map(|job| job.id));
+        let mut seen = BTreeSet::new();
         for job in sent {
-            self.upload.offered.insert(job.id);
+            if !seen.insert(job.id) {
+                demand!(job.skipped, "a second payload with the same ID is not reported: {job:?}");
+                continue;
+            }
             let is_member = self.stored.find(QUEUE, job.id).is_some_and(|job| job.member_of() == Some(batch));
             demand!(is_member || job.skipped, "a job is neither a member nor reported: {job:?}");
             if was_open && abandoned.contains(&job.id) {
@@ -96,7 +112,7 @@ impl World {
     fn offer_from_sql(&mut self, batch: JobId) -> Verdict {
         let Some(mut app) = self.driver.disk.begin_transaction() else { return Ok(()) };
         let command = ExternalBatch { new: None, jobs: self.members(), seal: self.random.chance(100) };
-        self.upload.offered.extend(command.jobs.iter().filter_map(|member| member.job.id));
+        self.upload.record(command.jobs.iter().filter_map(|member| member.job.id));
         self.driver.trace.note(|| format!("SQL: {command:?}"));
         let is_committed =
             app.job(ExternalJob::Batch(batch, Box::new(command))).is_ok() && app.commit().is_ok();
