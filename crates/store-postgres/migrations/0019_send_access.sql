@@ -2,13 +2,14 @@
 -- Batches of jobs can be created and filled.
 -- The view `job_queues` gains `count_resumes` of both rate limits. No table of jobs is locked.
 
--- An attempt ends before PostgreSQL would abort a reader of the view for a deadlock.
+-- An attempt ends before PostgreSQL would abort a reader of these views for a deadlock.
 do $$
 begin
     set local lock_timeout = '300ms';
     for attempt in 1..20 loop
         begin
             alter view job_queues set (security_barrier);
+            alter view allowed_pg_boss_sends reset (security_barrier);
             exit;
         exception when lock_not_available or deadlock_detected then
             if attempt = 20 then
@@ -638,6 +639,104 @@ begin
         raise exception using errcode = '22023', message = format('%s %L is not a job queue', field, wanted);
     end if;
 end $$;
+-- End of generated text.
+
+-- Generated from sql/functions/command_jobs.sql
+-- Returns the `NewJob`s of a job command. Those of a flow also have `pending_parents` and `blocking`, and a final job the former.
+create or replace function command_jobs(data bytea) returns table (queue text, job jsonb)
+language plpgsql immutable parallel safe rows 1 set search_path = @schema@, pg_temp as $$
+declare
+    command pg_catalog.jsonb := convert_from(data, 'UTF8')::jsonb;
+    parents pg_catalog.jsonb := jsonb_path_query_array(command, '$.flow[*].parents[*]');
+begin
+    return query select command #>> '{send,0}', j from jsonb_array_elements(command #> '{send,1}') j;
+    return query select p.key, command #> '{publish,1}' || jsonb_build_object('id', p.value) from jsonb_each(command #> '{publish,2}') p;
+    return query select f.value ->> 'queue', f.value -> 'job' || jsonb_build_object(
+            'pending_parents', jsonb_array_length(f.value -> 'parents'), 'blocking', parents @> to_jsonb(f.ordinality - 1))
+        from jsonb_array_elements(command -> 'flow') with ordinality f;
+    return query select n ->> 'queue', n -> 'job' || '{"pending_parents": 1}'
+        from jsonb_path_query(command, '$.batch[1].new ? (exists(@.job))') n;
+    return query select m ->> 'queue', m -> 'job' from jsonb_array_elements(command #> '{batch,1,jobs}') m;
+end $$;
+-- End of generated text.
+
+-- Generated from sql/functions/put_job_command.sql
+-- Writes a job command. `delivery` and `generation` are the lease that it has claimed. `behind` is the intake row of a
+-- later transaction that it must follow; the server moves it there, as it does for `cancel`.
+--
+-- A command records its time, which is the creation time of a job that is still in the intake. One that edits, ends
+-- or deletes a job without holding its lease also records the queue, and the job's ID as `key`. So does a send of one job in a
+-- transaction that writes to a view, which may go on to change that job.
+create or replace function put_job_command(target integer, command jsonb, jobs integer default 1, delivery bigint default null,
+                                           generation bigint default null, behind bigint default null) returns void
+language plpgsql volatile as $$
+declare
+    own pg_catalog.xid8 := pg_current_xact_id();
+    encoded pg_catalog.bytea := convert_to(command::text, 'UTF8');
+    edited pg_catalog.text;
+begin
+    edited := coalesce(command #>> '{edit,1,id}', case when put_job_command.delivery is null
+        and command #>> '{settle,1,action}' in ('cancel', 'complete_queued', 'delete') then command #>> '{settle,1,jobs,0,id}' end,
+        case when jobs = 1 and current_setting('millpond.writes_views', true) = 'on' then command #>> '{send,1,0,id}' end);
+    if command ?| array['send', 'flow', 'publish', 'batch'] and reads_pending_changes() then
+        perform from intake i where i.environment = target and i.kind in (6, 7) and i.key is not null order by i.key limit 1;
+        if found then
+            perform free_job_ids(target, encoded);
+        end if;
+    end if;
+    behind := follow_command(target, behind);
+    -- An import waits only for transactions that have an ID, so check again now that this one has.
+    insert into intake (id, environment, transaction, kind, queue, key, sequence, sent_at, data_kind, data, delivery, generation)
+    select nextval('external_sequence'), target, own, case when behind is null then 7 else 6 end,
+           case when edited is not null then coalesce(command #>> '{edit,0}', command #>> '{settle,0}', command #>> '{send,0}') end, edited,
+           behind, now_millis(), jobs, encoded, put_job_command.delivery, put_job_command.generation
+        from environment e where e.number = target and not e.importing;
+    if not found then
+        raise exception using errcode = '55000', message = 'the environment is being imported or was deleted';
+    end if;
+    perform wake();
+end $$;
+-- End of generated text.
+
+-- Generated from sql/views/allowed_pg_boss_sends.sql
+-- Sends in the intake, as rows of `pg_boss_job`. The server drops one whose ID is taken, so only the first since the ID's last
+-- deletion is shown. Granted for `pg_boss_sends`.
+create or replace view allowed_pg_boss_sends as
+select e.name as environment, p.*
+from (select t.number, t.name from environment t where t.number = any (array(select allowed_environments(current_user))) offset 0) e
+cross join lateral (
+    select s.* from (
+        select c.queue, c.job, coalesce(i.sent_at, (extract(epoch from now()) * 1000)::bigint) as sent_at, i.id as number,
+               lag(i.id) over (partition by c.queue, c.job ->> 'id' order by i.id) as previous
+        from intake i cross join lateral command_jobs(i.data) c
+        where i.environment = e.number and i.kind in (6, 7) and substr(i.data, 3, 4) in ('send', 'flow', 'publ', 'batc')
+            -- Starts behind the index entries of consumed commands, which stay until the next vacuum.
+            and i.transaction >= coalesce((select least(n.since, n.earlier[1]) from intake_reach n where n.environment = e.number
+                order by n.since desc limit 1), 0)::text::xid8) w
+    left join lateral (select t.* from allowed_job_edits t where (select ids from allowed_edited_ids) ? (w.job ->> 'id')
+        and t.environment = e.number and t.queue = w.queue and t.id between w.job ->> 'id' and w.job ->> 'id' offset 0) n on true
+    cross join lateral (select t.number from queue t
+        where t.environment = e.number and t.name = w.queue and not t.deleted and not starts_with(t.name, '__millpond__') offset 0) q
+    cross join lateral (select record_json(t.value) -> 'job_queue' as stored from record t
+        where t.environment = e.number and t.key = 'job_queue/' || lpad(to_hex(q.number), 8, '0') offset 0) j
+    cross join lateral jsonb_to_record(pg_boss_sent(w.queue, j.stored, w.job
+            || case when n.priority[1] > w.number then jsonb_build_object('priority', n.priority[2]) else '{}' end
+            || case when n.start_at[1] > w.number then jsonb_build_object('start', jsonb_build_object('at', n.start_at[2])) else '{}' end,
+            w.sent_at)
+        || case when n.completed[1] > w.number
+                then jsonb_build_object('state', 'completed', 'completed_on', at(n.completed[2]), 'output', n.output::jsonb)
+                when n.cancelled[1] > w.number then jsonb_build_object('state', 'cancelled', 'completed_on', at(n.cancelled[2])) else '{}' end) s(
+        id uuid, name text, priority integer, data jsonb, state text, retry_limit integer, retry_count integer, retry_delay integer,
+        retry_backoff boolean, retry_delay_max integer, expire_seconds integer, deletion_seconds integer, singleton_key text,
+        singleton_on timestamp, group_id text, group_tier text, start_after timestamptz, created_on timestamptz, started_on timestamptz,
+        completed_on timestamptz, keep_until timestamptz, output jsonb, dead_letter text, policy text, heartbeat_on timestamptz,
+        heartbeat_seconds integer, blocked boolean, blocking boolean, pending_dependencies integer, source_name text, source_id uuid,
+        source_created_on timestamptz, source_retry_count integer, source_output jsonb, source_root_id uuid, trace_context jsonb,
+        upsert_by_key boolean)
+    where case when n.deleted is not null then n.deleted between coalesce(w.previous, 0) and w.number else w.previous is null
+        and (select true from message t where t.environment = e.number and t.job_queue = q.number
+            and t.job_id between (w.job ->> 'id')::uuid and (w.job ->> 'id')::uuid order by t.job_id limit 1) is null end
+    offset 0) p;
 -- End of generated text.
 
 -- Generated from sql/functions/new_batch_job.sql

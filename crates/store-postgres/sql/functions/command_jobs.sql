@@ -1,4 +1,4 @@
--- Returns the `NewJob`s of a job command. Those of a flow also have `pending_parents` and `blocking`.
+-- Returns the `NewJob`s of a job command. Those of a flow also have `pending_parents` and `blocking`, and a final job the former.
 create or replace function command_jobs(data bytea) returns table (queue text, job jsonb)
 language plpgsql immutable parallel safe rows 1 set search_path = @schema@, pg_temp as $$
 declare
@@ -10,4 +10,7 @@ begin
     return query select f.value ->> 'queue', f.value -> 'job' || jsonb_build_object(
             'pending_parents', jsonb_array_length(f.value -> 'parents'), 'blocking', parents @> to_jsonb(f.ordinality - 1))
         from jsonb_array_elements(command -> 'flow') with ordinality f;
+    return query select n ->> 'queue', n -> 'job' || '{"pending_parents": 1}'
+        from jsonb_path_query(command, '$.batch[1].new ? (exists(@.job))') n;
+    return query select m ->> 'queue', m -> 'job' from jsonb_array_elements(command #> '{batch,1,jobs}') m;
 end $$;

@@ -15,7 +15,7 @@ begin
     edited := coalesce(command #>> '{edit,1,id}', case when put_job_command.delivery is null
         and command #>> '{settle,1,action}' in ('cancel', 'complete_queued', 'delete') then command #>> '{settle,1,jobs,0,id}' end,
         case when jobs = 1 and current_setting('millpond.writes_views', true) = 'on' then command #>> '{send,1,0,id}' end);
-    if command ?| array['send', 'flow', 'publish'] and reads_pending_changes() then
+    if command ?| array['send', 'flow', 'publish', 'batch'] and reads_pending_changes() then
         perform from intake i where i.environment = target and i.kind in (6, 7) and i.key is not null order by i.key limit 1;
         if found then
             perform free_job_ids(target, encoded);

@@ -8,7 +8,7 @@ cross join lateral (
         select c.queue, c.job, coalesce(i.sent_at, (extract(epoch from now()) * 1000)::bigint) as sent_at, i.id as number,
                lag(i.id) over (partition by c.queue, c.job ->> 'id' order by i.id) as previous
         from intake i cross join lateral command_jobs(i.data) c
-        where i.environment = e.number and i.kind in (6, 7) and substr(i.data, 3, 4) in ('send', 'flow', 'publ')
+        where i.environment = e.number and i.kind in (6, 7) and substr(i.data, 3, 4) in ('send', 'flow', 'publ', 'batc')
             -- Starts behind the index entries of consumed commands, which stay until the next vacuum.
             and i.transaction >= coalesce((select least(n.since, n.earlier[1]) from intake_reach n where n.environment = e.number
                 order by n.since desc limit 1), 0)::text::xid8) w

@@ -147,13 +147,8 @@ impl<'a> Transaction<'a> {
             let (mut job, payload) = transaction.draft(queue, &member.job);
             if variant > 0 {
                 let refusal = Some(transaction.skip_variant(&batch, &job, variant)?);
-                return Ok(SentJob {
-                    queue: member.queue.clone(),
-                    id: job.row.id,
-                    refusal,
-                    flow: None,
-                    skipped: true,
-                });
+                let queue = member.queue.clone();
+                return Ok(SentJob { queue, id: job.row.id, refusal, flow: None, skipped: true });
             }
             job.edit().id = derived_id.unwrap_or(job.row.id);
             let has_id = derived_id.or(member.job.id).is_some();

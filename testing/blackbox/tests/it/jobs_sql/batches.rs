@@ -91,3 +91,12 @@ fn an_older_transaction_does_not_overtake_the_creation_of_its_batch() {
     world.applied();
     assert_eq!(world.get("jobBatches")["batches"][0]["state"], "running");
 }
+
+#[test]
+fn a_transaction_sees_the_jobs_of_its_batch() {
+    let mut world = World::new();
+    world.sql.run("begin");
+    let id = world.sql.value(&create(&json!({"final_job": {"queue": "q"}, "jobs": [{"queue": "q"}]})));
+    world.sql.run(&add(&id, &json!([{"queue": "q"}]), true));
+    assert_eq!(world.sql.run("select blocked from millpond.pg_boss_job order by 1"), ["f", "f", "t"]);
+}
