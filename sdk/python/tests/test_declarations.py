@@ -51,7 +51,8 @@ def test_an_operators_change_stays_and_a_removed_option_goes(local):
     assert local.job_queue("default").ensure(concurrency_max=5).raw["spec"]["annotations"] == {"team": "billing"}
     [warning] = start(release(concurrency_max=1))
     assert "concurrency_max" in warning and spec(local)["concurrency_max"] == 5
-    assert (start(release(concurrency_max=2)), spec(local)["concurrency_max"]) == ([], 2)
+    [warning] = start(release(concurrency_max=2))
+    assert "concurrency_max was 5, and is now 2" in warning and spec(local)["concurrency_max"] == 2
     start(release())
     assert "concurrency_max" not in spec(local)
 

@@ -41,7 +41,7 @@ test('groups are listed by backlog, and jobs are found by group, flow and batch'
   assert.deepEqual(await payloads(queue.findJobs({ batchId: batch.id })), ['member'])
 })
 
-test('a deploy changes and removes the weights of a task, and changes fair unless a job is active', async () => {
+test('a deploy changes and removes the weights of a task, and changes fair even if a job is active', async () => {
   async function deploy(name, options) {
     const app = new Millpond({ url: fixture.server.url })
     app.task(name, options, () => {})
@@ -55,7 +55,7 @@ test('a deploy changes and removes the weights of a task, and changes fair unles
   const busy = await newQueue()
   await busy.send({})
   await busy.fetch()
-  await assert.rejects(deploy(busy.name, { fair: true }), { field: 'fair', message: /active/ })
+  assert.equal((await deploy(busy.name, { fair: true })).fair, true)
   await assert.rejects(deploy('short', { fair: true, policy: 'short' }), { field: 'fair' })
 })
 
