@@ -170,10 +170,10 @@ pub struct JobQueueStatus {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
 #[non_exhaustive]
 pub struct NewJobQueue {
-    /// The policy, which cannot be changed later. Default: [`Policy::Standard`].
+    /// The policy, which an update cannot set. Default: [`Policy::Standard`].
     #[serde(skip_serializing_if = "Option::is_none")]
     pub policy: Option<Policy>,
-    /// Whether to serve groups in turn. It needs [`Policy::Standard`], and cannot be changed later.
+    /// Whether to serve groups in turn. It needs [`Policy::Standard`], and an update cannot set it.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub fair: bool,
     /// With `fair`, the number of jobs that a group starts per turn, by tier. Range: 1 to 1,000. Default: 1.

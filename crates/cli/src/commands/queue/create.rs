@@ -19,7 +19,7 @@ pub(crate) struct Create {
     #[command(flatten)]
     made: CreateOptions,
 
-    /// Restriction on jobs that share a singleton key; cannot be changed later [default: standard]
+    /// Restriction on jobs that share a singleton key; only a declaration changes it later [default: standard]
     #[arg(long, value_name = "POLICY", value_parser = word::<Policy>(Policy::NAMES), help_heading = HEADING)]
     policy: Option<Policy>,
 

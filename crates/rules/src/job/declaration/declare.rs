@@ -122,11 +122,11 @@ impl Core {
         }
         let mut results: Vec<_> =
             plans.into_iter().map(|(name, plan)| self.store_plan(name, plan, caller, stamp)).collect();
-        for result in results.iter().filter(|result| result.created) {
-            self.restore_declarations(&result.queue, stamp);
-        }
         for queue in &declare.queues {
             self.record_standing(queue, declare.mode, caller);
+        }
+        for result in results.iter().filter(|result| result.created) {
+            self.restore_declarations(&result.queue, stamp);
         }
         results.truncate(declare.queues.len());
         Ok(JobOutcome::Declared(results))
@@ -214,7 +214,9 @@ impl Core {
             .filter(|_| mode != DeclareMode::Renew)
             .map(QueueOptions::given)
             .unwrap_or_default();
-        if mode == DeclareMode::Renew || self.is_running(wanted, caller.at) {
+        if mode == DeclareMode::Renew && !sources.declaration.has_had_worker {
+            sources.keep(overrides);
+        } else if mode == DeclareMode::Renew || self.is_running(wanted, caller.at) {
             sources.keep(overrides - SettingSet::KIND);
         } else if !sources.declaration.has_had_worker {
             // The options that it omits were only a sender's.

@@ -29,7 +29,9 @@ impl Core {
             return;
         }
         let mut all = self.jobs.standing.0.remove(&wanted.queue).unwrap_or_default();
-        all.retain(|(_, last)| self.still_stands(*last, caller.at));
+        all.retain(|(own, last)| {
+            (own == wanted || last.worker != caller.worker) && self.still_stands(*last, caller.at)
+        });
         let position = all.iter().position(|(own, _)| own == wanted);
         let declaration = position.map_or_else(|| wanted.clone(), |position| all.remove(position).0);
         let position = if mode == DeclareMode::Apply { 0 } else { position.unwrap_or(all.len()) };

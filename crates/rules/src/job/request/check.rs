@@ -116,15 +116,17 @@ pub(in crate::job) fn check_group(group: Option<&JobGroup>) -> Result<(), Reject
 
 pub(in crate::job) fn check_fairness(queue: &JobQueueRow, change: &JobQueueChange) -> Result<(), Rejection> {
     if queue.fair && queue.policy != Policy::Standard {
-        let limit =
-            format!("false under the policy {}: only a standard queue can be fair", queue.policy.word());
+        let limit = format!(
+            "false under the policy {}: only a standard queue can be fair. An omitted policy or fair stays, so give both",
+            queue.policy.word()
+        );
         return Err(Rejection::out_of_range("fair", true, limit));
     }
     if let Some(fair) = change.fair.filter(|fair| *fair != queue.fair) {
         return Err(Rejection::out_of_range(
             "fair",
             fair,
-            format!("{}: it is fixed when the queue is created", queue.fair),
+            format!("{}: it is set at creation or by a declaration", queue.fair),
         ));
     }
     let Some(weights) = change.tier_weights.as_ref().filter(|weights| !weights.is_empty()) else {

@@ -242,3 +242,16 @@ async fn omitting_the_policy_or_fairness_changes_neither() {
         }
     }
 }
+
+#[tokio::test]
+async fn a_recreated_queue_has_its_workers_latest_declaration_and_its_creators_policy() {
+    let jobs = Jobs::with(json!({})).await;
+    jobs.declare(Some(NEW), "apply", limit(5)).await.ok();
+    jobs.server.delete("/v1/jobQueues/q").await.ok();
+    let latest = json!({ "options": { "retry_limit": 0, "policy": "exclusive" } });
+    jobs.declare(Some(NEW), "apply", latest).await.ok();
+    assert_eq!(jobs.limit_and_overrides().await, json!([0, []]));
+    jobs.server.delete("/v1/jobQueues/q").await.ok();
+    jobs.create("q", json!({ "policy": "singleton" })).await;
+    assert_eq!(jobs.limit_and_overrides().await, json!([0, ["policy"]]));
+}
