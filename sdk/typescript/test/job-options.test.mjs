@@ -42,7 +42,7 @@ describe('job options', () => {
     for (const [name, schema] of Object.entries({
       NewJob: schemas.JobSendInput.properties.jobs.items,
       JobQueueOptions: schemas.JobQueueInput,
-      JobQueueChanges: schemas.JobQueueUpdateInput
+      JobQueueUpdate: schemas.JobQueueUpdateInput
     }))
       compare(name, checker.getDeclaredTypeOfSymbol(exports.get(name)), schema)
   })
