@@ -1,11 +1,10 @@
 -- Writes the command that adds jobs to a batch. With `created` it first creates the batch, which otherwise has to be stored or in
--- the intake.
+-- the intake. Batches belong to no queue, and sort newest first, so `entry` has the complement of the ID.
 create or replace function put_job_batch(target integer, batch uuid, created jsonb, jobs jsonb, seal boolean) returns void
 language plpgsql volatile as $$
 declare
     own pg_catalog.xid8 := pg_current_xact_id();
     prefix pg_catalog.bytea := convert_to(format('{"batch": ["%s"', batch), 'UTF8');
-    -- Batches belong to no queue, and sort newest first, so the key has the complement of the ID.
     entry pg_catalog.text := job_key(4294967295, 'batch', translate(batch::text, '0123456789abcdef-', 'fedcba9876543210'));
     stored pg_catalog.jsonb;
     is_pending boolean;
