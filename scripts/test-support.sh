@@ -74,11 +74,21 @@ tmpfs=
 use_tmpfs() {
     local free options
     [ -z "${TMPDIR:-}" ] || return 0
+    remove_abandoned_tmpfs
     read -r free options < <(findmnt --bytes --noheadings --output AVAIL,OPTIONS /dev/shm 2> /dev/null | tail -n 1)
     ((${free:-0} >= 4 << 30)) && [[ $options != *noexec* ]] || return 0
     tmpfs=$(mktemp -d /dev/shm/mp.XXX) && export TMPDIR=$tmpfs || return 0
+    echo $$ > "$tmpfs/owner.pid"
     # PostgreSQL runs as another user when the tests run as root.
     chmod 1777 "$TMPDIR"
+}
+
+# Frees the memory of earlier runs that were killed.
+remove_abandoned_tmpfs() {
+    local file
+    for file in /dev/shm/mp.???/owner.pid; do
+        if [[ -O $file && -s $file ]] && ! kill -0 "$(< "$file")" 2> /dev/null; then rm -rf "${file%/*}"; fi
+    done
 }
 
 remove_tmpfs() {
