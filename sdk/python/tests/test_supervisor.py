@@ -53,7 +53,7 @@ def logged(process):
     return [text for pid, text in map(json.loads, Path("log").read_text().splitlines()) if pid == process.pid]
 
 
-@pytest.mark.parametrize("flags", [[], ["--reload"], ["--max-tasks-per-process=1"], ["--max-memory-per-process=1MB"]])
+@pytest.mark.parametrize("flags", [[], ["--max-tasks-per-process=1"], ["--max-memory-per-process=1MB"]])
 def test_one_process_means_one_copy(tasks, worker, flags):
     extend_tasks(MODEL)
     worker(*flags)
@@ -148,6 +148,27 @@ def test_signals_reach_the_handlers_that_the_import_has_installed(tasks, worker,
         eventually(lambda text=text: text in process.output())
     finish("a")
     assert ran_once(handle) and tasks.pid.enqueue().result(WAIT) == first
+
+
+def test_the_reloader_holds_no_copy_and_forwards_signals_which_a_starting_worker_survives(tasks, worker):
+    patch_worker("""
+        import os, signal
+        from millpond._worker.reload import has_reloader
+        if has_reloader():
+            os.kill(os.getpid(), signal.SIGUSR1)
+    """)
+    extend_tasks(MODEL)
+    extend_tasks("""
+        import signal
+        for number in (signal.SIGUSR1, signal.SIGUSR2):
+            signal.signal(number, lambda number, _: record(signal.Signals(number).name))
+    """)
+    process = worker("--reload")
+    first = tasks.pid.enqueue().result(WAIT)
+    for number in (signal.SIGUSR1, signal.SIGUSR2):
+        process.send_signal(number)
+        assert started(number.name) == first
+    assert (tasks.pid.enqueue().result(WAIT), max(runs("copies")), process.poll()) == (first, 1, None)
 
 
 @pytest.mark.parametrize("processes", ["1", "2"])

@@ -46,6 +46,11 @@ def user_signals() -> list[int]:
     return [signal.SIGUSR1, signal.SIGUSR2]
 
 
+def unblock_user_signals() -> None:
+    """The reloader starts a worker with them blocked, because one would kill it before it has its handlers."""
+    signal.pthread_sigmask(signal.SIG_UNBLOCK, user_signals())
+
+
 def forwarded_signals(application: Application) -> list[int]:
     """Keeps nohup's setting for new processes to inherit, unless the application replaces it anyway."""
     return [

@@ -14,7 +14,7 @@ from typing import Any, NamedTuple, NoReturn
 from .._errors import MillpondError
 from .._http.connection import Connection
 from .._integrations import tracing
-from .application import Application, connect_like, describe_application, forwarded_signals
+from .application import Application, connect_like, describe_application, forwarded_signals, unblock_user_signals
 from .interpreter import replace_with
 from .launch import Launched, launch, read_application
 from .log_relay import LogRelay
@@ -145,6 +145,7 @@ class _Loaded(NamedTuple):
 
 def _load_here(settings: Settings) -> _Loaded:
     registry = load(settings)
+    unblock_user_signals()
     return _Loaded(describe_application(registry, settings), registry.client.connection)
 
 

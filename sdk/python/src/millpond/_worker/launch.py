@@ -16,7 +16,7 @@ from typing import NamedTuple, cast
 
 from .._records import Wire
 from .._tasks.registry import Registry
-from .application import Application, describe_application, user_signals
+from .application import Application, describe_application, unblock_user_signals, user_signals
 from .channel import Channel
 from .child import Child
 from .interpreter import command_for
@@ -149,6 +149,7 @@ def _survive_user_signals() -> None:
     for number in user_signals():
         if signal.getsignal(number) is signal.SIG_DFL:
             signal.signal(number, lambda *_: None)
+    unblock_user_signals()
 
 
 def _follow_supervisor(*channels: socket.socket) -> None:

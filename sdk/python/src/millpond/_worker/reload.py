@@ -7,6 +7,8 @@ import subprocess
 import sys
 from contextlib import suppress
 
+from .application import unblock_user_signals, user_signals
+
 _VARIABLE = "MILLPOND_RELOADER_PID"
 _POLL_MILLISECONDS = 200
 # Tasks must not inherit it.
@@ -43,6 +45,9 @@ class _Reloader:
         for number in (signal.SIGTERM, signal.SIGINT, signal.SIGHUP):
             if number != signal.SIGHUP or signal.getsignal(number) is signal.SIG_DFL:
                 signal.signal(number, self._on_signal)
+        for each in user_signals():
+            if signal.getsignal(each) is not signal.SIG_IGN:
+                signal.signal(each, self._forward)
         watch = watchfiles.watch(
             *directories,
             watch_filter=watchfiles.PythonFilter(),
@@ -71,12 +76,18 @@ class _Reloader:
             with suppress(OSError):
                 os.remove(importlib.util.cache_from_source(path))
         if not self._is_stopping:
+            signal.pthread_sigmask(signal.SIG_BLOCK, user_signals())
             # In its own session, it gets a Ctrl-C only once, from here.
             self._worker = subprocess.Popen(
                 [sys.executable, *self._arguments],
                 env=os.environ | {_VARIABLE: str(os.getpid())},
                 start_new_session=True,
             )
+            unblock_user_signals()
+
+    def _forward(self, number: int, _: object) -> None:
+        if self._worker:
+            self._worker.send_signal(number)
 
     def _on_signal(self, *_: object) -> None:
         self._is_stopping = True
