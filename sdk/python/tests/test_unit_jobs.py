@@ -40,6 +40,23 @@ def test_every_send_is_recorded_and_reaches_no_server(app, proxy):
     assert app.job_queues() == []
 
 
+def test_no_middleware_runs(app):
+    def refuse(_):
+        raise PermissionError
+        yield
+
+    @app.queue_task
+    def again(count):
+        again.enqueue(count + 1)
+        app.send_batch([], final=again.prepare(count + 2))
+
+    app.use(send=refuse, attempt=refuse)
+    job = TestJob(app)
+    job.run(again.prepare(0))
+    assert [each.data for each in job.sent] == [1, 2]
+    pytest.raises(PermissionError, again.enqueue, 0)
+
+
 def test_steps_are_stubbed_and_waits_end_at_once(app):
     @app.queue_task
     async def order(cents):

@@ -71,8 +71,9 @@ test('on PostgreSQL, jobs follow their transaction, and each schema is dropped',
   assert.deepEqual(await query(postgres.url, "select from pg_namespace where nspname like 'millpond%'"), [])
 })
 
-test('run records every kind of send, and reaches no server', async () => {
+test('run records every kind of send without middleware, and reaches no server', async () => {
   const own = new Millpond({ dataDir })
+  own.use({ send: () => assert.fail('send middleware ran'), attempt: () => assert.fail('attempt middleware ran') })
   const mail = own.task('mail', { retryLimit: 1 })
   const queue = own.jobQueue('plain')
   const task = own.task('everything', async (tag, job) => {

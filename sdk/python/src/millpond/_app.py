@@ -17,7 +17,7 @@ from ._errors import MillpondError, invalid_field, seconds
 from ._events import CompletedEvent, FailureEvent
 from ._flow import Flow
 from ._handle import JobHandle
-from ._http.connection import REQUEST_TIMEOUT, Connection
+from ._http.connection import JOBS_PER_REQUEST, REQUEST_TIMEOUT, Connection
 from ._job_queue import JobQueue
 from ._listing import Listing, both_iterators
 from ._middleware import Layer, OutgoingJob, check_layer
@@ -49,6 +49,7 @@ R = TypeVar("R")
 T = TypeVar("T")
 AnyTask = TypeVar("AnyTask", bound=Task[..., Any, Any])
 Handler = TypeVar("Handler", bound=Callable[[Job], object])
+BatchHandler = TypeVar("BatchHandler", bound=Callable[[Sequence[JobContext]], object])
 OnCompleted = TypeVar("OnCompleted", bound=Callable[[CompletedEvent], object])
 OnFailure = TypeVar("OnFailure", bound=Callable[[FailureEvent], object])
 Lifespan = TypeVar("Lifespan", bound=Callable[[], AsyncIterator[None]])
@@ -242,6 +243,21 @@ class Millpond:
 
         def register(function: Handler) -> Handler:
             self._registry.add_handler(queue, function)
+            return function
+
+        return register
+
+    def batch_handler(self, queue: str, *, batch_size: int) -> Callable[[BatchHandler], BatchHandler]:
+        """Registers a function that takes up to `batch_size` jobs of a queue, from 1 to 1,000, in one call and one slot.
+
+        Returning None completes all, and an exception applies to all. A list has an output or an exception for each.
+        """
+        check_name("queue", queue)
+        if type(batch_size) is not int or not 1 <= batch_size <= JOBS_PER_REQUEST:
+            raise invalid_field("batch_size", batch_size, f"an integer from 1 to {JOBS_PER_REQUEST}")
+
+        def register(function: BatchHandler) -> BatchHandler:
+            self._registry.add_batch_handler(queue, function, batch_size)
             return function
 
         return register

@@ -79,6 +79,11 @@ class Client:
         return Client.test_server or self.own
 
     @property
+    def middleware(self) -> Hooks:
+        """A unit test sees what the task itself receives, sends and returns, so it runs none."""
+        return Hooks() if self.connection.is_recorder else self.hooks
+
+    @property
     def is_inline(self) -> bool:
         return self.inline is not None and not Client.test_server
 

@@ -6,7 +6,7 @@ import math
 import sys
 import threading
 from collections import UserDict
-from collections.abc import Awaitable, Callable, Iterable, Mapping
+from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
 from contextlib import AbstractContextManager, ExitStack, suppress
 from contextvars import Context, ContextVar
 from datetime import datetime
@@ -87,6 +87,7 @@ class JobContext:
     _completion: Completion | None = None
     _local_steps: InlineSteps | None = None
     _stubs: Mapping[str, Callable[..., object]] = {}
+    _members: "tuple[JobContext, ...]" = ()
 
     def __init__(
         self,
@@ -127,8 +128,25 @@ class JobContext:
     @property
     def cancelled(self) -> bool:
         """Whether the task should end: it timed out, its lease has ended, as by a cancel, or the worker must stop."""
-        self._has_noticed = self._is_cancelled
+        self._notice_cancellation()
         return self._has_noticed
+
+    def _notice_cancellation(self) -> None:
+        self._has_noticed = self._is_cancelled
+
+    @property
+    def jobs(self) -> "Sequence[JobContext]":
+        """The jobs of the current call: all those of a batch handler, and otherwise only this one."""
+        return self._members or (self,)
+
+    def _stand_for(self, members: "Sequence[JobContext]") -> None:
+        """Makes this the context of a batch handler's call, which otherwise acts as its first job."""
+        self._members = tuple(members)
+        self.batch = members[0].batch
+
+    def _refuse_in_batch_handler(self, feature: str) -> None:
+        if self._rules.is_batch:
+            raise TerminalError(f"a batch handler cannot use {feature}: use a task or @app.handler")
 
     @property
     def _is_abandoned(self) -> bool:
@@ -397,6 +415,8 @@ class JobContext:
         return store
 
     def _load_steps(self) -> Operation[None]:
+        if self._rules.is_batch:
+            return
         has_steps = any(map(self._job.get, ("step_count", "has_input", "has_run_under_lease")))
         if self.id in self._client.inline_steps if self._client.is_inline else has_steps:
             store = self._open_store()
@@ -404,6 +424,7 @@ class JobContext:
             self._steps.gate.check_verdict()
 
     def _use_steps(self) -> Steps:
+        self._refuse_in_batch_handler("steps, sleeps or signals")
         with _creating_steps:
             self._steps = self._steps or Steps(self, self._open_store(), {})
             if self._unsaved_input:

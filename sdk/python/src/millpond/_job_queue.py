@@ -170,7 +170,7 @@ class JobQueue:
         def update(jobs: list[Wire]) -> Operation[list[str]]:
             return list((yield from self._post("update", target | {"job": jobs[0]}))["ids"])
 
-        layers = self._client.hooks.send if upsert else []
+        layers = self._client.middleware.send if upsert else []
         ids = yield from around_send(layers, [self.name], [to_wire(changes, JobUpdate)], update)
         yield from self._client.run_inline((self.name, id) for id in ids if upsert)
         return ids

@@ -81,7 +81,7 @@ class Sender:
         prepared = list(jobs)
         fields = [with_id(job) for job in prepared]
         queues = [job.queue for job in prepared]
-        return around_send(self.client.hooks.send, queues, fields, functools.partial(self._send_all, prepared))
+        return around_send(self.client.middleware.send, queues, fields, functools.partial(self._send_all, prepared))
 
     def run_inline(self, handles: list[JobHandle[R]]) -> Operation[list[JobHandle[R]]]:
         # A job stays queued while it runs inline, so a debounced send can have replaced one that has already started.
@@ -90,11 +90,11 @@ class Sender:
         return handles
 
     def send_flow(self, jobs: list[Wire]) -> Operation[None]:
-        return around_send(self.client.hooks.send, [job["queue"] for job in jobs], jobs, self._send_flow)
+        return around_send(self.client.middleware.send, [job["queue"] for job in jobs], jobs, self._send_flow)
 
     def publish(self, event: str, job: Wire) -> Operation[list[JobHandle[Any]]]:
         handles = yield from around_send(
-            self.client.hooks.send, [event], [job], lambda jobs: self._publish(event, *jobs)
+            self.client.middleware.send, [event], [job], lambda jobs: self._publish(event, *jobs)
         )
         return (yield from self.run_inline(handles))
 

@@ -95,7 +95,9 @@ def _span(
     if queue:
         attributes["messaging.destination.name"] = queue
     kind, parent = trace.SpanKind.CLIENT, context.get_current()
-    if category == "process":
+    if category == "process" and len(jobs) > 1:
+        kind = trace.SpanKind.CONSUMER
+    elif category == "process":
         kind, parent = trace.SpanKind.CONSUMER, propagate.extract(jobs[0].get("trace_context", {}))
         attributes["millpond.job.retry_count"] = jobs[0]["retry_count"]
     elif category == "send" and not all("trace_context" in job for job in jobs):

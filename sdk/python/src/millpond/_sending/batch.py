@@ -106,7 +106,7 @@ class BatchSender:
             if jobs:
                 results: list[Wire] = []
                 send = functools.partial(self._send_page, results, seal and not pages.has_more, jobs)
-                yield from around_send(client.hooks.send, [job["queue"] for job in jobs], jobs, send)
+                yield from around_send(client.middleware.send, [job["queue"] for job in jobs], jobs, send)
                 yield from client.run_inline((each["queue"], each["id"]) for each in results if each["created"])
 
     def warn_of_skipped(self) -> None:

@@ -56,6 +56,7 @@ class _Noted:
 
 
 def complete(context: "JobContext", connection: object, result: object) -> Operation[Completion]:
+    context._refuse_in_batch_handler("complete()")
     if connection is None:
         raise MillpondError("invalid_field", "connection is None, expected an open transaction", field="connection")
     try:

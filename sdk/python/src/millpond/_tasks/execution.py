@@ -3,11 +3,12 @@
 import inspect
 import logging
 import sys
-from collections.abc import Callable
-from contextlib import AbstractContextManager, nullcontext
+from collections.abc import Callable, Sequence
+from contextlib import AbstractContextManager, ExitStack, nullcontext
 from copy import deepcopy
 from dataclasses import dataclass
-from typing import Literal, NamedTuple
+from types import TracebackType
+from typing import Literal, NamedTuple, Self, TypeAlias
 
 from .._client import EventName
 from .._clock import now
@@ -20,6 +21,7 @@ from .._errors import (
     TerminalError,
     UnknownTaskError,
     chosen_outcome,
+    invalid_field,
 )
 from .._events import Announcement, CompletedEvent, FailureEvent
 from .._integrations import sentry, tracing
@@ -33,6 +35,9 @@ from .._wire.error_attributes import public_attributes
 from .._wire.stored_error import stored_error
 from .completion import NotCommittedError
 from .registry import Registry, Runner
+
+_Outcome: TypeAlias = tuple[object, BaseException | None]
+"""A result or an exception."""
 
 
 class Settlement(NamedTuple):
@@ -82,6 +87,8 @@ class _TaskCall:
 
 
 class Execution:
+    _members: Sequence[Self] = ()
+
     def __init__(self, registry: Registry, job: Wire, report: Callable[[str, object], object]) -> None:
         self.settlement = RELEASE
         self.error: BaseException | None = None
@@ -102,6 +109,16 @@ class Execution:
         self._call, self.is_async, self.rules = runner
         self.context = JobContext(registry.client, job, report, self.rules, registry.senders)
         self._blame = Blame({})
+
+    @property
+    def members(self) -> Sequence[Self]:
+        """The attempts that a run of this one settles."""
+        return self._members or (self,)
+
+    def stand_for(self, members: Sequence[Self]) -> None:
+        """Makes this one call of a batch handler, which settles these attempts instead of its own."""
+        self._members = members
+        self.context._stand_for([member.context for member in members])
 
     def run(self, loop: Loop = None) -> None:
         """Runs the task in this thread. If it returns a coroutine, as a decorated one can, that runs on `loop`."""
@@ -135,7 +152,7 @@ class Execution:
                 _drop_tracebacks(error)
 
     def _enter(self, chain: Chain) -> None:
-        layers = self._client.hooks.attempt
+        layers = self._client.middleware.attempt
         payload = deepcopy(self.context.data) if layers and self.rules.is_typed else None
         chain.enter(layers, self.context)
         if payload and self._arguments_of(payload) != self._arguments_of(self.context.data):
@@ -181,15 +198,52 @@ class Execution:
             task_logger().error("%s failed in attempt %d%s", describe(self._job), number, place, exc_info=True)
 
     def _attempt(self, loop: Loop) -> Operation[None]:
-        job, started = self._job, now()
+        if self.rules.is_batch:
+            return self._attempt_batch(loop)
+        span = tracing.span(self._client, "process", self._job["queue"], [self._job])
+        return self._conclude(self._run_with_middleware(loop), span, now())
+
+    def _attempt_batch(self, loop: Loop) -> Operation[None]:
+        members = self.members
+        started = now()
+        # The stack concludes every job, even if the exception of one cannot be stored.
+        with self.context._as_current(), sentry.scope(self.context), ExitStack() as stack:
+            try:
+                with tracing.span(self._client, "process", self._job["queue"], [each._job for each in members]):
+                    result, raised = yield from self._run_with_middleware(loop)
+                    if raised is not None:
+                        raise raised
+                    entries = _entries_of(result, len(members))
+            except BaseException as error:  # noqa: BLE001 - it applies to every job
+                entries = [error] * len(members)
+            if any(each.context._has_noticed for each in (self, *members)):
+                for member in members:
+                    member.context._notice_cancellation()
+            for member, entry in reversed([*zip(members, entries, strict=True)]):
+                frames = entry.__traceback__ if isinstance(entry, BaseException) else None
+                stack.callback(run, member._conclude(member._take(entry, frames), nullcontext(), started))
+
+    def _take(self, entry: object, frames: TracebackType | None) -> Operation[_Outcome]:
+        """Returns the outcome for the job's entry in a batch. Each job that shares an exception extends its traceback."""
+        yield from ()
+        context = self.context
+        context._note_end()
+        if context._has_timed_out:
+            return None, TaskTimeout(context._cause).with_traceback(frames)
+        return (None, entry.with_traceback(frames)) if isinstance(entry, BaseException) else (entry, None)
+
+    def _conclude(
+        self, work: Operation[_Outcome], span: AbstractContextManager[object], started: float
+    ) -> Operation[None]:
+        job = self._job
         # A release would run the job again without limit.
         self.settlement = failure("UnreadableError", "the task raised an exception that cannot be stored")
         token = running.set(self.context)
         try:
             # Sentry's middleware also sees a result that cannot be stored.
-            with tracing.span(self._client, "process", job["queue"], [job]), Chain("attempt") as outer:
+            with span, Chain("attempt") as outer:
                 outer.enter([sentry.middleware] if sentry.is_active() else [], self.context)
-                result, raised = yield from self._run_with_middleware(loop)
+                result, raised = yield from work
                 if raised is not None and (release := (yield from self.context._postpone_refused_input())):
                     self.settlement = release
                     return
@@ -219,7 +273,7 @@ class Execution:
             if self.context._completion:
                 self.context._completion.free()
 
-    def _run_with_middleware(self, loop: Loop) -> Operation[tuple[object, BaseException | None]]:
+    def _run_with_middleware(self, loop: Loop) -> Operation[_Outcome]:
         """Returns the result or the exception, because a generator cannot pass a StopIteration on."""
         context = self.context
         try:
@@ -261,6 +315,15 @@ class Execution:
             if self._blame.step:
                 tracing.name_failed_step(self._client, self._blame.step)
             raise error
+
+
+def _entries_of(result: object, count: int) -> Sequence[object]:
+    """Returns a batch handler's output or exception for each job."""
+    if result is None:
+        return [None] * count
+    if not isinstance(result, list | tuple) or len(result) != count:
+        raise invalid_field("the handler's result", result, f"None or a list of {count} outputs and exceptions")
+    return result
 
 
 def _snooze_in(error: BaseException) -> SnoozeError | None:

@@ -15,6 +15,8 @@ class Plan(TypedDict):
     fetch_options: dict[str, Wire]
     with_metadata: list[str]
     """The queues whose handlers get every field of a job."""
+    batch_sizes: dict[str, int]
+    """By queue, the most jobs in one call of its batch handler."""
     concurrency: dict[str, int]
     """By queue, the most jobs that this worker runs at once."""
     schedules: list[Wire]

@@ -10,16 +10,16 @@ from dataclasses import dataclass, field
 from typing import Any, NamedTuple
 
 from .._client import Client
-from .._context import current_job
+from .._context import JobContext, current_job
 from .._declarations import TASKS_PER_QUEUE, Declared, QueueDeclaration, declarable
 from .._errors import TerminalError, UnknownTaskError, invalid_field
 from .._queue_task import QueueTask
-from .._records import Job, Wire, read_job, task_name
+from .._records import Wire, read_job, task_name
 from .._send import PreparedJob
 from .._task import Task, default_name
 from .discovery import import_task_modules
 from .plan import Plan
-from .rules import DEFAULT_RULES, TaskRules
+from .rules import BATCH_RULES, DEFAULT_RULES, TaskRules
 
 registries: "weakref.WeakValueDictionary[int, Registry]" = weakref.WeakValueDictionary()
 """Those of all applications in this process, oldest first."""
@@ -48,7 +48,9 @@ class Runner(NamedTuple):
 class Registry:
     client: Client
     tasks: dict[str, Task[..., Any, Any]] = field(default_factory=dict)
-    handlers: dict[str, Callable[[Job], object]] = field(default_factory=dict)
+    handlers: dict[str, Callable[[Any], object]] = field(default_factory=dict)
+    batch_sizes: dict[str, int] = field(default_factory=dict)
+    """By queue, for a handler that takes several jobs."""
     rule_finders: dict[str, Callable[[str], TaskRules]] = field(default_factory=dict)
     """By queue, for a handler that runs tasks of its own: returns their rules, or raises `UnknownTaskError`."""
     undiscovered: list[tuple[str, ...]] = field(default_factory=list)
@@ -98,10 +100,14 @@ class Registry:
         if stub.name not in self.queue_tasks:
             self.client.queue_task_options[stub.name] = stub._declared
 
-    def add_handler(self, queue: str, handler: Callable[[Job], object]) -> None:
+    def add_handler(self, queue: str, handler: Callable[[Any], object]) -> None:
         if queue in self.queues and not _is_same_definition(self.handlers.get(queue), handler):
             raise invalid_field("queue", queue, "a queue without tasks or another handler")
         self.handlers[queue] = handler
+
+    def add_batch_handler(self, queue: str, handler: Callable[[Sequence[JobContext]], object], size: int) -> None:
+        self.add_handler(queue, handler)
+        self.batch_sizes[queue] = size
 
     def add_schedule(self, job: PreparedJob[Any], fields: Wire) -> None:
         if job._task is None and job.queue not in self.queue_tasks:
@@ -123,7 +129,8 @@ class Registry:
             "default_queues": self.queues,
             "undeclared": sorted({*queues} - {*self.queues, *self.client.queue_options}),
             "fetch_options": self.fetch_options | filters,
-            "with_metadata": list(self.handlers),
+            "with_metadata": [name for name in self.handlers if name not in self.batch_sizes],
+            "batch_sizes": self.batch_sizes,
             "concurrency": {name: task._concurrency for name, task in self.queue_tasks.items() if task._concurrency},
             "schedules": [{"queue": queue} | schedule for (queue, _), schedule in self.schedules.items()],
             "declarations": self.declared(queues, also=list(self.client.queue_options)),
@@ -170,6 +177,8 @@ class Registry:
             call = functools.partial(_call_with_input, owner)
             return Runner(call, inspect.iscoroutinefunction(owner.function), owner._rules)
         if handler := self.handlers.get(job["queue"]):
+            if job["queue"] in self.batch_sizes:
+                return Runner(lambda _: handler(current_job().jobs), inspect.iscoroutinefunction(handler), BATCH_RULES)
             find_rules = self.rule_finders.get(job["queue"])
             rules = find_rules(read_payload(job["data"])[0]) if find_rules else DEFAULT_RULES
             return Runner(lambda job: handler(read_job(job)), inspect.iscoroutinefunction(handler), rules)

@@ -43,6 +43,7 @@ class TaskRules:
         skipped: int = 0,
         normalize: Callable[[object], object] = lambda value: value,
         is_bare: bool = False,
+        is_batch: bool = False,
         typed: bool = False,
         retry_on: ExceptionTypes = BaseException,
         no_retry_on: ExceptionTypes = (),
@@ -58,6 +59,8 @@ class TaskRules:
         self.is_typed = typed
         self.is_bare = is_bare
         """Whether the payload is the only argument, as in a queue task."""
+        self.is_batch = is_batch
+        """Whether one call takes several jobs, as in a batch handler."""
         self.types = Types(function, typed, skipped, normalize, signals, is_bare)
         # A decorator can supply arguments itself, so only its own signature says which calls are valid.
         self._accepted = signature_of(function, follow_wrapped=False)
@@ -123,3 +126,4 @@ def _matches(error: BaseException, types: tuple[type[BaseException], ...]) -> bo
 
 
 DEFAULT_RULES = TaskRules(lambda: None)
+BATCH_RULES = TaskRules(lambda: None, is_batch=True)

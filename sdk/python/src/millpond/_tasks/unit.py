@@ -32,6 +32,7 @@ class TestJob:
 
     `steps` replaces steps by name, each with a result or a function. Sleeps return at once. The first wait for each of
     the `signals` gets its data, and other waits time out. With `in_batch`, the job is a member that can add jobs.
+    No middleware or listener runs.
     """
 
     __test__ = False

@@ -43,6 +43,7 @@ def interrupt_signal() -> int:
 
 class _Attempt(Execution):
     interruptible: Interruptible
+    number: int
     deadline = math.inf
     has_returned = False
     """Whether its own function has ended. A call of `asyncio.to_thread` can still be running."""
@@ -52,7 +53,29 @@ class _Attempt(Execution):
     def cancel(self, cause: str) -> None:
         if not self.context._is_cancelled:
             self.context._has_timed_out = now() >= self.deadline
+        # Members first, because a `def` can return as soon as it sees that its call is cancelled.
+        for member in self._members:
+            if not member.context._is_cancelled:
+                member.cancel(cause)
         self.context._cancel(cause)
+
+    def cancel_job(self, number: int, cause: str) -> "_Attempt":
+        """Returns that job's attempt. A batch handler's call goes on while it has another job."""
+        member = next(each for each in self.members if each.number == number)
+        member.cancel(cause)
+        if self._members and all(each.context._is_cancelled for each in self._members):
+            self.cancel(cause)
+        return member
+
+    def begin(self) -> None:
+        for member in self._members:
+            member.begin()
+        deadlines = [member.deadline for member in self._members]
+        self.deadline = max(deadlines) if deadlines else now() + self.context._timeout
+
+    @property
+    def has_failed(self) -> bool:
+        return any(member.error is not None for member in self.members)
 
     def interruption(self) -> TaskInterrupted:
         context = self.context
@@ -74,9 +97,11 @@ class Child:
         self._loop = threads.loop
         self._threads = threads
         self._executor = Executor(settings.concurrency)
+        self._concurrency = settings.concurrency
         self._memory_limit = settings.max_memory_per_process
         self._postponer = Postponer(settings.drain)
         self._running: dict[int, _Attempt] = {}
+        """By the number of each job. Those in one call of a batch handler all map to that call."""
         self._listening: dict[int, _Attempt | None] = {}
         """The slots that wait for an event or run its listeners. An attempt of another process is None."""
         self._tasks: set[asyncio.Task[None]] = set()
@@ -110,14 +135,14 @@ class Child:
             self._threads.return_loop()
             return self._closed.set()
         match message:
-            case ["run", start_by, jobs]:
+            case ["run", start_by, calls]:
                 django_connections.set_up()
-                for number, job in jobs:
-                    self._dispatch(number, job, start_by)
+                for jobs in calls:
+                    self._dispatch(jobs, start_by)
             case ["cancel", number, cause] if attempt := self._running.get(number):
                 frames = attempt.interruptible.stack()
-                attempt.cancel(cause)
-                if frames and attempt.context._has_timed_out:
+                cancelled = attempt.cancel_job(number, cause)
+                if frames and cancelled.context._has_timed_out:
                     parts = ["Traceback (most recent call last):\n", *frames, f"TaskTimeout: {cause}\n"]
                     self._send("stack", number, stored_stack(parts))
             case ["raise", number] if attempt := self._running.get(number):
@@ -198,13 +223,22 @@ class Child:
                 end()
 
         call = functools.partial(contextvars.copy_context().run, run)
-        self._threads.submit(call, len(self._running) + len(self._listening))
+        self._threads.submit(call, min(len(self._running) + len(self._listening), self._concurrency))
 
-    def _dispatch(self, number: int, job: Wire, start_by: float) -> None:
+    def _new_attempt(self, number: int, job: Wire) -> _Attempt:
         attempt = _Attempt(self._registry, job, functools.partial(self._report, number))
         attempt.context._postpone = self._postponer.refused_input
         attempt.interruptible = Interruptible()
-        self._running[number] = attempt
+        attempt.number = number
+        return attempt
+
+    def _dispatch(self, jobs: list[tuple[int, Wire]], start_by: float) -> None:
+        attempt = self._new_attempt(*jobs[0])
+        if len(jobs) > 1:
+            attempt.stand_for([self._new_attempt(*job) for job in jobs])
+        for member in attempt.members:
+            self._running[member.number] = attempt
+        number = attempt.number
         end = functools.partial(self._end, number)
         if attempt.is_async:
             self._on_loop(self._arun(number, start_by), end)
@@ -221,14 +255,15 @@ class Child:
 
     def _start(self, number: int, start_by: float) -> _Attempt | None:
         attempt = self._running[number]
-        attempt.deadline = now() + attempt.context._timeout
-        self._send("starting", number, attempt.rules.retries_timeout, attempt.context._timeout)
+        attempt.begin()
+        for member in attempt.members:
+            self._send("starting", member.number, member.rules.retries_timeout, member.context._timeout)
         return attempt if now() < start_by and not attempt.context.cancelled else None
 
     async def _arun(self, number: int, start_by: float) -> None:
         if attempt := self._start(number, start_by):
             await attempt.arun()
-            if attempt.error is not None and sentry.is_active():
+            if sentry.is_active() and attempt.has_failed:
                 await asyncio.to_thread(sentry.flush)
 
     def _run(self, number: int, start_by: float) -> None:
@@ -239,7 +274,7 @@ class Child:
             attempt.settlement = release
             return
         attempt.run(self._loop)
-        if attempt.error is not None:
+        if sentry.is_active() and attempt.has_failed:
             sentry.flush()
 
     def _end(self, number: int) -> None:
@@ -248,7 +283,14 @@ class Child:
         if attempt.context._is_cancelled:
             for future in self._executor.calls_of(attempt.context):
                 return future.add_done_callback(lambda _: self._end(number))
-        del self._running[number]
+        members = attempt.members
+        # The supervisor no longer waits for a job that has timed out alone, and can close the channel after the others.
+        for member in members:
+            del self._running[member.number]
+        for member in members:
+            self._report_end(member.number, member)
+
+    def _report_end(self, number: int, attempt: _Attempt) -> None:
         listeners = self._registry.client.hooks.listeners
         events = EVENTS_OF[attempt.settlement.verb] + (EVENTS_OF["complete"] if attempt.may_commit else ())
         if has_listeners := any(map(listeners.get, events)):
@@ -279,7 +321,10 @@ class Child:
         self._send("announced", number)
 
     def _free(self, attempt: _Attempt) -> None:
-        attempt.free()
+        error = attempt.error
+        # The jobs of a batch handler can share an exception, whose traceback the listeners of each need.
+        if error is None or not any(other and other.error is error for other in [*self._listening.values()]):
+            attempt.free()
         if (limit := self._memory_limit) and exceeds_memory_limit(limit):
             self._memory_limit = None
             self._send("retire")

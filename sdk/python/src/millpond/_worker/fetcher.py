@@ -78,11 +78,11 @@ class Fetcher:
 
     def _room(self, source: Source) -> int:
         if source.concurrency is None:
-            return JOBS_PER_REQUEST
+            return JOBS_PER_REQUEST // source.batch_size
         return source.concurrency - self._leases.count_running(source.name)
 
     async def _fetch(self, source: Source, count: int, completed: list[Lease]) -> None:
-        body: Wire = source.filters | {"max_jobs": count, "grace": duration(GRACE)}
+        body: Wire = source.filters | {"max_jobs": count * source.batch_size, "grace": duration(GRACE)}
         if completed:
             body["complete"] = [lease.entry for lease in completed]
         if source.needs_metadata:
@@ -108,11 +108,11 @@ class Fetcher:
         else:
             jobs = response["jobs"]
             self.fetched_count += len(jobs)
-            source.is_ready |= len(jobs) == count
+            source.is_ready |= len(jobs) == body["max_jobs"]
             source.least_timeout = min(_LATENCY_FACTOR * (now() - sent_at), _TIMEOUT_MAX)
             source.shortest_lease = min([source.shortest_lease, *map(lease_length, jobs)])
             self._leases.finish(completed, response.get("completed_ids", []))
-            self._pool.start(self._leases.add(jobs, sent_at))
+            self._pool.start(self._leases.add(jobs, sent_at), source.batch_size)
         self._reserved -= count
         source.is_fetching = False
         self._wake()

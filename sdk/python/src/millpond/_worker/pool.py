@@ -88,21 +88,23 @@ class Pool:
     def _can_announce_while_stopping(self) -> bool:
         return self._is_stopping and any(process.free for process in self.processes)
 
-    def start(self, leases: list[Lease]) -> None:
+    def start(self, leases: list[Lease], batch_size: int) -> None:
         free = {
             process: process.free for process in self.processes if not self._is_stopping and not process.is_reserved
         }
-        shares: dict[Process, list[Lease]] = {}
-        for lease in leases:
-            if self._settings.concurrency > 1 and self._suspects.take(lease):
-                continue
+        shares: dict[Process, list[list[Lease]]] = {}
+        if self._settings.concurrency > 1 or batch_size > 1:
+            leases = [lease for lease in leases if not self._suspects.take(lease)]
+        for start in range(0, len(leases), batch_size):
+            call = leases[start : start + batch_size]
             process = max(free, key=free.__getitem__, default=None)
             # A process can end, or the worker stop, during a fetch.
-            if process is None or not free[process] or now() >= lease.certain_until:
-                self._leases.settle(lease, RELEASE)
+            if process is None or not free[process] or now() >= min(lease.certain_until for lease in call):
+                for lease in call:
+                    self._leases.settle(lease, RELEASE)
                 continue
             free[process] -= 1
-            shares.setdefault(process, []).append(lease)
+            shares.setdefault(process, []).append(call)
         for process, share in shares.items():
             process.start(share)
 

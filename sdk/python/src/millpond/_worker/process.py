@@ -82,6 +82,8 @@ class Process(asyncio.Protocol):
         self._announcer = announcer
         self._wake = wake
         self._listening: dict[int, ListenerSlot] = {}
+        self._batch_calls: dict[int, int] = {}
+        """For each job that shares a call of a batch handler, the number of the call's first job."""
         self._lines = Lines()
         self._transport: asyncio.Transport | None = None
         self._side: asyncio.Transport | None = None
@@ -126,7 +128,9 @@ class Process(asyncio.Protocol):
 
     @property
     def busy(self) -> int:
-        return len(self.slots) + len(self._listening)
+        """The jobs in one call of a batch handler count once."""
+        sharing = len(self._batch_calls) - len(set(self._batch_calls.values())) if self._batch_calls else 0
+        return len(self.slots) - sharing + len(self._listening)
 
     @property
     def free(self) -> int:
@@ -141,17 +145,23 @@ class Process(asyncio.Protocol):
             self._warn_at = now() + IMPORT_WAIT
             self._send("start", self._concurrency)
 
-    def start(self, leases: list[Lease], give_up_at: float = math.inf) -> None:
-        start_by = min(now() + _START_WAIT, *(lease.certain_until for lease in leases))
+    def start(self, calls: list[list[Lease]], give_up_at: float = math.inf) -> None:
+        """Takes the jobs for each call. Only that of a batch handler has more than one."""
+        start_by = min(now() + _START_WAIT, *(lease.certain_until for leases in calls for lease in leases))
+        self._send("run", start_by, [self._add_call(leases, start_by, give_up_at) for leases in calls])
+        self._tasks_left -= len(calls)
+        self.is_retired |= self._tasks_left == 0
+
+    def _add_call(self, leases: list[Lease], start_by: float, give_up_at: float) -> list[tuple[int, Wire]]:
         jobs = []
         for lease in leases:
             number = next(_numbers)
             self.slots[number] = Slot(lease, start_by, give_up_at)
             lease.on_lost = functools.partial(self._send, "cancel", number)
             jobs.append((number, lease.job))
-        self._send("run", start_by, jobs)
-        self._tasks_left -= len(leases)
-        self.is_retired |= self._tasks_left == 0
+            if len(leases) > 1:
+                self._batch_calls[number] = jobs[0][0]
+        return jobs
 
     def reserve(self) -> None:
         """Makes a new process run one job at a time."""
@@ -216,7 +226,7 @@ class Process(asyncio.Protocol):
         if not self.is_ready and self.phase is not Phase.WAITING and read_until >= self._warn_at:
             logger.warning("process %d is still importing the application or running its lifespan", self._child.pid)
             self._warn_at += IMPORT_WAIT
-        for number, slot in self.slots.items():
+        for number, slot in [*self.slots.items()]:
             self._check_slot(number, slot, read_until)
         for number in [number for number, each in self._listening.items() if read_until >= each.deadline]:
             logger.error("a listener has run for %g s, so process %d is replaced", _LISTENER_WAIT, self._child.pid)
@@ -239,8 +249,10 @@ class Process(asyncio.Protocol):
     def data_received(self, data: bytes) -> None:
         for line in self._lines.feed(data):
             match json.loads(line):
-                case ["ended", number, *_] if number in self._stuck:
-                    self._stuck.remove(number)
+                case ["ended", number, has_listeners, *_] if number not in self.slots:
+                    self._stuck.discard(number)
+                    if has_listeners:
+                        self._send("event", number, None)
                 case ["ended", number, has_listeners, *settlement]:
                     (slot := self.slots[number]).end(Settlement(*settlement))
                     if not slot.was_raised:
@@ -306,11 +318,21 @@ class Process(asyncio.Protocol):
         elif read_until >= slot.give_up_at and not slot.verdict:
             self.interrupt("its lease ran out after a crash of its first process", CLEAN_UP_WAIT)
         elif read_until >= slot.raise_at and not slot.was_raised:
-            slot.was_raised = self.is_retired = True
-            self._evict_at[number] = now() + _BYSTANDER_WAIT
-            self._child.send_signal(interrupt_signal())
+            self._raise_in_call(number)
+
+    def _raise_in_call(self, number: int) -> None:
+        """While a batch handler's call goes on for other jobs, this one is settled without it instead."""
+        first = self._batch_calls.get(number)
+        numbers = [each for each, call in self._batch_calls.items() if call == first] or [number]
+        if not all(self.slots[each].verdict for each in numbers):
+            return self._settle(number, self.slots.pop(number))
+        self.is_retired = True
+        self._child.send_signal(interrupt_signal())
+        for each in numbers:
+            self.slots[each].was_raised = True
+            self._evict_at[each] = now() + _BYSTANDER_WAIT
             if self._concurrency > 1:
-                self._send("raise", number)
+                self._send("raise", each)
 
     def _cancel(self, number: int, verdict: Settlement, cause: str) -> None:
         slot = self.slots[number]
@@ -377,6 +399,7 @@ class Process(asyncio.Protocol):
                 transport.abort()
 
     def _settle(self, number: int, slot: Slot, has_listeners: bool = False, size: int = 0) -> None:
+        self._batch_calls.pop(number, None)
         lease, settlement = slot.lease, slot.settlement
         lease.duration = now() - slot.started_at if slot.started_at else 0
         if settlement is RELEASE and slot.has_started and lease.is_open and lease.completion is None:
@@ -395,7 +418,9 @@ class Process(asyncio.Protocol):
     def _deliver(self, number: int, event: Wire | None) -> bool:
         if number not in self._listening or not self._transport:
             return False
-        self._listening[number].begin(now() + _LISTENER_WAIT, has_event=event is not None)
+        # After a batch handler's call, there can be more events than threads, so they take turns.
+        turns = 1 + sum(each.state == "running" for each in self._listening.values()) // self._concurrency
+        self._listening[number].begin(now() + turns * _LISTENER_WAIT, has_event=event is not None)
         self._send("event", number, event)
         return True
 

@@ -131,6 +131,7 @@ class Supervisor:
                 lease_length(queue["spec"]),
                 needs_metadata=name in plan["with_metadata"],
                 concurrency=plan["concurrency"].get(name),
+                batch_size=plan["batch_sizes"].get(name, 1),
             )
             sources.append(source)
         yield from schedules.set_up(can_wait=not self._settings.drain)

@@ -60,10 +60,10 @@ class Suspects:
             return False
         elif age <= _FRESH_LEASE_AGE:
             self._needs.pop(id, None)
-            process.start([lease])
+            process.start([[lease]])
         elif self._needs.get(id) == "fresh lease":
             self._leases.settle(lease, RELEASE)
         else:
             self._needs[id] = "fresh lease"
-            process.start([lease], give_up_at=lease.expires_at - GRACE / 2)
+            process.start([[lease]], give_up_at=lease.expires_at - GRACE / 2)
         return True

@@ -30,6 +30,8 @@ class Source:
     needs_metadata: bool
     concurrency: int | None
     """The most jobs of it that the worker runs at once."""
+    batch_size: int
+    """The most jobs of it in one slot."""
     is_ready: bool = True
     """Whether it may have a job, so that the worker should fetch instead of watch."""
     is_fetching: bool = False
