@@ -18,7 +18,7 @@ from support import (
     timeouts_after,
 )
 
-from millpond import MillpondError
+from millpond import Millpond, MillpondError
 from millpond.testing import TestJob
 
 # A call records its payloads, and waits at the first.
@@ -186,3 +186,93 @@ def test_the_test_helpers_call_it_with_one_job(local, drain):
     pytest.raises(KeyError, TestJob(local).run, queue.prepare(0))
     for size in (0, 1001, True):
         pytest.raises(MillpondError, local.batch_handler, "other", batch_size=size).match("batch_size")
+
+
+def test_inline_mode_retries_an_exception_in_the_list():
+    with Millpond(inline=True) as app:
+
+        @app.batch_handler("flaky", batch_size=5)
+        async def flaky(jobs):
+            return [job.retry_count or KeyError() for job in jobs]
+
+        assert app.job_queue("flaky").send(None, retry_limit=1).result(0) == 1
+        assert failure(app.job_queue("flaky").send(None, retry_limit=0))["name"] == "KeyError"
+
+
+def test_a_call_that_ends_during_an_outage_settles_its_jobs_afterwards(send, worker, server):
+    jobs = send("blocking", *"abc")
+    worker()
+    started("a+b+c")
+    server.kill()
+    finish("a")
+    started("blocking-end")
+    server.start()
+    assert all(map(ran_once, jobs)) and len(runs("blocking-end")) == 1
+
+
+def test_a_job_that_loses_its_lease_runs_again_beside_its_first_call(send, worker, tasks):
+    kept, lost = send("async", "a", "watched", retry_limit=1, retry_delay=0)
+    worker()
+    started("a+watched")
+    tasks.app.job_queue("async").fail(lost.id)
+    started("noticed")
+    finish("a")
+    started("watched")
+    assert ran_once(kept) and lost.get().state == "active"
+    finish("watched")
+    assert lost.result(WAIT) == "watched"
+
+
+def test_the_reads_and_writes_of_a_call_do_not_grow_with_its_jobs(tasks, worker):
+    """Beside a task that computes, each waits for the GIL, and a large call would miss its time to start or stop."""
+    extend_tasks("""
+        import socket
+
+        def counted(method):
+            return lambda *args: (record("io"), method(*args))[1]
+
+        @app.batch_handler("large", batch_size=500)
+        def large(jobs):
+            wait("large")
+
+        socket.socket.sendall = counted(socket.socket.sendall)
+        socket.socket.recv = counted(socket.socket.recv)
+    """)
+    patch_worker(UNHURRIED_STOP)
+    queue = tasks.app.job_queue("large")
+    tasks.app.enqueue_all([queue.prepare(None)] * 500)
+    process = worker("--shutdown-timeout", "0")
+    started("large")
+    process.terminate()
+    assert process.wait(WAIT) == 0
+    assert queue.get().ready_count == 500 and len(runs("io")) < 500
+
+
+def test_sentry_gets_each_exception_once_with_the_breadcrumbs_of_its_call(send, worker):
+    extend_tasks("""
+        import sentry_sdk
+
+        def note(event, _):
+            if "exception" in event:
+                kind = event["exception"]["values"][-1]["type"]
+                record(kind)
+                if "crumb of the call" in str(event["breadcrumbs"]):
+                    record(f"{kind}-{event['contexts']['millpond']['job_id']}")
+
+        sentry_sdk.init(before_send=note, auto_enabling_integrations=False)
+
+        @app.batch_handler("reported", batch_size=2)
+        def reported(jobs):
+            sentry_sdk.add_breadcrumb(message="crumb of the call")
+            return eval(jobs[0].data)
+    """)
+    _, listed, raised, _ = send("reported", "[1, KeyError()]", "", "1 % 0", "")
+    send("blocking", "a", expire_in=1)
+    send("blocking", "b")
+    patch_worker(timeouts_after("a+b"))
+    process = worker("--drain")
+    started("failed-a")
+    finish("a")
+    assert process.wait(WAIT) == 0
+    names = ["KeyError", f"KeyError-{listed.id}", "ZeroDivisionError", f"ZeroDivisionError-{raised.id}", "TaskTimeout"]
+    assert [len(runs(name)) for name in names] == [1] * 5

@@ -22,7 +22,7 @@ def is_active() -> bool:
 
 
 def middleware(job: JobContext) -> Iterator[None]:
-    with scope(job):
+    with scope(job, is_nested=job._rules.is_batch):
         try:
             yield
         except BaseException as error:
@@ -31,14 +31,18 @@ def middleware(job: JobContext) -> Iterator[None]:
             raise
 
 
-def scope(job: JobContext) -> ExitStack:
-    """Enters a scope whose user, tags and breadcrumbs do not reach other jobs."""
+def scope(job: JobContext, *, is_nested: bool = False) -> ExitStack:
+    """Enters a scope whose user, tags and breadcrumbs do not reach other jobs.
+
+    One that is nested in that of a batch handler's call keeps the call's breadcrumbs and trace.
+    """
     stack = ExitStack()
     if sdk := _sdk():
         with harmless("Sentry"):
             isolated = stack.enter_context(sdk.isolation_scope())
-            isolated.clear_breadcrumbs()
-            isolated.set_new_propagation_context()
+            if not is_nested:
+                isolated.clear_breadcrumbs()
+                isolated.set_new_propagation_context()
             isolated.set_transaction_name(job.task or job.queue, source="task")
             isolated.set_tag("millpond.queue", job.queue)
             isolated.set_context("millpond", {"job_id": job.id, "retry_count": job.retry_count})

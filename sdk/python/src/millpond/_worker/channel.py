@@ -3,10 +3,16 @@
 import json
 import socket
 import threading
-from contextlib import suppress
 from typing import Any
 
 from .._wire.json import encode
+
+_decoder = json.JSONDecoder()
+
+
+def decode(message: bytes) -> Any:
+    """Skips the checks for an encoding and for white space, which are most of the cost of `json.loads` here."""
+    return _decoder.raw_decode(message.decode())[0]
 
 
 def frame(*message: object) -> bytes:
@@ -39,13 +45,20 @@ class Channel:
         self._sending = threading.Lock()
 
     def send(self, *message: object) -> None:
-        line = encode(message) + b"\n"
-        # The reader notices that the supervisor is gone.
-        with self._sending, suppress(OSError):
-            self.socket.sendall(line)
+        self.send_all([message])
+
+    def send_all(self, messages: list[tuple[object, ...]]) -> None:
+        """Makes one write, because each has to win the GIL back from the tasks."""
+        lines = b"\n".join(map(encode, messages)) + b"\n"
+        try:
+            with self._sending:
+                self.socket.sendall(lines)
+        except OSError:
+            # The reader notices that the supervisor is gone.
+            return
 
     def receive(self) -> Any:
-        return json.loads(self._read(int.from_bytes(self._read(4))))
+        return decode(self._read(int.from_bytes(self._read(4))))
 
     def _read(self, size: int) -> bytes:
         """Normally makes one call, because each has to win the GIL back from the tasks."""

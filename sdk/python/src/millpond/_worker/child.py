@@ -59,23 +59,34 @@ class _Attempt(Execution):
                 member.cancel(cause)
         self.context._cancel(cause)
 
-    def cancel_job(self, number: int, cause: str) -> "_Attempt":
-        """Returns that job's attempt. A batch handler's call goes on while it has another job."""
-        member = next(each for each in self.members if each.number == number)
-        member.cancel(cause)
+    def cancel_jobs(self, causes: dict[int, str]) -> "list[_Attempt]":
+        """Returns the attempts of those jobs. A batch handler's call goes on while it has another job."""
+        cancelled = [member for member in self.members if member.number in causes]
+        for member in cancelled:
+            member.cancel(causes[member.number])
         if self._members and all(each.context._is_cancelled for each in self._members):
-            self.cancel(cause)
-        return member
+            self.cancel(cancelled[-1].context._cause)
+        return cancelled
 
-    def begin(self) -> None:
+    def abandon_jobs(self, numbers: set[int]) -> None:
+        """Keeps a timeout that the supervisor has settled from being reported again when the call ends."""
         for member in self._members:
-            member.begin()
-        deadlines = [member.deadline for member in self._members]
-        self.deadline = max(deadlines) if deadlines else now() + self.context._timeout
+            if member.number in numbers:
+                member.context._has_timed_out = False
+
+    def begin(self) -> list[tuple[object, ...]]:
+        """Sets the deadlines, and returns the message for each job."""
+        if self._members:
+            messages = [message for member in self._members for message in member.begin()]
+            self.deadline = max(member.deadline for member in self._members)
+            return messages
+        timeout = self.context._timeout
+        self.deadline = now() + timeout
+        return [("starting", self.number, self.rules.retries_timeout, timeout)]
 
     @property
     def has_failed(self) -> bool:
-        return any(member.error is not None for member in self.members)
+        return any(member.has_failed for member in self._members) if self._members else self.error is not None
 
     def interruption(self) -> TaskInterrupted:
         context = self.context
@@ -139,16 +150,14 @@ class Child:
                 django_connections.set_up()
                 for jobs in calls:
                     self._dispatch(jobs, start_by)
-            case ["cancel", number, cause] if attempt := self._running.get(number):
-                frames = attempt.interruptible.stack()
-                cancelled = attempt.cancel_job(number, cause)
-                if frames and cancelled.context._has_timed_out:
-                    parts = ["Traceback (most recent call last):\n", *frames, f"TaskTimeout: {cause}\n"]
-                    self._send("stack", number, stored_stack(parts))
-            case ["raise", number] if attempt := self._running.get(number):
-                self._spawn(self._contain(number, attempt))
-            case ["raise", number]:
-                self._send("contained", number, True)
+            case ["cancel", causes]:
+                self._cancel(dict(causes))
+            case ["settled", numbers] if attempt := self._running.get(numbers[0]):
+                attempt.abandon_jobs(set(numbers))
+            case ["raise", numbers] if attempt := self._running.get(numbers[0]):
+                self._spawn(self._contain(numbers, attempt))
+            case ["raise", numbers]:
+                self._send("contained", numbers, True)
             case ["stop"]:
                 for each in [*self._running.values()]:
                     each.stop_between_steps()
@@ -156,6 +165,16 @@ class Child:
                 self._end_event(number)
             case ["event", number, event]:
                 self._announce(number, event)
+
+    def _cancel(self, causes: dict[int, str]) -> None:
+        for attempt in dict.fromkeys(filter(None, map(self._running.get, causes))):
+            frames = attempt.interruptible.stack()
+            timed_out = [member.number for member in attempt.cancel_jobs(causes) if member.context._has_timed_out]
+            if frames and timed_out:
+                parts = ["Traceback (most recent call last):\n", *frames]
+                self._channel.send_all(
+                    [("stack", each, stored_stack([*parts, f"TaskTimeout: {causes[each]}\n"])) for each in timed_out]
+                )
 
     def _on_interrupt(self, *_: object) -> None:
         for attempt in [*self._running.values()]:
@@ -172,7 +191,7 @@ class Child:
             if is_current and now() >= attempt.deadline and not attempt.context._is_cancelled:
                 raise attempt.interruption()
 
-    async def _contain(self, number: int, attempt: _Attempt) -> None:
+    async def _contain(self, numbers: list[int], attempt: _Attempt) -> None:
         """Raises in the task's threads, and reports whether it can do no more work, so that its retry may start."""
         calls = [attempt.interruptible, *self._executor.calls_of(attempt.context).values()]
         for call in calls:
@@ -182,12 +201,12 @@ class Child:
         has_ended = False
         while not has_ended:
             await asyncio.sleep(_CONTAINMENT_INTERVAL)
-            has_ended = number not in self._running
+            has_ended = attempt.number not in self._running
             is_contained = has_ended or (now() >= clean_up_until and self._is_blocked(attempt))
             if is_contained != was_contained:
                 for call in calls:
                     call.kill_subprocesses()
-                self._send("contained", number, is_contained)
+                self._send("contained", numbers, is_contained)
             was_contained = is_contained
 
     def _is_blocked(self, attempt: _Attempt) -> bool:
@@ -236,8 +255,8 @@ class Child:
         attempt = self._new_attempt(*jobs[0])
         if len(jobs) > 1:
             attempt.stand_for([self._new_attempt(*job) for job in jobs])
-        for member in attempt.members:
-            self._running[member.number] = attempt
+        for each, _ in jobs:
+            self._running[each] = attempt
         number = attempt.number
         end = functools.partial(self._end, number)
         if attempt.is_async:
@@ -255,15 +274,13 @@ class Child:
 
     def _start(self, number: int, start_by: float) -> _Attempt | None:
         attempt = self._running[number]
-        attempt.begin()
-        for member in attempt.members:
-            self._send("starting", member.number, member.rules.retries_timeout, member.context._timeout)
-        return attempt if now() < start_by and not attempt.context.cancelled else None
+        self._channel.send_all(attempt.begin())
+        return attempt if now() < start_by and not attempt.context._is_cancelled else None
 
     async def _arun(self, number: int, start_by: float) -> None:
         if attempt := self._start(number, start_by):
             await attempt.arun()
-            if sentry.is_active() and attempt.has_failed:
+            if attempt.has_failed and sentry.is_active():
                 await asyncio.to_thread(sentry.flush)
 
     def _run(self, number: int, start_by: float) -> None:
@@ -274,7 +291,7 @@ class Child:
             attempt.settlement = release
             return
         attempt.run(self._loop)
-        if sentry.is_active() and attempt.has_failed:
+        if attempt.has_failed:
             sentry.flush()
 
     def _end(self, number: int) -> None:
@@ -287,17 +304,17 @@ class Child:
         # The supervisor no longer waits for a job that has timed out alone, and can close the channel after the others.
         for member in members:
             del self._running[member.number]
-        for member in members:
-            self._report_end(member.number, member)
+        self._channel.send_all([self._wind_up(member) for member in members])
 
-    def _report_end(self, number: int, attempt: _Attempt) -> None:
+    def _wind_up(self, attempt: _Attempt) -> tuple[object, ...]:
+        """Frees the attempt or keeps it for its listeners, and returns the message about its end."""
         listeners = self._registry.client.hooks.listeners
         events = EVENTS_OF[attempt.settlement.verb] + (EVENTS_OF["complete"] if attempt.may_commit else ())
         if has_listeners := any(map(listeners.get, events)):
-            self._listening[number] = attempt
+            self._listening[attempt.number] = attempt
         else:
             self._free(attempt)
-        self._send("ended", number, has_listeners, *attempt.settlement)
+        return ("ended", attempt.number, has_listeners, *attempt.settlement)
 
     def _announce(self, number: int, event: Wire) -> None:
         attempt = self._listening.setdefault(number, None)

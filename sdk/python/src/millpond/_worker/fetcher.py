@@ -14,7 +14,7 @@ from .._http.connection import JOBS_PER_REQUEST, TRY_TIMEOUT, is_worker_outage, 
 from .._operation import arun
 from .._options import duration
 from .._records import Wire
-from .leases import GRACE, Lease, Leases, lease_length, take_batch
+from .leases import GRACE, Lease, Leases, take_batch
 from .link import Link
 from .pool import Pool
 from .settings import logger
@@ -110,9 +110,10 @@ class Fetcher:
             self.fetched_count += len(jobs)
             source.is_ready |= len(jobs) == body["max_jobs"]
             source.least_timeout = min(_LATENCY_FACTOR * (now() - sent_at), _TIMEOUT_MAX)
-            source.shortest_lease = min([source.shortest_lease, *map(lease_length, jobs)])
             self._leases.finish(completed, response.get("completed_ids", []))
-            self._pool.start(self._leases.add(jobs, sent_at), source.batch_size)
+            leases = self._leases.add(jobs, sent_at)
+            source.shortest_lease = min([source.shortest_lease, *[lease.length for lease in leases]])
+            self._pool.start(leases, source.batch_size)
         self._reserved -= count
         source.is_fetching = False
         self._wake()

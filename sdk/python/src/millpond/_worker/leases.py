@@ -47,12 +47,14 @@ def _key(job: Wire) -> tuple[str, str, str]:
 class Lease:
     def __init__(self, job: Wire, fetched_at: float) -> None:
         self.job = job
+        self.key = _key(job)
         self.queue: str = job["queue"]
         self.fence = {"id": job["id"], "lease_generation": job["lease_generation"]}
         self.timeout = parse_duration(job["expire_in"])
         self.heartbeat = parse_duration(job.get("heartbeat", "inf"))
         self.expires_at = fetched_at + self.timeout + GRACE
-        self.certain_until = fetched_at + lease_length(job)
+        self.length = min(self.timeout + GRACE, self.heartbeat)
+        self.certain_until = fetched_at + self.length
         self.touch_at = fetched_at + self.heartbeat / 3
         self.is_open = True
         """False once it is lost or its settlement has begun."""
@@ -111,7 +113,8 @@ class Leases:
         for earlier in [lease for key, lease in self.held.items() if lease.is_open and key[:2] in delivered]:
             _warn_of_loss(earlier)
             self._lose(earlier, _LOST)
-        leases = {_key(job): Lease(job, fetched_at) for job in jobs if not self._cancelled_early.pop(_key(job), False)}
+        fetched = [Lease(job, fetched_at) for job in jobs]
+        leases = {lease.key: lease for lease in fetched if not self._cancelled_early.pop(lease.key, False)}
         self.held |= leases
         return list(leases.values())
 
@@ -180,7 +183,7 @@ class Leases:
                     "%s did not commit the transaction of its complete(), so those writes are not stored",
                     describe(lease.job),
                 )
-            if not was_stored and lease.completion is not None and _key(lease.job) in self.held:
+            if not was_stored and lease.completion is not None and lease.key in self.held:
                 self._link.spawn(self._follow_transaction(lease))
             elif self._forget(lease, was_stored) and not was_stored:
                 _log_refusal(lease)
@@ -249,7 +252,7 @@ class Leases:
         """Returns whether the lease was still held."""
         if lease.was_stored and not lease.was_stored.done():
             lease.was_stored.set_result(was_stored)
-        return self.held.pop(_key(lease.job), None) is not None
+        return self.held.pop(lease.key, None) is not None
 
     def _lose(self, lease: Lease, cause: str) -> None:
         lease.is_open = False

@@ -94,12 +94,12 @@ class Pool:
         }
         shares: dict[Process, list[list[Lease]]] = {}
         if self._settings.concurrency > 1 or batch_size > 1:
-            leases = [lease for lease in leases if not self._suspects.take(lease)]
+            leases = self._suspects.take_from(leases)
         for start in range(0, len(leases), batch_size):
             call = leases[start : start + batch_size]
             process = max(free, key=free.__getitem__, default=None)
             # A process can end, or the worker stop, during a fetch.
-            if process is None or not free[process] or now() >= min(lease.certain_until for lease in call):
+            if process is None or not free[process] or now() >= min([lease.certain_until for lease in call]):
                 for lease in call:
                     self._leases.settle(lease, RELEASE)
                 continue

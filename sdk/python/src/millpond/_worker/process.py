@@ -9,7 +9,6 @@ and it has ended, or is blocked in a call after which it gets the exception.
 import asyncio
 import functools
 import itertools
-import json
 import math
 import sys
 from collections.abc import Callable
@@ -22,7 +21,7 @@ from .._context import describe
 from .._records import Wire
 from .._tasks.execution import RELEASE, Settlement, failure
 from .announcer import Announcer
-from .channel import Lines, frame
+from .channel import Lines, decode, frame
 from .child import CLEAN_UP_WAIT, interrupt_signal
 from .launch import IMPORT_WAIT, Launched, describe_exit
 from .leases import Lease, Leases
@@ -84,6 +83,7 @@ class Process(asyncio.Protocol):
         self._listening: dict[int, ListenerSlot] = {}
         self._batch_calls: dict[int, int] = {}
         """For each job that shares a call of a batch handler, the number of the call's first job."""
+        self._unsent_cancellations: list[tuple[int, str]] = []
         self._lines = Lines()
         self._transport: asyncio.Transport | None = None
         self._side: asyncio.Transport | None = None
@@ -147,7 +147,7 @@ class Process(asyncio.Protocol):
 
     def start(self, calls: list[list[Lease]], give_up_at: float = math.inf) -> None:
         """Takes the jobs for each call. Only that of a batch handler has more than one."""
-        start_by = min(now() + _START_WAIT, *(lease.certain_until for leases in calls for lease in leases))
+        start_by = min(now() + _START_WAIT, *[lease.certain_until for leases in calls for lease in leases])
         self._send("run", start_by, [self._add_call(leases, start_by, give_up_at) for leases in calls])
         self._tasks_left -= len(calls)
         self.is_retired |= self._tasks_left == 0
@@ -157,7 +157,7 @@ class Process(asyncio.Protocol):
         for lease in leases:
             number = next(_numbers)
             self.slots[number] = Slot(lease, start_by, give_up_at)
-            lease.on_lost = functools.partial(self._send, "cancel", number)
+            lease.on_lost = functools.partial(self._queue_cancellation, number)
             jobs.append((number, lease.job))
             if len(leases) > 1:
                 self._batch_calls[number] = jobs[0][0]
@@ -227,7 +227,8 @@ class Process(asyncio.Protocol):
             logger.warning("process %d is still importing the application or running its lifespan", self._child.pid)
             self._warn_at += IMPORT_WAIT
         for number, slot in [*self.slots.items()]:
-            self._check_slot(number, slot, read_until)
+            if number in self.slots:
+                self._check_slot(number, slot, read_until)
         for number in [number for number, each in self._listening.items() if read_until >= each.deadline]:
             logger.error("a listener has run for %g s, so process %d is replaced", _LISTENER_WAIT, self._child.pid)
             self.is_retired = True
@@ -248,7 +249,7 @@ class Process(asyncio.Protocol):
 
     def data_received(self, data: bytes) -> None:
         for line in self._lines.feed(data):
-            match json.loads(line):
+            match decode(line):
                 case ["ended", number, has_listeners, *_] if number not in self.slots:
                     self._stuck.discard(number)
                     if has_listeners:
@@ -271,8 +272,8 @@ class Process(asyncio.Protocol):
                     self.unhandled_records -= 1
                 case ["finished"]:
                     self._on_finished()
-                case ["contained", number, is_contained]:
-                    self._evict_at[number] = math.inf if is_contained else now() + _BYSTANDER_WAIT
+                case ["contained", numbers, is_contained]:
+                    self._evict_at |= dict.fromkeys(numbers, math.inf if is_contained else now() + _BYSTANDER_WAIT)
                 case ["committing", number, completion, ticket]:
                     self._on_committing(number, completion, ticket)
                 case ["refused", reason]:
@@ -321,23 +322,36 @@ class Process(asyncio.Protocol):
             self._raise_in_call(number)
 
     def _raise_in_call(self, number: int) -> None:
-        """While a batch handler's call goes on for other jobs, this one is settled without it instead."""
+        """While a batch handler's call goes on for other jobs, those that have timed out are settled instead."""
         first = self._batch_calls.get(number)
         numbers = [each for each, call in self._batch_calls.items() if call == first] or [number]
         if not all(self.slots[each].verdict for each in numbers):
-            return self._settle(number, self.slots.pop(number))
+            overdue = [each for each in numbers if now() >= self.slots[each].raise_at]
+            for each in overdue:
+                self._settle(each, self.slots.pop(each))
+            return self._send("settled", overdue)
         self.is_retired = True
         self._child.send_signal(interrupt_signal())
         for each in numbers:
             self.slots[each].was_raised = True
             self._evict_at[each] = now() + _BYSTANDER_WAIT
-            if self._concurrency > 1:
-                self._send("raise", each)
+        if self._concurrency > 1:
+            self._send("raise", numbers)
 
     def _cancel(self, number: int, verdict: Settlement, cause: str) -> None:
         slot = self.slots[number]
         slot.verdict, slot.cause, slot.raise_at = verdict, cause, now() + _CANCEL_WAIT
-        self._send("cancel", number, cause)
+        self._queue_cancellation(number, cause)
+
+    def _queue_cancellation(self, number: int, cause: str) -> None:
+        """Those of one turn of the loop share a message, because a busy process is slow to read each."""
+        if not self._unsent_cancellations:
+            asyncio.get_running_loop().call_soon(self._send_cancellations)
+        self._unsent_cancellations.append((number, cause))
+
+    def _send_cancellations(self) -> None:
+        self._send("cancel", self._unsent_cancellations)
+        self._unsent_cancellations = []
 
     def _check_end(self, read_until: float) -> None:
         if self._evict_at:

@@ -24,11 +24,10 @@ class Suspects:
         """By job ID. A job gets one run on an old lease, which may be too short for it."""
         self._retire_at = math.inf
 
-    def take(self, lease: Lease) -> bool:
-        """Queues a fetched job if it is a suspect, and returns whether it is."""
-        if is_suspect := lease.job["id"] in self._needs:
-            self.waiting.append(lease)
-        return is_suspect
+    def take_from(self, leases: list[Lease]) -> list[Lease]:
+        """Queues the fetched jobs that are suspects, and returns the others."""
+        self.waiting += [lease for lease in leases if lease.job["id"] in self._needs]
+        return [lease for lease in leases if lease.job["id"] not in self._needs]
 
     def add_jobs_of(self, process: Process) -> None:
         # They keep their leases, because another worker would run them together again. The newest runs first, because
