@@ -66,7 +66,7 @@ class Pool:
         return all(process.phase is Phase.FINISHED for process in self.processes)
 
     def adopt(self, launched: Launched) -> Process:
-        process = Process(launched, self._settings, self._leases, self._announcer, self._wake)
+        process = Process(launched, self._settings, self._leases, self._announcer, self._on_messages)
         self.processes.append(process)
         self._link.spawn(process.connect())
         return process
@@ -176,10 +176,19 @@ class Pool:
         serving = sum(not process.is_reserved and not process.needs_stand_in for process in self.processes)
         for _ in range(self._settings.processes - serving):
             self._add_process()
-        reserved = next((process for process in self.processes if process.is_reserved), None)
+        reserved = self._reserved()
         if self._suspects.waiting and not reserved and (reserved := self._add_process()):
             reserved.reserve()
         self._suspects.advance(reserved)
+
+    def _reserved(self) -> Process | None:
+        return next((process for process in self.processes if process.is_reserved), None)
+
+    def _on_messages(self) -> None:
+        # At one suspect for each check, the jobs of a large batch would hold up the worker for a minute.
+        if self._suspects.waiting and not self._is_stopping:
+            self._suspects.advance(self._reserved())
+        self._wake()
 
     def _wind_down(self) -> None:
         self._suspects.release_all()
