@@ -79,6 +79,20 @@ def test_a_failed_upload_with_ids_can_be_repeated(app):
     assert (batch.skipped_count, sorted(job.data for job in queue.fetch(10))) == (0, [0, 1, 2, 3, 4])
 
 
+def test_a_repeat_with_an_id_is_not_skipped_when_middleware_stamps_it(app):
+    def stamp(jobs):
+        jobs[0].data = str(uuid4())
+        yield
+
+    app.use(send=stamp)
+    queue = app.job_queue("q")
+    jobs = [queue.prepare(1, id=uuid4())]
+    final = queue.prepare(id=uuid4())
+    app.create_batch(final=final).add(jobs)
+    batch = app.send_batch(jobs, final=final)
+    assert (batch.skipped_count, batch.status().counts.total) == (0, 1)
+
+
 def test_refused_jobs_are_reported_and_counted(app, logged):
     queue = app.job_queue("q")
     taken = queue.send(dedup_key="k")

@@ -16,7 +16,7 @@ from .._records import BatchReport, SkippedJob, Wire
 from .._send import REQUEST_BYTES_MAX, PreparedJob, Sender, check_prepared, locate, with_context, with_id
 from .._warnings import logger
 from .._wire.json import encode
-from .repeats import Repeats, for_older_server
+from .repeats import Repeats, for_older_server, with_digest
 from .sql import abort_transaction, require_transaction
 
 Members: TypeAlias = Iterable[PreparedJob[Any]] | AsyncIterable[PreparedJob[Any]]
@@ -101,11 +101,12 @@ class BatchSender:
         while pages.has_more:
             page = yield pages
             jobs = [(job.fields if self.repeats else with_id(job)) | {"queue": job.queue} for job in page]
+            offered = [job.fields | {"queue": job.queue} for job in page] if client.middleware.send else jobs
             if not self.id:
                 jobs.append(self.fields["final_job"])
             if jobs:
                 results: list[Wire] = []
-                send = functools.partial(self._send_page, results, seal and not pages.has_more, jobs)
+                send = functools.partial(self._send_page, results, seal and not pages.has_more, offered)
                 yield from around_send(client.middleware.send, [job["queue"] for job in jobs], jobs, send)
                 yield from client.run_inline((each["queue"], each["id"]) for each in results if each["created"])
 
@@ -130,6 +131,8 @@ class BatchSender:
             # Without a lease, as inline or in SQL, the server cannot tell one member's jobs from another's.
             needs_id = self.sender.client.is_inline or self.sender.connection is not None
             jobs = [self.repeats.number(*pair, needs_id=needs_id) for pair in zip(offered, jobs, strict=False)]
+        else:
+            jobs = [with_digest(own, job) if own.get("id") else job for own, job in zip(offered, jobs, strict=False)]
         results += yield from self._send_or_split(jobs, seal)
 
     def _send_or_split(self, jobs: list[Wire], seal: bool) -> Operation[list[Wire]]:

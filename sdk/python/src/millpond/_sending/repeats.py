@@ -24,16 +24,14 @@ class Repeats:
     def number(self, offered: Wire, sent: Wire, *, needs_id: bool) -> Wire:
         """Identifies a job as it was `offered`, because middleware can add a value that varies."""
         if offered.get("id") is not None:
-            return sent
+            return with_digest(offered, sent)
         # Jobs that are equal for the server must be equal here, or it would drop one as a duplicate.
         content = json.dumps([offered["queue"], offered.get("data"), _keys(offered)], sort_keys=True)
         identity = hashlib.blake2b(content.encode(), digest_size=12).digest()
         repeat = self._next(identity)
         if needs_id:
-            return sent | {"id": str(uuid5(UUID(self._sender_id), f"{identity.hex()} {repeat}"))}
-        if sent is not offered and (digest := _digest(offered)) != _digest(sent):
-            return sent | {"repeat": repeat, "digest": digest}
-        return sent | {"repeat": repeat}
+            return with_digest(offered, sent) | {"id": str(uuid5(UUID(self._sender_id), f"{identity.hex()} {repeat}"))}
+        return with_digest(offered, sent) | {"repeat": repeat}
 
     def _next(self, identity: bytes) -> int:
         """A later run skips the steps that are stored, so each step counts on its own, in its own range."""
@@ -47,12 +45,19 @@ class Repeats:
             return offset + counts[identity]
 
 
+def with_digest(offered: Wire, sent: Wire) -> Wire:
+    """Lets the server recognize a repeat of a job that middleware has changed."""
+    if sent is not offered and (digest := _digest(offered)) != _digest(sent):
+        return sent | {"digest": digest}
+    return sent
+
+
 def for_older_server(job: Wire) -> Wire:
     """It has no `digest` and a smaller `repeat`. Jobs that middleware has made equal must still differ."""
-    if "repeat" not in job:
-        return job
-    repeat = (job["repeat"] + int(job.get("digest", "0"), 16)) % _OLDER_SERVER_RANGE
-    return {name: value for name, value in job.items() if name != "digest"} | {"repeat": repeat}
+    older = {name: value for name, value in job.items() if name != "digest"}
+    if "repeat" in job:
+        older["repeat"] = (job["repeat"] + int(job.get("digest", "0"), 16)) % _OLDER_SERVER_RANGE
+    return older
 
 
 def _keys(job: Wire) -> list[object]:
