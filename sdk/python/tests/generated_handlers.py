@@ -21,6 +21,14 @@ class Wait(NamedTuple):
     seconds: float | None
 
 
+class Calls(NamedTuple):
+    name: str | None
+    endings: tuple[str, ...]
+    """The final state of each child."""
+    timeout: float | None
+    return_exceptions: bool
+
+
 class Block(NamedTuple):
     kind: str
     parts: list
@@ -54,9 +62,11 @@ class Reader:
         return Scenario(body, self.is_async, self.deploy_at_run, seed)
 
     def node(self, depth, is_racing):
-        kind = self.pick("step", "step", "wait", *["block"] * 3 * depth)
+        kind = self.pick("step", "step", "step", "wait", "wait", "call", *["block"] * 6 * depth)
         if kind == "step":
             return self.step(is_racing)
+        if kind == "call":
+            return self.calls()
         if kind == "wait":
             if signal := self.pick(None, None, *SIGNALS):
                 return Wait(signal, self.pick(None, None, 0, 90))
@@ -64,6 +74,12 @@ class Reader:
         kind = self.pick(*SEQUENTIAL, *(PARALLEL if self.is_async else ("first_signal",)))
         count = self.pick(2, 2, 3) if kind in PARALLEL else {"loop": 1, "first_signal": 0}.get(kind, 2)
         return Block(kind, [self.node(depth - 1, is_racing or kind in RACES) for _ in range(count)])
+
+    def calls(self):
+        name = None if self.deploy_at_run else self.pick(None, None, "shared")
+        count = 2 if name else self.pick(1, 1, 3, 3, 0)
+        endings = tuple(self.pick(*["completed"] * 6, "failed", "cancelled") for _ in range(count))
+        return Calls(name, endings, self.pick(None, None, None, 90, 0.01), self.pick(False, False, True))
 
     def step(self, is_racing):
         seconds = self.pick(0, 0, 0.002, 0.002, 0.01, 0.03, 0.03, 1.2)

@@ -65,13 +65,20 @@ class Simulation:
     def write(self, items):
         return [self.journal.write(item) for item in items]
 
-    def request(self, method, path, body=None, **_):
+    def store_call(self, body):
+        return self.journal.call(body)
+
+    def request(self, method, path, body=None, query=None, **_):
         self.requests.append(body)
         if self.is_async:
             yield Sleep(self.latency())
         self.journal.advance()
         if path.endswith(":step"):
             reply = {"results": self.write(json.loads(json.dumps(body["steps"])))}
+        elif path.endswith(":call"):
+            reply = self.store_call(json.loads(json.dumps(body)))
+        elif path.endswith("/children"):
+            reply = self.journal.calls.page(int(path.split("/")[-2]), query.get("state"))
         elif path.endswith(":wake"):
             self.linger = body["linger"]
             reply = {}

@@ -1,7 +1,9 @@
 """Each job in a batch handler's call is settled once, by its own outcome, however the call or the other jobs end."""
 
+import json
 import os
 import signal
+from pathlib import Path
 
 import pytest
 from support import (
@@ -17,6 +19,7 @@ from support import (
     started,
     timeouts_after,
 )
+from test_tracing import EXPORT
 
 from millpond import Millpond, MillpondError
 from millpond.testing import TestJob
@@ -276,3 +279,14 @@ def test_sentry_gets_each_exception_once_with_the_breadcrumbs_of_its_call(send, 
     assert process.wait(WAIT) == 0
     names = ["KeyError", f"KeyError-{listed.id}", "ZeroDivisionError", f"ZeroDivisionError-{raised.id}", "TaskTimeout"]
     assert [len(runs(name)) for name in names] == [1] * 5
+
+
+def test_the_span_of_a_call_fails_if_any_job_does(send, worker):
+    extend_tasks(EXPORT)
+    extend_tasks("app.batch_handler('traced', batch_size=2)(lambda jobs: eval(jobs[0].data))")
+    for source in ("[1, SnoozeError(3600)]", "[1, KeyError()]", "1 % 0"):
+        send("traced", source, "")
+    assert worker("--drain", "--concurrency", "1").wait(WAIT) == 0
+    spans = [json.loads(line)["attributes"] for line in Path("spans").read_text().splitlines()]
+    assert [span.get("error.type") for span in spans] == [None, "KeyError", "ZeroDivisionError"]
+    assert [span["messaging.batch.message_count"] for span in spans] == [2] * 3

@@ -330,6 +330,15 @@ def test_steps_and_waits_apply_inline_and_on_a_server(run):
         async def review():
             job = current_job()
             return await asyncio.gather(job.astep("echo", echo.func, 1), job.asleep("nap", 3600))
+
+        @task(queue_name="slow")
+        def refund(amount):
+            return [amount, current_job().failure.error["name"]]
+
+        @task
+        @task_options(on_failure=refund)
+        def pay(amount):
+            current_job().call("charge", get_backend().prepare(fail))
     """
     script = """
         query.call("create table orders (id int)")
@@ -339,6 +348,9 @@ def test_steps_and_waits_apply_inline_and_on_a_server(run):
             backend.app.job_queue("default").job(result.id).send_signal("go", 7)
         assert order.get_result(result.id).return_value == 7
         assert connection.cursor().execute("select * from orders").fetchall() == [(1,)]
+
+        assert pay.enqueue(5).status == "FAILED"
+        assert [job.output for job in backend.app.job_queue("slow").find_jobs()] == [[5, "millpond.CallError"]]
 
         from millpond.testing import TestServer
         os.remove("signals")

@@ -1,7 +1,9 @@
 """However often a job is suspended, retried or moved, its handler takes one path.
 
 Once a step has depended on an outcome, every run must see that outcome, in the same order. The exception is the error
-that ended an attempt. MILLPOND_TEST_HANDLERS sets the number of handlers, and MILLPOND_TEST_SEED selects others.
+that ended an attempt. A call creates each child once.
+
+MILLPOND_TEST_HANDLERS sets the number of handlers, and MILLPOND_TEST_SEED selects others.
 """
 
 import asyncio
@@ -11,11 +13,11 @@ import random
 from collections import Counter
 
 import pytest
-from generated_handlers import SIGNALS, Step, Wait, read_scenario
+from generated_handlers import SIGNALS, Calls, Step, Wait, read_scenario
 from hypothesis import HealthCheck, given, seed, settings, strategies
 from simulation import Simulation
 
-from millpond import SignalTimeoutError, current_job, current_step
+from millpond import CallError, CallTimeoutError, SignalTimeoutError, current_job, current_step
 
 HANDLERS = int(os.environ.get("MILLPOND_TEST_HANDLERS", "250"))
 SEED = int(os.environ.get("MILLPOND_TEST_SEED", "0"))
@@ -31,6 +33,9 @@ class Declined(Exception):
 
 class Wrapped(Exception):
     pass
+
+
+EXPECTED = (Declined, Wrapped, SignalTimeoutError, CallError, CallTimeoutError)
 
 
 def roots(error):
@@ -81,6 +86,9 @@ class Oracle:
             self.expect(self.keys.setdefault(site, key) == key, f"key changed: {site}")
             self.expect(len({*self.keys.values()}) == len(self.keys), f"key shared: {site}")
         self.lost.update(cancelled)
+        self.depend_on(seen_count)
+
+    def depend_on(self, seen_count):
         self.binding |= self.seen[:seen_count]
         if seen_count > len(self.order):
             self.order = [site for site, _ in self.seen[:seen_count]]
@@ -103,6 +111,9 @@ class World(Simulation):
         self.final_sites = set()
         self.passed_on = set()
         self.open_waits = set()
+        self.children = {}
+        """By ID, the site, position and final state of each child that was created."""
+        self.seen_counts = {}
         self.version = 1
         self.has_crashed = False
 
@@ -115,6 +126,29 @@ class World(Simulation):
         self.disturb()
         return [{"outcome": "stale"}] * len(items) if self.has_crashed else results
 
+    def store_call(self, body):
+        self.disturb()
+        if self.has_crashed:
+            return {"outcome": "stale"}
+        reply = super().store_call(body)
+        step = reply["step"]
+        is_next = step["call"]["started"] == body["offset"] + len(body["jobs"])
+        self.oracle.expect(is_next or step["state"] == "timed_out", f"sent out of turn: {body}")
+        stored = [child["id"] for child in self.journal.calls.children(step["number"])]
+        for job in (job for job in body["jobs"] if job["id"] in stored):
+            may_repeat = body["name"] == "shared" and self.oracle.has_changed_path
+            self.oracle.expect(may_repeat or job["data"] not in self.children.values(), f"created twice: {job}")
+            self.oracle.depend_on(self.seen_counts[job["data"][0]])
+            self.children[job["id"]] = job["data"]
+        self.disturb()
+        return {"outcome": "stale"} if self.has_crashed else reply
+
+    def end_a_child(self):
+        if unfinished := self.journal.unfinished_children():
+            step, child = self.random.choice(unfinished)
+            data = self.children[child["id"]]
+            self.journal.end_child(step, child["index"], data[2] if step["state"] == "pending" else "cancelled", data)
+
     def disturb(self):
         chance = self.random.random()
         if chance < 0.03:
@@ -123,6 +157,8 @@ class World(Simulation):
             self.execution.stop_between_steps()
         elif chance < 0.08:
             self.signal(self.random.choice(SIGNALS), self.signal_count)
+        elif chance < 0.3:
+            self.end_a_child()
 
     def check(self):
         """Runs the job to its end, and returns the violations."""
@@ -143,7 +179,7 @@ class World(Simulation):
 
     def ends_with(self, settlement):
         errors = roots(self.execution.error) if self.execution.error else []
-        self.oracle.expect(all(isinstance(each, Declined | SignalTimeoutError) for each in errors), repr(errors))
+        self.oracle.expect(all(isinstance(each, EXPECTED) for each in errors), repr(errors))
         signals = [outcome for _, outcome in self.oracle.seen if outcome[0] == "signal"]
         self.oracle.expect(len(signals) == len(set(signals)), f"a signal arrived twice: {signals}")
         # A wait that the task has abandoned, or that only an earlier attempt reached, can keep its signal.
@@ -156,8 +192,11 @@ class World(Simulation):
         self.settle(settlement)
         self.oracle.retry(self.passed_on)
         if waits := [self.journal.steps[number] for number in settlement.fields.get("wait_for", [])]:
+            calls = [wait["call"] for wait in waits if "call" in wait]
+            assert all(call["started"] == call["total"] for call in calls), "the job is suspended during an upload"
             while all(wait["state"] == "pending" for wait in waits) or self.random.random() < 0.4:
                 self.skip(self.random.choice((1, 50)))
+                self.end_a_child()
                 if self.random.random() < 0.5:
                     self.signal(self.random.choice(SIGNALS), self.signal_count)
         return settlement.verb in ("complete", "terminal") or self.job["retry_count"] > 5
@@ -188,6 +227,8 @@ class World(Simulation):
                 await self.step(node, site)
         elif isinstance(node, Wait):
             await self.wait(node, site)
+        elif isinstance(node, Calls):
+            await self.calls(node, site)
         else:
             parts = node.parts * 2 if node.kind == "loop" else node.parts
             branches = [lambda at=at: self.evaluate(parts[at], f"{site}/{at}") for at in range(len(parts))]
@@ -251,6 +292,28 @@ class World(Simulation):
         self.open_waits.remove(site)
         self.see(site, "signal", data, is_positional=True)
 
+    async def calls(self, node, site):
+        payloads = [[site, at, state] for at, state in enumerate(node.endings)]
+        jobs = map(self.app.job_queue("children").prepare, payloads)
+        options = {"timeout": node.timeout, "return_exceptions": node.return_exceptions}
+        is_shared = node.name is not None
+        self.seen_counts[site] = len(self.oracle.seen)
+
+        def receive(values, expected):
+            got = [[*it.output[:2], it.state] if isinstance(it, CallError) else it for it in values]
+            may_differ = self.has_crashed or (is_shared and self.oracle.has_changed_path)
+            self.oracle.expect(got == expected or may_differ, f"swapped: {site} got {got}")
+            self.see(site, "called", got, is_positional=is_shared)
+
+        try:
+            receive(await self.call(current_job(), "call_all", node.name or site, jobs, **options), payloads)
+        except CallError as error:
+            receive([error], [each for each in payloads if each[2] != "completed"][:1])
+            raise
+        except CallTimeoutError:
+            self.see(site, "timeout", is_positional=is_shared)
+            raise
+
     async def run_first_signal(self, site):
         self.see(site, "signal", current_job().receive_first_signal(SIGNALS).value, is_positional=True)
 
@@ -263,7 +326,7 @@ class World(Simulation):
     async def run_except(self, site, body, handler):
         try:
             await body()
-        except* (Declined, Wrapped, SignalTimeoutError):
+        except* EXPECTED:
             await handler()
 
     async def run_reraise(self, site, body, handler):
@@ -314,6 +377,7 @@ class World(Simulation):
 def test_a_handler_takes_one_path(first, request, monkeypatch):
     # Formatting the stacks of stored errors would take a third of the time.
     monkeypatch.setattr("sys.tracebacklimit", 0, raising=False)
+    monkeypatch.setattr("millpond._calls.upload.JOBS_PER_REQUEST", 1)
     logging.disable()
     request.addfinalizer(lambda: logging.disable(logging.NOTSET))
     count = min(HANDLERS - first, HANDLERS_PER_TEST)

@@ -87,6 +87,7 @@ def test_the_examples_of_the_reference(millpond_server, capsys):
     millpond_server.drain()
     assert (names["job"].result(0), names["summary"].result(0)) == (12, 24)
     assert (names["batch"].result(0), names["draft"].get().data["args"]) == (144, ["2026-11"])
+    assert names["quarter"].result(0) == 48
     assert capsys.readouterr().out == "{'order': 7}\n"
 
 

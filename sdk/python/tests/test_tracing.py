@@ -49,6 +49,14 @@ def test_a_step_that_runs_is_a_child_span_and_a_suspension_is_no_error(millpond_
     assert [each.attributes.get("millpond.step.name") for each in (suspended, failed)] == [None, "second"]
 
 
+def test_a_called_job_continues_its_callers_trace(local, drain, spans):
+    child = local.task(name="child")(lambda: None)
+    local.task(name="parent")(lambda: current_job().call("child", child.prepare())).enqueue()
+    drain()
+    _, send, suspended, called, _ = spans()
+    assert (send.parent.span_id, called.parent.span_id) == (suspended.context.span_id, send.context.span_id)
+
+
 def test_every_attempt_continues_the_senders_trace(tasks, worker, spans):
     extend_tasks(EXPORT)
     handle = asyncio.run(tasks.end.using(retry_delay=0, retry_backoff=False).aenqueue("flaky"))

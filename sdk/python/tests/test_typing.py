@@ -7,7 +7,7 @@ PROGRAM = """
 import asyncio
 from collections.abc import Iterator
 from typing import assert_type
-from millpond import FailureEvent, Job, JobContext, JobHandle, Millpond, current_job
+from millpond import CallError, FailureEvent, Job, JobContext, JobFailure, JobHandle, Millpond, current_job
 
 app = Millpond()
 
@@ -29,6 +29,24 @@ def tick() -> str:
     return ""
 
 remote = app.queue_task("remote", input=list[str], result=int, retry_limit=0)
+
+@app.task(on_failure=add, retry_limit=0)
+async def divide(a: int, b: int) -> float:
+    return a / b
+
+@app.task(on_failure=add)  # type: ignore[arg-type]
+def other_arguments(a: str) -> None: ...
+
+@app.queue_task(on_failure=count, concurrency=1)
+def join(parts: list[str]) -> str:
+    return ""
+
+@app.queue_task("other", on_failure=remote)  # type: ignore[arg-type]
+def other_input(number: int) -> None: ...
+
+@app.queue_task(on_failure=tick)
+def fib(n: int) -> int:
+    return n if n < 2 else sum(current_job().call_all("parts", [fib.prepare(n - 1), fib.prepare(n - 2)]))
 
 def around(job: JobContext) -> Iterator[None]:
     yield
@@ -68,6 +86,13 @@ async def main() -> None:
     assert_type(await job.race([job.astep("a", greet), job.astep("b", greet)]), str)
     assert_type((await job.race({1: job.astep("a", greet)})).key, int)
     await job.race({"paid": job.areceive_signal("paid", type=int), "late": job.asleep_for("late", 1)})
+    assert_type(job.call("a", divide.prepare(1, b=2), timeout=1), float)
+    assert_type(await job.acall("a", join.prepare(["a"])), str)
+    assert_type(job.call_all("a", map(fib.prepare, range(3)), detached=True), list[int])
+    assert_type(job.call_all("a", [fib.prepare(1)], return_exceptions=True), list[int | CallError])
+    assert_type(await job.acall_all("a", (remote.prepare([]), greet.prepare())), tuple[int, str])
+    assert_type(job.failure, JobFailure | None)
+    job.call("a", add)  # type: ignore[arg-type]
     job.sleep_until("a", 1)  # type: ignore[arg-type]
     current_job().step("a", add, "1", 2)  # type: ignore[arg-type]
     add.enqueue("1", 2)  # type: ignore[arg-type]

@@ -6,6 +6,8 @@ from ._app import Millpond
 from ._batch import JobBatch
 from ._context import JobContext, current_job
 from ._errors import (
+    CallError,
+    CallTimeoutError,
     JobCancelledError,
     JobFailedError,
     JobSuspended,
@@ -31,6 +33,8 @@ from ._records import (
     Attempt,
     Job,
     JobBatchStatus,
+    JobCaller,
+    JobFailure,
     JobGroupStatus,
     JobOrder,
     JobQueueInfo,
@@ -51,6 +55,8 @@ _old_pickles.install()
 
 __all__ = [
     "Attempt",
+    "CallError",
+    "CallTimeoutError",
     "CompletedEvent",
     "ConsumerGroup",
     "Duration",
@@ -59,9 +65,11 @@ __all__ = [
     "Job",
     "JobBatch",
     "JobBatchStatus",
+    "JobCaller",
     "JobCancelledError",
     "JobContext",
     "JobFailedError",
+    "JobFailure",
     "JobGroupStatus",
     "JobHandle",
     "JobOptions",

@@ -6,7 +6,7 @@ import inspect
 import os
 from collections.abc import AsyncGenerator, AsyncIterator, Callable, Coroutine, Iterable, Mapping, Sequence
 from contextlib import asynccontextmanager
-from typing import Any, Literal, NoReturn, ParamSpec, Protocol, Self, TypeVar, Unpack, cast, overload
+from typing import Any, Literal, NoReturn, ParamSpec, Self, TypeVar, Unpack, cast, overload
 from uuid import UUID
 
 from ._attached import TemporaryStore
@@ -39,6 +39,7 @@ from ._records import Job, JobBatchStatus, JobQueueInfo, Wire, read_batch, read_
 from ._send import PreparedJob, Sender
 from ._sending.batch import Members
 from ._task import Task
+from ._tasks.decorators import QueueTaskDecorator, QueueTaskDecoratorFor, TaskDecorator, TaskDecoratorFor
 from ._tasks.inline import run_inline
 from ._tasks.registry import Registry
 from ._tasks.rules import TaskOptions, take_rule_options
@@ -53,20 +54,6 @@ BatchHandler = TypeVar("BatchHandler", bound=Callable[[Sequence[JobContext]], ob
 OnCompleted = TypeVar("OnCompleted", bound=Callable[[CompletedEvent], object])
 OnFailure = TypeVar("OnFailure", bound=Callable[[FailureEvent], object])
 Lifespan = TypeVar("Lifespan", bound=Callable[[], AsyncIterator[None]])
-
-
-class _TaskDecorator(Protocol):
-    @overload
-    def __call__(self, function: Callable[P, Coroutine[Any, Any, R]], /) -> Task[P, R, Coroutine[Any, Any, R]]: ...
-    @overload
-    def __call__(self, function: Callable[P, R], /) -> Task[P, R, R]: ...
-
-
-class _QueueTaskDecorator(Protocol):
-    @overload
-    def __call__(self, function: Callable[P, Coroutine[Any, Any, R]], /) -> QueueTask[P, R, Coroutine[Any, Any, R]]: ...
-    @overload
-    def __call__(self, function: Callable[P, R], /) -> QueueTask[P, R, R]: ...
 
 
 class Millpond:
@@ -122,8 +109,24 @@ class Millpond:
     def task(self, function: Callable[P, R], /) -> Task[P, R, R]: ...
     @overload
     def task(
-        self, /, *, name: str | None = None, queue: str = "default", **options: Unpack[TaskOptions]
-    ) -> _TaskDecorator: ...
+        self,
+        /,
+        *,
+        name: str | None = None,
+        queue: str = "default",
+        on_failure: str | None = None,
+        **options: Unpack[TaskOptions],
+    ) -> TaskDecorator: ...
+    @overload
+    def task(
+        self,
+        /,
+        *,
+        name: str | None = None,
+        queue: str = "default",
+        on_failure: Task[P, Any, Any],
+        **options: Unpack[TaskOptions],
+    ) -> TaskDecoratorFor[P]: ...
     def task(
         self,
         function: Any = None,
@@ -131,14 +134,16 @@ class Millpond:
         *,
         name: str | None = None,
         queue: str = "default",
+        on_failure: Task[..., Any, Any] | str | None = None,
         **options: Unpack[TaskOptions],
     ) -> Any:
         """Registers a `def` or `async def` under `name`, by default `module.function`.
 
-        An attempt may take 15 minutes, unless `expire_in` says otherwise.
+        An attempt may take 15 minutes, unless `expire_in` says otherwise. The task `on_failure` runs with the same
+        arguments when a job fails for good, is cancelled or expires.
         """
         rules = {"typed": self._typed} | take_rule_options(options)
-        fields = to_wire(options, TaskOptions)
+        fields = to_wire(options, TaskOptions) | self._registry.failure_fields(queue, on_failure)
 
         def register(function: Callable[..., Any]) -> Task[..., Any, Any]:
             task: Task[..., Any, Any] = Task(self._client, function, name, queue, fields, rules)
@@ -154,7 +159,18 @@ class Millpond:
     @overload
     def queue_task(self, function: Callable[P, R], /) -> QueueTask[P, R, R]: ...
     @overload
-    def queue_task(self, name: str | None = None, /, **options: Unpack[QueueTaskOptions]) -> _QueueTaskDecorator: ...
+    def queue_task(
+        self,
+        name: str | None = None,
+        /,
+        *,
+        on_failure: QueueTask[[], Any, Any] | str | None = None,
+        **options: Unpack[QueueTaskOptions],
+    ) -> QueueTaskDecorator: ...
+    @overload
+    def queue_task(  # type: ignore[overload-overlap]
+        self, name: str | None = None, /, *, on_failure: Callable[[T], object], **options: Unpack[QueueTaskOptions]
+    ) -> QueueTaskDecoratorFor[[T]]: ...
     @overload
     def queue_task(
         self, name: str, /, *, input: type[T], result: type[R], **options: Unpack[StubOptions]

@@ -65,9 +65,13 @@ class Client:
     queue_defaults: Wire = field(default_factory=lambda: dict(QUEUE_DEFAULTS))
     hooks: Hooks = field(default_factory=Hooks)
     inline: Callable[[Iterable[str]], Operation[None]] | None = None
-    """In inline mode, runs the jobs at these paths."""
+    """In inline mode, runs the jobs at these paths, or what follows their cancellation."""
     inline_steps: dict[str, InlineSteps] = field(default_factory=dict)
     """By job ID."""
+    inline_callers: dict[str, Wire] = field(default_factory=dict)
+    """By job ID, its `caller`."""
+    inline_awaiting: dict[str, set[tuple[str, str]]] = field(default_factory=dict)
+    """By job ID, the queue and ID of each job whose call waits for it."""
     queue_task_options: dict[str, Wire] = field(default_factory=dict)
     """What each queue task or stub declares."""
     task_options: dict[str, dict[str, Wire]] = field(default_factory=dict)

@@ -8,18 +8,21 @@ import threading
 from collections import UserDict
 from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
 from contextlib import AbstractContextManager, ExitStack, suppress
-from contextvars import Context, ContextVar
+from contextvars import Context
 from datetime import datetime
 from typing import TYPE_CHECKING, Any, ParamSpec, TypeVar, cast, overload
 
 from ._batch import JobBatch, batch_of
+from ._calls.methods import CallMethods
 from ._client import Client
 from ._clock import now
+from ._endings import read_failure
 from ._errors import MillpondError, TerminalError, invalid_field, output_unavailable, seconds
 from ._http.attempt import AttemptRequests
 from ._operation import Operation, arun, run
 from ._options import Duration, parse_duration
-from ._records import Wire, task_name
+from ._records import JobCaller, JobFailure, Wire, read_caller, task_name
+from ._running import running
 from ._step_call import running_step
 from ._step_options import RaceWinner, StepsWithOptions
 from ._steps import waits
@@ -44,6 +47,8 @@ else:
         return lambda function: function
 
 
+__all__ = ["JobContext", "cancellable", "current_job", "describe", "running", "task_logger"]
+
 K = TypeVar("K")
 P = ParamSpec("P")
 R = TypeVar("R")
@@ -52,7 +57,6 @@ _PROGRESS_BYTES_MAX = 4096
 # One more than the server's limit in bytes, so that it still marks the line as truncated.
 _LINE_LENGTH_MAX = 4097
 
-running: ContextVar["JobContext"] = ContextVar("millpond_job")
 _creating_steps = threading.Lock()
 _logger = logging.getLogger("millpond.task")
 
@@ -79,7 +83,7 @@ class _IncompleteOutputs(UserDict[str, Any]):
         return output
 
 
-class JobContext:
+class JobContext(CallMethods):
     _postpone: "Callable[[JobContext, str], Operation[Settlement | None]] | None" = None
     """A worker's way to leave a refused input to another worker. It returns None once the job has waited too long."""
     _refusal: TerminalError | None = None
@@ -124,6 +128,16 @@ class JobContext:
         self._has_ended = False
         self._steps: Steps | None = None
         """Created from the stored steps, or by the first step, sleep or wait."""
+
+    @property
+    def caller(self) -> JobCaller | None:
+        """The job whose call has sent this one."""
+        return read_caller(self._job)
+
+    @property
+    def failure(self) -> JobFailure | None:
+        """In a task that `on_failure` names, the job that did not complete."""
+        return read_failure(self._job)
 
     @property
     def cancelled(self) -> bool:
@@ -424,7 +438,7 @@ class JobContext:
             self._steps.gate.check_verdict()
 
     def _use_steps(self) -> Steps:
-        self._refuse_in_batch_handler("steps, sleeps or signals")
+        self._refuse_in_batch_handler("steps, sleeps, signals or calls")
         with _creating_steps:
             self._steps = self._steps or Steps(self, self._open_store(), {})
             if self._unsaved_input:
@@ -487,7 +501,11 @@ async def cancellable(awaitable: Awaitable[object]) -> object:
     if context._is_cancelled:
         context._cancel(context._cause)
     try:
-        return await awaitable
+        result = await awaitable
+        if context._unstarted_calls:
+            # The task can have returned right after `create_task(job.acall(…))`.
+            await asyncio.sleep(0)
+        return result
     finally:
         if context._is_cancelled and context._coroutine:
             # Since Python 3.13, a TaskGroup that raises an error leaves the cancellation pending for the next await.

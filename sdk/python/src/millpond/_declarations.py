@@ -15,10 +15,12 @@ from ._wire.names import check_name
 
 RENEW_INTERVAL = 10.0
 TASKS_PER_QUEUE = 2000
+LINKS = ("dead_letter", "on_complete", "on_failure")
+"""The options that name another queue."""
 
 _QUEUES_PER_REQUEST = 1000
 _TASK_NAME_BYTES_MAX = 255
-_DECLARABLE = {*JobSettings.__annotations__, "priority"}
+_DECLARABLE = {*JobSettings.__annotations__, "priority", "on_failure"}
 
 
 class QueueDeclaration(TypedDict, total=False):
@@ -39,7 +41,7 @@ class Declared(TypedDict):
 
 def linked_queues(options: Wire) -> list[str]:
     """Returns the queues that receive copies of jobs with these options."""
-    return [check_name(name, options[name]) for name in ("dead_letter", "on_complete") if options.get(name)]
+    return [check_name(name, options[name]) for name in LINKS if options.get(name)]
 
 
 def declarable(options: Wire) -> Wire:
@@ -158,6 +160,10 @@ class Declarations:
     ) -> Operation[None]:
         for name in names:
             options = self._options(name, without="priority")
+            for owner, declared in [(name, options), *self._queues.get(name, {}).get("tasks", {}).items()]:
+                if declared.get("on_failure"):
+                    message = f"on_failure of {owner} needs a newer Millpond server; upgrade it"
+                    raise MillpondError("unknown_field", message, field="on_failure")
             defaults = self._queues.get(name, {}).get("defaults", {})
             created = yield from create_queue(self._server, name, defaults | options, deadline)
             if not created and name in changed:

@@ -64,6 +64,44 @@ class SignalTimeoutError(TerminalError):
     """A wait for a signal has timed out. Uncaught, it fails the job for good. A manual retry waits again."""
 
 
+class CallError(TerminalError):
+    """A called job has ended without completing. Uncaught, it fails the caller for good. A manual retry runs both."""
+
+    def __init__(
+        self,
+        message: str,
+        *,
+        call: str = "",
+        queue: str = "",
+        id: str = "",
+        index: int = 0,
+        state: Literal["failed", "cancelled", "expired", "deleted"] = "failed",
+        output: Any = None,
+        failed_count: int = 1,
+    ) -> None:
+        super().__init__(message)
+        self.call = call
+        """The call's name."""
+        self.queue = queue
+        self.id = id
+        self.index = index
+        """The job's position in the call."""
+        self.state = state
+        self.output = output
+        """The job's stored error, normally with `name`, `message` and `stack`."""
+        self.failed_count = failed_count
+        """The number of the call's jobs that did not complete."""
+
+
+class CallTimeoutError(TerminalError):
+    """A call has timed out. Uncaught, it fails the caller for good. A manual retry waits again."""
+
+    def __init__(self, message: str, *, call: str = "") -> None:
+        super().__init__(message)
+        self.call = call
+        """The call's name."""
+
+
 class JobSuspended(BaseException):
     """Ends a task's run at a sleep or wait, or between steps. The job is suspended even if the task catches this."""
 

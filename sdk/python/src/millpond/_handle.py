@@ -10,12 +10,15 @@ from typing import Any, Generic, Literal, Self, TypeVar, cast
 
 from ._client import Client
 from ._clock import now
-from ._errors import JobCancelledError, JobFailedError, MillpondError, ResultTimeoutError, output_unavailable, seconds
+from ._endings import ending_error, summary
+from ._errors import MillpondError, ResultTimeoutError, output_unavailable, seconds
 from ._http.connection import LONG_POLL, RETRY_INTERVAL, TRY_TIMEOUT, is_outage
 from ._operation import Operation, Sleep, arun, both, run
 from ._options import Duration, duration, given
 from ._records import Job, JobStep, Wire, read_job, read_step
+from ._running import running
 from ._steps.store import needing_steps
+from ._warnings import warn_once
 from ._wire.names import new_id
 from ._wire.typed import Types
 
@@ -94,7 +97,12 @@ class JobHandle(_Connected, Generic[R_co]):
 
     def _cancel(self: "JobHandle[Any]") -> Operation[bool]:
         """Cancels the job if it is queued or active, and returns whether it was."""
-        return self._or_survivor(lambda handle: handle._change("cancel"))
+        return self._or_survivor(lambda handle: handle._cancel_own())
+
+    def _cancel_own(self) -> Operation[bool]:
+        if was_unfinished := (yield from self._change("cancel")):
+            yield from self._client.run_inline([(self.queue, self.id)])
+        return was_unfinished
 
     def _retry(self: "JobHandle[Any]", *, discard_steps: bool = False) -> Operation[bool]:
         """Runs the job once more if it has failed for good, and returns whether it had."""
@@ -132,7 +140,7 @@ class JobHandle(_Connected, Generic[R_co]):
         return bool(sent["created"])
 
     def _steps(self: "JobHandle[Any]") -> Operation[list[JobStep]]:
-        """Returns the job's steps, sleeps, waits and signals, in the order in which they were stored."""
+        """Returns the job's steps, sleeps, waits, calls and signals, in the order in which they were stored."""
         steps = yield from self._own_steps()
         if all(step.kind == "signal" for step in steps) and (survivor := (yield from self._survivor())):
             return (yield from survivor._own_steps())
@@ -204,6 +212,11 @@ class JobHandle(_Connected, Generic[R_co]):
         if worker_is_importing.get():
             raise RuntimeError('a worker is importing this module: call result() under `if __name__ == "__main__":`')
         allowed = math.inf if timeout is None else seconds("timeout", timeout)
+        if allowed and (waiter := running.get(None)):
+            warn_once(
+                f"result() in {waiter.task or waiter.queue} holds a worker's slot while it waits, which deadlocks once "
+                "all slots wait; use current_job().call() or call_all(), which hold none"
+            )
         end = now() + allowed
         server = self._client.connection
         server.awaited_results.add(caller := object())
@@ -272,37 +285,22 @@ def _is_bystander(job: Wire, existing: Wire) -> bool:
 
 
 def _output(job: Wire) -> Any:
-    output = job.get("output")
-    if job["state"] == "completed":
-        if "output_error" in job:
-            raise output_unavailable(job["id"], job["output_error"])
-        return output
-    details = output if isinstance(output, dict) else {}
-    if job["state"] == "cancelled":
-        reason = f" ({details['reason']})" if "reason" in details else ""
-        if details.get("reason") == "superseded":
-            reason = f" (superseded by job {details.get('existing_id')})"
-        raise JobCancelledError("job_cancelled", f"job {job['id']} was cancelled{reason}", value=job["id"])
-    error = JobFailedError("job_failed", f"job {job['id']} failed: {_summary(output)}", value=job["id"])
-    error.output = output
-    if isinstance(details.get("stack"), str):
-        error.add_note(f"\nIn the worker:\n{details['stack']}")
-    raise error
-
-
-def _summary(output: object) -> str:
-    if isinstance(output, dict) and "message" in output:
-        return ": ".join(str(output[name]) for name in ("name", "message") if output.get(name))
-    return str(output)
+    if job["state"] != "completed":
+        raise ending_error(job)
+    if "output_error" in job:
+        raise output_unavailable(job["id"], job["output_error"])
+    return job.get("output")
 
 
 def _describe(job: Wire) -> str:
     if job.get("blocked"):
         return "it waits for its batch" if "batch_id" in job else "it waits for a parent in its flow"
+    if job.get("waiting_for", {}).get("kind") == "call":
+        return f"it waits for its call {job['waiting_for']['name']!r}; why() names the job that holds it up"
     if job["state"] == "created":
         for line in job.get("logs", []):
             if line["text"].startswith(_POSTPONEMENTS) and "waiting_for" not in job:
                 return str(line["text"])
         return "it has not started; why() gives the reason, such as that no worker is running"
-    failure = f", and an attempt failed with {_summary(job['output'])}" if job.get("output") else ""
+    failure = f", and an attempt failed with {summary(job['output'])}" if job.get("output") else ""
     return f"its state is {job['state']}{failure}"

@@ -3,7 +3,7 @@
 import logging
 from collections.abc import Iterable, Sequence
 from datetime import datetime
-from typing import Any, TypeAlias, Unpack
+from typing import Any, Literal, TypeAlias, Unpack
 from uuid import UUID
 
 from ._client import Client
@@ -179,6 +179,7 @@ class JobQueue:
         self,
         *,
         states: Sequence[JobStateFilter] | None = None,
+        waiting_for: Sequence[Literal["wait", "call", "sleep", "run", "none"]] | None = None,
         singleton_key: str | None = None,
         group_id: str | None = None,
         batch_id: str | UUID | None = None,
@@ -196,9 +197,10 @@ class JobQueue:
 
         `data` selects the payloads that contain it. `text` is a case-insensitive substring of the JSON text of the
         payload or output, or of a key or the group ID. A period includes its start and excludes its end.
+        `waiting_for` selects by the kind of step at which a job is suspended.
         """
         body = given(states=states, singleton_key=singleton_key, data=data, text=text, order=order)
-        body |= given(group_id=group_id, batch_id=batch_id, flow_id=flow_id)
+        body |= given(group_id=group_id, batch_id=batch_id, flow_id=flow_id, waiting_for=waiting_for)
         body |= given(created_after=created_after, created_before=created_before)
         body |= given(finished_after=finished_after, finished_before=finished_before)
         jobs: list[Job] = []

@@ -8,7 +8,7 @@ from ._attached.server import AttachedServer, State
 from ._client import Client
 from ._http import blocking, connection, transport
 from ._http.database_id import KnownDatabases
-from ._records import Attempt, JobStep, MemberCounts
+from ._records import Attempt, Job, JobQueueInfo, JobStep, MemberCounts
 from ._steps import store
 from ._tasks import inline, registry
 from ._wire import typed
@@ -34,7 +34,7 @@ def _restore_server(self: AttachedServer, state: dict[str, Any]) -> None:
     vars(self).update(state, _state=State.STOPPED, _output=b"", _failure=None)
 
 
-def _restore_record(self: Attempt | JobStep | MemberCounts, state: list[Any]) -> None:
+def _restore_record(self: Attempt | Job | JobQueueInfo | JobStep | MemberCounts, state: list[Any]) -> None:
     for at, field in enumerate(dataclasses.fields(self)):
         object.__setattr__(self, field.name, state[at] if at < len(state) else field.default)
 
@@ -49,6 +49,8 @@ def _restore_with_defaults(self: Client | registry.Registry, state: dict[str, An
 def install() -> None:
     sys.modules.update(_MOVED)
     Attempt.__setstate__ = _restore_record  # type: ignore[attr-defined]
+    Job.__setstate__ = _restore_record  # type: ignore[attr-defined]
+    JobQueueInfo.__setstate__ = _restore_record  # type: ignore[attr-defined]
     JobStep.__setstate__ = _restore_record  # type: ignore[attr-defined]
     MemberCounts.__setstate__ = _restore_record  # type: ignore[attr-defined]
     Client.__setstate__ = _restore_with_defaults  # type: ignore[attr-defined]

@@ -56,6 +56,15 @@ class JobSettings(TypedDict, total=False):
     """The job queue that receives a copy if the job fails for good."""
     on_complete: str | None
     """The job queue that receives a copy when the job ends."""
+    on_failure_task: str | None
+    """Replaces the task's name in the copy for `on_failure`."""
+
+
+class FailureQueue(TypedDict, total=False):
+    """Apart from the other settings, because a decorator takes a task under this name."""
+
+    on_failure: str | None
+    """The job queue that receives a copy when the job fails for good, is cancelled or expires."""
 
 
 class JobChanges(JobSettings, total=False):
@@ -68,11 +77,11 @@ class JobChanges(JobSettings, total=False):
     """The key of fair queues, group limits and group rate limits, such as a tenant."""
 
 
-class JobUpdate(JobChanges, total=False):
+class JobUpdate(JobChanges, FailureQueue, total=False):
     data: Any
 
 
-class JobOptions(JobChanges, total=False):
+class SendOptions(JobChanges, total=False):
     id: str | UUID | None
     """A UUID or a step's idempotency key, which is unique in the queue. Default: a new UUIDv7."""
     singleton_key: str | None
@@ -93,7 +102,11 @@ class JobOptions(JobChanges, total=False):
     """Stored in place of the current trace context."""
 
 
-class JobQueueOptions(JobSettings, total=False):
+class JobOptions(SendOptions, FailureQueue):
+    """The options of a job."""
+
+
+class JobQueueSettings(JobSettings, total=False):
     policy: Literal["standard", "short", "singleton", "stately", "exclusive", "key_strict_fifo"]
     """Limits the jobs that share a `singleton_key`. Only a declaration changes it. Default: `standard`."""
     fair: bool
@@ -109,6 +122,10 @@ class JobQueueOptions(JobSettings, total=False):
     warning_size: int
     """The backlog above which the queue has a warning. Default: 10,000."""
     annotations: dict[str, str]
+
+
+class JobQueueOptions(JobQueueSettings, FailureQueue):
+    """The options of a job queue."""
 
 
 class BatchOptions(TypedDict, total=False):
@@ -217,6 +234,12 @@ def to_wire(options: Mapping[str, object], declared: type) -> dict[str, Any]:
             message = f"{name} is not an option; {hint}known options: {', '.join(sorted(known))}"
             raise MillpondError("unknown_field", message, field=name)
     return {name: _convert(name, value) for name, value in options.items()}
+
+
+def overridden(fields: Mapping[str, Any], options: Mapping[str, object]) -> dict[str, Any]:
+    """Applies the options of `using`. The task of a decorator's `on_failure` does not belong to another queue."""
+    stale = {"on_failure_task": None} if "on_failure" in options and "on_failure_task" in fields else {}
+    return {**fields, **stale, **to_wire(options, JobOptions)}
 
 
 def from_wire(fields: Mapping[str, Any]) -> dict[str, Any]:

@@ -5,7 +5,7 @@ from typing import Any, NoReturn, ParamSpec, Required, TypeVar
 
 from ._client import Client
 from ._errors import MillpondError, invalid_field, seconds
-from ._options import Duration, GroupLimit, JobOptions, JobQueueOptions, ScheduleOptions, to_wire
+from ._options import Duration, GroupLimit, JobOptions, JobQueueOptions, JobQueueSettings, ScheduleOptions, to_wire
 from ._records import Wire
 from ._send import PreparedJob
 from ._task import Task
@@ -23,8 +23,10 @@ _CONCURRENCY_MAX = 10_000
 _FILTERS = ("group_limit", "min_priority", "max_priority", "ignore_groups")
 
 
-class StubOptions(TaskOptions, JobQueueOptions, total=False):
+class StubOptions(TaskOptions, JobQueueSettings, total=False):
     """The options of a task's jobs and of its queue."""
+
+    on_failure: "QueueTask[..., Any, Any] | str | None"
 
 
 class TaskSchedule(ScheduleOptions, total=False):
@@ -32,7 +34,7 @@ class TaskSchedule(ScheduleOptions, total=False):
     input: object
 
 
-class QueueTaskOptions(StubOptions, total=False):
+class QueueTaskOptions(TaskOptions, JobQueueSettings, total=False):
     schedule: str | Duration | TaskSchedule
     """Cron, an RRULE or an interval, or a dict with that `expression`. Default: none."""
     concurrency: int
@@ -68,7 +70,10 @@ class QueueTask(Task[P, R, C]):
             options["timeout"] = seconds("timeout", options["timeout"])
             if not options["timeout"]:
                 raise invalid_field("timeout", 0, "more than 0 seconds")
+        on_failure = options.pop("on_failure", None)
         fields = to_wire(options, known)
+        if on_failure is not None:
+            fields["on_failure"] = _failure_queue(name, on_failure)
         rules |= _select(fields, "timeout")
         job = _select(fields, *JobOptions.__annotations__)
         super().__init__(client, function, check_name("name", name), name, job, rules)
@@ -130,6 +135,13 @@ def stub_function(name: str, input_type: object, result_type: object) -> Callabl
     hints = {"input": input_type, "return": result_type}
     function.__annotations__ = {parameter: hint for parameter, hint in hints.items() if hint is not ABSENT}
     return function
+
+
+def _failure_queue(own: str, task: object) -> str:
+    name = task.name if isinstance(task, QueueTask) else task
+    if not isinstance(name, str) or name == own:
+        raise invalid_field("on_failure", task, "another queue task, or its name")
+    return check_name("on_failure", name)
 
 
 def _select(fields: Wire, *names: str) -> Wire:

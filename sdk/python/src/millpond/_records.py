@@ -28,6 +28,30 @@ class Attempt:
 
 
 @dataclass(frozen=True, slots=True)
+class JobCaller:
+    """The job whose call has sent another."""
+
+    queue: str
+    id: str
+    name: str
+    """The call's name."""
+    depth: int
+    """The number of the called job's ancestors, from 1."""
+
+
+@dataclass(frozen=True, slots=True)
+class JobFailure:
+    """A job that has ended without completing."""
+
+    queue: str
+    id: str
+    reason: Literal["failed", "cancelled", "expired"]
+    """`expired` means that its retention ended."""
+    error: Wire
+    """Its stored error. It always has `message`, and after an exception also `name` and `stack`."""
+
+
+@dataclass(frozen=True, slots=True)
 class Job:
     """A job as it was when it was read. `attempts` and `logs` are filled only when it is read by its ID."""
 
@@ -58,14 +82,15 @@ class Job:
     """Why a completed job has no output: its worker could not store it."""
     batch_id: str | None = None
     """The batch of which it is a member or the final job."""
+    caller: JobCaller | None = None
 
 
 @dataclass(frozen=True, slots=True)
 class JobStep:
-    """A stored step, sleep or wait of a job, or a signal that was sent to it."""
+    """A stored step, sleep, wait or call of a job, or a signal that was sent to it."""
 
     number: int
-    kind: Literal["run", "sleep", "wait", "signal"]
+    kind: Literal["run", "sleep", "wait", "signal", "call"]
     name: str
     occurrence: int
     state: Literal["completed", "pending", "timed_out", "failed", "cancelled"]
@@ -88,6 +113,8 @@ class JobStep:
     signal_time: datetime | None = None
     """When the signal of a wait was sent."""
     signal_number: int | None = None
+    call: Wire | None = None
+    """For a call, its jobs by `total`, `started`, `completed` and `failed`, and the first one as `child`."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -107,6 +134,8 @@ class JobQueueInfo:
     """Every field of the HTTP API, with the options in `spec`."""
     redriven_count: int = 0
     """The failed jobs that were redriven."""
+    waiting_count: int = 0
+    """The deferred jobs that wait for a signal or a call."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -226,7 +255,12 @@ def read_job(job: Wire) -> Job:
         raw=job,
         output_error=job.get("output_error"),
         batch_id=job.get("batch_id"),
+        caller=read_caller(job),
     )
+
+
+def read_caller(job: Wire) -> JobCaller | None:
+    return JobCaller(**_declared(JobCaller, job["caller"])) if job.get("caller") else None
 
 
 def read_step(step: Wire) -> JobStep:
@@ -259,7 +293,7 @@ def _declared(record: type, fields: Wire) -> Wire:
 
 
 def read_job_queue(queue: Wire) -> JobQueueInfo:
-    # An older server does not count redriven jobs.
-    status = {"redriven_count": 0} | queue["status"]
+    # An older server does not count redriven or waiting jobs.
+    status = {"redriven_count": 0, "waiting_count": 0} | queue["status"]
     counts = {name: status[name] for name in JobQueueInfo.__annotations__ if name.endswith("_count")}
     return JobQueueInfo(name=queue["id"], **counts, paused=status["paused"], why=status["why"]["detail"], raw=queue)

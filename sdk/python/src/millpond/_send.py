@@ -11,7 +11,7 @@ from urllib.parse import quote
 
 from ._client import Client
 from ._clock import now
-from ._declarations import linked_queues
+from ._declarations import LINKS, linked_queues
 from ._errors import MillpondError, invalid_field, seconds
 from ._handle import JobHandle
 from ._http.connection import JOBS_PER_REQUEST, PROBE_INTERVAL
@@ -34,7 +34,7 @@ REQUEST_BYTES_MAX = 8 << 20
 
 @dataclass(frozen=True, slots=True)
 class PreparedJob(Generic[R_co]):
-    """A job that is not sent yet, for `enqueue_all`, a flow, a batch or a schedule."""
+    """A job that is not sent yet, for `enqueue_all`, a call, a flow, a batch or a schedule."""
 
     queue: str
     fields: Wire
@@ -81,7 +81,7 @@ class Sender:
         prepared = list(jobs)
         fields = [with_id(job) for job in prepared]
         queues = [job.queue for job in prepared]
-        return around_send(self.client.middleware.send, queues, fields, functools.partial(self._send_all, prepared))
+        return around_send(self.client.middleware.send, queues, fields, functools.partial(self.send_as_given, prepared))
 
     def run_inline(self, handles: list[JobHandle[R]]) -> Operation[list[JobHandle[R]]]:
         # A job stays queued while it runs inline, so a debounced send can have replaced one that has already started.
@@ -98,9 +98,10 @@ class Sender:
         )
         return (yield from self.run_inline(handles))
 
-    def _send_all(self, prepared: list[PreparedJob[R]], fields: list[Wire]) -> Operation[list[JobHandle[R]]]:
+    def send_as_given(self, prepared: list[PreparedJob[R]], fields: list[Wire]) -> Operation[list[JobHandle[R]]]:
+        """Sends the jobs with these fields, without running middleware."""
         handles: list[JobHandle[R]] = []
-        fields = list(map(_with_debounce_key, prepared, fields))
+        fields = list(map(with_debounce_key, prepared, fields))
         sizes = deque(_request_sizes(prepared, fields))
         while sizes:
             start, size = len(handles), sizes.popleft()
@@ -165,7 +166,7 @@ class Sender:
     ) -> Operation[Any]:
         """Sends a request, and again after creating a missing queue, or without a context for an older server."""
         server, deadline = self.client.connection, self._deadline()
-        idempotent = "id" in jobs[0] or "repeat" in jobs[0]
+        idempotent = not jobs or "id" in jobs[0] or "repeat" in jobs[0]
         while True:
             carrier = carrier if now() >= server.untraced_until else {}
             content = body(with_context(jobs, carrier))
@@ -176,7 +177,7 @@ class Sender:
                 if carrier and error.code == "unknown_field" and field == "trace_context":
                     server.untraced_until = now() + PROBE_INTERVAL
                     continue
-                if not queues or not (error.code == "queue_not_found" or field in ("dead_letter", "on_complete")):
+                if not queues or not (error.code == "queue_not_found" or field in LINKS):
                     raise
             yield from self.client.create_queues(queues, deadline)
             queues = []
@@ -193,7 +194,7 @@ class Sender:
         return now() + (self.client.own.timeout if self.timeout is None else seconds("request_timeout", self.timeout))
 
 
-def _with_debounce_key(job: PreparedJob[Any], fields: Wire) -> Wire:
+def with_debounce_key(job: PreparedJob[Any], fields: Wire) -> Wire:
     """Tasks share a queue, so a debounced send would otherwise replace the job of another task with the same key."""
     if job._task is None or fields.get("debounce_delay") is None:
         return fields

@@ -12,7 +12,7 @@ from ._client import Client
 from ._errors import MillpondError, invalid_field
 from ._handle import JobHandle
 from ._operation import arun, run
-from ._options import Duration, JobOptions, to_wire
+from ._options import Duration, JobOptions, overridden
 from ._records import Wire
 from ._send import PreparedJob, Sender
 from ._tasks.rules import TaskRules
@@ -58,6 +58,7 @@ class Task(Generic[P, R, C]):
         self.function = function
         self.name = name or default_name(function)
         self.queue = check_name("queue", queue)
+        self._is_async = inspect.iscoroutinefunction(function)
         self._client = client
         self._options = options
         self._rules = TaskRules(function, **rules)
@@ -85,7 +86,7 @@ class Task(Generic[P, R, C]):
         """Returns a copy with other options. With `connection`, jobs are sent in that connection's transaction."""
         task = object.__new__(type(self))
         vars(task).update(vars(self))
-        task._options = self._options | to_wire(options, JobOptions)
+        task._options = overridden(self._options, options)
         for name, alternative in (("delay", "start_at"), ("start_at", "delay")):
             if name in options and alternative not in options:
                 task._options.pop(alternative, None)
@@ -105,7 +106,7 @@ class Task(Generic[P, R, C]):
         return (await arun(self._sender().send([self._prepare(args, kwargs)])))[0]
 
     def prepare(self, /, *args: P.args, **kwargs: P.kwargs) -> PreparedJob[R]:
-        """Returns the job without sending it, for `enqueue_all`, a flow or a batch."""
+        """Returns the job without sending it, for `enqueue_all`, a call, a flow or a batch."""
         if self._connection is not None or self._request_timeout is not None:
             message = "a prepared job has no connection or request_timeout: pass them to the call that sends it"
             raise MillpondError("invalid_field", message, field="connection")

@@ -108,43 +108,54 @@ class TestServer:
             registry.import_tasks()
         done: list[Job] = []
         declared: set[tuple[int, str]] = set()
-        while found := (yield from self._next_job(declared)):
+        yield from self._supervise()
+        while found := (yield from self._next_job(declared)) or (yield from self._late_job(declared)):
             done.append((yield from self._work(*found, raise_errors)))
+            if done[-1].raw.keys() & {"step_count", "caller"}:
+                yield from self._supervise()
             if now() >= deadline and (yield from self._ready_queues()):
                 raise MillpondError("drain_timeout", f"jobs are still ready after {timeout} s and {len(done)} attempts")
         return done
 
     def _skip_sleep(self, job: _Identified, name: str | None = None, *, timeout: Duration = 30) -> Operation[None]:
         """Waits until the job has a pending sleep, of this name if one is given, and ends it."""
-        return self._wake(job.id, "sleep", name, timeout)
+        return self._wake(job.id, ["sleep"], name, timeout)
 
     def _time_out_wait(self, job: _Identified, name: str | None = None, *, timeout: Duration = 30) -> Operation[None]:
-        """Waits until the job has a pending wait for a signal, of this name if one is given, and times it out."""
-        return self._wake(job.id, "wait", name, timeout)
+        """Waits until the job has a pending wait for a signal, or a wait or call of this name, and times it out."""
+        return self._wake(job.id, ["wait"] if name is None else ["wait", "call"], name, timeout)
 
     drain, adrain = both(_drain)
     skip_sleep, askip_sleep = both(_skip_sleep)
     time_out_wait, atime_out_wait = both(_time_out_wait)
 
-    def _wake(self, id: str, kind: str, name: str | None, timeout: Duration) -> Operation[None]:
+    def _wake(self, id: str, kinds: list[str], name: str | None, timeout: Duration) -> Operation[None]:
         deadline = now() + seconds("timeout", timeout)
         handle = yield from self._inspector._find_job(id)
         if handle is None:
             raise MillpondError("job_not_found", f"the test server has no job {id}", value=id)
         while not (yield from handle._get()).finish_time:
             for step in (yield from handle._steps()):
-                if (step.kind, step.state) == (kind, "pending") and name in (None, step.name):
+                if step.kind in kinds and step.state == "pending" and name in (None, step.name):
                     yield from self._connection.request("POST", f"{handle._path}:wake", {"name": step.name})
                     return
             if now() >= deadline:
                 break
             yield Sleep(_POLL_INTERVAL)
-        wanted = kind if name is None else f"{kind} {name!r}"
+        wanted = kinds[0] if name is None else f"{kinds[0]} {name!r}"
         why = yield from handle._why()
         raise MillpondError("invalid_state", f"drain() or a worker must first run job {id} up to its {wanted}: {why}")
 
     def _ready_queues(self) -> Operation[list[str]]:
         return [info.name for info in (yield from self._inspector._job_queues()) if info.ready_count]
+
+    def _supervise(self) -> Operation[object]:
+        """Waits for the server's background work, which cancels the children of calls and passes some outcomes on."""
+        return self._connection.request("POST", "/jobs:supervise", {}, idempotent=True)
+
+    def _late_job(self, declared: set[tuple[int, str]]) -> Operation[tuple[Registry, Wire] | None]:
+        yield from self._supervise()
+        return (yield from self._next_job(declared))
 
     def _next_job(self, declared: set[tuple[int, str]]) -> Operation[tuple[Registry, Wire] | None]:
         newest_first = [*registries.values()][::-1]

@@ -51,6 +51,13 @@ def name_failed_step(client: Client, name: str) -> None:
             sys.modules["opentelemetry.trace"].get_current_span().set_attribute("millpond.step.name", name)
 
 
+def fail_attempt(client: Client, error: BaseException) -> None:
+    """Marks the span of the current attempt with an error that does not pass through it."""
+    if _is_enabled(client):
+        with harmless():
+            _record_error(sys.modules["opentelemetry.trace"].get_current_span(), error)
+
+
 def _is_enabled(client: Client) -> bool:
     trace = sys.modules.get("opentelemetry.trace")
     if client.tracing and trace:

@@ -57,8 +57,13 @@ class Call:
 
     @property
     def state(self) -> str:
-        """The state of its entry, or `absent` if it has to run or to be created."""
-        return "absent" if not self.entry or self.entry.get("superseded") else str(self.entry["state"])
+        """The state of its entry, `absent` if it has to run or to be created, or `uploading` if it lacks children."""
+        if not self.entry or self.entry.get("superseded"):
+            return "absent"
+        counts = self.entry.get("call")
+        if counts and counts["started"] < counts["total"] and self.entry["state"] == "pending":
+            return "uploading"
+        return str(self.entry["state"])
 
     @property
     def arrival(self) -> tuple[datetime, float, int]:

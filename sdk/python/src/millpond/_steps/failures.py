@@ -43,6 +43,7 @@ class Failures:
         self._followed: set[Call | None] = set()
         self._unseen: set[Call] = set()
         self._retried: set[Call] = set()
+        self._expected: list[Call] = []
         self._interrupted: Call | None = None
 
     def add(self, call: Call, error: BaseException) -> None:
@@ -60,6 +61,9 @@ class Failures:
 
     def note_retry(self, call: Call) -> None:
         self._retried.add(call)
+
+    def expect_receipt(self, call: Call) -> None:
+        self._expected.append(call)
 
     def is_unsaved_step_error(self, error: BaseException) -> bool:
         calls = [self._by_error.get(id(each)) for each in leaves(error)]
@@ -80,6 +84,12 @@ class Failures:
             if call.order is None and not (call.task and call.task.cancelling()):
                 self._writer.warn(
                     f"step {call.key.name!r} has failed, and the task has ended without awaiting its retry"
+                )
+        for call in self._expected:
+            if call.order is None and not (call.task and call.task.cancelling()):
+                self._writer.warn(
+                    f"the task has ended without awaiting call {call.key.name!r}, whose jobs go on; await it, or pass "
+                    "detached=True"
                 )
         unsaved = self._writer.unsaved
         if any(write.fields.keys() & {"error", "cancel"} for write in unsaved):
@@ -107,6 +117,7 @@ class Failures:
     def free(self) -> list[BaseException | None]:
         errors = [call.error for call in self._calls]
         self._calls.clear()
+        self._expected.clear()
         self._by_error.clear()
         return errors
 
@@ -122,12 +133,12 @@ class Failures:
                     f"step {call.key.name!r} runs again, because the class {type(call.error).__qualname__} of its stored "
                     "error is not loaded; list it in the task's `errors`"
                 )
-            elif call.state == "failed" and call in self._followed:
+            elif call.key.kind == "run" and call.state == "failed" and call in self._followed:
                 self._writer.warn(
                     f"a retry runs step {call.key.name!r} again, although steps have run after its failure; if they undo "
                     "earlier work, make the failure final with job.using(retries=…)"
                 )
-        stored = [call for call in calls or self._calls if call.is_replayed or call.key.kind == "wait"]
+        stored = [call for call in calls or self._calls if call.is_replayed or call.key.kind != "run"]
         if stored and not repeated and not has_run_steps:
             self._writer.warn(
                 f"the attempt failed after the stored failure or timeout of {stored[-1].key.name!r}, which no retry "
@@ -204,7 +215,7 @@ def _is_raised_by_task(error: BaseException, module: str | None) -> bool:
 
 def _is_repeated(call: Call, is_terminal: bool) -> bool:
     """Returns whether the next run repeats a call whose error was passed on."""
-    if call.state == "timed_out":
+    if call.state == "timed_out" or call.key.kind == "call":
         return is_terminal and not call.entry.get("order")
     return not call.entry.get("final")
 

@@ -125,7 +125,7 @@ class LoopLane(Lane):
     @contextmanager
     def working(self, call: Call) -> Iterator[None]:
         self._working[call] = _cancellations(call)
-        if call.key.kind != "run":
+        if call.key.kind in ("sleep", "wait"):
             self._creating.add(call)
         try:
             yield

@@ -5,9 +5,10 @@ from datetime import datetime, timedelta
 
 from .._options import parse_duration
 from .._records import Wire
+from .memory_calls import MemoryCalls
 
 _STEPS_MAX = 1000
-_STORED_FIELDS = ("kind", "name", "occurrence", "order", "replay", "result", "error", "tries", "final")
+_STORED_FIELDS = ("kind", "name", "occurrence", "order", "replay", "result", "error", "tries", "final", "call")
 
 
 class MemoryJournal:
@@ -15,6 +16,7 @@ class MemoryJournal:
         self.steps: dict[int, Wire] = {}
         """By number."""
         self.input: object = None
+        self.calls = MemoryCalls()
         self._clock = clock
         self._numbers: dict[tuple[str, str, int], int] = {}
         self._signals: dict[int, Wire] = {}
@@ -38,6 +40,8 @@ class MemoryJournal:
         step = self._create(item)
         if earlier and item["kind"] == "run":
             step.setdefault("tries", earlier["tries"] + 1)
+        elif earlier and item["kind"] == "call":
+            step["number"] = earlier["number"]
         elif earlier and earlier["state"] == "cancelled":
             step.pop("deadline", None)
             step |= {name: earlier[name] for name in ("start_time", "deadline") if name in earlier}
@@ -45,10 +49,34 @@ class MemoryJournal:
             return {"outcome": "refused", "error": f"step {item['name']!r} exceeds the limit of {_STEPS_MAX} steps"}
         else:
             self._numbers[key] = next(reversed(self.steps), -1) + 1
-        step["number"] = self._numbers[key]
+        step.setdefault("number", self._numbers[key])
         self.steps[step["number"]] = step
         self._advance(step, is_reopened=bool(earlier and earlier["state"] == "cancelled"))
         return {"outcome": "stored", "step": step}
+
+    def call(self, body: Wire) -> Wire:
+        """Takes the body of `:call`, and returns as `write` does."""
+        counts = {"total": body["total"], "started": 0, "completed": 0, "failed": 0, "detached": body["detached"]}
+        item = {"kind": "call", "name": body["name"], "occurrence": body["occurrence"], "order": 0, "call": counts}
+        reply = self.write(item | ({"duration": body["timeout"]} if "timeout" in body else {}))
+        if (step := reply.get("step")) and (step["state"] == "pending" or reply["outcome"] == "stored"):
+            self.calls.start(step, body["offset"], body["jobs"])
+            self._advance(step)
+        return reply
+
+    def end_child(self, step: Wire, index: int, state: str, output: object) -> None:
+        self.calls.end(step, index, state, output)
+        self._advance(step)
+
+    def unfinished_children(self) -> list[tuple[Wire, Wire]]:
+        """Returns each with its call."""
+        pairs = ((step, child) for number, step in self.steps.items() for child in self.calls.children(number))
+        return [(step, child) for step, child in pairs if child["state"] == "pending"]
+
+    def cancel_calls(self) -> None:
+        for step in self.steps.values():
+            if (step["kind"], step["state"]) == ("call", "pending"):
+                self._update(step, {"cancel": True})
 
     def add_signals(self, signals: Iterable[Wire]) -> None:
         """Takes signals in the format of the server's list. It ignores those that it has."""
@@ -61,7 +89,7 @@ class MemoryJournal:
             self._advance(step)
 
     def expire(self, step: Wire) -> None:
-        self._end(step, {"run": "failed", "sleep": "completed", "wait": "timed_out"}[step["kind"]])
+        self._end(step, {"run": "failed", "sleep": "completed"}.get(step["kind"], "timed_out"))
         if step["kind"] == "run":
             step["superseded"] = True
 
@@ -71,12 +99,14 @@ class MemoryJournal:
                 self.steps[number]["superseded"] = True
 
     def reopen_timeouts(self) -> None:
-        """Supersedes the timeouts on which nothing depends, as a manual retry does."""
-        self.supersede(n for n, step in self.steps.items() if step["state"] == "timed_out" and step.get("order") == 0)
+        """Supersedes the timeouts and failed calls on which nothing depends, as a manual retry does."""
+        unreceived = (step for step in self.steps.values() if step.get("order") == 0)
+        self.supersede(step["number"] for step in unreceived if step["state"] in ("timed_out", "failed"))
 
     def forget(self, numbers: Iterable[int]) -> None:
         for number in list(numbers):
             del self.steps[number]
+            self.calls.forget(number)
         self._numbers = {key: number for key, number in self._numbers.items() if number in self.steps}
 
     def discard(self) -> None:
@@ -119,6 +149,10 @@ class MemoryJournal:
             self._taken.add(signal["number"])
             step.update(result=signal.get("result"), signal_time=signal["start_time"], signal_number=signal["number"])
             self._end(step, "completed")
+        elif (counts := step.get("call")) and counts["completed"] + counts["failed"] == counts["total"]:
+            self._end(step, "failed" if counts["failed"] else "completed")
+            if counts["total"] == 1:
+                step["result"] = dict(self.calls.children(step["number"])[0])
         elif is_due:
             self.expire(step)
             step["end_time"] = step["deadline"]

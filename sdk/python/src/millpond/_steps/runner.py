@@ -46,6 +46,7 @@ class Steps:
         self.repeats = Repeats(context.id, store.scope, self.journal, self.writer)
         self._lanes: dict[object, Lane] = {}
         self._has_run_steps = False
+        self._has_raised = False
         self._has_failed_by_replay = False
         self._is_settled = False
         self._refusal: MillpondError | None = None
@@ -93,6 +94,7 @@ class Steps:
         self._has_run_steps = True
 
     def note_end(self, error: BaseException | None) -> None:
+        self._has_raised = error is not None
         self._has_failed_by_replay = error is not None and self.failures.is_replayed(error)
         self.suspension.note_late_branch()
 
@@ -102,6 +104,10 @@ class Steps:
             self.gate.check_open()
         else:
             self.gate.check_verdict()
+
+    def check_upload(self) -> None:
+        """A call's jobs are still sent after the task has returned. After an error, its retry sends the rest."""
+        self.check_try(is_retry=self._has_raised)
 
     def refuse_repeat(self, name: str, cause: BaseException) -> NoReturn:
         """An older server stores no failure, so a later run could not tell which call a result belongs to."""
@@ -182,4 +188,6 @@ class Steps:
             expected = f"printable text of 1 to {_NAME_BYTES_MAX} bytes"
             self.gate.fail(str(invalid_field("the name of a step", name, expected)))
         if (outer := running_step.get()) and outer.job_id == self.context.id:
-            self.gate.fail(f"{name!r} is inside the step {outer.name!r}, which cannot contain a step, sleep or wait")
+            self.gate.fail(
+                f"{name!r} is inside the step {outer.name!r}, which cannot contain a step, sleep, wait or call"
+            )

@@ -16,10 +16,12 @@ from .._records import Wire
 from .._wire.names import new_id
 from .call import replay_of
 from .memory import MemoryJournal
+from .memory_calls import MemoryCalls
 
 T = TypeVar("T")
 
 _GONE = ("job_not_found", "queue_not_found", "environment_not_found")
+_DEPTH_MAX = 100
 _NEWER_FIELDS = {"order", "replay", "error", "number"}
 # Not an attribute, because a client can be pickled with its inline jobs.
 _inline_lock = threading.Lock()
@@ -38,7 +40,7 @@ def needing_steps(request: Operation[T]) -> Operation[T]:
     try:
         return (yield from request)
     except MillpondError as error:
-        if error.status not in (404, 405) or error.code in (*_GONE, "unexpected_response"):
+        if not _lacks_route(error):
             raise
         message = f"this server has no steps, sleeps or signals; upgrade it ({error})"
         raise MillpondError(error.code, message, status=error.status) from None
@@ -81,6 +83,23 @@ class ServerSteps:
             self.retry_limit = result.get("retry_limit", self.retry_limit)
         return list(map(_accepted, reply["results"]))
 
+    def call(self, body: Wire, post: Callable[[str, Wire], Operation[Wire]]) -> Operation[Wire]:
+        """Stores a page of a call through `post`, which adds its jobs. Returns the `outcome`, with the `step`."""
+        fenced = body | {"lease_generation": self._fence["lease_generation"]}
+        try:
+            return _accepted((yield from self._requests.persist(lambda: post(f"{self._path}:call", fenced))))
+        except MillpondError as error:
+            if error.code in ("job_not_found", "environment_not_found"):
+                raise StaleLease from None
+            if _lacks_route(error):
+                raise TerminalError(f"call {body['name']!r} needs a newer Millpond server; upgrade it") from None
+            raise
+
+    def children(self, number: int, query: Wire) -> Operation[Wire]:
+        """Returns a page of a call's outcomes."""
+        path = f"{self._path}/steps/{number}/children"
+        return self._requests.persist(lambda: self._server.request("GET", path, query=query))
+
     def wake(self, linger: float, *, is_settled: bool) -> Operation[None]:
         """Stores how long later runs wait for their branches, and makes the job ready if it is suspended."""
         deadline = now() + REQUEST_TIMEOUT
@@ -111,7 +130,7 @@ class InlineSteps:
         self.scope: str = job["id"]
         self.retry_limit: int = job["retry_limit"]
         self.suspended_attempt: int | None = None
-        """The job's `retry_count`, while it waits for a signal."""
+        """The job's `retry_count`, while it waits for a signal or a call."""
         self._server = server
         self._path = f"/jobQueues/{job['queue']}/jobs/{job['id']}/steps"
         self._journal = MemoryJournal(_utc_now)
@@ -121,6 +140,40 @@ class InlineSteps:
         self._passed_on: set[int] = set()
         self._new_results: list[int] = []
         self._lengths: dict[int, float] = {}
+        self._caller = {"queue": job["queue"], "id": job["id"], "depth": (job.get("caller") or {}).get("depth", 0) + 1}
+
+    @property
+    def calls(self) -> MemoryCalls:
+        return self._journal.calls
+
+    def check_depth(self, name: str) -> None:
+        if self._caller["depth"] > _DEPTH_MAX:
+            raise TerminalError(f"call {name!r} exceeds the depth limit of {_DEPTH_MAX}")
+
+    def call(self, body: Wire) -> Wire:
+        timeless = {name: value for name, value in body.items() if name != "timeout" or not parse_duration(value)}
+        with _inline_lock:
+            return deepcopy(_accepted(self._journal.call(timeless)))
+
+    def children(self, number: int, query: Wire) -> Operation[Wire]:
+        yield from ()
+        return deepcopy(self.calls.page(number, query.get("state")))
+
+    def caller_of(self, step: Wire) -> Wire:
+        """Returns the `caller` of a call's children."""
+        return self._caller | {"name": step["name"]}
+
+    def unfinished_children(self) -> list[tuple[Wire, Wire]]:
+        return self._journal.unfinished_children()
+
+    def end_child(self, step: Wire, child: Wire, state: str, output: object) -> None:
+        with _inline_lock:
+            self._journal.end_child(step, child["index"], state, output)
+
+    def end(self, *, has_completed: bool) -> None:
+        self.suspended_attempt = None
+        if not has_completed:
+            self._journal.cancel_calls()
 
     def begin(self, attempt: int) -> None:
         self._attempt = attempt
@@ -192,6 +245,10 @@ class InlineSteps:
         signals = yield from needing_steps(self._server.pages(self._path, "steps"))
         with _inline_lock:
             self._journal.add_signals(signals)
+
+
+def _lacks_route(error: MillpondError) -> bool:
+    return error.status in (404, 405) and error.code not in (*_GONE, "unexpected_response")
 
 
 def _utc_now() -> datetime:

@@ -110,7 +110,7 @@ def _first_of(
             if absent := [call for call in calls if call.state == "absent"]:
                 yield from _create(steps, lane, absent, fields, is_deprecated)
             task = None if is_deprecated else calls[0].task
-            seconds = _seconds_left(calls[0], fields, is_new=calls[0] in absent)
+            seconds = seconds_left(calls[0], fields.get("duration"), is_new=calls[0] in absent)
             with steps.suspension.timeouts.watch(calls[0], task, seconds) if task else nullcontext():
                 yield from steps.suspension.until_one_ends(lane, calls)
             winner = min((call for call in calls if call.state != "pending"), key=lambda call: call.arrival)
@@ -119,23 +119,23 @@ def _first_of(
         yield from lane.deliver_cancellation(calls[0])
         # Any other sleep keeps its deadline for a retry, but a wait would take a signal that nothing receives.
         if steps.gate.is_open and (is_race or kind == "wait"):
-            _cancel(steps, calls, is_race)
+            cancel(steps, calls, is_race)
         raise
     else:
-        _record_receipt(steps, winner)
+        record_receipt(steps, winner)
         steps.repeats.note_receipt(winner)
-        _cancel(steps, [call for call in calls if call is not winner], is_race)
+        cancel(steps, [call for call in calls if call is not winner], is_race)
         return winner
     finally:
         for call in calls:
             steps.close(lane, call)
 
 
-def _seconds_left(call: Call, fields: Wire, *, is_new: bool) -> float:
+def seconds_left(call: Call, length: str | None, *, is_new: bool) -> float:
     """A new call's length is exact, whereas a deadline is on the server's clock."""
     if not is_new and "deadline" in call.entry:
         return (datetime.fromisoformat(call.entry["deadline"]) - datetime.now(UTC)).total_seconds()
-    return parse_duration(fields["duration"]) if "duration" in fields else math.inf
+    return parse_duration(length) if length else math.inf
 
 
 def _in_race(fields: Wire) -> Wire:
@@ -166,12 +166,12 @@ def _create(steps: Steps, lane: Lane, calls: list[Call], fields: Wire, is_deprec
         yield Shielded(steps.gate.guard(steps.writer.write([Write(call, fields | {"order": 0}) for call in calls])))
 
 
-def _record_receipt(steps: Steps, call: Call, **fields: object) -> None:
+def record_receipt(steps: Steps, call: Call, **fields: object) -> None:
     if not call.is_replayed:
         steps.defer(Write(call, {"number": call.entry["number"], "order": call.order} | fields))
 
 
-def _cancel(steps: Steps, calls: list[Call], is_race: bool) -> None:
+def cancel(steps: Steps, calls: list[Call], is_race: bool) -> None:
     for call in calls:
         if call.state != "absent" and not call.is_replayed:
             feature = f"ending {call.key.name!r}, which has lost a race," if is_race else None
@@ -191,11 +191,11 @@ def _parse(steps: Steps, call: Call, load: Callable[[object], object]) -> object
         value = load(data)
     except MillpondError as error:
         message = f"signal {call.key.name!r}: {error}"
-        _record_receipt(steps, call, replay={"mismatch": message})
+        record_receipt(steps, call, replay={"mismatch": message})
         raise TerminalError(message) from None
     if value is not data:
         with suppress(Unsupported):
-            _record_receipt(steps, call, replay={"value": snapshot(value)})
+            record_receipt(steps, call, replay={"value": snapshot(value)})
     return value
 
 

@@ -78,6 +78,11 @@ class Writer:
         for write in writes:
             self._unsaved.pop(write.call, None)
 
+    def adopt(self, call: Call, reply: Wire) -> None:
+        """Takes the reply to `:call`."""
+        self.has_stored |= reply["outcome"] == "stored"
+        call.adopt(reply["step"])
+
     def refresh(self, calls: list[Call]) -> Operation[None]:
         """Reads the entries of pending calls again."""
         for start in range(0, len(calls), _ITEMS_PER_REQUEST):

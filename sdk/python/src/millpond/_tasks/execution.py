@@ -89,7 +89,9 @@ class _TaskCall:
 class Execution:
     _members: Sequence[Self] = ()
 
-    def __init__(self, registry: Registry, job: Wire, report: Callable[[str, object], object]) -> None:
+    def __init__(
+        self, registry: Registry, job: Wire, report: Callable[[str, object], object], stub: Runner | None = None
+    ) -> None:
         self.settlement = RELEASE
         self.error: BaseException | None = None
         self.unknown_task: str | None = None
@@ -101,7 +103,7 @@ class Execution:
         self._result: object = None
         self._duration = 0.0
         try:
-            runner = registry.resolve(job)
+            runner = stub or registry.resolve(job)
         except (TerminalError, UnknownTaskError) as error:
             self.unknown_task = str(error) if isinstance(error, UnknownTaskError) else None
             # Fails again inside the attempt, where the error is traced, logged and stored like any other.
@@ -206,14 +208,15 @@ class Execution:
     def _attempt_batch(self, loop: Loop) -> Operation[None]:
         members = self.members
         started = now()
+        span = tracing.span(self._client, "process", self._job["queue"], [each._job for each in members])
         # The stack concludes every job, even if the exception of one cannot be stored.
-        with self.context._as_current(), sentry.scope(self.context), ExitStack() as stack:
+        with self.context._as_current(), span, sentry.scope(self.context), ExitStack() as stack:
+            stack.callback(self._trace_first_failure)
             try:
-                with tracing.span(self._client, "process", self._job["queue"], [each._job for each in members]):
-                    result, raised = yield from self._run_with_middleware(loop)
-                    if raised is not None:
-                        raise raised
-                    entries = _entries_of(result, len(members))
+                result, raised = yield from self._run_with_middleware(loop)
+                if raised is not None:
+                    raise raised
+                entries = _entries_of(result, len(members))
             except BaseException as error:  # noqa: BLE001 - it applies to every job
                 entries = [error] * len(members)
             if any(each.context._has_noticed for each in (self, *members)):
@@ -222,6 +225,10 @@ class Execution:
             for member, entry in reversed([*zip(members, entries, strict=True)]):
                 frames = entry.__traceback__ if isinstance(entry, BaseException) else None
                 stack.callback(run, member._conclude(member._take(entry, frames), nullcontext(), started))
+
+    def _trace_first_failure(self) -> None:
+        if errors := [member.error for member in self.members if member.error is not None]:
+            tracing.fail_attempt(self._client, errors[0])
 
     def _take(self, entry: object, frames: TracebackType | None) -> Operation[_Outcome]:
         """Returns the outcome for the job's entry in a batch. Each job that shares an exception extends its traceback."""

@@ -17,6 +17,7 @@ from .._operation import Operation, Sleep
 from .._options import parse_duration
 from .._records import Wire, read_job
 from .execution import Execution, settle_request
+from .inline_calls import advance_children, after_end
 from .registry import Registry
 
 _CLEAN_UP_WAIT = 1.0
@@ -89,6 +90,8 @@ def run_inline(registry: Registry, paths: Iterable[str]) -> Operation[None]:
         job = yield from registry.client.connection.request("GET", path)
         if not registry.can_run(job):
             registry.import_tasks()
+        if job["state"] == "cancelled":
+            yield from after_end(registry.client, job, has_completed=False)
         if job["state"] not in ("created", "retry") or job.get("blocked"):
             continue
         if not registry.can_run(job):
@@ -105,7 +108,7 @@ def run_inline(registry: Registry, paths: Iterable[str]) -> Operation[None]:
 
 
 def _resume(registry: Registry, job: Wire, count: int) -> Operation[None]:
-    """Continues a job that has got a signal, and then runs those that were blocked by it."""
+    """Continues a job that has got a signal or a child's outcome, and then runs those that were blocked by it."""
     client, flow = registry.client, []
     if "flow_id" in job:
         flow = yield from client.connection.pages(f"/jobFlows/{job['flow_id']}", "jobs")
@@ -126,12 +129,16 @@ def _run_attempts(registry: Registry, job: Wire, count: int) -> Operation[None]:
 
     while True:
         attempt = deepcopy(job) | {"state": "active", "retry_count": count, "start_time": job["create_time"]}
+        if caller := registry.client.inline_callers.get(job["id"]):
+            attempt["caller"] = caller
         execution = Execution(registry, attempt, report)
         yield RunHere(execution)
         if execution.error is not None and not isinstance(execution.error, Exception | SystemExit):
             raise execution.error
         verb, fields, _ = execution.settlement
         steps = registry.client.inline_steps.get(job["id"])
+        if steps and verb == "release":
+            yield from advance_children(registry.client, job, steps)
         if steps and "wait_for" in fields and not steps.resumes_at_once(fields["wait_for"]):
             steps.suspended_attempt = count
             return
@@ -143,4 +150,5 @@ def _run_attempts(registry: Registry, job: Wire, count: int) -> Operation[None]:
         else:
             yield from settle_unfenced(execution, "terminal" if verb == "fail" else verb)
             yield RunHere(execution.announcement("completed" if verb == "complete" else "failed"))
+            yield from after_end(registry.client, job, has_completed=verb == "complete")
             return

@@ -17,6 +17,7 @@ from .._queue_task import QueueTask
 from .._records import Wire, read_job, task_name
 from .._send import PreparedJob
 from .._task import Task, default_name
+from .._warnings import warn_once
 from .discovery import import_task_modules
 from .plan import Plan
 from .rules import BATCH_RULES, DEFAULT_RULES, TaskRules
@@ -49,6 +50,8 @@ class Registry:
     client: Client
     tasks: dict[str, Task[..., Any, Any]] = field(default_factory=dict)
     handlers: dict[str, Callable[[Any], object]] = field(default_factory=dict)
+    async_handlers: set[str] = field(default_factory=set)
+    """The queues whose handler is an `async def`."""
     batch_sizes: dict[str, int] = field(default_factory=dict)
     """By queue, for a handler that takes several jobs."""
     rule_finders: dict[str, Callable[[str], TaskRules]] = field(default_factory=dict)
@@ -75,9 +78,21 @@ class Registry:
         scheduled = (queue for queue, _ in self.schedules)
         return sorted({*self.handlers, *self.queue_tasks, *(task.queue for task in self.tasks.values()), *scheduled})
 
+    def failure_fields(self, queue: str, task: object) -> Wire:
+        """Returns the settings for a task's `on_failure`. A name that is not registered yet is in the same queue."""
+        if task is None:
+            return {}
+        if isinstance(task, Task) and not isinstance(task, QueueTask):
+            return {"on_failure": task.queue, "on_failure_task": task.name}
+        if not isinstance(task, str) or (task in self.client.queue_task_options and task not in self.tasks):
+            raise invalid_field("on_failure", task, "a task of @app.task, or its name")
+        return {"on_failure": self.tasks[task].queue if task in self.tasks else queue, "on_failure_task": task}
+
     def add_task(self, task: Task[..., Any, Any]) -> None:
         if task.queue in self.handlers or task.queue in self.client.queue_task_options:
             raise invalid_field("queue", task.queue, "a queue without a handler or a queue task")
+        if task._options.get("on_failure_task") == task.name:
+            raise invalid_field("on_failure", task.name, "another task")
         # A module registers its tasks twice if it is reloaded, or is both run as a script and imported.
         if (other := self.tasks.get(task.name)) and not _is_same_definition(other.function, task.function):
             raise invalid_field("name", task.name, "a name that no other task has")
@@ -104,6 +119,8 @@ class Registry:
         if queue in self.queues and not _is_same_definition(self.handlers.get(queue), handler):
             raise invalid_field("queue", queue, "a queue without tasks or another handler")
         self.handlers[queue] = handler
+        if inspect.iscoroutinefunction(handler):
+            self.async_handlers.add(queue)
 
     def add_batch_handler(self, queue: str, handler: Callable[[Sequence[JobContext]], object], size: int) -> None:
         self.add_handler(queue, handler)
@@ -141,6 +158,7 @@ class Registry:
         client = self.client
         own = {*worked, *self.queues}
         tasks = client.task_options | self.task_finder()
+        _warn_of_unknown_failure_tasks(tasks)
         queues = {name: client.declaration(name) for name in (*client.queue_options, *client.queue_task_options)}
         # Declaring no options for another program's queue would remove that program's.
         applied = list(dict.fromkeys([*(name for name in also if name in own or client.queue_options[name]), *worked]))
@@ -175,19 +193,31 @@ class Registry:
     def resolve(self, job: Wire) -> Runner:
         if owner := self.queue_tasks.get(job["queue"]):
             call = functools.partial(_call_with_input, owner)
-            return Runner(call, inspect.iscoroutinefunction(owner.function), owner._rules)
+            return Runner(call, owner._is_async, owner._rules)
         if handler := self.handlers.get(job["queue"]):
+            is_async = job["queue"] in self.async_handlers
             if job["queue"] in self.batch_sizes:
-                return Runner(lambda _: handler(current_job().jobs), inspect.iscoroutinefunction(handler), BATCH_RULES)
+                return Runner(lambda _: handler(current_job().jobs), is_async, BATCH_RULES)
             find_rules = self.rule_finders.get(job["queue"])
             rules = find_rules(read_payload(job["data"])[0]) if find_rules else DEFAULT_RULES
-            return Runner(lambda job: handler(read_job(job)), inspect.iscoroutinefunction(handler), rules)
+            return Runner(lambda job: handler(read_job(job)), is_async, rules)
         name = read_payload(job["data"])[0]
         if name not in self.tasks:
             known = ", ".join(itertools.islice(self.tasks, 20))
             raise UnknownTaskError(f"this worker has no task {name!r}; import its module with the app. It has: {known}")
         task = self.tasks[name]
-        return Runner(functools.partial(_call, task), inspect.iscoroutinefunction(task.function), task._rules)
+        return Runner(functools.partial(_call, task), task._is_async, task._rules)
+
+
+def _warn_of_unknown_failure_tasks(by_queue: dict[str, dict[str, Wire]]) -> None:
+    """A misspelt name would otherwise show only after the first failure."""
+    tasks = {name: options for each in by_queue.values() for name, options in each.items()}
+    for name, options in tasks.items():
+        if (wanted := options.get("on_failure_task")) and wanted not in tasks:
+            warn_once(
+                f"on_failure of {name} is {wanted!r}, which this worker has not loaded; a task's default name is "
+                "module.function"
+            )
 
 
 def _call(task: Task[..., Any, Any], job: Wire) -> object:

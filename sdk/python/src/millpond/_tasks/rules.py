@@ -5,7 +5,7 @@ from types import FunctionType, MethodType
 from typing import Any, TypeAlias
 
 from .._errors import RetryAfterError, TaskTimeout, TerminalError, chosen_outcome, invalid_field
-from .._options import JobOptions
+from .._options import JobOptions, SendOptions
 from .._wire.json import encode
 from .._wire.typed import Types, signature_of
 
@@ -14,7 +14,7 @@ ExceptionTypes: TypeAlias = type[BaseException] | Sequence[type[BaseException]]
 _OUTPUT_BYTES_MAX = 1 << 20
 
 
-class TaskOptions(JobOptions, total=False):
+class TaskOptions(SendOptions, total=False):
     typed: bool
     """Converts the arguments and the result by their annotations. Default: the application's setting."""
     retry_on: ExceptionTypes

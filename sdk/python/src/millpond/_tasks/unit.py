@@ -8,12 +8,12 @@ from typing import Any, TypeVar, cast
 
 from .._app import Millpond
 from .._client import Client
-from .._errors import MillpondError, SnoozeError
+from .._errors import CallTimeoutError, MillpondError, SnoozeError
 from .._http.connection import Connection
 from .._middleware import OutgoingJob, outgoing_job
 from .._operation import Operation, arun, run
 from .._options import parse_duration
-from .._records import Wire
+from .._records import JobFailure, Wire
 from .._send import PreparedJob, with_id
 from .._steps.call import replay_of
 from .._steps.store import InlineSteps
@@ -21,6 +21,8 @@ from .._wire.json import copy_json
 from .._wire.names import new_id
 from .execution import Execution
 from .inline import RunHere
+from .registry import Runner
+from .unit_calls import child_stub
 
 R = TypeVar("R")
 
@@ -32,7 +34,7 @@ class TestJob:
 
     `steps` replaces steps by name, each with a result or a function. Sleeps return at once. The first wait for each of
     the `signals` gets its data, and other waits time out. With `in_batch`, the job is a member that can add jobs.
-    No middleware or listener runs.
+    Called tasks run here too, unless `steps` has the call's name. No middleware or listener runs.
     """
 
     __test__ = False
@@ -45,13 +47,17 @@ class TestJob:
         signals: Mapping[str, object] | None = None,
         retry_count: int = 0,
         in_batch: bool = False,
+        failure: JobFailure | None = None,
     ) -> None:
         self.sent: list[OutgoingJob] = []
         """The jobs and messages that the task has sent, in order."""
         self._registry = app._registry
-        self._stubs = {name: _as_function(stub) for name, stub in (steps or {}).items()}
+        self._stubs = dict(steps or {})
         self._signals = signals or {}
         self._fields: Wire = {"retry_count": retry_count} | ({"batch_id": new_id()} if in_batch else {})
+        if failure:
+            source = {"queue": failure.queue, "id": failure.id, "reason": failure.reason, "output": failure.error}
+            self._fields["source"] = source
 
     def run(self, job: PreparedJob[R]) -> R:
         """Returns the task's result, or raises its exception."""
@@ -64,35 +70,57 @@ class TestJob:
         previous = Client.test_server
         if previous and previous.is_recorder:
             raise MillpondError("invalid_state", "another TestJob is running in this process")
-        time = datetime.now(UTC).isoformat()
-        job: Wire = {"state": "active", "priority": 0, "expire_in": "900s"}
-        job |= self._registry.client.queue_defaults | with_id(prepared) | self._fields | {"queue": prepared.queue}
-        job |= dict.fromkeys(("create_time", "start_at", "start_time"), time)
-        recorder = _Recorder(self.sent)
-        steps = _TestSteps(recorder, job)
-        for name, data in self._signals.items():
-            steps.send_signal(name, prepared._types.dump_signal(name, data) if prepared._types else data, time)
-        Client.test_server = recorder
+        types = prepared._types
+        signals = {name: types.dump_signal(name, data) if types else data for name, data in self._signals.items()}
+        job = with_id(prepared) | self._fields | {"queue": prepared.queue}
+        Client.test_server = _Recorder(self.sent)
         try:
-            return (yield from self._attempt(job, steps))
+            execution = yield from self._attempt(job, signals)
         finally:
             Client.test_server = previous
+        if execution.error is not None:
+            raise execution.error
+        return execution._result
 
-    def _attempt(self, job: Wire, steps: "_TestSteps") -> Operation[object]:
+    def _attempt(self, fields: Wire, signals: Wire, stub: Runner | None = None) -> Operation[Execution]:
+        """Returns the attempt's last run."""
+        time = datetime.now(UTC).isoformat()
+        job: Wire = {"state": "active", "priority": 0, "expire_in": "900s", "retry_count": 0}
+        job |= self._registry.client.queue_defaults | fields
+        job |= dict.fromkeys(("create_time", "start_at", "start_time"), time)
+        steps = _TestSteps(self._registry.client.connection, job)
+        for name, data in signals.items():
+            steps.send_signal(name, data, time)
         while True:
-            execution = Execution(self._registry, deepcopy(job), lambda *_: None)
-            execution.context._isolate(steps, self._stubs)
+            execution = Execution(self._registry, deepcopy(job), lambda *_: None, stub)
+            execution.context._isolate(steps, {name: _as_function(each) for name, each in self._stubs.items()})
             yield RunHere(execution)
-            if execution.error is not None:
-                raise execution.error
             verb, fields, hold_queue = execution.settlement
-            if verb == "complete":
-                return execution._result
+            if execution.error is not None or verb == "complete":
+                return execution
             if "wait_for" in fields:
-                steps.end_one(fields["wait_for"])
+                if not (yield from self._run_children(steps, signals)):
+                    steps.end_one(fields["wait_for"])
             elif "delay" in fields:
                 raise SnoozeError(parse_duration(fields["delay"]), hold_queue=hold_queue)
             job["has_run_under_lease"] = True
+
+    def _run_children(self, steps: "_TestSteps", signals: Wire) -> Operation[bool]:
+        """Ends the pending calls, and returns whether there were any."""
+        children = [(step, child) for step, child in steps.unfinished_children() if step["state"] == "pending"]
+        for step, child in children:
+            if step["state"] != "pending":
+                continue
+            job = steps.called[child["id"]] | {"caller": steps.caller_of(step)}
+            stub = child_stub(self._registry, self._stubs, step, child["index"], job)
+            execution = yield from self._attempt(job, signals, stub)
+            if execution.error is not None and not isinstance(execution.error, Exception | SystemExit):
+                raise execution.error
+            if stub and isinstance(execution.error, CallTimeoutError):
+                steps.time_out(step)
+            state = "completed" if execution.error is None else "failed"
+            steps.end_child(step, child, state, execution.settlement.fields.get("output"))
+        return bool(children)
 
 
 def _as_function(stub: object) -> Callable[..., object]:
@@ -125,6 +153,19 @@ class _Recorder(Connection):
 
 
 class _TestSteps(InlineSteps):
+    def __init__(self, server: Connection, job: Wire) -> None:
+        super().__init__(server, job)
+        self.called: dict[str, Wire] = {}
+        """The jobs of its calls, by ID."""
+
+    def call(self, body: Wire) -> Wire:
+        for job in body["jobs"]:
+            self.called.setdefault(job["id"], job)
+        return super().call(body)
+
+    def time_out(self, step: Wire) -> None:
+        self._journal.expire(step)
+
     def send_signal(self, name: str, data: object, time: str) -> None:
         signal = {"kind": "signal", "name": name, "occurrence": 1, "state": "pending", "start_time": time}
         number = len(self._journal.pending_signals)

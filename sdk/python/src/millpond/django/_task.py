@@ -9,7 +9,7 @@ from collections.abc import Callable
 from typing import Any, TypeVar, Unpack, cast
 
 from .._errors import invalid_field
-from .._options import JobOptions, to_wire
+from .._options import overridden, to_wire
 from .._tasks.rules import TaskOptions, TaskRules, take_rule_options
 from ._api import Task, normalize_json, require_backport
 
@@ -21,7 +21,9 @@ defined_tasks: dict[str, MillpondTask] = {}
 """By name, as their decorators have created them."""
 
 
-def task_options(**options: Unpack[TaskOptions]) -> Callable[[Function], Function]:
+def task_options(
+    *, on_failure: Task[..., Any] | str | None = None, **options: Unpack[TaskOptions]
+) -> Callable[[Function], Function]:
     """Gives a task Millpond's options, which other backends ignore. Put it below `@task`."""
 
     def attach(function: Function) -> Function:
@@ -29,7 +31,7 @@ def task_options(**options: Unpack[TaskOptions]) -> Callable[[Function], Functio
             raise invalid_field("the task", function, "a function: put @task_options below @task")
         if "priority" in options:
             raise invalid_field("priority", options["priority"], "none here: pass it to @task")
-        setattr(function, _ATTRIBUTE, options)
+        setattr(function, _ATTRIBUTE, {**options, "on_failure": on_failure})
         return function
 
     return attach
@@ -50,7 +52,8 @@ class MillpondTask(Task):  # type: ignore[type-arg]
         if is_new := "job_options" not in fields:
             options = getattr(fields["func"], _ATTRIBUTE, {}) | options
         object.__setattr__(self, "rule_options", fields.pop("rule_options", {}) | take_rule_options(options))
-        object.__setattr__(self, "job_options", fields.pop("job_options", {}) | to_wire(options, TaskOptions))
+        job_options = _job_options(options, fields.get("queue_name", "default"))
+        object.__setattr__(self, "job_options", fields.pop("job_options", {}) | job_options)
         Task.__init__(self, **fields)
         if is_new:
             # Refuses a bad option at the definition.
@@ -60,7 +63,7 @@ class MillpondTask(Task):  # type: ignore[type-arg]
     def using(self, **options: Any) -> MillpondTask:
         standard = {name: options.pop(name, None) for name in ("priority", "queue_name", "run_after", "backend")}
         task = cast(MillpondTask, Task.using(self, **standard))
-        return dataclasses.replace(task, job_options=self.job_options | to_wire(options, JobOptions))
+        return dataclasses.replace(task, job_options=overridden(self.job_options, options))
 
 
 def options_of(task: Task[..., Any]) -> tuple[dict[str, Any], dict[str, Any]]:
@@ -69,7 +72,20 @@ def options_of(task: Task[..., Any]) -> tuple[dict[str, Any], dict[str, Any]]:
         return task.job_options, task.rule_options
     options = dict(getattr(task.func, _ATTRIBUTE, {}))
     rule_options = take_rule_options(options)
-    return to_wire(options, TaskOptions), rule_options
+    return _job_options(options, task.queue_name), rule_options
+
+
+def _job_options(options: dict[str, Any], queue: str) -> dict[str, Any]:
+    on_failure = options.pop("on_failure", None)
+    fields = to_wire(options, TaskOptions)
+    if on_failure is None:
+        return fields
+    task = defined_tasks.get(on_failure, on_failure) if isinstance(on_failure, str) else on_failure
+    if isinstance(task, str):
+        return fields | {"on_failure": queue, "on_failure_task": task}
+    if not isinstance(task, Task):
+        raise invalid_field("on_failure", task, "a task, or its module path")
+    return fields | {"on_failure": task.queue_name, "on_failure_task": task.module_path}
 
 
 def rules_of(task: Task[..., Any], backend_options: dict[str, Any]) -> TaskRules:

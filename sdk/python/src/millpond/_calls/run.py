@@ -1,0 +1,62 @@
+"""Creates, awaits or replays one call. Once its children are sent, it behaves as a wait for a signal."""
+
+import asyncio
+from contextlib import nullcontext
+from typing import Any
+
+from .._operation import Operation
+from .._records import Wire
+from .._steps import waits
+from .._steps.call import Call
+from .._steps.lanes import Lane
+from .._steps.runner import Steps
+from .outcomes import UnusableOutcome, read_outcomes
+from .request import CallRequest
+from .upload import Upload
+
+
+def run_call(steps: Steps, lane: Lane, request: CallRequest) -> Operation[Any]:
+    fields = steps.gate.checked(f"call {request.name!r}:", request.checked_fields)
+    [call] = yield from steps.open(lane, "call", [request.name])
+    try:
+        _check_total(steps, call, len(request.jobs))
+        if not request.detached:
+            steps.failures.expect_receipt(call)
+        yield from _until_ended(steps, lane, call, request, fields)
+        # However long the outcomes take to read, later ones must not overtake them.
+        lane.hold(call)
+        with lane.working(call):
+            outcome = yield from read_outcomes(steps, call.entry, request)
+        yield from lane.deliver(call)
+        if isinstance(outcome, UnusableOutcome):
+            steps.gate.fail(str(outcome))
+        waits.record_receipt(steps, call)
+        if isinstance(outcome, Exception):
+            steps.failures.add(call, outcome)
+            raise outcome
+    except asyncio.CancelledError:
+        yield from lane.deliver_cancellation(call)
+        if steps.gate.is_open:
+            waits.cancel(steps, [call], is_race=False)
+        raise
+    finally:
+        steps.close(lane, call)
+    if request.is_single:
+        return outcome[0]
+    return tuple(outcome) if isinstance(request.jobs, tuple) else outcome
+
+
+def _check_total(steps: Steps, call: Call, total: int) -> None:
+    if call.entry and (stored := call.entry["call"]["total"]) != total:
+        steps.gate.fail(
+            f"call {call.key.name!r} has {total} jobs, but had {stored} in an earlier run; compute its inputs in a step"
+        )
+
+
+def _until_ended(steps: Steps, lane: Lane, call: Call, request: CallRequest, fields: Wire) -> Operation[None]:
+    is_new = call.state == "absent"
+    yield from Upload(steps, call, request, fields).run(lane)
+    if call.state == "pending":
+        seconds = waits.seconds_left(call, fields.get("timeout"), is_new=is_new)
+        with steps.suspension.timeouts.watch(call, call.task, seconds) if call.task else nullcontext():
+            yield from steps.suspension.until_one_ends(lane, [call])
