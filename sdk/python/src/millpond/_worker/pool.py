@@ -186,8 +186,8 @@ class Pool:
 
     def _on_messages(self) -> None:
         # At one suspect for each check, the jobs of a large batch would hold up the worker for a minute.
-        if self._suspects.waiting and not self._is_stopping:
-            self._suspects.advance(self._reserved())
+        if self._suspects.waiting and not self._is_stopping and (reserved := self._reserved()) and reserved.free:
+            self._suspects.advance(reserved)
         self._wake()
 
     def _wind_down(self) -> None:
