@@ -22,6 +22,7 @@ PAGES = [
     "run-a-flow",
     "run-a-batch",
     "run-steps",
+    "call-other-tasks",
     "serve-many-tenants",
     "run-jobs-in-order",
     "limit-the-rate",

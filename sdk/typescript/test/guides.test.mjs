@@ -74,6 +74,7 @@ follow('retry-with-backoff')
 follow('run-a-flow')
 follow('run-a-batch')
 follow('run-steps')
+follow('call-other-tasks')
 follow('serve-many-tenants')
 
 // This page's `sh` block starts a Python worker, which does not exit.

@@ -18,6 +18,7 @@ import { repository, temporaryDirectory } from './support/server.mjs'
 
 const sdk = resolve(import.meta.dirname, '..')
 const TYPE_CHECKED_GUIDES = [
+  'call-other-tasks',
   'limit-the-rate',
   'prevent-duplicate-jobs',
   'replay-dead-letters',
