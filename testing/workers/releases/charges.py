@@ -32,7 +32,7 @@ def declare(queue: str) -> Task[[Payment], str, str]:
     if os.environ["KIND"] == "queue_task":
         task = app.queue_task(queue, **release["jobOptions"], **release["queueOptions"])(charge)
     else:
-        task = app.task(name=f"{queue}.charge", queue=queue, typed=True, **release["jobOptions"])(charge)
+        task = app.task(name=f"{queue}.run", queue=queue, typed=True, **release["jobOptions"])(charge)
         if release["queueOptions"]:
             app.declare_queue(queue, **release["queueOptions"])
     if "schedule" in release:

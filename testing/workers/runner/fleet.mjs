@@ -1,4 +1,4 @@
-// The server, senders and workers of one deploy scenario. The runner is the operator, and bypasses the proxy.
+// The server, senders and workers of one deploy or call scenario. The runner is the operator, and bypasses the proxy.
 
 import assert from 'node:assert/strict'
 import { createInterface } from 'node:readline'
@@ -11,15 +11,17 @@ import { startProcess } from './worker.mjs'
 
 const TYPESCRIPT = {
   worker: [process.execPath, 'charges.mjs', 'worker'],
-  sender: [process.execPath, 'charges.mjs', 'sender']
+  sender: [process.execPath, 'charges.mjs', 'sender'],
+  caller: [process.execPath, 'callers.mjs']
 }
 const PYTHON = {
   worker: [process.env.WORKER_PYTHON, '-m', 'millpond', 'worker', 'charges:app'],
-  sender: [process.env.WORKER_PYTHON, 'charges.py']
+  sender: [process.env.WORKER_PYTHON, 'charges.py'],
+  caller: [process.env.WORKER_PYTHON, '-m', 'millpond', 'worker', 'callers:app', '--concurrency', '1', '--queues']
 }
 
 const bare = (_, input) => input
-const named = (queue, input) => ({ task: `${queue}.charge`, args: [input] })
+const named = (queue, input) => ({ task: `${queue}.run`, args: [input] })
 
 /** The kinds of task. `other` is the language that sends to it by name, with this `payload`. */
 export const KINDS = {
@@ -48,16 +50,21 @@ export class Fleet {
   }
 
   /** Resolves once the worker asks for jobs, which follows its declarations. */
-  async startWorker(release) {
+  async startWorker(release, command = KINDS[this.kind].language.worker) {
     const fetchers = () => new Set(this.proxy.requests.filter(isFetch).map(({ body }) => WORKER_ID.exec(body)[1]))
     const earlier = fetchers()
-    const worker = await this.#start(KINDS[this.kind].language.worker, release)
+    const worker = await this.#start(command, release)
     await this.until('the worker fetches', () => fetchers().size > earlier.size)
     return worker
   }
 
-  async stop(worker) {
-    worker.child.kill('SIGTERM')
+  /** Like `startWorker`, for these queues of the application that has calls. */
+  startCaller(queues) {
+    return this.startWorker({}, [...KINDS[this.kind].language.caller, queues.join()])
+  }
+
+  async stop(worker, signal = 'SIGTERM') {
+    worker.child.kill(signal)
     await this.until('the worker exits', () => worker.exit !== undefined)
   }
 

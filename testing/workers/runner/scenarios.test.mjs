@@ -4,6 +4,7 @@ import assert from 'node:assert/strict'
 import { availableParallelism } from 'node:os'
 import { describe, test } from 'node:test'
 
+import { CALLS } from '../calls.mjs'
 import { DEPLOYS } from '../deploys.mjs'
 import { SCENARIOS } from '../scenarios.mjs'
 import { ACTIONS } from './actions.mjs'
@@ -53,10 +54,10 @@ async function run(t, driver, scenario) {
   }
 }
 
-async function runDeploy(t, kind, deploy) {
+async function runFleet(t, kind, scenario) {
   const fleet = await Fleet.open(t, kind)
   try {
-    await deploy(fleet)
+    await scenario(fleet)
   } catch (cause) {
     throw new Error(`${cause.message}\nstderr: ${fleet.stderr}`, { cause })
   }
@@ -71,13 +72,16 @@ const faults = SCENARIOS.flatMap((scenario) =>
   })
 )
 const deploys = Object.entries(DEPLOYS).flatMap(([name, deploy]) =>
-  Object.keys(KINDS).map((kind) => ({ name: `${kind}: deploy: ${name}`, body: (t) => runDeploy(t, kind, deploy) }))
+  Object.keys(KINDS).map((kind) => ({ name: `${kind}: deploy: ${name}`, body: (t) => runFleet(t, kind, deploy) }))
+)
+const calls = Object.entries(CALLS).flatMap(([name, scenario]) =>
+  ['tasks', 'python'].map((kind) => ({ name: `${kind}: calls: ${name}`, body: (t) => runFleet(t, kind, scenario) }))
 )
 const guide = { name: 'guide: TypeScript and Python call each other', body: followGuide }
 
 const filter = new RegExp(process.env.SCENARIO_FILTER ?? '')
-// Deploys take longest, so they start first.
-const cases = [...deploys, guide, ...faults].filter(({ name }) => filter.test(name))
+// Calls and deploys take longest, so they start first.
+const cases = [...calls, ...deploys, guide, ...faults].filter(({ name }) => filter.test(name))
 assert.ok(cases.length > 0, `no scenario matches ${filter}`)
 
 describe('workers', { concurrency: CONCURRENCY }, () => {
