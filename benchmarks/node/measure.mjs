@@ -1,4 +1,4 @@
-// Interleaved rounds and their summary, and CPU time.
+// Interleaved rounds and their summary, peak memory and CPU time.
 
 import { readdirSync, readFileSync } from 'node:fs'
 
@@ -20,6 +20,12 @@ export async function rounds(measurements) {
 export function spread(values) {
   const show = (value) => value.toLocaleString('en-US', { maximumFractionDigits: value < 100 ? 2 : 0 })
   return `${show(median(values))} (${show(Math.min(...values))}–${show(Math.max(...values))})`
+}
+
+/** Returns the most resident memory that a process has had. */
+export function peakMegabytes(pid) {
+  const [, kibibytes] = /VmHWM:\s*(\d+)/.exec(readFileSync(`/proc/${pid}/status`, 'utf8'))
+  return Math.round((kibibytes * 1024) / 1e6)
 }
 
 /** Returns the CPU time of a process and its children, living or not, in microseconds. */

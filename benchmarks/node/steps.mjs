@@ -9,15 +9,14 @@
 
 import assert from 'node:assert/strict'
 import { once } from 'node:events'
-import { readFileSync } from 'node:fs'
-import { createRequire } from 'node:module'
 import { setTimeout } from 'node:timers/promises'
 import { isMainThread, parentPort, Worker, workerData } from 'node:worker_threads'
 
 import { Millpond } from '../../sdk/typescript/dist/index.js'
 import { startPostgres } from '../../sdk/typescript/test/support/postgres.mjs'
 import { startServer } from '../../sdk/typescript/test/support/server.mjs'
-import { rounds, spread } from './measure.mjs'
+import { configureDbos } from './dbos.mjs'
+import { peakMegabytes, rounds, spread } from './measure.mjs'
 
 const CALLERS = 64
 const STEPS = Number(process.env.STEPS ?? 10)
@@ -45,13 +44,9 @@ async function millpond({ databaseUrl }) {
   return { runJob: async () => (await task.enqueue()).result(), stop: () => app.close().then(() => server.stop()) }
 }
 
-async function dbos({ databaseUrl, poolSize }) {
-  // These variables could connect it to a hosted service.
-  for (const name of Object.keys(process.env)) if (name.startsWith('DBOS')) delete process.env[name]
-  const { DBOS } = createRequire(new URL('../peers/dbos/', import.meta.url))('@dbos-inc/dbos-sdk')
+async function dbos(settings) {
+  const DBOS = configureDbos(settings)
   const runJob = DBOS.registerWorkflow(() => runSteps((name, run) => DBOS.runStep(run, { name })), { name: 'steps' })
-  const quiet = { enableOTLP: false, tracingEnabled: false, logLevel: 'error' }
-  DBOS.setConfig({ name: 'bench', systemDatabaseUrl: databaseUrl, systemDatabasePoolSize: poolSize, ...quiet })
   await DBOS.launch()
   return { runJob, stop: () => DBOS.shutdown() }
 }
@@ -164,8 +159,7 @@ async function memory() {
         }
       })
       assert.equal((await call('/sleepers')).status.deferred_count, goal)
-      const peak = /VmHWM:\s*(\d+)/.exec(readFileSync(`/proc/${server.pid()}/status`, 'utf8'))[1]
-      console.log(`| ${goal} | ${Math.round((peak * 1024) / 1e6)} | ${Math.round((performance.now() - start) / 1000)} |`)
+      console.log(`| ${goal} | ${peakMegabytes(server.pid())} | ${Math.round((performance.now() - start) / 1000)} |`)
     }
   } finally {
     await server.stop()
