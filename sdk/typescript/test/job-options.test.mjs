@@ -21,7 +21,8 @@ describe('job options', () => {
     const file = resolve(import.meta.dirname, '../dist/wire/types.d.ts')
     const program = ts.createProgram([file], { lib: ['lib.es5.d.ts'], types: [] })
     const checker = program.getTypeChecker()
-    const { exports } = checker.getSymbolAtLocation(program.getSourceFile(file))
+    const symbols = checker.getExportsOfModule(checker.getSymbolAtLocation(program.getSourceFile(file)))
+    const exports = new Map(symbols.map((symbol) => [symbol.name, symbol]))
     const fieldsOf = (schema) => {
       if (schema.$ref) return fieldsOf(schemas[schema.$ref.split('/').at(-1)])
       const variants = schema.allOf ?? schema.anyOf ?? schema.oneOf ?? []

@@ -1,33 +1,17 @@
 /** The calls on one job queue. */
 
 import { warn } from '../base/connect-options.js'
-import {
-  checkFunction,
-  checkBoolean,
-  checkObject,
-  hasCode,
-  invalidField,
-  refuseUnknown,
-  unless
-} from '../base/errors.js'
+import { checkFunction, hasCode, invalidField, refuseUnknown, unless } from '../base/errors.js'
 import { isError, storedError } from '../base/stored-error.js'
 import { call, list, pages, type CallOptions } from '../http/api.js'
-import { checkRequestTimeout, type Connection } from '../http/connection.js'
-import { isRecording, record } from '../http/recording.js'
-import { createdIds } from '../send/batching.js'
-import { throughMiddleware } from '../send/outgoing.js'
-import { postJobs } from '../send/traced.js'
-import { withCarrier } from '../tracing/carrier.js'
-import { sendInTransaction, type Db, type InTransaction } from '../transactions/index.js'
+import type { Connection } from '../http/connection.js'
+import type { InTransaction } from '../transactions/index.js'
 import { fromWire, rethrowWithClientField, toWire, wireName } from '../wire/convert.js'
 import { checkFilters, purgeSkipped } from '../wire/filters.js'
 import type { JobFetchInput } from '../wire/generated.js'
-import type { JobInput } from '../wire/parts.js'
 import { anyQueuePath, jobPath, jobQueuePath } from '../wire/paths.js'
-import { JOBS_PER_REQUEST } from '../wire/request-limits.js'
 import type { JobStep, RetryOptions, SentSignal, SignalOptions, Steps, Waits } from '../wire/step-types.js'
 import type * as T from '../wire/types.js'
-import { completeInTransaction } from '../worker/completion.js'
 import type { Session } from '../worker/session.js'
 import { classesOf } from '../worker/steps/checks.js'
 import type { ErrorClass } from '../worker/steps/types.js'
@@ -36,14 +20,12 @@ import type { BatchHandler, BatchWorkContext, Handler, WorkContext } from './han
 import { batchKind, jobKind } from './handler.js'
 import { readRelatives } from './relatives.js'
 import { waitForResult } from './result.js'
+import { Sender, type SendOptions } from './sender.js'
+import { Settler, type Targets } from './settler.js'
 
 /** Declared so that an option which the call does not have is refused instead of ignored. */
 type NoOptions = Record<string, never>
 type NoTransaction = { db?: undefined }
-type SendOptions = T.SendOptions & T.RequestTimeout
-type SettleVerb = 'complete' | 'fail' | 'touch' | 'cancel' | 'resume' | 'retry' | 'delete' | 'release'
-type Targets = T.JobTarget | readonly T.JobTarget[]
-type Target = { id: string; leaseGeneration?: string; abort?: true; discardSteps?: true }
 
 /** A handle to a job queue. Creating the handle sends no request. */
 export class JobQueue<Data = unknown, Output = unknown> {
@@ -51,12 +33,16 @@ export class JobQueue<Data = unknown, Output = unknown> {
   readonly #session: Session
   readonly #connection: Connection
   readonly #path: string
+  readonly #sender: Sender<Data>
+  readonly #settler: Settler
 
   constructor(session: Session, name: string) {
     this.name = name
     this.#session = session
     this.#connection = session.connection
     this.#path = jobQueuePath(name)
+    this.#sender = new Sender(session, name)
+    this.#settler = new Settler(session, name)
   }
 
   /** Creates the queue. Fails with `queue_already_exists` if it exists. */
@@ -133,37 +119,7 @@ export class JobQueue<Data = unknown, Output = unknown> {
   // Repeated because `ReturnType` and `Parameters` read the last signature.
   send(data: Data, options?: SendOptions): Promise<T.SendResult>
   send(data: Data, options: SendOptions & InTransaction = {}): Promise<T.SendResult | T.PendingSendResult> {
-    const isPlain = options?.db === undefined && this.#session.middleware.send.isEmpty && !isRecording()
-    return isPlain ? this.#send(data, options) : this.#sendIndirectly(data, options)
-  }
-
-  async #sendIndirectly(data: Data, options: SendOptions & InTransaction) {
-    checkObject('options', options)
-    const { db, requestTimeoutMs, ...job }: T.NewJob<Data> & T.RequestTimeout & InTransaction = options
-    checkRequestTimeout(requestTimeoutMs)
-    if (job.data !== undefined) throw invalidField('options.data', job.data, 'data as the first argument')
-    if (isRecording()) return record(this.name, { ...job, data })
-    return throughMiddleware(this.#session, this.name, [{ ...job, data }], async (jobs) => {
-      const { data: payload, ...changed } = jobs[0]!
-      if (db === undefined) return this.#send(payload, { ...changed, requestTimeoutMs })
-      const call = { timeoutMs: requestTimeoutMs, pathOf: () => '' }
-      return (await sendInTransaction(this.#session, db, this.name, [toWire(jobs[0]!)], call))[0]!
-    })
-  }
-
-  async #send(data: Data, options: SendOptions): Promise<T.SendResult> {
-    const { request_timeout_ms: timeoutMs, ...job } = toWire<JobInput & { request_timeout_ms?: number }>(options)
-    checkRequestTimeout(timeoutMs)
-    if (job.data !== undefined) throw invalidField('options.data', job.data, 'data as the first argument')
-    job.data = data
-    const send = { name: 'send', destination: this.name, jobs: [job], idsOf: createdId }
-    return this.#session.tracing.send<T.SendResult>(send, async (carrier) => {
-      try {
-        return fromWire(await this.#session.batcher.send(this.name, withCarrier(job, carrier), timeoutMs))
-      } catch (error) {
-        rethrowWithClientField(error, /^jobs\[\d+\]\./)
-      }
-    })
+    return this.#sender.send(data, options)
   }
 
   /** Sends any number of jobs. Each request, of up to 1,000 jobs and 16 MiB, is atomic. */
@@ -174,26 +130,8 @@ export class JobQueue<Data = unknown, Output = unknown> {
     options: T.RequestTimeout & InTransaction
   ): Promise<(T.SendResult | T.PendingSendResult)[]>
   sendAll(jobs: readonly T.NewJob<Data>[], options?: T.RequestTimeout): Promise<T.SendResult[]>
-  async sendAll(jobs: readonly T.NewJob<Data>[], options: T.RequestTimeout & InTransaction = {}) {
-    refuseUnknown(options, ['requestTimeoutMs', 'db'])
-    const { requestTimeoutMs: timeoutMs, db } = options
-    checkRequestTimeout(timeoutMs)
-    if (isRecording()) return jobs.map((job) => record(this.name, job))
-    const send = (changed: typeof jobs): Promise<(T.SendResult | T.PendingSendResult)[]> => {
-      const inputs = changed.map((job) => toWire<JobInput>(job))
-      if (db === undefined) return this.#sendAll(inputs, timeoutMs)
-      return sendInTransaction(this.#session, db, this.name, inputs, { timeoutMs })
-    }
-    return throughMiddleware(this.#session, this.name, jobs, send)
-  }
-
-  #sendAll(inputs: JobInput[], timeoutMs: number | undefined): Promise<T.SendResult[]> {
-    const send = { name: 'send', destination: this.name, jobs: inputs, idsOf: createdIds }
-    return this.#session.tracing.send<T.SendResult[]>(send, async (carrier) => {
-      const traced = carrier ? inputs.map((job) => withCarrier(job, carrier)) : inputs
-      const sending = this.#session.batcher.sendAll(this.name, traced, timeoutMs)
-      return fromWire(await sending.catch(rethrowWithClientField))
-    })
+  sendAll(jobs: readonly T.NewJob<Data>[], options: T.RequestTimeout & InTransaction = {}) {
+    return this.#sender.sendAll(jobs, options)
   }
 
   /** Starts a worker that calls `handler` for each job. Fails if the queue is missing or an option is invalid. */
@@ -242,24 +180,8 @@ export class JobQueue<Data = unknown, Output = unknown> {
     jobs: Targets,
     options: { output?: Output; includeQueued?: boolean } & InTransaction = {}
   ): Promise<string[]> {
-    if (options?.db === undefined) return this.#settle('complete', jobs, options)
-    return this.#completeIn(options.db, jobs, options)
-  }
-
-  async #completeIn(db: Db, targets: Targets, options: { output?: Output }): Promise<string[]> {
-    refuseUnknown(options, ['db', 'output'])
-    const jobs = [targets].flat().map((job) => {
-      if (typeof job !== 'string' && typeof job?.leaseGeneration === 'string') return job as T.ActiveJob
-      throw invalidField('jobs', job, 'fetched jobs, because db can complete only a known attempt')
-    })
-    await this.#session.tracing.settle('complete', this.name, jobs, async () => {
-      await this.#session.sendReports(jobs)
-      for (const { id, leaseGeneration } of jobs) {
-        await completeInTransaction(this.#session, db, { queue: this.name, id, leaseGeneration }, options.output)
-      }
-    })
-    this.#session.noteSettled(this.name, jobs)
-    return jobs.map(({ id }) => id)
+    if (options?.db === undefined) return this.#settler.settle('complete', jobs, options)
+    return this.#settler.completeIn(options.db, jobs, options)
   }
 
   /**
@@ -267,7 +189,7 @@ export class JobQueue<Data = unknown, Output = unknown> {
    * the IDs of the affected jobs.
    */
   fail(jobs: Targets, options: { output?: unknown; terminal?: boolean; delayMs?: number } = {}): Promise<string[]> {
-    return this.#settle(
+    return this.#settler.settle(
       'fail',
       jobs,
       isError(options?.output) ? { ...options, output: storedError(options.output) } : options
@@ -276,12 +198,12 @@ export class JobQueue<Data = unknown, Output = unknown> {
 
   /** Sends a heartbeat. Returns the IDs of the jobs that are still active. */
   touch(jobs: Targets, options: NoOptions = {}): Promise<string[]> {
-    return this.#settle('touch', jobs, options, [])
+    return this.#settler.settle('touch', jobs, options, [])
   }
 
   /** Returns active jobs to the queue without using an attempt. With `delayMs`, even 0, they go to the back. */
   release(jobs: Targets, options: { delayMs?: number } = {}): Promise<string[]> {
-    return this.#settle('release', jobs, options, ['delayMs'])
+    return this.#settler.settle('release', jobs, options, ['delayMs'])
   }
 
   /** Stores progress and log lines of a fetched job. Returns false if its attempt has ended. It is not a heartbeat. */
@@ -296,43 +218,26 @@ export class JobQueue<Data = unknown, Output = unknown> {
 
   /** Cancels jobs. With `finishActive`, an active job keeps its lease and is cancelled only instead of a retry. */
   cancelJobs(jobs: Targets, options: { finishActive?: boolean } = {}): Promise<string[]> {
-    return this.#settle('cancel', jobs, options)
+    return this.#settler.settle('cancel', jobs, options)
   }
 
   /** Queues cancelled jobs again. */
   resumeJobs(jobs: Targets, options: RetryOptions = {}): Promise<string[]> {
-    return this.#requeue('resume', jobs, options)
+    return this.#settler.requeue('resume', jobs, options)
   }
 
   /** Queues failed jobs again. */
   retryJobs(jobs: Targets, options: RetryOptions = {}): Promise<string[]> {
-    return this.#requeue('retry', jobs, options)
+    return this.#settler.requeue('retry', jobs, options)
   }
 
   deleteJobs(jobs: Targets, options: NoOptions = {}): Promise<string[]> {
-    return this.#settle('delete', jobs, options, [])
+    return this.#settler.settle('delete', jobs, options, [])
   }
 
   /** Changes waiting jobs. */
-  async updateJobs(target: T.UpdateTarget, changes: T.JobChanges<Data>): Promise<T.UpdateResult> {
-    if (!target?.upsert) return this.#updateJobs(target, changes)
-    if (isRecording())
-      return { ids: [record(this.name, { ...changes, ...target }).id], updatedCount: 0, insertedCount: 1 }
-    return throughMiddleware(this.#session, this.name, [changes], (jobs) => this.#updateJobs(target, jobs[0]!))
-  }
-
-  async #updateJobs(target: T.UpdateTarget, changes: T.JobChanges<Data>): Promise<T.UpdateResult> {
-    const [body, job] = [toWire({ ...target }), toWire<JobInput>(changes)]
-    const post = async (carrier?: T.TraceContext) => {
-      const path = `${this.#path}:update`
-      const posting = postJobs(this.#connection, path, carrier, (prepare) => ({ ...body, job: prepare(job) }))
-      return fromWire<T.UpdateResult>(await posting.catch((error) => rethrowWithClientField(error, /^job\./)))
-    }
-    if (!body.upsert) return post()
-    return this.#session.tracing.send(
-      { name: 'upsert', destination: this.name, jobs: [job], idsOf: ({ ids }) => ids },
-      post
-    )
+  updateJobs(target: T.UpdateTarget, changes: T.JobChanges<Data>): Promise<T.UpdateResult> {
+    return this.#sender.updateJobs(target, changes)
   }
 
   /** Returns a job, or undefined if it does not exist. */
@@ -441,66 +346,4 @@ export class JobQueue<Data = unknown, Output = unknown> {
   #post<Result>(verb: string, body: object, options?: CallOptions): Promise<Result> {
     return call(this.#connection, 'POST', `${this.#path}:${verb}`, { ...options, body })
   }
-
-  async #requeue(verb: 'resume' | 'retry', jobs: Targets, options: RetryOptions): Promise<string[]> {
-    refuseUnknown(options, ['discardSteps'])
-    const { discardSteps = false } = options
-    checkBoolean('discardSteps', discardSteps)
-    return this.#settle(verb, jobs, {}, [], discardSteps ? { discardSteps } : undefined)
-  }
-
-  async #settle(
-    verb: SettleVerb,
-    targets: Targets,
-    options: object = {},
-    known?: string[],
-    perJob?: Partial<Target>
-  ): Promise<string[]> {
-    if (known) refuseUnknown(options, known)
-    const given = [targets].flat().map((job) => {
-      if (typeof job === 'string') return { id: job }
-      if (typeof job?.id !== 'string') throw invalidField('jobs', job, 'job IDs or jobs')
-      return job
-    })
-    const rest = given.map((job) => Object.assign(targetOf(verb, job), perJob))
-    const settles = !['touch', 'resume', 'retry'].includes(verb)
-    if (settles && !(options as { finishActive?: boolean }).finishActive) this.#session.noteSettled(this.name, given)
-    // Without a fence, a repeated call could hit the job's next attempt.
-    const idempotent = rest.every((job) => job.leaseGeneration !== undefined)
-    const post = async () => {
-      const reporting = ['complete', 'fail', 'release'].includes(verb) && this.#session.sendReports(given)
-      if (reporting) await reporting
-      const ids: string[] = []
-      while (rest.length > 0) {
-        ids.push(...(await this.#postTargets(verb, options, rest.splice(0, JOBS_PER_REQUEST), idempotent)))
-      }
-      return ids
-    }
-    return settles && given.length > 0 ? this.#session.tracing.settle(verb, this.name, given, post) : post()
-  }
-
-  async #postTargets(verb: SettleVerb, options: object, jobs: Target[], idempotent: boolean): Promise<string[]> {
-    try {
-      return (await this.#post<{ ids: string[] }>(verb, { ...options, jobs }, { idempotent })).ids
-    } catch (error) {
-      if (!hasCode(error, 'unknown_field') || !jobs.some(({ abort }) => abort)) throw error
-      // An older server cannot abort the handler.
-      return this.#postTargets(
-        verb,
-        options,
-        jobs.map((job) => ({ ...job, abort: undefined })),
-        idempotent
-      )
-    }
-  }
-}
-
-/** Only a lookup or a search names a job's worker, so such a job's fence does not show that its handler is calling. */
-function targetOf(verb: SettleVerb, job: { id: string; leaseGeneration?: string; worker?: unknown }): Target {
-  const aborts = (verb === 'fail' || verb === 'release') && typeof job.worker === 'string'
-  return { id: job.id, leaseGeneration: job.leaseGeneration, abort: aborts || undefined }
-}
-
-function createdId(result: T.SendResult): string[] {
-  return createdIds([result])
 }

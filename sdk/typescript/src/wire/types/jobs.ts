@@ -1,0 +1,136 @@
+/** A stored job and its parts. */
+
+import type { AttemptOutcome, JobState, Policy } from '../generated.js'
+import type { JobWait } from '../step-types.js'
+import type { Group, ParentFailure, StoredJobOptions, TraceContext } from './options.js'
+
+export interface Job<Data = unknown, Output = unknown> extends StoredJobOptions {
+  id: string
+  queue: string
+  messageId: string
+  state: JobState
+  policy: Policy
+  /** `null` if the job was sent without data. */
+  data: Data
+  priority: number
+  /** 0 in the first attempt. */
+  retryCount: number
+  /** Identifies the attempt while the job is active. */
+  leaseGeneration?: string
+  /** The name of the worker that holds an active job, if it identified itself. */
+  worker?: string
+  group?: Group
+  singletonKey?: string
+  throttleTime?: Date
+  dedupKey?: string
+  /** The end of the job's `dedupWindowMs`. */
+  dedupUntil?: Date
+  createTime: Date
+  startAt: Date
+  keepUntil: Date
+  startTime?: Date
+  heartbeatTime?: Date
+  finishTime?: Date
+  /** Whether the job waits for its parents in a flow, or for the members of its batch. */
+  blocked: boolean
+  /** Whether the job has children in a flow. */
+  blocking: boolean
+  pendingDependencies: number
+  /** The job's flow, and its name in that flow. */
+  flowId?: string
+  ref?: string
+  /** The batch of which the job is a member or the final job. */
+  batchId?: string
+  /** The members of that batch, if this is its final job. */
+  batchCounts?: MemberCounts
+  /** Absent if it is `block`. */
+  onParentFailure?: ParentFailure
+  /** The context that the job was sent with. */
+  traceContext?: TraceContext
+  /** The result of a completed job, or the error of the last failed attempt. */
+  output?: Output | StoredError
+  /** Why a completed job has no output: its handler returned one that could not be stored. */
+  outputError?: string
+  /** The original of a job in a dead-letter queue, or with its `state` in an `onComplete` queue. */
+  source?: {
+    queue: string
+    id: string
+    createTime: Date
+    retryCount: number
+    state?: JobState
+    output?: unknown
+    /** Why the original completed without an output. */
+    outputError?: string
+  }
+  /** The first job in a chain of dead letters and redrives. */
+  rootId?: string
+  /** The job that replaced this failed one when its dead letter was redriven. It can then not be retried. */
+  redrivenAs?: { queue: string; id: string }
+  /** The last 10 unsuccessful attempts, oldest first. Only `getJob` returns them, and only if there are any. */
+  attempts?: FailedAttempt[]
+  /** Set once the job has stored steps. */
+  stepCount?: number
+  /** Set once the job has stored its schema's output, which is before its first step. */
+  hasInput?: boolean
+  /** What the idempotency keys of its steps derive from, if that is not its ID. */
+  stepScope?: string
+  /** Set while a sleep or a wait for a signal suspends the job. */
+  waitingFor?: JobWait
+  /** The last progress that any attempt reported. */
+  progress?: unknown
+  /** The newest 1,000 lines or 64 KiB, oldest first. Only `getJob` returns them, and only if the job has reported. */
+  logs?: LogLine[]
+  /** The number of lines that are missing from `logs`. */
+  logsDroppedCount?: number
+}
+
+/** The members of a batch, by outcome. */
+export interface MemberCounts {
+  /** The sum of the other counts, except `skipped`. */
+  total: number
+  /** Queued or active. */
+  pending: number
+  completed: number
+  failed: number
+  cancelled: number
+  /** Deleted or expired while pending. */
+  deleted: number
+  /** The jobs that an ID, a key or a policy kept from becoming members. Absent if there are none. */
+  skipped?: number
+}
+
+export interface LogLine {
+  /** When the server received the line. */
+  time: Date
+  attempt: number
+  text: string
+}
+
+export interface FailedAttempt {
+  number: number
+  /** The queue in which the attempt was made. */
+  queue: string
+  outcome: AttemptOutcome
+  startTime: Date
+  endTime: Date
+  /** A summary on the first line, then any detail such as a stack. */
+  error?: string
+  /** The step or wait whose error failed the attempt. */
+  step?: string
+  /** The worker that made the attempt, as `HOST:PID`. */
+  worker?: string
+}
+
+/** A serialized error. A `Worker` stores `name`, `message`, `stack` and the error's own properties. */
+export interface StoredError {
+  [property: string]: unknown
+}
+
+export interface ActiveJob<Data = unknown> extends Job<Data> {
+  leaseGeneration: string
+}
+
+export interface JobAddress {
+  queue: string
+  id: string
+}
