@@ -17,7 +17,7 @@ import type { AttemptEvents, Listener } from './send/events.js'
 import { MessageBatcher } from './send/message-batching.js'
 import type { Middleware } from './send/middleware.js'
 import { JobHandle } from './tasks/handle.js'
-import type { TaskOptions } from './tasks/options.js'
+import type { FailureTask, TaskOptions } from './tasks/options.js'
 import { enqueueAll, FlowBuilder, type JobHandles } from './tasks/prepared.js'
 import { Registry } from './tasks/registry.js'
 import type { PreparedJob, Task, TaskHandler } from './tasks/task.js'
@@ -93,12 +93,20 @@ export class Millpond {
   ): Task<Input, Output>
   task<Schema extends StandardSchema, Output = unknown, Signals extends SignalSchemas = SignalSchemas>(
     name: string,
-    options: { schema: Schema; signals?: Signals } & Omit<TaskOptions<InputOf<Schema>>, 'schema' | 'signals'>,
+    options: { schema: Schema; signals?: Signals; onFailure?: FailureTask<InputOf<Schema>> } & Omit<
+      TaskOptions<InputOf<Schema>>,
+      'schema' | 'signals' | 'onFailure'
+    >,
     handler?: TaskHandler<OutputOf<Schema>, Output, Signals>
   ): Task<InputOf<Schema>, Output, Signals>
   task<Input = void, Output = unknown, Signals extends SignalSchemas = SignalSchemas>(
     name: string,
-    options?: Omit<TaskOptions, 'signals'> & { schema?: undefined; signals?: Signals },
+    options?: Omit<TaskOptions, 'signals' | 'onFailure'> & {
+      schema?: undefined
+      signals?: Signals
+      // `Input` is `void` until the compiler has reached a handler whose `job` has no annotation.
+      onFailure?: FailureTask<[Input] extends [void] ? never : Input>
+    },
     handler?: TaskHandler<Input, Output, Signals> & ArrivesAsJson<Input>
   ): Task<Input, Output, Signals>
   task(name: string, second: unknown = {}, third?: unknown): unknown {

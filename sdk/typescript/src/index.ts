@@ -3,6 +3,7 @@ export { MillpondError, TerminalError, type Effect } from './base/errors.js'
 export { newJobId } from './base/ids.js'
 export { Millpond, type ClientOptions } from './client.js'
 export type { RecordedSend } from './http/recording.js'
+export type { CallOutcome, CallResults, Calls } from './queues/calls/types.js'
 export type {
   BatchHandler,
   BatchHandlerContext,
@@ -38,7 +39,7 @@ export type * from './wire/step-types.js'
 export type * from './wire/types.js'
 export type { CompleteOptions } from './worker/completion.js'
 export { RetryAfterError, SnoozeError } from './worker/delays.js'
-export { SignalTimeoutError, SuspendedError } from './worker/steps/errors.js'
+export { CallError, CallTimeoutError, SignalTimeoutError, SuspendedError } from './worker/steps/errors.js'
 export type { ErrorClass } from './worker/steps/types.js'
 export { Worker } from './worker/worker.js'
 export type { BatchWorkerOptions, StopOptions, WorkerOptions } from './worker/worker.js'

@@ -49,6 +49,9 @@ export interface DrainOptions extends QueueSelection {
   raiseErrors?: boolean
 }
 
+/** Whose tasks get workers: that of one job, or all others. */
+type Turn = 'parent' | 'children'
+
 /** Where a server keeps its data. */
 interface Store {
   settings: Record<string, string>
@@ -122,7 +125,7 @@ export class TestServer {
   }
 
   /**
-   * Waits until the application's workers have left no job ready or active, including the jobs that handlers send.
+   * Waits until the application's workers have left no job ready or active, including the jobs that handlers send or call.
    * Tasks that have no worker get one meanwhile, without their schedules. Deferred and blocked jobs stay, and by
    * default a failed job is not an error. Rejects with `drain_timeout`.
    */
@@ -141,6 +144,8 @@ export class TestServer {
     const stopWorkers = (timeoutMs?: number) => Promise.all(workers.map((each) => each.stop({ timeoutMs })))
     try {
       await Promise.all(this.#clients.map(({ registry }) => registry.drain()))
+      // Otherwise a worker could start a child that the server is about to cancel.
+      await this.#inspector.supervise()
       await Promise.all(workers.map((each) => each.start({ close: () => this.stop(), schedules: false })))
       await this.#untilIdle(options, timeoutMs, raise)
       await stopWorkers()
@@ -165,6 +170,8 @@ export class TestServer {
         throw new MillpondError('drain_timeout', `jobs remain after ${timeoutMs} ms: ${reasons}`)
       }
       previous = busy.length === 0 ? counts : undefined
+      // The server cancels children and wakes some callers in the background.
+      if (busy.length === 0) await this.#inspector.supervise()
     }
   }
 
@@ -195,13 +202,14 @@ export class TestServer {
 
   /**
    * Waits up to 30 s until the job is in a sleep, or in the one with this name, and ends it. If its task has no worker,
-   * it gets one until the sleep starts. Rejects with `drain_timeout`, or with `invalid_state` if the job has finished.
+   * it gets one until the sleep starts, as do other tasks during its earlier calls. Rejects with `drain_timeout`, or
+   * with `invalid_state` if the job has finished.
    */
   skipSleep(job: JobAddress, name?: string): Promise<void> {
     return this.#wake(job, 'sleep', name)
   }
 
-  /** Times out a wait for a signal, as `skipSleep` ends a sleep. */
+  /** Times out a wait for a signal, or a call whose name is given, as `skipSleep` ends a sleep. */
   timeOutWait(job: JobAddress, name?: string): Promise<void> {
     return this.#wake(job, 'wait', name)
   }
@@ -209,12 +217,23 @@ export class TestServer {
   async #wake(job: JobAddress, kind: JobWait['kind'], name: string | undefined): Promise<void> {
     if (typeof job?.queue !== 'string') throw invalidField('job', job, 'a handle, or an object with queue and id')
     if (name !== undefined && typeof name !== 'string') throw invalidField('name', name, 'a string')
-    const workers = this.#clients.flatMap((client) => missingWorkers(client, (queue) => queue === job.queue))
+    let workers: TaskWorkers[] = []
+    let current: Turn | undefined
     const stopWorkers = (timeoutMs?: number) => Promise.all(workers.map((each) => each.stop({ timeoutMs })))
-    try {
+    // They take turns, so that the children of a call cannot finish before it is timed out.
+    const giveTurn = async (turn: Turn) => {
+      if (turn === current) return
+      current = turn
+      await stopWorkers()
+      workers = this.#clients.flatMap((client) =>
+        missingWorkers(client, (queue) => (queue === job.queue) === (turn === 'parent'))
+      )
       await Promise.all(workers.map((each) => each.start({ close: () => this.stop(), schedules: false })))
+    }
+    try {
+      await giveTurn('parent')
       const { queue, id } = job instanceof JobHandle ? await job.get() : job
-      const pending = await this.#untilPending({ queue, id }, kind, name)
+      const pending = await this.#untilPending({ queue, id }, kind, name, giveTurn)
       await stopWorkers()
       await this.#inspector.registry.session.steps.wake(queue, id, { name: pending })
     } finally {
@@ -223,19 +242,28 @@ export class TestServer {
   }
 
   /** Returns the name of the job's first such sleep or wait. */
-  async #untilPending({ queue, id }: JobAddress, kind: JobWait['kind'], name: string | undefined): Promise<string> {
+  async #untilPending(
+    { queue, id }: JobAddress,
+    kind: JobWait['kind'],
+    name: string | undefined,
+    giveTurn: (turn: Turn) => Promise<void>
+  ): Promise<string> {
+    const kinds = kind === 'wait' && name !== undefined ? [kind, 'call'] : [kind]
     const jobs = this.#inspector.jobQueue(queue)
     const missing = `job ${id} has no pending ${kind}${name === undefined ? '' : ` ${JSON.stringify(name)}`}`
     for (const deadline = now() + DRAIN_TIMEOUT_MS; ; await sleep(DRAIN_POLL_MS)) {
+      const { status } = await jobs.get()
       const [job, steps] = await Promise.all([jobs.getJob(id), jobs.steps(id)])
       if (job && ['completed', 'failed', 'cancelled'].includes(job.state)) {
         throw new MillpondError('invalid_state', `${missing}: it is ${job.state}`, { cause: job.output })
       }
       const found = steps.find(
-        (step) => step.state === 'pending' && step.kind === kind && step.name === (name ?? step.name)
+        (step) => step.state === 'pending' && kinds.includes(step.kind) && step.name === (name ?? step.name)
       )
       if (found) return found.name
       if (now() >= deadline) throw new MillpondError('drain_timeout', `${missing} after ${DRAIN_TIMEOUT_MS} ms`)
+      const hasChildren = steps.some((step) => step.state === 'pending' && step.kind === 'call')
+      await giveTurn(hasChildren && status.readyCount + status.activeCount === 0 ? 'children' : 'parent')
     }
   }
 

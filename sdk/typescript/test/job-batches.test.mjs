@@ -232,6 +232,23 @@ for (const lacks of [undefined, 'digest']) {
   })
 }
 
+test('a repeated member with an ID is not skipped although middleware changes it each time', async (t) => {
+  const { client, proxy, job, final } = await setUp(t)
+  client.use({
+    send(jobs, next) {
+      for (const outgoing of jobs) outgoing.data = [outgoing.data, newJobId()]
+      return next()
+    }
+  })
+  const batch = await client.createBatch({ final })
+  const member = job(1, { id: newJobId() })
+  await batch.add([member])
+  await batch.add([member])
+  proxy.lacks = 'digest'
+  await batch.add([job(2, { id: newJobId() })])
+  assert.deepEqual([batch.skippedCount, (await batch.status()).counts.total], [0, 2])
+})
+
 test('a batch handler that returns its add completes its jobs', async (t) => {
   const { client, proxied, job, final } = await setUp(t)
   const batch = await client.sendBatch([job('parent')], { final })

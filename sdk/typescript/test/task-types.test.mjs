@@ -42,6 +42,33 @@ const SOURCE = `import { Millpond, type JobHandle } from 'millpond'
   // @ts-expect-error
   signalled.job('').sendSignal('paid', 1)
   app.jobQueue('steps').work((_, { sleep }) => sleep('a', new Date()))
+  app.task('calls', async (_, job) => {
+    is<string>()((await job.call('a', welcome.prepare({ to: '', at: '' }), { timeoutMs: 1 })).at)
+    is<unknown>()(await job.call('b', { queue: 'a', data: 1 }))
+    is<[number, string]>()(await job.callAll('c', [count.prepare({ n: 1 }), remote.prepare({ id: 1 })]))
+    is<number[]>()(await job.callAll('d', [1].map((n) => count.prepare({ n })), { detached: true }))
+    const [outcome] = await job.callAll('e', [remote.prepare({ id: 1 })], { settled: true })
+    is<string | number>()(outcome.status === 'fulfilled' ? outcome.value : outcome.reason.index)
+    is<string | undefined>()(job.failure?.error.message)
+    // @ts-expect-error
+    await job.call('f', count)
+    // @ts-expect-error
+    await job.call('g', await count.enqueue({ n: 1 }))
+  })
+  const down: import('millpond').Task<number, number> = app.task('down', async (n: number, job) =>
+    n && (await job.call('next', down.prepare(n - 1))))
+  app.jobQueue('calls').work(async (_, { call }) => is<number>()(await call('a', down.prepare(1))))
+  app.task('same', { schema, onFailure: welcome }, ({ at }) => is<Date>()(at))
+  app.task('wider', { onFailure: count }, (input: { n: number; more: 1 }, job) => {}).enqueue({ n: 1, more: 1 })
+  app.task('inputless', { schema, onFailure: tick }, () => {})
+  app.task('named', { onFailure: 'count' }, () => {})
+  declare const shared: import('millpond').TaskOptions<z.input<typeof schema>>
+  const loose: import('millpond').TaskOptions = shared
+  app.task('shared', { ...shared, schema }, () => {})
+  // @ts-expect-error
+  app.task('other', { schema, onFailure: count }, () => {})
+  // @ts-expect-error
+  app.task('narrower', { onFailure: count }, (input: { n?: number }, job) => {})
 
   export async function main() {
     is<{ at: string; ids: string[]; days: string[] }>()(await (await welcome.enqueue({ to: '', at: '' })).result())

@@ -11,6 +11,7 @@ const GATEWAY_FAILURES = [502, 503, 504, 520, 521, 522, 523, 524]
 /** A proxy's page can be JSON with status 200, so the routes of senders and workers must return one of these fields. */
 const EXPECTED_FIELDS: [route: RegExp, fields: string[]][] = [
   [/\/jobQueues\/[^/]+:(send|fetch|complete|fail|release|touch|report|step)$/, ['results', 'jobs', 'ids']],
+  [/\/jobQueues\/[^/]+\/jobs\/[^/]+(:call|\/steps\/\d+\/children)$/, ['outcome', 'children']],
   [/\/workers:(watch|abandon)$/, ['ready', 'released_count']],
   [/\/v1(\/orgs(\/[^/]+){5})?\/jobQueues\/[^/]+\/jobs\/[^/:]+(\/steps|\/parents)?$/, ['state', 'steps', 'jobs']],
   [/\/(jobBatches\/[^/]+:add|jobs:(commit|declare))$/, ['results', 'affected_counts']],

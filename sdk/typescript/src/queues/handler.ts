@@ -2,8 +2,9 @@
 
 import { checkFunction, invalidField, MillpondError } from '../base/errors.js'
 import type { RunningAttempt } from '../send/middleware.js'
+import { failureOf } from '../wire/failure.js'
 import type { Steps, Waits } from '../wire/step-types.js'
-import type { ActiveJob } from '../wire/types.js'
+import type { ActiveJob, JobFailure } from '../wire/types.js'
 import { announcer } from '../worker/announcer.js'
 import { type Attempt, type WorkerKind } from '../worker/attempt.js'
 import { completeWithHandler, type CompleteOptions } from '../worker/completion.js'
@@ -13,6 +14,8 @@ import type { Session } from '../worker/session.js'
 import type { Settlement } from '../worker/settlement.js'
 import { HandlerSteps } from '../worker/steps/handler-steps.js'
 import { LeaseJournal } from '../worker/steps/journal.js'
+import { CallRequests } from './calls/requests.js'
+import type { Calls } from './calls/types.js'
 import { batchOfAttempt, type JobBatch } from './job-batches/handle.js'
 import { readParentOutputs } from './relatives.js'
 
@@ -43,6 +46,8 @@ export interface JobContext extends HandlerContext {
 export interface WorkContext<Output = unknown> extends JobContext {
   /** The batch of which the job is a member or the final job. In the final job it has `counts`. */
   readonly batch?: JobBatch | undefined
+  /** Set if the job was sent as another job's `onFailure`. */
+  readonly failure?: JobFailure | undefined
   /**
    * Completes the job in the transaction `db`, so that the handler's writes and the completion commit together. After
    * a commit, the handler's result is ignored and its error goes to `onError`. After a rollback, they settle the job as
@@ -75,7 +80,7 @@ export interface BatchWorkContext extends BatchHandlerContext {
 /**
  * Returning completes the job with that output; throwing fails the attempt and stores the error. Give `JobContext`
  * as `Context` to use `progress`, `log` and `parentOutputs`, or `WorkContext` to use `complete` and `batch` too.
- * `WorkContext & Steps & Waits` adds steps, sleeps and signals.
+ * `WorkContext & Steps & Waits & Calls` adds steps, sleeps, signals and calls.
  */
 export type Handler<Data, Output, Context = HandlerContext> = (
   job: ActiveJob<Data>,
@@ -94,22 +99,24 @@ export type BatchHandler<Data, Output, Context = HandlerContext> = (
 /** @internal `completion` returns the settlement for the handler's result. */
 export function jobKind<Data>(
   session: Session,
-  handler: (job: ActiveJob<Data>, context: WorkContext & Steps & Waits, steps: HandlerSteps) => unknown,
+  handler: (job: ActiveJob<Data>, context: WorkContext & Steps & Waits & Calls, steps: HandlerSteps) => unknown,
   completion = (output: unknown): Settlement => ({ verb: 'complete', output })
 ): WorkerKind<ActiveJob> {
   const { connection, middleware } = session
   const run: WorkerKind<ActiveJob>['run'] = async (leases, attempt) => {
     const lease = leases[0] as Lease<ActiveJob<Data>>
     const { job } = lease
-    const openJournal = () => new LeaseJournal(session, attempt)
+    const openJournal = () => new LeaseJournal(session, attempt, (journal) => new CallRequests(session, lease, journal))
     const steps = new HandlerSteps(openJournal, job.stepCount || job.hasInput ? await openJournal().load() : undefined)
-    const { step, sleepFor, sleepUntil, receiveSignal, race, sleep, waitForSignal } = steps.calls
+    const { step, sleepFor, sleepUntil, receiveSignal, call, callAll, race, sleep, waitForSignal } = steps.calls
     // A spread is slower.
-    const context = withSignal<WorkContext & Steps & Waits>(attempt, {
+    const context = withSignal<WorkContext & Steps & Waits & Calls>(attempt, {
       step,
       sleepFor,
       sleepUntil,
       receiveSignal,
+      call,
+      callAll,
       race,
       sleep,
       waitForSignal,
@@ -117,6 +124,7 @@ export function jobKind<Data>(
       log: (line) => lease.reporter?.log(line),
       parentOutputs: () => lease.persist(() => readParentOutputs(connection, job)),
       batch: batchOfAttempt(session, lease),
+      failure: failureOf(job),
       complete: (options) => {
         steps.noteActivity('complete')
         return completeWithHandler(session, attempt, lease, options)

@@ -16,6 +16,7 @@ import type { Session } from '../worker/session.js'
 import { classesOf } from '../worker/steps/checks.js'
 import type { ErrorClass } from '../worker/steps/types.js'
 import { Worker, WORKER_OPTIONS, type BatchWorkerOptions, type WorkerOptions } from '../worker/worker.js'
+import type { Calls } from './calls/types.js'
 import type { BatchHandler, BatchWorkContext, Handler, WorkContext } from './handler.js'
 import { batchKind, jobKind } from './handler.js'
 import { readRelatives } from './relatives.js'
@@ -136,7 +137,7 @@ export class JobQueue<Data = unknown, Output = unknown> {
 
   /** Starts a worker that calls `handler` for each job. Fails if the queue is missing or an option is invalid. */
   async work(
-    handler: Handler<Data, Output, WorkContext<Output> & Steps & Waits>,
+    handler: Handler<Data, Output, WorkContext<Output> & Steps & Waits & Calls>,
     given: WorkerOptions & { errors?: ErrorClass | readonly ErrorClass[] } = {}
   ): Promise<Worker> {
     refuseUnknown(given, [...WORKER_OPTIONS, 'errors'])

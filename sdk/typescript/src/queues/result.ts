@@ -1,15 +1,18 @@
 /** Waits for a job to finish, with long polls that are repeated through an outage of any length. */
 
 import { now, sleep, TIMER_MAX_MS } from '../base/clock.js'
+import { warn } from '../base/connect-options.js'
 import { checkInteger, MillpondError, refuseUnknown } from '../base/errors.js'
 import { call } from '../http/api.js'
 import type { Connection } from '../http/connection.js'
+import { isRecording } from '../http/recording.js'
 import { isOutage, RETRY_MS, TRY_TIMEOUT_MS } from '../http/retry.js'
 import { duration } from '../wire/convert.js'
 import type { Job } from '../wire/generated.js'
 import { jobBatchPath, jobPath } from '../wire/paths.js'
 import { LONG_POLL_MS } from '../wire/request-limits.js'
 import type { ResultOptions, StoredError } from '../wire/types.js'
+import { isInHandler } from '../worker/steps/handler-steps.js'
 import type { JobBatchStatus } from './job-batches/types.js'
 
 /** The most long polls of one client. Each holds a socket, so further callers poll over the shared connections. */
@@ -20,7 +23,11 @@ const POLL_SPACING_MS = 1
 /** The time of this line in a job's log starts the wait, for the workers of every SDK and across their restarts. */
 export const REFUSED_INPUT_LINE =
   'a worker refused this input, so the job waits up to 10 minutes for one that accepts it'
+const IN_HANDLER =
+  "result() inside a handler holds its worker's slot, and deadlocks once all slots wait; " +
+  'use job.call or job.callAll, which free the slot'
 
+const warned = new WeakSet<Connection>()
 const pollers = new WeakMap<Connection, { longPolls: number; nextPollAt: number }>()
 
 export async function waitForResult<Output>(
@@ -34,6 +41,7 @@ export async function waitForResult<Output>(
   // A signal gives a long poll its own connection, so that it does not delay other calls.
   const { timeoutMs, signal = new AbortController().signal } = options
   const path = jobPath(queue, id)
+  if (timeoutMs !== 0) warnIfInHandler(connection, queue)
   const poller = pollers.get(connection) ?? { longPolls: 0, nextPollAt: 0 }
   pollers.set(connection, poller)
   for (;;) {
@@ -102,6 +110,16 @@ export async function waitForBatchResult<Output>(
     }
   }
   return waitForResult(connection, batch.finalJob.queue, batch.finalJob.id, options, startedAt)
+}
+
+function warnIfInHandler(connection: Connection, queue: string): void {
+  if (warned.has(connection) || isRecording() || !isInHandler()) return
+  warned.add(connection)
+  // The wait itself reports a failure to connect.
+  connection
+    .route()
+    .then((route) => warn(route, IN_HANDLER, { type: 'result_in_handler', queue }))
+    .catch(() => {})
 }
 
 /** Checks the options, and returns when the wait times out. */

@@ -1,5 +1,6 @@
 /** The second argument of a task's handler. */
 
+import type { Calls } from '../queues/calls/types.js'
 import type { WorkContext } from '../queues/handler.js'
 import type { JobQueue } from '../queues/job-queue.js'
 import type { SignalSchemas, Steps, Waits } from '../wire/step-types.js'
@@ -7,7 +8,7 @@ import type { ActiveJob } from '../wire/types.js'
 
 /** The running job, with the calls that act on it. `data` is the stored JSON, before any schema. */
 export interface TaskJob<Signals extends SignalSchemas = SignalSchemas>
-  extends Omit<ActiveJob, 'progress'>, Omit<WorkContext, 'parentOutputs'>, Steps, Waits<Signals> {
+  extends Omit<ActiveJob, 'progress'>, Omit<WorkContext, 'parentOutputs'>, Steps, Waits<Signals>, Calls {
   /**
    * Reads the outputs of the job's completed parents by `ref`, as in {@link WorkContext}. With a task, it returns only
    * those of that task's jobs, with their type.

@@ -2,6 +2,7 @@
 
 import { hasCode, MillpondError } from '../base/errors.js'
 import { call } from '../http/api.js'
+import { isUnknownField } from '../http/server.js'
 import { JobQueue } from '../queues/job-queue.js'
 import type * as T from '../wire/types.js'
 import type { Session } from '../worker/session.js'
@@ -9,8 +10,8 @@ import { QUEUE_DEFAULTS } from './options.js'
 
 /** Lists the declared options, which tells one that a deploy has removed from one that an operator has set. */
 const ANNOTATION = 'typescript-task-options'
-/** A queue is not created with a default for `tierWeights`, because servers before 0.4.0 refuse that field. */
-const RESTORABLE = { ...QUEUE_DEFAULTS, tierWeights: null }
+/** A queue is not created with defaults for the further options, because older servers refuse their fields. */
+const RESTORABLE = { ...QUEUE_DEFAULTS, tierWeights: null, onFailure: null, onFailureTask: null }
 
 /** Returns false if the queue exists. */
 export async function createQueue(session: Session, name: string, options: T.JobQueueOptions): Promise<boolean> {
@@ -22,7 +23,10 @@ export async function createQueue(session: Session, name: string, options: T.Job
   } catch (error) {
     if (hasCode(error, 'queue_already_exists')) return false
     if (!(error instanceof MillpondError) || error.status === undefined) throw error
-    throw new MillpondError(error.code, `cannot create the job queue ${name}: ${error.message}`, { ...error })
+    const problem = isUnknownField(error, 'onFailure')
+      ? 'this Millpond server does not support onFailure; upgrade it'
+      : error.message
+    throw new MillpondError(error.code, `cannot create the job queue ${name}: ${problem}`, { ...error })
   }
 }
 

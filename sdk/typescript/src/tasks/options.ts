@@ -1,7 +1,7 @@
 /** The options of a task, and which of them belong to its jobs, its queue and its worker. */
 
 import { TIMER_MAX_MS } from '../base/clock.js'
-import { checkBoolean, checkInteger, checkObject, invalidField, refuseUnknown } from '../base/errors.js'
+import { checkBoolean, checkInteger, checkObject, invalidField, isObject, refuseUnknown } from '../base/errors.js'
 import { toWire } from '../wire/convert.js'
 import type { StandardSchema } from '../wire/schema.js'
 import type { SignalSchemas } from '../wire/step-types.js'
@@ -17,7 +17,11 @@ const DAY_MS = 86_400_000
 /** The server's largest `INTERVAL` of seconds. */
 const INTERVAL_MAX_MS = 1e12
 
-const JOB_DEFAULTS: Required<T.JobOptions> = {
+/** These have no defaults here, because servers before 0.5.0 refuse their fields. */
+const FAILURE = ['onFailure', 'onFailureTask'] as const
+type FailureOption = (typeof FAILURE)[number]
+
+const JOB_DEFAULTS: Required<Omit<T.JobOptions, FailureOption>> = {
   retryLimit: 3,
   retryDelayMs: 1000,
   retryBackoff: true,
@@ -33,16 +37,17 @@ const JOB_DEFAULTS: Required<T.JobOptions> = {
 }
 
 /** What a task's queue has for an option that the task does not declare. */
-export const QUEUE_DEFAULTS: Required<Omit<T.JobQueueChanges, 'annotations' | 'fair' | 'tierWeights'>> = {
-  ...JOB_DEFAULTS,
-  rateLimit: null,
-  groupRateLimit: null,
-  concurrencyMax: null,
-  warningSize: 10_000
-}
+export const QUEUE_DEFAULTS: Required<Omit<T.JobQueueChanges, 'annotations' | 'fair' | 'tierWeights' | FailureOption>> =
+  {
+    ...JOB_DEFAULTS,
+    rateLimit: null,
+    groupRateLimit: null,
+    concurrencyMax: null,
+    warningSize: 10_000
+  }
 
-const JOB = [...Object.keys(JOB_DEFAULTS), 'priority']
-const QUEUE = [...Object.keys(QUEUE_DEFAULTS), 'policy', 'fair', 'tierWeights']
+const JOB = [...Object.keys(JOB_DEFAULTS), ...FAILURE, 'priority']
+const QUEUE = [...Object.keys(QUEUE_DEFAULTS), ...FAILURE, 'policy', 'fair', 'tierWeights']
 const WORKER = ['concurrency', 'timeoutMs', 'groupLimit', 'minPriority', 'maxPriority', 'ignoreGroups']
 const OWN = ['schema', 'signals', 'errors', 'schedule', 'logFailures', 'retryOn', 'noRetryOn']
 const OPTIONS = [...new Set([...OWN, ...WORKER, ...JOB, ...QUEUE])]
@@ -63,12 +68,22 @@ export interface TaskInterval<Input = unknown> extends Pick<TaskSchedule<Input>,
   timeZone?: never
 }
 
+/** A task that accepts `Input` or takes none, or the name of one. The index keeps `Input` from being inferred here. */
+export type FailureTask<Input> =
+  | {
+      name: string
+      prepare: ((input: [Input][Input extends unknown ? 0 : never]) => unknown) | ((input: void) => unknown)
+    }
+  | string
+  | null
+
 /**
  * A sender creates the task's queue with these options, and gives each job the job options. `work` also applies them
  * to a queue that exists, and restores the default of an option that is no longer declared. An operator's change
  * stays until that option's declaration changes.
  */
-export interface TaskOptions<Input = unknown> extends Omit<T.JobQueueOptions, 'annotations'>, T.JobFilter {
+export interface TaskOptions<Input = unknown>
+  extends Omit<T.JobQueueOptions, 'annotations' | 'onFailure'>, T.JobFilter {
   /** Checks the input's JSON at the send and before the handler, which receives the schema's output. Default: none. */
   schema?: StandardSchema
   /** The schema of each signal. The task's handles and waits check the data, and refuse other names. Default: any. */
@@ -77,6 +92,9 @@ export interface TaskOptions<Input = unknown> extends Omit<T.JobQueueOptions, 'a
   errors?: ErrorClass | readonly ErrorClass[]
   /** A cron expression, an RRULE or an interval, on which the server sends jobs once `work` has run. Default: none. */
   schedule?: string | TaskSchedule<Input> | TaskInterval<Input>
+  /** The task that runs with the same input and `job.failure` when a job fails for good, is cancelled or expires. Default: none. */
+  // eslint-disable-next-line @typescript-eslint/no-explicit-any -- `task` checks the input, so that this type stays covariant.
+  onFailure?: FailureTask<any>
   /** Maximum handler calls in flight for this task in each process, 1 to 10,000. Default: 8. */
   concurrency?: number
   /** Abort the handler and fail the attempt after this long. Default and upper bound: the job's `expireInMs`. */
@@ -138,6 +156,7 @@ export function settingsOf(options: TaskOptions): Settings {
   checkBoolean('logFailures', logFailures)
   checkInteger('concurrency', concurrency, 1, CONCURRENCY_MAX)
   if (rest.timeoutMs !== undefined) checkInteger('timeoutMs', rest.timeoutMs, 1, TIMER_MAX_MS)
+  rest.onFailure = failureQueueOf(rest.onFailure)
   toWire(rest)
   const pick = (names: string[]) =>
     Object.fromEntries(Object.entries(rest).filter(([name, value]) => value !== undefined && names.includes(name)))
@@ -152,6 +171,12 @@ export function settingsOf(options: TaskOptions): Settings {
     queue: pick(QUEUE),
     worker: { ...pick(WORKER), concurrency }
   }
+}
+
+function failureQueueOf(given: unknown): string | null | undefined {
+  if (given === undefined || given === null || typeof given === 'string') return given
+  if (isObject(given) && typeof given.name === 'string') return given.name
+  throw invalidField('onFailure', given, 'a task or its name')
 }
 
 function scheduleOf(given: string | TaskSchedule | TaskInterval): TaskSchedule {

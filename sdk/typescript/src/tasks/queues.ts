@@ -16,8 +16,10 @@ const NO_ROUTE = [403, 404, 405]
 type Mode = 'ensure' | 'apply' | 'renew'
 
 /** Returns the queues that receive copies of jobs with these options. */
-export function linkedQueues({ deadLetter, onComplete }: T.JobOptions): string[] {
-  return deadLetter || onComplete ? [deadLetter, onComplete].filter((name): name is string => !!name) : []
+export function linkedQueues({ deadLetter, onComplete, onFailure }: T.JobOptions): string[] {
+  return deadLetter || onComplete || onFailure
+    ? [deadLetter, onComplete, onFailure].filter((name): name is string => !!name)
+    : []
 }
 
 export class TaskQueues {
@@ -140,5 +142,5 @@ function namingQueue(error: unknown, names: readonly string[]): unknown {
 
 function isMissingQueue(error: unknown): error is MillpondError {
   if (!(error instanceof MillpondError)) return false
-  return error.code === 'queue_not_found' || /\b(deadLetter|onComplete)$/.test(error.field ?? '')
+  return error.code === 'queue_not_found' || /\b(deadLetter|onComplete|onFailure)$/.test(error.field ?? '')
 }

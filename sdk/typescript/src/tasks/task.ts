@@ -25,6 +25,7 @@ import { HandlerSteps } from '../worker/steps/handler-steps.js'
 import { LocalJournal } from '../worker/steps/local.js'
 import { JobHandle, type Sent } from './handle.js'
 import { taskJob, type TaskJob } from './job.js'
+import { LocalCalls } from './local-calls.js'
 import { QUEUE_DEFAULTS, settingsOf, type Settings, type TaskOptions } from './options.js'
 import { linkedQueues } from './queues.js'
 import type { RefusedInputs } from './refused-inputs.js'
@@ -50,7 +51,10 @@ type JobStub = Partial<Omit<TaskJob, 'batch'>> & {
   batch?: Partial<JobBatch> | undefined
   /** Receives the handler's sends, and no call reaches a server. Default: calls go to the client's server. */
   sent?: RecordedSend[]
-  /** Replaces the function of each step of these names, with a result or another function. */
+  /**
+   * Replaces each step or call of these names with a result, or with a function. That of a call gets the input of each
+   * child in turn.
+   */
   steps?: Record<string, unknown>
   /** The data that the first wait for each name receives. Other waits time out at once. */
   signals?: Record<string, unknown>
@@ -160,7 +164,7 @@ export class Task<Input = void, Output = unknown, Signals extends SignalSchemas 
   /**
    * Calls the handler here, without a server, as for a unit test. The input goes through JSON and the schema. The job
    * has an `id`, a `retryCount` of 0, its `retryLimit` and calls that do nothing, unless the second argument replaces them.
-   * Steps run, and sleeps return at once.
+   * Steps and the children of calls run, and sleeps return at once.
    */
   run(...args: Arguments<Input, JobStub>): Promise<Output>
   async run(input?: unknown, overrides?: JobStub): Promise<Output> {
@@ -179,7 +183,8 @@ export class Task<Input = void, Output = unknown, Signals extends SignalSchemas 
     }
     const { schema } = this.settings
     const parsed = schema ? await parse(schema, data, this.#subject) : data
-    const journal = new LocalJournal(String(job.id), this.name, job.signals ?? {})
+    const calls = new LocalCalls(this.registry, job, stubs)
+    const journal = new LocalJournal(String(job.id), this.name, job.signals ?? {}, calls.run.bind(calls))
     const steps = new HandlerSteps(() => journal)
     steps.settings = this.settings
     const step = withStubs(steps.calls.step, stubs)
@@ -224,6 +229,7 @@ export class Task<Input = void, Output = unknown, Signals extends SignalSchemas 
   #withDeclared<Options extends T.SendOptions>(given: Options | undefined): Options | T.SendOptions {
     if (given === undefined) return this.settings.job
     if (!isObject(given)) throw invalidField('options', given, 'an object')
+    if (isObject(given.onFailure)) throw invalidField('onFailure', given.onFailure, 'the name of a task or queue')
     const options: Record<string, unknown> = { ...this.settings.job }
     for (const [name, value] of Object.entries(given)) if (value !== undefined) options[name] = value
     return options

@@ -84,6 +84,8 @@ const CHECKS: Record<keyof NewJob<unknown>, Check | undefined> = {
   deadLetter: text(255),
   retryFactorPermille: between(1000, 1_000_000),
   onComplete: text(255),
+  onFailure: text(255),
+  onFailureTask: text(255),
   rerunLost: boolean
 }
 const FIELDS = Object.keys(CHECKS) as (keyof typeof CHECKS)[]

@@ -106,7 +106,7 @@ export async function batchInTransaction(
   const pathOf: PathOf = (index) => (index < body.jobs.length ? listPath(offset + index) : 'final.')
   const all = body.jobs.concat(body.final_job ?? [])
   for (const [index, job] of all.entries()) {
-    checkJob(job, pathOf(index), ['queue'])
+    checkJob(job, pathOf(index), ['queue', 'digest'])
     await checkQueues(transaction, job.queue, job, pathOf(index))
   }
   const queue = all[0]?.queue ?? (await anyQueue(connection))
@@ -143,7 +143,7 @@ async function checkQueues(transaction: Transaction, name: string, job: JobInput
   if ((await needsKey(false)) && !job.singleton_key && (await needsKey(true))) {
     throw invalidField(`${path}singletonKey`, job.singleton_key, `a key, because ${name} is a key_strict_fifo queue`)
   }
-  for (const other of [job.dead_letter, job.on_complete]) if (other) await transaction.queue(other)
+  for (const other of [job.dead_letter, job.on_complete, job.on_failure]) if (other) await transaction.queue(other)
 }
 
 async function traced<Job extends JobInput>(

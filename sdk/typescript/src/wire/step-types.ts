@@ -1,4 +1,4 @@
-/** The public types of steps, sleeps and signals. */
+/** The public types of steps, sleeps, signals and calls. */
 
 import type { JobSignalSent, StepKind, StepState } from './generated.js'
 import type { Json, OutputOf, StandardSchema } from './schema.js'
@@ -51,8 +51,8 @@ export interface Waits<Signals extends SignalSchemas = SignalSchemas> {
     options?: WaitOptions
   ): Promise<[Data] extends [never] ? OutputOf<Signals[Name]> : [Data][Data extends unknown ? 0 : never]>
   /**
-   * Like `Promise.race`, but ends its losers until they are awaited again. A wait leaves its signal for a later one, and a
-   * step is neither retried nor waited for.
+   * Like `Promise.race`, but ends its losers until they are awaited again. A wait leaves its signal for a later one, a
+   * step is neither retried nor waited for, and a call cancels its children.
    */
   race<Branches extends readonly PromiseLike<unknown>[]>(
     this: void,
@@ -87,6 +87,13 @@ export interface WaitOptions {
   schema?: StandardSchema
 }
 
+export interface CallOptions {
+  /** Throw `CallTimeoutError` after this long, up to 100 years. Default: no limit. */
+  timeoutMs?: number
+  /** Let the children go on if the call times out or loses a race, or its job does not complete. Default: false. */
+  detached?: boolean
+}
+
 export interface SignalOptions {
   /** A job accepts one signal per name and key, of up to 255 bytes. Default: a new key for each call. */
   idempotencyKey?: string
@@ -104,7 +111,7 @@ export interface RetryOptions {
   discardSteps?: boolean
 }
 
-/** A stored step, sleep or wait of a job, or a signal that was sent to it. */
+/** A stored step, sleep, wait or call of a job, or a signal that was sent to it. */
 export interface JobStep {
   /** Its position in the job's list, from 0. */
   number: number
@@ -124,13 +131,29 @@ export interface JobStep {
   final?: boolean
   startTime: Date
   endTime?: Date
-  /** When a sleep ends, a wait times out or a `run` is retried. */
+  /** When a sleep ends, a wait or call times out or a `run` is retried. */
   deadline?: Date
   /** True if later runs do not get this outcome, but run the step or wait again. */
   superseded?: boolean
+  call?: CallStatus
 }
 
-/** The sleep, wait or step's retry delay of a suspended job that ends first. */
+/** The children of a call. */
+export interface CallStatus {
+  total: number
+  /** How many of them the worker has sent. */
+  started: number
+  completed: number
+  /** Those that have ended in any other way. */
+  failed: number
+  detached?: boolean
+  /** The first child. */
+  child?: { queue: string; id: string }
+  /** Why the call cannot return its results, such as their size. */
+  error?: string
+}
+
+/** The sleep, wait, call or step's retry delay of a suspended job that ends first. */
 export interface JobWait extends Pick<JobStep, 'name' | 'deadline'> {
-  kind: 'sleep' | 'wait' | 'run'
+  kind: 'sleep' | 'wait' | 'run' | 'call'
 }

@@ -8,6 +8,7 @@ export class Checker {
   #fixed = []
   #keys = new Map()
   #stored = new Set()
+  #children = new Set()
   #case
   /** Whether a retry has undone a failure that had led to further calls. Shared names can then mean other sites. */
   #hasForked = false
@@ -33,6 +34,11 @@ export class Checker {
 
   dependOn(seen) {
     for (const event of seen) if (!this.#fixed.some(({ site }) => site === event.site)) this.#fixed.push(event)
+  }
+
+  childCreated(site) {
+    if (this.#identifiesSites) assert.ok(!this.#children.has(site), `the child ${site} was created twice`)
+    this.#children.add(site)
   }
 
   stepStored(site) {

@@ -17,13 +17,19 @@ const step = node('step', {
 })
 const sleep = node('sleep', { ...common, ms: length })
 const wait = node('wait', { ...common, signalMs: length, timeoutMs: fc.constantFrom(undefined, 50, DAY / 2) })
+const call = node('call', {
+  ...common,
+  children: some(node('child', { ms: length, fails: fc.constantFrom(false, false, false, true) }), 0, 3),
+  settled: fc.boolean(),
+  timeoutMs: fc.constantFrom(undefined, undefined, 50, DAY / 2)
+})
 
 function block(depth, maxLength = 2) {
-  if (depth === 0) return some(fc.oneof(step, step, step, sleep, wait), 1, maxLength)
+  if (depth === 0) return some(fc.oneof(step, step, step, sleep, wait, call), 1, maxLength)
   const inner = block(depth - 1)
   const optional = fc.option(block(0), { freq: 2 })
   const statement = fc.oneof(
-    ...[step, step, step, sleep, wait],
+    ...[step, step, step, sleep, wait, call],
     node('try', {
       body: inner,
       caught: optional,
@@ -32,7 +38,7 @@ function block(depth, maxLength = 2) {
     }),
     node('loop', { body: inner }),
     node('parallel', { by: fc.constantFrom('all', 'allSettled', 'race'), branches: some(inner, 2, 3) }),
-    node('first', { calls: some(fc.oneof(step, sleep, wait), 2, 3), thenAwaitsAll: fc.boolean() })
+    node('first', { calls: some(fc.oneof(step, sleep, wait, call), 2, 3), thenAwaitsAll: fc.boolean() })
   )
   return some(statement, 1, maxLength)
 }

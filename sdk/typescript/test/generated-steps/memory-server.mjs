@@ -1,5 +1,7 @@
 // One job and its journal in memory, behind the routes that a worker calls.
 
+import assert from 'node:assert/strict'
+
 export const RETRY_LIMIT = 3
 const RETRY_DELAY_MS = 1000
 
@@ -14,8 +16,12 @@ export class MemoryServer {
   #awaited
   #signals = []
   #signalCount = 0
+  /** By the number of their call. */
+  #children = []
+  #onChild
 
-  constructor(clock) {
+  constructor(clock, onChild) {
+    this.#onChild = onChild
     this.#clock = clock
   }
 
@@ -34,6 +40,8 @@ export class MemoryServer {
   }
 
   respond(route, body) {
+    if (route === 'call') return { outcome: 'found', step: this.#call(body) }
+    if (route === 'children') return this.#outcomes(body)
     if (route === 'steps') return { steps: this.steps, linger: this.#linger }
     if (route === 'step')
       return { results: body.steps.map((write) => ({ outcome: 'found', step: this.#store(write) })) }
@@ -66,9 +74,7 @@ export class MemoryServer {
 
   #store(write) {
     if (write.number !== undefined) return this.#amend(this.steps[write.number], write)
-    const found = this.steps.findLast((step) =>
-      ['kind', 'name', 'occurrence'].every((field) => step[field] === write[field])
-    )
+    const found = this.#find(write)
     if (found && (!found.superseded || write.tries <= found.tries)) return found
     const reopens = found?.state === 'cancelled'
     const number = reopens || found?.kind === 'run' ? found.number : this.steps.length
@@ -87,6 +93,57 @@ export class MemoryServer {
       if (write.duration) this.#endAfter(step, leftMs, { state: write.kind === 'wait' ? 'timed_out' : 'completed' })
     }
     return step
+  }
+
+  #find(key) {
+    return this.steps.findLast((step) => ['kind', 'name', 'occurrence'].every((field) => step[field] === key[field]))
+  }
+
+  /** Takes one child of each request, so that a fault can interrupt a short upload. */
+  #call({ name, occurrence, total, offset, jobs, timeout }) {
+    const key = { kind: 'call', name, occurrence }
+    let step = this.#find(key)
+    if (!step || step.superseded) {
+      const number = step?.number ?? this.steps.length
+      step = { ...key, number, order: 0, state: 'pending', start_time: this.#time(), call: { total, started: 0 } }
+      this.steps[number] = step
+      this.#children[number] ??= []
+      if (timeout) this.#endAfter(step, milliseconds(timeout), { state: 'timed_out' })
+    }
+    assert.equal(offset, step.call.started)
+    if (step.state === 'pending' && total > 0) this.#startChild(step, offset, jobs[0].data)
+    this.#count(step)
+    return step
+  }
+
+  #startChild(step, index, { site, ms, fails }) {
+    const children = this.#children[step.number]
+    step.call.started += 1
+    if (!children[index]) this.#onChild(site)
+    if (children[index]?.state === 'completed') return
+    const child = { index, queue: 'children', id: site, state: 'pending' }
+    children[index] = child
+    const end = () => {
+      if (step.state !== 'pending') return
+      child.state = fails ? 'failed' : 'completed'
+      child.output = fails ? { name: 'RangeError', message: site } : site
+      this.#count(step)
+    }
+    if (ms === 0) end()
+    else this.#clock.setTimeout(end, ms)
+  }
+
+  #count(step) {
+    const { call, number } = step
+    const children = this.#children[number]
+    if (call.started < call.total || children.some(({ state }) => state === 'pending')) return
+    call.failed = children.filter(({ state }) => state === 'failed').length
+    this.#end(step, { state: call.failed ? 'failed' : 'completed', result: call.total === 1 ? children[0] : undefined })
+  }
+
+  #outcomes({ number, state, page_token: start = 0 }) {
+    const all = this.#children[number].filter((child) => !state || child.state === 'failed')
+    return { children: all.slice(start, start + 2), next_page_token: all[start + 2] && start + 2 }
   }
 
   #amend(step, { order, replay, cancel }) {

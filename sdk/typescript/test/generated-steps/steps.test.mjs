@@ -6,6 +6,7 @@ import { test } from 'node:test'
 import { setImmediate } from 'node:timers/promises'
 import fc from 'fast-check'
 
+import { TerminalError } from '../../dist/base/errors.js'
 import { jobKind } from '../../dist/queues/handler.js'
 import { Attempt } from '../../dist/worker/attempt.js'
 import { Session } from '../../dist/worker/session.js'
@@ -22,7 +23,7 @@ const outcomeOf = (error) => `${rootOf(error).name}: ${rootOf(error).message}`
 /** A job, its server, and what the services that it calls have seen. */
 class World {
   clock = manualClock()
-  server = new MemoryServer(this.clock)
+  server = new MemoryServer(this.clock, (site) => this.checker.childCreated(site))
   tries = new Map()
   signalled = new Set()
   events = 0
@@ -64,8 +65,8 @@ class World {
       'the job is suspended although it has work to do'
     )
     for (const { kind, name, order, superseded } of this.server.steps) {
-      if (kind === 'wait' && run.lost.has(name))
-        assert.ok(order || superseded, `${name} has lost, but can take a signal`)
+      if ((kind === 'wait' || kind === 'call') && run.lost.has(name))
+        assert.ok(order || superseded, `${name} has lost, but is still open`)
     }
     if (this.clock.idleMs() < Infinity) return
     assert.ok(this.case.sharesNames, 'a signal is lost')
@@ -80,6 +81,8 @@ class Run {
   unstarted = new Set()
   lost = new Set()
   #seen = []
+  /** What the handler had seen when it called each child. */
+  #seenBefore = new Map()
   #loop = { stopProgress() {}, completeWithFetch() {}, keepSlot: () => () => {}, onOutlived() {} }
   #world
 
@@ -101,6 +104,7 @@ class Run {
     const { type, ms, signalMs, timeoutMs } = statement
     const name = world.case.sharesNames ? statement.name : site
     if (type === 'step') return this.observe(site, this.#step(statement, site, name))
+    if (type === 'call') return this.observe(site, this.#callChildren(statement, site, name))
     if (type === 'sleep')
       return this.observe(
         site,
@@ -120,7 +124,7 @@ class Run {
     }
     const seeError = (error) => {
       if (this.state === 'running')
-        this.#check(() => assert.match(outcomeOf(error), /^(RangeError|SignalTimeoutError)/))
+        this.#check(() => assert.match(outcomeOf(error), /^(RangeError|SignalTimeoutError|CallTimeoutError)/))
       see(outcomeOf(error))
       throw error
     }
@@ -148,7 +152,7 @@ class Run {
       await interpret(this.#world.case, this)
     } catch (error) {
       this.thrown = outcomeOf(error)
-      this.threwFinal = error.name === 'SignalTimeoutError' || rootOf(error).isFinal
+      this.threwFinal = error instanceof TerminalError || rootOf(error).isFinal
       throw error
     } finally {
       this.unstarted.add('the end')
@@ -180,15 +184,45 @@ class Run {
     )
   }
 
-  async #request(path, { json, body }) {
+  #callChildren({ children, settled, timeoutMs }, site, name) {
+    const jobs = children.map((child, index) => ({ queue: 'children', data: { ...child, site: `${site}>${index}` } }))
+    for (const { data } of jobs) this.#seenBefore.set(data.site, [...this.#seen])
+    // After a retry has taken another path, a shared name can mean another call, whose length must match.
+    const sized = this.#world.case.sharesNames ? `${name}${jobs.length}` : name
+    const check = (origin, index) => this.#check((checker) => checker.stepEnded(`${site}>${index}`, origin))
+    return this.job.callAll(sized, jobs, { settled, timeoutMs }).then(
+      (results) => {
+        for (const index of jobs.keys())
+          check(settled ? (results[index].value ?? results[index].reason.id) : results[index], index)
+        return results
+      },
+      (error) => {
+        if (error.id) check(error.id, error.index)
+        throw error
+      }
+    )
+  }
+
+  #respond(route, request) {
+    const { server, checker, problems } = this.#world
+    try {
+      if (route === 'call' && request.total > 0) checker.dependOn(this.#seenBefore.get(request.jobs[0].data.site))
+      return server.respond(route, request)
+    } catch (error) {
+      problems.push(error)
+      throw error
+    }
+  }
+
+  async #request(path, { json, body, query }) {
     const world = this.#world
     const { latenciesMs } = world.case
     const route = path.split(/[:/]/).at(-1)
-    const request = json ? JSON.parse(json) : body
+    const request = json ? JSON.parse(json) : (body ?? { ...query, number: path.split('/').at(-2) })
     await this.#fault()
-    const response = JSON.stringify(world.server.respond(route, request))
+    const response = JSON.stringify(this.#respond(route, request))
     for (const write of request?.steps ?? []) this.#noteWrite(write)
-    if (request?.jobs?.[0].failed_steps) world.checker.retried(this.thrown)
+    if (request?.jobs?.[0]?.failed_steps) world.checker.retried(this.thrown)
     if (['complete', 'fail', 'release'].includes(route)) this.state = 'settled'
     await world.pause(latenciesMs[world.events % latenciesMs.length])
     await this.#fault()

@@ -1,7 +1,8 @@
-/** Reads the jobs of a batch from an iterable and checks them, one page at a time. */
+/** Reads the jobs of a batch or a call from an iterable and checks them, one page at a time. */
 
-import { invalidField, isObject } from '../../base/errors.js'
+import { invalidField, isObject, MillpondError } from '../../base/errors.js'
 import { copy } from '../../send/outgoing.js'
+import { rethrowWithClientField } from '../../wire/convert.js'
 import { BYTES_PER_REQUEST, JOBS_PER_REQUEST } from '../../wire/request-limits.js'
 import type { NewJob } from '../../wire/types.js'
 import type { Session } from '../../worker/session.js'
@@ -16,14 +17,14 @@ export interface CheckedJob {
   prepared?: TaskMember
 }
 
-/** Yields at least one page. The last can be empty. */
-export async function* pagesOf(session: Session, jobs: BatchJobs) {
+/** Yields at least one page. The last can be empty. Errors count the jobs from `offset`. */
+export async function* pagesOf(session: Session, jobs: BatchJobs, offset = 0) {
   if (!isObject(jobs) || !(Symbol.iterator in jobs || Symbol.asyncIterator in jobs)) {
     throw invalidField('jobs', jobs, 'an iterable or an async iterable')
   }
   let page: CheckedJob[] = []
   let bytes = 0
-  let index = 0
+  let index = offset
   for await (const given of jobs) {
     const checked = await checkJob(session, given, `jobs[${index++}]`)
     page.push(checked)
@@ -48,6 +49,23 @@ export async function checkJob(session: Session, given: BatchJob, field: string)
   }
   await prepared.task.check(prepared.job.data, `${field}.input`)
   return { queue: prepared.queue.name, job: prepared.job, prepared }
+}
+
+/** Runs `send` once the queues of the page's tasks exist. */
+export function withTaskQueues<Result>(page: CheckedJob[], send: () => Promise<Result>): Promise<Result> {
+  const prepared = page.flatMap((job) => job.prepared ?? [])
+  const names = new Set(prepared.flatMap((job) => job.queueNames))
+  return prepared[0]?.task.registry.queues.sendTo([...names], send) ?? send()
+}
+
+/** Rethrows the error of a request with the client's name for its field, in which jobs count from `offset`. */
+export function rethrowForPage(error: unknown, offset: number): never {
+  if (!(error instanceof MillpondError) || error.field === undefined) throw error
+  const field = error.field
+    .replace(/^final_job/, 'final')
+    .replace(/(?<=^jobs\[)\d+/, (index) => String(offset + Number(index)))
+  const message = error.message.replace(error.field, () => field)
+  rethrowWithClientField(new MillpondError(error.code, message, { ...error, field }))
 }
 
 function sizeOf(data: unknown): number {

@@ -9,10 +9,10 @@ import type { StepTry } from '../../worker/steps/run-step.js'
 /** A server before 0.5.0 takes no `digest`, and a `repeat` of only 32 bits. */
 const OLDER_OFFSETS = 2 ** 31
 
-/** The fields from which the server derives a job's ID. */
+/** The fields from which the server derives a job's ID, or recognises the repeat of a job that has one. */
 export interface Numbering {
-  current: { digest?: string; repeat: number }
-  older: { repeat: number }
+  current: { digest?: string; repeat?: number }
+  older: { repeat?: number }
 }
 
 export class Repeats {
@@ -35,6 +35,13 @@ export class Repeats {
     const digest = before.equals(after) ? undefined : before.toString('hex')
     return { current: { digest, repeat: this.#offset + count(this.#offered, before) }, older }
   }
+}
+
+/** Returns the fields of a job with its own ID, if middleware has changed it, which can differ in each run. */
+export function fingerprint(queue: string, offered: NewJob<unknown>, sent: NewJob<unknown>): Numbering | undefined {
+  const before = offered === sent ? undefined : offeredDigest(queue, offered)
+  if (!before || before.equals(digestOf(queue, sent))) return undefined
+  return { current: { digest: before.toString('hex') }, older: {} }
 }
 
 /** A collision only skips a number, so a short digest is enough. */

@@ -7,14 +7,14 @@ import { isRecording, record } from '../../http/recording.js'
 import { throughMiddleware } from '../../send/outgoing.js'
 import { withCarrier } from '../../tracing/carrier.js'
 import { abortTransaction, batchInTransaction, type Db } from '../../transactions/index.js'
-import { rethrowWithClientField, toWire } from '../../wire/convert.js'
+import { toWire } from '../../wire/convert.js'
 import type { JobInput, SendOutcome } from '../../wire/parts.js'
 import { jobBatchPath } from '../../wire/paths.js'
 import { BYTES_PER_REQUEST } from '../../wire/request-limits.js'
 import type { Lease } from '../../worker/lease.js'
 import type { Session } from '../../worker/session.js'
-import { pagesOf, type CheckedJob } from './pages.js'
-import type { Numbering, Repeats } from './repeats.js'
+import { pagesOf, rethrowForPage, withTaskQueues, type CheckedJob } from './pages.js'
+import { fingerprint, type Numbering, type Repeats } from './repeats.js'
 import type { BatchJobs, BatchReport, SkippedJob } from './types.js'
 
 export const SKIPPED_LISTED_MAX = 1000
@@ -23,7 +23,6 @@ type Input = JobInput & { queue: string }
 
 interface Member {
   input: Input
-  /** Set if the server derives its ID. */
   numbering: Numbering | undefined
 }
 
@@ -93,12 +92,13 @@ export class Upload {
       queueOf,
       all.map(({ job }) => job),
       (changed) => {
-        const numberings: Numbering[] = []
+        const numberings: (Numbering | undefined)[] = []
         const jobs = changed.map((job, index) => {
           const input = toWire<Input>(job)
           const repeats = index < page.length && this.#settings.repeats
           input.queue = queueOf(index)
           if (repeats && !input.id) numberings[index] = repeats.next(input.queue, page[index]!.job, job)
+          else if (input.id && index < page.length) numberings[index] = fingerprint(input.queue, page[index]!.job, job)
           else input.id ??= newJobId()
           return input
         })
@@ -137,7 +137,7 @@ export class Upload {
         this.#sentCount += jobs.length
         return
       } catch (error) {
-        if (version === 'current' && this.#settings.repeats && refusesNumbering(error)) {
+        if (version === 'current' && jobs.some(({ numbering }) => numbering) && refusesNumbering(error)) {
           connection.server.noteLacking('digest')
           return this.#post(page, jobs, seal, final)
         }
@@ -170,23 +170,11 @@ export class Upload {
       this.#noteSkipped(results)
       return batch.id
     } catch (error) {
-      if (!(error instanceof MillpondError) || error.field === undefined) throw error
-      const field = error.field
-        .replace(/^final_job/, 'final')
-        .replace(/(?<=^jobs\[)\d+/, (index) => String(this.#sentCount + Number(index)))
-      const message = error.message.replace(error.field, () => field)
-      rethrowWithClientField(new MillpondError(error.code, message, { ...error, field }))
+      rethrowForPage(error, this.#sentCount)
     }
   }
 }
 
 function refusesNumbering(error: unknown): boolean {
   return error instanceof MillpondError && /\.(digest|repeat)$/.test(error.field ?? '')
-}
-
-/** Runs `send` once the queues of the page's tasks exist. */
-function withTaskQueues<Result>(page: CheckedJob[], send: () => Promise<Result>): Promise<Result> {
-  const prepared = page.flatMap((job) => job.prepared ?? [])
-  const names = new Set(prepared.flatMap((job) => job.queueNames))
-  return prepared[0]?.task.registry.queues.sendTo([...names], send) ?? send()
 }

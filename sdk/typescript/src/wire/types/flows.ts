@@ -1,6 +1,7 @@
 /** Jobs that depend on each other. */
 
 import type { JobState } from '../generated.js'
+import type { JobWait } from '../step-types.js'
 import type { JobAddress } from './jobs.js'
 import type { NewJob, ParentFailure } from './options.js'
 
@@ -58,6 +59,8 @@ export interface FlowMember extends JobAddress {
   blocked: boolean
   /** When a queued job may start, if that is in the future. */
   startAt?: Date
+  /** Set while the job is suspended. */
+  waitingFor?: JobWait
   /** The refs of its parents. */
   dependsOn: string[]
   onParentFailure: ParentFailure

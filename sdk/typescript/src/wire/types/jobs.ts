@@ -51,17 +51,21 @@ export interface Job<Data = unknown, Output = unknown> extends StoredJobOptions 
   output?: Output | StoredError
   /** Why a completed job has no output: its handler returned one that could not be stored. */
   outputError?: string
-  /** The original of a job in a dead-letter queue, or with its `state` in an `onComplete` queue. */
+  /** The original of a job in a dead-letter queue, or with its `state` in an `onComplete` or `onFailure` queue. */
   source?: {
     queue: string
     id: string
     createTime: Date
     retryCount: number
     state?: JobState
+    /** Set only in an `onFailure` queue. */
+    reason?: JobFailure['reason']
     output?: unknown
     /** Why the original completed without an output. */
     outputError?: string
   }
+  /** The job whose call created this one. */
+  caller?: JobCaller
   /** The first job in a chain of dead letters and redrives. */
   rootId?: string
   /** The job that replaced this failed one when its dead letter was redriven. It can then not be retried. */
@@ -74,7 +78,7 @@ export interface Job<Data = unknown, Output = unknown> extends StoredJobOptions 
   hasInput?: boolean
   /** What the idempotency keys of its steps derive from, if that is not its ID. */
   stepScope?: string
-  /** Set while a sleep or a wait for a signal suspends the job. */
+  /** Set while a sleep, a wait for a signal or a call suspends the job. */
   waitingFor?: JobWait
   /** The last progress that any attempt reported. */
   progress?: unknown
@@ -82,6 +86,21 @@ export interface Job<Data = unknown, Output = unknown> extends StoredJobOptions 
   logs?: LogLine[]
   /** The number of lines that are missing from `logs`. */
   logsDroppedCount?: number
+}
+
+export interface JobCaller extends JobAddress {
+  /** The name of the call. */
+  name: string
+  /** The number of the child's ancestors, 1 to 100. */
+  depth: number
+}
+
+/** The job for which an `onFailure` job was sent. */
+export interface JobFailure extends JobAddress {
+  /** `expired` if its retention ended. A timeout or a lost lease counts as `failed`. */
+  reason: 'failed' | 'cancelled' | 'expired'
+  /** Its stored error. After a cancellation or an expiry, any stored output is the `cause`. */
+  error: StoredError & { message: string }
 }
 
 /** The members of a batch, by outcome. */

@@ -34,6 +34,10 @@ export interface JobOptions {
   retryFactorPermille?: number | null
   /** Job queue that receives a copy of a job when it ends in any way; `null` removes it. Default: none. */
   onComplete?: string | null
+  /** Job queue that receives a copy of a job that fails for good, is cancelled or expires; `null` removes it. Default: none. */
+  onFailure?: string | null
+  /** For a Python task that shares its queue: the name of the task in that copy; `null` removes it. Default: none. */
+  onFailureTask?: string | null
   /** Rerun a job after a missed heartbeat without using an attempt. The tenth in a row fails. Default: false. */
   rerunLost?: boolean
 }
@@ -50,6 +54,8 @@ export interface StoredJobOptions {
   deadLetter?: string
   retryFactorPermille?: number
   onComplete?: string
+  onFailure?: string
+  onFailureTask?: string
   rerunLost?: boolean
 }
 

@@ -112,6 +112,8 @@ export interface JobQueueInfo {
   status: {
     queuedCount: number
     deferredCount: number
+    /** The deferred jobs that wait for a signal or a call. Absent if there are none. */
+    waitingCount?: number
     blockedCount: number
     readyCount: number
     activeCount: number

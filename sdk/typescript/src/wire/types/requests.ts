@@ -1,6 +1,7 @@
 /** The options and results of the requests that fetch, find and change jobs. */
 
 import type { JobState } from '../generated.js'
+import type { JobWait } from '../step-types.js'
 import type { Group, JobOptions, TraceContext } from './options.js'
 
 export interface JobReport {
@@ -58,6 +59,8 @@ export interface FindOptions {
   /** Only the members of this batch. */
   batchId?: string
   states?: JobStateFilter[]
+  /** Only jobs whose `waitingFor` has one of these kinds, or with `none` those that are not suspended. */
+  waitingFor?: (JobWait['kind'] | 'none')[]
   /** Matches jobs whose data contains this value, like PostgreSQL's `@>`. */
   data?: unknown
   /** A case-insensitive substring of the JSON text of the data or output, or of a key or the group ID. */

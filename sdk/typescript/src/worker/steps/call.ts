@@ -1,4 +1,4 @@
-/** One call of a step, sleep or wait, and its promise. */
+/** One call of a step, a sleep, a wait or other jobs, and its promise. */
 
 import type { StepKey, StoredStep, Write } from './types.js'
 
@@ -56,6 +56,8 @@ export interface Failure {
   error: unknown
   /** Whether a signal's validator threw it, so that a retry needs the same signal. */
   keepsSignal?: boolean
+  /** Whether it ends the attempt even if the handler catches it. */
+  halts?: boolean
   /** Set if it comes from an earlier run. */
   replayed?: { hasClass: boolean; retryCount: number | undefined }
 }
@@ -108,6 +110,11 @@ export class Call implements Source {
   /** Whether it has lost a `job.race`, and nothing else awaits it. */
   get hasLost(): boolean {
     return this.isRacing && !this.isAwaited
+  }
+
+  /** Whether it has timed out or a child has failed. A manual retry repeats that, unless a step has started since. */
+  get hasWaitedInVain(): boolean {
+    return this.stored?.state === 'timed_out' || (this.kind === 'call' && this.stored?.state === 'failed')
   }
 
   /** Its name in a message. */

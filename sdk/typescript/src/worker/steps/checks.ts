@@ -2,23 +2,34 @@
 
 import { types } from 'node:util'
 
-import { checkInteger, invalidField, messageOf, refuseUnknown, TerminalError } from '../../base/errors.js'
+import {
+  checkBoolean,
+  checkInteger,
+  invalidField,
+  isObject,
+  messageOf,
+  refuseUnknown,
+  TerminalError
+} from '../../base/errors.js'
 import { encode } from '../../base/exact-json.js'
 import { wellFormedJson } from '../../base/well-formed.js'
+import { copy } from '../../send/outgoing.js'
 import { duration } from '../../wire/convert.js'
 import type { StandardSchema } from '../../wire/schema.js'
-import type { StepOptions, WaitOptions } from '../../wire/step-types.js'
+import type { CallOptions, StepOptions, WaitOptions } from '../../wire/step-types.js'
 import { checkDelay, DELAY_MAX_MS } from '../delays.js'
-import type { ErrorClass, StepSettings } from './types.js'
+import type { Children, ErrorClass, StepSettings } from './types.js'
 
 /** The server's limits. */
 const NAME_BYTES_MAX = 255
 const RESULT_BYTES_MAX = 1024 * 1024
 const RETRIES_MAX = 1_000_000
+const CHILDREN_MAX = 1_000_000
 
 /** Returns the error with which a step fails its job for good. */
-export function refusal(name: unknown, cause: unknown): TerminalError {
-  const step = typeof name === 'string' ? `step ${JSON.stringify(name.slice(0, NAME_BYTES_MAX))}` : 'a step'
+export function refusal(name: unknown, cause: unknown, kind = 'run'): TerminalError {
+  const noun = kind === 'call' ? kind : 'step'
+  const step = typeof name === 'string' ? `${noun} ${JSON.stringify(name.slice(0, NAME_BYTES_MAX))}` : `a ${noun}`
   // The step's position in a shared request means nothing to a reader.
   return new TerminalError(`${step}: ${messageOf(cause).replace(/^steps\[\d+\]\./, '')}`)
 }
@@ -28,11 +39,11 @@ export function needsNewerServer(name: string, feature: string): TerminalError {
 }
 
 /** Returns the result of a step's check, or throws its refusal. */
-export function checked<T>(name: unknown, check: () => T): T {
+export function checked<T>(name: unknown, check: () => T, kind?: string): T {
   try {
     return check()
   } catch (error) {
-    throw refusal(name, error)
+    throw refusal(name, error, kind)
   }
 }
 
@@ -93,6 +104,26 @@ export function waitMs(options: WaitOptions): number | undefined {
   const { timeoutMs, schema } = options
   if (schema !== undefined) checkSchema('schema', schema)
   return timeoutMs === undefined ? undefined : checkDelay(timeoutMs, DELAY_MAX_MS, 'timeoutMs')
+}
+
+/** Checks the arguments of a call, and copies what the handler could change before it is sent. */
+export function childrenOf(
+  jobs: unknown,
+  returns: 'one' | 'all',
+  options: CallOptions & { settled?: boolean }
+): Children {
+  refuseUnknown(options, ['timeoutMs', 'detached', ...(returns === 'all' ? ['settled'] : [])])
+  const { timeoutMs, detached = false, settled = false } = options
+  checkBoolean('detached', detached)
+  checkBoolean('settled', settled)
+  if (!Array.isArray(jobs)) throw invalidField('jobs', jobs, 'an array')
+  checkInteger('jobs.length', jobs.length, 0, CHILDREN_MAX)
+  return {
+    jobs: Array.from(jobs, (job: unknown) => (isObject(job) && typeof job.queue === 'string' ? copy(job) : job)),
+    returns: settled ? 'settled' : returns,
+    timeoutMs: waitMs({ timeoutMs }),
+    detached
+  }
 }
 
 export function classesOf(field: string, given: unknown): ErrorClass[] | undefined {

@@ -49,13 +49,13 @@ export async function endThrown(
     throw new TerminalError(`${problem}; add its class to the option errors, and retry the job`, { cause: reason })
   }
   const isTerminal = reason instanceof TerminalError
-  const isTimeout = ({ stored }: Call) => stored?.state === 'timed_out'
-  // A step that has started after a timeout may have acted on it.
-  const stands = (call: Call) => Boolean(call.stored?.final ?? (isTimeout(call) && call.stored?.order))
+  const isInVain = (call: Call) => call.hasWaitedInVain
+  // A step that has started after a timeout or a child's failure may have acted on it.
+  const stands = (call: Call) => Boolean(call.stored?.final ?? (isInVain(call) && call.stored?.order))
   const repeated = passed.filter(
-    (call) => !stands(call) && !call.failure?.keepsSignal && (isTerminal || !isTimeout(call))
+    (call) => !stands(call) && !call.failure?.keepsSignal && (isTerminal || !isInVain(call))
   )
-  if (repeated.some(isTimeout)) repeated.push(...[...unsaved.outcomes.keys()].filter(isTimeout))
+  if (repeated.some(isInVain)) repeated.push(...[...unsaved.outcomes.keys()].filter(isInVain))
   const isStale = ({ failure }: Call) =>
     failure?.replayed !== undefined &&
     (!failure.replayed.hasClass ||

@@ -1,6 +1,14 @@
-/** The errors that sleeps and waits throw into a handler. */
+/** The errors that sleeps, waits and calls throw into a handler. */
 
 import { shareBetweenCopies, TerminalError } from '../../base/errors.js'
+import { causesOf, fieldOf } from '../../base/stored-error.js'
+import { ENDINGS, storedMessage } from '../../wire/failure.js'
+import type { ChildOutcome } from './types.js'
+
+/** Each level of calls quotes and wraps the error of the next. These bounds keep the outermost and the innermost. */
+const QUOTE_START_LENGTH = 500
+const QUOTE_END_LENGTH = 1000
+const CAUSES_KEPT = 6
 
 /** The reason of a suspended job's signal. `sleep` and `waitForSignal` throw it, and catching it changes nothing. */
 export class SuspendedError extends Error {
@@ -24,4 +32,69 @@ export class SignalTimeoutError extends TerminalError {
     super(`the wait for signal ${JSON.stringify(signalName)} timed out`)
     this.signalName = signalName
   }
+}
+
+/** A child has ended without completing. It has spent its own retries, so if uncaught this fails the job for good. */
+export class CallError extends TerminalError {
+  static {
+    shareBetweenCopies(this, 'CallError')
+  }
+
+  override readonly name: string = 'CallError'
+  /** The name of the call. */
+  readonly call: string
+  /** The child's queue and ID, and its position in the call. */
+  readonly queue: string
+  readonly id: string
+  readonly index: number
+  readonly state: 'failed' | 'cancelled' | 'expired' | 'deleted'
+  /** How many children of the call did not complete. */
+  readonly failedCount: number
+
+  constructor(call: string, child: Omit<ChildOutcome, 'state'> & { state: CallError['state'] }, failedCount = 1) {
+    const { queue, id, index, state, output } = child
+    const count = failedCount > 1 ? ` (${failedCount} children did not complete)` : ''
+    const ending = `${ENDINGS[state]}${state === 'failed' ? quote(output) : ''}`
+    super(`call ${JSON.stringify(call)}${count}: job ${id} in ${queue} ${ending}`, { cause: withFewCauses(output) })
+    this.call = call
+    this.queue = queue
+    this.id = id
+    this.index = index
+    this.state = state
+    this.failedCount = failedCount
+  }
+
+  /** The child's stored error, which is also the `cause`. As a field it would be stored twice at each level. */
+  get output(): unknown {
+    return this.cause
+  }
+}
+
+/** A call has timed out. Unless the handler catches it, the job fails for good. */
+export class CallTimeoutError extends TerminalError {
+  static {
+    shareBetweenCopies(this, 'CallTimeoutError')
+  }
+
+  override readonly name: string = 'CallTimeoutError'
+  /** The name of the call. */
+  readonly call: string
+
+  constructor(call: string) {
+    super(`call ${JSON.stringify(call)} timed out`)
+    this.call = call
+  }
+}
+
+function quote(output: unknown): string {
+  const name = fieldOf(output, 'name')
+  const parts = [name === 'CallError' ? undefined : name, storedMessage(output)]
+  const text = parts.map((part) => (typeof part === 'string' ? `: ${part}` : '')).join('')
+  if (text.length <= QUOTE_START_LENGTH + QUOTE_END_LENGTH) return text
+  return `${text.slice(0, QUOTE_START_LENGTH)} … ${text.slice(-QUOTE_END_LENGTH)}`.replace(/\p{Surrogate}/gu, '')
+}
+
+function withFewCauses(output: unknown): unknown {
+  const causes = causesOf(output)
+  return causes.length > CAUSES_KEPT ? { ...(output as object), cause: causes.at(-CAUSES_KEPT) } : output
 }

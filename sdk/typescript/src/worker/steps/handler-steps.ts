@@ -1,15 +1,17 @@
 /** Runs a handler with its steps. A job that uses none gets no runner and no journal. */
 
+import { callerNames } from '../../base/callers.js'
 import { checkFunction, invalidField, isObject } from '../../base/errors.js'
 import { errorsIn } from '../../base/stored-error.js'
 import { isPromise } from '../../wire/schema.js'
-import type { Steps, WaitOptions, Waits } from '../../wire/step-types.js'
+import type { CallOptions, Steps, WaitOptions, Waits } from '../../wire/step-types.js'
 import type { StepFailure } from '../settlement.js'
 import type { Call } from './call.js'
 import {
   checked,
   checkName,
   checkStepOptions,
+  childrenOf,
   declaredSchema,
   sleepForMs,
   sleepMs,
@@ -18,7 +20,7 @@ import {
 } from './checks.js'
 import { endReturned, endThrown, passedOn } from './ending.js'
 import { Race } from './race.js'
-import { RunSteps } from './run-step.js'
+import { isInStep, RunSteps } from './run-step.js'
 import { StepRunner } from './runner.js'
 import { changesOf, restore, snapshot } from './snapshot.js'
 import type { Journal, StepKey, StepSettings, StoredJournal } from './types.js'
@@ -26,10 +28,26 @@ import { WaitSteps } from './waits.js'
 
 const EMPTY: StoredJournal = { steps: [] }
 
+/** The public signatures are those of `Calls`, in a later folder that knows prepared jobs. */
+type UntypedCall = (name: string, jobs: unknown, options?: CallOptions) => Promise<never>
+
 interface Parts {
   runner: StepRunner
   runs: RunSteps
   waits: WaitSteps
+}
+
+/** Awaits a handler in a function whose name, which a minifier keeps, is then in the async stack of the handler's calls. */
+const callHandler = Object.defineProperty(async (handler: () => unknown) => await handler(), 'name', {
+  value: 'millpondHandler'
+})
+
+/** Spares a process without workers the stack traces. */
+let hasRunHandler = false
+
+/** Returns whether the caller is a handler, or something that one awaits. */
+export function isInHandler(): boolean {
+  return hasRunHandler && (isInStep() || callerNames().includes(callHandler.name))
 }
 
 export class HandlerSteps {
@@ -43,10 +61,12 @@ export class HandlerSteps {
     sleepFor: (name, durationMs) => this.#sleep(name, false, () => sleepForMs(durationMs)),
     sleepUntil: (name, time) => this.#sleep(name, false, () => sleepUntilMs(time)),
     receiveSignal: (name: string, options?: WaitOptions) => this.#wait(name, false, options),
+    call: (name, job, options) => this.#callJobs(name, [job], 'one', options),
+    callAll: (name, jobs, options) => this.#callJobs(name, jobs, 'all', options),
     race: (branches: object) => this.#race(branches),
     sleep: (name, until) => this.#sleep(name, true, () => sleepMs(until)),
     waitForSignal: (name: string, options?: WaitOptions) => this.#wait(name, true, options)
-  } as Steps & Waits
+  } as Steps & Waits & Record<'call' | 'callAll', UntypedCall>
   /** A task sets them before it calls its handler. */
   settings: StepSettings | undefined
   /** Set when the handler has thrown. */
@@ -66,9 +86,10 @@ export class HandlerSteps {
 
   /** Returns the job's result. A suspension has none, and need not wait for the handler. */
   run(handler: () => unknown): Promise<unknown> {
+    hasRunHandler = true
     return new Promise((resolve) => {
       this.#resolve = resolve
-      new Promise((start) => start(handler())).then(
+      callHandler(handler).then(
         (value) => (this.#parts ? this.#onEnd({ status: 'fulfilled', value }) : resolve(value)),
         (reason: unknown) => this.#onEnd({ status: 'rejected', reason })
       )
@@ -111,13 +132,12 @@ export class HandlerSteps {
     prepare: (call: Call, parts: Parts) => () => Promise<void>
   ) {
     const parts = this.#open()
-    return parts.runner.call(kind, name, unwinds, (call) =>
-      checked(name, () => {
-        checkName(name)
-        parts.runs.refuseNested()
-        return prepare(call, parts)
-      })
-    )
+    const check = (call: Call) => {
+      checkName(name)
+      parts.runs.refuseNested()
+      return prepare(call, parts)
+    }
+    return parts.runner.call(kind, name, unwinds, (call) => checked(name, () => check(call), kind))
   }
 
   #sleep(name: string, unwinds: boolean, check: () => number): Promise<unknown> {
@@ -135,6 +155,13 @@ export class HandlerSteps {
     })
   }
 
+  #callJobs(name: string, jobs: unknown, returns: 'one' | 'all', options: CallOptions = {}): Promise<unknown> {
+    return this.#call('call', name, false, (call, { waits }) => {
+      const children = childrenOf(jobs, returns, options)
+      return () => waits.work(call, { children })
+    })
+  }
+
   #race(branches: unknown): Promise<unknown> {
     const { runner } = this.#open()
     const promises = isObject(branches) && !isPromise(branches) ? Object.values(branches) : []
@@ -148,7 +175,7 @@ export class HandlerSteps {
     const warn = (index: number) => {
       if (!runner.hasAdvanced && !runner.hasRunStep) return
       const problem = `branch ${JSON.stringify(keys?.[index] ?? index)} has lost a job.race but goes on`
-      runner.journal.warn(`${problem}; only a single step, sleep, wait or race can be ended`)
+      runner.journal.warn(`${problem}; only a single step, sleep, wait, call or race can be ended`)
     }
     return new Race(promises, (value, index) => (keys ? { key: keys[index], value } : value), warn).promise
   }
@@ -181,6 +208,7 @@ export class HandlerSteps {
     if (state.name === 'halted' && !(state.yieldsToStepError && passed.length > 0)) throw state.reason
     if (state.name === 'suspended' && passed.length === 0) return undefined
     if (outcome.status === 'fulfilled') {
+      this.#parts?.waits.warnOfUnawaited()
       await endReturned(runner, open)
       return outcome.value
     }

@@ -4,6 +4,7 @@ import { now, until } from '../../base/clock.js'
 import { hasCode, isQueueGone, MillpondError, TerminalError } from '../../base/errors.js'
 import { wellFormedJson } from '../../base/well-formed.js'
 import { duration, fromWire } from '../../wire/convert.js'
+import type { JobStepResult } from '../../wire/generated.js'
 import type { ActiveJob } from '../../wire/types.js'
 import { type Attempt } from '../attempt.js'
 import type { Lease } from '../lease.js'
@@ -11,27 +12,29 @@ import { rejection } from '../native-kind.js'
 import type { Session } from '../session.js'
 import type { Settlement } from '../settlement.js'
 import { refusal } from './checks.js'
-import type { Journal, StepKey, StoredJournal, StoredStep, Write } from './types.js'
+import type { ChildStore, Journal, StepKey, StoredJournal, StoredStep, Write } from './types.js'
 
 /** The statuses of a step that a retry of the job could not store either. */
-const REFUSALS = [400, 404, 405, 413]
+export const REFUSALS = [400, 404, 405, 413]
 /** Middleware that takes longer may be waiting for what a race's loser holds. */
 const MIDDLEWARE_MS = 1000
 
 export class LeaseJournal implements Journal {
   readonly scope: string
   readonly job: ActiveJob
+  readonly children: ChildStore
   readonly #session: Session
   readonly #attempt: Attempt<ActiveJob>
   readonly #lease: Lease<ActiveJob>
   readonly #warnings = new Set<string>()
 
-  constructor(session: Session, attempt: Attempt<ActiveJob>) {
+  constructor(session: Session, attempt: Attempt<ActiveJob>, childrenOf: (journal: LeaseJournal) => ChildStore) {
     this.#session = session
     this.#attempt = attempt
     this.#lease = attempt.leases[0] as Lease<ActiveJob>
     this.job = this.#lease.job
     this.scope = this.job.stepScope ?? this.job.id
+    this.children = childrenOf(this)
   }
 
   get timeoutMs(): number {
@@ -57,7 +60,7 @@ export class LeaseJournal implements Journal {
 
   async load(): Promise<StoredJournal> {
     const options = { retry: false, untraced: true }
-    const stored = await this.#persist(() => this.#session.steps.read(this.#lease.queue, this.job.id, options))
+    const stored = await this.persist(() => this.#session.steps.read(this.#lease.queue, this.job.id, options))
     this.throwIfEnded()
     return stored
   }
@@ -122,17 +125,21 @@ export class LeaseJournal implements Journal {
       ...fields
     })
     const body = `${wellFormedJson(head).slice(0, -1)}${resultJson === undefined ? '' : `,"result":${resultJson}`}}`
-    const { outcome, step, error, retry_limit } = await this.#persist(() =>
-      this.#session.steps.store(this.#lease.queue, body)
-    )
-    if (outcome === 'refused') throw new TerminalError(error)
-    if (outcome === 'stale') this.#lose()
+    const response = await this.persist(() => this.#session.steps.store(this.#lease.queue, body))
+    const { outcome, step, retry_limit } = response
     if (retry_limit !== undefined) this.job.retryLimit = retry_limit
     if (step && outcome === 'stored' && resultJson !== undefined) step.result = JSON.parse(resultJson)
+    return this.stepOf(response)
+  }
+
+  /** Returns the step of a response, or throws if the server has not stored it. */
+  stepOf({ outcome, step, error }: JobStepResult): StoredStep {
+    if (outcome === 'refused') throw new TerminalError(error)
+    if (outcome === 'stale') this.#lose()
     return fromWire(step)
   }
 
-  async #persist<T>(request: () => Promise<T>): Promise<T> {
+  async persist<T>(request: () => Promise<T>): Promise<T> {
     try {
       return await this.#lease.requests.persist(request, () => this.throwIfEnded())
     } catch (error) {

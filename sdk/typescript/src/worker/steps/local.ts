@@ -3,7 +3,12 @@
 import { now } from '../../base/clock.js'
 import { invalidField, MillpondError } from '../../base/errors.js'
 import { resultJson } from './checks.js'
-import type { Journal, StepKey, StoredStep, Write } from './types.js'
+import type { ChildOutcome, Children, ChildStore, Journal, StepKey, StoredStep, Write } from './types.js'
+
+const CALL_MS = 60_000
+
+/** Runs the children of a call in place. */
+export type RunChildren = (name: string, children: Children) => Promise<ChildOutcome[] | 'timed_out'>
 
 export class LocalJournal implements Journal {
   readonly scope: string
@@ -11,16 +16,25 @@ export class LocalJournal implements Journal {
   readonly timeoutMs = Infinity
   readonly remainingMs = Infinity
   readonly isWritable = true
+  readonly children: ChildStore = {
+    send: (key, children) => this.#call(key, children),
+    read: ({ number }, filter) => [
+      this.#outcomes.get(number)?.filter(({ state }) => !filter || state !== 'completed') ?? []
+    ]
+  }
+  readonly #runChildren: RunChildren
+  readonly #outcomes = new Map<number, ChildOutcome[]>()
   readonly #signals: Map<string, unknown>
   readonly #steps: StoredStep[] = []
   /** Turns the monotonic time into the job's own. */
   #offsetMs = Date.now() - now()
 
   /** The first wait for each name in `signals` gets that data. */
-  constructor(scope: string, queue: string, signals: Record<string, unknown>) {
+  constructor(scope: string, queue: string, signals: Record<string, unknown>, runChildren: RunChildren) {
     if (typeof signals !== 'object' || signals === null)
       throw invalidField('signals', signals, 'an object of data by name')
     this.scope = scope
+    this.#runChildren = runChildren
     this.job = { queue, retryCount: 0 }
     this.#signals = new Map(Object.entries(signals))
   }
@@ -29,7 +43,8 @@ export class LocalJournal implements Journal {
     const step = this.#steps[write.number ?? -1] ?? this.#create(write)
     if (step.state === 'pending' && Number(step.deadline) <= now() + this.#offsetMs) timeOut(step)
     if (write.cancel && step.signalTime) this.#signals.set(step.name, step.result)
-    if (write.cancel) Object.assign(step, { state: 'cancelled', superseded: true })
+    // The children of a call have already run, and must not run again if it is awaited later.
+    if (write.cancel && !step.call) Object.assign(step, { state: 'cancelled', superseded: true })
     return Promise.resolve({ ...step })
   }
 
@@ -61,6 +76,23 @@ export class LocalJournal implements Journal {
   abort(): void {}
   abortAtEnd(): void {}
   async wake(): Promise<void> {}
+
+  async #call({ kind, name, occurrence }: StepKey, children: Children): Promise<StoredStep> {
+    const step = this.#create({ kind, name, occurrence })
+    const outcomes = await this.#runChildren(name, children)
+    // A signal that the test has given wins a race, however quick the children are.
+    step.endTime = new Date(now() + this.#offsetMs + CALL_MS)
+    if (outcomes === 'timed_out') {
+      step.state = outcomes
+    } else {
+      const total = outcomes.length
+      const completed = outcomes.filter(({ state }) => state === 'completed').length
+      step.state = completed === total ? 'completed' : 'failed'
+      step.call = { total, started: total, completed, failed: total - completed }
+      this.#outcomes.set(step.number, outcomes)
+    }
+    return { ...step }
+  }
 
   #create(write: Write): StoredStep {
     const { kind, name, durationMs, error } = write

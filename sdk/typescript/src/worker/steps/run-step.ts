@@ -38,6 +38,10 @@ export function enclosingStep(job: object): StepTry | undefined {
   return scope
 }
 
+export function isInStep(): boolean {
+  return enclosing.getStore()?.runner !== undefined
+}
+
 /** A failed step, for the next one of its name. `position` is that of the calls that react to it. */
 interface Predecessor {
   call: Call

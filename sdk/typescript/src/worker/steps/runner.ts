@@ -68,6 +68,7 @@ export class StepRunner {
   #style: 'unknown' | 'pending' | 'unwinding' = 'unknown'
   /** Set once the handler has ended. */
   #onDrained: (() => void) | undefined
+  #hasThrown = false
   #hasFailedByReplay = false
   /** The steps whose next try came after the handler's end. */
   readonly #late: Call[] = []
@@ -94,6 +95,10 @@ export class StepRunner {
     return this.#state
   }
 
+  get hasThrown(): boolean {
+    return this.#hasThrown
+  }
+
   /** Whether the next step is left to another worker. */
   get mustStop(): boolean {
     return (this.journal.stopProgress ?? -1) >= (this.#style === 'pending' ? 0 : STOP_GRACE_SHARE)
@@ -112,6 +117,7 @@ export class StepRunner {
     call.after = current?.failure ? current : current?.after
     if (call.after) call.after.hasReaction = true
     call.position = position
+    this.unsaved.noteDependent()
     if (unwinds) this.#style = 'unwinding'
     else if (kind !== 'run') this.expectPending()
     try {
@@ -133,8 +139,9 @@ export class StepRunner {
       call.state = 'delivered'
       this.#active.delete(call)
       this.answeredPositions.add(call.position)
-      if (write) this.unsaved.outcomes.set(call, write)
-      if (call.kind !== 'run') this.waitedFrom = Math.max(this.waitedFrom, call.position)
+      if ('error' in outcome && outcome.halts) return call.reject(this.halt(outcome.error))
+      if (write) this.unsaved.add(call, write)
+      if (call.kind === 'sleep' || call.kind === 'wait') this.waitedFrom = Math.max(this.waitedFrom, call.position)
       if ('value' in outcome) return call.resolve(outcome.value)
       call.failure = outcome
       this.failed.push(call)
@@ -214,6 +221,7 @@ export class StepRunner {
 
   /** Notes that the handler has ended, waits for the steps in flight, and returns the calls that are left open. */
   async drain(hasReturned: boolean, passedOn: Call[]): Promise<Call[]> {
+    this.#hasThrown = !hasReturned
     this.#hasFailedByReplay = passedOn.some(({ failure }) => failure?.replayed)
     this.#endIdle()
     const open = [...this.parked.clear(), ...this.#unnumbered.keys()]
@@ -268,6 +276,7 @@ export class StepRunner {
   readonly #onAwaited = (call: Call): void => {
     const resume = this.#dormant.get(call)
     this.#dormant.delete(call)
+    if (call.isRacing && !call.hasEnded) this.unsaved.noteDependent()
     if (resume && (this.#state.name !== 'running' || this.#onDrained)) void this.#refuse(call)
     else if (resume) resume()
     else if (this.#active.has(call)) this.#endIdle()
@@ -285,7 +294,8 @@ export class StepRunner {
 
   #onEmpty(): void {
     this.isReplaying = false
-    for (const [call, resume] of this.#postponed) if (!this.#onDrained || call.kind === 'run') resume()
+    for (const [call, resume] of this.#postponed)
+      if (!this.#onDrained || call.kind === 'run' || call.kind === 'call') resume()
     this.#postponed.clear()
     for (const call of this.#active) if (call.state !== 'running' || !call.hasLost) return
     if (this.#state.name === 'halted') {

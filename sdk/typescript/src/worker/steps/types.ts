@@ -1,7 +1,9 @@
 /** What the steps of a handler need from its job and its task. */
 
+import type { ENDINGS } from '../../wire/failure.js'
 import type { StandardSchema } from '../../wire/schema.js'
 import type { JobStep } from '../../wire/step-types.js'
+import type { JobAddress } from '../../wire/types.js'
 import type { Settlement } from '../settlement.js'
 
 export type StepKey = Pick<JobStep, 'kind' | 'name' | 'occurrence'>
@@ -51,11 +53,36 @@ export interface Write extends Partial<
   cancel?: boolean
 }
 
+/** The arguments of a `job.call` or `job.callAll`. Its jobs are checked only when they are sent. */
+export interface Children {
+  jobs: readonly unknown[]
+  /** What the handler gets: the only result, all results, or all outcomes. */
+  returns: 'one' | 'all' | 'settled'
+  timeoutMs: number | undefined
+  detached: boolean
+}
+
+/** How a child has ended. `output` is its result or its error. */
+export interface ChildOutcome extends JobAddress {
+  index: number
+  state: 'completed' | keyof typeof ENDINGS
+  output?: unknown
+}
+
+/** Where the children of a job's calls are sent. */
+export interface ChildStore {
+  /** Sends the next page of children, and returns the call as it is stored. A `SnoozeError` asks for a later try. */
+  send(key: StepKey, children: Children, offset: number): Promise<StoredStep>
+  /** Yields pages with the outcomes of an ended call, in order. */
+  read(step: StoredStep, filter?: 'unsuccessful'): AsyncIterable<ChildOutcome[]> | Iterable<ChildOutcome[]>
+}
+
 /** Where the steps of a job are stored, and what ends its attempt. */
 export interface Journal {
   /** The job's part of an idempotency key. */
   readonly scope: string
   readonly job: { queue: string; retryCount: number }
+  readonly children: ChildStore
   readonly timeoutMs: number
   readonly remainingMs: number
   /** The share of a stop's timeout that has passed, if the worker is stopping. */

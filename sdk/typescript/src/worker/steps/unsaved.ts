@@ -12,6 +12,8 @@ export class Unsaved {
   readonly #journal: Journal
   /** These end the losers of races, which is safe only once the winners are stored. */
   #cancellations: (() => Promise<void>)[] = []
+  /** The failed calls of children that nothing depends on yet. Once one is stored, a manual retry no longer reopens it. */
+  readonly #withheld = new Map<Call, Write>()
   #saving: Promise<void> | undefined
 
   constructor(journal: Journal) {
@@ -20,6 +22,19 @@ export class Unsaved {
 
   get hasFailureOrLoser(): boolean {
     return this.#cancellations.length > 0 || [...this.outcomes.keys()].some(({ kind }) => kind === 'run')
+  }
+
+  add(call: Call, write: Write): void {
+    // A step's stored failure fixes the order of what came before it.
+    if (call.kind === 'run') this.noteDependent()
+    if (call.kind === 'call' && call.hasWaitedInVain) this.#withheld.set(call, write)
+    else this.outcomes.set(call, write)
+  }
+
+  /** Notes that the handler has started something that can depend on all that it has seen. */
+  noteDependent(): void {
+    for (const [call, write] of this.#withheld) this.outcomes.set(call, write)
+    this.#withheld.clear()
   }
 
   addCancellation(cancel: () => Promise<void>): void {

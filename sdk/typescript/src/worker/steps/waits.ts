@@ -1,23 +1,25 @@
-/** Sleeps and waits for signals. */
+/** Sleeps, and waits for signals or children. */
 
 import { hasCode, TerminalError } from '../../base/errors.js'
 import { parse, type StandardSchema } from '../../wire/schema.js'
 import type { Call } from './call.js'
 import { needsNewerServer } from './checks.js'
+import { checkTotal, isCreated, outcomeOfCall, sendChildren } from './children.js'
 import { SignalTimeoutError } from './errors.js'
 import type { Outcome, StepRunner } from './runner.js'
 import { changesOf, restore, snapshot } from './snapshot.js'
-import type { Replay, StoredStep } from './types.js'
+import type { Children, Replay, StoredStep } from './types.js'
 
 interface Wait {
-  durationMs: number | undefined
+  durationMs?: number | undefined
+  children?: Children
   schema?: StandardSchema | undefined
 }
 
 export class WaitSteps {
   readonly #runner: StepRunner
   /** The last request that creates or cancels each wait. */
-  readonly #requests = new Map<Call, Promise<void>>()
+  readonly #requests = new Map<Call, Promise<unknown>>()
   readonly #cancelling = new Set<Call>()
   /** The waits that are being worked. A race removes its losers, and one that is awaited again gets a new entry. */
   readonly #current = new Map<Call, Wait>()
@@ -35,16 +37,19 @@ export class WaitSteps {
     call.onLost = () => this.#cancel(call)
     const isCurrent = () => this.#current.get(call) === wait
     if (call.kind === 'wait') this.#warnIfShadowed(call)
+    if (wait.children) checkTotal(call, wait.children)
     const received = runner.history.orderOf(call.stored)
     if (received !== undefined) {
       sequence.replay(call, received)
-      return runner.deliver(call, (await outcomeOf(call, wait.schema)).outcome)
+      return runner.deliver(call, (await this.#outcomeOf(call, wait)).outcome)
     }
     // The replay is about to cancel it again, unless a retry takes another path.
-    if (call.stored?.state === 'cancelled') await runner.postpone(call)
+    if (call.stored?.state === 'cancelled' || (wait.children && call.stored?.superseded)) await runner.postpone(call)
+    if (wait.children && runner.dropIfLate(call, false)) return
     const creating = this.#create(call, wait, this.#requests.get(call))
     this.#requests.set(call, creating)
-    await sequence.hold(creating)
+    // A new wait can find an early signal. An upload cannot, and must not hold up other branches.
+    if (!(await (wait.children ? creating : sequence.hold(creating)))) return
     if (isCurrent() && call.stored?.state === 'pending') await runner.park(call)
     // A repeat of its cancellation can reach the server after the wait was reopened.
     if (isCurrent() && call.stored?.state === 'cancelled') return this.work(call, wait)
@@ -52,22 +57,39 @@ export class WaitSteps {
     if (isCurrent()) await runner.untilAwaited(call)
     if (!isCurrent()) return
     const order = await sequence.arrive(call)
-    const { outcome, replay } = await outcomeOf(call, wait.schema)
-    runner.hasAdvanced ||= call.stored?.state !== 'timed_out'
+    const { outcome, replay } = await this.#outcomeOf(call, wait)
+    runner.hasAdvanced ||= !call.hasWaitedInVain
     const after = call.after?.stored?.number
     const receipt = { number: call.stored?.number, order, replay: after === undefined ? replay : { ...replay, after } }
     if (isCurrent()) runner.deliver(call, outcome, call.write(receipt))
   }
 
-  async #create(call: Call, wait: Wait, earlier: Promise<void> | undefined): Promise<void> {
+  /** Warns about the calls whose outcomes a handler has returned without. */
+  warnOfUnawaited(): void {
+    for (const [call, { children }] of this.#current) {
+      if (!children || children.detached || call.isAwaited || call.isRacing) continue
+      this.#runner.journal.warn(
+        `nothing awaited ${call.label}, so its children go on; if that is intended, pass detached: true`
+      )
+    }
+  }
+
+  async #outcomeOf(call: Call, { schema, children }: Wait): ReturnType<typeof outcomeOf> {
+    if (!children) return await outcomeOf(call, schema)
+    return { outcome: await outcomeOfCall(this.#runner.journal.children, call.stored as StoredStep, children) }
+  }
+
+  /** Returns false if some of its children are not sent. */
+  async #create(call: Call, wait: Wait, earlier: Promise<unknown> | undefined): Promise<boolean> {
     const { journal, unsaved } = this.#runner
-    const exists = () => call.stored && !call.stored.superseded
-    if (exists() && !this.#cancelling.has(call)) return
+    if (isCreated(call) && !this.#cancelling.has(call)) return true
     // The save starts at once, because a later one can contain a cancellation that waits for this request.
     await Promise.all([earlier, unsaved.save()])
-    if (exists()) return
+    if (isCreated(call)) return true
     this.#runner.hasAdvanced ||= call.stored?.state !== 'cancelled'
+    if (wait.children) return sendChildren(this.#runner, call, wait.children)
     call.stored = await journal.store(call.write({ durationMs: wait.durationMs, order: 0 }))
+    return true
   }
 
   #cancel(call: Call): void {
@@ -80,7 +102,7 @@ export class WaitSteps {
     runner.unsaved.addCancellation(async () => {
       await earlier
       if (this.#current.has(call) || this.#requests.get(call) !== earlier) return
-      if (call.stored?.superseded || runner.history.orderOf(call.stored) !== undefined) return
+      if (!call.stored || call.stored.superseded || runner.history.orderOf(call.stored) !== undefined) return
       this.#requests.set(call, this.#storeCancellation(call))
       await this.#requests.get(call)
     })

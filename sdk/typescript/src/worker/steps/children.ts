@@ -1,0 +1,77 @@
+/** What `job.call` and `job.callAll` add to a wait: sending the children, and reading their outcomes. */
+
+import { SnoozeError } from '../delays.js'
+import type { Call } from './call.js'
+import { refusal } from './checks.js'
+import { CallError, CallTimeoutError } from './errors.js'
+import type { Outcome, StepRunner } from './runner.js'
+import type { ChildOutcome, Children, ChildStore, StoredStep } from './types.js'
+
+/** Returns whether a wait is stored, with all of its children if it has any. */
+export function isCreated({ stored }: Call): boolean {
+  if (!stored || stored.superseded) return false
+  return stored.state !== 'pending' || stored.call?.started === stored.call?.total
+}
+
+/** Results are matched by position, so a replay with another list would mix them up. */
+export function checkTotal({ name, stored }: Call, { jobs }: Children): void {
+  const total = stored?.call?.total ?? jobs.length
+  if (total === jobs.length) return
+  throw refusal(
+    name,
+    `it has ${jobs.length} children, but had ${total} in an earlier run; compute the list in a step`,
+    'call'
+  )
+}
+
+/** Sends the children that the server lacks. Returns false if it stops early. */
+export async function sendChildren(runner: StepRunner, call: Call, children: Children): Promise<boolean> {
+  try {
+    do {
+      runner.throwIfHalted()
+      const offset = call.stored?.superseded ? 0 : (call.stored?.call?.started ?? 0)
+      call.stored = await runner.journal.children.send(call, children, offset)
+      if (isCreated(call)) return true
+      if (!children.detached && (runner.hasThrown || call.hasLost)) {
+        runner.forget(call)
+        return false
+      }
+    } while (!runner.mustStop)
+    runner.decline(call)
+  } catch (error) {
+    if (!(error instanceof SnoozeError)) throw error
+    runner.decline(call, error)
+  }
+  return false
+}
+
+/** Returns the outcome of an ended call. It never rejects, because the call can still lose a race. */
+export async function outcomeOfCall(store: ChildStore, step: StoredStep, children: Children): Promise<Outcome> {
+  try {
+    return await readOutcome(store, step, children)
+  } catch (error) {
+    return { error, halts: true }
+  }
+}
+
+async function readOutcome(store: ChildStore, step: StoredStep, { jobs, returns }: Children): Promise<Outcome> {
+  const { name, state, call, result } = step
+  if (state === 'timed_out') return { error: new CallTimeoutError(name) }
+  if (call?.error) throw refusal(name, call.error, 'call')
+  const throws = state === 'failed' && returns !== 'settled'
+  const pages = result ? [[result as ChildOutcome]] : store.read(step, throws ? 'unsuccessful' : undefined)
+  const results: unknown[] = []
+  for await (const page of pages) {
+    for (const child of page) {
+      if (child.state === 'completed') {
+        results.push(returns === 'settled' ? { status: 'fulfilled', value: child.output } : child.output)
+      } else {
+        const error = new CallError(name, { ...child, state: child.state }, call?.failed)
+        if (returns !== 'settled') return { error }
+        results.push({ status: 'rejected', reason: error })
+      }
+    }
+  }
+  if (results.length !== jobs.length) throw refusal(name, 'the outcomes of its children are no longer stored', 'call')
+  return { value: returns === 'one' ? results[0] : results }
+}
