@@ -13,8 +13,10 @@ export const ForTenant = z.object({ tenantId: z.uuid() })
 export const NewInvoice = z.object({ cents: z.int32().positive(), dueAt: z.iso.datetime() })
 export const NewRefund = NewInvoice.pick({ cents: true })
 export const Decision = z.object({ approved: z.boolean(), by: z.string().min(1) })
+const Refund = NewRefund.extend(ForTenant.shape)
 const Email = z.email()
 const DAY_MS = 86_400_000
+const PAYMENT_CENTS_MAX = 1_000_000
 
 export const welcome = app.task('welcome', { schema: ForTenant }, async ({ tenantId }) => {
   const [tenant] = await db.select().from(tenants).where(eq(tenants.id, tenantId))
@@ -35,19 +37,31 @@ export const issueInvoice = app.task(
     })
 )
 
-// The wait holds no worker and survives a restart. The handler then runs from the top, and skips the stored step.
-export const refund = app.task('refund', { schema: NewRefund.extend(ForTenant.shape) }, async ({ tenantId, cents }, job) => {
+// Payments have their own queue, so they get their own retries and rate limit. A retry keeps the job's ID, so it cannot pay twice.
+export const payRefund = app.task(
+  'pay-refund',
+  { schema: Refund.extend({ approvedBy: z.string() }), retryLimit: 10, rateLimit: { max: 20, perMs: 1000 } },
+  async (payment, job) => {
+    if (payment.cents > PAYMENT_CENTS_MAX) throw new TerminalError('the amount exceeds the payment limit')
+    await db.insert(refunds).values({ ...payment, key: job.id }).onConflictDoNothing()
+    return { outcome: 'paid' }
+  }
+)
+
+// Runs once if a refund fails or is cancelled, even if no worker was running it at the time.
+export const escalateRefund = app.task('escalate-refund', { schema: Refund }, ({ tenantId, cents }, { failure }) => {
+  console.log(`to support: Check the refund of ${cents} cents to tenant ${tenantId}: ${failure?.error.message}`)
+})
+
+// The wait and the call hold no worker and survive a restart. The handler then runs from the top, and skips the stored step.
+export const refund = app.task('refund', { schema: Refund, onFailure: escalateRefund }, async ({ tenantId, cents }, job) => {
   await job.step('ask', () => console.log(`to finance: Approve refund ${job.id} of ${cents} cents?`))
   const decision = await job.receiveSignal('approval', { schema: Decision, timeoutMs: 3 * DAY_MS }).catch((error) => {
     if (!(error instanceof SignalTimeoutError)) throw error
   })
   if (!decision) return { outcome: 'expired' }
   if (!decision.approved) return { outcome: 'rejected' }
-  // A crash can repeat a step, so its key keeps it from paying twice.
-  await job.step('pay', async ({ idempotencyKey }) => {
-    await db.insert(refunds).values({ key: idempotencyKey, tenantId, cents, approvedBy: decision.by }).onConflictDoNothing()
-  })
-  return { outcome: 'paid' }
+  return job.call('pay', payRefund.prepare({ tenantId, cents, approvedBy: decision.by }))
 })
 
 // Tenants take turns, so a large import does not hold up a small one. Repeating the insert is harmless.

@@ -136,21 +136,21 @@ test('the SaaS example imports 5,000 rows through a server kill, and serves anot
   assert.deepEqual(lines, ['imported 4995 of 5000'])
 })
 
-test('the SaaS example pays only an approved refund, and does not ask again after a restart', async (t) => {
+test('the SaaS example pays only an approved refund, escalates a failed one, and does not ask again after a restart', async (t) => {
   const postgres = await startPostgres()
   t.after(() => postgres.stop())
   const first = await start(t, postgres.url)
   const acme = await first.request('/tenants', { name: 'Acme', email: 'ada@example.com' })
   const other = await first.request('/tenants', { name: 'Other', email: 'bob@example.com' })
-  const [small, large] = await Promise.all(
-    [900, 90_000].map((cents) => first.request(`/tenants/${acme.id}/refunds`, { cents }))
+  const [small, large, huge] = await Promise.all(
+    [900, 90_000, 9_000_000].map((cents) => first.request(`/tenants/${acme.id}/refunds`, { cents }))
   )
-  for (const { job } of [small, large]) {
+  for (const { job } of [small, large, huge]) {
     await eventually('the refund waits', async () => (await first.request(job)).waitingFor === 'approval')
   }
   first.child.kill('SIGTERM')
   assert.deepEqual(await first.closed, [0, null])
-  assert.equal(first.output.stdout.match(/to finance/g).length, 2)
+  assert.equal(first.output.stdout.match(/to finance/g).length, 3)
 
   const { child, closed, output, request, resultOf } = await start(t, postgres.url)
   const decide = async (job, approved) => (await request(`${job}/approval`, { approved, by: 'Grace' })).status
@@ -159,6 +159,9 @@ test('the SaaS example pays only an approved refund, and does not ask again afte
   assert.deepEqual([await decide(small.job, true), await decide(large.job, false)], [202, 202])
   assert.deepEqual([await resultOf(small), await resultOf(large)], [{ outcome: 'paid' }, { outcome: 'rejected' }])
   assert.equal(await decide(large.job, true), 409)
+  await decide(huge.job, true)
+  const escalations = await eventually('support is notified', () => output.stdout.match(/to support.*\n/g))
+  assert.match(escalations.join(''), /^.* 9000000 cents .*call "pay".* exceeds the payment limit\n$/)
   assert.deepEqual(await query(postgres.url, 'select cents, approved_by from refunds'), [
     { cents: 900, approved_by: 'Grace' }
   ])
