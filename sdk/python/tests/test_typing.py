@@ -6,7 +6,7 @@ from pathlib import Path
 PROGRAM = """
 import asyncio
 from collections.abc import Iterator
-from typing import assert_type
+from typing import Any, assert_type
 from millpond import CallError, FailureEvent, Job, JobContext, JobFailure, JobHandle, Millpond, current_job
 
 app = Millpond()
@@ -29,6 +29,13 @@ def tick() -> str:
     return ""
 
 remote = app.queue_task("remote", input=list[str], result=int, retry_limit=0)
+
+shared: dict[str, Any] = {}
+urgent = app.task(queue="urgent")
+
+@app.task(**shared)
+def negate(a: int) -> int:
+    return assert_type(negate.enqueue(a).result(), int)
 
 @app.task(on_failure=add, retry_limit=0)
 async def divide(a: int, b: int) -> float:

@@ -39,7 +39,7 @@ from ._records import Job, JobBatchStatus, JobQueueInfo, Wire, read_batch, read_
 from ._send import PreparedJob, Sender
 from ._sending.batch import Members
 from ._task import Task
-from ._tasks.decorators import QueueTaskDecorator, QueueTaskDecoratorFor, TaskDecorator, TaskDecoratorFor
+from ._tasks.decorators import FailureTask, QueueTaskDecorator, TaskDecorator
 from ._tasks.inline import run_inline
 from ._tasks.registry import Registry
 from ._tasks.rules import TaskOptions, take_rule_options
@@ -114,19 +114,9 @@ class Millpond:
         *,
         name: str | None = None,
         queue: str = "default",
-        on_failure: str | None = None,
+        on_failure: FailureTask | None = None,
         **options: Unpack[TaskOptions],
-    ) -> TaskDecorator: ...
-    @overload
-    def task(
-        self,
-        /,
-        *,
-        name: str | None = None,
-        queue: str = "default",
-        on_failure: Task[P, Any, Any],
-        **options: Unpack[TaskOptions],
-    ) -> TaskDecoratorFor[P]: ...
+    ) -> TaskDecorator[FailureTask]: ...
     def task(
         self,
         function: Any = None,
@@ -164,13 +154,9 @@ class Millpond:
         name: str | None = None,
         /,
         *,
-        on_failure: QueueTask[[], Any, Any] | str | None = None,
+        on_failure: FailureTask | None = None,
         **options: Unpack[QueueTaskOptions],
-    ) -> QueueTaskDecorator: ...
-    @overload
-    def queue_task(  # type: ignore[overload-overlap]
-        self, name: str | None = None, /, *, on_failure: Callable[[T], object], **options: Unpack[QueueTaskOptions]
-    ) -> QueueTaskDecoratorFor[[T]]: ...
+    ) -> QueueTaskDecorator[FailureTask]: ...
     @overload
     def queue_task(
         self, name: str, /, *, input: type[T], result: type[R], **options: Unpack[StubOptions]

@@ -140,9 +140,13 @@ class Failures:
                 )
         stored = [call for call in calls or self._calls if call.is_replayed or call.key.kind != "run"]
         if stored and not repeated and not has_run_steps:
+            last = stored[-1]
+            if last.key.kind == "run" or last.entry.get("order"):
+                remedy = "no retry repeats; retry(discard_steps=True) runs the job from the start"
+            else:
+                remedy = "only a manual retry repeats"
             self._writer.warn(
-                f"the attempt failed after the stored failure or timeout of {stored[-1].key.name!r}, which no retry "
-                "repeats; retry(discard_steps=True) runs the job from the start"
+                f"the attempt failed after the stored failure or timeout of {last.key.name!r}, which {remedy}"
             )
 
     def _warn_of_snooze(self) -> None:
