@@ -1,6 +1,7 @@
 //! The request bodies of the job API.
 
 pub mod batch;
+pub mod call;
 pub mod declaration;
 pub mod step;
 
@@ -66,6 +67,16 @@ const OPTIONS: &[Field] = &[
         "on_complete",
         QueueId,
         "The job queue that receives a copy when the job ends. Null clears it.",
+    ),
+    clearable(
+        "on_failure",
+        QueueId,
+        "The job queue that receives a copy when the job fails for good, is cancelled or expires.",
+    ),
+    clearable(
+        "on_failure_task",
+        NAME,
+        "Replaces the `task` in that copy's payload. With it, `on_failure` can be the same queue.",
     ),
     optional("rerun_lost", Boolean, "A missed heartbeat reruns the job without using an attempt."),
 ];
@@ -396,7 +407,7 @@ const IDS: Field = optional("ids", List(&Uuid, 1, JOBS_MAX), "Only these jobs.")
 const SEARCHED_STATES: &[&str] =
     &["created", "retry", "active", "completed", "cancelled", "failed", "ready", "deferred", "blocked"];
 
-const MATCHING: [Field; 11] = [
+const MATCHING: [Field; 12] = [
     optional("singleton_key", KEY, "Only jobs with this key."),
     optional("group_id", NAME, "Only jobs of this group."),
     optional("flow_id", Uuid, "Only the jobs of this flow."),
@@ -405,6 +416,11 @@ const MATCHING: [Field; 11] = [
         "states",
         List(&Word(SEARCHED_STATES), 1, SEARCHED_STATES.len()),
         "Only jobs in these states. `ready`, `deferred` and `blocked` divide the queued ones.",
+    ),
+    optional(
+        "waiting_for",
+        List(&Word(&["wait", "call", "sleep", "run", "none"]), 1, 5),
+        "Only jobs that are suspended for these kinds of step, or with `none` are not suspended.",
     ),
     CONTAINED,
     optional("text", KEY, "Only jobs with this text in their payload, output, keys or group, in any case."),
@@ -548,7 +564,7 @@ pub const SUPERVISE: Shape = Object(&[&[
 ]]);
 
 /// Every body, by the name of its OpenAPI component.
-pub const BODIES: [(&str, Shape); 33] = [
+pub const BODIES: [(&str, Shape); 34] = [
     ("JobBatchAddInput", batch::ADD),
     ("JobBatchInput", batch::CREATE),
     ("JobBatchRetryInput", batch::RETRY),
@@ -575,6 +591,7 @@ pub const BODIES: [(&str, Shape); 33] = [
     ("JobScheduleInput", SCHEDULE),
     ("JobSendInput", SEND),
     ("JobSignalInput", step::SIGNAL),
+    ("JobCallInput", call::CALL),
     ("JobStepsInput", step::STORE),
     ("JobSubscribeInput", SUBSCRIBE),
     ("JobSuperviseInput", SUPERVISE),

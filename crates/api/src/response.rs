@@ -4,6 +4,7 @@
 //! An `Option` that is skipped when it is `None` is optional in the schema, and any other is nullable.
 
 mod batch;
+mod call;
 mod declaration;
 mod demand;
 mod flow;
@@ -24,6 +25,7 @@ use std::io;
 use serde::Serialize;
 
 pub use batch::{FinalJob, JobBatch, JobBatchAdded, JobBatchList, MemberCounts};
+pub use call::{JobCall, JobCaller, JobChild, JobChildList};
 pub use declaration::{DeclaredQueue, JobDeclaration, JobsDeclared};
 pub use demand::Demand;
 pub use flow::{FlowMember, JobFlow, JobFlowList, JobFlowStatus, JobFlowSummary, JobReferences, RelatedJob};

@@ -56,7 +56,24 @@ words! {
 
 words! {
     /// The kind of a step.
-    StepKind { Run = "run", Sleep = "sleep", Wait = "wait", Signal = "signal" }
+    StepKind { Run = "run", Sleep = "sleep", Wait = "wait", Signal = "signal", Call = "call" }
+}
+
+words! {
+    /// The state of a call's child. `expired`: its retention ended while it was queued.
+    ChildState {
+        Pending = "pending",
+        Completed = "completed",
+        Failed = "failed",
+        Cancelled = "cancelled",
+        Expired = "expired",
+        Deleted = "deleted",
+    }
+}
+
+words! {
+    /// The reason for which a job was copied to its `on_failure` queue.
+    FailureReason { Failed = "failed", Cancelled = "cancelled", Expired = "expired" }
 }
 
 words! {

@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 use crate::call::Call;
 use crate::client::Client;
 use crate::error::Error;
-use crate::jobs::JobReference;
+use crate::jobs::{CallLink, JobReference};
 use crate::queue::Why;
 use crate::source::Source;
 use crate::wire;
@@ -131,6 +131,8 @@ words! {
         Sleeping "sleeping",
         /// The job is suspended until a signal comes or its wait times out.
         WaitingForSignal "waiting_for_signal",
+        /// It is a job that waits for the children of a call.
+        WaitingForCall "waiting_for_call",
         /// A worker holds it.
         Leased "leased",
         /// It was processed and is still retained.
@@ -176,6 +178,12 @@ pub struct MessageDiagnosis {
     /// The job that replaced this failed one when its dead letter was redriven.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub redriven_as: Option<JobReference>,
+    /// The path to the descendant that holds up a job which waits for a call.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub held_by: Vec<CallLink>,
+    /// The reason of that descendant.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub held_reason: Option<MessageReason>,
     /// Its unsuccessful attempts, oldest first.
     #[serde(default)]
     pub attempts: Vec<Attempt>,

@@ -32,6 +32,7 @@
 //! To process jobs continuously, use a [`JobWorker`].
 
 mod batches;
+mod calls;
 mod flows;
 mod groups;
 mod input;
@@ -56,10 +57,11 @@ pub use self::batches::{
     BatchJob, FinalJob, JobBatch, JobBatchPage, JobBatchState, JobBatchStatus, MemberCounts, MembersAdded,
     MembersRetried, NewJobBatch,
 };
+pub use self::calls::{CallLink, ChildQuery, ChildState, JobCall, JobCaller, JobChild, JobChildPage};
 pub use self::flows::{Flow, FlowJob, FlowMember, JobReference, OnParentFailure, ParentOutput, SentFlow};
 pub use self::groups::{JobGroupPage, JobGroupStatus};
 pub use self::input::{JobGroup, JobOptions, NewJob};
-pub use self::job::{Job, JobSettings, JobSource, JobState};
+pub use self::job::{FailureReason, Job, JobSettings, JobSource, JobState};
 pub use self::limits::{Hold, RateLimit};
 pub use self::queues::{
     DeleteJobQueue, JobDeclaration, JobQueue, JobQueueSpec, JobQueueStatus, JobQueueUpdate, JobSubscription,

@@ -354,6 +354,8 @@ impl From<inner::JobOutcome> for JobOutcome {
             inner::JobOutcome::Schedules(own) => Self::Schedules(own),
             inner::JobOutcome::Batch(..)
             | inner::JobOutcome::Batches(..)
+            | inner::JobOutcome::Called(_)
+            | inner::JobOutcome::Children(_)
             | inner::JobOutcome::Declared(_)
             | inner::JobOutcome::Flows(_)
             | inner::JobOutcome::Groups(_)

@@ -10,6 +10,7 @@ pub(crate) mod histories;
 pub(crate) mod job_history;
 pub(crate) mod losses;
 mod summary;
+mod throughput;
 mod traceback;
 mod urgency;
 

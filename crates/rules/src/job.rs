@@ -38,14 +38,15 @@ pub use fetch::rate::RateLimit;
 pub use flow::{FlowMember, FlowPlace, Members, OnParentFailure};
 pub use intake::edit::{EditAction, JobEdit, SkippedEdit};
 pub use journal::{
-    AfterFailure, Journal, NewSignal, NewStep, Resumption, SentAs, Signalled, StepAction, StepKind, StepPage,
-    StepRow, StepState, StepStored, StepView, Suspension,
+    AfterFailure, CallLink, CallPhase, CallProgress, CallRow, Caller, ChildPage, ChildQuery, ChildRow,
+    ChildState, Journal, NewCall, NewSignal, NewStep, Resumption, SentAs, Signalled, StepAction, StepKind,
+    StepPage, StepRow, StepState, StepStored, StepView, Suspension,
 };
 pub use millpond_recurrence::Kind as ScheduleKind;
 pub use model::entry::{JobEntry, JobKey, JobRange, JobRef, JobValue};
 pub use model::id::JobId;
 pub use model::index::{IndexBounds, IndexKey, JobIndex};
-pub use model::row::{EventTimes, JobQueueRow, JobRow, JobState, Source, Successor};
+pub use model::row::{EventTimes, FailureReason, JobQueueRow, JobRow, JobState, Source, Successor};
 pub use model::settings::{JobGroup, JobOptions, JobSettings, Policy, Span};
 pub use queues::groups::GroupCounts;
 pub use request::command::{

@@ -58,6 +58,16 @@ mod faults {
         CancelAllForgotten,
         /// A cancelled job is not copied to its `on_complete` queue.
         CancelNotNotified,
+        /// A call that has ended leaves its children running.
+        CancellationNotPassedOn,
+        /// A repeated request of a call sends its children again.
+        ChildCreatedTwice,
+        /// A call does not notice that its child was deleted or has expired.
+        ChildEndMissed,
+        /// A job that is cancelled or expires is not copied to its `on_failure` queue.
+        FailureNotSent,
+        /// A child that is retried by hand replaces its outcome when it ends again.
+        OutcomeChangedByRetry,
         /// A batch that its host reports as lost spends a retry.
         CrashSpendsRetry,
         /// The app's operations are counted only in memory.
@@ -301,6 +311,15 @@ mod faults {
             Self::BatchLeavesEarly,
             Self::CrashSpendsRetry,
             Self::OperationsNotStored,
+        ];
+
+        /// The faults that appear only in the simulation of calls. They are not in [`Self::ALL`].
+        pub const CALLS: [Self; 5] = [
+            Self::CancellationNotPassedOn,
+            Self::ChildCreatedTwice,
+            Self::ChildEndMissed,
+            Self::FailureNotSent,
+            Self::OutcomeChangedByRetry,
         ];
 
         /// The faults that appear only in the simulation of tasks. They are not in [`Self::ALL`].

@@ -24,6 +24,8 @@ pub enum Record {
     App(AppRow),
     /// An open or recent batch.
     Batch(Box<BatchRow>),
+    /// The mark of an environment in which calls have had background work.
+    CallChores,
     /// A deleted queue whose job entries have yet to be deleted.
     DeletedQueue(QueueNumber),
     /// A queue's losses and latest failure.
@@ -57,6 +59,8 @@ pub enum RecordKey {
     App,
     /// [`BatchRow::queue`] and [`BatchRow::number`].
     Batch(QueueNumber, u64),
+    /// There is only one.
+    CallChores,
     /// The deleted queue.
     DeletedQueue(QueueNumber),
     /// [`EvidenceRow::queue`].
@@ -88,6 +92,7 @@ impl Record {
             Self::AlertSettings(_) => RecordKey::AlertSettings,
             Self::App(_) => RecordKey::App,
             Self::Batch(row) => RecordKey::Batch(row.queue, row.number),
+            Self::CallChores => RecordKey::CallChores,
             Self::DeletedQueue(queue) => RecordKey::DeletedQueue(*queue),
             Self::Evidence(row) => RecordKey::Evidence(row.queue),
             Self::FanOut(row) => RecordKey::FanOut(row.entered),

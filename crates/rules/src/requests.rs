@@ -17,11 +17,11 @@ use crate::id::{MessageId, Sequence, UploadId};
 use crate::job::statistics::Sample;
 use crate::job::worker::{Cancellation, Watch, WorkerCommand, WorkerId, WorkerOutcome, WorkerView};
 use crate::job::{
-    AddMembers, Declare, Declared, Fetch, Find, FlowJob, FlowMember, GroupCounts, JobAction, JobBatchView,
-    JobCommand, JobId, JobOutcome, JobQueueChange, JobQueueView, JobStep, JobView, Members, NewBatch, NewJob,
-    NewReport, NewSchedule, NewSignal, NewStep, OutputPage, Policy, Redrive, Redriven, Relation, ScheduleRow,
-    Search, Searched, SentJob, SettleJobs, Signalled, Span, StartTime, StepPage, StepStored, Supervise,
-    UpdateJobs,
+    AddMembers, ChildPage, ChildQuery, Declare, Declared, Fetch, Find, FlowJob, FlowMember, GroupCounts,
+    JobAction, JobBatchView, JobCommand, JobId, JobOutcome, JobQueueChange, JobQueueView, JobStep, JobView,
+    Members, NewBatch, NewCall, NewJob, NewReport, NewSchedule, NewSignal, NewStep, OutputPage, Policy,
+    Redrive, Redriven, Relation, ScheduleRow, Search, Searched, SentJob, SettleJobs, Signalled, Span,
+    StartTime, StepPage, StepStored, Supervise, UpdateJobs,
 };
 use crate::outcome::Outcome;
 use crate::queue::{
@@ -204,6 +204,10 @@ requests! { [Job]
         JobCommand::Steps(queue, job, from), JobOutcome::Steps(page) => page;
     store_steps(queue: Box<str>, steps: Vec<NewStep>) -> Vec<StepStored> =
         JobCommand::StoreSteps(queue, steps), JobOutcome::StepsStored(outcomes) => outcomes;
+    call(queue: Box<str>, call: Arc<NewCall>) -> StepStored =
+        JobCommand::Call(queue, call), JobOutcome::Called(outcome) => outcome;
+    list_children(queue: Box<str>, query: ChildQuery) -> Option<ChildPage> =
+        JobCommand::Children(queue, query), JobOutcome::Children(page) => page;
     linger_job(queue: Box<str>, job: JobId, linger: Span) -> Option<StepPage> =
         JobCommand::Linger(queue, job, linger), JobOutcome::Steps(page) => page;
     wake_job(queue: Box<str>, job: JobId, name: Option<Box<str>>) -> Option<StepPage> =

@@ -584,6 +584,140 @@ begin
 end $$;
 -- End of generated text.
 
+-- Generated from sql/functions/job_fields.sql
+-- The fields of a job, other than `data`.
+create or replace function job_fields() returns text[]
+language sql immutable as $$
+    select array['dead_letter', 'debounce', 'delay', 'delete_after', 'expire_in', 'group', 'heartbeat', 'id', 'priority', 'retention',
+                 'retry_backoff', 'retry_delay', 'retry_delay_max', 'retry_limit', 'singleton_key', 'start_at', 'throttle',
+                 'on_complete', 'rerun_lost', 'retry_factor_permille', 'dedup_key', 'dedup_window', 'trace_context',
+                 'debounce_delay', 'debounce_delay_max', 'on_failure', 'on_failure_task']
+$$;
+-- End of generated text.
+
+-- Generated from sql/functions/job_options.sql
+-- The core's `JobOptions`. 3155760000 seconds are 100 years, and 1209600 are 14 days.
+create or replace function job_options(job jsonb) returns jsonb
+language plpgsql stable as $$
+declare
+    options pg_catalog.jsonb := '{}';
+    field pg_catalog.text;
+    value pg_catalog.jsonb;
+begin
+    for field in select jsonb_object_keys(job) loop
+        value := case
+            when field = 'retry_limit' then to_jsonb(option_integer(job, field, 0, 2147483647))
+            when field = 'retry_factor_permille' then to_jsonb(option_integer(job, field, 1000, 1000000))
+            when field in ('retry_backoff', 'rerun_lost') then to_jsonb(option_boolean(job, field))
+            when field in ('retry_delay', 'retry_delay_max', 'delete_after') then to_jsonb(job_millis(job, field, 0, 3155760000))
+            when field = 'retention' then to_jsonb(job_millis(job, field, 1, 3155760000))
+            when field in ('expire_in', 'heartbeat') then to_jsonb(job_millis(job, field, 1, 1209600))
+            when field in ('dead_letter', 'on_complete', 'on_failure', 'on_failure_task')
+                then to_jsonb(job_text(job -> field, 'option ' || field, 255)) end;
+        -- For these, null clears the queue's setting.
+        if value is not null or field in ('dead_letter', 'heartbeat', 'on_complete', 'on_failure', 'on_failure_task',
+                                          'retry_delay_max', 'retry_factor_permille') then
+            options := options || jsonb_build_object(field, value);
+        end if;
+    end loop;
+    return options;
+end $$;
+-- End of generated text.
+
+-- Generated from sql/functions/check_job_fits.sql
+-- Checks the rules for a `NewJob` that depend on its queue.
+create or replace function check_job_fits(target integer, queue text, policy text, job jsonb) returns void
+language plpgsql volatile as $$
+declare
+    field pg_catalog.text;
+    other pg_catalog.text;
+begin
+    if policy = 'key_strict_fifo' and not job ? 'key' then
+        raise exception using errcode = '22023', message = format('option singleton_key is required in the key_strict_fifo queue %L', queue);
+    elsif job ? 'debounce_delay' and policy not in ('standard', 'singleton', 'key_strict_fifo') then
+        raise exception using errcode = '22023', message = format(
+            'option debounce_delay is not allowed in the %s queue %L: its policy has to be standard, singleton or key_strict_fifo', policy, queue);
+    end if;
+    foreach field in array array['dead_letter', 'on_complete', 'on_failure'] loop
+        other := job -> 'options' ->> field;
+        if other = queue and (field <> 'on_failure' or job #>> '{options,on_failure_task}' is null) then
+            raise exception using errcode = '22023', message = format('option %s is %L: it has to be another queue', field, other);
+        elsif other is not null then
+            perform job_queue(target, other, field || ' queue');
+        end if;
+    end loop;
+end $$;
+-- End of generated text.
+
+-- Generated from sql/views/jobs.sql
+-- Three steps, each behind `offset 0`: queues, their jobs' IDs, and the rest of each job. A condition on `queue` or `id`
+-- saves the later steps.
+--
+-- A job stores only the settings that differ from the defaults, which this view and `pg_boss_job` add. The queue is
+-- also compared as a range, which the planner takes to be selective. It would otherwise expect a queue of average size, and
+-- scan all messages for a small one.
+create or replace view jobs with (security_barrier) as
+select q.environment_name as environment, q.name as queue, i.id, j.*
+from allowed_queues q
+cross join lateral (select m.job_id as id, m.sequence from message m
+    where m.environment = q.environment and m.job_queue = q.number and m.job_id is not null
+        and m.job_queue between q.number and q.number offset 0) i
+cross join lateral (
+    select message_id(d.sent_at, d.sequence, d.nonce) as message_id,
+           case when d.state >= 2 then (array['active', 'completed', 'failed', 'cancelled'])[d.state - 1]
+                when r.stored -> 'retrying' = 'true' then 'retry' else 'created' end as state,
+           (-d.priority_descending)::integer as priority,
+           (select case m.data_kind when 1 then t.data::json when 2 then to_json(t.data) end from message m
+                cross join lateral (select data_text(m.data_kind, case when m.chunks = 0 then m.data else (select string_agg(c.data, '' order by c.number)
+                    from chunk c where c.environment = m.environment and c.sequence = m.sequence) end) as data offset 0) t
+                where m.environment = q.environment and m.sequence = d.sequence) as data,
+           (select embedded_json(record_json(o.value) #>> '{job,1,text}') from record o
+                where r.stored ? 'output_bytes' and o.environment = q.environment
+                    and o.key = job_key(q.number, 'output', lpad(to_hex(d.entered), 12, '0'))) as output,
+           r.stored ->> 'key' as singleton_key, at((r.stored ->> 'throttled_at')::bigint) as throttled_at,
+           r.stored #>> '{group,id}' as group_id, r.stored #>> '{group,tier}' as group_tier,
+           greatest(d.delivery_count - 1, 0)::integer as retry_count,
+           (r.settings ->> 'retry_limit')::integer as retry_limit,
+           duration((r.settings ->> 'retry_delay')::bigint) as retry_delay,
+           (r.settings ->> 'retry_backoff')::boolean as retry_backoff,
+           duration((r.settings ->> 'retry_delay_max')::bigint) as retry_delay_max,
+           duration((r.settings ->> 'expire_in')::bigint) as expire_in,
+           duration((r.settings ->> 'heartbeat')::bigint) as heartbeat,
+           duration((r.settings ->> 'retention')::bigint) as retention,
+           duration((r.settings ->> 'delete_after')::bigint) as delete_after,
+           r.settings ->> 'dead_letter' as dead_letter,
+           at(d.sent_at) as created_at, at(d.start_at) as start_at,
+           at(d.keep_until) as keep_until,
+           case when d.delivery_count > 0 then at(d.leased_at) end as started_at,
+           case when d.state >= 3 then at(d.due_at) end as finished_at,
+           case when d.state = 2 then at(d.due_at) end as lease_until,
+           case when d.state = 2 then d.lease_generation end as lease_generation,
+           coalesce((r.stored ->> 'pending_parents')::integer, 0) as pending_dependencies,
+           coalesce((r.stored ->> 'blocking')::boolean, false) as blocking,
+           r.stored #>> '{source,queue}' as source_queue, (r.stored #>> '{source,id}')::uuid as source_id,
+           (r.stored ->> 'root')::uuid as root_id,
+           (r.settings ->> 'retry_factor_permille')::integer as retry_factor_permille, r.settings ->> 'on_complete' as on_complete,
+           coalesce((r.settings ->> 'rerun_lost')::boolean, false) as rerun_lost,
+           r.stored #>> '{dedup,key}' as dedup_key, at((r.stored #>> '{dedup,until}')::bigint) as dedup_until,
+           (select embedded_json(record_json(o.value) #>> '{job,1,report,progress}') from record o
+                where r.stored ? 'report_bytes' and o.environment = q.environment
+                    and o.key = job_key(q.number, 'report', lpad(to_hex(d.entered), 12, '0'))) as progress,
+           (r.stored #>> '{flow,id}')::uuid as flow_id, r.stored #>> '{flow,ref}' as ref,
+           case when r.stored ? 'flow' then coalesce(r.stored #>> '{flow,on_parent_failure}', 'block') end as on_parent_failure,
+           (r.stored ->> 'trace_context')::jsonb as trace_context,
+           case when not r.stored ? 'source' then coalesce(r.stored #>> '{batch,member}', r.stored #>> '{batch,final}')::uuid end as batch_id,
+           r.stored ->> 'task' as task, r.settings ->> 'on_failure' as on_failure, r.settings ->> 'on_failure_task' as on_failure_task,
+           case when not r.stored ? 'source' then r.stored #>> '{caller,queue}' end as caller_queue,
+           case when not r.stored ? 'source' then (r.stored #>> '{caller,id}')::uuid end as caller_id
+    from (select t.* from delivery t
+        where t.environment = q.environment and t.sequence = i.sequence offset 0) d
+    cross join lateral (select t.stored, '{"retry_limit": 2, "retry_delay": 0, "retry_backoff": false, "expire_in": 900000, "retention": 1209600000, "delete_after": 604800000}'
+            || coalesce(t.stored -> 'settings', '{}') as settings
+        from (select record_json(d.job) as stored offset 0) t offset 0) r
+    offset 0) j;
+comment on view jobs is 'Jobs in every state. Filter by queue: a lookup by id scans the jobs of the queues that match.';
+-- End of generated text.
+
 -- Generated from sql/views/job_queues.sql
 create or replace view job_queues with (security_barrier) as
 select q.environment_name as environment, q.name as queue, queue_uid(q.uid) as uid, j.stored ->> 'policy' as policy,
@@ -612,7 +746,8 @@ select q.environment_name as environment, q.name as queue, queue_uid(q.uid) as u
        case when j.stored ->> 'rate_limit' is not null
             then (j.stored ->> 'rate_skips_resumes')::boolean is not true end as rate_limit_count_resumes,
        case when j.stored ->> 'group_rate_limit' is not null
-            then (j.stored ->> 'group_rate_skips_resumes')::boolean is not true end as group_rate_limit_count_resumes
+            then (j.stored ->> 'group_rate_skips_resumes')::boolean is not true end as group_rate_limit_count_resumes,
+       j.stored #>> '{settings,on_failure}' as on_failure, j.stored #>> '{settings,on_failure_task}' as on_failure_task
 from allowed_queues q
 cross join lateral (select record_json(r.value) -> 'job_queue' as stored from record r
     where r.environment = q.environment and r.key = 'job_queue/' || lpad(to_hex(q.number), 8, '0') offset 0) j
@@ -747,16 +882,25 @@ declare
     queue pg_catalog.text;
     job pg_catalog.jsonb;
 begin
-    perform check_job_fields(given, array['queue']);
+    perform check_job_fields(given, array['digest', 'queue']);
     queue := job_text(given -> 'queue', 'queue', 255);
     if queue is null then
         raise exception using errcode = '22023', message = 'queue is required';
     elsif given ->> 'debounce_delay' is not null then
         raise exception using errcode = '22023', message = 'option debounce_delay is not allowed in a batch';
+    elsif given ->> 'digest' !~ '^[0-9a-fA-F]{64}$' then
+        raise exception using errcode = '22023', message = format(
+            'digest is %s: it has to be 64 hexadecimal digits', left((given -> 'digest')::text, 100));
+    elsif given ->> 'digest' is not null and given ->> 'id' is null then
+        raise exception using errcode = '22023', message = 'digest requires id';
     end if;
-    job := new_job(given - 'queue', new_job_id());
+    job := new_job(given - 'queue' - 'digest', new_job_id());
     perform check_job_fits(target, queue, (job_queue(target, queue, 'queue')).policy, job);
-    return jsonb_build_object('queue', queue, 'job', job);
+    if given ->> 'digest' is null then
+        return jsonb_build_object('queue', queue, 'job', job);
+    end if;
+    return jsonb_build_object('queue', queue, 'job', job,
+        'digest', array(select get_byte(decode(given ->> 'digest', 'hex'), n) from generate_series(0, 31) n));
 end $$;
 -- End of generated text.
 
@@ -774,6 +918,9 @@ declare
     ahead bigint;
     given pg_catalog.jsonb;
     members pg_catalog.jsonb[] := '{}';
+    queue_number bigint;
+    member_id pg_catalog.uuid;
+    skipped pg_catalog.text;
 begin
     perform check_job_count(jobs, 0);
     if created is null then
@@ -789,8 +936,6 @@ begin
             raise exception using errcode = '42704', message = format('there is no batch %s', batch);
         elsif stored -> 'cancelled' = 'true' then
             raise exception using errcode = '55000', message = format('batch %s was cancelled', batch);
-        elsif stored -> 'sealed' = 'true' and jobs <> '[]' then
-            raise exception using errcode = '55000', message = format('batch %s is sealed', batch);
         end if;
     end if;
     begin
@@ -800,6 +945,18 @@ begin
     exception when invalid_parameter_value or undefined_object then
         raise exception using errcode = sqlstate, message = format('jobs[%s]: %s', cardinality(members), sqlerrm);
     end;
+    -- A sealed batch accepts a repeat: jobs whose IDs are taken, or which it has skipped.
+    if stored -> 'sealed' = 'true' then
+        foreach given in array members loop
+            queue_number := (job_queue(target, given ->> 'queue', 'queue')).number;
+            member_id := given #>> '{job,id}';
+            skipped := job_key(queue_number, 'skipped', format('%s/%s', batch, member_id));
+            if job_delivery(target, queue_number, member_id) is null and not exists (select from record t
+                    where t.environment = target and t.key >= skipped || '/' and t.key < skipped || '0') then
+                raise exception using errcode = '55000', message = format('batch %s is sealed', batch);
+            end if;
+        end loop;
+    end if;
     perform put_job_command(target, jsonb_build_object('batch', jsonb_build_array(batch,
         jsonb_build_object('new', created, 'jobs', members, 'seal', seal is true))), cardinality(members) + 1, behind => ahead);
 end $$;

@@ -14,7 +14,7 @@ const REPEAT: Field = optional(
 const DIGEST: Field = optional(
     "digest",
     Text(64, 64),
-    "Hexadecimal digits that stand for its content in a derived ID. Excludes `id`.",
+    "Hexadecimal digits that stand for its content in a derived ID, and when a repeated `id` is compared.",
 );
 
 const ADDING: &[Field] = &[

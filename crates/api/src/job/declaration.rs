@@ -17,6 +17,8 @@ pub const RESETTABLE: &[&str] = &[
     "dead_letter",
     "retry_factor_permille",
     "on_complete",
+    "on_failure",
+    "on_failure_task",
     "rerun_lost",
     "policy",
     "fair",

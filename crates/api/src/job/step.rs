@@ -17,8 +17,8 @@ const STEP: Shape = Object(&[&[
     required("lease_generation", Generation, "Its lease."),
     optional(
         "kind",
-        Word(&["run", "sleep", "wait", "input"]),
-        "`input` stores `replay` as the job's parsed input. Default: `run`.",
+        Word(&["run", "sleep", "wait", "input", "call"]),
+        "`input` stores `replay` as the job's parsed input, and `call` needs `number`. Default: `run`.",
     ),
     required("name", Text(0, 4_096), "The step's name. It is refused unless it has 1 to 255 bytes."),
     optional("occurrence", Integer(1, COUNT_MAX), "Which use of that kind and name it is. Default: 1."),
@@ -58,9 +58,13 @@ const STEP: Shape = Object(&[&[
     optional(
         "number",
         Integer(0, COUNT_MAX),
-        "Reads this stored step, or with `order` records that the handler received this sleep or wait.",
+        "Reads this stored step, or with `order` records that the handler received its outcome.",
     ),
-    optional("cancel", Boolean, "Cancels the sleep or wait with this `number`, unless it was received."),
+    optional(
+        "cancel",
+        Boolean,
+        "Cancels the sleep, wait or call with this `number`, unless it was received.",
+    ),
 ]]);
 
 /// `:step`.
@@ -76,7 +80,7 @@ pub const SIGNAL: Shape = Object(&[&[
 
 /// `:wake`.
 pub const WAKE: Shape = Object(&[&filters([
-    optional("name", NAME, "Only the sleeps and waits with this name."),
+    optional("name", NAME, "Only the sleeps, waits and calls with this name. Default: all but calls."),
     optional(
         "linger",
         Duration(0, CENTURY),

@@ -7,6 +7,7 @@ use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
 use super::batch::MemberCounts;
+use super::step::JobWait;
 use super::value::{Json, Time, present};
 use crate::words::{JobState, OnParentFailure};
 
@@ -70,6 +71,9 @@ pub struct FlowMember {
     /// When it may start, if that is in the future.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub start_at: Option<Time>,
+    /// What it waits for while it is suspended.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub waiting_for: Option<JobWait>,
     /// The `ref` of each stored parent.
     pub depends_on: Vec<String>,
     /// The effect of a parent that does not complete.

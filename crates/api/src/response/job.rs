@@ -7,10 +7,11 @@ use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
 use super::batch::MemberCounts;
+use super::call::JobCaller;
 use super::settings::{JobGroup, JobSettings};
 use super::step::JobWait;
 use super::value::{Generation, Json, Span, Time, present};
-use crate::words::{AttemptOutcome, JobState, OnParentFailure, Policy};
+use crate::words::{AttemptOutcome, FailureReason, JobState, OnParentFailure, Policy};
 
 /// A job.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
@@ -52,6 +53,9 @@ pub struct Job {
     /// The members of that batch, if it is the final job.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub batch_counts: Option<MemberCounts>,
+    /// The call that created it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub caller: Option<JobCaller>,
     /// Its options.
     #[serde(flatten)]
     pub settings: JobSettings,
@@ -178,11 +182,17 @@ pub struct FetchedJob {
     /// The members of that batch, if it is the final job.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub batch_counts: Option<MemberCounts>,
+    /// The call that created it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub caller: Option<JobCaller>,
     /// How long an attempt may take.
     pub expire_in: Span,
     /// The longest time between heartbeats.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub heartbeat: Option<Span>,
+    /// The job that did not complete, in a copy for `on_failure`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub source: Option<Box<JobSource>>,
 }
 
 /// A leased job. It has all its fields only if the fetch has `include_metadata`.
@@ -230,6 +240,9 @@ pub struct JobSource {
     /// The state in which it ended, for a notification.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub state: Option<JobState>,
+    /// Why it did not complete, in a copy for `on_failure`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub reason: Option<FailureReason>,
     /// Its result, or its last error.
     #[serde(default, deserialize_with = "present", skip_serializing_if = "Option::is_none")]
     pub output: Option<Json>,
@@ -298,6 +311,9 @@ pub struct JobCounts {
     /// The queued jobs that wait for their start time. Absent if `blocked` is.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub deferred: Option<u64>,
+    /// The deferred jobs that wait for a signal or a call, if there are any.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub waiting: Option<u64>,
     /// The queued jobs that wait for a parent. Absent if over 1,000 queues have deferred or blocked jobs.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub blocked: Option<u64>,

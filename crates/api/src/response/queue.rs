@@ -115,6 +115,9 @@ pub struct JobQueueStatus {
     /// The failed jobs that have been redriven, if there are any.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub redriven_count: Option<u64>,
+    /// The deferred jobs that wait for a signal or a call, if there are any.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub waiting_count: Option<u64>,
     /// All jobs.
     pub total_count: u64,
     /// The longest wait among the ready jobs at the head of the queue.

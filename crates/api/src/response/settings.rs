@@ -35,6 +35,12 @@ pub struct JobSettings {
     /// The job queue that receives a copy when the job ends.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub on_complete: Option<String>,
+    /// The job queue that receives a copy when the job fails for good, is cancelled or expires.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub on_failure: Option<String>,
+    /// Replaces the `task` in that copy's payload.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub on_failure_task: Option<String>,
     /// `true` if a missed heartbeat reruns the job without using an attempt.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub rerun_lost: Option<bool>,
@@ -96,6 +102,10 @@ pub struct JobTemplate {
     pub retry_factor_permille: Option<Option<u32>>,
     #[serde(default, deserialize_with = "present", skip_serializing_if = "Option::is_none")]
     pub on_complete: Option<Option<String>>,
+    #[serde(default, deserialize_with = "present", skip_serializing_if = "Option::is_none")]
+    pub on_failure: Option<Option<String>>,
+    #[serde(default, deserialize_with = "present", skip_serializing_if = "Option::is_none")]
+    pub on_failure_task: Option<Option<String>>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub rerun_lost: Option<bool>,
 }

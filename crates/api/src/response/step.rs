@@ -4,10 +4,11 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
+use super::call::JobCall;
 use super::value::{Json, Span, Time, present};
 use crate::words::{StepKind, StepOutcome, StepState};
 
-/// A step, a sleep, a wait or a signal.
+/// A step, a sleep, a wait, a call or a signal.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct JobStep {
     /// Its position in the job's list, from 0.
@@ -55,6 +56,9 @@ pub struct JobStep {
     /// The number of a wait's signal.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub signal_number: Option<u32>,
+    /// The progress of a call. With one child, its `result` is that child's outcome.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub call: Option<JobCall>,
 }
 
 /// A page of a job's steps.
@@ -109,7 +113,7 @@ pub struct JobSignalSent {
 /// The sleep, wait or retry delay of a suspended job that ends first.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct JobWait {
-    /// `sleep`, `wait`, or `run` for a step that waits for its next try.
+    /// `sleep`, `wait`, `call`, or `run` for a step that waits for its next try.
     pub kind: StepKind,
     /// Its name.
     pub name: String,

@@ -23,6 +23,7 @@ const RESPONSES: &[fn(&mut SchemaGenerator) -> Schema] = &[
     SchemaGenerator::subschema_for::<response::JobReferences>,
     SchemaGenerator::subschema_for::<response::JobSignalSent>,
     SchemaGenerator::subschema_for::<response::JobStepList>,
+    SchemaGenerator::subschema_for::<response::JobChildList>,
     SchemaGenerator::subschema_for::<response::JobStepsStored>,
     SchemaGenerator::subschema_for::<response::JobScheduleList>,
     SchemaGenerator::subschema_for::<response::JobsAffected>,

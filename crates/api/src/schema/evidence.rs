@@ -8,7 +8,7 @@ use crate::json_schema::{
 };
 
 const COUNTS: [&str; 4] = ["ready_count", "delayed_count", "leased_count", "dead_letter_count"];
-const MESSAGE_REASONS: [&str; 16] = [
+const MESSAGE_REASONS: [&str; 17] = [
     "blocked",
     "cancelled",
     "completed",
@@ -24,6 +24,7 @@ const MESSAGE_REASONS: [&str; 16] = [
     "retrying",
     "settled",
     "sleeping",
+    "waiting_for_call",
     "waiting_for_signal",
 ];
 
@@ -73,6 +74,14 @@ fn message_why() -> Value {
             ("job_id", uuid()),
             ("queue", about(string(), "Where it is stored.")),
             (
+                "held_by",
+                about(
+                    array(answer(vec![("queue", string()), ("id", uuid()), ("name", string())])),
+                    "The path to the descendant that holds it up, with the name of each call.",
+                ),
+            ),
+            ("held_reason", about(words(MESSAGE_REASONS), "The `reason` of that descendant.")),
+            (
                 "redriven_as",
                 about(
                     answer(vec![("queue", string()), ("id", uuid())]),
@@ -119,17 +128,27 @@ fn overview() -> Value {
         notes(),
         ("trend", about(array(number()), "The backlog in up to 30 samples, followed by the current one.")),
     ];
+    let waiting =
+        || ("waiting_count", about(number(), "The delayed jobs that wait for a signal or a call, if any."));
     let optional = vec![
         ("topic", string()),
         ("ready_oldest_seconds", real()),
         ("blocking_job_id", about(string(), "One of its failed jobs that blocks a flow.")),
+        waiting(),
     ];
     let item = [item, each(&["id", "path"], string), each(&COUNTS, number)].concat();
-    let totals = answer(
+    let totals = answer_with(
         [each(&["queue_count", "attention_count", "urgent_count"], number), each(&COUNTS, number)].concat(),
+        vec![waiting()],
     );
+    let events = each(&["created_count", "completed_count", "failed_count"], number);
+    let minute = answer([vec![("time", time())], events].concat());
     let page = vec![
         ("items", array(answer_with(item, optional))),
+        (
+            "throughput",
+            about(array(minute), "Sums over `items` for each of the last 30 minutes, oldest first."),
+        ),
         ("complete", about(boolean(), "Whether every queue and group was examined.")),
         ("totals", about(totals, "Sums over all that match `search` and `kind`.")),
     ];

@@ -6,7 +6,7 @@ use std::time::{Duration, SystemTime};
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 
-use super::{JobGroup, JobTarget, JobWait, LogLine, MemberCounts, OnParentFailure, Policy};
+use super::{JobCaller, JobGroup, JobTarget, JobWait, LogLine, MemberCounts, OnParentFailure, Policy};
 use crate::diagnosis::Attempt;
 use crate::wire;
 use crate::words::words;
@@ -26,6 +26,18 @@ words! {
         Cancelled "cancelled",
         /// Out of retries.
         Failed "failed",
+    }
+}
+
+words! {
+    /// The reason for which a job was copied to its `on_failure` queue.
+    FailureReason {
+        /// It failed for good.
+        Failed "failed",
+        /// It was cancelled.
+        Cancelled "cancelled",
+        /// Its retention ended while it was queued.
+        Expired "expired",
     }
 }
 
@@ -71,6 +83,12 @@ pub struct JobSettings {
     /// The job queue that receives a copy of a job when it finishes.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub on_complete: Option<String>,
+    /// The job queue that receives a copy when the job fails for good, is cancelled or expires.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub on_failure: Option<String>,
+    /// Replaces the `task` in that copy's payload.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub on_failure_task: Option<String>,
     /// Whether a missed heartbeat queues the job again without using an attempt.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub rerun_lost: bool,
@@ -159,6 +177,9 @@ pub struct Job {
     /// The members of that batch, if it is the final job.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub batch_counts: Option<MemberCounts>,
+    /// The call that created it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub caller: Option<JobCaller>,
     /// Its sender's trace context.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub trace_context: BTreeMap<String, String>,
@@ -221,6 +242,9 @@ pub struct JobSource {
     /// Its final state, in a notification. A dead letter has none.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub state: Option<JobState>,
+    /// Why it did not complete, in a copy for `on_failure`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub reason: Option<FailureReason>,
     /// The number of retries it used.
     pub retry_count: u32,
     /// The error of its last attempt.

@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::json;
 use serde_json::value::RawValue;
 
-use super::{Job, JobState, Jobs};
+use super::{Job, JobState, Jobs, StepKind};
 use crate::call::{BULK_RESPONSE_TIMEOUT, Call, encode};
 use crate::diagnosis::MessageDiagnosis;
 use crate::error::Error;
@@ -47,6 +47,9 @@ pub struct JobQuery {
     /// Only jobs in these states. Default: all states.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub states: Vec<JobState>,
+    /// Only jobs that are suspended for these kinds of step. Default: any job.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub waiting_for: Vec<StepKind>,
     /// Only jobs whose payload contains this JSON, as with PostgreSQL's `@>`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub data: Option<Box<RawValue>>,

@@ -5,7 +5,7 @@ use std::time::SystemTime;
 use serde::{Deserialize, Deserializer, Serialize};
 use serde_json::value::RawValue;
 
-use super::{AfterUnknown, Jobs};
+use super::{AfterUnknown, JobCall, Jobs};
 use crate::call::Call;
 use crate::error::Error;
 use crate::wire;
@@ -22,6 +22,8 @@ words! {
         Wait "wait",
         /// A signal that was sent to the job.
         Signal "signal",
+        /// A wait for the jobs that it sends.
+        Call "call",
     }
 }
 
@@ -91,6 +93,9 @@ pub struct JobStep {
     /// The number of a wait's signal.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub signal_number: Option<u32>,
+    /// The progress of a call. With one child, its `result` is that child's outcome.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub call: Option<JobCall>,
 }
 
 fn keep_null<'de, D: Deserializer<'de>>(from: D) -> Result<Option<Box<RawValue>>, D::Error> {

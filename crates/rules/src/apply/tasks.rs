@@ -119,6 +119,7 @@ impl Core {
             Task::Cancel(queue) => {
                 self.cancel_queued_jobs(queue, stamp).and_then(|()| self.cancel_members(queue, stamp))
             }
+            Task::Chores => self.run_chores(stamp),
             Task::CountGroups(queue) => self.count_groups(queue, stamp),
             Task::Due(queue) => self.run_due_jobs(queue, stamp),
             Task::Expire => self.expire_jobs(stamp),

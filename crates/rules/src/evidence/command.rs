@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use super::{Attempt, LastFailure, Loss, LostMessage};
 use crate::id::MessageId;
-use crate::job::{JobBatchRow, JobId, JobQueueView, JobState, RateLimit, Successor};
+use crate::job::{CallLink, JobBatchRow, JobId, JobQueueView, JobState, RateLimit, Successor};
 use crate::queue::{DeliveryRow, MessageRef, QueueView};
 use crate::time::Timestamp;
 
@@ -103,6 +103,8 @@ pub enum Blocker {
     StepRetry(Box<str>),
     /// The job is active, but the worker with this name was last seen at this time.
     WorkerMissing(Box<str>, Timestamp),
+    /// The job waits for a call, and this path leads to the descendant that holds it up.
+    Call(Vec<CallLink>),
 }
 
 /// A message's current location or outcome.
@@ -225,6 +227,8 @@ pub struct OverviewTotals {
     pub ready: u64,
     /// Delayed messages.
     pub delayed: u64,
+    /// The jobs among those that wait for a signal or a call.
+    pub waiting: u64,
     /// Leased messages.
     pub leased: u64,
     /// Dead letters and failed jobs.
@@ -245,4 +249,6 @@ pub struct Overview {
     pub complete: bool,
     /// Sums over those that match the search and kind, whether or not they need attention.
     pub totals: OverviewTotals,
+    /// Sums over the page for each of the last 30 minutes, oldest first.
+    pub throughput: Vec<(Timestamp, crate::job::statistics::Throughput)>,
 }

@@ -8,7 +8,7 @@ use crate::id::{MessageId, QueueNumber};
 use crate::job::request::check::check_count;
 use crate::job::settle::dead_letters::Origin;
 use crate::job::transaction::{Job, Transaction};
-use crate::job::{JobAction, JobState, JobWhy, Redrive, Redriven};
+use crate::job::{JobAction, JobState, JobWhy, Redrive, Redriven, StepKind};
 use crate::queue::move_messages::is_dead_letter;
 use crate::queue::{DeliveryRow, DeliveryState, MessageRef, Role};
 use crate::stamp::Stamp;
@@ -153,6 +153,12 @@ impl Transaction<'_> {
         let pending_signals = signals.into_iter().flatten().collect();
         let blocker = match job {
             Some(job) if job.is_blocked() => Some(self.blocker(&job)?),
+            Some(job)
+                if job.row.has_calls()
+                    && job.row.suspension(&job.delivery).is_some_and(|own| own.kind != StepKind::Run) =>
+            {
+                Some(Blocker::Call(self.path_to_holder(job)?))
+            }
             Some(job) if job.delivery.state == DeliveryState::Ready && job.row.behind => {
                 self.first_debounced(&job)?.map(|first| Blocker::Debounced(first.row.id))
             }

@@ -50,6 +50,7 @@ impl Core {
         let samples = self.transact(stamp, |transaction| {
             transaction.each(&page, |transaction, queue| transaction.recent_samples(*queue))
         })?;
+        overview.throughput = super::throughput::by_minute(&samples, stamp.now);
         overview.items = self.healths(&page, stamp)?;
         for (item, samples) in overview.items.iter_mut().zip(samples) {
             let Some(queue) = self.queues.get(&item.view.queue.number) else { continue };
@@ -96,6 +97,7 @@ impl Core {
             totals.urgent += u64::from(urgent.is_some());
             totals.ready += counters.ready;
             totals.delayed += counters.delayed;
+            totals.waiting += jobs.waiting;
             totals.leased += counters.leased;
             totals.dead += counters.dead;
             if (!attention.is_empty() || !query.attention_only) && (urgent.is_some() || !query.urgent_only) {
@@ -135,9 +137,11 @@ impl Core {
             let (queue, view) = (self.queues.get(number)?, self.view_of(*number, stamp)?);
             let losses = self.evidence.get(number).into_iter().flat_map(|row| &row.losses);
             let jobs = jobs.next_if(|own| own.row.queue == *number);
-            let found = jobs
-                .as_ref()
-                .map(|own| JobFindings { is_stuck: own.stuck.is_some(), redriven: own.counts.redriven });
+            let found = jobs.as_ref().map(|own| JobFindings {
+                waiting: own.counts.waiting,
+                is_stuck: own.stuck.is_some(),
+                redriven: own.counts.redriven,
+            });
             Some(Health {
                 jobs,
                 attention: self.attention(queue, &view.counters, found.unwrap_or_default(), stamp).collect(),

@@ -47,6 +47,8 @@ pub(super) struct JobFindings {
     pub(super) is_stuck: bool,
     /// The failed jobs that a redrive has replaced.
     pub(super) redriven: u64,
+    /// The jobs that wait for a signal or a call.
+    pub(super) waiting: u64,
 }
 
 impl Core {
@@ -161,8 +163,9 @@ impl Transaction<'_> {
         let suspects = job_queues.filter(|queue| queue.counters.dead + queue.counters.delayed > 0);
         let jobs = self.each(suspects.take(JOB_QUEUES_MAX), |transaction, queue| {
             let (number, redriven) = (queue.number(), transaction.count_redriven(queue.number()));
+            let waiting = transaction.count_waiting(number);
             let is_stuck = queue.counters.delayed > 0 && transaction.first_stuck(number)?.is_some();
-            Ok((number, JobFindings { is_stuck, redriven: redriven? }))
+            Ok((number, JobFindings { is_stuck, redriven: redriven?, waiting: waiting? }))
         });
         let urgent = failing?.into_iter().chain(blocked?).flatten().collect();
         Ok(Findings { urgent, jobs: jobs?.into_iter().collect() })

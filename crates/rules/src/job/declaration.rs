@@ -9,6 +9,7 @@ mod declare;
 mod jobs;
 mod options;
 mod renewal;
+mod revisions;
 mod sources;
 mod standing;
 mod task_name;
@@ -19,9 +20,9 @@ use serde::{Deserialize, Serialize};
 
 pub(crate) use self::backlog::Pass;
 pub use self::declare::{Declare, DeclareMode, Declared, QueueDeclaration};
-use self::jobs::Inherited;
 pub use self::options::{QueueOptions, Setting, SettingSet};
 pub(crate) use self::renewal::Declarers;
+use self::revisions::Revisions;
 pub(crate) use self::standing::Standing;
 use super::model::row::is_default;
 use crate::id::Sequence;
@@ -40,8 +41,8 @@ pub struct Declaration {
     has_had_worker: bool,
     /// The creation order at which a declaration last changed the options of jobs.
     changed_at: Sequence,
-    /// What the jobs before that inherit. It is a copy, because an operator's later change must not reach them.
-    inherited: Inherited,
+    /// What the jobs before that inherit.
+    revisions: Revisions,
 }
 
 /// A task that shares its queue with others.
@@ -54,4 +55,7 @@ pub struct DeclaredTask {
     /// Whether its worker declared the queue's options, which a later release of that worker can therefore remove.
     #[serde(skip_serializing_if = "is_default")]
     owns_queue: bool,
+    /// What its stored jobs inherit in place of options that it no longer declares. These are newer than the queue's.
+    #[serde(skip_serializing_if = "is_default")]
+    revisions: Revisions,
 }

@@ -78,7 +78,7 @@ impl Core {
         self.maintain(stamp, |transaction| transaction.each_that_fits(leases, fail)).map(|done| done.len())
     }
 
-    /// Deletes a page of a deleted queue's entries, and updates the batches and children that they name. The core's
+    /// Deletes a page of a deleted queue's entries, and updates the batches, calls and children that they name. The core's
     /// own sweep deletes its deliveries.
     pub(crate) fn sweep_job_entries(&mut self, stamp: &Stamp) -> Step<()> {
         let Some(&queue) = self.jobs.deleted_queues.first() else { return Ok(()) };
@@ -87,7 +87,8 @@ impl Core {
             let keys = page.iter().flat_map(|(key, _)| [Some(key.clone()), key.mirror(queue)]);
             keys.flatten().for_each(|key| transaction.put(key, None));
             let batches = transaction.remove_queue_from_batches(queue, &page);
-            transaction.orphan_children_of_queue(queue, &page).and(batches).map(|()| is_last)
+            let calls = transaction.remove_queue_from_calls(queue, &page);
+            transaction.orphan_children_of_queue(queue, &page).and(batches).and(calls).map(|()| is_last)
         })?;
         if is_swept {
             self.jobs.deleted_queues.remove(&queue);
@@ -210,6 +211,7 @@ impl Transaction<'_> {
         }
         if job.state().is_queued() {
             self.tally(job.queue.queue, Tally::Expired(job.delivery.message_id()));
+            return self.end(&job, End::Expired).map(drop);
         }
         self.end(&job, End::Deleted).map(drop)
     }

@@ -75,8 +75,11 @@ impl Transaction<'_> {
             match self.try_lease(queue, candidate, fetch, &mut why) {
                 Ok(Some(job)) => {
                     bytes += job.size_bytes();
-                    output_bytes +=
-                        if fetch.outputs { job.size_bytes() - job.delivery.size_bytes } else { 0 };
+                    output_bytes += if fetch.outputs || job.is_handling_failure() {
+                        job.size_bytes() - job.delivery.size_bytes
+                    } else {
+                        0
+                    };
                     self.charge.written += job.row.held_bytes();
                     leased.push(job);
                 }
@@ -152,7 +155,7 @@ impl Transaction<'_> {
             *why = Some(JobWhy::Cancelling);
             return Ok(None);
         }
-        if job.row.has_binding_failure() && !fetch.replays_failures && !planted!(OlderWorkerGetsFailure) {
+        if job.row.needs_current_worker() && !fetch.replays_failures && !planted!(OlderWorkerGetsFailure) {
             why.get_or_insert(JobWhy::WorkersOutdated(job.row.id));
             return Ok(None);
         }

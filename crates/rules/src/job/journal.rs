@@ -1,8 +1,9 @@
-//! A job's journal: its steps, sleeps, waits and signals, numbered in the order in which they were stored.
+//! A job's journal: its steps, sleeps, waits, calls and signals, numbered in the order in which they were stored.
 //!
 //! The job's row holds the length, so a job without a journal costs no read. Each result is an entry of its own, so finding
 //! a step loads none. A suspended job is an ordinary deferred job that starts at its first deadline.
 
+mod call;
 mod carry;
 mod failure;
 mod index;
@@ -19,6 +20,9 @@ use std::ops::Bound::Included;
 use std::ops::Range;
 use std::sync::Arc;
 
+pub use call::{
+    CallLink, CallPhase, CallProgress, CallRow, Caller, ChildPage, ChildQuery, ChildRow, ChildState, NewCall,
+};
 pub use failure::AfterFailure;
 pub use resume::Resumption;
 pub use row::{Journal, StepKind, StepRow, StepState, Suspension};

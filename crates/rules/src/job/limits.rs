@@ -109,6 +109,14 @@ pub const REPLAY_BYTES_MAX: usize = 2 << 20;
 pub const STEP_OVERHEAD_BYTES: u64 = 128;
 /// The most memory for the earlier steps that one command reads in order to store new ones.
 pub const STEPS_LOADED_BYTES_MAX: u64 = 64 << 20;
+/// The most children of one call.
+pub const CALL_CHILDREN_MAX: u32 = 1_000_000;
+/// The most ancestors that a job can have through calls.
+pub const CALL_DEPTH_MAX: u32 = 100;
+/// The largest size of the outputs that one call keeps.
+pub const CALL_OUTPUT_BYTES_MAX: u64 = 64 << 20;
+/// The most outcomes of a call that one search examines.
+pub const OUTCOMES_EXAMINED_MAX: usize = 10_000;
 /// The most tasks that one request declares for a queue.
 pub const TASKS_DECLARED_MAX: usize = 2_000;
 /// The most tasks that a queue keeps.

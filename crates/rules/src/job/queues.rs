@@ -32,6 +32,7 @@ use crate::state::{Core, Task};
 struct Status {
     blocked: u64,
     redriven: u64,
+    waiting: u64,
     stuck: Option<(JobId, Blocker)>,
     active_keys: Vec<Box<str>>,
     why: Option<JobWhy>,
@@ -45,6 +46,7 @@ impl JobCounts {
             blocked,
             ready: counters.ready,
             redriven: 0,
+            waiting: 0,
         }
     }
 }
@@ -258,10 +260,13 @@ impl Core {
 
     fn job_queue_view(&self, row: Arc<JobQueueRow>, status: Status, stamp: &Stamp) -> Option<JobQueueView> {
         let queue = self.view_of(row.queue, stamp)?;
-        let counts =
-            JobCounts { redriven: status.redriven, ..JobCounts::of(&queue.counters, status.blocked) };
+        let counts = JobCounts {
+            redriven: status.redriven,
+            waiting: status.waiting,
+            ..JobCounts::of(&queue.counters, status.blocked)
+        };
         Some(JobQueueView {
-            why: self.job_why(&queue, counts, status.why, stamp),
+            why: self.job_why(&row, &queue, counts, status.why, stamp),
             backlog_warning: counts.queued() > self.warning_size(row.queue),
             held_until: row.hold_after(stamp.now),
             ready_oldest: self.ready_oldest(row.queue, stamp),
@@ -276,6 +281,7 @@ impl Core {
 
     fn job_why(
         &self,
+        row: &JobQueueRow,
         queue: &QueueView,
         counts: JobCounts,
         stored: Option<JobWhy>,
@@ -285,6 +291,7 @@ impl Core {
         match queue.why {
             Why::Paused { .. } => None,
             _ if counts.queued() > 0 && matches!(stored, Some(JobWhy::Held(_))) => stored,
+            _ if row.is_converting() => Some(JobWhy::Converting),
             _ if counts.ready == 0 => {
                 by_workers().or((counts.blocked > 0).then_some(JobWhy::WaitingForParents(counts.blocked)))
             }
@@ -328,12 +335,13 @@ impl Core {
         since.map_or(Duration::ZERO, |since| stamp.now.since(since))
     }
 
-    /// Returns the job queue that has `name` as its dead-letter or `on_complete` queue.
+    /// Returns another job queue that has `name` as its dead-letter, `on_complete` or `on_failure` queue.
     pub(crate) fn job_queue_using(&self, name: &str) -> Option<Box<str>> {
         let user = self.jobs.queues.values().find(|row| {
-            [&row.settings.dead_letter, &row.settings.on_complete]
+            [&row.settings.dead_letter, &row.settings.on_complete, &row.settings.on_failure]
                 .iter()
                 .any(|own| own.as_deref() == Some(name))
+                && self.number_of(name) != Some(row.queue)
         });
         user.map(|row| self.name_of(row.queue))
     }
@@ -343,6 +351,7 @@ impl Transaction<'_> {
     fn status(&mut self, row: &JobQueueRow) -> Step<Status> {
         let blocked = self.count(&JobKey::new(row.queue, "blocked", ""));
         let (last_sample, redriven) = (self.last_sample(row.queue), self.count_redriven(row.queue));
+        let waiting = self.count_waiting(row.queue);
         let mut status = Status { why: row.cancel_before.map(|_| JobWhy::Cancelling), ..Status::default() };
         match row.policy {
             Policy::Singleton | Policy::Stately => {
@@ -357,7 +366,20 @@ impl Transaction<'_> {
         if let Some(job) = if blocked > 0 { self.first_stuck(row.queue)? } else { None } {
             status.stuck = Some((job.row.id, self.blocker(&job)?));
         }
-        Ok(Status { why, blocked, redriven: redriven?, last_sample: last_sample?, ..status })
+        Ok(Status {
+            why,
+            blocked,
+            redriven: redriven?,
+            waiting: waiting?,
+            last_sample: last_sample?,
+            ..status
+        })
+    }
+
+    /// Returns the number of a queue's jobs that are suspended for a signal or a call.
+    pub(crate) fn count_waiting(&mut self, queue: QueueNumber) -> Step<u64> {
+        let has_deferred = self.core.queues.get(&queue).is_some_and(|own| own.counters.delayed > 0);
+        if has_deferred { self.count(&JobKey::new(queue, "waiting", "")) } else { Ok(0) }
     }
 
     /// Returns the number of a queue's failed jobs that a redrive has replaced.

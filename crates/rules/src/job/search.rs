@@ -15,7 +15,7 @@ use std::ops::Range;
 use super::limits::{JOBS_MAX, KEY_BYTES_MAX, PAGE_BYTES};
 use super::request::check::{check_count, check_text};
 use super::transaction::{Job, Transaction};
-use super::{IndexKey, JobId, JobKey, JobOrder, JobOutcome, JobRef, JobScan, JobState, JobView};
+use super::{IndexKey, JobId, JobKey, JobOrder, JobOutcome, JobRef, JobScan, JobState, JobView, StepKind};
 use crate::apply::{Step, Stop};
 use crate::change::RowKey;
 use crate::command::WaiterId;
@@ -84,6 +84,8 @@ pub struct Search {
     pub batch: Option<JobId>,
     /// Only jobs in one of these states. Default: any.
     pub states: Vec<StateFilter>,
+    /// Only jobs that are suspended for a step of one of these kinds, or with `None` not suspended. Default: any.
+    pub waiting_for: Vec<Option<StepKind>>,
     /// Only jobs created in this period.
     pub created: Option<Range<Timestamp>>,
     /// Only jobs that finished in this period.
@@ -113,6 +115,7 @@ impl Default for Search {
             group: None,
             flow: None,
             batch: None,
+            waiting_for: Vec::new(),
             states,
             created,
             finished,
@@ -148,12 +151,18 @@ impl Search {
 
     fn allows(&self, state: DeliveryState) -> bool {
         (state > DeliveryState::Leased || !self.is_of_finished())
+            && (state == DeliveryState::Delayed || self.allows_wait(None))
             && (self.states.is_empty() || self.states.iter().any(|own| own.allows(state)))
+    }
+
+    fn allows_wait(&self, kind: Option<StepKind>) -> bool {
+        self.waiting_for.is_empty() || self.waiting_for.contains(&kind)
     }
 
     fn matches(&self, job: &Job) -> bool {
         self.allows(job.delivery.state)
             && (self.states.is_empty() || self.states.iter().any(|own| own.matches(job)))
+            && self.allows_wait(job.row.suspension(&job.delivery).map(|suspension| suspension.kind))
             && (self.key.is_none() || self.key == job.row.key)
             && self
                 .group
@@ -194,6 +203,8 @@ pub struct StateCounts {
     pub delayed: u64,
     /// Blocked jobs, unless more than 1,000 queues have deferred or blocked ones.
     pub blocked: Option<u64>,
+    /// Deferred jobs that wait for a signal or a call, if `blocked` is known.
+    pub waiting: Option<u64>,
     /// Active jobs.
     pub active: u64,
     /// Completed jobs.
@@ -366,10 +377,12 @@ impl Transaction<'_> {
             with_delayed.extend((delayed > 0).then(|| queue.number()));
         }
         if with_delayed.len() <= COUNTED_QUEUES_MAX {
+            let waiting = self.each(with_delayed.iter().copied(), Self::count_waiting);
             let blocked = self.each(with_delayed, |transaction, queue| {
                 transaction.count(&JobKey::new(queue, "blocked", ""))
             })?;
             counts.blocked = Some(blocked.into_iter().sum());
+            counts.waiting = Some(waiting?.into_iter().sum());
         }
         Ok(counts)
     }

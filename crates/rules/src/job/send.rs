@@ -220,6 +220,7 @@ impl Transaction<'_> {
         row.key = source.row.key.clone();
         row.group = source.row.group.clone();
         row.root = source.row.root;
+        row.renamed = source.row.renamed;
         row.root_queue.clone_from(&source.row.root_queue);
         row.trace_context.clone_from(&source.row.trace_context);
         (job, self.writes.messages.get(&sequence).cloned().unwrap_or(Payload::CopyOf(sequence)))

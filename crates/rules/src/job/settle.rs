@@ -291,7 +291,7 @@ impl Transaction<'_> {
         let message = format!("superseded by job {existing}, which has the same key");
         let reason =
             serde_json::json!({ "message": message, "reason": "superseded", "existing_id": existing });
-        self.end(job, End::Cancelled(Some(&reason.to_string()))).map(drop)
+        self.end(job, End::Replaced(existing, &reason.to_string())).map(drop)
     }
 
     /// Resumes a cancelled job or retries a failed one.
@@ -313,7 +313,7 @@ impl Transaction<'_> {
         }
         self.announce(job, None);
         let reopened = if job.row.blocking { self.reopen_as_parent(job) } else { Ok(()) };
-        let superseded = if has_failed { self.supersede_timeouts(&next) } else { Ok(()) };
+        let superseded = self.supersede_unreceived(&next, has_failed);
         reopened.and(superseded).and(self.withdraw_dead_letter(job))
     }
 

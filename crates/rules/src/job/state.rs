@@ -57,6 +57,8 @@ pub(crate) struct Jobs {
     pub(crate) quarantined: u64,
     /// The work of [`Task::Sweep`].
     pub(crate) deleted_queues: BTreeSet<QueueNumber>,
+    /// Whether [`Task::Chores`] has ever had work, and so looks for more when the environment opens.
+    pub(crate) has_had_chores: bool,
     /// When the expiry sweep last reached the present.
     pub(crate) swept_at: Timestamp,
     pub(crate) schedules: BTreeMap<Box<str>, Arc<ScheduleRow>>,
@@ -158,9 +160,16 @@ impl Jobs {
     /// Returns when a closed environment has to be opened for its jobs.
     pub(crate) fn next_due_when_closed(&self, tasks: &Tasks) -> Option<Timestamp> {
         let unfinished = tasks.any(|task| {
-            matches!(task, Task::Backlog(_) | Task::Cancel(_) | Task::Due(_) | Task::Expire | Task::Sweep)
+            matches!(
+                task,
+                Task::Backlog(_) | Task::Cancel(_) | Task::Chores | Task::Due(_) | Task::Expire | Task::Sweep
+            )
         });
-        if unfinished { Some(Timestamp::ZERO) } else { self.next_occurrence() }
+        if unfinished {
+            Some(Timestamp::ZERO)
+        } else {
+            self.next_occurrence().into_iter().chain(tasks.timer(Task::Chores)).min()
+        }
     }
 }
 

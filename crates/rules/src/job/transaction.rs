@@ -18,7 +18,7 @@ use crate::evidence::Attempt;
 use crate::id::{LeaseGeneration, MessageId, QueueNumber, Sequence};
 use crate::job::worker::{AbortReason, Worker};
 use crate::job::{
-    IndexKey, JobBatchRow, JobId, JobKey, JobQueueRow, JobRange, JobRef, JobRow, JobState, JobValue,
+    CallRow, IndexKey, JobBatchRow, JobId, JobKey, JobQueueRow, JobRange, JobRef, JobRow, JobState, JobValue,
     SkippedEdit,
 };
 use crate::outcome::Rejection;
@@ -119,6 +119,12 @@ pub(crate) struct Writes {
     pub(super) cancels: BTreeMap<QueueNumber, Sequence>,
     /// The batches that have changed and are not yet among the entries.
     pub(super) batches: BTreeMap<JobId, Arc<JobBatchRow>>,
+    /// The same for calls.
+    pub(super) calls: BTreeMap<Sequence, Arc<CallRow>>,
+    /// The wait lists of replaced jobs, each with the job that is to take it.
+    pub(super) replacements: Vec<(Sequence, Arc<JobQueueRow>, JobId)>,
+    /// When the first of the new chores is due.
+    pub(super) chore_at: Option<Timestamp>,
     pub(super) skipped_edits: Vec<SkippedEdit>,
     /// The IDs of the schedules to delete.
     pub(super) unscheduled: Vec<Box<str>>,
@@ -212,6 +218,10 @@ impl<'a> Transaction<'a> {
         let lacks_claim = self.claims.iter().any(|key| self.core.lacks(key));
         let needs = if self.needs.is_empty() && lacks_claim { self.claims } else { self.needs };
         if needs.is_empty() { Ok(self.writes) } else { Err(Stop::Needs(needs)) }
+    }
+
+    pub(super) fn discard_writes(&mut self) {
+        self.writes = Writes { next_sequence: self.core.environment.next_sequence, ..Writes::default() };
     }
 
     /// Rejects the transaction without reading the rows that it has missed.

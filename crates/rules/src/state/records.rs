@@ -20,6 +20,10 @@ impl Core {
                 Record::AlertSettings(settings) => self.alerts.settings = settings,
                 Record::App(row) => self.app.row = row,
                 Record::Batch(row) => self.app.admit_batch(*row),
+                Record::CallChores => {
+                    self.jobs.has_had_chores = true;
+                    self.tasks.add(Task::Chores);
+                }
                 Record::Evidence(row) => _ = self.evidence.insert(row.queue, row),
                 Record::FanOut(_) if planted!(FanOutForgotten) => {}
                 Record::FanOut(row) => self.fan_outs.put(row),
@@ -72,6 +76,7 @@ impl Core {
                 RecordKey::Batch(queue, number) => {
                     self.app.batches.get(&(*queue, *number)).cloned().map(Box::new).map(Record::Batch)
                 }
+                RecordKey::CallChores => Some(Record::CallChores),
                 RecordKey::Version(number) => self.app.versions.get(number).cloned().map(Record::Version),
                 RecordKey::Evidence(queue) => self.evidence.get(queue).cloned().map(Record::Evidence),
                 RecordKey::FanOut(entered) => self.fan_outs.get(*entered).cloned().map(Record::FanOut),

@@ -20,6 +20,8 @@ pub(crate) enum Task {
     Call(WaiterId),
     /// A queue's stored requests to cancel its queued jobs, or the members of batches.
     Cancel(QueueNumber),
+    /// The background work of the calls that jobs make.
+    Chores,
     /// A queue's jobs that are not yet in the counts of their groups.
     CountGroups(QueueNumber),
     /// A queue's expired leases and due jobs.
@@ -106,6 +108,10 @@ impl Tasks {
         if let Some(at) = self.timers.remove(&task) {
             self.timers_due.remove(&(at, task));
         }
+    }
+
+    pub(crate) fn timer(&self, task: Task) -> Option<Timestamp> {
+        self.timers.get(&task).copied()
     }
 
     pub(crate) fn next_timer(&self) -> Option<Timestamp> {

@@ -500,6 +500,7 @@ fn data_bytes(changes: &ChangeSet) -> usize {
         _ => 0,
     });
     let outputs = changes.records_put.iter().map(|record| match record {
+        Record::Job(JobEntry { value: value @ JobValue::Child(_), .. }) => value.held_bytes(),
         Record::Job(JobEntry { value: JobValue::Text(text), .. }) => text.len(),
         _ => 0,
     });

@@ -41,6 +41,7 @@ fn job_command_bytes(command: &JobCommand) -> usize {
     let members = |add: &AddMembers| add.jobs.iter().map(|member| job(&member.job)).sum::<usize>();
     match command {
         JobCommand::AddToBatch(_, add) => members(add),
+        JobCommand::Call(_, call) => call.jobs.iter().map(|(_, new)| JOB_BYTES + job(new)).sum(),
         JobCommand::Commit(steps) => steps
             .iter()
             .map(|step| match step {

@@ -223,6 +223,7 @@ fn path_parameters(path: &str) -> Vec<Value> {
             "key" => text(1..=VERCEL_CACHE_KEY_BYTES_MAX),
             "message" => text(1..=MESSAGE_ID_BYTES_MAX),
             "batch" | "version" => json!({ "type": "integer", "minimum": 1 }),
+            "step" => json!({ "type": "integer", "minimum": 0, "maximum": u32::MAX }),
             "flow" | "job_batch" => uuid(),
             "job" => json!({ "type": "string", "description": "The job's UUID or message ID." }),
             "job_queue" | "queue" => job_queue_id(),

@@ -7,6 +7,7 @@ pub(crate) mod evidence;
 pub(crate) mod flow;
 pub(crate) mod job;
 pub(crate) mod job_batch;
+pub(crate) mod job_call;
 pub(crate) mod job_declaration;
 pub(crate) mod job_input;
 pub(crate) mod job_queue;

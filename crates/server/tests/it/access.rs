@@ -220,7 +220,7 @@ async fn a_settle_that_also_sends_needs_both_scopes() {
 }
 
 #[tokio::test]
-async fn an_upsert_or_a_commit_that_sends_needs_both_scopes() {
+async fn an_upsert_a_commit_or_a_call_that_sends_needs_both_scopes() {
     let locked = Locked::start().await;
     locked.bare(ADMIN, "POST /v1/jobQueues?queue_id=q").await.ok();
     let worker = locked.key(json!({ "scopes": ["events:write"] })).await;
@@ -228,6 +228,10 @@ async fn an_upsert_or_a_commit_that_sends_needs_both_scopes() {
     for (request, body) in [
         ("POST /v1/jobQueues/q:update", json!({ "singleton_key": "k", "upsert": true })),
         ("POST /v1/jobs:commit", json!({ "steps": [{ "queue": "q", "send": {} }] })),
+        (
+            "POST /v1/jobQueues/q/jobs/00000000-0000-7000-8000-000000000001:call",
+            json!({ "lease_generation": "1", "name": "n", "total": 1, "jobs": [{ "queue": "q" }] }),
+        ),
     ] {
         assert_eq!(locked.call(&worker, request, body.clone()).await.status, 403);
         locked.call(&both, request, body).await.ok();

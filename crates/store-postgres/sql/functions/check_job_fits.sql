@@ -11,9 +11,9 @@ begin
         raise exception using errcode = '22023', message = format(
             'option debounce_delay is not allowed in the %s queue %L: its policy has to be standard, singleton or key_strict_fifo', policy, queue);
     end if;
-    foreach field in array array['dead_letter', 'on_complete'] loop
+    foreach field in array array['dead_letter', 'on_complete', 'on_failure'] loop
         other := job -> 'options' ->> field;
-        if other = queue then
+        if other = queue and (field <> 'on_failure' or job #>> '{options,on_failure_task}' is null) then
             raise exception using errcode = '22023', message = format('option %s is %L: it has to be another queue', field, other);
         elsif other is not null then
             perform job_queue(target, other, field || ' queue');

@@ -14,9 +14,11 @@ begin
             when field in ('retry_delay', 'retry_delay_max', 'delete_after') then to_jsonb(job_millis(job, field, 0, 3155760000))
             when field = 'retention' then to_jsonb(job_millis(job, field, 1, 3155760000))
             when field in ('expire_in', 'heartbeat') then to_jsonb(job_millis(job, field, 1, 1209600))
-            when field in ('dead_letter', 'on_complete') then to_jsonb(job_text(job -> field, 'option ' || field, 255)) end;
+            when field in ('dead_letter', 'on_complete', 'on_failure', 'on_failure_task')
+                then to_jsonb(job_text(job -> field, 'option ' || field, 255)) end;
         -- For these, null clears the queue's setting.
-        if value is not null or field in ('dead_letter', 'heartbeat', 'on_complete', 'retry_delay_max', 'retry_factor_permille') then
+        if value is not null or field in ('dead_letter', 'heartbeat', 'on_complete', 'on_failure', 'on_failure_task',
+                                          'retry_delay_max', 'retry_factor_permille') then
             options := options || jsonb_build_object(field, value);
         end if;
     end loop;

@@ -11,6 +11,9 @@ declare
     ahead bigint;
     given pg_catalog.jsonb;
     members pg_catalog.jsonb[] := '{}';
+    queue_number bigint;
+    member_id pg_catalog.uuid;
+    skipped pg_catalog.text;
 begin
     perform check_job_count(jobs, 0);
     if created is null then
@@ -26,8 +29,6 @@ begin
             raise exception using errcode = '42704', message = format('there is no batch %s', batch);
         elsif stored -> 'cancelled' = 'true' then
             raise exception using errcode = '55000', message = format('batch %s was cancelled', batch);
-        elsif stored -> 'sealed' = 'true' and jobs <> '[]' then
-            raise exception using errcode = '55000', message = format('batch %s is sealed', batch);
         end if;
     end if;
     begin
@@ -37,6 +38,18 @@ begin
     exception when invalid_parameter_value or undefined_object then
         raise exception using errcode = sqlstate, message = format('jobs[%s]: %s', cardinality(members), sqlerrm);
     end;
+    -- A sealed batch accepts a repeat: jobs whose IDs are taken, or which it has skipped.
+    if stored -> 'sealed' = 'true' then
+        foreach given in array members loop
+            queue_number := (job_queue(target, given ->> 'queue', 'queue')).number;
+            member_id := given #>> '{job,id}';
+            skipped := job_key(queue_number, 'skipped', format('%s/%s', batch, member_id));
+            if job_delivery(target, queue_number, member_id) is null and not exists (select from record t
+                    where t.environment = target and t.key >= skipped || '/' and t.key < skipped || '0') then
+                raise exception using errcode = '55000', message = format('batch %s is sealed', batch);
+            end if;
+        end loop;
+    end if;
     perform put_job_command(target, jsonb_build_object('batch', jsonb_build_array(batch,
         jsonb_build_object('new', created, 'jobs', members, 'seal', seal is true))), cardinality(members) + 1, behind => ahead);
 end $$;

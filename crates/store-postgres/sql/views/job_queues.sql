@@ -25,7 +25,8 @@ select q.environment_name as environment, q.name as queue, queue_uid(q.uid) as u
        case when j.stored ->> 'rate_limit' is not null
             then (j.stored ->> 'rate_skips_resumes')::boolean is not true end as rate_limit_count_resumes,
        case when j.stored ->> 'group_rate_limit' is not null
-            then (j.stored ->> 'group_rate_skips_resumes')::boolean is not true end as group_rate_limit_count_resumes
+            then (j.stored ->> 'group_rate_skips_resumes')::boolean is not true end as group_rate_limit_count_resumes,
+       j.stored #>> '{settings,on_failure}' as on_failure, j.stored #>> '{settings,on_failure_task}' as on_failure_task
 from allowed_queues q
 cross join lateral (select record_json(r.value) -> 'job_queue' as stored from record r
     where r.environment = q.environment and r.key = 'job_queue/' || lpad(to_hex(q.number), 8, '0') offset 0) j

@@ -53,7 +53,10 @@ cross join lateral (
            (r.stored #>> '{flow,id}')::uuid as flow_id, r.stored #>> '{flow,ref}' as ref,
            case when r.stored ? 'flow' then coalesce(r.stored #>> '{flow,on_parent_failure}', 'block') end as on_parent_failure,
            (r.stored ->> 'trace_context')::jsonb as trace_context,
-           case when not r.stored ? 'source' then coalesce(r.stored #>> '{batch,member}', r.stored #>> '{batch,final}')::uuid end as batch_id
+           case when not r.stored ? 'source' then coalesce(r.stored #>> '{batch,member}', r.stored #>> '{batch,final}')::uuid end as batch_id,
+           r.stored ->> 'task' as task, r.settings ->> 'on_failure' as on_failure, r.settings ->> 'on_failure_task' as on_failure_task,
+           case when not r.stored ? 'source' then r.stored #>> '{caller,queue}' end as caller_queue,
+           case when not r.stored ? 'source' then (r.stored #>> '{caller,id}')::uuid end as caller_id
     from (select t.* from delivery t
         where t.environment = q.environment and t.sequence = i.sequence offset 0) d
     cross join lateral (select t.stored, '{"retry_limit": 2, "retry_delay": 0, "retry_backoff": false, "expire_in": 900000, "retention": 1209600000, "delete_after": 604800000}'

@@ -10,8 +10,8 @@ use millpond_rules::id::{QueueNumber, Sequence, Uid};
 use millpond_rules::job::statistics::Sample;
 use millpond_rules::job::worker::FetchRow;
 use millpond_rules::job::{
-    GroupCounts, JobBatchRow, JobEntry, JobId, JobKey, JobQueueRow, JobRange, JobRef, JobReport, JobValue,
-    ScheduleRow, Span, StepRow,
+    CallRow, ChildRow, GroupCounts, JobBatchRow, JobEntry, JobId, JobKey, JobQueueRow, JobRange, JobRef,
+    JobReport, JobValue, ScheduleRow, Span, StepRow,
 };
 use millpond_rules::record::{FanOutRow, Record, RecordKey, SubscriptionRow};
 use millpond_rules::time::Timestamp;
@@ -29,6 +29,7 @@ pub fn record_key_to_text(key: &RecordKey) -> String {
         RecordKey::AlertSettings => "alert_settings".to_owned(),
         RecordKey::App => "app".to_owned(),
         RecordKey::Batch(queue, number) => format!("batch/{:08x}/{number:016x}", queue.0),
+        RecordKey::CallChores => "call_chores".to_owned(),
         RecordKey::DeletedQueue(queue) => format!("deleted_queue/{:08x}", queue.0),
         RecordKey::Evidence(queue) => format!("evidence/{:08x}", queue.0),
         RecordKey::FanOut(entered) => format!("fan_out/{:020}", entered.0),
@@ -58,6 +59,7 @@ pub fn record_to_text(record: &Record) -> String {
         Record::AlertSettings(row) => StoredRecord::AlertSettings(Cow::Borrowed(row)),
         Record::App(row) => StoredRecord::App(Cow::Borrowed(row)),
         Record::Batch(row) => StoredRecord::Batch(Cow::Borrowed(row)),
+        Record::CallChores => StoredRecord::CallChores {},
         Record::DeletedQueue(queue) => StoredRecord::DeletedQueue(*queue),
         Record::Evidence(row) => StoredRecord::Evidence(Cow::Borrowed(row)),
         Record::FanOut(row) => StoredRecord::FanOut(row.clone()),
@@ -82,6 +84,7 @@ pub fn record_from_text(text: &str) -> Option<Record> {
         StoredRecord::AlertSettings(row) => Record::AlertSettings(Arc::new(row.into_owned())),
         StoredRecord::App(row) => Record::App(row.into_owned()),
         StoredRecord::Batch(row) => Record::Batch(Box::new(row.into_owned())),
+        StoredRecord::CallChores {} => Record::CallChores,
         StoredRecord::DeletedQueue(queue) => Record::DeletedQueue(queue),
         StoredRecord::Evidence(row) => Record::Evidence(Arc::new(row.into_owned())),
         StoredRecord::FanOut(row) => Record::FanOut(row),
@@ -116,6 +119,7 @@ enum StoredRecord<'a> {
     AlertSettings(Cow<'a, AlertSettings>),
     App(Cow<'a, AppRow>),
     Batch(Cow<'a, BatchRow>),
+    CallChores {},
     DeletedQueue(QueueNumber),
     Evidence(Cow<'a, EvidenceRow>),
     FanOut(#[serde(with = "StoredFanOut")] FanOutRow),
@@ -132,6 +136,8 @@ enum StoredRecord<'a> {
 #[serde(rename_all = "snake_case")]
 enum StoredValue<'a> {
     Batch(Cow<'a, JobBatchRow>),
+    Call(Box<Cow<'a, CallRow>>),
+    Child(Cow<'a, ChildRow>),
     Count(u64),
     Edge(QueueNumber, JobId),
     Group(GroupCounts),
@@ -147,6 +153,8 @@ impl<'a> StoredValue<'a> {
     fn of(value: &'a JobValue) -> Self {
         match value {
             JobValue::Batch(row) => Self::Batch(Cow::Borrowed(row)),
+            JobValue::Call(row) => Self::Call(Box::new(Cow::Borrowed(row))),
+            JobValue::Child(row) => Self::Child(Cow::Borrowed(row)),
             JobValue::Count(count) => Self::Count(*count),
             JobValue::Edge(queue, id) => Self::Edge(*queue, *id),
             JobValue::Group(counts) => Self::Group(*counts),
@@ -164,6 +172,8 @@ impl From<StoredValue<'_>> for JobValue {
     fn from(value: StoredValue<'_>) -> Self {
         match value {
             StoredValue::Batch(row) => Self::Batch(Arc::new(row.into_owned())),
+            StoredValue::Call(row) => Self::Call(Arc::new(row.into_owned())),
+            StoredValue::Child(row) => Self::Child(Arc::new(row.into_owned())),
             StoredValue::Count(count) => Self::Count(count),
             StoredValue::Edge(queue, id) => Self::Edge(queue, id),
             StoredValue::Group(counts) => Self::Group(counts),

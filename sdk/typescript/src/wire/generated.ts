@@ -24,9 +24,11 @@ export interface components {
             queue: string;
             reason: components["schemas"]["AbortReason"];
         };
+        FailureReason: "failed" | "cancelled" | "expired";
         FetchedJob: {
             batch_counts?: components["schemas"]["MemberCounts"];
             batch_id?: string;
+            caller?: components["schemas"]["JobCaller"];
             data: unknown;
             expire_in: string;
             group?: components["schemas"]["JobGroup"];
@@ -37,6 +39,7 @@ export interface components {
             priority: number;
             queue: string;
             retry_count: number;
+            source?: components["schemas"]["JobSource"];
             state: components["schemas"]["JobState"];
             step_count?: number;
             step_scope?: string;
@@ -50,6 +53,7 @@ export interface components {
             batch_id?: string;
             blocked: boolean;
             blocking: boolean;
+            caller?: components["schemas"]["JobCaller"];
             create_time: string;
             data: unknown;
             dead_letter?: string;
@@ -71,6 +75,8 @@ export interface components {
             logs_dropped_count?: number;
             message_id: string;
             on_complete?: string;
+            on_failure?: string;
+            on_failure_task?: string;
             on_parent_failure?: components["schemas"]["OnParentFailure"];
             output?: unknown;
             output_error?: string;
@@ -104,6 +110,21 @@ export interface components {
             waiting_for?: components["schemas"]["JobWait"];
             worker?: string;
         };
+        JobCall: {
+            child?: components["schemas"]["JobName"];
+            completed: number;
+            detached?: boolean;
+            error?: string;
+            failed: number;
+            started: number;
+            total: number;
+        };
+        JobCaller: {
+            depth: number;
+            id: string;
+            name: string;
+            queue: string;
+        };
         JobCommitInput: {
             steps: {
                 cancel?: string | null;
@@ -134,6 +155,8 @@ export interface components {
                     heartbeat?: string | null;
                     id?: string | null;
                     on_complete?: string | null;
+                    on_failure?: string | null;
+                    on_failure_task?: string | null;
                     priority?: number | null;
                     rerun_lost?: boolean | null;
                     retention?: string | null;
@@ -254,6 +277,7 @@ export interface components {
             singleton_key?: string | null;
             states?: ("created" | "retry" | "active" | "completed" | "cancelled" | "failed" | "ready" | "deferred" | "blocked")[] | null;
             text?: string | null;
+            waiting_for?: ("wait" | "call" | "sleep" | "run" | "none")[] | null;
         };
         JobFlowInput: {
             jobs: {
@@ -275,6 +299,8 @@ export interface components {
                 heartbeat?: string | null;
                 id?: string | null;
                 on_complete?: string | null;
+                on_failure?: string | null;
+                on_failure_task?: string | null;
                 on_parent_failure?: "block" | "cancel" | "run" | null;
                 priority?: number | null;
                 queue: string;
@@ -331,6 +357,8 @@ export interface components {
             } | null;
             heartbeat?: string | null;
             on_complete?: string | null;
+            on_failure?: string | null;
+            on_failure_task?: string | null;
             policy?: "standard" | "short" | "singleton" | "stately" | "exclusive" | "key_strict_fifo" | null;
             rate_limit?: {
                 count_resumes?: boolean | null;
@@ -365,6 +393,8 @@ export interface components {
             group_rate_limit?: components["schemas"]["JobRateLimit"];
             heartbeat?: string;
             on_complete?: string;
+            on_failure?: string;
+            on_failure_task?: string;
             policy: components["schemas"]["Policy"];
             rate_limit?: components["schemas"]["JobRateLimit"];
             rerun_lost?: boolean;
@@ -397,6 +427,7 @@ export interface components {
             ready_oldest_seconds: number;
             redriven_count?: number;
             total_count: number;
+            waiting_count?: number;
             why: components["schemas"]["Why"];
         };
         JobQueueUpdateInput: {
@@ -415,13 +446,15 @@ export interface components {
             } | null;
             heartbeat?: string | null;
             on_complete?: string | null;
+            on_failure?: string | null;
+            on_failure_task?: string | null;
             rate_limit?: {
                 count_resumes?: boolean | null;
                 max: number;
                 per: string;
             } | null;
             rerun_lost?: boolean | null;
-            reset?: ("retry_limit" | "retry_delay" | "retry_backoff" | "retry_delay_max" | "expire_in" | "retention" | "delete_after" | "heartbeat" | "dead_letter" | "retry_factor_permille" | "on_complete" | "rerun_lost" | "policy" | "fair" | "tier_weights" | "concurrency_max" | "rate_limit" | "group_rate_limit" | "warning_size")[] | null;
+            reset?: ("retry_limit" | "retry_delay" | "retry_backoff" | "retry_delay_max" | "expire_in" | "retention" | "delete_after" | "heartbeat" | "dead_letter" | "retry_factor_permille" | "on_complete" | "on_failure" | "on_failure_task" | "rerun_lost" | "policy" | "fair" | "tier_weights" | "concurrency_max" | "rate_limit" | "group_rate_limit" | "warning_size")[] | null;
             retention?: string | null;
             retry_backoff?: boolean | null;
             retry_delay?: string | null;
@@ -472,6 +505,8 @@ export interface components {
                 } | null;
                 heartbeat?: string | null;
                 on_complete?: string | null;
+                on_failure?: string | null;
+                on_failure_task?: string | null;
                 priority?: number | null;
                 rerun_lost?: boolean | null;
                 retention?: string | null;
@@ -526,6 +561,8 @@ export interface components {
                 heartbeat?: string | null;
                 id?: string | null;
                 on_complete?: string | null;
+                on_failure?: string | null;
+                on_failure_task?: string | null;
                 priority?: number | null;
                 rerun_lost?: boolean | null;
                 retention?: string | null;
@@ -567,6 +604,8 @@ export interface components {
                 heartbeat?: string | null;
                 id?: string | null;
                 on_complete?: string | null;
+                on_failure?: string | null;
+                on_failure_task?: string | null;
                 priority?: number | null;
                 rerun_lost?: boolean | null;
                 retention?: string | null;
@@ -594,11 +633,13 @@ export interface components {
             output?: unknown;
             output_error?: string;
             queue: string;
+            reason?: components["schemas"]["FailureReason"];
             retry_count: number;
             state?: components["schemas"]["JobState"];
         };
         JobState: "created" | "retry" | "active" | "completed" | "cancelled" | "failed";
         JobStep: {
+            call?: components["schemas"]["JobCall"];
             deadline?: string;
             end_time?: string;
             error?: unknown;
@@ -650,6 +691,8 @@ export interface components {
                 } | null;
                 heartbeat?: string | null;
                 on_complete?: string | null;
+                on_failure?: string | null;
+                on_failure_task?: string | null;
                 priority?: number | null;
                 rerun_lost?: boolean | null;
                 retention?: string | null;
@@ -782,7 +825,7 @@ export interface components {
             skipped?: boolean;
         };
         SkipReason: "missed" | "duplicate_key" | "policy" | "throttled";
-        StepKind: "run" | "sleep" | "wait" | "signal";
+        StepKind: "run" | "sleep" | "wait" | "signal" | "call";
         StepOutcome: "stored" | "found" | "stale" | "refused";
         StepState: "completed" | "pending" | "timed_out" | "failed" | "cancelled";
         Why: {
@@ -833,8 +876,11 @@ export type AbortReason = components['schemas']['AbortReason'];
 export type Attempt = components['schemas']['Attempt'];
 export type AttemptOutcome = components['schemas']['AttemptOutcome'];
 export type Cancellation = components['schemas']['Cancellation'];
+export type FailureReason = components['schemas']['FailureReason'];
 export type FetchedJob = components['schemas']['FetchedJob'];
 export type Job = components['schemas']['Job'];
+export type JobCall = components['schemas']['JobCall'];
+export type JobCaller = components['schemas']['JobCaller'];
 export type JobCommitInput = components['schemas']['JobCommitInput'];
 export type JobCompleteInput = components['schemas']['JobCompleteInput'];
 export type JobDeclaration = components['schemas']['JobDeclaration'];

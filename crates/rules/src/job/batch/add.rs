@@ -6,7 +6,7 @@ use std::sync::Arc;
 use serde::Deserialize;
 use sha2::{Digest, Sha256};
 
-use super::offer::{Offered, variants};
+use super::offer::Offered;
 use super::{BatchPlace, JobBatchRow, JobBatchState, Verdict};
 use crate::apply::Step;
 use crate::job::limits::{BATCH_QUEUES_MAX, JOBS_MAX, NAME_BYTES_MAX};
@@ -57,7 +57,10 @@ pub struct NewMember {
 
 impl NewMember {
     /// Returns the digest of its content. A retry on a later version must get the same, so this never changes.
-    fn digest(&self) -> [u8; 32] {
+    pub(super) fn digest(&self) -> [u8; 32] {
+        if let Some(given) = self.digest {
+            return given;
+        }
         let NewJob { data, key, dedup_key, group, .. } = &self.job;
         let group = group.as_ref().map(|group| &*group.id);
         let parts = [Some(&*self.queue), data.as_deref(), key.as_deref(), dedup_key.as_deref(), group];
@@ -73,7 +76,7 @@ impl NewMember {
 fn derived_ids(batch: JobId, adder: Option<JobId>, jobs: &[NewMember]) -> Vec<Option<JobId>> {
     let mut repeats = BTreeMap::new();
     let mut derive = |member: &NewMember| {
-        let digest = member.digest.unwrap_or_else(|| member.digest());
+        let digest = member.digest();
         let earlier = *repeats.entry(digest).and_modify(|count| *count += 1).or_insert(0);
         let numbers = [batch.0, adder.unwrap_or_default().0, member.repeat.unwrap_or(earlier).into()];
         let hash =
@@ -140,16 +143,10 @@ impl<'a> Transaction<'a> {
         let batch = self.get_batch(id)?.row;
         let adder = add.member.as_ref().map(|(queue, target)| self.adder(id, queue, target)).transpose()?;
         let may_add = batch.state() == JobBatchState::Open || adder.is_some();
-        let jobs =
-            add.jobs.iter().zip(queues).zip(derived_ids(id, adder, &add.jobs)).zip(variants(&add.jobs));
+        let jobs = add.jobs.iter().zip(queues).zip(derived_ids(id, adder, &add.jobs));
         let mut derived = BTreeSet::new();
-        let sent = self.each(jobs, |transaction, (((member, queue), derived_id), variant)| {
-            let (mut job, payload) = transaction.draft(queue, &member.job);
-            if variant > 0 {
-                let refusal = Some(transaction.skip_variant(&batch, &job, variant)?);
-                let queue = member.queue.clone();
-                return Ok(SentJob { queue, id: job.row.id, refusal, flow: None, skipped: true });
-            }
+        let sent = self.each(jobs, |transaction, ((member, queue), derived_id)| {
+            let (mut job, payload) = transaction.draft_member(queue, member);
             job.edit().id = derived_id.unwrap_or(job.row.id);
             let has_id = derived_id.or(member.job.id).is_some();
             let earlier = if has_id { transaction.earlier_skip(&batch, &job) } else { Ok(None) };

@@ -71,7 +71,7 @@ impl Transaction<'_> {
     }
 
     /// A job that a SQL transaction is settling cannot be cancelled, but must not run again.
-    pub(super) fn cancel_or_stop(&mut self, job: &Job) -> Step<bool> {
+    pub(in crate::job) fn cancel_or_stop(&mut self, job: &Job) -> Step<bool> {
         Ok(self.transition(job, JobAction::Cancel, None)? || self.transition(job, JobAction::Stop, None)?)
     }
 

@@ -5,7 +5,7 @@
 
 use serde::Deserialize;
 
-use super::offer::{Offered, variants};
+use super::offer::Offered;
 use super::{BatchPlace, JobBatchRow, NewBatch, NewMember};
 use crate::apply::Step;
 use crate::job::limits::BATCH_QUEUES_MAX;
@@ -31,8 +31,8 @@ impl Transaction<'_> {
             self.take_final_job(id, new)?;
         }
         let batch = self.batch(id)?;
-        self.each(command.jobs.iter().zip(variants(&command.jobs)), |transaction, (member, variant)| {
-            transaction.take_member(id, batch.as_deref(), member, variant)
+        self.each(&command.jobs, |transaction, member| {
+            transaction.take_member(id, batch.as_deref(), member)
         })?;
         if command.seal
             && let Some(row) = self.edit_batch(id)?
@@ -57,13 +57,7 @@ impl Transaction<'_> {
         self.admit(&job, &payload).map(drop)
     }
 
-    fn take_member(
-        &mut self,
-        id: JobId,
-        batch: Option<&JobBatchRow>,
-        member: &NewMember,
-        variant: usize,
-    ) -> Step<()> {
+    fn take_member(&mut self, id: JobId, batch: Option<&JobBatchRow>, member: &NewMember) -> Step<()> {
         let latest = self.batch(id)?;
         let queue = self.check_batch_job(&member.queue, &member.job).ok().filter(|queue| {
             latest.is_none_or(|row| {
@@ -74,10 +68,7 @@ impl Transaction<'_> {
             self.keep_unsendable(&member.queue, &member.job);
             return self.count_skipped(id, 1);
         };
-        let (mut job, payload) = self.draft(queue, &member.job);
-        if let Some(batch) = batch.filter(|_| variant > 0) {
-            return self.skip_variant(batch, &job, variant).map(drop);
-        }
+        let (mut job, payload) = self.draft_member(queue, member);
         let earlier = batch.map_or(Ok(None), |batch| self.earlier_skip(batch, &job));
         let Some(batch) = batch.filter(|batch| !batch.sealed && !batch.cancelled) else {
             return if earlier?.is_some() { Ok(()) } else { self.take_latecomer(id, job, &payload) };
@@ -99,7 +90,7 @@ impl Transaction<'_> {
         let batch = self.batch(id)?;
         let other = self.load_stored(&job.queue, job.row.id)?;
         let is_member = match &other {
-            Some(other) => other.member_of() == Some(id),
+            Some(other) => batch.as_ref().is_some_and(|batch| job.repeats(other, batch)),
             None => batch.as_ref().is_none_or(|batch| batch.cancelled),
         };
         if batch.is_some() && !is_member {

@@ -1,16 +1,16 @@
 //! Decides what becomes of each job that is offered to a batch.
 //!
 //! Invariant: it is a member once, or is counted as skipped once. A skipped job with an ID has an entry for as long as its
-//! batch, by which a repeated request is recognised.
+//! batch, by which a repeated request is recognised. Two offers are of the same job if their IDs and fingerprints are equal.
 
-use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use super::{BatchPlace, JobBatchRow, NewMember};
 use crate::apply::{Step, Stop};
 use crate::id::QueueNumber;
 use crate::job::settle::end::End;
 use crate::job::transaction::{Job, Payload, Transaction};
-use crate::job::{JobId, JobKey, JobState, JobValue, NewJob, Refusal, RefusalReason};
+use crate::job::{JobId, JobKey, JobQueueRow, JobState, JobValue, NewJob, Refusal, RefusalReason};
 use crate::planted;
 use crate::stamp::Stamp;
 use crate::state::Core;
@@ -28,21 +28,17 @@ fn skipped_of(queue: QueueNumber, batch: JobId) -> JobKey {
     JobKey::new(queue, "skipped", format_args!("{batch}/"))
 }
 
-/// Numbers the distinct payloads that a request offers under each ID, from 0. Only the first can become a member.
-pub(super) fn variants(jobs: &[NewMember]) -> Vec<usize> {
-    let mut by_id = BTreeMap::<_, BTreeMap<_, _>>::new();
-    let numbers = jobs.iter().map(|member| {
-        let Some(id) = member.job.id else { return 0 };
-        let payloads = by_id.entry((&member.queue, id)).or_default();
-        let next = payloads.len();
-        *payloads.entry(member.job.data.as_deref()).or_insert(next)
-    });
-    numbers.collect()
-}
-
 impl Job {
+    /// `put_job_batch` in SQL finds these entries by the ID.
     fn skipped_entry(&self, batch: JobId) -> JobKey {
-        skipped_of(self.queue.queue, batch).with(&self.row.id.to_string())
+        let fingerprint = self.row.fingerprint.unwrap_or_default();
+        skipped_of(self.queue.queue, batch).with(&format!("{}/{fingerprint:x}", self.row.id))
+    }
+
+    /// Returns whether this offer repeats the stored job that has its ID.
+    pub(super) fn repeats(&self, stored: &Self, batch: &JobBatchRow) -> bool {
+        stored.is_or_was_in(batch)
+            && (stored.row.fingerprint.is_none() || stored.row.fingerprint == self.row.fingerprint)
     }
 
     /// A redriven member has left its place to its heir, so only its position shows where it was.
@@ -54,6 +50,12 @@ impl Job {
 }
 
 impl Transaction<'_> {
+    pub(super) fn draft_member(&mut self, queue: &Arc<JobQueueRow>, member: &NewMember) -> (Job, Payload) {
+        let (mut job, payload) = self.draft(queue, &member.job);
+        job.edit().fingerprint = member.digest().first_chunk().copied().map(u64::from_be_bytes);
+        (job, payload)
+    }
+
     /// Stores a draft as a member, unless it conflicts with another job.
     pub(super) fn offer(
         &mut self,
@@ -68,7 +70,7 @@ impl Transaction<'_> {
             return Ok(Offered::Skipped(refusal));
         }
         match self.load_stored(&job.queue, job.row.id)? {
-            Some(other) if other.is_or_was_in(batch) => Ok(Offered::Repeated),
+            Some(other) if job.repeats(&other, batch) => Ok(Offered::Repeated),
             Some(other) if self.delete_if_abandoned(&other)? => {
                 Ok(self.admit_or_debounce(job, payload, new)?.map_or(Offered::Added, Offered::Skipped))
             }
@@ -92,26 +94,7 @@ impl Transaction<'_> {
 
     /// Returns why a job was skipped before. `batch` is as it was before this request.
     pub(super) fn earlier_skip(&mut self, batch: &JobBatchRow, job: &Job) -> Step<Option<Refusal>> {
-        self.recorded_skip(batch, &job.skipped_entry(batch.id))
-    }
-
-    /// Skips a job whose ID an earlier job of its request has with another payload.
-    pub(super) fn skip_variant(&mut self, batch: &JobBatchRow, job: &Job, variant: usize) -> Step<Refusal> {
-        let entry = job.skipped_entry(batch.id).with(&format!("-{variant}"));
-        let refusal = Refusal { reason: RefusalReason::DuplicateId, existing: job.row.id };
-        if self.recorded_skip(batch, &entry)?.is_none() {
-            self.record_skip(batch.id, job, entry, refusal)?;
-        }
-        Ok(refusal)
-    }
-
-    fn record_skip(&mut self, batch: JobId, job: &Job, entry: JobKey, refusal: Refusal) -> Step<()> {
-        self.enter_queue(batch, job.queue.queue)?;
-        self.put(entry, Some(JobValue::Text(serde_json::json!(refusal).to_string().into())));
-        self.count_skipped(batch, 1)
-    }
-
-    fn recorded_skip(&mut self, batch: &JobBatchRow, entry: &JobKey) -> Step<Option<Refusal>> {
+        let entry = &job.skipped_entry(batch.id);
         let value = if batch.skipped > 0 {
             self.get(entry)?
         } else if self.writes.batches.get(&batch.id).is_some_and(|row| row.skipped > 0) {
@@ -133,7 +116,10 @@ impl Transaction<'_> {
     ) -> Step<()> {
         match offered {
             Offered::Skipped(refusal) if !was_skipped || planted!(SkipCountedTwice) => {
-                self.record_skip(batch, job, job.skipped_entry(batch), refusal)
+                self.enter_queue(batch, job.queue.queue)?;
+                let value = JobValue::Text(serde_json::json!(refusal).to_string().into());
+                self.put(job.skipped_entry(batch), Some(value));
+                self.count_skipped(batch, 1)
             }
             Offered::Added if was_skipped => {
                 self.put(job.skipped_entry(batch), None);

@@ -8,6 +8,7 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
+use super::sources::redeclared;
 use super::{Declaration, QueueOptions, Setting, SettingSet};
 use crate::apply::{Step, Stop};
 use crate::command::WaiterId;
@@ -95,7 +96,7 @@ impl Core {
         let inherited = row.inherited();
         let none = Declaration::default();
         let old = before.declaration.as_deref().unwrap_or(&none);
-        let Some(new) = &mut row.declaration else { return };
+        let Some(new) = &row.declaration else { return };
         let for_jobs = |own: &Declaration| {
             let options = own.options.clone().unwrap_or_default();
             (options.job, options.priority, own.has_task_defaults)
@@ -103,8 +104,10 @@ impl Core {
         if for_jobs(old) == for_jobs(new) && old.tasks_with_options().eq(new.tasks_with_options()) {
             return;
         }
-        new.changed_at = self.environment.next_sequence;
-        new.inherited = inherited;
+        let changed = redeclared(before, row);
+        if let Some(new) = &mut row.declaration {
+            new.revise(old, changed, &inherited, self.environment.next_sequence);
+        }
         row.scoped_from.get_or_insert(self.environment.next_sequence);
         if self.queued_in(row) > 0 && !row.is_detaching() {
             row.pass = Some(self.new_pass(row.stage().unwrap_or(Stage::Update)));
@@ -239,6 +242,6 @@ impl Transaction<'_> {
         next.edit().retrying = false;
         next.end_resumption();
         let Some(refusal) = self.save(Some(job), Some(&next))? else { return Ok(()) };
-        self.end(job, End::Cancelled(Some(&refusal.output()))).map(drop)
+        self.end(job, End::Replaced(refusal.existing, &refusal.output())).map(drop)
     }
 }

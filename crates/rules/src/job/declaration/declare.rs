@@ -83,7 +83,9 @@ impl QueueDeclaration {
         let fields = self
             .job_options()
             .flat_map(|job| [("dead_letter", &job.dead_letter), ("on_complete", &job.on_complete)]);
-        fields.filter_map(|(field, name)| Some((field, name.as_ref()?.as_deref()?)))
+        let failures =
+            self.job_options().filter_map(|job| Some(("on_failure", job.other_failure_queue(&self.queue)?)));
+        fields.filter_map(|(field, name)| Some((field, name.as_ref()?.as_deref()?))).chain(failures)
     }
 
     /// Adds the queue's name to an error, because a request has many.
@@ -178,7 +180,7 @@ impl Core {
         queue.job_options().try_for_each(|job| {
             self.check_job_options(
                 &queue.queue,
-                &JobOptions { dead_letter: None, on_complete: None, ..job.clone() },
+                &JobOptions { dead_letter: None, on_complete: None, on_failure: None, ..job.clone() },
             )
         })
     }
@@ -206,6 +208,7 @@ impl Core {
             sources.use_task_defaults();
         }
         let overrides = sources.overrides();
+        let has_workers_options = sources.declaration.has_had_worker && sources.declaration.options.is_some();
         let parts = self.merge_declaration(before.queue, &mut sources, wanted, mode, caller);
         self.forget_old_tasks(before.queue, &mut sources.declaration, wanted);
         let required: SettingSet = wanted
@@ -214,8 +217,9 @@ impl Core {
             .filter(|_| mode != DeclareMode::Renew)
             .map(QueueOptions::given)
             .unwrap_or_default();
-        if mode == DeclareMode::Renew && !sources.declaration.has_had_worker {
+        if mode == DeclareMode::Renew && !has_workers_options {
             sources.keep(overrides);
+            sources.keep_conflicting_kind();
         } else if mode == DeclareMode::Renew || self.is_running(wanted, caller.at) {
             sources.keep(overrides - SettingSet::KIND);
         } else if !sources.declaration.has_had_worker {
@@ -223,7 +227,7 @@ impl Core {
             sources.keep(overrides - required);
         }
         let hidden = sources.overrides() & required;
-        let omitted = (sources.overrides() - overrides) & SettingSet::KIND;
+        let omitted = (sources.overrides() - overrides - sources.declared().given()) & SettingSet::KIND;
         let mut queue = self.configured(name, before, sources, required)?;
         queue.warnings.extend(hidden.iter().map(|setting| {
             format!("an operator has overridden {} of the queue {name}, so its declared value is not in effect until the override is reset", setting.word())

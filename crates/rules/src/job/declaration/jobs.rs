@@ -1,8 +1,6 @@
 //! Gives a job the options of its task and its queue. It stores which options are its own, so that the others can follow
 //! a declaration until it starts.
 
-use serde::{Deserialize, Serialize};
-
 use super::task_name::task_name;
 use super::{Declaration, QueueOptions, Setting, SettingSet};
 use crate::job::limits::TASK_RETRY_DELAY_MAX;
@@ -11,7 +9,6 @@ use crate::job::{JobOptions, JobQueueRow, JobSettings, NewJob, UpdateJobs};
 use crate::planted;
 
 /// The settings to which more specific options apply.
-#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub(super) struct Inherited {
     pub(super) settings: JobSettings,
     /// Whether `retry_delay_max` is only the task default, which never shortens a `retry_delay`.
@@ -122,6 +119,7 @@ impl Job {
         let Some(data) = &update.data else { return };
         let before = self.task_options().cloned();
         self.edit().task = data.as_deref().and_then(task_name);
+        self.edit().renamed = false;
         if self.task_options() != before.as_ref() && self.follows_declarations() {
             self.inherit_again(&queue);
         }
@@ -146,7 +144,11 @@ impl Job {
             && self.follows_declarations()
             && !planted!(BacklogMissesDeclaration)
         {
-            let inherited = declaration.inherited.clone();
+            let mut inherited = Inherited { settings: self.row.settings.clone(), has_default_cap: false };
+            declaration.revisions.apply(self.delivery.entered, &mut inherited);
+            if let Some(task) = self.row.task.as_ref().and_then(|name| declaration.tasks.get(name)) {
+                task.revisions.apply(self.delivery.entered, &mut inherited);
+            }
             self.inherit_again(&inherited);
         }
     }

@@ -94,6 +94,8 @@ settings! {
     RateLimit "rate_limit" rate_limit,
     GroupRateLimit "group_rate_limit" group_rate_limit,
     WarningSize "warning_size" warning_size,
+    OnFailure "on_failure" job.on_failure,
+    OnFailureTask "on_failure_task" job.on_failure_task,
 }
 
 /// A set of settings.
@@ -193,6 +195,8 @@ impl QueueOptions {
             retry_factor_permille: Some(settings.retry_factor_permille),
             on_complete: Some(settings.on_complete.clone()),
             rerun_lost: Some(settings.rerun_lost),
+            on_failure: Some(settings.on_failure.clone()),
+            on_failure_task: Some(settings.on_failure_task.clone()),
         };
         Self { job, ..Self::default() }
     }

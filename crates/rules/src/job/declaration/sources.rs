@@ -34,6 +34,15 @@ fn possibly_chosen(row: &JobQueueRow, current: &QueueOptions) -> SettingSet {
     current.given() - (SettingSet::of(backoff.chain([Setting::Heartbeat])) - changed)
 }
 
+/// Returns the settings whose declared value or default has changed, unless an override hides that.
+pub(super) fn redeclared(before: &JobQueueRow, after: &JobQueueRow) -> SettingSet {
+    let [old, new] = [before, after].map(|row| Sources::of(row, None));
+    let changed = old.declared().differences(&new.declared())
+        | old.defaults().differences(&new.defaults())
+        | old.current.differences(&new.current);
+    changed - new.overrides()
+}
+
 /// A queue's settings and where they come from, while a command changes them.
 pub(super) struct Sources {
     pub(super) declaration: Declaration,
@@ -99,6 +108,15 @@ impl Sources {
     /// Makes the current values of these settings an operator's.
     pub(super) fn keep(&mut self, settings: SettingSet) {
         self.chosen = self.chosen | settings;
+    }
+
+    /// Keeps both the policy and fairness, if an operator's value of one excludes the declared value of the other.
+    pub(super) fn keep_conflicting_kind(&mut self) {
+        let values = self.resolve(self.chosen);
+        let is_chosen = self.chosen & SettingSet::KIND != SettingSet::default();
+        if is_chosen && values.fair == Some(true) && values.policy != Some(Policy::Standard) {
+            self.keep(SettingSet::KIND | SettingSet::of([Setting::TierWeights]));
+        }
     }
 
     fn defaults(&self) -> QueueOptions {

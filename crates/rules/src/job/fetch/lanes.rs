@@ -48,7 +48,7 @@ impl Job {
         let key = if one_active { self.key() } else { "" };
         let id = group.map_or("", |group| &group.id);
         let tier = group.and_then(|group| group.tier.as_deref()).unwrap_or_default();
-        let failed = if self.row.has_binding_failure() { "/failed" } else { "" };
+        let failed = if self.row.needs_current_worker() { "/failed" } else { "" };
         let resumed = if self.resumes_apart() { "/resumed" } else { "" };
         let behind = if self.row.behind { "/behind" } else { "" };
         let priority = self.delivery.priority;
@@ -58,7 +58,7 @@ impl Job {
         let has_lane = one_active
             || group.is_some()
             || self.queue.fair
-            || self.row.has_binding_failure()
+            || self.row.needs_current_worker()
             || self.row.behind;
         has_lane.then(|| JobKey::named(queue, "lane", lane))
     }

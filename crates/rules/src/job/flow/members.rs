@@ -13,7 +13,7 @@ use crate::id::QueueNumber;
 use crate::job::limits::PAGE_BYTES;
 use crate::job::model::row::is_default;
 use crate::job::transaction::{Job, Transaction};
-use crate::job::{JobId, JobKey, JobOutcome, JobRow, JobState, OutputPage, Relation};
+use crate::job::{JobId, JobKey, JobOutcome, JobRow, JobState, OutputPage, Relation, Suspension};
 
 /// A job's place in its flow.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
@@ -39,6 +39,8 @@ pub struct FlowMember {
     pub row: Arc<JobRow>,
     /// Its state.
     pub state: JobState,
+    /// What it waits for, if it is suspended.
+    pub suspension: Option<Suspension>,
     /// The positions of its parents in the list of a whole flow.
     pub parents: Vec<usize>,
     /// Its result or last error, if outputs were requested.
@@ -86,7 +88,14 @@ impl Transaction<'_> {
 
     fn member(&self, job: &Job) -> FlowMember {
         let (queue, row) = (self.core.name_of(job.queue.queue), Arc::clone(&job.row));
-        FlowMember { queue, row, state: job.state(), parents: Vec::new(), output: None }
+        FlowMember {
+            queue,
+            row,
+            state: job.state(),
+            suspension: job.row.suspension(&job.delivery).cloned(),
+            parents: Vec::new(),
+            output: None,
+        }
     }
 
     pub(in crate::job) fn flow_members(&mut self, flow: JobId) -> Step<JobOutcome> {

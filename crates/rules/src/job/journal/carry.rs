@@ -31,7 +31,7 @@ impl Transaction<'_> {
         if let Some(journal) = journal {
             heir.edit().journal = Some(self.copy_journal(journal, &place, &Place::own(heir))?);
             if is_dead_letter {
-                self.supersede_timeouts(heir)?;
+                self.supersede_unreceived(heir, true)?;
             } else if job.row.root.is_none() || job.row.source.is_some() {
                 // The idempotency keys of its steps must stay the same.
                 self.set_root(job, heir);
@@ -43,6 +43,7 @@ impl Transaction<'_> {
     fn copy_journal(&mut self, journal: &Journal, from: &Place, to: &Place) -> Step<Box<Journal>> {
         let input = self.text_to_copy(&from.input(), journal.input_bytes.into());
         let steps = self.steps_at(from, 0..journal.length)?;
+        self.hold_calls(&steps)?;
         for step in self.load_results(from, steps)? {
             self.put_step(to, &step);
         }
@@ -69,7 +70,7 @@ impl Transaction<'_> {
         let mut next = job.clone();
         self.end_suspension(&mut next);
         let old = std::mem::take(next.journal_mut());
-        self.erase_steps(&place, &old);
+        self.erase_steps(&place, &old)?;
         self.erase_step_index(job)?;
         next.journal_mut().resets = old.resets.saturating_add(1);
         for signal in signals {
@@ -78,16 +79,18 @@ impl Transaction<'_> {
         self.replace(job, &next)
     }
 
-    pub(in crate::job) fn erase_journals(&mut self, job: &Job) {
+    pub(in crate::job) fn erase_journals(&mut self, job: &Job) -> Step<()> {
         if let Some(journal) = &job.row.journal {
-            self.erase_steps(&Place::own(job), journal);
+            self.erase_steps(&Place::own(job), journal)?;
         }
         if let Some(journal) = job.row.source_journal() {
-            self.erase_steps(&Place::source(job), journal);
+            self.erase_steps(&Place::source(job), journal)?;
         }
+        Ok(())
     }
 
-    fn erase_steps(&mut self, place: &Place, journal: &Journal) {
+    fn erase_steps(&mut self, place: &Place, journal: &Journal) -> Step<()> {
+        self.release_calls(place, journal)?;
         // The results are not loaded, but deleting gigabytes in one commit would stall the store.
         self.charge.written += journal.bytes / 4;
         for number in 0..journal.length {
@@ -100,5 +103,6 @@ impl Transaction<'_> {
         if journal.input_bytes > 0 {
             self.put(place.input(), None);
         }
+        Ok(())
     }
 }

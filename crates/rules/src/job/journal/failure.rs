@@ -96,10 +96,11 @@ impl Transaction<'_> {
         let listed = target.failed_steps.iter().map(|number| ("failed_steps", *number));
         let mut next = job.clone();
         let names = self.each(single.into_iter().chain(listed), |transaction, (field, number)| {
-            let can_fail =
-                |row: &StepRow| row.is_failure() || row.kind == StepKind::Wait && !row.is_pending();
+            let can_fail = |row: &StepRow| {
+                row.is_failure() || matches!(row.kind, StepKind::Call | StepKind::Wait) && !row.is_pending()
+            };
             let Some(old) = transaction.step_of(job, number)?.filter(|step| can_fail(&step.row)) else {
-                let limit = "the number of a wait that has ended or a run that has failed";
+                let limit = "the number of a wait or a call that has ended, or a run that has failed";
                 return Err(Rejection::out_of_range(field, number, limit).into());
             };
             let mut step = old.clone();
@@ -130,10 +131,18 @@ impl Transaction<'_> {
         Ok(error.map(|error| error_summary(&error).into()))
     }
 
-    /// Lets a failed job that runs again repeat the timed-out waits on which no step depends.
-    pub(in crate::job) fn supersede_timeouts(&mut self, job: &Job) -> Step<()> {
+    /// Lets a job that runs again repeat the failed calls on which no step depends, and after a failure such timeouts too.
+    pub(in crate::job) fn supersede_unreceived(&mut self, job: &Job, has_failed: bool) -> Step<()> {
+        if !has_failed && !job.row.has_calls() {
+            return Ok(());
+        }
         for mut step in self.steps_of(job)? {
-            let is_unreceived = step.row.state == StepState::TimedOut && step.row.order == Some(0);
+            let is_repeated = match step.row.state {
+                StepState::Failed => step.row.kind == StepKind::Call,
+                StepState::TimedOut => has_failed,
+                _ => false,
+            };
+            let is_unreceived = is_repeated && step.row.order == Some(0);
             if is_unreceived && !step.row.superseded && !planted!(TimeoutSurvivesRetry) {
                 step.edit().superseded = true;
                 self.put_step(&Place::own(job), &step);

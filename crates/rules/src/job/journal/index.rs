@@ -32,6 +32,7 @@ impl Wanted<'_> {
     /// Returns the key of its entry, or the prefix of the pending steps.
     fn key(self, job: &Job, name: &str) -> JobKey {
         let word = |kind| match kind {
+            StepKind::Call => "call",
             StepKind::Run => "run",
             StepKind::Signal => "signal",
             StepKind::Sleep => "sleep",

@@ -14,7 +14,7 @@ impl Transaction<'_> {
                 new.name
             )));
         };
-        let is_open = matches!(step.row.kind, StepKind::Sleep | StepKind::Wait)
+        let is_open = matches!(step.row.kind, StepKind::Call | StepKind::Sleep | StepKind::Wait)
             && !step.row.superseded
             && (step.row.order.unwrap_or_default() == 0 || planted!(ReceiptOverwritten));
         match new.action {
@@ -49,9 +49,8 @@ impl Transaction<'_> {
         if !has_signal {
             row.timed_out_at = row.ended_at;
         }
-        row.state = StepState::Cancelled;
-        row.superseded = true;
-        row.ended_at = Some(self.now);
+        row.cancel(self.now);
+        self.recheck_calls(std::slice::from_ref(&step))?;
         self.put_step(&Place::own(job), &step);
         Ok(StepStored::Stored(step, None))
     }

@@ -8,7 +8,7 @@ use crate::job::limits::{
     JOURNAL_BYTES_MAX, JOURNAL_STEPS_MAX, OUTPUT_BYTES_MAX, REPLAY_BYTES_MAX, STEP_OVERHEAD_BYTES,
 };
 use crate::job::model::row::is_default;
-use crate::job::{JobRow, Span};
+use crate::job::{CallProgress, JobRow, Span};
 use crate::queue::{DeliveryRow, DeliveryState};
 use crate::time::Timestamp;
 
@@ -25,6 +25,9 @@ pub struct Journal {
     /// How many of them are signals.
     #[serde(skip_serializing_if = "is_default")]
     pub signals: u32,
+    /// How many are calls.
+    #[serde(skip_serializing_if = "is_default")]
+    pub calls: u32,
     /// How many are failures that an older worker would take for successes, or whose tries it would not count.
     #[serde(skip_serializing_if = "is_default")]
     pub binding_failures: u32,
@@ -33,6 +36,9 @@ pub struct Journal {
     pub lapsed_failures: u32,
     /// Their size, and that of the input.
     pub bytes: u64,
+    /// The size of the outcomes of its calls, which is not part of `bytes`.
+    #[serde(skip_serializing_if = "is_default")]
+    pub outcome_bytes: u64,
     /// The size of the job's parsed input; 0 if none is stored.
     #[serde(skip_serializing_if = "is_default")]
     pub input_bytes: u32,
@@ -85,6 +91,7 @@ impl Journal {
 
     pub(super) fn count(&mut self, step: &StepRow) {
         self.bytes += step.size_bytes();
+        self.outcome_bytes += step.call.as_deref().map_or(0, CallProgress::counted_bytes);
         self.has_long_replays |= step.long_replay_bytes > 0;
         if let Some(count) = self.count_of(step) {
             *count += 1;
@@ -93,6 +100,8 @@ impl Journal {
 
     pub(super) fn discount(&mut self, step: &StepRow) {
         self.bytes -= step.size_bytes();
+        self.outcome_bytes =
+            self.outcome_bytes.saturating_sub(step.call.as_deref().map_or(0, CallProgress::counted_bytes));
         if let Some(count) = self.count_of(step) {
             *count -= 1;
         }
@@ -102,6 +111,7 @@ impl Journal {
     /// of the job.
     fn count_of(&mut self, step: &StepRow) -> Option<&mut u32> {
         match step.kind {
+            StepKind::Call => Some(&mut self.calls),
             StepKind::Signal => Some(&mut self.signals),
             _ if !step.is_failure() => None,
             _ if step.superseded && step.deadline.is_none() => Some(&mut self.lapsed_failures),
@@ -122,6 +132,9 @@ pub struct Suspension {
     pub deadline: Option<Timestamp>,
     /// The start time that it gave the job. Whatever sets another ends the suspension.
     pub(super) until: Timestamp,
+    /// Whether the job is in its queue's count of waiting jobs. Version 0.4 had no such count.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub(super) is_counted: bool,
 }
 
 /// The kind of a step.
@@ -137,17 +150,19 @@ pub enum StepKind {
     Sleep,
     /// A wait for a signal.
     Wait,
+    /// A wait for the jobs that it sends.
+    Call,
 }
 
 /// The state of a step.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum StepState {
-    /// It is a sleep or a wait that the handler no longer wants.
+    /// It is a sleep, a wait or a call that the handler no longer wants.
     Cancelled,
     /// It has run, slept, received its signal or been received.
     Completed,
-    /// It is a run that threw an error.
+    /// It is a run that threw an error, or a call with a child that did not complete.
     Failed,
     /// It has not ended, or is a run that waits for its next try.
     #[default]
@@ -210,6 +225,9 @@ pub struct StepRow {
     /// The number of the signal that a wait has taken, and when that was sent. Version 0.4 did not record this.
     #[serde(skip_serializing_if = "is_default")]
     pub signal: Option<(u32, Timestamp)>,
+    /// The progress of a call.
+    #[serde(skip_serializing_if = "is_default")]
+    pub call: Option<Box<CallProgress>>,
 }
 
 impl StepRow {
@@ -242,10 +260,11 @@ impl StepRow {
             + u64::from(self.long_replay_bytes)
     }
 
-    /// A superseded run or a cancelled wait still matches, because it is repeated in place. Any other wait is repeated
+    /// A superseded run or call, or a cancelled wait, still matches, because it is repeated in place. Any other wait is repeated
     /// as a new step.
     pub(super) fn is(&self, kind: StepKind, name: &str) -> bool {
-        let repeats_in_place = kind == StepKind::Run || self.state == StepState::Cancelled;
+        let repeats_in_place =
+            matches!(kind, StepKind::Call | StepKind::Run) || self.state == StepState::Cancelled;
         self.kind == kind && *self.name == *name && (!self.superseded || repeats_in_place)
     }
 
@@ -260,6 +279,12 @@ impl StepRow {
 
     pub(super) fn complete(&mut self, at: Timestamp) {
         self.state = StepState::Completed;
+        self.ended_at = Some(at);
+    }
+
+    pub(super) fn cancel(&mut self, at: Timestamp) {
+        self.state = StepState::Cancelled;
+        self.superseded = true;
         self.ended_at = Some(at);
     }
 
@@ -294,7 +319,19 @@ impl JobRow {
         self.journal.as_ref().is_some_and(|journal| journal.input_bytes > 0)
     }
 
-    /// Returns whether only a worker that replays failed steps may run it.
+    /// Returns whether only a worker that replays failed steps and calls may run it.
+    #[must_use]
+    pub fn needs_current_worker(&self) -> bool {
+        self.has_binding_failure() || self.has_calls()
+    }
+
+    /// Returns whether its queue counts it as waiting for a signal or a call.
+    #[must_use]
+    pub fn is_counted_as_waiting(&self, delivery: &DeliveryRow) -> bool {
+        self.suspension(delivery).is_some_and(|suspension| suspension.is_counted)
+    }
+
+    /// Returns whether it has a failed step that its next run depends on.
     #[must_use]
     pub fn has_binding_failure(&self) -> bool {
         self.journal.as_ref().is_some_and(|journal| journal.binding_failures > 0)
@@ -314,7 +351,12 @@ impl JobRow {
     /// Returns the size of its journal, and of the one that it keeps as a dead letter.
     #[must_use]
     pub fn journal_bytes(&self) -> u64 {
-        self.journal.as_deref().into_iter().chain(self.source_journal()).map(|journal| journal.bytes).sum()
+        self.journal
+            .as_deref()
+            .into_iter()
+            .chain(self.source_journal())
+            .map(|journal| journal.bytes + journal.outcome_bytes)
+            .sum()
     }
 }
 

@@ -135,7 +135,7 @@ impl Transaction<'_> {
     }
 
     /// Follows a job through its redrives. Each heir is newer than the last, which rules out a cycle of reused IDs.
-    fn last_heir(&mut self, mut job: Job) -> Step<Job> {
+    pub(super) fn last_heir(&mut self, mut job: Job) -> Step<Job> {
         while let Some(successor) = job.row.redriven_as()
             && let Ok(queue) = self.core.job_queue(&successor.queue)
             && let Some(heir) = self.load_id(queue, successor.id)?
@@ -151,7 +151,7 @@ impl Transaction<'_> {
         Ok(heir.filter(|heir| heir.delivery.entered > job.delivery.entered).unwrap_or(job))
     }
 
-    fn heir_of(&mut self, first: &SentAs) -> Step<Option<Job>> {
+    pub(super) fn heir_of(&mut self, first: &SentAs) -> Step<Option<Job>> {
         let Some(heir) = self.last_ref(&first.heirs(QueueNumber::NONE))? else { return Ok(None) };
         let heir = self.delivery(heir.delivery)?.and_then(|row| self.job_of(row));
         Ok(heir.filter(|heir| !self.has_expired(heir) && !planted!(HeirNotFound)))

@@ -107,6 +107,9 @@ impl NewStep {
             _ => return Ok(()),
         }
         match self.kind {
+            StepKind::Call => {
+                Err(Rejection::out_of_range("kind", "call", "run, sleep or wait, unless number is set"))
+            }
             StepKind::Signal => Err(Rejection::out_of_range("kind", "signal", "run, sleep or wait")),
             StepKind::Sleep | StepKind::Wait if self.result.is_some() => {
                 Err(Rejection::out_of_range("result", "set", "none, unless the kind is run"))
@@ -120,7 +123,7 @@ impl NewStep {
 }
 
 /// Returns why a job cannot have a step. This fails that job alone, and not the others in the request.
-fn refusal(job: &Job, step: &StepRow, replaced: Option<&StepRow>) -> Option<String> {
+pub(super) fn refusal(job: &Job, step: &StepRow, replaced: Option<&StepRow>) -> Option<String> {
     if let Err(Rejection::OutOfRange { limit, .. }) = check_text("name", Some(&step.name), NAME_BYTES_MAX) {
         return Some(format!("its name is limited to {limit}"));
     }

@@ -1,6 +1,6 @@
 //! Suspends a job until one of its sleeps or waits ends, and wakes it.
 
-use super::{Place, StepPage, Suspension};
+use super::{Place, StepKind, StepPage, Suspension};
 use crate::apply::Step;
 use crate::job::limits::SPAN_MAX;
 use crate::job::transaction::{Job, Transaction};
@@ -42,8 +42,13 @@ impl Transaction<'_> {
         let until = first.deadline.unwrap_or_else(|| self.now.plus(SPAN_MAX.duration()));
         let until =
             resume_after.map_or(until, |span| until.min(self.core.jump.end(self.now, span.duration())));
-        job.journal_mut().suspension =
-            Some(Suspension { kind: first.kind, name: first.name.clone(), deadline: first.deadline, until });
+        job.journal_mut().suspension = Some(Suspension {
+            kind: first.kind,
+            name: first.name.clone(),
+            deadline: first.deadline,
+            until,
+            is_counted: matches!(first.kind, StepKind::Call | StepKind::Wait),
+        });
         Ok(until)
     }
 
@@ -67,13 +72,17 @@ impl Transaction<'_> {
         self.replace(&job, &next).map(|()| JobOutcome::Steps(Some(StepPage::default())))
     }
 
-    /// Ends a job's sleeps, waits and retry delays as their deadlines would, or only those with a name.
+    /// Ends a job's sleeps, waits and retry delays as their deadlines would, or only those and the calls with a name.
     pub(in crate::job) fn wake(&mut self, queue: &str, id: JobId, name: Option<&str>) -> Step<JobOutcome> {
         let Some(job) = self.load_id(self.core.job_queue(queue)?, id)? else {
             return Ok(JobOutcome::Steps(None));
         };
         let mut steps = if job.state() <= JobState::Active { self.steps_of(&job)? } else { Vec::new() };
-        steps.retain(|step| step.row.is_waiting() && name.is_none_or(|name| *step.row.name == *name));
+        steps.retain(|step| {
+            step.row.is_waiting()
+                && name.map_or(step.row.kind != StepKind::Call, |name| *step.row.name == *name)
+        });
+        self.recheck_calls(&steps)?;
         for step in &mut steps {
             step.edit().time_out(self.now);
             self.put_step(&Place::own(&job), step);

@@ -27,6 +27,12 @@
 //! | `report` | order | report | jobs with progress or a log |
 //! | `journal`, `source_journal` | order, and `input`, or `step`, `result` or `replay` and a number | step, or text | jobs with steps or signals, and their dead letters |
 //! | `step_index` | order, name, search | count: the step's number plus 1 | jobs with long journals |
+//! | `call`, `outcome` | call, and a position | call; child | calls and their children, under [`QueueNumber::NONE`] |
+//! | `called` | call | count of 1 | calls that have created a child in the queue |
+//! | `awaited` | wait list, order | reference | jobs awaited by calls that did not create them; also under [`QueueNumber::NONE`] |
+//! | `awaiting` | wait list, call, position | count of 1 | the positions that await those jobs, under [`QueueNumber::NONE`] |
+//! | `chore` | time, call or wait list | count of 1, or child | background work on calls, under [`QueueNumber::NONE`] |
+//! | `waiting` | none | count | the queue's jobs that are suspended for a signal or a call |
 //! | `rate` | group, or none | count | the starts in the window of a rate limit |
 //! | `starts`, `group_starts` | time, group | count | the same starts, by time |
 //! | `parked` | group, lane | count of 1 | lanes that a rate limit keeps out of the ready index |
@@ -45,7 +51,7 @@ use crate::evidence::Attempt;
 use crate::id::{QueueNumber, Sequence};
 use crate::job::statistics::Sample;
 use crate::job::transaction::range_cache::RangeKey;
-use crate::job::{GroupCounts, JobBatchRow, JobId, JobReport, Relation, StepRow};
+use crate::job::{CallRow, ChildRow, GroupCounts, JobBatchRow, JobId, JobReport, Relation, StepRow};
 use crate::time::Timestamp;
 
 /// The key of an entry, or a bound between keys. Keys sort by their bytes.
@@ -107,6 +113,11 @@ impl JobKey {
         Self::new(queue, kind, format_args!("{:012x}", order.0))
     }
 
+    /// Returns the prefix of the entries of a kind that belong to a call or a wait list.
+    pub(crate) fn numbered(queue: QueueNumber, kind: &str, number: Sequence) -> Self {
+        Self::new(queue, kind, format_args!("{:012x}/", number.0))
+    }
+
     /// Returns the prefix of the entries of a kind that belong to a user's text.
     pub(crate) fn named(queue: QueueNumber, kind: &str, text: impl Display) -> Self {
         Self::new(queue, kind, format_args!("{text}{}", Self::SEPARATOR))
@@ -138,7 +149,7 @@ impl JobKey {
     /// Returns the copy of a queue's entry that is under [`QueueNumber::NONE`], if its kind has one.
     pub(crate) fn mirror(&self, queue: QueueNumber) -> Option<Self> {
         let (kind, rest) = self.after(&Self::queue(queue)).split_once('/')?;
-        matches!(kind, "flow" | "heir").then(|| Self::new(QueueNumber::NONE, kind, rest))
+        matches!(kind, "awaited" | "flow" | "heir").then(|| Self::new(QueueNumber::NONE, kind, rest))
     }
 
     /// Returns the bound before the deleted schedules whose last occurrence was in the minute of `at`. It is never a key.
@@ -226,6 +237,10 @@ pub struct JobEntry {
 pub enum JobValue {
     /// A batch.
     Batch(Arc<JobBatchRow>),
+    /// A call.
+    Call(Arc<CallRow>),
+    /// The outcome of a call's child.
+    Child(Arc<ChildRow>),
     /// A count above zero.
     Count(u64),
     /// The other job of a dependency or a merged send, or with [`QueueNumber::NONE`] a batch.
@@ -276,6 +291,8 @@ impl JobValue {
     pub fn held_bytes(&self) -> usize {
         match self {
             Self::Batch(row) => size_of::<JobBatchRow>() + 768 + 24 * row.pending.len(),
+            Self::Call(call) => call.held_bytes(),
+            Self::Child(child) => child.held_bytes(),
             Self::Count(_) | Self::Edge(..) | Self::Group(_) | Self::Ref(_) => 0,
             Self::History(attempts) => {
                 let text = |own: &Attempt| {
@@ -292,7 +309,11 @@ impl JobValue {
             }
             Self::Report(report) => report.size_bytes(),
             Self::Sample(_) => size_of::<Sample>() + 768,
-            Self::Step(step) => size_of::<StepRow>() + step.text_bytes(),
+            Self::Step(step) => {
+                size_of::<StepRow>()
+                    + step.text_bytes()
+                    + step.call.as_ref().map_or(0, |call| call.held_bytes())
+            }
             Self::Text(text) => text.len(),
         }
     }

@@ -10,8 +10,8 @@ use crate::id::{LeaseGeneration, QueueNumber, Sequence};
 use crate::job::declaration::{Declaration, Pass, SettingSet};
 use crate::job::model::settings::SparseSettings;
 use crate::job::{
-    BatchPlace, Dedup, FlowPlace, JobGroup, JobId, JobSettings, Journal, Policy, RateLimit, Resumption,
-    SentAs, Span,
+    BatchPlace, Caller, Dedup, FlowPlace, JobGroup, JobId, JobSettings, Journal, Policy, RateLimit,
+    Resumption, SentAs, Span,
 };
 use crate::queue::{DeliveryRow, DeliveryState};
 use crate::time::Timestamp;
@@ -93,6 +93,9 @@ pub struct JobRow {
     /// The task that its payload names.
     #[serde(skip_serializing_if = "is_default")]
     pub task: Option<Box<str>>,
+    /// Whether `task` replaces the name in its stored payload, which the rules can copy but not change.
+    #[serde(skip_serializing_if = "is_default")]
+    pub renamed: bool,
     /// Whether it has no lane and holds no key of the policy, because of a change to its queue's policy or fairness.
     #[serde(skip_serializing_if = "is_default")]
     pub detached: bool,
@@ -202,9 +205,21 @@ pub struct JobRow {
     /// Its place in a batch, or in a dead letter that of the failed job.
     #[serde(skip_serializing_if = "is_default")]
     pub batch: Option<Box<BatchPlace>>,
+    /// The start of the digest with which it was offered to a batch. Version 0.4 did not record this.
+    #[serde(skip_serializing_if = "is_default")]
+    pub fingerprint: Option<u64>,
     /// Its steps and signals, which are separate rows.
     #[serde(skip_serializing_if = "is_default")]
     pub journal: Option<Box<Journal>>,
+    /// The call that created it, or in a dead letter the failed job.
+    #[serde(skip_serializing_if = "is_default")]
+    pub caller: Option<Box<Caller>>,
+    /// The lists of the other calls that await it.
+    #[serde(skip_serializing_if = "is_default")]
+    pub wait_lists: Vec<Sequence>,
+    /// How often it has been copied to its `on_failure` queue.
+    #[serde(skip_serializing_if = "is_default")]
+    pub failures_sent: u32,
 }
 
 impl JobRow {
@@ -218,7 +233,8 @@ impl JobRow {
     /// Returns the size of its texts that can be long.
     pub(crate) fn text_bytes(&self) -> u64 {
         let texts = [&self.key, &self.output_error, &self.task, &self.trace_context].into_iter().flatten();
-        texts.map(|text| text.len() as u64).sum()
+        let caller = self.caller.iter().flat_map(|caller| [&caller.queue, &caller.name]);
+        texts.chain(caller).map(|text| text.len() as u64).sum()
     }
 
     /// Returns its place in a batch. A dead letter only keeps the place for a redrive.
@@ -247,6 +263,19 @@ impl JobRow {
     }
 }
 
+/// The reason for which a job is copied to its `on_failure` queue.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+#[non_exhaustive]
+pub enum FailureReason {
+    /// It failed for good.
+    Failed,
+    /// It was cancelled.
+    Cancelled,
+    /// Its retention ended while it was queued.
+    Expired,
+}
+
 /// The origin of a dead letter, or of a notification that a job has ended.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[non_exhaustive]
@@ -260,6 +289,9 @@ pub struct Source {
     /// Its final state, in a notification. A dead letter's source always failed.
     #[serde(default, skip_serializing_if = "is_default")]
     pub state: Option<JobState>,
+    /// Why it did not complete, in a copy for `on_failure`.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub reason: Option<FailureReason>,
     /// Its retry count when it ended.
     pub retry_count: u32,
     /// The size of its output, which is a separate row; 0 if it had none.

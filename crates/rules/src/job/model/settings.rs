@@ -125,6 +125,12 @@ pub struct JobSettings {
     /// that commits with its completion. Default: `false`.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub rerun_lost: bool,
+    /// The job queue that receives a copy when the job fails for good, is cancelled or expires. Default: none.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub on_failure: Option<Box<str>>,
+    /// Replaces the `task` in that copy's payload. Default: none.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub on_failure_task: Option<Box<str>>,
 }
 
 impl Default for JobSettings {
@@ -142,6 +148,8 @@ impl Default for JobSettings {
             retry_factor_permille: None,
             on_complete: None,
             rerun_lost: false,
+            on_failure: None,
+            on_failure_task: None,
         }
     }
 }
@@ -175,6 +183,10 @@ pub(in crate::job) struct SparseSettings {
     on_complete: Option<Box<str>>,
     #[serde(skip_serializing_if = "is_default")]
     rerun_lost: bool,
+    #[serde(skip_serializing_if = "is_default")]
+    on_failure: Option<Box<str>>,
+    #[serde(skip_serializing_if = "is_default")]
+    on_failure_task: Option<Box<str>>,
 }
 
 fn is_retry_limit(limit: &u32) -> bool {
@@ -209,6 +221,10 @@ pub struct JobOptions {
     pub on_complete: Option<Option<Box<str>>>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub rerun_lost: Option<bool>,
+    #[serde(deserialize_with = "present", skip_serializing_if = "Option::is_none")]
+    pub on_failure: Option<Option<Box<str>>>,
+    #[serde(deserialize_with = "present", skip_serializing_if = "Option::is_none")]
+    pub on_failure_task: Option<Option<Box<str>>>,
 }
 
 /// Distinguishes a null field from a missing one.
@@ -219,6 +235,12 @@ pub(in crate::job) fn present<'de, D: Deserializer<'de>, T: Deserialize<'de>>(
 }
 
 impl JobOptions {
+    /// Returns its `on_failure` queue, unless that is the queue `name` itself, with another task.
+    pub(in crate::job) fn other_failure_queue(&self, name: &str) -> Option<&str> {
+        let has_task = matches!(self.on_failure_task, Some(Some(_)));
+        self.on_failure.as_ref()?.as_deref().filter(|target| *target != name || !has_task)
+    }
+
     /// Returns `base` with these overrides. Turning on backoff without a delay sets the delay to 1 s.
     #[must_use]
     pub fn over(&self, base: &JobSettings) -> JobSettings {
@@ -237,6 +259,8 @@ impl JobOptions {
             retry_factor_permille: self.retry_factor_permille.unwrap_or(base.retry_factor_permille),
             on_complete: self.on_complete.as_ref().unwrap_or(&base.on_complete).clone(),
             rerun_lost: self.rerun_lost.unwrap_or(base.rerun_lost),
+            on_failure: self.on_failure.as_ref().unwrap_or(&base.on_failure).clone(),
+            on_failure_task: self.on_failure_task.as_ref().unwrap_or(&base.on_failure_task).clone(),
         }
     }
 }

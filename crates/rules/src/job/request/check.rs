@@ -116,8 +116,11 @@ pub(in crate::job) fn check_group(group: Option<&JobGroup>) -> Result<(), Reject
 
 pub(in crate::job) fn check_fairness(queue: &JobQueueRow, change: &JobQueueChange) -> Result<(), Rejection> {
     if queue.fair && queue.policy != Policy::Standard {
+        // Only a declaration or a reset gets here without giving `fair`.
+        let remedy =
+            if change.fair.is_none() { ". An omitted policy or fair stays, so give both" } else { "" };
         let limit = format!(
-            "false under the policy {}: only a standard queue can be fair. An omitted policy or fair stays, so give both",
+            "false under the policy {}: only a standard queue can be fair{remedy}",
             queue.policy.word()
         );
         return Err(Rejection::out_of_range("fair", true, limit));
@@ -227,6 +230,14 @@ impl Core {
             && (**target == *name || self.job_queue(target).is_err())
         {
             return Err(Rejection::out_of_range("on_complete", target, "another job queue"));
+        }
+        let task = options.on_failure_task.as_ref().and_then(Option::as_deref);
+        check_text("on_failure_task", task, NAME_BYTES_MAX)?;
+        if let Some(target) = options.other_failure_queue(name)
+            && (target == name || self.job_queue(target).is_err())
+        {
+            let limit = "another job queue, or the same one together with on_failure_task";
+            return Err(Rejection::out_of_range("on_failure", target, limit));
         }
         let Some(Some(target)) = &options.dead_letter else { return Ok(()) };
         let invalid = |problem| Rejection::DeadLetterQueueInvalid { name: target.clone(), problem };

@@ -2,14 +2,16 @@
 
 use std::collections::BTreeMap;
 use std::ops::Range;
+use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
 use crate::id::{LeaseGeneration, MessageId, Sequence};
 use crate::job::worker::Worker;
 use crate::job::{
-    AddMembers, Declare, ExternalBatch, JobEdit, JobGroup, JobId, JobOptions, JobState, NewBatch, NewReport,
-    NewSchedule, NewSignal, NewStep, OnParentFailure, Policy, RateLimit, Search, SettingSet, Span,
+    AddMembers, ChildQuery, Declare, ExternalBatch, JobEdit, JobGroup, JobId, JobOptions, JobState, NewBatch,
+    NewCall, NewReport, NewSchedule, NewSignal, NewStep, OnParentFailure, Policy, RateLimit, Search,
+    SettingSet, Span,
 };
 use crate::time::Timestamp;
 
@@ -25,8 +27,12 @@ pub enum JobCommand {
     AwaitCancellation(JobId),
     /// Lists up to this many keys, after the given one, that a failed job blocks in a FIFO queue.
     BlockedKeys(Box<str>, Option<Box<str>>, usize),
+    /// Opens a call of an active job, or sends more of its children. It takes as many as fit in one transaction.
+    Call(Box<str>, Arc<NewCall>),
     /// Cancels the batch with this ID. Later commits cancel its members.
     CancelBatch(JobId),
+    /// Lists a page of a call's outcomes.
+    Children(Box<str>, ChildQuery),
     /// Applies up to 10,000 steps in order, in any queues. If one fails, none is applied.
     Commit(Vec<JobStep>),
     /// Creates a batch with its first members.

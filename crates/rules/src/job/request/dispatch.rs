@@ -38,7 +38,9 @@ impl Core {
             C::BlockedKeys(queue, after, limit) => {
                 transact(&|transaction| transaction.blocked_keys(queue, after.as_deref(), *limit))
             }
+            C::Call(queue, new) => transact(&|transaction| transaction.call(queue, new)),
             C::CancelBatch(batch) => self.cancel_batch(*batch, stamp),
+            C::Children(queue, query) => transact(&|transaction| transaction.list_children(queue, query)),
             C::Commit(steps) => transact(&|transaction| transaction.run_steps(steps)),
             C::CreateBatch(new, add) => transact(&|transaction| transaction.create_batch(new, add)),
             C::CreateQueue(name, policy, change) => self.create_job_queue(name, *policy, change, stamp),
@@ -87,9 +89,7 @@ impl Core {
             C::Update(queue, update) => transact(&|transaction| transaction.update(queue, update)),
             C::UpdateQueue(name, change) => self.update_job_queue(name, change, stamp),
             C::Wait(queue, job, wait) => return self.wait_for_job(id, queue, *job, *wait, stamp),
-            C::Wake(queue, job, name) => {
-                transact(&|transaction| transaction.wake(queue, *job, name.as_deref()))
-            }
+            C::Wake(name, id, step) => transact(&|transaction| transaction.wake(name, *id, step.as_deref())),
         };
         outcome.map(Some)
     }
@@ -117,7 +117,10 @@ impl Core {
         work: impl FnOnce(&mut Transaction<'_>) -> Step<T>,
     ) -> Step<T> {
         let mut transaction = Transaction::new(self, stamp);
-        let result = work(&mut transaction).and_then(|value| transaction.write_batches().map(|()| value));
+        let result = work(&mut transaction).and_then(|value| {
+            transaction.write_batches()?;
+            transaction.write_calls().map(|()| value)
+        });
         let charge = transaction.charge;
         let finished = transaction.finish();
         if let Err(Stop::Needs(_)) = finished {

@@ -9,8 +9,8 @@ use crate::evidence::Blocker;
 use crate::id::Sequence;
 use crate::job::statistics::Sample;
 use crate::job::{
-    Declared, GroupCounts, JobBatchView, JobId, JobQueueRow, JobReport, JobRow, JobState, MemberCounts,
-    Members, Policy, RateLimit, ScheduleRow, Searched, Signalled, StepPage, StepStored,
+    ChildPage, Declared, GroupCounts, JobBatchView, JobId, JobQueueRow, JobReport, JobRow, JobState,
+    MemberCounts, Members, Policy, RateLimit, ScheduleRow, Searched, Signalled, StepPage, StepStored,
 };
 use crate::queue::{DeliveryRow, LeaseRef, MessageContent, QueueView};
 use crate::time::Timestamp;
@@ -24,6 +24,10 @@ pub enum JobOutcome {
     Batch(Box<JobBatchView>, Vec<SentJob>),
     /// Batches, newest first, and the cursor of the next page.
     Batches(Vec<JobBatchView>, Option<JobId>),
+    /// The step of a call.
+    Called(StepStored),
+    /// Outcomes of a call, or `None` if there is no such call.
+    Children(Option<ChildPage>),
     /// The number of jobs that each step of a commit affected.
     Committed(Vec<u64>),
     /// The result for each queue of a declaration.
@@ -205,6 +209,8 @@ pub struct JobCounts {
     pub ready: u64,
     /// Failed jobs that a redrive has replaced.
     pub redriven: u64,
+    /// Deferred jobs that are suspended for a signal or a call.
+    pub waiting: u64,
 }
 
 impl JobCounts {
@@ -247,6 +253,8 @@ pub struct JobQueueView {
 pub enum JobWhy {
     /// The queued jobs are being cancelled.
     Cancelling,
+    /// The stored jobs are being converted to a new policy or fairness.
+    Converting,
     /// The last fetch found nothing that its priority or group filters allow.
     FilteredOut,
     /// This group has reached the limit on its starts.
@@ -271,7 +279,7 @@ pub enum JobWhy {
     WorkerMissing(Box<str>, Timestamp, u64),
     /// This many workers are connected, and all their slots, of which there are this many, are busy.
     WorkersBusy(u64, u64),
-    /// This job has a failed step, which the last worker that asked cannot replay.
+    /// This job has a failed step or a call, which the last worker that asked cannot replay.
     WorkersOutdated(JobId),
     /// As [`Self::WorkersBusy`], and in the worker with this name the handler of this job has outlived its lease.
     WorkersStuck(u64, u64, Box<str>, JobId),

@@ -17,6 +17,12 @@ use crate::outcome::Rejection;
 use crate::queue::{DeliveryRow, DeliveryState};
 
 impl Job {
+    /// Returns whether it is an active copy for `on_failure`, whose worker needs the error.
+    pub(in crate::job) fn is_handling_failure(&self) -> bool {
+        self.state() == JobState::Active
+            && self.row.source.as_ref().is_some_and(|source| source.reason.is_some())
+    }
+
     /// Returns the size of its payload, outputs and report.
     pub(crate) fn size_bytes(&self) -> u64 {
         let source = self.row.source.as_ref().map_or(0, |source| source.output_bytes);
@@ -27,9 +33,11 @@ impl Job {
 impl Transaction<'_> {
     pub(crate) fn view(&mut self, job: Job, outputs: bool) -> Step<JobView> {
         let source_bytes = job.row.source.as_ref().map_or(0, |source| source.output_bytes);
-        let mut text =
-            |kind, bytes| if outputs && bytes > 0 { self.text(&job.entry(kind), bytes) } else { Ok(None) };
-        let (output, source_output) = (text("output", job.row.output_bytes), text("source", source_bytes));
+        let mut text = |kind, bytes, is_wanted| {
+            if is_wanted && bytes > 0 { self.text(&job.entry(kind), bytes) } else { Ok(None) }
+        };
+        let output = text("output", job.row.output_bytes, outputs);
+        let source_output = text("source", source_bytes, outputs || job.is_handling_failure());
         self.charge.attached += job.delivery.size_bytes + job.row.held_bytes();
         self.charge.returned += if outputs { job.row.report_bytes.into() } else { 0 };
         let report = if outputs { self.report_of(&job)? } else { None };

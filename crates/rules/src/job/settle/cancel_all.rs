@@ -63,9 +63,9 @@ impl Transaction<'_> {
     fn cancel_page(&mut self, queue: &Arc<JobQueueRow>, before: Sequence, most: usize) -> Step<usize> {
         let mut cancelled = 0;
         for index in [JobIndex::Ready, JobIndex::Deferred] {
-            loop {
+            while cancelled == 0 || !self.is_full() {
                 let page = self.indexed_before(queue, index, before, most - cancelled)?;
-                let ended = self.each(page, |transaction, job| {
+                let ended = self.each_that_fits(page, |transaction, job| {
                     transaction
                         .load(queue, job)?
                         .map(|job| transaction.end(&job, End::Cancelled(None)))

@@ -84,7 +84,7 @@ impl Transaction<'_> {
         self.replace(&copy, &marked)
     }
 
-    fn load_named(&mut self, queue: &str, id: JobId) -> Step<Option<Job>> {
+    pub(in crate::job) fn load_named(&mut self, queue: &str, id: JobId) -> Step<Option<Job>> {
         self.core.job_queue(queue).map_or(Ok(None), |queue| self.load_stored(queue, id))
     }
 

@@ -7,6 +7,9 @@
 //! | Callers that wait | They are woken, and the job is kept for them. |
 //! | Its schedule | It records the outcome. |
 //! | Dead-letter and `on_complete` queues | They receive a copy, unless it is deleted. |
+//! | Its `on_failure` queue | It receives a copy if the job failed, was cancelled or expired. |
+//! | Calls that await it | They get its outcome, or follow the job that replaces it. |
+//! | Its own pending calls | They are cancelled with their children, unless it completed. |
 //! | Children | They are released, or follow their `on_parent_failure`. |
 //! | Its batch | Its counts follow from the job's state too, and its final job from them. |
 //! | Its handler | It is aborted if a client other than its worker ended the attempt; see [`Transaction::transition`]. |
@@ -19,7 +22,7 @@ use std::sync::Arc;
 use crate::apply::Step;
 use crate::job::limits::RESULT_KEPT_FOR;
 use crate::job::transaction::{Job, Tally, Transaction};
-use crate::job::{JobState, JobValue, Span};
+use crate::job::{FailureReason, JobId, JobState, JobValue, Span};
 use crate::queue::{DeadLetter, DeadReason, DeliveryState};
 use crate::time::Timestamp;
 
@@ -30,10 +33,35 @@ pub(crate) enum End<'a> {
     Cancelled(Option<&'a str>),
     /// It completes with this output.
     Completed(Option<&'a str>),
-    /// It is deleted, purged, cleaned up or redriven. It may have finished before.
+    /// It is deleted, purged or cleaned up. It may have finished before.
     Deleted,
+    /// It is deleted because its retention has ended while it was queued.
+    Expired,
     /// It fails for good with this error.
     Failed(Option<&'a str>),
+    /// It is deleted because a redrive has stored its heir.
+    Redriven,
+    /// It is cancelled, with this reason, because this job of its queue does its work.
+    Replaced(JobId, &'a str),
+}
+
+impl<'a> End<'a> {
+    fn output(self) -> Option<&'a str> {
+        match self {
+            Self::Cancelled(output) | Self::Completed(output) | Self::Failed(output) => output,
+            Self::Deleted | Self::Expired | Self::Redriven => None,
+            Self::Replaced(_, reason) => Some(reason),
+        }
+    }
+
+    fn failure_reason(self) -> Option<FailureReason> {
+        match self {
+            Self::Cancelled(_) => Some(FailureReason::Cancelled),
+            Self::Completed(_) | Self::Deleted | Self::Redriven | Self::Replaced(..) => None,
+            Self::Expired => Some(FailureReason::Expired),
+            Self::Failed(_) => Some(FailureReason::Failed),
+        }
+    }
 }
 
 impl Job {
@@ -57,8 +85,8 @@ impl Transaction<'_> {
         // This also runs after a miss, so that one read serves both parts.
         let children = match end {
             End::Completed(output) => self.release_children(job, output.is_some()),
-            End::Cancelled(_) | End::Failed(_) => self.end_as_parent(job),
-            End::Deleted => self.leave_flow(job),
+            End::Cancelled(_) | End::Failed(_) | End::Replaced(..) => self.end_as_parent(job),
+            End::Deleted | End::Expired | End::Redriven => self.leave_flow(job),
         };
         children.and(has_ended)
     }
@@ -66,10 +94,11 @@ impl Transaction<'_> {
     /// As [`Self::end`], for a caller that updates the children itself.
     pub(in crate::job) fn end_alone(&mut self, job: &Job, end: End<'_>) -> Step<bool> {
         let mut next = job.clone();
-        let (state, reason, output) = match end {
-            End::Cancelled(reason) => {
-                reason.into_iter().for_each(|reason| self.set_output(&mut next, Some(reason)));
-                (DeliveryState::Cancelled, Some(DeadReason::Cancelled), reason)
+        let output = end.output();
+        let (state, reason) = match end {
+            End::Cancelled(_) | End::Replaced(..) => {
+                output.into_iter().for_each(|reason| self.set_output(&mut next, Some(reason)));
+                (DeliveryState::Cancelled, Some(DeadReason::Cancelled))
             }
             End::Completed(output) => {
                 if job.row.in_flow || job.final_of().is_some() {
@@ -77,14 +106,26 @@ impl Transaction<'_> {
                     next.edit().blocking = false;
                 }
                 self.set_output(&mut next, output);
-                (DeliveryState::Completed, None, output)
+                (DeliveryState::Completed, None)
             }
-            End::Deleted => return self.erase(job).map(|()| true),
+            End::Deleted | End::Expired | End::Redriven => {
+                let answered = self.answer_callers(job, end);
+                self.erase(job).and(answered)?;
+                return self.notify_failure(job, end.failure_reason(), None).map(|()| true);
+            }
             End::Failed(error) => {
                 next = job.with_failure(error);
-                (DeliveryState::Dead, Some(DeadReason::AttemptsSpent), error)
+                (DeliveryState::Dead, Some(DeadReason::AttemptsSpent))
             }
         };
+        next.settle_callers();
+        if job.row.settings.on_failure.is_some() && end.failure_reason().is_some() {
+            next.edit().failures_sent = job.row.failures_sent.wrapping_add(1);
+        }
+        if job.row.has_calls() {
+            // If it is queued again, it has to run in order to reopen them.
+            next.forget_suspension(self.now);
+        }
         self.finish_as(&mut next, state, reason);
         if self.save(Some(job), Some(&next))?.is_some() {
             return Ok(false);
@@ -97,7 +138,11 @@ impl Transaction<'_> {
         }
         self.release_next_debounced(job)?;
         self.announce(job, Some(next.state()));
-        self.notify_end(&next, output).map(|()| true)
+        let answered = self.answer_callers(job, end);
+        // A dead letter copies the steps, so they end first.
+        self.end_calls(&next).and(answered)?;
+        let notified = self.notify_end(&next, output);
+        self.notify_failure(job, end.failure_reason(), output).and(notified).map(|()| true)
     }
 
     fn erase(&mut self, job: &Job) -> Step<()> {
@@ -110,7 +155,7 @@ impl Transaction<'_> {
         for (kind, _) in stored.into_iter().filter(|(_, bytes)| *bytes > 0) {
             self.put(job.entry(kind), None);
         }
-        self.erase_journals(job);
+        self.erase_journals(job)?;
         self.erase_step_index(job)?;
         if job.state() <= JobState::Active {
             self.announce(job, Some(JobState::Cancelled));

@@ -6,7 +6,7 @@ use crate::apply::Step;
 use crate::job::request::check::check_count;
 use crate::job::settle::dead_letters::Origin;
 use crate::job::settle::end::End;
-use crate::job::transaction::{Job, Payload, Transaction, Writes};
+use crate::job::transaction::{Job, Payload, Transaction};
 use crate::job::{JobKey, JobOutcome, JobQueueRow, Redrive, Redriven, Refusal, Successor};
 use crate::outcome::Rejection;
 
@@ -28,7 +28,7 @@ impl Transaction<'_> {
                 None => Ok(None),
             })?;
         if redrive.validate_only {
-            self.writes = Writes { next_sequence: self.core.environment.next_sequence, ..Writes::default() };
+            self.discard_writes();
         }
         Ok(JobOutcome::Redriven(results.into_iter().flatten().collect()))
     }
@@ -38,9 +38,10 @@ impl Transaction<'_> {
     pub(crate) fn redrive_job(&mut self, job: &Job, redrive: &Redrive) -> Step<Option<Redriven>> {
         let job = &self.swept(job)?;
         // Taking a job from behind a held FIFO key would let it overtake the holder, and a suspended job must keep the
-        // ID to which its signal will be sent.
+        // ID to which its signal will be sent. The heir of a copy for `on_failure` would not know the failure.
         if !job.state().is_queued()
             || job.row.suspension(&job.delivery).is_some()
+            || job.row.source.as_ref().is_some_and(|source| source.reason.is_some())
             || job.is_fifo()
                 && self.get_ref(&job.unique("holder"))?.is_some_and(|holder| holder != job.reference())
         {
@@ -72,12 +73,16 @@ impl Transaction<'_> {
         let (mut copy, payload) = self.draft_copy(destination, job);
         self.copy_history(job, &mut copy)?;
         self.inherit_journal(job, &mut copy)?;
+        copy.edit().caller.clone_from(&job.row.caller);
+        copy.edit().wait_lists.clone_from(&job.row.wait_lists);
         let predecessor = failed.unwrap_or(job);
         self.inherit_flow(predecessor, &mut copy)?;
         self.inherit_batch(predecessor, &mut copy)?;
         let name = self.core.name_of(destination.queue);
         let Some(refusal) = self.admit_heir(job, &mut copy, &payload)? else {
             self.hand_over_flow(predecessor, &copy)?;
+            self.adopt_calls(&copy)?;
+            self.follow_heir(&copy)?;
             let predecessor = self.leave_batch(predecessor)?;
             let job = if failed.is_some() {
                 self.replace_failed(&predecessor, &copy, keep_blocked)?;
@@ -85,10 +90,10 @@ impl Transaction<'_> {
             } else {
                 &predecessor
             };
-            return self.end(job, End::Deleted).map(|_| Redriven::Moved(name));
+            return self.end(job, End::Redriven).map(|_| Redriven::Moved(name));
         };
         self.put(JobKey::history(copy.delivery.sequence), None);
-        self.erase_journals(&copy);
+        self.erase_journals(&copy)?;
         let output = serde_json::json!({
             "message": format!("not redriven because it conflicts with job {} in queue {name}", refusal.existing),
             "reason": "redrive_conflict",

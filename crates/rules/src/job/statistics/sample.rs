@@ -64,6 +64,7 @@ impl Core {
         !is_swept
             || self.tasks.has(Task::Expire)
             || self.tasks.has(Task::Sweep)
+            || self.tasks.has(Task::Chores) && !self.space_exhausted
             || self.jobs.next_occurrence().is_some_and(|at| at <= since)
             || queues.iter().any(|queue| self.has_due_jobs(*queue, since))
     }

@@ -44,6 +44,9 @@ impl Core {
         for (queue, before) in writes.cancels {
             self.set_cancel_before(queue, Some(before));
         }
+        if let Some(at) = writes.chore_at {
+            self.note_chore(at, stamp);
+        }
         for id in writes.unscheduled {
             self.write_schedule(id, None);
         }

@@ -93,6 +93,12 @@ impl Job {
         if let Some(first) = self.row.sent_as.as_ref().filter(|_| is_last_heir) {
             entries.extend([queue, QueueNumber::NONE].map(|own| (first.heirs(own).at(order), None)));
         }
+        for list in &self.row.wait_lists {
+            entries.extend(
+                [queue, QueueNumber::NONE]
+                    .map(|own| (JobKey::numbered(own, "awaited", *list).at(order), None)),
+            );
+        }
         if self.is_stuck() {
             entries.push((self.entry("stuck"), None));
         }
@@ -109,6 +115,9 @@ impl Job {
         }
         if self.is_due() && self.resumes_apart() {
             return Some(self.queue.resumed_count());
+        }
+        if self.row.is_counted_as_waiting(&self.delivery) {
+            return Some(JobKey::new(self.queue.queue, "waiting", ""));
         }
         self.row.replaced.then(|| JobKey::new(self.queue.queue, "redriven", ""))
     }

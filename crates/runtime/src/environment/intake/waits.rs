@@ -40,6 +40,9 @@ fn job_awaits(core: &Core, command: &JobCommand) -> Awaits {
         _ => Awaits::End,
     };
     match command {
+        JobCommand::Call(_, call) if !call.jobs.iter().any(|(queue, job)| may_conflict(core, queue, job)) => {
+            Awaits::Nothing
+        }
         JobCommand::Commit(steps) => steps.iter().map(of_step).max().unwrap_or(Awaits::Nothing),
         JobCommand::CreateQueue(..) | JobCommand::Report(..) | JobCommand::StoreSteps(..) => Awaits::Nothing,
         JobCommand::Declare(declare) if declare.mode != DeclareMode::Apply => Awaits::Nothing,

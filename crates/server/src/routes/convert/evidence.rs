@@ -128,6 +128,7 @@ fn overview_item(health: &Health) -> String {
         object.some("topic", group.map(|(topic, _)| topic)),
         [own.ready, own.delayed, own.leased, own.dead],
     )
+    .some("waiting_count", health.jobs.as_ref().map(|jobs| jobs.counts.waiting).filter(|count| *count > 0))
     .put("paused", health.view.queue.paused_at.is_some())
     .put("attention", json!(health.attention))
     .put("urgent", &health.urgent)
@@ -143,13 +144,19 @@ fn overview_item(health: &Health) -> String {
 }
 
 pub(crate) fn overview(overview: &Overview) -> String {
+    let minutes = overview.throughput.iter().map(|(start, sum)| {
+        let object = Object::default().put("time", at(*start)).put("created_count", sum.created);
+        object.put("completed_count", sum.completed).put("failed_count", sum.failed).end()
+    });
     let sums = overview.totals;
     let totals = Object::default()
         .put("queue_count", sums.queues)
         .put("attention_count", sums.attention)
-        .put("urgent_count", sums.urgent);
+        .put("urgent_count", sums.urgent)
+        .some("waiting_count", Some(sums.waiting).filter(|count| *count > 0));
     Object::default()
         .list("items", overview.items.iter().map(overview_item))
+        .list("throughput", minutes)
         .put("matched_count", overview.matched)
         .put("examined_count", overview.examined)
         .put("complete", overview.complete)

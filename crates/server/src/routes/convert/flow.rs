@@ -21,6 +21,7 @@ pub(crate) fn flow(id: JobId, jobs: &[FlowMember], now: Timestamp) -> response::
             state: variant(job.state),
             blocked: is_queued && row.pending_parents > 0,
             start_at: (is_queued && row.start_at > now).then(|| time(row.start_at)),
+            waiting_for: job.suspension.as_ref().map(super::job_step::wait),
             depends_on: job.parents.iter().filter_map(|position| name_of(jobs.get(*position)?)).collect(),
             on_parent_failure: variant(
                 row.flow.as_ref().map(|flow| flow.on_parent_failure).unwrap_or_default(),

@@ -8,15 +8,31 @@ use millpond_api::response::{self, Fetched, Generation, Json};
 use millpond_api::vercel::TRACE_HEADERS;
 use millpond_rules::job::{JobState, JobView, LogLine, OnParentFailure, SentJob, Source, Successor};
 use millpond_rules::queue::{Data, DataKind};
+use serde_json::value::RawValue;
 use serde_json::{Map, Value, json};
 
 use super::job_batch::counts;
+use super::job_call::caller;
 use super::job_settings::{group, settings};
 use super::value::{span, text, time, uuid, variant};
 
 /// Returns a job's payload as JSON. A plain message's text becomes a string and its bytes base64; a payload that is
 /// stored in several chunks has to be downloaded by its message ID.
 pub(crate) fn data_of(job: &JobView) -> Cow<'_, str> {
+    let stored = stored_data(job);
+    let task = job.row.task.as_deref().filter(|_| job.row.renamed);
+    task.and_then(|task| with_task(&stored, task)).map_or(stored, Cow::from)
+}
+
+/// Replaces the `task` of a JSON object, and keeps the rest of its text.
+fn with_task(data: &str, task: &str) -> Option<String> {
+    let members: BTreeMap<String, &RawValue> = serde_json::from_str(data).ok()?;
+    let old = members.get("task")?.get();
+    let start = old.as_ptr().addr() - data.as_ptr().addr();
+    Some(format!("{}{}{}", data.get(..start)?, json!(task), data.get(start + old.len()..)?))
+}
+
+fn stored_data(job: &JobView) -> Cow<'_, str> {
     let Some((kind, Data::Whole(bytes))) =
         job.content.as_deref().map(|content| (content.data_kind, &content.data))
     else {
@@ -52,6 +68,7 @@ pub(crate) fn fetched(queue: &str, view: &JobView, metadata: bool) -> Fetched {
         return Fetched::Full(Box::new(job(queue, view)));
     }
     let row = &view.row;
+    let failure = row.source.as_ref().filter(|source| source.reason.is_some());
     Fetched::Brief(response::FetchedJob {
         id: uuid(row.id),
         queue: queue.to_owned(),
@@ -67,8 +84,10 @@ pub(crate) fn fetched(queue: &str, view: &JobView, metadata: bool) -> Fetched {
         lease_generation: generation_of(view),
         batch_id: row.batch_place().map(|place| uuid(place.batch())),
         batch_counts: view.batch_counts.as_deref().copied().map(counts),
+        caller: row.called_by().map(caller),
         expire_in: span(row.settings.expire_in),
         heartbeat: row.settings.heartbeat.map(span),
+        source: failure.map(|own| Box::new(source(own, view.source_output.as_deref()))),
     })
 }
 
@@ -94,6 +113,7 @@ pub(crate) fn job(queue: &str, view: &JobView) -> response::Job {
         lease_generation: generation_of(view),
         batch_id: row.batch_place().map(|place| uuid(place.batch())),
         batch_counts: view.batch_counts.as_deref().copied().map(counts),
+        caller: row.called_by().map(caller),
         settings: settings(&row.settings),
         message_id: delivery.message_id().to_string(),
         policy: variant(view.policy),
@@ -135,6 +155,7 @@ fn source(source: &Source, output: Option<&str>) -> response::JobSource {
         create_time: time(source.created_at),
         retry_count: source.retry_count,
         state: source.state.map(variant),
+        reason: source.reason.map(variant),
         output: output.map(Json::new),
         output_error: text(source.output_error.as_deref()),
     }

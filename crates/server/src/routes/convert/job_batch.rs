@@ -39,9 +39,6 @@ fn new_member(body: &Parsed<'_>) -> Result<NewMember, ApiError> {
         return Err(excluded("repeat", "id"));
     }
     let digest = body.get("digest").text().map(digest).transpose()?;
-    if job.id.is_some() && digest.is_some() {
-        return Err(excluded("digest", "id"));
-    }
     Ok(NewMember { queue: body.get("queue").boxed().unwrap_or_default(), job, repeat, digest })
 }
 

@@ -47,6 +47,8 @@ pub(super) fn options(body: &Parsed<'_>) -> JobOptions {
     options.dead_letter = body.get("dead_letter").change(Parsed::boxed);
     options.retry_factor_permille = body.get("retry_factor_permille").change(Parsed::number);
     options.on_complete = body.get("on_complete").change(Parsed::boxed);
+    options.on_failure = body.get("on_failure").change(Parsed::boxed);
+    options.on_failure_task = body.get("on_failure_task").change(Parsed::boxed);
     options.rerun_lost = body.get("rerun_lost").boolean();
     options
 }

@@ -72,6 +72,7 @@ fn status(view: &JobQueueView) -> response::JobQueueStatus {
         cancelled_count: counters.cancelled,
         failed_count: counters.dead,
         redriven_count: Some(view.counts.redriven).filter(|count| *count > 0),
+        waiting_count: Some(view.counts.waiting).filter(|count| *count > 0),
         total_count: counters.messages(),
         ready_oldest_seconds: view.ready_oldest.as_secs_f64(),
         paused: paused_at.is_some(),

@@ -18,6 +18,8 @@ pub(super) fn settings(settings: &JobSettings) -> response::JobSettings {
         dead_letter: text(settings.dead_letter.as_deref()),
         retry_factor_permille: settings.retry_factor_permille,
         on_complete: text(settings.on_complete.as_deref()),
+        on_failure: text(settings.on_failure.as_deref()),
+        on_failure_task: text(settings.on_failure_task.as_deref()),
         rerun_lost: settings.rerun_lost.then_some(true),
     }
 }
@@ -55,6 +57,8 @@ pub(super) fn template(job: &NewJob) -> response::JobTemplate {
         dead_letter: options.dead_letter.as_ref().map(|queue| text(queue.as_deref())),
         retry_factor_permille: options.retry_factor_permille,
         on_complete: options.on_complete.as_ref().map(|queue| text(queue.as_deref())),
+        on_failure: options.on_failure.as_ref().map(|name| text(name.as_deref())),
+        on_failure_task: options.on_failure_task.as_ref().map(|name| text(name.as_deref())),
         rerun_lost: options.rerun_lost,
     }
 }

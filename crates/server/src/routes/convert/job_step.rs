@@ -12,6 +12,7 @@ use millpond_rules::job::{
     AfterFailure, JobId, NewSignal, NewStep, StepAction, StepPage, StepStored, StepView, Suspension,
 };
 
+use super::job_call;
 use super::job_input::{excluded, job_id, span};
 use super::value::{self, time, variant};
 use crate::error::ApiError;
@@ -94,7 +95,10 @@ fn step(StepView { number, row, result, long_replay }: &StepView) -> JobStep {
         name: row.name.to_string(),
         occurrence: row.occurrence,
         state: variant(row.state),
-        result: result.as_deref().filter(|_| !row.is_failure()).map(Json::new),
+        result: match &row.call {
+            Some(call) => job_call::result(call, row.state, result.as_deref()),
+            None => result.as_deref().filter(|_| !row.is_failure()).map(Json::new),
+        },
         start_time: time(row.started_at),
         end_time: row.ended_at.map(time),
         deadline: row.deadline.map(time),
@@ -106,6 +110,7 @@ fn step(StepView { number, row, result, long_replay }: &StepView) -> JobStep {
         is_final: row.is_final.then_some(true),
         signal_time: row.signal.map(|(_, sent_at)| time(sent_at)),
         signal_number: row.signal.map(|(number, _)| number),
+        call: row.call.as_deref().map(job_call::progress),
     }
 }
 

@@ -2,8 +2,9 @@
 
 use millpond_rules::evidence::{Attempt, Blocker, Health, LossKind, Trail, Whereabouts};
 use millpond_rules::id::MessageId;
-use millpond_rules::job::{JobId, StepKind, Suspension};
+use millpond_rules::job::{CallLink, JobId, StepKind, Suspension};
 use millpond_rules::queue::{DeadReason, DeliveryRow, DeliveryState};
+use serde_json::json;
 
 use super::evidence::{attempt, describe_loss, why};
 use super::job::successor;
@@ -27,9 +28,16 @@ pub(crate) struct Located {
 }
 
 impl Located {
-    pub(crate) fn render(&self) -> String {
+    /// Returns the path to the descendant that holds up a job which waits for a call.
+    pub(crate) fn path(&self) -> &[CallLink] {
+        let Whereabouts::Stored(_, trail) = &self.whereabouts else { return &[] };
+        if let Some(Blocker::Call(path)) = trail.blocker.as_deref() { path } else { &[] }
+    }
+
+    /// `holder` is the job at the end of [`Self::path`].
+    pub(crate) fn render(&self, holder: Option<&Self>) -> String {
         let object = Object::default().put("message_id", self.message.to_string());
-        let (object, (reason, sentence), attempts) = match &self.whereabouts {
+        let (mut object, (reason, mut sentence), attempts) = match &self.whereabouts {
             Whereabouts::Stored(row, trail) => {
                 let object = object.some("job_id", trail.job.map(|id| id.to_string()));
                 let object = object.some("redriven_as", trail.redriven_as.as_deref().map(successor));
@@ -41,6 +49,16 @@ impl Located {
             }
             _ => (object, self.absent(), &[][..]),
         };
+        if let Some(holder) = holder
+            && let Whereabouts::Stored(row, trail) = &holder.whereabouts
+        {
+            let (held_reason, about_holder) = holder.stored(row, trail);
+            let link = |link: &CallLink| json!({ "queue": link.queue, "id": link.id, "name": link.name });
+            object = object
+                .put("held_by", self.path().iter().map(link).collect::<Vec<_>>())
+                .put("held_reason", held_reason);
+            sentence = format!("{sentence}{}: {about_holder}", held_up(self.path()));
+        }
         object
             .put("reason", reason)
             .put("sentence", sentence)
@@ -160,10 +178,18 @@ impl Located {
 fn suspended(Suspension { kind, name, deadline, .. }: &Suspension) -> (&'static str, String) {
     let until = deadline.map_or("with no timeout".to_owned(), |deadline| format!("until {}", at(deadline)));
     match kind {
+        StepKind::Call => ("waiting_for_call", format!("waits for the call {name:?} {until}")),
         StepKind::Run => ("retrying", format!("waits {until} to try step {name:?} again")),
         StepKind::Sleep => ("sleeping", format!("sleeps in step {name:?} {until}")),
         _ => ("waiting_for_signal", format!("waits for the signal {name:?} {until}")),
     }
+}
+
+fn held_up(path: &[CallLink]) -> String {
+    let Some(CallLink { queue, id, name, .. }) = path.last() else { return String::new() };
+    let place =
+        if path.len() == 1 { String::new() } else { format!(" (call {name:?}, {} levels down)", path.len()) };
+    format!("; it is held up by job {id} in queue {queue}{place}")
 }
 
 /// Returns the clauses about a job's steps and signals.

@@ -126,69 +126,93 @@ fn explain(view: &QueueView, terms: &Terms) -> Why {
 /// Returns the `why` of a job queue, whose keys, groups and flows can also block jobs.
 pub(crate) fn job_why(view: &JobQueueView) -> Why {
     let jobs = |count| JOBS.count(count);
-    let (ready, failed) = (jobs(view.counts.ready), failed_count(view));
-    match (&view.why, &view.queue.why) {
-        (Some(JobWhy::FilteredOut), _) => because(
+    let ready = jobs(view.counts.ready);
+    match &view.why {
+        Some(JobWhy::FilteredOut) => because(
             "filtered_out",
             format!("{ready} ready, but outside the priorities or groups that the last worker asked for"),
         ),
-        (Some(JobWhy::GroupSaturated(group, active)), _) => {
+        Some(JobWhy::GroupSaturated(group, active)) => {
             let detail = format!(
                 "{ready} ready, but group {group} is at the workers' limit: {} active",
                 jobs(*active)
             );
             because("group_saturated", detail)
         }
-        (Some(JobWhy::GroupRateLimited(group, limit)), _) => {
+        Some(JobWhy::GroupRateLimited(group, limit)) => {
             because("group_rate_limited", format!("{ready} ready, but group {group} {}", reached(limit)))
         }
-        (Some(JobWhy::RateLimited(limit, until)), _) => {
+        Some(JobWhy::RateLimited(limit, until)) => {
             because("rate_limited", format!("{ready} ready, but the queue {}", reached(limit)))
                 .until(Some(*until), "the oldest start leaves the window")
         }
-        (Some(JobWhy::Held(until)), _) => {
+        Some(JobWhy::Held(until)) => {
             because("held", "the queue is held".to_owned()).until(Some(*until), "jobs start again")
         }
-        (Some(JobWhy::KeyBlocked(key, id)), _) => because(
+        Some(JobWhy::KeyBlocked(key, id)) => because(
             "key_blocked",
             format!("{ready} ready, but failed job {id} blocks key {key}; retry or delete it"),
         ),
-        (Some(JobWhy::Cancelling), _) => {
-            because("cancelling", "its queued jobs are being cancelled".to_owned())
+        Some(JobWhy::Cancelling) => because("cancelling", "its queued jobs are being cancelled".to_owned()),
+        Some(JobWhy::Converting) => {
+            because("converting", "its jobs are being converted to a new policy or fairness".to_owned())
         }
-        (Some(JobWhy::KeysBusy), _) => because(
+        Some(JobWhy::KeysBusy) => because(
             "keys_busy",
             format!("{ready} ready, but waiting for earlier jobs with the same singleton key"),
         ),
-        (Some(JobWhy::KeySuspended(key, id)), _) => because(
+        Some(JobWhy::KeySuspended(key, id)) => because(
             "keys_busy",
             format!("{ready} ready, but suspended job {id} keeps the singleton key {key}"),
         ),
-        (Some(JobWhy::WorkersOutdated(id)), _) => because(
+        Some(JobWhy::WorkersOutdated(id)) => because(
             "workers_outdated",
-            format!("{ready} ready, but job {id} has a failed step, which the last worker cannot replay"),
+            format!(
+                "{ready} ready, but job {id} has a call or failed step that the last worker cannot replay"
+            ),
         ),
-        (Some(JobWhy::WaitingForParents(count)), _) => {
+        Some(JobWhy::WaitingForParents(count)) => {
             let detail =
                 format!("{} waiting for parents in a flow or for a batch, and none is ready", jobs(*count));
             because("waiting_for_parents", detail)
         }
-        (Some(JobWhy::Stopping(name, job)), _) => {
+        Some(JobWhy::Stopping(name, job)) => {
             because("cancelling", format!("{ready} ready, but {}", outlives(name, job)))
         }
-        (Some(JobWhy::WorkersBusy(workers, slots)), _) => {
-            because("workers_busy", busy(&ready, *workers, *slots))
-        }
-        (Some(JobWhy::WorkersStuck(workers, slots, name, job)), _) => {
+        Some(JobWhy::WorkersBusy(workers, slots)) => because("workers_busy", busy(&ready, *workers, *slots)),
+        Some(JobWhy::WorkersStuck(workers, slots, name, job)) => {
             because("workers_busy", format!("{}; {}", busy(&ready, *workers, *slots), outlives(name, job)))
         }
-        (Some(JobWhy::WorkerMissing(name, seen_at, held)), _) => {
-            worker_missing(&ready, name, *seen_at, *held)
+        Some(JobWhy::WorkerMissing(name, seen_at, held)) => worker_missing(&ready, name, *seen_at, *held),
+        _ => by_counts(view),
+    }
+}
+
+/// Explains a job queue in which no key, limit or worker holds jobs back.
+fn by_counts(view: &JobQueueView) -> Why {
+    let failed = failed_count(view);
+    match view.queue.why {
+        CoreWhy::AllDead if failed > 0 => {
+            because("all_dead", format!("{} out of retries and none is ready", JOBS.count(failed)))
         }
-        (_, CoreWhy::AllDead) if failed > 0 => {
-            because("all_dead", format!("{} out of retries and none is ready", jobs(failed)))
+        CoreWhy::AllDead | CoreWhy::Empty => because("empty", "no job is queued or active".to_owned()),
+        CoreWhy::AllDelayed { until } if view.counts.waiting > 0 => {
+            let deferred = view.counts.deferred.saturating_sub(view.counts.waiting);
+            let counts = [
+                (view.queue.counters.leased, JOBS.leased),
+                (deferred, JOBS.delayed),
+                (view.counts.waiting, "waiting for a signal or a call"),
+            ];
+            let present = counts.into_iter().filter(|(count, _)| *count > 0);
+            let parts: Vec<_> =
+                present.map(|(count, state)| format!("{} {state}", JOBS.count(count))).collect();
+            let detail = format!("{}, and none is ready", parts.join(", "));
+            if deferred > 0 {
+                all_delayed(&view.queue, detail, until)
+            } else {
+                Why { until: until.map(time), ..because("all_delayed", detail) }
+            }
         }
-        (_, CoreWhy::AllDead | CoreWhy::Empty) => because("empty", "no job is queued or active".to_owned()),
         _ => explain(&view.queue, &JOBS),
     }
 }

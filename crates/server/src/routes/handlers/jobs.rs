@@ -2,6 +2,7 @@
 //! changes page through several.
 
 pub(crate) mod batches;
+pub(crate) mod calls;
 pub(crate) mod combine;
 pub(crate) mod flows;
 pub(crate) mod groups;

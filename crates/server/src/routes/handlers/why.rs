@@ -85,7 +85,19 @@ pub(crate) async fn locate(
 }
 
 async fn explain(app: &App, environment: &Environment, wanted: MessageRef) -> Result<Response, ApiError> {
+    let located = find(app, environment, wanted).await?;
+    let holder = match located.path().last() {
+        // Its queue may have been deleted since.
+        Some(last) => {
+            find(app, environment, MessageRef { queue: last.queue.clone(), message: last.message }).await.ok()
+        }
+        None => None,
+    };
+    Ok(json(located.render(holder.as_ref())))
+}
+
+async fn find(app: &App, environment: &Environment, wanted: MessageRef) -> Result<Located, ApiError> {
     let (whereabouts, health) = app.submit(environment, requests::locate(wanted.clone())).await?.outcome;
     let MessageRef { queue: asked, message } = wanted;
-    Ok(json(Located { asked, message, whereabouts, health }.render()))
+    Ok(Located { asked, message, whereabouts, health })
 }

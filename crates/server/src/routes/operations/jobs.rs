@@ -2,6 +2,7 @@
 
 use millpond_api::ErrorCode::{self, *};
 use millpond_api::job::LIMIT_MAX;
+use millpond_api::job::call::LISTED_STATES;
 use millpond_api::json_schema::{boolean, integer, job_queue_id, text, time, words};
 use millpond_rules::job::limits::KEY_BYTES_MAX;
 use serde_json::json;
@@ -11,7 +12,7 @@ use super::{DELETE, GET, Handler, Operation, PATCH, POST};
 use crate::operation::Mount::Environment;
 use crate::operation::Permission::{self, Combines, Consumes, Deploys, Downloads, Manages, Reads, Sends};
 use crate::routes::handlers::jobs::{
-    batches, combine, flows, groups, queues, schedules, search, send, steps, work, workers,
+    batches, calls, combine, flows, groups, queues, schedules, search, send, steps, work, workers,
 };
 use crate::routes::handlers::statistics;
 
@@ -30,6 +31,7 @@ pub(super) fn all() -> Vec<Operation> {
         sending,
         working,
         stepping,
+        calling,
         watching,
         controlling,
         searching,
@@ -221,6 +223,34 @@ fn stepping() -> Vec<Operation> {
             .optional_body("JobWakeInput")
             .returns("JobStepList")
             .codes(&[JobNotFound]),
+    ]
+}
+
+fn calling() -> Vec<Operation> {
+    vec![
+        on_queue("jobQueues/{job_queue}/jobs/{job}:call", "call_jobs", Consumes, handler!(calls::start))
+            .named(JOBS, "jobs.call", "Send the children of an active job's call")
+            .description("Each position is sent once. Children also need the publish scope.")
+            .body("JobCallInput")
+            .returns("JobStepResult")
+            .codes(SEND_ERRORS)
+            .codes(&[JobNotFound]),
+        Operation::new(
+            GET,
+            Environment,
+            "jobQueues/{job_queue}/jobs/{job}/steps/{step}/children",
+            "list_call_children",
+            Downloads,
+            handler!(calls::children),
+        )
+        .named(JOBS, "jobs.callChildren", "List the outcomes of a call's children")
+        .description("A page has about 1 MiB of outputs. A short page is not necessarily the last.")
+        .query("state", or_empty(words(LISTED_STATES)), "`unsuccessful` is any ending but `completed`.")
+        .query("page_size", json!({ "type": "integer", "minimum": 0 }), "At most 1,000, the default.")
+        .query("page_token", json!({ "type": "string" }), "The `next_page_token` of the previous page.")
+        .returns("JobChildList")
+        .codes(QUEUE_ERRORS)
+        .codes(&[JobNotFound, PageTokenInvalid]),
     ]
 }
 

@@ -31,7 +31,7 @@ impl Call {
 }
 
 const SEARCH: &str = "data queue ids singleton_key group_id flow_id batch_id states text created_after \
-                      created_before finished_after finished_before";
+                      created_before finished_after finished_before waiting_for";
 const FAILURES: &str = "error_id end_time exclude_copies";
 const DIED: &str = "start_time end_time message_ids";
 
@@ -95,7 +95,7 @@ pub(super) const OTHERS: &[&str] = &[
     "keys.create keys.import queues.create subscriptions.create topics.create triggers.create cache.set",
     // Sends.
     "alerts.test app.queues.send jobBatches.add jobQueues.send jobs.flow jobs.publish jobs.signal queues.send",
-    "topics.publish topics.relocate topics.send",
+    "jobs.call topics.publish topics.relocate topics.send",
     // The settings of one resource.
     "alertSettings.update app.update app.deploy apps.deploy groups.pause groups.resume groups.update",
     "jobQueues.hold jobQueues.schedule jobQueues.subscribe jobQueues.update queues.pause queues.resume",

@@ -72,3 +72,34 @@ async fn another_payload_with_the_same_id_is_skipped() {
     assert_eq!(jobs.server.get("/v1/jobBatches").await.ok()["batches"][0]["counts"]["skipped"], 2);
     assert_eq!(jobs.fetch().await, json!([1]));
 }
+
+#[tokio::test]
+async fn a_later_request_repeats_a_member_only_as_it_was_offered() {
+    let mut jobs = Jobs::with(json!({})).await;
+    jobs.create("dead", json!({})).await;
+    jobs.operate(json!({ "retry_limit": 0, "dead_letter": "dead" })).await;
+    let batch = jobs.batch(json!({})).await;
+    let id = with_id(1)["id"].take();
+    for stage in ["new", "updated", "redriven"] {
+        if stage == "updated" {
+            jobs.call("update", json!({ "id": id, "job": { "data": 2 } })).await.ok();
+        } else if stage == "redriven" {
+            assert_eq!(jobs.fetch().await, json!([2, "new"]));
+            assert!(jobs.settle("fail", &id).await);
+            jobs.call_on("dead", "redrive", json!({})).await.ok();
+            assert_eq!(jobs.fetch().await, json!([2]));
+        }
+        let plain = [1, 2, 3].map(|data| json!({ "queue": "q", "id": id, "data": data }));
+        let digested = ["a", "b"].map(|digit| json!({ "queue": "q", "id": with_id(2)["id"], "data": stage, "digest": digit.repeat(64) }));
+        let mut skipped = Vec::new();
+        for job in plain.iter().chain(&digested) {
+            let added =
+                jobs.server.post(&format!("/v1/jobBatches/{batch}:add"), json!({ "jobs": [job] })).await;
+            skipped.push(added.ok()["results"][0]["skipped"] == true);
+        }
+        assert_eq!(skipped, [false, true, true, false, true], "{stage}");
+        jobs = jobs.restart(0).await;
+        let counts = jobs.get_batch(&batch).await.ok()["counts"].take();
+        assert_eq!(json!([counts["total"], counts["skipped"]]), json!([2, 3]), "{stage}");
+    }
+}

@@ -255,3 +255,26 @@ async fn a_recreated_queue_has_its_workers_latest_declaration_and_its_creators_p
     jobs.create("q", json!({ "policy": "singleton" })).await;
     assert_eq!(jobs.limit_and_overrides().await, json!([0, ["policy"]]));
 }
+
+#[tokio::test]
+async fn a_recreated_queue_keeps_any_policy_of_its_creator_and_gets_the_other_options() {
+    for (mut options, policy, fair) in [
+        (json!({ "policy": "exclusive" }), "singleton", false),
+        (json!({ "policy": "exclusive", "fair": false }), "standard", true),
+        (json!({ "fair": true, "tier_weights": { "gold": 2 } }), "singleton", false),
+    ] {
+        let jobs = Jobs::with(json!({})).await;
+        options["retry_limit"] = json!(0);
+        jobs.declare(Some(OLD), "apply", json!({ "options": options })).await.ok();
+        jobs.declare(Some(NEW), "apply", json!({ "tasks": { "other": {} } })).await.ok();
+        jobs.server.delete("/v1/jobQueues/q").await.ok();
+        jobs.create("q", json!({ "policy": policy, "fair": fair })).await;
+        let spec = jobs.described().await["spec"].take();
+        assert_eq!(
+            json!([spec["retry_limit"], spec["policy"], spec["fair"] == true]),
+            json!([0, policy, fair])
+        );
+        jobs.declare(Some(OLD), "renew", json!({ "options": options })).await.ok();
+        assert_eq!(jobs.described().await["spec"], spec);
+    }
+}

@@ -124,3 +124,27 @@ async fn a_new_policy_cancels_no_job_of_a_queue_that_has_had_a_worker() {
         assert_eq!(jobs.described().await["spec"]["policy"], "exclusive");
     }
 }
+
+#[tokio::test]
+async fn a_deploy_changes_only_the_redeclared_options_of_stored_jobs() {
+    let mut jobs = Jobs::with(json!({})).await;
+    for task in ["a", "b"] {
+        jobs.send(json!({ "data": { "task": task } })).await;
+    }
+    jobs.apply(json!({ "options": { "retry_limit": 5 } })).await;
+    jobs.operate(json!({ "retry_limit": 9 })).await;
+    jobs.send(json!({ "data": { "task": "b" } })).await;
+    for (declaration, limits, cap) in [
+        (json!({ "tasks": { "a": { "retry_delay": "2h" }, "b": {} } }), [5, 5, 9], "7200s"),
+        (json!({ "tasks": { "a": { "retry_limit": 0 } } }), [0, 5, 9], "3600s"),
+        (json!({ "options": { "retry_limit": 5, "retry_delay": "3h" } }), [0, 5, 9], "10800s"),
+        (json!({ "tasks": { "a": {} } }), [9, 5, 9], "10800s"),
+        (json!({ "options": { "retry_limit": 6 } }), [6, 6, 6], "3600s"),
+    ] {
+        jobs = jobs.restart(0).await;
+        jobs.apply(declaration.clone()).await;
+        let all = jobs.all("q").await;
+        assert_eq!(field(&all, "retry_limit"), json!(limits), "{declaration}");
+        assert_eq!(all[0]["retry_delay_max"], cap, "{declaration}");
+    }
+}

@@ -1,5 +1,7 @@
 //! Every way in which a job can end, against everything that depends on a job.
 
+mod calls;
+
 use serde_json::{Value, json};
 
 use super::steps::{approval, pick, scope};
@@ -36,6 +38,8 @@ struct Row {
     schedule: Option<&'static str>,
     /// The reason of its queue's `why`, if that still exists.
     why: Option<&'static str>,
+    /// The outcome that a call gets.
+    call: &'static str,
 }
 
 const ORPHANS: [&str; 3] = ["stuck", "cancelled", "ready"];
@@ -43,15 +47,15 @@ const GONE: &str = "job_not_found";
 
 #[rustfmt::skip]
 const TABLE: [Row; 9] = [
-    Row { way: Complete, handler: None, caller: "completed", children: ["ready"; 3], schedule: Some("completed"), why: Some("empty") },
-    Row { way: Fail, handler: Some("failed"), caller: "failed", children: ORPHANS, schedule: Some("failed"), why: Some("all_dead") },
-    Row { way: TimeOut, handler: None, caller: "failed", children: ORPHANS, schedule: Some("failed"), why: Some("all_dead") },
-    Row { way: Cancel, handler: Some("cancelled"), caller: "cancelled", children: ORPHANS, schedule: Some("cancelled"), why: Some("empty") },
-    Row { way: Delete, handler: Some("deleted"), caller: GONE, children: ORPHANS, schedule: Some("cancelled"), why: Some("empty") },
-    Row { way: Purge, handler: Some("deleted"), caller: GONE, children: ORPHANS, schedule: Some("cancelled"), why: Some("empty") },
-    Row { way: Expire, handler: None, caller: GONE, children: ORPHANS, schedule: Some("cancelled"), why: Some("empty") },
-    Row { way: Redrive, handler: Some("failed"), caller: "failed", children: ["blocked", "cancelled", "ready"], schedule: Some("failed"), why: Some("empty") },
-    Row { way: DeleteQueue, handler: Some("deleted"), caller: GONE, children: ORPHANS, schedule: None, why: None },
+    Row { way: Complete, handler: None, caller: "completed", children: ["ready"; 3], schedule: Some("completed"), why: Some("empty"), call: "completed" },
+    Row { way: Fail, handler: Some("failed"), caller: "failed", children: ORPHANS, schedule: Some("failed"), why: Some("all_dead"), call: "failed" },
+    Row { way: TimeOut, handler: None, caller: "failed", children: ORPHANS, schedule: Some("failed"), why: Some("all_dead"), call: "failed" },
+    Row { way: Cancel, handler: Some("cancelled"), caller: "cancelled", children: ORPHANS, schedule: Some("cancelled"), why: Some("empty"), call: "cancelled" },
+    Row { way: Delete, handler: Some("deleted"), caller: GONE, children: ORPHANS, schedule: Some("cancelled"), why: Some("empty"), call: "deleted" },
+    Row { way: Purge, handler: Some("deleted"), caller: GONE, children: ORPHANS, schedule: Some("cancelled"), why: Some("empty"), call: "deleted" },
+    Row { way: Expire, handler: None, caller: GONE, children: ORPHANS, schedule: Some("cancelled"), why: Some("empty"), call: "expired" },
+    Row { way: Redrive, handler: Some("failed"), caller: "failed", children: ["blocked", "cancelled", "ready"], schedule: Some("failed"), why: Some("empty"), call: "failed" },
+    Row { way: DeleteQueue, handler: Some("deleted"), caller: GONE, children: ORPHANS, schedule: None, why: None, call: "deleted" },
 ];
 
 /// The options of a job that any way can end within three seconds.

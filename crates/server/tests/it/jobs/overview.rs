@@ -83,3 +83,21 @@ async fn attempts_that_mostly_fail_are_urgent_although_they_will_be_retried() {
     let item = jobs.overview("urgent=true").await[0].take();
     assert_eq!([&item["failed_attempts_per_minute"], &item["failed_per_minute"]], [3.0, 0.0]);
 }
+
+#[tokio::test]
+async fn throughput_covers_the_listed_queues_for_half_an_hour() {
+    let jobs = Jobs::with(json!({ "retry_limit": 0 })).await;
+    jobs.run(&["complete", "fail", "complete"]).await;
+    jobs.server.post("/v1/jobs:supervise", json!({ "sample": true })).await.ok();
+    let sums = async |query: &str| {
+        let minutes = jobs.server.get(&format!("/v1/overview?{query}")).await.ok()["throughput"].take();
+        let minutes = minutes.as_array().unwrap();
+        assert_eq!(minutes.len(), 30);
+        ["created_count", "completed_count", "failed_count"]
+            .map(|name| minutes.iter().map(|minute| minute[name].as_u64().unwrap()).sum::<u64>())
+    };
+    assert_eq!(sums("").await, [3, 2, 1]);
+    assert_eq!(sums("search=other").await, [0, 0, 0]);
+    jobs.pass(32 * 60).await;
+    assert_eq!(sums("").await, [0, 0, 0]);
+}

@@ -46,6 +46,11 @@ fn a_call_that_cannot_succeed_raises_an_error() {
     assert_eq!(world.sql.value(&create(&batch)), id);
     for (call, error) in [
         (add(&id, &json!([{"queue": "q"}]), false), "55000 batch"),
+        (add(&id, &json!([{"queue": "q", "id": ID, "digest": "a"}]), false), "22023 jobs[0]: digest is"),
+        (
+            add(&id, &json!([{"queue": "q", "digest": "a".repeat(64)}]), false),
+            "22023 jobs[0]: digest requires",
+        ),
         (add(ID, &json!([]), true), "42704 there is no batch"),
         (create(&json!({})), "22023 final_job: "),
         (create(&json!({"final_job": {"queue": "q"}, "jobs": [{"queue": "gone"}]})), "42704 jobs[0]: "),
@@ -99,4 +104,26 @@ fn a_transaction_sees_the_jobs_of_its_batch() {
     let id = world.sql.value(&create(&json!({"final_job": {"queue": "q"}, "jobs": [{"queue": "q"}]})));
     world.sql.run(&add(&id, &json!([{"queue": "q"}]), true));
     assert_eq!(world.sql.run("select blocked from millpond.pg_boss_job order by 1"), ["f", "f", "t"]);
+}
+
+#[test]
+fn a_sealed_batch_can_be_repeated() {
+    let mut world = World::new();
+    let taken = world.send("q", &json!({}));
+    let ids = [1, 2].map(|number| format!("00000000-0000-4000-8000-{number:012}"));
+    let batch = |plain: u32, digested: u32| {
+        create(&json!({"final_job": {"queue": "q", "id": ID}, "seal": true, "jobs": [
+            {"queue": "q", "id": taken},
+            {"queue": "q", "id": ids[0], "data": plain},
+            {"queue": "q", "id": ids[1], "data": digested, "digest": "aB".repeat(32)},
+        ]}))
+    };
+    let id = world.sql.value(&batch(1, 1));
+    world.applied();
+    world.post("jobQueues/q:delete", &json!({"jobs": [{"id": taken}]}));
+    for (repeat, skipped) in [(batch(1, 2), 1), (batch(2, 3), 2), (batch(2, 4), 2)] {
+        assert_eq!(world.sql.value(&repeat), id);
+        let counts = world.get(&format!("jobBatches/{id}"))["counts"].take();
+        assert_fields(&counts, &json!({"total": 2, "skipped": skipped}));
+    }
 }

@@ -40,7 +40,7 @@ fn every_option_that_a_queue_passes_on_is_stored() {
     let options = json!({
         "dead_letter": "other", "delete_after": "61s", "expire_in": "62s", "heartbeat": "13s", "on_complete": "other",
         "rerun_lost": true, "retention": "64s", "retry_backoff": true, "retry_delay": "5s", "retry_delay_max": "66s",
-        "retry_factor_permille": 1_500, "retry_limit": 7,
+        "retry_factor_permille": 1_500, "retry_limit": 7, "on_failure": "other", "on_failure_task": "clean_up",
     });
     let names = |object: &Value| object.as_object().expect("an object").keys().cloned().collect::<Vec<_>>();
     let document = world.client.call("GET", "/openapi.json", &[], None).expect("it is served");
@@ -67,6 +67,26 @@ fn every_option_that_a_queue_passes_on_is_stored() {
             assert_eq!(shown[name], options[name], "{name} of the {place}");
         }
     }
+}
+
+#[test]
+fn a_child_that_sql_cancels_ends_its_call_and_the_view_shows_its_failure_task() {
+    let mut world = World::new();
+    let parent = world.send("q", &json!({}));
+    let lease = world.fetch("q")["lease_generation"].clone();
+    let child = json!({"queue": "q", "data": {"task": "a"}, "on_failure": "q", "on_failure_task": "b"});
+    let call = json!({"lease_generation": lease, "name": "part", "total": 1, "jobs": [child]});
+    let path = format!("jobQueues/q/jobs/{parent}:call");
+    world.post(&path, &call);
+    world.sql.run(&format!(
+        "select millpond.cancel_job(caller_queue, id) from millpond.jobs where caller_id = '{parent}'"
+    ));
+
+    assert_eq!(world.fetch("q")["source"]["reason"], "cancelled");
+    assert_eq!(world.post(&path, &call)["step"]["result"]["state"], "cancelled");
+    assert_eq!(world.sql.value("select task from millpond.jobs where source_id is not null"), "b");
+    world.sql.run(r#"select millpond.send_job('q', '1', '{"on_failure": "q", "on_failure_task": "b"}')"#);
+    assert_eq!(world.fetch("q")["on_failure"], "q");
 }
 
 #[test]

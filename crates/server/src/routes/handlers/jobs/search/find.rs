@@ -22,7 +22,7 @@ use crate::error::ApiError;
 use crate::http::extract::Target;
 use crate::routes::convert::job::job;
 use crate::routes::convert::job_input::job_id;
-use crate::routes::convert::value::at;
+use crate::routes::convert::value::{at, variant};
 use crate::routes::handlers::jobs::{queue_of, read};
 use crate::routes::handlers::respond;
 
@@ -71,6 +71,7 @@ pub(super) fn search_of(
     order: JobOrder,
     body: &Parsed<'_>,
 ) -> Result<Search, ApiError> {
+    let kinds = body.get("waiting_for").items().iter().filter_map(|kind| kind.text());
     let search = Search {
         queue,
         ids: body.get("ids").items().iter().filter_map(job_id).collect(),
@@ -79,6 +80,7 @@ pub(super) fn search_of(
         flow: job_id(body.get("flow_id")),
         batch: job_id(body.get("batch_id")),
         states: states(body).map(|(_, state)| state).collect(),
+        waiting_for: kinds.map(|kind| (kind != "none").then(|| variant(kind))).collect(),
         created: period(body, "created_after", "created_before")?,
         finished: period(body, "finished_after", "finished_before")?,
         order,
@@ -216,11 +218,12 @@ fn render(queue: &str, view: &JobView) -> Json {
 }
 
 fn job_counts(counts: StateCounts) -> JobCounts {
-    let StateCounts { ready, delayed, blocked, active, completed, cancelled, failed } = counts;
+    let StateCounts { ready, delayed, blocked, waiting, active, completed, cancelled, failed } = counts;
     JobCounts {
         queued: ready + delayed,
         ready,
         deferred: blocked.map(|blocked| delayed.saturating_sub(blocked)),
+        waiting: waiting.filter(|count| *count > 0),
         blocked,
         active,
         completed,

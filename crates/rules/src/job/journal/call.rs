@@ -1,0 +1,180 @@
+//! Calls: steps that send other jobs and wait for their outcomes.
+//!
+//! A call and its outcomes are entries outside any queue, which the copies of its step share. Rules change only the call,
+//! and its step follows at the end of the transaction, so a child's end never writes a job that another rule has loaded.
+//!
+//! Invariant: a pending outcome ends once, and only a worker that reopens the call makes it pending again.
+
+mod ancestors;
+mod chores;
+mod list;
+mod outcomes;
+mod row;
+mod start;
+
+use std::sync::Arc;
+
+pub use list::{CallLink, ChildPage, ChildQuery};
+pub use row::{CallPhase, CallProgress, CallRow, Caller, ChildRow, ChildState};
+pub use start::NewCall;
+
+use super::{Journal, Place, StepState, StepView};
+use crate::apply::Step;
+use crate::id::{QueueNumber, Sequence};
+use crate::job::transaction::{Job, Transaction};
+use crate::job::{JobKey, JobState, JobValue};
+use crate::planted;
+
+fn call_key(id: Sequence) -> JobKey {
+    JobKey::ordered(QueueNumber::NONE, "call", id)
+}
+
+fn outcomes_of(id: Sequence) -> JobKey {
+    JobKey::numbered(QueueNumber::NONE, "outcome", id)
+}
+
+fn outcome_key(id: Sequence, index: u32) -> JobKey {
+    outcomes_of(id).at(Sequence(index.into()))
+}
+
+impl Transaction<'_> {
+    fn stored_call(&mut self, id: Sequence) -> Step<Option<Arc<CallRow>>> {
+        if let Some(row) = self.writes.calls.get(&id) {
+            return Ok(Some(Arc::clone(row)));
+        }
+        Ok(if let Some(JobValue::Call(row)) = self.get(&call_key(id))? { Some(row) } else { None })
+    }
+
+    /// Returns a call to change. [`Self::write_calls`] stores it.
+    fn edit_call(&mut self, id: Sequence) -> Step<Option<&mut CallRow>> {
+        let Some(stored) = self.stored_call(id)? else { return Ok(None) };
+        Ok(Some(Arc::make_mut(self.writes.calls.entry(id).or_insert(stored))))
+    }
+
+    fn edit_calls(&mut self, steps: &[StepView], edit: impl Fn(&mut CallRow)) -> Step<()> {
+        let calls = steps.iter().filter_map(|step| step.row.call.as_ref());
+        self.each(calls, |transaction, call| Ok(transaction.edit_call(call.id)?.map(&edit))).map(drop)
+    }
+
+    /// Makes the calls among these steps notice that their step has ended.
+    pub(super) fn recheck_calls(&mut self, steps: &[StepView]) -> Step<()> {
+        self.edit_calls(steps, |_| {})
+    }
+
+    /// Keeps the calls among these steps for a copy of their journal.
+    pub(super) fn hold_calls(&mut self, steps: &[StepView]) -> Step<()> {
+        self.edit_calls(steps, |call| call.holders += 1)
+    }
+
+    /// Gives up the calls of a journal that is about to be deleted.
+    pub(super) fn release_calls(&mut self, place: &Place, journal: &Journal) -> Step<()> {
+        if journal.calls == 0 {
+            return Ok(());
+        }
+        let steps = self.steps_at(place, 0..journal.length)?;
+        self.edit_calls(&steps, CallRow::release)
+    }
+
+    fn call_steps(&mut self, job: &Job) -> Step<Vec<StepView>> {
+        let mut steps = if job.row.has_calls() { self.steps_of(job)? } else { Vec::new() };
+        steps.retain(|step| step.row.call.is_some());
+        Ok(steps)
+    }
+
+    /// Makes a redriven job the parent in the calls of the journal that it has inherited.
+    pub(in crate::job) fn adopt_calls(&mut self, heir: &Job) -> Step<()> {
+        let steps = self.call_steps(heir)?;
+        self.edit_calls(&steps, |call| call.parent = (heir.queue.queue, heir.row.id))
+    }
+
+    /// Ends the pending calls of a job that has just finished.
+    pub(in crate::job) fn end_calls(&mut self, job: &Job) -> Step<()> {
+        let mut steps = self.call_steps(job)?;
+        steps.retain(|step| step.row.is_pending());
+        if job.state() == JobState::Completed {
+            return self.edit_calls(&steps, |call| call.phase = CallPhase::Closed);
+        }
+        for step in &mut steps {
+            step.edit().cancel(self.now);
+            self.put_step(&Place::own(job), step);
+        }
+        self.recheck_calls(&steps)
+    }
+
+    fn parent_of(&mut self, call: &CallRow) -> Step<Option<Job>> {
+        let (queue, id) = call.parent;
+        self.core.jobs.queues.get(&queue).map_or(Ok(None), |queue| self.load_stored(queue, id))
+    }
+
+    /// Stores the calls that have changed, and brings each into line with its step.
+    pub(in crate::job) fn write_calls(&mut self) -> Step<()> {
+        self.follow_replacements()?;
+        let changed = std::mem::take(&mut self.writes.calls);
+        self.each(changed.into_values(), |transaction, call| {
+            transaction.write_call(Arc::unwrap_or_clone(call))
+        })
+        .map(drop)
+    }
+
+    fn write_call(&mut self, mut call: CallRow) -> Step<()> {
+        let id = call.progress.id;
+        let is_awaited = call.holders > 0 && self.update_call_step(&call)?;
+        if call.phase == CallPhase::Open && !is_awaited {
+            if call.progress.detached || call.pending.is_empty() || planted!(CancellationNotPassedOn) {
+                call.phase = CallPhase::Closed;
+            } else {
+                call.phase = CallPhase::Cancelled;
+                call.pass_from = Some(0);
+            }
+        }
+        self.schedule_chore(&mut call);
+        if call.is_erased() {
+            call.queues.iter().for_each(|queue| self.put(JobKey::ordered(*queue, "called", id), None));
+            self.put(call_key(id), None);
+        } else {
+            self.put(call_key(id), Some(JobValue::Call(Arc::new(call))));
+        }
+        Ok(())
+    }
+
+    /// Copies a call's progress to its step, and ends that after the last child. Returns whether it is still pending.
+    fn update_call_step(&mut self, call: &CallRow) -> Step<bool> {
+        let progress = &call.progress;
+        let Some(job) = self.parent_of(call)? else { return Ok(false) };
+        // The parent's ID or the step's number may have been used again.
+        let follows_call = |step: &StepView| {
+            step.row.call.as_ref().is_some_and(|own| own.id == progress.id)
+                && !matches!(step.row.state, StepState::Completed | StepState::Failed)
+        };
+        let Some(old) = self.step_of(&job, call.number)?.filter(follows_call) else { return Ok(false) };
+        let (mut step, mut next) = (old.clone(), job.clone());
+        step.edit().call = Some(Box::new(progress.clone()));
+        if old.row.is_pending() && progress.started == progress.total && call.pending.is_empty() {
+            let row = step.edit();
+            row.state = if progress.failed == 0 { StepState::Completed } else { StepState::Failed };
+            row.ended_at = Some(self.now);
+            if progress.total == 1 {
+                self.copy_only_output(progress.id, next.journal_mut(), &mut step)?;
+            }
+            self.end_suspension(&mut next);
+        }
+        self.rewrite(&mut next, &old.row, &step);
+        if next.row != job.row || next.delivery != job.delivery {
+            self.replace(&job, &next)?;
+        }
+        Ok(step.row.is_pending())
+    }
+
+    /// Makes the output of a call's only child the result of its step, so that a replay needs no other read.
+    fn copy_only_output(&mut self, id: Sequence, journal: &Journal, step: &mut StepView) -> Step<()> {
+        let child = self.outcome(id, 0, 1)?;
+        let Some(output) = child.as_ref().and_then(|child| child.output.as_deref()) else { return Ok(()) };
+        if let Some(reason) = journal.size_passed_by(0, output.len() as u64) {
+            step.edit().call.get_or_insert_default().error = Some(reason.into());
+        } else {
+            step.edit().result_bytes = output.len() as u32;
+            step.result = Some(output.into());
+        }
+        Ok(())
+    }
+}

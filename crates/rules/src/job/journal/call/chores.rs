@@ -1,0 +1,223 @@
+//! The work on calls that does not fit in one transaction, or is due later: timeouts, cancelling children, handing an
+//! outcome to a wait list, and deleting outcomes. Each chore is an entry, so it continues after a crash.
+
+use std::ops::Bound::{Excluded, Included};
+use std::sync::Arc;
+
+use super::outcomes::positions_in;
+use super::{CallPhase, CallRow, ChildRow, ChildState, outcome_key};
+use crate::apply::{Step, Stop};
+use crate::id::{QueueNumber, Sequence};
+use crate::job::transaction::{Job, Transaction};
+use crate::job::{JobKey, JobValue, Span};
+use crate::record::RecordKey;
+use crate::stamp::Stamp;
+use crate::state::{Core, Task};
+use crate::time::Timestamp;
+
+/// The time between checks of a deadline that has passed, but that a pause or a clock jump holds back.
+const RECHECK: Span = Span::seconds(1);
+
+/// The call or wait list that a chore concerns, and the value of its entry.
+type Chore = (Sequence, JobValue);
+
+fn chores() -> JobKey {
+    JobKey::new(QueueNumber::NONE, "chore", "")
+}
+
+fn chore_key(at: Timestamp, subject: Sequence) -> JobKey {
+    chores().timed(at).at(subject)
+}
+
+/// Returns the first two numbers that follow a prefix, or `None` if the key has another.
+fn numbers_after(key: &JobKey, prefix: &JobKey) -> Option<(u64, u64)> {
+    let mut numbers = key.after(prefix).split('/').map(|text| u64::from_str_radix(text, 16).ok());
+    Some((numbers.next()??, numbers.next().flatten().unwrap_or_default()))
+}
+
+impl Job {
+    /// A debounced job may have another sender's payload.
+    fn serves_only_its_caller(&self) -> bool {
+        self.row.waiting_caller().is_some() && self.row.wait_lists.is_empty() && !self.row.debounced
+    }
+}
+
+impl Core {
+    pub(in crate::job) fn note_chore(&mut self, at: Timestamp, stamp: &Stamp) {
+        if !self.jobs.has_had_chores {
+            self.jobs.has_had_chores = true;
+            self.batch.records.insert(RecordKey::CallChores);
+        }
+        if at <= stamp.now { self.tasks.add(Task::Chores) } else { self.tasks.add_at(Task::Chores, at) }
+    }
+
+    /// Runs one step of [`Task::Chores`]. The due chores share it, so that a long one holds up no other.
+    pub(crate) fn run_chores(&mut self, stamp: &Stamp) -> Step<()> {
+        let (has_worked, next) = self.maintain(stamp, |transaction| {
+            let (due, next) = transaction.due_chores()?;
+            let share = transaction.core.step_jobs() / due.len().max(1);
+            transaction.each_that_fits(&due, |transaction, (subject, value)| match value {
+                JobValue::Child(outcome) => transaction.hand_out(*subject, outcome, share),
+                _ => transaction.continue_call(*subject, share),
+            })?;
+            Ok((!due.is_empty(), next))
+        })?;
+        if let Some(at) = next {
+            self.tasks
+                .add_at(Task::Chores, if at > stamp.now { at } else { stamp.now.plus(RECHECK.duration()) });
+        }
+        if has_worked {
+            Err(Stop::Yield)
+        } else if self.space_exhausted {
+            Err(Stop::Watch)
+        } else {
+            Ok(())
+        }
+    }
+}
+
+impl Transaction<'_> {
+    fn put_chore(&mut self, at: Timestamp, subject: Sequence, value: JobValue) {
+        self.put(chore_key(at, subject), Some(value));
+        self.writes.chore_at = Some(self.writes.chore_at.map_or(at, |other| other.min(at)));
+    }
+
+    /// Moves a call's chore to the time at which it next needs work.
+    pub(super) fn schedule_chore(&mut self, call: &mut CallRow) {
+        let due_at = if call.is_erased() {
+            None
+        } else if call.pass_from.is_some() {
+            Some(Timestamp::ZERO)
+        } else if call.holders == 0 {
+            // Nobody waits for a deletion, so each of its steps goes behind the other chores.
+            Some(self.core.elapsed_to(self.now))
+        } else {
+            call.deadline.filter(|_| call.phase == CallPhase::Open)
+        };
+        if due_at == call.chore_at {
+            return;
+        }
+        if let Some(at) = call.chore_at {
+            self.put(chore_key(at, call.progress.id), None);
+        }
+        if let Some(at) = due_at {
+            self.put_chore(at, call.progress.id, JobValue::Count(1));
+        }
+        call.chore_at = due_at;
+    }
+
+    /// Stores the outcome for the positions of a wait list. Without one, the job is gone.
+    pub(super) fn end_wait_list(&mut self, list: Sequence, outcome: Option<ChildRow>) {
+        let outcome = outcome.unwrap_or_else(|| self.deleted_outcome(&ChildRow::default()));
+        self.put_chore(
+            Timestamp::ZERO,
+            list,
+            JobValue::Child(Arc::new(ChildRow { existing: true, ..outcome })),
+        );
+    }
+
+    /// Returns the first due chores, and the time of the next if that is not due.
+    fn due_chores(&mut self) -> Step<(Vec<Chore>, Option<Timestamp>)> {
+        let (prefix, most) = (chores(), self.core.step_jobs());
+        let mut due = Vec::new();
+        // Cancellations and wait lists need space, which deletions free.
+        let mut last = self.core.space_exhausted.then(|| prefix.timed(Timestamp::ZERO).end());
+        while due.len() < most
+            && !self.is_full()
+            && let Some((key, value)) =
+                self.first(last.as_ref().map_or(Included(&prefix), Excluded), &prefix.end(), most)?
+            && let Some((millis, subject)) = numbers_after(&key, &prefix)
+        {
+            let at = Timestamp::from_millis(millis.cast_signed());
+            if at > self.core.elapsed_to(self.now).max(Timestamp::ZERO) {
+                return Ok((due, Some(at)));
+            }
+            due.push((Sequence(subject), value));
+            last = Some(key);
+        }
+        Ok((due, None))
+    }
+
+    fn hand_out(&mut self, list: Sequence, outcome: &ChildRow, most: usize) -> Step<()> {
+        let prefix = positions_in(list);
+        let page = self.scan(Included(&prefix), &prefix.end(), most + 1)?;
+        let done = self.each_that_fits(page.iter().take(most), |transaction, (key, _)| {
+            transaction.put(key.clone(), None);
+            let Some((id, index)) = numbers_after(key, &prefix) else { return Ok(()) };
+            let (id, index) = (Sequence(id), index as u32);
+            if outcome.state != ChildState::Deleted {
+                return transaction.replace_pending(id, index, outcome.clone());
+            }
+            let Some(pending) = transaction.outcome(id, index, 1)? else { return Ok(()) };
+            transaction.replace_pending(id, index, transaction.deleted_outcome(&pending))
+        })?;
+        if done.len() == page.len() {
+            self.put(chore_key(Timestamp::ZERO, list), None);
+        }
+        Ok(())
+    }
+
+    /// A timeout needs nothing more than the write of its call.
+    fn continue_call(&mut self, id: Sequence, most: usize) -> Step<()> {
+        let Some(call) = self.stored_call(id)? else { return Ok(()) };
+        let pass_from = call.pass_from.map_or(Ok(None), |from| self.pass_children(&call, from, most))?;
+        let stored = call.progress.stored;
+        let is_unused = call.holders == 0 && call.pass_from.is_none();
+        let kept = if is_unused { stored.saturating_sub(self.core.step_jobs() as u32) } else { stored };
+        for index in kept..stored {
+            // The outputs are not loaded, but deleting gigabytes in one commit would stall the store.
+            self.charge.written += call.progress.output_bytes / u64::from(call.progress.total) / 4;
+            self.put(outcome_key(id, index), None);
+        }
+        if let Some(call) = self.edit_call(id)? {
+            call.pass_from = pass_from;
+            call.progress.stored = kept;
+        }
+        Ok(())
+    }
+
+    /// Returns the position at which the pass continues.
+    fn pass_children(&mut self, call: &CallRow, from: u32, most: usize) -> Step<Option<u32>> {
+        let id = call.progress.id;
+        let (pending, next) = self.find_outcomes(call, from, &[ChildState::Pending], most, most)?;
+        let done = self.each_that_fits(&pending, |transaction, (index, outcome)| {
+            if outcome.existing {
+                return Ok(());
+            }
+            let child = transaction.load_named(&outcome.queue, outcome.id)?;
+            match child.filter(|child| child.row.is_child_at(id, *index)) {
+                Some(child) if call.phase == CallPhase::Cancelled && child.serves_only_its_caller() => {
+                    transaction.cancel_or_stop(&child).map(drop)
+                }
+                Some(_) => Ok(()),
+                None => transaction.replace_pending(id, *index, transaction.deleted_outcome(outcome)),
+            }
+        })?;
+        Ok(pending.get(done.len()).map(|(index, _)| *index).or(next))
+    }
+
+    /// Updates the calls whose steps, children or awaited jobs a page of a deleted queue's entries names.
+    pub(in crate::job) fn remove_queue_from_calls(
+        &mut self,
+        queue: QueueNumber,
+        page: &[(JobKey, JobValue)],
+    ) -> Step<()> {
+        let [called, awaited] = ["called", "awaited"].map(|kind| JobKey::new(queue, kind, ""));
+        let removed = self.each(page, |transaction, (key, value)| {
+            if let JobValue::Step(step) = value
+                && let Some(call) = &step.call
+            {
+                transaction.edit_call(call.id)?.into_iter().for_each(CallRow::release);
+            } else if let Some((list, _)) = numbers_after(key, &awaited) {
+                transaction.end_wait_list(Sequence(list), None);
+            } else if let Some((id, _)) = numbers_after(key, &called)
+                && let Some(call) = transaction.edit_call(Sequence(id))?
+            {
+                call.queues.remove(&queue);
+                call.pass_from = call.next_candidate(0, ChildState::Pending);
+            }
+            Ok(())
+        });
+        removed.map(drop)
+    }
+}

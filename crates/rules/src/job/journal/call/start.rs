@@ -1,0 +1,338 @@
+//! Opens a call and sends its children. A position is sent once for each time that the call is opened.
+
+use std::borrow::Cow;
+use std::sync::Arc;
+
+use super::{CallPhase, CallProgress, CallRow, Caller, ChildRow, ChildState};
+use crate::apply::{Step, Stop};
+use crate::id::{LeaseGeneration, Sequence};
+use crate::job::journal::index::Wanted;
+use crate::job::journal::store::refusal;
+use crate::job::journal::{Place, SentAs, StepKind, StepRow, StepStored, StepView};
+use crate::job::limits::{CALL_CHILDREN_MAX, CALL_DEPTH_MAX, JOBS_MAX, SPAN_MAX};
+use crate::job::request::check::check_span;
+use crate::job::settle::end::End;
+use crate::job::transaction::{Job, Transaction};
+use crate::job::{
+    JobAction, JobId, JobOutcome, JobQueueRow, JobState, JobTarget, NewJob, Refusal, RefusalReason, Span,
+};
+use crate::outcome::Rejection;
+use crate::planted;
+use crate::queue::create::check_range;
+
+/// Arguments of [`crate::JobCommand::Call`].
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+pub struct NewCall {
+    /// The parent.
+    pub id: JobId,
+    /// Its lease.
+    pub generation: LeaseGeneration,
+    /// The call's name.
+    pub name: Box<str>,
+    /// Which use of that name it is, from 1.
+    pub occurrence: u32,
+    /// The number of its children.
+    pub total: u32,
+    /// The position of the first of `jobs`.
+    pub offset: u32,
+    /// Up to 1,000 children, each with its queue.
+    pub jobs: Vec<(Box<str>, NewJob)>,
+    /// How long the call waits. Default: no limit.
+    pub timeout: Option<Span>,
+    /// Whether its children are never cancelled.
+    pub detached: bool,
+}
+
+/// A value, or the reason why the call can never be made.
+type OrRefusal<T> = Result<T, String>;
+
+impl Job {
+    fn depth(&self) -> u32 {
+        self.row.called_by().map_or(0, |caller| caller.depth)
+    }
+}
+
+impl NewCall {
+    fn check(&self) -> Result<(), Rejection> {
+        check_range("offset", self.offset, 0, self.total)?;
+        check_range("jobs", self.jobs.len(), 0, JOBS_MAX.min((self.total - self.offset) as usize))?;
+        check_span("timeout", self.timeout, Span::ZERO, SPAN_MAX)
+    }
+
+    fn limit_passed(&self, parent: &Job, stored: Option<&CallProgress>) -> Option<String> {
+        let (total, depth) = (self.total, parent.depth() + 1);
+        if total > CALL_CHILDREN_MAX {
+            Some(format!("it has {total} children, limit {CALL_CHILDREN_MAX}"))
+        } else if depth > CALL_DEPTH_MAX {
+            Some(format!("its depth would be {depth}, limit {CALL_DEPTH_MAX}"))
+        } else {
+            let other = stored.filter(|stored| stored.total != total)?;
+            Some(format!("it has {total} children, but had {} in an earlier run", other.total))
+        }
+    }
+}
+
+impl Transaction<'_> {
+    pub(in crate::job) fn call(&mut self, name: &str, new: &NewCall) -> Step<JobOutcome> {
+        let queue = self.core.job_queue(name)?;
+        new.check()?;
+        let target = JobTarget { id: new.id, generation: Some(new.generation), ..JobTarget::default() };
+        let Some(parent) = self.target(queue, &target)? else {
+            return Ok(JobOutcome::Called(StepStored::Stale));
+        };
+        Ok(JobOutcome::Called(self.store_call(&parent, new)?.unwrap_or_else(|reason| {
+            self.discard_writes();
+            StepStored::Refused(format!("call {:?} cannot be made: {reason}", new.name))
+        })))
+    }
+
+    fn store_call(&mut self, parent: &Job, new: &NewCall) -> Step<OrRefusal<StepStored>> {
+        let wanted = [Some(Wanted::Occurrence(StepKind::Call, new.occurrence))];
+        let mut steps = self.candidate_steps(parent, &new.name, &wanted)?.into_iter();
+        let stored = steps
+            .find(|step| step.row.is(StepKind::Call, &new.name) && step.row.occurrence == new.occurrence);
+        let progress = stored.as_ref().and_then(|step| step.row.call.as_deref());
+        if let Some(reason) = new.limit_passed(parent, progress) {
+            return Ok(Err(reason));
+        }
+        let has_more = progress.is_some_and(|call| call.started < new.offset + new.jobs.len() as u32)
+            || planted!(ChildCreatedTwice);
+        let step = match stored {
+            Some(step) if step.row.is_pending() && has_more => step,
+            Some(step) if !step.row.superseded || new.offset > 0 => return self.found(parent, step).map(Ok),
+            old => match self.open_call(parent, new, old.as_ref())? {
+                Ok(step) => step,
+                Err(reason) => return Ok(Err(reason)),
+            },
+        };
+        if self.core.space_exhausted {
+            return Err(Rejection::StorageFull.into());
+        }
+        let progress = step.row.call.as_deref().expect("a call's step has its progress");
+        if let Err(reason) = self.start_children(parent, new, progress)? {
+            return Ok(Err(reason));
+        }
+        if !self.writes.messages.is_empty() {
+            self.check_quotas()?;
+        }
+        self.write_calls()?;
+        let place = Place::own(parent);
+        let step = self.steps_at(&place, step.number..step.number + 1)?.pop().unwrap_or(step);
+        Ok(Ok(StepStored::Stored(self.with_result(&place, step)?, None)))
+    }
+
+    /// Stores the step of a new call, or makes a superseded one pending again.
+    fn open_call(
+        &mut self,
+        parent: &Job,
+        new: &NewCall,
+        old: Option<&StepView>,
+    ) -> Step<OrRefusal<StepView>> {
+        let earlier = old.and_then(|step| step.row.call.as_ref());
+        let mut call = match earlier.map_or(Ok(None), |call| self.stored_call(call.id))? {
+            Some(call) => Arc::unwrap_or_clone(call),
+            None => CallRow {
+                progress: CallProgress {
+                    id: self.allocate_sequence(),
+                    total: new.total,
+                    ..CallProgress::default()
+                },
+                holders: 1,
+                ..CallRow::default()
+            },
+        };
+        call.parent = (parent.queue.queue, parent.row.id);
+        call.phase = CallPhase::Open;
+        call.deadline = new.timeout.map(|span| self.core.jump.end(self.now, span.duration()));
+        call.progress.started = 0;
+        call.progress.detached = new.detached;
+        let row = StepRow {
+            kind: StepKind::Call,
+            name: new.name.clone(),
+            occurrence: new.occurrence,
+            order: Some(0),
+            started_at: self.now,
+            deadline: call.deadline,
+            call: Some(Box::new(call.progress.clone())),
+            ..StepRow::default()
+        };
+        if let Some(reason) = refusal(parent, &row, old.map(|step| &*step.row)) {
+            return Ok(Err(reason));
+        }
+        let mut next = parent.clone();
+        let step = if let Some(old) = old {
+            let step = StepView { row: row.into(), ..old.clone() };
+            self.rewrite(&mut next, &old.row, &step);
+            step
+        } else {
+            self.extend_index(&mut next)?;
+            self.append(&mut next, row, None, None)
+        };
+        call.number = step.number;
+        self.writes.calls.insert(call.progress.id, Arc::new(call));
+        self.replace(parent, &next).map(|()| Ok(step))
+    }
+
+    fn start_children(&mut self, parent: &Job, new: &NewCall, call: &CallProgress) -> Step<OrRefusal<()>> {
+        check_range("offset", new.offset, 0, call.started)?;
+        let first = if planted!(ChildCreatedTwice) { new.offset } else { call.started };
+        let children = (new.offset..).zip(&new.jobs).filter(|(index, _)| *index >= first);
+        for (_, (queue, job)) in children.clone().filter(|(index, _)| *index >= call.stored) {
+            self.core.check_new_job(self.core.job_queue(queue)?, job)?;
+        }
+        let start = |transaction: &mut Self, (index, (queue, job)): (u32, &(Box<str>, NewJob))| {
+            let caller = Caller {
+                call: call.id,
+                index,
+                queue: transaction.core.name_of(parent.queue.queue),
+                id: parent.row.id,
+                name: new.name.clone(),
+                depth: parent.depth() + 1,
+                settled: false,
+            };
+            let is_stored = index < call.stored && !planted!(ChildCreatedTwice);
+            let old = if is_stored { transaction.outcome(call.id, index, new.jobs.len())? } else { None };
+            let kept =
+                old.as_ref().map_or(Ok(None), |old| transaction.restart_child(parent, &caller, old))?;
+            match kept.map_or_else(|| transaction.send_child(parent, &caller, queue, job), Ok)? {
+                Ok(outcome) if old.as_deref() == Some(&outcome) => Ok(Ok(())),
+                Ok(outcome) => transaction.put_outcome(call.id, index, old.as_deref(), outcome).map(Ok),
+                Err(reason) => Ok(Err(reason)),
+            }
+        };
+        // The request does not bound the journals of retried children, or the outputs of existing jobs.
+        let started = self.each_that_fits(children, start)?;
+        if let Some(row) = self.edit_call(call.id)? {
+            row.progress.started = first + started.len() as u32;
+        }
+        Ok(started.into_iter().collect())
+    }
+
+    fn send_child(
+        &mut self,
+        parent: &Job,
+        caller: &Caller,
+        queue: &str,
+        new: &NewJob,
+    ) -> Step<OrRefusal<ChildRow>> {
+        let queue = self.core.job_queue(queue)?;
+        self.core.check_new_job(queue, new)?;
+        let mut new = Cow::Borrowed(new);
+        if new.group.is_none() && parent.row.group.is_some() {
+            new.to_mut().group.clone_from(&parent.row.group);
+        }
+        let (mut child, payload) = self.draft(queue, &new);
+        child.edit().caller = Some(Box::new(caller.clone()));
+        let mut refusal = self.admit_or_debounce(&child, &payload, &new)?;
+        if refusal.is_some_and(|refusal| refusal.reason == RefusalReason::DuplicateId)
+            && self.free_id_of(&child)?
+        {
+            refusal = self.admit_or_debounce(&child, &payload, &new)?;
+        }
+        if let Some(refusal) = refusal {
+            if self.shares_empty_key(&child, caller, refusal)? {
+                let name = self.core.name_of(queue.queue);
+                return Ok(Err(format!(
+                    "its children in queue {name} would count as one job; give each a singleton key"
+                )));
+            }
+            return self.await_instead(parent, caller, queue, refusal.existing);
+        }
+        match self.deadlock(parent, &child, true)? {
+            Some(reason) => Ok(Err(reason)),
+            None => self.await_own(caller.call, &child).map(Ok),
+        }
+    }
+
+    /// Deletes the job with a new child's ID if it was cancelled with an earlier call, so that a tree can start over.
+    fn free_id_of(&mut self, child: &Job) -> Step<bool> {
+        let other = self.load_stored(&child.queue, child.row.id)?;
+        let Some(other) = other.filter(|other| other.state() == JobState::Cancelled) else {
+            return Ok(false);
+        };
+        let Some(caller) = other.row.called_by() else { return Ok(false) };
+        let is_abandoned = self.stored_call(caller.call)?.is_none_or(|call| call.phase != CallPhase::Open);
+        Ok(is_abandoned && self.end(&other, End::Deleted)?)
+    }
+
+    /// Returns whether a sibling refuses a child only because neither has a key. Its result would pass for the child's.
+    fn shares_empty_key(&mut self, child: &Job, caller: &Caller, refusal: Refusal) -> Step<bool> {
+        if child.row.key.is_some()
+            || !matches!(refusal.reason, RefusalReason::Policy | RefusalReason::Throttled)
+        {
+            return Ok(false);
+        }
+        let other = self.load_stored(&child.queue, refusal.existing)?;
+        Ok(other.is_some_and(|other| other.row.called_by().is_some_and(|own| own.call == caller.call)))
+    }
+
+    /// Awaits the job that has taken a child's place.
+    fn await_instead(
+        &mut self,
+        parent: &Job,
+        caller: &Caller,
+        queue: &Arc<JobQueueRow>,
+        id: JobId,
+    ) -> Step<OrRefusal<ChildRow>> {
+        let Some(job) = self.load_stored(queue, id)? else {
+            let queue = self.core.name_of(queue.queue);
+            let gone = ChildRow { queue, id, existing: true, started_at: self.now, ..ChildRow::default() };
+            return Ok(Ok(self.deleted_outcome(&gone)));
+        };
+        let job = self.last_heir(job)?;
+        match self.deadlock(parent, &job, false)? {
+            Some(reason) => Ok(Err(reason)),
+            None => self.await_existing(caller.call, caller.index, &job).map(Ok),
+        }
+    }
+
+    /// Returns the next outcome at a position of a reopened call, or `None` if the child has to be sent again.
+    fn restart_child(
+        &mut self,
+        parent: &Job,
+        caller: &Caller,
+        old: &ChildRow,
+    ) -> Step<Option<OrRefusal<ChildRow>>> {
+        let has_completed = old.state == ChildState::Completed;
+        // The errors of other children may have taken the room for its result.
+        if old.state == ChildState::Pending || has_completed && old.output_error.is_none() {
+            return Ok(Some(Ok(old.clone())));
+        }
+        let Some(job) = self.latest_child(caller.call, caller.index, old)? else {
+            return Ok(has_completed.then(|| Ok(old.clone())));
+        };
+        let action = match job.state() {
+            JobState::Cancelled | JobState::Failed if old.existing => return Ok(None),
+            _ if old.existing => return self.await_instead(parent, caller, &job.queue, job.row.id).map(Some),
+            JobState::Completed => return Ok(Some(Ok(self.stored_outcome(&job)?))),
+            JobState::Cancelled => Some(JobAction::Resume),
+            JobState::Failed => Some(JobAction::Retry),
+            _ => None,
+        };
+        if let Some(reason) = self.deadlock(parent, &job, true)? {
+            return Ok(Some(Err(reason)));
+        }
+        let mut awaited = job.clone();
+        awaited.edit().caller = Some(Box::new(caller.clone()));
+        let saved = match action {
+            Some(action) => self.transition(&awaited, action, None).map(drop),
+            None => self.replace(&job, &awaited),
+        };
+        if let Err(Stop::Rejected(Rejection::JobConflict(_, refusal))) = saved {
+            return self.await_instead(parent, caller, &job.queue, refusal.existing).map(Some);
+        }
+        saved?;
+        Ok(Some(Ok(self.await_own(caller.call, &job)?)))
+    }
+
+    /// Returns the job of an outcome, or the one that continues it after redrives.
+    fn latest_child(&mut self, id: Sequence, index: u32, outcome: &ChildRow) -> Step<Option<Job>> {
+        let is_same = |job: &Job| outcome.existing || job.row.is_child_at(id, index);
+        let named = SentAs { queue: outcome.queue.clone(), id: outcome.id };
+        let job = match self.load_named(&outcome.queue, outcome.id)?.filter(is_same) {
+            Some(job) => Some(self.last_heir(job)?),
+            None => self.heir_of(outcome.sent_as.as_deref().unwrap_or(&named))?,
+        };
+        Ok(job.filter(|job| job.row.redriven_as().is_none() && is_same(job)))
+    }
+}
