@@ -43,6 +43,8 @@ const BOUNDS = {
     refused: ['00000000-0000-0000-0000-00000000000', 'ffffffff-ffff-ffff-ffff-fffffffffffg']
   },
   onComplete: QUEUE,
+  onFailure: QUEUE,
+  onFailureTask: text(255),
   priority: range(-(2 ** 31), 2 ** 31 - 1),
   rerunLost: BOOLEAN,
   retentionMs: range(1000, CENTURY),

@@ -67,7 +67,7 @@ class Upload:
                 # The jobs that would free the quota may need this slot.
                 self._steps.writer.warn(f"{error}; the job continues in {_QUOTA_DELAY}")
                 self._steps.gate.suspend(error.message, {"delay": _QUOTA_DELAY})
-            if error.status in (400, 405, 413) or error.code in ("invalid_field", "unknown_field"):
+            if error.status in (400, 403, 405, 413) or error.code in ("invalid_field", "unknown_field"):
                 raise TerminalError(error.message) from None
             raise
 

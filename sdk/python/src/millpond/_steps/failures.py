@@ -141,7 +141,7 @@ class Failures:
         stored = [call for call in calls or self._calls if call.is_replayed or call.key.kind != "run"]
         if stored and not repeated and not has_run_steps:
             last = stored[-1]
-            if last.key.kind == "run" or last.entry.get("order"):
+            if last.key.kind == "run" or last.entry.get("order") != 0:
                 remedy = "no retry repeats; retry(discard_steps=True) runs the job from the start"
             else:
                 remedy = "only a manual retry repeats"
