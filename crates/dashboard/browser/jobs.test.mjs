@@ -255,7 +255,7 @@ test('workers are listed with their queues, slots and running jobs', async t => 
 test("a job's page lists its steps, and offers only the actions that apply to them", async t => {
   const [env, page] = [await withQueues('steps'), await open(t, server)]
   const steps = [{ name: 'write', duration: '2s', result: { title: 'Ponds' } }, { name: 'check', duration: '0.25s', result: false }]
-  const section = page.locator('section[data-key=steps]')
+  const section = page.locator('.timeline [data-depth="1"]')
   const actionsOf = async id => {
     await page.goto(env.at(`/ui/queues/videos/jobs/${id}`))
     return texts(page.locator('main').locator('a, button').filter({ hasText: /Send signal|Stop waiting|Retry from the start/ }))
@@ -265,17 +265,17 @@ test("a job's page lists its steps, and offers only the actions that apply to th
   assert.deepEqual(await actionsOf(await jobWithSteps(env, 'videos', steps)), ['Retry from the start…'])
   const waiting = await jobWithSteps(env, 'videos', [...steps, { kind: 'wait', name: 'approval' }])
   assert.deepEqual((await actionsOf(waiting)).sort(), ['Send signal…', 'Stop waiting'])
-  assert.match((await texts(section))[0], /write.*2(\.0+)? s.*"title": ?"Ponds".*check.*250 ms.*false.*approval/)
+  assert.match((await texts(section)).join(), /write.*2(\.0+)? s.*"title": ?"Ponds".*check.*250 ms.*false.*approval/)
 })
 
 test("a job's page shows failed steps, cancelled waits and the step that failed an attempt", async t => {
   const [env, page] = [await withQueues('failed-steps'), await open(t, server)]
   const error = { name: 'Error', message: '<b>declined', stack: 'at charge' }
   const card = { name: 'card', error, order: 1 }
-  const listed = () => texts(page.locator('[data-key=steps] li'))
+  const listed = () => texts(page.locator('.timeline [data-depth="1"]'))
   await page.goto(env.at(`/ui/queues/videos/jobs/${await jobWithSteps(env, 'videos', [card], [0])}`))
   assert.match((await listed())[0], /card Failed Retryable/)
-  assert.match((await texts(page.locator('[data-key=timeline]')))[0], /Attempt 1 Failed in step card/)
+  assert.match((await texts(page.locator('[data-key=timeline]')))[0], /Attempt 1 Failed .*in step card/)
 
   const id = await jobWithSteps(env, 'videos', [
     card,
@@ -285,12 +285,11 @@ test("a job's page shows failed steps, cancelled waits and the step that failed 
     { name: 'paid', number: 3, cancel: true }
   ])
   await page.goto(env.at(`/ui/queues/videos/jobs/${id}`))
-  await page.getByText('Stack trace').first().click()
   const [caught, final, retrying, cancelled] = await listed()
   assert.match(caught, /card Failed Caught.*Error: <b>declined.*at charge/)
   assert.match(final, /wallet Failed Final.*try 4.*"code":7/)
-  assert.match(retrying, /ship Retrying.*try 2.*next try at \d/)
-  assert.match(cancelled, /paid Cancelled Wait/)
+  assert.match(retrying, /ship Retrying.*next try at \d.*try 2/)
+  assert.match(cancelled, /paid Cancelled .*Wait/)
   await env.api('jobQueues/videos:cancel', { jobs: [{ id }] })
   await page.reload()
   assert.match((await listed())[2], /ship Failed Not retried(?!.*next try)/)

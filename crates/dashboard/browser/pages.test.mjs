@@ -9,6 +9,7 @@ import { test } from 'node:test'
 
 import axeCore from 'axe-core'
 
+import { suspendInCall } from './calls.mjs'
 import {
   ADMIN_KEY, click, declare, eventually, failingQueue, finishJobs, jobIn, jobWithSteps, listen, open, send, sendBatch, shows, signIn,
   startJob, startServer
@@ -91,6 +92,14 @@ async function fillSteps() {
   return id
 }
 
+async function fillCalls() {
+  await api('jobQueues?queue_id=books', { retry_limit: 0 })
+  await jobIn(server, 'books', 'ready', { on_failure: 'articles' })
+  const parent = await suspendInCall(server, 'books', MARKUP, Array(3).fill({ queue: 'books' }))
+  for (const verb of ['complete', 'fail']) await finishJobs(server, 'books', verb, 1, { message: MARKUP })
+  return { parent, child: await suspendInCall(server, 'books', MARKUP, [{ queue: 'books' }]) }
+}
+
 async function fillTopics() {
   const port = await listen(createServer((_, response) => response.writeHead(500).end(MARKUP)))
   await api('topics?topic_id=orders', {})
@@ -126,6 +135,7 @@ await declare(
   { retry_limit: 5, heartbeat: null, tier_weights: { [MARKUP]: 2 } }
 )
 const waiting = await fillSteps()
+const calls = await fillCalls()
 const job = await fillJobs()
 await api('keys', { scopes: ['events:read'], display_name: MARKUP })
 await api('orgs/acme/projects/shop/envs?env_id=empty', {})
@@ -154,6 +164,8 @@ const PAGES = [
   ['job-failed', `/ui/queues/videos/jobs/${jobs.failed}`, `on ${MARKUP}:7`],
   ['job-blocked', `/ui/queues/videos/jobs/${jobs.blocked}`, `Open ${MARKUP}, which failed`],
   ['job-waiting', `/ui/queues/articles/jobs/${waiting}`, MARKUP],
+  ['job-calling', `/ui/queues/books/jobs/${calls.parent}`, 'On failure\narticles'],
+  ['call', `/ui/queues/books/jobs/${calls.parent}/steps/0`, MARKUP],
   ['job-in-large-flow', `/ui/queues/videos/jobs/${jobs.ready}`, 'Children in its flow'],
   ['flow', `/ui/flows/${flow.flow_id}`, MARKUP],
   ['flow-large', `/ui/flows/${large.flow_id}`, 'too many jobs or dependencies to draw'],
@@ -196,7 +208,9 @@ const VARIANTS = [
   [`/ui/queues/frames/jobs/${large.ids[0]}`, MARKUP],
   [`/ui/actions/edit-job?queue=videos&id=${jobs.ready}`, 'Edit job'],
   [`/ui/jobs?queue=${markup}&search=${markup}`, 'Filter'],
-  ['/ui/jobs?queue=articles&state=deferred', waiting],
+  ['/ui/jobs?queue=articles&state=waiting', waiting],
+  [`/ui/queues/books/jobs/${calls.child}`, `Called as ${MARKUP}`],
+  [`/ui/queues/books/jobs/${calls.child}/steps/7`, 'has no call'],
   [`/ui/jobs?group=${markup}`, jobs.deferred],
   [`/ui/actions/cancel-matching?state=pending&group_id=${markup}&text=${markup}`, `Group\n${MARKUP}`],
   [`/ui/actions/cancel-batch?batch_id=${batch.id}`, MARKUP],

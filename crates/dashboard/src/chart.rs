@@ -47,6 +47,7 @@ pub(crate) struct Chart {
     is_empty: bool,
     /// From top to bottom.
     y_labels: Vec<String>,
+    x_labels: Vec<String>,
     lines: Vec<Line>,
     /// The values at each point in time.
     tooltips: Vec<String>,
@@ -78,6 +79,10 @@ impl Chart {
             title,
             is_empty: peak.is_none(),
             y_labels: (0..=STEPS).rev().map(|index| unit.format(step * f64::from(index))).collect(),
+            x_labels: (0..=3)
+                .filter_map(|third| times.get(third * times.len().saturating_sub(1) / 3))
+                .cloned()
+                .collect(),
             lines: series.iter().map(line).collect(),
             tooltips: times.iter().enumerate().map(tooltip).collect(),
         }

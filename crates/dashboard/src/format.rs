@@ -37,7 +37,7 @@ pub(crate) fn now() -> i64 {
     i64::try_from(elapsed.as_millis()).unwrap_or(i64::MAX)
 }
 
-fn number(count: u64) -> String {
+pub(crate) fn number(count: u64) -> String {
     if count < 1_000 { count.to_string() } else { format!("{},{:03}", number(count / 1_000), count % 1_000) }
 }
 

@@ -1,7 +1,7 @@
 //! Derives what every page shows of a job: one name for its state, its progress and the start of its payload.
 
-use millpond_api::response::{FlowMember, Job, JobList, Time, WorkerList};
-use millpond_api::words::{JobState, WorkerState};
+use millpond_api::response::{FlowMember, Job, JobCounts, JobList, JobWait, Time, WorkerList};
+use millpond_api::words::{JobState, StepKind, WorkerState};
 use serde_json::{Value, json};
 use uuid::Uuid;
 
@@ -13,13 +13,31 @@ use crate::payload::Payload;
 
 /// Returns the name of a job's state, as in a queue's counts. The API's `created` and `retry` are divided by what the job
 /// waits for.
-fn status(state: JobState, is_blocked: bool, is_deferred: bool) -> &'static str {
+fn status(state: JobState, is_blocked: bool, is_deferred: bool, wait: Option<&JobWait>) -> &'static str {
+    let is_waiting =
+        is_deferred && wait.is_some_and(|wait| matches!(wait.kind, StepKind::Wait | StepKind::Call));
     match state {
         JobState::Created | JobState::Retry if is_blocked => "blocked",
+        JobState::Created | JobState::Retry if is_waiting => "waiting",
         JobState::Created | JobState::Retry if is_deferred => "deferred",
         JobState::Created | JobState::Retry => "ready",
         state => state.word(),
     }
+}
+
+pub(crate) fn status_of(job: &Job) -> &'static str {
+    let is_deferred = job.start_at > job.create_time.max(Time(now()));
+    status(job.state, job.blocked, is_deferred, job.waiting_for.as_ref())
+}
+
+/// Returns the attempts that count towards a job's limit, which a suspended one does not.
+pub(crate) fn attempts_used(job: &Job) -> u32 {
+    job.start_time.map_or(0, |_| job.retry_count + 1)
+}
+
+/// Returns the number of the last attempt that has begun, even if it is suspended.
+fn attempt(job: &Job) -> u32 {
+    (attempts_used(job) + u32::from(job.waiting_for.is_some())).max(job.step_count.is_some().into())
 }
 
 /// Returns the percentage in a progress value: a number up to 100, `{percent}` or `{done, total}`.
@@ -33,28 +51,35 @@ fn percent(progress: &str) -> Option<f64> {
         .filter(|percent| (0.0..=100.0).contains(percent))
 }
 
-/// Returns a job with its `status`, `percent` and `preview`.
+/// Returns a job with its `status`, `attempt`, `percent` and `preview`.
 pub(crate) fn describe(job: &Job) -> Result<Value> {
-    let is_deferred = job.start_at > job.create_time.max(Time(now()));
     let mut described = for_template(job)?;
-    described["status"] = status(job.state, job.blocked, is_deferred).into();
+    described["status"] = status_of(job).into();
+    described["attempt"] = attempt(job).into();
     described["percent"] = json!(job.progress.as_ref().and_then(|progress| percent(progress.text())));
     described["preview"] = Payload::of_json(job.data.text()).preview().into();
     Ok(described)
+}
+
+/// Returns the counts of the dashboard's lists, in which a waiting job is not deferred.
+pub(crate) fn listed_counts(counts: JobCounts) -> JobCounts {
+    let Some(deferred) = counts.deferred else { return counts };
+    let waiting = counts.waiting.unwrap_or_default();
+    JobCounts { waiting: Some(waiting), deferred: Some(deferred.saturating_sub(waiting)), ..counts }
 }
 
 /// Describes each job of a page.
 pub(crate) fn describe_list(list: JobList) -> Result<Value> {
     let JobList { jobs, next_page_token, examined_count, counts } = list;
     let jobs = jobs.iter().map(describe).collect::<Result<Vec<_>>>()?;
-    Ok(json!(JobList { jobs, next_page_token, examined_count, counts }))
+    Ok(json!(JobList { jobs, next_page_token, examined_count, counts: counts.map(listed_counts) }))
 }
 
 /// Returns a job of a flow with its `status`.
 pub(crate) fn describe_member(job: &FlowMember) -> Value {
     let is_deferred = job.start_at.is_some_and(|start| start > Time(now()));
     let mut described = json!(job);
-    described["status"] = status(job.state, job.blocked, is_deferred).into();
+    described["status"] = status(job.state, job.blocked, is_deferred, job.waiting_for.as_ref()).into();
     described
 }
 

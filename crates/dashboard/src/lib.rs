@@ -18,6 +18,7 @@ mod render;
 mod resource;
 mod session;
 mod site;
+mod timeline;
 mod viewer;
 mod visit;
 mod zone;

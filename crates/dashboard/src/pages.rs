@@ -3,12 +3,14 @@
 //! Invariant: a page only reads. It makes a bounded number of API requests.
 
 mod activity;
+mod call;
 mod failures;
 mod flow;
 mod job;
 mod jobs;
 mod message;
 mod messages;
+mod overview;
 mod search;
 
 use axum::response::{IntoResponse, Redirect, Response};
@@ -36,7 +38,7 @@ pub(crate) async fn route(visit: &Visit, segments: &[&str]) -> Result<Response> 
     }
     let api = &visit.api;
     let (template, data) = match *segments {
-        [] => ("overview", overview(visit).await?),
+        [] => ("overview", overview::load(visit).await?),
         ["failures"] => ("failures_all", failures::of_environment(visit).await?),
         ["jobs"] => ("jobs", jobs::load(visit, visit.query.get("queue").trim(), None).await?),
         ["batches"] => ("batches", json!(api.get_as::<JobBatchList>(&paged(visit, "jobBatches")).await?)),
@@ -103,6 +105,9 @@ async fn of_resource(visit: &Visit, segments: &[&str]) -> Result<Response> {
             ("message", data)
         }
         (Resource::Queue(queue), ["jobs", job]) => ("job", job::load(visit, queue, job).await?),
+        (Resource::Queue(queue), ["jobs", job, "steps", number]) => {
+            ("call", call::load(visit, queue, job, number).await?)
+        }
         (Resource::Queue(_) | Resource::Group(..), ["failures"]) => {
             ("failures", failures::of_resource(visit, resource).await?)
         }
@@ -115,17 +120,6 @@ async fn of_resource(visit: &Visit, segments: &[&str]) -> Result<Response> {
 
 fn paged(visit: &Visit, path: &str) -> String {
     with_query(path, &[("page_size", &PAGE_SIZE.to_string()), ("page_token", visit.query.get("page_token"))])
-}
-
-async fn overview(visit: &Visit) -> Result<Value> {
-    let [search, kind, urgent, offset] =
-        ["search", "kind", "attention", "offset"].map(|name| visit.query.get(name).trim());
-    let path =
-        format!("overview?page_size={PAGE_SIZE}&urgent_first=true&exclude_internal={}", search.is_empty());
-    let filters = [("search", search), ("kind", kind), ("urgent", urgent), ("offset", offset)];
-    let mut data = visit.api.get(&with_query(&path, &filters)).await?;
-    data["page_size"] = PAGE_SIZE.into();
-    Ok(data)
 }
 
 async fn batch(visit: &Visit, batch: &str) -> Result<Value> {

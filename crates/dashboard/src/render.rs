@@ -31,11 +31,11 @@ static TEMPLATES: LazyLock<Environment<'static>> = LazyLock::new(|| {
     templates.add_filter("sparkline", chart::sparkline);
     format::add_filters(&mut templates);
     for (name, source) in templates![
-        "action" "activity" "batch" "batches" "declaration_ui" "deployments" "environments" "error"
+        "action" "activity" "batch" "batches" "call" "declaration_ui" "deployments" "environments" "error"
         "failure_groups" "failures" "failures_all" "flow" "flows" "job" "job_list" "job_ui" "jobs" "key_created"
         "keys" "layout" "message" "messages" "overview" "pools" "progress_ui" "queue_groups" "queue_jobs"
         "resource" "schedules" "search" "servers" "settings" "sign_in" "subscriptions" "topic" "topics"
-        "trigger" "ui" "workers"
+        "timeline" "trigger" "ui" "workers"
     ] {
         templates.add_template(name, source).expect("a test parses every template");
     }
@@ -89,21 +89,20 @@ mod tests {
     #[test]
     fn the_templates_of_jobs_name_only_fields_that_exist() {
         /// The fields that the dashboard adds to the API's.
-        const ADDED: [&str; 4] = ["payload", "percent", "preview", "status"];
+        const ADDED: [&str; 5] = ["attempt", "payload", "percent", "preview", "status"];
         let schemas = millpond_api::schema::components();
         for (name, variable, schema) in [
             ("batch", "batch.", "JobBatch"),
             ("batches", "batch.", "JobBatch"),
+            ("call", "counts.", "JobCall"),
             ("declaration_ui", "declaration.", "JobDeclaration"),
             ("declaration_ui", "queue.", "JobQueue"),
             ("flow", "job.", "FlowMember"),
             ("flows", "flow.", "JobFlowSummary"),
-            ("job", "attempt.", "Attempt"),
             ("job", "item.", "Job"),
             ("job", "item.source.", "JobSource"),
             ("job", "job.", "RelatedJob"),
             ("job", "line.", "LogLine"),
-            ("job", "step.", "JobStep"),
             ("job_list", "found.", "JobList"),
             ("job_ui", "job.", "Job"),
             ("progress_ui", "counts.", "MemberCounts"),

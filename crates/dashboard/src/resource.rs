@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 
 use millpond_api::response::JobQueue;
-use millpond_api::words::JobState;
+use millpond_api::words::{JobState, StepKind};
 use serde::Serialize;
 use serde_json::{Value, json};
 
@@ -141,15 +141,18 @@ fn counts(status: &Value, jobs: Option<&JobQueue>) -> BTreeMap<&'static str, u64
         ("leased", leased),
         ("dead", dead),
         ("completed", completed),
-        ("waiting", ready + delayed),
+        ("queued", ready + delayed),
         ("total", ready + delayed + leased + dead + completed),
         ("unresolved", dead.saturating_sub(redriven)),
     ]);
     if let Some(JobQueue { status, .. }) = jobs {
+        let waiting = status.waiting_count.unwrap_or_default();
         counts.extend([
             ("queued", status.queued_count),
             ("ready", status.ready_count),
-            ("deferred", status.deferred_count),
+            ("waiting", waiting),
+            ("deferred", status.deferred_count.saturating_sub(waiting)),
+            ("not_ready", status.deferred_count),
             ("blocked", status.blocked_count),
             ("active", status.active_count),
             ("completed", status.completed_count),
@@ -167,6 +170,15 @@ pub(crate) fn job_states(state: &str) -> Value {
         "queued" => json!([JobState::Created, JobState::Retry]),
         "pending" => json!([JobState::Created, JobState::Retry, JobState::Active]),
         _ => json!([state]),
+    }
+}
+
+/// Returns the `states` and `waiting_for` of a search for one state. The API's deferred jobs include the waiting ones.
+pub(crate) fn job_filter(state: &str) -> (Value, Value) {
+    match state {
+        "waiting" => (job_states("deferred"), json!([StepKind::Wait, StepKind::Call])),
+        "deferred" => (job_states(state), json!(["none", StepKind::Sleep, StepKind::Run])),
+        _ => (job_states(state), Value::Null),
     }
 }
 

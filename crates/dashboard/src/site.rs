@@ -36,7 +36,11 @@ const HEADERS: [(&str, &str); 5] = [
 ];
 
 const ASSETS: [(&str, &str, &str); 3] = [
-    ("dashboard.css", "text/css; charset=utf-8", include_str!("../assets/dashboard.css")),
+    (
+        "dashboard.css",
+        "text/css; charset=utf-8",
+        concat!(include_str!("../assets/dashboard.css"), include_str!("../assets/timeline.css")),
+    ),
     ("dashboard.js", "text/javascript; charset=utf-8", include_str!("../assets/dashboard.js")),
     ("icon.svg", "image/svg+xml", include_str!("../assets/icon.svg")),
 ];

@@ -16,6 +16,7 @@ use super::{ACTION, Action, Affects};
 use crate::api::{Api, parse};
 use crate::error::Result;
 use crate::format::{counted, now};
+use crate::job::listed_counts;
 use crate::json::count;
 use crate::resource::id;
 use crate::visit::Parameters;
@@ -32,7 +33,7 @@ const fn filters(states: &'static [&'static str]) -> [Field; 11] {
     [
         Field::filter("queue", "Job queue"),
         Field::filter("batch_id", "Batch"),
-        Field::given("state", "State").among(Kind::JobState, states).required(),
+        Field::given("state", "State").among(Kind::JobFilter, states).required(),
         Field::filter("group_id", "Group"),
         Field::filter("singleton_key", "Singleton key"),
         Field::filter("text", "Text"),
@@ -47,7 +48,7 @@ const fn filters(states: &'static [&'static str]) -> [Field; 11] {
 const PAGED: Action = Action { returns: Returns::JobsChanged, noun: "job", ..ACTION };
 const ON_MATCHES: Action = Action {
     request: "POST jobs:retry",
-    body: r#"{"queue":$queue,"batch_id":$batch_id,"states":$state,"group_id":$group_id,
+    body: r#"{"queue":$queue,"batch_id":$batch_id,$state,"group_id":$group_id,
         "singleton_key":$singleton_key,"text":$text,"created_after":$created_after,"created_before":$created_before,
         "finished_after":$finished_after,"finished_before":$finished_before,"page_token":$page_token}"#,
     affects: Affects::Matches { end: Some("finished_before") },
@@ -82,7 +83,7 @@ pub(super) const ACTIONS: &[Action] = &[
         title: "Cancel matching jobs",
         explanation: "This cancels every job that matches all of the following, on any page of the list.",
         request: "POST jobs:cancel",
-        fields: &filters(&["pending", "queued", "ready", "deferred", "blocked", "active"]),
+        fields: &filters(&["pending", "queued", "ready", "waiting", "deferred", "blocked", "active"]),
         affects: Affects::Matches { end: Some("created_before") },
         done: "Cancelled",
         ..ON_MATCHES
@@ -165,7 +166,7 @@ pub(super) async fn count_matches(
     if found.next_page_token.is_empty() {
         return Ok(json!({ "count": listed }));
     }
-    let counts = json!(found.counts);
+    let counts = json!(found.counts.map(listed_counts));
     Ok(match values.get("state") {
         "pending" if has_counter => json!({ "count": count(&counts["queued"]) + count(&counts["active"]) }),
         "failed" if has_counter => json!({ "count": counts["failed"], "bound": "up to" }),

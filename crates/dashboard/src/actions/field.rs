@@ -8,7 +8,7 @@ use serde_json::{Map, Value};
 
 use crate::api::parse;
 use crate::error::{Error, Result};
-use crate::resource::{Resource, id, job_states};
+use crate::resource::{Resource, id, job_filter, job_states};
 use crate::visit::Parameters;
 
 #[derive(Clone, Copy, Serialize)]
@@ -39,8 +39,9 @@ pub(super) enum Kind {
     /// A key's parent, in full or as `ORG[/PROJECT[/ENV]]`.
     Parent,
     Resource,
-    /// One of `options`, if there are any.
     JobState,
+    /// One of the states in `options`, encoded as the members of a search that select it.
+    JobFilter,
 }
 
 #[derive(Clone, Copy, Serialize)]
@@ -168,8 +169,12 @@ impl Field {
                 rate.map(|(max, per)| serde_json::json!({ "max": max, "per": per })).ok_or_else(invalid)?
             }
             Kind::Parent => full_parent(value).into(),
-            Kind::JobState if self.options.is_empty() || self.options.contains(&value) => job_states(value),
-            Kind::JobState => {
+            Kind::JobState => job_states(value),
+            Kind::JobFilter if self.options.contains(&value) => {
+                let (states, waiting_for) = job_filter(value);
+                return Ok(format!(r#""states":{states},"waiting_for":{waiting_for}"#));
+            }
+            Kind::JobFilter => {
                 return Err(Error::invalid(format!(
                     "{name} is {value:?}, expected {}",
                     self.options.join(" or ")

@@ -267,7 +267,7 @@ pub(super) const ACTIONS: &[Action] = &[
         body: r#"{"target":"waiting"}"#,
         fields: &[RESOURCE],
         kinds: &["queue", "group"],
-        affects: Affects::Stored("waiting"),
+        affects: Affects::Stored("queued"),
         done: "Purged",
         ..ACTION
     },
@@ -280,7 +280,7 @@ pub(super) const ACTIONS: &[Action] = &[
         request: "POST $resource:purge",
         fields: &[RESOURCE],
         kinds: &["topic"],
-        affects: Affects::Stored("waiting"),
+        affects: Affects::Stored("queued"),
         done: "Purged",
         ..ACTION
     },

@@ -9,7 +9,7 @@ use super::outcome::Outcome;
 use super::{ACTION, Action, Affects, call};
 use crate::error::{Error, Result};
 use crate::format::counted;
-use crate::resource::{id, job_states};
+use crate::resource::{id, job_filter};
 use crate::visit::{Parameters, Visit};
 
 const SELECTED_MAX: usize = 100;
@@ -109,7 +109,8 @@ pub(super) async fn repeat(visit: &Visit, action: &Action, values: &Parameters) 
 
 /// Skips a job that has left the state in which it was listed, such as a ready job that has started.
 async fn call_in_state(visit: &Visit, action: &Action, job: &mut Parameters, state: &str) -> Result<Outcome> {
-    let filter = json!({ "queue": job.get("queue"), "ids": [job.get("id")], "states": job_states(state) });
+    let (states, waiting_for) = job_filter(state);
+    let filter = json!({ "queue": job.get("queue"), "ids": [job.get("id")], "states": states, "waiting_for": waiting_for });
     if !state.is_empty() && visit.api.find_jobs(filter).await?.jobs.is_empty() {
         return Ok(Outcome::default());
     }

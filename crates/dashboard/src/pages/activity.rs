@@ -59,7 +59,6 @@ pub(super) async fn load(visit: &Visit, summary: &Summary) -> Result<Value> {
         "range": range,
         "ranges": RANGES.map(|(name, ..)| name),
         "charts": history.charts(&labels, summary),
-        "x_labels": (0..=3).map(|third| &labels[third * (labels.len() - 1) / 3]).collect::<Vec<_>>(),
     });
     if summary.count("active") > 0 {
         data["abandoned"] = json!(abandoned(api, id).await?);
@@ -147,7 +146,12 @@ impl History<'_> {
         };
         let depth = [
             gauge("blue", |own| own.ready_count, ("Ready", "ready"), ("Ready", "ready")),
-            gauge("violet", |own| own.deferred_count, ("Delayed", "delayed"), ("Deferred", "deferred")),
+            gauge(
+                "violet",
+                |own| own.deferred_count,
+                ("Delayed", "delayed"),
+                ("Deferred or waiting", "not_ready"),
+            ),
             gauge("green", |own| own.active_count, ("In flight", "leased"), ("Active", "active")),
             gauge("red", |own| own.failed_count, ("Dead", "dead"), ("Failed", "failed")),
         ];

@@ -15,7 +15,8 @@ use crate::resource::id;
 use crate::visit::Visit;
 
 /// The order of a flow's table.
-const STATUSES: [&str; 7] = ["failed", "cancelled", "active", "ready", "deferred", "blocked", "completed"];
+const STATUSES: [&str; 8] =
+    ["failed", "cancelled", "active", "ready", "waiting", "deferred", "blocked", "completed"];
 
 pub(super) struct Flow {
     pub(super) jobs: Vec<FlowMember>,

@@ -1,9 +1,9 @@
-//! One job, with its attempts, progress, logs and place in its flow.
+//! One job, with its timeline, progress, logs and place in its flow.
 
 use std::collections::BTreeMap;
 
-use millpond_api::response::{Job, JobReferences, JobStepList, Json, RelatedJob};
-use millpond_api::words::{JobState, StepKind};
+use millpond_api::response::{Job, JobReferences, Json, RelatedJob};
+use millpond_api::words::JobState;
 use serde_json::value::RawValue;
 use serde_json::{Value, json};
 use uuid::Uuid;
@@ -15,14 +15,13 @@ use crate::job::{abandoned, describe, describe_member};
 use crate::json::for_template;
 use crate::payload::{Payload, Shown};
 use crate::resource::id;
+use crate::timeline;
 use crate::visit::Visit;
 
 /// The most parents, and the most children, that the page lists.
 const RELATIVES_MAX: usize = 20;
 /// The largest flow whose graph is on the page of each of its jobs.
 const DRAWN_MAX: usize = 12;
-/// The most characters of a step's result or error that the page shows.
-const RESULT_CHARS_MAX: usize = 2_000;
 
 /// Loads a job's page. A removed job still has one, which shows what its `why` knows.
 pub(super) async fn load(visit: &Visit, queue: &str, job: &str) -> Result<Value> {
@@ -40,7 +39,9 @@ pub(super) async fn load(visit: &Visit, queue: &str, job: &str) -> Result<Value>
     let source_output = item.source.as_ref().and_then(|source| source.output.as_ref());
     data["output"] = json!(item.output.as_ref().map(|output| show_output(output, &item)));
     data["source_output"] = json!(source_output.map(|output| show_output(output, &item)));
-    data["steps"] = steps(visit, &path).await?.into();
+    let steps = timeline::read_steps(&visit.api, &path).await?;
+    data["has_steps"] = (!steps.is_empty()).into();
+    data["timeline"] = timeline::draw(&visit.api, &item, &steps, visit.query.get("steps") == "all").await;
     if item.worker.is_some() {
         data["abandoned"] = json!(abandoned(&visit.api, queue).await?);
     }
@@ -73,46 +74,6 @@ fn survivor(job: &Job) -> Option<Uuid> {
         "duplicate_key" | "policy" | "throttled" if job.flow_id.is_none() => Some(existing),
         _ => None,
     }
-}
-
-/// Lists a job's steps. A signal that a wait has taken appears as that wait's result.
-async fn steps(visit: &Visit, job: &str) -> Result<Vec<Value>> {
-    let (mut steps, mut path) = (Vec::new(), format!("{job}/steps"));
-    while let Some(page) = optional(visit.api.get_as::<JobStepList>(&path).await)? {
-        for mut step in
-            page.steps.into_iter().filter(|own| own.kind != StepKind::Signal || own.end_time.is_none())
-        {
-            let result = step.result.take().map(|json| shortened(json.text()));
-            let error = step.error.take().map(|json| show_error(&json));
-            step.replay = None;
-            let mut shown = json!(step);
-            shown["result"] = result.into();
-            shown["error"] = error.into();
-            steps.push(shown);
-        }
-        if page.next_page_token.is_empty() {
-            break;
-        }
-        path = format!("{job}/steps?page_token={}", page.next_page_token);
-    }
-    Ok(steps)
-}
-
-fn shortened(text: &str) -> String {
-    match text.char_indices().nth(RESULT_CHARS_MAX) {
-        Some((end, _)) => format!("{}…", &text[..end]),
-        None => text.to_owned(),
-    }
-}
-
-/// Returns the `summary` and `stack` of a step's error. The summary of one without a message is its JSON.
-fn show_error(error: &Json) -> Value {
-    let fields: Value = serde_json::from_str(error.text()).unwrap_or_default();
-    let summary = match (fields["name"].as_str(), fields["message"].as_str()) {
-        (Some(name), Some(message)) => &format!("{name}: {message}"),
-        (_, message) => message.unwrap_or(error.text()),
-    };
-    json!({ "summary": shortened(summary), "stack": fields["stack"].as_str().map(shortened) })
 }
 
 fn show_output(output: &Json, job: &Job) -> Shown {

@@ -8,7 +8,7 @@ use super::PAGE_SIZE;
 use crate::error::{Error, Result};
 use crate::format::now;
 use crate::job::{abandoned, describe_list};
-use crate::resource::job_states;
+use crate::resource::job_filter;
 use crate::visit::Visit;
 use crate::zone::Zone;
 
@@ -50,7 +50,9 @@ pub(super) async fn load(visit: &Visit, queue: &str, batch: Option<Uuid>) -> Res
         before: until.map(time::render),
     });
     let mut body = data["matching"].clone();
-    body["states"] = given("state").map(job_states).into();
+    let (states, waiting_for) = given("state").map(job_filter).unwrap_or_default();
+    body["states"] = states;
+    body["waiting_for"] = waiting_for;
     body["order"] = order.into();
     body["include_counts"] = batch.is_none().into();
     body["page_size"] = PAGE_SIZE.into();
