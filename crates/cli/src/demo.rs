@@ -5,12 +5,15 @@
 
 mod api;
 mod clock;
+mod editor;
 mod encoder;
 mod endpoint;
 mod faults;
 mod process;
 mod shop;
 mod stream;
+mod task_worker;
+mod tasks;
 mod workload;
 
 use std::net::SocketAddr;
@@ -27,19 +30,9 @@ use crate::serve::{Listening, announce, runtime, serve_until};
 use crate::serve_arguments::LogFormat;
 use crate::{log, value};
 use clock::{DemoClock, HISTORY};
+use editor::Editor;
+use tasks::{APPROVAL, ROOT, Story};
 use workload::Workload;
-
-const INSTRUCTIONS: &str = "
-Open the dashboard at {url}/
-
-Or use the CLI in another terminal:
-
-  export MILLPOND_URL={url}
-  millpond queue list
-  millpond why emails
-  millpond deployment list
-
-Press Ctrl-C to stop the demo and delete its data.";
 
 #[derive(Debug, Args)]
 pub(crate) struct Demo {
@@ -83,7 +76,35 @@ async fn work(server: &Listening, clock: &DemoClock) -> anyhow::Result<()> {
     workload.catch_up().await.context("the sample workload failed")?;
     announce(&server.url, &server.location)
         .context("cannot write to stdout to announce the listen address")?;
-    INSTRUCTIONS.replace("{url}", &server.url).lines().for_each(notice);
+    instructions(&server.url, workload.editor()).lines().for_each(notice);
     workload.run().await;
     Ok(())
+}
+
+fn instructions(url: &str, editor: &Editor) -> String {
+    let [published, unapproved, failing, held] =
+        [Story::Published, Story::Unapproved, Story::Failing, Story::Held]
+            .map(|story| editor.example(story).unwrap_or("JOB"));
+    let jobs = format!("{url}/ui/queues/{ROOT}/jobs");
+    format!(
+        "
+The task {ROOT} calls other tasks, waits for an approval, and publishes a product.
+
+  See a whole run:      {jobs}/{published}
+  Approve one:          {jobs}/{unapproved}
+  Retry a failed tree:  {jobs}/{failing}
+
+Open the dashboard at {url}/
+
+Or use the CLI in another terminal:
+
+  export MILLPOND_URL={url}
+  millpond job list --state waiting
+  millpond job steps {ROOT} {failing}
+  millpond why {ROOT} {held}
+  millpond job signal {ROOT} {unapproved} {APPROVAL}
+  millpond queue list
+
+Press Ctrl-C to stop the demo and delete its data."
+    )
 }

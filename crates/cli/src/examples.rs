@@ -69,6 +69,7 @@ millpond job send reports --file months.jsonl --set retry_limit=5
 millpond job send reports '{"month": "2026-10"}' --dedup-key 2026-10 --wait
 millpond job send reindex '{"version": 7}' --singleton-key page-1 --debounce-delay 5s
 millpond job list reports --state failed
+millpond job list --state waiting
 millpond job list --flow FLOW_ID
 millpond job parents reports JOB
 millpond job show reports JOB
@@ -83,6 +84,7 @@ millpond job cancel reports JOB
 millpond job resume reports JOB
 millpond job retry reports JOB
 millpond job steps reports JOB
+millpond job calls reports JOB --state unsuccessful
 millpond job signal reports JOB approval '{"by": "editor"}'
 millpond job delete reports JOB
 millpond job purge reports --state completed,cancelled

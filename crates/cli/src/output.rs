@@ -156,7 +156,7 @@ pub(crate) fn settings<T: Serialize>(value: &T) -> Vec<(String, String)> {
 pub(crate) fn setting(name: &str, value: &serde_json::Value) -> String {
     match value.as_str() {
         // A queue's ID can look like a duration.
-        Some(text) if matches!(name, "dead_letter" | "dead_letter_queue" | "on_complete") => text.to_owned(),
+        Some(text) if name.starts_with("dead_letter") || name.starts_with("on_") => text.to_owned(),
         Some(text) => crate::value::duration(text).map_or_else(|_| text.to_owned(), duration),
         None => value.to_string(),
     }

@@ -2,6 +2,7 @@
 
 mod batch;
 pub(super) mod bulk;
+mod calls;
 mod change;
 pub(super) mod failure;
 pub(super) mod fetch;
@@ -29,6 +30,8 @@ pub(crate) enum JobCommand {
     /// Run any number of jobs, and a final job after them
     #[command(subcommand)]
     Batch(batch::BatchCommand),
+    /// List the jobs that a job has called, with their outcomes
+    Calls(calls::Calls),
     /// Cancel queued or active jobs
     Cancel(change::Targets),
     /// Complete active jobs
@@ -65,7 +68,7 @@ pub(crate) enum JobCommand {
     Show(show::Show),
     /// Send a signal to a job, which keeps it until it waits for that name
     Signal(steps::Signal),
-    /// List a job's steps, sleeps, waits and signals
+    /// List a job's steps, sleeps, waits, calls and signals
     Steps(steps::Steps),
     /// Change queued jobs, or send one if none matches
     Update(update::Update),
@@ -78,6 +81,7 @@ impl JobCommand {
         use super::{run, run_to_end};
         match self {
             JobCommand::Batch(command) => run(command.run()),
+            JobCommand::Calls(command) => run(command.run()),
             JobCommand::Cancel(targets) => run(targets.cancel()),
             JobCommand::Complete(command) => run(command.run()),
             JobCommand::Delete(command) => run(command.run()),

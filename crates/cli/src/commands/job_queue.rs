@@ -111,7 +111,7 @@ impl Delete {
         how.force = self.flags.force;
         jobs.delete_queue(&self.queue, how).await.map_err(|error| match error.code() {
             Some(ErrorCode::InvalidState) => Failure::call(&what, &error)
-                .advise("unset dead_letter or on_complete on the other queue, or add --force"),
+                .advise("unset dead_letter, on_complete or on_failure on the other queue, or add --force"),
             _ => failed(&what, &error),
         })?;
         self.report()
@@ -142,20 +142,28 @@ impl List {
 
 /// Returns the counts of job queues, after a second column with this `heading`.
 pub(super) fn table(queues: &[JobQueue], heading: &str, cell: impl Fn(&JobQueue) -> String) -> Table {
-    let mut table =
-        Table::new(&["QUEUE", heading, "READY", "DEFERRED", "BLOCKED", "ACTIVE", "FAILED", "WHY"]);
+    let mut table = Table::new(&["QUEUE", heading, "READY", "DEFERRED", "BLOCKED", "ACTIVE", "FAILED"]);
     for queue @ JobQueue { id, status, .. } in queues {
         table.row([
             id.clone(),
             cell(queue),
             status.ready_count.to_string(),
-            status.deferred_count.to_string(),
+            state::deferred_count(status).to_string(),
             status.blocked_count.to_string(),
             status.active_count.to_string(),
             status.failed_count.to_string(),
-            state::reason(&status.why.reason),
         ]);
     }
+    if queues.iter().any(|queue| queue.status.waiting_count > 0) {
+        table.optional_column(
+            "WAITING",
+            queues.iter().map(|queue| queue.status.waiting_count.to_string()).collect(),
+        );
+    }
+    table.optional_column(
+        "WHY",
+        queues.iter().map(|queue| state::reason(state::exact_reason(&queue.status))).collect(),
+    );
     table
 }
 
@@ -230,7 +238,7 @@ pub(super) fn describe(queue: &JobQueue, more: &[(&str, String)]) -> String {
         ("warning", warning.to_owned()),
         ("paused", if status.paused { "yes" } else { "no" }.to_owned()),
         ("held until", status.held_until.map(when).unwrap_or_default()),
-        ("why", advice::job_sentence(&queue.id, &status.why)),
+        ("why", advice::status_sentence(&queue.id, status)),
         ("events", queue.events.join(", ")),
     ];
     let spec = declaration::settings(queue);

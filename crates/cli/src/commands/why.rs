@@ -223,9 +223,9 @@ async fn job_context(client: &Client, reader: &Reader, why: &mut Reason) -> Resu
     let Reader::Queue(queue) = reader else { return Ok(None) };
     let Some(found) = kind::unless_refused(client.jobs().get_queue(queue).await)? else { return Ok(None) };
     let failed_count = state::retriable_count(&found.status);
+    let advice = advice::advice_on_job_queue(queue, state::exact_reason(&found.status));
     *why = found.status.why;
-    let mut context =
-        Context { advice: advice::advice_on_job_queue(queue, &why.reason), ..Context::default() };
+    let mut context = Context { advice, ..Context::default() };
     if why.reason == "worker_missing"
         && let Some(advice) = missing::on_queue(client, queue).await
     {

@@ -37,6 +37,7 @@ impl Api {
         body: Option<Value>,
     ) -> anyhow::Result<Value> {
         let request = Request::builder().method(&method).uri(format!("{}{path}", self.url));
+        let request = request.header("millpond-steps", "2");
         let request = match body {
             Some(body) => request.header(CONTENT_TYPE, "application/json").body(body.to_string().into())?,
             None => request.body(Body::empty())?,

@@ -81,6 +81,11 @@ pub(super) fn jobs() -> Requests {
     let pool =
         json!({ "retry_limit": 1, "dead_letter": "workpool~failures", "annotations": { "workpool": "1" } });
     vec![
+        ("jobQueues?queue_id=notify-seller", queue(json!({}))),
+        ("jobQueues?queue_id=add-product", queue(json!({ "retry_limit": 0, "on_failure": "notify-seller" }))),
+        ("jobQueues?queue_id=localize", queue(json!({ "retry_limit": 0 }))),
+        ("jobQueues?queue_id=translate", queue(json!({ "retry_limit": 0 }))),
+        ("jobQueues?queue_id=check-license", queue(json!({}))),
         ("jobQueues?queue_id=reports", queue(json!({ "retry_delay": "10s" }))),
         ("jobQueues/reports:schedule", schedule("sales", "*/5 * * * *")),
         ("jobQueues/reports:schedule", schedule("inventory", "30 2 * * *")),

@@ -1,4 +1,4 @@
-//! Runs the sample workload in rounds: wait, send, lease, then settle in several steps.
+//! Runs the sample workload in rounds: run tasks, wait, send, lease, then settle in several steps.
 //!
 //! A round covers a minute while the clock catches up, and a few seconds after that. The rates are the same.
 
@@ -11,8 +11,10 @@ use serde_json::json;
 
 use super::api::Api;
 use super::clock::DemoClock;
+use super::editor::Editor;
 use super::encoder::Encoder;
 use super::stream::{Producer, Worker};
+use super::task_worker::TaskWorker;
 use super::{endpoint, shop};
 use crate::serve::Listening;
 
@@ -21,6 +23,8 @@ const PAST_ROUND: Duration = Duration::from_secs(60);
 const LIVE_ROUND: Duration = Duration::from_secs(3);
 /// The longest pause before workers lease, and before each step in which they settle.
 const PAUSES_MILLIS: [u64; 5] = [400, 60, 200, 600, 1_200];
+/// The longest step of a task.
+const TASK_STEP_MILLIS: u64 = 500;
 
 pub(super) struct Workload<'a> {
     api: Api,
@@ -29,6 +33,8 @@ pub(super) struct Workload<'a> {
     producers: Vec<Producer>,
     workers: Vec<Worker>,
     encoder: Encoder,
+    editor: Editor,
+    tasks: TaskWorker,
     /// The time that the rounds have covered.
     minutes: f64,
     /// Seeded, so that every demo has nearly the same history.
@@ -51,9 +57,15 @@ impl<'a> Workload<'a> {
             producers: shop::producers(),
             workers: shop::workers(),
             encoder: Encoder::new(),
+            editor: Editor::default(),
+            tasks: TaskWorker::new(),
             minutes: 0.0,
             random: fastrand::Rng::with_seed(1),
         })
+    }
+
+    pub(super) fn editor(&self) -> &Editor {
+        &self.editor
     }
 
     /// Works until the clock has reached the present.
@@ -76,8 +88,16 @@ impl<'a> Workload<'a> {
         let Self { api, engine, clock, producers, workers, random, .. } = self;
         let [before_lease, steps @ ..] =
             PAUSES_MILLIS.map(|most| Duration::from_millis(random.u64(most / 2..=most)));
-        clock.pass(engine, length - before_lease - steps.iter().sum::<Duration>()).await;
-        let mut results = Vec::new();
+        let mut idle = length - before_lease - steps.iter().sum::<Duration>();
+        let mut results = vec![self.editor.work(api, self.minutes).await];
+        self.tasks.poll();
+        while self.tasks.is_busy() && !idle.is_zero() {
+            let step = idle.min(Duration::from_millis(random.u64(TASK_STEP_MILLIS / 5..=TASK_STEP_MILLIS)));
+            idle -= step;
+            clock.pass(engine, step).await;
+            results.push(self.tasks.work(api, step).await);
+        }
+        clock.pass(engine, idle).await;
         if clock.is_behind() {
             // Waits for the retries, expiries and schedules that the jump made due.
             results.push(api.post("jobs:supervise", json!({})).await.map(drop));
@@ -93,6 +113,7 @@ impl<'a> Workload<'a> {
         results.push(self.encoder.work(api, minutes).await);
         for (step, pause) in steps.into_iter().enumerate() {
             clock.pass(engine, pause).await;
+            results.push(self.tasks.work(api, pause).await);
             results.extend(join_all(workers.iter_mut().map(|worker| worker.finish(api, step))).await);
         }
         results.into_iter().collect()

@@ -41,7 +41,7 @@ fn assert_every_feature_has_work(server: &Server) {
     assert_ne!(get(server, "jobQueues/imports")["status"]["blocked_count"], 0);
     assert_eq!(server.json("job-queue-blocked-keys", &["ledger"]).len(), 1);
     assert_eq!(server.json("schedule-list", &[]).len(), 2);
-    assert_eq!(length(&get(server, "workers")["workers"]), 7);
+    assert_eq!(length(&get(server, "workers")["workers"]), 11);
     assert_eq!(get(server, "jobQueues/listings")["spec"]["fair"], true);
     let batches = get(server, "jobBatches")["batches"].take();
     assert_eq!(batches[length(&batches) - 1]["state"], "finished", "{batches}");
@@ -55,6 +55,20 @@ fn assert_every_feature_has_work(server: &Server) {
     });
 }
 
+/// Checks the first four products, approves one and retries another. Returns their jobs' IDs.
+fn act_on_products(server: &Server) -> [String; 4] {
+    let jobs = server.json("job-list", &["add-product"]);
+    let ids = [0, 1, 2, 3].map(|index| jobs[index]["id"].as_str().expect("an ID").to_owned());
+    assert_eq!([&jobs[0]["state"], &jobs[1]["state"]], ["completed", "failed"]);
+    assert_eq!(server.json("job-list", &["notify-seller"])[0]["source"]["id"], ids[1]);
+    assert_eq!(jobs[2]["waiting_for"]["name"], "approval");
+    assert_eq!(server.json_one("why", &["add-product", &ids[3]])["held_by"][1]["queue"], "check-license");
+    assert_eq!(get(server, "overview?urgent_first=true")["items"][0]["id"], "check-license");
+    server.json_one("job-retry", &["add-product", &ids[1]]);
+    server.json_one("job-signal", &["add-product", &ids[2], "approval"]);
+    ids
+}
+
 #[test]
 fn it_starts_with_a_history_of_failures_that_can_be_retried_and_leaves_no_data() {
     let temporary = tempfile::tempdir().expect("a directory");
@@ -65,6 +79,7 @@ fn it_starts_with_a_history_of_failures_that_can_be_retried_and_leaves_no_data()
         .env("MILLPOND_DATA_DIR", temporary.path().join("real"))
         .env("MILLPOND_ADMIN_KEY", "0123456789abcdef");
     let server = Server::start_by(&mut command);
+    let products = act_on_products(&server);
     assert_every_feature_has_work(&server);
 
     let before = SystemTime::now();
@@ -83,11 +98,17 @@ fn it_starts_with_a_history_of_failures_that_can_be_retried_and_leaves_no_data()
         matches!(get(&server, &why)["reason"].as_str(), Some("gone" | "settled"))
     });
 
+    eventually("the retried tree has completed, and the approved product is published", || {
+        let steps = |id| get(&server, &format!("jobQueues/add-product/jobs/{id}/steps"))["steps"].take();
+        steps(&products[1])[1]["state"] == "completed" && steps(&products[2]).to_string().contains("publish")
+    });
+
     assert!(!is_empty(temporary.path()));
     let dashboard = format!("dashboard at http://{}/\n", server.address);
     server.signal(libc::SIGINT);
     let (status, stderr) = server.ended();
     assert!(status.success() && stderr.contains(&dashboard), "{stderr}");
+    assert!(products.iter().all(|id| stderr.contains(id)), "{stderr}");
     assert!(is_empty(temporary.path()));
 }
 

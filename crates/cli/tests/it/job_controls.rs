@@ -163,8 +163,8 @@ fn a_waiting_job_is_explained_signalled_and_retried_from_the_start() {
     assert!(
         server.run(&["why", QUEUE, &id]).done().contains("waits for the signal \"approval\" with no timeout")
     );
-    assert!(server.json_one("why", &[QUEUE]).to_string().contains("such as for a signal"));
-    assert!(server.run(&["job", "list", QUEUE]).done().contains("deferred (signal \"approval\")"));
+    assert!(server.json_one("why", &[QUEUE]).to_string().contains("--state waiting"));
+    assert!(server.run(&["job", "list", QUEUE]).done().contains("waiting (signal \"approval\")"));
     assert!(!server.run(&["job", "show", QUEUE, &id]).done().contains("start at"));
 
     for created in [true, false] {

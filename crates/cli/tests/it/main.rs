@@ -18,6 +18,7 @@ mod evidence;
 mod examples;
 mod file_formats;
 mod job_batches;
+mod job_calls;
 mod job_controls;
 mod job_declarations;
 mod job_flows;

@@ -56,7 +56,7 @@ pub(crate) async fn purge(
     if !confirm.is_given() {
         let queue = jobs.get_queue(queue).await.map_err(failed)?;
         let states = states.iter().map(JobState::as_str).collect::<Vec<_>>().join(" or ");
-        let states = states.replace("created or retry", "ready, deferred or blocked");
+        let states = states.replace("created or retry", "ready, waiting, deferred or blocked");
         let counts = state::counts(&queue.status);
         let question = format!("Delete every job of {} in state {states} (it has {counts})?", queue.id);
         confirm.ask(&what, &question).await?;

@@ -5,7 +5,7 @@ use std::time::SystemTime;
 
 use clap::Args;
 use millpond_client::Error;
-use millpond_client::jobs::{Job, JobOrder, JobQuery, JobState, Jobs};
+use millpond_client::jobs::{Job, JobOrder, JobQuery, JobState, Jobs, StepKind};
 use millpond_rules::evidence::error_summary;
 use serde_json::value::RawValue;
 
@@ -33,9 +33,13 @@ pub(crate) struct List {
     #[arg(long, value_name = "GROUP")]
     group: Option<String>,
 
-    /// Only jobs in this state; can be repeated or comma-separated [default: all]
+    /// Only jobs in this state; can be repeated or comma-separated; deferred includes waiting [default: all]
     #[arg(long = "state", value_name = "STATE", value_delimiter = ',', value_parser = [&state::QUEUED[..], JobState::NAMES].concat())]
     states: Vec<String>,
+
+    /// Only jobs that are suspended for this; can be repeated or comma-separated
+    #[arg(long, value_name = "KIND", value_delimiter = ',', value_parser = ["signal", "call", "sleep"])]
+    waiting_for: Vec<String>,
 
     /// Only jobs with this key
     #[arg(long, value_name = "KEY")]
@@ -193,8 +197,21 @@ impl List {
         if self.finished_after.or(self.finished_before).is_some() {
             query.order.get_or_insert(JobOrder::LastFinished);
         }
-        query.states = BTreeSet::from_iter(self.states.clone()).into_iter().map(JobState::from).collect();
+        let states: BTreeSet<_> =
+            self.states.iter().map(|state| state.replace("waiting", "deferred")).collect();
+        query.states = states.into_iter().map(JobState::from).collect();
+        let kinds: BTreeSet<_> = self.waiting_for.iter().map(|kind| kind.replace("signal", "wait")).collect();
+        query.waiting_for = kinds.into_iter().map(StepKind::from).collect();
+        if self.states == ["waiting"] && self.waiting_for.is_empty() {
+            query.waiting_for = state::AWAITED.into();
+        }
         query
+    }
+
+    /// Returns whether a job was found only because the API has no state `waiting`, and was asked for deferred jobs.
+    fn is_surplus(&self, job: &Job) -> bool {
+        let wants = |name: &str| self.states.iter().any(|state| state == name);
+        wants("waiting") && state::name(job) == "deferred" && !wants("deferred") && !wants(job.state.as_str())
     }
 
     /// Returns up to `--max` jobs, and whether more may exist.
@@ -207,10 +224,11 @@ impl List {
         let listed = first_pages(self.max, async |size, token| {
             query.page_size = Some(size);
             query.page_token = token.to_owned();
-            let page = match queue {
+            let mut page = match queue {
                 Some(queue) => jobs.find(queue, &query).await?,
                 None => jobs.find_all(&query).await?,
             };
+            page.jobs.retain(|job| !self.is_surplus(job));
             Ok((page.jobs, page.next_page_token))
         });
         listed.await

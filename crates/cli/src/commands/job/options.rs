@@ -11,12 +11,14 @@ use serde_json::value::RawValue;
 use crate::value;
 
 /// The fields that `--set` accepts.
-pub(crate) const FIELDS: [&str; 12] = [
+pub(crate) const FIELDS: [&str; 14] = [
     "dead_letter",
     "delete_after",
     "expire_in",
     "heartbeat",
     "on_complete",
+    "on_failure",
+    "on_failure_task",
     "rerun_lost",
     "retention",
     "retry_backoff",
@@ -25,8 +27,15 @@ pub(crate) const FIELDS: [&str; 12] = [
     "retry_factor_permille",
     "retry_limit",
 ];
-const CLEARABLE: [&str; 5] =
-    ["retry_factor_permille", "retry_delay_max", "heartbeat", "dead_letter", "on_complete"];
+const CLEARABLE: [&str; 7] = [
+    "retry_factor_permille",
+    "retry_delay_max",
+    "heartbeat",
+    "dead_letter",
+    "on_complete",
+    "on_failure",
+    "on_failure_task",
+];
 
 /// Returns a parser for one of the client's enums.
 pub(crate) fn word<T>(names: &'static [&'static str]) -> impl TypedValueParser<Value = T>
@@ -39,7 +48,8 @@ where
 #[derive(Debug, Default, Args)]
 pub(crate) struct Options {
     /// Set an option: retry_limit, retry_delay, retry_backoff, retry_factor_permille, retry_delay_max, expire_in,
-    /// retention, delete_after, heartbeat, rerun_lost, dead_letter or on_complete; can be repeated
+    /// retention, delete_after, heartbeat, rerun_lost, dead_letter, on_complete, on_failure or on_failure_task;
+    /// can be repeated
     #[arg(long, value_name = "FIELD=VALUE", value_parser = assignment)]
     set: Vec<(String, String)>,
 
@@ -71,6 +81,8 @@ impl Options {
         options.heartbeat = is_unset("heartbeat").then_some(None);
         options.dead_letter = is_unset("dead_letter").then_some(None);
         options.on_complete = is_unset("on_complete").then_some(None);
+        options.on_failure = is_unset("on_failure").then_some(None);
+        options.on_failure_task = is_unset("on_failure_task").then_some(None);
         options.retry_factor_permille = is_unset("retry_factor_permille").then_some(None);
         for (field, text) in &self.set {
             set(&mut options, field, text).expect("the argument parser has validated it");
@@ -94,6 +106,8 @@ fn set(options: &mut JobOptions, field: &str, text: &str) -> Result<(), String> 
         "expire_in" => options.expire_in = Some(duration()?),
         "heartbeat" => options.heartbeat = Some(Some(duration()?)),
         "on_complete" => options.on_complete = Some(Some(text.to_owned())),
+        "on_failure" => options.on_failure = Some(Some(text.to_owned())),
+        "on_failure_task" => options.on_failure_task = Some(Some(text.to_owned())),
         "rerun_lost" => options.rerun_lost = Some(text.parse().map_err(|_| expected("true or false"))?),
         "retention" => options.retention = Some(duration()?),
         "retry_backoff" => options.retry_backoff = Some(text.parse().map_err(|_| expected("true or false"))?),

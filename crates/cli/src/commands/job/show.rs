@@ -64,6 +64,9 @@ fn describe(job: &Job, parents: &[JobReference], children: &[JobReference], jour
     });
     let trace: Vec<_> = job.trace_context.iter().map(|(key, value)| format!("{key}={value}")).collect();
     let source = job.source.as_ref();
+    let reason = source.and_then(|source| source.reason.as_ref());
+    let caller =
+        job.caller.as_ref().map(|caller| format!("{} in {}, as {:?}", caller.id, caller.queue, caller.name));
     let start_at = job.waiting_for.as_ref().map_or(Some(job.start_at), |wait| wait.deadline);
     let mut pairs = vec![
         ("id", job.id.clone()),
@@ -75,6 +78,7 @@ fn describe(job: &Job, parents: &[JobReference], children: &[JobReference], jour
         ("progress", json(job.progress.as_deref())),
         ("steps", job.step_count.map(|count| count.to_string()).unwrap_or_default()),
         ("waiting for", job.waiting_for.as_ref().map(waiting_for).unwrap_or_default()),
+        ("called by", caller.unwrap_or_default()),
         ("priority", job.priority.to_string()),
         ("retries", job.retry_count.to_string()),
         ("singleton key", job.singleton_key.clone().unwrap_or_default()),
@@ -93,6 +97,7 @@ fn describe(job: &Job, parents: &[JobReference], children: &[JobReference], jour
         ("parents", list(parents)),
         ("children", list(children)),
         ("source", source.map(|source| format!("{} in {}", source.id, source.queue)).unwrap_or_default()),
+        ("source ended as", reason.map(ToString::to_string).unwrap_or_default()),
         ("source output", json(source.and_then(|source| source.output.as_deref()))),
         ("source output error", source.and_then(|source| source.output_error.clone()).unwrap_or_default()),
         ("trace context", trace.join(", ")),

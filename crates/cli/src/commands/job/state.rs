@@ -6,14 +6,18 @@ use millpond_client::MessageState;
 use millpond_client::jobs::{Job, JobQueueStatus, JobState, StepKind};
 
 /// The names into which the API's `created` and `retry` are divided.
-pub(super) const QUEUED: [&str; 3] = ["ready", "deferred", "blocked"];
+pub(super) const QUEUED: [&str; 4] = ["ready", "waiting", "deferred", "blocked"];
+/// What a job in the state `waiting` waits for. The API counts it as deferred.
+pub(super) const AWAITED: [StepKind; 2] = [StepKind::Wait, StepKind::Call];
 
 /// Returns the name of a job's state.
 pub(crate) fn name(job: &Job) -> &str {
     // Comparing with `create_time` too keeps a new job ready when this machine's clock is behind the server's.
     let is_deferred = job.start_at > job.create_time.max(SystemTime::now());
+    let is_waiting = is_deferred && job.waiting_for.as_ref().is_some_and(|wait| AWAITED.contains(&wait.kind));
     match &job.state {
         JobState::Created | JobState::Retry if job.blocked => "blocked",
+        JobState::Created | JobState::Retry if is_waiting => "waiting",
         JobState::Created | JobState::Retry if is_deferred => "deferred",
         JobState::Created | JobState::Retry => "ready",
         state => state.as_str(),
@@ -45,6 +49,19 @@ pub(crate) fn retriable_count(status: &JobQueueStatus) -> u64 {
     status.failed_count.saturating_sub(status.redriven_count)
 }
 
+/// Returns the number of jobs that wait only for a time.
+pub(crate) fn deferred_count(status: &JobQueueStatus) -> u64 {
+    status.deferred_count.saturating_sub(status.waiting_count)
+}
+
+/// Returns the reason of a job queue's `why`, with `all_waiting` for an `all_delayed` in which no job waits for a time.
+pub(crate) fn exact_reason(status: &JobQueueStatus) -> &str {
+    match status.why.reason.as_str() {
+        "all_delayed" if status.waiting_count > 0 && deferred_count(status) == 0 => "all_waiting",
+        reason => reason,
+    }
+}
+
 /// Returns the reason of a job queue's `why` for a table.
 pub(crate) fn reason(reason: &str) -> String {
     match reason {
@@ -57,10 +74,12 @@ pub(crate) fn reason(reason: &str) -> String {
 
 /// Returns the number of jobs in each state, as a phrase.
 pub(crate) fn counts(status: &JobQueueStatus) -> String {
-    let JobQueueStatus { ready_count, deferred_count, blocked_count, active_count, .. } = status;
+    let JobQueueStatus { ready_count, waiting_count, blocked_count, active_count, .. } = status;
     let JobQueueStatus { completed_count, cancelled_count, failed_count, .. } = status;
+    let waiting = if *waiting_count > 0 { format!("{waiting_count} waiting, ") } else { String::new() };
+    let deferred_count = deferred_count(status);
     format!(
-        "{ready_count} ready, {deferred_count} deferred, {blocked_count} blocked, {active_count} active, \
+        "{ready_count} ready, {waiting}{deferred_count} deferred, {blocked_count} blocked, {active_count} active, \
          {completed_count} completed, {cancelled_count} cancelled, {failed_count} failed"
     )
 }

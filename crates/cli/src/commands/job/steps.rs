@@ -1,16 +1,17 @@
 //! `millpond job steps` and `job signal`.
 
 use clap::Args;
-use millpond_client::jobs::{JobStep, Jobs, NewSignal, StepState};
+use millpond_client::jobs::{JobChild, JobStep, Jobs, NewSignal, StepState};
 use millpond_client::{Error, ErrorCode};
 use millpond_rules::evidence::error_summary;
 use serde_json::value::RawValue;
 
+use super::calls::{self, Caller};
 use super::failure::failed;
 use super::input;
 use crate::commands::{Common, attempts};
 use crate::exit::{Exit, Outcome};
-use crate::output::{Table, abbreviated, duration, safe, when};
+use crate::output::{Table, abbreviated, duration, notice, safe, when};
 
 #[derive(Debug, Args)]
 pub(crate) struct Steps {
@@ -32,21 +33,20 @@ impl Steps {
         let steps = jobs.steps(&self.queue, &self.id).await.map_err(failed)?;
         let job_has_ended =
             steps.iter().any(awaits_retry) && self.job_has_ended(&jobs).await.map_err(failed)?;
-        let mut table = Table::new(&["STEP", "KIND", "STATE", "STARTED", "DURATION", "RESULT"]);
-        for step in &steps {
-            table.row([
-                label(step),
-                step.kind.to_string(),
-                state(step, job_has_ended),
-                when(step.start_time),
-                length(step),
-                abbreviated(step.result.as_deref().map_or("", RawValue::get)),
-            ]);
+        let caller = Caller { jobs: &jobs, queue: &self.queue, id: &self.id };
+        let mut rows = Vec::new();
+        let mut is_partial = false;
+        for step in steps.iter().filter(|_| !self.common.format.json) {
+            let children = caller.sample(step).await.map_err(failed)?;
+            is_partial |= step.call.as_ref().is_some_and(|call| call.started as usize > children.len());
+            rows.push(Row::of_step(step, job_has_ended));
+            rows.extend(children.iter().map(Row::of_child));
         }
-        let tries = |step: &JobStep| step.tries.map(|tries| tries.to_string()).unwrap_or_default();
-        table.optional_column("TRIES", steps.iter().map(tries).collect());
-        table.optional_column("ERROR", steps.iter().map(|step| abbreviated(&error(step))).collect());
-        self.common.format.list(&steps, &table, &format!("job {} has no steps", self.id))
+        self.common.format.list(&steps, &table(&rows), &format!("job {} has no steps", self.id))?;
+        if is_partial {
+            notice(&format!("list all called jobs with `millpond job calls {} {}`", self.queue, self.id));
+        }
+        Ok(Exit::Done)
     }
 
     async fn job_has_ended(&self, jobs: &Jobs) -> Result<bool, Error> {
@@ -56,6 +56,49 @@ impl Steps {
             job => Ok(job?.state.is_finished()),
         }
     }
+}
+
+struct Row {
+    cells: [String; 6],
+    tries: Option<u32>,
+    job: String,
+    error: String,
+}
+
+impl Row {
+    fn of_step(step: &JobStep, job_has_ended: bool) -> Self {
+        let (result, error) = match &step.call {
+            Some(call) => (calls::progress(call), call.error.clone().unwrap_or_default()),
+            None => {
+                (abbreviated(step.result.as_deref().map_or("", RawValue::get)), abbreviated(&error(step)))
+            }
+        };
+        let state = state(step, job_has_ended);
+        let cells = [label(step), step.kind.to_string(), state, when(step.start_time), length(step), result];
+        Self { cells, tries: step.tries, job: String::new(), error }
+    }
+
+    fn of_child(child: &JobChild) -> Self {
+        let cells = [
+            format!("  {} [{}]", child.queue, child.index),
+            "job".to_owned(),
+            child.state.to_string(),
+            when(child.start_time),
+            calls::length(child),
+            calls::result(child),
+        ];
+        Self { cells, tries: None, job: child.id.clone(), error: calls::error(child) }
+    }
+}
+
+fn table(rows: &[Row]) -> Table {
+    let mut table = Table::new(&["STEP", "KIND", "STATE", "STARTED", "DURATION", "RESULT"]);
+    rows.iter().for_each(|row| table.row(row.cells.clone()));
+    let tries = |row: &Row| row.tries.map(|tries| tries.to_string()).unwrap_or_default();
+    table.optional_column("TRIES", rows.iter().map(tries).collect());
+    table.optional_column("JOB", rows.iter().map(|row| row.job.clone()).collect());
+    table.optional_column("ERROR", rows.iter().map(|row| row.error.clone()).collect());
+    table
 }
 
 fn awaits_retry(step: &JobStep) -> bool {
@@ -73,7 +116,7 @@ pub(super) fn failures(steps: &[JobStep], job_has_ended: bool) -> String {
     text
 }
 
-fn label(step: &JobStep) -> String {
+pub(super) fn label(step: &JobStep) -> String {
     if step.occurrence > 1 { format!("{} #{}", step.name, step.occurrence) } else { step.name.clone() }
 }
 
@@ -86,7 +129,7 @@ fn state(step: &JobStep, job_has_ended: bool) -> String {
         }
         (StepState::Failed, _) if step.is_final => "failed (final)".to_owned(),
         (StepState::Failed, _) if step.superseded => "failed (retryable)".to_owned(),
-        (StepState::Failed, _) => "failed (caught)".to_owned(),
+        (StepState::Failed, _) if step.call.is_none() => "failed (caught)".to_owned(),
         (state, _) if step.superseded && *state != StepState::Cancelled => format!("{state} (superseded)"),
         (state, _) => state.to_string(),
     }

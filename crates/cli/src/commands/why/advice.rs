@@ -2,8 +2,10 @@
 
 use millpond_client::Why as Reason;
 use millpond_client::diagnosis::{Diagnosis, LossKind, MessageDiagnosis, MessageReason};
+use millpond_client::jobs::JobQueueStatus;
 
 use super::missing;
+use crate::commands::job::state;
 use crate::commands::reader::Reader;
 use crate::output::safe;
 
@@ -23,6 +25,11 @@ pub(crate) fn sentence(reader: &Reader, why: &Reason) -> String {
 /// Like [`sentence`], for a job queue.
 pub(crate) fn job_sentence(queue: &str, why: &Reason) -> String {
     compose(queue, why, &advice_on_job_queue(queue, &why.reason))
+}
+
+/// Like [`job_sentence`], with the counts that tell waiting jobs from deferred ones.
+pub(crate) fn status_sentence(queue: &str, status: &JobQueueStatus) -> String {
+    compose(queue, &status.why, &advice_on_job_queue(queue, state::exact_reason(status)))
 }
 
 pub(super) fn compose(called: &str, why: &Reason, advice: &str) -> String {
@@ -115,8 +122,13 @@ pub(super) fn advice_on_job_queue(queue: &str, reason: &str) -> String {
         "all_leased" => {
             format!("wait for the workers, or list their jobs with {}", list("active"))
         }
+        "all_waiting" => format!(
+            "list them with {}, and see what holds one up with `millpond why {queue} JOB`",
+            list("waiting")
+        ),
         "cancelling" => "wait: jobs start when the cancellation is done; a handler that is still stopping delays them by at most 30 s".to_owned(),
         "concurrency_full" => format!("wait for the workers, or {}", raise("--concurrency-max N")),
+        "converting" => "wait: jobs start when the server has passed twice through the stored jobs".to_owned(),
         "empty" => format!("send a job with `millpond job send {queue} DATA`"),
         "filtered_out" => {
             "start a worker without --min-priority, --max-priority or --ignore-group".to_owned()
@@ -220,6 +232,9 @@ pub(super) fn on_message(reader: &Reader, found: &MessageDiagnosis, can_replay: 
     if let Some(new) = &found.redriven_as {
         return format!("follow the new job with `millpond why {} {}`", new.queue, new.id);
     }
+    if let Some(last) = found.held_by.last() {
+        return format!("follow the job that holds it up with `millpond why {} {}`", last.queue, last.id);
+    }
     match (&found.reason, found.job_id.is_some(), &found.queue) {
         (MessageReason::Ready, ..) => format!("if it is not delivered soon, run `millpond why {words}`"),
         (MessageReason::Leased, true, _) => missing::on_job(&words, id, &found.sentence).unwrap_or_default(),
@@ -298,6 +313,7 @@ mod tests {
     #[test]
     fn advice_on_a_job_queue_names_no_command_that_refuses_it() {
         let of_jobs = [
+            "converting",
             "filtered_out",
             "group_saturated",
             "key_blocked",
