@@ -21,7 +21,9 @@ fn call(server: &Server, queue: &str, callee: &str, total: usize) -> Vec<Value> 
 
 #[track_caller]
 fn assert_line(server: &Server, arguments: &[&str], parts: &[&str]) {
-    let shown = server.run(arguments).done();
+    let ran = server.run(arguments);
+    assert_eq!(ran.code, Some(0), "{ran:?}");
+    let shown = ran.stdout + &ran.stderr;
     assert!(shown.lines().any(|line| parts.iter().all(|part| line.contains(part))), "{parts:?}: {shown}");
 }
 
@@ -45,12 +47,13 @@ fn a_tree_of_calls_is_followed_down_and_up() {
     let steps = ["job", "steps", "chapter", chapter];
     assert_line(&server, &steps, &["write", "call", "1 of 8 completed, 1 unsuccessful"]);
     assert_line(&server, &steps, &["page [7]", "failed", last, "no ink"]);
+    assert_line(&server, &steps, &["`millpond job calls chapter", chapter]);
     assert_line(&server, &["job", "calls", "chapter", chapter, "--json"], &[first, ":18446744073709551617"]);
-    for (option, count) in
-        [("--state=unsuccessful", 1), ("--state=pending", 6), ("--max=3", 3), ("--name=read", 0)]
-    {
+    for (option, count) in [("--state=unsuccessful", 1), ("--state=pending", 6), ("--name=read", 0)] {
         assert_eq!(server.json("job-calls", &["chapter", chapter, option]).len(), count, "{option}");
     }
+    let limited = server.run(&["job", "calls", "chapter", chapter, "--max=3", "--json"]);
+    assert!(limited.stdout.lines().count() == 3 && limited.stderr.contains("raise --max"), "{limited:?}");
 }
 
 #[test]
