@@ -63,7 +63,8 @@ test('a large call shows its failed and unfinished children, and pages through t
   await click(page, 'Unsuccessful 1')
   assert.deepEqual(await outline(page), ['page [58] Failed'])
   await click(page, id)
-  await click(page, 'Time out the call')
+  await click(page, 'Time out the call…')
+  await click(page, 'Stop waiting')
   assert.equal((await outline(page))[1], '.pages Timed out')
 })
 

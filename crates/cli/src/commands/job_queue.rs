@@ -142,7 +142,8 @@ impl List {
 
 /// Returns the counts of job queues, after a second column with this `heading`.
 pub(super) fn table(queues: &[JobQueue], heading: &str, cell: impl Fn(&JobQueue) -> String) -> Table {
-    let mut table = Table::new(&["QUEUE", heading, "READY", "DEFERRED", "BLOCKED", "ACTIVE", "FAILED"]);
+    let mut table =
+        Table::new(&["QUEUE", heading, "READY", "DEFERRED", "BLOCKED", "ACTIVE", "FAILED", "WHY"]);
     for queue @ JobQueue { id, status, .. } in queues {
         table.row([
             id.clone(),
@@ -152,6 +153,7 @@ pub(super) fn table(queues: &[JobQueue], heading: &str, cell: impl Fn(&JobQueue)
             status.blocked_count.to_string(),
             status.active_count.to_string(),
             status.failed_count.to_string(),
+            state::reason(state::exact_reason(status)),
         ]);
     }
     if queues.iter().any(|queue| queue.status.waiting_count > 0) {
@@ -160,10 +162,6 @@ pub(super) fn table(queues: &[JobQueue], heading: &str, cell: impl Fn(&JobQueue)
             queues.iter().map(|queue| queue.status.waiting_count.to_string()).collect(),
         );
     }
-    table.optional_column(
-        "WHY",
-        queues.iter().map(|queue| state::reason(state::exact_reason(&queue.status))).collect(),
-    );
     table
 }
 

@@ -186,6 +186,8 @@ pub(super) const ACTIONS: &[Action] = &[
     Action {
         name: "wake-job",
         title: "Stop waiting",
+        explanation: "A call times out. Unless it is detached, its unfinished jobs and their descendants are \
+                      cancelled, which runs their on_failure tasks.",
         request: "POST jobQueues/$queue/jobs/$id:wake",
         body: r#"{"name":$name}"#,
         returns: Returns::Unused,

@@ -38,7 +38,8 @@ pub(super) async fn expand(api: &Api, rows: &mut Vec<Row>) {
     let mut reader = Reader { api, requests: 0 };
     while reader.requests < REQUESTS_MAX {
         let expandable = rows.iter_mut().enumerate().filter(|(_, row)| row.branch.is_some());
-        let Some((index, row)) = expandable.min_by_key(|(_, row)| (row.state == "completed", row.depth))
+        let Some((index, row)) =
+            expandable.min_by_key(|(_, row)| (row.end.is_some(), row.state == "completed", row.depth))
         else {
             break;
         };
