@@ -54,6 +54,8 @@ fn a_tree_of_calls_is_followed_down_and_up() {
     }
     let limited = server.run(&["job", "calls", "chapter", chapter, "--max=3", "--json"]);
     assert!(limited.stdout.lines().count() == 3 && limited.stderr.contains("raise --max"), "{limited:?}");
+    server.json_one("job-cancel", &["chapter", chapter]);
+    assert_line(&server, &["job", "steps", QUEUE, &root], &["chapter [0]", "cancelled", chapter]);
 }
 
 #[test]

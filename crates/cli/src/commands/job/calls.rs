@@ -111,6 +111,10 @@ impl Caller<'_> {
     /// Returns all children of a small call. Of a larger one, it prefers the unsuccessful and then the pending ones.
     pub(super) async fn sample(&self, step: &JobStep) -> Result<Vec<JobChild>, Error> {
         let Some(call) = &step.call else { return Ok(Vec::new()) };
+        // An ended call of one job has its outcome, which saves a loop of calls a request for each.
+        if let Some(Ok(child)) = step.result.as_ref().map(|result| serde_json::from_str(result.get())) {
+            return Ok(vec![child]);
+        }
         let state = match call.failed {
             _ if call.total <= SAMPLE_MAX || call.completed == call.total => None,
             0 => Some("pending"),
