@@ -79,7 +79,7 @@ async fn a_later_request_repeats_a_member_only_as_it_was_offered() {
     jobs.create("dead", json!({})).await;
     jobs.operate(json!({ "retry_limit": 0, "dead_letter": "dead" })).await;
     let batch = jobs.batch(json!({})).await;
-    let id = with_id(1)["id"].take();
+    let id = json!("00000000-0000-4000-8000-000000000001");
     for stage in ["new", "updated", "redriven"] {
         if stage == "updated" {
             jobs.call("update", json!({ "id": id, "job": { "data": 2 } })).await.ok();

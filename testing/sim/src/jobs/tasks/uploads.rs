@@ -1,7 +1,7 @@
 //! Offers jobs with recurring IDs and keys to batches, also from SQL, and checks that each is a member once or is skipped
 //! once.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use millpond_rules::job::{
     AddMembers, ExternalBatch, ExternalJob, JobAction, JobId, JobState, NewBatch, NewMember, RefusalReason,
@@ -17,17 +17,24 @@ pub(super) struct Upload {
     /// The number of batches so far, which is also the ID of its final job.
     number: u64,
     batch: Option<JobId>,
-    /// Each ID, with the number of jobs that had it earlier in the same request. All payloads differ.
-    offered: BTreeSet<(JobId, usize)>,
+    /// The identity of each offer, by its payload. All payloads differ, so only a digest makes a repeat.
+    offered: BTreeMap<Vec<u8>, Identity>,
+}
+
+/// An ID, with a digest or else a payload.
+type Identity = (Option<JobId>, Vec<u8>);
+
+fn payload(member: &NewMember) -> Vec<u8> {
+    member.job.data.as_deref().unwrap_or_default().into()
+}
+
+fn identity(member: &NewMember) -> Identity {
+    (member.job.id, member.digest.map_or_else(|| payload(member), Vec::from))
 }
 
 impl Upload {
-    fn record(&mut self, ids: impl Iterator<Item = JobId>) {
-        let mut earlier = Vec::new();
-        for id in ids {
-            self.offered.insert((id, earlier.iter().filter(|other| **other == id).count()));
-            earlier.push(id);
-        }
+    fn record(&mut self, members: &[NewMember]) {
+        self.offered.extend(members.iter().map(|member| (payload(member), identity(member))));
     }
 }
 
@@ -70,7 +77,8 @@ impl World {
             let mut job = self.job();
             job.id = Some(JobId((3 * self.upload.number + self.random.below(8)).into()));
             job.dedup_key = self.random.chance(200).then(|| "key".into());
-            NewMember { queue: QUEUE.into(), job, ..NewMember::default() }
+            let digest = self.random.one_of(&[None, Some([0; 32]), Some([0; 32]), Some([1; 32])]);
+            NewMember { queue: QUEUE.into(), job, repeat: None, digest }
         };
         (0..count).map(member).collect()
     }
@@ -84,24 +92,21 @@ impl World {
             });
         let abandoned: BTreeSet<_> = abandoned.map(|job| job.row.id).collect();
         let was_open = !self.stored.batches[&batch].sealed;
-        let sent = match self.job_request(JobCommand::AddToBatch(batch, Box::new(add)))? {
+        let sent = match self.job_request(JobCommand::AddToBatch(batch, Box::new(add.clone())))? {
             Outcome::Job(JobOutcome::Batch(_, sent)) => sent,
             Outcome::Rejected(Rejection::JobBatchClosed(..)) if !was_open => Vec::new(),
             Outcome::Rejected(Rejection::MessageLimit { .. }) => Vec::new(),
             other => return Err(Breach(format!("an addition got {other:?}"))),
         };
-        self.upload.record(sent.iter().map(|job| job.id));
-        let mut seen = BTreeSet::new();
-        for job in sent {
-            if !seen.insert(job.id) {
-                demand!(job.skipped, "a second payload with the same ID is not reported: {job:?}");
-                continue;
-            }
-            let is_member = self.stored.find(QUEUE, job.id).is_some_and(|job| job.member_of() == Some(batch));
+        self.upload.record(&add.jobs[..sent.len()]);
+        for (job, offer) in sent.iter().zip(&add.jobs) {
+            let member = self.stored.find(QUEUE, job.id).filter(|job| job.member_of() == Some(batch));
+            let is_member =
+                member.and_then(|job| self.upload.offered.get(job.data())) == Some(&identity(offer));
             demand!(is_member || job.skipped, "a job is neither a member nor reported: {job:?}");
             if was_open && abandoned.contains(&job.id) {
                 let is_duplicate = job.refusal.is_some_and(|own| own.reason == RefusalReason::DuplicateId);
-                demand!(is_member || !is_duplicate, "a cancelled batch keeps the ID of {job:?}");
+                demand!(member.is_some() || !is_duplicate, "a cancelled batch keeps the ID of {job:?}");
                 self.driver.note("replaced members");
             }
             self.driver.note(if job.skipped { "skipped jobs" } else { "members" });
@@ -112,7 +117,7 @@ impl World {
     fn offer_from_sql(&mut self, batch: JobId) -> Verdict {
         let Some(mut app) = self.driver.disk.begin_transaction() else { return Ok(()) };
         let command = ExternalBatch { new: None, jobs: self.members(), seal: self.random.chance(100) };
-        self.upload.record(command.jobs.iter().filter_map(|member| member.job.id));
+        self.upload.record(&command.jobs);
         self.driver.trace.note(|| format!("SQL: {command:?}"));
         let is_committed =
             app.job(ExternalJob::Batch(batch, Box::new(command))).is_ok() && app.commit().is_ok();
@@ -123,7 +128,8 @@ impl World {
     }
 
     fn check_account(&self, batch: JobId) -> Verdict {
-        let (counts, offered) = (self.stored.batches[&batch].counts(), &self.upload.offered);
+        let counts = self.stored.batches[&batch].counts();
+        let offered: BTreeSet<_> = self.upload.offered.values().collect();
         let members = self.stored.members(batch).count() as u64;
         demand!(
             counts.total() == members && members + counts.skipped == offered.len() as u64,
