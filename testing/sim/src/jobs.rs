@@ -10,7 +10,9 @@
 
 mod batches;
 mod blocked_flows;
+pub(crate) mod calls;
 mod cancellations;
+mod client;
 mod commands;
 mod debounces;
 mod edits;

@@ -126,6 +126,14 @@ pub fn run_pools(seed: u64, trace: Trace) -> Result<(EventCounts, Trace), Box<Fa
     simulate::<jobs::pools::World>(seed, trace, "pools_keep")
 }
 
+/// Runs the simulation of calls and `on_failure` for a seed.
+///
+/// # Errors
+/// The broken guarantee.
+pub fn run_calls(seed: u64, trace: Trace) -> Result<(EventCounts, Trace), Box<Failure>> {
+    simulate::<jobs::calls::World>(seed, trace, "calls_keep")
+}
+
 /// Runs the simulation of declarations and batch uploads for a seed.
 ///
 /// # Errors

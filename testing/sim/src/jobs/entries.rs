@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use millpond_rules::id::QueueNumber;
-use millpond_rules::job::{GroupCounts, JobId, JobRef, JobState, JobValue, Policy, Resumption};
+use millpond_rules::job::{GroupCounts, JobId, JobRef, JobState, JobValue, Policy, Resumption, StepKind};
 use millpond_rules::record::Record;
 
 use super::rates;
@@ -29,11 +29,11 @@ pub(super) fn lane(job: &Job) -> Option<String> {
     let key = match job.policy {
         Policy::KeyStrictFifo => return Some(format!("lane/{}\u{1}", job.key())),
         Policy::Singleton | Policy::Stately => job.key(),
-        _ if job.is_fair || job.row.has_binding_failure() || job.row.behind => "",
+        _ if job.is_fair || job.row.needs_current_worker() || job.row.behind => "",
         _ => group.map(|_| "")?,
     };
     let (id, tier) = group.map_or(("", ""), |group| (&group.id, group.tier.as_deref().unwrap_or_default()));
-    let failed = if job.row.has_binding_failure() { "/failed" } else { "" };
+    let failed = if job.row.needs_current_worker() { "/failed" } else { "" };
     let resumed = if job.row.resumption == Some(Resumption::Apart) { "/resumed" } else { "" };
     let behind = if job.row.behind { "/behind" } else { "" };
     Some(format!(
@@ -150,6 +150,7 @@ impl Expected {
             self.count(key(job, "redriven/"));
         }
         self.count_in_group(job, stored);
+        self.add_waits(job)?;
         demand!(job.delivery.listed == is_listed, "listed should be {is_listed}: {job:?}");
         let source_bytes = job.row.source.as_ref().map_or(0, |source| source.output_bytes);
         for (kind, bytes) in [("output/", job.row.output_bytes), ("source/", source_bytes)] {
@@ -160,6 +161,17 @@ impl Expected {
             self.0.extend(text.map(|text| (key, text.clone())));
         }
         Ok(())
+    }
+
+    fn add_waits(&mut self, job: &Job) -> Verdict {
+        let awaited = job.row.suspension(&job.delivery);
+        if awaited.is_some_and(|step| matches!(step.kind, StepKind::Call | StepKind::Wait)) {
+            self.count(key(job, "waiting/"));
+        }
+        job.row
+            .wait_lists
+            .iter()
+            .try_for_each(|list| self.index(ordered(job, format_args!("awaited/{:012x}/", list.0)), job))
     }
 
     /// Adds a due job, and returns whether a fetch considers it. Jobs are added by place, so the first of a lane is its
@@ -201,7 +213,11 @@ pub(super) fn check(stored: &Stored) -> Verdict {
     let ids: BTreeSet<_> = stored.jobs.values().map(|job| (job.delivery.queue, job.row.id)).collect();
     demand!(ids.len() == stored.jobs.len(), "two jobs of a queue share an ID: {:?}", stored.jobs);
     crate::invariants::check_histories(&stored.dump)?;
-    let mirrors = [check_mirrors(stored, "/flow/")?, check_mirrors(stored, "/heir/")?];
+    let mirrors = [
+        check_mirrors(stored, "/awaited/")?,
+        check_mirrors(stored, "/flow/")?,
+        check_mirrors(stored, "/heir/")?,
+    ];
     for (key, value) in &stored.entries {
         if matches!(value, JobValue::Batch(_) | JobValue::History(_))
             || mirrors.iter().any(|prefix| key.starts_with(prefix))
@@ -210,6 +226,9 @@ pub(super) fn check(stored: &Stored) -> Verdict {
         }
         let queue = QueueNumber(u32::from_str_radix(&key[..8], 16).unwrap_or(u32::MAX));
         let kind = key.split('/').nth(1).unwrap_or_default();
+        if queue == QueueNumber::NONE && ["awaiting", "call", "chore", "outcome"].contains(&kind) {
+            continue;
+        }
         if stored.name_of(queue).is_none() {
             let is_owed = stored.dump.records.contains(&Record::DeletedQueue(queue));
             demand!(is_owed, "{key:?} belongs to a deleted queue and will never be removed");
@@ -218,7 +237,8 @@ pub(super) fn check(stored: &Stored) -> Verdict {
                 check_edge(stored, &ids, key, queue, (*other, *id))?;
             }
         } else if !matches!(value, JobValue::Sample(_))
-            && !["journal", "skipped", "source_journal", "step_index", "task", "unscheduled"].contains(&kind)
+            && !["called", "journal", "skipped", "source_journal", "step_index", "task", "unscheduled"]
+                .contains(&kind)
             && !rates::KINDS.contains(&kind)
         {
             let value = if kind == "active" { &JobValue::Group(group_counts(value)) } else { value };

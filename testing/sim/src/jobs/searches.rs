@@ -22,6 +22,7 @@ impl Workload {
         let order = self.one_of(&[JobOrder::Oldest, JobOrder::Newest, JobOrder::LastFinished]);
         let flows: Vec<_> = stored.jobs.values().filter_map(|job| Some(job.row.flow.as_ref()?.id)).collect();
         Search {
+            waiting_for: Vec::new(),
             queue: self.maybe(300, |_| queue),
             ids: self.maybe(150, |_| ids).unwrap_or_default(),
             key: self.maybe(150, Self::key),

@@ -5,7 +5,7 @@
 //! adds to the journal of at most one job, and every call still gets its response.
 
 mod held;
-mod journals;
+pub(super) mod journals;
 mod outcomes;
 mod scopes;
 

@@ -11,6 +11,7 @@ use millpond_rules::job::{Fetch, JobAction, JobState};
 use millpond_rules::{Command, JobCommand, Outcome};
 use millpond_runtime::environment::{Action, Ticket};
 
+use super::client::{Request, SerialClient};
 use super::stored::Stored;
 use super::{batches, entries};
 use crate::auditor::{Breach, Verdict, demand};
@@ -22,20 +23,12 @@ const QUEUE: &str = "tasks";
 /// The queue of final jobs.
 const FINAL: &str = "final";
 const REQUESTS: usize = 120;
-/// The number of steps within which a request must get its response.
-const STEPS_MAX: usize = 5_000;
-
-enum Call {
-    Unsent,
-    Sent(Ticket),
-    Answered(Box<Outcome>),
-}
 
 pub(crate) struct World {
     driver: Driver,
     random: Random,
     stored: Stored,
-    call: Call,
+    request: Request,
     model: declarations::Model,
     upload: uploads::Upload,
 }
@@ -46,7 +39,7 @@ impl Simulation for World {
             random: Random::new(driver.streams.workload.bits(), "tasks"),
             driver,
             stored: Stored::default(),
-            call: Call::Unsent,
+            request: Request::Unsent,
             model: declarations::Model::default(),
             upload: uploads::Upload::default(),
         }
@@ -85,16 +78,11 @@ impl Simulation for World {
     }
 
     fn receive(&mut self, action: Action) -> Verdict {
-        let Action::Answer(_, answer) = action else { return Err(Breach(format!("unexpected {action:?}"))) };
-        self.call = Call::Answered(Box::new(answer.outcome));
-        Ok(())
+        self.request.receive(action)
     }
 
     fn reopened(&mut self, is_lost: impl Fn(Ticket) -> bool) -> Verdict {
-        if matches!(self.call, Call::Sent(ticket) if is_lost(ticket)) {
-            self.driver.note("repeated requests");
-            self.call = Call::Unsent;
-        }
+        self.repeat_if_lost(is_lost);
         self.stored = Stored::read(self.driver.dump()?)?;
         if self.stored.queues.values().any(|queue| queue.is_converting()) {
             self.driver.note("interrupted conversions");
@@ -106,19 +94,13 @@ impl Simulation for World {
     fn back_up(&mut self) {}
 }
 
-impl World {
-    fn request(&mut self, command: &Command) -> Result<Outcome, Breach> {
-        for _ in 0..STEPS_MAX {
-            self.call = match std::mem::replace(&mut self.call, Call::Unsent) {
-                Call::Unsent => Call::Sent(self.driver.submit(command.clone())),
-                Call::Answered(outcome) => return Ok(*outcome),
-                sent @ Call::Sent(_) => sent,
-            };
-            self.step_with_faults()?;
-        }
-        Err(Breach(format!("{command:?} gets no response")))
+impl SerialClient for World {
+    fn in_flight(&mut self) -> &mut Request {
+        &mut self.request
     }
+}
 
+impl World {
     fn job_request(&mut self, command: JobCommand) -> Result<Outcome, Breach> {
         self.request(&Command::Job(command))
     }

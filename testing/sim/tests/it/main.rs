@@ -2,6 +2,7 @@
 
 mod apps;
 mod attempts;
+mod calls;
 mod copies;
 mod damage;
 mod driven;

@@ -2,8 +2,8 @@
 
 use millpond_rules::planted::PlantedFault;
 use millpond_sim::{
-    Trace, run, run_apps, run_fan_out, run_jobs, run_pools, run_steps, run_tasks, run_transactions,
-    run_workers,
+    Trace, run, run_apps, run_calls, run_fan_out, run_jobs, run_pools, run_steps, run_tasks,
+    run_transactions, run_workers,
 };
 
 /// The number of seeds within which a fault must be detected.
@@ -43,6 +43,8 @@ fn first_seed_that_fails(fault: PlantedFault) -> Option<(u64, String)> {
             run_steps(seed, Trace::default()).err()
         } else if PlantedFault::TASKS.contains(&fault) {
             run_tasks(seed, Trace::default()).err()
+        } else if PlantedFault::CALLS.contains(&fault) {
+            run_calls(seed, Trace::default()).err()
         } else if in_transactions {
             run_transactions(seed, Trace::default()).err()
         } else {
@@ -86,6 +88,11 @@ fn every_planted_fault_of_workers_is_found() {
 #[test]
 fn every_planted_fault_of_steps_is_found() {
     assert_found(&PlantedFault::STEPS);
+}
+
+#[test]
+fn every_planted_fault_of_calls_is_found() {
+    assert_found(&PlantedFault::CALLS);
 }
 
 fn assert_found(faults: &[PlantedFault]) {

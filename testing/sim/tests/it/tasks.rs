@@ -9,6 +9,7 @@ const SEEDS_BY_DEFAULT: u64 = 16;
 const EVENTS: &[&str] = &[
     "SQL additions",
     "busy conversions",
+    "explained conversions",
     "interrupted conversions",
     "members",
     "refused conversions",

@@ -35,7 +35,7 @@ fn text(stored: &Stored, job: &Job, part: &str) -> Option<Arc<str>> {
     if let JobValue::Text(text) = entry(stored, job, part)? { Some(Arc::clone(text)) } else { None }
 }
 
-pub(super) fn steps(stored: &Stored, job: &Job) -> Vec<StepView> {
+pub(in crate::jobs) fn steps(stored: &Stored, job: &Job) -> Vec<StepView> {
     let step = |number: u32| {
         let JobValue::Step(row) = entry(stored, job, &format!("step/{number:012x}"))? else { return None };
         let [result, long_replay] =

@@ -4,14 +4,15 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use millpond_rules::job::{
-    Declare, DeclareMode, JobGroup, JobQueueChange, NewJob, Policy, QueueDeclaration, QueueOptions, Setting,
-    SettingSet, Span, StartTime,
+    Declare, DeclareMode, JobGroup, JobQueueChange, JobWhy, NewJob, Policy, QueueDeclaration, QueueOptions,
+    Setting, SettingSet, Span, StartTime,
 };
 use millpond_rules::queue::{DataKind, MessageContent, NewMessage, Send};
-use millpond_rules::{Command, JobCommand, Outcome, Rejection};
+use millpond_rules::{Command, JobCommand, JobOutcome, Outcome, Rejection};
 
 use super::{FINAL, QUEUE, World};
 use crate::auditor::{Verdict, demand};
+use crate::jobs::client::SerialClient;
 use crate::jobs::stored::{Job, Stored};
 
 const TASKS: [&str; 3] = ["a", "b", "c"];
@@ -42,7 +43,7 @@ impl Options {
 struct Sent {
     task: usize,
     own: Options,
-    /// The queue's options at its send, or at the last declaration since.
+    /// The queue's options at its send, each replaced when its declaration changes.
     queue: Options,
 }
 
@@ -65,14 +66,18 @@ impl Model {
     }
 
     fn declare(&mut self, queue: Options, task: usize, options: Options) {
-        if (queue, options) == (self.queue, self.tasks[task]) {
-            return;
-        }
-        self.overridden = self.overridden.filter(|_| queue.retry_limit == self.queue.retry_limit);
+        let is_redeclared = queue.retry_limit != self.queue.retry_limit;
+        let is_left_to_queue = self.tasks[task].retry_limit.is_some() && options.retry_limit.is_none();
+        self.overridden = self.overridden.filter(|_| !is_redeclared);
         self.queue = queue;
         self.tasks[task] = options;
         let inherited = self.queue_options();
-        self.sent.values_mut().for_each(|sent| sent.queue = inherited);
+        for sent in self.sent.values_mut() {
+            sent.queue.priority = inherited.priority;
+            if is_redeclared || is_left_to_queue && sent.task == task {
+                sent.queue.retry_limit = inherited.retry_limit;
+            }
+        }
     }
 
     fn check(&self, job: &Job) -> Verdict {
@@ -143,6 +148,17 @@ impl World {
                 }
                 self.model.kind = kind;
                 self.model.declare(queue, task, options);
+            }
+        }
+        if self.random.chance(300) { self.check_why() } else { Ok(()) }
+    }
+
+    fn check_why(&mut self) -> Verdict {
+        if let Outcome::Job(JobOutcome::Queue(view)) = self.job_request(JobCommand::GetQueue(QUEUE.into()))? {
+            let is_explained = view.why == Some(JobWhy::Converting);
+            demand!(is_explained == view.row.is_converting(), "the reason is wrong: {view:?}");
+            if is_explained {
+                self.driver.note("explained conversions");
             }
         }
         Ok(())
