@@ -12,13 +12,6 @@ use crate::auditor::{Verdict, demand};
 use crate::driver::Driver;
 use crate::jobs::stored::{Job, Stored};
 
-impl Job {
-    /// Returns whether another sender can depend on it, so that it may outlive its call.
-    fn is_shared(&self) -> bool {
-        self.row.debounced || !self.row.wait_lists.is_empty()
-    }
-}
-
 #[derive(Debug)]
 pub(super) struct Child {
     pub(super) job: Name,
@@ -120,7 +113,7 @@ impl Call {
 #[derive(Default)]
 pub(super) struct Model {
     calls: BTreeMap<Sequence, Call>,
-    /// The first names of the jobs that have done the work of other senders too.
+    /// The first names of the jobs on which other senders have depended, and that may so outlive their call.
     shared: BTreeSet<Name>,
 }
 
@@ -140,7 +133,7 @@ impl Model {
             };
             self.calls.entry(upload.call).or_insert(new);
         }
-        self.shared.extend(commit.after.originals().filter(|job| job.is_shared()).map(Job::first_name));
+
         let mut orphans = BTreeSet::new();
         let mut needed = BTreeSet::new();
         for (id, call) in &mut self.calls {
@@ -179,8 +172,20 @@ impl Model {
                 driver.note(if job.row.has_calls() { "cancelled subtrees" } else { "cancelled leaves" });
             }
         }
+        self.note_shared(commit.after);
         upload.map_or(Ok(()), |upload| upload.check_keys(&self.ancestors(upload.parent, commit.after)))?;
         self.check_outcomes(commit.after, |child, outcome| child.has(outcome) || child.may_lag(outcome))
+    }
+
+    fn note_shared(&mut self, stored: &Stored) {
+        self.shared.extend(stored.originals().filter(|job| job.row.debounced).map(Job::first_name));
+        for (id, call) in &self.calls {
+            let pending = call.children.iter().filter(|child| child.end.is_none());
+            let jobs = pending.filter_map(|child| stored.find(&child.job.0, child.job.1));
+            let of_others =
+                jobs.filter(|job| job.row.caller.as_ref().is_some_and(|caller| caller.call != *id));
+            self.shared.extend(of_others.map(Job::first_name));
+        }
     }
 
     /// Returns a job and the ancestors that wait for it.
