@@ -112,9 +112,9 @@ pub struct OverviewCounts {
     pub ready_count: u64,
     /// The number of messages waiting for a delay or backoff to end.
     pub delayed_count: u64,
-/// The number of deferred jobs that wait for a signal or a call.
-#[serde(default)]
-pub waiting_count: u64,
+    /// The number of deferred jobs that wait for a signal or a call.
+    #[serde(default)]
+    pub waiting_count: u64,
     /// The number of messages in flight.
     pub leased_count: u64,
     /// The number of dead letters or failed jobs.

@@ -133,7 +133,13 @@ pub struct JobChildPage {
 
 impl Jobs {
     /// Returns a page of the children of the call whose step has this `number`.
-    pub async fn call_children(&self, queue: &str, id: &str, number: u32, query: &ChildQuery) -> Result<JobChildPage, Error> {
+    pub async fn call_children(
+        &self,
+        queue: &str,
+        id: &str,
+        number: u32,
+        query: &ChildQuery,
+    ) -> Result<JobChildPage, Error> {
         let call = Call::get(&format!("{}/steps/{number}/children", self.job_path(queue, id)))
             .query_option("state", query.state.as_ref().map(ChildState::as_str))
             .query_option("page_size", query.page_size.map(|size| size.to_string()).as_deref())

@@ -50,12 +50,12 @@ pub struct JobOptions {
     /// The job queue that receives a copy of a job when it finishes. Default: none.
     #[serde(deserialize_with = "wire::present", skip_serializing_if = "Option::is_none")]
     pub on_complete: Option<Option<String>>,
-/// The job queue that receives a copy when the job fails for good, is cancelled or expires. Default: none.
-#[serde(deserialize_with = "wire::present", skip_serializing_if = "Option::is_none")]
-pub on_failure: Option<Option<String>>,
-/// Replaces the `task` in that copy's payload. Default: none.
-#[serde(deserialize_with = "wire::present", skip_serializing_if = "Option::is_none")]
-pub on_failure_task: Option<Option<String>>,
+    /// The job queue that receives a copy when the job fails for good, is cancelled or expires. Default: none.
+    #[serde(deserialize_with = "wire::present", skip_serializing_if = "Option::is_none")]
+    pub on_failure: Option<Option<String>>,
+    /// Replaces the `task` in that copy's payload. Default: none.
+    #[serde(deserialize_with = "wire::present", skip_serializing_if = "Option::is_none")]
+    pub on_failure_task: Option<Option<String>>,
     /// Whether a missed heartbeat queues the job again without using an attempt. Default: `false`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub rerun_lost: Option<bool>,

@@ -143,9 +143,9 @@ pub struct JobQueueStatus {
     /// The number of those failed jobs that were redriven, and so need no attention.
     #[serde(default)]
     pub redriven_count: u64,
-/// The number of deferred jobs that wait for a signal or a call.
-#[serde(default)]
-pub waiting_count: u64,
+    /// The number of deferred jobs that wait for a signal or a call.
+    #[serde(default)]
+    pub waiting_count: u64,
     /// The number of jobs in all states.
     pub total_count: u64,
     /// How long the oldest ready job has waited, in seconds.

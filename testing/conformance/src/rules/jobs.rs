@@ -21,7 +21,8 @@ const INDEXES: [JobIndex; 4] = [JobIndex::Deferred, JobIndex::Id, JobIndex::Orde
 const DETAILS: &str = concat!(
     r#"{"key":"é'\"\\","throttled_at":2,"group":{"id":"g","tier":"t"},"settings":{"retry_limit":3,"retry_delay":4,"#,
     r#""retry_backoff":true,"retry_delay_max":5,"expire_in":6,"retention":7,"delete_after":0,"heartbeat":9,"#,
-    r#""dead_letter":"d","retry_factor_permille":1500,"on_complete":"c","rerun_lost":true},"retrying":true,"#,
+    r#""dead_letter":"d","retry_factor_permille":1500,"on_complete":"c","rerun_lost":true,"#,
+    r#""on_failure":"f","on_failure_task":"t"},"retrying":true,"#,
     r#""stopping":true,"heartbeat_at":12,"grace":13,"outage_graces":1,"in_flow":true,"pending_parents":14,"#,
     r#""blocking":true,"output_bytes":15,"source":{"queue":"s","id":"00000000-0000-0000-0000-000000000001","#,
     r#""created_at":16,"retry_count":17,"output_bytes":18},"root":"00000000-0000-0000-0000-000000000002","#,

@@ -223,6 +223,7 @@ impl Scene {
             ("states", _) => (json!(["cancelled"]), ""),
             ("steps", _) => (json!([{ "queue": "source", "cancel_all": true }]), ""),
             ("target", _) => (json!("waiting"), ""),
+            ("waiting_for", _) => (json!(["call"]), ""),
             _ => panic!("the filter {filter} needs an example"),
         }
     }

@@ -42,15 +42,17 @@ async fn a_failure_that_the_handler_has_received_stands_after_a_retry() {
 
 #[tokio::test]
 async fn a_root_that_starts_over_sends_a_child_with_a_fixed_id_again() {
-    let jobs = Jobs::with(json!({})).await;
-    let root = jobs.started_job().await;
-    let call = |data| json!({ "jobs": [{ "queue": "q", "id": "00000000-0000-7000-8000-000000000001", "data": data }] });
-    jobs.await_call(&root, call("old")).await;
-    assert!(jobs.settle("cancel", &root["id"]).await);
-    jobs.pass(0).await;
-    jobs.call("resume", json!({ "jobs": [{ "id": root["id"], "discard_steps": true }] })).await.ok();
-    jobs.await_call(&jobs.next_job().await, call("new")).await;
-    assert_eq!(jobs.fetch().await, json!(["new"]));
+    for (end, again) in [("cancel", "resume"), ("fail", "retry")] {
+        let jobs = Jobs::with(json!({ "retry_limit": 0 })).await;
+        let root = jobs.started_job().await;
+        let call = |data| json!({ "jobs": [{ "queue": "q", "id": "00000000-0000-7000-8000-000000000001", "data": data }] });
+        let child = jobs.await_call(&root, call("old")).await;
+        assert!(jobs.settle(end, &child).await && jobs.settle(end, &root["id"]).await);
+        jobs.pass(0).await;
+        jobs.call(again, json!({ "jobs": [{ "id": root["id"], "discard_steps": true }] })).await.ok();
+        jobs.await_call(&jobs.next_job().await, call("new")).await;
+        assert_eq!(jobs.fetch().await, json!(["new"]));
+    }
 }
 
 #[tokio::test]

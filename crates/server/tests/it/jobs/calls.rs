@@ -209,11 +209,13 @@ async fn the_depth_is_limited_and_why_follows_it_to_the_last_descendant() {
 async fn children_without_keys_are_not_merged() {
     let jobs = Jobs::with(json!({})).await;
     jobs.create("one", json!({ "policy": "exclusive" })).await;
-    let call = json!({ "jobs": [{ "queue": "one" }, { "queue": "one" }] });
-    assert_mentions(
-        &jobs.start_call(&jobs.started_job().await, call).await.ok()["error"],
-        "give each a singleton key",
-    );
+    let (first, second) = (jobs.started_job().await, jobs.started_job().await);
+    let child = json!({ "queue": "one" });
+    jobs.start_call(&first, json!({ "name": "earlier", "jobs": [child] })).await.ok();
+    for (parent, count) in [(&first, 1), (&second, 2)] {
+        let refused = jobs.start_call(parent, json!({ "jobs": vec![&child; count] })).await.ok();
+        assert_mentions(&refused["error"], "give each a singleton key");
+    }
 }
 
 #[tokio::test]
@@ -222,13 +224,17 @@ async fn why_follows_a_call_beside_a_sleep_and_a_child_that_serves_others_outliv
     let (parent, other) = (jobs.started_job().await, jobs.started_job().await);
     let shared = json!({ "queue": "q", "dedup_key": "k" });
     let debounced = json!({ "queue": "q", "singleton_key": "k", "debounce_delay": "1s" });
-    jobs.start_call(&parent, json!({ "jobs": [shared, debounced, { "queue": "q" }] })).await.ok();
+    let own = json!({ "queue": "q", "dedup_key": "own" });
+    jobs.start_call(&parent, json!({ "jobs": [shared, debounced, own, own] })).await.ok();
     jobs.await_call(&other, json!({ "jobs": [shared] })).await;
     jobs.suspend(&parent, json!({ "kind": "sleep", "name": "nap", "duration": "1h" })).await;
     assert_eq!(pick(&jobs.why_of(&parent["id"]).await, "reason held_reason"), json!(["sleeping", "ready"]));
 
     assert!(jobs.settle("cancel", &parent["id"]).await);
-    assert_eq!(field(&jobs.outcomes(&parent).await, "state"), json!(["pending", "pending", "cancelled"]));
+    assert_eq!(
+        field(&jobs.outcomes(&parent).await, "state"),
+        json!(["pending", "pending", "cancelled", "cancelled"])
+    );
 }
 
 #[tokio::test]

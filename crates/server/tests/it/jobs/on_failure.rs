@@ -50,5 +50,5 @@ async fn a_declaration_creates_the_queue_which_is_then_in_use() {
     assert_refused(&jobs.call("send", json!({ "jobs": [{ "on_failure": "undo" }] })).await, "on_failure");
     let queue = json!({ "queue": "q", "options": { "on_failure": "undo" } });
     jobs.server.post("/v1/jobs:declare", json!({ "mode": "apply", "queues": [queue] })).await.ok();
-    assert_eq!(jobs.server.delete("/v1/jobQueues/undo").await.json()["code"], "queue_in_use");
+    assert_eq!(jobs.server.delete("/v1/jobQueues/undo").await.json()["code"], "invalid_state");
 }

@@ -18,6 +18,9 @@ use crate::time::Timestamp;
 /// The time between checks of a deadline that has passed, but that a pause or a clock jump holds back.
 const RECHECK: Span = Span::seconds(1);
 
+/// The most calls that are read to learn whether any still needs a child. With more, it runs on.
+const SHARERS_CHECKED: usize = 16;
+
 /// The call or wait list that a chore concerns, and the value of its entry.
 type Chore = (Sequence, JobValue);
 
@@ -33,13 +36,6 @@ fn chore_key(at: Timestamp, subject: Sequence) -> JobKey {
 fn numbers_after(key: &JobKey, prefix: &JobKey) -> Option<(u64, u64)> {
     let mut numbers = key.after(prefix).split('/').map(|text| u64::from_str_radix(text, 16).ok());
     Some((numbers.next()??, numbers.next().flatten().unwrap_or_default()))
-}
-
-impl Job {
-    /// A debounced job may have another sender's payload.
-    fn serves_only_its_caller(&self) -> bool {
-        self.row.waiting_caller().is_some() && self.row.wait_lists.is_empty() && !self.row.debounced
-    }
 }
 
 impl Core {
@@ -186,7 +182,11 @@ impl Transaction<'_> {
             }
             let child = transaction.load_named(&outcome.queue, outcome.id)?;
             match child.filter(|child| child.row.is_child_at(id, *index)) {
-                Some(child) if call.phase == CallPhase::Cancelled && child.serves_only_its_caller() => {
+                Some(child)
+                    if call.phase == CallPhase::Cancelled
+                        && child.row.waiting_caller().is_some()
+                        && !transaction.serves_others(&child)? =>
+                {
                     transaction.cancel_or_stop(&child).map(drop)
                 }
                 Some(_) => Ok(()),
@@ -194,6 +194,27 @@ impl Transaction<'_> {
             }
         })?;
         Ok(pending.get(done.len()).map(|(index, _)| *index).or(next))
+    }
+
+    /// Returns whether a child may have another sender's payload, or is awaited by a call that is not cancelled.
+    fn serves_others(&mut self, child: &Job) -> Step<bool> {
+        let mut checked = 0;
+        for list in &child.row.wait_lists {
+            let prefix = positions_in(*list);
+            let mut from = prefix.clone();
+            while let Some((key, _)) = self.first(Included(&from), &prefix.end(), SHARERS_CHECKED)?
+                && let Some((id, _)) = numbers_after(&key, &prefix)
+            {
+                checked += 1;
+                if checked > SHARERS_CHECKED
+                    || self.stored_call(Sequence(id))?.is_some_and(|call| call.phase != CallPhase::Cancelled)
+                {
+                    return Ok(true);
+                }
+                from = prefix.at(Sequence(id)).end();
+            }
+        }
+        Ok(child.row.debounced)
     }
 
     /// Updates the calls whose steps, children or awaited jobs a page of a deleted queue's entries names.

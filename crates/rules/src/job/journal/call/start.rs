@@ -244,26 +244,36 @@ impl Transaction<'_> {
         }
     }
 
-    /// Deletes the job with a new child's ID if it was cancelled with an earlier call, so that a tree can start over.
+    /// Deletes the job with a new child's ID if an earlier call has left it cancelled or failed, so that a tree can start over.
     fn free_id_of(&mut self, child: &Job) -> Step<bool> {
         let other = self.load_stored(&child.queue, child.row.id)?;
-        let Some(other) = other.filter(|other| other.state() == JobState::Cancelled) else {
+        let Some(other) = other.filter(|other| {
+            matches!(other.state(), JobState::Cancelled | JobState::Failed)
+                && other.row.redriven_as().is_none()
+        }) else {
             return Ok(false);
         };
         let Some(caller) = other.row.called_by() else { return Ok(false) };
-        let is_abandoned = self.stored_call(caller.call)?.is_none_or(|call| call.phase != CallPhase::Open);
+        let is_abandoned = self.stored_call(caller.call)?.is_none_or(|call| {
+            call.holders == 0 || call.phase != CallPhase::Open && other.state() == JobState::Cancelled
+        });
         Ok(is_abandoned && self.end(&other, End::Deleted)?)
     }
 
-    /// Returns whether a sibling refuses a child only because neither has a key. Its result would pass for the child's.
+    /// Returns whether one job's result would pass for that of several children, only because they have no keys.
     fn shares_empty_key(&mut self, child: &Job, caller: &Caller, refusal: Refusal) -> Step<bool> {
         if child.row.key.is_some()
             || !matches!(refusal.reason, RefusalReason::Policy | RefusalReason::Throttled)
         {
             return Ok(false);
         }
+        if self.stored_call(caller.call)?.is_some_and(|call| call.progress.total > 1) {
+            return Ok(true);
+        }
         let other = self.load_stored(&child.queue, refusal.existing)?;
-        Ok(other.is_some_and(|other| other.row.called_by().is_some_and(|own| own.call == caller.call)))
+        Ok(other.is_some_and(|other| {
+            other.row.called_by().is_some_and(|own| own.id == caller.id && own.queue == caller.queue)
+        }))
     }
 
     /// Awaits the job that has taken a child's place.
