@@ -69,12 +69,12 @@ def test_an_older_server_is_named_by_a_call_and_by_a_worker_with_on_failure(prox
             run(Declarations(app._client.connection, app._registry.declared(["default"])).apply(None))
 
 
-def test_a_key_that_may_not_send_fails_the_attempt_by_the_calls_name(proxy):
+def test_a_key_that_may_not_send_fails_the_job_by_the_calls_name(proxy):
     proxy.before = lambda path, _: path.endswith(":call") and refusal(403, "permission_denied")
     with Millpond(url=proxy.url) as app:
         app.queue_task("parent")(lambda: current_job().call("child", app.job_queue("q").prepare())).enqueue()
         verb, fields, _ = run_once(app, "parent")
-        assert verb == "fail" and fields["output"]["message"].startswith("call 'child': ")
+        assert verb == "terminal" and fields["output"]["message"].startswith("call 'child': ")
 
 
 def test_one_slot_runs_a_task_that_calls_itself_and_a_failure_task_after_a_crash(tasks, app, worker):
