@@ -104,17 +104,6 @@ test('a batch of several pages commits or rolls back whole, and counts what it s
   assert.equal(batch.skippedCount, 0)
 })
 
-test('a batch whose final job has an ID can be repeated in another transaction', async () => {
-  const task = app.task('repeated')
-  const final = task.prepare(0, { id: newJobId() })
-  const jobs = [1, 1, 2].map((input) => task.prepare(input))
-  const send = () => transact(() => app.sendBatch(jobs, { final, db }))
-  const first = await send()
-  assert.equal((await first.status()).counts.total, 3)
-  assert.equal((await send()).id, first.id)
-  assert.equal((await task.queue.get()).status.totalCount, 4)
-})
-
 test('a batch is created, filled and sealed in separate transactions', async () => {
   const task = app.task('parts', (_, { batch }) => batch.counts?.failed ?? batch.add([], { db }))
   const batch = await transact(() => app.createBatch({ final: task.prepare(), db }))

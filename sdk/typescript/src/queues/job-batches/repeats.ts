@@ -35,13 +35,6 @@ export class Repeats {
     const digest = before.equals(after) ? undefined : before.toString('hex')
     return { current: { digest, repeat: this.#offset + count(this.#offered, before) }, older }
   }
-
-  /** Returns the next job's ID in the batch of a final job, because the SQL functions derive none. */
-  nextId(final: string, queue: string, offered: NewJob<unknown>, sent: NewJob<unknown>): string {
-    const digest = offeredDigest(queue, offered) ?? digestOf(queue, sent)
-    const repeat = count(this.#offered, digest)
-    return createHash('sha256').update(digest).update(`${repeat}/${final}`).digest('hex').slice(0, 32)
-  }
 }
 
 /** Returns the fields of a job with its own ID, if middleware has changed it, which can differ in each run. */

@@ -11,7 +11,6 @@ import { toWire } from '../../wire/convert.js'
 import type { JobInput, SendOutcome } from '../../wire/parts.js'
 import { jobBatchPath } from '../../wire/paths.js'
 import { BYTES_PER_REQUEST } from '../../wire/request-limits.js'
-import type { NewJob } from '../../wire/types.js'
 import type { Lease } from '../../worker/lease.js'
 import type { Session } from '../../worker/session.js'
 import { pagesOf, rethrowForPage, withTaskQueues, type CheckedJob } from './pages.js'
@@ -96,8 +95,10 @@ export class Upload {
         const numberings: (Numbering | undefined)[] = []
         const jobs = changed.map((job, index) => {
           const input = toWire<Input>(job)
+          const repeats = index < page.length && this.#settings.repeats
           input.queue = queueOf(index)
-          if (index < page.length) numberings[index] = this.#identify(input, page[index]!.job, job)
+          if (repeats && !input.id) numberings[index] = repeats.next(input.queue, page[index]!.job, job)
+          else if (input.id && index < page.length) numberings[index] = fingerprint(input.queue, page[index]!.job, job)
           else input.id ??= newJobId()
           return input
         })
@@ -108,20 +109,6 @@ export class Upload {
         })
       }
     )
-  }
-
-  /** Gives a member an ID, unless it has one or the server derives it. `sent` is the job after middleware. */
-  #identify(input: Input, offered: NewJob<unknown>, sent: NewJob<unknown>): Numbering | undefined {
-    const { repeats, db, target } = this.#settings
-    if (!input.id) {
-      if (!repeats) {
-        input.id ??= newJobId()
-        return undefined
-      }
-      if (db === undefined || typeof target === 'string') return repeats.next(input.queue, offered, sent)
-      input.id = repeats.nextId(`${target.final.queue}/${target.final.job.id}`, input.queue, offered, sent)
-    }
-    return fingerprint(input.queue, offered, sent)
   }
 
   /** Sends one request, or its halves if it is too large for the server or a proxy. */
