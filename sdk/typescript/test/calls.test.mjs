@@ -150,6 +150,66 @@ test('a failure that was compensated stands, even if the child is retried', asyn
   assert.deepEqual([(await drained(handle)).output.cause.message, runs], ['no', 2])
 })
 
+test('a failure stands after a step of a sibling, which can compensate for it, and the log says so at once', async () => {
+  let runs = 0
+  const child = declare(() => (++runs === 1 ? refuse('no') : 'paid'))
+  const handle = await enqueue(async (job) => {
+    const paying = (async () => await job.call('pay', child.prepare()))()
+    const holding = job.receiveSignal('held').then(() => paying.catch(() => job.step('release', () => {})))
+    await Promise.allSettled([paying, holding])
+    return paying
+  })
+  await drained(handle)
+  await handle.sendSignal('held')
+  await drained(handle)
+  assert.match(await logOf(handle), /call "pay" is final.*a retry will not reopen it/)
+  await handle.retry()
+  assert.deepEqual([(await drained(handle)).state, runs], ['failed', 1])
+})
+
+const wrap = (cause) => Promise.reject(new Error('own', { cause }))
+const WRAPPERS = {
+  'a cause': (job, child) => job.call('c', child).catch(wrap),
+  'a member of a group': (job, child) => Promise.any([job.call('c', child)]),
+  'a settled result': (job, child) =>
+    job.callAll('c', [child], { settled: true }).then(([{ value, reason }]) => value ?? wrap(reason))
+}
+for (const [form, call] of Object.entries(WRAPPERS)) {
+  test(`a CallError that is passed on as ${form} spends no retries, and a manual retry reopens the call`, async () => {
+    let runs = 0
+    const child = declare(() => (++runs === 1 ? refuse('no') : 'yes'))
+    const handle = await enqueue((job) => call(job, child.prepare()), AT_ONCE)
+    const { state, retryCount } = await drained(handle)
+    assert.deepEqual([state, retryCount, await logOf(handle)], ['failed', 0, ''])
+    await handle.retry()
+    assert.equal((await drained(handle)).output, 'yes')
+  })
+}
+
+test("a call's wrapped timeout spends no retries, and a manual retry waits again", async () => {
+  const child = declare(() => 'yes')
+  const handle = await enqueue((job) => job.call('c', child.prepare(), { timeoutMs: HOUR }).catch(wrap), AT_ONCE)
+  await server.timeOutWait(handle, 'c')
+  const { state, retryCount } = await drained(handle)
+  assert.deepEqual([state, retryCount], ['failed', 0])
+  await handle.retry()
+  assert.equal((await drained(handle)).output, 'yes')
+})
+
+test('the error of an existing job says to retry or delete it first', async () => {
+  const child = declare((text) => (text === 'new' ? text : refuse('no')))
+  for (const options of [{}, LATER]) {
+    const existing = await child.enqueue('old', options)
+    if (options === LATER) await existing.cancel()
+    const handle = await enqueue((job) => job.call('same', child.prepare('new', { id: existing.id })))
+    const { output } = await drained(handle)
+    assert.match(output.message, /; it is an existing job with the same ID or key, so retry or delete it first$/)
+    await child.queue.deleteJobs(existing.id)
+    await handle.retry()
+    assert.equal((await drained(handle)).output, 'new')
+  }
+})
+
 test('a call between two items does not make them share an idempotency key', async () => {
   const child = declare(() => {})
   const keys = new Set()

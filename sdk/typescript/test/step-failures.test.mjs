@@ -2,6 +2,7 @@
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
+import { setImmediate } from 'node:timers/promises'
 import { RetryAfterError, SnoozeError, TerminalError } from 'millpond'
 
 import {
@@ -213,6 +214,76 @@ test('a name that is repeated after its failure keeps its key only after a wait,
     assert.match(await logOf(handle), /"pay" was called again after it failed/)
   }
 })
+
+/** The outcomes of `mail` (+ or -), the failures of another step (!) and the sleeps, and then the key of each `mail`. */
+const LOOPS = {
+  'a paced loop': ['+ pace - pace - pace +', 'abcd'],
+  'a paced loop that has yet to succeed': ['- pace + pace - pace +', 'aabc'],
+  'a paced loop with inner retries': ['- backoff + pace - backoff - backoff pace - backoff +', 'aabbcc'],
+  'a loop whose backoff precedes each try': ['backoff + pace backoff - backoff +', 'abb'],
+  'a loop whose steps share a backoff': ['+ ! backoff - backoff +', 'abb'],
+  'a loop with the deprecated sleep': ['+ pace - pace +', 'abb', 'sleep']
+}
+for (const [loop, [events, expected, sleep = 'sleepFor']] of Object.entries(LOOPS)) {
+  test(`${loop} has the idempotency keys ${expected}, with or without replays`, async () => {
+    for (const durationMs of [0, 20]) {
+      const keys = []
+      const handle = await enqueue(async (job) => {
+        for (const event of events.split(' ')) {
+          const mail = ({ idempotencyKey }) => keys.push(idempotencyKey) && assert.equal(event, '+')
+          if (event === '!') await job.step('other', failing(1)).catch(() => {})
+          else if ('+-'.includes(event)) await job.step('mail', mail).catch(() => {})
+          else await job[sleep](event, durationMs)
+        }
+      })
+      await finished(handle)
+      assert.equal(keys.map((key) => 'abcdef'[[...new Set(keys)].indexOf(key)]).join(''), expected)
+      assert.match(await logOf(handle), /"mail" was called again after it failed/)
+    }
+  })
+}
+
+const snooze = (cause) => Promise.reject(new SnoozeError({ delayMs: 0, cause }))
+
+test('endless snoozes on a replayed failure fail the job by name, and a retry of the fixed code completes it', async () => {
+  let runs = 0
+  let isFixed = false
+  const api = failing(1)
+  const handle = await enqueue((job) =>
+    job.step('api', api).catch(async (error) => {
+      runs += 1
+      await job.step('log', () => {})
+      await snooze(isFixed ? error : undefined)
+    })
+  )
+  const { state, retryCount, output } = await finished(handle)
+  assert.deepEqual([state, retryCount, runs], ['failed', 0, 101])
+  assert.match(output.message, /step "api".*as the cause.*inside a step/)
+  await handle.retry()
+  assert.deepEqual([(await finished(handle)).state, runs], ['failed', 201])
+  isFixed = true
+  await handle.retry()
+  assert.equal((await finished(handle)).output, 'ok')
+})
+
+const POLLS = {
+  'after other I/O': (_, poll) => setImmediate().then(poll),
+  'after a wait': (job, poll) => job.sleepFor('rest', 0).then(poll),
+  'inside a step': (job, poll) => job.step('poll', poll),
+  'between new steps': (job, poll, runs) => (runs < 50 ? poll() : job.step('next', () => {}).then(poll))
+}
+for (const [where, run] of Object.entries(POLLS)) {
+  test(`a job that has had a fallback can keep snoozing ${where}`, async () => {
+    let runs = 0
+    const card = failing(1)
+    const handle = await enqueue(async (job) => {
+      const paid = await job.step('card', card).catch(() => job.step('wallet', () => 'wallet'))
+      await run(job, () => ++runs > 110 || snooze(), runs)
+      return paid
+    })
+    assert.equal((await finished(handle)).output, 'wallet')
+  })
+}
 
 test('a replayed error has its class, fields and cause, and no credentials', async () => {
   class Declined extends Error {

@@ -18,6 +18,7 @@ import { MemoryServer, RETRY_LIMIT } from './memory-server.mjs'
 const RUNS_MAX = 200
 const never = () => new Promise(() => {})
 const rootOf = (error) => (error.cause ? rootOf(error.cause) : error)
+const isFromCall = (error) => Boolean(error.call ?? (error.cause && isFromCall(error.cause)))
 const outcomeOf = (error) => `${rootOf(error).name}: ${rootOf(error).message}`
 
 /** A job, its server, and what the services that it calls have seen. */
@@ -152,7 +153,7 @@ class Run {
       await interpret(this.#world.case, this)
     } catch (error) {
       this.thrown = outcomeOf(error)
-      this.threwFinal = error instanceof TerminalError || rootOf(error).isFinal
+      this.threwFinal = error instanceof TerminalError || rootOf(error).isFinal || isFromCall(error)
       throw error
     } finally {
       this.unstarted.add('the end')
@@ -222,6 +223,7 @@ class Run {
     await this.#fault()
     const response = JSON.stringify(this.#respond(route, request))
     for (const write of request?.steps ?? []) this.#noteWrite(write)
+    if (route === 'fail' && this.threwFinal) this.#check(() => assert.ok(request.terminal, 'a retry is futile'))
     if (request?.jobs?.[0]?.failed_steps) world.checker.retried(this.thrown)
     if (['complete', 'fail', 'release'].includes(route)) this.state = 'settled'
     await world.pause(latenciesMs[world.events % latenciesMs.length])

@@ -79,6 +79,8 @@ export class Call implements Source {
   failure: Failure | undefined
   /** The failed call to which this one is a reaction, directly or through others. */
   after: Call | undefined
+  /** The call whose outcome the handler had received last when it made this one. */
+  previous: Call | undefined
   /** Whether it is the `after` of another. */
   hasReaction = false
   /** The number of outcomes that the handler had received when it made this call. */
@@ -117,6 +119,10 @@ export class Call implements Source {
     return this.stored?.state === 'timed_out' || (this.kind === 'call' && this.stored?.state === 'failed')
   }
 
+  get isSleepOrWait(): boolean {
+    return this.kind === 'sleep' || this.kind === 'wait'
+  }
+
   /** Its name in a message. */
   get label(): string {
     return `${this.kind === 'run' ? 'step' : this.kind} ${JSON.stringify(this.name)}`
@@ -125,6 +131,13 @@ export class Call implements Source {
   /** Returns whether it is that call or a reaction to it, also through further failures. */
   stemsFrom(failed: Call): boolean {
     return this === failed || (this.after?.stemsFrom(failed) ?? false)
+  }
+
+  /** Returns the calls that have led to this one, the earliest first. Those of a parallel branch are not among them. */
+  path(): Call[] {
+    const path: Call[] = []
+    for (let call = this.previous; call; call = call.previous) path.push(call)
+    return path.reverse()
   }
 
   write(fields: Omit<Write, keyof StepKey>): Write {

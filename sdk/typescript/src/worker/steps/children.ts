@@ -61,6 +61,7 @@ async function readOutcome(store: ChildStore, step: StoredStep, { jobs, returns 
   const throws = state === 'failed' && returns !== 'settled'
   const pages = result ? [[result as ChildOutcome]] : store.read(step, throws ? 'unsuccessful' : undefined)
   const results: unknown[] = []
+  const errors: CallError[] = []
   for await (const page of pages) {
     for (const child of page) {
       if (child.state === 'completed') {
@@ -68,10 +69,11 @@ async function readOutcome(store: ChildStore, step: StoredStep, { jobs, returns 
       } else {
         const error = new CallError(name, { ...child, state: child.state }, call?.failed)
         if (returns !== 'settled') return { error }
+        errors.push(error)
         results.push({ status: 'rejected', reason: error })
       }
     }
   }
   if (results.length !== jobs.length) throw refusal(name, 'the outcomes of its children are no longer stored', 'call')
-  return { value: returns === 'one' ? results[0] : results }
+  return { value: returns === 'one' ? results[0] : results, errors }
 }

@@ -6,12 +6,15 @@ import { SnoozeError } from '../delays.js'
 import type { StepFailure } from '../settlement.js'
 import { numbersOf, type Call } from './call.js'
 import type { StepRunner } from './runner.js'
-import type { Write } from './types.js'
+import type { StepKey, Write } from './types.js'
+
+const FUTILE_SNOOZES_MAX = 100
+/** Counts them across workers. It is stored as a superseded failure, the only kind of step that can be rewritten. */
+const SNOOZE_COUNTER: StepKey = { kind: 'run', name: 'snooze after a caught failure', occurrence: 1 }
 
 /** Returns the calls whose errors the handler passes on by throwing `reason`. */
-export function passedOn({ failed, sequence }: StepRunner, reason: unknown): Call[] {
-  const calls = new Map(failed.map((call) => [call.failure?.error, call]))
-  const passed = errorsIn(reason, calls).flatMap((error) => calls.get(error) ?? [])
+export function passedOn({ failed, origins, sequence }: StepRunner, reason: unknown): Call[] {
+  const passed = errorsIn(reason, origins).flatMap((error) => origins.get(error) ?? [])
   // An error that quotes a step's message wraps it too, unless it came from other I/O, which can fail with the same text.
   const text = fieldOf(reason, 'message')
   if (passed.length > 0 || !sequence.current || typeof text !== 'string') return passed
@@ -33,6 +36,35 @@ export async function endReturned(runner: StepRunner, open: Call[]): Promise<voi
   if (runner.unsaved.hasFailureOrLoser) await storeIfPossible(runner, () => runner.unsaved.save())
 }
 
+/**
+ * Fails a job that keeps snoozing in direct reaction to a replayed failure, which no later run changes. Running the step
+ * again could add its effect to that of a fallback. `last` is the call to whose outcome the handler was reacting.
+ */
+export async function limitSnoozes(runner: StepRunner, last: Call): Promise<void> {
+  const { failed, history, journal } = runner
+  const caught = failed.findLast((call) => call.failure?.replayed && !call.stored?.final && last.stemsFrom(call))
+  if (!caught || runner.hasRunStep || runner.hasAdvanced) return
+  if ([...last.path(), last].some((call) => call.isSleepOrWait && call.stemsFrom(caught))) return
+  const counter = history.find(SNOOZE_COUNTER)
+  const earlier = counter?.replay?.snoozes
+  const count = earlier?.order === history.lastOrder ? earlier.count + 1 : 1
+  const problem = `the job keeps snoozing after the caught failure of ${caught.label}, which does not run again`
+  const remedy = 'pass its error as the cause of the SnoozeError, or throw an unrelated snooze inside a step'
+  const message = `${problem}; ${remedy}`
+  await storeIfPossible(runner, () =>
+    journal.store({
+      ...SNOOZE_COUNTER,
+      error: { message },
+      tries: (counter?.tries ?? 0) + 1,
+      // A manual retry starts from 0.
+      replay: { snoozes: { count: count % FUTILE_SNOOZES_MAX, order: history.lastOrder } },
+      retry: true,
+      retryDelayMs: 0
+    })
+  )
+  if (count === FUTILE_SNOOZES_MAX) throw new TerminalError(message, { cause: caught.failure?.error })
+}
+
 /** Decides which steps run again after the handler has thrown. With `isFree`, they do so without using an attempt. */
 export async function endThrown(
   runner: StepRunner,
@@ -48,7 +80,10 @@ export async function endThrown(
     const problem = `the handler has passed on the stored error of ${misread.label}, which an earlier run handled`
     throw new TerminalError(`${problem}; add its class to the option errors, and retry the job`, { cause: reason })
   }
-  const isTerminal = reason instanceof TerminalError
+  const isSnooze = reason instanceof SnoozeError
+  // Only a manual retry runs a child again.
+  const isOnlyCalls = !isSnooze && passed.length > 0 && passed.every(({ kind }) => kind === 'call')
+  const isTerminal = reason instanceof TerminalError || isOnlyCalls
   const isInVain = (call: Call) => call.hasWaitedInVain
   // A step that has started after a timeout or a child's failure may have acted on it.
   const stands = (call: Call) => Boolean(call.stored?.final ?? (isInVain(call) && call.stored?.order))
@@ -60,7 +95,6 @@ export async function endThrown(
     failure?.replayed !== undefined &&
     (!failure.replayed.hasClass ||
       (failure.replayed.retryCount !== journal.job.retryCount && settings.mayRetry?.(reason) !== false))
-  const isSnooze = reason instanceof SnoozeError
   if (!isSnooze || passed.length === 0) warnAboutRetry(runner, passed, stands)
   await storeIfPossible(runner, () =>
     Promise.all([...unsaved.outcomes].map(([call, write]) => storeForRetry(runner, call, write)))
@@ -70,7 +104,7 @@ export async function endThrown(
     name: passed[0]?.name,
     numbers: numbersOf(new Set([...repeated, ...final])),
     wait: repeated.find(({ kind }) => kind === 'wait')?.stored?.number,
-    isFinal: final.length > 0 && repeated.length === 0,
+    isFinal: isOnlyCalls || (final.length > 0 && repeated.length === 0),
     isFree: !isTerminal && !isSnooze && repeated.length > 0 && repeated.every(isStale)
   }
 }
@@ -81,7 +115,10 @@ function warnAboutRetry(
   stands: (call: Call) => boolean
 ): void {
   for (const call of passed) {
-    if (stands(call)) {
+    if (stands(call) && call.kind === 'call') {
+      const problem = `the outcome of ${call.label} is final, because a step has started since`
+      journal.warn(`${problem}; a retry will not reopen it, unless it has discardSteps`)
+    } else if (stands(call)) {
       if (!hasRunStep && journal.job.retryCount > 0)
         journal.warn(`the outcome of ${call.label} is final; only a retry with discardSteps repeats it`)
     } else if (call.failure?.replayed?.hasClass === false) {

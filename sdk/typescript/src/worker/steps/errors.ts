@@ -52,10 +52,14 @@ export class CallError extends TerminalError {
   readonly failedCount: number
 
   constructor(call: string, child: Omit<ChildOutcome, 'state'> & { state: CallError['state'] }, failedCount = 1) {
-    const { queue, id, index, state, output } = child
+    const { queue, id, index, state, output, existing } = child
     const count = failedCount > 1 ? ` (${failedCount} children did not complete)` : ''
     const ending = `${ENDINGS[state]}${state === 'failed' ? quote(output) : ''}`
-    super(`call ${JSON.stringify(call)}${count}: job ${id} in ${queue} ${ending}`, { cause: withFewCauses(output) })
+    const isInTheWay = existing && (state === 'failed' || state === 'cancelled')
+    const remedy = isInTheWay ? '; it is an existing job with the same ID or key, so retry or delete it first' : ''
+    super(`call ${JSON.stringify(call)}${count}: job ${id} in ${queue} ${ending}${remedy}`, {
+      cause: withFewCauses(output)
+    })
     this.call = call
     this.queue = queue
     this.id = id

@@ -5,6 +5,7 @@ import { checkFunction, invalidField, isObject } from '../../base/errors.js'
 import { errorsIn } from '../../base/stored-error.js'
 import { isPromise } from '../../wire/schema.js'
 import type { CallOptions, Steps, WaitOptions, Waits } from '../../wire/step-types.js'
+import { SnoozeError } from '../delays.js'
 import type { StepFailure } from '../settlement.js'
 import type { Call } from './call.js'
 import {
@@ -18,7 +19,7 @@ import {
   sleepUntilMs,
   waitMs
 } from './checks.js'
-import { endReturned, endThrown, passedOn } from './ending.js'
+import { endReturned, endThrown, limitSnoozes, passedOn } from './ending.js'
 import { Race } from './race.js'
 import { isInStep, RunSteps } from './run-step.js'
 import { StepRunner } from './runner.js'
@@ -203,6 +204,7 @@ export class HandlerSteps {
     const runner = this.#parts?.runner
     if (!runner) throw (outcome as PromiseRejectedResult).reason
     const passed = outcome.status === 'rejected' ? passedOn(runner, outcome.reason) : []
+    const last = runner.sequence.current
     const open = await runner.drain(outcome.status === 'fulfilled', passed)
     const { state, journal } = runner
     if (state.name === 'halted' && !(state.yieldsToStepError && passed.length > 0)) throw state.reason
@@ -213,6 +215,7 @@ export class HandlerSteps {
       return outcome.value
     }
     journal.undecide()
+    if (outcome.reason instanceof SnoozeError && passed.length === 0 && last) await limitSnoozes(runner, last)
     const failure = await endThrown(runner, outcome.reason, passed)
     if (failure.isFree) return journal.decide(outcome.reason, { stepFailure: failure })
     this.failure = failure

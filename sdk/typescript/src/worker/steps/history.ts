@@ -50,6 +50,10 @@ export class History {
     )
   }
 
+  find(key: StepKey): StoredStep | undefined {
+    return this.#seriesOf(key).steps.get(key.occurrence)
+  }
+
   /** Stops expecting outcomes, as after a deploy that has removed a step. */
   skipMissing(): void {
     this.#expected.length = 0

@@ -82,7 +82,7 @@ export class RunSteps {
     const predecessor = this.#predecessors.get(call.name)
     this.#predecessors.delete(call.name)
     // A loop that waits and calls a failed step again is taken for a retry.
-    const isRetry = predecessor && runner.waitedFrom >= predecessor.position
+    const isRetry = predecessor && runner.waitedFrom >= predecessor.position && !isPaced(call, predecessor)
     const step = {
       call,
       run,
@@ -214,6 +214,24 @@ export class RunSteps {
     guardLosses(result, replay?.lost, (problem) => this.#runner.halt(refusal(call.name, problem)))
     return { value: result }
   }
+}
+
+/**
+ * Returns whether a wait since the step's failure was also the first wait after a success of it, and so is no backoff.
+ * One that follows another failure does not count, since the retry loops of several steps can share its name.
+ */
+function isPaced(call: Call, { position }: Predecessor): boolean {
+  const paces = new Set<string>()
+  let followsSuccess = false
+  for (const earlier of call.path()) {
+    if (earlier.isSleepOrWait && !earlier.unwinds) {
+      if (earlier.position >= position && paces.has(earlier.label)) return true
+      if (followsSuccess) paces.add(earlier.label)
+    }
+    if (earlier.isSleepOrWait || earlier.failure) followsSuccess = false
+    else if (earlier.label === call.label) followsSuccess = true
+  }
+  return false
 }
 
 function ambiguousKey({ label, occurrence }: Call, keyOccurrence: number): string {

@@ -28,7 +28,7 @@ export type RunnerState =
   | { name: 'suspended'; suspension: Suspension }
   | { name: 'halted'; reason: unknown; yieldsToStepError: boolean }
 
-export type Outcome = { value: unknown } | Failure
+export type Outcome = { value: unknown; errors?: unknown[] } | Failure
 
 export class StepRunner {
   readonly journal: Journal
@@ -39,6 +39,8 @@ export class StepRunner {
   readonly parked: Parked
   /** The calls that have thrown, in that order. */
   readonly failed: Call[] = []
+  /** The call of each error that the handler has received, also among the results of a `settled` call. */
+  readonly origins = new Map<unknown, Call>()
   isReplaying: boolean
   hasRunStep = false
   /** Whether this run has done more than replay, and receive timeouts. */
@@ -48,6 +50,7 @@ export class StepRunner {
   /** The latest position at which the handler called a sleep or wait that has since ended. */
   waitedFrom = -1
   #state: RunnerState = { name: 'running' }
+  #lastDelivered: Call | undefined
   readonly #lingerMs: number
   /** Ends the attempt without waiting for its handler. */
   readonly #leave: () => void
@@ -116,6 +119,7 @@ export class StepRunner {
     const { current, position } = this.sequence
     call.after = current?.failure ? current : current?.after
     if (call.after) call.after.hasReaction = true
+    call.previous = this.#lastDelivered
     call.position = position
     this.unsaved.noteDependent()
     if (unwinds) this.#style = 'unwinding'
@@ -137,11 +141,13 @@ export class StepRunner {
     this.sequence.offer(call, () => {
       onTurn?.()
       call.state = 'delivered'
+      this.#lastDelivered = call
       this.#active.delete(call)
       this.answeredPositions.add(call.position)
       if ('error' in outcome && outcome.halts) return call.reject(this.halt(outcome.error))
       if (write) this.unsaved.add(call, write)
-      if (call.kind === 'sleep' || call.kind === 'wait') this.waitedFrom = Math.max(this.waitedFrom, call.position)
+      if (call.isSleepOrWait) this.waitedFrom = Math.max(this.waitedFrom, call.position)
+      for (const error of 'value' in outcome ? (outcome.errors ?? []) : [outcome.error]) this.origins.set(error, call)
       if ('value' in outcome) return call.resolve(outcome.value)
       call.failure = outcome
       this.failed.push(call)

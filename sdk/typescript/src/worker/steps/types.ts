@@ -23,6 +23,8 @@ export interface Replay {
   /** A snapshot of a schema's output. */
   parsed?: unknown
   mismatch?: { message: string; field: string | undefined }
+  /** How often the job has snoozed on a replayed failure since it received the outcome of this order. */
+  snoozes?: { count: number; order: number }
 }
 
 export interface StoredStep extends JobStep {
@@ -67,6 +69,7 @@ export interface ChildOutcome extends JobAddress {
   index: number
   state: 'completed' | keyof typeof ENDINGS
   output?: unknown
+  existing?: boolean
 }
 
 /** Where the children of a job's calls are sent. */
