@@ -281,6 +281,23 @@ def test_sentry_gets_each_exception_once_with_the_breadcrumbs_of_its_call(send, 
     assert [len(runs(name)) for name in names] == [1] * 5
 
 
+@pytest.mark.parametrize("others", [[], ["b", "c"]])
+def test_the_job_of_middleware_shares_its_data_with_the_first_of_the_call(send, worker, others):
+    extend_tasks("""
+        def change(job):
+            for each in job.jobs:
+                each.data = each.data.upper()
+            job.data += "!"
+            yield
+
+        app.use(attempt=change)
+        app.batch_handler("changed", batch_size=3)(lambda jobs: [job.data for job in jobs])
+    """)
+    jobs = send("changed", "a", *others)
+    assert worker("--drain", "--concurrency", "1").wait(WAIT) == 0
+    assert [job.result(0) for job in jobs] == ["A!", *map(str.upper, others)]
+
+
 def test_the_span_of_a_call_fails_if_any_job_does(send, worker):
     extend_tasks(EXPORT)
     extend_tasks("app.batch_handler('traced', batch_size=2)(lambda jobs: eval(jobs[0].data))")

@@ -6,30 +6,27 @@ import math
 import sys
 import threading
 from collections import UserDict
-from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Mapping, Sequence
 from contextlib import AbstractContextManager, ExitStack, suppress
 from contextvars import Context
-from datetime import datetime
-from typing import TYPE_CHECKING, Any, ParamSpec, TypeVar, cast, overload
+from typing import TYPE_CHECKING, Any, TypeVar, cast, overload
 
 from ._batch import JobBatch, batch_of
 from ._calls.methods import CallMethods
 from ._client import Client
 from ._clock import now
 from ._endings import read_failure
-from ._errors import MillpondError, TerminalError, invalid_field, output_unavailable, seconds
+from ._errors import MillpondError, TerminalError, invalid_field, output_unavailable
 from ._http.attempt import AttemptRequests
 from ._operation import Operation, arun, run
-from ._options import Duration, parse_duration
+from ._options import parse_duration
 from ._records import JobCaller, JobFailure, Wire, read_caller, task_name
 from ._running import running
 from ._step_call import running_step
-from ._step_options import RaceWinner, StepsWithOptions
-from ._steps import waits
 from ._steps.arguments import ParsedArguments
 from ._steps.lanes import Lane
+from ._steps.methods import StepMethods
 from ._steps.runner import Steps
-from ._steps.step import StepOptions, run_step
 from ._steps.store import InlineSteps, ServerSteps
 from ._task import Task
 from ._tasks.completion import Completion, complete
@@ -37,20 +34,10 @@ from ._tasks.rules import DEFAULT_RULES, TaskRules
 from ._wire.json import copy_json, encode, valid_text
 
 if TYPE_CHECKING:
-    from typing_extensions import deprecated
-
     from ._tasks.execution import Settlement
-else:
-
-    def deprecated(_):
-        """Only type checkers report a deprecation, because test suites turn warnings into errors."""
-        return lambda function: function
-
 
 __all__ = ["JobContext", "cancellable", "current_job", "describe", "running", "task_logger"]
 
-K = TypeVar("K")
-P = ParamSpec("P")
 R = TypeVar("R")
 
 _PROGRESS_BYTES_MAX = 4096
@@ -83,7 +70,7 @@ class _IncompleteOutputs(UserDict[str, Any]):
         return output
 
 
-class JobContext(CallMethods):
+class JobContext(StepMethods, CallMethods):
     _postpone: "Callable[[JobContext, str], Operation[Settlement | None]] | None" = None
     """A worker's way to leave a refused input to another worker. It returns None once the job has waited too long."""
     _refusal: TerminalError | None = None
@@ -91,7 +78,6 @@ class JobContext(CallMethods):
     _completion: Completion | None = None
     _local_steps: InlineSteps | None = None
     _stubs: Mapping[str, Callable[..., object]] = {}
-    _members: "tuple[JobContext, ...]" = ()
 
     def __init__(
         self,
@@ -151,12 +137,7 @@ class JobContext(CallMethods):
     @property
     def jobs(self) -> "Sequence[JobContext]":
         """The jobs of the current call: all those of a batch handler, and otherwise only this one."""
-        return self._members or (self,)
-
-    def _stand_for(self, members: "Sequence[JobContext]") -> None:
-        """Makes this the context of a batch handler's call, which otherwise acts as its first job."""
-        self._members = tuple(members)
-        self.batch = members[0].batch
+        return (self,)
 
     def _refuse_in_batch_handler(self, feature: str) -> None:
         if self._rules.is_batch:
@@ -204,121 +185,6 @@ class JobContext(CallMethods):
     async def acomplete(self, *, connection: object, output: object = None) -> object:
         self._completion = await arun(complete(self, connection, output))
         return output
-
-    def step(self, name: str, function: Callable[P, R], /, *args: P.args, **kwargs: P.kwargs) -> R:
-        """Calls the function and stores its result, or returns the result that an earlier run of the job has stored.
-
-        A result that the task uses must be JSON or a job's handle, unless it has a type: see `using`. An exception that
-        the task handles is stored too, and raised again in later runs.
-        """
-        return cast(R, run(run_step(*self._blocking("step"), StepOptions(), name, function, args, kwargs)))
-
-    async def astep(self, name: str, function: Callable[P, Awaitable[R]], /, *args: P.args, **kwargs: P.kwargs) -> R:
-        return cast(R, await arun(run_step(*self._awaited(), StepOptions(), name, function, args, kwargs)))
-
-    def using(
-        self, *, retries: int | None = None, retry_delay: Duration | None = None, result_type: object = None
-    ) -> StepsWithOptions:
-        """Returns `step` and `astep` with options.
-
-        `retries`, from 0, are spent before the task sees the step's error, which is then final. Between them the job is
-        suspended for `retry_delay`, by default its own delay and backoff. Pydantic converts the result to `result_type`,
-        which in a typed task defaults to the function's return annotation.
-        """
-
-        def check() -> StepOptions:
-            if (retries is not None or retry_delay is not None) and (type(retries) is not int or retries < 0):
-                raise invalid_field("retries", retries, "an integer of at least 0")
-            return StepOptions(
-                retries, None if retry_delay is None else seconds("retry_delay", retry_delay), result_type
-            )
-
-        return StepsWithOptions(self, self._use_steps().gate.checked("using():", check))
-
-    def sleep_for(self, name: str, duration: Duration) -> None:
-        """Suspends the job, without using a slot or an attempt. The task then runs again from the top."""
-        run(waits.sleep(*self._blocking("sleep_for"), name, duration))
-
-    async def asleep_for(self, name: str, duration: Duration) -> None:
-        await arun(waits.sleep(*self._awaited(), name, duration))
-
-    def sleep_until(self, name: str, time: datetime) -> None:
-        """Suspends the job until a time, which needs a time zone."""
-        run(waits.sleep_until(*self._blocking("sleep_until"), name, time))
-
-    async def asleep_until(self, name: str, time: datetime) -> None:
-        await arun(waits.sleep_until(*self._awaited(), name, time))
-
-    @overload
-    def receive_signal(self, name: str, *, timeout: Duration | None = None, type: type[R]) -> R: ...
-    @overload
-    def receive_signal(self, name: str, *, timeout: Duration | None = None, type: object = None) -> Any: ...
-    def receive_signal(self, name: str, *, timeout: Duration | None = None, type: object = None) -> Any:
-        """Suspends the job until it has a signal of this name, and returns the data.
-
-        Pydantic converts that to `type`, or to its type in the task's `signals`. Raises `SignalTimeoutError` after
-        `timeout`.
-        """
-        return run(waits.receive(*self._blocking("receive_signal"), [name], timeout, type))[1]
-
-    @overload
-    async def areceive_signal(self, name: str, *, timeout: Duration | None = None, type: type[R]) -> R: ...
-    @overload
-    async def areceive_signal(self, name: str, *, timeout: Duration | None = None, type: object = None) -> Any: ...
-    async def areceive_signal(self, name: str, *, timeout: Duration | None = None, type: object = None) -> Any:
-        return (await arun(waits.receive(*self._awaited(), [name], timeout, type)))[1]
-
-    def receive_first_signal(self, names: Iterable[str], *, timeout: Duration | None = None) -> RaceWinner[str, Any]:
-        """Returns the name and data of the first signal with one of these names. Other signals stay for later waits."""
-        steps, lane = self._blocking("receive_first_signal")
-        return RaceWinner(*run(waits.receive(steps, lane, waits.signal_names(steps, names), timeout, None)))
-
-    async def areceive_first_signal(
-        self, names: Iterable[str], *, timeout: Duration | None = None
-    ) -> RaceWinner[str, Any]:
-        listed = waits.signal_names(self._use_steps(), names)
-        return await self.race({name: self.areceive_signal(name, timeout=timeout) for name in listed})
-
-    @overload
-    async def race(self, contestants: Mapping[K, Awaitable[R]], /) -> RaceWinner[K, R]: ...
-    @overload
-    async def race(self, contestants: Iterable[Awaitable[R]], /) -> R: ...
-    async def race(self, contestants: Mapping[Any, Awaitable[R]] | Iterable[Awaitable[R]], /) -> Any:
-        """Returns the first result, with its key for a dict, or raises the first error. Every run has the same winner.
-
-        The other coroutines are cancelled, which ends their sleeps and waits. A task that is passed in goes on.
-        """
-        if isinstance(contestants, Mapping):
-            return RaceWinner(*await waits.race(self._use_steps(), contestants))
-        return (await waits.race(self._use_steps(), dict(enumerate(contestants))))[1]
-
-    @deprecated("Use sleep_for() or sleep_until().")
-    def sleep(self, name: str, duration: Duration | datetime) -> None:
-        """Deprecated: use `sleep_for` or `sleep_until`, which store the same step."""
-        run(waits.sleep(*self._blocking("sleep"), name, duration))
-
-    @deprecated("Use asleep_for() or asleep_until().")
-    async def asleep(self, name: str, duration: Duration | datetime) -> None:
-        """Deprecated: use `asleep_for` or `asleep_until`, which store the same step."""
-        await arun(waits.sleep(*self._awaited(), name, duration, is_deprecated=True))
-
-    @overload
-    def wait_for_signal(self, name: str, *, timeout: Duration | None = None, type: type[R]) -> R: ...
-    @overload
-    def wait_for_signal(self, name: str, *, timeout: Duration | None = None, type: object = None) -> Any: ...
-    @deprecated("Use receive_signal().")
-    def wait_for_signal(self, name: str, *, timeout: Duration | None = None, type: object = None) -> Any:
-        """Deprecated: use `receive_signal`, which stores the same step."""
-        return run(waits.receive(*self._blocking("wait_for_signal"), [name], timeout, type))[1]
-
-    @overload
-    async def await_for_signal(self, name: str, *, timeout: Duration | None = None, type: type[R]) -> R: ...
-    @overload
-    async def await_for_signal(self, name: str, *, timeout: Duration | None = None, type: object = None) -> Any: ...
-    @deprecated("Use areceive_signal().")
-    async def await_for_signal(self, name: str, *, timeout: Duration | None = None, type: object = None) -> Any:
-        """Deprecated: use `areceive_signal`, which stores the same step."""
-        return (await arun(waits.receive(*self._awaited(), [name], timeout, type, is_deprecated=True)))[1]
 
     @overload
     def parent_outputs(self, task: None = None) -> dict[str, Any]: ...

@@ -7,7 +7,7 @@ from ._operation import arun, run
 from ._steps.step import StepOptions, run_step
 
 if TYPE_CHECKING:
-    from ._context import JobContext
+    from ._steps.methods import StepMethods
 
 K = TypeVar("K")
 P = ParamSpec("P")
@@ -23,7 +23,7 @@ class RaceWinner(NamedTuple, Generic[K, R]):
 class StepsWithOptions:
     """The steps of a job, with the options of `job.using()`."""
 
-    def __init__(self, context: "JobContext", options: StepOptions) -> None:
+    def __init__(self, context: "StepMethods", options: StepOptions) -> None:
         self._context = context
         self._options = options
 

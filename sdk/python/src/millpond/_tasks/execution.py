@@ -33,6 +33,7 @@ from .._sending.drivers import is_in_transaction
 from .._steps.failures import Blame
 from .._wire.error_attributes import public_attributes
 from .._wire.stored_error import stored_error
+from .batch_context import BatchHandlerContext
 from .completion import NotCommittedError
 from .registry import Registry, Runner
 
@@ -120,7 +121,7 @@ class Execution:
     def stand_for(self, members: Sequence[Self]) -> None:
         """Makes this one call of a batch handler, which settles these attempts instead of its own."""
         self._members = members
-        self.context._stand_for([member.context for member in members])
+        self.context = BatchHandlerContext([member.context for member in members])
 
     def run(self, loop: Loop = None) -> None:
         """Runs the task in this thread. If it returns a coroutine, as a decorated one can, that runs on `loop`."""
